@@ -1,13 +1,11 @@
 //! Damaged frames: a parse gives a frame or an error, never a panic, and every frame keeps all invariants.
 //! The corpus is the golden vectors, legal and malformed.
 
-mod support;
-
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+use crate::support::{bytes_of, vectors};
 use bytes::Bytes;
 use framegate_frame::{Frame, Limits, fuzz_parse};
-use support::{bytes_of, vectors};
 
 const MUTATIONS: u32 = 20_000;
 

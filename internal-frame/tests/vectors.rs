@@ -1,14 +1,12 @@
 //! The golden frames of Apache EventMesh: each is decoded, compared field by field, and built again.
 
-mod support;
-
+use crate::support::{bytes_of, vectors};
 use bytes::Bytes;
 use framegate_frame::{
     Event, Flags, Frame, FrameBuilder, FrameCodec, FrameHead, FrameKind, Limits, StreamChunk, StreamRequest,
     WireCodec,
 };
 use serde_json::Value;
-use support::{bytes_of, vectors};
 
 #[test]
 fn legal_frames_decode_to_their_fields_and_encode_to_their_bytes() {

@@ -1,13 +1,11 @@
 //! Messages between MeshMessage and others, by the adaptors alone: what survives, and the table of what does not.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
-mod harness;
-
+use crate::harness::{frame, origin};
 use framegate_adaptor_api::compliance::{Samples, check_adaptors};
 use framegate_adaptor_api::{AdaptError, Adaptors, Egress, Inbound, WireMessage};
 use framegate_broker::{Envelope, HeaderTable, HeaderValue};
 use framegate_frame::{Frame, FrameBuilder, FrameHead, FrameKind, Limits, Private};
-use harness::{frame, origin};
 use serde_json::{Value, json};
 
 fn inbound(head: &Value, body: &Value) -> Result<Inbound, AdaptError> {

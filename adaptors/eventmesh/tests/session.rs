@@ -1,16 +1,14 @@
 //! A connection from hello to goodbye: what each command does and what it is answered.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
-mod harness;
-
 use std::time::Duration;
 
+use crate::harness::{Generation, Peer, agent, delivery, frame};
 use framegate_adaptor_api::{Credentials, LoginError};
 use framegate_broker::{
     BrokerError, Credit, Define, Effect, Kind, Lease, Name, Outcome, Published, Reply, Request, RequestId,
     Seq, Settle,
 };
-use harness::{Generation, Peer, agent, delivery, frame};
 use serde_json::{Value, json};
 
 fn topics(topic: &str, mode: &str, kind: &str) -> Value {
@@ -416,7 +414,7 @@ fn conversation_is_the_same_however_its_bytes_are_split() {
     .iter()
     .flat_map(|(command, seq, body)| {
         let header = json!({"cmd": command, "code": 0, "seq": seq, "properties": {}});
-        harness::package(Generation::A, &header, body)
+        crate::harness::package(Generation::A, &header, body)
     })
     .collect();
     let outcome = |peer: &mut Peer| (peer.received(), format!("{:?}", peer.requests()));
@@ -439,7 +437,7 @@ fn conversation_is_the_same_however_its_bytes_are_split() {
 fn bytes_that_are_no_package_end_the_connection_with_a_reason() {
     for input in [
         b"GET / HTTP/1.1\r\n\r\nxxxxxxx".to_vec(),
-        harness::package(Generation::B, &json!({"cmd": "X"}), &Value::Null),
+        crate::harness::package(Generation::B, &json!({"cmd": "X"}), &Value::Null),
     ] {
         let mut peer = Peer::open(Value::Null);
         peer.script.feed(&input);

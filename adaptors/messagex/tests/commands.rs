@@ -1,13 +1,11 @@
 //! Every command and alias of the table: the request that the broker gets, and the response that the client gets.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
-mod harness;
-
+use crate::harness::{Peer, delivery, text_frame};
 use framegate_broker::{
     Answer, BindTarget, BindingInfo, Define, ExchangeInfo, ExchangeKind, HashOn, HashProperty, HeaderValue,
     Lease, Name, Outcome, Published, Query, QueueInfo, QueueProperties, Reply, Request, Seq, Settle, Stats,
 };
-use harness::{Peer, delivery, text_frame};
 use serde_json::{Value, json};
 
 fn queue_info() -> QueueInfo {

@@ -1,10 +1,8 @@
 //! Every failure code of the table, provoked in a session; and that failures do not close the connection.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
-mod harness;
-
+use crate::harness::{Peer, context, frame_of};
 use framegate_broker::{Access, BrokerError, Kind, Name, Reply};
-use harness::{Peer, context, frame_of};
 use serde_json::{Value, json};
 
 /// What the broker answers to a command, and the code that comes of it.

@@ -1,13 +1,11 @@
 //! Events: every one of the table, and that a response stands before what it causes.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
-mod harness;
-
+use crate::harness::{Peer, delivery, frame, text_frame};
 use framegate_broker::{
     CancelReason, Death, DeathReason, Effect, Envelope, Lease, Name, Outcome, Position, Published, Reply,
     Request, Seq, Settle,
 };
-use harness::{Peer, delivery, frame, text_frame};
 use serde_json::{Value, json};
 
 fn with_events() -> Peer {

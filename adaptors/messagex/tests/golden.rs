@@ -1,13 +1,11 @@
 //! The vectors of the protocol page and of its completion: every one decoded as a client's packet, or written again.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
-mod harness;
-
+use crate::harness::{Peer, delivery};
 use framegate_broker::{
     BrokerError, Effect, Envelope, ExchangeInfo, ExchangeKind, Kind, Name, Published, QueueInfo,
     QueueProperties, Reply, Request,
 };
-use harness::{Peer, delivery};
 use serde_json::{Value, json};
 
 const VECTORS: &str = include_str!("../../../tests/vectors/messagex/frames.json");
@@ -194,7 +192,7 @@ fn every_vector_is_read_or_written() {
             "event.message-delivered.compact" | "event.message-delivered.pretty" => {
                 let expected = json_of(bytes);
                 let consumer = peer.consumer("ct", false);
-                peer.effect(Effect::Delivery(delivery(consumer, 1, harness::text_frame("x"))));
+                peer.effect(Effect::Delivery(delivery(consumer, 1, crate::harness::text_frame("x"))));
                 let mut event = peer.one();
                 assert!(event["payload"]["deliveryTag"].is_string());
                 event["payload"]["deliveryTag"] = json!("delivery-uuid");

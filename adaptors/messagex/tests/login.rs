@@ -1,13 +1,11 @@
 //! Login, time limits, and the settings: what happens before the first command and without any.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
-mod harness;
-
 use std::time::Duration;
 
+use crate::harness::{Peer, context};
 use framegate_adaptor_api::{Credentials, LoginError, Secret};
 use framegate_broker::Request;
-use harness::{Peer, context};
 use serde_json::{Value, json};
 
 const ANY: Duration = Duration::from_secs(1);

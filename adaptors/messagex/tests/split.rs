@@ -1,10 +1,8 @@
 //! Bytes as they may come: one at a time, split anywhere, cut off, too long, changed at random.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
 
-mod harness;
-
+use crate::harness::{Peer, delivery, frame_of, text_frame};
 use framegate_broker::{Published, Reply, RequestId};
-use harness::{Peer, delivery, frame_of, text_frame};
 use serde_json::{Value, json};
 
 fn conversation() -> Vec<u8> {

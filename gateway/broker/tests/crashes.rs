@@ -5,13 +5,11 @@
 //!
 //! The reference folds the same records without snapshots and without files. `CRASH_STRIDE=N` crashes after each Nth only.
 
-#[path = "support/mirror.rs"]
-mod mirror;
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::mirror::{Mirror, Watch, options};
+use crate::support::{Client, frame, name};
 use framegate_broker::{
     Answer, Broker, ConsumerId, Fetch, HeaderTable, Limits, Outcome, Publish, Reply, Request, Startup,
     fingerprint,
@@ -19,8 +17,6 @@ use framegate_broker::{
 use framegate_storage::{ShardId, ShardStore};
 use framegate_storage_journal::Journal;
 use framegate_storage_journal::sim::{Crash, SimFiles};
-use mirror::{Mirror, Watch, options};
-use support::{Client, frame, name};
 
 /// Records of the script, at least.
 const RECORDS: u64 = 10_000;

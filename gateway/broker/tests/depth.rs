@@ -1,13 +1,12 @@
 //! A delivery costs the same from a short queue and from a deep one, by counters: messages looked at in memory, and bytes read
 //! from files, by the readers and nobody else. `DEPTH_MESSAGES=1000000` drains one that deep.
 
-mod support;
-
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::support::{Client, frame, name, text};
 use bytes::Bytes;
 use framegate_broker::{
     Answer, Broker, ConsumerId, Effect, Fetch, HeaderTable, Limits, Publish, Reply, Request, RequestId,
@@ -16,7 +15,6 @@ use framegate_broker::{
 use framegate_storage::{BodyRef, Caps, Front, ShardId, ShardStore, StoreError};
 use framegate_storage_journal::sim::SimFiles;
 use framegate_storage_journal::{Journal, Options};
-use support::{Client, frame, name, text};
 
 /// Messages of one block, and of one pull.
 const BATCH: u64 = 10;

@@ -1,16 +1,14 @@
 //! Edges of queues: numbers after crashes, pulls that share a holder, pools of a deleted queue, order of answers, stop.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::support::{Client, anyone, consumer, frame, name, seq, start, start_on, text};
 use framegate_broker::{
     Answer, BrokerError, Consume, ConsumerId, Credit, Define, Effect, Fetch, Lease, Limits, Outcome, PoolId,
     Publish, Query, QueueProperties, QueueSpec, Reply, Request, Settle,
 };
 use framegate_storage_memory::MemoryStore;
-use support::{Client, anyone, consumer, frame, name, seq, start, start_on, text};
 
 fn transient(queue: &str, body: &str, answer: Answer) -> Request {
     Request::Publish(Publish { answer, ..Publish::new(name(""), name(queue), frame(body)) })

@@ -10,14 +10,13 @@
 //!
 //! A torn last block at every byte is in `crashes.rs`, flipped bits are in `repair.rs`.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::support::{Client, anyone, frame, name, text};
 use framegate_broker::{
     Answer, Broker, BrokerError, Connection, Effect, HeaderTable, Limits, Outbox, Outcome, Publish, Query,
     Reply, Request, RequestId, Startup,
@@ -25,7 +24,6 @@ use framegate_broker::{
 use framegate_storage::{ShardStore, StoreError};
 use framegate_storage_journal::sim::{Crash, SimFaults, SimFiles};
 use framegate_storage_journal::{Journal, Options};
-use support::{Client, anyone, frame, name, text};
 
 fn options() -> Options {
     let mut options = Options::new(PathBuf::from("/sim"));

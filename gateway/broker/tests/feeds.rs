@@ -1,11 +1,9 @@
 //! Topics through the whole broker: visible when durable, resumed after a restart; admission; the end by a storage failure.
 
-mod support;
-
+use crate::support::{Client, anyone, frame, name, start_on, text};
 use framegate_broker::feed::From;
 use framegate_broker::{BrokerError, FeedItem, Limits, Publish, Reply, Request, Subscribe, Subscription};
 use framegate_storage_memory::MemoryStore;
-use support::{Client, anyone, frame, name, start_on, text};
 
 async fn subscribe(broker: &framegate_broker::Broker, from: From) -> Subscription {
     let what = Subscribe { patterns: vec![name("orders.*")], from };

@@ -1,17 +1,15 @@
 //! Snapshots, disk space and ends that are not orderly: what a restart finds, what the log still takes.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::support::{Client, name, start_on, text};
 use bytes::Bytes;
 use framegate_broker::{
     Answer, Broker, ConsumerId, Fetch, HeaderTable, Limits, Outcome, Reply, Request, Startup,
 };
 use framegate_storage::{BodyRef, Caps, Claim, Extent, Front, Lsn, ShardId, ShardStore, StoreError};
 use framegate_storage_memory::MemoryStore;
-use support::{Client, name, start_on, text};
 
 /// Snapshots by length of the log alone.
 fn by_length(bytes: u64) -> Limits {

@@ -1,10 +1,9 @@
 //! Large messages over the journal: nobody waits for them but their own publishers, and their bodies are not copied on the way.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::support::{Client, name};
 use bytes::Bytes;
 use framegate_broker::{
     Answer, Broker, ConsumerId, HeaderTable, JobBackoff, JobChange, JobGrowth, JobPull, JobReply, JobRequest,
@@ -13,7 +12,6 @@ use framegate_broker::{
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::{ShardId, ShardStore};
 use framegate_storage_journal::{Journal, Options};
-use support::{Client, name};
 
 const MIB: usize = 1 << 20;
 const LARGE: usize = 10;

@@ -1,13 +1,11 @@
 //! Queues: order, requeue, leases, credit, loss of a connection, deletion, restart.
 
-mod support;
-
+use crate::support::{Client, anyone, consumer, name, start, start_on, text};
 use framegate_broker::{
     Answer, BrokerError, Consume, ConsumerId, Credit, Define, Effect, Fetch, Lease, Limits, Outcome, PoolId,
     QueueProperties, QueueSpec, Reply, Request, Settle,
 };
 use framegate_storage_memory::MemoryStore;
-use support::{Client, anyone, consumer, name, start, start_on, text};
 
 #[tokio::test]
 async fn messages_come_in_order_and_a_requeued_one_keeps_its_place() {
@@ -38,7 +36,7 @@ async fn settling_is_all_or_nothing_and_an_unknown_delivery_is_an_error() {
     c.put("q", "a").await;
     c.consume(1, "q", None).await;
     let d = c.delivery().await;
-    let lease = Lease::Positions(ConsumerId(1), vec![support::seq(&d), framegate_broker::Seq(99)]);
+    let lease = Lease::Positions(ConsumerId(1), vec![crate::support::seq(&d), framegate_broker::Seq(99)]);
     let settle = Settle { lease, outcome: Outcome::Ack, answer: true };
     assert!(matches!(c.call(Request::Settle(settle)).await, Err(BrokerError::UnknownDelivery)));
     c.settle(&[&d], Outcome::Ack).await.expect("still leased");
@@ -280,7 +278,7 @@ async fn confirms_come_in_order_and_only_when_durable() {
     let first = c.publish("q", "a", Answer::Watermark).await;
     let publish = framegate_broker::Publish {
         answer: Answer::Watermark,
-        ..framegate_broker::Publish::new(name(""), name("q"), support::frame("transient"))
+        ..framegate_broker::Publish::new(name(""), name("q"), crate::support::frame("transient"))
     };
     let second = c.send(Request::Publish(publish)).await;
     broker.call(&anyone(), &name("/"), Request::Query(framegate_broker::Query::Stats)).await.expect("stats");
@@ -323,7 +321,7 @@ async fn after_a_restart_durable_messages_are_there_and_numbers_do_not_repeat() 
         got.iter().map(|d| text(&d.frame)).collect::<Vec<_>>(),
         ["1", "3", "5", "7", "9", "last", "after"]
     );
-    assert!(support::seq(&got[6]).0 >= 1 << 20, "numbers jump after an unclean stop");
+    assert!(crate::support::seq(&got[6]).0 >= 1 << 20, "numbers jump after an unclean stop");
     broker.stop().await.expect("clean stop");
 }
 
@@ -364,7 +362,7 @@ async fn transient_messages_that_do_not_fit_the_cache_wait_in_the_log_and_are_go
                 ..framegate_broker::Publish::new(
                     name(""),
                     name(queue),
-                    support::frame(&format!("{n}-{body}")),
+                    crate::support::frame(&format!("{n}-{body}")),
                 )
             };
             c.call(Request::Publish(publish)).await.expect("published");

@@ -1,19 +1,15 @@
 //! Damage in the middle of a log: the start refuses it, a repair keeps everything outside of it.
 
-#[path = "support/mirror.rs"]
-mod mirror;
-mod support;
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::mirror::options;
+use crate::support::{Client, name};
 use framegate_broker::{Answer, Broker, HeaderTable, Limits, Outcome, Startup, inspect, lost_records};
 use framegate_storage::{Pos, ShardId, ShardStore, StoreError};
 use framegate_storage_journal::sim::{Crash, SimFiles};
 use framegate_storage_journal::{Journal, repair_with};
-use mirror::options;
-use support::{Client, name};
 
 const MESSAGES: usize = 900;
 

@@ -4,20 +4,18 @@
 //! The first test has all sizes a thousandth of the usual ones, so as many segments and snapshots pass as with the real
 //! ones. The second is on real files, with `YEAR_MESSAGES=2000000` in the usual sizes, without it in a twentieth of them.
 
-mod support;
-
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use crate::support::{Client, consumer, frame, name};
 use framegate_broker::{
     Answer, Broker, Consume, Effect, HeaderTable, Limits, Publish, Query, Reply, Request, RequestId, Startup,
 };
 use framegate_storage::{ShardId, ShardStore};
 use framegate_storage_journal::sim::SimFiles;
 use framegate_storage_journal::{DiskFiles, Files, Journal, Options};
-use support::{Client, consumer, frame, name};
 
 const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
 /// The usual sizes.

@@ -1,10 +1,8 @@
 //! Runs the conformance suite on the journal: simulated files, simulated files with marks, real files.
 
-mod factory;
-
 use std::time::Duration;
 
-use factory::{Real, Simulated};
+use crate::factory::{Real, Simulated};
 use framegate_storage::conformance::{Factory, IDS, failures, run, table};
 
 fn passes(factory: &mut dyn Factory) {

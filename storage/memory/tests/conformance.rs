@@ -1,8 +1,6 @@
 //! Runs the conformance suite on the volatile backend, through one handle that outlives its claims.
 
-mod factory;
-
-use factory::Memory;
+use crate::factory::Memory;
 use framegate_storage::conformance::{IDS, failures, run, table};
 
 #[test]

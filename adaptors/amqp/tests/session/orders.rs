@@ -8,7 +8,7 @@ use framegate_adaptor_api::testing::SessionScript;
 use framegate_amqp::fuzz_frames;
 use framegate_broker::{Effect, Request};
 
-use crate::{VECTORS, delivery, method, methods, opened, script};
+use super::{VECTORS, delivery, method, methods, opened, script};
 
 const SEQUENCES: u64 = 4000;
 const STEPS: usize = 40;

@@ -1,5 +1,5 @@
 //! A client and a broker around one session, without sockets.
-#![allow(dead_code, reason = "each test binary uses a part of it")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use framegate_adaptor_api::testing::{SessionScript, session_context};
 use framegate_adaptor_api::{Serve, protocols};

@@ -1,5 +1,5 @@
 //! A client and a broker around one session, without sockets: packets in, packets and requests out.
-#![allow(dead_code, reason = "each test binary uses a part of it")]
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::sync::Arc;
 use std::time::Duration;

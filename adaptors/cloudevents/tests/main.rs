@@ -1,0 +1,3 @@
+//! Integration tests of this crate, in one binary so that it is linked once.
+
+mod lossy;

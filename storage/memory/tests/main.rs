@@ -1,0 +1,5 @@
+//! Integration tests of this crate, in one binary so that it is linked once.
+
+mod conformance;
+mod factory;
+mod paused;
