@@ -11,11 +11,17 @@ fn root() -> PathBuf {
 
 /// The text of every wire test but this one, and of what they read.
 pub(crate) fn wire_tests() -> String {
-    let folder = root().join("tests/wire");
+    let mut paths = vec![root().join("tests/wire")];
     let mut text = String::new();
-    for entry in fs::read_dir(folder).expect("wire tests").flatten() {
-        if entry.file_name() != "coverage.rs" {
-            text.push_str(&fs::read_to_string(entry.path()).expect("source"));
+    while let Some(path) = paths.pop() {
+        // `access` and `compat` list every route, so they would satisfy the check by themselves.
+        if ["coverage.rs", "access", "compat"].iter().any(|name| path.ends_with(name)) {
+            continue;
+        }
+        if path.is_dir() {
+            paths.extend(fs::read_dir(path).expect("wire tests").flatten().map(|entry| entry.path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            text.push_str(&fs::read_to_string(path).expect("source"));
         }
     }
     // the client that checks deliveries, and a recording that is replayed word by word

@@ -1,0 +1,1 @@
+//! Isolation between users and between vhosts.

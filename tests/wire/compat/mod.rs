@@ -1,0 +1,1 @@
+//! Compatibility with release 0.1.0.

@@ -1,0 +1,1 @@
+//! Damaged data directories, clock steps and cursors.

@@ -1,0 +1,1 @@
+//! Confirmed messages are never discarded silently.
