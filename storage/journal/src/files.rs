@@ -4,11 +4,9 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice, Read};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
-
-use rustix::fs::OFlags;
 
 /// A directory tree. All calls block.
 pub trait Files: Send + Sync + 'static {
@@ -116,8 +114,12 @@ impl Files for DiskFiles {
         Ok(Arc::new(DiskFile(OpenOptions::new().read(true).write(write).open(path)?)))
     }
 
+    // macOS has no O_DIRECT and uses the trait's buffered default.
+    #[cfg(target_os = "linux")]
     fn open_unread(&self, path: &Path) -> io::Result<Arc<dyn FileHandle>> {
-        let direct = i32::try_from(OFlags::DIRECT.bits()).unwrap_or(0);
+        use std::os::unix::fs::OpenOptionsExt as _;
+
+        let direct = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).unwrap_or(0);
         let file = OpenOptions::new().read(true).write(true).custom_flags(direct).open(path);
         // not every file system has it
         file.map_or_else(|_| self.open(path, true), |file| Ok(Arc::new(DiskFile(file)) as Arc<_>))
@@ -192,6 +194,8 @@ impl FileHandle for DiskFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        // The standard library calls fdatasync on Linux and fcntl(F_FULLFSYNC) on macOS, where a plain
+        // fsync leaves the data in the drive's cache.
         self.0.sync_data()
     }
 }
