@@ -14,7 +14,7 @@ fn rank(name: &str) -> Option<u32> {
         "framegate-web" => 4,
         "framegate-adaptors" => 5,
         "framegate" => 6,
-        "framegate-tests" => 7,
+        "framegate-tests" | "framegate-bench" => 7,
         protocol if protocol.starts_with("framegate-") => 4,
         _ => return None,
     })
@@ -81,7 +81,6 @@ const RIGHTS: &[(&str, &[&str])] = &[
     ("aws-lc-rs", &["framegate-adaptor-api", "framegate-bunqueue", "framegate-eventmesh"]),
     ("tower", &["framegate"]),
     ("tungstenite", &["framegate-adaptor-api", "framegate-tests"]),
-    ("rmp-serde", &[]),
     ("clap", &["framegate"]),
     ("toml", &["framegate"]),
     ("ureq", &["framegate"]),
@@ -100,6 +99,7 @@ const RIGHTS: &[(&str, &[&str])] = &[
             "framegate-web",
             "framegate",
             "framegate-tests",
+            "framegate-bench",
         ],
     ),
 ];

@@ -62,7 +62,6 @@ mod sse;
 mod storage;
 mod tls;
 mod tls_authority;
-mod toy;
 mod webhook_batches;
 mod webhook_faults;
 mod webhooks;
