@@ -1,5 +1,5 @@
-//! Turns each `framegate-` dependency of this crate into the `use` line that keeps it linked in, so that the manifest is
-//! the one list of protocols.
+//! Generates a `use` line for each enabled `framegate-` dependency, without which the linker would drop
+//! the plugin. The manifest is therefore the only list of protocols.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -7,17 +7,14 @@ use std::{env, fs, io};
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=Cargo.toml");
-    let manifest = fs::read_to_string("Cargo.toml")?;
-    let dependencies = manifest.split("[dependencies]").nth(1).unwrap_or_default();
-    let dependencies = dependencies.split("\n[").next().unwrap_or_default();
+    // `cargo package` rewrites the manifest in a different layout, so it needs a real parser.
+    let manifest: toml::Table = fs::read_to_string("Cargo.toml")?.parse().map_err(io::Error::other)?;
     let mut code = String::new();
-    for line in dependencies.lines() {
-        let Some(name) = line.strip_prefix("framegate-").and_then(|l| l.split([' ', '.']).next()) else {
-            continue;
-        };
+    for (name, dependency) in manifest["dependencies"].as_table().into_iter().flatten() {
+        let Some(name) = name.strip_prefix("framegate-") else { continue };
         let name = name.replace('-', "_");
-        let feature = format!("CARGO_FEATURE_{}", name.to_uppercase());
-        if !line.contains("optional = true") || env::var_os(feature).is_some() {
+        let optional = dependency.get("optional").and_then(toml::Value::as_bool) == Some(true);
+        if !optional || env::var_os(format!("CARGO_FEATURE_{}", name.to_uppercase())).is_some() {
             let _ = writeln!(code, "use framegate_{name} as _;");
         }
     }
