@@ -7,7 +7,8 @@ use std::{env, fs, io};
 fn main() -> io::Result<()> {
     let adaptors =
         PathBuf::from(env::var("CARGO_MANIFEST_DIR").map_err(io::Error::other)?).join("../adaptors");
-    println!("cargo::rerun-if-changed={}", adaptors.display());
+    // A new protocol always changes this manifest.
+    println!("cargo::rerun-if-changed=../adaptors/bundle/Cargo.toml");
     let mut found = Vec::new();
     for entry in fs::read_dir(&adaptors)? {
         let path = entry?.path().join("peer.rs");

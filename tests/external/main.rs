@@ -1,5 +1,7 @@
-//! CONTRIBUTING.md is true: a protocol is one folder and one line, inside the workspace or outside it.
+//! Builds outside the checkout: the plugin of CONTRIBUTING.md in a copy of the workspace, then a binary
+//! that links this plugin and the packaged crates.
 
+use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,102 +23,109 @@ fn blocks(key: &str) -> Vec<(String, String)> {
     found
 }
 
-/// Copies the workspace's sources (no build output) below `to`.
-fn copy_workspace(to: &Path) {
-    let mut folders = vec![PathBuf::new()];
-    while let Some(folder) = folders.pop() {
-        fs::create_dir_all(to.join(&folder)).expect("folder");
-        for entry in fs::read_dir(root().join(&folder)).expect("folder").flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let path = folder.join(&name);
-            if entry.path().is_dir() {
-                if !matches!(name.as_str(), "target" | ".git" | "framegate-data" | "interop") {
-                    folders.push(path);
-                }
-            } else {
-                fs::copy(entry.path(), to.join(&path)).expect("copied");
-            }
-        }
-    }
+/// Runs a command that must succeed and returns its standard output.
+fn run(command: &mut Command) -> String {
+    let output = command.output().expect("the command starts");
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{command:?}:\n{stdout}\n{}", String::from_utf8_lossy(&output.stderr));
+    stdout
 }
 
-/// Runs cargo in a folder with a target folder that stays between runs.
-fn cargo(folder: &Path, args: &[&str]) {
-    let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
-    let target = harness::gateway::binary().parent().and_then(Path::parent).expect("target").join("toy");
-    let output = Command::new(cargo)
-        .args(args)
-        .current_dir(folder)
-        .env("CARGO_TARGET_DIR", target)
-        .env("CARGO_NET_OFFLINE", "true")
-        .output()
-        .expect("cargo runs");
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(output.status.success(), "cargo {args:?}:\n{}\n{}", text(&output.stdout), text(&output.stderr));
-    let out = text(&output.stdout);
-    assert!(
-        !args.contains(&"test") || out.contains(" 1 passed") || out.contains(" 2 passed"),
-        "nothing ran: {out}"
-    );
+/// Copies a directory with its modification times, so that cargo finds copied artifacts up to date.
+fn copy(from: &Path, to: &Path, except: &[&str]) {
+    fs::create_dir_all(to).expect("directory");
+    let entries = fs::read_dir(from).expect("directory").flatten();
+    let paths = entries.filter(|e| !except.iter().any(|name| e.file_name() == *name)).map(|e| e.path());
+    run(Command::new("cp").arg("-a").args(paths).arg(to));
 }
 
-#[test]
-fn one_folder_and_one_line_add_a_protocol_that_passes_compliance_and_the_matrix() {
-    let dir = tempfile::tempdir().expect("folder");
-    copy_workspace(dir.path());
+fn cargo(project: &Path, target: &Path, args: &str) -> String {
+    run(Command::new(env!("CARGO"))
+        .args(args.split(' '))
+        .current_dir(project)
+        .env("CARGO_TARGET_DIR", target))
+}
+
+fn add_documented_plugin(workspace: &Path) {
     let files = blocks("file");
     assert_eq!(files.len(), 5);
     for (path, text) in files {
-        let path = dir.path().join(path);
-        fs::create_dir_all(path.parent().expect("folder")).expect("folder");
+        let path = workspace.join(path);
+        fs::create_dir_all(path.parent().expect("directory")).expect("directory");
         fs::write(path, text).expect("written");
     }
     let lines = blocks("line");
     assert_eq!((lines.len(), lines[0].1.lines().count()), (1, 1), "one line");
-    let manifest = dir.path().join(&lines[0].0);
+    let manifest = workspace.join(&lines[0].0);
     let text = fs::read_to_string(&manifest).expect("manifest");
     fs::write(&manifest, text.replace("[dependencies]\n", &format!("[dependencies]\n{}", lines[0].1)))
         .expect("written");
-    cargo(
-        dir.path(),
-        &[
-            "test",
-            "-p",
-            "framegate-tests",
-            "--test",
-            "wire",
-            "--",
-            "--exact",
-            "matrix::whatever_one_protocol_publishes_any_other_can_consume",
-        ],
-    );
-    cargo(
-        dir.path(),
-        &[
-            "test",
-            "-p",
-            "framegate-tests",
-            "--test",
-            "wire",
-            "--",
-            "--exact",
-            "compliance::every_registered_adaptor_and_session_complies",
-        ],
-    );
+}
 
-    // outside the workspace: a main of three lines
-    let outside = tempfile::tempdir().expect("folder");
-    fs::create_dir_all(outside.path().join("src")).expect("folder");
-    let at = |crate_folder: &str| dir.path().join(crate_folder).display().to_string();
+/// Unpacks every packaged crate into `to` and returns the `[patch]` table that selects them.
+fn unpack_crates(target: &Path, to: &Path) -> String {
+    let mut patch = "[patch.crates-io]\n".to_owned();
+    for entry in fs::read_dir(target.join("package")).expect("packages").flatten() {
+        let file = entry.file_name().into_string().expect("UTF-8");
+        let Some(stem) = file.strip_suffix(".crate") else { continue };
+        run(Command::new("tar").arg("-xzf").arg(entry.path()).current_dir(to));
+        let path = to.join(stem);
+        let (name, _version) = stem.rsplit_once('-').expect("NAME-VERSION");
+        if name != "framegate-toy" {
+            for file in ["README.md", "LICENSE"] {
+                let expected = fs::read(root().join(file)).expect("file");
+                assert!(
+                    fs::read(path.join(file)).is_ok_and(|found| found == expected),
+                    "{stem} lacks {file}"
+                );
+            }
+        }
+        writeln!(patch, "{name} = {{ path = {path:?} }}").expect("written");
+    }
+    patch
+}
+
+/// Writes a project whose binary is framegate with the toy protocol.
+fn write_external_project(project: &Path, patch: &str) {
+    // The same profiles let cargo reuse compiled dependencies.
+    let workspace = fs::read_to_string(root().join("Cargo.toml")).expect("manifest");
+    let profiles = &workspace[workspace.find("[profile.dev]").expect("profiles")..];
     let manifest = format!(
-        "[package]\nname = \"mine\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n[dependencies]\n\
-         framegate = {{ path = {:?} }}\nframegate-toy = {{ path = {:?} }}\n",
-        at("gateway/server"),
-        at("adaptors/toy")
+        "[package]\nname = \"mine\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
+         [dependencies]\nframegate = \"*\"\nframegate-toy = \"*\"\n\n{patch}\n{profiles}"
     );
-    fs::write(outside.path().join("Cargo.toml"), manifest).expect("written");
     let main = "use framegate_toy as _;\n\nfn main() -> std::process::ExitCode { framegate::main() }\n";
-    fs::write(outside.path().join("src/main.rs"), main).expect("written");
-    fs::copy(root().join("Cargo.lock"), outside.path().join("Cargo.lock")).expect("copied");
-    cargo(outside.path(), &["run", "--", "--check"]);
+    fs::create_dir_all(project.join("src")).expect("directory");
+    fs::write(project.join("Cargo.toml"), manifest).expect("written");
+    fs::write(project.join("src/main.rs"), main).expect("written");
+    fs::copy(root().join("Cargo.lock"), project.join("Cargo.lock")).expect("copied");
+}
+
+#[test]
+fn the_documented_plugin_works_in_the_workspace_and_with_the_packaged_crates() {
+    let sources = tempfile::tempdir().expect("directory");
+    let workspace = sources.path().join("workspace");
+    copy(&root(), &workspace, &["target", ".git", "framegate-data"]);
+    let artifacts = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("directory");
+    let target = artifacts.path();
+    let binary = harness::gateway::binary();
+    copy(binary.parent().expect("target/debug"), &target.join("debug"), &["incremental", "examples"]);
+
+    add_documented_plugin(&workspace);
+    let output = cargo(
+        &workspace,
+        target,
+        "test --offline --workspace --test wire -- matrix:: compliance::every_registered_adaptor",
+    );
+    assert!(output.contains(" 3 passed"), "{output}");
+    let config = run(Command::new(target.join("debug/framegate-under-test")).arg("--check"));
+    assert!(config.contains("[listeners.toy]"), "{config}");
+
+    // Outside the workspace, only the `use` line links the plugin.
+    let bundle = "adaptors/bundle/Cargo.toml";
+    fs::copy(root().join(bundle), workspace.join(bundle)).expect("copied");
+    cargo(&workspace, target, "package --offline --no-verify --exclude-lockfile");
+    let project = sources.path().join("mine");
+    write_external_project(&project, &unpack_crates(target, sources.path()));
+    assert_eq!(cargo(&project, target, "run --offline -- --check"), config, "every protocol is linked");
 }
