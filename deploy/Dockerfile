@@ -8,7 +8,7 @@ COPY gateway gateway
 COPY adaptors adaptors
 COPY web web
 COPY tests tests
-RUN cargo build --release --locked -p framegate --features import
+RUN cargo build --release --locked -p framegate --features full
 
 FROM debian:bookworm-slim
 COPY --from=build /src/target/release/framegate /usr/local/bin/framegate
