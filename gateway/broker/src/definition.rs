@@ -87,6 +87,18 @@ pub struct TopicSpec {
     pub bytes_max: Option<u64>,
 }
 
+impl TopicSpec {
+    /// A retention limit that is never reached: the largest integer that JSON clients read exactly.
+    pub const UNLIMITED: u64 = (1 << 53) - 1;
+
+    /// A stream: a topic with only the given limits, to which the default retention does not apply.
+    #[must_use]
+    pub fn stream(name: Name, age_ms_max: Option<u64>, bytes_max: Option<u64>) -> Self {
+        let unlimited = Some(Self::UNLIMITED);
+        Self { name, age_ms_max: age_ms_max.or(unlimited), bytes_max: bytes_max.or(unlimited) }
+    }
+}
+
 /// What a binding leads to.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum BindTarget {

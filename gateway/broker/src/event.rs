@@ -106,6 +106,22 @@ pub enum Happening {
     Failed(String),
     /// Why the connection is about to end; said when it has ended.
     Closing(String),
+    /// The protocol can carry every event up to these sizes, but may be unable to carry other messages.
+    ///
+    /// From now on, larger messages, dead letters and frames that are not events are leased even to the
+    /// connection's auto-ack queue consumers. Such a delivery has a token, and the session must settle it
+    /// with `Outcome::Ack` or `Outcome::Undeliverable`.
+    SafeDeliverySize {
+        /// Size of the frame's data.
+        data_bytes: usize,
+        /// Size of the rest of the frame.
+        attribute_bytes: usize,
+    },
+    /// A subscriber skipped an event that its protocol cannot carry.
+    EventSkipped {
+        /// The event's topic.
+        topic: crate::name::Name,
+    },
 }
 
 /// How a client said what it wants of a delivery, where its protocol knows more than the outcome.

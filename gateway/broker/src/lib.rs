@@ -25,6 +25,7 @@ mod name;
 mod principal;
 mod properties;
 mod record;
+mod removal;
 mod request;
 mod routing;
 mod schedule;
@@ -53,6 +54,7 @@ pub use message::{Death, DeathReason, Dedup, Delivery, Envelope, Keys, Origin, P
 pub use metrics::Metrics;
 pub use name::Name;
 pub use principal::{Grant, Principal};
+pub use removal::MessageCounters;
 pub use schedule::{NewSchedule, PatternError, Schedule, Timing};
 #[cfg(feature = "measure")]
 #[doc(hidden)]

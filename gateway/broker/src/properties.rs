@@ -4,6 +4,8 @@ use crate::definition::QueueSpec;
 use crate::error::BrokerError;
 use crate::name::Name;
 
+const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
+
 /// Which messages of a queue go first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PriorityMode {
@@ -89,7 +91,7 @@ pub struct QueueProperties {
     /// `DeathReason::DeliveryLimit`.
     pub delivery_limit: Option<u32>,
     /// Arguments as the declaring protocol gave them, as (name, printed value): compared on redeclare and
-    /// shown, never acted on by the broker.
+    /// shown. The broker acts only on `x-queue-type` and `x-dead-letter-strategy`.
     pub arguments: Vec<(Name, String)>,
 }
 
@@ -102,6 +104,21 @@ pub(crate) struct Difference {
 }
 
 impl QueueProperties {
+    /// Whether this is a quorum queue, which stores every message whether or not it is marked persistent.
+    #[must_use]
+    pub fn is_quorum(&self) -> bool {
+        self.has_argument("x-queue-type", "quorum")
+    }
+
+    /// Whether the queue keeps a dead letter until its targets have accepted it.
+    pub(crate) fn dead_letters_at_least_once(&self) -> bool {
+        self.has_argument(DEAD_LETTER_STRATEGY, "at-least-once")
+    }
+
+    fn has_argument(&self, name: &str, value: &str) -> bool {
+        self.arguments.iter().any(|argument| argument.0 == *name && argument.1 == value)
+    }
+
     /// Values that no queue can have.
     ///
     /// # Errors
@@ -129,7 +146,9 @@ impl QueueProperties {
         let find = |list: &[(Name, String)], name: &Name| {
             list.iter().find(|(n, _)| n == name).map(|(_, v)| v.clone())
         };
-        for (name, _) in self.arguments.iter().chain(&given.arguments) {
+        // Journal format 1 did not store the strategy, so comparing it would refuse unchanged declarations.
+        let names = self.arguments.iter().chain(&given.arguments).map(|(name, _)| name);
+        for name in names.filter(|name| *name != DEAD_LETTER_STRATEGY) {
             compare(name, find(&self.arguments, name), find(&given.arguments, name))?;
         }
         Ok(())

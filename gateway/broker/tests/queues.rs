@@ -190,19 +190,19 @@ async fn a_rejected_message_is_dead_lettered_with_its_history() {
 }
 
 #[tokio::test]
-async fn the_third_time_that_no_protocol_can_carry_it_a_message_is_taken_out() {
+async fn undeliverable_message_is_skipped_and_stays_for_another_consumer() {
     let (broker, _store) = start();
     let mut c = Client::new(&broker);
     c.declare("q").await;
     c.put("q", "odd").await;
     c.put("q", "next").await;
     c.consume(1, "q", Some(1)).await;
-    for _ in 0..3 {
-        let d = c.delivery().await;
-        assert_eq!(text(&d.frame), "odd");
-        c.settle(&[&d], Outcome::Undeliverable).await.expect("settled");
-    }
+    let d = c.delivery().await;
+    assert_eq!(text(&d.frame), "odd");
+    c.settle(&[&d], Outcome::Undeliverable).await.expect("settled");
     assert_eq!(c.texts(1).await, ["next"]);
+    c.consume(2, "q", Some(1)).await;
+    assert_eq!(c.texts(1).await, ["odd"]);
 }
 
 #[tokio::test]

@@ -114,6 +114,7 @@ impl Collector for ServerCollector {
             "Bytes of messages still arriving",
             self.budget.used() as u64,
         )?;
+        self.messages(&mut encoder)?;
         self.storage(&mut encoder)?;
         self.listener_families(&mut encoder)?;
         for (protocol, name, value) in framegate_adaptor_api::counters() {
@@ -130,6 +131,19 @@ impl Collector for ServerCollector {
 }
 
 impl ServerCollector {
+    fn messages(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let messages = self.broker.message_counters();
+        counter(encoder, "messages_added", "Messages added to queues and topics", messages.added())?;
+        let help = "Deliveries that the consumer's protocol could not carry";
+        counter(encoder, "messages_undeliverable", help, messages.undeliverable())?;
+        let help = "Messages removed from queues and topics";
+        let mut family = encoder.encode_descriptor("messages_removed", help, None, MetricType::Counter)?;
+        for (reason, count) in messages.removed() {
+            ConstCounter::new(count).encode(family.encode_family(&[("reason", reason)])?)?;
+        }
+        Ok(())
+    }
+
     fn storage(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let usage = self.store.usage(ShardId(0));
         gauge(encoder, "storage_disk_bytes", "Bytes on disk, preallocated ones included", usage.disk_bytes)?;

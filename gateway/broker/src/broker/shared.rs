@@ -18,6 +18,7 @@ use crate::ids::{ConnectionId, WatchId};
 use crate::limits::{Limits, OWN_PASS_BYTES_MAX, OWN_PASS_REQUESTS_MAX};
 use crate::metrics::Metrics;
 use crate::name::Name;
+use crate::removal::MessageCounters;
 use crate::routing::Topology;
 
 /// Bytes that one permit of the admission budget stands for.
@@ -31,6 +32,7 @@ pub(crate) struct Shared {
     pub(crate) generation: Generation,
     pub(crate) topology: ArcSwap<Topology>,
     pub(crate) metrics: Metrics,
+    pub(crate) messages: MessageCounters,
     pub(crate) stopping: AtomicBool,
     /// Bodies of this size and more are stored apart from the log.
     pub(crate) body_bytes_min: AtomicUsize,
@@ -77,6 +79,7 @@ impl Shared {
             generation,
             topology: ArcSwap::new(topology),
             metrics,
+            messages: MessageCounters::default(),
             stopping: AtomicBool::new(false),
             body_bytes_min: AtomicUsize::new(usize::MAX),
             gate: Gate::default(),
@@ -199,6 +202,14 @@ impl Shared {
     /// Reads kept events for subscriptions.
     pub(crate) fn replay(&self) -> Arc<dyn Replay> {
         Arc::new(ByInbox(Weak::clone(&self.this)))
+    }
+}
+
+impl super::Broker {
+    /// Counts of the messages added and removed since startup.
+    #[must_use]
+    pub fn message_counters(&self) -> &MessageCounters {
+        &self.shared.messages
     }
 }
 

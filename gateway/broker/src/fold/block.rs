@@ -10,8 +10,8 @@ use crate::hold::Hold;
 use crate::ids::{QueueId, Seq};
 use crate::message::Envelope;
 use crate::metrics::Metrics;
-use crate::record::{Body, Record, SeqSet, Settled};
-use crate::state::{At, NO_BLOCK, OPEN_BLOCK, Placed, Times, VOLATILE_BIT, is_group};
+use crate::record::{Body, Record, SeqSet};
+use crate::state::{At, NO_BLOCK, OPEN_BLOCK, Placed, Times, VOLATILE_BIT};
 
 /// How long nothing is appended before the shard counts as idle.
 const IDLE_MS: u64 = 1000;
@@ -109,10 +109,11 @@ impl Core {
         body: Option<Body>,
         len: u32,
     ) -> (Seq, Lsn, Option<Body>) {
-        let logged = queue.0 & VOLATILE_BIT == 0 && envelope.persistent;
         let Some(state) = self.state(queue).queue(queue) else { return (Seq(0), Lsn(0), body) };
         let seq = Seq(state.slots.next());
         let properties = &state.spec.properties;
+        let logged = queue.0 & VOLATILE_BIT == 0 && (envelope.persistent || properties.is_quorum());
+        self.shared.messages.count_added(1);
         let now_ms = self.now.wall_ms;
         if let Some(ttl_ms) = properties.message_ttl_ms {
             let end = now_ms.max(envelope.deliver_at_ms).saturating_add(ttl_ms).max(1);
@@ -166,26 +167,6 @@ impl Core {
         (seq, lsn, written.map(in_open_block).or(body))
     }
 
-    /// Removes messages for good: logged for those that the log knows.
-    pub(super) fn remove(&mut self, queue: QueueId, seqs: &SeqSet) {
-        if is_group(queue) {
-            return self.settle_group(queue, seqs, Settled::Acked);
-        }
-        let (logged, unlogged) = self.split(queue, seqs);
-        for seq in seqs.iter() {
-            self.uncache(queue, seq);
-            if let Some(live) = self.live.get_mut(&queue).filter(|l| !l.undeliverable.is_empty()) {
-                live.undeliverable.remove(&seq.0);
-            }
-        }
-        if !logged.is_empty() {
-            self.log(Record::Ack { queue, seqs: logged }, None, false);
-        }
-        if !unlogged.is_empty() {
-            self.apply_unlogged(queue, Record::Ack { queue, seqs: unlogged });
-        }
-    }
-
     /// Counts a failed delivery.
     pub(super) fn count_return(&mut self, queue: QueueId, seqs: &SeqSet) {
         let (logged, unlogged) = self.split(queue, seqs);
@@ -198,7 +179,7 @@ impl Core {
     }
 
     /// Those that the log knows, and the others.
-    fn split(&self, queue: QueueId, seqs: &SeqSet) -> (SeqSet, SeqSet) {
+    pub(super) fn split(&self, queue: QueueId, seqs: &SeqSet) -> (SeqSet, SeqSet) {
         let (mut logged, mut unlogged) = (SeqSet::default(), SeqSet::default());
         let state = self.state(queue).queue(queue);
         for seq in seqs.iter() {

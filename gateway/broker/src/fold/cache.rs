@@ -206,7 +206,7 @@ impl Core {
                     live.held -= 1;
                 }
             }
-            self.remove(queue, &SeqSet::one(seq));
+            self.remove(queue, &SeqSet::one(seq), crate::removal::RemovalReason::Repaired);
         }
         self.jobs.rewritten.retain(|(of, _)| *of != queue);
         self.bury_dying(queue);

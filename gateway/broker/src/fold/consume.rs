@@ -14,6 +14,7 @@ use crate::ids::{ConnectionId, ConsumerId, PoolId, QueueId};
 use crate::limits::SLICE_MESSAGES_MAX;
 use crate::name::Name;
 use crate::record::SeqSet;
+use crate::removal::RemovalReason;
 use crate::request::{CancelReason, Consume, Credit, Effect, Fetch, JobReply, Query, Reply, Request};
 
 /// Lease of a pull without connection that names none.
@@ -150,6 +151,7 @@ impl Core {
                 queue,
                 prefetch: consume.prefetch,
                 pool: consume.pool,
+                last_served: 0,
                 terms: Terms {
                     auto_ack: consume.auto_ack,
                     lease_ms: consume.lease_ms,
@@ -227,17 +229,23 @@ impl Core {
         self.mark_dirty(queue);
     }
 
-    /// Lets every consumer of a pool stand in line again.
+    /// Offers a pool's credit to its blocked consumers, least recently served first.
     pub(super) fn wake_pool(&mut self, id: ConnectionId, pool: PoolId) {
         let Some(connection) = self.connections.get(&id) else { return };
-        let members: Vec<ConsumerId> = connection
-            .consumers
-            .iter()
-            .filter(|(_, c)| c.pool == Some(pool) && !c.in_line)
-            .map(|(id, _)| *id)
-            .collect();
-        for consumer in members {
-            self.wake_consumer(id, consumer);
+        let members = || connection.consumers.iter().filter(|(_, c)| c.pool == Some(pool) && c.active);
+        if members().all(|(_, c)| c.in_line) {
+            return;
+        }
+        let mut members: Vec<_> = members().map(|(id, c)| (c.last_served, *id, c.queue)).collect();
+        members.sort_unstable();
+        for (_, consumer, _) in &members {
+            self.wake_consumer(id, *consumer);
+        }
+        if members.len() > 1 {
+            // Otherwise a queue that a publish marked earlier in the pass would take the credit every time.
+            let turns: super::live::IdMap<_, _> =
+                members.iter().enumerate().rev().map(|(turn, member)| (member.2, turn)).collect();
+            self.dirty.sort_by_key(|queue| turns.get(queue));
         }
     }
 
@@ -276,6 +284,7 @@ impl Core {
             live.exclusive = None;
         }
         let next = live.single.as_mut().and_then(|single| single.leave((id, consumer)));
+        self.forget_recipient(queue, (id, Some(consumer)));
         self.consumer_cancelled(id, consumer, queue);
         // one whose pull waits still takes part
         let holder = self.connections.get(&id).and_then(|c| c.consumers.get(&consumer));
@@ -284,7 +293,7 @@ impl Core {
         }
         let auto_delete = self.state(queue).queue(queue).is_some_and(|q| q.spec.auto_delete);
         if auto_delete && self.live.get(&queue).is_some_and(|l| l.consumers == 0) {
-            return self.drop_queue(queue);
+            return self.drop_queue(queue, RemovalReason::QueueAutoDeleted);
         }
         if let Some((id, consumer)) = next {
             self.wake_consumer(id, consumer);
@@ -352,6 +361,7 @@ impl Core {
             queue,
             prefetch: None,
             pool: None,
+            last_served: 0,
             terms: terms_of(fetch),
             priority: 0,
             active: false,
@@ -461,8 +471,9 @@ impl Core {
             self.give_back(queue, held);
         }
         for queue in exclusive {
-            self.drop_queue(queue);
+            self.drop_queue(queue, RemovalReason::QueueAutoDeleted);
         }
+        self.forget_pull_recipient(id);
         self.connection_closed(id);
         self.timers.forget_connection(id);
         self.unwatch_jobs(id);

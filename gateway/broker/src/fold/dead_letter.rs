@@ -1,18 +1,22 @@
-//! Dead letters: why a message leaves its queue against its will, its history, and where it goes then.
+//! Dead-lettering: routes rejected, expired and overflowing messages to their queue's dead-letter exchange.
 
 use std::cell::Cell;
 
 use framegate_frame::Frame;
 use framegate_storage::{BodyRef, Pos};
+use smallvec::SmallVec;
 
 use super::Core;
+use super::dead_letter_retry::Accepted;
+use super::death_history::{is_cycle, is_death_header, record_death, visit_death_headers};
 use crate::definition::Overflow;
 use crate::ids::{QueueId, Seq};
-use crate::limits::{DEATHS_MAX, LETTERS_MAX};
-use crate::message::{Death, DeathReason, Envelope};
+use crate::limits::LETTERS_MAX;
+use crate::message::{DeathReason, Envelope};
 use crate::metrics::Metrics;
 use crate::name::Name;
 use crate::record::{Body, SeqSet};
+use crate::removal::RemovalReason;
 use crate::routing::{Parts, Targets};
 use crate::state::{OPEN_BLOCK, VOLATILE_BIT, is_group};
 
@@ -38,23 +42,33 @@ impl Core {
         }
         let Some(state) = self.state(queue).queue(queue) else { return };
         if state.spec.properties.dead_letter_exchange.is_none() {
-            return self.remove(queue, seqs);
+            let reason = match reason {
+                DeathReason::Rejected => RemovalReason::Rejected,
+                DeathReason::Expired => RemovalReason::Expired,
+                DeathReason::MaxLen => RemovalReason::MaxLength,
+                DeathReason::DeliveryLimit => RemovalReason::DeliveryLimit,
+                DeathReason::Undeliverable => return self.keep_undeliverable(queue, seqs),
+            };
+            return self.remove(queue, seqs, reason);
         }
-        let mut gone = SeqSet::default();
+        let is_undeliverable = reason == DeathReason::Undeliverable;
+        let at_least_once = state.spec.properties.dead_letters_at_least_once() && !is_undeliverable;
+        let mut gone = Vec::new();
         for seq in seqs.iter() {
-            let sent = self.letter(queue, seq, reason).map(|letter| self.send_letter(letter));
-            match sent {
-                Some(Err(NeedsFrame)) => {
-                    self.hold_dying(queue, seq, reason);
-                    continue;
-                }
-                Some(Ok(())) => Metrics::add(&self.shared.metrics.dead_lettered, 1),
-                None => {}
+            let Some(letter) = self.letter(queue, seq, reason) else { continue };
+            let earlier = || self.live.get(&queue)?.dead_letter_retries.as_ref()?.accepted(seq);
+            let mut accepted = at_least_once.then(|| earlier().unwrap_or_default());
+            match (self.send_letter(letter, accepted.as_mut()), accepted) {
+                (Err(NeedsFrame), _) => self.hold_dying(queue, seq, reason),
+                (Ok(RemovalReason::DeadLettered), _) => gone.push((RemovalReason::DeadLettered, seq)),
+                (Ok(_), Some(accepted)) => self.defer_dead_letter(queue, seq, reason, accepted),
+                (Ok(_), None) if is_undeliverable => self.keep_undeliverable(queue, &SeqSet::one(seq)),
+                (Ok(failure), None) => gone.push((failure, seq)),
             }
-            gone.push(seq);
         }
-        if !gone.is_empty() {
-            self.remove(queue, &gone);
+        Metrics::add(&self.shared.metrics.dead_lettered, gone.len() as u64);
+        for run in gone.chunk_by(|a, b| a.0 == b.0) {
+            self.remove(queue, &SeqSet::from_unsorted(run.iter().map(|(_, seq)| *seq).collect()), run[0].0);
         }
     }
 
@@ -88,7 +102,7 @@ impl Core {
         let state = self.state(queue).queue(queue)?;
         let properties = &state.spec.properties;
         let exchange = properties.dead_letter_exchange.clone()?;
-        bury(&mut envelope, &state.spec.name, reason, self.now.wall_ms);
+        record_death(&mut envelope, &state.spec.name, reason, self.now.wall_ms);
         envelope.exchange = exchange;
         if let Some(key) = &properties.dead_letter_key {
             envelope.keys = smallvec::smallvec![key.clone()];
@@ -109,20 +123,32 @@ impl Core {
     pub(super) fn next_letter(&mut self) -> bool {
         let Some(letter) = self.letters.pop_front() else { return false };
         // one that needs its frame has it
-        let _ = self.send_letter(letter);
+        let _ = self.send_letter(letter, None);
         Metrics::add(&self.shared.metrics.dead_lettered, 1);
         true
     }
 
-    /// Routes a dead letter and gives it to whatever it reaches.
-    fn send_letter(&mut self, letter: Letter) -> Result<(), NeedsFrame> {
+    /// Routes a dead letter and returns `DeadLettered`, or why that failed.
+    ///
+    /// Without `accepted`, one target is enough. With it, every target must take the message, and those that
+    /// do are recorded there.
+    fn send_letter(
+        &mut self,
+        letter: Letter,
+        accepted: Option<&mut Accepted>,
+    ) -> Result<RemovalReason, NeedsFrame> {
         let Letter { vhost, envelope, frame, body, len } = letter;
         let mut targets = Targets::default();
         let (headers, asked) = (self.shared.headers.clone(), Cell::new(false));
         let read = |visit: &mut dyn FnMut(&str, crate::definition::HeaderValue<'_>)| {
             asked.set(true);
             if let Some(frame) = &frame {
-                headers.read(frame, visit);
+                headers.read(frame, &mut |name, value| {
+                    if !is_death_header(name) {
+                        visit(name, value);
+                    }
+                });
+                visit_death_headers(&envelope.deaths, visit);
             }
         };
         let property = |property| {
@@ -131,16 +157,56 @@ impl Core {
         };
         let parts = Parts { keys: &envelope.keys, headers: &read, property: &property, delayed: false };
         if self.editor.current().route_parts(&vhost, &envelope.exchange, &parts, &mut targets).is_err() {
-            return Ok(());
+            return Ok(RemovalReason::NoRoute);
         }
+        let routed = targets.queues.len();
         targets.queues.retain(|queue| {
             let name = self.state(*queue).queue(*queue).map(|q| &q.spec.name);
-            name.is_some_and(|name| !goes_round(name, &envelope.deaths))
+            name.is_some_and(|name| !is_cycle(name, &envelope.deaths))
         });
-        if let Some(frame) = frame {
-            self.place(&vhost, envelope, &frame, body, &targets);
-            return Ok(());
+        if frame.is_none() && (asked.get() || self.needs_frame(&targets, &envelope, body)) {
+            return Err(NeedsFrame);
         }
+        // Live subscribers store nothing, so they do not satisfy at-least-once.
+        let has_other = !targets.topics.is_empty() || (accepted.is_none() && !targets.watches.is_empty());
+        if targets.queues.is_empty() && !has_other {
+            Metrics::add(&self.shared.metrics.unroutable, u64::from(accepted.is_none()));
+            return Ok(if routed > 0 { RemovalReason::DeadLetterCycle } else { RemovalReason::NoRoute });
+        }
+        if let Some(accepted) = &accepted {
+            targets.queues.retain(|queue| !accepted.queues.contains(queue));
+            if accepted.topics {
+                targets.topics.clear();
+                targets.watches.clear();
+            }
+        }
+        let refused = match frame {
+            Some(frame) => self.place(&vhost, envelope, &frame, body, &targets).refused,
+            None => self.place_unread(&envelope, body, len, &targets),
+        };
+        let is_done = match accepted {
+            Some(accepted) => {
+                // A queue that dead-letters what it refuses would do so again on every retry.
+                let must_retry =
+                    |queue: &QueueId| refused.contains(queue) && !self.dead_letters_overflow(*queue);
+                accepted.queues.extend(targets.queues.iter().filter(|queue| !must_retry(queue)));
+                accepted.topics |= has_other || !targets.watches.is_empty();
+                !refused.iter().any(must_retry)
+            }
+            None => has_other || refused.len() < targets.queues.len(),
+        };
+        Ok(if is_done { RemovalReason::DeadLettered } else { RemovalReason::TargetFull })
+    }
+
+    fn dead_letters_overflow(&self, queue: QueueId) -> bool {
+        let properties = self.state(queue).queue(queue).map(|q| &q.spec.properties);
+        properties.is_some_and(|p| {
+            p.overflow == Overflow::RejectPublishDeadLetter && p.dead_letter_exchange.is_some()
+        })
+    }
+
+    /// Whether the targets need the frame in memory rather than a reference to the stored body.
+    fn needs_frame(&self, targets: &Targets, envelope: &Envelope, body: Option<Body>) -> bool {
         let weighed = |queue: &QueueId| {
             let properties = self.state(*queue).queue(*queue).map(|q| &q.spec.properties);
             properties.is_some_and(|p| {
@@ -151,24 +217,29 @@ impl Core {
         // what the log does not know refers to no open block
         let moving = matches!(body, Some(Body::At(at)) if at.block.0 == OPEN_BLOCK);
         let unlogged = |queue: &QueueId| queue.0 & VOLATILE_BIT != 0 || !envelope.persistent;
-        if asked.get()
-            || (moving && targets.queues.iter().any(unlogged))
+        (moving && targets.queues.iter().any(unlogged))
             || !targets.topics.is_empty()
             || !targets.watches.is_empty()
             || targets.queues.iter().any(weighed)
-        {
-            return Err(NeedsFrame);
-        }
-        // queues read it where it stands
-        let mut body = body;
-        for queue in targets.queues {
+    }
+
+    /// Enqueues a reference to a stored body, and returns the queues that refused it.
+    fn place_unread(
+        &mut self,
+        envelope: &Envelope,
+        mut body: Option<Body>,
+        len: u32,
+        targets: &Targets,
+    ) -> SmallVec<[QueueId; 2]> {
+        let mut refused = SmallVec::new();
+        for queue in targets.queues.iter().copied() {
             if self.refuses_unread(queue) {
-                continue;
+                refused.push(queue);
+            } else {
+                (_, _, body) = self.enqueue(queue, envelope.clone(), None, body, len);
             }
-            let (_, _, stands) = self.enqueue(queue, envelope.clone(), None, body, len);
-            body = stands;
         }
-        Ok(())
+        refused
     }
 
     /// A message that dies as soon as its frame has been read. Until then it is neither ready nor gone.
@@ -195,87 +266,5 @@ impl Core {
         for (seq, reason) in read {
             self.dead_letter(queue, &SeqSet::one(seq), reason);
         }
-    }
-}
-
-/// A message that would come back to a queue in which it died, and that nobody rejected since, would go round and round
-/// without anybody touching it. `deaths` are the newest first. One with as many deaths as are kept, none of them a
-/// rejection, does so as far as anybody can tell.
-fn goes_round(queue: &Name, deaths: &[Death]) -> bool {
-    let rejected = |d: &Death| d.reason == DeathReason::Rejected;
-    match deaths.iter().position(|d| d.queue == *queue) {
-        Some(last) => !deaths[..=last].iter().any(rejected),
-        None => deaths.len() >= DEATHS_MAX && !deaths.iter().any(rejected),
-    }
-}
-
-/// Writes a death into the history: the newest first, one entry for each queue and reason.
-pub(super) fn bury(envelope: &mut Envelope, queue: &Name, reason: DeathReason, now_ms: u64) {
-    let known = envelope.deaths.iter().position(|d| d.queue == *queue && d.reason == reason);
-    let mut death = match known {
-        Some(at) => envelope.deaths.remove(at),
-        None => Death {
-            queue: queue.clone(),
-            reason,
-            exchange: envelope.exchange.clone(),
-            keys: envelope.keys.clone(),
-            count: 0,
-            time_ms: now_ms,
-            ttl_ms: envelope.ttl_ms,
-        },
-    };
-    death.count += 1;
-    envelope.deaths.insert(0, death);
-    envelope.deaths.truncate(DEATHS_MAX);
-    envelope.expires_at_ms = 0;
-    envelope.ttl_ms = None;
-    envelope.deliver_at_ms = 0;
-    envelope.attempts = 0;
-    // it is no publish: it must not be remembered as one
-    envelope.dedup = None;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn deaths(of: &[(&'static str, DeathReason)]) -> Vec<Death> {
-        let mut envelope = Envelope::default();
-        for (queue, reason) in of {
-            bury(&mut envelope, &Name::from_static(queue), *reason, 1);
-        }
-        envelope.deaths
-    }
-
-    #[test]
-    fn only_a_rejection_since_it_died_there_lets_a_message_come_back() {
-        use DeathReason::{DeliveryLimit, Expired, MaxLen, Rejected, Undeliverable};
-        let a = Name::from_static("a");
-        for reason in [Expired, MaxLen, DeliveryLimit, Undeliverable] {
-            assert!(goes_round(&a, &deaths(&[("a", reason)])), "{reason:?}");
-            assert!(goes_round(&a, &deaths(&[("a", Expired), ("b", reason)])));
-            assert!(goes_round(&a, &deaths(&[("b", Rejected), ("a", reason)])), "rejected before, not since");
-            assert!(!goes_round(&a, &deaths(&[("a", reason), ("b", Rejected)])));
-            assert!(!goes_round(&a, &deaths(&[("b", reason)])), "it never died there");
-        }
-        assert!(!goes_round(&a, &deaths(&[("a", Rejected)])));
-    }
-
-    #[test]
-    fn a_history_that_is_full_of_automatic_deaths_ends_the_journey() {
-        let names: Vec<&'static str> = ["q0", "q1", "q2", "q3", "q4", "q5", "q6", "q7", "q8", "q9"].to_vec();
-        let mut all: Vec<_> = names.iter().map(|n| (*n, DeathReason::Expired)).collect();
-        all.extend(names.iter().map(|n| (*n, DeathReason::MaxLen)));
-        let history = deaths(&all);
-        assert_eq!(history.len(), DEATHS_MAX);
-        assert!(goes_round(&Name::from_static("new"), &history));
-    }
-
-    #[test]
-    fn dying_again_of_the_same_counts_up_and_moves_to_the_front() {
-        use DeathReason::{Expired, Rejected};
-        let history = deaths(&[("a", Expired), ("b", Rejected), ("a", Expired)]);
-        let seen: Vec<_> = history.iter().map(|d| (d.queue.to_string(), d.reason, d.count)).collect();
-        assert_eq!(seen, [("a".to_owned(), Expired, 2), ("b".to_owned(), Rejected, 1)]);
     }
 }

@@ -10,6 +10,7 @@ use crate::ids::{ConnectionId, QueueId, TopicId};
 use crate::name::Name;
 use crate::properties::compare_specs;
 use crate::record::Record;
+use crate::removal::RemovalReason;
 use crate::request::{Define, Reply};
 use crate::routing::{Removed, is_predeclared};
 use crate::state::{GROUP_BIT, VOLATILE_BIT};
@@ -36,7 +37,7 @@ impl Core {
             Define::Purge(name) => {
                 let queue = self.usable(connection, vhost, &name);
                 queue.map(|q| {
-                    let messages = self.purge(q);
+                    let messages = self.purge(q) + self.purge_dead_letter_retries(q);
                     self.queue_purged(vhost, &name, messages);
                     Reply::Removed { messages }
                 })
@@ -140,6 +141,7 @@ impl Core {
         } else if let Some(queue) = self.editor.current().queue(vhost, &spec.name) {
             self.usable(connection, vhost, &spec.name)?;
             self.check_equal(queue, &spec)?;
+            self.adopt_dead_letter_strategy(queue, spec);
             self.touch(queue);
             return Ok(self.queue_reply(queue));
         } else if spec.name.starts_with(RESERVED) {
@@ -160,6 +162,18 @@ impl Core {
             current: differs.current,
             given: differs.given,
         })
+    }
+
+    /// Enables at-least-once dead-lettering on redeclaration, for queues that were stored without it.
+    fn adopt_dead_letter_strategy(&mut self, id: QueueId, given: QueueSpec) {
+        let Some(current) = self.state(id).queue(id).filter(|_| id.0 & VOLATILE_BIT == 0) else { return };
+        if given.properties.dead_letters_at_least_once()
+            && !current.spec.properties.dead_letters_at_least_once()
+        {
+            let mut spec = Box::new(current.spec.clone());
+            spec.properties.arguments = given.properties.arguments;
+            self.log(Record::UpdateQueue { id, spec }, None, true);
+        }
     }
 
     /// A passive declaration is a use too.
@@ -244,26 +258,21 @@ impl Core {
         if if_empty && messages > 0 {
             return Err(BrokerError::NotEmpty { name: name.clone(), messages });
         }
-        self.drop_queue(queue);
+        self.drop_queue(queue, RemovalReason::QueueDeleted);
         Ok(Reply::Removed { messages })
     }
 
     /// A queue goes with its messages, bindings and consumers.
-    pub(super) fn drop_queue(&mut self, queue: QueueId) {
+    pub(super) fn drop_queue(&mut self, queue: QueueId, reason: RemovalReason) {
         let Some(state) = self.state(queue).queue(queue) else { return };
         let (vhost, name, messages) = (state.vhost.clone(), state.spec.name.clone(), state.count);
-        self.forget_kept_jobs(queue);
+        self.forget_kept_jobs(queue, reason);
         self.end_takers(queue);
         let owner = self.forget_live(queue).and_then(|l| l.owner);
         if let Some(connection) = owner.and_then(|o| self.connections.get_mut(&o)) {
             connection.exclusive.retain(|q| *q != queue);
         }
-        let record = Record::DeleteQueue { id: queue };
-        if queue.0 & VOLATILE_BIT != 0 {
-            self.apply_unlogged(queue, record);
-        } else {
-            self.log(record, None, true);
-        }
+        self.apply_removal(Record::DeleteQueue { id: queue }, true, reason);
         let removed = self.editor.remove_queue(&vhost, &name);
         self.bindings_deleted(&vhost, &removed.bindings);
         self.queue_deleted(&vhost, &name, messages);
@@ -368,12 +377,16 @@ impl Core {
     fn declare_topic(&mut self, vhost: &Name, spec: TopicSpec) -> Result<Reply, BrokerError> {
         let name = spec.name.clone();
         if let Some(current) = self.topic_named(vhost, &name) {
-            let text = |v: Option<u64>| v.map_or("default".to_owned(), |v| v.to_string());
+            let text = |limit: Option<u64>| match limit {
+                None => "default".to_owned(),
+                Some(TopicSpec::UNLIMITED) => "none".to_owned(),
+                Some(limit) => limit.to_string(),
+            };
             for (argument, now, given) in [
                 ("age_ms_max", current.spec.age_ms_max, spec.age_ms_max),
                 ("bytes_max", current.spec.bytes_max, spec.bytes_max),
             ] {
-                if now != given && given.is_some() {
+                if now != given && given.is_some_and(|limit| limit != TopicSpec::UNLIMITED) {
                     let (argument, current, given) = (argument.to_owned(), text(now), text(given));
                     return Err(BrokerError::Inequivalent {
                         kind: Kind::Topic,
@@ -384,8 +397,17 @@ impl Core {
                     });
                 }
             }
+            if !current.declared {
+                let spec = TopicSpec {
+                    age_ms_max: current.spec.age_ms_max.or(spec.age_ms_max),
+                    bytes_max: current.spec.bytes_max.or(spec.bytes_max),
+                    ..spec
+                };
+                self.log(Record::DeclareTopic { id: current.id, spec }, None, true);
+            }
         } else {
-            self.make_topic(vhost, spec)?;
+            let id = self.make_topic(vhost, spec.clone())?;
+            self.log(Record::DeclareTopic { id, spec }, None, true);
         }
         let topic = self.topic_named(vhost, &name).ok_or_else(|| Self::missing(Kind::Topic, &name, vhost))?;
         Ok(Reply::Topic(self.topic_info(topic)))
@@ -419,7 +441,7 @@ impl Core {
         let Some(topic) = self.durable.topic(id) else { return };
         let (vhost, name) = (topic.vhost.clone(), topic.spec.name.clone());
         self.forget_groups_of(id);
-        self.log(Record::DeleteTopic { id }, None, true);
+        self.apply_removal(Record::DeleteTopic { id }, true, RemovalReason::TopicDeleted);
         let removed = self.editor.remove_topic(&vhost, &name);
         self.topic_idle_since.remove(&id);
         self.bindings_deleted(&vhost, &removed.bindings);

@@ -19,6 +19,7 @@ use crate::limits::SLICE_MESSAGES_MAX;
 use crate::message::Envelope;
 use crate::name::Name;
 use crate::record::{Body, Record, SeqSet};
+use crate::removal::RemovalReason;
 use crate::routing::{Parts, Targets};
 use crate::state::{OPEN_BLOCK, QueueState, Times};
 
@@ -155,10 +156,12 @@ impl Core {
         let parts = Parts { keys: &envelope.keys, headers: &read, property: &property, delayed: false };
         let routed =
             self.editor.current().route_parts(&vhost, &envelope.exchange, &parts, &mut targets).is_ok();
-        if routed {
-            self.place(&vhost, envelope, frame, body, &targets);
-        }
-        self.remove(park, &SeqSet::one(seq));
+        let failure = match routed {
+            true => self.place(&vhost, envelope, frame, body, &targets).failure(&targets),
+            false => Some(RemovalReason::NoRoute),
+        };
+        let reason = failure.unwrap_or(RemovalReason::Moved);
+        self.remove(park, &SeqSet::one(seq), reason);
     }
 
     /// Has the bodies of what is due read; they come back through the inbox. False when the first one cannot be read.

@@ -10,6 +10,7 @@ use crate::limits::SLICE_MESSAGES_MAX;
 use crate::message::{DeathReason, Delivery, Origin, Position};
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
+use crate::removal::RemovalReason;
 use crate::request::{Effect, Reply};
 use crate::state::{Times, VOLATILE_BIT, Weight, is_group};
 
@@ -119,6 +120,11 @@ impl Core {
     fn watch_head(&mut self, queue: QueueId) {
         let Some(seq) = self.next_fresh(queue) else { return };
         let expires = self.state(queue).queue(queue).map_or(0, |q| q.times(Seq(seq)).expires_at_ms);
+        self.watch_expiry(queue, expires);
+    }
+
+    /// Dispatches the queue again at the wall-clock time `expires`, unless that is 0.
+    pub(super) fn watch_expiry(&mut self, queue: QueueId, expires: u64) {
         let Some(live) = self.live.get_mut(&queue).filter(|_| expires != 0) else { return };
         let due_ms = self.now.mono_ms.saturating_add(expires.saturating_sub(self.now.wall_ms));
         if live.expire_timer_ms == 0 || due_ms < live.expire_timer_ms {
@@ -157,6 +163,8 @@ impl Core {
         if is_group(queue) {
             return self.dispatch_group(queue);
         }
+        self.expire_skipped(queue);
+        self.retry_dead_letters(queue);
         self.deliver_ready(queue);
         if let Some(live) = self.live.get_mut(&queue) {
             live.fresh_from = u64::MAX;
@@ -173,8 +181,9 @@ impl Core {
         if self.durable.jobs.is_paused(queue) {
             return;
         }
-        if self.live.get(&queue).is_some_and(|live| live.ready.turns().is_some()) {
-            return self.deliver_in_turns(queue);
+        if self.live.get(&queue).is_some_and(|live| live.ready.turns().is_some() || live.ready.has_hidden()) {
+            self.deliver_in_turns(queue);
+            return self.conceal_skipped(queue);
         }
         for _ in 0..SLICE_MESSAGES_MAX {
             let Some(seq) = self.next_fresh(queue) else { return };
@@ -283,7 +292,7 @@ impl Core {
         // who takes it is known before it leaves the ready ones
         let connection = self.connections.get_mut(&id)?;
         let holder = connection.consumers.get_mut(&consumer)?;
-        let terms = terms.unwrap_or(holder.terms);
+        let mut terms = terms.unwrap_or(holder.terms);
         let state = if queue.0 & VOLATILE_BIT != 0 { &self.volatile } else { &self.durable };
         let state = state.queue(queue)?;
         let envelope = state.envelope(seq)?;
@@ -291,6 +300,10 @@ impl Core {
             Origin { vhost: state.vhost.clone(), name: state.spec.name.clone(), id: queue.0, seq: seq.0 };
         let live = self.live.get_mut(&queue)?;
         let frame = live.frames.get(&seq.0)?.clone();
+        if terms.auto_ack && connection.safe_size.is_some_and(|safe| !safe.covers(&envelope, &frame)) {
+            // The session acknowledges the message once it has encoded it.
+            terms = Terms { auto_ack: false, lease_ms: None, tokens: true };
+        }
         live.ready.take(seq.0, state.weight(seq));
         // one that came delayed stands below the cursor and is given for the first time all the same
         if queue.0 & VOLATILE_BIT == 0 {
@@ -316,7 +329,7 @@ impl Core {
             }
             holder.held.insert(seq.0, Held { deadline_ms, token });
             if let Some(pool) = holder.pool.and_then(|p| connection.pools.get_mut(&p)) {
-                pool.used += 1;
+                pool.charge(holder);
             }
             live.held += 1;
             live.leased += 1;
@@ -345,7 +358,7 @@ impl Core {
         if terms.auto_ack {
             Metrics::add(&self.shared.metrics.acked, 1);
             let seqs = self.complete_jobs(queue, SeqSet::one(seq));
-            self.remove(queue, &seqs);
+            self.remove(queue, &seqs, RemovalReason::Acked);
         }
         Some(delivery)
     }

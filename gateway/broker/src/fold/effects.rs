@@ -160,6 +160,8 @@ impl Core {
             gated: Default::default(),
             publishes: false,
             closing: None,
+            safe_size: None,
+            has_skipped: false,
             exclusive: Vec::new(),
         };
         self.connections.insert(opened.id, connection);
@@ -202,6 +204,8 @@ pub(super) fn detached(vhost: crate::name::Name) -> ConnectionLive {
         gated: Default::default(),
         publishes: false,
         closing: None,
+        safe_size: None,
+        has_skipped: false,
         exclusive: Vec::new(),
     }
 }

@@ -172,6 +172,12 @@ impl Core {
                     live.closing = Some(error);
                 }
             }
+            Happening::SafeDeliverySize { data_bytes, attribute_bytes } => {
+                if let Some(live) = self.connections.get_mut(&id).filter(|_| id != DETACHED) {
+                    live.safe_size = Some(super::undeliverable::SafeSize { data_bytes, attribute_bytes });
+                }
+            }
+            Happening::EventSkipped { topic } => self.report_undeliverable(id, &topic, 1),
             Happening::Closing(reason) => {
                 if let Some(live) = self.connections.get_mut(&id) {
                     live.closing.get_or_insert(reason);

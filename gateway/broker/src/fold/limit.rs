@@ -33,6 +33,9 @@ impl Core {
             return false;
         };
         let properties = &state.spec.properties;
+        // Dead letters awaiting a retry count too, so that a stuck target slows the publishers down.
+        let retries = live.dead_letter_retries.as_ref().filter(|_| properties.overflow != Overflow::DropHead);
+        let (more, bytes) = retries.map_or((more, bytes), |r| (more + r.count(), bytes + r.bytes()));
         properties.length_max.is_some_and(|max| self.ready_count(queue) + more > max)
             || properties.bytes_max.is_some_and(|max| live.ready.bytes() + bytes > max)
     }
@@ -141,12 +144,16 @@ impl Core {
         while heads.len() < SLICE_MESSAGES_MAX
             && (ready.saturating_sub(heads.len() as u64) > length_max || live.ready.bytes() > bytes_max)
         {
+            if let Some(skipped) = &mut live.skipped {
+                skipped.reveal(&mut live.ready, None, 1);
+            }
             let next = live.ready.next(state, u64::MAX);
             let in_turn = || live.ready.turns()?.next(u64::MAX, |_| true);
             let Some(seq) = next.or_else(in_turn) else { break };
             live.ready.take(seq, state.weight(Seq(seq)));
             heads.push(Seq(seq));
         }
+        self.conceal_skipped(queue);
         if heads.is_empty() {
             return;
         }

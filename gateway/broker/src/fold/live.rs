@@ -10,10 +10,13 @@ use framegate_storage::Lsn;
 use tokio::sync::mpsc;
 
 use super::AnswerTo;
+use super::dead_letter_retry::DeadLetterRetries;
 use super::inbox::Window;
 use super::later::Later;
 use super::ready::Ready;
 use super::single::Single;
+use super::skipped::Skipped;
+use super::undeliverable::SafeSize;
 use crate::ids::{ConnectionId, ConsumerId, PoolId, QueueId, RequestId, Token};
 use crate::message::DeathReason;
 use crate::name::Name;
@@ -68,6 +71,10 @@ pub(crate) struct ConnectionLive {
     pub(crate) publishes: bool,
     /// Why it ends, as its protocol said.
     pub(crate) closing: Option<String>,
+    /// Set if the connection's protocol cannot carry every message.
+    pub(crate) safe_size: Option<SafeSize>,
+    /// Some queue may be skipping a message for this connection.
+    pub(crate) has_skipped: bool,
     /// Queues that go with it.
     pub(crate) exclusive: Vec<QueueId>,
 }
@@ -77,6 +84,17 @@ pub(crate) struct ConnectionLive {
 pub(crate) struct PoolLive {
     pub(crate) limit: Option<u32>,
     pub(crate) used: u32,
+    /// Deliveries so far, which orders the consumers by how recently they were served.
+    pub(crate) deliveries: u64,
+}
+
+impl PoolLive {
+    /// Uses one unit of credit for a delivery to `consumer`.
+    pub(crate) fn charge(&mut self, consumer: &mut ConsumerLive) {
+        self.used += 1;
+        self.deliveries += 1;
+        consumer.last_served = self.deliveries;
+    }
 }
 
 /// A consumer, or somebody who holds pulled messages.
@@ -85,6 +103,8 @@ pub(crate) struct ConsumerLive {
     pub(crate) queue: QueueId,
     pub(crate) prefetch: Option<u32>,
     pub(crate) pool: Option<PoolId>,
+    /// The pool's delivery count when this consumer was last served.
+    pub(crate) last_served: u64,
     pub(crate) terms: Terms,
     pub(crate) priority: i32,
     /// Messages are pushed to it.
@@ -180,6 +200,10 @@ pub(crate) struct QueueLive {
     pub(crate) seen_before: u64,
     /// How often no protocol could carry a message.
     pub(crate) undeliverable: IdMap<u64, u32>,
+    /// Messages that some consumers cannot carry.
+    pub(crate) skipped: Option<Box<Skipped>>,
+    /// Dead letters that a target has yet to accept.
+    pub(crate) dead_letter_retries: Option<Box<DeadLetterRetries>>,
     /// Purged, and not yet taken out.
     pub(crate) purging: u64,
     /// They die as soon as their frames have been read.
@@ -232,6 +256,8 @@ impl QueueLive {
             rests: false,
             seen_before: delivered,
             undeliverable: IdMap::default(),
+            skipped: None,
+            dead_letter_retries: None,
             purging: 0,
             dying: BTreeMap::new(),
             overfull: false,

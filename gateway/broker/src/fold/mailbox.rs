@@ -6,6 +6,7 @@ use crate::definition::QueueSpec;
 use crate::error::BrokerError;
 use crate::ids::{ConnectionId, ConsumerId};
 use crate::name::Name;
+use crate::removal::RemovalReason;
 use crate::request::{Consume, Reply};
 
 impl Core {
@@ -23,7 +24,7 @@ impl Core {
         let queue = self.make_queue(id, vhost, spec)?;
         let consume = Consume { auto_ack: true, ..Consume::new(consumer, name) };
         if let Err(error) = self.consume_at(id, vhost, queue, consume) {
-            self.drop_queue(queue);
+            self.drop_queue(queue, RemovalReason::QueueAutoDeleted);
             return Err(error);
         }
         Ok(self.queue_reply(queue))

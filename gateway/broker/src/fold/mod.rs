@@ -10,6 +10,8 @@ mod callers;
 mod chance;
 mod consume;
 mod dead_letter;
+mod dead_letter_retry;
+mod death_history;
 mod define;
 mod delayed;
 mod dispatch;
@@ -38,9 +40,11 @@ mod read_ahead;
 mod reader;
 mod ready;
 mod recovery;
+mod removal;
 pub(crate) mod seat;
 mod settle;
 mod single;
+mod skipped;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -48,6 +52,7 @@ mod thread;
 mod timers;
 mod topics;
 mod turns;
+mod undeliverable;
 mod usage;
 mod volatile_ids;
 mod work;
@@ -142,6 +147,7 @@ pub(crate) struct Core {
     overfull: VecDeque<QueueId>,
     /// Messages refused by full queues, on their way to dead-letter exchanges.
     letters: VecDeque<dead_letter::Letter>,
+    warnings: removal::WarningThrottle,
     /// Full queues that are being looked at.
     looks: u8,
     waiters: IdMap<u64, Waiter>,

@@ -10,6 +10,7 @@ use crate::event::EventKind;
 use crate::ids::{ConnectionId, ConsumerId, QueueId, Seq};
 use crate::message::{Delivery, Envelope, Origin, Position};
 use crate::metrics::Metrics;
+use crate::removal::RemovalReason;
 use crate::request::Effect;
 use crate::state::{Times, VOLATILE_BIT, Weight};
 
@@ -21,7 +22,7 @@ impl Core {
         }
         while let Some((priority, taker)) = self.live.get_mut(&queue).and_then(|live| live.pop_taker()) {
             let able = match taker {
-                Taker::Consumer(id, consumer) if self.settles_at_once(id, consumer) => {
+                Taker::Consumer(id, consumer) if self.settles_at_once(id, consumer, &envelope, frame) => {
                     self.can_take(id, consumer).then_some((id, consumer))
                 }
                 _ => {
@@ -58,13 +59,23 @@ impl Core {
         let is_plain = !state.has_weights() && !state.is_limited() && !live.expiring;
         is_open
             && is_plain
+            && !state.spec.properties.is_quorum()
+            && !live.ready.has_hidden()
             && state.spec.properties.message_ttl_ms.is_none()
             && live.ready.next(state, u64::MAX).is_none()
     }
 
-    fn settles_at_once(&self, id: ConnectionId, consumer: ConsumerId) -> bool {
-        let live = self.connections.get(&id).and_then(|connection| connection.consumers.get(&consumer));
-        live.is_some_and(|live| live.terms.auto_ack)
+    fn settles_at_once(
+        &self,
+        id: ConnectionId,
+        consumer: ConsumerId,
+        envelope: &Envelope,
+        frame: &Frame,
+    ) -> bool {
+        self.connections.get(&id).is_some_and(|connection| {
+            connection.consumers.get(&consumer).is_some_and(|live| live.terms.auto_ack)
+                && connection.safe_size.is_none_or(|safe| safe.covers(envelope, frame))
+        })
     }
 
     fn give(
@@ -100,6 +111,8 @@ impl Core {
         }
         Metrics::add(&self.shared.metrics.delivered, 1);
         Metrics::add(&self.shared.metrics.acked, 1);
+        self.shared.messages.count_added(1);
+        self.shared.messages.count_removed(RemovalReason::Acked, 1);
         self.push_effect(id, Effect::Delivery(delivery));
     }
 }

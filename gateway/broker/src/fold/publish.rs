@@ -16,6 +16,7 @@ use crate::message::Envelope;
 use crate::metrics::Metrics;
 use crate::name::Name;
 use crate::record::{Body, Record};
+use crate::removal::RemovalReason;
 use crate::request::{Answer, Effect, Outcome as SettleOutcome, Publish, Published, Reply, Request};
 use crate::routing::Targets;
 
@@ -25,6 +26,18 @@ pub(super) struct Outcome {
     gate: Lsn,
     /// A queue that did not take it.
     full: Option<Name>,
+    /// Every queue that refused the message.
+    pub(super) refused: SmallVec<[QueueId; 2]>,
+}
+
+impl Outcome {
+    /// Why none of the targets has the message, or `None` if one does.
+    pub(super) fn failure(&self, targets: &Targets) -> Option<RemovalReason> {
+        let accepted =
+            self.published.queues > 0 || self.published.offset.is_some() || !targets.watches.is_empty();
+        let reason = if self.full.is_some() { RemovalReason::TargetFull } else { RemovalReason::NoRoute };
+        (!accepted).then_some(reason)
+    }
 }
 
 impl Core {
@@ -125,7 +138,7 @@ impl Core {
             let cursor = known.offset.map(|_| self.cursor(known.lsn));
             let published =
                 Published { queues: 0, offset: known.offset, cursor, duplicate: true, routed: true };
-            return Ok(Outcome { published, gate: known.lsn, full: None });
+            return Ok(Outcome { published, gate: known.lsn, full: None, refused: SmallVec::new() });
         }
         self.create_targets(connection, vhost, publish, targets)?;
         Metrics::add(&self.shared.metrics.published, 1);
@@ -237,6 +250,7 @@ impl Core {
             let envelope = Envelope { time_ms: self.now.wall_ms, ..envelope.clone() };
             let record = Record::Append { topic, offset, envelope: envelope.clone(), body: stands };
             let (lsn, written) = self.log(record, Some(frame), true);
+            self.shared.messages.count_added(1);
             body = written.or(body);
             gate = gate.max(lsn);
             self.offer_to_groups(topic, offset, lsn, frame);
@@ -260,7 +274,7 @@ impl Core {
         if !published.routed {
             Metrics::add(&self.shared.metrics.unroutable, 1);
         }
-        Outcome { published, gate, full }
+        Outcome { published, gate, full, refused: refusing }
     }
 
     /// As `place`, to one queue and nobody else: the commonest way, on which the envelope is not copied.
@@ -274,10 +288,20 @@ impl Core {
     ) -> Outcome {
         if !self.live.contains_key(&queue) {
             Metrics::add(&self.shared.metrics.unroutable, 1);
-            return Outcome { published: Published::default(), gate: Lsn(0), full: None };
+            return Outcome {
+                published: Published::default(),
+                gate: Lsn(0),
+                full: None,
+                refused: SmallVec::new(),
+            };
         }
         let (gate, _) = self.hand_to(queue, envelope, frame, body, len);
-        Outcome { published: Published { queues: 1, routed: true, ..Published::default() }, gate, full: None }
+        Outcome {
+            published: Published { queues: 1, routed: true, ..Published::default() },
+            gate,
+            full: None,
+            refused: SmallVec::new(),
+        }
     }
 
     /// Gives a message to a waiting consumer of a queue, else to the queue. Its position in the log (0: it has none), and where its

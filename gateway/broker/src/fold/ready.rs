@@ -71,6 +71,8 @@ pub(crate) struct Ready {
     lanes: Option<BTreeMap<Reverse<i32>, Lane>>,
     /// Messages in groups, after all others; only with priorities, and once there are some.
     turns: Option<Box<Turns>>,
+    /// Messages that count as ready but are out of the order, because some consumer cannot carry them.
+    hidden: BTreeMap<u64, Weight>,
     /// What the ready messages count against the byte limit.
     bytes: u64,
 }
@@ -84,6 +86,7 @@ impl Ready {
             delayed: Bits::default(),
             lanes: (priority != PriorityMode::None).then(BTreeMap::new),
             turns: None,
+            hidden: BTreeMap::new(),
             bytes: 0,
         }
     }
@@ -112,7 +115,10 @@ impl Ready {
     pub(crate) fn prioritized_count(&self) -> u64 {
         let above = self.lanes.iter().flat_map(|lanes| lanes.range(..Reverse(0)));
         let in_groups = self.turns.iter().flat_map(|turns| turns.by_priority()).filter(|(rank, _)| *rank > 0);
-        above.map(|(_, lane)| lane.len()).sum::<u64>() + in_groups.map(|(_, count)| count).sum::<u64>()
+        let hidden = self.hidden.values().filter(|weight| weight.rank > 0).count() as u64;
+        hidden
+            + above.map(|(_, lane)| lane.len()).sum::<u64>()
+            + in_groups.map(|(_, count)| count).sum::<u64>()
     }
 
     /// How many there are of each priority, ready or delayed. `ready`: how many are ready, for a queue without priorities.
@@ -123,6 +129,9 @@ impl Ready {
             Some(lanes) => {
                 for (rank, lane) in lanes {
                     counts.insert(rank.0, lane.len());
+                }
+                for weight in self.hidden.values() {
+                    *counts.entry(weight.rank).or_default() += 1;
                 }
             }
         }
@@ -166,6 +175,7 @@ impl Ready {
 
     /// Takes out the message that is next; true when nobody was given it before.
     pub(crate) fn take(&mut self, seq: u64, weight: Weight) -> bool {
+        self.unhide(seq);
         self.bytes = self.bytes.saturating_sub(weight.bytes.into());
         let fresh = seq >= self.cursor;
         if self.lanes.is_some() {
@@ -221,6 +231,29 @@ impl Ready {
         }
     }
 
+    /// Makes a message that was taken out ready again, without offering it to anyone.
+    pub(crate) fn hide(&mut self, seq: u64, weight: Weight) {
+        self.hidden.insert(seq, weight);
+        self.bytes += u64::from(weight.bytes);
+        if let Some(group) = self.group_of(weight) {
+            self.turns_mut().delay(group);
+        }
+    }
+
+    /// Returns a message to its place in the order if it is hidden.
+    pub(crate) fn unhide(&mut self, seq: u64) {
+        let Some(weight) = self.hidden.remove(&seq) else { return };
+        self.bytes -= u64::from(weight.bytes);
+        self.put_back(seq, weight);
+        if let Some(group) = self.group_of(weight) {
+            self.turns_mut().end_delay(group);
+        }
+    }
+
+    pub(crate) fn has_hidden(&self) -> bool {
+        !self.hidden.is_empty()
+    }
+
     /// A message waits for its time.
     pub(crate) fn is_delayed(&self, seq: u64) -> bool {
         self.delayed.contains(seq)
@@ -261,6 +294,7 @@ impl Ready {
 
     /// A message is gone, wherever it stood in the order.
     pub(crate) fn forget(&mut self, seq: u64, weight: Weight) {
+        self.unhide(seq);
         if self.is_ready(seq, weight) {
             self.bytes = self.bytes.saturating_sub(weight.bytes.into());
         }
@@ -284,6 +318,9 @@ impl Ready {
 
     /// A message that is in the queue may be given to the next taker, as far as its own time and others' leases go.
     pub(crate) fn is_ready(&self, seq: u64, weight: Weight) -> bool {
+        if self.hidden.contains_key(&seq) {
+            return true;
+        }
         if let (Some(turns), Some(group)) = (&self.turns, weight.group) {
             return turns.contains(group, weight.rank, seq);
         }
@@ -295,6 +332,9 @@ impl Ready {
 
     /// Nothing below `next` is ready any more; those that wait for their time stay.
     pub(crate) fn clear(&mut self, next: u64) {
+        while let Some((&seq, _)) = self.hidden.first_key_value() {
+            self.unhide(seq);
+        }
         self.cursor = next;
         self.returned.clear();
         if let Some(lanes) = &mut self.lanes {
@@ -309,12 +349,13 @@ impl Ready {
     /// Everything that is ready. In a plain queue the runs may cover numbers that are gone.
     pub(crate) fn all(&self, queue: &QueueState) -> SeqSet {
         if let Some(lanes) = &self.lanes {
-            return SeqSet::from_unsorted(self.in_lanes(lanes).map(Seq).collect());
+            return SeqSet::from_unsorted(
+                self.in_lanes(lanes).chain(self.hidden.keys().copied()).map(Seq).collect(),
+            );
         }
-        let mut seqs = SeqSet::default();
-        for seq in &self.returned {
-            seqs.push(Seq(*seq));
-        }
+        let mut seqs = SeqSet::from_unsorted(
+            self.returned.iter().chain(self.hidden.keys()).map(|seq| Seq(*seq)).collect(),
+        );
         let mut first = self.cursor;
         for end in self.delayed.iter_from(first).chain([queue.slots.next()]) {
             if queue.slots.at_or_after(first).is_some_and(|(seq, _)| seq < end) {

@@ -90,6 +90,7 @@ impl Core {
             dirty: Vec::new(),
             overfull: Default::default(),
             letters: Default::default(),
+            warnings: Default::default(),
             looks: 0,
             waiters: IdMap::default(),
             next_waiter: 0,
@@ -129,6 +130,7 @@ impl Core {
             volatile_ids: Default::default(),
             shared,
         };
+        core.shared.messages.count_added(core.stored_messages());
         // after a clean stop too: were this life lost with its start, the next one would begin as clean and give its numbers
         // again
         core.opens_at = core.log(Record::Start { clean: claim.clean }, None, true).0;

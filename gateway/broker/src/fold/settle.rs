@@ -9,10 +9,11 @@ use super::{AnswerTo, Core, timers::Timer};
 use crate::error::BrokerError;
 use crate::event::Said;
 use crate::ids::{ConnectionId, ConsumerId, QueueId, Seq};
-use crate::limits::{SLICE_MESSAGES_MAX, UNDELIVERABLE_MAX};
+use crate::limits::SLICE_MESSAGES_MAX;
 use crate::message::DeathReason;
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
+use crate::removal::RemovalReason;
 use crate::request::{Lease, Outcome, Reply, Settle};
 use crate::state::{VOLATILE_BIT, is_group};
 
@@ -65,7 +66,7 @@ impl Core {
                 Outcome::Ack => {
                     Metrics::add(&self.shared.metrics.acked, seqs.len());
                     let seqs = self.complete_jobs(queue, seqs);
-                    self.remove(queue, &seqs);
+                    self.remove(queue, &seqs, RemovalReason::Acked);
                 }
                 Outcome::Reject => {
                     Metrics::add(&self.shared.metrics.rejected, seqs.len());
@@ -80,7 +81,7 @@ impl Core {
                 }
                 Outcome::Requeue { delay_ms: 0 } => self.return_to_queue(queue, &seqs, true),
                 Outcome::Requeue { delay_ms } => self.return_later(queue, &seqs, delay_ms),
-                Outcome::Undeliverable => self.undeliverable(queue, &seqs),
+                Outcome::Undeliverable => self.undeliverable(id, consumer, queue, &seqs),
                 Outcome::Extend { .. } => {}
             }
             self.wake_consumer(id, consumer);
@@ -227,28 +228,6 @@ impl Core {
         let seqs = alive.as_ref().unwrap_or(seqs);
         let due = self.now.mono_ms.saturating_add(delay_ms);
         seqs.iter().for_each(|seq| self.wait_until(queue, seq, due));
-    }
-
-    /// A consumer's protocol could not carry these: back to their places, or dead after the third time.
-    fn undeliverable(&mut self, queue: QueueId, seqs: &SeqSet) {
-        let (mut again, mut dead) = (SeqSet::default(), SeqSet::default());
-        for seq in seqs.iter() {
-            let Some(live) = self.live.get_mut(&queue) else { return };
-            let times = live.undeliverable.entry(seq.0).or_default();
-            *times += 1;
-            if *times >= UNDELIVERABLE_MAX {
-                live.undeliverable.remove(&seq.0);
-                dead.push(seq);
-            } else {
-                again.push(seq);
-            }
-        }
-        if !dead.is_empty() {
-            self.dead_letter(queue, &dead, DeathReason::Undeliverable);
-        }
-        if !again.is_empty() {
-            self.return_to_queue(queue, &again, true);
-        }
     }
 
     /// Requeues everything that a connection, or one of its consumers, holds.

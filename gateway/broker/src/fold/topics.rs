@@ -21,6 +21,7 @@ use crate::message::{Envelope, Origin};
 use crate::metrics::Metrics;
 use crate::name::Name;
 use crate::record::Record;
+use crate::removal::RemovalReason;
 use crate::state::{OPEN_BLOCK, TopicEntry, TopicState};
 
 /// How often topics are looked at for events that are no longer kept.
@@ -281,6 +282,7 @@ impl Core {
                 retain.push((topic.id, first));
             }
             let unused = topic.bytes == 0
+                && topic.is_implicit()
                 && !self.groups.has(topic.id)
                 && !self.editor.is_bound(&topic.vhost, &topic.spec.name)
                 && topic.entries.first() == topic.entries.next()
@@ -296,7 +298,11 @@ impl Core {
         self.topic_idle_since = empty;
         self.timers.add(self.now.mono_ms + if more { SWEEP_ON_MS } else { SWEEP_MS }, Timer::Sweep);
         for (topic, first) in retain {
-            self.log(Record::Retain { topic, first: Offset(first) }, None, false);
+            self.apply_removal(
+                Record::Retain { topic, first: Offset(first) },
+                true,
+                RemovalReason::Retention,
+            );
             self.groups_retained(topic);
         }
         for topic in idle {

@@ -5,6 +5,7 @@ use super::Core;
 use super::live::Taker;
 use super::timers::Timer;
 use crate::ids::QueueId;
+use crate::removal::RemovalReason;
 
 impl Core {
     fn expires_ms(&self, queue: QueueId) -> Option<u64> {
@@ -40,7 +41,7 @@ impl Core {
             live.unused_timer = true;
             self.timers.add(due_ms, Timer::Unused(queue));
         } else {
-            self.drop_queue(queue);
+            self.drop_queue(queue, RemovalReason::QueueAutoDeleted);
         }
     }
 }

@@ -10,6 +10,7 @@ use super::live::Held;
 use crate::ids::{QueueId, Seq};
 use crate::limits::SLICE_MESSAGES_MAX;
 use crate::record::{Record, SeqSet};
+use crate::removal::RemovalReason;
 use crate::state::VOLATILE_BIT;
 
 /// Something that goes on.
@@ -102,12 +103,9 @@ impl Core {
             }
         }
         for seq in slice.iter() {
-            self.uncache(queue, seq);
-            if let Some(live) = self.live.get_mut(&queue).filter(|l| !l.undeliverable.is_empty()) {
-                live.undeliverable.remove(&seq.0);
-            }
+            self.forget_message(queue, seq);
         }
-        self.apply_unlogged(queue, Record::Ack { queue, seqs: slice });
+        self.apply_removal(Record::Ack { queue, seqs: slice }, false, RemovalReason::Purged);
         if let Some(live) = self.live.get_mut(&queue) {
             live.purging = live.purging.saturating_sub(taken as u64);
         }

@@ -138,6 +138,8 @@ fn content_of(
         | RecordKind::DeleteExchange
         | RecordKind::Bind
         | RecordKind::Unbind
+        | RecordKind::DeclareTopic
+        | RecordKind::UpdateQueue
         | RecordKind::DefineTopic => definition::take(kind, f)?,
         RecordKind::DefineGroup
         | RecordKind::DeleteGroup

@@ -12,6 +12,8 @@
 //! DELETE_EXCHANGE  vhost, name
 //! BIND, UNBIND     vhost, exchange, bit u8 (0 queue, 1 exchange), target, key, arguments: count, (name, type u8, value)
 //! DEFINE_TOPIC     id, vhost, name, age + 1 or 0, bytes + 1 or 0
+//! DECLARE_TOPIC    as DEFINE_TOPIC without the vhost (format 2)
+//! UPDATE_QUEUE     as DEFINE_QUEUE without the vhost (format 2)
 //! ```
 
 use framegate_storage::put_varint;
@@ -60,12 +62,24 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) {
         Record::DefineTopic { id, vhost, spec } => {
             put_varint(out, id.0.into());
             put_text(out, vhost);
-            put_text(out, &spec.name);
-            put_varint(out, spec.age_ms_max.map_or(0, |v| v.saturating_add(1)));
-            put_varint(out, spec.bytes_max.map_or(0, |v| v.saturating_add(1)));
+            put_topic(out, spec);
+        }
+        Record::DeclareTopic { id, spec } => {
+            put_varint(out, id.0.into());
+            put_topic(out, spec);
+        }
+        Record::UpdateQueue { id, spec } => {
+            put_varint(out, id.0.into());
+            put_queue(out, spec);
         }
         _ => debug_assert!(false, "not a definition"),
     }
+}
+
+fn put_topic(out: &mut Vec<u8>, spec: &TopicSpec) {
+    put_text(out, &spec.name);
+    put_varint(out, spec.age_ms_max.map_or(0, |v| v.saturating_add(1)));
+    put_varint(out, spec.bytes_max.map_or(0, |v| v.saturating_add(1)));
 }
 
 fn put_queue(out: &mut Vec<u8>, spec: &QueueSpec) {
@@ -222,15 +236,25 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
         }
         RecordKind::Bind => Record::Bind { vhost: f.name("vhost")?, binding: take_binding(f)? },
         RecordKind::Unbind => Record::Unbind { vhost: f.name("vhost")?, binding: take_binding(f)? },
+        RecordKind::DeclareTopic => {
+            Record::DeclareTopic { id: TopicId(f.number32("id")?), spec: take_topic(f)? }
+        }
+        RecordKind::UpdateQueue => {
+            Record::UpdateQueue { id: QueueId(f.number32("id")?), spec: Box::new(take_queue(f)?) }
+        }
         _ => Record::DefineTopic {
             id: TopicId(f.number32("id")?),
             vhost: f.name("vhost")?,
-            spec: TopicSpec {
-                name: f.name("name")?,
-                age_ms_max: f.number("age")?.checked_sub(1),
-                bytes_max: f.number("bytes")?.checked_sub(1),
-            },
+            spec: take_topic(f)?,
         },
+    })
+}
+
+fn take_topic(f: &mut Fields<'_>) -> Result<TopicSpec, DecodeError> {
+    Ok(TopicSpec {
+        name: f.name("name")?,
+        age_ms_max: f.number("age")?.checked_sub(1),
+        bytes_max: f.number("bytes")?.checked_sub(1),
     })
 }
 

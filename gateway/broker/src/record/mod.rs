@@ -152,6 +152,20 @@ pub(crate) enum Record {
         /// What it is.
         spec: TopicSpec,
     },
+    /// A client declared an existing topic explicitly, which exempts it from idle removal.
+    DeclareTopic {
+        /// The topic.
+        id: TopicId,
+        /// Its definition from now on.
+        spec: TopicSpec,
+    },
+    /// Replaces the definition of a queue and keeps its messages.
+    UpdateQueue {
+        /// The queue.
+        id: QueueId,
+        /// Its definition from now on.
+        spec: Box<QueueSpec>,
+    },
     /// A topic with its events is gone.
     DeleteTopic {
         /// Its id.

@@ -282,7 +282,8 @@ pub enum Outcome {
     },
     /// Dead-lettered, or dropped when the queue has no dead-letter exchange.
     Reject,
-    /// This consumer's protocol could not carry it: back to its place, dead-lettered after the third time.
+    /// The consumer's protocol cannot carry the message. It is dead-lettered after the third attempt. Without a
+    /// dead-letter target it stays in its queue and is skipped for this consumer.
     Undeliverable,
     /// Keep it for longer.
     Extend {

@@ -148,6 +148,17 @@ impl State {
                 }
                 self.topics.put(index(id.0), topic);
             }
+            Record::DeclareTopic { id, spec } => {
+                // After a repair the id may belong to a recovered topic with another name.
+                if let Some(topic) = self.topic_mut(id).filter(|topic| topic.spec.name == spec.name) {
+                    (topic.spec, topic.declared) = (spec, true);
+                }
+            }
+            Record::UpdateQueue { id, spec } => {
+                if let Some(queue) = self.queue_mut(id).filter(|queue| queue.spec.name == spec.name) {
+                    queue.spec = *spec;
+                }
+            }
             Record::DeleteTopic { id } => {
                 if let Some(topic) = self.topic(id) {
                     let (vhost, target) = (topic.vhost.clone(), BindTarget::Topic(topic.spec.name.clone()));

@@ -300,10 +300,14 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
 
 /// Events of a topic from an offset on; gives the offset to go on with, if there is more.
 fn topic_page(encoder: &mut Encoder, state: &TopicState, from: Option<u64>, next: &mut u64) -> Option<u64> {
-    let TopicState { id, vhost, spec, entries, bytes: _, gone_to, gone_at: _, aside: _ } = state;
+    let TopicState { id, vhost, spec, declared, entries, count: _, bytes: _, gone_to, gone_at: _, aside: _ } =
+        state;
     let topic = *id;
     if from.is_none() {
         Export::put(encoder, &Record::DefineTopic { id: topic, vhost: vhost.clone(), spec: spec.clone() });
+        if *declared {
+            Export::put(encoder, &Record::DeclareTopic { id: topic, spec: spec.clone() });
+        }
         *next = 0;
     }
     let mut at = from.unwrap_or(0);

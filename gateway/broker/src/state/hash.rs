@@ -34,6 +34,10 @@ impl State {
         for topic in self.topics() {
             (topic.id, &topic.vhost, topic.entries.next(), topic.bytes, topic.gone_to.0).hash(&mut hasher);
             format!("{:?}", topic.spec).hash(&mut hasher);
+            // Hashed only when set, so that fingerprints of format 1 data do not change.
+            if topic.declared {
+                topic.declared.hash(&mut hasher);
+            }
             for (offset, entry) in topic.entries.iter() {
                 (offset, entry.lsn, entry.len).hash(&mut hasher);
                 body(at(entry.block, entry.offset, entry.len), hasher);

@@ -50,8 +50,12 @@ pub(crate) struct TopicState {
     pub(crate) vhost: Name,
     /// What it is.
     pub(crate) spec: TopicSpec,
+    /// A client declared the topic explicitly. Journal format 1 did not record this.
+    pub(crate) declared: bool,
     /// Its events by offset.
     pub(crate) entries: Pages<TopicEntry>,
+    /// Number of events kept.
+    pub(crate) count: u64,
     /// Frame bytes kept.
     pub(crate) bytes: u64,
     /// Position of the newest event that is not kept any more.
@@ -65,7 +69,23 @@ impl TopicState {
     /// Empty.
     pub(crate) fn new(id: TopicId, vhost: Name, spec: TopicSpec) -> Self {
         let entries = Pages::starting_at(0);
-        Self { id, vhost, spec, entries, bytes: 0, gone_to: Lsn(0), gone_at: Lsn(0), aside: Aside::default() }
+        Self {
+            id,
+            vhost,
+            spec,
+            declared: false,
+            entries,
+            count: 0,
+            bytes: 0,
+            gone_to: Lsn(0),
+            gone_at: Lsn(0),
+            aside: Aside::default(),
+        }
+    }
+
+    /// Whether the topic was created on first use. Only a declaration can set a retention limit.
+    pub(crate) fn is_implicit(&self) -> bool {
+        !self.declared && self.spec.age_ms_max.is_none() && self.spec.bytes_max.is_none()
     }
 
     /// An event comes in.
@@ -81,6 +101,7 @@ impl TopicState {
         if !own || envelope.exchange != crate::AMQ_TOPIC || !envelope.persistent || plain != envelope {
             self.aside.insert(offset.0, &envelope, &self.spec.name);
         }
+        self.count += 1;
         self.bytes += u64::from(entry.len);
         self.entries.put(offset.0, entry);
     }
@@ -88,6 +109,7 @@ impl TopicState {
     /// Events below `first` are no longer kept, says the record at `at`.
     pub(super) fn retain(&mut self, first: Offset, at: Lsn) {
         while let Some((number, entry)) = self.entries.at_or_after(0).filter(|(n, _)| *n < first.0) {
+            self.count -= 1;
             self.bytes -= u64::from(entry.len);
             (self.gone_to, self.gone_at) = (Lsn(entry.lsn), at);
             self.entries.take(number);

@@ -84,7 +84,7 @@ impl Core {
             }
             holder.held.insert(offset, Held { deadline_ms, token });
             if let Some(pool) = holder.pool.and_then(|p| peer.pools.get_mut(&p)) {
-                pool.used += 1;
+                pool.charge(holder);
             }
             live.held += 1;
             live.leased += 1;

@@ -1,7 +1,7 @@
 //! What becomes of an event that a member had: settled, tried again, dead-lettered. Also what becomes of a group when
 //! its topic no longer keeps what it has not settled.
 
-use super::super::dead_letter::bury;
+use super::super::death_history::record_death;
 use super::super::{Core, timers::Timer};
 use crate::definition::TopicSpec;
 use crate::ids::{Offset, QueueId, Seq, TopicId};
@@ -220,7 +220,7 @@ impl Core {
                 }
             }
         };
-        bury(&mut envelope, &name, reason, self.now.wall_ms);
+        record_death(&mut envelope, &name, reason, self.now.wall_ms);
         envelope.exchange = Name::from_static(crate::AMQ_TOPIC);
         envelope.keys = smallvec::smallvec![dead];
         envelope.attempts = attempts;

@@ -15,6 +15,7 @@ use crate::job::{JobCare, JobPhase, JobReason};
 use crate::limits::{JOB_DEAD_LOOK_MS, SLICE_MESSAGES_MAX};
 use crate::name::Name;
 use crate::record::Record;
+use crate::removal::RemovalReason;
 use crate::request::{JobAside, JobCareChange, JobEventKind, JobReply};
 use crate::state::JobEntry;
 
@@ -147,7 +148,7 @@ impl Core {
     fn remove_oldest_dead(&mut self, home: QueueId) {
         let oldest = self.durable.jobs.ended(home, JobPhase::Failed, None).next();
         if let Some(entry) = oldest.and_then(|oldest| self.durable.jobs.listed(home, oldest)) {
-            self.remove_job(&entry);
+            self.remove_job(&entry, RemovalReason::JobRetention);
         }
     }
 
@@ -178,7 +179,7 @@ impl Core {
             let (removal_ms, revival_ms) = (care.removal_ms(&entry.job), care.revival_ms(&entry.job));
             if surplus > 0 || removal_ms.is_some_and(|at| at <= now_ms) {
                 surplus = surplus.saturating_sub(1);
-                self.remove_job(&entry);
+                self.remove_job(&entry, RemovalReason::JobRetention);
             } else if revival_ms.is_some_and(|at| at <= now_ms) {
                 self.revive(&entry, entry.job.revivals.saturating_add(1));
                 self.tell_aside(&entry, JobAside::Revived);

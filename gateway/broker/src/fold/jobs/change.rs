@@ -9,6 +9,7 @@ use crate::fold::Core;
 use crate::ids::Token;
 use crate::job::{Job, JobFailure, JobId, JobPhase, JobReason, JobState};
 use crate::name::Name;
+use crate::removal::RemovalReason;
 use crate::request::{JobChange, JobError, JobEventKind, JobReply};
 use crate::state::JobEntry;
 
@@ -58,7 +59,7 @@ impl Core {
         let is_waiting = matches!(state, JobState::Waiting | JobState::Prioritized);
         match change {
             JobChange::Cancel if self.is_free(&entry) => {
-                self.remove_job(&entry);
+                self.remove_job(&entry, RemovalReason::JobDeleted);
                 self.tell_job(vhost, &queue, Some(id), JobEventKind::Removed, None);
             }
             JobChange::Promote if state == JobState::Delayed => {

@@ -10,6 +10,7 @@ use crate::fold::Core;
 use crate::job::{JobId, JobPhase};
 use crate::name::Name;
 use crate::record::Record;
+use crate::removal::RemovalReason;
 use crate::request::{JobError, JobEventKind, JobReply};
 use crate::state::JobEntry;
 
@@ -126,7 +127,7 @@ impl Core {
         for id in ties.map(|ties| ties.ids(|need| need.is_child)).unwrap_or_default() {
             let entry = self.durable.jobs.get(vhost, &id).filter(|entry| self.is_free(entry));
             if let Some(entry) = entry {
-                self.remove_job(&entry);
+                self.remove_job(&entry, RemovalReason::JobDeleted);
                 self.tell_job(vhost, &entry.job.queue, Some(&id), JobEventKind::Removed, None);
             }
         }

@@ -15,6 +15,7 @@ use crate::job::{Job, JobId, JobPhase, JobReason, JobState, JobStep};
 use crate::limits::JOB_NEEDS_MAX;
 use crate::name::Name;
 use crate::record::Record;
+use crate::removal::RemovalReason;
 use crate::request::{JobError, JobEventKind, JobReply, NewJob};
 use crate::state::{JobEntry, JobKey, Need, Ties};
 
@@ -47,7 +48,7 @@ impl Core {
                     // what was written goes in the block in which it came
                     for (id, _) in made {
                         if let Some(entry) = self.durable.jobs.get(vhost, &id) {
-                            self.remove_job(&entry);
+                            self.remove_job(&entry, RemovalReason::JobDeleted);
                         }
                     }
                     return Err(error);

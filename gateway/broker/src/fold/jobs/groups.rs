@@ -203,11 +203,11 @@ impl Core {
             if !able {
                 continue;
             }
+            self.reveal_skipped(queue, taker);
             let next = self.next_chosen(queue, &self.choice_of(taker));
             let may = next.is_none() || self.may_hand_out(queue);
-            let (Some(state), Some(live)) = (self.durable.queue(queue), self.live.get_mut(&queue)) else {
-                return;
-            };
+            let is_grouped = next.is_some_and(|seq| self.weight(queue, Seq(seq)).group.is_some());
+            let Some(live) = self.live.get_mut(&queue) else { return };
             let Some(seq) = next.filter(|_| may) else {
                 aside.push((priority, taker));
                 if may {
@@ -216,7 +216,7 @@ impl Core {
                 break;
             };
             if !live.frames.contains_key(&seq) {
-                if state.weight(Seq(seq)).group.is_some() {
+                if is_grouped {
                     live.ready.turns_mut().want(seq);
                 }
                 aside.push((priority, taker));

@@ -9,6 +9,7 @@ use crate::fold::Core;
 use crate::job::{JobId, JobPhase, JobStep};
 use crate::name::Name;
 use crate::principal::Principal;
+use crate::removal::RemovalReason;
 use crate::request::{JobCounts, JobReply};
 use crate::state::JobEntry;
 
@@ -93,7 +94,7 @@ impl Core {
     pub(super) fn purge_dead_job(&mut self, vhost: &Name, queue: &Name, id: &JobId) -> Answered {
         let found = self.ended_job(vhost, queue, JobPhase::Failed, id);
         if let Some(entry) = &found {
-            self.remove_job(entry);
+            self.remove_job(entry, RemovalReason::JobDeleted);
         }
         Ok((self.newest(), JobReply::Count(u64::from(found.is_some()))))
     }

@@ -46,6 +46,7 @@ impl Core {
                 queue: *queue,
                 prefetch: None,
                 pool: None,
+                last_served: 0,
                 terms: Terms { auto_ack: false, lease_ms: None, tokens: true },
                 priority: 0,
                 active: false,

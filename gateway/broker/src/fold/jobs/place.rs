@@ -15,6 +15,7 @@ use crate::limits::JOB_STEPS_MAX;
 use crate::message::{DeathReason, Envelope};
 use crate::name::Name;
 use crate::record::{Body, PackedJob, Record, SeqSet};
+use crate::removal::RemovalReason;
 use crate::state::{JobEntry, OPEN_BLOCK};
 
 /// What is put into a queue.
@@ -132,7 +133,11 @@ impl Core {
     pub(super) fn remove_left(&mut self, left: &[(QueueId, Seq)]) {
         for of_queue in left.chunk_by(|a, b| a.0 == b.0) {
             if let Some((queue, _)) = of_queue.first() {
-                self.remove(*queue, &SeqSet::from_unsorted(of_queue.iter().map(|(_, seq)| *seq).collect()));
+                self.remove(
+                    *queue,
+                    &SeqSet::from_unsorted(of_queue.iter().map(|(_, seq)| *seq).collect()),
+                    RemovalReason::Moved,
+                );
             }
         }
     }
@@ -177,10 +182,10 @@ impl Core {
     }
 
     /// Removes a job that nobody has.
-    pub(super) fn remove_job(&mut self, entry: &JobEntry) -> Lsn {
+    pub(super) fn remove_job(&mut self, entry: &JobEntry, reason: RemovalReason) -> Lsn {
         let (queue, seq) = entry.place;
         self.lift(queue, seq);
-        self.remove(queue, &SeqSet::one(seq));
+        self.remove(queue, &SeqSet::one(seq), reason);
         self.newest()
     }
 
@@ -189,7 +194,7 @@ impl Core {
         let Some(kept) = self.jobs.kept.get(vhost).copied() else { return };
         let seqs = self.durable.jobs.surplus(kept, self.completed_max);
         if !seqs.is_empty() {
-            self.remove(kept, &seqs);
+            self.remove(kept, &seqs, RemovalReason::JobRetention);
         }
     }
 
@@ -202,7 +207,7 @@ impl Core {
     }
 
     /// A queue is about to go: messages of its jobs that are kept elsewhere go with it.
-    pub(in crate::fold) fn forget_kept_jobs(&mut self, home: QueueId) {
+    pub(in crate::fold) fn forget_kept_jobs(&mut self, home: QueueId, reason: RemovalReason) {
         if !self.durable.jobs.has(home) {
             return;
         }
@@ -211,7 +216,7 @@ impl Core {
             kept.entry(queue).or_default().push(seq);
         }
         for (queue, seqs) in kept {
-            self.remove(queue, &SeqSet::from_unsorted(seqs));
+            self.remove(queue, &SeqSet::from_unsorted(seqs), reason);
         }
     }
 
@@ -237,7 +242,10 @@ impl Core {
     ) {
         let phase = job.phase;
         if remove {
-            self.remove_job(entry);
+            self.remove_job(
+                entry,
+                if phase == JobPhase::Failed { RemovalReason::Rejected } else { RemovalReason::Acked },
+            );
             return;
         }
         let (queue, seq) = entry.place;
@@ -253,7 +261,7 @@ impl Core {
         }
         let Some(kept) = self.kept_queue(&entry.vhost) else {
             // no id is left for a queue: what has ended cannot be kept
-            self.remove_job(entry);
+            self.remove_job(entry, RemovalReason::JobRetention);
             return;
         };
         self.put_elsewhere(entry, job, kept, 0);

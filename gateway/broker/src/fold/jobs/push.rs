@@ -14,6 +14,7 @@ use crate::job::{Job, JobId, JobPhase, JobState, JobStep};
 use crate::job_group::JobGroup;
 use crate::name::Name;
 use crate::record::{Body, Record};
+use crate::removal::RemovalReason;
 use crate::request::{JobError, JobEventKind, JobReply, NewJob};
 use crate::state::{JobEntry, VOLATILE_BIT};
 
@@ -73,7 +74,7 @@ impl Core {
             if entry.job.phase.is_open() {
                 return Ok(JobId::clone(id));
             }
-            self.remove_job(&entry);
+            self.remove_job(&entry, RemovalReason::JobReplaced);
         }
         let home = self.home_of(connection, vhost, &new.queue)?;
         let mut terms = new.terms;
@@ -183,7 +184,7 @@ impl Core {
             if needs.contains(&id) || !self.durable.jobs.flows.needing(&key).is_empty() {
                 return Err(BrokerError::Job(JobError::Needed(id)));
             }
-            self.remove_job(&holder);
+            self.remove_job(&holder, RemovalReason::JobReplaced);
             return Ok(None);
         }
         if new.replace || is_over {

@@ -10,6 +10,7 @@ use crate::job::{JobId, JobPhase, JobState};
 use crate::limits::SLICE_MESSAGES_MAX;
 use crate::name::Name;
 use crate::record::{Record, SeqSet};
+use crate::removal::RemovalReason;
 use crate::request::{DeadFilter, JobReply, JobRequest, Reply};
 use crate::state::{JobEntry, JobOrder};
 
@@ -207,10 +208,10 @@ impl Core {
             _ if is_new || is_young => return,
             Act::Obliterate => {
                 self.release_job(entry);
-                self.remove_job(entry);
+                self.remove_job(entry, RemovalReason::JobDeleted);
             }
             Act::Remove if state != JobState::Active => {
-                self.remove_job(entry);
+                self.remove_job(entry, RemovalReason::JobDeleted);
             }
             Act::Promote if state == JobState::Delayed => {
                 self.queue_job(entry, entry.job.clone(), self.now.wall_ms);
@@ -244,7 +245,7 @@ impl Core {
         }
         self.mark_dirty(queue);
         let seqs = SeqSet::from_unsorted(seqs);
-        self.remove(queue, &seqs);
+        self.remove(queue, &seqs, RemovalReason::Purged);
         seqs.len()
     }
 

@@ -122,6 +122,7 @@ impl Model {
             }
         }
         self.tell(EventKind::ConnectionClose, &id.to_string(), &[field("connection", id.0)]);
+        self.forget_recipient((id, None));
         self.connections.remove(&id);
         self.forget_members();
     }
@@ -137,6 +138,7 @@ impl Model {
         let mut dead = Vec::new();
         for message in queue.messages.iter_mut().filter(|m| uids.contains(&m.uid)) {
             message.attempts += 1;
+            message.skipped = false;
             message.place = if delay_ms == 0 { Place::Ready } else { Place::Delayed(due) };
             if message.attempts > limit {
                 dead.push(message.uid);
@@ -295,6 +297,7 @@ impl Model {
         let Some(known) = known.filter(|c| c.active) else { return };
         known.active = false;
         let (name, incarnation) = (known.queue.clone(), known.incarnation);
+        self.forget_recipient((id, Some(consumer)));
         let Some(queue) = self.queue_mut(&name).filter(|q| q.incarnation == incarnation) else { return };
         if queue.exclusive_consumer == Some((id, consumer)) {
             queue.exclusive_consumer = None;

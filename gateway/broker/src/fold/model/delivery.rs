@@ -42,7 +42,12 @@ impl Model {
         if !self.is_tight {
             for (other, connection) in &self.connections {
                 let before = |(c, known): (&ConsumerId, &Consumer)| {
-                    known.priority > priority && known.queue == name && self.can_take(*other, *c, known)
+                    known.priority > priority
+                        && known.queue == name
+                        && self.can_take(*other, *c, known)
+                        && queue.is_none_or(|q| {
+                            !self.next_for(&self.seen_by(q, *other, *c), &JobChoice::default()).is_empty()
+                        })
                 };
                 if connection.consumers.iter().any(before) {
                     return Err("a consumer of higher priority can take it".to_owned());
@@ -93,7 +98,7 @@ impl Model {
             return Err("none may be handed out now".to_owned());
         }
         let choice = JobChoice::default();
-        let at = self.next_like(queue, &choice, &delivery.frame)?;
+        let at = self.next_like(&self.seen_by(queue, id, delivery.consumer), &choice, &delivery.frame)?;
         let message = &queue.messages[at];
         if delivery.envelope != message.shown() {
             return Err(format!("envelope {:?}, not {:?}", delivery.envelope, message.shown()));
@@ -129,7 +134,7 @@ impl Model {
         let mut changed = (**queue).clone();
         changed.learn(at, seq)?;
         changed.id = Some(delivery.origin.id);
-        changed.turns = self.turns_after(queue, at, &choice)?;
+        changed.turns = self.turns_after(&self.seen_by(queue, id, delivery.consumer), at, &choice)?;
         let job = self.job_of(uid);
         let lease = Lease {
             connection: id,
@@ -211,8 +216,8 @@ impl Model {
                 let was_over = messages.is_empty() && waiter.deadline_ms < self.now.mono_ms;
                 if messages.len() < fetch.max as usize
                     && !was_over
-                    && queue.ready_before(self.pass()) > 0
-                    && self.must_give(queue, &JobChoice::default())
+                    && self.seen_by(queue, id, fetch.consumer).ready_before(self.pass()) > 0
+                    && self.must_give(&self.seen_by(queue, id, fetch.consumer), &JobChoice::default())
                     && (messages.is_empty() || !is_cold)
                 {
                     self.undo(before);

@@ -21,6 +21,7 @@ mod publish;
 mod queue;
 mod routing;
 mod settle;
+mod skipped;
 mod takers;
 mod told;
 mod topic;
@@ -229,6 +230,7 @@ impl Model {
             lines += &format!("  {name}:");
             for m in &queue.messages {
                 let place = match &m.place {
+                    Place::Ready if m.skipped => format!("skipped for {:?}", m.refused_by),
                     Place::Ready => "ready".to_owned(),
                     Place::Leased(lease) => format!("with {}/{}", lease.connection, lease.consumer),
                     Place::Delayed(due) => format!("from {due}"),
@@ -576,25 +578,6 @@ impl Model {
         while !self.letters.is_empty() {
             let (envelope, frame) = self.letters.remove(0);
             self.send_letter(&envelope, &frame);
-        }
-    }
-
-    /// Messages that have expired leave when they come to the head; those of one look in the order in which they came.
-    fn expire(&mut self, name: &Name) {
-        let Some(queue) = self.world.queues.get(name) else { return };
-        let mut expired: Vec<u64> = Vec::new();
-        while let Some(at) = self.head_but(queue, &expired)
-            && queue.messages[at].is_expired(self.now.wall_ms)
-        {
-            expired.push(queue.messages[at].uid);
-        }
-        if !expired.is_empty() {
-            self.met("expired");
-            let queue = &self.world.queues[name];
-            for _ in 0..Self::told_of(queue, &expired) {
-                self.tell(EventKind::MessageExpired, "", &[field("queue", name.as_str())]);
-            }
-            self.dead_letter(name, &expired, DeathReason::Expired);
         }
     }
 }

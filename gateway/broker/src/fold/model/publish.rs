@@ -417,9 +417,12 @@ impl Model {
                 {
                     (Gate::Free, Answered::Because("inequivalent"))
                 }
-                Some(_) => (Gate::Free, Answered::Topic),
-                None => {
-                    self.make_topic(spec.clone());
+                Some(_) if self.world.topics[&spec.name].declared => (Gate::Free, Answered::Topic),
+                current => {
+                    if current.is_none() {
+                        self.make_topic(spec.clone());
+                    }
+                    Rc::make_mut(self.world.topics.get_mut(&spec.name).expect("exists")).declared = true;
                     (logged, Answered::Topic)
                 }
             },

@@ -8,6 +8,7 @@ use framegate_frame::Frame;
 use super::Gate;
 use super::jobs::{Bucket, Turns};
 use crate::definition::{PriorityMode, QueueSpec};
+use crate::fold::skipped::Recipient;
 use crate::ids::{ConnectionId, ConsumerId, Seq, Token};
 use crate::job_group::JobGroup;
 use crate::message::{Death, DeathReason, Envelope};
@@ -56,6 +57,10 @@ pub(in crate::fold) struct Message {
     pub(in crate::fold) frame: Frame,
     pub(in crate::fold) attempts: u32,
     pub(in crate::fold) undeliverable: u32,
+    /// Recipients whose protocol cannot carry the message.
+    pub(super) refused_by: Vec<Recipient>,
+    /// The last delivery was refused, so the message is skipped for those recipients.
+    pub(super) skipped: bool,
     /// It survives a restart.
     pub(in crate::fold) stored: bool,
     /// When it may be shown (queues that deliver only what is durable).
@@ -188,6 +193,8 @@ impl Queue {
             frame,
             attempts,
             undeliverable: 0,
+            refused_by: Vec::new(),
+            skipped: false,
             stored,
             gate,
             place,
@@ -319,7 +326,8 @@ impl Queue {
                 }
                 _ => message.seen,
             };
-            message.undeliverable = 0;
+            (message.undeliverable, message.skipped) = (0, false);
+            message.refused_by.clear();
             message.gate = Gate::Free;
             let delay = message.envelope.deliver_at_ms.saturating_sub(wall_ms);
             message.place = if delay > 0 { Place::Delayed(mono_ms + delay) } else { Place::Ready };
@@ -369,6 +377,6 @@ pub(super) fn may_enter(envelope: &Envelope, queue: &Name) -> bool {
     let rejected = |d: &Death| d.reason == DeathReason::Rejected;
     match envelope.deaths.iter().position(|d| d.queue == *queue) {
         Some(at) => envelope.deaths[..=at].iter().any(rejected),
-        None => envelope.deaths.len() < crate::limits::DEATHS_MAX || envelope.deaths.iter().any(rejected),
+        None => true,
     }
 }

@@ -91,6 +91,7 @@ impl Model {
         let mono_ms = self.now.mono_ms;
         let (mut dead, mut failed, mut delay) = (Vec::new(), Vec::new(), 0);
         let Some(queue) = self.queue_mut(name) else { return };
+        let retries = queue.spec.properties.dead_letter_exchange.is_some();
         let meant = |uid: u64| uids.contains(&uid);
         for message in queue.messages.iter_mut().filter(|m| meant(m.uid)) {
             match outcome {
@@ -102,7 +103,7 @@ impl Model {
                 Outcome::Reject => dead.push(message.uid),
                 Outcome::Undeliverable => {
                     message.undeliverable += 1;
-                    if message.undeliverable >= UNDELIVERABLE_MAX {
+                    if !retries || message.undeliverable >= UNDELIVERABLE_MAX {
                         dead.push(message.uid);
                     } else {
                         failed.push(message.uid);
@@ -127,11 +128,10 @@ impl Model {
             queue.messages.retain(|m| !meant(m.uid));
         }
         self.met(what);
-        let reason = match outcome {
-            Outcome::Undeliverable => DeathReason::Undeliverable,
-            _ => DeathReason::Rejected,
-        };
-        self.dead_letter(name, &dead, reason);
+        match outcome {
+            Outcome::Undeliverable => dead.iter().for_each(|uid| self.refuse_delivery(name, *uid)),
+            _ => self.dead_letter(name, &dead, DeathReason::Rejected),
+        }
         self.fail(name, &failed, delay);
     }
 
@@ -212,5 +212,29 @@ impl Model {
         }
         self.forget_holders();
         count
+    }
+
+    /// Messages that have expired leave when they come to the head; those of one look in the order in which they came.
+    pub(super) fn expire(&mut self, name: &Name) {
+        let Some(queue) = self.world.queues.get(name) else { return };
+        // Skipped messages expire wherever they are, and do not hold back the others.
+        let skipped = || queue.messages.iter().filter(|m| m.skipped && m.place == Place::Ready);
+        let mut expired: Vec<u64> =
+            skipped().filter(|m| m.is_expired(self.now.wall_ms)).map(|m| m.uid).collect();
+        let mut passed: Vec<u64> = skipped().map(|m| m.uid).collect();
+        while let Some(at) = self.head_but(queue, &passed)
+            && queue.messages[at].is_expired(self.now.wall_ms)
+        {
+            expired.push(queue.messages[at].uid);
+            passed.push(queue.messages[at].uid);
+        }
+        if !expired.is_empty() {
+            self.met("expired");
+            let queue = &self.world.queues[name];
+            for _ in 0..Self::told_of(queue, &expired) {
+                self.tell(EventKind::MessageExpired, "", &[field("queue", name.as_str())]);
+            }
+            self.dead_letter(name, &expired, DeathReason::Expired);
+        }
     }
 }

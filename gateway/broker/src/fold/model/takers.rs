@@ -26,8 +26,10 @@ impl Model {
                 && known.incarnation == queue.incarnation
                 && is_active(queue, id, *consumer)
                 && self.has_credit(id, *consumer, known)
+                && self.head(&self.seen_by(queue, id, *consumer)).is_some()
         };
-        let waits = self.waiters.iter().any(|w| w.is_for(queue));
+        let waits =
+            self.waiters.iter().any(|w| w.is_for(queue) && self.head(&self.seen_by_pull(queue, w)).is_some());
         self.head(queue).is_some()
             && self.may_hand_out(queue)
             && (waits
@@ -65,7 +67,8 @@ impl Model {
     /// Nobody who can take a message waits while one is ready.
     pub(super) fn all_given(&mut self) -> Result<(), String> {
         for (name, queue) in &self.world.queues {
-            let misses = |w: &&Waiter| w.is_for(queue) && self.must_give(queue, &w.choice());
+            let misses =
+                |w: &&Waiter| w.is_for(queue) && self.must_give(&self.seen_by_pull(queue, w), &w.choice());
             if let Some(waiter) = self.waiters.iter().find(misses) {
                 return Err(format!("{name} has ready messages and {waiter:?} waits"));
             }
@@ -78,7 +81,9 @@ impl Model {
                     continue;
                 }
                 let idle = |(c, known): &(&ConsumerId, &Consumer)| {
-                    known.incarnation == queue.incarnation && self.can_take(*id, **c, known)
+                    known.incarnation == queue.incarnation
+                        && self.can_take(*id, **c, known)
+                        && self.must_give(&self.seen_by(queue, *id, **c), &JobChoice::default())
                 };
                 if let Some((consumer, _)) = connection.consumers.iter().find(idle) {
                     return Err(format!(

@@ -39,13 +39,24 @@ pub(in crate::fold) struct Topic {
     pub(in crate::fold) next: u64,
     /// Place of the newest event that is not kept any more.
     pub(super) gone: Option<usize>,
+    /// Declared explicitly, so never removed for being idle.
+    pub(super) declared: bool,
     /// Empty and without subscriber since, monotonic ms.
     pub(super) idle_ms: Option<u64>,
 }
 
 impl Topic {
     pub(super) fn new(spec: TopicSpec, incarnation: u64) -> Self {
-        Self { spec, incarnation, id: None, events: VecDeque::new(), next: 0, gone: None, idle_ms: None }
+        Self {
+            spec,
+            incarnation,
+            id: None,
+            events: VecDeque::new(),
+            next: 0,
+            gone: None,
+            declared: false,
+            idle_ms: None,
+        }
     }
 
     pub(in crate::fold) fn first(&self) -> u64 {
@@ -319,8 +330,8 @@ impl Model {
             }
             let (first, is_group) = (topic_now.first(), self.world.groups.keys().any(|key| key.0 == name));
             let was_empty = topic.events.is_empty() && !is_group;
-            topic_now.idle_ms =
-                (was_empty && !watched && !is_bound).then_some(topic.idle_ms.unwrap_or(self.now.mono_ms));
+            topic_now.idle_ms = (was_empty && !topic.declared && !watched && !is_bound)
+                .then_some(topic.idle_ms.unwrap_or(self.now.mono_ms));
             if topic_now.idle_ms.is_some_and(|since| self.now.mono_ms - since >= limits.topic_idle_ms) {
                 idle.push(name.clone());
             }

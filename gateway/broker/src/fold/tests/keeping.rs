@@ -150,7 +150,7 @@ fn a_queue_whose_head_changes_has_one_timer_for_it() {
 fn a_message_that_somebody_else_could_take_is_forgotten_as_undeliverable() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
+    rig.call(&mut peer, queue("q", super::rig::dead_to("dead"))).expect("declared");
     rig.put(&mut peer, message("q", "a"));
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();

@@ -34,6 +34,7 @@ mod limits;
 mod log;
 mod priorities;
 mod read_ahead;
+mod removal;
 pub(super) mod rig;
 mod schedules;
 mod seat;

@@ -10,6 +10,13 @@ use crate::state::is_group;
 impl Core {
     /// Panics when a counter is wrong.
     pub(super) fn check_counters(&self) {
+        let messages = &self.shared.messages;
+        let removed: u64 = messages.removed().map(|(_, count)| count).sum();
+        assert_eq!(
+            messages.added(),
+            self.stored_messages() + removed,
+            "added = stored + removed: {messages:?}"
+        );
         let mut leased: BTreeMap<QueueId, BTreeSet<u64>> = BTreeMap::new();
         let (mut tokens, mut holders) = (0, 0);
         for (id, connection) in &self.connections {

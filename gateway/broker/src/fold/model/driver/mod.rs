@@ -274,6 +274,7 @@ const MET: &[&str] = &[
     "settles",
     "several confirmed at once",
     "shown while held",
+    "skipped for one consumer",
     "stop",
     "subscribe",
     "too many completed jobs",

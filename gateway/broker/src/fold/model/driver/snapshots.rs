@@ -48,7 +48,9 @@ fn a_snapshot_is_the_state_and_what_is_written_again_is_what_it_was() {
         let mut life = Life::new(ROOMS[(seed % 4) as usize]).expect("started");
         for at in 0..LIFE {
             let command = random.command();
-            life.step(&command).unwrap_or_else(|why| panic!("seed {seed}, command {at}: {why}"));
+            if let Err(why) = life.step(&command) {
+                panic!("seed {seed}, command {at} {command:?}: {why}\n{}", life.model.picture());
+            }
             if at % 60 != 59 {
                 continue;
             }
