@@ -181,8 +181,12 @@ fn a_message_dies_of_the_delivery_limit() {
 fn arguments_without_effect_are_taken_and_unknown_ones_are_named() {
     let gateway = Gateway::start();
     let mut c = connect(&gateway);
-    let hints = json!({"queueMode": "lazy", "queueVersion": 2, "deliver": "durable"});
+    let hints = json!({
+        "queueMode": "lazy", "queueVersion": 2, "queueLeaderLocator": "balanced",
+        "initialClusterSize": 3, "maxSegmentSizeBytes": 1000, "deliver": "durable",
+    });
     c.ok("QUEUE_DECLARE", json!({"name": "q", "durable": true, "arguments": hints}));
+    assert_eq!(gateway.log().matches("ignoring option").count(), 5);
     let declare = json!({"name": "later", "durable": true, "arguments": {"unheardOf": 1}});
     let failure = c.call("QUEUE_DECLARE", declare).expect_err("not known");
     assert_eq!(failure.code, "VALIDATION_ERROR");

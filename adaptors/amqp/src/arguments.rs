@@ -8,21 +8,25 @@
 //! | `x-max-priority`, `x-single-active-consumer`, `x-delivery-limit` | the property of that name |
 //! | `x-queue-type` quorum, stream | kept, and compared at a redeclare |
 //! | `x-consumer-timeout` | kept, for the sessions that consume |
-//! | `x-dead-letter-strategy` | checked |
-//! | everything else | ignored |
+//! | `x-dead-letter-strategy` | kept if it is `at-least-once` and the queue supports that |
+//! | everything else | ignored with a warning |
 
 use std::time::Duration;
 
+use framegate_adaptor_api::warn_ignored;
 use framegate_broker::{Name, Overflow, PriorityMode, QueueProperties};
 
 use crate::codec::{MethodId, Table, Value};
 use crate::failure::Failure;
+use crate::headers::ADAPTOR;
 
 /// Name of the argument that says what kind of queue it is.
 pub(crate) const QUEUE_TYPE: &str = "x-queue-type";
 
 /// Name of the argument that says how long a delivery may stay unsettled, in ms.
 const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
+
+const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
 
 /// Kind of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +37,26 @@ pub(crate) enum QueueType {
 }
 
 impl QueueType {
+    /// Whether a queue argument has an effect on this type.
+    fn supports(self, argument: &str) -> bool {
+        match argument {
+            QUEUE_TYPE | "x-max-length-bytes" => true,
+            "x-max-age" => self == Self::Stream,
+            "x-delivery-limit" => self == Self::Quorum,
+            CONSUMER_TIMEOUT
+            | DEAD_LETTER_STRATEGY
+            | "x-dead-letter-exchange"
+            | "x-dead-letter-routing-key"
+            | "x-expires"
+            | "x-max-length"
+            | "x-max-priority"
+            | "x-message-ttl"
+            | "x-overflow"
+            | "x-single-active-consumer" => self != Self::Stream,
+            _ => false,
+        }
+    }
+
     /// RabbitMQ's internal word, which its texts show.
     fn module(self) -> &'static str {
         match self {
@@ -152,7 +176,7 @@ pub(crate) fn queue_properties(
     table: &Table<'_>,
 ) -> Result<QueueProperties, Failure> {
     let kind = subject.queue_type(table)?;
-    let properties = QueueProperties {
+    let mut properties = QueueProperties {
         message_ttl_ms: subject.at_least(table, "x-message-ttl", 0)?,
         expires_ms: subject.at_least(table, "x-expires", 1)?,
         length_max: subject.at_least(table, "x-max-length", 0)?,
@@ -169,14 +193,27 @@ pub(crate) fn queue_properties(
     if properties.dead_letter_key.is_some() && properties.dead_letter_exchange.is_none() {
         return Err(subject.invalid("x-dead-letter-routing-key", "routing_key_but_no_dlx_defined"));
     }
-    if let Some(word) = subject.text(table, "x-dead-letter-strategy")?
-        && !matches!(word, "at-most-once" | "at-least-once")
-    {
-        return Err(subject.invalid("x-dead-letter-strategy", "invalid_dlx_strategy"));
+    match subject.text(table, DEAD_LETTER_STRATEGY)? {
+        None | Some("at-most-once") => {}
+        // Dropping the head could not bound a queue that keeps its dead letters.
+        Some(word @ "at-least-once")
+            if kind == QueueType::Quorum && properties.overflow == Overflow::RejectPublish =>
+        {
+            properties.arguments.push((Name::from_static(DEAD_LETTER_STRATEGY), word.to_owned()));
+        }
+        Some("at-least-once") => {
+            warn_ignored(
+                ADAPTOR,
+                DEAD_LETTER_STRATEGY,
+                "requires a quorum queue with x-overflow=reject-publish",
+            );
+        }
+        Some(_) => return Err(subject.invalid(DEAD_LETTER_STRATEGY, "invalid_dlx_strategy")),
     }
     if kind != QueueType::Classic {
         replicated(subject, kind, flags, table)?;
     }
+    warn_unsupported(table, "not supported by this queue type", |name| kind.supports(name));
     Ok(properties)
 }
 
@@ -197,9 +234,25 @@ pub(crate) fn consumer_timeout(properties: &QueueProperties) -> Option<Duration>
     ms.parse().ok().map(Duration::from_millis)
 }
 
-/// Whether a queue was declared with type quorum.
-pub(crate) fn is_quorum(properties: &QueueProperties) -> bool {
-    properties.arguments.iter().any(|(name, word)| name == QUEUE_TYPE && word == "quorum")
+/// The `x-consumer-timeout` argument of `basic.consume`, which overrides the queue's.
+pub(crate) fn own_consumer_timeout(table: &Table<'_>) -> Option<Duration> {
+    match table.get(CONSUMER_TIMEOUT)? {
+        Value::Int(ms @ 0.., _) => Some(Duration::from_millis(ms.unsigned_abs())),
+        _ => {
+            warn_ignored(ADAPTOR, CONSUMER_TIMEOUT, "the value is not a non-negative integer");
+            None
+        }
+    }
+}
+
+/// Warns about each argument that has no effect.
+pub(crate) fn warn_unsupported(table: &Table<'_>, reason: &'static str, is_supported: impl Fn(&str) -> bool) {
+    for entry in table.iter() {
+        let name = String::from_utf8_lossy(entry.key);
+        if !is_supported(&name) {
+            warn_ignored(ADAPTOR, &name, reason);
+        }
+    }
 }
 
 /// What quorum and stream queues do not have.

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 
 use bytes::{BufMut as _, BytesMut};
+use framegate_adaptor_api::warn_ignored;
 use framegate_broker::{Keys, Name};
 use framegate_frame::{FrameBuilder, FrameError, FrameHead, FrameKind, Limits, Private, names};
 use jiff::fmt::temporal::DateTimePrinter;
@@ -62,9 +63,7 @@ impl<'a> Incoming<'a> {
                         has_bcc = true;
                         add_keys(BCC, &value, &mut keys)?;
                     }
-                    (key, Value::Int(delay, _)) if key == X_DELAY.as_bytes() => {
-                        delay_ms = u64::try_from(delay).unwrap_or(0);
-                    }
+                    (key, value) if key == X_DELAY.as_bytes() => delay_ms = delay(&value),
                     _ => {}
                 }
             }
@@ -127,6 +126,21 @@ fn rewritten(properties: &Properties<'_>) -> Vec<u8> {
     let mut out = BytesMut::new();
     Properties { headers: properties.headers.map(|_| headers), ..*properties }.put(&mut out);
     out.to_vec()
+}
+
+/// The `x-delay` header in ms. Negative values mean no delay.
+fn delay(value: &Value<'_>) -> u64 {
+    let ms = match *value {
+        Value::Int(ms, _) => Some(ms),
+        Value::Float(ms) => Some(ms as i64),
+        Value::Decimal { scale, value } => Some(i64::from(value) / 10_i64.saturating_pow(scale.into())),
+        Value::Str(text) => std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()),
+        _ => None,
+    };
+    if ms.is_none() {
+        warn_ignored(ADAPTOR, X_DELAY, "the value is not a number of milliseconds");
+    }
+    ms.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(0)
 }
 
 /// A time to live in decimal ms.

@@ -20,8 +20,10 @@ pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Longest time to ack that can be set, in ms: one week.
 pub(crate) const ACK_TIMEOUT_MS_MAX: u64 = 7 * 24 * 3600 * 1000;
-/// How often deliveries are looked at for it.
-pub(crate) const ACK_LOOK: Duration = Duration::from_secs(60);
+/// Shortest interval between checks for acknowledgement timeouts.
+pub(crate) const ACK_CHECK_MIN: Duration = Duration::from_millis(50);
+/// Longest interval between those checks.
+pub(crate) const ACK_CHECK_MAX: Duration = Duration::from_secs(60);
 /// Longest user name or password in bytes.
 pub(crate) const CREDENTIAL_BYTES_MAX: usize = 4096;
 /// Answers that one channel waits for; beyond it the connection is not read.
@@ -34,8 +36,8 @@ pub(crate) const SETTLED_AT_ONCE_MAX: usize = 4096;
 pub(crate) const TX_PARTS_MAX: usize = 65_536;
 /// Message bytes in them.
 pub(crate) const TX_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Longest time to live in ms.
-pub(crate) const TTL_MS_MAX: u64 = 4_294_967_295;
+/// Longest time to live in ms: ten years.
+pub(crate) const TTL_MS_MAX: u64 = 315_360_000_000;
 /// Additional routing keys of one message (CC and BCC together).
 pub(crate) const EXTRA_KEYS_MAX: usize = 1024;
 /// Values of one consumer's filter of a stream.

@@ -11,6 +11,7 @@ use crate::codec::{Properties, Short, Table, TableWriter};
 use crate::deaths;
 use crate::headers::{self, ADAPTOR};
 use crate::incoming::{put_plain, seconds_of};
+use crate::limits::TTL_MS_MAX;
 
 /// Context attributes without a property of their own, and the header that shows them.
 const CONTEXT_HEADERS: [(&str, &str); 3] = [
@@ -110,7 +111,7 @@ fn put_foreign(message: Egress<'_>, extra: Extra, out: &mut BytesMut) {
         reply_to: short(names::REPLYTO),
         ..Properties::default()
     };
-    let ttl = frame.attr(names::EMTTL).filter(|ttl| ttl.parse::<u32>().is_ok());
+    let ttl = frame.attr(names::EMTTL).filter(|ttl| ttl.parse::<u64>().is_ok_and(|ms| ms <= TTL_MS_MAX));
     properties.expiration = ttl.filter(|_| envelope.deaths.is_empty()).map(Short::text);
     properties.timestamp = frame.attr(names::TIME).and_then(seconds_of);
     properties.delivery_mode = envelope.persistent.then_some(2);

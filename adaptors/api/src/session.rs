@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_broker::{BrokerError, ConnectionId, ConsumerId, Effect, FeedItem, HeaderTable, Name};
+use framegate_broker::{
+    BrokerError, ConnectionId, ConsumerId, Effect, FeedItem, Happening, HeaderTable, Name, Request, RequestId,
+};
 
 use crate::budget::UnfinishedBudget;
 use crate::outbound::Outbound;
@@ -226,6 +228,33 @@ pub trait Session: Send {
     fn unfinished_bytes(&self) -> usize {
         0
     }
+
+    /// The data size and the attribute size, in bytes, up to which the protocol can carry every event.
+    /// Asked after each successful login.
+    ///
+    /// Implement this if an auto-ack consumer may be unable to carry a message. The broker then leases
+    /// doubtful messages instead of removing them; see [`Happening::SafeDeliverySize`].
+    fn safe_delivery_size(&self) -> Option<(usize, usize)> {
+        None
+    }
+}
+
+/// Passes a login result to the session, after telling the broker what the session can carry.
+pub(crate) fn finish_login(
+    session: &mut dyn Session,
+    result: Result<Welcome, LoginError>,
+    out: &mut Outbound,
+) -> Result<(), SessionError> {
+    if result.is_ok()
+        && let Some((data_bytes, attribute_bytes)) = session.safe_delivery_size()
+    {
+        // Reports are never answered, so the id cannot clash with the session's own.
+        out.request(
+            RequestId(0),
+            Request::Report(Happening::SafeDeliverySize { data_bytes, attribute_bytes }),
+        );
+    }
+    session.logged_in(result, out)
 }
 
 /// A live subscription.

@@ -129,7 +129,7 @@ impl Conversation {
             Some(Consumer { phase: Phase::Starting(held), .. }) => held.push(delivery),
             Some(_) => self.send(&delivery, out),
             // Its consumer ended while it was on the way.
-            None => self.give_back(&delivery, Outcome::Requeue { delay_ms: 0 }, out),
+            None => self.settle_for_client(&delivery, Outcome::Requeue { delay_ms: 0 }, out),
         }
     }
 
@@ -165,14 +165,17 @@ impl Conversation {
         let begin = |out: &mut Outbound| begin_event("MESSAGE_DELIVERED", out);
         if put_delivery(delivery, &place, begin, &mut self.tail, out).is_err() {
             self.unsettled.take_back(tag);
-            if seq.is_some() {
-                self.give_back(delivery, Outcome::Undeliverable, out);
+            if seq.is_some() || delivery.token.is_some() {
+                self.settle_for_client(delivery, Outcome::Undeliverable, out);
             }
+        } else if delivery.token.is_some() {
+            self.settle_for_client(delivery, Outcome::Ack, out);
         }
     }
 
-    /// Settles a delivery that the client does not get to see.
-    pub(crate) fn give_back(&mut self, delivery: &Delivery, outcome: Outcome, out: &mut Outbound) {
+    /// Settles a delivery on behalf of the client: one that was not sent, or an auto-ack delivery with a
+    /// token, which the broker leased because it might not fit a packet.
+    pub(crate) fn settle_for_client(&mut self, delivery: &Delivery, outcome: Outcome, out: &mut Outbound) {
         if let Position::Queue(seq) = delivery.position {
             let lease = Lease::Positions(delivery.consumer, vec![seq]);
             let id = self.in_progress.untracked();

@@ -7,6 +7,8 @@ use std::time::Duration;
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 1_048_576;
 /// Bytes kept free in a delivery's packet for names, tags and counters, so that what was published can be delivered.
 pub(crate) const DELIVERY_RESERVE_BYTES: usize = 4096;
+/// Data and attribute sizes that always fit a packet, even if JSON escapes every byte as six.
+pub(crate) const SAFE_DELIVERY_BYTES: (usize, usize) = (128 * 1024, 8 * 1024);
 /// Bytes kept free at the end of a list response for its closing part.
 pub(crate) const LIST_RESERVE_BYTES: usize = 4096;
 /// Longest name, routing key or tag in bytes.

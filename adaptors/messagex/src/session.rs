@@ -21,7 +21,10 @@ use crate::conversation::Conversation;
 use crate::envelope::{self, Envelope};
 use crate::errors::{Code, Failure};
 use crate::json::Object;
-use crate::limits::{AUTH_FAILURES_MAX, AUTH_TIMEOUT, BAD_JSON_MAX, COMMANDS_IN_PROGRESS_MAX, DRAIN_TIMEOUT};
+use crate::limits::{
+    AUTH_FAILURES_MAX, AUTH_TIMEOUT, BAD_JSON_MAX, COMMANDS_IN_PROGRESS_MAX, DRAIN_TIMEOUT,
+    SAFE_DELIVERY_BYTES,
+};
 use crate::schema::Payload;
 use crate::settings::Settings;
 
@@ -312,6 +315,10 @@ impl Session for MessagexSession {
             self.state = State::Closed;
         }
         Ok(if self.settings.idle_close.is_zero() { TICK_MAX } else { TICK_MAX.min(self.settings.idle_close) })
+    }
+
+    fn safe_delivery_size(&self) -> Option<(usize, usize)> {
+        Some(SAFE_DELIVERY_BYTES)
     }
 
     fn drain(&mut self, out: &mut Outbound) {

@@ -1,53 +1,66 @@
-//! Deliveries that stay unsettled for too long: for each consumer the oldest one, and since when it is known to be that. Time comes
-//! with each look; between looks nothing is kept of a delivery.
+//! Acknowledgement timeouts of one channel.
+//!
+//! Deliveries carry no timestamp. Each periodic check records the newest delivery tag, which dates every
+//! delivery to within one check interval.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use framegate_adaptor_api::Unacked;
 use framegate_broker::ConsumerId;
 
-/// Of one channel: who held something at the last look.
-#[derive(Debug, Default)]
-pub(super) struct AckTimeouts(HashMap<ConsumerId, Oldest>);
+use crate::limits::{ACK_CHECK_MAX, ACK_CHECK_MIN};
 
-/// The oldest delivery that a consumer holds.
-#[derive(Debug, Clone, Copy)]
-struct Oldest {
-    tag: u64,
-    /// The look that saw it first as that.
-    since: Duration,
-    /// What its queue says; zero: never.
-    own: Option<Duration>,
+/// How often to check for `timeout`. Zero means no timeout.
+pub(super) fn check_interval(timeout: Duration) -> Duration {
+    if timeout.is_zero() { ACK_CHECK_MAX } else { (timeout / 10).clamp(ACK_CHECK_MIN, ACK_CHECK_MAX) }
+}
+
+/// The timeouts of a channel's consumers and the ages of its deliveries.
+#[derive(Debug, Default)]
+pub(super) struct AckTimeouts {
+    overrides: HashMap<ConsumerId, Duration>,
+    /// Ascending pairs of a tag and a time by which every delivery up to that tag had been sent.
+    checkpoints: Vec<(u64, Duration)>,
 }
 
 impl AckTimeouts {
-    /// Looks; gives the timeout that a delivery has passed. `own`: what the queue of a consumer says, zero being never; of a
-    /// consumer that has ended the last look knows it. `usual`: where a queue says nothing.
-    pub(super) fn passed(
+    /// Sets a consumer's timeout, unless it has one already.
+    pub(super) fn set(&mut self, consumer: ConsumerId, timeout: Duration) {
+        self.overrides.entry(consumer).or_insert(timeout);
+    }
+
+    /// The check interval that the consumers' own timeouts need.
+    pub(super) fn interval(&self) -> Duration {
+        self.overrides.values().copied().map(check_interval).min().unwrap_or(ACK_CHECK_MAX)
+    }
+
+    /// Returns the timeout that a delivery has exceeded, if any.
+    pub(super) fn check(
         &mut self,
         unacked: &Unacked,
         now: Duration,
-        usual: Duration,
-        own: impl Fn(ConsumerId) -> Option<Duration>,
+        default: Duration,
+        is_active: impl Fn(ConsumerId) -> bool,
     ) -> Option<Duration> {
-        let mut held: HashMap<ConsumerId, Oldest> = HashMap::new();
+        let previous = std::mem::take(&mut self.checkpoints);
+        let mut holders = HashSet::new();
+        let mut exceeded = None;
         for (tag, consumer) in unacked.holders() {
-            held.entry(consumer).or_insert(Oldest { tag, since: now, own: None });
-        }
-        for (consumer, oldest) in &mut held {
-            let before = self.0.get(consumer);
-            oldest.own = own(*consumer).or(before.and_then(|before| before.own));
-            if let Some(before) = before.filter(|before| before.tag == oldest.tag) {
-                oldest.since = before.since;
+            let at = previous.partition_point(|(upto, _)| *upto < tag);
+            let checkpoint = previous.get(at).copied().unwrap_or((unacked.last_tag(), now));
+            if self.checkpoints.last() != Some(&checkpoint) {
+                self.checkpoints.push(checkpoint);
+            }
+            if holders.insert(consumer) {
+                let timeout = self.overrides.get(&consumer).copied().unwrap_or(default);
+                if !timeout.is_zero() && now.saturating_sub(checkpoint.1) >= timeout {
+                    exceeded.get_or_insert(timeout);
+                }
             }
         }
-        self.0 = held;
-        let late = self.0.values().filter_map(|oldest| {
-            let timeout = oldest.own.unwrap_or(usual);
-            (!timeout.is_zero() && now.saturating_sub(oldest.since) >= timeout).then_some(timeout)
-        });
-        late.min()
+        self.overrides.retain(|consumer, _| holders.contains(consumer) || is_active(*consumer));
+        exceeded
     }
 }
 
@@ -61,22 +74,25 @@ mod tests {
     const B: ConsumerId = ConsumerId(2);
 
     #[test]
-    fn each_queue_has_its_own_patience_and_a_settled_delivery_begins_anew() {
+    fn each_delivery_times_out_by_its_own_age_and_its_consumers_timeout() {
         let at = Duration::from_secs;
-        let own = |consumer| (consumer == A).then_some(at(100));
         let (mut timeouts, mut unacked) = (AckTimeouts::default(), Unacked::new());
+        timeouts.set(A, at(100));
+        assert_eq!(timeouts.interval(), at(10));
+        let mut check =
+            |unacked: &Unacked, now, default| timeouts.check(unacked, at(now), at(default), |_| false);
         let first = unacked.push(A, Seq(1));
         unacked.push(B, Seq(2));
-        assert_eq!(timeouts.passed(&unacked, at(10), at(1000), own), None);
-        assert_eq!(timeouts.passed(&unacked, at(70), at(1000), own), None);
-        unacked.push(A, Seq(3));
+        assert_eq!(check(&unacked, 10, 1000), None);
+        let second = unacked.push(A, Seq(3));
+        assert_eq!(check(&unacked, 70, 1000), None);
         unacked.take(first).unwrap();
-        assert_eq!(timeouts.passed(&unacked, at(130), at(1000), own), None, "another one is the oldest");
-        let gone = |_| None;
-        assert_eq!(timeouts.passed(&unacked, at(230), at(1000), gone), Some(at(100)));
-        unacked.take(3).unwrap();
-        assert_eq!(timeouts.passed(&unacked, at(1000), at(1000), own), None);
-        assert_eq!(timeouts.passed(&unacked, at(1010), at(1000), own), Some(at(1000)));
-        assert_eq!(timeouts.passed(&unacked, at(9000), Duration::ZERO, own), None, "zero is never");
+        assert_eq!(check(&unacked, 169, 1000), None);
+        assert_eq!(check(&unacked, 170, 1000), Some(at(100)), "acking the first does not extend the second");
+        unacked.take(second).unwrap();
+        assert_eq!(check(&unacked, 1000, 1000), None);
+        assert_eq!(check(&unacked, 1010, 1000), Some(at(1000)));
+        assert_eq!(check(&unacked, 9000, 0), None, "zero disables the timeout");
+        assert_eq!(timeouts.interval(), ACK_CHECK_MAX);
     }
 }

@@ -5,15 +5,15 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use framegate_adaptor_api::{Outbound, Unacked};
-use framegate_broker::{BrokerError, ConsumerId, Name, PoolId, Reply, Request, RequestId};
+use framegate_broker::{BrokerError, ConsumerId, Kind, Name, PoolId, Query, Reply, Request, RequestId};
 
-use super::ack_timeout::AckTimeouts;
+use super::ack_timeout::{AckTimeouts, check_interval};
 use super::content::Content;
 use super::link::{Link, NOBODY, split_id};
 use super::pending::{Local, Pending, Waiting};
 use super::stream::Wanted;
 use super::tx::Tx;
-use crate::arguments::{consumer_timeout, is_quorum};
+use crate::arguments::consumer_timeout;
 use crate::codec::{Long, Method, MethodId, Short, put_method};
 use crate::failure::{Failure, Scope};
 
@@ -58,8 +58,6 @@ pub(super) struct Getter {
     pub(super) consumer: ConsumerId,
     /// The queue tells how often a delivery failed before.
     pub(super) tells_count: bool,
-    /// How long the queue lets a delivery stay unsettled, if it says so.
-    pub(super) ack_timeout: Option<Duration>,
 }
 
 /// See the top of the file.
@@ -232,6 +230,20 @@ impl Channel {
         }
     }
 
+    /// Gives a consumer its own acknowledgement timeout, and checks often enough for it.
+    pub(super) fn set_ack_timeout(
+        &mut self,
+        link: &mut Link,
+        consumer: ConsumerId,
+        timeout: Option<Duration>,
+        out: &mut Outbound,
+    ) {
+        let Some(timeout) = timeout else { return };
+        self.ack_timeouts.set(consumer, timeout);
+        link.ack_check_interval = link.ack_check_interval.min(check_interval(timeout));
+        out.tick = true;
+    }
+
     /// Closes the channel when a delivery has not been settled for too long. `timeout`: where its queue says nothing; zero: never.
     pub(super) fn check_acks(
         &mut self,
@@ -240,11 +252,11 @@ impl Channel {
         timeout: Duration,
         out: &mut Outbound,
     ) {
-        let own = |consumer| match &self.getter {
-            Some(getter) if getter.consumer == consumer => getter.ack_timeout,
-            _ => link.consumers.get(&consumer).and_then(|consumer| consumer.ack_timeout),
-        };
-        if let Some(passed) = self.ack_timeouts.passed(&self.unacked, now, timeout, own) {
+        let getter = self.getter.as_ref().map(|getter| getter.consumer);
+        let is_active = |consumer| getter == Some(consumer) || link.consumers.contains_key(&consumer);
+        let exceeded = self.ack_timeouts.check(&self.unacked, now, timeout, is_active);
+        link.ack_check_interval = link.ack_check_interval.min(self.ack_timeouts.interval());
+        if let Some(passed) = exceeded {
             let text = format!(
                 "delivery acknowledgement on channel {} timed out. Timeout value used: {} ms. This timeout value \
                  can be configured, see consumers doc guide to learn more",
@@ -365,8 +377,27 @@ impl Channel {
                     self.put(&Method::QueuePurgeOk { message_count: count }, out);
                 }
             }
-            Waiting::Deleted { nowait, name } => {
+            Waiting::DeletingStream { nowait, name, if_unused, if_empty } => match result {
+                Ok(Reply::Topic(topic)) if if_unused && topic.subscribers > 0 => {
+                    return Err(link.failure(BrokerError::InUse { kind: Kind::Queue, name }, method));
+                }
+                Ok(Reply::Topic(topic)) if if_empty && topic.next.0 > topic.first.0 => {
+                    let messages = topic.next.0 - topic.first.0;
+                    return Err(link.failure(BrokerError::NotEmpty { name, messages }, method));
+                }
+                Ok(_) | Err(BrokerError::NotFound { .. }) => {
+                    self.delete_stream(link, method, nowait, name, out);
+                }
+                Err(error) => return Err(link.failure(error, method)),
+            },
+            Waiting::Deleted { nowait, name, if_unused, if_empty } => {
                 let count = match removed(result) {
+                    Err(BrokerError::NotFound { .. }) if if_unused || if_empty => {
+                        let request = Request::Query(Query::Topic(name.clone()));
+                        let waiting = Waiting::DeletingStream { nowait, name, if_unused, if_empty };
+                        self.ask_first(link, method, waiting, request, out);
+                        return Ok(());
+                    }
                     Err(BrokerError::NotFound { .. }) => {
                         self.delete_stream(link, method, nowait, name, out);
                         return Ok(());
@@ -377,7 +408,7 @@ impl Channel {
                     self.put(&Method::QueueDeleteOk { message_count: count }, out);
                 }
             }
-            Waiting::Looked(consumer) => self.looked(link, method, consumer, result)?,
+            Waiting::Looked(consumer) => self.looked(link, method, consumer, result, out)?,
             Waiting::ReplyQueue { consumer, nowait } => {
                 self.reply_queue_made(link, method, consumer, nowait, result, out)?;
             }
@@ -397,8 +428,9 @@ impl Channel {
             Waiting::LookedToGet => {
                 // When it is not there the pull says so.
                 if let (Ok(Reply::Queue(info)), Some(getter)) = (result, self.getter.as_mut()) {
-                    getter.tells_count = is_quorum(&info.properties);
-                    getter.ack_timeout = consumer_timeout(&info.properties);
+                    getter.tells_count = info.properties.is_quorum();
+                    let consumer = getter.consumer;
+                    self.set_ack_timeout(link, consumer, consumer_timeout(&info.properties), out);
                 }
             }
             Waiting::Got { consumer, no_ack } => self.got(link, method, consumer, no_ack, result, out)?,

@@ -13,13 +13,17 @@ use super::pending::{Local, Pending, Waiting};
 use super::queue::{Named, REPLY_PREFIX, REPLY_TO};
 use super::stream::start_of;
 use super::stream_filter::StreamFilter;
-use crate::arguments::{Subject, consumer_timeout, is_quorum};
+use crate::arguments::{Subject, consumer_timeout, own_consumer_timeout, warn_unsupported};
 use crate::codec::{FRAME_OVERHEAD_BYTES, Method, MethodId, Properties, Short, Table, put_content};
 use crate::failure::{Code, Failure};
 use crate::outgoing::{Extra, put_properties};
 
 /// Bytes of a content header around its properties, and room for what the broker adds to them.
 const HEADER_SLACK_BYTES: usize = 512;
+
+/// The supported arguments of `basic.consume`.
+const ARGUMENTS: [&str; 5] =
+    ["x-consumer-timeout", "x-priority", "x-stream-filter", "x-stream-match-unfiltered", "x-stream-offset"];
 
 /// `basic.consume`.
 pub(super) struct Start<'a> {
@@ -106,7 +110,6 @@ impl Channel {
                 tag,
                 no_ack,
                 tells_count: false,
-                ack_timeout: None,
                 takes_replies,
                 from,
                 filter,
@@ -114,6 +117,8 @@ impl Channel {
             }),
         );
         self.consumers.push(consumer);
+        self.set_ack_timeout(link, consumer, own_consumer_timeout(&start.arguments), out);
+        warn_unsupported(&start.arguments, "not supported by consumers", |name| ARGUMENTS.contains(&name));
         if takes_replies {
             let request = Request::Mailbox { consumer, prefix: REPLY_PREFIX };
             let id = self.ask(link, method, Waiting::ReplyQueue { consumer, nowait }, request, out);
@@ -142,6 +147,7 @@ impl Channel {
         method: MethodId,
         consumer: ConsumerId,
         result: Result<Reply, BrokerError>,
+        out: &mut Outbound,
     ) -> Result<(), Failure> {
         let reply = match result {
             Ok(reply) => reply,
@@ -150,15 +156,15 @@ impl Channel {
             Err(error) => return Err(self.not_started(link, consumer, error, method)),
         };
         let Reply::Queue(info) = reply else { return Ok(()) };
-        let tells_count = is_quorum(&info.properties);
+        let tells_count = info.properties.is_quorum();
         if tells_count && self.pool.is_some() {
             let text = format!("queue '{}' in vhost '{}' does not support global qos", info.name, link.vhost);
             return Err(Failure::not_implemented(method, text));
         }
         if let Some(entry) = link.consumers.get_mut(&consumer) {
             entry.tells_count = tells_count;
-            entry.ack_timeout = consumer_timeout(&info.properties);
         }
+        self.set_ack_timeout(link, consumer, consumer_timeout(&info.properties), out);
         Ok(())
     }
 
@@ -314,16 +320,14 @@ impl Channel {
             _ => {
                 let consumer = link.next_consumer();
                 let (queue, tells_count) = (queue.clone(), false);
-                self.getter = Some(Getter { queue: queue.clone(), consumer, tells_count, ack_timeout: None });
+                self.getter = Some(Getter { queue: queue.clone(), consumer, tells_count });
                 let look = Request::Define(Define::QueuePassive(queue));
                 self.ask(link, method, Waiting::LookedToGet, look, out);
                 consumer
             }
         };
-        let fetch =
-            Fetch { consumer, queue, max: 1, wait_ms: 0, auto_ack: no_ack, lease_ms: None, tokens: false };
         let waiting = Waiting::Got { consumer, no_ack };
-        let id = self.ask(link, method, waiting, Request::Fetch(fetch), out);
+        let id = self.ask(link, method, waiting, fetch_one(consumer, queue, no_ack), out);
         // Its answer may wait for the disk, and answers come in order.
         link.hold = Some(id);
         Ok(true)
@@ -356,7 +360,9 @@ impl Channel {
         let extra = Extra { delivery_count: tells_count.then_some(failed), stream_offset: None };
         if !fits(message, extra, link.frame_max) {
             self.undeliverable(link, consumer, &delivery, no_ack, out);
-            self.put(&Method::BasicGetEmpty { reserved_1: Short(&[]) }, out);
+            // The broker skips or dead-letters that message, so asking again reaches the ones behind it.
+            let request = fetch_one(consumer, origin.name.clone(), no_ack);
+            link.hold = Some(self.ask_first(link, method, Waiting::Got { consumer, no_ack }, request, out));
             return Ok(());
         }
         let delivery_tag = self.tag(consumer, &delivery, no_ack);
@@ -370,6 +376,7 @@ impl Channel {
         self.put(&get_ok, out);
         let body = frame.data_bytes();
         put_content(out, self.number, link.frame_max, &body, |out| put_properties(message, extra, out));
+        self.ack_provisional(link, &delivery, out);
         Ok(())
     }
 
@@ -398,6 +405,14 @@ impl Channel {
         self.put(&deliver, out);
         let body = frame.data_bytes();
         put_content(out, self.number, link.frame_max, &body, |out| put_properties(message, extra, out));
+        self.ack_provisional(link, delivery, out);
+    }
+
+    /// Acknowledges a no-ack delivery that the broker leased because it might not fit a frame.
+    fn ack_provisional(&self, link: &mut Link, delivery: &Delivery, out: &mut Outbound) {
+        if let (Position::Queue(seq), Some(_)) = (delivery.position, delivery.token) {
+            link.settle(self.number, delivery.consumer, (Outcome::Ack, None), [seq], out);
+        }
     }
 
     fn tag(&mut self, consumer: ConsumerId, delivery: &Delivery, no_ack: bool) -> u64 {
@@ -415,7 +430,9 @@ impl Channel {
         no_ack: bool,
         out: &mut Outbound,
     ) {
-        if let (Position::Queue(seq), false) = (delivery.position, no_ack) {
+        if let Position::Queue(seq) = delivery.position
+            && (!no_ack || delivery.token.is_some())
+        {
             link.settle(self.number, consumer, (Outcome::Undeliverable, None), [seq], out);
         }
     }
@@ -436,6 +453,15 @@ impl Channel {
     }
 }
 
+fn fetch_one(consumer: ConsumerId, queue: Name, auto_ack: bool) -> Request {
+    Request::Fetch(Fetch { consumer, queue, max: 1, wait_ms: 0, auto_ack, lease_ms: None, tokens: false })
+}
+
+/// The attribute size up to which the properties of a message without deaths always fit one frame.
+pub(super) fn safe_attribute_bytes(frame_max: usize) -> usize {
+    frame_max.saturating_sub(FRAME_OVERHEAD_BYTES + HEADER_SLACK_BYTES) / 2
+}
+
 /// A tag that nobody has: 22 characters of base64url behind the prefix.
 fn made_tag() -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -448,7 +474,7 @@ fn made_tag() -> String {
 pub(super) fn fits(message: Egress<'_>, extra: Extra, frame_max: usize) -> bool {
     let room = frame_max.saturating_sub(FRAME_OVERHEAD_BYTES);
     let attributes = message.frame.as_bytes().len() - message.frame.data().len();
-    if attributes * 2 + message.envelope.deaths.len() * 1024 + HEADER_SLACK_BYTES <= room {
+    if attributes + message.envelope.deaths.len() * 512 <= safe_attribute_bytes(frame_max) {
         return true;
     }
     let mut properties = bytes::BytesMut::new();

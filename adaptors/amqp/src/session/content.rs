@@ -243,8 +243,8 @@ fn not_method() -> Failure {
     Failure::unexpected(MethodId::NONE, "expected method frame, got non method frame instead")
 }
 
-/// A queue name as a method gives it, without the line ends that some clients send.
-pub(super) fn queue_name(short: Short<'_>, method: MethodId) -> Result<Name, Failure> {
+/// A queue or exchange name with CR and LF removed, as in RabbitMQ.
+pub(super) fn resource_name(short: Short<'_>, method: MethodId) -> Result<Name, Failure> {
     if !short.0.contains(&b'\n') && !short.0.contains(&b'\r') {
         return name(short, method);
     }

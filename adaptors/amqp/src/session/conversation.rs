@@ -4,15 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use framegate_adaptor_api::{Egress, Outbound, Subscribed};
+use framegate_adaptor_api::{Egress, Outbound, Subscribed, warn_ignored};
 use framegate_broker::{ConsumerId, Delivery, Effect, FeedItem, Happening, Origin, RequestId};
 
+use super::ack_timeout::check_interval;
 use super::channel::{Channel, Phase, open_ok};
 use super::consume::Start;
 use super::link::{Link, split_id};
 use super::pending::Local;
 use crate::codec::{FrameType, Method, MethodId};
 use crate::failure::{Code, Failure, Scope};
+use crate::headers::ADAPTOR;
 use crate::limits::{PENDING_MAX, UNCONFIRMED_MAX};
 
 /// What became of a frame.
@@ -265,6 +267,7 @@ impl Conversation {
 
     /// Looks for deliveries that were not settled in time.
     pub(super) fn check_acks(&mut self, now: Duration, timeout: Duration, out: &mut Outbound) {
+        self.link.ack_check_interval = check_interval(timeout);
         for channel in self.channels.values_mut() {
             channel.check_acks(&mut self.link, now, timeout, out);
         }
@@ -318,7 +321,12 @@ fn method(
         Method::BasicQos { prefetch_size, prefetch_count, global } => {
             channel.qos(link, prefetch_size, prefetch_count, global, id, out).map(|()| true)?
         }
-        Method::BasicConsume { queue, consumer_tag, no_ack, exclusive, nowait, arguments, .. } => {
+        Method::BasicConsume {
+            queue, consumer_tag, no_local, no_ack, exclusive, nowait, arguments, ..
+        } => {
+            if no_local {
+                warn_ignored(ADAPTOR, "no-local", "consumers also receive their own connection's messages");
+            }
             let start = Start { queue, tag: consumer_tag, no_ack, exclusive, nowait, arguments };
             channel.consume(link, &start, id, out)?
         }

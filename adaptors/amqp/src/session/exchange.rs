@@ -4,9 +4,10 @@ use framegate_adaptor_api::Outbound;
 use framegate_broker::{BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, Request};
 
 use super::channel::Channel;
+use super::content::resource_name;
 use super::link::{Link, name};
 use super::pending::Waiting;
-use crate::arguments::alternate_exchange;
+use crate::arguments::{alternate_exchange, warn_unsupported};
 use crate::codec::{Method, MethodId};
 use crate::failure::{Code, Failure};
 use crate::headers;
@@ -22,7 +23,7 @@ impl Channel {
         let id = method.id();
         let (define, nowait, ok, lenient) = match method {
             Method::ExchangeDeclare { exchange, passive: true, nowait, .. } => {
-                let name = name(exchange, id)?;
+                let name = resource_name(exchange, id)?;
                 if name.is_empty() {
                     return Err(default_exchange(id));
                 }
@@ -38,7 +39,7 @@ impl Channel {
                 arguments,
                 ..
             } => {
-                let name = name(exchange, id)?;
+                let name = resource_name(exchange, id)?;
                 if name.is_empty() {
                     return Err(default_exchange(id));
                 }
@@ -46,24 +47,28 @@ impl Channel {
                 let kind = ExchangeKind::declared(&word, &headers::arguments(&arguments));
                 let kind = kind.map_err(|error| link.failure(error, id))?;
                 let alternate = alternate_exchange(&arguments, id)?;
+                let supported = kind.arguments();
+                warn_unsupported(&arguments, "not supported by this exchange type", |name| {
+                    name == "alternate-exchange" || supported.iter().any(|(known, _)| known == name)
+                });
                 let spec = ExchangeSpec { name, kind, durable, auto_delete, internal, alternate };
                 (Define::Exchange(spec), nowait, Method::ExchangeDeclareOk {}, false)
             }
             Method::ExchangeDelete { exchange, if_unused, nowait, .. } => {
-                let name = name(exchange, id)?;
+                let name = resource_name(exchange, id)?;
                 (Define::DeleteExchange { name, if_unused }, nowait, Method::ExchangeDeleteOk {}, true)
             }
             Method::ExchangeBind { destination, source, routing_key, nowait, arguments, .. } => {
-                let exchange = name(source, id)?;
-                let target = BindTarget::Exchange(name(destination, id)?);
+                let exchange = resource_name(source, id)?;
+                let target = BindTarget::Exchange(resource_name(destination, id)?);
                 let key = name(routing_key, id)?;
                 let binding =
                     BindingSpec { exchange, target, key, arguments: headers::arguments(&arguments) };
                 (Define::Bind(binding), nowait, Method::ExchangeBindOk {}, false)
             }
             Method::ExchangeUnbind { destination, source, routing_key, nowait, arguments, .. } => {
-                let exchange = name(source, id)?;
-                let destination = name(destination, id)?;
+                let exchange = resource_name(source, id)?;
+                let destination = resource_name(destination, id)?;
                 if exchange.is_empty() || destination.is_empty() {
                     return Err(default_exchange(id));
                 }

@@ -39,8 +39,6 @@ pub(super) struct Consumer {
     pub(super) no_ack: bool,
     /// Its queue tells how often a delivery failed before.
     pub(super) tells_count: bool,
-    /// How long its queue lets a delivery stay unsettled, if the queue says so.
-    pub(super) ack_timeout: Option<Duration>,
     /// Replies come to it directly.
     pub(super) takes_replies: bool,
     /// Where it begins if its queue is a stream.
@@ -95,6 +93,8 @@ pub(super) struct Link {
     pub(super) has_published: bool,
     /// What all transactions hold.
     pub(super) in_tx: InTx,
+    /// Interval between checks for acknowledgement timeouts.
+    pub(super) ack_check_interval: Duration,
     settling: Option<Settling>,
     next_request: u64,
     next_consumer: u32,
@@ -119,6 +119,7 @@ impl Link {
             unfinished: 0,
             has_published: false,
             in_tx: InTx::default(),
+            ack_check_interval: Duration::ZERO,
             settling: None,
             next_request: 0,
             next_consumer: 0,

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
-    Welcome,
+    Welcome, warn_ignored,
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};
 use framegate_frame::Limits;
@@ -40,7 +40,8 @@ use crate::codec::{
     CutFrame, FrameType, HEARTBEAT, Method, MethodId, PROTOCOL_HEADER, Short, next_frame, put_method,
 };
 use crate::failure::{Code, Failure};
-use crate::limits::{ACK_LOOK, CLOSE_TIMEOUT, FRAME_BYTES_MAX_AT_FIRST, HANDSHAKE_TIMEOUT};
+use crate::headers::ADAPTOR;
+use crate::limits::{CLOSE_TIMEOUT, FRAME_BYTES_MAX_AT_FIRST, HANDSHAKE_TIMEOUT};
 use crate::settings::Settings;
 
 /// How long a connection without heartbeats waits for its next tick.
@@ -102,7 +103,7 @@ pub(crate) struct AmqpSession {
     blocked: bool,
     blocked_is_told: bool,
     now: Duration,
-    next_ack_look: Duration,
+    last_ack_check: Duration,
 }
 
 impl AmqpSession {
@@ -120,7 +121,7 @@ impl AmqpSession {
             blocked: false,
             blocked_is_told: false,
             now: Duration::ZERO,
-            next_ack_look: Duration::ZERO,
+            last_ack_check: Duration::ZERO,
         }
     }
 
@@ -219,6 +220,7 @@ impl AmqpSession {
                 self.state = State::Opening;
             }
             (State::Open, Method::ConnectionUpdateSecret { .. }) if channel == 0 => {
+                warn_ignored(ADAPTOR, "connection.update-secret", "the original login stays in force");
                 put_method(out.buffer(), 0, &Method::ConnectionUpdateSecretOk {});
             }
             (state, method) => {
@@ -482,12 +484,13 @@ impl Session for AmqpSession {
                         out.put(&HEARTBEAT);
                     }
                     let timeout = self.settings.ack_timeout;
-                    if now >= self.next_ack_look {
-                        self.next_ack_look = now + ACK_LOOK;
+                    if now >= self.last_ack_check + self.conversation.link.ack_check_interval {
+                        self.last_ack_check = now;
                         self.conversation.check_acks(now, timeout, out);
                         self.conversation.link.flush(out);
                     }
-                    self.heartbeat.wait(now).unwrap_or(TICK_MAX).min(ACK_LOOK)
+                    let next_check = self.last_ack_check + self.conversation.link.ack_check_interval;
+                    self.heartbeat.wait(now).unwrap_or(TICK_MAX).min(next_check.saturating_sub(now))
                 }
             },
             State::Closed => TICK_MAX,
@@ -499,6 +502,11 @@ impl Session for AmqpSession {
             }
         };
         Ok(wait)
+    }
+
+    fn safe_delivery_size(&self) -> Option<(usize, usize)> {
+        // The frame size is not negotiated yet at the first of the two logins.
+        (self.state == State::Opening).then(|| (usize::MAX, consume::safe_attribute_bytes(self.frame_max())))
     }
 
     fn drain(&mut self, out: &mut Outbound) {

@@ -64,6 +64,15 @@ pub(super) enum Waiting {
     Deleted {
         nowait: bool,
         name: Name,
+        if_unused: bool,
+        if_empty: bool,
+    },
+    /// The state of a stream, for a conditional `queue.delete`.
+    DeletingStream {
+        nowait: bool,
+        name: Name,
+        if_unused: bool,
+        if_empty: bool,
     },
     /// The queue of a consumer that starts.
     Looked(ConsumerId),

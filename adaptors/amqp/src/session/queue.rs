@@ -4,7 +4,7 @@ use framegate_adaptor_api::Outbound;
 use framegate_broker::{BindTarget, BindingSpec, BrokerError, Define, Kind, Name, QueueSpec, Reply, Request};
 
 use super::channel::{Channel, LastQueue};
-use super::content::queue_name;
+use super::content::resource_name;
 use super::exchange::default_exchange;
 use super::link::{Link, name};
 use super::pending::{Local, Waiting};
@@ -45,7 +45,7 @@ impl Channel {
     /// The queue that a method names; an empty name is the one declared last.
     pub(super) fn queue_of(&self, short: Short<'_>, method: MethodId) -> Result<Named, Failure> {
         if !short.0.is_empty() {
-            return queue_name(short, method).map(Named::Is);
+            return resource_name(short, method).map(Named::Is);
         }
         match &self.last_queue {
             LastQueue::Named(name) => Ok(Named::Is(name.clone())),
@@ -85,7 +85,7 @@ impl Channel {
                 if queue.0.is_empty() && key.is_empty() {
                     key = target.clone();
                 }
-                let exchange = name(exchange, id)?;
+                let exchange = resource_name(exchange, id)?;
                 let target = BindTarget::Queue(target);
                 let binding =
                     BindingSpec { exchange, target, key, arguments: headers::arguments(&arguments) };
@@ -94,7 +94,7 @@ impl Channel {
             }
             Method::QueueUnbind { queue, exchange, routing_key, arguments, .. } => {
                 let Named::Is(target) = self.queue_of(queue, id)? else { return Ok(false) };
-                let exchange = name(exchange, id)?;
+                let exchange = resource_name(exchange, id)?;
                 if exchange.is_empty() {
                     return Err(default_exchange(id));
                 }
@@ -112,7 +112,7 @@ impl Channel {
                 let Named::Is(name) = self.queue_of(queue, id)? else { return Ok(false) };
                 (
                     Define::DeleteQueue { name: name.clone(), if_unused, if_empty },
-                    Waiting::Deleted { nowait, name },
+                    Waiting::Deleted { nowait, name, if_unused, if_empty },
                 )
             }
             _ => return Ok(true),
@@ -153,7 +153,7 @@ impl Channel {
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         let &Declare { queue, durable, exclusive, auto_delete, nowait, ref arguments } = declare;
-        let name = queue_name(queue, id)?;
+        let name = resource_name(queue, id)?;
         if name.as_bytes() == REPLY_TO {
             self.say_reply_to(&name, nowait, out);
             return Ok(());

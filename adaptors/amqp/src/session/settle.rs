@@ -1,5 +1,7 @@
 //! Acks, nacks, rejects, recover: delivery tags to leases.
 
+use std::collections::BTreeMap;
+
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{Outcome, Word};
 
@@ -48,7 +50,14 @@ impl Channel {
     }
 
     fn requeue_all(&mut self, link: &mut Link, out: &mut Outbound) {
-        for (consumer, seqs) in self.unacked.take_all() {
+        // Deliveries settled in the open transaction wait for its commit or rollback.
+        let is_open = |tag: &u64| !matches!(&self.mode, Mode::Tx(tx) if tx.has_settled(*tag));
+        let tags: Vec<u64> = self.unacked.holders().map(|(tag, _)| tag).filter(is_open).collect();
+        let mut by_consumer: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (consumer, seq) in tags.into_iter().filter_map(|tag| self.unacked.take(tag).ok()) {
+            by_consumer.entry(consumer).or_default().push(seq);
+        }
+        for (consumer, seqs) in by_consumer {
             link.settle(self.number, consumer, (REQUEUE, None), seqs, out);
         }
     }
@@ -64,7 +73,7 @@ impl Channel {
         let unknown = |_| Failure::precondition(method, format!("unknown delivery tag {tag}"));
         if let Mode::Tx(tx) = &mut self.mode {
             match (tag, multiple) {
-                (0, true) => {}
+                (0, true) => return tx.settle_all(&mut link.in_tx, self.unacked.last_tag(), outcome, method),
                 (tag, true) if tag <= self.unacked.last_tag() && !self.unacked.is_empty() => {}
                 (tag, _) => drop(self.unacked.get(tag).map_err(unknown)?),
             }

@@ -3,8 +3,8 @@
 
 use framegate_adaptor_api::{Egress, Outbound, Subscribed, span_ms};
 use framegate_broker::{
-    BrokerError, ConsumerId, Define, FeedEvent, Kind, Name, Offset, Query, Reply, Request, Seq, Subscribe,
-    TopicSpec, feed,
+    BrokerError, ConsumerId, Define, FeedEvent, Happening, Kind, Name, Offset, Query, Reply, Request,
+    RequestId, Seq, Subscribe, TopicSpec, feed,
 };
 
 use super::channel::Channel;
@@ -25,16 +25,17 @@ pub(super) struct Wanted {
 
 impl Channel {
     /// Asks behind an answer and before what else is to be said.
-    fn ask_first(
+    pub(super) fn ask_first(
         &mut self,
         link: &mut Link,
         method: MethodId,
         waiting: Waiting,
         request: Request,
         out: &mut Outbound,
-    ) {
+    ) -> RequestId {
         let id = link.request(self.number, request, out);
         self.pending.push_front(Pending::Broker { id, method, waiting });
+        id
     }
 
     /// `queue.declare` of a stream.
@@ -47,15 +48,13 @@ impl Channel {
         method: MethodId,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
-        let spec = TopicSpec {
-            name: name.clone(),
-            age_ms_max: max_age(arguments)
-                .map_err(|text| invalid(&name, link, "x-max-age", &text, method))?,
-            bytes_max: match arguments.get("x-max-length-bytes") {
-                Some(Value::Int(bytes, _)) => u64::try_from(bytes).ok(),
-                _ => None,
-            },
+        let age_ms_max =
+            max_age(arguments).map_err(|text| invalid(&name, link, "x-max-age", &text, method))?;
+        let bytes_max = match arguments.get("x-max-length-bytes") {
+            Some(Value::Int(bytes, _)) => u64::try_from(bytes).ok(),
+            _ => None,
         };
+        let spec = TopicSpec::stream(name.clone(), age_ms_max, bytes_max);
         let request = Request::Define(Define::Topic(spec));
         self.ask(link, method, Waiting::StreamLooked { nowait, name }, request, out);
         Ok(())
@@ -251,6 +250,7 @@ impl Channel {
         }
         // What cannot be carried is passed over in a broadcast.
         if !fits(message, extra, link.frame_max) {
+            link.report(self.number, Happening::EventSkipped { topic: event.topic.clone() }, out);
             return true;
         }
         stream.held += 1;

@@ -59,6 +59,25 @@ impl Tx {
         parts
     }
 
+    /// Whether the transaction settles this delivery.
+    pub(super) fn has_settled(&self, tag: u64) -> bool {
+        tag <= self.settled_upto || self.settled.contains(&tag)
+    }
+
+    /// Settles every delivery so far, but none that arrives between now and the commit.
+    pub(super) fn settle_all(
+        &mut self,
+        all: &mut InTx,
+        last_tag: u64,
+        outcome: Outcome,
+        method: MethodId,
+    ) -> Result<(), Failure> {
+        if last_tag <= self.settled_upto {
+            return Ok(());
+        }
+        self.settle(all, (last_tag, true), outcome, method)
+    }
+
     /// A settlement waits; its tag has been checked, and is not one of an earlier settlement.
     pub(super) fn settle(
         &mut self,
@@ -67,7 +86,7 @@ impl Tx {
         outcome: Outcome,
         method: MethodId,
     ) -> Result<(), Failure> {
-        let together = tag != 0 && tag <= self.settled_upto;
+        let together = tag <= self.settled_upto;
         if together || (!multiple && self.settled.contains(&tag)) {
             return Err(Failure::precondition(method, format!("unknown delivery tag {tag}")));
         }
@@ -150,7 +169,6 @@ impl Channel {
                 Part::Settle { tag, multiple, outcome } => (tag, multiple, outcome),
             };
             let taken = match (tag, multiple) {
-                (0, _) => self.unacked.take_all(),
                 (tag, true) => self.unacked.take_upto(tag).unwrap_or_default(),
                 (tag, false) => {
                     self.unacked.take(tag).map(|(of, seq)| vec![(of, vec![seq])]).unwrap_or_default()

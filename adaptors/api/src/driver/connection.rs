@@ -309,7 +309,7 @@ where
                 if !renewed && (result.is_ok() || self.uplink.principal().is_none()) {
                     self.feeds.end_all();
                 }
-                let result = self.session.logged_in(result, &mut self.out);
+                let result = crate::session::finish_login(&mut *self.session, result, &mut self.out);
                 // a session that goes on with other credentials is let in or not by those
                 self.note_login(refused.filter(|_| self.out.login.is_none()), &user);
                 self.again = true;

@@ -8,8 +8,8 @@ use framegate_adaptor_api::{
     Welcome,
 };
 use framegate_broker::{
-    BrokerError, Consume, ConsumerId, Effect, FeedItem, HeaderTable, Name, Reply, Request, RequestId,
-    Subscribe,
+    BrokerError, Consume, ConsumerId, Effect, FeedItem, HeaderTable, Lease, Name, Outcome, Reply, Request,
+    RequestId, Settle, Subscribe,
 };
 
 use super::publish::Publisher;
@@ -193,12 +193,22 @@ impl Session for BindingSession {
                     origin: &delivery.origin,
                     headers,
                 };
-                match event_json(message) {
+                let outcome = match event_json(message) {
                     Some(json) => {
                         out.put_bytes(json);
                         out.end_packet();
+                        Outcome::Ack
                     }
-                    None => Counters::add(&COUNTERS.undeliverable, 1),
+                    None => {
+                        Counters::add(&COUNTERS.undeliverable, 1);
+                        Outcome::Undeliverable
+                    }
+                };
+                if let Some(token) = delivery.token {
+                    self.ask(
+                        Request::Settle(Settle { lease: Lease::Token(token), outcome, answer: false }),
+                        out,
+                    );
                 }
             }
             Effect::Cancelled { .. } => out.close(4404, "the queue was deleted"),
@@ -244,6 +254,11 @@ impl Session for BindingSession {
 
     fn tick(&mut self, _now: Duration, _out: &mut Outbound) -> Result<Duration, SessionError> {
         Ok(Duration::MAX)
+    }
+
+    fn safe_delivery_size(&self) -> Option<(usize, usize)> {
+        // Size is no obstacle, but frames that are not events are.
+        Some((usize::MAX, usize::MAX))
     }
 
     fn drain(&mut self, out: &mut Outbound) {

@@ -276,6 +276,10 @@ impl JsonSession {
     fn delivered(&mut self, delivery: &Delivery, out: &mut Outbound) {
         if matches!(&self.calls.mailbox, Mailbox::Open(of, _) | Mailbox::Opening(of) if *of == delivery.consumer)
         {
+            if let Some(token) = delivery.token {
+                let settle = Settle { lease: Lease::Token(token), outcome: Outcome::Ack, answer: false };
+                out.request(self.request_id(), Request::Settle(settle));
+            }
             return self.replied_to(delivery, out);
         }
         let Position::Queue(seq) = delivery.position else { return };
@@ -289,7 +293,9 @@ impl JsonSession {
             origin: &delivery.origin,
             headers,
         };
-        if let Some(json) = event_json(message) {
+        // An auto-ack delivery with a token is leased until this session has encoded it.
+        let is_provisional = !entry.acks() && delivery.token.is_some();
+        let outcome = if let Some(json) = event_json(message) {
             let cursor = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
             let announced = self.answers.has_left(entry.announced);
             let message = Message {
@@ -299,16 +305,16 @@ impl JsonSession {
                 position: Some(seq.0),
                 attempt: delivery.attempt,
             };
-            return entry.deliver(&message, announced, out);
-        }
-        Counters::add(&COUNTERS.undeliverable, 1);
-        if entry.acks() {
+            entry.deliver(&message, announced, out);
+            is_provisional.then_some(Outcome::Ack)
+        } else {
+            Counters::add(&COUNTERS.undeliverable, 1);
+            (entry.acks() || is_provisional).then_some(Outcome::Undeliverable)
+        };
+        if let Some(outcome) = outcome {
             let lease = Lease::Positions(delivery.consumer, vec![seq]);
             let id = self.request_id();
-            out.request(
-                id,
-                Request::Settle(Settle { lease, outcome: Outcome::Undeliverable, answer: false }),
-            );
+            out.request(id, Request::Settle(Settle { lease, outcome, answer: false }));
         }
     }
 
@@ -514,6 +520,11 @@ impl Session for JsonSession {
             out.close(4401, "credentials are required");
         }
         Ok(LOGIN_WAIT)
+    }
+
+    fn safe_delivery_size(&self) -> Option<(usize, usize)> {
+        // Size is no obstacle, but frames that are not events are.
+        Some((usize::MAX, usize::MAX))
     }
 
     fn drain(&mut self, out: &mut Outbound) {

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use framegate_adaptor_api::{Egress, Outbound};
-use framegate_broker::{ConsumerId, Delivery, FeedItem, Lease, Outcome, Position, Request, Seq, Settle};
+use framegate_broker::{
+    ConsumerId, Delivery, FeedItem, Happening, Lease, Outcome, Position, Request, Seq, Settle,
+};
 
 use super::conversation::Conversation;
 use crate::command::Command;
@@ -86,8 +88,8 @@ impl Conversation {
             });
             let number = self.pushes.next();
             // What cannot be written is passed over: nobody holds a broadcast.
-            if !body.is_empty() {
-                let _ = self.put(command, number, format, &body, out);
+            if body.is_empty() || self.put(command, number, format, &body, out).is_err() {
+                self.ask(Request::Report(Happening::EventSkipped { topic: event.topic.clone() }), out);
             }
         }
         true

@@ -166,7 +166,7 @@ impl Conversation {
         };
         // One was asked for.
         for surplus in messages.filter(|_| holder.is_some()) {
-            self.give_back(&surplus, Outcome::Requeue { delay_ms: 0 }, out);
+            self.settle_for_client(&surplus, Outcome::Requeue { delay_ms: 0 }, out);
         }
         let seq = match delivery.position {
             Position::Queue(seq) if holder.is_some() => Some(seq),
@@ -182,11 +182,13 @@ impl Conversation {
         };
         if put_delivery(&delivery, &place, begin, &mut self.tail, out).is_err() {
             self.unsettled.take_back(tag);
-            if seq.is_some() {
-                self.give_back(&delivery, Outcome::Undeliverable, out);
+            if seq.is_some() || delivery.token.is_some() {
+                self.settle_for_client(&delivery, Outcome::Undeliverable, out);
             }
             let failure = Failure::new(Code::MessageTooLarge, "The message does not fit a frame");
             put_failure(Some(request_id), &failure, out);
+        } else if delivery.token.is_some() {
+            self.settle_for_client(&delivery, Outcome::Ack, out);
         }
         Ok(())
     }

@@ -62,7 +62,7 @@ impl Conversation {
                     return Err(Failure::field("name", "must not be empty for a stream"));
                 }
                 Declared::Stream { age_ms_max, bytes_max } => {
-                    let define = Define::Topic(TopicSpec { name, age_ms_max, bytes_max });
+                    let define = Define::Topic(TopicSpec::stream(name, age_ms_max, bytes_max));
                     let waiting = Waiting::Stream(Box::new(Waiting::QueueDeclared));
                     self.ask(call, Request::Define(define), waiting);
                     return Ok(());

@@ -1,8 +1,8 @@
 //! Arguments of queues: the one table of their names, how each is read into the broker's properties and shown again.
-//! What the broker cannot do is refused by name; nothing is silently ignored but hints about storage.
+//! What the broker cannot do is refused by name; storage hints are ignored with a warning.
 
 use bytes::BytesMut;
-use framegate_adaptor_api::span_ms;
+use framegate_adaptor_api::{span_ms, warn_ignored};
 use framegate_broker::{Name, Overflow, PriorityMode, QueueProperties};
 
 use super::arguments::{each, text};
@@ -72,7 +72,7 @@ pub(super) struct Flags {
 pub(super) enum Declared {
     /// A queue that is consumed.
     Queue(QueueProperties),
-    /// One that keeps its messages for so many ms and up to so many bytes; None: as the broker does.
+    /// One that keeps its messages for so many ms and up to so many bytes; None: no limit.
     Stream { age_ms_max: Option<u64>, bytes_max: Option<u64> },
 }
 
@@ -136,7 +136,7 @@ pub(super) fn queue_properties(object: Option<&str>, flags: Flags) -> Result<Dec
                     _ => return Err(wrong(name, "must be true or false")),
                 };
             }
-            QueueArgument::Hint => {}
+            QueueArgument::Hint => warn_ignored("messagex", name, "storage hints have no effect"),
         }
         Ok(())
     })?;

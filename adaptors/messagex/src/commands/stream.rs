@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use bytes::BytesMut;
 use framegate_adaptor_api::{Egress, Outbound, Subscribed, span_ms};
 use framegate_broker::{
-    BrokerError, ConsumerId, Define, Delivery, FeedEvent, Kind, Name, Offset, Position, Query, QueueInfo,
-    Reply, Request, Seq, Subscribe, TopicInfo, feed,
+    BrokerError, ConsumerId, Define, Delivery, FeedEvent, Happening, Kind, Name, Offset, Position, Query,
+    QueueInfo, Reply, Request, Seq, Subscribe, TopicInfo, feed,
 };
 
 use super::arguments::each;
@@ -206,6 +206,8 @@ impl Conversation {
         if put_delivery(&delivery, &place, begin, &mut self.tail, out).is_err() {
             // What does not fit a packet is passed over: others see it all the same.
             self.unsettled.take_back(tag);
+            let skipped = Happening::EventSkipped { topic: event.topic.clone() };
+            out.request(self.in_progress.untracked(), Request::Report(skipped));
             return true;
         }
         seq.is_none() || self.streams.hold(consumer)
