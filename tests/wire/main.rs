@@ -26,6 +26,7 @@ mod bunqueue_limits;
 mod bunqueue_news;
 mod bunqueue_replay;
 mod bunqueue_vectors;
+mod client_commands;
 mod cloudevents;
 mod cloudevents_rules;
 mod command_line;

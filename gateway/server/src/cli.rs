@@ -164,8 +164,11 @@ pub(crate) struct SubArgs {
     /// Take the messages of a queue instead, competing with its other consumers.
     #[arg(long, value_name = "QUEUE", conflicts_with = "from")]
     pub(crate) queue: Option<String>,
-    /// Where to start: latest, earliest, or a cursor.
-    #[arg(long, value_name = "CURSOR")]
+    /// Print the queue's messages without consuming them; needs the tag administrator or monitoring.
+    #[arg(long, requires = "queue", conflicts_with = "topics")]
+    pub(crate) peek: bool,
+    /// Where to start: latest, earliest, a cursor, offset:N, or an RFC 3339 time.
+    #[arg(long, value_name = "POSITION", value_parser = start_position)]
     pub(crate) from: Option<String>,
     /// Stop after so many events.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -215,6 +218,18 @@ pub(crate) struct ShowArgs {
     /// Which broker.
     #[command(flatten)]
     pub(crate) target: Target,
+}
+
+fn start_position(text: &str) -> Result<String, &'static str> {
+    // Scripts pass an empty value until they have saved a cursor.
+    if text.is_empty() {
+        return Ok("latest".to_owned());
+    }
+    let valid = matches!(text, "latest" | "earliest")
+        || text.parse::<framegate_broker::feed::Cursor>().is_ok()
+        || text.strip_prefix("offset:").is_some_and(|offset| offset.parse::<u64>().is_ok())
+        || text.parse::<jiff::Timestamp>().is_ok();
+    valid.then(|| text.to_owned()).ok_or("expected latest, earliest, a cursor, offset:N or an RFC 3339 time")
 }
 
 fn listen(text: &str) -> Result<(String, String), String> {

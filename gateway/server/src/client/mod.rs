@@ -4,6 +4,7 @@
 mod events;
 mod list;
 mod publish;
+mod queue;
 mod show;
 mod subscribe;
 mod tls;
@@ -33,7 +34,9 @@ const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 /// A broker's address and what to show it.
 pub(crate) struct Api {
     agent: Agent,
+    /// May contain credentials; messages use `display_url`.
     url: String,
+    display_url: String,
     authorization: Option<String>,
 }
 
@@ -56,7 +59,12 @@ impl Api {
             .max_redirects_will_error(false)
             .build()
             .into();
-        Self { agent, url, authorization: token.map(|token| format!("Bearer {token}")) }
+        Self {
+            agent,
+            display_url: mask_credentials(&url),
+            url,
+            authorization: token.map(|token| format!("Bearer {token}")),
+        }
     }
 
     fn with_token<B>(&self, request: RequestBuilder<B>) -> RequestBuilder<B> {
@@ -73,16 +81,18 @@ impl Api {
         if refused {
             return Ending::failed(format!(
                 "no broker answers at {} (connection refused); start one with `framegate`, or pass --url",
-                self.url
+                self.display_url
             ));
         }
         if is_untrusted(error) {
             return Ending::failed(format!(
                 "{}: {error}; if its authority is your own, set SSL_CERT_FILE to the authority's certificate",
-                self.url
+                self.display_url
             ));
         }
-        Ending::failed(format!("{}: {error}", self.url))
+        // An error about a malformed URL quotes it.
+        let error = error.to_string().replace(&self.url, &self.display_url);
+        Ending::failed(format!("{}: {error}", self.display_url))
     }
 
     /// What a refusal means to the operator: the detail of problem JSON, or the status.
@@ -98,7 +108,7 @@ impl Api {
             _ => "",
         };
         let said = detail.unwrap_or_else(|| status.canonical_reason().unwrap_or("refused").to_lowercase());
-        Ending::failed(format!("{} answered {}: {said}{way_out}", self.url, status.as_u16()))
+        Ending::failed(format!("{} answered {}: {said}{way_out}", self.display_url, status.as_u16()))
     }
 
     /// A GET whose answer is read whole.
@@ -127,12 +137,24 @@ fn segment(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).to_string()
 }
 
-/// Prints one line; a reader that went away is no failure of ours.
-fn print_line(line: &str) -> std::io::Result<()> {
+/// Hides the password of a URL, or all of the user information if it has no password and may be a token.
+fn mask_credentials(url: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let Some((credentials, host)) = rest.rsplit_once('@') else { return url.to_owned() };
+    match credentials.split_once(':') {
+        Some((user, _)) => format!("{scheme}://{user}:***@{host}"),
+        None => format!("{scheme}://***@{host}"),
+    }
+}
+
+/// Prints one line. Returns false if the reader has closed the pipe, as `head` does.
+fn print_line(line: &str) -> Result<bool, Ending> {
     let mut out = std::io::stdout().lock();
-    out.write_all(line.as_bytes())?;
-    out.write_all(b"\n")?;
-    out.flush()
+    match writeln!(out, "{line}").and_then(|()| out.flush()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(Ending::failed(format!("cannot write to standard output: {error}"))),
+    }
 }
 
 #[cfg(test)]
@@ -151,6 +173,13 @@ mod tests {
                 "no broker answers at http://{free} (connection refused); start one with `framegate`, or pass --url"
             )
         );
+    }
+
+    #[test]
+    fn credentials_in_a_url_are_masked() {
+        assert_eq!(mask_credentials("http://ann:p@ss/w:rd@host:1"), "http://ann:***@host:1");
+        assert_eq!(mask_credentials("https://token@host"), "https://***@host");
+        assert_eq!(mask_credentials("http://host:1"), "http://host:1");
     }
 
     #[test]

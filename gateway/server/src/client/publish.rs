@@ -1,6 +1,8 @@
 //! `framegate pub`: one CloudEvent in binary mode.
 
 use std::io::Read as _;
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -20,7 +22,14 @@ const HEADER: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 /// An ending with its message.
 pub(crate) fn publish(args: &PubArgs) -> Result<Exit, Ending> {
     let data = match args.data.as_deref() {
-        None => None,
+        None => {
+            if stdin_is_redirected() {
+                eprintln!(
+                    "framegate: warning: standard input is not read; pass `-` as the data to publish it"
+                );
+            }
+            None
+        }
         Some("-") => {
             let mut bytes = Vec::new();
             let read = std::io::stdin().lock().read_to_end(&mut bytes);
@@ -52,6 +61,12 @@ pub(crate) fn publish(args: &PubArgs) -> Result<Exit, Ending> {
         let _ = print_line(answer.trim_end());
     }
     Ok(Exit::Done)
+}
+
+/// Whether standard input is a pipe, socket or file, rather than a terminal or `/dev/null`.
+fn stdin_is_redirected() -> bool {
+    let stdin = std::io::stdin().as_fd().try_clone_to_owned().map(std::fs::File::from);
+    stdin.and_then(|file| file.metadata()).is_ok_and(|metadata| !metadata.file_type().is_char_device())
 }
 
 /// Unique enough for one user's command line: time and process.

@@ -42,11 +42,11 @@ pub(super) fn show(
         vec![body.trim_end().to_owned()]
     } else {
         let value: Value = serde_json::from_str(&body)
-            .map_err(|e| Ending::failed(format!("{}{path} did not answer JSON: {e}", api.url)))?;
+            .map_err(|e| Ending::failed(format!("{}{path} did not answer JSON: {e}", api.display_url)))?;
         lines(&value)
     };
     for line in lines {
-        if print_line(&line).is_err() {
+        if !print_line(&line)? {
             break;
         }
     }

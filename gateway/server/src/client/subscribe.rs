@@ -1,5 +1,4 @@
-//! `framegate sub`: follows topics or a queue over Server-Sent Events, and comes back after a lost connection where
-//! it stood.
+//! `framegate sub`: follows topics over Server-Sent Events and resumes at its cursor after a lost connection.
 
 use std::io::BufReader;
 use std::time::Duration;
@@ -7,7 +6,7 @@ use std::time::Duration;
 use ureq::http::header::CONTENT_TYPE;
 
 use super::events::{EventReader, ServerEvent};
-use super::{Api, print_line};
+use super::{Api, print_line, queue};
 use crate::cli::SubArgs;
 use crate::exit::{Ending, Exit};
 
@@ -30,6 +29,11 @@ enum End {
 /// An ending with its message.
 pub(crate) fn subscribe(args: &SubArgs) -> Result<Exit, Ending> {
     let api = Api::new(&args.target);
+    match &args.queue {
+        Some(name) if args.peek => return queue::peek(&api, name, args.count),
+        Some(name) => return queue::consume(&api, name, args.count),
+        None => {}
+    }
     let mut left = args.count;
     let mut last_event_id = String::new();
     let mut retry_ms = RETRY_MS_DEFAULT;
@@ -37,7 +41,7 @@ pub(crate) fn subscribe(args: &SubArgs) -> Result<Exit, Ending> {
     loop {
         match stream(&api, args, &mut left, &mut last_event_id, &mut retry_ms, &mut connected)? {
             End::Done => return Ok(Exit::Done),
-            End::Lost(why) => eprintln!("framegate: {}: {why}; again in {retry_ms} ms", api.url),
+            End::Lost(why) => eprintln!("framegate: {}: {why}; again in {retry_ms} ms", api.display_url),
         }
         // Nobody unparks this thread: it is a pause that a signal ends together with the process.
         std::thread::park_timeout(Duration::from_millis(retry_ms));
@@ -53,14 +57,11 @@ fn stream(
     connected: &mut bool,
 ) -> Result<End, Ending> {
     let mut request = api.with_token(api.agent.get(format!("{}/v1/sse", api.url)));
-    request = match &args.queue {
-        Some(queue) => request.query("queue", queue),
-        None => request.query_pairs(args.topics.iter().map(|topic| ("topic", topic.as_str()))),
-    };
+    request = request.query_pairs(args.topics.iter().map(|topic| ("topic", topic.as_str())));
     if !last_event_id.is_empty() {
         request = request.header("last-event-id", last_event_id.as_str());
     } else if let Some(from) = &args.from {
-        request = request.query("lastEventId", from);
+        request = request.query("from", from);
     }
     let response = match request.header("accept", "text/event-stream").call() {
         Ok(response) => response,
@@ -100,7 +101,7 @@ fn read<R: std::io::BufRead>(reader: &mut EventReader<R>, left: &mut Option<u64>
             continue;
         }
         // Line breaks of JSON stand between tokens only, so one line means the same.
-        if print_line(&event.data.replace('\n', " ")).is_err() {
+        if !print_line(&event.data.replace('\n', " "))? {
             return Ok(End::Done);
         }
         if let Some(left) = left {
