@@ -33,6 +33,7 @@ mod command_line;
 mod compat;
 mod compliance;
 mod coverage;
+mod diagnostics;
 mod eventmesh;
 mod eventmesh_exchanges;
 mod eventmesh_hooks;

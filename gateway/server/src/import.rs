@@ -20,6 +20,7 @@ pub(crate) fn import(args: &ImportArgs) -> Result<Exit, Ending> {
     let open = find(&imports(), &args.protocol)?;
     let flags = Flags { data_dir: args.data_dir.clone(), ..Flags::default() };
     let (config, origins) = configuration(args.config.as_deref(), &flags)?;
+    origins.warnings(&config).iter().for_each(|warning| eprintln!("framegate: warning: {warning}"));
     if config.storage.backend == Backend::Memory {
         return Err(Ending::usage("storage.backend = \"memory\" keeps nothing; import needs \"journal\""));
     }

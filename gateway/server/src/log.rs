@@ -1,6 +1,10 @@
 //! Log lines on standard error. Standard output belongs to what was asked for.
 
+use std::fmt;
+
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 use crate::config::{LogFormat, LogLevel};
 
@@ -17,11 +21,49 @@ pub(crate) fn start(level: LogLevel, format: LogFormat) {
     let builder = tracing_subscriber::fmt()
         .with_max_level(filter)
         .with_ansi(std::io::stderr().is_terminal())
+        // After a hangup the terminal is gone, and reporting that on standard error would panic.
+        .log_internal_errors(false)
         .with_writer(std::io::stderr);
     let started = match format {
-        LogFormat::Human => builder.with_target(false).try_init(),
+        LogFormat::Human => builder.fmt_fields(EscapedFields).with_target(false).try_init(),
         LogFormat::Json => builder.json().try_init(),
     };
     // A second subscriber is a test's own; its lines go there.
     drop(started);
+}
+
+/// Escapes control characters in messages and fields, so that a client's text cannot forge a log line.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        text.chars().try_for_each(|c| {
+            if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') {
+                write!(writer, "{}", c.escape_default())
+            } else {
+                writer.write_char(c)
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn line_breaks_are_escaped_in_messages_fields_and_spans() {
+        let file = tempfile::NamedTempFile::new().expect("file");
+        let builder = tracing_subscriber::fmt().with_ansi(false).without_time().with_target(false);
+        let subscriber = builder.fmt_fields(EscapedFields).with_writer(file.reopen().expect("file")).finish();
+        tracing::subscriber::with_default(subscriber, || {
+            let text = "é\r\nX";
+            tracing::warn_span!("login", user = %text)
+                .in_scope(|| tracing::warn!(vhost = %text, "no {text}"));
+        });
+        let log = std::fs::read_to_string(file.path()).expect("read");
+        assert_eq!(log.trim(), r"WARN login{user=é\r\nX}: no é\r\nX vhost=é\r\nX");
+    }
 }

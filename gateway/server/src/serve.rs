@@ -30,6 +30,7 @@ const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// What was decided before anything is opened.
 struct Settled {
     config: Config,
+    warnings: Vec<String>,
     planned: Vec<Planned>,
     tls: BTreeMap<&'static str, Tls>,
     protocols: Vec<&'static ProtocolPlugin>,
@@ -45,6 +46,7 @@ struct Settled {
 pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, Ending> {
     let settled = settle(args)?;
     if args.check {
+        settled.warnings.iter().for_each(|warning| eprintln!("framegate: warning: {warning}"));
         let listeners = effective(&settled.protocols, &settled.planned);
         let text = Config { listeners, ..settled.config }.to_toml().map_err(Ending::usage)?;
         // What cannot be shown is valid all the same.
@@ -84,6 +86,7 @@ fn settle(args: &ServeArgs) -> Result<Settled, Ending> {
     }
     let tls = encrypted(&planned, &origins).map_err(Ending::usage)?;
     Ok(Settled {
+        warnings: origins.warnings(&config),
         config,
         planned,
         tls,
@@ -108,8 +111,9 @@ fn encrypted(planned: &[Planned], origins: &Origins) -> Result<BTreeMap<&'static
 }
 
 async fn run(settled: Settled) -> Result<Exit, Ending> {
+    settled.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let signals = Signals::install().map_err(|e| Ending::failed(format!("cannot handle signals: {e}")))?;
-    let Settled { config, planned, tls, protocols, adaptors, users, ports_file } = settled;
+    let Settled { config, planned, tls, protocols, adaptors, users, ports_file, .. } = settled;
     let anonymous = config.auth.allow_anonymous || !users.has_credentials();
     if config.auth.allow_anonymous {
         tracing::warn!("clients without credentials have all rights on every listener (allow_anonymous)");

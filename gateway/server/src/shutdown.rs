@@ -20,10 +20,11 @@ const CUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the broker may take to stop after a storage failure.
 const FAILED_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// SIGTERM and SIGINT. Installed before recovery, so that a stop that comes early is carried out late, but whole.
+/// SIGTERM, SIGINT and SIGHUP. Installed before recovery, so that a stop that comes early is carried out late, but whole.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
+    hangup: Signal,
 }
 
 impl Signals {
@@ -32,14 +33,23 @@ impl Signals {
     /// # Errors
     /// The system's.
     pub(crate) fn install() -> std::io::Result<Self> {
-        Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+        Ok(Self {
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+            hangup: signal(SignalKind::hangup())?,
+        })
     }
 
-    /// Waits for the next one. Cancel-safe.
+    /// Waits for the next signal that stops the server. Cancel-safe.
     pub(crate) async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
+        loop {
+            tokio::select! {
+                _ = self.terminate.recv() => return "SIGTERM",
+                _ = self.interrupt.recv() => return "SIGINT",
+                Some(()) = self.hangup.recv() => {
+                    tracing::warn!("ignoring SIGHUP; restart the server to apply a changed configuration");
+                }
+            }
         }
     }
 }

@@ -4,6 +4,7 @@ use toml::{Table, Value};
 
 use super::layers::{Origins, fit};
 use super::problem::Problem;
+use super::secrets;
 
 /// One step into a table.
 #[derive(Clone)]
@@ -15,7 +16,7 @@ enum Step {
 /// Finds the key to blame: every struct has defaults for all keys, so a key that does not fit alone is the one.
 pub(super) fn blame(table: &Table, origins: &Origins, detail: String) -> Problem {
     let root = Value::Table(table.clone());
-    let (path, value, detail) =
+    let (path, mut value, detail) =
         culprit(&mut Vec::new(), &root).unwrap_or_else(|| (Vec::new(), root.clone(), detail));
     let mut key = String::new();
     for step in &path {
@@ -25,9 +26,23 @@ pub(super) fn blame(table: &Table, origins: &Origins, detail: String) -> Problem
             Step::Index(index) => key.push_str(&format!("[{index}]")),
         }
     }
-    let secret = key.ends_with(".password") || key.ends_with(".token");
-    let shown = if secret { "***".to_owned() } else { value.to_string().chars().take(120).collect() };
-    origins.problem(&key, shown, detail)
+    // An element of an array is as secret as the array.
+    let name = key.trim_end_matches(|c: char| c.is_ascii_digit() || c == '[' || c == ']');
+    if secrets::is_secret(name) {
+        // serde quotes the value in its message.
+        let detail = match detail.rsplit_once(", expected ") {
+            Some((found, expected)) if found.starts_with("invalid ") => {
+                format!("invalid type: {}, expected {expected}", value.type_str())
+            }
+            _ => detail,
+        };
+        return origins.problem(&key, secrets::MASK, detail);
+    }
+    if value.is_table() || value.is_array() {
+        let masked = secrets::masked(name, &serde_json::to_value(&value).unwrap_or_default());
+        value = Value::try_from(masked).unwrap_or_else(|_| secrets::MASK.into());
+    }
+    origins.problem(&key, value.to_string().chars().take(120).collect::<String>(), detail)
 }
 
 fn culprit(path: &mut Vec<Step>, value: &Value) -> Option<(Vec<Step>, Value, String)> {

@@ -11,9 +11,9 @@ use serde::Deserialize;
 use toml::{Table, Value};
 
 use super::blame::blame;
-use super::check;
 use super::problem::{Origin, Problem};
 use super::sections::Config;
+use super::{check, warnings};
 
 const ENV_PREFIX: &str = "FRAMEGATE_";
 
@@ -35,9 +35,17 @@ pub(crate) struct Flags {
 pub(crate) struct Origins {
     file: Option<PathBuf>,
     paths: Vec<(String, Origin)>,
+    ignored_variables: Vec<String>,
 }
 
 impl Origins {
+    /// Describes the settings that have no effect and are probably misspelt.
+    pub(crate) fn warnings(&self, config: &Config) -> Vec<String> {
+        let variables =
+            self.ignored_variables.iter().filter_map(|name| warnings::ignored_variable(name, config));
+        variables.chain(warnings::unknown_tags(config)).collect()
+    }
+
     /// The origin of a key, by the longest path that was set on its own.
     pub(crate) fn of(&self, key: &str) -> Origin {
         let covers = |path: &str| {
@@ -76,7 +84,7 @@ pub(crate) fn load(
     env: impl IntoIterator<Item = (String, String)>,
     flags: &Flags,
 ) -> Result<(Config, Origins), Problem> {
-    let mut origins = Origins { file: file.map(Path::to_owned), paths: Vec::new() };
+    let mut origins = Origins { file: file.map(Path::to_owned), ..Origins::default() };
     let mut table = file.map_or_else(|| Ok(Table::new()), read_file)?;
     fit(&table).map_err(|detail| blame(&table, &origins, detail))?;
 
@@ -84,7 +92,10 @@ pub(crate) fn load(
         env.into_iter().filter(|(name, _)| name.starts_with(ENV_PREFIX)).collect();
     variables.sort();
     for (name, text) in variables {
-        let Some(path) = env_path(&name) else { continue };
+        let Some(path) = env_path(&name) else {
+            origins.ignored_variables.push(name);
+            continue;
+        };
         set_env(&mut table, &mut origins, &name, &path, &text)?;
     }
     apply_flags(&mut table, &mut origins, flags);

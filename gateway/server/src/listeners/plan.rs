@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use framegate_adaptor_api::{DefaultListener, Mount, ProtocolPlugin, Serve, Session, SessionContext};
 use framegate_broker::Name;
 
-use crate::config::{Config, ListenerSection, Origins, Problem, TlsSection};
+use crate::config::{Config, ListenerSection, Origins, Problem, TlsSection, masked};
 
 /// Name of the server's own listener, which shared mounts are merged into.
 pub(crate) const HTTP: &str = "http";
@@ -182,9 +182,9 @@ fn known_names(
         let Some(plugin) = protocols.iter().find(|p| p.name == name) else {
             let names: Vec<&str> = protocols.iter().map(|p| p.name).collect();
             let allowed = format!("there is no such protocol; there are {}", names.join(", "));
-            return Err(origins.problem(&key, settings, allowed));
+            return Err(origins.problem(&key, masked(&key, settings), allowed));
         };
-        (plugin.check)(settings).map_err(|said| origins.problem(&key, settings, said))?;
+        (plugin.check)(settings).map_err(|said| origins.problem(&key, masked(&key, settings), said))?;
     }
     Ok(())
 }

@@ -1,0 +1,49 @@
+//! Warnings about settings that are accepted but are probably misspelt.
+
+use toml::Table;
+
+use super::sections::Config;
+
+const TAGS: [&str; 2] = ["administrator", "monitoring"];
+
+/// Warns about an ignored variable whose name is close to a known one. Other names stay silent, because
+/// container platforms set variables such as `FRAMEGATE_SERVICE_HOST`.
+pub(super) fn ignored_variable(name: &str, config: &Config) -> Option<String> {
+    let mut known = ["CONFIG", "URL", "TOKEN"].map(|key| format!("FRAMEGATE_{key}")).to_vec();
+    variable_names("FRAMEGATE_", &Table::try_from(config).ok()?, &mut known);
+    if known.iter().any(|candidate| candidate == name) {
+        return None;
+    }
+    let letters = |name: &str| name.replace('_', "").to_ascii_uppercase();
+    let distance = |candidate: &&String| strsim::osa_distance(&letters(candidate), &letters(name));
+    if let Some(closest) = known.iter().min_by_key(distance).filter(|closest| distance(closest) <= 1) {
+        return Some(format!("environment variable {name:?} is ignored; did you mean {closest}?"));
+    }
+    // The keys of these sections depend on the linked protocols.
+    let sections = ["FRAMEGATE_LISTENERS_", "FRAMEGATE_PROTOCOLS_"];
+    sections
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
+        .then(|| format!("environment variable {name:?} is ignored; separate sections with two underscores"))
+}
+
+fn variable_names(prefix: &str, table: &Table, names: &mut Vec<String>) {
+    for (key, value) in table {
+        let name = format!("{prefix}{}", key.to_ascii_uppercase().replace('-', "_"));
+        match value.as_table() {
+            Some(section) => variable_names(&format!("{name}__"), section, names),
+            None => names.push(name),
+        }
+    }
+}
+
+/// Warns about each tag that the server gives no meaning.
+pub(super) fn unknown_tags(config: &Config) -> impl Iterator<Item = String> {
+    let users = config.auth.users.iter().map(|user| (&user.name, &user.tags));
+    let tokens = config.auth.tokens.iter().map(|token| (&token.name, &token.tags));
+    users.chain(tokens).flat_map(|(name, tags)| {
+        tags.iter().filter(|tag| !TAGS.contains(&tag.as_str())).map(move |tag| {
+            format!("tag {tag:?} of {name:?} grants nothing; the known tags are {}", TAGS.join(" and "))
+        })
+    })
+}
