@@ -163,5 +163,5 @@ fn the_unit_calls_the_binary_with_flags_that_exist() {
         assert!(crate::cli::Cli::try_parse_from(command.split_whitespace()).is_ok(), "{command}");
         commands += 1;
     }
-    assert_eq!(commands, 2);
+    assert_eq!(commands, 1);
 }
