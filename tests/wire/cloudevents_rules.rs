@@ -143,7 +143,8 @@ fn a_websocket_says_by_its_close_code_why_it_ends() {
 
 #[test]
 fn a_websocket_that_answers_no_ping_is_closed_with_4408() {
-    let gateway = Gateway::start();
+    let gateway =
+        Gateway::start_with(Options::default().config("[protocols.cloudevents]\nping_interval_ms = 100\n"));
     let address = gateway.address("http");
     let mut socket = TcpStream::connect(&address).expect("connected");
     let key = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n";
@@ -151,8 +152,8 @@ fn a_websocket_that_answers_no_ping_is_closed_with_4408() {
         "GET /v1/ws HTTP/1.1\r\nHost: {address}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n{key}\r\n"
     );
     socket.write_all(upgrade.as_bytes()).expect("written");
-    // two pings, 20 seconds apart, then the end
-    socket.set_read_timeout(Some(Duration::from_secs(120))).expect("set");
+    // two pings, then the end
+    socket.set_read_timeout(Some(Duration::from_secs(15))).expect("set");
     let mut came = Vec::new();
     socket.read_to_end(&mut came).expect("the server ends it");
     let head = came.windows(4).position(|end| end == b"\r\n\r\n").expect("a head") + 4;

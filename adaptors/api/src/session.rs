@@ -218,6 +218,11 @@ pub trait Session: Send {
         MessageFormat::Text
     }
 
+    /// Time between WebSocket pings; `None` selects the default of 20 seconds. Called once.
+    fn ping_interval(&self) -> Option<Duration> {
+        None
+    }
+
     /// Largest WebSocket message that a client may send, in bytes; a larger one closes with 1009. Asked once.
     fn message_bytes_max(&self) -> usize {
         MESSAGE_BYTES_MAX

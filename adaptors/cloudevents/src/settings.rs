@@ -29,6 +29,8 @@ pub(crate) struct Settings {
     pub(crate) webhook_rate: u64,
     /// Seconds between heartbeat comments of a stream; 0: none.
     pub(crate) heartbeat_s: u64,
+    /// Time between WebSocket pings, in ms.
+    pub(crate) ping_interval_ms: u64,
     /// Reconnection time that a stream tells its client, in ms.
     pub(crate) retry_ms: u64,
     /// Longest life of a stream in seconds, shortened by up to a fifth at random; 0: no limit.
@@ -114,6 +116,7 @@ impl Default for Settings {
             webhook_origins: vec!["*".to_owned()],
             webhook_rate: 0,
             heartbeat_s: 20,
+            ping_interval_ms: 20_000,
             retry_ms: 3000,
             lifetime_s: 0,
             webhooks: WebhookSettings::default(),
@@ -156,6 +159,7 @@ impl Settings {
         range("batch_bytes_max", self.batch_bytes_max as u64, 65_536, 128 * MIB as u64)?;
         range("batch_events_max", self.batch_events_max as u64, 1, 10_000)?;
         range("heartbeat_s", self.heartbeat_s, 0, 3600)?;
+        range("ping_interval_ms", self.ping_interval_ms, 100, 3_600_000)?;
         range("retry_ms", self.retry_ms, 100, 3_600_000)?;
         range("lifetime_s", self.lifetime_s, 0, 7 * 86_400)?;
         self.webhooks.check()?;

@@ -67,7 +67,11 @@ pub fn drive_websocket(
     deps: DriverDeps,
 ) -> impl Future<Output = ()> + Send {
     let format = session.message_format();
-    drive_broker(WebSocketWire::new(socket, format), session, deps)
+    drive_broker(
+        WebSocketWire::new(socket, format).with_ping_interval(session.ping_interval()),
+        session,
+        deps,
+    )
 }
 
 /// Not an `async fn`, and the connection in a box: a future keeps room for whatever was moved through it.

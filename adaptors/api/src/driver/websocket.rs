@@ -6,6 +6,7 @@ use std::error::Error as _;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use axum::Error;
 use axum::extract::ws::{CloseFrame, Message, Utf8Bytes};
@@ -41,6 +42,7 @@ pub(super) struct WebSocketWire<S> {
     unflushed: usize,
     /// Output whose packet has not ended.
     open_packet: BytesMut,
+    ping_interval: Duration,
     ping_at: Instant,
     missed: u32,
     /// How reading ended, when messages before it had to be handed over first.
@@ -60,12 +62,19 @@ impl<S> WebSocketWire<S> {
             bytes: 0,
             unflushed: 0,
             open_packet: BytesMut::new(),
+            ping_interval: PING_INTERVAL,
             ping_at: Instant::now() + PING_INTERVAL,
             missed: 0,
             end: None,
             deaf: false,
             farewell: Farewell::None,
         }
+    }
+
+    /// Overrides the default time between pings.
+    pub(super) fn with_ping_interval(self, interval: Option<Duration>) -> Self {
+        let ping_interval = interval.unwrap_or(PING_INTERVAL);
+        Self { ping_interval, ping_at: Instant::now() + ping_interval, ..self }
     }
 
     /// Reading is over, but not before the session's answers to what came before are taken.
@@ -289,7 +298,7 @@ where
     }
 
     fn expired(&mut self, now: Instant, reading: bool) -> Option<Close> {
-        self.ping_at = now + PING_INTERVAL;
+        self.ping_at = now + self.ping_interval;
         if !reading {
             self.missed = 0;
         }

@@ -265,6 +265,10 @@ impl Session for BindingSession {
         out.close(1001, "the server is stopping");
     }
 
+    fn ping_interval(&self) -> Option<Duration> {
+        Some(Duration::from_millis(self.publisher.settings().ping_interval_ms))
+    }
+
     fn message_bytes_max(&self) -> usize {
         self.publisher.settings().event_bytes_max
     }

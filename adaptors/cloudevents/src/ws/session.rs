@@ -534,6 +534,10 @@ impl Session for JsonSession {
         self.settle_down(out);
     }
 
+    fn ping_interval(&self) -> Option<Duration> {
+        Some(Duration::from_millis(self.publisher.settings().ping_interval_ms))
+    }
+
     fn message_bytes_max(&self) -> usize {
         self.publisher.settings().event_bytes_max
     }
