@@ -17,9 +17,10 @@ use super::tls::TlsSocket;
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 3;
-const USER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Sets what every accepted socket has, so that a peer that vanished is noticed within two minutes.
+/// Disables Nagle's algorithm and enables TCP keep-alive, which detects a dead idle peer within two minutes.
+///
+/// `TCP_USER_TIMEOUT` stays unset: it also resets a live consumer that is too busy to read (see tcp(7)).
 ///
 /// # Errors
 /// The system's; the socket is then of no use.
@@ -30,10 +31,7 @@ pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
         .with_time(KEEPALIVE_TIME)
         .with_interval(KEEPALIVE_INTERVAL)
         .with_retries(KEEPALIVE_PROBES);
-    socket.set_tcp_keepalive(&keepalive)?;
-    #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
-    Ok(())
+    socket.set_tcp_keepalive(&keepalive)
 }
 
 /// Where an upgraded connection keeps its permit of the listener's streams.
@@ -156,7 +154,7 @@ mod tests {
             assert_eq!(socket.tcp_keepalive_time().expect("read"), KEEPALIVE_TIME);
             assert_eq!(socket.tcp_keepalive_interval().expect("read"), KEEPALIVE_INTERVAL);
             assert_eq!(socket.tcp_keepalive_retries().expect("read"), KEEPALIVE_PROBES);
-            assert_eq!(socket.tcp_user_timeout().expect("read"), Some(USER_TIMEOUT));
+            assert_eq!(socket.tcp_user_timeout().expect("read"), None, "would reset busy consumers");
         }
         drop(client);
     }
