@@ -28,6 +28,7 @@ mod clocks;
 pub mod compliance;
 mod driver;
 mod framing;
+pub mod http;
 mod ignored;
 mod import;
 mod object;

@@ -20,8 +20,9 @@ impl Block {
         Self { first: IpAddr::V6(Ipv6Addr::new(high, next, 0, 0, 0, 0, 0, 0)), bits }
     }
 
-    /// Whether an address lies in it.
-    fn holds(&self, address: IpAddr) -> bool {
+    /// Whether the block contains an address.
+    #[must_use]
+    pub fn contains(&self, address: IpAddr) -> bool {
         match (self.first, address) {
             (IpAddr::V4(first), IpAddr::V4(address)) => {
                 let mask = u32::MAX.checked_shl(32 - self.bits).unwrap_or(0);
@@ -113,7 +114,7 @@ impl Guard {
     /// What the address is instead of a public host.
     pub fn check(&self, address: IpAddr) -> Result<(), Refused> {
         let meant = carried(address).map_or(address, IpAddr::V4);
-        if self.allowed.iter().any(|block| block.holds(address) || block.holds(meant)) {
+        if self.allowed.iter().any(|block| block.contains(address) || block.contains(meant)) {
             return Ok(());
         }
         match kind(meant) {
@@ -128,13 +129,13 @@ fn carried(address: IpAddr) -> Option<Ipv4Addr> {
     let IpAddr::V6(address) = address else { return None };
     let last = Ipv4Addr::from((u128::from(address) & u128::from(u32::MAX)) as u32);
     let mapped = address.to_ipv4_mapped();
-    mapped.or_else(|| NAT64.holds(IpAddr::V6(address)).then_some(last))
+    mapped.or_else(|| NAT64.contains(IpAddr::V6(address)).then_some(last))
 }
 
 /// What an address is, unless it is a public host.
 fn kind(address: IpAddr) -> Option<&'static str> {
     let listed = |table: &[(Block, &'static str)]| {
-        table.iter().find(|(block, _)| block.holds(address)).map(|(_, w)| *w)
+        table.iter().find(|(block, _)| block.contains(address)).map(|(_, w)| *w)
     };
     match address {
         IpAddr::V4(_) => listed(&V4),
@@ -142,7 +143,7 @@ fn kind(address: IpAddr) -> Option<&'static str> {
         IpAddr::V6(v6) if v6.is_unicast_link_local() => Some("link-local"),
         IpAddr::V6(v6) if v6.is_unique_local() => Some("private"),
         IpAddr::V6(v6) if v6.is_multicast() => Some("multicast"),
-        IpAddr::V6(_) if !GLOBAL.holds(address) => Some("not global"),
+        IpAddr::V6(_) if !GLOBAL.contains(address) => Some("not global"),
         IpAddr::V6(_) => listed(&V6),
     }
 }

@@ -1,12 +1,14 @@
 //! Requests that the server itself sends, to URLs that clients name: web hooks and the like. Every protocol that posts something takes
 //! this, so that one guard decides where to.
 
+mod capacity;
 mod guard;
 mod limits;
 mod sender;
 mod signature;
 mod sink;
 
+pub use capacity::limit_connections;
 pub use guard::{Block, Guard, Refused};
 pub use sender::{Answer, Idle, SendError, Sender};
 pub use signature::{Secret, sign};

@@ -16,10 +16,12 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
+use tokio::sync::SemaphorePermit;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
+use super::capacity;
 use super::guard::{Guard, Refused};
 use super::limits::{ADDRESSES_MAX, ANSWER_BYTES_MAX, ANSWER_TIME, HEAD_BYTES_MAX, IDLE_MAX};
 use super::sink::Sink;
@@ -75,7 +77,9 @@ impl Idle {
     }
 
     fn put(&self, line: Line) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((line, Instant::now()));
+        if capacity::allows_idle() {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).push((line, Instant::now()));
+        }
     }
 }
 
@@ -84,6 +88,7 @@ impl Idle {
 struct Line {
     request: SendRequest<Full<Bytes>>,
     task: JoinHandle<()>,
+    _permit: Option<SemaphorePermit<'static>>,
 }
 
 impl Drop for Line {
@@ -175,7 +180,9 @@ impl Sender {
             {
                 return Ok(done);
             }
-            let line = self.open(sink).await?;
+            let permit = capacity::acquire().await;
+            let mut line = self.open(sink).await?;
+            line._permit = permit;
             let closed = || SendError::Broken { cause: "the connection was closed at once".to_owned() };
             exchange(line, request(sink, &method, headers, body)?).await?.ok_or_else(closed)
         };
@@ -261,7 +268,7 @@ where
         // whoever sends the request is told
         let _ = connection.await;
     });
-    Ok(Line { request, task })
+    Ok(Line { request, task, _permit: None })
 }
 
 /// None: the connection was closed before anything was sent.
