@@ -240,3 +240,29 @@ fn a_request_is_answered_over_http_and_given_up_in_time() {
     let batch = http::request(&gateway.address("http"), "POST", path, &headers, b"[]");
     assert_eq!((batch.status, &batch.json()["code"]), (415, &json!("unsupported_format")));
 }
+
+#[test]
+fn a_queue_poll_leases_exactly_the_requested_number() {
+    let gateway = Gateway::start();
+    let address = gateway.address("http");
+    let get = |path: &str| http::request(&address, "GET", path, &[], b"");
+    let post =
+        |path: &str, body: Value| http::request(&address, "POST", path, &[], body.to_string().as_bytes());
+    let depth = || {
+        let queue = get("/admin/v1/queues/q").json();
+        json!([queue["ready"], queue["unacked"]])
+    };
+    assert_eq!(get("/v1/queues/q/events").status, 404);
+    post("/admin/v1/queues", json!({"name": "q"}));
+    post("/admin/v1/bindings", json!({"exchange": "amq.topic", "queue": "q", "key": "t"}));
+    let ids: Vec<Value> = (0..4).map(|n| post("/v1/topics/t/events", json!(n)).json()["id"].take()).collect();
+    assert_eq!(get("/v1/queues/q/events?filter=[]").status, 400);
+
+    let leased = get("/v1/queues/q/events?max=2").json();
+    assert_eq!((&leased[0]["id"], &leased[1]["id"], depth()), (&ids[0], &ids[1], json!([2, 2])));
+    post("/v1/acks", json!({"acks": [leased[0]["framegateackid"]], "nacks": [leased[1]["framegateackid"]]}));
+    assert_eq!(depth(), json!([3, 0]));
+
+    let taken = get("/v1/queues/q/events?max=1&ack=auto&wait=5").json();
+    assert_eq!((&taken[0]["id"], taken[0].get("framegateackid"), depth()), (&ids[1], None, json!([2, 0])));
+}

@@ -21,7 +21,8 @@ pub(crate) struct Settings {
     pub(crate) batch_events_max: usize,
     /// Decode `ce-` headers by the letter of the binding; else malformed escapes are taken as they are.
     pub(crate) strict_headers: bool,
-    /// Origins whose pages may call; `*` is everybody, without credentials.
+    /// Origins whose pages may call; `*` is everybody, without credentials. Only a configured value, not the default,
+    /// lifts the listener's browser check.
     pub(crate) cors_origins: Vec<String>,
     /// Web-hook senders that may be told to deliver here; `*` is everybody.
     pub(crate) webhook_origins: Vec<String>,

@@ -14,7 +14,8 @@ use crate::settings::Settings;
 use crate::{webhook, ws};
 
 const ABOUT: &str = "CloudEvents 1.0 over HTTP, Server-Sent Events and WebSocket. A topic is made by the first publish or subscription \
-    that names it. Errors are problem documents (RFC 9457).";
+    that names it. The query parameter `vhost` selects another vhost than the listener's, except for webhook \
+    subscriptions. Errors are problem documents (RFC 9457).";
 /// Refusals that any operation may meet: credentials, permissions, limits, and a server that holds publishers or stops.
 const ANY: &[u16] = &[400, 401, 403, 429, 503];
 const EVENT: &str = "application/cloudevents+json";
@@ -74,7 +75,12 @@ fn describe(does: Does, settings: &Settings) -> Operation {
             .answer(200, "The reply", [(EVENT, schema("Event"))])
             .refusals("Refused", ANY)
             .refusals("Refused", &[404, 409, 413, 415, 504]),
-        Does::Poll => poll(),
+        Does::Poll => poll_group(),
+        Does::PollQueue => poll(Operation::new("pollQueue", "Waits for messages of a queue")).path(
+            "queue",
+            "The queue; slashes in it may be escaped or not",
+            shapes::name(),
+        ),
         Does::Presence => of_topic("presence", "Who hears of a topic right now")
             .answer(200, "Subscriptions, and members of consumer groups", [(JSON, presence())])
             .refusals("Refused", ANY)
@@ -131,9 +137,18 @@ fn publish(id: &str, summary: &str, event: &str, settings: &Settings) -> Operati
         .refusals("Refused", &[404, 409, 413, 415, 422])
 }
 
-fn poll() -> Operation {
-    of_topic("poll", "Waits for events as a member of a consumer group")
+fn poll_group() -> Operation {
+    poll(of_topic("poll", "Waits for events as a member of a consumer group"))
         .needs_query("group", "The group, made when it is missing", shapes::name())
+        .query("member", "In a sticky group a member that returns gets its keys back", shapes::name())
+        .query("from", "Where a new group begins", shapes::place())
+        .query("distribution", "Which member gets an event", one_of(&["balanced", "sticky", "filtered"]))
+        .json_query("filter", "Only events that pass; makes the group `filtered`", filters("MemberFilter"))
+}
+
+/// Adds what all long polls have in common.
+fn poll(operation: Operation) -> Operation {
+    operation
         .query(
             "max",
             "Events of one answer",
@@ -146,10 +161,6 @@ fn poll() -> Operation {
             number(1, DELAY_MAX.as_secs()),
         )
         .query("ack", "`auto`: an event counts as delivered when it is given", one_of(&["explicit", "auto"]))
-        .query("member", "In a sticky group a member that returns gets its keys back", shapes::name())
-        .query("from", "Where a new group begins", shapes::place())
-        .query("distribution", "Which member gets an event", one_of(&["balanced", "sticky", "filtered"]))
-        .json_query("filter", "Only events that pass; makes the group `filtered`", filters("MemberFilter"))
         .answer(200, "Events, maybe none; `framegateackid` settles each", [(BATCH, events())])
         .refusals("Refused", ANY)
         .refusals("Refused", &[404, 409])
@@ -177,6 +188,8 @@ fn history() -> Operation {
 
 fn stream(id: &str, summary: &str) -> Operation {
     let cursor = json!({"type": "string", "maxLength": CURSOR_BYTES_MAX});
+    let from =
+        json!({"anyOf": [shapes::place(), {"type": "string", "pattern": "^[0-9a-z]+\\.0:[0-9a-z]+$"}]});
     Operation::new(id, summary)
         .about(
             "Name topics (patterns have `*` for one word and `#` for any number) or a queue. `ack`, `credit`, \
@@ -187,7 +200,7 @@ fn stream(id: &str, summary: &str) -> Operation {
         .query("group", "The consumer group of one topic to be a member of", shapes::name())
         .query("member", "Name of the member", shapes::name())
         .query("distribution", "Which member gets an event", one_of(&["balanced", "sticky", "filtered"]))
-        .query("from", "Where a new group begins", shapes::place())
+        .query("from", "Start position of a subscription or a new group; a group takes no cursor", from)
         .query("ack", "`explicit`: each event is settled by `/v1/acks`", one_of(&["auto", "explicit"]))
         .query("credit", "Events that may be without an ack", number(1, CREDIT_MAX.into()))
         .query("slow", "When the client does not keep up", one_of(&["disconnect", "drop_oldest", "latest_only"]))

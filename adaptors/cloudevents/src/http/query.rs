@@ -1,9 +1,47 @@
 //! Query strings: percent-decoded once. Never looks a name up.
 
+use framegate_adaptor_api::http::KnownParameters;
+use framegate_broker::Name;
 use percent_encoding::percent_decode_str;
 
 use super::problem::Problem;
 use crate::event::Place;
+
+/// The query parameters of all routes.
+pub(crate) static PARAMETERS: KnownParameters = KnownParameters::new(
+    "cloudevents",
+    &[
+        "access_token",
+        "ack",
+        "before",
+        "buffer",
+        "credit",
+        "distribution",
+        "errors",
+        "event",
+        "filter",
+        "from",
+        "group",
+        "last-event-id",
+        "last_event_id",
+        "lastEventId",
+        "lease",
+        "limit",
+        "max",
+        "member",
+        "mode",
+        "pad",
+        "queue",
+        "reverse",
+        "rewind",
+        "since",
+        "slow",
+        "topic",
+        "until",
+        "vhost",
+        "wait",
+    ],
+);
 
 /// Parameters of a query string in order; names may repeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,6 +79,18 @@ impl Query {
     /// Every value of a name.
     pub(crate) fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The vhost that the request selects instead of the listener's.
+    ///
+    /// # Errors
+    /// 400 for an invalid name.
+    pub(crate) fn vhost(&self) -> Result<Option<Name>, Problem> {
+        let parse = |text| {
+            Name::declared(text)
+                .map_err(|error| Problem::at(Place::Query("vhost"), &format!("is invalid: {error}")))
+        };
+        self.get("vhost").map(parse).transpose()
     }
 
     /// A number between two bounds, or nothing.

@@ -3,7 +3,9 @@
 
 use axum::http::HeaderMap;
 use framegate_broker::feed::From;
+use framegate_broker::{Cursor, GroupStart, Name};
 
+use super::group::start_of;
 use super::problem::Problem;
 use super::query::Query;
 use crate::event::{Place, to_unix_ms};
@@ -12,11 +14,12 @@ use crate::limits::{CURSOR_BYTES_MAX, REWIND_MAX};
 /// Names of the query parameter that stands in for the header.
 const CURSOR_PARAMETERS: [&str; 3] = ["lastEventId", "last-event-id", "last_event_id"];
 
-/// The start that a request asks for: `Last-Event-ID`, then its query forms, then `since` and `rewind`; else latest.
+/// The start that a request asks for: `Last-Event-ID`, then its query forms, then `from`, `since` and `rewind`; else latest.
 ///
 /// # Errors
-/// 400 for a malformed `since` or `rewind`, or a cursor that is too long.
+/// 400 for a malformed `from`, `since` or `rewind`, or a cursor that is too long.
 pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, Problem> {
+    let from = from_parameter(query)?;
     let header = headers
         .and_then(|headers| headers.get("last-event-id"))
         .map(|value| String::from_utf8_lossy(value.as_bytes()).trim().to_owned())
@@ -25,6 +28,9 @@ pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, 
         || CURSOR_PARAMETERS.iter().find_map(|name| query.get(name)).filter(|value| !value.is_empty());
     if let Some(cursor) = header.as_deref().or_else(parameter) {
         return of_text(cursor);
+    }
+    if let Some(from) = from {
+        return Ok(from);
     }
     if let Some(since) = query.get("since") {
         return of_time(since)
@@ -37,19 +43,51 @@ pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, 
     })
 }
 
-/// A start given as text: a reserved word or a cursor.
+/// Reads the parameter `from`. People type it, so unlike a resumed cursor a malformed value is an error.
+///
+/// # Errors
+/// 400 that names the value.
+pub(crate) fn from_parameter(query: &Query) -> Result<Option<From>, Problem> {
+    match query.get("from").map(of_text).transpose()? {
+        Some(From::After(text)) if text.parse::<Cursor>().is_err() => Err(Problem::at(
+            Place::Query("from"),
+            &format!(
+                "{text:?} is invalid: expected latest, earliest, a cursor, offset:N or an RFC 3339 time"
+            ),
+        )),
+        from => Ok(from),
+    }
+}
+
+/// Checks that a start position suits the topics: each topic counts its own offsets.
+///
+/// # Errors
+/// 400 for an offset with several topics or a wildcard.
+pub(crate) fn check_topics(from: &From, patterns: &[Name]) -> Result<(), Problem> {
+    match from {
+        From::Offset(offset) if !matches!(patterns, [topic] if !topic.contains(['*', '#'])) => {
+            let detail = format!("\"offset:{}\" requires exactly one topic, without wildcards", offset.0);
+            Err(Problem::at(Place::Query("from"), &detail))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Parses `latest`, `earliest`, `offset:N` or a time. Any other text is treated as a cursor.
 ///
 /// # Errors
 /// 400 for a cursor that is too long.
 pub(crate) fn of_text(text: &str) -> Result<From, Problem> {
-    match text {
-        "earliest" => Ok(From::Earliest),
-        "latest" => Ok(From::Latest),
-        _ if text.len() > CURSOR_BYTES_MAX => {
+    match start_of(text) {
+        Some(GroupStart::Earliest) => Ok(From::Earliest),
+        Some(GroupStart::Latest) => Ok(From::Latest),
+        Some(GroupStart::Offset(offset)) => Ok(From::Offset(offset)),
+        Some(GroupStart::Time(ms)) => Ok(From::Time(ms)),
+        None if text.len() > CURSOR_BYTES_MAX => {
             let detail = format!("a cursor of {} bytes is longer than {CURSOR_BYTES_MAX}", text.len());
             Err(Problem::new(400, "bad_request", detail))
         }
-        _ => Ok(From::After(text.to_owned())),
+        None => Ok(From::After(text.to_owned())),
     }
 }
 

@@ -7,8 +7,10 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request as HttpRequest, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::routing::any;
 use bytes::Bytes;
+use framegate_adaptor_api::http::LongPoll;
 use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::feed::From as Start;
 use framegate_broker::{HeaderTable, Name, Subscribe};
@@ -17,7 +19,7 @@ use uuid::Uuid;
 
 use super::publish::{ACCEPT_POST, Asked};
 use super::publish_route::{publish, read_request};
-use super::query::Query;
+use super::query::{PARAMETERS, Query};
 use super::resource::{Resource, decoded};
 use super::sse::{Ask, Source, lifetime, refused_in_band, response};
 use super::sse_body::{Options as BodyOptions, SseBody};
@@ -25,6 +27,7 @@ use super::sse_filter::Filtered;
 use super::sse_queue::{Options as QueueOptions, QueueStream};
 use super::table::{Does, RESOURCES};
 use super::{about, acks, body, call, cors, describe, poll, problem::Problem, resume};
+use crate::event::Place;
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
 
@@ -46,7 +49,23 @@ pub(crate) fn router(http: &HttpContext) -> Router {
     let headers = Arc::new(http.adaptors.headers().clone());
     let webhooks = crate::webhook::router(http, &settings);
     let document = describe::document(&settings, http.anonymous).json().to_string().into();
-    routes().with_state(Arc::new(Context { http: http.clone(), settings, headers, document })).merge(webhooks)
+    let context = Arc::new(Context { http: http.clone(), settings, headers, document });
+    let webhooks = webhooks.route_layer(from_fn_with_state(Arc::clone(&context), check_webhook_query));
+    routes().with_state(context).merge(webhooks)
+}
+
+/// Webhook subscriptions belong to the listener's vhost, so a request for another one is refused.
+async fn check_webhook_query(State(context): Shared, request: HttpRequest, next: Next) -> Response<Body> {
+    PARAMETERS.warn_about_query(request.uri().query());
+    match Query::parse(request.uri().query()).get("vhost") {
+        Some(vhost) if vhost != context.http.vhost.as_str() && request.method() != Method::OPTIONS => {
+            let detail = format!("{vhost:?} is not supported: subscriptions use the listener's vhost");
+            let mut response = Problem::at(Place::Query("vhost"), &detail).response();
+            cors::decorate(&context.settings.cors_origins, request.headers(), response.headers_mut());
+            response
+        }
+        _ => next.run(request).await,
+    }
 }
 
 fn routes() -> Router<Arc<Context>> {
@@ -85,7 +104,11 @@ async fn answer(
     request: HttpRequest,
 ) -> Result<Response<Body>, Problem> {
     cors::check(&context.settings.cors_origins, request.headers())?;
-    let client = context.http.client(request.headers(), query.get("access_token")).await?;
+    let mut client = context.http.client(request.headers(), query.get("access_token")).await?;
+    PARAMETERS.warn_about_query(request.uri().query());
+    if let Some(vhost) = query.vhost()? {
+        client.vhost = vhost;
+    }
     let topic = topic.map(decoded).transpose()?;
     let (named, headers, stopping) =
         (topic.as_deref().unwrap_or_default(), &context.headers, context.http.stopping.clone());
@@ -96,7 +119,17 @@ async fn answer(
             query.get("topic").map(Name::topic).transpose()?;
             publish(context, &client, query, request, None).await
         }
-        Does::Poll => poll::poll(client, poll::Ask::read(named, query)?, headers, stopping).await,
+        Does::Poll | Does::PollQueue => {
+            let ask = if does == Does::Poll {
+                poll::Ask::read(named, query)?
+            } else {
+                poll::Ask::read_queue(named, query)?
+            };
+            if ask.waits() {
+                LongPoll::begin(request.extensions());
+            }
+            poll::poll(client, ask, headers, stopping).await
+        }
         Does::Call => call_route(context, &client, query, request, named).await,
         Does::Presence => Ok(json_response(StatusCode::OK, &about::presence(&client, named).await?)),
         Does::History => about::history(&client, about::read(named, query)?, headers).await,

@@ -1,5 +1,6 @@
 //! `GET /v1/sse`: what a request asks for, and the head of the answer. The bodies are `sse_body` and `sse_queue`.
 
+use std::sync::Once;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -123,7 +124,13 @@ pub(crate) fn source(headers: Option<&HeaderMap>, query: &Query) -> Result<Sourc
     let topics: Vec<&str> = query.all("topic").collect();
     match (query.get("queue"), topics.is_empty()) {
         (Some(_), false) => Err(Problem::at(Place::Query("queue"), "cannot stand beside topic")),
-        (Some(queue), true) => Ok(Source::Leased(Leased::Queue(Name::declared(queue)?))),
+        (Some(queue), true) => {
+            if resume::from_parameter(query)?.is_some() {
+                static WARNING: Once = Once::new();
+                WARNING.call_once(|| tracing::warn!("cloudevents: \"from\" has no effect on a queue"));
+            }
+            Ok(Source::Leased(Leased::Queue(Name::declared(queue)?)))
+        }
         (None, true) => {
             Err(Problem::at(Place::Query("topic"), "is missing: name a topic, a pattern or a queue"))
         }
@@ -138,8 +145,10 @@ pub(crate) fn source(headers: Option<&HeaderMap>, query: &Query) -> Result<Sourc
             _ => Err(Problem::at(Place::Query("group"), "is a group of one topic")),
         },
         (None, false) => {
-            let patterns = topics.into_iter().map(Name::declared).collect::<Result<_, _>>()?;
-            Ok(Source::Topics(patterns, resume::start(headers, query)?, slow(query)?))
+            let patterns = topics.into_iter().map(Name::declared).collect::<Result<Vec<_>, _>>()?;
+            let from = resume::start(headers, query)?;
+            resume::check_topics(&from, &patterns)?;
+            Ok(Source::Topics(patterns, from, slow(query)?))
         }
     }
 }

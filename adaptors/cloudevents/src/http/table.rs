@@ -12,6 +12,8 @@ pub(super) enum Does {
     PublishAnywhere,
     /// Waits for events as a member of a group.
     Poll,
+    /// Waits for messages of a queue.
+    PollQueue,
     /// Publishes an event and waits for its reply.
     Call,
     /// Who hears of a topic.
@@ -41,6 +43,7 @@ pub(super) const RESOURCES: &[Resource<Does>] = &[
     Resource { path: "/v1/topics/{*topic}/request", takes: &[("POST", Does::Call)] },
     Resource { path: "/v1/topics/{*topic}/presence", takes: &[("GET", Does::Presence)] },
     Resource { path: "/v1/topics/{*topic}/history", takes: &[("GET", Does::History)] },
+    Resource { path: "/v1/queues/{*queue}/events", takes: &[("GET", Does::PollQueue)] },
     Resource { path: "/v1/events", takes: &[("POST", Does::PublishAnywhere)] },
     Resource { path: "/v1/acks", takes: &[("POST", Does::Settle)] },
     Resource { path: "/v1/sse", takes: &[("GET", Does::Stream), ("HEAD", Does::StreamHead)] },

@@ -28,6 +28,8 @@ pub(crate) struct BindingSession {
     headers: HeaderTable,
     publisher: Publisher,
     credentials: Option<Credentials>,
+    /// The vhost that the upgrade request selected.
+    login_vhost: Option<String>,
     source: Source,
     /// Where events are published to; None: to the topic that is their subject.
     topic: Option<String>,
@@ -69,6 +71,7 @@ impl BindingSession {
             publisher: Publisher::new(Settings::of(&context.settings), context.message_bytes_max),
             headers: context.headers.clone(),
             credentials,
+            login_vhost: query.vhost()?.map(|vhost| vhost.to_string()),
             source,
             topic,
             consumes,
@@ -121,7 +124,7 @@ fn refused(problem: &Problem, out: &mut Outbound) {
 impl Session for BindingSession {
     fn open(&mut self, out: &mut Outbound) {
         let credentials = self.credentials.take().unwrap_or(Credentials::Anonymous);
-        out.login = Some(Login { credentials, vhost: None });
+        out.login = Some(Login { credentials, vhost: self.login_vhost.take() });
     }
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {

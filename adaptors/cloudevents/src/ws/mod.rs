@@ -15,7 +15,7 @@ mod write;
 use framegate_adaptor_api::{Credentials, Secret, Session, SessionContext, WebSocketRequest};
 
 use crate::http::cors::{Grant, grant};
-use crate::http::query::Query;
+use crate::http::query::{PARAMETERS, Query};
 use crate::settings::Settings;
 use binding::BindingSession;
 use session::JsonSession;
@@ -39,13 +39,15 @@ pub(crate) fn open(context: &SessionContext, request: &WebSocketRequest) -> Resu
         return Err("pages of this origin may not connect".to_owned());
     }
     let query = Query(request.query.clone());
+    PARAMETERS.warn_about_names(query.0.iter().map(|(name, _)| name.as_str()));
     let token = || query.get("access_token").map(|token| Credentials::Token(Secret(token.to_owned())));
     let credentials = request.credentials.clone().or_else(token);
     if request.subprotocol == Some(BINDING) {
         let session = BindingSession::new(context, &query, credentials).map_err(|problem| problem.detail)?;
         return Ok(Box::new(session));
     }
-    Ok(Box::new(JsonSession::new(context, credentials)))
+    let vhost = query.vhost().map_err(|problem| problem.detail)?;
+    Ok(Box::new(JsonSession::new(context, credentials, vhost)))
 }
 
 #[cfg(test)]

@@ -83,6 +83,8 @@ pub(crate) struct JsonSession {
     pub(super) headers: HeaderTable,
     pub(super) anonymous: bool,
     pub(super) vhost: Name,
+    /// The vhost that the upgrade request selected.
+    login_vhost: Option<String>,
     pub(super) publisher: Publisher,
     pub(super) credentials: Option<Credentials>,
     pub(super) phase: Phase,
@@ -98,12 +100,17 @@ pub(crate) struct JsonSession {
 }
 
 impl JsonSession {
-    pub(crate) fn new(context: &SessionContext, credentials: Option<Credentials>) -> Self {
+    pub(crate) fn new(
+        context: &SessionContext,
+        credentials: Option<Credentials>,
+        vhost: Option<Name>,
+    ) -> Self {
         Self {
             publisher: Publisher::new(Settings::of(&context.settings), context.message_bytes_max),
             headers: context.headers.clone(),
             anonymous: context.anonymous,
             vhost: context.vhost.clone(),
+            login_vhost: vhost.map(|vhost| vhost.to_string()),
             credentials,
             phase: Phase::Fresh,
             answers: Answers::default(),
@@ -134,7 +141,7 @@ impl JsonSession {
         }
         self.phase = Phase::LoggingIn(asked);
         let credentials = credentials.unwrap_or(Credentials::Anonymous);
-        out.login = Some(Login { credentials, vhost: None });
+        out.login = Some(Login { credentials, vhost: self.login_vhost.clone() });
     }
 
     fn run(&mut self, asked: Vec<Asked>, out: &mut Outbound) {
@@ -168,7 +175,8 @@ impl JsonSession {
         if self.pending.is_empty()
             && let Some(token) = self.renewal.as_mut().and_then(|renewal| renewal.token.take())
         {
-            out.login = Some(Login { credentials: Credentials::Token(token), vhost: None });
+            out.login =
+                Some(Login { credentials: Credentials::Token(token), vhost: self.login_vhost.clone() });
         }
         if self.draining && self.answers.len() == 0 {
             out.close(1001, "the server is stopping");
@@ -357,7 +365,7 @@ impl Session for JsonSession {
     fn open(&mut self, out: &mut Outbound) {
         if let Some(credentials) = self.credentials.take() {
             self.phase = Phase::LoggingIn(Vec::new());
-            out.login = Some(Login { credentials, vhost: None });
+            out.login = Some(Login { credentials, vhost: self.login_vhost.clone() });
         }
     }
 

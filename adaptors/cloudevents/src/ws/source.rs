@@ -40,7 +40,9 @@ pub(super) fn source(members: Members<'_>, filters: &Filters) -> Result<Source, 
             let buffer = members.buffer.map(|events| events.to_string());
             let slow = slow(&Query::of([("slow", members.slow), ("buffer", buffer)]))?;
             let from = members.from.map_or(Ok(Start::Latest), start)?;
-            Ok(Source::Topics(vec![Name::declared(&topic)?], from, slow))
+            let patterns = vec![Name::declared(&topic)?];
+            resume::check_topics(&from, &patterns)?;
+            Ok(Source::Topics(patterns, from, slow))
         }
         (None, Some(_)) if grouped => Err(bad("a queue has no groups: its consumers compete")),
         (None, Some(_)) if !filters.is_empty() => {
@@ -60,7 +62,7 @@ enum From {
     Last { last: u32 },
 }
 
-/// `"latest"`, `"earliest"`, a cursor, `{"time": RFC 3339}` or `{"last": n}`.
+/// `"latest"`, `"earliest"`, a cursor, `"offset:N"`, a time, `{"time": RFC 3339}` or `{"last": n}`.
 fn start(json: &RawValue) -> Result<Start, Problem> {
     match serde_json::from_str(json.get()) {
         Ok(From::Text(text)) => resume::of_text(&text),
