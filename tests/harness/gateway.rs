@@ -24,6 +24,8 @@ pub struct Options {
     pub args: Vec<String>,
     /// Environment.
     pub env: Vec<(String, String)>,
+    /// Arguments of the shell's `ulimit`.
+    pub ulimit: Option<String>,
 }
 
 impl Options {
@@ -31,6 +33,13 @@ impl Options {
     #[must_use]
     pub fn config(mut self, text: &str) -> Self {
         self.config.push_str(text);
+        self
+    }
+
+    /// Sets a resource limit, such as `-n 128`.
+    #[must_use]
+    pub fn ulimit(mut self, arguments: &str) -> Self {
+        self.ulimit = Some(arguments.to_owned());
         self
     }
 
@@ -80,6 +89,10 @@ impl Gateway {
         let log =
             fs::OpenOptions::new().create(true).append(true).open(home.path().join("log")).expect("log file");
         let mut command = Command::new(binary());
+        if let Some(limit) = &options.ulimit {
+            command = Command::new("sh");
+            command.arg("-c").arg(format!("ulimit {limit} && exec \"$0\" \"$@\"")).arg(binary());
+        }
         command.arg("--config").arg(&config).arg("--data-dir").arg(home.path().join("data"));
         command.arg("--ports-file").arg(&ports);
         for name in listener_names() {

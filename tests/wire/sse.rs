@@ -14,7 +14,7 @@ fn publish(gateway: &Gateway, topic: &str, id: &str, data: &Value) {
 #[test]
 fn the_stream_has_the_headers_that_keep_it_streaming() {
     let gateway = Gateway::start();
-    let sse = Sse::open(&gateway.address("http"), "topic=t", &[("Origin", "http://page.example")]);
+    let sse = Sse::open(&gateway.address("http"), "topic=t", &[("Origin", "http://localhost:3000")]);
     assert_eq!(sse.header("content-type"), Some("text/event-stream; charset=utf-8"));
     assert_eq!(sse.header("cache-control"), Some("no-store, no-transform"));
     assert_eq!(sse.header("x-accel-buffering"), Some("no"));

@@ -12,7 +12,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use crate::tls_authority::{Authority, Certified};
+use crate::tls_authority::{Authority, Certified, write_pem};
 
 type Encrypted = StreamOwned<ClientConnection, TcpStream>;
 
@@ -111,6 +111,53 @@ fn a_certificate_logs_in_the_user_of_its_name() {
         let _ = stream.read_to_end(&mut Vec::new());
         gateway.log().contains("corrupt message").then_some(())
     });
+}
+
+#[test]
+fn both_spellings_of_a_certificate_name_log_in() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let ours = Authority::new(folder.path(), "ours");
+    let users = [
+        ("CN=a,2.5.4.65=p", ours.certify_with("a", 65, 12, "p")),
+        ("CN=b,PSEUDONYM=p", ours.certify_with("b", 65, 12, "p")),
+        ("CN=c,2.5.4.24=12", ours.certify_with("c", 24, 18, "12")),
+        (r"CN=d,2.5.4.24=\<\<18\,2\,49\,50\>\>", ours.certify_with("d", 24, 18, "12")),
+    ];
+    let tls = section(&ours.certify("server"), Some(&ours.file));
+    let mut options =
+        Options::default().config(&format!("[listeners.amqps]\naddr = '127.0.0.1:0'\ntls = {tls}\n"));
+    for (name, _) in &users {
+        options =
+            options.config(&format!("[[auth.users]]\nname = '{name}'\npermissions = [{{ vhost = '/' }}]\n"));
+    }
+    let gateway = Gateway::start_with(options);
+    for (name, certificate) in &users {
+        let (_, answer) = log_in(&mut connect(&gateway.address("amqps"), &ours, Some(certificate)));
+        assert_eq!(answer, (10, 30), "{name}");
+    }
+}
+
+#[test]
+fn unusable_certificates_and_keys_are_reported_with_their_cause() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let ours = Authority::new(folder.path(), "ours");
+    let with_key = |label: &str| {
+        let files = ours.certify(label);
+        write_pem(&files.key, label, &[0x30, 0]);
+        files
+    };
+    for (files, cause) in [
+        (ours.certify_version_1("old"), "is an X.509 v1 certificate"),
+        (with_key("ENCRYPTED PRIVATE KEY"), "is encrypted; remove the passphrase"),
+        (with_key("PRIVATE KEY"), "of an unsupported type"),
+        (Certified { key: ours.certify("a").key, ..ours.certify("b") }, "does not fit certificate_file"),
+    ] {
+        let config = format!("[listeners.http]\ntls = {}", section(&files, None));
+        std::fs::write(folder.path().join("c.toml"), config).expect("written");
+        let (code, _, error) = run(&["--check", "--config", "c.toml"], &[], folder.path());
+        assert_eq!(code, Some(2), "{error}");
+        assert!(error.contains(cause), "{error}");
+    }
 }
 
 trait ReadWrite: Read + Write {}

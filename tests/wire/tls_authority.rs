@@ -43,39 +43,45 @@ impl Authority {
         let (key, _) = new_key();
         let file = folder.join(format!("{name}.pem"));
         let authority = Self { name, key, file };
-        let certificate = authority.sign(name, &authority.key, IS_AUTHORITY);
+        let certificate = authority.sign(&subject(name), &authority.key, Some(IS_AUTHORITY));
         write_pem(&authority.file, "CERTIFICATE", &certificate);
         authority
     }
 
     /// A certificate for who answers on loopback, or goes by this common name.
     pub(crate) fn certify(&self, name: &str) -> Certified {
+        self.issue(name, &subject(name), Some(IS_LOOPBACK))
+    }
+
+    /// A certificate whose subject is one attribute 2.5.4.`kind` with a value of type `tag`, then the common name.
+    pub(crate) fn certify_with(&self, name: &str, kind: u8, tag: u8, value: &str) -> Certified {
+        let subject = der(SEQUENCE, &[&attribute(kind, tag, value), &attribute(3, 12, name)]);
+        self.issue(name, &subject, Some(IS_LOOPBACK))
+    }
+
+    /// An X.509 v1 certificate.
+    pub(crate) fn certify_version_1(&self, name: &str) -> Certified {
+        self.issue(name, &subject(name), None)
+    }
+
+    fn issue(&self, name: &str, owner: &[u8], extension: Option<&[u8]>) -> Certified {
         let (key, document) = new_key();
         let at = |ending: &str| self.file.with_file_name(format!("{name}-by-{}.{ending}", self.name));
         let certified = Certified { certificate: at("pem"), key: at("key") };
-        write_pem(&certified.certificate, "CERTIFICATE", &self.sign(name, &key, IS_LOOPBACK));
+        write_pem(&certified.certificate, "CERTIFICATE", &self.sign(owner, &key, extension));
         write_pem(&certified.key, "PRIVATE KEY", &document);
         certified
     }
 
-    fn sign(&self, name: &str, key: &EcdsaKeyPair, extension: &[u8]) -> Vec<u8> {
+    fn sign(&self, owner: &[u8], key: &EcdsaKeyPair, extension: Option<&[u8]>) -> Vec<u8> {
         let bits = |bytes: &[u8]| der(BIT_STRING, &[&[0], bytes]);
         let public = der(SEQUENCE, &[KEY_KIND, &bits(key.public_key().as_ref())]);
-        let extensions = der(0xa3, &[&der(SEQUENCE, &[extension])]);
+        let extensions = extension.map(|one| der(0xa3, &[&der(SEQUENCE, &[one])])).unwrap_or_default();
         let serial = [2, 1, 1];
-        let version = [0xa0, 3, 2, 1, 2];
+        let version: &[u8] = if extension.is_some() { &[0xa0, 3, 2, 1, 2] } else { &[] };
         let told = der(
             SEQUENCE,
-            &[
-                &version,
-                &serial,
-                ALGORITHM,
-                &subject(self.name),
-                VALIDITY,
-                &subject(name),
-                &public,
-                &extensions,
-            ],
+            &[version, &serial, ALGORITHM, &subject(self.name), VALIDITY, owner, &public, &extensions],
         );
         let signature = self.key.sign(&SystemRandom::new(), &told).expect("signed");
         der(SEQUENCE, &[&told, ALGORITHM, &bits(signature.as_ref())])
@@ -90,10 +96,11 @@ fn new_key() -> (EcdsaKeyPair, Vec<u8>) {
 
 /// `O=Tests`, then the common name.
 fn subject(name: &str) -> Vec<u8> {
-    let part = |kind: u8, text: &str| {
-        der(0x31, &[&der(SEQUENCE, &[&[6, 3, 0x55, 4, kind], &der(12, &[text.as_bytes()])])])
-    };
-    der(SEQUENCE, &[&part(10, "Tests"), &part(3, name)])
+    der(SEQUENCE, &[&attribute(10, 12, "Tests"), &attribute(3, 12, name)])
+}
+
+fn attribute(kind: u8, tag: u8, value: &str) -> Vec<u8> {
+    der(0x31, &[&der(SEQUENCE, &[&[6, 3, 0x55, 4, kind], &der(tag, &[value.as_bytes()])])])
 }
 
 fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
@@ -106,7 +113,7 @@ fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     }
 }
 
-fn write_pem(file: &Path, what: &str, der: &[u8]) {
+pub(crate) fn write_pem(file: &Path, what: &str, der: &[u8]) {
     let text = STANDARD.encode(der);
     let lines: Vec<&str> =
         text.as_bytes().chunks(64).map(|l| std::str::from_utf8(l).expect("ASCII")).collect();

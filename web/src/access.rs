@@ -1,11 +1,12 @@
-//! Who may use the admin API, and from which page. Credentials and tags first; then, because a browser adds neither
-//! when nobody needs any, the names of the page and of this server.
+//! Access control of the admin API: credentials, tags, and host and origin rules that are stricter than the listener's.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-use axum::http::{HeaderMap, header};
-use framegate_adaptor_api::{Client, HttpContext};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, header};
+use framegate_adaptor_api::http::{UnlistedHosts, host_name};
+use framegate_adaptor_api::{Client, HttpContext, origin_may_ask};
 use framegate_broker::Name;
 
 use crate::problem::Problem;
@@ -29,10 +30,6 @@ pub(crate) async fn admit(
     query: &HashMap<String, String>,
     intent: Intent,
 ) -> Result<Client, Problem> {
-    if context.anonymous {
-        check_host(headers)?;
-    }
-    check_origin(headers)?;
     let mut client = context.client(headers, query.get("access_token").map(String::as_str)).await?;
     let allowed = match intent {
         Intent::Look => client.principal.has_tag("administrator") || client.principal.has_tag("monitoring"),
@@ -48,43 +45,41 @@ pub(crate) async fn admit(
     Ok(client)
 }
 
-/// Without credentials, a page of a foreign name that resolves to this server's address would be let in. Its requests
-/// carry that name, so only names are taken that nobody else can own: addresses, `localhost`, names without dots.
-fn check_host(headers: &HeaderMap) -> Result<(), Problem> {
-    let Some(host) = headers.get(header::HOST) else { return Ok(()) };
-    let host = host.to_str().unwrap_or_default();
-    let name = without_port(host);
-    let address = name.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>().is_ok();
-    let local = name.eq_ignore_ascii_case("localhost") || name.to_ascii_lowercase().ends_with(".localhost");
-    if address || local || (!name.is_empty() && !name.contains('.')) {
+/// Refuses pages of other origins and, where anonymous access is on, host names that allow DNS rebinding.
+///
+/// # Errors
+/// 403.
+pub(crate) fn check_site(request: &Request, anonymous: bool) -> Result<(), Problem> {
+    let headers = request.headers();
+    if anonymous {
+        match request.extensions().get::<UnlistedHosts>() {
+            Some(hosts) => hosts.iter().try_for_each(check_host)?,
+            None => headers.get_all(header::HOST).iter().try_for_each(check_host)?,
+        }
+    }
+    if origin_may_ask(request.uri(), headers, &serde_json::Value::Null) {
         return Ok(());
     }
-    Err(Problem::forbidden(format!(
-        "Host '{name}' is not served without credentials; use an address or localhost, or configure users"
-    )))
-}
-
-/// A page of another origin must not act with the rights of whoever looks at it.
-fn check_origin(headers: &HeaderMap) -> Result<(), Problem> {
-    let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
-    let origin = origin.to_str().unwrap_or_default();
-    let host = headers.get(header::HOST).and_then(|h| h.to_str().ok()).unwrap_or_default();
-    let of_page = origin.split_once("://").map_or("", |(_, rest)| rest);
-    if !host.is_empty() && of_page.eq_ignore_ascii_case(host) {
-        return Ok(());
-    }
+    let origin = headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     Err(Problem::forbidden(format!("Origin '{origin}' is not this server's")))
 }
 
-fn without_port(host: &str) -> &str {
-    match host.rsplit_once(':') {
-        Some((name, port))
-            if port.bytes().all(|b| b.is_ascii_digit()) && (!name.contains(':') || name.ends_with(']')) =>
-        {
-            name
-        }
-        _ => host,
+/// Accepts only names that cannot be registered in public DNS: addresses, `localhost` and names without dots.
+fn check_host(host: &HeaderValue) -> Result<(), Problem> {
+    let host = host.to_str().unwrap_or_default();
+    let is_local = |name: &str| {
+        name.parse::<IpAddr>().is_ok()
+            || !name.contains('.')
+            || name.to_ascii_lowercase().ends_with(".localhost")
+    };
+    let name = host_name(host);
+    if name.is_some_and(is_local) {
+        return Ok(());
     }
+    Err(Problem::forbidden(format!(
+        "Host '{}' is not served without credentials; add it to http.allowed_hosts, or configure users",
+        name.unwrap_or(host)
+    )))
 }
 
 #[cfg(test)]
@@ -92,10 +87,13 @@ mod tests {
     use super::*;
 
     fn headers(pairs: &[(header::HeaderName, &'static str)]) -> HeaderMap {
-        pairs
-            .iter()
-            .map(|(name, value)| (name.clone(), axum::http::HeaderValue::from_static(value)))
-            .collect()
+        pairs.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value))).collect()
+    }
+
+    fn check(headers: &HeaderMap) -> Result<(), Problem> {
+        let mut request = Request::default();
+        *request.headers_mut() = headers.clone();
+        check_site(&request, true)
     }
 
     #[test]
@@ -111,27 +109,24 @@ mod tests {
         ] {
             let mut map = HeaderMap::new();
             map.insert(header::HOST, host.parse().expect("a header"));
-            assert_eq!(check_host(&map), Ok(()), "{host}");
+            assert_eq!(check(&map), Ok(()), "{host}");
         }
         for host in ["evil.example:8080", "127.0.0.1.evil.example", "", "1.2.3.4.5"] {
             let mut map = HeaderMap::new();
             map.insert(header::HOST, host.parse().expect("a header"));
-            assert!(check_host(&map).is_err(), "{host}");
+            assert!(check(&map).is_err(), "{host}");
         }
-        assert_eq!(check_host(&HeaderMap::new()), Ok(()));
+        assert_eq!(check(&HeaderMap::new()), Ok(()));
     }
 
     #[test]
     fn a_page_of_another_origin_is_refused() {
         let host = (header::HOST, "127.0.0.1:8080");
-        assert_eq!(check_origin(&headers(std::slice::from_ref(&host))), Ok(()));
-        assert_eq!(
-            check_origin(&headers(&[host.clone(), (header::ORIGIN, "http://127.0.0.1:8080")])),
-            Ok(())
-        );
+        assert_eq!(check(&headers(std::slice::from_ref(&host))), Ok(()));
+        assert_eq!(check(&headers(&[host.clone(), (header::ORIGIN, "http://127.0.0.1:8080")])), Ok(()));
         for origin in ["http://evil.example", "http://127.0.0.1:9", "null", "http://127.0.0.1"] {
-            assert!(check_origin(&headers(&[host.clone(), (header::ORIGIN, origin)])).is_err(), "{origin}");
+            assert!(check(&headers(&[host.clone(), (header::ORIGIN, origin)])).is_err(), "{origin}");
         }
-        assert!(check_origin(&headers(&[(header::ORIGIN, "null")])).is_err());
+        assert!(check(&headers(&[(header::ORIGIN, "null")])).is_err());
     }
 }

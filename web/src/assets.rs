@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn every_file_that_the_page_names_has_a_route() {
         let files: Vec<&str> =
-            PAGE.split("\"/console/").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+            PAGE.split("\"console/").skip(1).filter_map(|rest| rest.split('"').next()).collect();
         assert_eq!(files.len(), 1 + SCRIPTS.len() + STYLES.len());
         for name in files {
             assert!(ROUTES.contains(&format!("\"/console/{name}\"")), "{name}");
@@ -100,7 +100,7 @@ mod tests {
             assert!(!text.contains("http://") && !text.contains("https://"));
         }
         assert!(!PAGE.contains("<style") && !PAGE.contains(" style=") && !PAGE.contains(" onclick="));
-        assert!(PAGE.contains("<script src=\"/console/app.js\" defer></script>"));
+        assert!(PAGE.contains("<script src=\"console/app.js\" defer></script>"));
         assert!(SCRIPTS.iter().all(|script| !script.contains("innerHTML") && !script.contains(".style.")));
     }
 }

@@ -18,10 +18,13 @@ function randomId() {
 
 let token = sessionStorage.getItem("framegate-token") || "";
 
+// Resolves a server path against the page, which a reverse proxy may serve under a prefix.
+const urlOf = (path) => new URL(`.${path}`, location.href).href;
+
 async function api(path, options = {}) {
   const headers = { ...(options.headers || {}) };
   if (token) headers.authorization = `Bearer ${token}`;
-  const response = await fetch(path, { ...options, headers });
+  const response = await fetch(urlOf(path), { ...options, headers });
   const text = await response.text();
   let body = null;
   try { body = text ? JSON.parse(text) : null; } catch { body = null; }
@@ -190,7 +193,7 @@ function startSse() {
   const from = byId("subscribe-from").value;
   if (from !== "latest") query.set("lastEventId", from);
   if (token) query.set("access_token", token);
-  source = new EventSource(`/v1/sse?${query}`);
+  source = new EventSource(urlOf(`/v1/sse?${query}`));
   sse.running(true);
   sse.state("waiting", "connecting");
   source.onopen = () => sse.state("live", "live");
@@ -250,7 +253,7 @@ function startWs() {
 
 function connectWs() {
   ws.state("waiting", "connecting");
-  const url = `${location.protocol === "https:" ? "wss:" : "ws:"}//${location.host}/v1/ws`;
+  const url = urlOf("/v1/ws").replace(/^http/, "ws");
   const protocols = ["framegate.v1.json"];
   if (token) protocols.push(`bearer.${token}`);
   const mine = new WebSocket(url, protocols);

@@ -64,6 +64,11 @@ impl UserTable {
         !self.users.is_empty() || !self.tokens.is_empty()
     }
 
+    /// Whether a client certificate with this name would log in.
+    pub(crate) fn accepts_certificate(&self, name: &str) -> bool {
+        self.check(&Credentials::Certificate(name.to_owned()), false).is_ok()
+    }
+
     fn check(&self, credentials: &Credentials, anonymous: bool) -> Result<Principal, LoginError> {
         match credentials {
             Credentials::Anonymous if anonymous => Ok(self.anonymous.clone()),

@@ -4,18 +4,48 @@ use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::path::Path;
 
-/// Below this many open files a broker runs out with an ordinary number of clients.
-const OPEN_FILES_WANTED: u64 = 4096;
+/// File descriptors that no connection may use: for storage, the runtime and the standard streams.
+const STORAGE_RESERVE: usize = 64;
+/// Inbound connections leave an eighth of the limit to outbound ones, but no more than this.
+const OUTBOUND_RESERVE_MAX: usize = 4096;
 
-/// Raises the limit of open files to the hard limit and says so when that is low.
-pub(crate) fn raise_open_files() {
-    match rlimit::increase_nofile_limit(u64::MAX) {
-        Ok(files) if files < OPEN_FILES_WANTED => tracing::warn!(
-            "at most {files} files and connections can be open; raise the hard limit (ulimit -Hn, LimitNOFILE=) to \
-             {OPEN_FILES_WANTED} or more"
-        ),
-        Ok(files) => tracing::debug!("at most {files} files and connections can be open"),
-        Err(error) => tracing::warn!("the limit of open files cannot be raised: {error}"),
+/// How many connections may be open at once.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ConnectionLimits {
+    /// From clients.
+    pub(crate) inbound: usize,
+    /// To webhook receivers and agents.
+    pub(crate) outbound: usize,
+}
+
+/// The number of file descriptors that the process may open.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OpenFileLimit(usize);
+
+impl OpenFileLimit {
+    /// Raises the soft limit to the hard limit and returns the limit in effect.
+    pub(crate) fn raise() -> Self {
+        let limit = rlimit::increase_nofile_limit(u64::MAX).or_else(|error| {
+            tracing::warn!("cannot raise the open-file limit: {error}");
+            rlimit::Resource::NOFILE.get().map(|(soft, _)| soft)
+        });
+        Self(limit.ok().and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX))
+    }
+
+    /// Divides the descriptors that storage does not need, lowering the configured inbound limit if necessary.
+    pub(crate) fn divide(self, configured: usize, listening_sockets: usize) -> ConnectionLimits {
+        let Self(limit) = self;
+        // Each accept loop has its own socket and may admit one connection above the limit.
+        let sockets = limit.saturating_sub(STORAGE_RESERVE + 2 * listening_sockets);
+        let available = sockets.saturating_sub((limit / 8).min(OUTBOUND_RESERVE_MAX)).max(1);
+        if available < configured {
+            tracing::warn!(
+                "the open-file limit of {limit} allows {available} connections, fewer than limits.connections_max = \
+                 {configured}; raise the hard limit (ulimit -Hn, LimitNOFILE=)"
+            );
+        }
+        let inbound = available.min(configured);
+        ConnectionLimits { inbound, outbound: sockets.saturating_sub(inbound).max(1) }
     }
 }
 
@@ -38,6 +68,13 @@ pub(crate) fn write_ports(path: &Path, bound: &[(String, String)]) -> std::io::R
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn connections_are_capped_only_by_a_low_open_file_limit() {
+        for (limit, inbound, outbound) in [(32, 1, 1), (512, 364, 64), (16_384, 10_000, 6300)] {
+            assert_eq!(OpenFileLimit(limit).divide(10_000, 10), ConnectionLimits { inbound, outbound });
+        }
+    }
 
     #[test]
     fn the_ports_file_is_json_and_replaces_an_older_one() {

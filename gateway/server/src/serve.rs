@@ -15,7 +15,8 @@ use crate::auth::UserTable;
 use crate::cli::ServeArgs;
 use crate::config::{Backend, Config, Flags, Origins, Problem, load};
 use crate::exit::{Ending, Exit};
-use crate::http::{Assembly, Health, Server, assemble};
+use crate::files::OpenFileLimit;
+use crate::http::{Assembly, Health, Policy, Server, assemble};
 use crate::listeners::{
     Accepting, Bound, Gate, ListenerStats, Planned, PlannedKind, StreamServer, Tls, accept, bind,
     check_reach, effective, plan,
@@ -36,6 +37,7 @@ struct Settled {
     protocols: Vec<&'static ProtocolPlugin>,
     adaptors: Adaptors,
     users: Arc<UserTable>,
+    policy: Policy,
     ports_file: Option<PathBuf>,
 }
 
@@ -54,13 +56,13 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, Ending> {
         return Ok(Exit::Done);
     }
     log::start(settled.config.log.level, settled.config.log.format);
-    files::raise_open_files();
+    let open_files = OpenFileLimit::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("framegate-io")
         .build()
         .map_err(|e| Ending::failed(format!("cannot start threads: {e}")))?;
-    let end = runtime.block_on(run(settled));
+    let end = runtime.block_on(run(settled, open_files));
     runtime.shutdown_timeout(RUNTIME_STOP_TIMEOUT);
     end
 }
@@ -80,11 +82,12 @@ fn settle(args: &ServeArgs) -> Result<Settled, Ending> {
     let protocols = protocols().map_err(Ending::usage)?;
     let adaptors = Adaptors::collect().map_err(Ending::usage)?;
     let planned = plan(&protocols, &config, &origins).map_err(Ending::usage)?;
-    let users = UserTable::new(&config.auth, &origins).map_err(Ending::usage)?;
+    let users = Arc::new(UserTable::new(&config.auth, &origins).map_err(Ending::usage)?);
+    let policy = Policy::new(&config, users.has_credentials(), &origins).map_err(Ending::usage)?;
     for listener in &planned {
         check_reach(listener, !users.has_credentials(), config.auth.allow_anonymous)?;
     }
-    let tls = encrypted(&planned, &origins).map_err(Ending::usage)?;
+    let tls = encrypted(&planned, &users, &origins).map_err(Ending::usage)?;
     Ok(Settled {
         warnings: origins.warnings(&config),
         config,
@@ -92,28 +95,33 @@ fn settle(args: &ServeArgs) -> Result<Settled, Ending> {
         tls,
         protocols,
         adaptors,
-        users: Arc::new(users),
+        users,
+        policy,
         ports_file: args.ports_file.clone(),
     })
 }
 
 /// TLS of the listeners that have it, by name.
-fn encrypted(planned: &[Planned], origins: &Origins) -> Result<BTreeMap<&'static str, Tls>, Problem> {
+fn encrypted(
+    planned: &[Planned],
+    users: &Arc<UserTable>,
+    origins: &Origins,
+) -> Result<BTreeMap<&'static str, Tls>, Problem> {
     let with = planned.iter().filter_map(|listener| Some((listener, listener.tls.as_ref()?)));
     with.map(|(listener, section)| {
         let speaks: &[&str] = match listener.kind {
             PlannedKind::Http(_) => &["h2", "http/1.1"],
             PlannedKind::Stream { .. } => &[],
         };
-        Ok((listener.name, Tls::new(listener.name, section, speaks, origins)?))
+        Ok((listener.name, Tls::new(listener.name, section, speaks, users, origins)?))
     })
     .collect()
 }
 
-async fn run(settled: Settled) -> Result<Exit, Ending> {
+async fn run(settled: Settled, open_files: OpenFileLimit) -> Result<Exit, Ending> {
     settled.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let signals = Signals::install().map_err(|e| Ending::failed(format!("cannot handle signals: {e}")))?;
-    let Settled { config, planned, tls, protocols, adaptors, users, ports_file, .. } = settled;
+    let Settled { config, planned, tls, protocols, adaptors, users, policy, ports_file, .. } = settled;
     let anonymous = config.auth.allow_anonymous || !users.has_credentials();
     if config.auth.allow_anonymous {
         tracing::warn!("clients without credentials have all rights on every listener (allow_anonymous)");
@@ -132,7 +140,9 @@ async fn run(settled: Settled) -> Result<Exit, Ending> {
     let (stopping_sender, stopping) = watch::channel(false);
     let (cut_sender, cut) = watch::channel(false);
     let sockets = bound.iter().map(|b| 1 + usize::from(b.extra.is_some())).sum();
-    let gate = Gate::new(config.limits.connections_max, sockets);
+    let connections = open_files.divide(config.limits.connections_max, sockets);
+    framegate_adaptor_api::post::limit_connections(connections.outbound);
+    let gate = Gate::new(connections.inbound, sockets);
     let budget = UnfinishedBudget::new(config.limits.unfinished_bytes_max);
     let settings = sections(&protocols, &config);
     let listeners = Arc::new(OnceLock::new());
@@ -153,7 +163,7 @@ async fn run(settled: Settled) -> Result<Exit, Ending> {
         bound.iter().map(|b| Arc::new(ListenerStats::new(b.planned.name))).collect();
     let metrics = Arc::new(Metrics::new(broker.clone(), store, budget, stats.clone()));
     let health = Health { stopping: stopping.clone(), failure: broker.failure(), metrics };
-    let assembly = Assembly { context, settings, health, section: config.http.clone() };
+    let assembly = Assembly { context, settings, health, section: config.http.clone(), policy };
 
     let addresses: Vec<Vec<(String, String)>> = bound.iter().map(Bound::addresses).collect();
     // Before anybody is served, so that it is the first event.
@@ -236,7 +246,8 @@ fn start_listeners(
         let sockets = [Some(socket), extra].into_iter().flatten();
         match planned.kind {
             PlannedKind::Http(mounts) => {
-                let router = assemble(assembly, planned.name, &planned.vhost, &mounts, stats)?;
+                let router =
+                    assemble(assembly, planned.name, &planned.vhost, &mounts, planned.tls.is_some(), stats)?;
                 let server = Server::new(planned.name, router, &assembly.section, stopping.clone());
                 for socket in sockets {
                     let (server, accepting) = (server.clone(), accepting.clone());

@@ -1,1 +1,45 @@
 //! The policy that all HTTP listeners share.
+
+mod browsers;
+mod connections;
+mod logins;
+mod parameters;
+mod proxies;
+
+use harness::{Gateway, Options, http};
+
+/// Configures the administrator token `secret`.
+const TOKEN: &str = r#"
+[[auth.tokens]]
+name = "admin"
+token = "secret"
+tags = ["administrator"]
+permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]
+"#;
+
+type Headers<'a> = &'a [(&'a str, &'a str)];
+
+/// Starts a server with every HTTP listener enabled.
+fn start(config: &str) -> Gateway {
+    let mut options = Options::default().config(config);
+    for listener in ["messagex-http", "eventmesh-ws", "eventmesh-admin", "eventmesh-a2a"] {
+        options.args.extend(["--listen".to_owned(), format!("{listener}=127.0.0.1:0")]);
+    }
+    Gateway::start_with(options)
+}
+
+/// Sends `route` ("LISTENER METHOD PATH") and returns once the response head has arrived.
+fn open(gateway: &Gateway, route: &str, headers: Headers<'_>, body: &str) -> http::Stream {
+    let [listener, method, path] = route.split(' ').collect::<Vec<_>>()[..] else {
+        panic!("bad route {route}")
+    };
+    http::open(&gateway.address(listener), method, path, headers, body.as_bytes()).expect("a response")
+}
+
+fn send(gateway: &Gateway, route: &str, headers: Headers<'_>, body: &str) -> http::Response {
+    open(gateway, route, headers, body).finish().expect("a body")
+}
+
+fn status(gateway: &Gateway, route: &str, headers: Headers<'_>) -> u16 {
+    open(gateway, route, headers, "").status
+}

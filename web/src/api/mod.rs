@@ -17,15 +17,41 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::Router;
+use axum::body::HttpBody as _;
+use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::http::KnownParameters;
 use framegate_broker::{Name, Reply};
 use serde_json::{Value, json};
 
+use crate::access::check_site;
 use crate::assets;
 use crate::problem::Problem;
+
+/// The query parameters of all routes.
+static PARAMETERS: KnownParameters = KnownParameters::new(
+    "admin API",
+    &[
+        "access_token",
+        "after",
+        "exchange",
+        "if_empty",
+        "if_unused",
+        "kind",
+        "max",
+        "name",
+        "nonempty",
+        "offset",
+        "queue",
+        "state",
+        "unused",
+        "vhost",
+    ],
+);
 
 /// What handlers share.
 pub(crate) struct Shared {
@@ -54,8 +80,25 @@ pub fn router(context: &HttpContext) -> Router {
         .route("/exchanges/{name}", delete(definitions::delete_exchange))
         .route("/bindings", get(look::bindings).post(definitions::bind).delete(definitions::unbind))
         .route("/topics", get(look::topics).post(definitions::declare_topic))
-        .route("/topics/{name}", get(look::topic).delete(definitions::delete_topic));
+        .route("/topics/{name}", get(look::topic).delete(definitions::delete_topic))
+        .route_layer(from_fn_with_state(Arc::clone(&shared), guard));
     Router::new().nest("/admin/v1", api).merge(assets::routes()).with_state(shared)
+}
+
+/// Runs before every handler.
+async fn guard(
+    State(shared): State<Arc<Shared>>,
+    query: Query,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    check_site(&request, shared.context.anonymous)?;
+    // Extractors buffer the body before the handler can check credentials.
+    if !request.body().is_end_stream() {
+        shared.context.client(request.headers(), query.get("access_token").map(String::as_str)).await?;
+    }
+    PARAMETERS.warn_about_query(request.uri().query());
+    Ok(next.run(request).await)
 }
 
 /// A JSON answer with its status.

@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Response, header};
 use bytes::Bytes;
+use framegate_adaptor_api::http::base_url;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -20,12 +21,7 @@ const MAX_AGE: &str = "public, max-age=60";
 
 /// Where clients reach the gateway.
 fn origin(gateway: &Gateway, headers: &HeaderMap) -> String {
-    if let Some(url) = &gateway.settings.public_url {
-        return url.clone();
-    }
-    let is_host =
-        |host: &&str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));
-    format!("http://{}", text(headers, "host").filter(is_host).unwrap_or("localhost"))
+    gateway.settings.public_url.clone().unwrap_or_else(|| base_url(headers))
 }
 
 /// The card of an agent; None: of the only one, or of the gateway.

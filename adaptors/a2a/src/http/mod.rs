@@ -19,6 +19,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use axum::routing::any;
 use bytes::Bytes;
+use framegate_adaptor_api::http::KnownParameters;
 use framegate_adaptor_api::{Credentials, HttpContext, LoginError, credentials_of, preferred_wait};
 use serde_json::Value;
 
@@ -28,6 +29,36 @@ use crate::serve::{Asked, Caller, Done, Gateway};
 use crate::shape::Version;
 use place::Place;
 use rpc::To;
+
+/// The query parameters of all routes.
+static PARAMETERS: KnownParameters = KnownParameters::new(
+    "a2a",
+    &[
+        "A2A-Version",
+        "a2a-version",
+        "agent_id",
+        "contextId",
+        "historyLength",
+        "hook",
+        "includeArtifacts",
+        "limit",
+        "mode",
+        "offset",
+        "org_id",
+        "pageSize",
+        "pageToken",
+        "q",
+        "skill",
+        "state",
+        "status",
+        "statusTimestampAfter",
+        "tag",
+        "tenant",
+        "timeout",
+        "unit_id",
+        "via",
+    ],
+);
 
 /// The routes.
 pub(crate) fn router(http: &HttpContext) -> Router {
@@ -52,6 +83,7 @@ async fn answer(State(gateway): State<Arc<Gateway>>, request: Request) -> Respon
 }
 
 async fn reply(gateway: &Arc<Gateway>, place: Option<Place>, request: Request) -> Response<Body> {
+    PARAMETERS.warn_about_query(request.uri().query());
     if request.method() == Method::OPTIONS {
         return options();
     }

@@ -20,10 +20,17 @@ use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::response::Response;
 use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::http::KnownParameters;
 
 use answer::{allow_origin, json, preflight};
 use caller::failure;
 use site::Site;
+
+/// The query parameters of all routes.
+static PARAMETERS: KnownParameters = KnownParameters::new(
+    "bunqueue",
+    &["access_token", "includeJobs", "limit", "offset", "state", "states", "status", "timeout"],
+);
 
 /// The routes of the listener `bunqueue-http`.
 pub(crate) fn router(context: &HttpContext) -> Router {
@@ -31,6 +38,7 @@ pub(crate) fn router(context: &HttpContext) -> Router {
 }
 
 async fn serve(State(site): State<Arc<Site>>, request: Request) -> Response {
+    PARAMETERS.warn_about_query(request.uri().query());
     let origin = request.headers().get(axum::http::header::ORIGIN).cloned();
     let response = match *request.method() {
         Method::OPTIONS => preflight(),

@@ -1,11 +1,11 @@
 //! `GET /v1/sse`: what a request asks for, and the head of the answer. The bodies are `sse_body` and `sse_queue`.
 
-use std::sync::Once;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use bytes::Bytes;
+use framegate_adaptor_api::warn_ignored;
 use framegate_broker::feed::From as Start;
 use framegate_broker::{Cursor, Name, Slow};
 use serde_json::json;
@@ -126,8 +126,7 @@ pub(crate) fn source(headers: Option<&HeaderMap>, query: &Query) -> Result<Sourc
         (Some(_), false) => Err(Problem::at(Place::Query("queue"), "cannot stand beside topic")),
         (Some(queue), true) => {
             if resume::from_parameter(query)?.is_some() {
-                static WARNING: Once = Once::new();
-                WARNING.call_once(|| tracing::warn!("cloudevents: \"from\" has no effect on a queue"));
+                warn_ignored("cloudevents", "from", "a queue has no start position");
             }
             Ok(Source::Leased(Leased::Queue(Name::declared(queue)?)))
         }

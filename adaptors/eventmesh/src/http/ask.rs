@@ -8,13 +8,20 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use bytes::Bytes;
+use framegate_adaptor_api::http::KnownParameters;
 use framegate_adaptor_api::{
-    Client, Credentials, HttpContext, Secret, credentials_of, read_body, read_object,
+    Client, Credentials, HttpContext, Secret, credentials_of, origin_may_ask, read_body, read_object,
 };
 use framegate_broker::Name;
 use serde::de::DeserializeOwned;
 
 use super::answer::Refusal;
+
+/// The query parameters of all routes.
+static PARAMETERS: KnownParameters = KnownParameters::new(
+    "eventmesh",
+    &["access_token", "clientId", "lite", "max", "queueCount", "rate", "timeoutMs", "topic"],
+);
 
 /// The query of a request, decoded.
 pub(crate) struct Query(Vec<(String, String)>);
@@ -25,6 +32,7 @@ impl Query {
     /// # Errors
     /// 400.
     pub(crate) fn of(uri: &Uri) -> Result<Self, Refusal> {
+        PARAMETERS.warn_about_query(uri.query());
         let query = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(uri);
         Ok(Self(query.map_err(|error| Refusal::bad(error.body_text()))?.0))
     }
@@ -84,10 +92,7 @@ fn credentials(headers: &HeaderMap, query_token: Option<&str>) -> Credentials {
 
 /// Whether a browser's page of another origin asks: its user did not mean to.
 fn is_foreign(headers: &HeaderMap) -> bool {
-    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
-    let Some(origin) = headers.get(header::ORIGIN) else { return false };
-    let own = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
-    own.is_none() || own != text(header::HOST)
+    !origin_may_ask(&Uri::default(), headers, &serde_json::Value::Null)
 }
 
 impl Ask {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::extract::ws::WebSocketUpgrade;
 use axum::extract::{FromRequestParts as _, Request};
 use axum::http::{HeaderMap, Method, StatusCode, header};
+use framegate_adaptor_api::http::LongPoll;
 use framegate_broker::Outcome;
 use serde::Deserialize;
 use serde_json::json;
@@ -34,6 +35,9 @@ pub(crate) async fn answer(surface: Arc<Surface>, path: &[&str], request: Reques
         _ => return Err(no_route()),
     }
     let ask = Ask::new(&surface.context, request).await?;
+    if matches!(path, [.., "poll" | "poll-bytes"]) && ask.query.get("timeoutMs") != Some("0") {
+        LongPoll::begin(&ask.head.extensions);
+    }
     match path {
         ["publish"] => publish(&surface, ask).await,
         ["publish-batch"] => publish_batch(&surface, ask).await,
@@ -152,9 +156,14 @@ async fn poll(surface: &Surface, ask: Ask) -> Answer {
     Ok(typed(StatusCode::OK, "application/json", format!("[{}]", shown.join(",")).into()))
 }
 
+/// Other upgrade offers, such as `h2c`, are ignored (RFC 9110 7.8).
+fn offers_websocket(headers: &HeaderMap) -> bool {
+    headers.get(header::UPGRADE).is_some_and(|offer| offer.as_bytes().eq_ignore_ascii_case(b"websocket"))
+}
+
 async fn open(surface: Arc<Surface>, ask: Ask) -> Answer {
     let stream = surface.stream(&ask.client, client_id(&ask)?).await?;
-    if !ask.head.headers.contains_key(header::UPGRADE) {
+    if !offers_websocket(&ask.head.headers) {
         return Ok(sse::answer(stream, surface.context.stopping.clone()));
     }
     let Ask { client, mut head, .. } = ask;

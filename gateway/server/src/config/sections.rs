@@ -202,6 +202,12 @@ pub(crate) struct HttpSection {
     pub(crate) requests_max: usize,
     /// Event streams and WebSockets at once, a listener; more are refused with 503.
     pub(crate) streams_max: usize,
+    /// Host names, besides loopback, under which browsers may use a server without credentials.
+    pub(crate) allowed_hosts: Vec<String>,
+    /// Origins, besides loopback, whose pages may use a server without credentials.
+    pub(crate) allowed_origins: Vec<String>,
+    /// Addresses and CIDR blocks whose `X-Forwarded-*` headers are honoured.
+    pub(crate) trusted_proxies: Vec<String>,
 }
 
 impl Default for HttpSection {
@@ -214,6 +220,9 @@ impl Default for HttpSection {
             headers_max: 256,
             requests_max: 1024,
             streams_max: 10_000,
+            allowed_hosts: Vec::new(),
+            allowed_origins: Vec::new(),
+            trusted_proxies: Vec::new(),
         }
     }
 }

@@ -13,6 +13,7 @@ use axum::Router;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::ConnectInfo;
 use axum::http::{Method, Response, Version as HttpVersion};
+use framegate_adaptor_api::http::LongPoll;
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
@@ -111,6 +112,11 @@ impl Shared {
         peer: SocketAddr,
     ) -> hyper::Result<Option<EventStream<HeldStream>>> {
         let output = stream.output();
+        let half_close = stream.half_close();
+        let long_poll = LongPoll::new({
+            let half_close = half_close.clone();
+            move || half_close.release()
+        });
         let handover = Handover::default();
         let (router, to_stream) = (self.router.clone(), handover.clone());
         let service = service_fn(move |request: hyper::Request<Incoming>| {
@@ -118,10 +124,15 @@ impl Shared {
             let has_body = matches!(*request.method(), Method::GET | Method::POST);
             let streams = request.version() == HttpVersion::HTTP_11 && has_body;
             let to_stream = streams.then(|| to_stream.clone());
+            let mut request = request.map(|body| Body::new(half_close.begin_request(body)));
+            request.extensions_mut().insert(long_poll.clone());
             let answer = router.clone().oneshot(prepared(request, peer, &slot));
+            let half_close = half_close.clone();
             async move {
                 let response = answer.await?;
-                let endless = is_event_stream(response.headers()) && response.size_hint().exact().is_none();
+                let streamed = response.size_hint().exact().is_none();
+                half_close.begin_response(streamed).await;
+                let endless = streamed && is_event_stream(response.headers());
                 match to_stream.filter(|_| endless) {
                     Some(to_stream) => to_stream.give(response).await,
                     None => Ok(response),
@@ -160,7 +171,7 @@ impl Shared {
         let (output, work) = (stream.output(), Work::default());
         let (router, for_peer) = (self.router.clone(), work.clone());
         let service = service_fn(move |request: hyper::Request<Incoming>| {
-            let answer = router.clone().oneshot(prepared(request, peer, &slot));
+            let answer = router.clone().oneshot(prepared(request.map(Body::new), peer, &slot));
             let (working, work) = (for_peer.begin(), for_peer.clone());
             async move {
                 let response = answer.await?;
@@ -182,8 +193,7 @@ impl Shared {
 }
 
 /// A request as the routes see it.
-fn prepared(request: hyper::Request<Incoming>, peer: SocketAddr, slot: &StreamSlot) -> hyper::Request<Body> {
-    let mut request = request.map(Body::new);
+fn prepared(mut request: hyper::Request<Body>, peer: SocketAddr, slot: &StreamSlot) -> hyper::Request<Body> {
     request.extensions_mut().insert(ConnectInfo(peer));
     request.extensions_mut().insert(Arc::clone(slot));
     request
@@ -356,6 +366,17 @@ mod tests {
         let head = all(running.addr, "HEAD /stream HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
         assert!(head.contains("text/event-stream") && head.ends_with("\r\n\r\n"), "{head}");
         running.gate.empty().await;
+    }
+
+    #[tokio::test]
+    async fn a_half_close_does_not_truncate_a_large_response() {
+        let running = streaming().await;
+        let mut client = TcpStream::connect(running.addr).await.expect("connected");
+        client.write_all(b"GET /large HTTP/1.1\r\nhost: a\r\n\r\n").await.expect("written");
+        client.shutdown().await.expect("half-closed");
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.expect("read");
+        assert_eq!(response.split_once("\r\n\r\n").expect("a body").1.len(), LARGE);
     }
 
     /// Preface, empty settings, and GET /large as stream 1 (RFC 9113, RFC 7541).

@@ -1,4 +1,4 @@
-//! `/healthz`, `/readyz` and `/metrics`, on every HTTP listener and outside its policy, so that an overloaded server
+//! `/healthz`, `/readyz` and `/metrics`, on every HTTP listener and outside its limits, so that an overloaded server
 //! can still be looked at.
 
 use std::sync::Arc;

@@ -4,6 +4,7 @@
 mod connection;
 mod event_stream;
 mod farewell;
+mod half_close;
 mod health;
 mod opening;
 mod policy;
@@ -11,4 +12,5 @@ mod routes;
 
 pub(crate) use connection::Server;
 pub(crate) use health::Health;
+pub(crate) use policy::Policy;
 pub(crate) use routes::{Assembly, assemble};

@@ -5,10 +5,11 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
+use super::half_close::HalfClose;
 use crate::listeners::HeldStream;
 
 /// First bytes of an HTTP/2 connection (RFC 9113 3.4): as long as they come, the server cannot tell which version it will
@@ -32,6 +33,7 @@ pub(super) struct HttpStream {
     /// The part of `start` that is still to be read.
     again: std::ops::Range<u8>,
     output: Output,
+    half_close: HalfClose,
 }
 
 /// What becomes of a stream's output; asked while somebody else owns the stream.
@@ -82,12 +84,19 @@ pub(super) async fn open(mut stream: HeldStream) -> io::Result<(HttpStream, Vers
     };
     // at most 24
     let again = 0..filled as u8;
-    Ok((HttpStream { stream, start, again, output: Output::default() }, version))
+    Ok((
+        HttpStream { stream, start, again, output: Output::default(), half_close: HalfClose::default() },
+        version,
+    ))
 }
 
 impl HttpStream {
     pub(super) fn output(&self) -> Output {
         self.output.clone()
+    }
+
+    pub(super) fn half_close(&self) -> HalfClose {
+        self.half_close.clone()
     }
 
     /// The socket, without what was to be read twice.
@@ -103,7 +112,12 @@ impl AsyncRead for HttpStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.again.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
+            let room = buffer.remaining();
+            ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+            if room > 0 && buffer.remaining() == room {
+                ready!(self.half_close.poll_eof(context));
+            }
+            return Poll::Ready(Ok(()));
         }
         let kept = &self.start[usize::from(self.again.start)..usize::from(self.again.end)];
         let fits = kept.len().min(buffer.remaining());
@@ -142,6 +156,7 @@ impl AsyncWrite for HttpStream {
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
         if flushed.is_ready() {
             self.output.0.waits.store(false, Ordering::Relaxed);
+            self.half_close.flushed();
         }
         flushed
     }

@@ -1,5 +1,5 @@
-//! Assembles the routes of one HTTP listener: its mounts, on the `http` listener the console and admin API too, then
-//! policy, then the probes. A site has all of its listener to itself, but for the policy.
+//! Assembles the router of one HTTP listener: its mounts (plus the console and admin API on `http`) under the limits,
+//! the probes, and the policy around both. A site serves its own probes.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,7 +12,7 @@ use framegate_adaptor_api::{HttpContext, Serve, problem, websocket_router};
 use framegate_broker::Name;
 
 use super::health::{self, Health};
-use super::policy;
+use super::policy::{AuditedAuthenticator, Policy, limits};
 use crate::config::HttpSection;
 use crate::exit::Ending;
 use crate::listeners::{HTTP, HttpMount, ListenerStats};
@@ -25,8 +25,10 @@ pub(crate) struct Assembly {
     pub(crate) settings: BTreeMap<&'static str, Arc<serde_json::Value>>,
     /// The probes.
     pub(crate) health: Health,
-    /// Policy.
+    /// Limits.
     pub(crate) section: HttpSection,
+    /// Rules for proxies and browsers.
+    pub(crate) policy: Policy,
 }
 
 /// The routes of one listener.
@@ -38,10 +40,24 @@ pub(crate) fn assemble(
     listener: &'static str,
     vhost: &Name,
     mounts: &[HttpMount],
+    tls: bool,
     stats: &Arc<ListenerStats>,
 ) -> Result<Router, Ending> {
+    let router = routes(assembly, listener, vhost, mounts, stats)?;
+    let settings = mounts.iter().filter_map(|mount| assembly.settings.get(mount.protocol));
+    Ok(assembly.policy.apply(router, settings.map(Arc::as_ref), tls, stats))
+}
+
+fn routes(
+    assembly: &Assembly,
+    listener: &'static str,
+    vhost: &Name,
+    mounts: &[HttpMount],
+    stats: &Arc<ListenerStats>,
+) -> Result<Router, Ending> {
+    let authenticator = Arc::new(AuditedAuthenticator::new(&assembly.context.authenticator, stats));
     let mut router = Router::new();
-    let base = HttpContext { vhost: vhost.clone(), ..assembly.context.clone() };
+    let base = HttpContext { vhost: vhost.clone(), authenticator, ..assembly.context.clone() };
     let mut is_site = false;
     for HttpMount { protocol, mount } in mounts {
         let settings = assembly.settings.get(protocol).cloned().unwrap_or_default();
@@ -52,19 +68,24 @@ pub(crate) fn assemble(
                 is_site = true;
                 routes(&context)
             }
-            Serve::WebSocket { .. } => websocket_router(mount, &context, stats.driver()).unwrap_or_default(),
+            Serve::WebSocket { .. } => {
+                // The session driver reports failed logins itself.
+                let authenticator = Arc::clone(&assembly.context.authenticator);
+                websocket_router(mount, &HttpContext { authenticator, ..context }, stats.driver())
+                    .unwrap_or_default()
+            }
             Serve::Stream(_) => continue,
         };
         router = merged(router, routes, listener, protocol)?;
     }
     if is_site {
-        return Ok(policy::apply(router, &assembly.section, stats));
+        return Ok(limits::apply(router, &assembly.section, stats));
     }
     if listener == HTTP {
         router = merged(router, framegate_web::router(&base), listener, "web")?;
     }
     let router = router.fallback(not_found).method_not_allowed_fallback(not_allowed);
-    let router = policy::apply(router, &assembly.section, stats);
+    let router = limits::apply(router, &assembly.section, stats);
     let health = health::routes(assembly.health.clone()).method_not_allowed_fallback(not_allowed);
     merged(router, health, listener, "health")
 }

@@ -60,6 +60,11 @@ impl ListenerStats {
         self.shed.fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts a failed login of an HTTP route.
+    pub(crate) fn login_refused(&self) {
+        self.driver.refused_total.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// (metric, help, value), in the same order for every listener.
     pub(crate) fn snapshot(&self) -> Vec<(&'static str, &'static str, u64)> {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

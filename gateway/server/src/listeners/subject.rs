@@ -1,5 +1,4 @@
-//! The name of a user in a certificate: reads the subject (RFC 5280 4.1) and writes it as text (RFC 4514), as RabbitMQ does, so that
-//! its names of users stay what they were. Never decides whether a certificate is good.
+//! Derives user names from the subject of a certificate (RFC 5280 4.1, RFC 4514). Does not validate the certificate.
 //!
 //! ```text
 //! Certificate { TBSCertificate { [0] version?, serial, algorithm, issuer, validity, subject, .. }, .. }
@@ -14,8 +13,17 @@ const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 const OBJECT_IDENTIFIER: u8 = 0x06;
 const VERSION: u8 = 0xa0;
+const UTF8_STRING: u8 = 0x0c;
+const NUMERIC_STRING: u8 = 0x12;
+const PRINTABLE_STRING: u8 = 0x13;
+const TELETEX_STRING: u8 = 0x14;
+const IA5_STRING: u8 = 0x16;
+const VISIBLE_STRING: u8 = 0x1a;
+const UNIVERSAL_STRING: u8 = 0x1c;
+const BMP_STRING: u8 = 0x1e;
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+const PSEUDONYM: &[u8] = &[0x55, 4, 65];
 /// What parts of a subject are called; others go by their number.
 const LABELS: [(&[u8], &str); 15] = [
     (COMMON_NAME, "CN"),
@@ -35,8 +43,31 @@ const LABELS: [(&[u8], &str); 15] = [
     (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 13, 1, 9, 1], "EMAILADDRESS"),
 ];
 
-/// The name that a certificate in DER gives its owner. None: it has none, or one that cannot be read.
-pub(super) fn name(certificate: &[u8], part: ClientName) -> Option<String> {
+/// How a distinguished name is written. The spellings differ only for rare attributes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Spelling {
+    Native,
+    /// Lets users that were migrated from RabbitMQ keep their names.
+    RabbitMq,
+}
+
+/// Returns the spellings of the user name in a DER certificate, preferred first; none if it has no readable name.
+pub(super) fn names(certificate: &[u8], part: ClientName) -> Vec<String> {
+    let spell = |spelling| match part {
+        ClientName::DistinguishedName => distinguished(subject(certificate)?, spelling),
+        ClientName::CommonName => common(subject(certificate)?),
+    };
+    let spellings = [Spelling::Native, Spelling::RabbitMq].into_iter();
+    spellings.filter_map(spell).filter(|name| !name.is_empty()).collect()
+}
+
+/// Whether a DER certificate is X.509 version 1, which omits the version field.
+pub(super) fn is_version_1(certificate: &[u8]) -> bool {
+    let fields = Der(certificate).enter(SEQUENCE).and_then(|mut outer| outer.enter(SEQUENCE));
+    fields.is_some_and(|fields| fields.0.first() != Some(&VERSION))
+}
+
+fn subject(certificate: &[u8]) -> Option<Der<'_>> {
     let mut fields = Der(certificate).enter(SEQUENCE)?.enter(SEQUENCE)?;
     if fields.0.first() == Some(&VERSION) {
         fields.next()?;
@@ -44,22 +75,17 @@ pub(super) fn name(certificate: &[u8], part: ClientName) -> Option<String> {
     for _serial_algorithm_issuer_validity in 0..4 {
         fields.next()?;
     }
-    let name = match part {
-        ClientName::DistinguishedName => distinguished(fields.enter(SEQUENCE)?)?,
-        ClientName::CommonName => common(fields.enter(SEQUENCE)?)?,
-    };
-    (!name.is_empty()).then_some(name)
+    fields.enter(SEQUENCE)
 }
 
 /// The last part first, `,` between parts, `+` within one.
-fn distinguished(mut subject: Der<'_>) -> Option<String> {
+fn distinguished(mut subject: Der<'_>, spelling: Spelling) -> Option<String> {
     let mut parts = Vec::new();
     while !subject.0.is_empty() {
         let mut set = subject.enter(SET)?;
         let mut part = Vec::new();
         while !set.0.is_empty() {
-            let (kind, text) = attribute(&mut set)?;
-            part.push(format!("{}={}", label(kind), escaped(&text)));
+            part.push(Attribute::read(&mut set)?.spell(spelling));
         }
         parts.push(part.join("+"));
     }
@@ -72,31 +98,67 @@ fn common(mut subject: Der<'_>) -> Option<String> {
     while !subject.0.is_empty() {
         let mut set = subject.enter(SET)?;
         while !set.0.is_empty() {
-            let (kind, text) = attribute(&mut set)?;
-            names.extend((kind == COMMON_NAME).then_some(text));
+            let attribute = Attribute::read(&mut set)?;
+            if attribute.kind == COMMON_NAME {
+                names.push(attribute.text()?);
+            }
         }
     }
     Some(names.join(","))
 }
 
-fn attribute<'a>(set: &mut Der<'a>) -> Option<(&'a [u8], String)> {
-    let mut fields = set.enter(SEQUENCE)?;
-    let kind = fields.enter(OBJECT_IDENTIFIER)?.0;
-    let (tag, bytes) = fields.next()?;
-    let text = match tag {
-        // UTF8String, and two kinds of ASCII
-        0x0c | 0x13 | 0x16 => String::from_utf8(bytes.to_vec()).ok()?,
-        // TeletexString, in practice Latin 1
-        0x14 => bytes.iter().map(|byte| char::from(*byte)).collect(),
-        // BMPString
-        0x1e => {
-            let units: Vec<u16> =
-                bytes.chunks(2).map(|b| b.iter().fold(0, |n, b| n << 8 | u16::from(*b))).collect();
-            String::from_utf16(&units).ok()?
+/// One attribute of a subject.
+struct Attribute<'a> {
+    /// Its object identifier.
+    kind: &'a [u8],
+    /// Its value in DER, with tag and length.
+    value: &'a [u8],
+}
+
+impl<'a> Attribute<'a> {
+    fn read(set: &mut Der<'a>) -> Option<Self> {
+        let mut fields = set.enter(SEQUENCE)?;
+        Some(Self { kind: fields.enter(OBJECT_IDENTIFIER)?.0, value: fields.0 })
+    }
+
+    /// Decodes the value if it is a string.
+    fn text(&self) -> Option<String> {
+        let (tag, bytes) = Der(self.value).next()?;
+        match tag {
+            UTF8_STRING | NUMERIC_STRING | PRINTABLE_STRING | IA5_STRING | VISIBLE_STRING => {
+                String::from_utf8(bytes.to_vec()).ok()
+            }
+            // Latin-1 in practice.
+            TELETEX_STRING => Some(bytes.iter().map(|byte| char::from(*byte)).collect()),
+            BMP_STRING => {
+                let units = bytes.chunks(2).map(|unit| unit.try_into().ok().map(u16::from_be_bytes));
+                String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
+            }
+            UNIVERSAL_STRING => bytes
+                .chunks(4)
+                .map(|unit| char::from_u32(u32::from_be_bytes(unit.try_into().ok()?)))
+                .collect(),
+            _ => None,
         }
-        _ => return None,
-    };
-    Some((kind, text))
+    }
+
+    /// Writes `TYPE=value`.
+    fn spell(&self, spelling: Spelling) -> String {
+        let rabbitmq = spelling == Spelling::RabbitMq;
+        let label =
+            if rabbitmq && self.kind == PSEUDONYM { "PSEUDONYM".to_owned() } else { label(self.kind) };
+        let bytes = self.value.iter();
+        let value = match self.text() {
+            // RabbitMQ does not decode these types and prints their DER as an Erlang binary.
+            _ if rabbitmq && matches!(self.value, [NUMERIC_STRING | VISIBLE_STRING, ..]) => {
+                escaped(&format!("<<{}>>", bytes.map(u8::to_string).collect::<Vec<_>>().join(",")))
+            }
+            Some(text) => escaped(&text),
+            // RFC 4514 2.4.
+            None => format!("#{}", bytes.map(|byte| format!("{byte:02X}")).collect::<String>()),
+        };
+        format!("{label}={value}")
+    }
 }
 
 fn label(kind: &[u8]) -> String {
@@ -164,6 +226,10 @@ impl<'a> Der<'a> {
 mod tests {
     use super::*;
 
+    fn name(certificate: &[u8], part: ClientName) -> Option<String> {
+        names(certificate, part).into_iter().next()
+    }
+
     fn der(tag: u8, content: &[u8]) -> Vec<u8> {
         let length = u16::try_from(content.len()).expect("short").to_be_bytes();
         [&[tag, 0x82], &length[..], content].concat()
@@ -198,6 +264,21 @@ mod tests {
         let wanted = r"CN=shop,EMAILADDRESS=a@b,2.5.4.9=Main St,O=\ Ex\, \C3\BCb#er\ ,C=DE";
         assert_eq!(name(&whole, ClientName::DistinguishedName).as_deref(), Some(wanted));
         assert_eq!(name(&whole, ClientName::CommonName).as_deref(), Some("shop"));
+    }
+
+    #[test]
+    fn rare_value_types_do_not_hide_the_name() {
+        let cases: [(u8, &[u8], &str); 4] = [
+            (NUMERIC_STRING, b"12", "12"),
+            (VISIBLE_STRING, b"v", "v"),
+            (UNIVERSAL_STRING, b"\0\0\0u", "u"),
+            (3, b"\0", "#0382000100"),
+        ];
+        for (tag, value, text) in cases {
+            let whole = certificate(&[(&[0x55, 4, 45], tag, value), (COMMON_NAME, UTF8_STRING, b"app")]);
+            assert_eq!(name(&whole, ClientName::DistinguishedName), Some(format!("CN=app,2.5.4.45={text}")));
+            assert_eq!(name(&whole, ClientName::CommonName).as_deref(), Some("app"));
+        }
     }
 
     #[test]

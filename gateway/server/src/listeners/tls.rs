@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::subject;
+use crate::auth::UserTable;
 use crate::config::{ClientName, Origins, Problem, TlsSection};
 
 /// From an accepted socket to the end of the handshake, the wait for a place included.
@@ -27,6 +28,13 @@ const HANDSHAKES_MAX: usize = 1024;
 /// Time between two log lines about refused clients at the default level, so that clients cannot fill the log.
 const TOLD_INTERVAL: Duration = Duration::from_secs(1);
 
+const VERSION_1: &str = "is an X.509 v1 certificate, but v3 is required; reissue it with an extension such as \
+    subjectAltName (openssl x509 -req -extfile FILE)";
+const ENCRYPTED_KEY: &str =
+    "is encrypted; remove the passphrase with `openssl pkey -in ENCRYPTED -out PLAIN`";
+const UNSUPPORTED_KEY: &str = "is damaged or of an unsupported type, such as RSA-PSS; use an RSA (2048 to 8192 \
+    bits), ECDSA (P-256, P-384, P-521) or Ed25519 key";
+
 /// See the top of the file. Cheap to clone; all clones count together.
 #[derive(Clone)]
 pub(crate) struct Tls(Arc<Shared>);
@@ -35,6 +43,7 @@ struct Shared {
     listener: &'static str,
     acceptor: TlsAcceptor,
     client_name: ClientName,
+    users: Arc<UserTable>,
     places: Semaphore,
     told: Mutex<Option<Instant>>,
 }
@@ -57,6 +66,7 @@ impl Tls {
         listener: &'static str,
         section: &TlsSection,
         protocols: &[&str],
+        users: &Arc<UserTable>,
         origins: &Origins,
     ) -> Result<Self, Problem> {
         let wrong = |key: &str, file: &Path, said: &dyn Display| {
@@ -67,8 +77,11 @@ impl Tls {
             read_all::<CertificateDer<'static>>(file).map_err(|said| wrong(key, file, &said))
         };
         let chain = certificates("certificate_file", &section.certificate_file)?;
-        let key = PrivateKeyDer::from_pem_file(&section.key_file)
-            .map_err(|error| wrong("key_file", &section.key_file, &unreadable(&error, "private key")))?;
+        if chain.first().is_some_and(|certificate| subject::is_version_1(certificate)) {
+            return Err(wrong("certificate_file", &section.certificate_file, &VERSION_1));
+        }
+        let key =
+            read_key(&section.key_file).map_err(|reason| wrong("key_file", &section.key_file, &reason))?;
 
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -90,14 +103,21 @@ impl Tls {
                 )
             }
         };
-        let mut config = builder.with_single_cert(chain, key).map_err(|error| {
-            wrong("key_file", &section.key_file, &format!("does not fit certificate_file: {error}"))
+        let mut config = builder.with_single_cert(chain, key).map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => {
+                wrong("key_file", &section.key_file, &format!("does not fit certificate_file: {error}"))
+            }
+            rustls::Error::InvalidCertificate(reason) => {
+                wrong("certificate_file", &section.certificate_file, &format!("is invalid: {reason}"))
+            }
+            _ => wrong("key_file", &section.key_file, &UNSUPPORTED_KEY),
         })?;
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         Ok(Self(Arc::new(Shared {
             listener,
             acceptor: TlsAcceptor::from(Arc::new(config)),
             client_name: section.client_name,
+            users: Arc::clone(users),
             places: Semaphore::new(HANDSHAKES_MAX),
             told: Mutex::default(),
         })))
@@ -117,7 +137,7 @@ impl Tls {
         match timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(late())) {
             Ok(stream) => {
                 let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                let certified = shown.and_then(|der| subject::name(der, shared.client_name));
+                let certified = shown.and_then(|der| shared.user_name(der));
                 Some(TlsSocket { stream, certified })
             }
             Err(error) => {
@@ -129,6 +149,12 @@ impl Tls {
 }
 
 impl Shared {
+    /// Picks the spelling of a certificate's name that belongs to a user, or else the preferred one.
+    fn user_name(&self, certificate: &[u8]) -> Option<String> {
+        let names = subject::names(certificate, self.client_name);
+        names.iter().find(|name| self.users.accepts_certificate(name)).or(names.first()).cloned()
+    }
+
     /// What the operator or the client has to mend (certificates, a client without TLS) is worth a warning.
     fn tell(&self, peer: SocketAddr, error: &io::Error) {
         let listener = self.listener;
@@ -140,6 +166,15 @@ impl Shared {
             tracing::debug!("{listener}: {peer} is refused by TLS: {error}");
         }
     }
+}
+
+fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
+    let pem = std::fs::read(file).map_err(|error| format!("cannot be read: {error}"))?;
+    PrivateKeyDer::from_pem_slice(&pem).map_err(|error| {
+        // Matches both the PKCS #8 label and the legacy `Proc-Type` header.
+        let encrypted = String::from_utf8_lossy(&pem).contains("ENCRYPTED");
+        if encrypted { ENCRYPTED_KEY.to_owned() } else { unreadable(&error, "private key") }
+    })
 }
 
 fn read_all<T: PemObject>(file: &Path) -> Result<Vec<T>, String> {
@@ -174,6 +209,7 @@ mod tests {
             listener: "toy",
             acceptor: TlsAcceptor::from(Arc::new(config)),
             client_name: ClientName::default(),
+            users: Arc::new(UserTable::new(&Default::default(), &Origins::default()).expect("no users")),
             places: Semaphore::new(places),
             told: Mutex::default(),
         }))

@@ -1,4 +1,4 @@
-//! Policy of an HTTP listener as layers: time to answer, size of bodies, requests at once, streams at once. Long-lived
+//! Limits of an HTTP listener as layers: time to answer, size of bodies, requests at once, streams at once. Long-lived
 //! streams (Server-Sent Events, WebSockets) leave the first three behind once they have answered, and are counted by
 //! the last until they end.
 
@@ -23,11 +23,11 @@ use tower::ServiceBuilder;
 use tower::limit::GlobalConcurrencyLimitLayer;
 use tower::load_shed::error::Overloaded;
 
-use super::event_stream::is_event_stream;
 use crate::config::HttpSection;
+use crate::http::event_stream::is_event_stream;
 use crate::listeners::{ListenerStats, StreamSlot};
 
-/// Puts the policy around every route and fallback that is there.
+/// Applies the limits to every route and the fallback.
 pub(crate) fn apply(router: Router, section: &HttpSection, stats: &Arc<ListenerStats>) -> Router {
     let bounds = Bounds {
         body_bytes_max: section.body_bytes_max,

@@ -1,0 +1,122 @@
+//! Answers HTTP/1 clients that shut down their sending side after a request (RFC 9112 9.6).
+//!
+//! hyper either drops a request at end of input or never looks for it, and long polls and streams must notice a client
+//! that left. So end of input is hidden from hyper only while an ordinary request is being answered.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use axum::body::{Bytes, HttpBody};
+use hyper::body::{Frame, Incoming, SizeHint};
+
+/// Decides when hyper sees end of input on one connection. Clones share their state.
+#[derive(Debug, Clone, Default)]
+pub(super) struct HalfClose(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    phase: Phase,
+    at_eof: bool,
+    reader: Option<Waker>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Phase {
+    /// End of input is passed on.
+    #[default]
+    Transparent,
+    /// A route is working on a request.
+    Handling,
+    /// A complete response is being written.
+    Flushing,
+}
+
+impl State {
+    fn release(&mut self) {
+        self.phase = Phase::Transparent;
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+    }
+}
+
+impl HalfClose {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts hiding end of input for a new request, and wraps its body.
+    pub(super) fn begin_request(&self, body: Incoming) -> RequestBody {
+        let mut state = self.state();
+        (state.phase, state.at_eof) = (Phase::Handling, false);
+        RequestBody { body, half_close: self.clone() }
+    }
+
+    /// Stops hiding end of input, so that it cancels the current request.
+    pub(super) fn release(&self) {
+        self.state().release();
+    }
+
+    /// Notes that the route has responded. Never completes for a streamed response after end of input, because
+    /// polling its body could take a message.
+    pub(super) async fn begin_response(&self, streamed: bool) {
+        if !streamed {
+            self.state().phase = Phase::Flushing;
+            return;
+        }
+        self.release();
+        if self.state().at_eof {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Notes that all output has reached the socket.
+    pub(super) fn flushed(&self) {
+        let mut state = self.state();
+        if state.phase == Phase::Flushing {
+            state.release();
+        }
+    }
+
+    /// Called at end of input; ready once hyper may see it.
+    pub(super) fn poll_eof(&self, context: &Context<'_>) -> Poll<()> {
+        let mut state = self.state();
+        state.at_eof = true;
+        if state.phase == Phase::Transparent {
+            return Poll::Ready(());
+        }
+        state.reader = Some(context.waker().clone());
+        Poll::Pending
+    }
+}
+
+/// A request body that fails, instead of stalling, if the input ends before it does.
+pub(super) struct RequestBody {
+    body: Incoming,
+    half_close: HalfClose,
+}
+
+impl HttpBody for RequestBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(context);
+        if frame.is_pending() && self.half_close.state().at_eof {
+            self.half_close.release();
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

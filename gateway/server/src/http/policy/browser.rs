@@ -1,0 +1,140 @@
+//! Protects a server without credentials from cross-site requests and DNS rebinding.
+//!
+//! Credentials in a request do not exempt it. Such a server has no secrets, and some protocols treat an unknown token
+//! as an anonymous login.
+
+use std::net::IpAddr;
+
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Method};
+use framegate_adaptor_api::http::{UnlistedHosts, host_name};
+
+use crate::config::{HttpSection, Origins, Problem};
+
+/// Why a browser request was refused.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("host {0:?} is not allowed: add it to http.allowed_hosts, or configure credentials")]
+    Host(HeaderValue),
+    #[error("origin {0:?} is not allowed: add it to http.allowed_origins, or configure credentials")]
+    Origin(String),
+    #[error("cross-site requests without an Origin header are not allowed")]
+    CrossSite,
+}
+
+impl Refusal {
+    /// The `code` of the problem document.
+    pub(super) fn code(&self) -> &'static str {
+        match self {
+            Self::Host(_) => "host_refused",
+            Self::Origin(_) | Self::CrossSite => "origin_refused",
+        }
+    }
+}
+
+/// The hosts and origins that browsers may use in addition to loopback.
+#[derive(Clone)]
+pub(super) struct AllowList {
+    hosts: Vec<String>,
+    origins: Vec<String>,
+}
+
+impl AllowList {
+    /// Validates `allowed_hosts` and `allowed_origins`.
+    pub(super) fn new(section: &HttpSection, sources: &Origins) -> Result<Self, Problem> {
+        let mut list = Self { hosts: Vec::new(), origins: Vec::new() };
+        for host in &section.allowed_hosts {
+            let Some(name) = host_name(host).filter(|name| *name == host.trim_matches(['[', ']'])) else {
+                let expected = "expected a host without scheme or port, such as \"broker.example.org\"";
+                return Err(sources.problem("http.allowed_hosts", format!("{host:?}"), expected));
+            };
+            list.hosts.push(name.to_owned());
+        }
+        for origin in &section.allowed_origins {
+            if origin != "*" && authority(origin.trim_end_matches('/')).and_then(host_name).is_none() {
+                let expected =
+                    "expected \"*\" or an origin without a path, such as \"https://app.example.org\"";
+                return Err(sources.problem("http.allowed_origins", format!("{origin:?}"), expected));
+            }
+        }
+        list.add_origins(section.allowed_origins.iter().map(String::as_str));
+        Ok(list)
+    }
+
+    /// Allows more origins.
+    pub(super) fn add_origins<'a>(&mut self, origins: impl Iterator<Item = &'a str>) {
+        self.origins.extend(origins.map(|origin| origin.trim_end_matches('/').to_owned()));
+    }
+
+    /// Selects the host values that `allowed_hosts` does not cover.
+    pub(super) fn unlisted<'a>(&self, hosts: impl Iterator<Item = &'a HeaderValue>) -> UnlistedHosts {
+        let is_listed = |host: &HeaderValue| {
+            let name = host_name(text(host)).unwrap_or_default();
+            self.hosts.iter().any(|listed| listed.eq_ignore_ascii_case(name))
+        };
+        hosts.filter(|host| !is_listed(host)).cloned().collect()
+    }
+
+    /// Refuses a browser request unless its host and the page that sent it are loopback or listed.
+    pub(super) fn check(&self, request: &Request, hosts: &UnlistedHosts) -> Result<(), Refusal> {
+        let headers = request.headers();
+        if !is_browser(headers) || self.origins.iter().any(|origin| origin == "*") {
+            return Ok(());
+        }
+        if let Some(host) = hosts.iter().find(|host| !self.allows_host(text(host))) {
+            return Err(Refusal::Host(host.clone()));
+        }
+        let header = |name| headers.get(name).map(text);
+        // Neither a preflight nor following a link to the start page reads or changes data.
+        let is_link =
+            request.method() == Method::GET && request.uri().path() == "/" && header("origin").is_none();
+        if is_link || request.method() == Method::OPTIONS {
+            return Ok(());
+        }
+        let host = header("host").unwrap_or_default();
+        match (header("origin").or_else(|| header("referer").map(origin_of)), header("sec-fetch-site")) {
+            (Some(origin), _) if self.allows_origin(origin, host) => Ok(()),
+            (Some(origin), _) => Err(Refusal::Origin(origin.to_owned())),
+            (None, None | Some("none" | "same-origin")) => Ok(()),
+            (None, Some("same-site")) if is_loopback(host) => Ok(()),
+            (None, Some(_)) => Err(Refusal::CrossSite),
+        }
+    }
+
+    fn allows_host(&self, host: &str) -> bool {
+        let mut listed = self.origins.iter().filter_map(|origin| authority(origin));
+        is_loopback(host) || listed.any(|listed| listed.eq_ignore_ascii_case(host))
+    }
+
+    fn allows_origin(&self, origin: &str, host: &str) -> bool {
+        authority(origin).is_some_and(|page| is_loopback(page) || page.eq_ignore_ascii_case(host))
+            || self.origins.iter().any(|listed| listed.eq_ignore_ascii_case(origin))
+    }
+}
+
+/// A same-origin `GET` over plain HTTP, as after DNS rebinding, has neither `Origin` nor `Sec-Fetch-Site`. Every
+/// browser's `User-Agent` mentions Gecko, whereas tools such as PowerShell also claim to be Mozilla.
+fn is_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key("origin")
+        || headers.contains_key("sec-fetch-site")
+        || headers.get("user-agent").is_some_and(|agent| text(agent).contains("Gecko"))
+}
+
+fn is_loopback(authority: &str) -> bool {
+    host_name(authority).is_some_and(|name| match name.parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().is_loopback(),
+        Err(_) => name.rsplit('.').next().is_some_and(|label| label.eq_ignore_ascii_case("localhost")),
+    })
+}
+
+fn authority(origin: &str) -> Option<&str> {
+    origin.split_once("://").map(|(_, authority)| authority)
+}
+
+fn origin_of(url: &str) -> &str {
+    url.match_indices('/').nth(2).map_or(url, |(path, _)| &url[..path])
+}
+
+fn text(value: &HeaderValue) -> &str {
+    value.to_str().unwrap_or_default()
+}

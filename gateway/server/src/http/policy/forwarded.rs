@@ -1,0 +1,115 @@
+//! Determines the client's address, scheme, host and path prefix, from the connection or from a trusted proxy.
+
+use std::net::{IpAddr, SocketAddr};
+
+use axum::extract::{ConnectInfo, Request};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use framegate_adaptor_api::http::{FORWARDED_PREFIX, FORWARDED_PROTO, host_name};
+use framegate_adaptor_api::post::Block;
+
+use crate::config::{HttpSection, Origins, Problem};
+
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+
+/// The peers whose `X-Forwarded-*` headers are honoured.
+#[derive(Clone)]
+pub(super) struct TrustedProxies(Vec<Block>);
+
+impl TrustedProxies {
+    /// Parses `trusted_proxies`.
+    pub(super) fn new(section: &HttpSection, origins: &Origins) -> Result<Self, Problem> {
+        let parse = |text: &String| {
+            let expected = "expected an IP address or a CIDR block, such as \"10.0.0.0/8\"";
+            text.parse().map_err(|_| origins.problem("http.trusted_proxies", format!("{text:?}"), expected))
+        };
+        section.trusted_proxies.iter().map(parse).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Rewrites `Host`, `X-Forwarded-Proto`, `X-Forwarded-Prefix` and the peer address so that routes can rely on them.
+    /// Returns the `Host` value that `X-Forwarded-Host` replaced.
+    ///
+    /// # Errors
+    /// A trusted proxy sent an invalid header.
+    pub(super) fn normalize(&self, request: &mut Request, tls: bool) -> Result<Option<HeaderValue>, String> {
+        // HTTP/2's `:authority` and an absolute request target override `Host` (RFC 9113 8.3.1, RFC 9112 3.2.2).
+        if let Some(host) = request.uri().authority().and_then(|authority| authority.as_str().parse().ok()) {
+            request.headers_mut().insert(header::HOST, host);
+        }
+        let (mut scheme, mut host, mut prefix) = (None, None, None);
+        if super::peer(request).is_some_and(|peer| self.contains(peer.ip())) {
+            let headers = request.headers();
+            scheme = last_value(headers, &FORWARDED_PROTO, "http or https", parse_scheme)?;
+            host =
+                last_value(headers, &FORWARDED_HOST, "HOST[:PORT]", |host| host_name(host).and(Some(host)))?;
+            prefix = last_value(headers, &FORWARDED_PREFIX, "a path such as /broker", parse_prefix)?;
+            if let Some(client) = self.client(headers) {
+                request.extensions_mut().insert(ConnectInfo(client));
+            }
+        }
+        let scheme = scheme.or_else(|| tls.then(|| HeaderValue::from_static("https")));
+        let headers = request.headers_mut();
+        for (name, value) in [(FORWARDED_PROTO, scheme), (FORWARDED_PREFIX, prefix)] {
+            match value {
+                Some(value) => headers.insert(name, value),
+                None => headers.remove(name),
+            };
+        }
+        Ok(host.and_then(|host| headers.insert(header::HOST, host)))
+    }
+
+    fn contains(&self, address: IpAddr) -> bool {
+        self.0.iter().any(|block| block.contains(address.to_canonical()))
+    }
+
+    /// Finds the rightmost address that is not a trusted proxy. The client controls everything to its left.
+    fn client(&self, headers: &HeaderMap) -> Option<SocketAddr> {
+        let parse = |hop: &[u8]| {
+            let hop = str::from_utf8(hop).ok()?;
+            hop.parse().or_else(|_| hop.parse().map(|ip| SocketAddr::new(ip, 0))).ok()
+        };
+        let mut client = None;
+        for hop in elements(headers, &FORWARDED_FOR).rev().map_while(parse) {
+            client = Some(hop);
+            if !self.contains(hop.ip()) {
+                break;
+            }
+        }
+        client
+    }
+}
+
+/// The elements of a comma-separated header, over all its lines.
+fn elements<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl DoubleEndedIterator<Item = &'a [u8]> {
+    let lines = headers.get_all(name).into_iter();
+    lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
+}
+
+/// Parses the last element of a header, which the nearest proxy wrote.
+fn last_value(
+    headers: &HeaderMap,
+    name: &HeaderName,
+    expected: &str,
+    parse: fn(&str) -> Option<&str>,
+) -> Result<Option<HeaderValue>, String> {
+    let Some(last) = elements(headers, name).next_back().filter(|last| !last.is_empty()) else {
+        return Ok(None);
+    };
+    let text = String::from_utf8_lossy(last);
+    let value = parse(&text).and_then(|value| value.parse().ok());
+    value.map(Some).ok_or_else(|| format!("invalid {name} {text:?}: expected {expected}"))
+}
+
+fn parse_scheme(text: &str) -> Option<&str> {
+    // Some proxies report WebSocket upgrades as `ws` or `wss`.
+    match text.to_ascii_lowercase().as_str() {
+        "http" | "ws" => Some("http"),
+        "https" | "wss" => Some("https"),
+        _ => None,
+    }
+}
+
+fn parse_prefix(text: &str) -> Option<&str> {
+    let is_path = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._~%:@+=".contains(&byte));
+    (text.starts_with('/') && is_path).then(|| text.trim_end_matches('/'))
+}

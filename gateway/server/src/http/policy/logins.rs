@@ -1,0 +1,95 @@
+//! Logs and counts failed HTTP logins.
+//!
+//! The response status does not reveal them, because some protocols report a failure with 200. The authenticator
+//! records each outcome instead. Only the last one of a request counts, as a route may fall back to anonymous access.
+
+use std::cell::Cell;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use axum::response::Response;
+use framegate_adaptor_api::{Authenticator, Credentials, LoginError};
+use framegate_broker::Principal;
+
+use crate::listeners::ListenerStats;
+
+/// Characters of a user name that are logged.
+const USER_CHARS_MAX: usize = 80;
+
+tokio::task_local! {
+    /// Set if the latest login of the current request failed.
+    static FAILURE: Cell<Option<Failure>>;
+}
+
+struct Failure {
+    user: Option<String>,
+    error: LoginError,
+}
+
+impl Failure {
+    fn new(credentials: &Credentials, error: &LoginError) -> Self {
+        let user = match credentials {
+            Credentials::Password { user, .. } => Some(user.chars().take(USER_CHARS_MAX).collect()),
+            _ => None,
+        };
+        Self { user, error: error.clone() }
+    }
+
+    fn report(self, stats: &ListenerStats, peer: Option<SocketAddr>) {
+        stats.login_refused();
+        let (listener, peer) = (stats.name(), peer.map(tracing::field::display));
+        match self.error {
+            // Many clients send credentials only after a challenge.
+            LoginError::Required => tracing::debug!(listener, peer, "login needs credentials"),
+            error => tracing::warn!(listener, peer, user = self.user.as_deref(), %error, "login failed"),
+        }
+    }
+}
+
+/// Runs a request and reports its login if that failed.
+pub(super) async fn audit(
+    stats: &ListenerStats,
+    peer: Option<SocketAddr>,
+    request: impl Future<Output = Response>,
+) -> Response {
+    let observed = async { (request.await, FAILURE.with(Cell::take)) };
+    let (response, failure) = FAILURE.scope(Cell::new(None), observed).await;
+    if let Some(failure) = failure {
+        failure.report(stats, peer);
+    }
+    response
+}
+
+/// The authenticator that HTTP routes are given.
+pub(in crate::http) struct AuditedAuthenticator {
+    inner: Arc<dyn Authenticator>,
+    stats: Arc<ListenerStats>,
+}
+
+impl AuditedAuthenticator {
+    /// Wraps `inner` for one listener.
+    pub(in crate::http) fn new(inner: &Arc<dyn Authenticator>, stats: &Arc<ListenerStats>) -> Self {
+        Self { inner: Arc::clone(inner), stats: Arc::clone(stats) }
+    }
+}
+
+impl Authenticator for AuditedAuthenticator {
+    fn authenticate<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+        anonymous: bool,
+    ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
+        Box::pin(async move {
+            let result = self.inner.authenticate(credentials, anonymous).await;
+            let mut failure = result.as_ref().err().map(|error| Failure::new(credentials, error));
+            // A login on an upgraded connection runs outside any request.
+            if FAILURE.try_with(|latest| latest.set(failure.take())).is_err()
+                && let Some(failure) = failure
+            {
+                failure.report(&self.stats, None);
+            }
+            result
+        })
+    }
+}

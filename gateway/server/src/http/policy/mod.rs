@@ -1,0 +1,96 @@
+//! The policy that every HTTP listener applies to every request, whichever protocol serves it.
+
+mod browser;
+mod forwarded;
+pub(super) mod limits;
+mod logins;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use framegate_adaptor_api::problem;
+use serde_json::Value;
+
+use self::browser::AllowList;
+use self::forwarded::TrustedProxies;
+pub(super) use self::logins::AuditedAuthenticator;
+use super::event_stream::is_event_stream;
+use crate::config::{Config, Origins, Problem};
+use crate::listeners::ListenerStats;
+
+/// The validated settings that all listeners share.
+#[derive(Clone)]
+pub(crate) struct Policy {
+    proxies: TrustedProxies,
+    allowed: AllowList,
+    /// Only the loopback address protects the server, and a web page can reach that through the user's browser.
+    restrict_browsers: bool,
+}
+
+impl Policy {
+    /// Reads the policy from the configuration.
+    ///
+    /// # Errors
+    /// An invalid proxy address, host or origin.
+    pub(crate) fn new(config: &Config, has_credentials: bool, origins: &Origins) -> Result<Self, Problem> {
+        Ok(Self {
+            proxies: TrustedProxies::new(&config.http, origins)?,
+            allowed: AllowList::new(&config.http, origins)?,
+            restrict_browsers: !has_credentials && !config.auth.allow_anonymous,
+        })
+    }
+
+    /// Wraps all routes of a listener. `protocol_settings` are the sections of the protocols that it serves.
+    pub(super) fn apply<'a>(
+        &self,
+        router: Router,
+        protocol_settings: impl Iterator<Item = &'a Value>,
+        tls: bool,
+        stats: &Arc<ListenerStats>,
+    ) -> Router {
+        let mut policy = self.clone();
+        let lists = protocol_settings.filter_map(|settings| settings["cors_origins"].as_array());
+        policy.allowed.add_origins(lists.flatten().filter_map(Value::as_str));
+        let listener = Listener { policy, tls, stats: Arc::clone(stats) };
+        router.layer(from_fn_with_state(Arc::new(listener), enforce))
+    }
+}
+
+struct Listener {
+    policy: Policy,
+    tls: bool,
+    stats: Arc<ListenerStats>,
+}
+
+async fn enforce(State(listener): State<Arc<Listener>>, mut request: Request, next: Next) -> Response {
+    let Listener { policy, tls, stats } = &*listener;
+    let replaced_host = match policy.proxies.normalize(&mut request, *tls) {
+        Ok(host) => host,
+        Err(detail) => return problem(StatusCode::BAD_REQUEST, "bad_request", &detail),
+    };
+    // The replaced value counts too: a browser on the proxy's machine can set `X-Forwarded-Host` itself.
+    let hosts = policy.allowed.unlisted(request.headers().get_all(header::HOST).iter().chain(&replaced_host));
+    if policy.restrict_browsers
+        && let Err(refusal) = policy.allowed.check(&request, &hosts)
+    {
+        tracing::debug!(listener = stats.name(), "browser request refused: {refusal}");
+        return problem(StatusCode::FORBIDDEN, refusal.code(), &refusal.to_string());
+    }
+    request.extensions_mut().insert(hosts);
+
+    let mut response = logins::audit(stats, peer(&request), next.run(request)).await;
+    if is_event_stream(response.headers()) {
+        // nginx buffers responses unless told otherwise.
+        response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    }
+    response
+}
+
+fn peer(request: &Request) -> Option<SocketAddr> {
+    request.extensions().get().map(|ConnectInfo(peer)| *peer)
+}

@@ -1,0 +1,98 @@
+//! The query parameters `vhost` and `from`, and misspelled parameters.
+
+use harness::sse::Sse;
+use harness::websocket::Ws;
+use serde_json::json;
+
+use super::{TOKEN, send, start, status};
+
+#[test]
+fn vhost_selects_the_vhost_of_requests_streams_and_websockets() {
+    let gateway = start("vhosts = ['/', 'shop']");
+    let address = gateway.address("http");
+    let id = send(&gateway, "http POST /v1/topics/x/events?vhost=shop", &[], "x").json()["id"].take();
+    assert_eq!(status(&gateway, "http GET /admin/v1/topics/x?vhost=shop", &[]), 200);
+    assert_eq!(status(&gateway, "http GET /admin/v1/topics/x", &[]), 404);
+
+    let query = "topic=x&from=earliest&vhost=shop";
+    assert_eq!(Sse::open(&address, query, &[]).next_event().json()["id"], id);
+    let connect = |protocol| Ws::try_connect(&address, &format!("?{query}"), protocol).expect("upgraded");
+    assert_eq!(connect("cloudevents.json").message()["id"], id);
+    assert_eq!(connect("").call(json!({"op": "history", "topic": "x"}))["events"][0]["id"], id);
+
+    assert_eq!(status(&gateway, "http POST /v1/topics/x/events?vhost=nope", &[]), 404);
+    assert_eq!(status(&gateway, "http POST /v1/topics/x/events?vhost=", &[]), 400);
+    assert_eq!(status(&gateway, "http GET /v1/subscriptions?vhost=shop", &[]), 400);
+    assert_eq!(status(&gateway, "http GET /v1/subscriptions?vhost=%2F", &[]), 200);
+}
+
+#[test]
+fn vhost_requires_permission() {
+    let gateway = start(&format!("vhosts = ['/', 'shop']\n{}", TOKEN.replace("\"*\"", "\"shop\"")));
+    let publish = "http POST /v1/topics/x/events?access_token=secret&vhost=";
+    assert_eq!(status(&gateway, &format!("{publish}shop"), &[]), 202);
+    assert_eq!(status(&gateway, &format!("{publish}/"), &[]), 403);
+}
+
+#[test]
+fn from_selects_the_start_of_a_stream() {
+    let gateway = start("");
+    let address = gateway.address("http");
+    let publish = || send(&gateway, "http POST /v1/topics/t/events", &[], "x").json();
+    let mut published = vec![publish(), publish(), publish()];
+    let cursor = published[0]["cursor"].as_str().expect("a cursor").to_owned();
+    let open = |from: &str| Sse::open(&address, &format!("topic=t&from={from}"), &[]);
+    let streams = [
+        (open("earliest"), 0),
+        (open("2001-01-01T00:00:00%2B01:00"), 0),
+        (open(&cursor), 1),
+        // A reconnecting EventSource repeats its URL.
+        (Sse::open(&address, "topic=t&from=earliest", &[("Last-Event-ID", &cursor)]), 1),
+        (open("offset:2"), 2),
+        (open("latest"), 3),
+    ];
+    published.push(publish());
+    for (mut stream, first) in streams {
+        assert_ne!(stream.header("x-framegate-resume"), Some("gap"));
+        assert_eq!(stream.next_event().json()["id"], published[first]["id"]);
+    }
+    let mut socket = Ws::connect(&address);
+    assert_eq!(
+        socket.call(json!({"op": "subscribe", "sub": "s", "topic": "t", "from": "offset:2"}))["op"],
+        "ok"
+    );
+    assert_eq!(socket.message()["event"]["id"], published[2]["id"]);
+
+    for (source, from) in [
+        ("topic=t", "lastest"),
+        ("topic=t", "offset:-1"),
+        ("topic=t", "2026-01-01"),
+        ("topic=t", ""),
+        ("topic=t.*", "offset:1"),
+        ("topic=t&topic=u", "offset:1"),
+        ("queue=q", "lastest"),
+    ] {
+        let problem = send(&gateway, &format!("http GET /v1/sse?{source}&from={from}"), &[], "").json();
+        assert_eq!(problem["status"], 400, "{source} {from}");
+        assert!(problem["detail"].as_str().expect("text").contains(&format!("{from:?}")), "{problem}");
+    }
+}
+
+#[test]
+fn a_misspelled_parameter_is_accepted_and_logged_once() {
+    let gateway = start("");
+    let cases = [
+        ("http GET /v1/sse?topic=t&rewnd=3", r#""rewnd"; did you mean "rewind"?"#),
+        ("http GET /admin/v1/queues?vhots=a", r#""vhots"; did you mean "vhost"?"#),
+        ("http GET /a2a/agents?skills=a", r#""skills"; did you mean "skill"?"#),
+        ("eventmesh-http GET /events/poll?clientId=c&timeout=1", r#""timeout"; did you mean "timeoutMs"?"#),
+        ("bunqueue-http GET /queues?vhost=a", r#""vhost"; this API uses the vhost of its listener"#),
+    ];
+    for (route, warning) in cases {
+        for _ in 0..2 {
+            assert_eq!(status(&gateway, &format!("{route}&cachebuster=1&_=2"), &[]), 200, "{route}");
+        }
+        assert!(gateway.log().contains(warning), "{warning}");
+    }
+    assert_eq!(gateway.log().matches("unknown query parameter").count(), cases.len());
+}
