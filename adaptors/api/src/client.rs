@@ -90,6 +90,14 @@ pub struct Client {
 }
 
 impl Client {
+    /// Checks that the user has a grant in the vhost. Routes that answer without calling the broker need this.
+    ///
+    /// # Errors
+    /// `Forbidden` otherwise.
+    pub fn check_vhost(&self) -> Result<(), BrokerError> {
+        self.principal.check_vhost(&self.vhost)
+    }
+
     /// One request. Waits for admission and the answer.
     ///
     /// # Errors

@@ -8,6 +8,8 @@ use framegate_broker::{
 use framegate_frame::Frame;
 
 /// The queue, and the user that its messages are from. What others put into it is no record.
+///
+/// Register the name as an [`InternalQueue`](framegate_broker::InternalQueue) to keep clients out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RecordQueue(pub &'static str);
 
@@ -18,10 +20,10 @@ impl RecordQueue {
         Name::from_static(self.0)
     }
 
-    /// Who writes records. No login gives this user unless the operator names one so.
+    /// The principal that reads and writes records.
     #[must_use]
     pub fn keeper(self) -> Principal {
-        Principal::unrestricted(self.name())
+        Principal::internal(self.name())
     }
 
     /// Declares it.

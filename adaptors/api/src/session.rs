@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_broker::{
-    BrokerError, ConnectionId, ConsumerId, Effect, FeedItem, Happening, HeaderTable, Name, Request, RequestId,
+    BrokerError, ConnectionId, ConsumerId, Effect, FeedItem, Happening, HeaderTable, Name, Principal, Request, RequestId,
 };
 
 use crate::budget::UnfinishedBudget;
@@ -153,6 +153,11 @@ pub trait Session: Send {
     /// # Errors
     /// Ends the connection after what is in `out` was written.
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError>;
+
+    /// Called before a successful `logged_in`, for sessions that authorize access to objects of their own.
+    fn authenticated(&mut self, principal: &Principal) {
+        let _ = principal;
+    }
 
     /// The result of a login that the session asked for. Nothing is read meanwhile.
     ///

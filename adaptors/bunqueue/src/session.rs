@@ -11,7 +11,7 @@ use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Secret, Session, SessionContext, SessionError,
     Welcome,
 };
-use framegate_broker::Effect;
+use framegate_broker::{Effect, Principal};
 use subtle::ConstantTimeEq as _;
 
 use crate::codec::{Cut, Item, Whole, next_packet, whole};
@@ -205,6 +205,10 @@ impl Session for BunqueueSession {
                 }
             }
         }
+    }
+
+    fn authenticated(&mut self, principal: &Principal) {
+        self.conversation.set_principal(principal);
     }
 
     fn logged_in(

@@ -16,6 +16,7 @@ mod headers;
 mod hold;
 mod ids;
 mod inspect;
+mod internal;
 mod job;
 mod job_group;
 pub mod limits;
@@ -49,6 +50,7 @@ pub use ids::{ConnectionId, ConsumerId, Offset, PoolId, QueueId, RequestId, Seq,
 pub use inspect::{
     Fingerprints, FoundQueue, FoundTopic, Inspection, fingerprint, inspect, lost_records, unreadable,
 };
+pub use internal::InternalQueue;
 pub use limits::Limits;
 pub use message::{Death, DeathReason, Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent};
 pub use metrics::Metrics;

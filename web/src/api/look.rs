@@ -44,7 +44,9 @@ pub(super) async fn overview(State(shared): Context, headers: HeaderMap, query: 
 
 /// `GET /admin/v1/views`: what protocols tell of themselves, by protocol.
 pub(super) async fn views(State(shared): Context, headers: HeaderMap, query: Query) -> Answer {
-    admit(&shared.context, &headers, &query, Intent::Look).await?;
+    let client = admit(&shared.context, &headers, &query, Intent::Look).await?;
+    // Views describe the listener's vhost, whichever one the query names.
+    client.principal.check_vhost(&shared.context.vhost)?;
     Ok(Json::ok(shared.context.views.read().await))
 }
 

@@ -28,8 +28,8 @@ pub(crate) async fn answer(
     request: Request,
 ) -> Response<Body> {
     let answered = match (place, request.method().clone()) {
-        (Place::Agents, Method::GET) => list(gateway, request.uri().query()).await,
-        (Place::Registered(name), Method::GET) => card(gateway, &name),
+        (Place::Agents, Method::GET) => list(gateway, caller, request.uri().query()).await,
+        (Place::Registered(name), Method::GET) => card(gateway, caller, &name),
         (Place::Registered(name), Method::PUT) => register(gateway, caller, &name, request).await,
         (Place::Registered(name), Method::DELETE) => remove(gateway, caller, &name).await,
         (Place::Extended(name), Method::PUT) => extend(gateway, caller, &name, request).await,
@@ -43,8 +43,9 @@ fn missing(name: &str) -> Fault {
     Fault::new(Wrong::AgentNotFound, format!("There is no agent '{name}'"))
 }
 
-fn card(gateway: &Gateway, name: &str) -> Result<Response<Body>, Fault> {
-    let agent = gateway.desk.agent(name).ok_or_else(|| missing(name))?;
+fn card(gateway: &Gateway, caller: &Caller, name: &str) -> Result<Response<Body>, Fault> {
+    let agent =
+        gateway.desk.agent(name).filter(|agent| caller.may_see(agent)).ok_or_else(|| missing(name))?;
     Ok(answer_json(200, agent.card.get().to_owned()))
 }
 
@@ -56,7 +57,7 @@ fn view(agent: &Agent, live: bool) -> Value {
 }
 
 /// Agents by words: `skill` and `tag` are compared whole, `q` is looked for in the card.
-async fn list(gateway: &Gateway, query: Option<&str>) -> Result<Response<Body>, Fault> {
+async fn list(gateway: &Gateway, caller: &Caller, query: Option<&str>) -> Result<Response<Body>, Fault> {
     let decode = |text: &str| {
         percent_encoding::percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned()
     };
@@ -68,7 +69,7 @@ async fn list(gateway: &Gateway, query: Option<&str>) -> Result<Response<Body>, 
     let wanted = |name: &str| given.iter().find(|pair| pair.0 == name).map(|pair| pair.1.as_str());
     let (skill, tag, word) = (wanted("skill"), wanted("tag"), wanted("q").map(str::to_lowercase));
     let mut agents = Vec::new();
-    for agent in gateway.desk.agents() {
+    for agent in gateway.desk.agents().into_iter().filter(|agent| caller.may_see(agent)) {
         let card = agent.card();
         let skills = || card["skills"].as_array().into_iter().flatten();
         let has_tag =
@@ -173,7 +174,7 @@ pub(super) async fn register(
 /// Whoever registered an agent first has its name.
 fn check_owner(known: Option<&Agent>, caller: &Caller) -> Result<(), Fault> {
     match known {
-        Some(known) if known.owner != caller.name() && !caller.client.principal.has_tag("administrator") => {
+        Some(known) if !caller.client.principal.may_manage(&known.owner) => {
             Err(Fault::new(Wrong::Forbidden, "The agent is somebody else's"))
         }
         _ => Ok(()),

@@ -127,7 +127,10 @@ async fn at(gateway: &Arc<Gateway>, place: Place, request: Request) -> Response<
 
 async fn caller(gateway: &Gateway, headers: &HeaderMap) -> Result<Caller, Response<Body>> {
     match gateway.http.client(headers, None).await {
-        Ok(client) => Ok(Caller { client }),
+        Ok(client) => match client.check_vhost() {
+            Ok(()) => Ok(Caller { client }),
+            Err(error) => Err(fault(&error.into())),
+        },
         Err(error) => {
             let word = if error == LoginError::Required {
                 "credentials are required"

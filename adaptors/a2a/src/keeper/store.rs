@@ -1,7 +1,7 @@
 //! The two queues and their messages. Knows neither agents nor tasks.
 
 use framegate_adaptor_api::RecordQueue;
-use framegate_broker::{ConsumerId, Delivery, Name, Principal, Publish};
+use framegate_broker::{ConsumerId, Delivery, InternalQueue, Name, Principal, Publish};
 use framegate_frame::{Frame, FrameError, FrameKind, Limits, names};
 
 /// Records of agents and tasks.
@@ -9,6 +9,9 @@ pub(super) const QUEUE: RecordQueue = RecordQueue("framegate.a2a");
 /// What agents reply. Protocols that publish to topics take names that begin so for queues.
 pub(crate) const REPLIES: RecordQueue = RecordQueue("framegate.reply.a2a");
 const TYPE: &str = "framegate.a2a.record";
+
+framegate_adaptor_api::inventory::submit! { InternalQueue::private(QUEUE.0) }
+framegate_adaptor_api::inventory::submit! { InternalQueue::write_only(REPLIES.0) }
 
 /// Consumer of records.
 pub(super) const RECORDS: ConsumerId = ConsumerId(1);

@@ -45,6 +45,12 @@ impl Caller {
         self.client.principal.name()
     }
 
+    /// Whether the registry shows the agent to the caller. A registered card contains the agent's own URL.
+    pub(crate) fn may_see(&self, agent: &Agent) -> bool {
+        let Client { principal, vhost, .. } = &self.client;
+        queue_of(&agent.name).is_ok_and(|queue| principal.may_see(Kind::Queue, &queue, vhost))
+    }
+
     /// Whether the caller may use an agent (`Write`), be one (`Read`) or register one (`Configure`): its rights to the queue.
     pub(crate) fn check(&self, access: Access, agent: &str) -> Result<(), Fault> {
         let client = &self.client;

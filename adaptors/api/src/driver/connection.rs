@@ -2,6 +2,8 @@
 //! round makes is written with one call at the start of the next. Input is not read while a batch waits for
 //! the broker or a login is under way; the way out never waits for the way in.
 
+mod buffered;
+
 use std::cell::Cell;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -18,8 +20,7 @@ use super::end::{End, Phase};
 use super::feeds::{Fed, Feeds};
 use super::limits::{
     CLOSING_TIMEOUT, HALF_CLOSED_TIMEOUT, LINGER_TIMEOUT, OUTPUT_BYTES_MAX, OUTPUT_WHILE_READING_BYTES,
-    READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX, TICK_MIN, UNCHARGED_BYTES, UNFINISHED_TIMEOUT,
-    WRITE_TIMEOUT,
+    READ_BUFFER_BYTES, ROUNDS_MAX, SCRATCH_BYTES_MAX, TICK_MIN, UNFINISHED_TIMEOUT, WRITE_TIMEOUT,
 };
 use super::metrics::DriverMetrics;
 use super::port::Port;
@@ -50,6 +51,7 @@ pub(super) struct Connection<P: Port, W> {
     phase: Phase,
     end: Option<End>,
     opened: bool,
+    login_required: bool,
     /// Input that was left over is offered once more.
     again: bool,
     stop: Option<BoxFuture<'static, ()>>,
@@ -105,6 +107,7 @@ where
             phase: Phase::Open,
             end: None,
             opened: false,
+            login_required: !context.anonymous,
             again: false,
             stop: Some(stopped.boxed()),
             room: None,
@@ -309,6 +312,9 @@ where
                 if !renewed && (result.is_ok() || self.uplink.principal().is_none()) {
                     self.feeds.end_all();
                 }
+                if let (Ok(_), Some((principal, _))) = (&result, self.uplink.principal()) {
+                    self.session.authenticated(principal);
+                }
                 let result = crate::session::finish_login(&mut *self.session, result, &mut self.out);
                 // a session that goes on with other credentials is let in or not by those
                 self.note_login(refused.filter(|_| self.out.login.is_none()), &user);
@@ -452,37 +458,6 @@ where
             }
         }
         true
-    }
-
-    fn unfinished(&self) -> usize {
-        self.wire.unfinished() + self.session.unfinished_bytes()
-    }
-
-    fn note_unfinished(&mut self, now: Instant) {
-        if !self.is_live() {
-            return;
-        }
-        let bytes = self.unfinished();
-        self.reservation.set(bytes.saturating_sub(UNCHARGED_BYTES));
-        self.unfinished_since = (bytes > 0).then_some(now);
-    }
-
-    /// Whether the budget lets a message that has begun go on.
-    fn has_room(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.budget.has_room() || self.unfinished() == 0 {
-            self.room = None;
-            return true;
-        }
-        let budget = &self.budget;
-        let room = self.room.get_or_insert_with(|| {
-            let budget = budget.clone();
-            async move { budget.room().await }.boxed()
-        });
-        let ready = room.poll_unpin(cx).is_ready();
-        if ready {
-            self.room = None;
-        }
-        ready
     }
 
     fn half_closed_is_over(&mut self, now: Instant) -> bool {

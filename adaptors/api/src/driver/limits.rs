@@ -8,6 +8,8 @@ pub(super) const READ_BUFFER_BYTES: usize = 64 * 1024;
 pub(super) const OWN_BUFFER_BYTES: usize = READ_BUFFER_BYTES / 2;
 /// Bytes of an unfinished message that are not charged to the budget.
 pub(super) const UNCHARGED_BYTES: usize = 4 * 1024;
+/// Largest packet before login, on listeners that require one.
+pub(super) const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
 /// A worker thread's encode buffer above this size is not kept.
 pub(super) const SCRATCH_BYTES_MAX: usize = 1024 * 1024;
 /// Output that one round makes before it is written; one effect or item may pass it.

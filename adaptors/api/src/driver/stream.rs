@@ -164,6 +164,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Wire for StreamWire<S> {
         self.rest.len()
     }
 
+    fn announced(&self) -> usize {
+        self.need
+    }
+
     fn is_held_back(&self) -> bool {
         !self.rest.is_empty() && self.need <= self.rest.len()
     }

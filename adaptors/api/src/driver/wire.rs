@@ -57,6 +57,11 @@ pub(super) trait Wire: Send {
     /// Bytes of an unfinished message.
     fn unfinished(&self) -> usize;
 
+    /// The size that the unfinished message declares, or 0 if it is unknown.
+    fn announced(&self) -> usize {
+        0
+    }
+
     /// Whether the session has left input that it did not say to be unfinished.
     fn is_held_back(&self) -> bool;
 

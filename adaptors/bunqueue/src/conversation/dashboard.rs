@@ -6,7 +6,7 @@ use framegate_broker::{
     JobState, Name, Request,
 };
 
-use super::figures::{Sums, hundredths, put_storage, put_totals, queues};
+use super::figures::{Sums, hundredths, put_storage, put_totals};
 use super::{Beside, Call, Conversation, Waiting, is_active};
 use crate::adaptor::data_of;
 use crate::clock::now_ms;
@@ -124,8 +124,8 @@ impl Conversation {
 
 fn put_queues(map: &mut MapWriter<'_>, figures: &JobFigures) {
     let buffer = map.name("queues");
-    put_list_head(buffer, queues(figures).count());
-    for queue in queues(figures) {
+    put_list_head(buffer, figures.queues.len());
+    for queue in &figures.queues {
         let counts = queue.counts;
         let mut entry = MapWriter::begin(buffer);
         entry.text("name", &queue.name);

@@ -1,12 +1,11 @@
 //! Stats, Metrics, TrimEvents and the like: figures as replies. `prometheus` and `dashboard` write the longer ones.
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{DeadFigures, JobFigures, JobHistory, JobReason, JobRequest, JobTotals};
+use framegate_broker::{DeadFigures, JobFigures, JobHistory, JobReason, JobRequest};
 
 use super::{Beside, Call, Conversation, Waiting, prometheus};
 use crate::codec::{Item, MapWriter, put_int, put_list_head};
 use crate::commands::{Fields, Op, Refusal, checked_queue};
-use crate::hook::HOOKS;
 use crate::job::{ms, reason};
 use crate::limits::SAFE_INTEGER_MAX;
 use crate::measures::{MEASURES, Process, Transport};
@@ -31,7 +30,7 @@ pub(crate) struct Sums {
 impl Sums {
     pub(crate) fn of(figures: &JobFigures) -> Self {
         let mut sums = Self::default();
-        for counts in queues(figures).map(|queue| queue.counts) {
+        for counts in figures.queues.iter().map(|queue| queue.counts) {
             sums.waiting += counts.waiting;
             sums.prioritized += counts.prioritized;
             sums.delayed += counts.delayed;
@@ -42,20 +41,6 @@ impl Sums {
         }
         sums
     }
-}
-
-/// Queues that are shown.
-pub(crate) fn queues(
-    figures: &JobFigures,
-) -> impl Iterator<Item = &framegate_broker::JobQueueFigures> + Clone {
-    figures.queues.iter().filter(|queue| queue.name.as_str() != HOOKS)
-}
-
-/// What was done since the start. A web hook is kept as a job that nobody takes, and is none.
-pub(crate) fn totals(figures: &JobFigures) -> JobTotals {
-    let hooks = figures.queues.iter().filter(|queue| queue.name.as_str() == HOOKS);
-    let pushed = figures.totals.pushed.saturating_sub(hooks.map(|queue| queue.pushed).sum());
-    JobTotals { pushed, ..figures.totals }
 }
 
 /// Hundredths as a number.
@@ -194,7 +179,7 @@ impl Conversation {
 }
 
 pub(super) fn put_totals(map: &mut MapWriter<'_>, figures: &JobFigures) {
-    let totals = totals(figures);
+    let totals = figures.totals;
     map.int("totalPushed", ms(totals.pushed));
     map.int("totalPulled", ms(totals.pulled));
     map.int("totalCompleted", ms(totals.completed));

@@ -1,19 +1,49 @@
 //! AddWebhook, ListWebhooks, RemoveWebhook and SetWebhookEnabled. What is sent, and when, is not decided here (`hook`).
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{JobChange, JobInfo, JobList, JobReply, JobRequest, Name, Request};
+use framegate_broker::{
+    Access, JobChange, JobInfo, JobList, JobReply, JobRequest, Kind, Name, Principal, Request,
+};
 use uuid::Uuid;
 
 use super::{Beside, Call, Conversation, Waiting};
 use crate::clock::now_ms;
 use crate::codec::{MapWriter, put_list_head, put_texts};
 use crate::commands::{Op, Refusal};
-use crate::hook::{EVENTS, HOOKS, Hook, changed, status, wrong_url};
+use crate::hook::{EVENTS, HOOKS, Hook, Owner, changed, status, wrong_url};
 use crate::job::ms;
 use crate::limits::HOOKS_MAX;
+use crate::news::begun;
 use crate::reply::{ReqId, put_data, put_done, put_error};
 
 impl Conversation {
+    /// The logged-in user and the vhost.
+    fn identity(&self) -> Option<(&Principal, &Name)> {
+        Some((self.principal.as_ref()?, self.hub.as_ref()?.vhost()))
+    }
+
+    /// Checks that the user may read the queue of a new webhook, and returns its owner.
+    fn authorize_hook(&self, queue: Option<&str>) -> Result<Owner, Refusal> {
+        let (principal, vhost) = self.identity().ok_or("Not authenticated")?;
+        if let Some(queue) = queue {
+            Name::new(queue)
+                .and_then(|queue| principal.check(Access::Read, Kind::Queue, &queue, vhost))
+                .map_err(|error| error.to_string())?;
+        }
+        let read_pattern = principal.read_pattern(vhost).ok_or("A webhook requires read permission")?;
+        Ok(Owner { user: principal.name().to_string(), read_pattern: read_pattern.to_owned() })
+    }
+
+    /// The webhooks among `jobs` that the user manages.
+    fn managed_hooks(&self, jobs: &[JobInfo]) -> Vec<Hook> {
+        let Some((principal, vhost)) = self.identity() else { return Vec::new() };
+        jobs.iter()
+            .filter(|info| info.job.queue == HOOKS)
+            .filter_map(|info| Hook::read(&info.frame))
+            .filter(|hook| hook.is_managed_by(principal, vhost))
+            .collect()
+    }
+
     pub(super) fn hook(&mut self, call: &mut Call<'_, '_>) -> Result<(), Refusal> {
         let fields = call.fields;
         let queue = Name::from_static(HOOKS);
@@ -38,13 +68,14 @@ impl Conversation {
                     secret: text("secret"),
                     created_ms: now_ms(),
                     enabled: true,
+                    owner: Some(self.authorize_hook(text("queue").as_deref())?),
                 };
                 // first, how many there are
                 (Beside::Hook(Box::new(hook)), JobRequest::Counts(queue))
             }
             Op::RemoveWebhook => {
                 let id = Hook::job_id(fields.need_text("webhookId")?);
-                (Beside::Nothing, JobRequest::Change(id, None, JobChange::Cancel))
+                (Beside::Nothing, JobRequest::Get(id))
             }
             Op::SetWebhookEnabled => {
                 let id = Hook::job_id(fields.need_text("id")?);
@@ -56,7 +87,9 @@ impl Conversation {
                 (Beside::Nothing, JobRequest::List(list))
             }
         };
-        self.ask(call, with, false, request);
+        let waiting = Waiting { op: call.op, with, told: begun(call.op, fields) };
+        let id = self.in_progress.start(call.req_id, waiting, false);
+        call.out.request(id, Request::internal_job(request));
         Ok(())
     }
 
@@ -70,13 +103,22 @@ impl Conversation {
                 let job = hook.job().map(|job| JobRequest::Push(vec![job]));
                 job.map(|request| (Beside::Hook(hook.clone()), request))
             }
-            (JobReply::Jobs(jobs), Beside::Enabled(enabled)) => {
-                let hook = jobs.first().and_then(|info| Hook::read(&info.frame));
-                let hook = hook.map(|hook| Hook { enabled: *enabled, ..hook });
-                let Some(hook) = hook else { return put_error(req_id, "Webhook not found", out) };
-                let change =
-                    |frame| JobRequest::Change(Hook::job_id(&hook.id), None, JobChange::Message(frame));
-                hook.frame().map(|frame| (Beside::Enabled(*enabled), change(frame)))
+            (JobReply::Jobs(jobs), _) if waiting.op == Op::ListWebhooks => {
+                return put_hooks(req_id, &self.managed_hooks(jobs), out);
+            }
+            (JobReply::Jobs(jobs), with) => {
+                let Some(mut hook) = self.managed_hooks(jobs).pop() else {
+                    return put_error(req_id, "Webhook not found", out);
+                };
+                let change = match with {
+                    Beside::Enabled(enabled) => {
+                        hook.enabled = *enabled;
+                        hook.frame().map(JobChange::Message)
+                    }
+                    _ => Ok(JobChange::Cancel),
+                };
+                let id = Hook::job_id(&hook.id);
+                change.map(|change| (Beside::Hook(Box::new(hook)), JobRequest::Change(id, None, change)))
             }
             (JobReply::Pushed(_), Beside::Hook(hook)) => {
                 changed();
@@ -87,16 +129,18 @@ impl Conversation {
             }
             (JobReply::Done, _) => {
                 changed();
-                return put_done(req_id, out);
+                return match waiting.op {
+                    Op::RemoveWebhook => put_data(req_id, out, |map| map.bool("removed", true)),
+                    _ => put_done(req_id, out),
+                };
             }
-            (JobReply::Jobs(jobs), _) => return put_hooks(req_id, jobs, out),
             _ => return put_error(req_id, "Internal server error", out),
         };
         match next {
             Ok((with, request)) => {
                 let waiting = Waiting { op: waiting.op, with, told: waiting.told.clone() };
                 let number = self.in_progress.start(req_id, waiting, false);
-                out.request(number, Request::Job(Box::new(request)));
+                out.request(number, Request::internal_job(request));
             }
             Err(Refusal(text)) => put_error(req_id, &text, out),
         }
@@ -111,12 +155,11 @@ fn put_what(map: &mut MapWriter<'_>, hook: &Hook) {
 }
 
 /// All of them; secrets stay here.
-fn put_hooks(req_id: &ReqId, jobs: &[JobInfo], out: &mut Outbound) {
-    let hooks: Vec<Hook> = jobs.iter().filter_map(|info| Hook::read(&info.frame)).collect();
+fn put_hooks(req_id: &ReqId, hooks: &[Hook], out: &mut Outbound) {
     put_data(req_id, out, |map| {
         let buffer = map.name("webhooks");
         put_list_head(buffer, hooks.len());
-        for hook in &hooks {
+        for hook in hooks {
             let status = status(&hook.id);
             let mut entry = MapWriter::begin(buffer);
             entry.text("id", &hook.id);

@@ -26,7 +26,7 @@ pub(crate) use self::{
 };
 pub(crate) use dashboard::collections;
 pub(crate) use events::put as put_job_event;
-pub(crate) use figures::{REASONS, Sums, hundredths, queues, totals};
+pub(crate) use figures::{REASONS, Sums, hundredths};
 pub(crate) use prometheus::text as prometheus_text;
 pub(crate) use session::VERSION;
 pub(crate) use workers::is_active;
@@ -36,14 +36,14 @@ use std::sync::Arc;
 use framegate_adaptor_api::Outbound;
 use framegate_adaptor_api::post::Guard;
 use framegate_broker::{
-    BrokerError, Effect, JobError, JobId, JobReply, JobRequest, JobState, Reply, Request,
+    BrokerError, Effect, JobError, JobId, JobReply, JobRequest, JobState, Principal, Reply, Request,
 };
 
 use crate::commands::{Fields, Op, Refusal};
-use crate::hook::{HOOKS, Hook};
+use crate::hook::Hook;
 use crate::job::word;
 use crate::measures::MEASURES;
-use crate::news::{Hub, Told, begun, done};
+use crate::news::{Audience, Hub, Told, begun, done};
 use crate::pending::InProgress;
 use crate::reply::{ReqId, put_data, put_done, put_error, put_ok};
 
@@ -59,6 +59,8 @@ pub(crate) struct Conversation {
     guard: Guard,
     /// Hears what is done, when somebody listens.
     hub: Option<Arc<Hub>>,
+    /// The logged-in user, who owns the webhooks added here.
+    principal: Option<Principal>,
 }
 
 /// A command that waits for the broker, and what is to be made of its reply.
@@ -108,6 +110,10 @@ pub(crate) struct Call<'c, 'a> {
 impl Conversation {
     pub(crate) fn new(guard: Guard, hub: Arc<Hub>) -> Self {
         Self { guard, hub: Some(hub), ..Self::default() }
+    }
+
+    pub(crate) fn set_principal(&mut self, principal: &Principal) {
+        self.principal = Some(principal.clone());
     }
 
     /// A command that comes now can be started.
@@ -238,8 +244,14 @@ impl Conversation {
                 let Some(pending) = self.in_progress.take(id) else { return };
                 MEASURES.took(pending.waiting.op, pending.began.elapsed());
                 let (req_id, waiting) = (pending.req_id, pending.waiting);
-                if let (Some(hub), Some(told), Ok(Reply::Job(reply))) = (&self.hub, &waiting.told, &result) {
-                    done(hub, told, reply);
+                if let (Some(hub), Some(told), Ok(Reply::Job(reply))) = (&self.hub, &waiting.told, &result)
+                    && let Some(principal) = &self.principal
+                {
+                    let audience = match &waiting.with {
+                        Beside::Hook(hook) => Audience::Webhook(hook.clone()),
+                        _ => Audience::Actor(principal.clone()),
+                    };
+                    done(hub, audience, told, reply);
                 }
                 match result {
                     Ok(Reply::Job(reply)) if matches!(waiting.with, Beside::Page(_)) => {
@@ -257,7 +269,12 @@ impl Conversation {
 
     fn complete(&mut self, req_id: &ReqId, waiting: &Waiting, reply: JobReply, out: &mut Outbound) {
         match reply {
-            reply if matches!(waiting.op, Op::AddWebhook | Op::ListWebhooks | Op::SetWebhookEnabled) => {
+            reply
+                if matches!(
+                    waiting.op,
+                    Op::AddWebhook | Op::ListWebhooks | Op::RemoveWebhook | Op::SetWebhookEnabled
+                ) =>
+            {
                 self.hooked(req_id, waiting, &reply, out);
             }
             JobReply::Pushed(ids) => Self::pushed(req_id, waiting, &ids, out),
@@ -285,8 +302,7 @@ impl Conversation {
                 map.int("count", i64::try_from(ids.len()).unwrap_or(i64::MAX));
                 crate::codec::put_texts(map.name("ids"), ids.iter().map(|id| &**id));
             }),
-            JobReply::Queues(mut names) => put_ok(req_id, out, |map| {
-                names.retain(|name| name.as_str() != HOOKS);
+            JobReply::Queues(names) => put_ok(req_id, out, |map| {
                 crate::codec::put_texts(map.name("queues"), names.iter().map(|name| name.as_str()));
             }),
             JobReply::Figures(figures) => Self::figures(req_id, waiting, &figures, out),
@@ -303,10 +319,6 @@ impl Conversation {
             }
             JobReply::Done if waiting.op == Op::MoveToWaitingChildren => {
                 put_data(req_id, out, |map| map.bool("moved", true));
-            }
-            JobReply::Done if waiting.op == Op::RemoveWebhook => {
-                crate::hook::changed();
-                put_data(req_id, out, |map| map.bool("removed", true));
             }
             JobReply::Done | JobReply::Event(_) => put_done(req_id, out),
         }

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write as _};
 
 use framegate_broker::{JobCounts, JobFigures};
 
-use super::figures::{Sums, queues, totals};
+use super::figures::Sums;
 use super::is_active;
 use super::session::VERSION;
 use crate::clock::now_ms;
@@ -75,7 +75,7 @@ pub(crate) fn text(figures: &JobFigures, sums: &Sums) -> String {
     ] {
         page.one(&format!("bunqueue_jobs_{what}"), "gauge", help, count);
     }
-    let totals = totals(figures);
+    let totals = figures.totals;
     for (what, count) in [
         ("pushed", totals.pushed),
         ("pulled", totals.pulled),
@@ -117,7 +117,7 @@ pub(crate) fn text(figures: &JobFigures, sums: &Sums) -> String {
         let count = MEASURES.connections(transport);
         page.labelled("bunqueue_connections", &[("transport", transport.name())], count);
     }
-    let omitted = queues(figures).count() - shown;
+    let omitted = figures.queues.len() - shown;
     let help = "Queue names included in labelled Prometheus series";
     page.one("bunqueue_queue_metrics_exported", "gauge", help, shown);
     let help = "Queue names omitted by the Prometheus cardinality limit";
@@ -151,7 +151,7 @@ fn workers(page: &mut Page, figures: &JobFigures) {
 
 /// Gives how many queues are shown.
 fn by_queue(page: &mut Page, figures: &JobFigures) -> usize {
-    let shown = queues(figures).take(PROMETHEUS_QUEUES_MAX);
+    let shown = figures.queues.iter().take(PROMETHEUS_QUEUES_MAX);
     type Count = fn(&JobCounts) -> u64;
     let states: [(&str, &str, Count); 5] = [
         ("waiting", "waiting", |counts| counts.waiting),

@@ -14,7 +14,7 @@ use crate::adaptor::data_of;
 use crate::clock::now_ms;
 use crate::codec::{to_json, whole};
 use crate::limits::{HOOK_ATTEMPTS_MAX, HOOK_PAUSE};
-use crate::news::Hub;
+use crate::news::{Audience, Hub};
 
 const EVENT: HeaderName = HeaderName::from_static("x-webhook-event");
 const TIMESTAMP: HeaderName = HeaderName::from_static("x-webhook-timestamp");
@@ -113,7 +113,10 @@ impl Receiver {
 
     fn tell(&self, name: &'static str, notice: &Notice) {
         let hook = &self.hook;
-        self.hub.tell(name, json!({"webhookId": hook.id, "url": hook.url, "event": notice.event}));
+        if self.hub.is_on() {
+            let data = json!({"webhookId": hook.id, "url": hook.url, "event": notice.event});
+            self.hub.tell_to(Audience::Webhook(Box::new(hook.clone())), name, data);
+        }
     }
 
     async fn post(&self, headers: &HeaderMap, body: Bytes) -> Result<u16, SendError> {

@@ -7,8 +7,8 @@ use std::sync::{Arc, LazyLock};
 use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::post::{Idle, Sender, Sink};
 use framegate_broker::{
-    BrokerError, Connection, Effect, JobEvent, JobList, JobReply, JobRequest, JobWatch, Name, Principal,
-    Reply, Request, RequestId,
+    Access, BrokerError, Connection, Effect, JobEvent, JobList, JobReply, JobRequest, JobWatch, Kind, Name,
+    Principal, Reply, Request, RequestId,
 };
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::sleep;
@@ -42,6 +42,7 @@ pub(crate) fn start(context: &HttpContext) {
 /// A web hook and the way to its receiver.
 struct Line {
     hook: Hook,
+    reader: Principal,
     /// Ends the worker with its value.
     events: mpsc::Sender<Arc<Notice>>,
 }
@@ -70,7 +71,7 @@ impl Engine {
 
     /// Until the broker ends the connection.
     async fn serve(&mut self) -> Result<(), BrokerError> {
-        let owner = Principal::unrestricted(Name::from_static(HOOKS));
+        let owner = Principal::internal(Name::from_static(HOOKS));
         let (connection, mut outbox) =
             self.context.broker.connect(&owner, &self.context.vhost, "web hooks of jobs")?;
         self.watches = false;
@@ -129,7 +130,7 @@ impl Engine {
             let line = match before.remove(&hook.id) {
                 Some(line) => Line { hook, ..line },
                 None => match self.open(&hook) {
-                    Some(events) => Line { hook, events },
+                    Some(events) => Line { reader: hook.reader(&self.context.vhost), hook, events },
                     None => continue,
                 },
             };
@@ -148,11 +149,11 @@ impl Engine {
     }
 
     fn tell(&self, event: &JobEvent) {
-        if event.queue.as_str() == HOOKS {
-            return;
-        }
         let Some(notice) = Notice::of(event).map(Arc::new) else { return };
         for line in self.hooks.values().filter(|line| line.hook.wants(notice.event, &event.queue)) {
+            if line.reader.check(Access::Read, Kind::Queue, &event.queue, &self.context.vhost).is_err() {
+                continue;
+            }
             if line.events.try_send(Arc::clone(&notice)).is_err() {
                 tracing::warn!(url = line.hook.url, "a web hook is too slow: an event is not sent to it");
                 status::note(&line.hook.id, None);

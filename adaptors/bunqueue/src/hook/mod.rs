@@ -11,7 +11,7 @@ mod url;
 
 use std::sync::Arc;
 
-use framegate_broker::{JobId, JobTerms, Name, NewJob, NewTies};
+use framegate_broker::{Access, InternalQueue, JobId, JobTerms, Kind, Name, NewJob, NewTies, Principal};
 use framegate_frame::{Frame, FrameKind, Limits, names};
 use serde::{Deserialize, Serialize};
 
@@ -21,13 +21,15 @@ pub(crate) use url::wrong_url;
 
 use crate::commands::Refusal;
 
-/// The queue of web hooks. No client of this protocol can name it where names are checked.
+/// The internal queue that stores webhooks. Permissions on its name govern the webhook commands.
 pub(crate) const HOOKS: &str = "framegate/webhooks/jobs";
 /// Before a web hook's id: the id of its job.
 const PREFIX: &str = "webhook/";
 /// Events that one can be for.
 pub(crate) const EVENTS: [&str; 5] =
     ["job.pushed", "job.started", "job.completed", "job.failed", "job.progress"];
+
+framegate_adaptor_api::inventory::submit! { InternalQueue::private(HOOKS) }
 
 /// A web hook as it is kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,9 +43,38 @@ pub(crate) struct Hook {
     pub(crate) secret: Option<String>,
     pub(crate) created_ms: u64,
     pub(crate) enabled: bool,
+    /// `None` in records written by 0.1.0.
+    #[serde(default)]
+    pub(crate) owner: Option<Owner>,
+}
+
+/// The user who added a webhook.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Owner {
+    pub(crate) user: String,
+    /// The user's read permission at that time, which limits the queues whose events are sent.
+    pub(crate) read_pattern: String,
 }
 
 impl Hook {
+    /// Whether the user may list, change and remove this webhook.
+    pub(crate) fn is_managed_by(&self, principal: &Principal, vhost: &Name) -> bool {
+        match (&self.owner, &self.queue) {
+            (Some(owner), _) => principal.may_manage(&owner.user),
+            // Without a recorded owner it belongs to the users who can read everything that it sends.
+            _ if principal.has_tag("administrator") || principal.read_pattern(vhost) == Some("") => true,
+            (None, Some(queue)) => Name::new(queue)
+                .is_ok_and(|queue| principal.check(Access::Read, Kind::Queue, &queue, vhost).is_ok()),
+            (None, None) => false,
+        }
+    }
+
+    /// The principal that events are checked against before they are sent.
+    fn reader(&self, vhost: &Name) -> Principal {
+        let pattern = self.owner.as_ref().map_or("", |owner| &owner.read_pattern);
+        Principal::reader(Name::from_static(HOOKS), vhost.clone(), pattern)
+    }
+
     /// Id of its job.
     pub(crate) fn job_id(id: &str) -> JobId {
         Arc::from(format!("{PREFIX}{id}"))
@@ -81,5 +112,29 @@ impl Hook {
         self.enabled
             && self.events.iter().any(|own| own == event)
             && self.queue.as_deref().is_none_or(|own| own == queue)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_webhook_without_an_owner_belongs_to_the_readers_of_its_queue() {
+        let stored =
+            r#"{"id":"1","url":"u","events":[],"queue":"a.q","secret":null,"created_ms":0,"enabled":true}"#;
+        let hook: Hook = serde_json::from_str(stored).unwrap();
+        let vhost = Name::from_static("/");
+        let managers = |hook: &Hook| {
+            ["", "^a", "^b"].map(|pattern| {
+                hook.is_managed_by(
+                    &Principal::reader(Name::from_static("user"), vhost.clone(), pattern),
+                    &vhost,
+                )
+            })
+        };
+        assert_eq!(managers(&hook), [true, true, false]);
+        assert_eq!(hook.reader(&vhost).read_pattern("/"), Some(""));
+        assert_eq!(managers(&Hook { queue: None, ..hook }), [true, false, false]);
     }
 }

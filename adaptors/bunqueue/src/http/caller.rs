@@ -21,7 +21,8 @@ pub(crate) fn failure(error: &str) -> Value {
 }
 
 impl Caller {
-    pub(crate) fn new(client: Client, conversation: Conversation) -> Self {
+    pub(crate) fn new(client: Client, mut conversation: Conversation) -> Self {
+        conversation.set_principal(&client.principal);
         Self { client, conversation }
     }
 

@@ -49,10 +49,10 @@ pub(crate) async fn open(context: &HttpContext, client: Client, wanted: Wanted) 
     let _ = events.try_send(Bytes::from(format!("retry: 3000\ndata: {hello}\n\n")));
     let stopping = context.stopping.clone();
     let queue = wanted.queue;
-    let is_for = move |news: &Arc<News>| news.is_for(queue.as_deref(), &client.principal, &client.vhost);
+    let view = move |news: Arc<News>| news.view(queue.as_deref(), &client.principal, &client.vhost);
     tokio::spawn(async move {
         tokio::select! {
-            () = follow(listener, is_for, &events) => {}
+            () = follow(listener, view, &events) => {}
             () = events.closed() => {}
             () = stopped(stopping) => {}
         }
@@ -66,8 +66,12 @@ pub(crate) async fn open(context: &HttpContext, client: Client, wanted: Wanted) 
 }
 
 /// Until the client takes no more.
-async fn follow(mut listener: Listener, is_for: impl Fn(&Arc<News>) -> bool, events: &mpsc::Sender<Bytes>) {
-    for news in listener.missed.iter().filter(|news| is_for(news)) {
+async fn follow(
+    mut listener: Listener,
+    view: impl Fn(Arc<News>) -> Option<Arc<News>>,
+    events: &mpsc::Sender<Bytes>,
+) {
+    for news in listener.missed.into_iter().filter_map(&view) {
         if events.send(news.event()).await.is_err() {
             return;
         }
@@ -76,9 +80,9 @@ async fn follow(mut listener: Listener, is_for: impl Fn(&Arc<News>) -> bool, eve
     beats.reset();
     loop {
         let bytes = tokio::select! {
-            news = listener.news.recv() => match news {
-                Ok(news) if is_for(&news) => news.event(),
-                Ok(_) | Err(RecvError::Lagged(_)) => continue,
+            news = listener.news.recv() => match news.map(&view) {
+                Ok(Some(news)) => news.event(),
+                Ok(None) | Err(RecvError::Lagged(_)) => continue,
                 Err(RecvError::Closed) => return,
             },
             _ = beats.tick() => Bytes::from_static(b":heartbeat\n\n"),
@@ -117,7 +121,7 @@ mod tests {
         let (events, mut held) = mpsc::channel(1);
         tokio::spawn(async move {
             let listener = Listener { news, missed: Vec::new() };
-            follow(listener, |_| true, &events).await;
+            follow(listener, Some, &events).await;
         });
         let start = Instant::now();
         for beat in 1..=2 {

@@ -4,7 +4,7 @@ use framegate_broker::{JobFigures, JobQueueFigures};
 use serde_json::{Value, json};
 
 use crate::clock::now_ms;
-use crate::conversation::{Sums, VERSION, collections, hundredths, is_active, queues, totals};
+use crate::conversation::{Sums, VERSION, collections, hundredths, is_active};
 use crate::limits::DASHBOARD_ENTRIES_MAX;
 use crate::measures::{MEASURES, Process, Transport};
 
@@ -63,7 +63,7 @@ fn put_trouble(page: &mut Value, figures: &JobFigures) {
 
 /// `GET /stats`.
 pub(crate) fn stats(figures: &JobFigures) -> Value {
-    let (sums, totals, rates) = (Sums::of(figures), totals(figures), figures.per_second);
+    let (sums, totals, rates) = (Sums::of(figures), figures.totals, figures.per_second);
     let due = figures.schedules.iter().filter(|schedule| schedule.next_ms <= now_ms()).count();
     json!({
         "ok": true,
@@ -84,7 +84,7 @@ pub(crate) fn stats(figures: &JobFigures) -> Value {
 
 /// `GET /metrics`.
 pub(crate) fn metrics(figures: &JobFigures) -> Value {
-    let totals = totals(figures);
+    let totals = figures.totals;
     json!({"ok": true, "metrics": {
         "totalPushed": totals.pushed, "totalPulled": totals.pulled,
         "totalCompleted": totals.completed, "totalFailed": totals.failed,
@@ -109,7 +109,9 @@ pub(crate) fn heap_now() -> Value {
 
 /// `GET /queues/summary`.
 pub(crate) fn summary(figures: &JobFigures) -> Value {
-    queues(figures)
+    figures
+        .queues
+        .iter()
         .map(|queue| {
             json!({"name": &*queue.name, "paused": queue.counts.is_paused, "counts": {
                 "waiting": queue.counts.waiting, "prioritized": queue.counts.prioritized,
@@ -131,8 +133,8 @@ pub(crate) fn some_queues(figures: &JobFigures, limit: usize, offset: usize) -> 
     };
     json!({
         "ok": true,
-        "queues": queues(figures).skip(offset).take(limit).map(shown).collect::<Value>(),
-        "total": queues(figures).count(),
+        "queues": figures.queues.iter().skip(offset).take(limit).map(shown).collect::<Value>(),
+        "total": figures.queues.len(),
         "limit": limit,
         "offset": offset,
         "timestamp": now_ms(),

@@ -75,6 +75,9 @@ impl Site {
                 }
             },
         };
+        if let Err(error) = client.check_vhost() {
+            return json(&failure(&error.to_string()), 403);
+        }
         let Some(found) = found else { return json(&failure("Not found"), 404) };
         let body = match self.body(&found, &parts.headers, body).await {
             Ok(body) => body,

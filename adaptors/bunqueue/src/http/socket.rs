@@ -8,6 +8,8 @@
 //!
 //! Who has never subscribed gets events of jobs as over TCP.
 
+use std::sync::Arc;
+
 use axum::extract::ws::{CloseFrame, Message, WebSocket};
 use bytes::BytesMut;
 use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, Secret};
@@ -43,6 +45,7 @@ pub(crate) struct Talk {
 impl Talk {
     /// Serves a socket until either side ends it.
     pub(crate) async fn serve(mut self, mut socket: WebSocket) {
+        self.conversation.set_principal(&self.client.principal);
         let mut out = Outbound::joined();
         let mut heard = Instant::now();
         let mut ping = heard + SILENCE;
@@ -67,7 +70,7 @@ impl Talk {
                     }
                 }
                 news = self.listener.news.recv() => match news {
-                    Ok(news) => answers.extend(self.shown(&news)),
+                    Ok(news) => answers.extend(self.shown(news)),
                     Err(RecvError::Lagged(_)) => {}
                     Err(RecvError::Closed) => break,
                 },
@@ -172,10 +175,8 @@ impl Talk {
     }
 
     /// News as this client hears of them, if it does.
-    fn shown(&self, news: &News) -> Option<Message> {
-        if !news.is_for(self.queue.as_deref(), &self.client.principal, &self.client.vhost) {
-            return None;
-        }
+    fn shown(&self, news: Arc<News>) -> Option<Message> {
+        let news = news.view(self.queue.as_deref(), &self.client.principal, &self.client.vhost)?;
         match &self.names {
             None => news.raw.as_ref().map(message),
             Some(own) if own.iter().any(|own| matches(own, news.name)) => {

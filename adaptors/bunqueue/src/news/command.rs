@@ -3,6 +3,7 @@
 use framegate_broker::{JobReply, Schedule, Timing};
 use serde_json::{Map, Value, json};
 
+use super::audience::Audience;
 use super::hub::Hub;
 use crate::codec::to_json;
 use crate::commands::{Fields, Op};
@@ -56,7 +57,7 @@ pub(crate) fn begun(op: Op, fields: &Fields<'_>) -> Option<Box<Told>> {
 }
 
 /// The broker has said yes: tells of it.
-pub(crate) fn done(hub: &Hub, told: &Told, reply: &JobReply) {
+pub(crate) fn done(hub: &Hub, audience: Audience, told: &Told, reply: &JobReply) {
     let mut data = told.data.clone();
     let mut put = |name: &str, value: Value| drop(data.insert(name.to_owned(), value));
     let name = match (told.op, reply) {
@@ -118,7 +119,7 @@ pub(crate) fn done(hub: &Hub, told: &Told, reply: &JobReply) {
             put("id", id.into());
             "webhook:added"
         }
-        (Op::RemoveWebhook, _) => "webhook:removed",
+        (Op::RemoveWebhook, JobReply::Done) => "webhook:removed",
         (Op::SetWebhookEnabled, JobReply::Done) => match data.remove("enabled") {
             Some(Value::Bool(true)) => "webhook:enabled",
             _ => "webhook:disabled",
@@ -145,7 +146,7 @@ pub(crate) fn done(hub: &Hub, told: &Told, reply: &JobReply) {
         }
         _ => return,
     };
-    hub.tell(name, Value::Object(data));
+    hub.tell_to(audience, name, Value::Object(data));
 }
 
 fn scheduled(schedule: &Schedule) -> Map<String, Value> {

@@ -12,13 +12,12 @@ use framegate_broker::{
 use serde_json::json;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
+use super::audience::Audience;
 use super::figures::{Idle, counts, health, snapshot, storage};
 use super::hub::Hub;
 use super::item::News;
 use super::job;
 use crate::clock::{now_ms, stopped};
-use crate::conversation::queues;
-use crate::hook::HOOKS;
 use crate::limits::{COUNTS_PAUSE, HOOK_AGAIN, NEWS_LINGER, SNAPSHOT_PAUSE, SNAPSHOTS_A_STATUS};
 
 /// Who watches.
@@ -110,9 +109,6 @@ impl Engine<'_> {
     }
 
     fn tell(&mut self, event: &JobEvent) {
-        if event.queue.as_str() == HOOKS {
-            return;
-        }
         if !matches!(event.kind, JobEventKind::Aside(_)) && self.hub.is_new_queue(&event.queue) {
             let data = json!({"queue": event.queue.as_str()});
             self.hub.put(News::new("queue:created", event.at_ms, Some(event.queue.clone()), data));
@@ -169,11 +165,11 @@ impl Engine<'_> {
         let JobReply::Figures(figures) = self.ask(JobRequest::Figures).await? else { return Ok(()) };
         if self.snapshots == 0 {
             let schedules = figures.schedules.iter().map(|schedule| Arc::clone(&schedule.name)).collect();
-            self.hub.found(queues(&figures).map(|queue| queue.name.clone()).collect(), schedules);
+            self.hub.found(figures.queues.iter().map(|queue| queue.name.clone()).collect(), schedules);
             self.hub.hears.send_replace(true);
         }
         let now_ms = now_ms();
-        self.hub.tell("stats:snapshot", snapshot(&figures, now_ms));
+        self.hub.tell_to(Audience::Statistics(figures.clone()), "stats:snapshot", snapshot(&figures, now_ms));
         let (health_every, storage_every) = SNAPSHOTS_A_STATUS;
         if self.snapshots.is_multiple_of(health_every) {
             self.hub.tell("health:status", health(&figures, self.hub.listeners()));

@@ -5,14 +5,14 @@ use std::collections::HashMap;
 use framegate_broker::{JobCounts, JobFigures, Name};
 use serde_json::{Value, json};
 
-use crate::conversation::{Sums, collections, hundredths, is_active, queues, totals};
+use crate::conversation::{Sums, collections, hundredths, is_active};
 use crate::limits::QUEUE_IDLE_MS;
 use crate::measures::Process;
 
 /// `stats:snapshot`.
 pub(super) fn snapshot(figures: &JobFigures, now_ms: u64) -> Value {
-    let (sums, totals, rates) = (Sums::of(figures), totals(figures), figures.per_second);
-    let by_queue = queues(figures).map(|queue| {
+    let (sums, totals, rates) = (Sums::of(figures), figures.totals, figures.per_second);
+    let by_queue = figures.queues.iter().map(|queue| {
         let counts = queue.counts;
         let shown = json!({
             "waiting": counts.waiting, "active": counts.active, "delayed": counts.delayed, "dlq": counts.failed,
@@ -68,7 +68,7 @@ impl Idle {
     pub(super) fn look(&mut self, figures: &JobFigures, now_ms: u64) -> Vec<Value> {
         let is_idle = |counts: JobCounts| counts.waiting + counts.prioritized + counts.active == 0;
         let idle: Vec<&Name> =
-            queues(figures).filter(|queue| is_idle(queue.counts)).map(|queue| &queue.name).collect();
+            figures.queues.iter().filter(|queue| is_idle(queue.counts)).map(|queue| &queue.name).collect();
         self.0.retain(|name, _| idle.contains(&name));
         let mut told = Vec::new();
         for name in idle {

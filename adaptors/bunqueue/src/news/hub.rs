@@ -9,6 +9,7 @@ use framegate_broker::{BrokerError, Name};
 use serde_json::Value;
 use tokio::sync::{Notify, broadcast, watch};
 
+use super::audience::Audience;
 use super::engine;
 use super::item::News;
 use crate::clock::{now_ms, stopped};
@@ -117,9 +118,16 @@ impl Hub {
 
     /// Something happened that no event of a job tells of.
     pub(crate) fn tell(&self, name: &'static str, data: Value) {
+        self.tell_to(Audience::Everyone, name, data);
+    }
+
+    /// Publishes an event to the readers of the queue that `data` names, or else to `audience`.
+    pub(crate) fn tell_to(&self, audience: Audience, name: &'static str, data: Value) {
         if self.is_on() {
             let queue = data.get("queue").and_then(Value::as_str).and_then(|queue| Name::new(queue).ok());
-            self.put(News::new(name, now_ms(), queue, data));
+            let mut news = News::new(name, now_ms(), queue, data);
+            news.audience = audience;
+            self.put(news);
         }
     }
 
@@ -174,7 +182,7 @@ impl Hub {
         self.lock().schedules.remove(name);
     }
 
-    pub(super) fn vhost(&self) -> &Name {
+    pub(crate) fn vhost(&self) -> &Name {
         &self.vhost
     }
 

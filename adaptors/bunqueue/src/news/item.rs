@@ -1,10 +1,13 @@
 //! One piece of news, and the texts that are sent of it, each made once however many listen.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use framegate_broker::{Access, Kind, Name, Principal};
 use serde_json::{Value, json};
+
+use super::audience::{Audience, readable_figures};
+use super::figures::snapshot;
 
 /// See the top of the file.
 #[derive(Debug)]
@@ -19,6 +22,7 @@ pub(crate) struct News {
     pub(crate) data: Value,
     /// The event as those hear of it who have asked for no names; None: they do not.
     pub(crate) raw: Option<Value>,
+    pub(super) audience: Audience,
     event: OnceLock<Bytes>,
     message: OnceLock<Bytes>,
 }
@@ -26,7 +30,7 @@ pub(crate) struct News {
 impl News {
     pub(crate) fn new(name: &'static str, at_ms: u64, queue: Option<Name>, data: Value) -> Self {
         let (event, message) = (OnceLock::new(), OnceLock::new());
-        Self { number: 0, name, at_ms, queue, data, raw: None, event, message }
+        Self { number: 0, name, at_ms, queue, data, raw: None, audience: Audience::Everyone, event, message }
     }
 
     /// The same with the event as it is over TCP: it tells what happened to a job.
@@ -39,11 +43,28 @@ impl News {
         self.raw.is_some()
     }
 
-    /// Whether somebody who listens to one queue (None: to all) may hear of it.
-    pub(crate) fn is_for(&self, queue: Option<&str>, principal: &Principal, vhost: &Name) -> bool {
-        let may_read = |own: &Name| principal.check(Access::Read, Kind::Queue, own, vhost).is_ok();
+    /// The event as a listener to `queue` (`None`: all queues) receives it, or `None` if it is not for that listener.
+    pub(crate) fn view(
+        self: Arc<Self>,
+        queue: Option<&str>,
+        principal: &Principal,
+        vhost: &Name,
+    ) -> Option<Arc<Self>> {
         let is_wanted = !self.is_of_jobs() || queue.is_none() || queue == self.queue.as_deref();
-        is_wanted && self.queue.as_ref().is_none_or(may_read)
+        let is_allowed = match &self.queue {
+            Some(queue) => principal.check(Access::Read, Kind::Queue, queue, vhost).is_ok(),
+            None => self.audience.includes(principal, vhost),
+        };
+        if !(is_wanted && is_allowed) {
+            return None;
+        }
+        match &self.audience {
+            Audience::Statistics(all) if principal.read_pattern(vhost) != Some("") => {
+                let data = snapshot(&readable_figures(all, principal, vhost), self.at_ms);
+                Some(Arc::new(Self { number: self.number, ..Self::new(self.name, self.at_ms, None, data) }))
+            }
+            _ => Some(self),
+        }
     }
 
     /// As a Server-Sent Event.

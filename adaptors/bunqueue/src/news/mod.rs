@@ -6,6 +6,7 @@
 //! sessions, web hooks ------------+
 //! ```
 
+mod audience;
 mod command;
 mod engine;
 mod figures;
@@ -15,6 +16,7 @@ mod job;
 mod names;
 mod presence;
 
+pub(crate) use audience::Audience;
 pub(crate) use command::{Told, begun, done};
 pub(crate) use hub::{Hub, Listener};
 pub(crate) use item::News;

@@ -78,6 +78,7 @@ async fn route(context: &Context, request: HttpRequest) -> Answer {
     let (head, request_body) = request.into_parts();
     let query = Query::parse(head.uri.query());
     let client = context.hooks.http.client(&head.headers, query.get("access_token")).await?;
+    client.check_vhost()?;
     let budget = &context.hooks.http.budget;
     let given = async || json_of(&body::read(&head.headers, request_body, HOOK_BYTES_MAX, budget).await?);
     match does {
@@ -117,7 +118,7 @@ fn empty(status: StatusCode) -> Response<Body> {
 }
 
 fn may_see(client: &Client, record: &Record) -> bool {
-    client.principal.has_tag("administrator") || client.principal.name().as_str() == record.owner
+    client.principal.may_manage(&record.owner)
 }
 
 /// A subscription that the client may see; others are as if they were not there.

@@ -2,16 +2,17 @@
 //! consumer and holds them all; a change publishes the new version and settles the old one as one block. Knows no worker.
 
 use framegate_adaptor_api::RecordQueue;
-use framegate_broker::{ConsumerId, Delivery, Reply, Request, Seq};
+use framegate_broker::{ConsumerId, Delivery, InternalQueue, Reply, Request, Seq};
 use framegate_frame::{Frame, FrameKind, names};
 
 use super::record::Record;
 use crate::event::EVENT_LIMITS;
 
-/// What others put into it is thrown away.
 pub(crate) const QUEUE: RecordQueue = RecordQueue("framegate.webhooks");
 const TYPE: &str = "framegate.webhook.subscription";
 pub(crate) const CONSUMER: ConsumerId = ConsumerId(1);
+
+framegate_adaptor_api::inventory::submit! { InternalQueue::private(QUEUE.0) }
 
 /// Writes a version, in place of an older one.
 ///

@@ -46,6 +46,7 @@ async fn administrator(context: &HttpContext, headers: &HeaderMap) -> Result<Cli
     };
     match context.authenticator.authenticate(&credentials_of(headers, None), false).await {
         Ok(principal) if principal.has_tag("administrator") => {
+            principal.check_vhost(&context.vhost)?;
             Ok(Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() })
         }
         _ => Err(refused),

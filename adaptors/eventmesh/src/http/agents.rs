@@ -25,6 +25,8 @@ pub(crate) struct Offer {
 #[derive(Debug)]
 struct Agent {
     offer: Offer,
+    /// The user who registered it.
+    owner: String,
     is_ready: bool,
     heard: Instant,
 }
@@ -55,12 +57,12 @@ impl Agents {
     }
 
     /// A worker is there; it gets no session before it is ready. False: there are too many.
-    pub(crate) fn register(&mut self, offer: Offer) -> bool {
+    pub(crate) fn register(&mut self, offer: Offer, owner: &str) -> bool {
         self.forget_old();
         if self.agents.len() >= AGENTS_MAX && !self.agents.contains_key(&offer.agent_id) {
             return false;
         }
-        let agent = Agent { is_ready: false, heard: Instant::now(), offer };
+        let agent = Agent { is_ready: false, heard: Instant::now(), offer, owner: owner.to_owned() };
         self.agents.insert(agent.offer.agent_id.clone(), agent);
         true
     }
@@ -89,6 +91,11 @@ impl Agents {
         self.forget_old();
     }
 
+    /// The user who registered a worker that is still alive.
+    pub(crate) fn owner(&self, id: &str) -> Option<&str> {
+        self.agents.get(id).filter(|_| self.is_alive(id)).map(|agent| agent.owner.as_str())
+    }
+
     /// Whether a worker is there.
     pub(crate) fn is_alive(&self, id: &str) -> bool {
         self.agents.get(id).is_some_and(|agent| agent.heard.elapsed() < self.stale)
@@ -107,8 +114,13 @@ impl Agents {
     }
 
     /// Gives a client a session: with the worker that it had last, else with the one that has the least to do. Gives the
-    /// session's id; None: no worker is free for it.
-    pub(crate) fn open(&mut self, who: Who, model: Option<String>) -> Option<String> {
+    /// session's id; None: no worker is free for it. Only workers whose id passes `may_use` are considered.
+    pub(crate) fn open(
+        &mut self,
+        who: Who,
+        model: Option<String>,
+        may_use: impl Fn(&str) -> bool,
+    ) -> Option<String> {
         self.forget_old();
         if self.sessions.len() >= SESSIONS_MAX {
             return None;
@@ -120,6 +132,7 @@ impl Agents {
         let fits = |agent: &&Agent| {
             let able = &agent.offer.capabilities;
             agent.is_ready
+                && may_use(&agent.offer.agent_id)
                 && load(agent) < agent.offer.capacity.unwrap_or(100) as usize
                 && (able.is_empty() || model.as_ref().is_none_or(|model| able.contains(model)))
         };
@@ -161,7 +174,7 @@ mod tests {
         for offer in offers {
             let offer: Offer = serde_json::from_str(offer).unwrap();
             let id = offer.agent_id.clone();
-            assert!(agents.register(offer) && agents.ready(&id));
+            assert!(agents.register(offer, "u") && agents.ready(&id));
         }
         agents
     }
@@ -176,7 +189,8 @@ mod tests {
             r#"{"agentId":"a","capabilities":["m"],"capacity":1}"#,
             r#"{"agentId":"b","capacity":2}"#,
         ]);
-        let mut open = |client: &str, model: &str| agent_of(agents.open(who(client), Some(model.to_owned())));
+        let mut open =
+            |client: &str, model: &str| agent_of(agents.open(who(client), Some(model.to_owned()), |_| true));
         assert_eq!(open("1", "other").as_deref(), Some("b"));
         assert_eq!(open("2", "m").as_deref(), Some("a"), "the least loaded");
         assert_eq!(open("1", "m").as_deref(), Some("b"), "the one that it had");
@@ -186,10 +200,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_is_not_ready_or_silent_gets_nothing() {
         let mut agents = agents(&[]);
-        assert!(agents.register(Offer { agent_id: "a".to_owned(), ..Offer::default() }));
-        assert_eq!(agents.open(who("1"), None), None);
+        assert!(agents.register(Offer { agent_id: "a".to_owned(), ..Offer::default() }, "u"));
+        assert_eq!(agents.open(who("1"), None, |_| true), None);
         assert!(agents.ready("a") && !agents.ready("b"));
-        let id = agents.open(who("1"), None).unwrap();
+        let id = agents.open(who("1"), None, |_| true).unwrap();
         assert!(agents.session(&id, "u").is_some() && agents.session(&id, "other").is_none());
         tokio::time::advance(Duration::from_secs(31)).await;
         assert!(!agents.is_alive("a") && !agents.close(&id, "u"));

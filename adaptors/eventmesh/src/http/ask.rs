@@ -110,6 +110,7 @@ impl Ask {
         let credentials = credentials(&head.headers, token);
         let principal = context.authenticator.authenticate(&credentials, context.anonymous).await?;
         let client = Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() };
+        client.check_vhost()?;
         Ok(Self { client, head, query, body, context: context.clone() })
     }
 

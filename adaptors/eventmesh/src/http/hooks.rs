@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use framegate_adaptor_api::post::{Guard, Sender, Sink};
 use framegate_adaptor_api::{Adaptors, Client, HttpContext};
-use framegate_broker::{Access, Broker, BrokerError, Define, GroupSpec, Kind, Name, Principal, Request};
+use framegate_broker::{
+    Access, Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -24,6 +26,8 @@ use crate::topics::Mode;
 
 /// The queue that keeps them.
 const QUEUE: &str = "framegate.eventmesh.hooks";
+
+framegate_adaptor_api::inventory::submit! { InternalQueue::private(QUEUE) }
 
 /// What a URL is posted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,9 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use framegate_adaptor_api::HttpContext;
-use framegate_broker::{Broker, BrokerError, Define, Delivery, Name, Principal, Request, Token};
+use framegate_broker::{
+    Broker, BrokerError, Define, Delivery, InternalQueue, Name, Principal, Request, Token,
+};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
@@ -18,6 +20,8 @@ use crate::limits::{ACK_TIMEOUT_MS, SUBSCRIBERS_MAX, SWEEP_INTERVAL};
 
 /// The queue that keeps subscriptions.
 const QUEUE: &str = "framegate.eventmesh.subscriptions";
+
+framegate_adaptor_api::inventory::submit! { InternalQueue::private(QUEUE) }
 
 /// One client.
 pub(crate) struct Mailbox {

@@ -11,7 +11,7 @@ use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use framegate_adaptor_api::Client;
 use framegate_broker::feed::From;
-use framegate_broker::{BrokerError, FeedItem, Name, Publish, Subscribe, Subscription};
+use framegate_broker::{Access, BrokerError, FeedItem, Kind, Name, Publish, Subscribe, Subscription};
 use framegate_frame::{Limits, StreamRequest};
 use futures_util::stream::unfold;
 use serde::Deserialize;
@@ -55,22 +55,26 @@ impl Sessions {
 /// Answers a request of a worker; `action` is what follows `/agent/`.
 ///
 /// # Errors
-/// 400 for a worker without id, 429 when there are too many.
+/// 400 for a worker without id, 403 without read permission on its topic or for another user's worker, 429 when there are too many.
 pub(crate) async fn agent(surface: &Surface, action: &str, request: Request) -> Answer {
     if !matches!(action, "register" | "ready" | "heartbeat" | "unregister") {
         return Err(no_route());
     }
     expect(&request, &Method::POST)?;
-    let (_, offer): (_, Offer) = Ask::new(&surface.context, request).await?.json(COMMAND_BYTES_MAX).await?;
+    let (client, offer): (_, Offer) =
+        Ask::new(&surface.context, request).await?.json(COMMAND_BYTES_MAX).await?;
     if offer.agent_id.is_empty() {
         return Err(Refusal::bad("missing agentId"));
     }
     let id = offer.agent_id.clone();
-    lite::topic(AGENTS, &address(&id))?;
+    check_worker_topic(&client, Access::Read, &id)?;
     let mut agents = lock(&surface.sessions.agents);
+    if agents.owner(&id).is_some_and(|owner| !client.principal.may_manage(owner)) {
+        return Err(Refusal::new(StatusCode::FORBIDDEN, format!("agent '{id}' belongs to another user")));
+    }
     let is_known = match action {
         "register" => {
-            return match agents.register(offer) {
+            return match agents.register(offer, client.principal.name()) {
                 true => Ok(ok(&json!({"parent": AGENTS, "clientParent": CLIENTS}))),
                 false => Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "too many agents")),
             };
@@ -83,6 +87,11 @@ pub(crate) async fn agent(surface: &Surface, action: &str, request: Request) -> 
         }
     };
     Ok(done(is_known))
+}
+
+/// Checks access to a worker's request topic: the worker reads it, and its clients write to it.
+fn check_worker_topic(client: &Client, access: Access, agent: &str) -> Result<(), BrokerError> {
+    client.principal.check(access, Kind::Topic, &lite::topic(AGENTS, &address(agent))?, &client.vhost)
 }
 
 /// Lite topic of a worker.
@@ -113,7 +122,8 @@ pub(crate) async fn session(surface: Arc<Surface>, path: &[&str], request: Reque
             if client_id.is_empty() {
                 return Err(Refusal::bad("missing clientId"));
             }
-            let opened = lock(&surface.sessions.agents).open(who(&client, &client_id), model);
+            let may_use = |agent: &str| check_worker_topic(&client, Access::Write, agent).is_ok();
+            let opened = lock(&surface.sessions.agents).open(who(&client, &client_id), model, may_use);
             let none = || Refusal::new(StatusCode::TOO_MANY_REQUESTS, "no READY agent fits this session");
             let id = opened.ok_or_else(none)?;
             let agent = id.rsplit_once(':').map(|(agent, _)| agent);
@@ -251,12 +261,12 @@ impl Drop for Reading {
 
 /// Streams what was published to a session, from its start to its last chunk.
 async fn subscribe(surface: Arc<Surface>, client: &Client, id: &str) -> Answer {
+    let chunks = listen(client, lite::topic(SESSIONS, &format!("session.{id}"))?, From::Earliest).await?;
     if !lock(&surface.sessions.read).insert(id.to_owned()) {
         return Err(Refusal::new(StatusCode::CONFLICT, "the session has a subscriber already"));
     }
     let stopping = surface.context.stopping.clone();
     let reading = Reading { surface, id: id.to_owned() };
-    let chunks = listen(client, lite::topic(SESSIONS, &format!("session.{id}"))?, From::Earliest).await?;
     let events = unfold(Some((reading, chunks, stopping)), |state| async move {
         let (reading, mut chunks, mut stopping) = state?;
         let mut items = Vec::new();

@@ -94,6 +94,7 @@ pub(crate) async fn login(surface: &Surface, headers: &HeaderMap) -> Result<Clie
         other => other,
     };
     let principal = principal.map_err(|error| Failure::of(error.into(), Ret::Refused))?;
+    principal.check_vhost(&context.vhost).map_err(|error| Failure::of(error.into(), Ret::Refused))?;
     Ok(Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() })
 }
 

@@ -3,9 +3,10 @@
 use std::future::Future;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-use super::{Alive, Shared, route};
+use super::{Alive, Shared, permissions, route};
 use crate::error::BrokerError;
 use crate::event::Happening;
 use crate::fold::inbox::{Batch, Inbox, Window};
@@ -20,6 +21,8 @@ pub struct Connection {
     id: ConnectionId,
     vhost: Name,
     principal: Principal,
+    /// The same principal, shared with the outbox.
+    outbox_principal: Arc<ArcSwap<Principal>>,
     shared: Arc<Shared>,
     window: Arc<Window>,
     untaken: Arc<Semaphore>,
@@ -36,7 +39,8 @@ impl Connection {
         window: Arc<Window>,
         untaken: Arc<Semaphore>,
     ) -> Self {
-        Self { id, vhost, principal, shared, window, untaken, _alive: None }
+        let outbox_principal = Arc::new(ArcSwap::from_pointee(principal.clone()));
+        Self { id, vhost, principal, outbox_principal, shared, window, untaken, _alive: None }
     }
 
     pub(super) fn keep_alive(&mut self, alive: Arc<Alive>) {
@@ -63,6 +67,7 @@ impl Connection {
 
     /// Replaces the principal (renewed credentials).
     pub fn set_principal(&mut self, principal: Principal) {
+        self.outbox_principal.store(Arc::new(principal.clone()));
         self.principal = principal;
     }
 
@@ -169,20 +174,33 @@ impl Drop for Connection {
 /// The way out of a connection.
 pub struct Outbox {
     effects: mpsc::UnboundedReceiver<Vec<Effect>>,
+    principal: Arc<ArcSwap<Principal>>,
+    vhost: Name,
 }
 
 impl Outbox {
-    pub(super) fn new(effects: mpsc::UnboundedReceiver<Vec<Effect>>) -> Self {
-        Self { effects }
+    pub(super) fn new(effects: mpsc::UnboundedReceiver<Vec<Effect>>, connection: &Connection) -> Self {
+        Self { effects, principal: Arc::clone(&connection.outbox_principal), vhost: connection.vhost.clone() }
+    }
+
+    /// Filters lists on the receiving task, which keeps pattern matching off the state machine's thread.
+    fn filter_lists(&self, mut effects: Vec<Effect>) -> Vec<Effect> {
+        let principal = self.principal.load();
+        for effect in &mut effects {
+            if let Effect::Reply(_, Ok(reply)) = effect {
+                permissions::filter_list(&principal, &self.vhost, reply);
+            }
+        }
+        effects
     }
 
     /// The effects of one pass, in order; None when the broker has stopped. Cancel-safe.
     pub async fn recv(&mut self) -> Option<Vec<Effect>> {
-        self.effects.recv().await
+        self.effects.recv().await.map(|effects| self.filter_lists(effects))
     }
 
     /// Effects that are there now.
     pub fn try_recv(&mut self) -> Option<Vec<Effect>> {
-        self.effects.try_recv().ok()
+        self.effects.try_recv().ok().map(|effects| self.filter_lists(effects))
     }
 }

@@ -4,6 +4,7 @@
 mod apart;
 mod awaited;
 mod connection;
+mod permissions;
 mod route;
 mod shared;
 mod startup;
@@ -87,7 +88,8 @@ impl Broker {
         let shared = Arc::clone(&self.shared);
         let mut connection = Connection::new(id, vhost.clone(), principal.clone(), shared, window, untaken);
         connection.keep_alive(Arc::clone(&self.alive));
-        Ok((connection, Outbox::new(receiver)))
+        let outbox = Outbox::new(receiver, &connection);
+        Ok((connection, outbox))
     }
 
     /// One request without a connection. Pulled messages are settled by token. Waits for admission and the answer. Who drops the
@@ -119,7 +121,9 @@ impl Broker {
         if !self.shared.hand_over(call, 1, bytes) {
             return Err(self.shared.why_ended());
         }
-        Awaited { shared: &self.shared, answer: Some(answer) }.answer().await
+        let mut reply = Awaited { shared: &self.shared, answer: Some(answer) }.answer().await?;
+        permissions::filter_list(principal, vhost, &mut reply);
+        Ok(reply)
     }
 
     /// Subscribes to topics. Waits until exact topics exist and the subscription is live. Of what a pattern matches it shows the
@@ -218,17 +222,6 @@ impl Broker {
                 vhost: vhost.clone(),
             });
         }
-        if !principal.may_enter(vhost) {
-            let (name, user) = (vhost.clone(), principal.name().clone());
-            let vhost = vhost.clone();
-            return Err(BrokerError::Forbidden {
-                kind: Kind::Vhost,
-                name,
-                vhost,
-                user,
-                access: Access::Read,
-            });
-        }
-        Ok(())
+        principal.check_vhost(vhost)
     }
 }

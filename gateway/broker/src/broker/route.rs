@@ -2,16 +2,17 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Shared;
-use crate::definition::{BindTarget, ExchangeKind};
+use super::{Shared, permissions};
+use crate::definition::ExchangeKind;
 use crate::error::{Access, BrokerError, Kind};
 use crate::fold::PARK;
 use crate::fold::inbox::Task;
 use crate::hold::Hold;
+use crate::internal;
 use crate::metrics::Metrics;
 use crate::name::Name;
 use crate::principal::Principal;
-use crate::request::{Answer, Define, JobRequest, NewJob, Publish, Query, Request};
+use crate::request::{Answer, Define, JobRequest, NewJob, Publish, Request};
 use crate::routing::{Parts, Targets};
 
 /// Checks a request and routes it when it is a publish. A refusal goes through the fold, so that answers keep their
@@ -19,6 +20,10 @@ use crate::routing::{Parts, Targets};
 pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, request: Request) -> Task {
     match request {
         Request::Publish(publish) => route_publish(shared, principal, vhost, publish),
+        // See `Request::internal_job`.
+        Request::Atomic(mut requests) if matches!(requests[..], [Request::Job(_)]) => {
+            route(shared, &principal.with_internal_access(), vhost, requests.remove(0))
+        }
         Request::Atomic(requests) => {
             let tasks = requests.into_iter().map(|r| route(shared, principal, vhost, r)).collect();
             within_a_block(shared, Task::Atomic(tasks))
@@ -28,7 +33,13 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, reques
             let task = Task::Job(request, Box::new(principal.clone()), Vec::new());
             if is_whole { within_a_block(shared, task) } else { task }
         }
-        request => match check(principal, vhost, &request) {
+        // Many clients declare a reply address before they publish to it; that must not create or change it.
+        Request::Define(Define::Queue(spec))
+            if internal::is_internal(&spec.name) && !principal.is_internal() =>
+        {
+            route(shared, principal, vhost, Request::Define(Define::QueuePassive(spec.name)))
+        }
+        request => match permissions::check(principal, vhost, &request) {
             Ok(()) => Task::Request(request),
             Err(error) => Task::Refused(error),
         },
@@ -129,7 +140,9 @@ fn find_targets(
         }
         Some(key) => {
             Name::declared(key)?;
-            if key == PARK {
+            // Only the gateway creates an internal queue, with the properties that it needs.
+            let is_missing = || shared.topology.load().queue(vhost, key).is_none();
+            if key == PARK || (internal::is_internal(key) && !principal.is_internal() && is_missing()) {
                 return Err(BrokerError::Reserved { kind: Kind::Queue, name: key.clone() });
             }
             principal.check(Access::Write, Kind::Queue, key, vhost)?;
@@ -148,105 +161,17 @@ fn find_targets(
     let delayed = publish.delay_ms > 0;
     let parts = Parts { keys: &publish.keys, headers: &headers, property: &property, delayed };
     entrance.route(&parts, targets);
+    if publish.exchange.is_empty() {
+        // Routing skips private queues, so a direct publish by the gateway is the only way in.
+        for key in publish.keys.iter().filter(|key| internal::is_private(key)) {
+            principal.check(Access::Write, Kind::Queue, key, vhost)?;
+            targets.queues.extend(topology.queue(vhost, key));
+        }
+    }
     match publish.keys.first().filter(|_| publish.needs_queue && targets.queues.is_empty()) {
         Some(key) => {
             Err(BrokerError::NotFound { kind: Kind::Queue, name: key.clone(), vhost: vhost.clone() })
         }
         None => Ok(()),
-    }
-}
-
-fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
-    let may = |access, kind, name: &Name| principal.check(access, kind, name, vhost);
-    match request {
-        Request::Fetch(fetch) => may(Access::Read, Kind::Queue, &fetch.queue),
-        Request::Browse(browse) => may(Access::Read, Kind::Queue, &browse.queue),
-        Request::Consume(consume) => may(Access::Read, Kind::Queue, &consume.queue),
-        Request::ConsumeGroup(consume, _) => may(Access::Read, Kind::Topic, &consume.queue),
-        Request::FetchGroup(fetch, _) => may(Access::Read, Kind::Topic, &fetch.queue),
-        Request::Define(define) => match define {
-            Define::Exchange(spec) => {
-                may(Access::Configure, Kind::Exchange, &spec.name)?;
-                match &spec.alternate {
-                    Some(alternate) => may(Access::Write, Kind::Exchange, alternate),
-                    None => Ok(()),
-                }
-            }
-            Define::DeleteExchange { name, .. } => may(Access::Configure, Kind::Exchange, name),
-            Define::Queue(spec) => {
-                // of a name that the broker makes only the beginning is known
-                let made = spec.name.is_empty().then(|| Name::from_static(spec.prefix));
-                let name = made.as_ref().unwrap_or(&spec.name);
-                may(Access::Configure, Kind::Queue, name)?;
-                match &spec.properties.dead_letter_exchange {
-                    Some(exchange) => {
-                        may(Access::Read, Kind::Queue, name)?;
-                        may(Access::Write, Kind::Exchange, exchange)
-                    }
-                    None => Ok(()),
-                }
-            }
-            Define::DeleteQueue { name, .. } => may(Access::Configure, Kind::Queue, name),
-            Define::Purge(name) => may(Access::Read, Kind::Queue, name),
-            Define::Bind(binding) | Define::Unbind(binding) => {
-                match &binding.target {
-                    BindTarget::Queue(name) => may(Access::Write, Kind::Queue, name)?,
-                    BindTarget::Topic(name) => may(Access::Write, Kind::Topic, name)?,
-                    BindTarget::Exchange(name) => may(Access::Write, Kind::Exchange, name)?,
-                }
-                may(Access::Read, Kind::Exchange, &binding.exchange)
-            }
-            Define::Topic(spec) => may(Access::Configure, Kind::Topic, &spec.name),
-            Define::DeleteTopic(name) => may(Access::Configure, Kind::Topic, name),
-            Define::Group(spec) => {
-                may(Access::Configure, Kind::Topic, &spec.topic)?;
-                match &spec.dead_letter_topic {
-                    Some(dead) => {
-                        may(Access::Read, Kind::Topic, &spec.topic)?;
-                        may(Access::Write, Kind::Topic, dead)
-                    }
-                    None => Ok(()),
-                }
-            }
-            Define::DeleteGroup { topic, .. } | Define::SeekGroup { topic, .. } => {
-                may(Access::Configure, Kind::Topic, topic)
-            }
-            Define::ExchangePassive(_) | Define::QueuePassive(_) => Ok(()),
-        },
-        Request::Query(Query::Presence(topic)) => may(Access::Read, Kind::Topic, topic),
-        Request::Query(Query::History(query)) => may(Access::Read, Kind::Topic, &query.topic),
-        Request::Query(Query::Connections)
-            if !(principal.has_tag("administrator") || principal.has_tag("monitoring")) =>
-        {
-            let name = Name::from_static("connections");
-            let (vhost, user) = (vhost.clone(), principal.name().clone());
-            Err(BrokerError::Forbidden { kind: Kind::Vhost, name, vhost, user, access: Access::Read })
-        }
-        _ => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::definition::QueueSpec;
-    use crate::principal::Grant;
-
-    #[test]
-    fn the_default_exchange_and_queues_without_a_name_have_names_for_patterns() {
-        let pattern = |text: &str| regex_lite::Regex::new(&format!("^(?:{text})$")).ok();
-        let user = |configure, write| {
-            let vhost = Name::from_static("/");
-            let grant = Grant { vhost, configure: pattern(configure), write: pattern(write), read: None };
-            Principal::new(Name::from_static("ann"), Vec::new(), vec![grant])
-        };
-        let vhost = Name::from_static("/");
-        let unnamed =
-            Request::Define(Define::Queue(QueueSpec { prefix: "amq.gen-", ..QueueSpec::default() }));
-        assert_eq!(check(&user("amq\\.gen.*", ""), &vhost, &unnamed), Ok(()));
-        assert!(check(&user("app\\..*|", ""), &vhost, &unnamed).is_err());
-        let write = |user: &Principal| user.check(Access::Write, Kind::Exchange, &Name::default(), &vhost);
-        assert_eq!(write(&user("", "amq\\.default")), Ok(()));
-        assert!(write(&user("", "app\\..*|")).is_err());
     }
 }

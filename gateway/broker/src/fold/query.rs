@@ -4,6 +4,7 @@ use super::delayed::is_hidden;
 use super::{Core, DETACHED};
 use crate::error::{BrokerError, Kind};
 use crate::ids::{Offset, QueueId};
+use crate::internal::is_internal;
 use crate::name::Name;
 use crate::request::{ConnectionInfo, ExchangeInfo, Query, QueueInfo, Reply, Stats, TopicInfo};
 use crate::state::TopicState;
@@ -82,7 +83,8 @@ impl Core {
             subscriptions: self.shared.subscriptions(),
             ..Stats::default()
         };
-        for queue in self.durable.queues().chain(self.volatile.queues()).filter(|q| !is_hidden(q)) {
+        let queues = self.durable.queues().chain(self.volatile.queues());
+        for queue in queues.filter(|q| !is_hidden(q) && !is_internal(&q.spec.name)) {
             stats.queues += 1;
             stats.ready += self.ready_count(queue.id);
             if let Some(live) = self.live.get(&queue.id) {

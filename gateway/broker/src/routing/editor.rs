@@ -15,6 +15,7 @@ use crate::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSpec};
 use crate::error::{BrokerError, Kind};
 use crate::event::{AMQ_EVENT, EventKind};
 use crate::ids::{QueueId, TopicId, WatchId};
+use crate::internal;
 use crate::name::Name;
 
 /// Edits the topology; see the module.
@@ -132,6 +133,8 @@ impl TopologyEditor {
     pub(crate) fn bind(&mut self, vhost: &str, binding: &BindingSpec) -> bool {
         let Some(tables) = self.current.vhosts.get(vhost) else { return false };
         let end = match &binding.target {
+            // Older data directories can contain such a binding.
+            BindTarget::Queue(name) if internal::is_private(name) => None,
             BindTarget::Queue(name) => tables.queues.get(&**name).copied().map(End::Queue),
             BindTarget::Exchange(name) => tables.exchanges.get(&**name).map(|_| End::Exchange(name.clone())),
             BindTarget::Topic(name) => tables.topics.get(&**name).copied().map(End::Topic),

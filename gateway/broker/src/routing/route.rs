@@ -11,6 +11,7 @@ use super::topology::{Exchange, Table, Topology, Vhost};
 use crate::definition::{ExchangeKind, HashProperty};
 use crate::error::{BrokerError, Kind};
 use crate::ids::WatchId;
+use crate::internal;
 use crate::name::Name;
 
 /// What the bindings of one exchange gave for one message.
@@ -193,6 +194,9 @@ impl Vhost {
     /// The default exchange: the queue of that name, else the topic of that name with everybody who watches it.
     fn named(&self, key: &str, out: &mut Targets) -> bool {
         out.comparisons += 1;
+        if internal::is_private(key) {
+            return false;
+        }
         if let Some(id) = self.queues.get(key) {
             out.queues.push(*id);
             return true;

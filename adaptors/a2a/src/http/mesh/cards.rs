@@ -47,9 +47,9 @@ async fn view(gateway: &Gateway, agent: &Agent) -> Value {
 }
 
 /// Agents whose identity has these parts; none or `+`: any.
-pub(super) async fn list(gateway: &Gateway, wanted: [Option<&str>; 3]) -> Response<Body> {
+pub(super) async fn list(gateway: &Gateway, caller: &Caller, wanted: [Option<&str>; 3]) -> Response<Body> {
     let mut found = Vec::new();
-    for agent in gateway.desk.agents() {
+    for agent in gateway.desk.agents().into_iter().filter(|agent| caller.may_see(agent)) {
         let has = identity(&agent.name);
         if wanted.iter().zip(has).all(|(wanted, has)| wanted.is_none_or(|part| part == "+" || part == has)) {
             found.push(view(gateway, &agent).await);
@@ -67,7 +67,7 @@ pub(super) async fn card(
     let name = name_of(identity)?;
     match *request.method() {
         Method::GET => {
-            let agent = gateway.desk.agent(&name);
+            let agent = gateway.desk.agent(&name).filter(|agent| caller.may_see(agent));
             let agent = agent.ok_or_else(|| Fault::new(Wrong::TaskNotFound, "there is no such card"))?;
             Ok(answer_json(200, view(gateway, &agent).await.to_string()))
         }

@@ -44,9 +44,9 @@ pub(crate) async fn answer(
         }
         (&Method::GET, ["tasks", id, "stream"]) => tasks::stream(gateway, caller, id),
         (&Method::POST, ["heartbeat"]) => cards::heartbeat(gateway, caller, request).await,
-        (&Method::GET, ["agents"]) => Ok(cards::list(gateway, [None; 3]).await),
+        (&Method::GET, ["agents"]) => Ok(cards::list(gateway, caller, [None; 3]).await),
         (&Method::GET, ["cards", "list"]) => {
-            Ok(cards::list(gateway, ["org_id", "unit_id", "agent_id"].map(text)).await)
+            Ok(cards::list(gateway, caller, ["org_id", "unit_id", "agent_id"].map(text)).await)
         }
         (_, ["cards", "card", identity @ ..]) => cards::card(gateway, caller, identity, request).await,
         _ => Err(Fault::new(Wrong::Method, "no such route")),

@@ -110,6 +110,9 @@ impl Core {
         kind: JobEventKind,
         frame: Option<Frame>,
     ) {
+        if crate::internal::is_internal(queue) {
+            return;
+        }
         self.count_event(vhost, queue, &kind);
         if !self.is_watched(vhost, queue) {
             let now_ms = self.now.mono_ms;
