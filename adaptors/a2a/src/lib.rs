@@ -12,6 +12,7 @@ mod card;
 mod clock;
 mod courier;
 mod desk;
+mod document;
 mod http;
 mod keeper;
 mod limits;

@@ -62,3 +62,15 @@ pub(crate) const ERRANDS_MAX: u32 = 1024;
 pub(crate) const WORDS_MAX: usize = 256;
 /// Longest time until a request is posted again to an agent that is away.
 pub(crate) const RETRY_MAX: Duration = Duration::from_secs(60);
+/// Longest delay that a `Retry-After` header can ask for.
+pub(crate) const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
+/// JSON values in a client's request. Each `data` member and each metadata value counts as one.
+pub(crate) const REQUEST_VALUES_MAX: usize = 10_000;
+/// JSON values in an agent's reply, which can contain a whole conversation.
+pub(crate) const REPLY_VALUES_MAX: usize = 100_000;
+/// Size up to which a task accepts further client messages. With the agent's output it must fit one record.
+pub(crate) const CONVERSATION_BYTES_MAX: usize = 48 * 1024 * 1024;
+/// An ended task is not evicted for this long, so that a waiting client can collect the result.
+pub(crate) const EVICTION_GRACE: Duration = Duration::from_secs(1);
+/// Agent output that each task may hold even when the memory budget is exhausted.
+pub(crate) const GUARANTEED_OUTPUT_BYTES: usize = 64 * 1024;

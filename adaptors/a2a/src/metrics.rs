@@ -23,6 +23,8 @@ pub(crate) struct Counters {
     pub(crate) pushed: AtomicU64,
     /// Attempts of others.
     pub(crate) failed_pushes: AtomicU64,
+    /// Ended tasks that were removed early to stay within the memory budget.
+    pub(crate) evicted_tasks: AtomicU64,
 }
 
 /// The counters of this process.
@@ -36,6 +38,7 @@ pub(crate) static COUNTERS: Counters = Counters {
     streamed: AtomicU64::new(0),
     pushed: AtomicU64::new(0),
     failed_pushes: AtomicU64::new(0),
+    evicted_tasks: AtomicU64::new(0),
 };
 
 impl Counters {
@@ -57,6 +60,7 @@ pub(crate) fn counters() -> Vec<(&'static str, u64)> {
         ("streamed", &all.streamed),
         ("pushed", &all.pushed),
         ("failed_pushes", &all.failed_pushes),
+        ("evicted_tasks", &all.evicted_tasks),
     ]
     .map(|(name, counter)| (name, counter.load(Ordering::Relaxed)))
     .into()

@@ -24,6 +24,8 @@ pub(crate) struct Settings {
     /// A message sent again within that time is answered with what it led to; zero: it is a new one.
     pub(crate) dedup: Duration,
     pub(crate) tasks_max: usize,
+    /// Memory budget of all tasks.
+    pub(crate) tasks_bytes_max: usize,
     pub(crate) tasks_per_user_max: usize,
     pub(crate) tasks_per_agent_max: usize,
     /// Requests a second of one user; zero: any number.
@@ -48,6 +50,7 @@ impl Default for Settings {
             keep: Duration::from_secs(3600),
             dedup: Duration::from_secs(600),
             tasks_max: 100_000,
+            tasks_bytes_max: 128 * 1024 * 1024,
             tasks_per_user_max: 10_000,
             tasks_per_agent_max: 10_000,
             requests_per_user_max: 0,
@@ -59,7 +62,7 @@ impl Default for Settings {
     }
 }
 
-const KEYS: [&str; 14] = [
+const KEYS: [&str; 15] = [
     "public_url",
     "wait_s",
     "silence_s",
@@ -67,6 +70,7 @@ const KEYS: [&str; 14] = [
     "keep_s",
     "dedup_s",
     "tasks_max",
+    "tasks_bytes_max",
     "tasks_per_user_max",
     "tasks_per_agent_max",
     "requests_per_user_max",
@@ -98,6 +102,10 @@ impl Settings {
                 "keep_s" => settings.keep = seconds(YEAR_S)?,
                 "dedup_s" => settings.dedup = Duration::from_secs(setting.number(0, 3600)?),
                 "tasks_max" => settings.tasks_max = count()?,
+                "tasks_bytes_max" => {
+                    settings.tasks_bytes_max =
+                        usize::try_from(setting.number(1 << 20, 1 << 40)?).unwrap_or(usize::MAX);
+                }
                 "plain_http" => {
                     settings.plain_http = setting.value.as_bool().ok_or_else(|| wrong("true or false"))?;
                 }

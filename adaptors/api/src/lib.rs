@@ -24,6 +24,7 @@ mod budget;
 mod call;
 mod client;
 mod clocks;
+mod compact_json;
 #[cfg(any(test, feature = "compliance"))]
 pub mod compliance;
 mod driver;
@@ -56,6 +57,7 @@ pub use budget::{Reservation, UNFINISHED_BYTES_MAX, UnfinishedBudget};
 pub use call::{Call, CallError, preferred_wait};
 pub use client::{Client, HttpContext, credentials_of};
 pub use clocks::{Clocks, Tick};
+pub use compact_json::CompactJson;
 pub use driver::{DriverDeps, DriverMetrics, drive_stream, drive_websocket};
 pub use framing::{FramingError, PREFIX_BYTES, Packet, next_packet, put_packet};
 pub use ignored::warn_ignored;

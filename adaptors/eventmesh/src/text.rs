@@ -1,6 +1,7 @@
 //! JSON text: strings written in quotes, and objects of text read in order. Never builds a tree.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::fmt;
 
 use bytes::{BufMut as _, BytesMut};
@@ -20,6 +21,13 @@ pub(crate) fn text_of(value: &RawValue) -> Option<Cow<'_, str>> {
         json if json.starts_with('"') => serde_json::from_str(json).ok(),
         json => Some(Cow::Borrowed(json)),
     }
+}
+
+/// The string member `name` of a JSON object. Other values stay unparsed, as a tree of them could be very large.
+pub(crate) fn string_member(json: &[u8], name: &str) -> serde_json::Result<Option<String>> {
+    let object: &RawValue = serde_json::from_slice(json)?;
+    let members: HashMap<String, &RawValue> = serde_json::from_str(object.get()).unwrap_or_default();
+    Ok(members.get(name).and_then(|value| serde_json::from_str(value.get()).ok()))
 }
 
 /// A JSON object as names and texts, in order; `null` values are left out.

@@ -2,6 +2,7 @@
 
 use framegate_broker::Name;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use crate::command::Command;
 use crate::limits::SUBSCRIPTIONS_MAX;
@@ -25,9 +26,10 @@ pub(crate) struct Wanted {
 }
 
 #[derive(Deserialize)]
-struct Wire {
-    #[serde(rename = "topicList")]
-    topics: Option<Vec<Item>>,
+struct Wire<'a> {
+    /// Unparsed until their number has been checked.
+    #[serde(rename = "topicList", borrow)]
+    topics: Option<Vec<&'a RawValue>>,
 }
 
 #[derive(Deserialize)]
@@ -44,7 +46,7 @@ struct Item {
 /// # Errors
 /// The value in question, in the words of the reply.
 pub(crate) fn parse(body: &[u8]) -> Result<Vec<Wanted>, String> {
-    let wire: Option<Wire> = match body {
+    let wire: Option<Wire<'_>> = match body {
         [] => None,
         body => serde_json::from_slice(body).map_err(|error| format!("topicList: {error}"))?,
     };
@@ -55,7 +57,8 @@ pub(crate) fn parse(body: &[u8]) -> Result<Vec<Wanted>, String> {
     items.into_iter().map(wanted).collect()
 }
 
-fn wanted(item: Item) -> Result<Wanted, String> {
+fn wanted(item: &RawValue) -> Result<Wanted, String> {
+    let item = Item::deserialize(item).map_err(|error| format!("topicList: {error}"))?;
     let topic = item.topic.unwrap_or_default();
     let topic = Name::topic(&topic).map_err(|error| error.to_string())?;
     let mode = match item.mode.as_deref() {

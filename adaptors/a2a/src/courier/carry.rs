@@ -1,10 +1,11 @@
 //! One request to an agent's URL: posted, its answer or stream passed on word by word, its task followed until it rests.
 
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use axum::http::{HeaderMap, HeaderValue, Method as HttpMethod, header};
 use bytes::{Bytes, BytesMut};
-use framegate_adaptor_api::post::{Answer, Idle, SendError};
+use framegate_adaptor_api::post::{Answer, Idle, SendError, retry_after};
 use framegate_broker::{Outcome, Seq};
 use framegate_frame::names::{DATACONTENTTYPE, EMCORRELATIONID, TYPE};
 use framegate_frame::{Frame, FrameKind, Limits};
@@ -15,7 +16,7 @@ use super::events::Events;
 use super::run::{Courier, Told};
 use crate::clock::{ms_of, now_ms};
 use crate::desk::{DONE, Said, Stands};
-use crate::limits::{AGAIN, REQUEST_BYTES_MAX, RETRY_MAX};
+use crate::limits::{AGAIN, REQUEST_BYTES_MAX, RETRY_AFTER_MAX, RETRY_MAX};
 use crate::rpc::{Fault, Method, Wrong, respond};
 use crate::serve::EXTENSIONS;
 use crate::shape::{State, Version};
@@ -34,16 +35,29 @@ pub(super) struct Errand {
 
 /// Why an attempt has come to nothing.
 pub(super) enum Failure {
-    /// Nobody has taken the request: it can be sent again.
-    Away(String),
+    /// Nobody has taken the request: it can be sent again, but not before the delay.
+    Away(String, Duration),
     /// The agent has it, or does not want it.
     Lost(String),
+}
+
+impl Failure {
+    pub(super) fn busy(answer: &Answer) -> Self {
+        Self::Away(format!("status {}", answer.status), requested_delay(answer))
+    }
+}
+
+/// The delay that a response asks for with `Retry-After`, or zero.
+pub(crate) fn requested_delay(answer: &Answer) -> Duration {
+    retry_after(&answer.headers, SystemTime::now()).unwrap_or_default().min(RETRY_AFTER_MAX)
 }
 
 impl From<SendError> for Failure {
     fn from(error: SendError) -> Self {
         match error {
-            SendError::Connect { .. } | SendError::Unknown { .. } => Self::Away(error.to_string()),
+            SendError::Connect { .. } | SendError::Unknown { .. } => {
+                Self::Away(error.to_string(), Duration::ZERO)
+            }
             _ => Self::Lost(error.to_string()),
         }
     }
@@ -61,8 +75,8 @@ impl Errand {
         };
         let outcome = match done {
             Ok(()) => Outcome::Ack,
-            Err(Failure::Away(why)) => {
-                let delay = AGAIN.saturating_mul(1 << self.attempt.min(10)).min(RETRY_MAX);
+            Err(Failure::Away(why, requested)) => {
+                let delay = AGAIN.saturating_mul(1 << self.attempt.min(10)).min(RETRY_MAX).max(requested);
                 tracing::debug!(agent = self.courier.agent.name, why, "an agent is away; its request waits");
                 Outcome::Requeue { delay_ms: ms_of(delay) }
             }
@@ -124,7 +138,7 @@ impl Errand {
         let mut answer = self.ask(body, version).await?;
         let status = answer.status;
         if is_busy(status) {
-            return Err(Failure::Away(format!("status {status}")));
+            return Err(Failure::busy(&answer));
         }
         if !is_stream(&answer) {
             let body = whole(&mut answer).await?.ok_or_else(too_large)?;

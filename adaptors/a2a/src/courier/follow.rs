@@ -17,10 +17,10 @@ use crate::shape::{State, Version};
 impl Errand {
     /// Asks about a task. That changes nothing there: whatever goes wrong on the way, it can be asked again.
     async fn look(&self, body: Bytes, version: Version) -> Result<Bytes, Failure> {
-        let away = |error: SendError| Failure::Away(error.to_string());
+        let away = |error: SendError| Failure::Away(error.to_string(), Duration::ZERO);
         let mut answer = self.ask(body, version).await.map_err(away)?;
         if is_busy(answer.status) {
-            return Err(Failure::Away(format!("status {}", answer.status)));
+            return Err(Failure::busy(&answer));
         }
         whole(&mut answer).await.map_err(away)?.ok_or_else(too_large)
     }
@@ -54,8 +54,9 @@ impl Errand {
                     self.touch();
                 }
                 // the client has ended it, or time
-                Err(Failure::Away(_)) if self.stands() == Stands::Over => return Ok(()),
-                Err(Failure::Away(why)) => {
+                Err(Failure::Away(..)) if self.stands() == Stands::Over => return Ok(()),
+                Err(Failure::Away(why, requested)) => {
+                    wait = wait.max(requested);
                     tracing::debug!(agent = self.courier.agent.name, why, "an agent is away; its task waits");
                 }
                 Err(lost) => return Err(lost),

@@ -28,7 +28,7 @@ impl Errand {
         let mut answer = self.send(&headers, body).await?;
         let status = answer.status;
         if matches!(status, 408 | 425 | 429 | 500..) {
-            return Err(Failure::Away(format!("status {status}")));
+            return Err(Failure::busy(&answer));
         }
         if !(200..300).contains(&status) {
             return Err(Failure::Lost(format!("status {status}")));

@@ -7,4 +7,5 @@ mod follow;
 mod hook;
 mod run;
 
+pub(crate) use carry::requested_delay;
 pub(crate) use run::{Courier, Couriers};

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::document;
 use crate::limits::AGENT_NAME_BYTES_MAX;
 use crate::shape::Version;
 
@@ -73,6 +74,11 @@ impl Agent {
     /// The card, read.
     pub(crate) fn card(&self) -> Value {
         serde_json::from_str(self.card.get()).unwrap_or_default()
+    }
+
+    /// The card for use in a document, so that a list of cards takes no more memory than their text.
+    pub(crate) fn card_payload(&self) -> Value {
+        document::parse_payload(self.card.get().as_bytes()).unwrap_or_default()
     }
 
     /// URIs of the extensions without which the agent cannot be called.

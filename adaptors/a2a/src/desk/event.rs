@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use bytes::Bytes;
 use serde_json::Value;
 
+use crate::document;
 use crate::shape::{Version, result_down, result_up};
 
 /// What was said.
@@ -71,12 +72,12 @@ impl Event {
 }
 
 fn convert(raw: &Bytes, wanted: Version) -> Bytes {
-    let value: Value = serde_json::from_slice(raw).unwrap_or_default();
+    let value = document::parse_trusted(raw).unwrap_or_default();
     let converted = match wanted {
         Version::V1 => result_up(value),
         Version::V03 => result_down(value),
     };
-    Bytes::from(converted.to_string())
+    Bytes::from(document::to_string(&converted))
 }
 
 #[cfg(test)]

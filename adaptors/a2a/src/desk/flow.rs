@@ -5,6 +5,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 
+use crate::document;
 use crate::shape::{Part, grow};
 
 /// The artifact that plain content goes to.
@@ -46,7 +47,7 @@ impl Flow {
         event.extend_from_slice(self.head.as_bytes());
         let written = match piece.text() {
             Some(text) => serde_json::to_writer(&mut event, &Text { text, media_type: &piece.media_type }),
-            None => serde_json::to_writer(&mut event, &piece.value()),
+            None => document::serialize(&piece.value(), &mut serde_json::Serializer::new(&mut event)),
         };
         debug_assert!(written.is_ok(), "memory takes everything");
         event.extend_from_slice(if append { b"]},\"append\":true}}" } else { b"]},\"append\":false}}" });

@@ -36,6 +36,10 @@ impl Ring {
         self.kept().next
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.kept().bytes
+    }
+
     pub(super) fn push(&self, body: Body, last: bool, settles: Settles) {
         let mut kept = self.kept();
         let event = Event::new(kept.next, body, last, settles);

@@ -9,11 +9,13 @@ use super::event::{Body, Settles};
 use super::flow::Flow;
 use super::follow::Ring;
 use super::record::{Record, Remote};
+use super::usage::Charge;
 use super::word::{Said, Word};
 use crate::clock::time_text;
+use crate::document;
 use crate::limits::TASK_BYTES_MAX;
 use crate::rpc::{Fault, Wrong};
-use crate::shape::{Part, State, Version, merge};
+use crate::shape::{ArtifactIndex, Part, State, Version, merge};
 
 /// A task and its events.
 #[derive(Debug)]
@@ -26,6 +28,10 @@ pub(super) struct Task {
     pub(super) heard: u64,
     /// When the agent spoke last, in ms since the Unix epoch.
     pub(super) word_ms: u64,
+    /// Estimated memory of the record. Each change adds to it, and it is measured again when the record is written.
+    pub(super) record_bytes: usize,
+    pub(super) charge: Option<Charge>,
+    artifacts: ArtifactIndex,
 }
 
 /// What became of a word.
@@ -46,13 +52,18 @@ pub(crate) enum Heard {
 impl Task {
     pub(super) fn new(record: Record, now_ms: u64) -> Self {
         let ring = Arc::new(Ring::new(record.next));
-        Self { record, flow: None, ring, heard: 0, word_ms: now_ms }
+        let (record_bytes, artifacts) = (record.heap_bytes(), ArtifactIndex::default());
+        Self { record, flow: None, ring, heard: 0, word_ms: now_ms, record_bytes, charge: None, artifacts }
+    }
+
+    /// Like `Record::is_over`, but without JSON lookups while plain content is streaming.
+    pub(super) fn is_over(&self) -> bool {
+        self.flow.is_none() && self.record.is_over()
     }
 
     /// Takes a word. `is_taken`: whether another task has an id.
     pub(super) fn hear(&mut self, word: Word, is_taken: impl Fn(&str) -> bool, now_ms: u64) -> Heard {
-        // a task into which something flows is not over
-        let is_over = self.flow.is_none() && self.record.is_over();
+        let is_over = self.is_over();
         let Some(call) = self.record.calls.iter_mut().find(|call| call.id == word.call) else {
             return Heard::Late;
         };
@@ -110,8 +121,7 @@ impl Task {
     }
 
     fn refused(&mut self, raw: Bytes, now_ms: u64) -> Heard {
-        let text =
-            serde_json::from_slice::<Value>(&raw).ok().and_then(|e| e["message"].as_str().map(str::to_owned));
+        let text = document::parse_reply(&raw).ok().and_then(|e| e["message"].as_str().map(str::to_owned));
         self.push(Body::Error(raw), true, Settles::Itself);
         match (self.record.begun, self.record.exposed) {
             (false, false) => Heard::Gone,
@@ -126,7 +136,7 @@ impl Task {
     /// A stream begins with its task.
     fn begin(&mut self) {
         if !std::mem::replace(&mut self.record.begun, true) {
-            let task = Bytes::from(json!({"task": self.record.task}).to_string());
+            let task = Bytes::from(document::to_string(&json!({"task": self.record.task})));
             self.push(Body::Result { version: Version::V1, raw: task, whole: true }, false, Settles::No);
         }
     }
@@ -139,6 +149,7 @@ impl Task {
         let raw = flow.event(&piece, append);
         if self.record.bytes + piece.content.len() <= TASK_BYTES_MAX {
             self.record.bytes += piece.content.len();
+            self.record_bytes += piece.content.len();
             flow.keep(piece);
         }
         self.push(Body::Result { version: Version::V1, raw, whole: false }, false, Settles::No);
@@ -179,7 +190,7 @@ impl Task {
         }
         let (version, raw) = match given.filter(|_| as_given) {
             Some(given) => given,
-            None => (Version::V1, Bytes::from(value.to_string())),
+            None => (Version::V1, Bytes::from(document::to_string(&value))),
         };
         if is_message && !self.record.begun && self.record.exposed {
             // the client knows of a task: this is how it ends
@@ -201,7 +212,11 @@ impl Task {
         self.record.begun = true;
         if self.record.bytes + raw.len() <= TASK_BYTES_MAX || value.get("artifactUpdate").is_none() {
             self.record.bytes += raw.len();
-            merge(&mut self.record.task, &value);
+            merge(&mut self.record.task, &value, &mut self.artifacts);
+            self.record_bytes = match value.get("task") {
+                Some(_) => self.record.heap_bytes(),
+                None => self.record_bytes + document::heap_bytes(&value),
+            };
             stamp(&mut self.record.task, now_ms);
         }
         if value.get("artifactUpdate").is_none() {
@@ -287,9 +302,9 @@ impl Task {
         }
         let event = json!({"statusUpdate": {"taskId": id, "contextId": context, "status": status}});
         self.settle();
-        merge(&mut self.record.task, &event);
+        merge(&mut self.record.task, &event, &mut self.artifacts);
         self.record.changed_ms = now_ms;
-        let raw = Bytes::from(event.to_string());
+        let raw = Bytes::from(document::to_string(&event));
         self.push(Body::Result { version: Version::V1, raw, whole: false }, true, Settles::Task);
     }
 }

@@ -17,6 +17,7 @@ mod record;
 mod roster;
 mod sweep;
 mod table;
+mod usage;
 mod word;
 
 pub(crate) use agent::{Agent, Hook, is_agent_name, queue_of, url_of};

@@ -46,6 +46,16 @@ impl Place {
     }
 }
 
+/// Keeps the `count` newest records, newest first, without sorting the others.
+pub(super) fn keep_newest(records: &mut Vec<&Record>, count: usize, time: fn(&Record) -> u64) {
+    let order = |a: &&Record, b: &&Record| (time(b), &b.key).cmp(&(time(a), &a.key));
+    if records.len() > count {
+        records.select_nth_unstable_by(count, order);
+        records.truncate(count);
+    }
+    records.sort_unstable_by(order);
+}
+
 /// A page.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Page {
@@ -66,19 +76,16 @@ impl Filter {
 
     /// The page of these tasks.
     pub(super) fn page<'a>(&self, records: impl Iterator<Item = &'a Record>) -> Page {
-        let mut all: Vec<(Place, &Record)> = records
-            .filter(|record| record.answer.is_none() && self.lets(record))
-            .map(|r| (Place::of(r), r))
-            .collect();
-        all.sort_by(|a, b| b.0.cmp(&a.0));
-        let total = all.len();
-        let begin = self.after.as_ref().map_or(0, |after| all.partition_point(|(place, _)| place >= after));
-        let page = &all[begin..total.min(begin + self.size)];
-        let next = match page.last() {
-            Some((place, _)) if begin + page.len() < total => place.token(),
-            _ => String::new(),
-        };
-        let tasks = page.iter().map(|(_, record)| self.view(record)).collect();
+        let mut page: Vec<&Record> =
+            records.filter(|record| record.answer.is_none() && self.lets(record)).collect();
+        let total = page.len();
+        if let Some(Place(changed_ms, key)) = &self.after {
+            page.retain(|record| (record.changed_ms, &record.key) < (*changed_ms, key));
+        }
+        let has_more = page.len() > self.size;
+        keep_newest(&mut page, self.size, |record| record.changed_ms);
+        let next = page.last().filter(|_| has_more).map(|last| Place::of(last).token()).unwrap_or_default();
+        let tasks = page.iter().map(|record| self.view(record)).collect();
         Page { tasks, next, total }
     }
 

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::clock::time_text;
+use crate::document;
 use crate::limits::CALLS_MAX;
 use crate::shape::{State, Version, known_members};
 
@@ -47,6 +48,7 @@ pub(crate) struct Push {
     /// Names it for good; a configuration that takes its place has another name.
     pub(crate) name: String,
     /// As in 1.0.
+    #[serde(with = "document")]
     pub(crate) config: Value,
     /// Generation of the client that wants it.
     pub(crate) version: Version,
@@ -86,6 +88,7 @@ pub(crate) struct Record {
     /// Last change of its status.
     pub(crate) changed_ms: u64,
     /// The `Task` of 1.0.
+    #[serde(with = "document")]
     pub(crate) task: Value,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) remote: Option<Remote>,
@@ -98,7 +101,7 @@ pub(crate) struct Record {
     pub(crate) calls: Vec<Call>,
     pub(crate) sent: Vec<Sent>,
     /// The agent answered with this message and made no task.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "document::optional")]
     pub(crate) answer: Option<Value>,
     /// Number of the next event.
     pub(crate) next: u64,
@@ -147,6 +150,14 @@ impl Record {
 
     pub(crate) fn state(&self) -> State {
         State::of(&self.task)
+    }
+
+    /// Estimates the memory of the record and of its index entries.
+    pub(super) fn heap_bytes(&self) -> usize {
+        const TASK: usize = 1536;
+        const CALL: usize = 512;
+        let documents = self.push.iter().map(|push| &push.config).chain(&self.answer).chain([&self.task]);
+        TASK + self.calls.len() * CALL + documents.map(document::heap_bytes).sum::<usize>()
     }
 
     /// Nothing will come any more.

@@ -1,6 +1,6 @@
 //! What time does to tasks: those without an agent or a client end, and those that have ended are forgotten.
 
-use super::table::{Desk, Table};
+use super::table::Desk;
 use crate::clock::ms_of;
 use crate::limits::ANSWER_TIME;
 use crate::shape::State;
@@ -9,7 +9,7 @@ impl Desk {
     /// Ends tasks that have no agent any more and forgets those that are old. Gives the keys of both.
     pub(crate) fn sweep(&self, now_ms: u64) -> Vec<String> {
         let answers = self.settings.dedup.max(ANSWER_TIME);
-        let mut table = self.table();
+        let table = &mut *self.table();
         let (mut changed, mut old) = (Vec::new(), Vec::new());
         for (key, task) in &mut table.tasks {
             let (record, silent_ms) = (&task.record, now_ms.saturating_sub(task.word_ms));
@@ -31,24 +31,20 @@ impl Desk {
                 changed.push(key.clone());
             }
         }
+        for key in &changed {
+            if let Some(task) = table.tasks.get_mut(key) {
+                table.usage.update(task);
+            }
+        }
         let room = self.settings.tasks_max / 10;
         if table.tasks.len() > self.settings.tasks_max - room {
-            old.extend(table.oldest(room));
+            old.extend(table.usage.ended().take(room).cloned());
         }
         for key in &old {
             table.forget(key);
         }
         changed.extend(old);
+        changed.append(&mut table.evicted);
         changed
-    }
-}
-
-impl Table {
-    /// The keys of those ended tasks that changed longest ago.
-    fn oldest(&self, count: usize) -> Vec<String> {
-        let over = self.tasks.iter().filter(|(_, task)| task.record.is_over());
-        let mut over: Vec<_> = over.map(|(key, task)| (task.record.changed_ms, key)).collect();
-        over.sort_unstable();
-        over.into_iter().take(count).map(|(_, key)| key.clone()).collect()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::Value;
@@ -11,10 +12,13 @@ use uuid::Uuid;
 use super::agent::Agent;
 use super::follow::Follow;
 use super::hear::{Heard, Task};
-use super::page::{Filter, Page};
+use super::page::{Filter, Page, keep_newest};
 use super::record::{Call, Push, Record, Sent};
+use super::usage::Usage;
 use super::word::{Said, Word};
 use crate::clock::ms_of;
+use crate::document;
+use crate::limits::CONVERSATION_BYTES_MAX;
 use crate::rpc::{Fault, Wrong};
 use crate::settings::Settings;
 use crate::shape::State;
@@ -33,6 +37,9 @@ pub(super) struct Table {
     pub(super) sent: HashMap<u64, String>,
     /// Requests whose answer somebody waits for, and that no task remembers.
     pub(super) asks: HashMap<String, oneshot::Sender<Said>>,
+    pub(super) usage: Usage,
+    /// Keys of evicted tasks, whose stored records the next sweep deletes.
+    pub(super) evicted: Vec<String>,
 }
 
 /// See the top of the file.
@@ -120,16 +127,22 @@ impl Desk {
             (text("messageId").unwrap_or_default(), text("taskId"), text("contextId"));
         let now_ms = opening.now_ms;
         let name = hash(&[opening.owner, opening.agent, message_id]);
-        let content = hash(&[&opening.message.to_string()]);
+        let content = hash(&[&document::to_string(opening.message)]);
+        let bytes = document::heap_bytes(opening.message);
         let mut table = self.table();
         let dedup_ms = ms_of(self.settings.dedup);
         if let Some(found) = table.again(name, message_id, content, now_ms, dedup_ms) {
             return Ok(Opened::Again(found));
         }
         let key = match task {
-            Some(id) => table.continued(id, context, opening)?,
+            Some(id) => {
+                let key = table.continued(id, context, opening, bytes)?;
+                table.make_room(&self.settings, bytes, now_ms)?;
+                key
+            }
             None => {
-                table.check_room(&self.settings, opening)?;
+                table.check_counts(&self.settings, opening)?;
+                table.make_room(&self.settings, bytes, now_ms)?;
                 let key = Uuid::now_v7().to_string();
                 let id = Uuid::new_v4().to_string();
                 let new_context = context.is_none().then(|| Uuid::new_v4().to_string());
@@ -142,11 +155,14 @@ impl Desk {
         let call = Uuid::new_v4().to_string();
         table.calls.insert(call.clone(), key.clone());
         table.sent.insert(name, key.clone());
+        let table = &mut *table;
         let Some(task) = table.tasks.get_mut(&key) else { return Err(Fault::no_task()) };
         let sent = Sent { message_id: message_id.to_owned(), content, at_ms: now_ms, from: task.ring.next() };
         let of = Call { id: call.clone(), stream: opening.stream, seq: None, heard: false };
         let closed = task.record.send(opening.message.clone(), of, sent);
         task.word_ms = now_ms;
+        task.record_bytes += bytes;
+        table.usage.update(task);
         let found = task.found(&key, task.ring.next());
         for call in closed {
             table.calls.remove(&call);
@@ -174,6 +190,11 @@ impl Desk {
         self.table().tasks.contains_key(key)
     }
 
+    /// Whether a task exists and has not ended.
+    pub(crate) fn is_open(&self, key: &str) -> bool {
+        self.table().tasks.get(key).is_some_and(|task| !task.is_over())
+    }
+
     /// A client is about to see the id that the gateway gave. Gives the task as it is then.
     pub(crate) fn expose(&self, key: &str) -> Option<Record> {
         let mut table = self.table();
@@ -189,14 +210,21 @@ impl Desk {
         filter.page(table.tasks.values().map(|task| &task.record).filter(|record| record.owner == owner))
     }
 
-    /// Something of each of the caller's tasks, the newest first.
-    pub(crate) fn each<T>(&self, owner: &str, of: impl Fn(&Record) -> Option<T>) -> Vec<T> {
-        let mut table = self.table();
-        table.tasks.values_mut().for_each(Task::settle);
+    /// Views of a range of the owner's matching tasks, newest first, and the number of all that match.
+    pub(crate) fn newest<T>(
+        &self,
+        owner: &str,
+        matches: impl Fn(&Record) -> bool,
+        range: Range<usize>,
+        view: impl Fn(&Record) -> T,
+    ) -> (Vec<T>, usize) {
+        let table = self.table();
         let records = table.tasks.values().map(|task| &task.record);
-        let mut all: Vec<&Record> = records.filter(|r| r.owner == owner && r.answer.is_none()).collect();
-        all.sort_by(|a, b| (b.created_ms, &b.key).cmp(&(a.created_ms, &a.key)));
-        all.into_iter().filter_map(of).collect()
+        let mut all: Vec<&Record> =
+            records.filter(|r| r.owner == owner && r.answer.is_none() && matches(r)).collect();
+        let total = all.len();
+        keep_newest(&mut all, range.end, |record| record.created_ms);
+        (all.into_iter().skip(range.start).map(view).collect(), total)
     }
 
     /// Changes what is kept of a task.
@@ -238,17 +266,21 @@ impl Desk {
 
     /// The gateway ends a task, unless it has ended.
     pub(crate) fn close(&self, key: &str, state: State, now_ms: u64) {
-        if let Some(task) = self.table().tasks.get_mut(key).filter(|task| !task.record.is_over()) {
+        let table = &mut *self.table();
+        if let Some(task) = table.tasks.get_mut(key).filter(|task| !task.record.is_over()) {
             task.close(state, None, now_ms);
+            table.usage.update(task);
         }
     }
 
     /// Takes what an agent answered about a task (in the shape of 1.0) when it was asked. True: the task stands elsewhere now.
     pub(crate) fn learn(&self, key: &str, value: &Value, now_ms: u64) -> bool {
-        let mut table = self.table();
+        let table = &mut *self.table();
         let Some(task) = table.tasks.get_mut(key).filter(|task| !task.record.is_over()) else { return false };
         let is_news = value.get("task").is_some_and(|new| State::of(new) != task.record.state());
-        is_news && task.learn(value.clone(), now_ms)
+        let changed = is_news && task.learn(value.clone(), now_ms);
+        table.usage.update(task);
+        changed
     }
 
     /// Where a request stands that comes to its agent, perhaps again.
@@ -295,7 +327,7 @@ impl Desk {
             return (None, Heard::Taken(false));
         }
         let Some(key) = table.calls.get(&word.call).cloned() else { return (None, Heard::Late) };
-        let Table { tasks, ids, .. } = &mut *table;
+        let Table { tasks, ids, usage, .. } = &mut *table;
         let Some(task) = tasks.get_mut(&key) else { return (None, Heard::Late) };
         if reply <= task.heard {
             return (Some(key), Heard::Taken(false));
@@ -308,17 +340,22 @@ impl Desk {
             ids.remove(&old);
             ids.insert(task.record.id().to_owned(), key.clone());
         }
+        usage.update(task);
         if heard == Heard::Gone {
             table.forget(&key);
+        } else if table.limit_output(&self.settings, &key, now_ms) {
+            return (Some(key), Heard::Taken(true));
         }
         (Some(key), heard)
     }
 
     /// What is to be written under a key, as its next version; None: nothing is left.
     pub(crate) fn keep(&self, key: &str) -> Option<Kept> {
-        let mut table = self.table();
+        let table = &mut *self.table();
         if let Some(task) = table.tasks.get_mut(key) {
             task.settle();
+            task.record_bytes = task.record.heap_bytes();
+            table.usage.update(task);
             task.record.version += 1;
             return Some(Kept { version: task.record.version, json: serde_json::to_vec(&task.record).ok()? });
         }
@@ -364,11 +401,15 @@ impl Table {
         for sent in &record.sent {
             self.sent.insert(hash(&[&record.owner, &record.agent, &sent.message_id]), key.clone());
         }
-        self.tasks.insert(key, Task::new(record, now_ms));
+        let mut task = Task::new(record, now_ms);
+        self.usage.update(&mut task);
+        self.tasks.insert(key, task);
     }
 
     pub(super) fn forget(&mut self, key: &str) {
-        let Some(Task { record, .. }) = self.tasks.remove(key) else { return };
+        let Some(mut task) = self.tasks.remove(key) else { return };
+        self.usage.release(&mut task);
+        let record = task.record;
         self.ids.remove(record.id());
         for call in &record.calls {
             self.calls.remove(&call.id);
@@ -397,7 +438,13 @@ impl Table {
     }
 
     /// The key of the task that a message continues.
-    fn continued(&self, id: &str, context: Option<&str>, opening: &Opening<'_>) -> Result<String, Fault> {
+    fn continued(
+        &self,
+        id: &str,
+        context: Option<&str>,
+        opening: &Opening<'_>,
+        bytes: usize,
+    ) -> Result<String, Fault> {
         let (key, task) = self.visible(opening.owner, Some(opening.agent), id).ok_or_else(Fault::no_task)?;
         if context.is_some_and(|context| context != task.record.context()) {
             return Err(Fault::field("message.contextId", "is not the context of the task"));
@@ -406,31 +453,12 @@ impl Table {
             let state = task.record.state().old_name();
             return Err(Fault::new(Wrong::Unsupported, format!("The task is in the terminal state {state}")));
         }
+        let size = task.record_bytes + bytes;
+        if size > CONVERSATION_BYTES_MAX {
+            let text = format!("The task would grow to {size} bytes; the limit is {CONVERSATION_BYTES_MAX}");
+            return Err(Fault::new(Wrong::Limit, text));
+        }
         Ok(key.clone())
-    }
-
-    /// Refuses a task beyond a limit.
-    fn check_room(&self, settings: &Settings, opening: &Opening<'_>) -> Result<(), Fault> {
-        let count = |of: &dyn Fn(&Record) -> bool| {
-            self.tasks.values().filter(|task| !task.record.is_over() && of(&task.record)).count()
-        };
-        let refuse = |max: usize, whose: &str| {
-            Err(Fault::new(Wrong::Limit, format!("There are {max} unfinished tasks {whose} already")))
-        };
-        if self.tasks.len() >= settings.tasks_per_user_max
-            && count(&|record| record.owner == opening.owner) >= settings.tasks_per_user_max
-        {
-            return refuse(settings.tasks_per_user_max, "of this user");
-        }
-        if self.tasks.len() >= settings.tasks_per_agent_max
-            && count(&|record| record.agent == opening.agent) >= settings.tasks_per_agent_max
-        {
-            return refuse(settings.tasks_per_agent_max, "of this agent");
-        }
-        if self.tasks.len() >= settings.tasks_max {
-            return refuse(settings.tasks_max, "or tasks that are still kept");
-        }
-        Ok(())
     }
 }
 

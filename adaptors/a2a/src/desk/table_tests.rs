@@ -129,3 +129,46 @@ fn silent_agents_fail_and_old_tasks_go() {
     assert_eq!(desk.sweep(NOW + 8000), std::slice::from_ref(&begun.key));
     assert_eq!((state(&begun.key), state(&waiting.key)), (None, Some(State::Failed)));
 }
+
+fn large_message(id: u32, bytes: usize) -> Value {
+    json!({"messageId": id.to_string(), "parts": [{"text": "x".repeat(bytes)}]})
+}
+
+#[test]
+fn a_full_byte_budget_evicts_ended_tasks_and_never_open_ones() {
+    let desk = desk(Settings { tasks_bytes_max: 250_000, ..Settings::default() });
+    let open = |id, now_ms| {
+        let message = &large_message(id, 100_000);
+        desk.open(&Opening { agent: "a", owner: "u", message, stream: false, exposed: false, now_ms })
+    };
+    let ((first, _), (second, call)) = (new(open(1, NOW)), new(open(2, NOW)));
+    assert!(open(3, NOW + 5000).err().unwrap().text.ends_with("of 250000 bytes (tasks_bytes_max)"));
+    reply(&desk, &call, 1, DONE);
+    assert!(open(3, NOW).is_err(), "the client has not collected the result yet");
+    new(open(3, NOW + 1000));
+    assert_eq!((desk.has(&first.key), desk.has(&second.key)), (true, false));
+    assert_eq!(desk.sweep(NOW + 1000), [second.key], "the stored record is deleted");
+}
+
+#[test]
+fn stored_tasks_beyond_the_byte_budget_load_and_finish() {
+    let before = desk(Settings::default());
+    let (found, call) = new(send(&before, "u", &large_message(1, 100_000)));
+    let after = desk(Settings { tasks_bytes_max: 10_000, ..Settings::default() });
+    after.load(&found.key, &before.keep(&found.key).unwrap().json, NOW).unwrap();
+    assert!(send(&after, "u", &large_message(2, 1)).is_err());
+    reply(&after, &call, 1, ASKS);
+    reply(&after, &call, 2, DONE);
+    assert_eq!(after.look(&found.key).unwrap().record.state(), State::Completed);
+}
+
+#[test]
+fn endless_agent_output_fails_its_task() {
+    let desk = desk(Settings { tasks_bytes_max: 250_000, ..Settings::default() });
+    let (found, call) = new(send(&desk, "u", &large_message(1, 1)));
+    let status = json!({"state": "TASK_STATE_WORKING", "message": large_message(2, 100_000)});
+    let update = json!({"statusUpdate": {"status": status}}).to_string();
+    let heard = [1, 2, 3, 4].map(|number| reply(&desk, &call, number, &update));
+    assert_eq!(heard, [Heard::Taken(false), Heard::Taken(false), Heard::Taken(true), Heard::Late]);
+    assert_eq!(desk.look(&found.key).unwrap().record.state(), State::Failed);
+}

@@ -7,7 +7,8 @@ use framegate_frame::Frame;
 use framegate_frame::names::{DATACONTENTTYPE, EMCORRELATIONID, REPLYTO};
 use serde_json::{Value, json};
 
-use crate::rpc::Answer;
+use crate::document;
+use crate::rpc::{Answer, Fault, Wrong};
 use crate::shape::{Part, Version, result_up};
 
 /// Marks an agent's last word to a request.
@@ -75,7 +76,14 @@ impl Said {
             Some(Answer::Result(raw)) => (raw, true),
             None => (data.clone(), false),
         };
-        let Ok(value) = serde_json::from_slice::<Value>(&raw) else { return plain() };
+        let value = match document::parse_reply(&raw) {
+            Ok(value) => value,
+            Err(error) if enveloped => {
+                let fault = Fault::new(Wrong::AgentResponse, format!("Invalid agent response: {error}"));
+                return Self::Error(fault.rpc(Version::V1).into());
+            }
+            Err(_) => return plain(),
+        };
         let version = Version::of(&value);
         let value = result_up(value);
         if EVENTS.iter().any(|event| value.get(event).is_some_and(Value::is_object)) {

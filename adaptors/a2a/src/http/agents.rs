@@ -15,6 +15,7 @@ use super::place::Place;
 use super::{body, fault, json as answer_json};
 use crate::clock::{ms_of, now_ms, time_text};
 use crate::desk::{Agent, Hook, agent_key, queue_of, url_of};
+use crate::document;
 use crate::keeper::{REPLIES, keeper};
 use crate::limits::{AGENTS_MAX, CARD_BYTES_MAX, LEASE};
 use crate::rpc::{Fault, Wrong};
@@ -51,7 +52,7 @@ fn card(gateway: &Gateway, caller: &Caller, name: &str) -> Result<Response<Body>
 
 fn view(agent: &Agent, live: bool) -> Value {
     json!({
-        "name": agent.name, "live": live, "changed": time_text(agent.changed_ms), "card": agent.card,
+        "name": agent.name, "live": live, "changed": time_text(agent.changed_ms), "card": agent.card_payload(),
         "requests": queue_of(&agent.name).map(|queue| queue.to_string()).unwrap_or_default(), "replies": REPLIES.0,
     })
 }
@@ -87,7 +88,7 @@ async fn list(gateway: &Gateway, caller: &Caller, query: Option<&str>) -> Result
             agents.push(view(&agent, live));
         }
     }
-    Ok(answer_json(200, json!({"agents": agents}).to_string()))
+    Ok(answer_json(200, document::to_string(&json!({"agents": agents}))))
 }
 
 /// A card as it came, and read.
@@ -168,7 +169,7 @@ pub(super) async fn register(
     if let Some(hook) = &agent.hook {
         view["secret"] = hook.secret.as_str().into();
     }
-    Ok(answer_json(200, view.to_string()))
+    Ok(answer_json(200, document::to_string(&view)))
 }
 
 /// Whoever registered an agent first has its name.

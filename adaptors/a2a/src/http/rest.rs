@@ -12,6 +12,7 @@ use serde_json::{Map, Value, json};
 use super::rpc::{text, version_of};
 use super::stream::{self, Framing};
 use super::{body, fault, json as answer_json, operate, rest_v03};
+use crate::document;
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::rpc::{Fault, Method, Wrong, kind_of};
 use crate::serve::{Caller, Done, Gateway};
@@ -40,7 +41,10 @@ pub(crate) async fn answer(
             check_type(&parts.headers)?;
             let body = body::read(&parts.headers, body, REQUEST_BYTES_MAX, &gateway.http.budget).await?;
             if !body.is_empty() {
-                let given = serde_json::from_slice::<Map<String, Value>>(&body);
+                let given = document::parse_request(&body).and_then(|given| match given {
+                    Value::Object(members) => Ok(members),
+                    _ => Err(serde::de::Error::custom("expected an object")),
+                });
                 params.extend(
                     given.map_err(|error| {
                         Fault::new(Wrong::Parse, format!("Invalid JSON payload: {error}"))
@@ -92,16 +96,17 @@ fn check_type(headers: &HeaderMap) -> Result<(), Fault> {
 
 /// An agent's JSON-RPC error in the shape of this binding.
 fn refused(error: &Bytes, version: Version) -> Response<Body> {
-    let error: Value = serde_json::from_slice(error).unwrap_or_default();
+    let error = document::parse_reply(error).unwrap_or_default();
     let (wrong, code, status) = kind_of(error["code"].as_i64().unwrap_or_default());
     if version == Version::V03 {
         let text = error["message"].as_str().unwrap_or_default().to_owned();
         return rest_v03::refused(&Fault::new(wrong, text));
     }
-    let details = error.get("data").filter(|data| data.is_array()).cloned().unwrap_or_else(|| json!([]));
+    let details =
+        error.get("data").filter(|data| document::is_array(data)).cloned().unwrap_or_else(|| json!([]));
     let body =
         json!({"error": {"code": code, "status": status, "message": error["message"], "details": details}});
-    answer_json(code, body.to_string())
+    answer_json(code, document::to_string(&body))
 }
 
 /// Operation and ids of a path.

@@ -6,6 +6,7 @@ use axum::http::Response;
 use serde_json::{Map, Value, json};
 
 use super::json as answer_json;
+use crate::document;
 use crate::rpc::{Fault, Method};
 use crate::shape::{params_in, result_out, result_up, task_out};
 
@@ -52,7 +53,7 @@ fn push(config: &Value) -> Value {
 
 /// The result of an operation, from that of JSON-RPC.
 pub(super) fn result(method: Method, result: &[u8]) -> String {
-    let result: Value = serde_json::from_slice(result).unwrap_or_default();
+    let result = document::parse_trusted(result).unwrap_or_default();
     let task = |task: &Value| {
         let mut task = result_up(task.clone())["task"].take();
         task_out(&mut task);
@@ -73,7 +74,7 @@ pub(super) fn result(method: Method, result: &[u8]) -> String {
         Method::ExtendedCard => result,
         Method::PushDelete => json!({}),
     };
-    written.to_string()
+    document::to_string(&written)
 }
 
 /// An error.

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::stream::{self, Framing};
 use super::{body, json, operate, topic};
+use crate::document;
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::rpc::{Call, Fault, Method, NO_ID, Wrong, respond};
 use crate::serve::{Caller, Done, Gateway};
@@ -60,7 +61,7 @@ pub(super) async fn answer(
         Err(fault) => return refuse(&call.id, &fault, Version::V1),
     };
     let done = async {
-        let params: Value = serde_json::from_str(&call.params)
+        let params = document::parse_request(call.params.as_bytes())
             .map_err(|error| Fault::new(Wrong::Params, format!("Invalid parameters: {error}")))?;
         let agent = match to.or_named(gateway, &params, &parts.headers) {
             To::Topic(topic) => {

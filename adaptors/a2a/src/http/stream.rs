@@ -14,6 +14,7 @@ use http_body::Frame;
 use serde_json::Value;
 
 use crate::desk::{Body as Said, Event, Item};
+use crate::document;
 use crate::metrics::{COUNTERS, Counters};
 use crate::rpc::put_head;
 use crate::serve::{Gateway, Streaming};
@@ -50,7 +51,8 @@ impl Framing {
         }
         let written;
         let value = if matches!(self, Self::Buffers) && member == "result" {
-            written = result_out(serde_json::from_slice(value).unwrap_or_default()).to_string().into_bytes();
+            written = document::to_string(&result_out(document::parse_trusted(value).unwrap_or_default()))
+                .into_bytes();
             &written
         } else {
             value
@@ -117,7 +119,7 @@ impl Source {
         let number = event.seq.to_string();
         match &event.body {
             Said::Result { whole: true, .. } if self.begun => {
-                let task = event.result(Version::V1).and_then(|raw| serde_json::from_slice(&raw).ok());
+                let task = event.result(Version::V1).and_then(|raw| document::parse_trusted(&raw).ok());
                 self.put_task(out, task.unwrap_or_default());
             }
             Said::Result { whole, .. } => {
@@ -151,7 +153,7 @@ impl Source {
         let number = self.streaming.follow.position().checked_sub(1).map(|number| number.to_string());
         for result in all {
             let result = if self.framing.version() == Version::V03 { result_down(result) } else { result };
-            self.framing.put(out, number.as_deref(), "result", result.to_string().as_bytes());
+            self.framing.put(out, number.as_deref(), "result", document::to_string(&result).as_bytes());
         }
     }
 }

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use super::json as answer_json;
 use super::rpc::text;
 use super::stream::{Framing, of};
+use crate::document;
 use crate::rpc::{Fault, Method, Wrong, respond};
 use crate::serve::{Caller, Gateway};
 use crate::shape::{Part, State, Version, params_up, read_part, result_down, task_down};
@@ -44,14 +45,14 @@ pub(super) async fn operate(
             let params = if version == Version::V03 { params_up(params) } else { params };
             let result = publish(caller, &name, &params["message"]).await?;
             let result = if version == Version::V03 { result_down(result) } else { result };
-            Ok(answer_json(200, respond(id, "result", result.to_string().as_bytes())))
+            Ok(answer_json(200, respond(id, "result", document::to_string(&result).as_bytes())))
         }
         Method::Get => {
             let mut task = task(topic);
             if version == Version::V03 {
                 task_down(&mut task);
             }
-            Ok(answer_json(200, respond(id, "result", task.to_string().as_bytes())))
+            Ok(answer_json(200, respond(id, "result", document::to_string(&task).as_bytes())))
         }
         Method::Subscribe => {
             let framing = Framing::Rpc(id.to_owned(), version);
@@ -128,7 +129,7 @@ impl Source {
     fn put(&self, out: &mut BytesMut, number: &str, result: Value) {
         let is_old = matches!(self.framing, Framing::Rpc(_, Version::V03));
         let result = if is_old { result_down(result) } else { result };
-        self.framing.put(out, Some(number), "result", result.to_string().as_bytes());
+        self.framing.put(out, Some(number), "result", document::to_string(&result).as_bytes());
     }
 
     async fn next(&mut self) -> Option<Bytes> {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::gateway::{Asked, Caller, Done, Gateway};
 use crate::clock::time_of;
 use crate::desk::{Agent, Filter, Place};
+use crate::document;
 use crate::limits::{PAGE_DEFAULT, PAGE_MAX};
 use crate::rpc::Fault;
 use crate::shape::{State, Version, task_down};
@@ -56,7 +57,7 @@ impl Gateway {
         let result = json!({
             "tasks": page.tasks, "nextPageToken": page.next, "pageSize": filter.size, "totalSize": page.total,
         });
-        Ok(Done::Result(Bytes::from(result.to_string())))
+        Ok(Done::Result(Bytes::from(document::to_string(&result))))
     }
 }
 

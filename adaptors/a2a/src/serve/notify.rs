@@ -11,7 +11,9 @@ use tokio::time::{sleep, timeout};
 
 use super::gateway::Gateway;
 use crate::clock::now_ms;
+use crate::courier::requested_delay;
 use crate::desk::{Body, Item, Push};
+use crate::document;
 use crate::limits::{AGAIN, POST_TIME, POSTS_MAX, PUSH_LOOK};
 use crate::metrics::{COUNTERS, Counters};
 use crate::shape::{Version, task_down};
@@ -70,12 +72,12 @@ impl Gateway {
     fn task(&self, key: &str) -> Option<Bytes> {
         let mut task = self.desk.look(key)?.record.task;
         task_down(&mut task);
-        Some(Bytes::from(task.to_string()))
+        Some(Bytes::from(document::to_string(&task)))
     }
 
     fn whole(&self, key: &str, version: Version) -> Option<Bytes> {
         match version {
-            Version::V1 => Some(Bytes::from(self.desk.look(key)?.record.result().to_string())),
+            Version::V1 => Some(Bytes::from(document::to_string(&self.desk.look(key)?.record.result()))),
             Version::V03 => self.task(key),
         }
     }
@@ -93,6 +95,7 @@ impl Gateway {
             let sent = self.sender.send(&sink, Method::POST, &headers, body.clone(), idle);
             let answer = timeout(POST_TIME, sent).await.ok().and_then(Result::ok);
             let status = answer.as_ref().map_or(503, |answer| answer.status);
+            let requested = answer.as_ref().map(requested_delay).unwrap_or_default();
             if let Some(answer) = answer {
                 answer.finish(idle).await;
             }
@@ -101,7 +104,7 @@ impl Gateway {
             if !matches!(status, 408 | 425 | 429 | 500..) {
                 return;
             }
-            sleep(AGAIN.saturating_mul(1 << attempt)).await;
+            sleep(AGAIN.saturating_mul(1 << attempt).max(requested)).await;
         }
         tracing::warn!(url = %sink, "a receiver of push notifications does not answer; an event is given up");
     }

@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::gateway::{Asked, Caller, Done, Gateway};
+use crate::clock::now_ms;
 use crate::desk::{Agent, Push, Record, secret_of};
+use crate::document;
 use crate::limits::PUSHES_MAX;
 use crate::rpc::{Fault, Method, Wrong};
 use crate::shape::{Version, push_down, push_up};
@@ -42,7 +44,7 @@ impl Gateway {
         self.settings.sink(url).map_err(|why| Fault::field("url", format!("{url}: {why}")))?;
         match secret_of(config) {
             Some(Err(why)) => Err(Fault::field("authentication.credentials", format!("the secret {why}"))),
-            _ => Ok(()),
+            _ => self.desk.make_room(document::heap_bytes(config), now_ms()),
         }
     }
 
@@ -106,6 +108,6 @@ impl Gateway {
                 Value::Null
             }
         };
-        Ok(Done::Result(Bytes::from(result.to_string())))
+        Ok(Done::Result(Bytes::from(document::to_string(&result))))
     }
 }

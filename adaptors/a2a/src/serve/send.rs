@@ -11,6 +11,7 @@ use super::gateway::{Asked, Caller, Done, Gateway, Streaming};
 use super::request::{Head, request};
 use crate::clock::now_ms;
 use crate::desk::{Agent, Body, Event, Follow, Found, Item, Opened, Opening, Record, Settles};
+use crate::document;
 use crate::limits::{FIRST_WORD_TIME, ID_BYTES_MAX, WAIT_MAX};
 use crate::rpc::{Call, Fault, Method, Wrong};
 use crate::shape::{Version, history_of, params_down, params_up, result_down};
@@ -154,7 +155,11 @@ impl Gateway {
                     }
                 }
                 let params = if spoken == Version::V1 { params } else { params_down(params) };
-                Bytes::from(Call::write(&format!("\"{call}\""), method.name(spoken), &params.to_string()))
+                Bytes::from(Call::write(
+                    &format!("\"{call}\""),
+                    method.name(spoken),
+                    &document::to_string(&params),
+                ))
             }
         };
         let message_id = params["message"]["messageId"].as_str();
@@ -227,7 +232,7 @@ pub(super) fn whole(record: &Record, version: Version, history: Option<usize>) -
         history_of(task, history);
     }
     let result = if version == Version::V1 { result } else { result_down(result) };
-    Bytes::from(result.to_string())
+    Bytes::from(document::to_string(&result))
 }
 
 /// The message of a request, if it can be one.

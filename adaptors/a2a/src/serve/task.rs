@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::gateway::{Asked, Caller, Done, Gateway, Streaming};
 use crate::clock::now_ms;
 use crate::desk::{Agent, Found, Said};
+use crate::document;
 use crate::limits::ASK_TIME;
 use crate::rpc::{Fault, Method, Wrong};
 use crate::shape::{State, Version, history_of, task_down};
@@ -34,7 +35,7 @@ fn task(found: &Found, version: Version, history: Option<usize>) -> Bytes {
     if version == Version::V03 {
         task_down(&mut task);
     }
-    Bytes::from(task.to_string())
+    Bytes::from(document::to_string(&task))
 }
 
 impl Gateway {
@@ -104,5 +105,5 @@ impl Gateway {
 }
 
 fn code(raw: &Bytes) -> i64 {
-    serde_json::from_slice::<Value>(raw).ok().and_then(|error| error["code"].as_i64()).unwrap_or_default()
+    document::parse_reply(raw).ok().and_then(|error| error["code"].as_i64()).unwrap_or_default()
 }

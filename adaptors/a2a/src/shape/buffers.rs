@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
 
 use super::state::State;
+use crate::document;
 
 type Members = Map<String, Value>;
 
@@ -54,7 +55,7 @@ fn part_out(part: &mut Value) {
         take(&mut from, &mut file, &[("mediaType", "mimeType"), ("filename", "name")]);
         members.insert("file".to_owned(), file.into());
     } else if let Some(data) = from.shift_remove("data") {
-        let data = if data.is_object() { data } else { json!({"value": data}) };
+        let data = if document::is_object(&data) { data } else { json!({"value": data}) };
         members.insert("data".to_owned(), json!({"data": data}));
     } else {
         members.insert("text".to_owned(), from.shift_remove("text").unwrap_or_else(|| "".into()));
@@ -130,8 +131,7 @@ fn part_in(part: &mut Value) {
     if members.contains_key("kind") {
         return;
     }
-    if let Some(inner) = members.get_mut("data").and_then(|data| data.get_mut("data")) {
-        let data = inner.take();
+    if let Some(data) = members.get("data").and_then(document::wrapped_data) {
         members.insert("data".to_owned(), data);
     }
     if let Some(Value::Object(file)) = members.get_mut("file") {

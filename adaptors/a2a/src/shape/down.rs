@@ -4,6 +4,7 @@
 use serde_json::{Map, Value, json};
 
 use super::state::State;
+use crate::document;
 
 fn each(object: &mut Value, list: &str, convert: fn(&mut Value)) {
     if let Some(Value::Array(items)) = object.get_mut(list) {
@@ -35,7 +36,7 @@ pub(crate) fn part_down(part: &mut Value) {
         members.insert("file".to_owned(), Value::Object(file));
         "file"
     } else if let Some(data) = members.get_mut("data") {
-        if !data.is_object() {
+        if !document::is_object(data) {
             *data = json!({"value": data.take()});
         }
         "data"

@@ -1,11 +1,32 @@
 //! What an event changes in a task (both in the shape of 1.0). Never decides whether it may.
 
+use std::collections::HashMap;
+
 use serde_json::{Value, json};
 
+/// Positions of a task's artifacts by id, so that streaming many artifacts takes linear time.
+#[derive(Debug, Default)]
+pub(crate) struct ArtifactIndex {
+    positions: HashMap<String, usize>,
+    /// Artifacts are only appended, so those from this position on are not indexed yet.
+    indexed: usize,
+}
+
+impl ArtifactIndex {
+    fn find<'a>(&mut self, artifacts: &'a mut [Value], id: &Value) -> Option<&'a mut Value> {
+        while let Some(artifact) = artifacts.get(self.indexed) {
+            self.positions.entry(artifact["artifactId"].to_string()).or_insert(self.indexed);
+            self.indexed += 1;
+        }
+        artifacts.get_mut(*self.positions.get(&id.to_string())?)
+    }
+}
+
 /// Takes an event into the task.
-pub(crate) fn merge(task: &mut Value, event: &Value) {
+pub(crate) fn merge(task: &mut Value, event: &Value, index: &mut ArtifactIndex) {
     if let Some(whole) = event.get("task") {
         replace(task, whole);
+        *index = ArtifactIndex::default();
     } else if let Some(update) = event.get("statusUpdate") {
         to_history(task);
         if let Some(status) = update.get("status") {
@@ -18,7 +39,7 @@ pub(crate) fn merge(task: &mut Value, event: &Value) {
             }
         }
     } else if let Some(update) = event.get("artifactUpdate") {
-        artifact(task, update);
+        artifact(task, update, index);
     } else if let Some(message) = event.get("message") {
         push_history(task, message.clone());
     }
@@ -26,11 +47,11 @@ pub(crate) fn merge(task: &mut Value, event: &Value) {
 
 /// A whole task takes the place of the old one; lists that it leaves out or shortens are kept.
 fn replace(task: &mut Value, whole: &Value) {
-    let old = std::mem::replace(task, whole.clone());
+    let mut old = std::mem::replace(task, whole.clone());
     let length = |task: &Value, list: &str| task.get(list).and_then(Value::as_array).map_or(0, Vec::len);
     for list in ["history", "artifacts"] {
         if length(&old, list) > length(task, list) {
-            task[list] = old[list].clone();
+            task[list] = old[list].take();
         }
     }
 }
@@ -50,11 +71,11 @@ fn push_history(task: &mut Value, message: Value) {
     }
 }
 
-fn artifact(task: &mut Value, update: &Value) {
+fn artifact(task: &mut Value, update: &Value, index: &mut ArtifactIndex) {
     let Some(new) = update.get("artifact").filter(|artifact| artifact.is_object()) else { return };
     let Some(members) = task.as_object_mut() else { return };
     let Value::Array(all) = members.entry("artifacts").or_insert_with(|| json!([])) else { return };
-    let known = all.iter_mut().find(|artifact| artifact["artifactId"] == new["artifactId"]);
+    let known = index.find(all, &new["artifactId"]);
     match known {
         Some(known) if update["append"] == true => {
             if let (Some(Value::Array(old)), Some(Value::Array(parts))) =
@@ -118,6 +139,8 @@ mod tests {
             json!({"artifactUpdate": {"append": append,
             "artifact": {"artifactId": "a", "parts": [{"text": text}]}}})
         };
+        let mut index = ArtifactIndex::default();
+        let mut merge = |task: &mut Value, event: &Value| merge(task, event, &mut index);
         for event in [say(1), chunk("x", false), chunk("y", true), say(2), chunk("z", true)] {
             merge(&mut task, &event);
         }

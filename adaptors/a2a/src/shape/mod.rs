@@ -11,7 +11,7 @@ mod version;
 
 pub(crate) use buffers::{params_in, result_out, task_out};
 pub(crate) use down::{params_down, push_down, result_down, task_down};
-pub(crate) use merge::{grow, history_of, merge, updates};
+pub(crate) use merge::{ArtifactIndex, grow, history_of, merge, updates};
 pub(crate) use names::{known_members, usual_names};
 pub(crate) use part::{Part, read_part};
 pub(crate) use state::State;

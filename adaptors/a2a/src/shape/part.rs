@@ -4,6 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
+use crate::document;
+
 /// Content of a part.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Part {
@@ -22,7 +24,7 @@ pub(crate) fn read_part(part: &Value) -> Option<Part> {
     if let Some(raw) = part.get("raw").and_then(Value::as_str) {
         return STANDARD.decode(raw).ok().map(|content| read("application/octet-stream", content));
     }
-    part.get("data").map(|data| read("application/json", data.to_string().into_bytes()))
+    part.get("data").map(|data| read("application/json", document::to_string(data).into_bytes()))
 }
 
 impl Part {
@@ -40,7 +42,7 @@ impl Part {
     /// The part of 1.0 with this content: text as text, JSON as data, anything else as bytes.
     pub(crate) fn of(media_type: &str, content: &[u8]) -> Value {
         let mut part = serde_json::Map::new();
-        if let Some(data) = is_json(media_type).then(|| serde_json::from_slice(content).ok()).flatten() {
+        if let Some(data) = is_json(media_type).then(|| document::parse_payload(content).ok()).flatten() {
             part.insert("data".to_owned(), data);
         } else if let Some(text) =
             std::str::from_utf8(content).ok().filter(|_| media_type.starts_with("text/"))

@@ -1,9 +1,9 @@
 //! What an attempt means for its events, and when the next one is: pure, the time is given. Never sends anything.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::http::HeaderMap;
-use axum::http::header::RETRY_AFTER;
+use framegate_adaptor_api::post;
 
 use crate::limits::{HOOK_BREAK_AFTER, HOOK_BREAK_MAX, HOOK_BREAK_MIN, HOOK_RETRY_AFTER_MAX};
 
@@ -54,15 +54,8 @@ pub(crate) fn retry_after(status: u16, headers: &HeaderMap, now_s: u64) -> Optio
     if !matches!(status, 429 | 502..=504) {
         return None;
     }
-    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
-    let seconds = match text.parse::<u64>() {
-        Ok(seconds) => seconds,
-        Err(_) => {
-            let at = jiff::fmt::rfc2822::parse(text).ok()?.timestamp().as_second();
-            u64::try_from(at).ok()?.saturating_sub(now_s)
-        }
-    };
-    Some(Duration::from_secs(seconds).min(HOOK_RETRY_AFTER_MAX))
+    let delay = post::retry_after(headers, UNIX_EPOCH + Duration::from_secs(now_s))?;
+    Some(delay.min(HOOK_RETRY_AFTER_MAX))
 }
 
 /// Wait after a failed attempt, the `attempt`-th (from 1). Beyond the schedule's end its last wait comes again. `chance` picks
@@ -137,6 +130,7 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use axum::http::HeaderValue;
+    use axum::http::header::RETRY_AFTER;
 
     use super::*;
 

@@ -8,13 +8,13 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, Response, StatusCode, header};
 use axum::routing::any;
-use framegate_adaptor_api::{Client, HttpContext, credentials_of};
+use framegate_adaptor_api::{Client, CompactJson, HttpContext, credentials_of};
 use framegate_broker::{
     GroupInfo, GroupStart, HistoryQuery, Name, Publish, Query, Reply, Request as Question,
 };
 use serde_json::{Value, json};
 
-use super::answer::{Answer, Refusal, ok};
+use super::answer::{Answer, Refusal, ok, typed};
 use super::ask::Query as Asked;
 use super::subscription::Subscription;
 use super::surface::Surface;
@@ -93,7 +93,7 @@ async fn answer(surface: &Surface, request: Request) -> Answer {
             }
             json!({"rejected": rejected})
         }
-        "dlq/browse" => browse(surface, &admin, &asked).await?,
+        "dlq/browse" => return browse(surface, &admin, &asked).await,
         "dlq/replay" => replay(&admin, &asked).await?,
         "ratelimit" if request.method() == Method::POST => {
             let rate = asked.get("rate").map(|_| asked.number("rate", 0, u32::MAX)).transpose()?;
@@ -142,13 +142,13 @@ fn dead_letters(asked: &Asked) -> Result<Name, Refusal> {
 }
 
 /// The newest dead letters.
-async fn browse(surface: &Surface, admin: &Client, asked: &Asked) -> Result<Value, Refusal> {
+async fn browse(surface: &Surface, admin: &Client, asked: &Asked) -> Answer {
     let max = asked.number("max", POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX)?;
     let (topic, from) = (dead_letters(asked)?, GroupStart::Latest);
     let query = HistoryQuery { topic, from, before: None, until_ms: None, max };
     let history = match admin.call(Question::Query(Query::History(query))).await {
         Ok(Reply::History(history)) => history,
-        Ok(_) | Err(framegate_broker::BrokerError::NotFound { .. }) => return Ok(json!([])),
+        Ok(_) | Err(framegate_broker::BrokerError::NotFound { .. }) => return Ok(ok(&json!([]))),
         Err(error) => return Err(error.into()),
     };
     let adaptors = &surface.context.adaptors;
@@ -156,9 +156,10 @@ async fn browse(surface: &Surface, admin: &Client, asked: &Asked) -> Result<Valu
         let (envelope, frame, origin) = (&event.envelope, &event.frame, &event.origin);
         let headers = adaptors.headers();
         let message = framegate_adaptor_api::Egress { envelope, frame, origin, headers };
-        serde_json::from_slice::<Value>(&event::write(adaptors, message).ok()?).ok()
+        serde_json::from_slice::<CompactJson>(&event::write(adaptors, message).ok()?).ok().map(String::from)
     });
-    Ok(shown.collect())
+    let body = format!("[{}]", shown.collect::<Vec<_>>().join(","));
+    Ok(typed(StatusCode::OK, "application/json", body.into()))
 }
 
 /// Publishes dead letters to their topic again, each once.

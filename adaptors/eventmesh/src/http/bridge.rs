@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use axum::extract::Request;
 use axum::http::Method;
+use framegate_adaptor_api::CompactJson;
 use framegate_broker::{Define, Name, Request as Ask, TopicSpec};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::answer::{Answer, Refusal, ok};
 use super::hooks::{Shape, Target};
@@ -15,6 +17,7 @@ use super::surface::Surface;
 use super::v1::{Failure, Ret, login, response, subscribe_items};
 use super::{event, expect, no_route};
 use crate::limits::PUBLISH_BYTES_MAX;
+use crate::text::string_member;
 use crate::topics::Mode;
 
 /// A message as this bridge takes it.
@@ -24,7 +27,7 @@ struct Message {
     topic: String,
     biz_seq_no: Option<String>,
     unique_id: String,
-    content: Value,
+    content: CompactJson,
 }
 
 /// A subscriber.
@@ -37,7 +40,7 @@ struct Subscriber {
     consumer_group: String,
     topics: Vec<String>,
     /// Items or names, of the routes that end with `local`.
-    topic: Value,
+    topic: CompactJson,
     secret: Option<String>,
 }
 
@@ -67,7 +70,7 @@ pub(crate) async fn answer(surface: &Arc<Surface>, path: &[&str], request: Reque
         ["publish"] => {
             for message in messages(&body)? {
                 let topic = Name::topic(&message.topic)?;
-                let event = message.event().to_string().into();
+                let event = message.event().into();
                 let event = event::read(&surface.writer.adaptors, &Default::default(), &event)?;
                 surface.publish(&client, &topic, vec![event]).await?;
             }
@@ -83,10 +86,10 @@ pub(crate) async fn answer(surface: &Arc<Surface>, path: &[&str], request: Reque
             Ok(response(done.map_err(|refusal| Failure::of(refusal, Ret::PublishFailed))))
         }
         ["topic", action] => {
-            let named: Value = serde_json::from_slice(&body).unwrap_or_default();
+            let member = |name| string_member(&body, name).ok().flatten();
             let done = async {
-                let name = named["topic"].as_str().or(named["name"].as_str()).unwrap_or_default();
-                let name = Name::topic(name)?;
+                let name = member("topic").or_else(|| member("name")).unwrap_or_default();
+                let name = Name::topic(&name)?;
                 let define = match *action {
                     "create" => Define::Topic(TopicSpec { name, age_ms_max: None, bytes_max: None }),
                     _ => Define::DeleteTopic(name),
@@ -100,10 +103,10 @@ pub(crate) async fn answer(surface: &Arc<Surface>, path: &[&str], request: Reque
             let subscriber = parse(serde_json::from_slice(&body))?;
             let target = subscriber.target();
             if *action == "subscribe" {
-                let items = subscriber.topic.to_string();
-                return Ok(response(subscribe_items(surface, &client, &target, &items).await));
+                let items = subscriber.topic.get();
+                return Ok(response(subscribe_items(surface, &client, &target, items).await));
             }
-            let topics: Vec<String> = serde_json::from_value(subscriber.topic).unwrap_or_default();
+            let topics: Vec<String> = serde_json::from_str(subscriber.topic.get()).unwrap_or_default();
             surface.hooks.remove(&client, &target, Some(&topics)).await;
             Ok(response(Ok("success".to_owned())))
         }
@@ -129,25 +132,31 @@ pub(crate) async fn answer(surface: &Arc<Surface>, path: &[&str], request: Reque
     }
 }
 
-/// One message or an array of them.
-fn messages(body: &[u8]) -> Result<Vec<Message>, Refusal> {
-    let value: Value =
-        serde_json::from_slice(body).map_err(|error| Refusal::bad(format!("invalid JSON: {error}")))?;
-    let all = if value.is_array() { value } else { json!([value]) };
-    serde_json::from_value(all).map_err(|error| Refusal::bad(format!("invalid message: {error}")))
+/// Validates one message or an array of them, then yields them one at a time to bound memory.
+fn messages(body: &[u8]) -> Result<impl Iterator<Item = Message>, Refusal> {
+    let items: serde_json::Result<Vec<&RawValue>> = match body.trim_ascii_start().first() {
+        Some(b'[') => serde_json::from_slice(body),
+        _ => serde_json::from_slice(body).map(|item| vec![item]),
+    };
+    let items = items.map_err(|error| Refusal::bad(format!("invalid JSON: {error}")))?;
+    for item in &items {
+        Message::deserialize(*item).map_err(|error| Refusal::bad(format!("invalid message: {error}")))?;
+    }
+    Ok(items.into_iter().flat_map(Message::deserialize))
 }
 
 impl Message {
     /// As a CloudEvent in JSON.
-    fn event(&self) -> Value {
-        let id = self.biz_seq_no.clone().unwrap_or_else(|| uuid::Uuid::new_v4().to_string());
-        // JSON in a text is what most of these clients send
-        let parsed = self.content.as_str().and_then(|text| serde_json::from_str(text).ok());
-        json!({
-            "specversion": "1.0", "id": id, "source": format!("legacy:{}", self.unique_id),
-            "type": "eventmesh.message", "datacontenttype": "application/json",
-            "data": parsed.unwrap_or_else(|| self.content.clone()),
-        })
+    fn event(&self) -> String {
+        let id = json!(self.biz_seq_no.clone().unwrap_or_else(|| uuid::Uuid::new_v4().to_string()));
+        let source = json!(format!("legacy:{}", self.unique_id));
+        // Most of these clients send JSON inside a string.
+        let inner =
+            serde_json::from_str::<String>(self.content.get()).map(|text| CompactJson::parse_or_quote(&text));
+        let data = inner.as_ref().unwrap_or(&self.content).get();
+        format!(
+            r#"{{"specversion":"1.0","id":{id},"source":{source},"type":"eventmesh.message","datacontenttype":"application/json","data":{data}}}"#
+        )
     }
 }
 
@@ -163,16 +172,18 @@ mod tests {
 
     #[test]
     fn messages_become_events() {
+        let messages = |body: &[u8]| messages(body).map(Iterator::collect::<Vec<_>>);
+        let parsed = |message: &Message| serde_json::from_str::<serde_json::Value>(&message.event()).unwrap();
         let all =
             messages(br#"[{"topic":"t","bizSeqNo":"7","uniqueId":"u","content":"{\"a\":1}"},{"topic":"t"}]"#)
                 .unwrap();
-        let event = all[0].event();
+        let event = parsed(&all[0]);
         assert_eq!(
             (&event["id"], &event["source"], &event["data"]),
             (&json!("7"), &json!("legacy:u"), &json!({"a": 1}))
         );
-        assert_eq!(all[1].event()["id"].as_str().map(str::len), Some(36));
-        assert_eq!(messages(br#"{"topic":"t","content":"hi"}"#).unwrap()[0].event()["data"], "hi");
+        assert_eq!(parsed(&all[1])["id"].as_str().map(str::len), Some(36));
+        assert_eq!(parsed(&messages(br#"{"topic":"t","content":"hi"}"#).unwrap()[0])["data"], "hi");
         assert!(messages(b"{").is_err() && messages(b"7").is_err());
     }
 }

@@ -1,8 +1,8 @@
 //! A piece of a streamed answer: JSON to clients, a frame on its way (reference `eventmesh.md` 1.4 and 4.7).
 
+use framegate_adaptor_api::CompactJson;
 use framegate_frame::{Frame, FrameError, Limits, StreamChunk};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// The JSON form. Members without a value are written as `null`.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
@@ -14,7 +14,7 @@ pub(crate) struct Chunk {
     pub(crate) done: bool,
     pub(crate) error: Option<String>,
     pub(crate) event_type: Option<String>,
-    pub(crate) meta: Option<Value>,
+    pub(crate) meta: Option<CompactJson>,
 }
 
 impl Chunk {
@@ -28,7 +28,6 @@ impl Chunk {
     pub(crate) fn of(frame: &Frame) -> Option<Self> {
         let chunk = StreamChunk::from_frame(frame).ok()?;
         let text = |text: Option<&str>| text.map(str::to_owned);
-        let meta = |meta: &str| serde_json::from_str(meta).unwrap_or_else(|_| Value::String(meta.to_owned()));
         Some(Self {
             session_id: chunk.sid.to_owned(),
             seq: chunk.seq,
@@ -36,7 +35,7 @@ impl Chunk {
             done: chunk.done,
             error: text(chunk.error),
             event_type: text(chunk.etype),
-            meta: chunk.meta.map(meta),
+            meta: chunk.meta.map(CompactJson::parse_or_quote),
         })
     }
 
@@ -45,14 +44,13 @@ impl Chunk {
     /// # Errors
     /// A limit of EventMesh's frames that it breaks.
     pub(crate) fn frame(&self) -> Result<Frame, FrameError> {
-        let meta = self.meta.as_ref().map(Value::to_string);
         let chunk = StreamChunk {
             sid: &self.session_id,
             seq: self.seq,
             done: self.done,
             error: self.error.as_deref(),
             etype: self.event_type.as_deref(),
-            meta: meta.as_deref(),
+            meta: self.meta.as_ref().map(CompactJson::get),
             text: &self.chunk,
         };
         chunk.to_frame(&Limits::EVENTMESH)

@@ -86,10 +86,10 @@ async fn publish(surface: &Surface, ask: Ask) -> Answer {
 async fn publish_batch(surface: &Surface, ask: Ask) -> Answer {
     let topic = ask.query.topic()?;
     let (client, _, body) = ask.read(PUBLISH_BYTES_MAX).await?;
-    let events: Vec<Box<RawValue>> =
+    let events: Vec<&RawValue> =
         serde_json::from_slice(&body).map_err(|_| Refusal::bad("expected a CloudEvent JSON array"))?;
-    let read = |event: Box<RawValue>| {
-        let event = String::from(Box::<str>::from(event)).into_bytes().into();
+    let read = |event: &RawValue| {
+        let event = event.get().to_owned().into();
         event::read(&surface.writer.adaptors, &HeaderMap::new(), &event)
     };
     let events = events.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;

@@ -7,7 +7,7 @@ use aws_lc_rs::hmac;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use bytes::Bytes;
 use framegate_adaptor_api::Adaptors;
-use framegate_adaptor_api::post::{Answer, Idle, Sender, Sink};
+use framegate_adaptor_api::post::{Answer, Idle, Sender, Sink, retry_after};
 use framegate_broker::{
     Broker, BrokerError, Consume, ConsumerId, Define, Delivery, Effect, Lease, Member, Name, Outcome,
     Position, Principal, Request, RequestId, Seq, Settle,
@@ -181,12 +181,9 @@ impl Worker {
             200..=299 => Outcome::Ack,
             // it will never take this one
             410 | 415 => Outcome::Reject,
-            429 => {
-                let after = answer
-                    .headers
-                    .get(header::RETRY_AFTER)
-                    .and_then(|value| value.to_str().ok()?.parse().ok());
-                let after = Duration::from_secs(after.unwrap_or(0)).min(HOOK_PAUSE_MAX);
+            429 | 503 => {
+                let after =
+                    retry_after(&answer.headers, SystemTime::now()).unwrap_or_default().min(HOOK_PAUSE_MAX);
                 again(u64::try_from(after.as_millis()).unwrap_or_default())
             }
             _ => again(0),

@@ -11,6 +11,7 @@ use bytes::BytesMut;
 use framegate_adaptor_api::{Client, Credentials, Inbound, LoginError, Secret, read_body};
 use framegate_broker::{Delivery, Name};
 use framegate_frame::names;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::answer::{Refusal, ok};
@@ -22,6 +23,7 @@ use super::surface::Surface;
 use crate::command::Command;
 use crate::format::Format;
 use crate::limits::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, PUBLISH_BYTES_MAX};
+use crate::text::string_member;
 use crate::{mesh, topics};
 
 /// What is said in `retCode`.
@@ -203,8 +205,9 @@ impl Sent<'_> {
     /// Answers a call that was pushed: its correlation stands among the fields that came with it.
     async fn reply(&self) -> Done {
         let fields = self.form.get("extFields").unwrap_or("{}");
-        let fields: Value = serde_json::from_str(fields).map_err(|error| Failure::body(error.to_string()))?;
-        let Some(correlation) = fields[names::EMCORRELATIONID].as_str() else {
+        let correlation = string_member(fields.as_bytes(), names::EMCORRELATIONID)
+            .map_err(|error| Failure::body(error.to_string()))?;
+        let Some(correlation) = correlation.as_deref() else {
             return Err(Failure::body(format!("extFields: {} is missing", names::EMCORRELATIONID)));
         };
         let message = json!({"topic": self.form.get("origtopic"), "body": self.need("content")?});
@@ -236,10 +239,13 @@ impl Sent<'_> {
 
     /// A subscription of this protocol lives as long as its client says so.
     async fn heartbeat(&self) -> Done {
-        let entities: Vec<Value> = serde_json::from_str(self.form.get("heartbeatEntities").unwrap_or("[]"))
-            .map_err(|error| Failure::body(format!("heartbeatEntities: {error}")))?;
+        let entities: Vec<&RawValue> =
+            serde_json::from_str(self.form.get("heartbeatEntities").unwrap_or("[]"))
+                .map_err(|error| Failure::body(format!("heartbeatEntities: {error}")))?;
         for entity in entities {
-            self.surface.hooks.touch(self.client, entity["url"].as_str().unwrap_or_default());
+            if let Ok(Some(url)) = string_member(entity.get().as_bytes(), "url") {
+                self.surface.hooks.touch(self.client, &url);
+            }
         }
         Ok("success".to_owned())
     }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::answer_json;
 use crate::desk::{Agent, is_agent_name};
+use crate::document;
 use crate::http::agents;
 use crate::rpc::{Fault, Wrong};
 use crate::serve::{Caller, Gateway};
@@ -42,7 +43,7 @@ async fn view(gateway: &Gateway, agent: &Agent) -> Value {
     json!({
         "identity": {"orgId": org, "unitId": unit, "agentId": id, "namespace": "global"}, "namespace": "global",
         "id": format!("{org}/{unit}/{id}"), "name": card["name"], "version": card["version"],
-        "description": card["description"], "status": status, "card": agent.card,
+        "description": card["description"], "status": status, "card": agent.card_payload(),
     })
 }
 
@@ -55,7 +56,7 @@ pub(super) async fn list(gateway: &Gateway, caller: &Caller, wanted: [Option<&st
             found.push(view(gateway, &agent).await);
         }
     }
-    answer_json(200, Value::from(found).to_string())
+    answer_json(200, document::to_string(&Value::from(found)))
 }
 
 pub(super) async fn card(
@@ -69,7 +70,7 @@ pub(super) async fn card(
         Method::GET => {
             let agent = gateway.desk.agent(&name).filter(|agent| caller.may_see(agent));
             let agent = agent.ok_or_else(|| Fault::new(Wrong::TaskNotFound, "there is no such card"))?;
-            Ok(answer_json(200, view(gateway, &agent).await.to_string()))
+            Ok(answer_json(200, document::to_string(&view(gateway, &agent).await)))
         }
         Method::POST => {
             *request.uri_mut() = Uri::from_static("/?via=queue");

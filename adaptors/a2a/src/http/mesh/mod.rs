@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, Method, Response};
 use serde_json::{Value, json};
 
 use super::{body, json as answer_json};
+use crate::document;
 use crate::limits::REQUEST_BYTES_MAX;
 use crate::rpc::{Fault, Wrong};
 use crate::serve::{Caller, Gateway};
@@ -71,5 +72,5 @@ fn refuse(fault: &Fault) -> Response<Body> {
 
 async fn read(gateway: &Gateway, headers: &HeaderMap, body: Body) -> Result<Value, Fault> {
     let body = body::read(headers, body, REQUEST_BYTES_MAX, &gateway.http.budget).await?;
-    serde_json::from_slice(&body).map_err(|error| Fault::new(Wrong::Parse, error.to_string()))
+    document::parse_flat_request(&body).map_err(|error| Fault::new(Wrong::Parse, error.to_string()))
 }

@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::answer_json;
 use crate::desk::{Agent, Found, Record};
+use crate::document;
 use crate::http::stream::of;
 use crate::limits::WAIT_MAX;
 use crate::rpc::{Fault, Method, Wrong};
@@ -40,7 +41,9 @@ fn output(record: &Record) -> String {
     let text = |object: &Value| -> String {
         let parts = object["parts"].as_array().into_iter().flatten();
         parts
-            .map(|part| part["text"].as_str().map_or_else(|| part["data"].to_string(), str::to_owned))
+            .map(|part| {
+                part["text"].as_str().map_or_else(|| document::to_string(&part["data"]), str::to_owned)
+            })
             .collect()
     };
     let artifacts: String = record.task["artifacts"].as_array().into_iter().flatten().map(text).collect();
@@ -120,34 +123,31 @@ pub(super) async fn submit(
     };
     if !sync {
         let body = json!({"taskId": found.record.id(), "state": "SUBMITTED", "status": "accepted", "message": "Task submitted"});
-        return Ok(answer_json(202, body.to_string()));
+        return Ok(answer_json(202, document::to_string(&body)));
     }
     let Some(record) = ended(gateway, &mut found, limit).await else {
         let text = "the agent has not answered yet";
         let body =
             json!({"taskId": found.record.id(), "state": "TIMEOUT", "errorMessage": text, "error": text});
-        return Ok(answer_json(late, body.to_string()));
+        return Ok(answer_json(late, document::to_string(&body)));
     };
     let body = whole(&record, ["data", "data"], ["errorMessage", "error"]);
-    Ok(answer_json(200, body.to_string()))
+    Ok(answer_json(200, document::to_string(&body)))
 }
 
 /// Waits for the end of a task; None: it takes longer.
 async fn ended(gateway: &Gateway, found: &mut Found, limit: Duration) -> Option<Record> {
     let ended = async {
-        loop {
-            let record = gateway.desk.look(&found.key)?.record;
-            if record.is_over() {
-                return Some(record);
-            }
+        while gateway.desk.is_open(&found.key) {
             found.follow.next().await;
         }
+        Some(gateway.desk.look(&found.key)?.record)
     };
     timeout(limit, ended).await.ok()?
 }
 
 pub(super) fn get(gateway: &Gateway, caller: &Caller, id: &str) -> Result<Response<Body>, Fault> {
-    Ok(answer_json(200, snapshot(&find(gateway, caller, id)?.record).to_string()))
+    Ok(answer_json(200, document::to_string(&snapshot(&find(gateway, caller, id)?.record))))
 }
 
 /// `ms`: how long a client of the older revision wants to wait. It takes any answer but 200 for an error, the newer one wants 303.
@@ -160,11 +160,11 @@ pub(super) async fn wait(
     let mut found = find(gateway, caller, id)?;
     let limit = ms.map_or(SYNC_WAIT[1], Duration::from_millis).min(WAIT_MAX);
     if let Some(record) = ended(gateway, &mut found, limit).await {
-        return Ok(answer_json(200, snapshot(&record).to_string()));
+        return Ok(answer_json(200, document::to_string(&snapshot(&record))));
     }
     let (state, hint) = (state_of(&find(gateway, caller, id)?.record), "still running; ask again");
     let body = json!({"taskId": id, "state": state, "hint": hint, "error": hint});
-    Ok(answer_json(if ms.is_some() { 200 } else { 303 }, body.to_string()))
+    Ok(answer_json(if ms.is_some() { 200 } else { 303 }, document::to_string(&body)))
 }
 
 pub(super) fn list(
@@ -174,15 +174,14 @@ pub(super) fn list(
     (limit, offset): (usize, usize),
 ) -> Response<Body> {
     let is_wanted = |record: &Record| state.is_none_or(|state| state.eq_ignore_ascii_case(state_of(record)));
-    let all = gateway.desk.each(caller.name(), |record| is_wanted(record).then(|| view(record)));
-    let total = all.len();
-    let tasks: Vec<Value> = all.into_iter().skip(offset).take(limit).collect();
+    let (tasks, total) =
+        gateway.desk.newest(caller.name(), is_wanted, offset..offset.saturating_add(limit), view);
     let count = tasks.len();
     let body = json!({
         "tasks": tasks, "totalListed": count, "total": total, "count": count, "limit": limit, "offset": offset,
         "hasMore": offset.saturating_add(count) < total,
     });
-    answer_json(200, body.to_string())
+    answer_json(200, document::to_string(&body))
 }
 
 pub(super) async fn cancel(
@@ -209,7 +208,7 @@ pub(super) async fn cancel(
 pub(super) fn stream(gateway: &Arc<Gateway>, caller: &Caller, id: &str) -> Result<Response<Body>, Fault> {
     let found = find(gateway, caller, id)?;
     let told = |record: &Record| whole(record, ["data", "data"], ["data", "error"]);
-    let line = |body: &Value| Bytes::from(format!("data: {body}\n\n"));
+    let line = |body: &Value| Bytes::from(format!("data: {}\n\n", document::to_string(body)));
     let over = found.record.is_over();
     let mut first = vec![line(&told(&found.record))];
     if over {
