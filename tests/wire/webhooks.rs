@@ -528,28 +528,15 @@ fn a_subscription_is_its_owners_and_needs_the_right_to_read() {
 }
 
 #[test]
-fn messages_that_others_put_beside_the_subscriptions_are_thrown_away() {
+fn clients_cannot_forge_or_delete_stored_subscriptions() {
     let gateway = start();
     let receiver = Receiver::start();
     let made = subscribe(&gateway, &receiver, "t", &json!({}));
     let mut mx = harness::messagex::MessageX::connect(&gateway.address("messagex"));
-    assert_eq!(mx.fails("CONSUME", json!({"queueName": "framegate.webhooks"})), "RESOURCE_LOCKED");
-    let forged = json!({"id": "forged", "version": 1, "owner": "x", "created_ms": 0, "status": {"state": "active"},
-        "spec": {"config": {"topic": "t"}, "sink": receiver.url()}});
-    mx.ok(
-        "PUBLISH",
-        json!({"queueName": "framegate.webhooks", "body": forged,
-        "properties": {"type": "framegate.webhook.subscription", "userId": "framegate.webhooks"}}),
-    );
-    // and when the queue is deleted, what is known is written again
-    mx.ok("QUEUE_DELETE", json!({"name": "framegate.webhooks"}));
-    wait_until("the queue", || {
-        mx.call("QUEUE_GET", json!({"name": "framegate.webhooks"}))
-            .ok()
-            .filter(|queue| queue["unackedCount"] == 1)
-    });
-    let listed = call(&gateway, "GET", "", &Value::Null).json();
-    assert_eq!(listed["subscriptions"].as_array().map(Vec::len), Some(1), "{listed}");
+    let queue = "framegate.webhooks";
+    assert_eq!(mx.fails("CONSUME", json!({"queueName": queue})), "FORBIDDEN");
+    assert_eq!(mx.fails("PUBLISH", json!({"queueName": queue, "body": {"id": "forged"}})), "FORBIDDEN");
+    assert_eq!(mx.fails("QUEUE_DELETE", json!({"name": queue})), "FORBIDDEN");
     let gateway = gateway.kill_and_restart();
     publish(&gateway, "t", "after");
     assert_eq!(receiver.post().json()["id"], "after");

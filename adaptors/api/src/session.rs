@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_broker::{
-    BrokerError, ConnectionId, ConsumerId, Effect, FeedItem, Happening, HeaderTable, Name, Principal, Request, RequestId,
+    BrokerError, ConnectionId, ConsumerId, Effect, FeedItem, Happening, HeaderTable, Name, Principal,
+    Request, RequestId,
 };
 
 use crate::budget::UnfinishedBudget;

@@ -16,11 +16,10 @@ use axum::http::{Extensions, HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::Response;
 use axum::routing::any;
 use framegate_broker::Name;
+use hyper::upgrade::OnUpgrade;
 
 use crate::client::{HttpContext, credentials_of};
-use crate::driver::{
-    DriverDeps, DriverMetrics, WEBSOCKET_READ_BYTES, WEBSOCKET_WRITE_BYTES, drive_websocket,
-};
+use crate::driver::{DriverDeps, DriverMetrics, accept_websocket};
 use crate::problem::problem;
 use crate::registry::{Mount, OpenWebSocket, Serve, WebSocketRequest};
 use crate::session::{Credentials, Secret, SessionContext};
@@ -71,7 +70,7 @@ impl Endpoint {
         extensions: &Extensions,
         upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
     ) -> Response {
-        let mut upgrade = match upgrade {
+        let upgrade = match upgrade {
             Ok(upgrade) => upgrade,
             Err(rejection) => return refuse_upgrade(headers, rejection),
         };
@@ -96,9 +95,13 @@ impl Endpoint {
             Ok(session) => session,
             Err(reason) => return problem(StatusCode::BAD_REQUEST, "bad_request", &reason),
         };
-        if let Some(subprotocol) = subprotocol {
-            upgrade.set_selected_protocol(HeaderValue::from_static(subprotocol));
-        }
+        let Some(on_upgrade) = extensions.get::<OnUpgrade>().cloned() else {
+            return problem(
+                StatusCode::UPGRADE_REQUIRED,
+                "upgrade_required",
+                "this connection cannot be upgraded",
+            );
+        };
         let deps = DriverDeps {
             broker: self.context.broker.clone(),
             authenticator: Arc::clone(&self.context.authenticator),
@@ -106,18 +109,7 @@ impl Endpoint {
             stop: self.context.stopping.clone(),
             metrics: Arc::clone(&self.metrics),
         };
-        let message_bytes_max = session.message_bytes_max();
-        // The driver gives the socket one message at a time; this bound only stands behind it. Text formats may make a
-        // message several times larger than its frame.
-        let write_bytes_max = self.context.message_bytes_max.saturating_mul(8) + 2 * WEBSOCKET_WRITE_BYTES;
-        upgrade
-            .read_buffer_size(WEBSOCKET_READ_BYTES)
-            .write_buffer_size(WEBSOCKET_WRITE_BYTES)
-            .max_write_buffer_size(write_bytes_max)
-            .max_message_size(message_bytes_max)
-            .max_frame_size(message_bytes_max)
-            .on_failed_upgrade(|error| tracing::debug!(%error, "websocket upgrade failed"))
-            .on_upgrade(move |socket| drive_websocket(socket, session, deps))
+        accept_websocket(on_upgrade, headers, subprotocol, session, deps)
     }
 
     fn session_context(&self, extensions: &Extensions) -> SessionContext {

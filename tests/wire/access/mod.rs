@@ -1,1 +1,9 @@
-//! Isolation between users and between vhosts.
+//! Isolation between users and between vhosts, and limits on what one client can consume.
+
+mod a2a_limits;
+mod before_login;
+mod clients;
+mod fixture;
+mod inventory;
+mod ownership;
+mod table;

@@ -3,7 +3,6 @@
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use serde_json::Value;
 
 use crate::document;
 use crate::shape::{Version, result_down, result_up};
@@ -90,7 +89,7 @@ mod tests {
         let body = Body::Result { version: Version::V1, raw: raw.clone(), whole: false };
         let event = Event::new(1, body, true, Settles::Task);
         assert_eq!(event.result(Version::V1), Some(raw));
-        let old: Value = serde_json::from_slice(&event.result(Version::V03).unwrap()).unwrap();
+        let old: serde_json::Value = serde_json::from_slice(&event.result(Version::V03).unwrap()).unwrap();
         assert_eq!((&old["kind"], &old["final"]), (&"status-update".into(), &true.into()));
     }
 }

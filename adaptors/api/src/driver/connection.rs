@@ -313,6 +313,7 @@ where
                     self.feeds.end_all();
                 }
                 if let (Ok(_), Some((principal, _))) = (&result, self.uplink.principal()) {
+                    self.wire.logged_in();
                     self.session.authenticated(principal);
                 }
                 let result = crate::session::finish_login(&mut *self.session, result, &mut self.out);

@@ -21,6 +21,7 @@ mod metrics;
 mod output;
 mod port;
 mod stream;
+mod upgrade;
 mod uplink;
 mod websocket;
 mod wire;
@@ -44,8 +45,8 @@ use self::wire::Wire;
 use crate::session::Session;
 
 pub use self::deps::DriverDeps;
-pub(crate) use self::limits::{WEBSOCKET_READ_BYTES, WEBSOCKET_WRITE_BYTES};
 pub use self::metrics::DriverMetrics;
+pub(crate) use self::upgrade::accept_websocket;
 
 /// Drives a byte stream to its end. Run it as a task of its own; to cut the connection, drop or abort it.
 pub fn drive_stream<S>(
@@ -66,12 +67,11 @@ pub fn drive_websocket(
     session: Box<dyn Session>,
     deps: DriverDeps,
 ) -> impl Future<Output = ()> + Send {
-    let format = session.message_format();
-    drive_broker(
-        WebSocketWire::new(socket, format).with_ping_interval(session.ping_interval()),
-        session,
-        deps,
-    )
+    drive_broker(websocket_wire(socket, &*session), session, deps)
+}
+
+fn websocket_wire<S>(socket: S, session: &dyn Session) -> WebSocketWire<S> {
+    WebSocketWire::new(socket, session.message_format()).with_ping_interval(session.ping_interval())
 }
 
 /// Not an `async fn`, and the connection in a box: a future keeps room for whatever was moved through it.

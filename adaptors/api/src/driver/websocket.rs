@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 use std::error::Error as _;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -50,6 +52,7 @@ pub(super) struct WebSocketWire<S> {
     /// Reading has failed; the peer's goodbye cannot be heard.
     deaf: bool,
     farewell: Farewell,
+    login_flag: Option<Arc<AtomicBool>>,
 }
 
 impl<S> WebSocketWire<S> {
@@ -68,6 +71,7 @@ impl<S> WebSocketWire<S> {
             end: None,
             deaf: false,
             farewell: Farewell::None,
+            login_flag: None,
         }
     }
 
@@ -82,6 +86,11 @@ impl<S> WebSocketWire<S> {
         let Some(bytes) = read else { return Poll::Ready(end) };
         self.end = Some(end);
         Poll::Ready(Input::Read(bytes))
+    }
+
+    /// Sets `flag` when the session has logged in.
+    pub(super) fn with_login_flag(self, flag: Arc<AtomicBool>) -> Self {
+        Self { login_flag: Some(flag), ..self }
     }
 
     fn push(&mut self, message: Message) {
@@ -120,6 +129,9 @@ fn failure(error: Error) -> Input {
     let close = |code, reason: &str| Input::Close(Close { code, reason: reason.to_owned() });
     match error.source().and_then(|source| source.downcast_ref::<SocketError>()) {
         Some(SocketError::Capacity(_)) => close(1009, "message too big"),
+        Some(SocketError::Io(error)) if error.kind() == io::ErrorKind::QuotaExceeded => {
+            close(1009, "more than 64 KiB before login")
+        }
         Some(SocketError::Utf8(_)) => close(1007, "text is not UTF-8"),
         Some(SocketError::Protocol(tungstenite::error::ProtocolError::ResetWithoutClosingHandshake))
         | Some(SocketError::ConnectionClosed | SocketError::AlreadyClosed) => Input::Gone,
@@ -200,6 +212,12 @@ where
 
     fn is_held_back(&self) -> bool {
         false
+    }
+
+    fn logged_in(&mut self) {
+        if let Some(flag) = self.login_flag.take() {
+            flag.store(true, Ordering::Relaxed);
+        }
     }
 
     fn discard(&mut self) {}

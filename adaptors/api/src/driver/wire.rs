@@ -65,6 +65,9 @@ pub(super) trait Wire: Send {
     /// Whether the session has left input that it did not say to be unfinished.
     fn is_held_back(&self) -> bool;
 
+    /// Lifts any limit that the transport applies before login.
+    fn logged_in(&mut self) {}
+
     /// Forgets input that has not been consumed.
     fn discard(&mut self);
 

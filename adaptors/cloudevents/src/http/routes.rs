@@ -109,6 +109,7 @@ async fn answer(
     if let Some(vhost) = query.vhost()? {
         client.vhost = vhost;
     }
+    client.check_vhost()?;
     let topic = topic.map(decoded).transpose()?;
     let (named, headers, stopping) =
         (topic.as_deref().unwrap_or_default(), &context.headers, context.http.stopping.clone());

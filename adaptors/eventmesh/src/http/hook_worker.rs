@@ -1,10 +1,10 @@
 //! Posts the events of one subscription. A receiver that hangs holds up nobody else, and of its own events no more than a few.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::hmac;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use bytes::Bytes;
 use framegate_adaptor_api::Adaptors;
 use framegate_adaptor_api::post::{Answer, Idle, Sender, Sink, retry_after};

@@ -8,8 +8,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use framegate_adaptor_api::{Adaptors, Client};
 use framegate_broker::{
-    BrokerError, ConsumerId, Define, Delivery, Fetch, GroupSpec, GroupStart, Member, Name, Outcome, Publish,
-    Reply, Request, TopicSpec,
+    Access, BrokerError, ConsumerId, Define, Delivery, Fetch, GroupSpec, GroupStart, Kind, Member, Name,
+    Outcome, Publish, Reply, Request, TopicSpec,
 };
 use framegate_frame::{Frame, Limits};
 use serde_json::json;
@@ -40,6 +40,10 @@ pub(crate) fn topic(parent: &str, lite: &str) -> Result<Name, BrokerError> {
 /// 400 for what is missing or wrong, else what the broker answers.
 pub(crate) async fn answer(action: &str, adaptors: &Adaptors, ask: Ask) -> Answer {
     let topic = topic(ask.query.need("topic")?, ask.query.need("lite")?)?;
+    if action.starts_with("publish") {
+        // Refuse before the body is read.
+        ask.client.principal.check(Access::Write, Kind::Topic, &topic, &ask.client.vhost)?;
+    }
     match action {
         "create" => {
             // one queue or more: events stay in order in any case

@@ -1,0 +1,89 @@
+//! A2A payloads, the task memory budget, and responses of agents that the gateway calls.
+
+use std::time::{Duration, Instant};
+
+use harness::receiver::{Reaction, Receiver};
+use harness::{Gateway, Options, http};
+use serde_json::{Value, json};
+
+fn start(card: &Value) -> Gateway {
+    let config =
+        "[protocols.a2a]\ntasks_bytes_max = 1048576\nplain_http = true\nallow_addresses = ['127.0.0.0/8']\n";
+    let gateway = Gateway::start_with(Options::default().config(config));
+    assert_eq!(request(&gateway, "PUT /a2a/agents/a/card", card).status, 200);
+    gateway
+}
+
+fn request(gateway: &Gateway, route: &str, body: &Value) -> http::Response {
+    let (method, path) = route.split_once(' ').expect("a route");
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    http::request(&gateway.address("http"), method, path, &[], body.as_bytes())
+}
+
+fn message(parts: Value) -> Value {
+    json!({"message": {"messageId": "m", "role": "ROLE_USER", "parts": parts}})
+}
+
+#[test]
+fn tasks_are_charged_the_size_of_their_text_also_after_a_restart() {
+    let gateway = start(&json!({}));
+    // 300 KB as text, and about 15 MB as a tree.
+    let data = json!({"rows": vec![json!({"a": 0}); 37_500]});
+    let task = json!({"targetAgent": "a", "message": data});
+    let responses = [(); 4].map(|()| request(&gateway, "POST /a2a/tasks", &task));
+    assert_eq!(responses.each_ref().map(|response| response.status), [202, 202, 202, 429]);
+    assert!(responses[3].text().contains("of 1048576 bytes (tasks_bytes_max)"));
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(request(&gateway, "POST /a2a/tasks", &task).status, 429);
+    let id = responses[0].json()["taskId"].take();
+    let stored =
+        request(&gateway, &format!("GET /a2a/agents/a/tasks/{}", id.as_str().expect("an id")), &Value::Null);
+    assert!(stored.json()["history"][0]["parts"][0]["data"] == data);
+}
+
+#[test]
+fn a_request_with_too_many_values_is_refused() {
+    let gateway = start(&json!({}));
+    let params = message(json!(vec![json!({"text": ""}); 5000]));
+    let rpc = json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": params});
+    for (route, body) in [("POST /a2a", &rpc), ("POST /a2a/agents/a/message:send", &params)] {
+        let text = request(&gateway, route, body).text();
+        assert!(text.contains("more than 10000 JSON values"), "{route}: {text}");
+    }
+}
+
+/// An agent's reply as an event stream with a byte order mark and CR line endings.
+fn stream_reply(parts: &Value) -> Reaction {
+    let artifacts = json!([{"artifactId": "1", "parts": parts}]);
+    let task = json!({"id": "t", "status": {"state": "TASK_STATE_COMPLETED"}, "artifacts": artifacts});
+    let event = format!("\u{feff}data: {}\r\r", json!({"jsonrpc": "2.0", "id": 1, "result": {"task": task}}));
+    Reaction::Answer(200, "Content-Type: text/event-stream\r\n".to_owned(), event.into_bytes())
+}
+
+#[test]
+fn payloads_are_unchanged_on_every_binding() {
+    let parts = json!([{"data": {"rows": [1, {"b": 2}]}, "metadata": {"tags": ["x"]}}]);
+    let reply = stream_reply(&parts);
+    let agent = Receiver::with_all(move |_| reply.clone());
+    let gateway = start(&json!({"url": agent.url()}));
+    let sent = request(&gateway, "POST /a2a/agents/a/message:send", &message(parts.clone())).json();
+    assert_eq!(sent["task"]["artifacts"][0]["parts"], parts, "{sent}");
+    assert_eq!(agent.post().json()["params"]["message"]["parts"], parts);
+    let get = |path: &str| request(&gateway, &format!("GET /a2a/{path}"), &Value::Null).json();
+    assert_eq!(get("agents/a/tasks")["tasks"][0]["history"][0]["parts"], parts);
+    assert_eq!(get("agents/a/v1/tasks/t")["artifacts"][0]["parts"][0]["data"]["data"], parts[0]["data"]);
+    assert_eq!(get("tasks/t")["output"].as_str(), Some(r#"{"rows":[1,{"b":2}]}"#));
+    assert_eq!(get("agents")["agents"][0]["card"], json!({"url": agent.url()}));
+}
+
+#[test]
+fn an_agent_is_not_called_again_before_its_retry_after() {
+    let mut busy = Some(Reaction::with(429, "Retry-After: 3"));
+    let agent = Receiver::with_all(move |_| busy.take().unwrap_or_else(|| stream_reply(&json!([]))));
+    let gateway = start(&json!({"url": agent.url()}));
+    let started = Instant::now();
+    let sent = request(&gateway, "POST /a2a/agents/a/message:send", &message(json!([{"text": "x"}]))).json();
+    assert_eq!(sent["task"]["status"]["state"], "TASK_STATE_COMPLETED");
+    // The gateway's own backoff is 2 s. Only the lower bound is asserted, so load cannot fail this.
+    assert!(started.elapsed() > Duration::from_millis(2900));
+}

@@ -1,0 +1,194 @@
+//! Sends one row of the access table over its protocol, on a new connection.
+
+use harness::bunqueue::{self, Bunqueue};
+use harness::eventmesh::{EventMesh, Generation, user_agent};
+use harness::http;
+use harness::messagex::MessageX;
+use harness::peers::amqp::{Amqp, args};
+use harness::websocket::Ws;
+use serde_json::{Value, json};
+
+use super::fixture::Fixture;
+
+/// The text of a successful response, or of an error.
+pub(super) type Outcome = Result<String, String>;
+
+fn outcome(succeeded: bool, text: impl ToString) -> Outcome {
+    if succeeded { Ok(text.to_string()) } else { Err(text.to_string()) }
+}
+
+pub(super) struct Client<'a> {
+    pub(super) fixture: &'a Fixture,
+    pub(super) user: &'a str,
+    /// The vhost to ask for, in protocols whose login names one.
+    pub(super) vhost: &'a str,
+}
+
+impl Client<'_> {
+    pub(super) fn send(&self, transport: &str, name: &str, mut fields: Value) -> Outcome {
+        match transport {
+            "amqp" => self.amqp(name, &fields),
+            "bunqueue" => self.bunqueue(name, &fields),
+            "messagex" => self.messagex(name, fields),
+            "eventmesh" => self.eventmesh(name, &fields),
+            "eventmesh-form" => self.eventmesh_form(name, &fields),
+            "a2a-rpc" => {
+                let request = json!({"jsonrpc": "2.0", "id": 1, "method": name, "params": fields});
+                self.http("http", "POST /a2a", &request)
+            }
+            "cloudevents-ws" => {
+                fields["op"] = name.into();
+                self.websocket("http", "/v1/ws?", "framegate.v1.json", &fields)
+            }
+            "eventmesh-ws" => {
+                fields["type"] = name.into();
+                self.websocket(transport, "/events/stream?clientId=client&", "", &fields)
+            }
+            listener => match name.strip_prefix("GET ").filter(|path| path.starts_with("/ws")) {
+                Some(path) => self.websocket(listener, &format!("{path}?"), "", &fields),
+                None => self.http(listener, name, &fields),
+            },
+        }
+    }
+
+    fn address(&self, listener: &str) -> String {
+        self.fixture.gateway.address(listener)
+    }
+
+    fn http(&self, listener: &str, route: &str, body: &Value) -> Outcome {
+        let stream = self.fixture.open(self.user, listener, route, body);
+        let is_endless = stream.headers.iter().any(|(_, value)| value.starts_with("text/event-stream"));
+        if route.starts_with("HEAD") || (is_endless && route.starts_with("GET")) {
+            return outcome(stream.status == 200, format!("HTTP {}", stream.status));
+        }
+        http_outcome(&stream.finish().expect(route))
+    }
+
+    fn eventmesh_form(&self, code: &str, fields: &Value) -> Outcome {
+        let pairs = fields.as_object().expect("an object").iter();
+        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let form: Vec<_> = pairs.map(|(name, value)| format!("{name}={}", text(value))).collect();
+        let headers = [
+            ("code", code),
+            ("idc", "i"),
+            ("sys", "s"),
+            ("pid", "1"),
+            ("protocoltype", "eventmeshmessage"),
+            ("username", self.user),
+            ("passwd", self.user),
+        ];
+        http_outcome(&http::request(
+            &self.address("eventmesh-http"),
+            "POST",
+            "/",
+            &headers,
+            form.join("&").as_bytes(),
+        ))
+    }
+
+    fn websocket(&self, listener: &str, path: &str, subprotocol: &str, message: &Value) -> Outcome {
+        let path = format!("{path}access_token={}", self.user);
+        let mut socket =
+            Ws::try_open(&self.address(listener), &path, subprotocol).map_err(|error| error.to_string())?;
+        socket.send_text(&message.to_string());
+        if message["unanswered"] == true {
+            socket.send_text(r#"{"op": "ping", "type": "ping"}"#);
+        }
+        let reply = socket.receive().map_err(|code| format!("closed with {code}"))?;
+        outcome(!is_error(&reply), reply)
+    }
+
+    fn bunqueue(&self, command: &str, fields: &Value) -> Outcome {
+        let mut client = Bunqueue::connect(&self.address("bunqueue"));
+        let mut call = |command, fields: &Value| {
+            let reply = client.try_call(command, to_msgpack(fields)).expect("a reply");
+            outcome(*reply.get("ok") == true.into(), format!("{reply:?}"))
+        };
+        call("Auth", &json!({"token": self.user}))?;
+        call(command, fields)
+    }
+
+    fn messagex(&self, command: &str, fields: Value) -> Outcome {
+        let mut client = MessageX::connect(&self.address("messagex"));
+        let login = client.call("AUTH", json!({"token": self.user, "vhost": self.vhost}));
+        let reply = if command == "AUTH" { login } else { login.and_then(|_| client.call(command, fields)) };
+        reply.map(|reply| reply.to_string()).map_err(|failure| format!("{failure:?}"))
+    }
+
+    fn eventmesh(&self, command: &str, body: &Value) -> Outcome {
+        let mut client = EventMesh::connect(&self.address("eventmesh"), Generation::B);
+        let mut reply = client.call("HELLO_REQUEST", &user_agent("sub", "g", self.user, self.user));
+        if reply.code() == 0 && command != "HELLO_REQUEST" {
+            client.try_send(command, "1", body).expect("sent");
+            reply = match body["unanswered"] == true {
+                true => client.call("HEARTBEAT_REQUEST", &Value::Null),
+                false => client.answer("1"),
+            };
+        }
+        outcome(reply.code() == 0, format!("{reply:?}"))
+    }
+
+    /// Encodes the method from the codec's table; arguments that `fields` omits are zero or empty.
+    fn amqp(&self, method: &str, fields: &Value) -> Outcome {
+        let credentials = format!("\0{0}\0{0}", self.user);
+        let mut client = Amqp::login_as(&self.address("amqp"), self.vhost, credentials.as_bytes());
+        let opened = client.method();
+        outcome(opened.id == (10, 41), opened.told())?;
+        client.open(1);
+        let (class, number, parameters) = super::inventory::amqp_method(method);
+        let (mut encoded, mut bit) = (args(), 0);
+        for (name, kind) in parameters {
+            let value = &fields[&name];
+            encoded = match kind.as_str() {
+                "bool" if bit > 0 => encoded,
+                "bool" | "u8" => encoded.octet(0),
+                "u16" => encoded.short(0),
+                "u64" => encoded.longlong(1),
+                "Short" => encoded.text(value.as_str().unwrap_or_default()),
+                _ => encoded.long(0),
+            };
+            if *value == true {
+                *encoded.0.last_mut().expect("a flags octet") |= 1 << bit;
+            }
+            bit = if kind == "bool" { bit + 1 } else { 0 };
+        }
+        if method == "BasicPublish" {
+            // In confirm mode the reply is either an ack or the refusal.
+            client.send(1, 85, 10, args().octet(1));
+            client.send(1, class, number, encoded);
+            client.frame(2, 1, &args().short(60).short(0).longlong(0).short(0).0);
+        } else {
+            client.send(u16::from(class != 10), class, number, encoded);
+            // A passive exchange.declare provides a reply for methods that have none.
+            client.send(1, 40, 10, args().short(0).text("amq.direct").text("").octet(1).table(&[]));
+        }
+        let reply = client.method();
+        outcome(!matches!(reply.id, (10, 50) | (20, 40)), reply.told())
+    }
+}
+
+fn is_error(reply: &Value) -> bool {
+    reply["ok"] == false
+        || reply["op"] == "error"
+        || !reply["error"].is_null()
+        || reply["retCode"].as_u64() > Some(0)
+}
+
+fn http_outcome(response: &http::Response) -> Outcome {
+    let text = response.text();
+    let reply = serde_json::from_str(text.trim_start_matches("data: ")).unwrap_or_default();
+    outcome(response.status < 300 && !is_error(&reply), format!("HTTP {} {text}", response.status))
+}
+
+pub(super) fn to_msgpack(value: &Value) -> bunqueue::Value {
+    match value {
+        Value::Null => bunqueue::Value::Nil,
+        Value::Bool(value) => (*value).into(),
+        Value::Number(number) => number.as_f64().expect("a number").into(),
+        Value::String(text) => text.as_str().into(),
+        Value::Array(items) => bunqueue::Value::List(items.iter().map(to_msgpack).collect()),
+        Value::Object(members) => bunqueue::Value::Map(
+            members.iter().map(|(name, value)| (name.clone(), to_msgpack(value))).collect(),
+        ),
+    }
+}

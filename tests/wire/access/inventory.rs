@@ -1,0 +1,151 @@
+//! Finds the server's commands and routes in its dispatch code, so that the access table cannot miss one.
+
+use std::fs;
+use std::path::Path;
+
+use regex_lite::Regex;
+
+use super::table::rows;
+
+const AMQP_METHODS: &str = "adaptors/amqp/src/codec/methods.rs";
+
+/// The code of a file or directory, without tests.
+fn source(path: impl AsRef<Path>) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
+    if path.file_stem().is_some_and(|stem| stem.to_string_lossy().ends_with("tests")) {
+        return String::new();
+    }
+    if let Ok(entries) = fs::read_dir(&path) {
+        return entries.map(|entry| source(entry.expect("an entry").path())).collect();
+    }
+    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    text.split("\nmod tests {").next().unwrap_or_default().to_owned()
+}
+
+fn captures<const N: usize>(text: &str, pattern: &str) -> Vec<[String; N]> {
+    let pattern = Regex::new(pattern).expect("a pattern");
+    pattern.captures_iter(text).map(|found| found.extract().1.map(str::to_owned)).collect()
+}
+
+/// The class, number and typed parameters of an AMQP method.
+pub(super) fn amqp_method(name: &str) -> (u16, u16, Vec<(String, String)>) {
+    let source = source(AMQP_METHODS);
+    let line = source.lines().find(|line| line.contains(&format!(" {name} {{"))).expect(name);
+    let [class, number] =
+        captures(line, r"(\d+), (\d+)").remove(0).map(|number| number.parse().expect("a number"));
+    (class, number, captures::<2>(line, r"(\w+): (\w+)").into_iter().map(Into::into).collect())
+}
+
+// Each function below returns patterns, of which every one must match the name of a row.
+
+fn names(path: &str, pattern: &str) -> Vec<String> {
+    captures(&source(path), pattern).into_iter().map(|[name]| format!("(?i){name}")).collect()
+}
+
+fn route(method: &str, path: &str) -> String {
+    let segments: Vec<_> =
+        path.split('/').map(|segment| if segment.starts_with('{') { "[^/]+" } else { segment }).collect();
+    format!("{} {}", method.to_uppercase(), segments.join("/"))
+}
+
+/// Routes that are written as `marker "path" ... methods`.
+fn routes(path: &str, marker: &str, prefix: &str) -> Vec<String> {
+    let mut found = Vec::new();
+    for definition in source(path).split(marker).skip(1) {
+        let definition = definition.split([';']).next().unwrap_or_default();
+        let path = format!("{prefix}{}", definition.split('"').nth(1).expect("a path"));
+        let methods = captures(definition, r#"(?i)\b(get|head|post|put|patch|delete)["(]"#);
+        if methods.is_empty() {
+            found.push(route("[A-Z]+", &path));
+        }
+        found.extend(methods.iter().map(|[method]| route(method, &path)));
+    }
+    found
+}
+
+/// Routes that are matched as slices of path segments, such as `["tasks", id, "wait" | "stream"]`.
+fn slice_routes(path: &str) -> Vec<String> {
+    let code = source(path);
+    let lines: Vec<_> =
+        code.lines().filter(|line| line.trim_start().starts_with(['[', '(', '|', '"', ']'])).collect();
+    let mut found = Vec::new();
+    for [slice] in captures(&lines.join("\n"), r#"\s\[([^\[\]()]*"[^\[\]()]*)\]\)?\s+(?:=>|\||if|\[|$)"#) {
+        let mut paths = vec![".*".to_owned()];
+        for segment in slice.split(',').map(str::trim).filter(|segment| !segment.is_empty()) {
+            let choices = segment.split('|').map(|choice| choice.split('"').nth(1).unwrap_or(".+"));
+            paths =
+                choices.flat_map(|choice| paths.iter().map(move |path| format!("{path}/{choice}"))).collect();
+        }
+        found.extend(paths);
+    }
+    found
+}
+
+/// Path segments that are matched one at a time, on the lines that contain `marker`.
+fn segments(path: &str, marker: &str) -> Vec<String> {
+    let code = source(path);
+    let patterns = code
+        .lines()
+        .filter(|line| line.contains(marker) && !line.contains("has_tag"))
+        .filter_map(|line| line.split("=>").next());
+    patterns
+        .flat_map(|line| captures(line, r#""([a-z/-]+)""#))
+        .map(|[segment]| format!(".*/{segment}(/.*)?"))
+        .collect()
+}
+
+#[test]
+fn the_table_lists_every_command_and_route() {
+    let job_routes = captures(&source("adaptors/bunqueue/src/http/table.rs"), r#"route\("(\w+)", "(.+?)""#);
+    let inventory = [
+        // Methods ending in Ok are replies.
+        (
+            "amqp",
+            names(AMQP_METHODS, r"\d+, \d+ (\w+) \{")
+                .into_iter()
+                .filter(|name| !name.ends_with("Ok"))
+                .collect(),
+        ),
+        ("bunqueue", names("adaptors/bunqueue/src/commands/table.rs", r#"name: "(\w+)""#)),
+        ("bunqueue-http", job_routes.iter().map(|[method, path]| route(method, path)).collect()),
+        ("messagex", names("adaptors/messagex/src/commands/table.rs", r#"Op::\w+,\s+"(\w+)""#)),
+        ("messagex-http", routes("adaptors/messagex/src/http.rs", ".route(", "")),
+        ("eventmesh", names("adaptors/eventmesh/src/command.rs", r#"= \d+ "(\w+)""#)),
+        ("eventmesh-form", names("adaptors/eventmesh/src/http/v1.rs", r#""(\d+)" (?:\||=>)"#)),
+        ("eventmesh-ws", names("adaptors/eventmesh/src/http/ws.rs", r"Word::(\w+)")),
+        ("eventmesh-http", slice_routes("adaptors/eventmesh/src/http")),
+        ("eventmesh-http", segments("adaptors/eventmesh/src/http/sessions.rs", "matches!(action")),
+        ("eventmesh-admin", segments("adaptors/eventmesh/src/http/admin.rs", "=>")),
+        ("cloudevents-ws", names("adaptors/cloudevents/src/ws/op.rs", r#"\n {8}"(\w+)" =>"#)),
+        ("a2a-rpc", names("adaptors/a2a/src/rpc/method.rs", r#"Method::\w+,\s+"(\w+)""#)),
+        ("a2a-rpc", names("adaptors/a2a/src/rpc/method.rs", r#""(\w+/[\w/]+)""#)),
+        ("http", slice_routes("adaptors/a2a/src/http")),
+        ("http", segments("adaptors/a2a/src/http/place.rs", "=>")),
+        ("http", routes("adaptors/cloudevents/src/http/table.rs", "path:", "")),
+        ("http", routes("adaptors/cloudevents/src/webhook/table.rs", "path:", "")),
+        ("http", routes("web/src/api", ".route(", "/admin/v1")),
+        ("http", routes("web/src/assets.rs", ".route(", "")),
+        ("http", routes("gateway/server/src/http/health.rs", ".route(", "")),
+    ];
+    let rows = rows();
+    let mut missing = Vec::new();
+    for (index, (transport, patterns)) in inventory.into_iter().enumerate() {
+        assert!(patterns.len() >= 3, "scan {index} ({transport}) no longer fits the code: {patterns:?}");
+        for pattern in patterns {
+            let regex = Regex::new(&format!("^{pattern}$")).expect("a pattern");
+            let mut names = rows
+                .iter()
+                .filter(|row| row.transport == transport)
+                .filter_map(|row| row.name.split('?').next());
+            if !names.any(|name| regex.is_match(name)) {
+                missing.push(format!("[{transport}] {pattern}"));
+            }
+        }
+    }
+    for protocol in framegate_adaptor_api::protocols().expect("the registry") {
+        if !rows.iter().any(|row| row.transport.starts_with(protocol.name)) {
+            missing.push(format!("[{}]", protocol.name));
+        }
+    }
+    assert!(missing.is_empty(), "add these to table.txt:\n{}", missing.join("\n"));
+}

@@ -1,0 +1,145 @@
+//! Access rules that one request cannot show: what webhooks and streams deliver, and indirect routes.
+
+use harness::sse::Sse;
+use harness::wait_until;
+use serde_json::{Value, json};
+
+use super::fixture::Fixture;
+
+const JOBS: &str = "bunqueue-http";
+
+fn push(fixture: &Fixture, user: &str, queue: &str) {
+    fixture.ok(user, JOBS, &format!("POST /queues/{queue}/jobs"), json!({"data": 1}));
+}
+
+fn wait_for_webhooks(fixture: &Fixture, count: usize) {
+    wait_until("the webhooks to be active", || {
+        let metrics = fixture.open("root", JOBS, "GET /prometheus", &Value::Null).finish().ok()?.text();
+        metrics.contains(&format!("\nbunqueue_webhooks_enabled {count}\n")).then_some(())
+    });
+}
+
+/// The events of a stream as text, up to the first that contains `last`.
+fn read_until(stream: &mut Sse, last: &str) -> String {
+    let mut text = String::new();
+    while !text.contains(last) {
+        let event = stream.next_event();
+        text += &format!("{} {}\n", event.name, event.data);
+    }
+    text
+}
+
+#[test]
+fn a_job_webhook_receives_only_its_owners_queues_also_after_a_restart() {
+    let mut fixture = Fixture::empty();
+    fixture.ok(
+        "bob",
+        JOBS,
+        "POST /webhooks",
+        json!({"url": fixture.receiver.url(), "events": ["job.pushed"]}),
+    );
+    fixture.gateway = fixture.gateway.kill_and_restart();
+    wait_for_webhooks(&fixture, 1);
+    for _ in 0..3 {
+        push(&fixture, "alice", "alice.jobs");
+        push(&fixture, "bob", "bob.jobs");
+        assert_eq!(fixture.receiver.post().json()["queue"], "bob.jobs");
+    }
+    let listed = |user| fixture.ok(user, JOBS, "GET /webhooks", Value::Null)["data"]["stats"]["total"].take();
+    assert_eq!(["alice", "bob", "root"].map(listed), [0, 1, 1]);
+}
+
+#[test]
+fn dashboard_events_show_nothing_of_other_users() {
+    let fixture = Fixture::populated();
+    push(&fixture, "bob", "bob.jobs");
+    // The first listener receives a snapshot at once.
+    let [mut bob, mut alice, mut root] = ["bob", "alice", "root"].map(|user| fixture.dashboard_events(user));
+    let send = |route, body| fixture.ok("alice", JOBS, route, body);
+    send(
+        "POST /webhooks",
+        json!({"url": format!("{}?alice", fixture.receiver.url()), "events": ["job.pushed"]}),
+    );
+    send("POST /workers", json!({"name": "alice.second", "queues": ["alice.jobs"]}));
+    send("DELETE /workers/alice.worker", json!({}));
+    send("DELETE /crons/alice.cron", json!({}));
+    send("PUT /jobs/alice.job/priority", json!({"priority": 2}));
+    wait_for_webhooks(&fixture, 2);
+    push(&fixture, "alice", "alice.jobs");
+    for stream in [&mut alice, &mut root] {
+        let events = read_until(stream, "webhook:fired");
+        for name in [
+            "webhook:added",
+            "worker:connected",
+            "worker:disconnected",
+            "cron:deleted",
+            "job:priority-changed",
+        ] {
+            assert!(events.contains(name), "no {name} in {events}");
+        }
+    }
+    push(&fixture, "bob", "bob.last");
+    let events = read_until(&mut bob, "bob.last");
+    assert!(events.contains(r#""queues":{"bob.jobs":{"waiting":1"#), "{events}");
+    assert!(!events.contains("alice") && !events.contains("webhook:"), "{events}");
+}
+
+#[test]
+fn an_eventmesh_worker_belongs_to_the_user_who_registered_it() {
+    let fixture = Fixture::empty();
+    let status = |user, action: &str| {
+        fixture
+            .open(user, "eventmesh-http", &format!("POST /agent/{action}"), &json!({"agentId": "shared"}))
+            .status
+    };
+    assert_eq!(status("alice", "register"), 200);
+    assert_eq!(
+        ["register", "ready", "heartbeat", "unregister"].map(|action| status("bob", action)),
+        [403; 4]
+    );
+    assert_eq!(status("alice", "ready"), 200);
+    let session = fixture.ok("bob", "eventmesh-http", "POST /session/open", json!({"clientId": "c"}));
+    assert_eq!(session["agentId"], "shared");
+    assert_eq!([status("root", "unregister"), status("bob", "register")], [200; 2]);
+}
+
+#[test]
+fn a_dead_letter_is_not_routed_to_an_internal_queue() {
+    let fixture = Fixture::populated();
+    let mut client = fixture.messagex("root");
+    client.ok("QUEUE_DECLARE", json!({"name": "q", "arguments": {"x-dead-letter-exchange": ""}}));
+    client.ok("QUEUE_BIND", json!({"queueName": "q", "exchangeName": "amq.fanout"}));
+    client.declare("control");
+    client.declare("events");
+    client.ok("QUEUE_BIND", json!({"queueName": "events", "exchangeName": "amq.framegate.event", "routingKey": "message.delivered"}));
+    // The gateway consumes its queue, so a message that arrived there would be delivered at once.
+    for key in ["framegate.webhooks", "control"] {
+        client.ok("PUBLISH", json!({"exchangeName": "amq.fanout", "routingKey": key, "body": 1}));
+        let message = client.ok("GET", json!({"queueName": "q"}))["message"].take();
+        client.ok("REJECT", json!({"deliveryTag": message["deliveryTag"]}));
+    }
+    wait_until("the control dead letter", || client.get("control"));
+    let delivered: Vec<_> =
+        std::iter::from_fn(|| client.get("events")).map(|event| event["body"]["queue"].clone()).collect();
+    assert_eq!(delivered, ["q", "q", "control"]);
+}
+
+#[test]
+fn the_a2a_reply_queue_is_write_only() {
+    let fixture = Fixture::populated();
+    let mut agent = fixture.messagex("root");
+    let queue = "framegate.reply.a2a";
+    for (command, field) in
+        [("GET", "queueName"), ("CONSUME", "queueName"), ("QUEUE_PURGE", "name"), ("QUEUE_DELETE", "name")]
+    {
+        assert_eq!(agent.fails(command, json!({field: queue})), "FORBIDDEN", "{command}");
+    }
+    let request = agent.get("a2a/agents/shared/requests").expect("a request");
+    agent.declare(queue);
+    let properties = json!({"correlationId": request["properties"]["correlationId"]});
+    agent.ok("PUBLISH", json!({"queueName": queue, "body": "done", "properties": properties}));
+    wait_until("the task to complete", || {
+        (fixture.ok("alice", "http", "GET /a2a/tasks", Value::Null)["tasks"][0]["state"] == "COMPLETED")
+            .then_some(())
+    });
+}

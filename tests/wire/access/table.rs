@@ -1,0 +1,172 @@
+//! Tries every command and route of `table.txt` on objects that the caller must not reach.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::LazyLock;
+
+use serde_json::Value;
+
+use super::clients::{Client, Outcome};
+use super::fixture::{Fixture, INTERNAL_QUEUES};
+
+/// Read at run time, so that editing the table needs no rebuild.
+static TABLE: LazyLock<String> = LazyLock::new(|| {
+    std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/wire/access/table.txt"))
+        .expect("the access table")
+});
+
+pub(super) struct Row {
+    pub(super) transport: &'static str,
+    pub(super) name: &'static str,
+    expected: &'static str,
+    fields: Value,
+}
+
+pub(super) fn rows() -> Vec<Row> {
+    let (mut transport, mut expected, mut defaults) = ("", "", Value::Null);
+    let mut rows = Vec::new();
+    for line in TABLE.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        if let Some(name) = line.strip_prefix('[') {
+            (transport, defaults) = (name.trim_end_matches(']'), serde_json::json!({}));
+        } else if let Some(name) = line.strip_suffix(':') {
+            expected = name;
+        } else {
+            let (names, fields) = line.split_once(" = ").unwrap_or((line, "{}"));
+            let mut fields: Value = serde_json::from_str(fields).expect(line);
+            if let (Some(fields), Some(defaults)) = (fields.as_object_mut(), defaults.as_object()) {
+                for (name, value) in defaults {
+                    fields.entry(name).or_insert_with(|| value.clone());
+                }
+            }
+            if names == "*" {
+                defaults = fields;
+            } else {
+                rows.extend(names.split(", ").map(|name| Row {
+                    transport,
+                    name,
+                    expected,
+                    fields: fields.clone(),
+                }));
+            }
+        }
+    }
+    rows
+}
+
+impl Row {
+    fn send(&self, client: &Client<'_>, queue: &str) -> Outcome {
+        let expand = |text: &str, queue: &str| {
+            let text = text.replace("$queue", queue).replace("$user", client.user);
+            client.fixture.ids.iter().fold(text, |text, (name, id)| text.replace(name, id))
+        };
+        let fields = serde_json::from_str(&expand(&self.fields.to_string(), queue)).expect("JSON");
+        client.send(self.transport, &expand(self.name, &queue.replace('/', "%2F")), fields)
+    }
+}
+
+fn is_refused(outcome: &Outcome) -> bool {
+    let refusals = ["refused for user", "HTTP 401", "HTTP 403", "403 Forbidden", "closed with 4403"];
+    outcome.as_ref().is_err_and(|error| refusals.iter().any(|refusal| error.contains(refusal)))
+}
+
+/// Sends the selected rows, and checks their outcomes, that nothing leaked and that nothing changed.
+fn check(
+    client: &Client<'_>,
+    queue: &str,
+    select: impl Fn(&Row) -> bool,
+    is_expected: impl Fn(&Row, &Outcome) -> bool,
+) {
+    let before = client.fixture.snapshot();
+    let mut failures = Vec::new();
+    for row in rows().iter().filter(|row| select(row)) {
+        let Ok(outcome) = catch_unwind(AssertUnwindSafe(|| row.send(client, queue))) else {
+            failures.push(format!("[{}] {}: no response", row.transport, row.name));
+            continue;
+        };
+        let (Ok(text) | Err(text)) = &outcome;
+        if !is_expected(row, &outcome) || text.contains("classified") {
+            failures.push(format!(
+                "[{}] {} ({}): {:.300}",
+                row.transport,
+                row.name,
+                row.expected,
+                format!("{outcome:?}")
+            ));
+        }
+    }
+    assert!(failures.is_empty(), "as {} on {queue}:\n{}", client.user, failures.join("\n"));
+    assert_eq!(client.fixture.snapshot(), before);
+}
+
+#[test]
+fn a_second_user_reaches_nothing_of_the_first() {
+    let client = Client { fixture: &Fixture::populated(), user: "bob", vhost: "/" };
+    check(
+        &client,
+        "alice.queue",
+        |_| true,
+        |row, outcome| match row.expected {
+            "refused" | "refused on $queue" | "server-wide" => is_refused(outcome),
+            "scoped" => outcome.as_ref().is_ok_and(|text| !text.contains("alice")),
+            "public" => outcome.is_ok(),
+            other => {
+                let (_, expected) = other.split_once("fails with ").expect(other);
+                outcome.as_ref().is_err_and(|error| error.contains(expected))
+            }
+        },
+    );
+}
+
+#[test]
+fn an_administrator_of_another_vhost_reaches_nothing() {
+    let client = Client { fixture: &Fixture::populated(), user: "carol", vhost: "/" };
+    check(
+        &client,
+        "alice.queue",
+        |_| true,
+        |row, outcome| match row.expected {
+            "public" | "server-wide" => outcome.is_ok(),
+            other if other.starts_with("public") => outcome.is_err(),
+            _ => is_refused(outcome),
+        },
+    );
+    // In her own vhost the same names mean other objects.
+    let names_vhost = |row: &Row| matches!(row.transport, "amqp" | "messagex");
+    check(&Client { vhost: "other", ..client }, "alice.queue", names_vhost, |_, outcome| {
+        !is_refused(outcome)
+    });
+}
+
+#[test]
+fn an_administrator_cannot_reach_or_list_internal_queues() {
+    let fixture = &Fixture::populated();
+    let client = Client { fixture, user: "root", vhost: "/" };
+    for queue in INTERNAL_QUEUES {
+        check(
+            &client,
+            queue,
+            |row| row.expected == "refused on $queue",
+            |_, outcome| {
+                // Some job commands accept no slash in a queue name.
+                is_refused(outcome)
+                    || outcome.as_ref().is_err_and(|error| error.contains("invalid characters"))
+            },
+        );
+    }
+    for (listener, route) in [
+        ("http", "GET /admin/v1/queues"),
+        ("http", "GET /admin/v1/job-queues"),
+        ("messagex-http", "GET /api/queues"),
+        ("bunqueue-http", "GET /queues"),
+        ("bunqueue-http", "GET /dashboard/queues"),
+    ] {
+        let list = fixture.ok("root", listener, route, Value::Null).to_string();
+        assert!(list.contains("alice.jobs") && !list.contains("framegate"), "{route}: {list}");
+    }
+    for command in ["GetJob", "GetJobByCustomId", "Cancel", "Update", "PUSH"] {
+        let id = "webhook/$webhook";
+        let fields = serde_json::json!({"id": id, "customId": id, "jobId": id, "queue": "q", "data": 1});
+        let outcome =
+            Row { transport: "bunqueue", name: command, expected: "refused", fields }.send(&client, "");
+        assert!(is_refused(&outcome), "{command}: {outcome:?}");
+    }
+}
