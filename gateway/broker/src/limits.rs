@@ -175,3 +175,25 @@ pub const JOB_WATCHES_LEFT_MAX: usize = 100;
 pub const JOB_MINUTES_MAX: usize = 20_160;
 /// Jobs of one list at most.
 pub const JOB_LIST_MAX: u32 = 1000;
+/// Bytes of job data and records after which a list ends early.
+pub(crate) const JOB_LIST_BYTES_MAX: usize = 62 * 1024 * 1024;
+/// Jobs in one request.
+pub const JOB_BATCH_MAX: usize = 100_000;
+/// Dependencies and children named by one request.
+pub const JOB_BATCH_LINKS_MAX: usize = 250_000;
+/// Bytes of a job id, a cron expression, a time zone, or a worker's id, name or host.
+pub const JOB_ID_BYTES_MAX: usize = 4096;
+/// Bytes of a deduplication key.
+pub(crate) const JOB_KEY_BYTES_MAX: usize = 64 * 1024;
+/// Bytes of a log line, a progress message, an error or a stack trace.
+pub const JOB_TEXT_BYTES_MAX: usize = 256 * 1024;
+/// Bytes of a job result.
+pub(crate) const JOB_RESULT_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes of child results that one request may copy to parents.
+pub(crate) const JOB_COPIED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Record bytes after which the remaining jobs of a batch are refused.
+pub(crate) const JOB_BATCH_RECORD_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Queues that a worker may list.
+pub(crate) const JOB_WORKER_QUEUES_MAX: usize = 1000;
+/// Bytes of all worker registrations.
+pub(crate) const JOB_WORKERS_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -1,7 +1,9 @@
 //! The open block: records of this pass, written to the log as one. Also what comes back from the log.
 
+use std::ops::Range;
+
 use framegate_frame::Frame;
-use framegate_storage::{Block, BlockFlags, Lsn, Report};
+use framegate_storage::{Block, BlockFlags, Lsn, Pos, Report, StoreError};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::Core;
@@ -10,7 +12,7 @@ use crate::hold::Hold;
 use crate::ids::{QueueId, Seq};
 use crate::message::Envelope;
 use crate::metrics::Metrics;
-use crate::record::{Body, Record, SeqSet};
+use crate::record::{Body, PartMap, Record, SeqSet, plan_parts, split_block};
 use crate::state::{At, NO_BLOCK, OPEN_BLOCK, Placed, Times, VOLATILE_BIT};
 
 /// How long nothing is appended before the shard counts as idle.
@@ -18,6 +20,7 @@ const IDLE_MS: u64 = 1000;
 
 /// A block on its way to the disk.
 pub(super) struct InFlight {
+    first: Lsn,
     last: Lsn,
     bytes: u64,
     /// Given back when it is durable.
@@ -198,6 +201,11 @@ impl Core {
         (logged, unlogged)
     }
 
+    /// Whether work that runs in slices should continue in the next pass.
+    pub(super) fn is_pass_full(&self) -> bool {
+        self.encoder.len() >= crate::limits::PASS_BYTES_MAX
+    }
+
     /// Position of the newest record, written or open.
     pub(super) fn newest(&self) -> Lsn {
         Lsn(self.first.0 + u64::from(self.encoder.count()) - 1)
@@ -234,25 +242,41 @@ impl Core {
 
     /// Appends the open block.
     pub(super) fn close_block(&mut self, flags: BlockFlags) {
+        self.close_block_within(flags, self.store.caps().block_bytes_max);
+    }
+
+    /// Appends the open block, in parts if it is larger than `bytes_max`.
+    pub(super) fn close_block_within(&mut self, flags: BlockFlags, bytes_max: usize) {
+        let plan = (self.encoder.len() > bytes_max).then(|| self.plan_split(bytes_max));
         let (records, count) = self.encoder.take();
         self.numbered_queues.clear();
         self.numbered_topics.clear();
         let sync = std::mem::take(&mut self.sync) || flags.clean_shutdown;
         let block = Block { first: self.first, count, time_ms: self.now.wall_ms, records, sync, flags };
         let (last, bytes) = (block.last(), block.len());
-        match self.store.append(&self.claim, block) {
+        let mut parts = PartMap::default();
+        let appended = match plan {
+            Some(plan) => self.append_parts(block, &plan, &mut parts),
+            None => self.store.append(&self.claim, block),
+        };
+        match appended {
             Ok(pos) => {
                 self.keeper.appended(pos, bytes);
                 let placed = std::mem::take(&mut self.placed);
                 for placed in &placed {
                     let volatile = matches!(placed, Placed::Queue(queue, _) if queue.0 & VOLATILE_BIT != 0);
                     let state = if volatile { &mut self.volatile } else { &mut self.durable };
-                    state.set_block(*placed, pos);
+                    state.set_block(*placed, |offset| parts.locate(offset).unwrap_or((pos, offset)));
                 }
                 self.leave_to_log(&placed);
                 let permits = std::mem::take(&mut self.permits);
                 self.in_flight_bytes += bytes as u64;
-                self.in_flight.push_back(InFlight { last, bytes: bytes as u64, _permits: permits });
+                self.in_flight.push_back(InFlight {
+                    first: self.first,
+                    last,
+                    bytes: bytes as u64,
+                    _permits: permits,
+                });
                 self.first = Lsn(last.0 + 1);
                 self.watch_idle(last);
                 Metrics::add(&self.shared.metrics.blocks, 1);
@@ -261,6 +285,40 @@ impl Core {
             }
             Err(error) => self.fail(error),
         }
+    }
+
+    /// Chooses where to split the open block.
+    fn plan_split(&mut self, bytes_max: usize) -> Vec<Range<usize>> {
+        let body = |placed: &Placed| match placed {
+            Placed::Queue(queue, _) => self.state(*queue).open_body(*placed),
+            Placed::Topic(..) => self.durable.open_body(*placed),
+        };
+        let mut bodies: Vec<_> = self.placed.iter().filter_map(body).collect();
+        bodies.sort_unstable_by_key(|body| body.start);
+        loop {
+            let plan = plan_parts(self.encoder.len(), bytes_max, &bodies);
+            if plan.len() <= self.encoder.count() as usize {
+                return plan;
+            }
+            // Every part needs an LSN.
+            self.log(Record::Tick, None, false);
+        }
+    }
+
+    /// Appends a block in parts and returns the position of the last one.
+    fn append_parts(
+        &self,
+        block: Block,
+        plan: &[Range<usize>],
+        parts: &mut PartMap,
+    ) -> Result<Pos, StoreError> {
+        let mut pos = Pos(0);
+        for (part, range) in split_block(block, plan).into_iter().zip(plan) {
+            let header_bytes = part.len() - range.len();
+            pos = self.store.append(&self.claim, part)?;
+            parts.push(range.start, pos, header_bytes);
+        }
+        Ok(pos)
     }
 
     /// Looks later whether this was the last block for a while.
@@ -304,6 +362,9 @@ impl Core {
     }
 
     fn durable(&mut self, upto: Lsn) {
+        // A split block is durable only once its last part is.
+        let unfinished = self.in_flight.iter().find(|block| block.last > upto);
+        let upto = unfinished.map_or(upto, |block| upto.min(Lsn(block.first.0 - 1)));
         let was_open = self.is_open();
         self.durable_to = self.durable_to.max(upto);
         if !was_open && self.is_open() {
@@ -329,7 +390,7 @@ impl Core {
     }
 
     /// The end of the shard: nothing leaves any more.
-    pub(super) fn fail(&mut self, error: framegate_storage::StoreError) {
+    pub(super) fn fail(&mut self, error: StoreError) {
         if std::mem::replace(&mut self.failed, true) {
             return;
         }
@@ -346,7 +407,7 @@ impl Core {
 fn in_open_block(body: Body) -> Body {
     match body {
         Body::Here { offset, len } => {
-            let block = framegate_storage::Pos(OPEN_BLOCK);
+            let block = Pos(OPEN_BLOCK);
             Body::At(framegate_storage::BodyRef { block, offset, len })
         }
         other => other,

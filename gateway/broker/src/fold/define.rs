@@ -196,7 +196,7 @@ impl Core {
         spec: QueueSpec,
     ) -> Result<QueueId, BrokerError> {
         let max = self.shared.limits.queues_max;
-        if self.editor.counts(vhost).queues >= max {
+        if self.editor.counts(vhost).queues >= max && !self.reclaim_obliterated_queue(vhost) {
             return Err(BrokerError::Limit { what: "queues of a vhost", max: max as u64 });
         }
         let name = spec.name.clone();

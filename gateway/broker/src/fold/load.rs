@@ -3,7 +3,7 @@
 use framegate_storage::{Claim, Lsn, Pos, ShardId, ShardStore, StoreError};
 
 use crate::broker::StartError;
-use crate::record::{Reader, Record};
+use crate::record::{Joiner, Reader, Record};
 use crate::state::{At, PAGE_VERSION, State};
 
 /// Record bytes read at a time.
@@ -113,6 +113,7 @@ pub(crate) fn go_on(
 ) -> Result<(), StartError> {
     let mut from = from;
     let mut expected = loaded.from;
+    let mut joiner = Joiner::default();
     loop {
         let blocks = match store.read(shard, from, READ_BYTES) {
             Ok(blocks) => blocks,
@@ -130,19 +131,23 @@ pub(crate) fn go_on(
             }
             loaded.time_ms = block.time_ms;
             loaded.log_bytes += block.records.len() as u64;
+            expected = Lsn(block.first.0 + u64::from(block.count));
+            loaded.next = expected;
+            let lsn = block.first.0;
+            let joined = joiner.push(block).map_err(|e| StartError::Record { lsn, detail: e.0 })?;
+            let Some(block) = joined else { continue };
             let mut reader = Reader::new(&block.records);
             let mut lsn = block.first.0;
             loop {
                 let next = reader.next(&loaded.state).map_err(|e| StartError::Record { lsn, detail: e.0 })?;
                 let Some(record) = next else { break };
-                if let Some(record) = record {
+                if let Some(mut record) = record {
+                    joiner.relocate(&mut record);
                     let at = At { lsn: Lsn(lsn), block: block.pos.0, logged: true };
                     loaded.state.apply(record, at);
                 }
                 lsn += 1;
             }
-            expected = Lsn(block.first.0 + u64::from(block.count));
-            loaded.next = expected;
             if lsn != expected.0 {
                 let detail =
                     format!("the block says {} records, it has {}", block.count, lsn - block.first.0);

@@ -147,7 +147,9 @@ fn content_of(
         | RecordKind::SettleGroup
         | RecordKind::FailGroup
         | RecordKind::GroupStands => group::take(kind, f)?,
+        RecordKind::Part => return Err(DecodeError("unexpected block part inside a block".to_owned())),
         RecordKind::Job
+        | RecordKind::JobLog
         | RecordKind::PauseJobs
         | RecordKind::JobRules
         | RecordKind::JobCare

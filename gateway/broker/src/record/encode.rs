@@ -6,7 +6,7 @@ use framegate_frame::Frame;
 use framegate_storage::put_varint;
 
 use super::{Body, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, schedule, standing};
-use crate::limits::CACHE_COPY_BELOW_BYTES;
+use crate::limits::{CACHE_COPY_BELOW_BYTES, PASS_BYTES_MAX};
 use crate::state::OPEN_BLOCK;
 
 /// Collects the records of a block.
@@ -34,6 +34,9 @@ impl Encoder {
     pub(crate) fn take(&mut self) -> (Vec<Bytes>, u32) {
         self.cut();
         self.before = 0;
+        // One large record must not pin its buffer for the life of the process.
+        self.scratch.clear();
+        self.scratch.shrink_to(PASS_BYTES_MAX);
         (std::mem::take(&mut self.chunks), std::mem::take(&mut self.count))
     }
 
@@ -108,6 +111,11 @@ impl Encoder {
                     definition::put(&mut content, other);
                 }
             }
+        }
+        if self.current.len() >= PASS_BYTES_MAX {
+            // Growing one buffer by doubling would reserve up to twice the size of a large block.
+            self.cut();
+            self.current = BytesMut::new();
         }
         let frame_len = with_frame.map_or(0, |f| f.as_bytes().len());
         self.current.put_u8(kind as u8);

@@ -1,7 +1,8 @@
 //! Records of what ties jobs to each other, and of their groups.
 //!
 //! ```text
-//! TIES   vhost, id, bits u8 (0 parent, 1 its queue, 2 changed), [parent], [its queue], on death u8, needs: id and need each
+//! TIES   vhost, id, bits u8 (0 parent, 1 its queue, 2 changed, 3 authorized queue), [parent], [its queue],
+//!        [authorized queue], on death u8, needs: id and need each
 //! NEED   vhost, id, whom, there u8, when there: need
 //! GROUP  queue, group u64, bits u8 (0 paused, 1 rate), [max, ms], concurrency (0: none), until + 1 or 0
 //! need   number, bits u8 (0 child, 1 awaited, 2 over), end u8 (0 none, 1 result, 2 death, 3 excused), [queue name, bytes]
@@ -64,12 +65,12 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
 
 fn put_ties(out: &mut Vec<u8>, ties: &Ties) {
     let queue = ties.parent.as_ref().and_then(|(_, queue)| queue.as_ref());
-    let bits = [ties.parent.is_some(), queue.is_some(), ties.is_changed];
+    let bits = [ties.parent.is_some(), queue.is_some(), ties.is_changed, ties.authorized_queue.is_some()];
     out.push(bits.iter().enumerate().fold(0, |byte, (n, bit)| byte | (u8::from(*bit) << n)));
     if let Some((parent, _)) = &ties.parent {
         put_text(out, parent);
     }
-    if let Some(queue) = queue {
+    for queue in queue.into_iter().chain(&ties.authorized_queue) {
         put_text(out, queue);
     }
     out.push(DEATHS.iter().position(|death| *death == ties.on_death).unwrap_or(0) as u8);
@@ -126,11 +127,13 @@ fn take_ties(f: &mut Fields<'_>) -> Result<Ties, DecodeError> {
     let bits = f.byte("bits")?;
     let parent = if bits & 1 != 0 { Some(text(f, "parent")?) } else { None };
     let queue = if bits & 2 != 0 { Some(f.name("queue name")?) } else { None };
+    let authorized_queue = if bits & 8 != 0 { Some(f.name("authorized queue")?) } else { None };
     let code = f.byte("on death")?;
     let on_death = DEATHS.get(usize::from(code)).copied();
     let on_death = on_death.ok_or_else(|| DecodeError(format!("on death {code} is unknown")))?;
     let parent = parent.map(|parent| (parent, queue));
     let mut ties = Ties::new(parent, on_death);
+    ties.authorized_queue = authorized_queue;
     ties.is_changed = bits & 4 != 0;
     // each need takes bytes
     for _ in 0..f.number("needs")? {

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //! JOB    place (queue, seq), vhost, queue name, the job as `packed.rs` draws it
+//! LOG    queue, seq, lines to keep, then optionally: time ms, level u8, text
 //! PAUSE  queue, paused u8
 //! RULES  queue, rate (0: none, else max), when there is one: ms, until + 1 or 0; concurrency (0: none)
 //! CARE   queue, bits u8 (0 watches silence, 1 revives), silence, grace, stalls, revive ms, revivals, dead ms + 1 or 0, dead max
 //! LOCK   queue, seq, locked u8, when locked: token (16 bytes), began ms, renewed ms, lock ms
 //! MINUTES  queue, completed and dead ones of earlier minutes, count, each: minutes since the one before (the first: since 1970), completed, dead
 //! ```
-//! A job is written whole whenever something of it changes: the newest record says everything. Optional numbers are one more than
+//! Every change rewrites the whole job except its log. Optional numbers are one more than
 //! they are, 0 for none; lists stand behind their length.
 
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use super::envelope::put_text;
 use super::packed::{JobHome, PackedJob, unpack_job};
 use super::{Record, RecordKind};
 use crate::ids::{QueueId, Seq, Token};
-use crate::job::{JobCare, JobLock, JobMinute, JobRate, JobRules};
+use crate::job::{JobCare, JobLock, JobLogLine, JobMinute, JobRate, JobRules};
 
 /// Appends the content of a job's record; false when it is another one.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
@@ -31,6 +32,16 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
             put_text(out, &job.home.vhost);
             put_text(out, &job.home.queue);
             out.extend_from_slice(&job.bytes);
+        }
+        Record::JobLog { queue, seq, keep, line } => {
+            put_varint(out, queue.0.into());
+            put_varint(out, seq.0);
+            put_varint(out, (*keep).into());
+            if let Some(line) = line {
+                put_varint(out, line.at_ms);
+                out.push(line.level);
+                put_text(out, &line.text);
+            }
         }
         Record::PauseJobs { queue, paused } => {
             put_varint(out, queue.0.into());
@@ -89,6 +100,16 @@ pub(super) fn option(out: &mut Vec<u8>, number: Option<u64>) {
 
 /// Reads the content of a job's record.
 pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, DecodeError> {
+    if kind == RecordKind::JobLog {
+        let (queue, seq, keep) = (QueueId(f.number32("queue")?), Seq(f.number("seq")?), f.number32("keep")?);
+        let line = match f.rest.is_empty() {
+            true => None,
+            false => {
+                Some(JobLogLine { at_ms: f.number("time")?, level: f.byte("level")?, text: text(f, "line")? })
+            }
+        };
+        return Ok(Record::JobLog { queue, seq, keep, line });
+    }
     if kind == RecordKind::PauseJobs {
         return Ok(Record::PauseJobs {
             queue: QueueId(f.number32("queue")?),

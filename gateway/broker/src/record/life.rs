@@ -1,8 +1,8 @@
 //! The life of a job as bytes, the same in the log and in memory. What is usual is not said, and what a job is listed by comes first.
 //!
 //! ```text
-//! life   bits u8 (0 and 1 phase, 2 the client gave the id, 3 it came as a message of another protocol), said varint, created ms,
-//!        finished, terms, then what `said` has a bit for, in the order of `take_life`
+//! life   bits u8 (0 and 1 phase, 2 the client gave the id, 3 it came as a message of another protocol, 4 its log is unchanged),
+//!        said varint, created ms, finished, terms, then what `said` has a bit for, in the order of `take_life`
 //! ```
 //! Times are differences from the creation, zigzag; lists stand behind their length.
 
@@ -34,6 +34,7 @@ const REASONS: [JobReason; 5] =
 /// Bits of the first byte beside the phase.
 const NAMED: u8 = 1 << 2;
 const PASSING: u8 = 1 << 3;
+const LOG_UNCHANGED: u8 = 1 << 4;
 
 /// What can be said of a job: those that most have have the lowest bits.
 const STEPS: u64 = 1;
@@ -50,6 +51,16 @@ const STACK: u64 = 1 << 10;
 const FAILURES: u64 = 1 << 11;
 const LOGS: u64 = 1 << 12;
 
+/// What a job record says about the job's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LogLines {
+    Empty,
+    /// The record contains all lines. Used by imports and by journal format 1.
+    Inline,
+    /// The job keeps the lines that it has.
+    Unchanged,
+}
+
 /// What a job is listed by, and whether its attempts have a time.
 #[derive(Debug)]
 pub(crate) struct Listed<'a> {
@@ -58,10 +69,12 @@ pub(crate) struct Listed<'a> {
     pub(crate) finished_ms: Option<u64>,
     pub(crate) key: Option<Key<'a>>,
     pub(crate) has_timeout: bool,
+    pub(crate) log: LogLines,
 }
 
 /// Appends everything of a job but its id and where it is.
-pub(super) fn put_life(out: &mut Vec<u8>, job: &Job) {
+pub(super) fn put_life(out: &mut Vec<u8>, job: &Job, log: LogLines) {
+    let log = if job.logs.is_empty() { LogLines::Empty } else { log };
     let time =
         |out: &mut Vec<u8>, at_ms: u64| put_varint(out, zigzag(at_ms.wrapping_sub(job.created_ms) as i64));
     let has_progress = job.progress.to_bits() != 0 || job.progress_message.is_some();
@@ -78,9 +91,9 @@ pub(super) fn put_life(out: &mut Vec<u8>, job: &Job) {
         (PROGRESS, has_progress),
         (STACK, job.stack.is_some()),
         (FAILURES, !job.failures.is_empty()),
-        (LOGS, !job.logs.is_empty()),
+        (LOGS, log == LogLines::Inline),
     ]);
-    let first = code(&PHASES, &job.phase);
+    let first = code(&PHASES, &job.phase) | if log == LogLines::Unchanged { LOG_UNCHANGED } else { 0 };
     out.push(first | if job.is_named { NAMED } else { 0 } | if job.is_passing { PASSING } else { 0 });
     put_varint(out, said);
     put_varint(out, job.created_ms);
@@ -168,9 +181,20 @@ fn begin(f: &mut Fields<'_>) -> Result<Begun, DecodeError> {
 
 /// Reads what a job is listed by, and no further.
 pub(super) fn take_listed<'a>(f: &mut Fields<'a>) -> Result<Listed<'a>, DecodeError> {
-    let Begun { phase, created_ms, finished_ms, .. } = begin(f)?;
+    let Begun { first, said, phase, created_ms, finished_ms } = begin(f)?;
     let (key, has_timeout) = take_key(f)?;
-    Ok(Listed { phase, created_ms, finished_ms, key, has_timeout })
+    let log = match (said & LOGS != 0, first & LOG_UNCHANGED != 0) {
+        (true, _) => LogLines::Inline,
+        (false, true) => LogLines::Unchanged,
+        (false, false) => LogLines::Empty,
+    };
+    Ok(Listed { phase, created_ms, finished_ms, key, has_timeout, log })
+}
+
+/// Reads a job's priority without decoding its history.
+pub(super) fn take_priority(f: &mut Fields<'_>) -> Result<i32, DecodeError> {
+    begin(f)?;
+    Ok(take_terms(f)?.priority)
 }
 
 /// What `put_life` wrote.

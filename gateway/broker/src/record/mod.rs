@@ -21,6 +21,7 @@ mod job;
 mod kind;
 mod life;
 mod packed;
+mod parts;
 mod schedule;
 mod seqs;
 mod standing;
@@ -35,10 +36,12 @@ pub(crate) use encode::Encoder;
 pub(crate) use envelope::Extras;
 pub(crate) use group::Settled;
 pub(crate) use kind::RecordKind;
+pub(crate) use life::LogLines;
 pub(crate) use packed::{
-    JobHome, PackedId, PackedJob, home_of_packed, listed_packed, pack_envelope, unpack_envelope,
-    unpack_extras, unpack_job,
+    JobHome, PackedId, PackedJob, home_of_packed, listed_packed, pack_envelope, priority_of_packed,
+    unpack_envelope, unpack_extras, unpack_job,
 };
+pub(crate) use parts::{Joiner, PartMap, plan_parts, split_block};
 pub(crate) use seqs::SeqSet;
 pub use standing::lost_records;
 
@@ -293,6 +296,17 @@ pub(crate) enum Record {
     },
     /// A job is this from now on.
     Job(PackedJob),
+    /// Trims a job's log, then appends a line.
+    JobLog {
+        /// The queue of the job's message.
+        queue: QueueId,
+        /// The message's sequence number.
+        seq: Seq,
+        /// Number of newest lines to keep.
+        keep: u32,
+        /// The line to append.
+        line: Option<crate::job::JobLogLine>,
+    },
     /// Jobs of a queue are held back, or no longer.
     PauseJobs {
         /// The queue.

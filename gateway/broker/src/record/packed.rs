@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::decode::{DecodeError, Fields};
 use super::envelope::{self, Extras, put_text};
-use super::life::{Listed, put_life, take_life, take_listed};
+use super::life::{Listed, LogLines, put_life, take_life, take_listed, take_priority};
 use crate::ids::{QueueId, Seq};
 use crate::job::{Job, JobId};
 use crate::message::Envelope;
@@ -67,13 +67,17 @@ impl From<PackedId<'_>> for JobId {
 
 impl From<&JobEntry> for PackedJob {
     fn from(entry: &JobEntry) -> Self {
-        Self::at(entry.place, entry, &entry.job)
+        Self::pack(entry.place, entry, &entry.job, LogLines::Inline)
     }
 }
 
 impl PackedJob {
-    /// A job as it is from now on, at another place.
+    /// Packs a new version of an existing job. Its log is not written again.
     pub(crate) fn at(place: (QueueId, Seq), entry: &JobEntry, job: &Job) -> Self {
+        Self::pack(place, entry, job, LogLines::Unchanged)
+    }
+
+    fn pack(place: (QueueId, Seq), entry: &JobEntry, job: &Job, log: LogLines) -> Self {
         let mut bytes = Vec::with_capacity(128);
         let home = u64::from(entry.home.0) << 1;
         match PackedId::from(&*job.id) {
@@ -86,7 +90,7 @@ impl PackedJob {
                 put_text(&mut bytes, text);
             }
         }
-        put_life(&mut bytes, job);
+        put_life(&mut bytes, job, log);
         let home = JobHome { vhost: entry.vhost.clone(), queue: job.queue.clone() };
         Self { home, place, bytes }
     }
@@ -111,6 +115,13 @@ pub(crate) fn listed_packed(packed: &[u8]) -> Option<(QueueId, PackedId<'_>, Lis
     let mut f = Fields { rest: packed };
     let (home, id) = take_home(&mut f).ok()?;
     Some((home, id, take_listed(&mut f).ok()?))
+}
+
+/// Returns the priority of a packed job.
+pub(crate) fn priority_of_packed(packed: &[u8]) -> Option<i32> {
+    let mut f = Fields { rest: packed };
+    take_home(&mut f).ok()?;
+    take_priority(&mut f).ok()
 }
 
 /// The job again.

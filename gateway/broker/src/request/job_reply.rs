@@ -208,6 +208,18 @@ pub enum JobError {
         /// Its limit.
         max: u64,
     },
+    /// A field or batch exceeds its limit.
+    #[error("{what} too large: {size} {unit}, maximum is {max}")]
+    TooLarge {
+        /// The field or batch.
+        what: &'static str,
+        /// Its size.
+        size: usize,
+        /// What `size` and `max` count.
+        unit: &'static str,
+        /// The limit.
+        max: usize,
+    },
     /// A schedule's time says nothing.
     #[error("cron expression: {0}")]
     Pattern(PatternError),
@@ -236,6 +248,9 @@ impl JobEvent {
     pub fn window_bytes(&self) -> usize {
         let result = match &self.kind {
             JobEventKind::Completed(result) => result.as_ref().map_or(0, Bytes::len),
+            JobEventKind::Failed { error: text, .. }
+            | JobEventKind::Progress(_, text)
+            | JobEventKind::Aside(JobAside::ChildDied(_, text)) => text.as_deref().map_or(0, str::len),
             _ => 0,
         };
         self.frame.as_ref().map_or(0, |frame| frame.as_bytes().len()) + result + 128

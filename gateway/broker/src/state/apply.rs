@@ -45,6 +45,7 @@ impl State {
         match record {
             Record::Enqueue { queue, seq, envelope, body } => {
                 self.find_queue(queue);
+                self.jobs.note_enqueue(queue);
                 if let Some(dedup) = envelope.dedup.filter(|_| at.remembers()) {
                     self.dedups.put(&dedup, at.lsn, None, envelope.time_ms);
                 }
@@ -118,6 +119,7 @@ impl State {
                 self.jobs.queue_gone(id);
             }
             Record::Job(job) => self.jobs.put(job),
+            Record::JobLog { queue, seq, keep, line } => self.jobs.change_log((queue, seq), keep, line),
             Record::PauseJobs { queue, paused } => self.jobs.pause(queue, paused),
             Record::JobLock { queue, seq, lock } => self.jobs.lock(queue, seq, lock),
             Record::JobCare { queue, care } => self.jobs.care_for(queue, care),

@@ -195,6 +195,12 @@ impl Export {
                         let (queue, seq, lock) = (*queue, Seq(*seq), Some(*lock));
                         Self::put(encoder, &Record::JobLock { queue, seq, lock });
                     }
+                    for &queue in &self.state.jobs.obliterated {
+                        Self::put(
+                            encoder,
+                            &Record::JobMinutes { queue, earlier: [0; 2], minutes: Vec::new() },
+                        );
+                    }
                     for (queue, known) in &self.state.jobs.minutes {
                         let (queue, (earlier, minutes)) = (*queue, known.content());
                         Self::put(encoder, &Record::JobMinutes { queue, earlier, minutes });
@@ -211,6 +217,9 @@ impl Export {
                 Some(job) => {
                     let (queue, seq) = job.place;
                     Self::put(encoder, &Record::Job(job));
+                    for (keep, line) in (0..).zip(self.state.jobs.logs.lines((queue, seq))) {
+                        Self::put(encoder, &Record::JobLog { queue, seq, keep, line: Some(line.clone()) });
+                    }
                     Stage::Jobs(queue, seq.0 + 1)
                 }
             },

@@ -140,19 +140,34 @@ impl State {
         self.groups.next().map(|number| QueueId(number | GROUP_BIT))
     }
 
-    /// After a snapshot of ids: sets a body's block once the block's position is known.
-    pub(crate) fn set_block(&mut self, at: Placed, block: framegate_storage::Pos) {
-        match at {
+    /// Returns the byte range of a body that is in the open block.
+    pub(crate) fn open_body(&self, at: Placed) -> Option<std::ops::Range<usize>> {
+        let (block, offset, len) = match at {
+            Placed::Queue(id, seq) => self.queue(id)?.slots.get(seq.0).map(|s| (s.block, s.offset, s.len))?,
+            Placed::Topic(id, at) => self.topic(id)?.entries.get(at.0).map(|e| (e.block, e.offset, e.len))?,
+        };
+        (block == OPEN_BLOCK).then(|| offset as usize..offset as usize + len as usize)
+    }
+
+    /// Sets the stored position of a body once the open block has been appended.
+    pub(crate) fn set_block(
+        &mut self,
+        at: Placed,
+        locate: impl FnOnce(u32) -> (framegate_storage::Pos, u32),
+    ) {
+        let body = match at {
             Placed::Queue(id, seq) => {
-                if let Some(slot) = self.queue_mut(id).and_then(|q| q.slots.get_mut(seq.0)) {
-                    slot.block = block.0;
-                }
+                self.queue_mut(id).and_then(|q| q.slots.get_mut(seq.0)).map(|s| (&mut s.block, &mut s.offset))
             }
-            Placed::Topic(id, offset) => {
-                if let Some(entry) = self.topic_mut(id).and_then(|t| t.entries.get_mut(offset.0)) {
-                    entry.block = block.0;
-                }
-            }
+            Placed::Topic(id, at) => self
+                .topic_mut(id)
+                .and_then(|t| t.entries.get_mut(at.0))
+                .map(|e| (&mut e.block, &mut e.offset)),
+        };
+        // A later record of the same block may have replaced the body with one stored elsewhere.
+        if let Some((block, offset)) = body.filter(|(block, _)| **block == OPEN_BLOCK) {
+            let (pos, stored_offset) = locate(*offset);
+            (*block, *offset) = (pos.0, stored_offset);
         }
     }
 }

@@ -122,6 +122,13 @@ impl Timed {
         own.iter().chain(later.flat_map(|(_, chunk)| chunk)).copied().map(Key::parts)
     }
 
+    /// Iterates over the entries below `bound`, descending.
+    pub(crate) fn below(&self, bound: (u64, u64)) -> impl Iterator<Item = (u64, u64)> + '_ {
+        let key = Key::new(bound);
+        let keys = self.chunks.range(..key).rev().flat_map(|(_, chunk)| chunk.iter().rev());
+        keys.copied().skip_while(move |other| *other >= key).map(Key::parts)
+    }
+
     /// Memory that they take, in bytes.
     pub(crate) fn stored_bytes(&self) -> u64 {
         // a chunk's place in the tree

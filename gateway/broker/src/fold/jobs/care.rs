@@ -57,8 +57,9 @@ impl Core {
         Ok((gate, JobReply::Done))
     }
 
-    /// After a start: dead jobs are looked at.
+    /// Starts the retention of completed and dead jobs after recovery.
     pub(in crate::fold) fn start_care(&mut self) {
+        self.allow_stored_results();
         for queue in self.durable.jobs.queues().collect::<Vec<_>>() {
             if self.durable.jobs.count(queue, JobPhase::Failed) > 0 {
                 self.look_at_dead(queue, self.now.mono_ms);
@@ -174,6 +175,7 @@ impl Core {
         let mut surplus = jobs.count(home, JobPhase::Failed).saturating_sub(care.dead_max.into());
         let slice: Vec<_> = jobs.ended(home, JobPhase::Failed, behind).take(SLICE_MESSAGES_MAX).collect();
         let mut next_ms = u64::MAX;
+        let mut interrupted_at = None;
         for dead in &slice {
             let Some(entry) = self.durable.jobs.listed(home, *dead) else { continue };
             let (removal_ms, revival_ms) = (care.removal_ms(&entry.job), care.revival_ms(&entry.job));
@@ -183,6 +185,10 @@ impl Core {
             } else if revival_ms.is_some_and(|at| at <= now_ms) {
                 self.revive(&entry, entry.job.revivals.saturating_add(1));
                 self.tell_aside(&entry, JobAside::Revived);
+                if self.is_pass_full() {
+                    interrupted_at = Some(*dead);
+                    break;
+                }
             } else {
                 let due = removal_ms.into_iter().chain(revival_ms).min();
                 next_ms = next_ms.min(due.unwrap_or(u64::MAX));
@@ -193,9 +199,9 @@ impl Core {
             }
         }
         let is_last = slice.len() < SLICE_MESSAGES_MAX || (!care.revives && next_ms != u64::MAX);
-        let behind = slice.last().copied().filter(|_| !is_last);
+        let behind = interrupted_at.or(slice.last().copied().filter(|_| !is_last));
         self.jobs.dead_looks.insert(home, (u64::MAX, behind));
-        if !is_last {
+        if behind.is_some() {
             // the inbox is let in between slices
             return self.look_at_dead(home, self.now.mono_ms + 1);
         }

@@ -3,7 +3,6 @@
 use crate::fold::{AnswerTo, Core};
 use crate::ids::QueueId;
 use crate::job::{Job, JobPhase, JobReason};
-use crate::limits::JOB_LIST_MAX;
 use crate::name::Name;
 use crate::request::{DeadFigures, DeadFilter, DeadList, JobReply, Reply};
 use crate::state::JobEntry;
@@ -38,7 +37,7 @@ impl Core {
             return self.answer(to, framegate_storage::Lsn(0), Ok(Reply::Job(JobReply::Jobs(Vec::new()))));
         };
         let meant = self.dead_of(queue).filter(|entry| self.is_meant(entry, &list.filter));
-        let page = meant.skip(list.offset as usize).take(list.max.min(JOB_LIST_MAX) as usize).collect();
+        let page = self.take_page(meant.skip(list.offset as usize), list.max);
         self.show_jobs(to, page);
     }
 

@@ -4,11 +4,12 @@ use framegate_storage::Lsn;
 
 use super::Answered;
 use super::flows::key_of;
-use crate::error::BrokerError;
+use crate::error::{Access, BrokerError, Kind};
 use crate::flow::{ChildEnd, ChildOutcome, JobTies};
 use crate::fold::Core;
 use crate::job::{JobId, JobPhase};
 use crate::name::Name;
+use crate::principal::Principal;
 use crate::record::Record;
 use crate::removal::RemovalReason;
 use crate::request::{JobError, JobEventKind, JobReply};
@@ -29,8 +30,8 @@ impl Core {
         }))
     }
 
-    /// What became of a job's children and of others that it needs, in their order.
-    pub(super) fn children_ends(&self, vhost: &Name, id: &JobId) -> Vec<ChildEnd> {
+    /// Returns the outcomes of a job's children, in order, omitting those in queues that the principal may not read.
+    pub(super) fn children_ends(&self, vhost: &Name, id: &JobId, principal: &Principal) -> Vec<ChildEnd> {
         let Some(ties) = self.durable.jobs.flows.get(&(vhost.clone(), JobId::clone(id))) else {
             return Vec::new();
         };
@@ -50,6 +51,7 @@ impl Core {
                 }
                 None => return None,
             };
+            principal.check(Access::Read, Kind::Queue, &queue, vhost).ok()?;
             Some(ChildEnd { id: child, queue, outcome })
         };
         ties.ids(|_| true).into_iter().filter_map(end).collect()

@@ -1,6 +1,8 @@
 //! Figures of jobs: what was done since the start, how fast, and how many jobs of a queue ended in which minute. A minute is written
 //! when it is over, so that history costs one record a queue and minute; a kill loses the one that was not.
 
+use std::collections::HashSet;
+
 use crate::error::{Access, Kind};
 use crate::fold::Core;
 use crate::fold::timers::Timer;
@@ -136,6 +138,7 @@ impl Core {
         let (all, per_second) = (totals(pace.all), totals(pace.per_second(now_ms)));
         let mut names = self.job_queues(vhost, principal);
         names.sort_unstable();
+        let visible: HashSet<QueueId> = names.iter().filter_map(|name| self.job_queue(vhost, name)).collect();
         let queues = names.into_iter().map(|name| {
             let ended = [true, false].map(|completed| self.count_history(vhost, &name, completed).total);
             let id = self.job_queue(vhost, &name);
@@ -150,9 +153,9 @@ impl Core {
             totals: all,
             per_second,
             queues,
-            workers: self.workers_of(vhost),
+            workers: self.workers_of(vhost, principal),
             schedules,
-            locks: self.durable.jobs.locks().count() as u64,
+            locks: self.durable.jobs.locks().filter(|((queue, _), _)| visible.contains(queue)).count() as u64,
             full_since_ms: self.full_since_ms(),
         };
         JobReply::Figures(Box::new(figures))

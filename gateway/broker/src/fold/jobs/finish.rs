@@ -11,8 +11,8 @@ use super::{Active, Answered, Attempt};
 use crate::error::BrokerError;
 use crate::fold::Core;
 use crate::ids::{QueueId, Seq, Token};
-use crate::job::{Job, JobFailure, JobGrowth, JobId, JobLogLine, JobPhase, JobReason, JobState, JobStep};
-use crate::limits::{JOB_BACKOFF_MS_MAX, JOB_LOG_LINES_MAX, JOB_STEPS_MAX};
+use crate::job::{Job, JobFailure, JobGrowth, JobId, JobPhase, JobReason, JobState, JobStep};
+use crate::limits::{JOB_BACKOFF_MS_MAX, JOB_STEPS_MAX};
 use crate::name::Name;
 use crate::record::SeqSet;
 use crate::request::{JobAck, JobAside, JobError, JobEventKind, JobFail, JobReply};
@@ -75,7 +75,7 @@ impl Core {
             }
         }
         self.remove_left(&left);
-        self.remove_surplus(vhost);
+        self.trim_completed(vhost);
         Ok((self.newest(), JobReply::Ignored(ignored)))
     }
 
@@ -119,7 +119,7 @@ impl Core {
         self.need_met(&entry, result.clone());
         let kind = JobEventKind::Completed(result.clone());
         self.tell_job(&entry.vhost, &entry.job.queue, Some(&entry.job.id), kind, None);
-        self.job_completed(&entry.vhost, &entry.job.id, result);
+        self.job_completed(&entry.vhost, &entry.job.queue, &entry.job.id, result);
     }
 
     /// The attempt that is going on.
@@ -134,6 +134,9 @@ impl Core {
 
     /// Completes those of these messages, which were just released, that are jobs; gives the others.
     pub(in crate::fold) fn complete_jobs(&mut self, queue: QueueId, seqs: SeqSet) -> SeqSet {
+        if !self.durable.jobs.has(queue) {
+            return seqs;
+        }
         let mut left = Vec::new();
         let others = self.each_job(queue, seqs, |core, entry, attempt| {
             core.release_job(&entry);
@@ -141,7 +144,7 @@ impl Core {
         });
         self.remove_left(&left);
         if let Some(vhost) = self.durable.queue(queue).map(|state| state.vhost.clone()) {
-            self.remove_surplus(&vhost);
+            self.trim_completed(&vhost);
         }
         others
     }
@@ -387,31 +390,6 @@ impl Core {
         });
         let kind = JobEventKind::Progress(progress, told);
         self.tell_job(vhost, &entry.job.queue, Some(id), kind, None);
-        Ok((self.newest(), JobReply::Done))
-    }
-
-    /// Adds a line to a job's log.
-    pub(super) fn job_log(&mut self, vhost: &Name, id: &JobId, level: u8, text: Arc<str>) -> Answered {
-        let entry = self.find_job(vhost, id)?;
-        let at_ms = self.now.wall_ms;
-        self.change_entry(&entry, |job| {
-            if job.logs.len() >= JOB_LOG_LINES_MAX {
-                job.logs.remove(0);
-            }
-            job.logs.push(JobLogLine { at_ms, level, text });
-        });
-        Ok((self.newest(), JobReply::Done))
-    }
-
-    /// Removes lines but the newest.
-    pub(super) fn clear_job_log(&mut self, vhost: &Name, id: &JobId, keep: u32) -> Answered {
-        let Some(entry) = self.durable.jobs.get(vhost, id) else {
-            return Ok((Lsn(0), JobReply::Done));
-        };
-        self.change_entry(&entry, |job| {
-            let gone = job.logs.len().saturating_sub(keep as usize);
-            job.logs.drain(..gone);
-        });
         Ok((self.newest(), JobReply::Done))
     }
 }

@@ -17,7 +17,27 @@ use crate::name::Name;
 use crate::record::Record;
 use crate::removal::RemovalReason;
 use crate::request::{JobError, JobEventKind, JobReply, NewJob};
-use crate::state::{JobEntry, JobKey, Need, Ties};
+use crate::state::{JobEntry, JobKey, Jobs, Need, Ties};
+
+/// How the error of a parent that failed because of a child begins.
+const CHILD_ERROR_PREFIX: &str = "Child job ";
+/// Bytes kept from each end of a long error that has already been passed up a flow.
+const INHERITED_ERROR_END_BYTES: usize = 512;
+
+/// Builds a parent's error from its child's. Without shortening, a deep flow would store a quadratic amount of text.
+fn parent_error(child: &str, error: &str) -> String {
+    if !error.starts_with(CHILD_ERROR_PREFIX) || error.len() <= 2 * INHERITED_ERROR_END_BYTES {
+        return format!("{CHILD_ERROR_PREFIX}{child} failed: {error}");
+    }
+    let head = &error[..error.floor_char_boundary(INHERITED_ERROR_END_BYTES)];
+    let tail = &error[error.ceil_char_boundary(error.len() - INHERITED_ERROR_END_BYTES)..];
+    format!("{CHILD_ERROR_PREFIX}{child} failed: {head} ... {tail}")
+}
+
+/// Whether `parent` lists `child` as one of its children.
+pub(super) fn is_child_of(jobs: &Jobs, parent: &JobKey, child: &JobId) -> bool {
+    jobs.flows.get(parent).and_then(|ties| ties.needs.get(child)).is_some_and(|need| need.is_child)
+}
 
 pub(super) fn key_of(entry: &JobEntry) -> JobKey {
     (entry.vhost.clone(), JobId::clone(&entry.job.id))
@@ -122,12 +142,18 @@ impl Core {
         }
         let parent = new.parent.as_ref().map(|id| (JobId::clone(id), new.parent_queue.clone()));
         let mut ties = Ties::new(parent, new.on_death);
+        if let Some((parent, None)) = &ties.parent {
+            ties.authorized_queue = self.durable.jobs.find(vhost, parent).map(|(_, queue)| queue.clone());
+        }
         let needs = new.needs.iter().map(|id| (id, true));
         for (number, (id, is_awaited)) in (0..).zip(needs.chain(new.children.iter().map(|id| (id, false)))) {
             let known = ties.needs.get(id).cloned();
             // children are numbered in their own order
             let number = known.as_ref().filter(|_| is_awaited).map_or(number, |known| known.number);
-            let mut need = known.unwrap_or_else(|| self.need_of(vhost, id));
+            let mut need = known.unwrap_or_else(|| self.dependency_on(vhost, id));
+            if !is_awaited {
+                need.end = self.need_of(vhost, id).end;
+            }
             need.number = number;
             need.is_awaited |= is_awaited;
             need.is_child |= !is_awaited;
@@ -141,14 +167,23 @@ impl Core {
         self.jobs.done.has(&(vhost.clone(), JobId::clone(id)))
     }
 
-    /// A job as a need, as far as it has come.
+    /// Returns the current state of a dependency, without its result.
+    fn dependency_on(&self, vhost: &Name, id: &JobId) -> Need {
+        let jobs = &self.durable.jobs;
+        let is_over = jobs
+            .find(vhost, id)
+            .map_or_else(|| self.is_gone(vhost, id), |(place, _)| jobs.is_completed(place));
+        Need { number: 0, is_child: false, is_awaited: false, is_over, end: None }
+    }
+
+    /// Like `dependency_on`, with the result if the job has completed.
     pub(super) fn need_of(&self, vhost: &Name, id: &JobId) -> Need {
-        let entry = self.durable.jobs.get(vhost, id);
-        let is_gone = entry.is_none() && self.is_gone(vhost, id);
-        let done = entry.filter(|entry| entry.job.phase == JobPhase::Completed);
-        let is_over = done.is_some() || is_gone;
-        let end = done.and_then(|entry| Some((entry.job.queue, ChildOutcome::Result(entry.job.result?))));
-        Need { number: 0, is_child: false, is_awaited: false, is_over, end }
+        let need = self.dependency_on(vhost, id);
+        let done = need.is_over.then(|| self.durable.jobs.get(vhost, id)).flatten();
+        Need {
+            end: done.and_then(|entry| Some((entry.job.queue, ChildOutcome::Result(entry.job.result?)))),
+            ..need
+        }
     }
 
     /// A job is a child of another one from now on, which waits for it unless it is done.
@@ -194,7 +229,10 @@ impl Core {
         let end = result.map(|result| (entry.job.queue.clone(), ChildOutcome::Result(result)));
         for who in self.durable.jobs.flows.needing(&key_of(entry)) {
             let key = (entry.vhost.clone(), who);
-            self.change_need(&key, id, |need| (need.is_over, need.end) = (true, end.clone()));
+            // Only a parent can ask for the result, so other dependents get no copy.
+            self.change_need(&key, id, |need| {
+                (need.is_over, need.end) = (true, end.clone().filter(|_| need.is_child));
+            });
             self.release_dependent(&key);
             self.tell_children_done(&key);
         }
@@ -216,16 +254,23 @@ impl Core {
         ties: &Ties,
         error: Option<&str>,
     ) -> Option<(JobEntry, Job)> {
-        let (parent, _) = ties.parent.as_ref().filter(|_| ties.on_death != ChildDeath::Unheard)?;
+        let (parent, named_queue) = ties.parent.as_ref().filter(|_| ties.on_death != ChildDeath::Unheard)?;
         let parent = self.durable.jobs.get(&key.0, parent).filter(|parent| self.is_free(parent))?;
         let error = error.unwrap_or("unknown error");
         let parent_key = key_of(&parent);
+        // Another user may have taken the parent's id since the child was authorized.
+        let authorized = [Some(queue), named_queue.as_ref(), ties.authorized_queue.as_ref()];
+        let is_listed =
+            self.durable.jobs.flows.get(&parent_key).is_some_and(|of| of.needs.contains_key(&key.1));
+        if !is_listed && !authorized.contains(&Some(&parent.job.queue)) {
+            return None;
+        }
         let told =
             |outcome: fn(std::sync::Arc<str>) -> ChildOutcome| Some((queue.clone(), outcome(error.into())));
         match ties.on_death {
             ChildDeath::Unheard => {}
             ChildDeath::FailsParent => {
-                let error = Some(format!("Child job {} failed: {error}", key.1).into());
+                let error = Some(parent_error(&key.1, error).into());
                 let reason = JobReason::Discarded;
                 let failure = Failure { reason, error, stack: None, is_final: true, remove: None };
                 let mut job = parent.job.clone();
@@ -237,9 +282,12 @@ impl Core {
                     (need.is_over, need.end) = (true, told(ChildOutcome::Death));
                 });
                 let known = self.durable.jobs.flows.get(&parent_key);
-                let mut ties = known.map(|ties| (**ties).clone()).unwrap_or_default();
-                ties.wait_for_none();
-                self.log(Record::JobTies { key: parent_key.clone(), ties: Box::new(ties) }, None, true);
+                // Only the first failed child rewrites the whole list.
+                if let Some(ties) = known.filter(|ties| ties.needs.values().any(|need| need.is_awaited)) {
+                    let mut ties = Box::new((**ties).clone());
+                    ties.wait_for_none();
+                    self.log(Record::JobTies { key: parent_key.clone(), ties }, None, true);
+                }
             }
             ChildDeath::Excused | ChildDeath::Forgotten => {
                 let end =

@@ -76,6 +76,7 @@ impl Core {
         if let Some(group) = active.group {
             self.jobs.groups.change(queue, group, self.now.mono_ms).active += 1;
         }
+        self.jobs.pages.invalidate(queue);
         self.jobs.active.insert((queue, seq.0), active);
     }
 

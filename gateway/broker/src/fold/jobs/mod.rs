@@ -3,6 +3,7 @@
 //! kept in a hidden queue of their vhost.
 
 mod asides;
+mod authorize;
 mod care;
 mod change;
 mod dead;
@@ -12,8 +13,11 @@ mod figures;
 mod finish;
 mod flows;
 mod groups;
+mod limits;
 mod lists;
 mod locks;
+mod logs;
+mod paging;
 mod place;
 mod pull;
 mod push;
@@ -21,6 +25,7 @@ mod query;
 mod recent;
 mod repeat;
 mod restore;
+mod retention;
 mod rules;
 mod schedules;
 mod sweep;
@@ -36,12 +41,12 @@ pub(super) use sweep::Sweep;
 
 use super::live::IdMap;
 use super::{AnswerTo, Core};
-use crate::error::{Access, BrokerError, Kind};
+use crate::error::BrokerError;
 use crate::ids::{ConnectionId, ConsumerId, QueueId, Token};
 use crate::job::{JobId, JobPhase, JobState};
 use crate::name::Name;
-use crate::principal::{Principal, Reads};
-use crate::request::{JobError, JobPull, JobReply, JobRequest, JobWatch, JobWorker, Reply};
+use crate::principal::Principal;
+use crate::request::{JobError, JobPull, JobReply, JobRequest, Reply};
 use crate::state::JobEntry;
 
 /// The volatile side of jobs. Empty after a start.
@@ -63,8 +68,12 @@ pub(super) struct JobsLive {
     buckets: HashMap<QueueId, rules::Bucket>,
     /// What is counted of groups.
     groups: groups::GroupsLive,
-    /// Workers by vhost and id, with the connection that they came over.
-    workers: BTreeMap<(Name, std::sync::Arc<str>), (ConnectionId, JobWorker)>,
+    /// Workers by vhost and id.
+    workers: BTreeMap<(Name, std::sync::Arc<str>), workers::Registration>,
+    /// Where recent list requests ended.
+    pages: paging::PageCursors,
+    /// Memory that completed jobs found at startup may keep using, even above the budget.
+    completed_allowance: u64,
     /// Connections that watch.
     watchers: BTreeMap<ConnectionId, events::Watcher>,
     /// What was watched until a moment ago, and until when, by monotonic time in ms, its events are made all the same.
@@ -80,7 +89,7 @@ pub(super) struct JobsLive {
     /// Who waits for a job's end, by job.
     waits: HashMap<(Name, JobId), Vec<u64>>,
     /// The same by number.
-    waiting: HashMap<u64, (AnswerTo, Name, JobId)>,
+    waiting: HashMap<u64, (AnswerTo, Name, JobId, Principal)>,
     next_wait: u64,
     /// Hidden queues of jobs that have ended, by vhost.
     kept: HashMap<Name, QueueId>,
@@ -128,14 +137,15 @@ impl Core {
         principal: &Principal,
         stored: &[Option<StoredBody>],
     ) {
-        if let Err(error) = self.check_job(vhost, &request, principal) {
+        let authorized = self.authorize_job(vhost, &request, principal);
+        if let Err(error) = authorized.and_then(|()| self.check_job_limits(vhost, &request)) {
             return self.answer(to, Lsn(0), Err(error));
         }
         let answered = match request {
             JobRequest::Pull(pull) => return self.pull_jobs(to, connection, vhost, pull),
             JobRequest::Get(id) => return self.get_job(to, vhost, &id),
             JobRequest::List(list) => return self.list_jobs(to, vhost, &list),
-            JobRequest::Wait(id, ms) => return self.wait_job(to, vhost, id, ms),
+            JobRequest::Wait(id, ms) => return self.wait_job(to, vhost, id, ms, principal),
             JobRequest::Watch(watch) => return self.watch_jobs(to, connection, vhost, watch, principal),
             JobRequest::Dead(list) => return self.list_dead(to, vhost, &list),
             JobRequest::DeadFigures(queue) => Ok((Lsn(0), self.dead_figures(vhost, &queue))),
@@ -149,7 +159,9 @@ impl Core {
             JobRequest::Push(jobs) => self.push_jobs(connection, vhost, jobs, stored),
             JobRequest::PushFlow(jobs) => self.push_flow(connection, vhost, jobs, stored),
             JobRequest::Restore(jobs) => self.restore_jobs(connection, vhost, jobs),
-            JobRequest::Children(id) => Ok((Lsn(0), JobReply::Children(self.children_ends(vhost, &id)))),
+            JobRequest::Children(id) => {
+                Ok((Lsn(0), JobReply::Children(self.children_ends(vhost, &id, principal))))
+            }
             JobRequest::Adopt { child, parent } => self.adopt_child(vhost, &child, &parent),
             JobRequest::Disown(child) => self.disown_child(vhost, &child),
             JobRequest::RemoveChildren(parent) => self.remove_free_children(vhost, &parent),
@@ -209,10 +221,10 @@ impl Core {
             }
             JobRequest::FreeKeyOf(id) => self.free_key_of(vhost, &id),
             JobRequest::FreeKey(queue, key) => self.free_key(vhost, &queue, &key),
-            JobRequest::Register(worker) => self.register_worker(connection, vhost, worker),
+            JobRequest::Register(worker) => self.register_worker(connection, vhost, worker, principal),
             JobRequest::Beat(id, counts) => self.worker_beat(vhost, &id, counts),
             JobRequest::Unregister(id) => self.unregister_worker(vhost, &id),
-            JobRequest::Workers => self.list_workers(vhost),
+            JobRequest::Workers => Ok((Lsn(0), JobReply::Workers(self.workers_of(vhost, principal)))),
             JobRequest::Schedule { name, what, at_once } => self.make_schedule(vhost, name, *what, at_once),
             JobRequest::RestoreSchedule(schedule) => self.restore_schedule(vhost, *schedule),
             JobRequest::Schedules(name) => Ok((Lsn(0), self.list_schedules(vhost, name, principal))),
@@ -225,95 +237,6 @@ impl Core {
                 self.answer(to, gate, Ok(Reply::Job(reply)));
             }
             Err(error) => self.answer(to, Lsn(0), Err(error)),
-        }
-    }
-
-    /// The principal may do that with the queue that the request, or its job, is of.
-    fn check_job(
-        &self,
-        vhost: &Name,
-        request: &JobRequest,
-        principal: &Principal,
-    ) -> Result<(), BrokerError> {
-        let may = |access, queue: &Name| principal.check(access, Kind::Queue, queue, vhost);
-        let may_read_all = principal.reads(vhost) == Reads::Everything;
-        let may_job = |access, id: &JobId| match self.durable.jobs.find(vhost, id) {
-            Some((_, queue)) => may(access, queue),
-            None => Ok(()),
-        };
-        match request {
-            JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
-                // whoever gives a job a parent changes that one too
-                jobs.iter()
-                    .flat_map(|job| [Some(&job.queue), job.ties.parent_queue.as_ref()])
-                    .flatten()
-                    .try_for_each(|queue| may(Access::Write, queue))
-            }
-            JobRequest::Adopt { child, parent } => {
-                may_job(Access::Write, child).and_then(|()| may_job(Access::Write, parent))
-            }
-            JobRequest::Pull(pull) => may(Access::Read, &pull.queue),
-            JobRequest::Ack(_) if may_read_all => Ok(()),
-            JobRequest::Ack(acks) => acks.iter().try_for_each(|ack| may_job(Access::Read, &ack.id)),
-            JobRequest::Fail(fail) => may_job(Access::Read, &fail.id),
-            JobRequest::Extend(extends) => extends.iter().try_for_each(|e| may_job(Access::Read, &e.id)),
-            JobRequest::Progress { id, .. }
-            | JobRequest::Log { id, .. }
-            | JobRequest::Get(id)
-            | JobRequest::Peek(id)
-            | JobRequest::Children(id)
-            | JobRequest::Wait(id, _) => may_job(Access::Read, id),
-            JobRequest::Counts(queue)
-            | JobRequest::Priorities(queue)
-            | JobRequest::KeyHolder(queue, _)
-            | JobRequest::Limits(queue)
-            | JobRequest::Group(queue, _)
-            | JobRequest::CountGrouped(queue)
-            | JobRequest::Care(queue)
-            | JobRequest::DeadFigures(queue)
-            | JobRequest::History(queue, _)
-            | JobRequest::Watch(Some(JobWatch { queue: Some(queue), .. })) => may(Access::Read, queue),
-            JobRequest::Dead(list) => may(Access::Read, &list.queue),
-            JobRequest::List(list) => may(Access::Read, &list.queue),
-            JobRequest::Restore(jobs) => {
-                jobs.iter().try_for_each(|restored| may(Access::Configure, &restored.job.queue))
-            }
-            JobRequest::Schedule { what, .. } => may(Access::Write, &what.queue),
-            JobRequest::RestoreSchedule(schedule) => may(Access::Write, &schedule.what.queue),
-            JobRequest::Unschedule(name) => {
-                match self.durable.schedules.get(&(vhost.clone(), std::sync::Arc::clone(name))) {
-                    Some(schedule) => may(Access::Write, &schedule.what.queue),
-                    None => Ok(()),
-                }
-            }
-            JobRequest::Queues
-            | JobRequest::Schedules(_)
-            | JobRequest::Watch(_)
-            | JobRequest::Figures
-            | JobRequest::Compact
-            | JobRequest::Register(_)
-            | JobRequest::Beat(..)
-            | JobRequest::Unregister(_)
-            | JobRequest::Workers => Ok(()),
-            JobRequest::Pause(queue, _)
-            | JobRequest::Drain(queue)
-            | JobRequest::Obliterate(queue)
-            | JobRequest::Clean { queue, .. }
-            | JobRequest::PromoteAll(queue, _)
-            | JobRequest::FreeKey(queue, _)
-            | JobRequest::TrimEvents(queue, _)
-            | JobRequest::SetRate(queue, _)
-            | JobRequest::SetConcurrency(queue, _)
-            | JobRequest::ChangeGroup(queue, ..)
-            | JobRequest::SetCare(queue, _)
-            | JobRequest::RetryDead { queue, .. }
-            | JobRequest::RetryCompleted { queue, .. }
-            | JobRequest::PurgeDead { queue, .. } => may(Access::Configure, queue),
-            JobRequest::ClearLog { id, .. }
-            | JobRequest::Change(id, ..)
-            | JobRequest::Disown(id)
-            | JobRequest::RemoveChildren(id)
-            | JobRequest::FreeKeyOf(id) => may_job(Access::Write, id),
         }
     }
 
@@ -330,8 +253,12 @@ impl Core {
 
     /// A job's state as clients see it.
     fn job_state(&self, entry: &JobEntry) -> JobState {
-        let place = (entry.place.0, entry.place.1.0);
-        match entry.job.phase {
+        self.state_at(entry.job.phase, (entry.place.0, entry.place.1.0), || entry.job.terms.priority)
+    }
+
+    /// Like `job_state`, for a job that has not been decoded.
+    fn state_at(&self, phase: JobPhase, place: (QueueId, u64), priority: impl Fn() -> i32) -> JobState {
+        match phase {
             JobPhase::Completed => JobState::Completed,
             JobPhase::Failed => JobState::Failed,
             JobPhase::Dependent => JobState::Dependent,
@@ -341,7 +268,7 @@ impl Core {
             {
                 JobState::Delayed
             }
-            JobPhase::Queued if entry.job.terms.priority > 0 => JobState::Prioritized,
+            JobPhase::Queued if priority() > 0 => JobState::Prioritized,
             JobPhase::Queued => JobState::Waiting,
         }
     }

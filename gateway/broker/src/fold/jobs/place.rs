@@ -176,9 +176,9 @@ impl Core {
 
     /// Writes a change of a job that stays where it is.
     pub(super) fn change_entry(&mut self, entry: &JobEntry, change: impl FnOnce(&mut Job)) -> Lsn {
-        let mut changed = entry.clone();
-        change(&mut changed.job);
-        self.put_job(changed)
+        let mut job = entry.job.clone();
+        change(&mut job);
+        self.log(Record::Job(PackedJob::at(entry.place, entry, &job)), None, true).0
     }
 
     /// Removes a job that nobody has.
@@ -187,15 +187,6 @@ impl Core {
         self.lift(queue, seq);
         self.remove(queue, &SeqSet::one(seq), reason);
         self.newest()
-    }
-
-    /// Removes the oldest completed jobs of a vhost, when there are too many.
-    pub(super) fn remove_surplus(&mut self, vhost: &Name) {
-        let Some(kept) = self.jobs.kept.get(vhost).copied() else { return };
-        let seqs = self.durable.jobs.surplus(kept, self.completed_max);
-        if !seqs.is_empty() {
-            self.remove(kept, &seqs, RemovalReason::JobRetention);
-        }
     }
 
     /// After a start: jobs whose message the log does not know any more are gone with it.
@@ -223,6 +214,7 @@ impl Core {
     /// The volatile side of the jobs of a queue goes with it.
     pub(in crate::fold) fn forget_jobs_of(&mut self, queue: QueueId) {
         self.end_sweeps(queue);
+        self.jobs.pages.invalidate(queue);
         self.jobs.rewritten.retain(|(of, _)| *of != queue);
         self.jobs.active.retain(|(of, _), _| *of != queue);
         self.jobs.buckets.remove(&queue);

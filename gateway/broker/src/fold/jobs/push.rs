@@ -1,17 +1,20 @@
 //! Making jobs.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use framegate_storage::{Lsn, StoredBody};
 
 use super::Answered;
+use super::limits::check;
 use super::place::envelope_of;
 use crate::definition::{PriorityMode, QueueProperties, QueueSpec};
-use crate::error::BrokerError;
+use crate::error::{BrokerError, Kind};
 use crate::fold::Core;
+use crate::fold::delayed::{KEPT, PARK};
 use crate::ids::{ConnectionId, QueueId};
 use crate::job::{Job, JobId, JobPhase, JobState, JobStep};
 use crate::job_group::JobGroup;
+use crate::limits::JOB_BATCH_RECORD_BYTES_MAX;
 use crate::name::Name;
 use crate::record::{Body, Record};
 use crate::removal::RemovalReason;
@@ -29,7 +32,10 @@ impl Core {
     ) -> Answered {
         self.check_ties(vhost, &jobs, false)?;
         let mut ids = Vec::with_capacity(jobs.len());
+        let before = self.open_bytes();
         for (at, job) in jobs.into_iter().enumerate() {
+            // A small job can rewrite a large one by extending its deduplication key.
+            check("batch", self.open_bytes() - before, "bytes written", JOB_BATCH_RECORD_BYTES_MAX)?;
             let body = self.stored_body(stored.get(at).and_then(Option::as_ref));
             ids.push(self.push_job(connection, vhost, job, body, false)?);
         }
@@ -49,13 +55,10 @@ impl Core {
             }
             return self.usable_at(connection, vhost, name, Some(known));
         }
-        let properties = QueueProperties {
-            deliver_durable: true,
-            priority: PriorityMode::Full,
-            ..QueueProperties::default()
-        };
-        let spec = QueueSpec { name: name.clone(), durable: true, properties, ..QueueSpec::default() };
-        self.make_queue(connection, vhost, spec)
+        if *name == KEPT || *name == PARK {
+            return Err(BrokerError::Reserved { kind: Kind::Queue, name: name.clone() });
+        }
+        self.make_queue(connection, vhost, job_queue_spec(name))
     }
 
     /// Makes a job whose ties have been checked. `body`: where its message stands already. In a flow its parent says itself that it is,
@@ -77,6 +80,9 @@ impl Core {
             self.remove_job(&entry, RemovalReason::JobReplaced);
         }
         let home = self.home_of(connection, vhost, &new.queue)?;
+        if new.terms.priority != 0 || new.terms.newest_first || new.group.is_some() {
+            self.warn_if_unordered(home);
+        }
         let mut terms = new.terms;
         let now_ms = self.now.wall_ms;
         if let Some(unique) = &mut terms.unique {
@@ -159,6 +165,21 @@ impl Core {
         Ok(id)
     }
 
+    /// Warns, once per process, that a queue declared without priorities ignores a job's ordering options.
+    fn warn_if_unordered(&self, queue: QueueId) {
+        static WARNING: Once = Once::new();
+        let spec = self.durable.queue(queue).map(|queue| &queue.spec);
+        if let Some(spec) = spec.filter(|spec| spec.properties.priority == PriorityMode::default()) {
+            WARNING.call_once(|| {
+                let queue = spec.name.as_str();
+                tracing::warn!(
+                    queue,
+                    "job priority, lifo and group have no effect in a queue without priorities"
+                );
+            });
+        }
+    }
+
     /// A job was made, and stays.
     pub(super) fn tell_pushed(&mut self, vhost: &Name, queue: &Name, home: QueueId, id: &JobId) {
         self.count_pushed(home);
@@ -233,6 +254,13 @@ impl Core {
         self.tell_job(vhost, &queue, None, kind, None);
         Ok((gate, JobReply::Done))
     }
+}
+
+/// The definition of a queue that a job command creates.
+pub(super) fn job_queue_spec(name: &Name) -> QueueSpec {
+    let properties =
+        QueueProperties { deliver_durable: true, priority: PriorityMode::Full, ..QueueProperties::default() };
+    QueueSpec { name: name.clone(), durable: true, properties, ..QueueSpec::default() }
 }
 
 /// Another job has its key.

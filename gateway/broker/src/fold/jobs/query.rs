@@ -5,12 +5,11 @@ use framegate_storage::Lsn;
 use crate::error::BrokerError;
 use crate::fold::browse::{BrowseJob, Unseen};
 use crate::fold::{AnswerTo, Core};
-use crate::job::{Job, JobId, JobPhase, JobState};
-use crate::limits::JOB_LIST_MAX;
+use crate::job::{Job, JobId, JobState};
 use crate::message::Origin;
 use crate::name::Name;
-use crate::request::{Browsed, JobError, JobInfo, JobList, JobReply, Reply};
-use crate::state::{JobEntry, JobOrder};
+use crate::request::{Browsed, JobError, JobInfo, JobReply, Reply};
+use crate::state::JobEntry;
 
 /// A job whose message is being read.
 pub(crate) struct JobHead {
@@ -37,65 +36,6 @@ impl Core {
         let entry = self.durable.jobs.get(vhost, id)?;
         let state = self.job_state(&entry);
         Some(Box::new((entry.job, state)))
-    }
-
-    /// Shows jobs of a queue.
-    pub(super) fn list_jobs(&mut self, to: AnswerTo, vhost: &Name, list: &JobList) {
-        let Some(queue) = self.job_queue(vhost, &list.queue) else {
-            return self.answer(to, Lsn(0), Ok(Reply::Job(JobReply::Jobs(Vec::new()))));
-        };
-        let is_held = self.durable.jobs.is_paused(queue);
-        let is_wanted = |entry: &JobEntry| match self.job_state(entry) {
-            _ if list.states.is_empty() && !list.held_back => true,
-            JobState::Waiting | JobState::Prioritized if is_held => list.held_back,
-            state => list.states.contains(&state),
-        };
-        let (offset, max) = (list.offset as usize, list.max.min(JOB_LIST_MAX) as usize);
-        let wants_only = |state: JobState| !list.held_back && list.states == [state];
-        let page: Vec<JobEntry> = if wants_only(JobState::Active) {
-            // few among many
-            let places = self.jobs.active.keys().filter(|(of, _)| *of == queue);
-            let mut active: Vec<_> = places.filter_map(|(of, seq)| self.durable.jobs.at(*of, *seq)).collect();
-            active.sort_by(|a, b| (a.job.created_ms, &a.job.id).cmp(&(b.job.created_ms, &b.job.id)));
-            if list.descending {
-                active.reverse();
-            }
-            active.into_iter().skip(offset).take(max).collect()
-        } else {
-            let jobs = &self.durable.jobs;
-            let of = |phase| {
-                let all = jobs.list(queue, phase, None);
-                let all: Box<dyn Iterator<Item = JobOrder>> =
-                    if list.descending { Box::new(all.rev()) } else { Box::new(all) };
-                all.filter_map(move |one| jobs.listed(queue, one))
-            };
-            let may_be_in = |phase: &JobPhase| {
-                list.states.is_empty() && !list.held_back
-                    || match phase {
-                        JobPhase::Completed => list.states.contains(&JobState::Completed),
-                        JobPhase::Failed => list.states.contains(&JobState::Failed),
-                        JobPhase::Dependent => list.states.contains(&JobState::Dependent),
-                        JobPhase::Queued => {
-                            let elsewhere = [JobState::Completed, JobState::Failed, JobState::Dependent];
-                            list.held_back || !list.states.iter().all(|state| elsewhere.contains(state))
-                        }
-                    }
-            };
-            let phases = [JobPhase::Queued, JobPhase::Completed, JobPhase::Failed, JobPhase::Dependent];
-            let phases = phases.into_iter().filter(may_be_in);
-            let mut phases: Vec<_> = phases.map(|phase| of(phase).peekable()).collect();
-            // lists in order become one
-            let merged = std::iter::from_fn(|| {
-                let heads = phases.iter_mut().enumerate();
-                let heads = heads.filter_map(|(at, all)| {
-                    all.peek().map(|head| ((head.job.created_ms, JobId::clone(&head.job.id)), at))
-                });
-                let next = if list.descending { heads.max() } else { heads.min() };
-                phases[next?.1].next()
-            });
-            merged.filter(is_wanted).skip(offset).take(max).collect()
-        };
-        self.show_jobs(to, page);
     }
 
     pub(super) fn show_jobs(&mut self, to: AnswerTo, entries: Vec<JobEntry>) {

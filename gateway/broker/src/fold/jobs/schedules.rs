@@ -9,6 +9,7 @@ use std::sync::Arc;
 use framegate_storage::Lsn;
 
 use super::Answered;
+use super::workers::Registration;
 use crate::error::{Access, BrokerError, Kind};
 use crate::fold::timers::Timer;
 use crate::fold::{Core, DETACHED};
@@ -164,6 +165,9 @@ impl Core {
             if let Some(schedule) = self.durable.schedules.get(&key).cloned() {
                 self.fire(key, &schedule);
             }
+            if self.is_pass_full() {
+                break;
+            }
         }
         // the inbox is let in between slices
         self.jobs.due_timer_ms = self.now.mono_ms + 1;
@@ -228,7 +232,7 @@ impl Core {
     fn is_served(&self, vhost: &Name, queue: &Name) -> bool {
         let heard = self.now.wall_ms.saturating_sub(JOB_WORKER_SEEN_MS);
         let mut workers = self.jobs.workers.iter().filter(|((of, _), _)| of == vhost);
-        workers.any(|(_, (_, worker))| {
+        workers.any(|(_, Registration { worker, .. })| {
             worker.seen_ms >= heard && worker.queues.iter().any(|own| **own == **queue)
         })
     }

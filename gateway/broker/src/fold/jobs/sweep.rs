@@ -157,7 +157,12 @@ impl Core {
             keys.extend(jobs.list(sweep.queue, sweep.phase, sweep.after).take(SLICE_MESSAGES_MAX));
         }
         let mut is_done = keys.len() < SLICE_MESSAGES_MAX;
-        for key in keys {
+        for (index, key) in keys.into_iter().enumerate() {
+            // Only requeueing rewrites job records; a removal takes a few bytes.
+            if index > 0 && matches!(sweep.act, Act::Promote | Act::RunAgain) && self.is_pass_full() {
+                is_done = false;
+                break;
+            }
             if sweep.count >= sweep.max {
                 is_done = true;
                 break;

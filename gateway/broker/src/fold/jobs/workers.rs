@@ -5,18 +5,61 @@ use std::sync::Arc;
 use framegate_storage::Lsn;
 
 use super::Answered;
-use crate::error::BrokerError;
+use crate::error::{Access, BrokerError, Kind};
 use crate::fold::Core;
 use crate::ids::ConnectionId;
-use crate::limits::{JOB_WORKER_MS, JOB_WORKERS_MAX};
+use crate::limits::{JOB_WORKER_MS, JOB_WORKERS_BYTES_MAX, JOB_WORKERS_MAX};
 use crate::name::Name;
+use crate::principal::Principal;
 use crate::request::{JobReply, JobWorker};
 
+/// A registered worker.
+pub(super) struct Registration {
+    connection: ConnectionId,
+    /// The user who registered it.
+    owner: Name,
+    /// Approximate memory use.
+    bytes: usize,
+    pub(super) worker: JobWorker,
+}
+
+impl Registration {
+    /// Whether the principal owns the worker or has `access` to all of its queues.
+    fn allows(&self, access: Access, principal: &Principal, vhost: &Name) -> bool {
+        let may = |queue: &Arc<str>| {
+            Name::new(queue).is_ok_and(|queue| principal.check(access, Kind::Queue, &queue, vhost).is_ok())
+        };
+        let is_operator =
+            principal.has_tag("administrator") || (access == Access::Read && principal.has_tag("monitoring"));
+        let queues = &self.worker.queues;
+        self.owner == *principal.name()
+            || if queues.is_empty() { is_operator } else { queues.iter().all(may) }
+    }
+}
+
 impl Core {
+    /// Checks that the principal may replace, update or remove the worker with this id, if there is one.
+    pub(super) fn authorize_worker_change(
+        &self,
+        vhost: &Name,
+        id: &Arc<str>,
+        principal: &Principal,
+    ) -> Result<(), BrokerError> {
+        let access = Access::Configure;
+        let known = self.jobs.workers.get(&(vhost.clone(), Arc::clone(id)));
+        let Some(known) = known.filter(|known| !known.allows(access, principal, vhost)) else {
+            return Ok(());
+        };
+        let mut queues = known.worker.queues.iter().filter_map(|queue| Name::new(queue).ok());
+        queues.try_for_each(|queue| principal.check(access, Kind::Queue, &queue, vhost))?;
+        let (name, user) = (vhost.clone(), principal.name().clone());
+        Err(BrokerError::Forbidden { kind: Kind::Vhost, name, vhost: vhost.clone(), user, access })
+    }
+
     /// Workers that were not heard for too long are gone.
     fn forget_silent_workers(&mut self) {
         let now_ms = self.now.wall_ms;
-        self.jobs.workers.retain(|_, (_, worker)| worker.seen_ms.saturating_add(JOB_WORKER_MS) > now_ms);
+        self.jobs.workers.retain(|_, known| known.worker.seen_ms.saturating_add(JOB_WORKER_MS) > now_ms);
     }
 
     pub(super) fn register_worker(
@@ -24,19 +67,28 @@ impl Core {
         id: ConnectionId,
         vhost: &Name,
         mut worker: JobWorker,
+        principal: &Principal,
     ) -> Answered {
         self.forget_silent_workers();
         let key = (vhost.clone(), Arc::clone(&worker.id));
         worker.seen_ms = self.now.wall_ms;
-        if let Some((_, known)) = self.jobs.workers.get(&key) {
-            worker.since_ms = known.since_ms;
+        if let Some(known) = self.jobs.workers.get(&key) {
+            worker.since_ms = known.worker.since_ms;
         } else if worker.since_ms == 0 {
             worker.since_ms = self.now.wall_ms;
         }
         if self.jobs.workers.len() >= JOB_WORKERS_MAX && !self.jobs.workers.contains_key(&key) {
             return Err(BrokerError::Limit { what: "workers", max: JOB_WORKERS_MAX as u64 });
         }
-        self.jobs.workers.insert(key, (id, worker.clone()));
+        let texts = [&worker.id, &worker.name].into_iter().chain(&worker.host).chain(&worker.queues);
+        let bytes: usize = texts.map(|text| text.len() + 2 * size_of::<Arc<str>>()).sum();
+        let used: usize = self.jobs.workers.values().map(|known| known.bytes).sum();
+        if used + bytes - self.jobs.workers.get(&key).map_or(0, |known| known.bytes) > JOB_WORKERS_BYTES_MAX {
+            let (what, max) = ("bytes of worker registrations", JOB_WORKERS_BYTES_MAX as u64);
+            return Err(BrokerError::Limit { what, max });
+        }
+        let owner = principal.name().clone();
+        self.jobs.workers.insert(key, Registration { connection: id, owner, bytes, worker: worker.clone() });
         Ok((Lsn(0), JobReply::Workers(vec![worker])))
     }
 
@@ -44,7 +96,7 @@ impl Core {
         self.forget_silent_workers();
         let now_ms = self.now.wall_ms;
         let known = self.jobs.workers.get_mut(&(vhost.clone(), Arc::clone(id)));
-        let count = known.map_or(0, |(_, worker)| {
+        let count = known.map_or(0, |Registration { worker, .. }| {
             worker.seen_ms = now_ms;
             worker.counts = counts.unwrap_or(worker.counts);
             1
@@ -57,21 +109,18 @@ impl Core {
         Ok((Lsn(0), JobReply::Count(u64::from(was.is_some()))))
     }
 
-    pub(super) fn list_workers(&mut self, vhost: &Name) -> Answered {
-        Ok((Lsn(0), JobReply::Workers(self.workers_of(vhost))))
-    }
-
-    /// Workers of a vhost, the oldest first.
-    pub(super) fn workers_of(&mut self, vhost: &Name) -> Vec<JobWorker> {
+    /// Returns the workers of a vhost that the principal may see, oldest first.
+    pub(super) fn workers_of(&mut self, vhost: &Name, principal: &Principal) -> Vec<JobWorker> {
         self.forget_silent_workers();
-        let own = self.jobs.workers.iter().filter(|((of, _), _)| of == vhost);
-        let mut own: Vec<JobWorker> = own.map(|(_, (_, worker))| worker.clone()).collect();
+        let all = self.jobs.workers.iter();
+        let own = all.filter(|((of, _), known)| of == vhost && known.allows(Access::Read, principal, vhost));
+        let mut own: Vec<JobWorker> = own.map(|(_, known)| known.worker.clone()).collect();
         own.sort_by_key(|worker| worker.since_ms);
         own
     }
 
     /// A connection ends, and with it the workers that came over it.
     pub(in crate::fold) fn workers_gone(&mut self, id: ConnectionId) {
-        self.jobs.workers.retain(|_, (of, _)| *of != id);
+        self.jobs.workers.retain(|_, known| known.connection != id);
     }
 }

@@ -22,7 +22,7 @@ use crate::fold::load::{load, load_log};
 use crate::headers::HeaderTable;
 use crate::limits::Limits;
 use crate::principal::Principal;
-use crate::record::RecordKind;
+use crate::record::{Joiner, RecordKind};
 use crate::request::{Query, Reply, Request};
 use crate::state::State;
 
@@ -30,7 +30,7 @@ use crate::state::State;
 type Golden = (&'static str, fn(&mut Script));
 
 /// The newest one last.
-const JOURNALS: &[Golden] = &[("journal-1", golden_script::first)];
+const JOURNALS: &[Golden] = &[("journal-1", golden_script::first), ("journal-2", golden_script::second)];
 
 fn folder(journal: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(journal)
@@ -132,7 +132,13 @@ async fn journals_that_are_checked_in_open_and_say_what_they_said() {
 
         let mut found = BTreeSet::new();
         let blocks = store.read(claim.shard, Pos(0), usize::MAX).expect("read");
-        blocks.iter().for_each(|block| kinds(&block.records, &mut found));
+        let mut joiner = Joiner::default();
+        for block in blocks {
+            kinds(&block.records, &mut found);
+            if let Some(joined) = joiner.push(block).expect("valid parts") {
+                kinds(&joined.records, &mut found);
+            }
+        }
         let snapshot = store.snapshot(claim.shard).expect("read").expect("there is one");
         snapshot.parts.for_each(|part| kinds(&part.expect("intact")[1..], &mut found));
         let is_missing = |kind: &&RecordKind| !found.contains(&(**kind as u8));

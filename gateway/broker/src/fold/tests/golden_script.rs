@@ -374,3 +374,24 @@ pub(super) fn first(s: &mut Script) {
     s.log(Record::Lost);
     s.end_block();
 }
+
+/// Format 2: the records of format 1, followed by the kinds that were added.
+pub(super) fn second(s: &mut Script) {
+    first(s);
+    let entry = s.0.core.durable.jobs.get(&name("/"), "job-2").expect("the job exists");
+    let (queue, seq) = entry.place;
+    let line = Some(JobLogLine { at_ms: NOW_MS, level: 2, text: "appended".into() });
+    s.log(Record::JobLog { queue, seq, keep: 99, line });
+    s.log(Record::Job(PackedJob::at(entry.place, &entry, &entry.job)));
+    let mut ties = Ties::new(Some(("job-1".into(), None)), ChildDeath::FailsParent);
+    ties.authorized_queue = Some(name("jobs"));
+    s.log(Record::JobTies { key: (name("/"), "job-3".into()), ties: Box::new(ties) });
+    let topic = s.0.core.durable.topics().next().expect("a topic exists");
+    let (id, spec) = (topic.id, topic.spec.clone());
+    s.log(Record::DeclareTopic { id, spec });
+    let mut spec = Box::new(s.0.core.durable.queue(entry.home).expect("the queue exists").spec.clone());
+    spec.properties.delivery_limit = Some(7);
+    s.log(Record::UpdateQueue { id: entry.home, spec });
+    s.message(entry.home, plain("jobs"), "in a split block");
+    s.0.core.close_block_within(BlockFlags::default(), 128);
+}

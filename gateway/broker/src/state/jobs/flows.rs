@@ -22,6 +22,8 @@ pub(crate) type JobKey = (Name, JobId);
 pub(crate) struct Ties {
     /// Whose child it is, and the queue of that one when it is known.
     pub(crate) parent: Option<(JobId, Option<Name>)>,
+    /// The queue in which the parent was found, and authorized, when the client did not name one.
+    pub(crate) authorized_queue: Option<Name>,
     pub(crate) on_death: ChildDeath,
     /// Parent or children are others than when the job was made.
     pub(crate) is_changed: bool,

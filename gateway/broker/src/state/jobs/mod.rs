@@ -3,6 +3,8 @@
 
 mod flows;
 mod index;
+mod lists;
+mod logs;
 mod minutes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,14 +14,17 @@ use std::sync::Arc;
 use self::flows::Flows;
 pub(crate) use self::flows::{FlowMap, JobKey, Need, Ties};
 use self::index::Index;
+use self::logs::{Log, Logs};
 use self::minutes::Minutes;
 use super::packed::Packed;
 use super::timed::Timed;
 use crate::ids::{QueueId, Seq};
-use crate::job::{Job, JobCare, JobLock, JobMinute, JobPhase, JobRules};
+use crate::job::{Job, JobCare, JobLock, JobLogLine, JobMinute, JobPhase, JobRules};
 use crate::job_group::{JobGroup, JobGroupRules};
 use crate::name::Name;
-use crate::record::{JobHome, PackedId, PackedJob, SeqSet, home_of_packed, listed_packed, unpack_job};
+use crate::record::{
+    JobHome, LogLines, PackedId, PackedJob, SeqSet, home_of_packed, listed_packed, unpack_job,
+};
 use crate::request::JobHistory;
 
 /// A job and where it is.
@@ -51,11 +56,27 @@ struct Found {
     finished_ms: Option<u64>,
 }
 
+impl Found {
+    fn is_completed(&self) -> bool {
+        self.phase == JobPhase::Completed && self.finished_ms.is_some()
+    }
+}
+
+/// The completed jobs of a vhost.
+#[derive(Debug, Default)]
+struct Completed {
+    by_end: Timed,
+    /// Size of their records and logs.
+    bytes: u64,
+}
+
 /// Jobs as a snapshot shares them.
 #[derive(Debug, Clone)]
 pub(super) struct FrozenJobs {
     places: BTreeMap<QueueId, Arc<Packed>>,
     homes: Arc<Homes>,
+    pub(super) logs: Logs,
+    pub(super) obliterated: BTreeSet<QueueId>,
     pub(super) paused: BTreeSet<QueueId>,
     pub(super) rules: BTreeMap<QueueId, JobRules>,
     pub(super) cares: BTreeMap<QueueId, JobCare>,
@@ -76,7 +97,9 @@ pub(crate) struct Jobs {
     keys: Index,
     of_queue: BTreeMap<QueueId, OfQueue>,
     /// Completed jobs by the queue that their messages are kept in, oldest first.
-    completed: BTreeMap<QueueId, Timed>,
+    completed: BTreeMap<QueueId, Completed>,
+    pub(crate) logs: Logs,
+    obliterated: BTreeSet<QueueId>,
     paused: BTreeSet<QueueId>,
     /// Of queues that have some.
     rules: BTreeMap<QueueId, JobRules>,
@@ -107,6 +130,7 @@ struct InPhase {
 #[derive(Debug, Default)]
 struct OfQueue {
     phases: [InPhase; 4],
+    version: u64,
 }
 
 fn slot(phase: JobPhase) -> usize {
@@ -116,16 +140,6 @@ fn slot(phase: JobPhase) -> usize {
         JobPhase::Failed => 2,
         JobPhase::Dependent => 3,
     }
-}
-
-/// Jobs of a list behind one of them, if that is of the same phase; else all.
-fn behind(
-    all: &Timed,
-    phase: JobPhase,
-    after: Option<JobOrder>,
-) -> impl DoubleEndedIterator<Item = JobOrder> + '_ {
-    let after = after.filter(|after| after.0 == phase).map_or((0, 0), |(_, at_ms, seq)| (at_ms, seq + 1));
-    all.from(after).map(move |(at_ms, seq)| (phase, at_ms, seq))
 }
 
 fn read(homes: &Homes, queue: QueueId, seq: u64, packed: &[u8]) -> Option<JobEntry> {
@@ -164,7 +178,9 @@ impl Jobs {
 
     /// The job whose message stands there.
     pub(crate) fn at(&self, queue: QueueId, seq: u64) -> Option<JobEntry> {
-        read(&self.homes, queue, seq, self.packed(queue, seq)?)
+        let mut entry = read(&self.homes, queue, seq, self.packed(queue, seq)?)?;
+        entry.job.logs = self.logs.lines(entry.place).to_vec();
+        Some(entry)
     }
 
     /// The message that stands there is a job's.
@@ -196,39 +212,6 @@ impl Jobs {
         self.of_queue.get(&queue).map(|of| &of.phases[slot(phase)])
     }
 
-    /// A job of a list of its queue.
-    pub(crate) fn listed(&self, queue: QueueId, (phase, _, seq): JobOrder) -> Option<JobEntry> {
-        self.at(self.in_phase(queue, phase)?.queue, seq)
-    }
-
-    /// Jobs of a queue in one phase behind one of them, by creation.
-    pub(crate) fn list(
-        &self,
-        queue: QueueId,
-        phase: JobPhase,
-        after: Option<JobOrder>,
-    ) -> impl DoubleEndedIterator<Item = JobOrder> + '_ {
-        self.in_phase(queue, phase).into_iter().flat_map(move |of| behind(&of.listed, phase, after))
-    }
-
-    /// Jobs of a queue that have ended that way behind one of them, by the time of their end.
-    pub(crate) fn ended(
-        &self,
-        queue: QueueId,
-        phase: JobPhase,
-        after: Option<JobOrder>,
-    ) -> impl DoubleEndedIterator<Item = JobOrder> + '_ {
-        self.in_phase(queue, phase).into_iter().flat_map(move |of| behind(&of.ended, phase, after))
-    }
-
-    /// Places of a queue's jobs whose messages are kept elsewhere.
-    pub(crate) fn places_of_kept(&self, queue: QueueId) -> Vec<(QueueId, Seq)> {
-        let phases = self.of_queue.get(&queue).into_iter().flat_map(|of| &of.phases);
-        let kept = phases.filter(|of| of.queue != queue);
-        let place = |of: &InPhase, one: JobOrder| (of.queue, Seq(one.2));
-        kept.flat_map(|of| behind(&of.listed, JobPhase::Failed, None).map(|one| place(of, one))).collect()
-    }
-
     /// The log says something of the message that stands there: that it is a job's, or who has it.
     pub(crate) fn knows(&self, queue: QueueId, seq: u64) -> bool {
         self.is_job(queue, seq) || self.locks.contains_key(&(queue, seq))
@@ -255,11 +238,53 @@ impl Jobs {
         })
     }
 
-    /// Messages of the oldest completed jobs that are kept in a queue, when there are more than so many.
+    /// Returns the oldest completed jobs in `kept` that exceed a count of `max`.
     pub(crate) fn surplus(&self, kept: QueueId, max: usize) -> SeqSet {
-        let completed = self.completed.get(&kept).filter(|completed| completed.len() > max);
+        let completed = self.completed.get(&kept).map(|of| &of.by_end).filter(|all| all.len() > max);
         let oldest = completed.into_iter().flat_map(|all| all.from((0, 0)).take(all.len() - max));
         SeqSet::from_unsorted(oldest.map(|(_, seq)| Seq(seq)).collect())
+    }
+
+    /// Memory used by the records and logs of all completed jobs.
+    pub(crate) fn completed_bytes(&self) -> u64 {
+        self.completed.values().map(|of| of.bytes).sum()
+    }
+
+    /// Returns the oldest completed job of the vhost whose completed jobs use the most memory, unless it is the only one.
+    pub(crate) fn next_to_evict(&self) -> Option<(QueueId, Seq)> {
+        let (kept, of) = self.completed.iter().max_by_key(|(_, of)| of.bytes)?;
+        of.by_end.first().filter(|_| of.by_end.len() > 1).map(|(_, seq)| (*kept, Seq(seq)))
+    }
+
+    /// Size of a job's record, which includes its result and errors but not its log.
+    pub(crate) fn record_bytes(&self, (queue, seq): (QueueId, Seq)) -> usize {
+        self.packed(queue, seq.0).map_or(0, <[u8]>::len)
+    }
+
+    /// Whether the job at this position is completed.
+    pub(crate) fn is_completed(&self, (queue, seq): (QueueId, Seq)) -> bool {
+        let listed = self.packed(queue, seq.0).and_then(listed_packed);
+        listed.is_some_and(|(_, _, listed)| listed.phase == JobPhase::Completed)
+    }
+
+    /// Applies a `Record::JobLog`.
+    pub(super) fn change_log(&mut self, place: (QueueId, Seq), keep: u32, line: Option<JobLogLine>) {
+        let Some(found) = self.found(place) else { return };
+        let before = self.logs.bytes();
+        self.logs.change(place, keep, line);
+        if let Some(completed) = self.completed.get_mut(&place.0).filter(|_| found.is_completed()) {
+            completed.bytes = completed.bytes + self.logs.bytes() - before;
+        }
+    }
+
+    /// Queues that have received no message since they were obliterated.
+    pub(crate) fn obliterated(&self) -> impl Iterator<Item = QueueId> + '_ {
+        self.obliterated.iter().copied()
+    }
+
+    /// Marks a queue as in use again.
+    pub(super) fn note_enqueue(&mut self, queue: QueueId) {
+        self.obliterated.remove(&queue);
     }
 
     pub(crate) fn is_paused(&self, queue: QueueId) -> bool {
@@ -321,10 +346,11 @@ impl Jobs {
         };
     }
 
-    /// More minutes in which jobs of a queue ended; none at all: what is known of them is forgotten.
+    /// More minutes in which jobs of a queue ended; an empty record means that the queue was obliterated.
     pub(super) fn add_minutes(&mut self, queue: QueueId, earlier: [u64; 2], minutes: &[JobMinute]) {
         if earlier == [0; 2] && minutes.is_empty() {
             self.minutes.remove(&queue);
+            self.obliterated.insert(queue);
             return;
         }
         Arc::make_mut(self.minutes.entry(queue).or_default()).add(earlier, minutes);
@@ -346,13 +372,26 @@ impl Jobs {
 
     /// A job is this from now on.
     pub(super) fn put(&mut self, job: PackedJob) {
+        self.put_with_log(job, None);
+    }
+
+    fn put_with_log(&mut self, job: PackedJob, new_log: Option<Log>) {
         let PackedJob { home: names, place, bytes } = job;
         let Some((home, id, listed)) = listed_packed(&bytes) else { return };
+        if listed.log == LogLines::Inline {
+            let Ok(mut entry) = unpack_job(&bytes, place, |_| Some(&names)) else { return };
+            let log = Arc::new(std::mem::take(&mut entry.job.logs));
+            return self.put_with_log(PackedJob::from(&entry), Some(log));
+        }
         let hash = self.ids.hash(id);
         let was = self.find_packed(&names.vhost, id, hash).map(|(place, _)| place);
-        // another one may stand there in what is left of a damaged log
-        for old in was.into_iter().chain(Some(place).filter(|place| was != Some(*place))) {
-            self.forget(old);
+        let old_log = was.and_then(|old| self.forget(old)).filter(|_| listed.log == LogLines::Unchanged);
+        if was != Some(place) {
+            // After a repair, another job may occupy the position.
+            self.forget(place);
+        }
+        if let Some(log) = new_log.or(old_log) {
+            self.logs.insert(place, log);
         }
         self.ids.insert(hash, place);
         if let Some((key, _)) = listed.key.filter(|(_, is_held)| *is_held && listed.phase.is_open()) {
@@ -363,7 +402,9 @@ impl Jobs {
             }
             self.keys.insert(hash, place);
         }
-        let of = &mut self.of_queue.entry(home).or_default().phases[slot(listed.phase)];
+        let of_queue = self.of_queue.entry(home).or_default();
+        of_queue.version += 1;
+        let of = &mut of_queue.phases[slot(listed.phase)];
         of.queue = place.0;
         of.listed.insert((listed.created_ms, place.1.0));
         if !listed.phase.is_open() {
@@ -371,7 +412,9 @@ impl Jobs {
                 of.ended.insert((finished_ms, place.1.0));
             }
             if let (Some(finished_ms), JobPhase::Completed) = (listed.finished_ms, listed.phase) {
-                self.completed.entry(place.0).or_default().insert((finished_ms, place.1.0));
+                let completed = self.completed.entry(place.0).or_default();
+                completed.by_end.insert((finished_ms, place.1.0));
+                completed.bytes += bytes.len() as u64 + self.logs.bytes_at(place);
             }
             if !self.flows.is_empty() {
                 self.flows.ended(&(names.vhost.clone(), id.into()));
@@ -396,9 +439,15 @@ impl Jobs {
         })
     }
 
-    /// The job whose message stands there is nowhere any more.
-    fn forget(&mut self, place: (QueueId, Seq)) {
-        let Some(found) = self.found(place) else { return };
+    /// Removes the job at this position from all indexes and returns its log.
+    fn forget(&mut self, place: (QueueId, Seq)) -> Option<Log> {
+        let found = self.found(place)?;
+        if let (true, Some(finished_ms)) = (found.is_completed(), found.finished_ms) {
+            let bytes = self.record_bytes(place) as u64 + self.logs.bytes_at(place);
+            let completed = self.completed.entry(place.0).or_default();
+            completed.by_end.remove((finished_ms, place.1.0));
+            completed.bytes -= bytes;
+        }
         if let Some(places) = self.places.get_mut(&place.0) {
             let own = Arc::make_mut(places);
             own.remove(place.1.0);
@@ -410,15 +459,15 @@ impl Jobs {
         if let Some(key) = found.key {
             self.keys.remove(key, place);
         }
-        let Some(of) = self.of_queue.get_mut(&found.home).map(|of| &mut of.phases[slot(found.phase)]) else {
-            return;
-        };
-        of.listed.remove((found.created_ms, place.1.0));
-        let Some(finished_ms) = found.finished_ms else { return };
-        of.ended.remove((finished_ms, place.1.0));
-        if let Some(completed) = self.completed.get_mut(&place.0) {
-            completed.remove((finished_ms, place.1.0));
+        if let Some(of_queue) = self.of_queue.get_mut(&found.home) {
+            of_queue.version += 1;
+            let of = &mut of_queue.phases[slot(found.phase)];
+            of.listed.remove((found.created_ms, place.1.0));
+            if let Some(finished_ms) = found.finished_ms {
+                of.ended.remove((finished_ms, place.1.0));
+            }
         }
+        self.logs.take(place)
     }
 
     /// Messages are gone, and their jobs with them.
@@ -454,6 +503,7 @@ impl Jobs {
         if self.homes.contains_key(&queue) {
             Arc::make_mut(&mut self.homes).remove(&queue);
         }
+        self.obliterated.remove(&queue);
         self.paused.remove(&queue);
         self.rules.remove(&queue);
         self.cares.remove(&queue);
@@ -509,7 +559,12 @@ impl Jobs {
         let lists = self.of_queue.values().flat_map(|of| &of.phases);
         let lists: u64 = lists.map(|of| of.listed.stored_bytes() + of.ended.stored_bytes()).sum();
         let places: u64 = self.places.values().map(|places| places.stored_bytes()).sum();
-        places + lists + self.ids.stored_bytes() + self.keys.stored_bytes() + self.flows.stored_bytes()
+        places
+            + lists
+            + self.logs.bytes()
+            + self.ids.stored_bytes()
+            + self.keys.stored_bytes()
+            + self.flows.stored_bytes()
     }
 
     /// Shares the entries with a snapshot.
@@ -517,6 +572,8 @@ impl Jobs {
         FrozenJobs {
             places: self.places.clone(),
             homes: Arc::clone(&self.homes),
+            logs: self.logs.clone(),
+            obliterated: self.obliterated.clone(),
             paused: self.paused.clone(),
             rules: self.rules.clone(),
             cares: self.cares.clone(),

@@ -18,6 +18,8 @@ use crate::request::{JobEventKind, JobInfo, JobReply, NewJob};
 pub(in crate::fold) struct Ties {
     /// Whose child it is, and the queue of that one when it is known.
     pub(super) parent: Option<(JobId, Option<Name>)>,
+    /// The queue in which the parent was found when the client named none.
+    pub(super) authorized_queue: Option<Name>,
     pub(super) on_death: ChildDeath,
     pub(super) is_changed: bool,
     /// Children stand behind the others, in their order.
@@ -159,7 +161,11 @@ impl Model {
             let (is_child, is_awaited) = (new.children.contains(id), new.needs.contains(id));
             (JobId::clone(id), Need { is_child, is_awaited, ..self.need_of(id) })
         };
+        let unnamed = new.parent.as_ref().filter(|_| new.parent_queue.is_none());
         Some(Ties {
+            authorized_queue: unnamed
+                .and_then(|id| self.world.jobs.all.get(id))
+                .map(|now| now.job.queue.clone()),
             parent: new.parent.clone().map(|id| (id, new.parent_queue.clone())),
             on_death: new.on_death,
             is_changed: false,
@@ -271,9 +277,13 @@ impl Model {
 
     /// A parent hears of a dead child as the child's terms say.
     pub(super) fn child_died(&mut self, id: &JobId, queue: &Name, ties: &Ties, error: Option<Arc<str>>) {
-        let Some((parent, _)) = &ties.parent else { return };
+        let Some((parent, named_queue)) = &ties.parent else { return };
         let Some(now) = self.world.jobs.all.get(parent).filter(|parent| parent.is_free()) else { return };
         let (remove, home) = (now.job.terms.remove_on_fail, now.job.queue.clone());
+        let authorized = [Some(queue), named_queue.as_ref(), ties.authorized_queue.as_ref()];
+        if self.ties_of(parent).need(id).is_none() && !authorized.contains(&Some(&home)) {
+            return;
+        }
         let error = error.unwrap_or_else(|| Arc::from("unknown error"));
         match ties.on_death {
             ChildDeath::Unheard => return self.met("a parent did not hear of a death"),

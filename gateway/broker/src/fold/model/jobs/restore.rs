@@ -51,7 +51,7 @@ impl Model {
                 (JobId::clone(&need.id), Need { is_child, is_awaited, is_over, end })
             });
             let (parent, on_death, needs) = (restored.parent.clone(), restored.on_death, needs.collect());
-            *self.ties_mut(id) = Ties { parent, on_death, is_changed: false, needs };
+            *self.ties_mut(id) = Ties { parent, authorized_queue: None, on_death, is_changed: false, needs };
         }
         match phase {
             JobPhase::Queued => self.met("a queued job was restored"),
