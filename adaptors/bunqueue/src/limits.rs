@@ -8,10 +8,20 @@ pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub(crate) const REPLY_RESERVE_BYTES: usize = 64 * 1024;
 /// Deepest nesting of a MessagePack value; deeper is no value.
 pub(crate) const DEPTH_MAX: usize = 512;
+/// Fields of a command or of an options object. Job data and results are not limited by this.
+pub(crate) const FIELDS_MAX: usize = 256;
+/// Bytes of a reply or event as JSON text.
+pub(crate) const JSON_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Values of client data that may be converted to a JSON tree, in which each takes about 100 bytes.
+pub(crate) const JSON_TREE_VALUES_MAX: usize = 50_000;
+/// Bytes of an error reply, which may quote the request.
+pub(crate) const ERROR_BYTES_MAX: usize = 16 * 1024;
 /// Longest JSON text of a job's data, in UTF-16 units.
 pub(crate) const DATA_UNITS_MAX: u64 = 10 * 1024 * 1024;
 /// Commands of one connection in progress, long waits aside; more stay unread.
 pub(crate) const COMMANDS_IN_PROGRESS_MAX: usize = 50;
+/// `GetJobs` and `Dlq` commands of one connection in progress. Each may load a full packet of job data.
+pub(crate) const LISTS_IN_PROGRESS_MAX: usize = 2;
 /// Long waits (PULL and PULLB with a timeout, WaitJob) of one connection; more stay unread.
 pub(crate) const WAITS_IN_PROGRESS_MAX: usize = 1024;
 /// Longest queue name in characters on the real server.

@@ -9,8 +9,6 @@ use crate::commands::Refusal;
 const PARENT: &str = "__parentId";
 const PARENT_QUEUE: &str = "__parentQueue";
 const CHILDREN: &str = "__childrenIds";
-/// Most entries of a map that is written again, with room for these.
-const ENTRIES_MAX: usize = u16::MAX as usize - 5;
 /// What clients cannot change.
 const RESERVED: [&str; 5] = [PARENT, PARENT_QUEUE, CHILDREN, "__flowParentId", "__flowParentIds"];
 
@@ -27,7 +25,7 @@ pub(crate) fn parent_queue<'a>(data: &'a [u8], parent: &str) -> Option<&'a str> 
 /// A value that is a map.
 fn map_of(data: &[u8]) -> Option<Map<'_>> {
     match whole(data)?.raw.item() {
-        Item::Map(map) => Some(map).filter(|map| map.count() <= ENTRIES_MAX),
+        Item::Map(map) => Some(map),
         _ => None,
     }
 }

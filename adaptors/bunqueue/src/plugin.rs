@@ -8,7 +8,7 @@ use framegate_adaptor_api::{
 };
 
 use crate::adaptor::{ADAPTOR, Bunqueue, MSGPACK};
-use crate::codec::{Whole, to_json, whole};
+use crate::codec::{Whole, small_json, whole};
 use crate::hook;
 use crate::http;
 use crate::session::BunqueueSession;
@@ -45,7 +45,7 @@ inventory::submit! {
     ReadablePlugin {
         media_type: MSGPACK,
         read: |data| match whole(data) {
-            Some(Whole { raw, rest: [] }) => Some(to_json(raw)),
+            Some(Whole { raw, rest: [] }) => small_json(raw),
             _ => None,
         },
     }

@@ -1,10 +1,12 @@
 //! Replies as they are written: `{ok, …, reqId}`, and as JSON for those who speak that. Never decides what a command answers.
 
-use bytes::BufMut as _;
+use bytes::{BufMut as _, Bytes};
 use framegate_adaptor_api::{Chunk, Outbound};
-use serde_json::Value;
+use serde_json::json;
 
-use crate::codec::{Cut, MapWriter, Packet, Raw, next_packet, to_json, whole};
+use crate::adaptor::fields_of;
+use crate::codec::{Cut, MapWriter, Packet, Raw, json_text, next_packet, small_json, whole};
+use crate::limits::{ERROR_BYTES_MAX, JSON_BYTES_MAX};
 
 /// A request's `reqId` as it came, any value; nothing when it had none.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -58,10 +60,10 @@ pub(crate) fn put_error(req_id: &ReqId, error: &str, out: &mut Outbound) {
     let packet = Packet::begin(buffer);
     let mut map = MapWriter::begin(buffer);
     map.bool("ok", false);
-    map.text("error", error);
+    map.text("error", &error[..error.floor_char_boundary(ERROR_BYTES_MAX)]);
     req_id.put(&mut map);
     map.end();
-    // Texts and request ids come from a packet, and are bounded far below the limit.
+    // The text and the request id are bounded far below the limit.
     let _ = packet.end(out.buffer());
     out.end_packet();
 }
@@ -80,16 +82,30 @@ pub(crate) fn put_event(out: &mut Outbound, event: impl FnOnce(&mut MapWriter<'_
     out.end_packet();
 }
 
-/// Takes what was written for a byte stream, packet by packet, as JSON.
-pub(crate) fn as_json(out: &mut Outbound) -> Vec<Value> {
+/// Takes the payloads of the packets that were written.
+pub(crate) fn take_payloads(out: &mut Outbound) -> Vec<Bytes> {
     let mut all = Vec::new();
     for chunk in out.take_chunks() {
-        let Chunk::Bytes(bytes) = chunk else { continue };
-        let mut rest = &bytes[..];
+        let Chunk::Bytes(chunk) = chunk else { continue };
+        let mut rest = &chunk[..];
         while let Cut::Whole { payload, bytes } = next_packet(rest) {
-            all.extend(whole(payload).map(|found| to_json(found.raw)));
+            all.push(chunk.slice_ref(payload));
             rest = rest.get(bytes..).unwrap_or_default();
         }
     }
     all
+}
+
+/// Converts a reply to JSON text. The error is the failure reply to send in its place.
+pub(crate) fn reply_json(payload: &[u8]) -> Result<String, String> {
+    let error = match whole(payload).map(|found| json_text(found.raw, JSON_BYTES_MAX)) {
+        Some(Some(text)) => return Ok(text),
+        Some(None) => format!("Reply too large: maximum is {JSON_BYTES_MAX} bytes of JSON"),
+        None => "Internal server error".to_owned(),
+    };
+    let mut failure = json!({"ok": false, "error": error});
+    if let Some(id) = fields_of(payload).raw("reqId").and_then(small_json) {
+        failure["reqId"] = id;
+    }
+    Err(failure.to_string())
 }

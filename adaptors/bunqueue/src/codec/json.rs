@@ -1,11 +1,10 @@
-//! MessagePack and JSON: the length that a value has as JSON text, and the value of a JSON text. Each part is read once, however deep it is.
+//! MessagePack values as JSON trees, and the length of their JSON text.
 
-use bytes::BytesMut;
 use serde_json::{Value, json};
 
 use super::item::{Item, Raw, Token, Tokens};
-use super::write::{MapWriter, put_bool, put_list_head, put_nil, put_number, put_text};
-use crate::limits::{DEPTH_MAX, SAFE_INTEGER_MAX};
+use super::json_text::json_text;
+use crate::limits::{JSON_BYTES_MAX, JSON_TREE_VALUES_MAX, SAFE_INTEGER_MAX};
 
 /// UTF-16 units of the JSON text that JavaScript makes of a value. None for a BigInt, which has none.
 pub(crate) fn json_units(raw: Raw<'_>) -> Option<u64> {
@@ -88,7 +87,20 @@ fn text_units(text: &str) -> u64 {
 /// What JavaScript's JSON says of a value: bytes as a Buffer, dates as text, what is no number as null; `undefined` in a map is left
 /// out. Integers beyond 53 bits lose digits, as they do there.
 pub(crate) fn to_json(raw: Raw<'_>) -> Value {
-    match raw.item() {
+    item_to_json(raw.item())
+}
+
+/// Like `to_json`, for data from a client. Returns `None` if the tree would be large.
+pub(crate) fn small_json(raw: Raw<'_>) -> Option<Value> {
+    let values = Tokens::of(raw).map(|token| match token {
+        Token::One(Item::Bytes(bytes) | Item::Ext(_, bytes)) => 5 + bytes.len(),
+        _ => 1,
+    });
+    (values.take(JSON_TREE_VALUES_MAX + 1).sum::<usize>() <= JSON_TREE_VALUES_MAX).then(|| to_json(raw))
+}
+
+pub(super) fn item_to_json(item: Item<'_>) -> Value {
+    match item {
         Item::Absent | Item::Nil => Value::Null,
         Item::Bool(flag) => flag.into(),
         Item::Int(number) => number.into(),
@@ -105,9 +117,12 @@ pub(crate) fn to_json(raw: Raw<'_>) -> Value {
         Item::Bytes(bytes) | Item::Ext(_, bytes) => json!({"type": "Buffer", "data": bytes}),
         Item::List(list) => list.map(to_json).collect(),
         Item::Map(map) => {
-            let name = |key: Raw<'_>| match to_json(key) {
-                Value::String(text) => text,
-                other => other.to_string(),
+            let name = |key: Raw<'_>| match key.item() {
+                Item::List(_) | Item::Map(_) => json_text(key, JSON_BYTES_MAX).unwrap_or_default(),
+                item => match item_to_json(item) {
+                    Value::String(text) => text,
+                    other => other.to_string(),
+                },
             };
             let given = map.filter(|(_, value)| !value.is_absent());
             Value::Object(given.map(|(key, value)| (name(key), to_json(value))).collect())
@@ -115,59 +130,12 @@ pub(crate) fn to_json(raw: Raw<'_>) -> Value {
     }
 }
 
-/// Appends the value of a JSON text. False, with nothing appended, when it is none or is nested too deeply.
-pub(crate) fn from_json(json: &[u8], buffer: &mut BytesMut) -> bool {
-    let Ok(value) = serde_json::from_slice::<Value>(json) else { return false };
-    let start = buffer.len();
-    let done = put_value(buffer, &value, 0);
-    if !done {
-        buffer.truncate(start);
-    }
-    done
-}
-
-/// Appends a JSON value; nil when it is nested too deeply.
-pub(crate) fn put_json(buffer: &mut BytesMut, value: &Value) {
-    let start = buffer.len();
-    if !put_value(buffer, value, 0) {
-        buffer.truncate(start);
-        put_nil(buffer);
-    }
-}
-
-fn put_value(buffer: &mut BytesMut, value: &Value, depth: usize) -> bool {
-    if depth > DEPTH_MAX {
-        return false;
-    }
-    match value {
-        Value::Null => put_nil(buffer),
-        Value::Bool(flag) => put_bool(buffer, *flag),
-        Value::Number(number) => put_number(buffer, number.as_f64().unwrap_or(f64::NAN)),
-        Value::String(text) => put_text(buffer, text),
-        Value::Array(values) => {
-            put_list_head(buffer, values.len());
-            return values.iter().all(|value| put_value(buffer, value, depth + 1));
-        }
-        Value::Object(entries) => {
-            if entries.len() > usize::from(u16::MAX) {
-                return false;
-            }
-            let mut map = MapWriter::begin(buffer);
-            for (name, value) in entries {
-                if !put_value(map.name(name), value, depth + 1) {
-                    return false;
-                }
-            }
-            map.end();
-        }
-    }
-    true
-}
-
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+
     use super::*;
-    use crate::codec::whole;
+    use crate::codec::{from_json, whole};
 
     fn raw(bytes: &[u8]) -> Raw<'_> {
         whole(bytes).expect("whole").raw
@@ -194,6 +162,33 @@ mod tests {
             b"\x84\xA1u\xD4\0\0\xA1b\xC4\x02\x01\xFF\xA1d\xD6\xFF\x65\x53\xF1\0\xA1n\xCB\x7F\xF8\0\0\0\0\0\0";
         let expected = r#"{"b":{"type":"Buffer","data":[1,255]},"d":"2023-11-14T22:13:20.000Z","n":null}"#;
         assert_eq!(to_json(raw(odd)).to_string(), expected);
+        assert_eq!(json_text(raw(odd), expected.len()).as_deref(), Some(expected));
+        assert_eq!(json_text(raw(odd), expected.len() - 1), None);
+    }
+
+    #[test]
+    fn repeated_keys_are_merged_and_lone_surrogates_are_replaced() {
+        for (json, expected) in [
+            (r#"{"b":1,"a":{"x":1,"x":[]},"b":[2]}"#, r#"{"b":[2],"a":{"x":[]}}"#),
+            (r#""cut \ud83d""#, "\"cut \u{fffd}\""),
+            (r#""\ude00\ud83d\ud83d\ude00""#, "\"\u{fffd}\u{fffd}\u{1f600}\""),
+            (r#""\\ud83d""#, r#""\\ud83d""#),
+        ] {
+            let mut buffer = BytesMut::new();
+            assert!(from_json(json.as_bytes(), &mut buffer), "{json}");
+            assert_eq!(json_text(raw(&buffer), 100).as_deref(), Some(expected));
+        }
+    }
+
+    #[test]
+    fn maps_nested_in_keys_do_not_grow_exponentially() {
+        let nested = [[0x81; 500].as_slice(), &[1; 501]].concat();
+        assert!(json_text(raw(&nested), 3000).is_some());
+        assert!(to_json(raw(&nested)).to_string().len() < 3000);
+        assert_eq!(
+            json_text(raw(b"\x82\x01\x02\x91\xA1a\x03"), 100).as_deref(),
+            Some(r#"{"1":2,"[\"a\"]":3}"#)
+        );
     }
 
     #[test]

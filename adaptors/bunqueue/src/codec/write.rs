@@ -1,6 +1,8 @@
-//! MessagePack as it is written: the forms that the original writes, so that its clients meet nothing new. Maps are always
-//! map16; integers beyond 32 bits and fractions are float64, since clients read 64-bit integers as BigInt and then drop the
+//! MessagePack as it is written: the forms that the original writes, so that its clients meet nothing new. Maps are
+//! map16 unless they need map32; integers beyond 32 bits and fractions are float64, since clients read 64-bit integers as BigInt and then drop the
 //! connection; a key without a value is left out.
+
+use std::ops::Range;
 
 use bytes::{BufMut as _, BytesMut};
 
@@ -125,12 +127,12 @@ pub(crate) fn put_texts<'a>(buffer: &mut BytesMut, texts: impl ExactSizeIterator
     }
 }
 
-/// A map that is being written at the end of a buffer; at most 65,535 entries. `end` counts them.
+/// A map that is being written at the end of a buffer. `end` writes the number of entries.
 #[must_use]
 pub(crate) struct MapWriter<'b> {
     buffer: &'b mut BytesMut,
     start: usize,
-    count: u16,
+    count: u32,
 }
 
 impl<'b> MapWriter<'b> {
@@ -195,17 +197,36 @@ impl<'b> MapWriter<'b> {
         self.name(name).put_slice(bytes);
     }
 
+    /// The buffer, for writing an entry that `add_entry` then counts.
+    pub(super) fn buffer(&mut self) -> &mut BytesMut {
+        self.buffer
+    }
+
+    pub(super) fn add_entry(&mut self) {
+        self.count += 1;
+    }
+
     /// A map under a name.
     pub(crate) fn map(&mut self, name: &str) -> MapWriter<'_> {
         MapWriter::begin(self.name(name))
     }
 
-    /// A map or list under a name, which is open: no entries are counted for it here.
+    /// Completes the header.
     pub(crate) fn end(self) {
-        if let Some(place) = self.buffer.get_mut(self.start + 1..self.start + 3) {
-            place.copy_from_slice(&self.count.to_be_bytes());
-        }
+        let [a, b, c, d] = self.count.to_be_bytes();
+        let header: &[u8] = if self.count <= 0xFFFF { &[0xDE, c, d] } else { &[0xDF, a, b, c, d] };
+        replace_header(self.buffer, self.start..self.start + 3, header);
     }
+}
+
+/// Replaces a placeholder with a header that is at least as long, moving what follows if necessary.
+pub(super) fn replace_header(buffer: &mut BytesMut, placeholder: Range<usize>, header: &[u8]) {
+    let (len, end) = (buffer.len(), placeholder.start + header.len());
+    if end > placeholder.end {
+        buffer.resize(len + end - placeholder.end, 0);
+        buffer.copy_within(placeholder.end..len, end);
+    }
+    buffer[placeholder.start..end].copy_from_slice(header);
 }
 
 #[cfg(test)]

@@ -182,7 +182,7 @@ impl<'a> Failed<'a> {
         };
         Ok(Self {
             job: Held::read(fields)?,
-            error: fields.words("error"),
+            error: fields.words("error")?,
             stack,
             unrecoverable: fields.is_truthy("unrecoverable"),
             remove: removes(fields, "removeOnFail"),

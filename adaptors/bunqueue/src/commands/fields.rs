@@ -3,8 +3,11 @@
 
 use std::borrow::Cow;
 
-use crate::codec::{Item, List, Map, Raw, to_json};
-use crate::limits::SAFE_INTEGER_MAX;
+use framegate_broker::JobError;
+use framegate_broker::limits::{JOB_BATCH_MAX, JOB_TEXT_BYTES_MAX};
+
+use crate::codec::{Item, List, Map, Raw, json_text};
+use crate::limits::{FIELDS_MAX, SAFE_INTEGER_MAX};
 
 /// Room that is made for a list before its elements are read: most are shorter.
 pub(crate) const ITEMS_EXPECTED: usize = 1024;
@@ -30,6 +33,8 @@ impl From<String> for Refusal {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fields<'a> {
     entries: Vec<(&'a str, Raw<'a>)>,
+    /// Entries of the original map. See `check_count`.
+    count: usize,
 }
 
 /// Bounds of a number.
@@ -55,14 +60,32 @@ impl Range {
 impl<'a> Fields<'a> {
     pub(crate) fn of(map: Map<'a>) -> Self {
         let mut entries = Vec::with_capacity(map.count().min(64));
-        for (key, value) in map {
+        // Of an oversize map keep both ends, which is where clients put `cmd` and `reqId`.
+        let count = map.count();
+        let skipped = FIELDS_MAX / 2..count.saturating_sub(FIELDS_MAX / 2);
+        for (_, (key, value)) in map.enumerate().filter(|(index, _)| !skipped.contains(index)) {
             if let Item::Text(name) = key.item()
                 && !value.is_absent()
             {
                 entries.push((name, value));
             }
         }
-        Self { entries }
+        Self { entries, count }
+    }
+
+    /// Refuses a map with more fields than `of` indexes.
+    pub(crate) fn check_count(&self) -> Result<(), Refusal> {
+        check_size("object", self.count, "fields", FIELDS_MAX)
+    }
+
+    /// Combines `of` and `check_count`.
+    pub(crate) fn checked(map: Map<'a>) -> Result<Self, Refusal> {
+        check_size("object", map.count(), "fields", FIELDS_MAX).map(|()| Self::of(map))
+    }
+
+    /// All fields, in order.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'a str, Raw<'a>)> + '_ {
+        self.entries.iter().copied()
     }
 
     /// Takes fields of another map, under names of their own.
@@ -118,18 +141,26 @@ impl<'a> Fields<'a> {
     }
 
     /// What somebody is to read: text, or the JSON of anything else.
-    pub(crate) fn words(&self, name: &str) -> Option<Cow<'a, str>> {
-        let raw = self.raw(name)?;
+    pub(crate) fn words(&self, name: &str) -> Result<Option<Cow<'a, str>>, Refusal> {
+        let Some(raw) = self.raw(name) else { return Ok(None) };
         match raw.item() {
-            Item::Nil => None,
-            Item::Text(text) => Some(Cow::Borrowed(text)),
-            _ => Some(to_json(raw).to_string().into()),
+            Item::Nil => Ok(None),
+            Item::Text(text) => Ok(Some(Cow::Borrowed(text))),
+            _ => match json_text(raw, JOB_TEXT_BYTES_MAX) {
+                Some(text) => Ok(Some(text.into())),
+                None => {
+                    Err(format!("{name} too large: maximum is {JOB_TEXT_BYTES_MAX} bytes of JSON").into())
+                }
+            },
         }
     }
 
     /// A list that must be there.
     pub(crate) fn need_list(&self, name: &str) -> Result<List<'a>, Refusal> {
         match self.item(name) {
+            Some(Item::List(list)) if list.count() > JOB_BATCH_MAX => {
+                Err(format!("{name} too large: {} items, maximum is {JOB_BATCH_MAX}", list.count()).into())
+            }
             Some(Item::List(list)) => Ok(list),
             Some(_) => Err(format!("{name} must be an array").into()),
             None => Err(format!("{name} is required").into()),
@@ -157,7 +188,7 @@ impl<'a> Fields<'a> {
     /// The fields of a map, if given.
     pub(crate) fn map(&self, name: &str) -> Result<Option<Fields<'a>>, Refusal> {
         match self.item(name) {
-            Some(Item::Map(map)) => Ok(Some(Self::of(map))),
+            Some(Item::Map(map)) => Self::checked(map).map(Some),
             Some(_) => Err(format!("{name} must be an object").into()),
             None => Ok(None),
         }
@@ -228,6 +259,16 @@ impl<'a> Fields<'a> {
         }
         Ok(Some(number))
     }
+}
+
+/// Refuses an oversize value before it is parsed or copied, with the error that the broker would return.
+pub(crate) fn check_size(
+    what: &'static str,
+    size: usize,
+    unit: &'static str,
+    max: usize,
+) -> Result<(), Refusal> {
+    if size > max { Err(JobError::TooLarge { what, size, unit, max }.to_string().into()) } else { Ok(()) }
 }
 
 /// Length of text as JavaScript counts it.

@@ -68,12 +68,13 @@ pub(crate) fn flow<'a>(fields: &Fields<'a>) -> Result<Vec<FlowJob<'a>>, Refusal>
     }
     let mut jobs = Vec::with_capacity(list.count());
     let mut ids = HashSet::new();
-    let mut data_units = 0;
+    let (mut data_units, mut links) = (0, 0);
     for (index, raw) in list.enumerate() {
         let Item::Map(map) = raw.item() else {
             return Err(format!("flow jobs[{index}] must be an object").into());
         };
-        let job = flow_job(&Fields::of(map), &mut ids)?;
+        let job = flow_job(&Fields::checked(map)?, &mut ids)?;
+        job.input.count_links(&mut links)?;
         data_units += whole(&job.input.data).and_then(|data| json_units(data.raw)).unwrap_or(0);
         if data_units > FLOW_DATA_UNITS_MAX {
             return Err("flow data is too large (max 64MB per atomic batch)".into());
@@ -101,7 +102,7 @@ fn flow_job<'a>(job: &Fields<'a>, ids: &mut HashSet<&'a str>) -> Result<FlowJob<
     let Some(Item::Map(input)) = job.item("input") else {
         return Err(format!("flow job input is invalid: {id}").into());
     };
-    let fields = Fields::of(input);
+    let fields = Fields::checked(input)?;
     if fields.item("customId").is_some_and(|own| own != Item::Text(id)) {
         return Err(format!("custom id does not match planned id: {id}").into());
     }

@@ -3,6 +3,7 @@
 mod consume;
 mod fields;
 mod flow;
+mod ignored;
 mod options;
 mod queue_name;
 mod repeat;
@@ -15,6 +16,7 @@ pub(crate) use consume::{
 };
 pub(crate) use fields::{Fields, ITEMS_EXPECTED, Range, Refusal, units};
 pub(crate) use flow::flow;
+pub(crate) use ignored::{warn_ignored, warn_ignored_options, warn_unused_options};
 pub(crate) use options::{BackoffKind, JobInput, Policies, check_group_id, checked_data, with_name};
 pub(crate) use queue_name::{any_queue, checked_queue};
 pub(crate) use repeat::repeat;

@@ -4,8 +4,9 @@
 use std::borrow::Cow;
 
 use bytes::{BufMut as _, BytesMut};
+use framegate_broker::limits::JOB_BATCH_LINKS_MAX;
 
-use super::fields::{Fields, Range, Refusal, units};
+use super::fields::{Fields, Range, Refusal, check_size, units};
 use crate::codec::{Item, Map, Raw, json_units, put_text};
 use crate::limits::{
     ATTEMPTS_MAX, DATA_UNITS_MAX, DAY_MS, GROUP_ID_UNITS_MAX, GROUP_PRIORITY_MAX, JOB_NAME_UNITS_MAX,
@@ -42,12 +43,6 @@ pub(crate) struct JobInput<'a> {
     pub(crate) durable: bool,
     pub(crate) stall_timeout_ms: Option<i64>,
     pub(crate) stack_trace_limit: u32,
-    /// Kept and shown only.
-    pub(crate) tags: Vec<&'a str>,
-    pub(crate) keep_logs: Option<i64>,
-    pub(crate) size_limit: Option<i64>,
-    pub(crate) debounce_id: Option<&'a str>,
-    pub(crate) debounce_ttl_ms: Option<i64>,
     pub(crate) timestamp_ms: Option<u64>,
     pub(crate) repeat: Option<Raw<'a>>,
     pub(crate) on_child_failure: Policies,
@@ -99,6 +94,7 @@ impl<'a> JobInput<'a> {
     /// # Errors
     /// The text of the original for what is wrong first.
     pub(crate) fn read(fields: &Fields<'a>, id_field: &str) -> Result<Self, Refusal> {
+        fields.check_count()?;
         let (name, data, is_legacy) = name_and_data(fields)?;
         let group = group(fields)?;
         let priority = match group {
@@ -114,7 +110,7 @@ impl<'a> JobInput<'a> {
             Ok::<_, Refusal>(fields.number(name, Range::upto(max))?.map(i64::unsigned_abs))
         };
         let max_attempts = fields.number("maxAttempts", Range::whole(1, ATTEMPTS_MAX))?.unwrap_or(3);
-        Ok(Self {
+        let job = Self {
             name,
             is_legacy,
             data,
@@ -139,11 +135,6 @@ impl<'a> JobInput<'a> {
             stack_trace_limit: fields
                 .lenient("stackTraceLimit")
                 .map_or(10, |lines| u32::try_from(lines.max(0)).unwrap_or(u32::MAX)),
-            tags: fields.texts("tags")?.unwrap_or_default(),
-            keep_logs: fields.lenient("keepLogs"),
-            size_limit: fields.lenient("sizeLimit"),
-            debounce_id: fields.text("debounceId"),
-            debounce_ttl_ms: fields.lenient("debounceTtl"),
             timestamp_ms: fields.lenient("timestamp").map(|ms| u64::try_from(ms).unwrap_or(0)),
             repeat: fields.raw("repeat").filter(|raw| raw.item() != Item::Nil),
             on_child_failure: Policies {
@@ -152,7 +143,16 @@ impl<'a> JobInput<'a> {
                 ignore_dependency: fields.is_truthy("ignoreDependencyOnFailure"),
                 continue_parent: fields.is_truthy("continueParentOnFailure"),
             },
-        })
+        };
+        // Tags are only validated here; the frame stores them as given.
+        fields.texts("tags")?;
+        Ok(job)
+    }
+
+    /// Adds this job's dependencies and children to the running total of its batch.
+    pub(crate) fn count_links(&self, total: &mut usize) -> Result<(), Refusal> {
+        *total += self.depends_on.len() + self.children_ids.len();
+        check_size("batch", *total, "dependencies and children", JOB_BATCH_LINKS_MAX)
     }
 }
 
@@ -278,7 +278,7 @@ fn backoff(fields: &Fields<'_>) -> Result<Backoff, Refusal> {
         let delay_ms = fields.number("backoff", range)?.unwrap_or(1000).unsigned_abs();
         return Ok(Backoff { delay_ms, kind: None });
     };
-    let map = Fields::of(map);
+    let map = Fields::checked(map)?;
     let kind = match map.text("type") {
         Some("fixed") => BackoffKind::Fixed,
         Some("exponential") => BackoffKind::Exponential,

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use framegate_broker::limits::JOB_ID_BYTES_MAX;
 use framegate_broker::{JobRepeat, Timing};
 
-use super::fields::{Fields, Refusal};
+use super::fields::{Fields, Refusal, check_size};
 use super::options::JobInput;
 use crate::codec::Item;
 
@@ -17,7 +18,7 @@ pub(crate) fn repeat(
     why_wrong: fn(&framegate_broker::PatternError) -> String,
 ) -> Result<Option<JobRepeat>, Refusal> {
     let Some(Item::Map(map)) = job.repeat.map(|raw| raw.item()) else { return Ok(None) };
-    let fields = Fields::of(map);
+    let fields = Fields::checked(map)?;
     let pattern = match fields.item("pattern") {
         Some(Item::Text(pattern)) => Some(pattern).filter(|pattern| !pattern.trim().is_empty()),
         Some(_) => return Err("repeat.pattern must be a string".into()),
@@ -33,6 +34,7 @@ pub(crate) fn repeat(
             _ => return Err("repeat.every must be a positive finite number".into()),
         },
         (None, Some(pattern)) => {
+            check_size("cron expression", pattern.len(), "bytes", JOB_ID_BYTES_MAX)?;
             let zone = fields.text("tz").filter(|zone| !zone.is_empty()).map(Arc::from);
             let timing = Timing::Pattern { text: Arc::from(pattern), zone };
             timing.check().map_err(|error| format!("Invalid repeat pattern: {}", why_wrong(&error)))?;

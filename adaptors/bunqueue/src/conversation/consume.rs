@@ -185,7 +185,7 @@ impl Conversation {
                 JobRequest::Log {
                     id: id(&own),
                     level,
-                    text: Arc::from(fields.words("message").ok_or("message is required")?),
+                    text: Arc::from(fields.words("message")?.ok_or("message is required")?),
                 }
             }
         };

@@ -42,6 +42,7 @@ use framegate_broker::{
 use crate::commands::{Fields, Op, Refusal};
 use crate::hook::Hook;
 use crate::job::word;
+use crate::limits::LISTS_IN_PROGRESS_MAX;
 use crate::measures::MEASURES;
 use crate::news::{Audience, Hub, Told, begun, done};
 use crate::pending::InProgress;
@@ -51,6 +52,7 @@ use crate::reply::{ReqId, put_data, put_done, put_error, put_ok};
 #[derive(Default)]
 pub(crate) struct Conversation {
     in_progress: InProgress<Waiting>,
+    lists_in_progress: usize,
     /// The client looks for a job's name in its data.
     is_legacy: bool,
     /// Holders of pulls so far.
@@ -118,7 +120,7 @@ impl Conversation {
 
     /// A command that comes now can be started.
     pub(crate) fn has_room(&self) -> bool {
-        self.in_progress.has_room()
+        self.in_progress.has_room() && self.lists_in_progress < LISTS_IN_PROGRESS_MAX
     }
 
     /// No command is in progress.
@@ -135,6 +137,7 @@ impl Conversation {
     }
 
     fn run(&mut self, call: &mut Call<'_, '_>) -> Result<(), Refusal> {
+        call.fields.check_count()?;
         match call.op {
             // The session has answered it.
             Op::Auth => Ok(()),
@@ -232,6 +235,7 @@ impl Conversation {
         let is_heard = self.hub.as_ref().is_some_and(|hub| hub.is_on());
         let told = if is_heard { begun(call.op, call.fields) } else { None };
         let waiting = Waiting { op: call.op, with, told };
+        self.lists_in_progress += usize::from(is_list(call.op));
         let id = self.in_progress.start(call.req_id, waiting, is_wait);
         call.out.request(id, Request::Job(Box::new(request)));
     }
@@ -242,6 +246,7 @@ impl Conversation {
             Effect::Reply(_, Ok(Reply::Job(JobReply::Event(event)))) => events::put(&event, out),
             Effect::Reply(id, result) => {
                 let Some(pending) = self.in_progress.take(id) else { return };
+                self.lists_in_progress -= usize::from(is_list(pending.waiting.op));
                 MEASURES.took(pending.waiting.op, pending.began.elapsed());
                 let (req_id, waiting) = (pending.req_id, pending.waiting);
                 if let (Some(hub), Some(told), Ok(Reply::Job(reply))) = (&self.hub, &waiting.told, &result)
@@ -325,6 +330,10 @@ impl Conversation {
     }
 }
 
+fn is_list(op: Op) -> bool {
+    matches!(op, Op::GetJobs | Op::Dlq)
+}
+
 /// Writes an error in the words of the original.
 fn refuse(req_id: &ReqId, waiting: &Waiting, error: &BrokerError, out: &mut Outbound) {
     let op = waiting.op;
@@ -353,6 +362,7 @@ fn refuse(req_id: &ReqId, waiting: &Waiting, error: &BrokerError, out: &mut Outb
         (BrokerError::Job(JobError::WrongToken(_)), _) => {
             format!("Invalid or expired lock token for job {id}")
         }
+        (BrokerError::Job(JobError::TooLarge { .. }), _) => error.to_string(),
         (BrokerError::Job(JobError::Pattern(error)), _) => schedules::wrong_pattern(error),
         (BrokerError::Job(JobError::KeyHeld), _) => "Duplicate unique_key (extended TTL)".to_owned(),
         (BrokerError::Job(_), Op::Ack | Op::AckBatch | Op::Fail) => {

@@ -14,6 +14,7 @@ use crate::adaptor::job_frame;
 use crate::codec::{Item, put_texts};
 use crate::commands::{
     BackoffKind, Fields, ITEMS_EXPECTED, JobInput, Op, Policies, Refusal, checked_queue, repeat,
+    warn_ignored_options,
 };
 use crate::links::parent_queue;
 use crate::reply::{ReqId, put_ok};
@@ -31,6 +32,7 @@ impl Conversation {
             jobs.push(new_job(&queue, &job, call.fields)?);
         } else {
             let list = call.fields.need_list("jobs")?;
+            let mut links = 0;
             jobs.reserve(list.count().min(ITEMS_EXPECTED));
             for (index, raw) in list.enumerate() {
                 let at = |Refusal(text)| Refusal::from(format!("jobs[{index}]: {text}"));
@@ -39,6 +41,7 @@ impl Conversation {
                 };
                 let fields = Fields::of(map);
                 let job = JobInput::read(&fields, "customId").map_err(at)?;
+                job.count_links(&mut links)?;
                 self.is_legacy |= job.is_legacy;
                 jobs.push(new_job(&queue, &job, &fields).map_err(at)?);
             }
@@ -55,9 +58,10 @@ impl Conversation {
     }
 }
 
-/// What the broker makes of a job. What it cannot do yet is refused, never passed over.
+/// Builds the broker's request for a job.
 pub(crate) fn new_job(queue: &Name, job: &JobInput<'_>, fields: &Fields<'_>) -> Result<NewJob, Refusal> {
     let repeat = repeat(job, why_wrong)?;
+    warn_ignored_options(fields);
     let own = job.custom_id.as_deref();
     if let Some(id) = own.filter(|id| job.depends_on.contains(id)) {
         return Err(format!("Job cannot depend on itself: {id}").into());

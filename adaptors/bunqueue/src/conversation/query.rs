@@ -112,7 +112,7 @@ impl Conversation {
         };
         let request = match call.op {
             Op::GetJobs => {
-                let states = states(fields.item("state"));
+                let states = states(fields)?;
                 let is_ascending = fields.item("asc").is_none() || fields.is_truthy("asc");
                 JobRequest::List(JobList {
                     queue,
@@ -245,19 +245,19 @@ impl Conversation {
 }
 
 /// The states that a list is asked for, and whether "paused" is among them; None: any. Words that are no state are in none.
-fn states<'a>(item: Option<Item<'a>>) -> Option<(Vec<JobState>, bool)> {
-    let words = match item? {
+fn states<'a>(fields: &Fields<'a>) -> Result<Option<(Vec<JobState>, bool)>, Refusal> {
+    let words = match fields.item("state").unwrap_or(Item::Nil) {
         Item::Text(text) => vec![text],
         Item::List(list) if list.count() > 0 => {
             let text = |raw: Raw<'a>| match raw.item() {
                 Item::Text(text) => Some(text),
                 _ => None,
             };
-            list.filter_map(text).collect()
+            fields.need_list("state")?.filter_map(text).collect()
         }
-        _ => return None,
+        _ => return Ok(None),
     };
-    Some((words.iter().filter_map(|word| state(word)).collect(), words.contains(&PAUSED)))
+    Ok(Some((words.iter().filter_map(|word| state(word)).collect(), words.contains(&PAUSED))))
 }
 
 /// Which dead jobs a filter means; None: none, since no job here dies for such a reason.

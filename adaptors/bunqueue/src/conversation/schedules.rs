@@ -9,7 +9,7 @@ use super::produce::new_job;
 use super::{Beside, Call, Conversation, Waiting};
 use crate::adaptor::name_of;
 use crate::codec::{Item, MapWriter, put_list_head};
-use crate::commands::{Fields, JobInput, Op, Refusal, checked_queue};
+use crate::commands::{Fields, JobInput, Op, Refusal, checked_queue, warn_ignored, warn_unused_options};
 use crate::job::ms;
 use crate::reply::{ReqId, put_done, put_error, put_ok};
 
@@ -91,6 +91,7 @@ pub(crate) fn new_schedule(fields: &Fields<'_>) -> Result<(Arc<str>, NewSchedule
     of_job.take(fields, &OF_JOB);
     if let Some(options) = fields.map("jobOptions")? {
         of_job.take(&options, &OPTIONS);
+        warn_unused_options(&options, "in jobOptions", |name| OPTIONS.iter().any(|(used, _)| *used == name));
     }
     let job = JobInput::read(&of_job, "jobId")?;
     let is_legacy = job.is_legacy;
@@ -118,6 +119,9 @@ pub(crate) fn new_schedule(fields: &Fields<'_>) -> Result<(Arc<str>, NewSchedule
 
 fn timing(fields: &Fields<'_>) -> Result<Timing, Refusal> {
     if let Some(text) = fields.text("schedule").filter(|text| !text.is_empty()) {
+        if fields.is_truthy("repeatEvery") {
+            warn_ignored("repeatEvery", "together with schedule");
+        }
         let zone = fields.text("timezone").filter(|zone| !zone.is_empty()).map(Arc::from);
         return Ok(Timing::Pattern { text: Arc::from(text), zone });
     }

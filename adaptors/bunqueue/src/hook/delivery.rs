@@ -6,14 +6,14 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use bytes::Bytes;
 use framegate_adaptor_api::post::{Idle, SendError, Sender, Sink};
 use framegate_broker::{JobEvent, JobEventKind};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use tokio::time::sleep;
 
 use super::{Hook, status};
 use crate::adaptor::data_of;
 use crate::clock::now_ms;
-use crate::codec::{to_json, whole};
-use crate::limits::{HOOK_ATTEMPTS_MAX, HOOK_PAUSE};
+use crate::codec::{json_text, whole};
+use crate::limits::{HOOK_ATTEMPTS_MAX, HOOK_PAUSE, JSON_BYTES_MAX};
 use crate::news::{Audience, Hub};
 
 const EVENT: HeaderName = HeaderName::from_static("x-webhook-event");
@@ -31,10 +31,10 @@ pub(super) struct Notice {
 impl Notice {
     /// None: web hooks do not hear of it.
     pub(super) fn of(event: &JobEvent) -> Option<Self> {
-        let value = |bytes: &[u8]| whole(bytes).map(|found| to_json(found.raw));
-        let mut more = Map::new();
-        let mut put = |name: &str, value: Option<Value>| {
-            more.extend(value.map(|value| (name.to_owned(), value)));
+        let value = |bytes: &[u8]| whole(bytes).and_then(|found| json_text(found.raw, JSON_BYTES_MAX));
+        let mut more = Vec::new();
+        let mut put = |name: &'static str, value: Option<String>| {
+            more.extend(value.map(|value| (name, value)));
         };
         let name = match &event.kind {
             JobEventKind::Pushed => "job.pushed",
@@ -45,22 +45,25 @@ impl Notice {
             }
             JobEventKind::Failed { error, .. } => {
                 put("data", event.frame.as_ref().and_then(|frame| value(&data_of(frame))));
-                put("error", error.as_deref().map(Value::from));
+                put("error", error.as_deref().map(|error| json!(error).to_string()));
                 "job.failed"
             }
             JobEventKind::Progress(progress, _) => {
-                put("progress", Some(json!(progress)));
+                put("progress", Some(json!(progress).to_string()));
                 "job.progress"
             }
             _ => return None,
         };
         let id = event.id.as_deref().unwrap_or_default();
         let mut body =
-            json!({"event": name, "timestamp": event.at_ms, "jobId": id, "queue": event.queue.as_str()});
-        if let Value::Object(fields) = &mut body {
-            fields.extend(more);
+            json!({"event": name, "timestamp": event.at_ms, "jobId": id, "queue": event.queue.as_str()})
+                .to_string();
+        // Appended as text, because a JSON tree of job data takes many times its size.
+        for (name, value) in more {
+            body.pop();
+            body.extend([",\"", name, "\":", &value, "}"]);
         }
-        Some(Self { event: name, at_ms: event.at_ms, body: Bytes::from(body.to_string()) })
+        Some(Self { event: name, at_ms: event.at_ms, body: Bytes::from(body) })
     }
 
     fn headers(&self, secret: Option<&str>) -> HeaderMap {
@@ -141,7 +144,7 @@ mod tests {
     fn body_says_what_happened() {
         let result = Some(Bytes::from_static(b"\x81\xA2ok\xC3"));
         let notice = Notice::of(&event(JobEventKind::Completed(result))).unwrap();
-        let body: Value = serde_json::from_slice(&notice.body).unwrap();
+        let body: serde_json::Value = serde_json::from_slice(&notice.body).unwrap();
         let expected = json!({"event": "job.completed", "timestamp": 1_700_000_000_000_u64, "jobId": "j1", "queue": "mails", "data": {"ok": true}});
         assert_eq!(body, expected);
         assert!(Notice::of(&event(JobEventKind::Paused)).is_none());

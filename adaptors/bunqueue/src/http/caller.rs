@@ -1,5 +1,6 @@
 //! One HTTP client's way to the broker: runs commands in a conversation of their own, without a connection behind them.
 
+use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::{Client, Outbound};
 use framegate_broker::{BrokerError, Effect, JobFigures, JobReply, JobRequest, Reply, Request, RequestId};
 use serde_json::{Value, json};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use crate::codec::{Item, put_json, whole};
 use crate::commands::{Fields, Op};
 use crate::conversation::Conversation;
-use crate::reply::{ReqId, as_json};
+use crate::reply::{ReqId, take_payloads};
 
 /// See the top of the file.
 pub(crate) struct Caller {
@@ -26,24 +27,25 @@ impl Caller {
         Self { client, conversation }
     }
 
-    /// Runs a command. `fields` is a map as TCP clients send it; the reply is theirs, without `reqId`, as JSON.
-    pub(crate) async fn run(&mut self, op: Op, fields: &[u8]) -> Value {
+    /// Runs a command. `fields` is a map as TCP clients send it; so is the reply, without `reqId`.
+    pub(crate) async fn run(&mut self, op: Op, fields: BytesMut) -> Bytes {
         let mut out = Outbound::joined();
-        if let Some(Item::Map(map)) = whole(fields).map(|found| found.raw.item()) {
+        if let Some(Item::Map(map)) = whole(&fields).map(|found| found.raw.item()) {
             self.conversation.start(op, &ReqId::default(), &Fields::of(map), &mut out);
         }
+        drop(fields);
         while let Some((id, request)) = out.requests.pop() {
             let answer = self.ask(request).await;
             self.conversation.effect(Effect::Reply(id, answer), &mut out);
         }
-        as_json(&mut out).pop().unwrap_or_else(|| failure("Internal server error"))
+        take_payloads(&mut out).pop().unwrap_or_default()
     }
 
     /// The same with fields as JSON.
-    pub(crate) async fn run_json(&mut self, op: Op, fields: &Value) -> Value {
-        let mut buffer = bytes::BytesMut::new();
+    pub(crate) async fn run_json(&mut self, op: Op, fields: &Value) -> Bytes {
+        let mut buffer = BytesMut::new();
         put_json(&mut buffer, fields);
-        self.run(op, &buffer).await
+        self.run(op, buffer).await
     }
 
     /// Figures of all queues.

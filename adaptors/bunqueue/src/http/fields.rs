@@ -1,19 +1,29 @@
 //! Fields of a command from the path, the query and the JSON body of a request. Refuses in a body what the command would pass over; the
 //! rest is the command's to judge.
 
-use bytes::BytesMut;
-use serde_json::Value;
+use bytes::{BufMut as _, BytesMut};
 
 use super::field::{Field, JOB, Kind, Place};
 use super::find::Found;
-use crate::codec::{MapWriter, put_bool, put_json, put_list_head, put_number, put_text};
+use super::table::Does;
+use crate::adaptor::fields_of;
+use crate::codec::{Item, MapWriter, Raw, put_bool, put_list_head, put_number, put_text};
+use crate::commands::{Fields, Op, Refusal, warn_unused_options};
 
 /// The usual name of a job.
 const JOB_NAME: &str = "default";
 
 /// A map as TCP clients send it, without `cmd` and `reqId`. Of several values of one name the last counts.
-pub(crate) fn fields(found: &Found, query: &[(String, String)], body: &Value) -> BytesMut {
-    let mut buffer = BytesMut::new();
+/// `body` is the JSON body converted to MessagePack, or empty.
+pub(crate) fn fields(found: &Found, query: &[(String, String)], body: &[u8]) -> Result<BytesMut, Refusal> {
+    let members = fields_of(body);
+    check_types(found.route.fields, &members)?;
+    if matches!(found.route.does, Does::Command(Op::Push)) {
+        warn_unused_options(&members, "in a single HTTP push", |name| {
+            JOB.iter().any(|field| field.name == name)
+        });
+    }
+    let mut buffer = BytesMut::with_capacity(body.len() + 512);
     let mut map = MapWriter::begin(&mut buffer);
     for (name, text) in &found.texts {
         map.text(name, text);
@@ -21,13 +31,16 @@ pub(crate) fn fields(found: &Found, query: &[(String, String)], body: &Value) ->
     for field in found.route.fields {
         match field.place {
             Place::Query => put_query(&mut map, field, query),
-            Place::Body | Place::WholeBody => put_member(&mut map, field, body),
+            Place::WholeBody if members.item(field.name).is_none() && !body.is_empty() => {
+                map.raw(field.of, body);
+            }
+            Place::Body | Place::WholeBody => put_member(&mut map, field, &members),
         }
     }
     // Jobs are not released when the request ends: it has no connection to end with.
     map.bool("detach", true);
     map.end();
-    buffer
+    Ok(buffer)
 }
 
 fn put_query(map: &mut MapWriter<'_>, field: &Field, query: &[(String, String)]) {
@@ -59,77 +72,82 @@ pub(crate) fn leading_number(text: &str) -> f64 {
     if text.starts_with('-') { -number } else { number }
 }
 
-/// What is wrong with a body: a member that is not of its kind, which would count as nothing.
-pub(crate) fn wrong(fields: &[Field], body: &Value) -> Option<String> {
-    fields.iter().filter(|field| field.place != Place::Query).find_map(|field| {
-        let member = body.get(field.name).filter(|value| !value.is_null())?;
-        let kind = match (field.kind, member) {
-            (Kind::Text | Kind::Line | Kind::Format(_), Value::String(_))
-            | (Kind::Number, Value::Number(_))
-            | (Kind::Object(_), Value::Object(_)) => return None,
+/// Refuses a member of the wrong type, which the command would treat as absent.
+fn check_types(fields: &[Field], body: &Fields<'_>) -> Result<(), Refusal> {
+    body.check_count()?;
+    for field in fields.iter().filter(|field| field.place != Place::Query) {
+        let Some(member) = body.item(field.name) else { continue };
+        let expected = match (field.kind, member) {
+            (Kind::Text | Kind::Line | Kind::Format(_), Item::Text(_))
+            | (Kind::Number, Item::Int(_) | Item::Float(_))
+            | (Kind::List, Item::List(_))
+            | (Kind::Object(_), Item::Map(_)) => continue,
             (Kind::Text | Kind::Line | Kind::Format(_), _) => "a string",
             (Kind::Number, _) => "a number",
             (Kind::Object(_), _) => "an object",
-            (Kind::Texts, Value::Array(texts)) if texts.iter().all(Value::is_string) => return None,
-            (Kind::Texts, Value::Array(_)) => "an array of strings",
-            (Kind::Texts | Kind::List, value) if !value.is_array() => "an array",
-            (Kind::Jobs, Value::Array(jobs)) => {
-                let all = jobs.iter().enumerate();
-                return all.filter_map(|(at, job)| Some(format!("jobs[{at}]: {}", wrong(JOB, job)?))).next();
+            (Kind::List, _) => "an array",
+            (Kind::Texts, _) => {
+                body.texts(field.name)?;
+                continue;
             }
-            _ => return None,
+            (Kind::Jobs, Item::List(_)) => {
+                for (at, job) in body.need_list(field.name)?.enumerate() {
+                    check_types(JOB, &fields_of(job.bytes()))
+                        .map_err(|error| format!("jobs[{at}]: {error}"))?;
+                }
+                continue;
+            }
+            _ => continue,
         };
-        Some(format!("{} must be {kind}", field.name))
-    })
+        return Err(format!("{} must be {expected}", field.name).into());
+    }
+    Ok(())
 }
 
-fn put_member(map: &mut MapWriter<'_>, field: &Field, body: &Value) {
-    let member = body.get(field.name).filter(|value| !value.is_null() || field.kind == Kind::Any);
+fn put_member(map: &mut MapWriter<'_>, field: &Field, body: &Fields<'_>) {
+    let member = body.raw(field.name).filter(|value| *value != Raw::NIL || field.kind == Kind::Any);
     match (field.kind, member) {
-        (Kind::JobName, member) => {
-            map.text(field.of, member.and_then(Value::as_str).unwrap_or(JOB_NAME));
-        }
-        (Kind::Jobs, member) => put_jobs(map.name(field.of), member),
-        (_, Some(value)) => put_json(map.name(field.of), value),
-        (_, None) if field.place == Place::WholeBody => put_json(map.name(field.of), body),
+        (Kind::JobName, _) => map.text(field.of, body.text(field.name).unwrap_or(JOB_NAME)),
+        (Kind::Jobs, None) => put_list_head(map.name(field.of), 0),
+        (Kind::Jobs, Some(jobs)) => put_jobs(map.name(field.of), jobs),
+        (_, Some(value)) => map.raw(field.of, value.bytes()),
         (_, None) => {}
     }
 }
 
-/// Each job gets a name, so that none is looked for in its data. What is no list is left to the command.
-fn put_jobs(buffer: &mut BytesMut, jobs: Option<&Value>) {
-    let jobs = match jobs {
-        Some(Value::Array(jobs)) => jobs.as_slice(),
-        Some(other) => return put_json(buffer, other),
-        None => &[],
-    };
-    put_list_head(buffer, jobs.len());
-    for job in jobs {
-        let Value::Object(members) = job else {
-            put_json(buffer, job);
+/// Gives each job a name, so that the command does not look for one in its data.
+fn put_jobs(buffer: &mut BytesMut, jobs: Raw<'_>) {
+    let Item::List(list) = jobs.item() else { return buffer.put_slice(jobs.bytes()) };
+    put_list_head(buffer, list.count());
+    for job in list {
+        let Item::Map(members) = job.item() else {
+            buffer.put_slice(job.bytes());
             continue;
         };
+        let members = Fields::of(members);
         let mut map = MapWriter::begin(buffer);
         for (name, value) in members.iter().filter(|(name, _)| *name != "name") {
-            put_json(map.name(name), value);
+            map.raw(name, value.bytes());
         }
-        map.text("name", members.get("name").and_then(Value::as_str).unwrap_or(JOB_NAME));
+        map.text("name", members.text("name").unwrap_or(JOB_NAME));
         map.end();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::super::find::find;
     use super::*;
-    use crate::codec::{to_json, whole};
+    use crate::codec::{put_json, to_json, whole};
 
     fn read(method: &str, path: &str, query: &[(&str, &str)], body: Value) -> Value {
         let found = find(method, path).expect("a route");
         let query: Vec<_> = query.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
-        let bytes = fields(&found, &query, &body);
+        let mut packed = BytesMut::new();
+        put_json(&mut packed, &body);
+        let bytes = fields(&found, &query, &packed).expect("valid");
         let mut fields = to_json(whole(&bytes).expect("a value").raw);
         fields.as_object_mut().expect("a map").remove("detach");
         fields

@@ -11,25 +11,27 @@ use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::post::Guard;
 use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, origin_may_ask, read_body};
 use framegate_broker::{BrokerError, Name, Principal};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::answer::{json, json_later, text};
 use super::caller::{Caller, failure};
 use super::describe::document;
 use super::events::{self, Wanted};
-use super::fields::{fields, leading_number, wrong};
+use super::fields::{fields, leading_number};
 use super::find::{Found, find};
 use super::late::Late;
 use super::pages;
 use super::socket::Talk;
 use super::table::{Does, Page};
+use crate::adaptor::fields_of;
 use crate::clock::stopped;
-use crate::codec::{Item, whole};
+use crate::codec::{Item, MapWriter, from_json, to_json, whole};
 use crate::commands::{Fields, Op};
 use crate::conversation::{Conversation, Sums, prometheus_text};
 use crate::limits::{DASHBOARD_QUEUES, LISTENERS_MAX, MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::measures::{MEASURES, Transport};
 use crate::news::{Hub, Presence};
+use crate::reply::reply_json;
 use crate::settings::Settings;
 
 /// Who asks for what is open to everybody.
@@ -79,20 +81,17 @@ impl Site {
             return json(&failure(&error.to_string()), 403);
         }
         let Some(found) = found else { return json(&failure("Not found"), 404) };
-        let body = match self.body(&found, &parts.headers, body).await {
-            Ok(body) => body,
-            Err((status, error)) => return json(&failure(&error), status),
-        };
+        let fields =
+            match self.body(&found, &parts.headers, body).await.map(|body| fields(&found, &query, &body)) {
+                Ok(Ok(fields)) => fields,
+                Ok(Err(refusal)) => return json(&failure(&refusal.0), found.route.refused),
+                Err((status, error)) => return json(&failure(&error), status),
+            };
         let queue = || Some(found.text("queue")).filter(|queue| !queue.is_empty()).map(str::to_owned);
         let refused = found.route.refused;
         match found.route.does {
-            Does::Command(op) => {
-                self.command(self.caller(client), op, &fields(&found, &query, &body), refused).await
-            }
-            Does::Flat(op) => {
-                let reply = run(self.caller(client), op, &fields(&found, &query, &body)).await;
-                json(&flat(reply), refused)
-            }
+            Does::Command(op) => self.command(self.caller(client), op, fields, refused).await,
+            Does::Flat(op) => respond(&flat(&self.caller(client).run(op, fields).await), refused),
             Does::Page(page) => self.page(self.caller(client), page, &found, &query).await,
             Does::Events => {
                 let seen = parts.headers.get("last-event-id").and_then(|id| id.to_str().ok());
@@ -171,11 +170,11 @@ impl Site {
         }
     }
 
-    /// The body of a request whose route takes one, as JSON; nothing where none is needed and none has come.
-    async fn body(&self, found: &Found, headers: &HeaderMap, body: Body) -> Result<Value, (u16, String)> {
+    /// The body of a request whose route takes one, converted to MessagePack; empty where none is needed and none has come.
+    async fn body(&self, found: &Found, headers: &HeaderMap, body: Body) -> Result<BytesMut, (u16, String)> {
         let route = found.route;
         if !route.takes_body() {
-            return Ok(Value::Null);
+            return Ok(BytesMut::new());
         }
         let read = read_body(headers, body, PAYLOAD_BYTES_MAX, &self.context.budget).await;
         let bytes = read.map_err(|error| {
@@ -187,26 +186,25 @@ impl Site {
             (status, error.to_string())
         })?;
         if !route.needs_body && bytes.trim_ascii().is_empty() {
-            return Ok(Value::Null);
+            return Ok(BytesMut::new());
         }
-        let body: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        if !body.is_object() {
+        let mut packed = BytesMut::with_capacity(bytes.len());
+        if !bytes.trim_ascii_start().starts_with(b"{") || !from_json(&bytes, &mut packed) {
             return Err((400, "Invalid JSON body".to_owned()));
         }
-        wrong(route.fields, &body).map_or(Ok(body), |wrong| Err((route.refused, wrong)))
+        Ok(packed)
     }
 
-    async fn command(&self, caller: Caller, op: Op, fields: &BytesMut, refused: u16) -> Response {
-        if !is_long(op, fields) {
-            return json(&run(caller, op, fields).await, refused);
+    async fn command(&self, mut caller: Caller, op: Op, fields: BytesMut, refused: u16) -> Response {
+        if !is_long(op, &fields) {
+            return respond(&caller.run(op, fields).await, refused);
         }
-        let (fields, stopping) = (fields.clone(), self.context.stopping.clone());
+        let stopping = self.context.stopping.clone();
         json_later(Body::new(Late::new(async move {
-            let reply = tokio::select! {
-                reply = run(caller, op, &fields) => reply,
-                () = stopped(stopping) => failure(&BrokerError::Stopping.to_string()),
-            };
-            Bytes::from(reply.to_string())
+            Bytes::from(tokio::select! {
+                reply = caller.run(op, fields) => reply_json(&reply).unwrap_or_else(|failure| failure),
+                () = stopped(stopping) => failure(&BrokerError::Stopping.to_string()).to_string(),
+            })
         })))
     }
 
@@ -224,13 +222,21 @@ impl Site {
         let refused = found.route.refused;
         let value = match page {
             Page::Alive => return self.alive(),
-            Page::Overview => pages::overview(flat(caller.run_json(Op::DashboardOverview, &json!({})).await)),
+            Page::Overview => {
+                let reply = flat(&caller.run_json(Op::DashboardOverview, &json!({})).await);
+                pages::overview(whole(&reply).map(|found| to_json(found.raw)).unwrap_or_default())
+            }
             Page::Compact => {
                 let before = pages::heap_now();
                 caller.run_json(Op::CompactMemory, &json!({})).await;
                 json!({"ok": true, "before": before, "after": pages::heap_now()})
             }
-            Page::Dead => dead(caller, found.text("queue"), number("limit"), number("offset")).await,
+            Page::Dead => {
+                return respond(
+                    &dead(caller, found.text("queue"), number("limit"), number("offset")).await,
+                    refused,
+                );
+            }
             _ => match caller.figures().await {
                 Err(error) => json!({"ok": false, "status": "degraded", "error": error.to_string()}),
                 Ok(figures) => match page {
@@ -265,8 +271,13 @@ impl Site {
     }
 }
 
-async fn run(mut caller: Caller, op: Op, fields: &[u8]) -> Value {
-    caller.run(op, fields).await
+/// Converts a MessagePack reply to a JSON response. A failure gets the status `refused`.
+fn respond(reply: &[u8], refused: u16) -> Response {
+    let (status, body) = match reply_json(reply) {
+        Ok(body) if fields_of(reply).is_truthy("ok") => (StatusCode::OK, body),
+        Ok(body) | Err(body) => (StatusCode::from_u16(refused).unwrap_or(StatusCode::OK), body),
+    };
+    text(status, "application/json", body)
 }
 
 /// It may wait for longer than a request may take.
@@ -280,27 +291,37 @@ fn is_long(op: Op, fields: &[u8]) -> bool {
 }
 
 /// The fields of `data` beside `ok`.
-fn flat(mut reply: Value) -> Value {
-    let data = reply.as_object_mut().and_then(|reply| reply.remove("data"));
-    if let (Some(reply), Some(Value::Object(data))) = (reply.as_object_mut(), data) {
-        reply.extend(data);
+fn flat(reply: &[u8]) -> BytesMut {
+    let fields = fields_of(reply);
+    let data = fields.map("data").ok().flatten().unwrap_or_default();
+    let mut buffer = BytesMut::with_capacity(reply.len());
+    let mut map = MapWriter::begin(&mut buffer);
+    for (name, value) in fields.iter().filter(|(name, _)| *name != "data").chain(data.iter()) {
+        map.raw(name, value.bytes());
     }
-    reply
+    map.end();
+    buffer
 }
 
 /// Dead jobs of a queue: some of them, and how many there are.
-async fn dead(mut caller: Caller, queue: &str, limit: Option<usize>, offset: Option<usize>) -> Value {
+async fn dead(mut caller: Caller, queue: &str, limit: Option<usize>, offset: Option<usize>) -> Bytes {
     let mut asked = json!({"queue": queue});
     if limit.is_some() || offset.is_some() {
         asked["filter"] = json!({"limit": limit, "offset": offset.unwrap_or(0)});
     }
-    let mut list = caller.run_json(Op::Dlq, &asked).await;
-    if list["ok"] != true {
-        return list;
-    }
-    let total =
-        caller.run_json(Op::GetDlqStats, &json!({"queue": queue})).await["data"]["stats"]["total"].take();
-    json!({"ok": true, "entries": list["entries"].take(), "total": total})
+    let list = caller.run_json(Op::Dlq, &asked).await;
+    let Some(entries) = fields_of(&list).raw("entries") else { return list };
+    let stats = flat(&caller.run_json(Op::GetDlqStats, &json!({"queue": queue})).await);
+    let mut buffer = BytesMut::new();
+    let mut map = MapWriter::begin(&mut buffer);
+    map.bool("ok", true);
+    map.raw("entries", entries.bytes());
+    map.int_or_nil(
+        "total",
+        fields_of(&stats).map("stats").ok().flatten().and_then(|stats| stats.lenient("total")),
+    );
+    map.end();
+    buffer.freeze()
 }
 
 fn query(uri: &Uri) -> Vec<(String, String)> {

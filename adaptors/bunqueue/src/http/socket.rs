@@ -11,7 +11,7 @@
 use std::sync::Arc;
 
 use axum::extract::ws::{CloseFrame, Message, WebSocket};
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::{Client, Credentials, HttpContext, Outbound, Secret};
 use framegate_broker::{Connection, Effect, JobInfo, JobReply, Outbox, Reply};
 use serde_json::{Map, Value, json};
@@ -20,12 +20,12 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::caller::failure;
 use crate::clock::stopped;
-use crate::codec::{Item, put_json, whole};
+use crate::codec::{Item, put_json, replace_lone_surrogates, whole};
 use crate::commands::{Fields, Op, command};
 use crate::conversation::Conversation;
 use crate::limits::{MESSAGE_TIME, SILENCE};
 use crate::news::{Listener, News, Presence, is_known, matches};
-use crate::reply::{ReqId, as_json};
+use crate::reply::{ReqId, reply_json, take_payloads};
 
 /// What a socket is served with.
 pub(crate) struct Talk {
@@ -87,8 +87,8 @@ impl Talk {
             if !requests.is_empty() && self.connection.submit(requests).await.is_err() {
                 break;
             }
-            answers.extend(as_json(&mut out).iter().map(message));
-            for answer in answers {
+            let replies = take_payloads(&mut out).into_iter().map(reply_message);
+            for answer in answers.into_iter().chain(replies) {
                 // a client that takes nothing leaves its jobs to others
                 if !matches!(timeout(MESSAGE_TIME, socket.send(answer)).await, Ok(Ok(()))) {
                     return;
@@ -101,7 +101,7 @@ impl Talk {
 
     /// A message of the client. Gives what is answered at once; the rest is in `out`.
     async fn read(&mut self, text: &[u8], out: &mut Outbound) -> Option<Message> {
-        let Ok(said) = serde_json::from_slice::<Value>(text) else {
+        let Ok(said) = serde_json::from_slice::<Value>(&replace_lone_surrogates(text)) else {
             return Some(message(&failure("Invalid JSON")));
         };
         let refuse = |error: &str| Some(message(&with_id(failure(error), &said)));
@@ -178,7 +178,7 @@ impl Talk {
     fn shown(&self, news: Arc<News>) -> Option<Message> {
         let news = news.view(self.queue.as_deref(), &self.client.principal, &self.client.vhost)?;
         match &self.names {
-            None => news.raw.as_ref().map(message),
+            None => news.raw.as_deref().map(Message::text),
             Some(own) if own.iter().any(|own| matches(own, news.name)) => {
                 let text = String::from_utf8_lossy(&news.message()).into_owned();
                 Some(Message::Text(text.into()))
@@ -186,6 +186,10 @@ impl Talk {
             Some(_) => None,
         }
     }
+}
+
+fn reply_message(payload: Bytes) -> Message {
+    Message::text(reply_json(&payload).unwrap_or_else(|failure| failure))
 }
 
 fn message(value: &Value) -> Message {

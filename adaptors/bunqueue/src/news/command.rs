@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::audience::Audience;
 use super::hub::Hub;
-use crate::codec::to_json;
+use crate::codec::small_json;
 use crate::commands::{Fields, Op};
 
 /// What a command says of its news, before it is done.
@@ -52,7 +52,7 @@ const FIELDS: &[(Op, &[(&str, &str)])] = &[
 pub(crate) fn begun(op: Op, fields: &Fields<'_>) -> Option<Box<Told>> {
     let (_, wanted) = FIELDS.iter().find(|(own, _)| *own == op)?;
     let given =
-        wanted.iter().filter_map(|(field, name)| Some(((*name).to_owned(), to_json(fields.raw(field)?))));
+        wanted.iter().filter_map(|(field, name)| Some(((*name).to_owned(), small_json(fields.raw(field)?)?)));
     Some(Box::new(Told { op, data: given.collect() }))
 }
 

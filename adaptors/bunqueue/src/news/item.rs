@@ -21,7 +21,7 @@ pub(crate) struct News {
     pub(crate) queue: Option<Name>,
     pub(crate) data: Value,
     /// The event as those hear of it who have asked for no names; None: they do not.
-    pub(crate) raw: Option<Value>,
+    pub(crate) raw: Option<String>,
     pub(super) audience: Audience,
     event: OnceLock<Bytes>,
     message: OnceLock<Bytes>,
@@ -34,7 +34,7 @@ impl News {
     }
 
     /// The same with the event as it is over TCP: it tells what happened to a job.
-    pub(crate) fn with_raw(self, raw: Option<Value>) -> Self {
+    pub(crate) fn with_raw(self, raw: Option<String>) -> Self {
         Self { raw, ..self }
     }
 

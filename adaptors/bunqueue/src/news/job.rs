@@ -5,9 +5,12 @@ use framegate_broker::{JobAside, JobDue, JobEvent, JobEventKind, Name};
 use serde_json::{Map, Value, json};
 
 use super::item::News;
+use crate::adaptor::fields_of;
+use crate::codec::json_text;
 use crate::conversation::put_job_event;
 use crate::job::reason;
-use crate::reply::as_json;
+use crate::limits::JSON_BYTES_MAX;
+use crate::reply::take_payloads;
 
 /// Why an attempt ended that took too long.
 const TIMEOUT: &str = "Job timeout exceeded";
@@ -109,10 +112,10 @@ fn aside(queue: &str, id: &str, what: &JobAside) -> (&'static str, Value) {
 }
 
 /// The event as clients over TCP get it.
-fn raw(event: &JobEvent) -> Option<Value> {
+fn raw(event: &JobEvent) -> Option<String> {
     let mut out = Outbound::joined();
     put_job_event(event, &mut out);
-    as_json(&mut out).pop().map(|mut packet| packet["event"].take())
+    json_text(fields_of(&take_payloads(&mut out).pop()?).raw("event")?, JSON_BYTES_MAX)
 }
 
 /// The queue of an event whose counts may be others now.

@@ -1,0 +1,130 @@
+//! Users of one vhost cannot reach each other's jobs, schedules or workers through shared names.
+
+use harness::bunqueue::{Bunqueue, Value, map};
+use harness::{Gateway, Options};
+
+use super::{complete, state};
+
+/// Users `a` and `b` have all rights on their own prefix; `producer` may only write to the queues of `a`.
+fn start() -> (Gateway, [Bunqueue; 3]) {
+    let users = [("a", "a[.].*", "a[.].*"), ("b", "b[.].*", "b[.].*"), ("producer", "a[.].*", "")];
+    let config = users.map(|(name, write, rest)| {
+        format!(
+            "[[auth.tokens]]\nname = '{name}'\ntoken = 'token-of-the-user-{name}'\n\
+             permissions = [{{ vhost = '/', configure = '{rest}', write = '{write}', read = '{rest}' }}]\n"
+        )
+    });
+    let gateway = Gateway::start_with(Options::default().config(&config.concat()));
+    let clients = users.map(|(name, ..)| {
+        let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
+        client.ok("Auth", [("token", format!("token-of-the-user-{name}").into())]);
+        client
+    });
+    (gateway, clients)
+}
+
+#[track_caller]
+fn assert_forbidden(error: &str) {
+    assert!(error.contains("refused for user 'b'"), "{error}");
+}
+
+#[test]
+fn a_push_cannot_replace_or_link_to_another_users_job() {
+    let (_gateway, [mut a, mut b, mut producer]) = start();
+    complete(&mut a, "a.q", "done", "secret".into());
+    a.ok("PUSH", [("queue", "a.q".into()), ("jobId", "open".into())]);
+    for id in ["done", "open"] {
+        let queue = || ("queue", Value::from("b.q"));
+        for link in [
+            ("jobId", id.into()),
+            ("parentId", id.into()),
+            ("dependsOn", vec![id].into()),
+            ("childrenIds", vec![id].into()),
+        ] {
+            assert_forbidden(&b.fails("PUSH", [queue(), link]));
+        }
+        assert_forbidden(&b.fails("PUSHB", [queue(), ("jobs", vec![map([("customId", id.into())])].into())]));
+        let flow = vec![map([("id", id.into()), queue(), ("input", map([("data", map([]))]))])];
+        assert_forbidden(&b.fails("PUSHF", [("jobs", flow.into())]));
+    }
+    assert_eq!(["done", "open"].map(|id| state(&mut a, id)), ["completed", "waiting"]);
+    producer.ok("PUSH", [("queue", "a.q".into()), ("dependsOn", vec!["open"].into())]);
+}
+
+#[test]
+fn naming_an_id_before_another_user_takes_it_gives_no_access() {
+    let (_gateway, [mut a, mut b, _]) = start();
+    let id = |id: &str| [("id", Value::from(id))];
+    b.ok("PUSH", [("queue", "b.q".into()), ("jobId", "done".into())]);
+    let wait = b.send("WaitJob", map(id("done")));
+    b.ok("Cancel", id("done"));
+    b.ok(
+        "PUSH",
+        [
+            ("queue", "b.q".into()),
+            ("jobId", "p".into()),
+            ("childrenIds", vec!["done", "open"].into()),
+            ("parentId", "open".into()),
+            ("failParentOnFailure", true.into()),
+        ],
+    );
+    complete(&mut a, "a.q", "done", "secret".into());
+    a.ok("PUSH", [("queue", "a.q".into()), ("jobId", "open".into())]);
+
+    assert_forbidden(b.reply(&wait).get("error").text());
+    assert_eq!(b.ok("GetChildrenValues", id("p")).get("data").get("values"), &map([]));
+    assert_forbidden(&b.fails("RemoveUnprocessedChildren", id("p")));
+    assert_forbidden(&b.fails("RemoveChildDependency", id("p")));
+    b.ok("Discard", id("p"));
+    assert_eq!(state(&mut a, "open"), "waiting");
+
+    a.ok(
+        "PUSH",
+        [
+            ("queue", "a.other".into()),
+            ("jobId", "c".into()),
+            ("parentId", "open".into()),
+            ("failParentOnFailure", true.into()),
+        ],
+    );
+    a.ok("Discard", id("c"));
+    assert_eq!(state(&mut a, "open"), "failed");
+}
+
+#[test]
+fn a_schedule_cannot_be_replaced_by_another_user() {
+    let (_gateway, [mut a, mut b, _]) = start();
+    let cron =
+        |queue: &str| [("name", "nightly".into()), ("queue", queue.into()), ("schedule", "@daily".into())];
+    a.ok("Cron", cron("a.q"));
+    assert_forbidden(&b.fails("Cron", cron("b.q")));
+    assert_eq!(a.ok("CronGet", [("name", "nightly".into())]).get("cron").get("queue").text(), "a.q");
+    a.ok("Cron", cron("a.other"));
+}
+
+#[test]
+fn workers_are_hidden_from_and_protected_against_other_users() {
+    let (_gateway, [mut a, mut b, _]) = start();
+    let worker = |id: &str, queues: Vec<&str>| {
+        [("workerId", id.into()), ("name", "n".into()), ("queues", queues.into())]
+    };
+    for (id, queues) in [("busy", vec!["a.q"]), ("idle", vec![])] {
+        a.ok("RegisterWorker", worker(id, queues));
+        assert_forbidden(&b.fails("RegisterWorker", worker(id, vec!["b.q"])));
+        assert_forbidden(&b.fails("Heartbeat", [("id", id.into())]));
+        assert_forbidden(&b.fails("UnregisterWorker", [("workerId", id.into())]));
+    }
+    assert_forbidden(&b.fails("RegisterWorker", worker("new", vec!["a.q"])));
+    let listed = |client: &mut Bunqueue| client.ok("ListWorkers", []).get("data").get("workers").list().len();
+    assert_eq!((listed(&mut a), listed(&mut b)), (2, 0));
+    assert!(!format!("{:?}", b.ok("DashboardOverview", [])).contains("busy"));
+}
+
+#[test]
+fn the_queue_of_finished_jobs_cannot_be_created_by_a_client() {
+    let (_gateway, mut client) = crate::bunqueue_limits::started();
+    for command in ["PUSH", "PULL", "Pause"] {
+        let error = client.fails(command, [("queue", "amq.framegate.jobs".into())]);
+        assert!(error.contains("amq.framegate.jobs"), "{error}");
+    }
+}
