@@ -6,6 +6,7 @@ mod amqp;
 mod depth;
 mod eventmesh;
 mod fanout;
+mod growth;
 mod idle;
 mod jobs;
 mod load;
@@ -23,7 +24,7 @@ use std::process::ExitCode;
 
 use fanout::{Options, Transport};
 
-const USAGE: &str = "usage: framegate-bench sse|ws|a2a-stream|messagex|eventmesh|amqp|hostile-amqp|depth|recover|idle|jobs [--peer nchan|rabbitmq|redis|nats|bunqueue|null] \
+const USAGE: &str = "usage: framegate-bench sse|ws|a2a-stream|messagex|eventmesh|amqp|hostile-amqp|depth|recover|idle|jobs|growth [--peer nchan|rabbitmq|redis|nats|bunqueue|null] \
      [--quick] [--only TEXT] [--subscribers N] [--window N] [--count N]";
 
 fn main() -> ExitCode {
@@ -45,6 +46,7 @@ fn main() -> ExitCode {
         "hostile-amqp" => amqp::hostile(&runtime, options.quick, options.only.as_deref()),
         "depth" => depth::depth(&runtime, &options),
         "recover" => depth::recover(&runtime, &options),
+        "growth" => runtime.block_on(growth::run(&options)),
         "idle" => idle::run(&runtime),
         "jobs" => jobs::run(&runtime, &options),
         "null-server" => runtime.block_on(null::serve()),

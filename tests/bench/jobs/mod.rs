@@ -2,7 +2,7 @@
 //! raw packets; one row is the published worker.
 
 mod load;
-mod wire;
+pub(crate) mod wire;
 
 use std::io;
 use std::path::PathBuf;

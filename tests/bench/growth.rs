@@ -1,0 +1,196 @@
+//! How time, disk writes and memory grow with job logs, listings, results and A2A tasks. Each workload runs at a base
+//! size and at ten times that size, each time on a new server.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
+
+use crate::fanout::Options;
+use crate::jobs::wire::{Link, Request, field, items, text};
+use crate::publisher::answered;
+use crate::servers::Server;
+
+/// Names and base sizes.
+const WORKLOADS: [(&str, usize); 4] =
+    [("logs", 10), ("listing", 20_000), ("results", 2000), ("a2a-tasks", 200)];
+const BATCH: usize = 100;
+const PAGE: usize = 1000;
+/// The server updates its memory gauges once a second.
+const GAUGE_DELAY: Duration = Duration::from_millis(2500);
+
+/// Runs the workloads that `--only` selects. `--quick` divides the sizes by ten.
+///
+/// # Errors
+/// The server does not start or gives an unexpected reply.
+pub(crate) async fn run(options: &Options) -> io::Result<()> {
+    for (name, base) in WORKLOADS {
+        if options.only.as_deref().is_some_and(|only| !name.contains(only)) {
+            continue;
+        }
+        for scale in [1, 10] {
+            let count = base * scale / if options.quick { 10 } else { 1 };
+            let server = Server::framegate()?;
+            let mut link = Link::open(&server.own).await?;
+            let mut figures = match name {
+                "logs" => logs(&server, &mut link, count).await,
+                "listing" => listing(&server, &mut link, count).await,
+                "results" => results(&server, &mut link, count).await,
+                _ => tasks(&server, count).await,
+            }?;
+            figures["path"] = format!("growth {name} {scale}x").into();
+            figures["count"] = count.into();
+            println!("{figures}");
+        }
+    }
+    Ok(())
+}
+
+/// Runs `work` and returns what it cost the server.
+async fn measure(server: &Server, work: impl Future<Output = io::Result<()>>) -> io::Result<Value> {
+    let written = || metric(server, "framegate_storage_written_bytes_total");
+    let (tree, written_before) = (server.tree(), written().await?);
+    let (started, cpu_before) = (Instant::now(), tree.cpu_seconds());
+    work.await?;
+    Ok(json!({
+        "seconds": started.elapsed().as_secs_f64(),
+        "cpu_seconds": tree.cpu_seconds() - cpu_before,
+        "written_bytes": written().await? - written_before,
+        "rss_kib": tree.rss_kib(),
+        "peak_rss_kib": tree.peak_kib(),
+    }))
+}
+
+/// Adds lines of 1 KB to one job.
+async fn logs(server: &Server, link: &mut Link, count: usize) -> io::Result<Value> {
+    push(link, 0..1).await?;
+    measure(server, async {
+        for _ in 0..count {
+            let mut request = Request::new("AddLog", 2);
+            request.text("id", "0");
+            request.text("message", &"x".repeat(1000));
+            call(link, request).await?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Lists all jobs of a queue.
+async fn listing(server: &Server, link: &mut Link, count: usize) -> io::Result<Value> {
+    for first in (0..count).step_by(PAGE) {
+        push(link, first..first + PAGE).await?;
+    }
+    measure(server, async {
+        for offset in (0..count).step_by(PAGE) {
+            let mut request = on_queue("GetJobs", 2);
+            request.number("offset", offset as u32);
+            request.number("limit", PAGE as u32);
+            if !job_ids(&call(link, request).await?).eq((offset..offset + PAGE).map(|id| id.to_string())) {
+                return Err(io::Error::other(format!("wrong page at offset {offset}")));
+            }
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Completes jobs with results of 10 KB, then obliterates their queue.
+async fn results(server: &Server, link: &mut Link, count: usize) -> io::Result<Value> {
+    let result = "x".repeat(10_000);
+    let mut figures = measure(server, async {
+        for first in (0..count).step_by(BATCH) {
+            push(link, first..first + BATCH).await?;
+            let mut pull = on_queue("PULLB", 1);
+            pull.number("count", BATCH as u32);
+            let pulled = call(link, pull).await?;
+            if job_ids(&pulled).count() != BATCH {
+                return Err(io::Error::other("incomplete batch"));
+            }
+            let mut ack = Request::new("ACKB", 2);
+            ack.list("ids", BATCH);
+            job_ids(&pulled).for_each(|id| ack.put(id));
+            ack.list("results", BATCH);
+            (0..BATCH).for_each(|_| ack.put(&result));
+            call(link, ack).await?;
+        }
+        Ok(())
+    })
+    .await?;
+    tokio::time::sleep(GAUGE_DELAY).await;
+    figures["index_bytes"] = metric(server, "framegate_index_bytes").await?.into();
+    call(link, on_queue("Obliterate", 0)).await?;
+    tokio::time::sleep(GAUGE_DELAY).await;
+    figures["index_bytes_after_obliterate"] = metric(server, "framegate_index_bytes").await?.into();
+    figures["rss_kib_after_obliterate"] = server.tree().rss_kib().into();
+    Ok(figures)
+}
+
+/// Opens tasks of 100 KB that no agent answers. Tasks above the server's budget are refused.
+async fn tasks(server: &Server, count: usize) -> io::Result<Value> {
+    http(server, "PUT /a2a/agents/bench/card?via=queue", r#"{"name":"bench"}"#).await?;
+    let (mut accepted, mut refusal) = (0, None);
+    let mut figures = measure(server, async {
+        for id in 0..count {
+            let parts = [json!({"text": "x".repeat(100_000)})];
+            let message = json!({"messageId": id.to_string(), "role": "ROLE_USER", "parts": parts});
+            let params = json!({"message": message, "configuration": {"returnImmediately": true}});
+            let request = json!({"jsonrpc": "2.0", "id": id, "method": "SendMessage", "params": params});
+            match http(server, "POST /a2a/agents/bench", &request.to_string()).await {
+                Ok(reply) if reply.contains(r#""result""#) => accepted += 1,
+                Ok(reply) => refusal = Some(reply),
+                Err(error) if error.kind() == io::ErrorKind::Other => refusal = Some(error.to_string()),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    })
+    .await?;
+    if accepted == 0 {
+        return Err(io::Error::other(format!("no task was accepted: {refusal:?}")));
+    }
+    (figures["accepted"], figures["refusal"]) = (accepted.into(), refusal.into());
+    Ok(figures)
+}
+
+fn on_queue(command: &str, more_fields: u8) -> Request {
+    let mut request = Request::new(command, 1 + more_fields);
+    request.text("queue", "growth");
+    request
+}
+
+async fn call(link: &mut Link, request: Request) -> io::Result<Vec<u8>> {
+    link.send(&request.packet()).await?;
+    link.reply().await
+}
+
+async fn push(link: &mut Link, ids: std::ops::Range<usize>) -> io::Result<()> {
+    let mut request = on_queue("PUSHB", 1);
+    request.list("jobs", ids.len());
+    for id in ids {
+        request.map(2);
+        request.text("customId", &id.to_string());
+        request.number("data", 1);
+    }
+    call(link, request).await.map(drop)
+}
+
+fn job_ids(reply: &[u8]) -> impl Iterator<Item = &str> {
+    field(reply, "jobs").into_iter().flat_map(items).filter_map(|job| text(field(job, "id")?))
+}
+
+async fn http(server: &Server, target: &str, body: &str) -> io::Result<String> {
+    let mut socket = TcpStream::connect(&server.http).await?;
+    let request =
+        format!("{target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    socket.write_all(request.as_bytes()).await?;
+    answered(&mut socket, &mut Vec::new()).await
+}
+
+async fn metric(server: &Server, name: &str) -> io::Result<u64> {
+    let metrics = http(server, "GET /metrics", "").await?;
+    let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    value.ok_or_else(|| io::Error::other(format!("missing metric {name}")))
+}
