@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::error::StoreError;
 use crate::ids::{Epoch, Lsn, Pos};
 
 /// One append. Either all of its records are in the log after a crash, or none.
@@ -89,4 +90,16 @@ pub struct StoredBody {
     pub at: BodyRef,
     /// The store has one too: it is alone with it when nobody else keeps the body.
     pub pin: Arc<()>,
+}
+
+/// Whether a store still holds a body.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum BodyStatus {
+    /// No problem is known. The content was not checked.
+    Stored,
+    /// A repair gave the body up, so its message may be removed.
+    Discarded,
+    /// The body should exist but does not. The error names the file.
+    Missing(StoreError),
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::{
-    Block, BodyRef, Caps, Claim, Extent, Lsn, Pos, ReportFn, ShardId, ShardStore, Snapshot, StoreError,
-    StoredBlock, StoredBody, Usage,
+    Block, BodyRef, BodyStatus, Caps, Claim, Extent, Lsn, Pos, ReportFn, ShardId, ShardStore, Snapshot,
+    StoreError, StoredBlock, StoredBody, Usage,
 };
 
 /// Implement it, overriding what is of interest, and the type is a `ShardStore`. Each method is that of `ShardStore` of
@@ -122,6 +122,10 @@ impl<T: Front> ShardStore for T {
 
     fn fetch(&self, shard: ShardId, at: &[BodyRef]) -> Vec<Result<Bytes, StoreError>> {
         Front::fetch(self, shard, at)
+    }
+
+    fn body_status(&self, shard: ShardId, at: BodyRef) -> BodyStatus {
+        self.behind().map_or_else(BodyStatus::Missing, |store| store.body_status(shard, at))
     }
 
     fn put_body(&self, claim: &Claim, body: &Bytes) -> Result<StoredBody, StoreError> {

@@ -16,7 +16,7 @@ mod wire;
 #[cfg(feature = "conformance")]
 pub mod conformance;
 
-pub use block::{Block, BlockFlags, BodyRef, StoredBlock, StoredBody};
+pub use block::{Block, BlockFlags, BodyRef, BodyStatus, StoredBlock, StoredBody};
 pub use caps::{Caps, Extent, Usage};
 pub use error::{Resource, StoreError};
 pub use front::Front;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::block::{Block, BodyRef, StoredBlock, StoredBody};
+use crate::block::{Block, BodyRef, BodyStatus, StoredBlock, StoredBody};
 use crate::caps::{Caps, Extent, Usage};
 use crate::error::{Resource, StoreError};
 use crate::ids::{Epoch, Generation, Lsn, Pos, ShardId};
@@ -79,6 +79,12 @@ pub trait ShardStore: Send + Sync + 'static {
     /// Bodies by reference; each succeeds or fails alone. Serves blocks that are appended but not yet
     /// written, too. Blocks the thread.
     fn fetch(&self, shard: ShardId, at: &[BodyRef]) -> Vec<Result<Bytes, StoreError>>;
+
+    /// Checks that a body exists, without reading it. The broker calls this for every message at startup, and
+    /// after a failed `fetch`.
+    fn body_status(&self, _shard: ShardId, _at: BodyRef) -> BodyStatus {
+        BodyStatus::Stored
+    }
 
     /// Stores a body apart from the blocks and waits until it is durable. Appends go on meanwhile. Blocks the thread.
     ///

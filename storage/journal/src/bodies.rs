@@ -19,6 +19,7 @@ use framegate_storage::{BodyRef, Claim, Extent, Lsn, Pos, Resource, StoreError, 
 use crate::batch::{BATCH_BYTES, BatchHeader};
 use crate::files::{FileHandle, Files, is_full, read_full, write_all};
 use crate::header::{HEADER_BYTES, SegmentHeader, seed};
+use crate::integrity::{check_size, missing_file};
 use crate::journal::StoredFile;
 use crate::manifest::io_error;
 use crate::metrics::JournalMetrics;
@@ -26,7 +27,8 @@ use crate::names;
 use crate::segments::{corrupt, lock};
 use crate::shared::Shared;
 
-const APART: u64 = 1 << 63;
+/// Set in the position of a body that has its own file.
+pub(crate) const APART: u64 = 1 << 63;
 /// Written and synced at once: a sync of the log has no more than this beside it on its way to the disk.
 const PIECE_BYTES: usize = 1 << 20;
 /// Bytes of a file before the body.
@@ -146,6 +148,16 @@ fn write(files: &dyn Files, path: &Path, claim: &Claim, number: u64, body: &Byte
         head.clear();
     }
     Ok(())
+}
+
+/// Checks that a body's file exists and holds `len` body bytes.
+pub(crate) fn check_length(shared: &Shared, pos: Pos, len: u64) -> Result<(), StoreError> {
+    let path = shared.options.dir.join(names::body(pos.0 & !APART));
+    match shared.files.open(&path, false).and_then(|file| file.size()) {
+        Ok(size) => check_size(&path, size, HEAD_BYTES + len),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(missing_file(&path)),
+        Err(error) => Err(io_error("open", &path, &error)),
+    }
 }
 
 /// Reads a body; `NotFound` when it was given back.

@@ -6,8 +6,9 @@ use std::thread::JoinHandle;
 use framegate_storage::{Claim, Epoch, Lsn, ReportFn, ShardId, StoreError};
 
 use crate::committer::Committer;
-use crate::manifest::io_error;
-use crate::recovery::recover;
+use crate::header::FORMAT;
+use crate::manifest::{Manifest, io_error};
+use crate::recovery::scan;
 use crate::segments::lock;
 use crate::shared::Shared;
 use crate::state::{Phase, Stop};
@@ -36,36 +37,41 @@ impl Owner {
         if shared.read_only {
             return Err(refused("it was opened for reading only"));
         }
-        let mut manifest = *lock(&shared.manifest);
-        let was_clean = manifest.clean;
-        manifest.epoch = Epoch(manifest.epoch.0 + 1);
-        manifest.clean = false;
+        let epoch = Epoch(lock(&shared.manifest).epoch.0 + 1);
         // From here on the old owner is fenced.
-        lock(&shared.state).epoch = manifest.epoch;
+        lock(&shared.state).epoch = epoch;
         let _ = self.stop(shared, Stop::Abandon);
+        let mut stored = lock(&shared.manifest);
         shared.segments.load(dir, shard)?;
         shared.snapshots.load(shared)?;
-        let recovered = recover(&*shared.files, &shared.options, &shared.segments, shared.snapshots.known())?;
+        let recovered = scan(shared, &stored)?;
+        let clean = recovered.next == Lsn(1) || (recovered.clean && stored.clean);
+        let mut manifest = Manifest { format: FORMAT, epoch, clean: false, ..stored.clone() };
+        // Unlist an empty segment before it is removed, or a crash in between would look like data loss.
+        if let Some(number) = recovered.empty_segment() {
+            manifest.segments.remove(&number);
+        }
+        recovered.trim_tail(shared)?;
         manifest.store(&*shared.files, dir)?;
-        *lock(&shared.manifest) = manifest;
-        let clean = recovered.next == Lsn(1) || (recovered.clean && was_clean);
+        recovered.remove_empty_segment(shared)?;
+        *stored = manifest;
+        drop(stored);
         let capacity = {
             let mut state = lock(&shared.state);
             let last = shared.segments.last_number();
-            state.open(&shared.options, manifest.epoch, recovered.next, last, recovered.clean);
+            state.open(&shared.options, epoch, recovered.next, last, recovered.clean);
             state.next_capacity
         };
         shared.maintenance.prepare(capacity, true);
         shared.maintenance.wait_ready();
-        let writer = Writer::new(Arc::clone(shared), report, shard, manifest.epoch, recovered.next);
+        let writer = Writer::new(Arc::clone(shared), report, shard, epoch, recovered.next);
         let committer = Committer::new(writer);
         let thread = std::thread::Builder::new()
             .name("journal-commit".to_owned())
             .spawn(move || committer.run())
             .map_err(|error| io_error("start a thread for", dir, &error))?;
         self.committer = Some(thread);
-        let (epoch, generation) = (manifest.epoch, manifest.generation);
-        Ok(Claim { shard, epoch, generation, next: recovered.next, clean })
+        Ok(Claim { shard, epoch, generation: shared.generation, next: recovered.next, clean })
     }
 
     /// Ends the claim: everything is written and synced, and the stop is noted as clean if the last block
@@ -80,6 +86,7 @@ impl Owner {
         let mut manifest = lock(&shared.manifest);
         if clean {
             manifest.clean = true;
+            manifest.list(&shared.segments);
             manifest.store(&*shared.files, &shared.options.dir)?;
         }
         Ok(())

@@ -2,15 +2,15 @@
 //!
 //! Errors are the system's own, unchanged and never retried here, except that an interrupted call goes on.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice, Read};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
 /// A directory tree. All calls block.
 pub trait Files: Send + Sync + 'static {
-    /// Makes `dir` and its parents.
+    /// Creates `dir` and its missing parents, durably.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Makes an empty file, or empties the one that is there; for reading and writing.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn FileHandle>>;
@@ -96,17 +96,31 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Owner-only access: the journal holds message bodies and webhook secrets.
+const DIR_MODE: u32 = 0o700;
+const FILE_MODE: u32 = 0o600;
+
 /// The real files.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct DiskFiles;
 
 impl Files for DiskFiles {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        std::fs::create_dir_all(dir)
+        let dir = std::path::absolute(dir)?;
+        let missing = dir.ancestors().take_while(|path| !path.exists()).count();
+        DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir)?;
+        // A new directory entry is durable only after its parent is synced.
+        dir.ancestors().skip(1).take(missing).try_for_each(|parent| self.sync_dir(parent))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn FileHandle>> {
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .mode(FILE_MODE)
+            .truncate(true)
+            .open(path)?;
         Ok(Arc::new(DiskFile(file)))
     }
 
@@ -145,7 +159,13 @@ impl Files for DiskFiles {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Send + Sync>>> {
-        let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .mode(FILE_MODE)
+            .truncate(false)
+            .open(path)?;
         match file.try_lock() {
             Ok(()) => Ok(Some(Box::new(file))),
             Err(TryLockError::WouldBlock) => Ok(None),

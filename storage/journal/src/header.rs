@@ -14,7 +14,7 @@ use framegate_storage::{Epoch, Lsn};
 
 pub(crate) const HEADER_BYTES: u64 = 64;
 /// Newest format that is read; the one that is written.
-pub(crate) const FORMAT: u16 = 1;
+pub(crate) const FORMAT: u16 = 2;
 const MAGIC: &[u8; 8] = b"FGSEG01\0";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

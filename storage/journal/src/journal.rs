@@ -6,21 +6,24 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use bytes::Bytes;
 use framegate_storage::{
-    Block, BodyRef, Caps, Claim, Epoch, Extent, Generation, Lsn, Pos, ReportFn, ShardId, ShardStore,
-    Snapshot, StoreError, StoredBlock, StoredBody, Usage,
+    Block, BodyRef, BodyStatus, Caps, Claim, Epoch, Extent, Generation, Lsn, Pos, ReportFn, ShardId,
+    ShardStore, Snapshot, StoreError, StoredBlock, StoredBody, Usage,
 };
 
 use crate::bodies::{self, Bodies};
 use crate::claim::Owner;
+use crate::discarded::Discarded;
 use crate::fetch::fetch;
 use crate::files::{DiskFiles, Files};
+use crate::integrity;
 use crate::maintenance::Maintenance;
 use crate::manifest::{Manifest, io_error};
 use crate::metrics::JournalMetrics;
 use crate::names;
 use crate::options::Options;
 use crate::read::{next_pos, read};
-use crate::segments::{Segment, Segments, corrupt, lock};
+use crate::recovery::scan;
+use crate::segments::{Segment, Segments, lock};
 use crate::shared::Shared;
 use crate::snapshots::Snapshots;
 use crate::state::{State, Stop};
@@ -82,13 +85,10 @@ impl Journal {
         }
         let manifest = match found {
             Some(manifest) => manifest,
-            None if listed.iter().any(|name| names::parse_segment(name).is_some()) => {
-                let path = dir.join(names::MANIFEST);
-                return Err(corrupt(&path, 0, "the manifest is missing although there are segments"));
-            }
             None => {
+                integrity::check_unused(&dir, &listed)?;
                 let generation = files.random().map_err(|error| io_error("name", &dir, &error))?;
-                let manifest = Manifest { generation: Generation(generation), epoch: Epoch(0), clean: true };
+                let manifest = Manifest::new(Generation(generation), Epoch(0), true);
                 manifest.store(&*files, &dir)?;
                 manifest
             }
@@ -111,6 +111,7 @@ impl Journal {
     /// As `open_read_only`.
     pub fn open_read_only_with(files: Arc<dyn Files>, options: Options) -> Result<Self, StoreError> {
         let Some(manifest) = Manifest::load(&*files, &options.dir)? else {
+            integrity::check_unused(&options.dir, &files.list(&options.dir).unwrap_or_default())?;
             let detail = "there is no journal".to_owned();
             return Err(StoreError::Io { action: "open", path: options.dir, detail });
         };
@@ -127,21 +128,30 @@ impl Journal {
         let segments = Arc::new(Segments::new(Arc::clone(&files)));
         segments.load(&options.dir, SHARD)?;
         let bodies = Bodies::load(&*files, &options.dir)?;
+        let discarded = Discarded::load(&*files, &options.dir)?;
+        let (generation, manifest) = (manifest.generation, Arc::new(Mutex::new(manifest)));
         let metrics = Arc::new(JournalMetrics::default());
         let (for_upkeep, dir) = (Arc::clone(&files), options.dir.clone());
-        let maintenance = Maintenance::start(for_upkeep, dir, Arc::clone(&segments), Arc::clone(&metrics))
-            .map_err(|error| io_error("start a thread for", &options.dir, &error))?;
+        let maintenance = Maintenance::start(
+            for_upkeep,
+            dir,
+            Arc::clone(&segments),
+            Arc::clone(&manifest),
+            Arc::clone(&metrics),
+        )
+        .map_err(|error| io_error("start a thread for", &options.dir, &error))?;
         let shared = Arc::new(Shared {
             files,
             options,
-            generation: manifest.generation,
+            generation,
             read_only,
             segments,
             bodies,
             snapshots: Snapshots::default(),
             maintenance,
             metrics,
-            manifest: Mutex::new(manifest),
+            manifest,
+            discarded,
             checked: Mutex::default(),
             state: Mutex::new(State::new()),
             wake: Condvar::new(),
@@ -149,6 +159,21 @@ impl Journal {
         });
         shared.snapshots.load(&shared)?;
         Ok(Self { shared, owner: Mutex::default(), _lock: guard })
+    }
+
+    /// Checks that a broker's journal has its first and last segments. This assumes what a broker guarantees:
+    /// every claim appends, and only what a snapshot covers is deleted. On a read-only journal it also runs
+    /// the checks of `claim`, which read the log after the older snapshot.
+    ///
+    /// # Errors
+    /// `Corrupt`, naming the file that is missing, truncated or damaged.
+    pub fn verify(&self) -> Result<(), StoreError> {
+        let manifest = lock(&self.shared.manifest);
+        integrity::check_ends(&self.shared, &manifest)?;
+        if self.shared.read_only {
+            scan(&self.shared, &manifest)?;
+        }
+        Ok(())
     }
 
     /// The segments that exist, oldest first.
@@ -222,6 +247,10 @@ impl ShardStore for Journal {
 
     fn fetch(&self, _shard: ShardId, at: &[BodyRef]) -> Vec<Result<Bytes, StoreError>> {
         fetch(&self.shared, at)
+    }
+
+    fn body_status(&self, _shard: ShardId, at: BodyRef) -> BodyStatus {
+        integrity::body_status(&self.shared, at)
     }
 
     fn put_body(&self, claim: &Claim, body: &Bytes) -> Result<StoredBody, StoreError> {

@@ -12,11 +12,13 @@ mod commit;
 mod committer;
 #[cfg(feature = "faults")]
 pub mod damage;
+mod discarded;
 #[cfg(feature = "faults")]
 mod faults;
 mod fetch;
 mod files;
 mod header;
+mod integrity;
 mod journal;
 mod maintenance;
 mod manifest;

@@ -15,6 +15,7 @@ use framegate_storage::Pos;
 
 use crate::files::Files;
 use crate::header::HEADER_BYTES;
+use crate::manifest::Manifest;
 use crate::metrics::JournalMetrics;
 use crate::names;
 use crate::scan::{Scan, Step};
@@ -26,6 +27,7 @@ const STEP_BYTES: usize = 1 << 20;
 
 enum Task {
     Prepare,
+    UpdateManifest,
     Seal(Arc<Segment>),
     Release(Vec<Pos>),
     Turn,
@@ -37,6 +39,7 @@ pub(crate) struct Upkeep {
     files: Arc<dyn Files>,
     dir: PathBuf,
     segments: Arc<Segments>,
+    manifest: Arc<Mutex<Manifest>>,
     metrics: Arc<JournalMetrics>,
     spares: Spares,
     stop: AtomicBool,
@@ -56,12 +59,14 @@ impl Maintenance {
         files: Arc<dyn Files>,
         dir: PathBuf,
         segments: Arc<Segments>,
+        manifest: Arc<Mutex<Manifest>>,
         metrics: Arc<JournalMetrics>,
     ) -> io::Result<Self> {
         let upkeep = Arc::new(Upkeep {
             files,
             dir,
             segments,
+            manifest,
             metrics,
             spares: Spares::default(),
             stop: AtomicBool::new(false),
@@ -81,6 +86,11 @@ impl Maintenance {
             self.upkeep.spares.begin(Wanted { capacity, zeros });
             self.send(Task::Prepare);
         }
+    }
+
+    /// Records a new segment in the manifest, off the commit path.
+    pub(crate) fn update_manifest(&self) {
+        self.send(Task::UpdateManifest);
     }
 
     /// Gives the unused space of a finished segment back.
@@ -167,6 +177,7 @@ impl Upkeep {
                     self.spares.finish();
                     prepared
                 }
+                Task::UpdateManifest => self.update_manifest(),
                 Task::Seal(segment) => self.seal(&segment),
                 Task::Release(dead) => self.release(&dead),
                 Task::Turn => {
@@ -180,6 +191,17 @@ impl Upkeep {
             }
         }
         self.spares.finish();
+    }
+
+    fn update_manifest(&self) -> io::Result<()> {
+        let mut stored = lock(&self.manifest);
+        let mut manifest = stored.clone();
+        manifest.list(&self.segments);
+        if manifest != *stored {
+            manifest.store(&*self.files, &self.dir).map_err(io::Error::other)?;
+            *stored = manifest;
+        }
+        Ok(())
     }
 
     fn prepare(&self) -> io::Result<()> {
@@ -229,11 +251,11 @@ impl Upkeep {
         }
         JournalMetrics::add(&self.metrics.segments_deleted, gone);
         self.files.sync_dir(&self.dir)?;
-        if kept.is_empty() {
-            return Ok(());
+        if !kept.is_empty() {
+            self.spares.keep(kept);
+            self.prepare()?;
         }
-        self.spares.keep(kept);
-        self.prepare()
+        self.update_manifest()
     }
 
     /// Whether every block of the segment was released.

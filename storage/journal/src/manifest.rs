@@ -1,40 +1,82 @@
 //! `MANIFEST`: what the store is and who owned it last. Replaced whole, by temporary file and rename.
 //!
 //! ```text
-//! framegate-journal 1          format version
+//! framegate-journal 2          format version
 //! generation 4f0c1d2e3a4b5c6d  random, made once
 //! epoch 12                     of the newest claim
 //! clean 0                      1 after an orderly stop of that claim
+//! segment 7 5120 4194240       number, first LSN, durable bytes (0: unknown); one line each, since format 2
 //! crc 89abcdef                 crc32c of the lines above
 //! ```
+//! The segment list is updated after a segment is created or deleted, so that a full disk never blocks a
+//! deletion. It can therefore lack the newest segment or name a deleted one.
 
+use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
-use framegate_storage::{Epoch, Generation, StoreError};
+use framegate_storage::{Epoch, Generation, Lsn, StoreError};
 
-use crate::files::{Files, read_full, write_all};
+use crate::bodies::read_file;
+use crate::files::{Files, write_all};
 use crate::header::FORMAT;
 use crate::names;
+use crate::segments::Segments;
 
-/// Longest manifest that is read.
-const BYTES_MAX: usize = 4096;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Manifest {
+    /// The format that was read. `store` always writes the current one.
+    pub(crate) format: u16,
     pub(crate) generation: Generation,
     pub(crate) epoch: Epoch,
     pub(crate) clean: bool,
+    /// By segment number.
+    pub(crate) segments: BTreeMap<u32, ListedSegment>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ListedSegment {
+    pub(crate) base: Lsn,
+    /// The file holds at least this many synced bytes.
+    pub(crate) durable_bytes: u64,
 }
 
 impl Manifest {
+    pub(crate) fn new(generation: Generation, epoch: Epoch, clean: bool) -> Self {
+        Self { format: FORMAT, generation, epoch, clean, segments: BTreeMap::new() }
+    }
+
+    /// The synced length recorded for a segment, or 0.
+    pub(crate) fn durable_bytes(&self, number: u32) -> u64 {
+        self.segments.get(&number).map_or(0, |listed| listed.durable_bytes)
+    }
+
+    /// Replaces the segment list. The newest segment's length is final only after an orderly stop.
+    pub(crate) fn list(&mut self, segments: &Segments) {
+        let all = segments.all();
+        let listed = all.iter().enumerate().map(|(index, segment)| {
+            let end = segment.end().filter(|_| self.clean || index + 1 < all.len());
+            let durable_bytes = end.unwrap_or_else(|| self.durable_bytes(segment.number));
+            (segment.number, ListedSegment { base: segment.base, durable_bytes })
+        });
+        self.segments = listed.collect();
+    }
+
+    /// Whether a format 1 manifest records an orderly stop later than the newest segment's epoch.
+    pub(crate) fn stopped_after(&self, newest: Epoch) -> bool {
+        self.format == 1 && self.clean && newest < self.epoch
+    }
+
     pub(crate) fn encode(&self) -> String {
-        let Self { generation, epoch, clean } = self;
+        let Self { format: _, generation, epoch, clean, segments } = self;
         let clean = u8::from(*clean);
-        let lines = format!(
+        let mut lines = format!(
             "framegate-journal {FORMAT}\ngeneration {:016x}\nepoch {epoch}\nclean {clean}\n",
             generation.0
         );
+        for (number, ListedSegment { base, durable_bytes }) in segments {
+            lines += &format!("segment {number} {base} {durable_bytes}\n");
+        }
         format!("{lines}crc {:08x}\n", crc32c::crc32c(lines.as_bytes()))
     }
 
@@ -57,7 +99,10 @@ impl Manifest {
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         let generation = field("generation").and_then(|text| u64::from_str_radix(text, 16).ok());
         let epoch = field("epoch").and_then(|text| text.parse().ok());
+        let segments = text.lines().filter_map(|line| line.strip_prefix("segment ")).map(parse_segment);
         Ok(Self {
+            format: found,
+            segments: segments.collect::<Option<_>>().ok_or(corrupt("invalid segment line"))?,
             generation: Generation(generation.ok_or(corrupt("no generation"))?),
             epoch: Epoch(epoch.ok_or(corrupt("no epoch"))?),
             clean: field("clean") == Some("1"),
@@ -72,9 +117,8 @@ impl Manifest {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(io_error("open", &path, &error)),
         };
-        let mut bytes = vec![0; BYTES_MAX];
-        let len = read_full(&*file, 0, &mut bytes).map_err(|error| io_error("read", &path, &error))?;
-        Self::decode(&String::from_utf8_lossy(&bytes[..len]), &path).map(Some)
+        let bytes = read_file(&*file).map_err(|error| io_error("read", &path, &error))?;
+        Self::decode(&String::from_utf8_lossy(&bytes), &path).map(Some)
     }
 
     /// Replaces the manifest of `dir`; durable when it returns.
@@ -92,6 +136,13 @@ impl Manifest {
     }
 }
 
+fn parse_segment(line: &str) -> Option<(u32, ListedSegment)> {
+    let (number, rest) = line.split_once(' ')?;
+    let (base, bytes) = rest.split_once(' ')?;
+    let listed = ListedSegment { base: Lsn(base.parse().ok()?), durable_bytes: bytes.parse().ok()? };
+    Some((number.parse().ok()?, listed))
+}
+
 pub(crate) fn io_error(action: &'static str, path: &Path, error: &io::Error) -> StoreError {
     StoreError::Io { action, path: PathBuf::from(path), detail: error.to_string() }
 }
@@ -102,7 +153,8 @@ mod tests {
 
     #[test]
     fn a_manifest_survives_a_round_trip_and_no_changed_byte() {
-        let manifest = Manifest { generation: Generation(0xfeed), epoch: Epoch(7), clean: true };
+        let mut manifest = Manifest::new(Generation(0xfeed), Epoch(7), true);
+        manifest.segments.insert(3, ListedSegment { base: Lsn(40), durable_bytes: 512 });
         let text = manifest.encode();
         let path = Path::new("MANIFEST");
         assert_eq!(Manifest::decode(&text, path).expect("just encoded"), manifest);

@@ -4,6 +4,7 @@ use framegate_storage::{Lsn, Pos};
 
 pub(crate) const LOCK: &str = "LOCK";
 pub(crate) const MANIFEST: &str = "MANIFEST";
+pub(crate) const DISCARDED: &str = "DISCARDED";
 
 pub(crate) fn segment(base: Lsn) -> String {
     format!("seg-{:020}.log", base.0)

@@ -2,7 +2,7 @@
 //!
 //! The scan starts where the older intact snapshot would be replayed from. Only the newest segment can have
 //! a torn tail: a segment is begun after the one before it was synced, so damage in an earlier one is
-//! corruption. In the newest, a bad batch at LSN b is corruption if a batch behind it, or a snapshot, says
+//! corruption. In the newest, a bad batch at LSN b is corruption if a batch behind it, the manifest or a snapshot says
 //! that b had been durable; else it is the unsynced tail. Nothing is ever appended behind a cut: the owner
 //! begins a new segment.
 
@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 use framegate_storage::{Lsn, Pos, StoreError};
 
-use crate::batch::{BatchHeader, supported_version};
-use crate::files::Files;
+use crate::batch::{BATCH_BYTES, BatchHeader, supported_version};
 use crate::header::HEADER_BYTES;
-use crate::manifest::io_error;
+use crate::integrity::{check_listed, missing_segment};
+use crate::manifest::{Manifest, io_error};
 use crate::names;
-use crate::options::Options;
 use crate::proof::search;
-use crate::scan::{Scan, Step};
+use crate::scan::{CUT_OFF, Scan, Step};
 use crate::segments::{Segment, Segments, corrupt};
+use crate::shared::Shared;
 
 const STEP_BYTES: usize = 1 << 20;
 
@@ -32,31 +32,77 @@ pub(crate) struct Known {
 }
 
 /// The recovered end of the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Recovered {
     /// LSN after the last record.
     pub(crate) next: Lsn,
     /// Whether nothing was cut and the last block, if the scan saw one, has the clean-shutdown flag.
     pub(crate) clean: bool,
+    newest: Option<Arc<Segment>>,
+    /// Whether unsynced bytes follow the last intact batch.
+    torn: bool,
 }
 
-/// Scans, cuts and syncs the tail. On success everything up to `next` is on stable storage.
-pub(crate) fn recover(
-    files: &dyn Files,
-    options: &Options,
-    segments: &Segments,
-    known: Known,
-) -> Result<Recovered, StoreError> {
+impl Recovered {
+    /// The number of the newest segment, if it holds no block.
+    pub(crate) fn empty_segment(&self) -> Option<u32> {
+        self.newest.as_ref().filter(|segment| segment.blocks() == Some(0)).map(|segment| segment.number)
+    }
+
+    /// Ends the newest segment at its last intact batch. Afterwards everything up to `next` is durable.
+    pub(crate) fn trim_tail(&self, shared: &Shared) -> Result<(), StoreError> {
+        let Some(segment) = &self.newest else { return Ok(()) };
+        let end = segment.readable();
+        if self.torn {
+            tracing::warn!(file = %segment.path.display(), offset = end, lsn = self.next.0, "cut an unsynced tail");
+        }
+        let trim = || {
+            let file = shared.files.open(&segment.path, true)?;
+            if file.size()? != end {
+                file.set_len(end)?;
+            }
+            file.sync()
+        };
+        trim().map_err(|error| io_error("cut and sync", &segment.path, &error))?;
+        segment.size.store(end, std::sync::atomic::Ordering::Release);
+        Ok(())
+    }
+
+    /// Removes an empty newest segment: the next one starts at the same LSN and needs its name.
+    pub(crate) fn remove_empty_segment(&self, shared: &Shared) -> Result<(), StoreError> {
+        let Shared { files, options, segments, .. } = shared;
+        let Some(segment) = self.empty_segment().and_then(|number| segments.get(number)) else {
+            return Ok(());
+        };
+        files.remove(&segment.path).map_err(|error| io_error("remove", &segment.path, &error))?;
+        files.sync_dir(&options.dir).map_err(|error| io_error("sync", &options.dir, &error))?;
+        segments.remove(segment.number);
+        Ok(())
+    }
+}
+
+/// Finds the end of the log and checks that nothing durable is missing. Changes no file.
+pub(crate) fn scan(shared: &Shared, manifest: &Manifest) -> Result<Recovered, StoreError> {
+    let Shared { options, segments, .. } = shared;
+    check_listed(shared, manifest)?;
+    let known = shared.snapshots.known();
+    if let Some((number, offset)) = known.start.map(|(pos, _)| names::unpack(pos))
+        && offset > HEADER_BYTES
+        && segments.get(number).is_none()
+    {
+        return Err(missing_segment(shared, manifest, number));
+    }
     let mut walk = Walk { next: Lsn(1), clean: true };
+    let mut torn = false;
     let all = segments.all();
     let (skip, mut offset) = start(&all, known, &mut walk)?;
     let tail = &all[skip..];
     for (index, segment) in tail.iter().enumerate() {
         if offset == HEADER_BYTES && segment.base != walk.next {
-            let detail = format!(
-                "it begins with LSN {}, expected {}: the records between are lost",
-                segment.base, walk.next
-            );
+            let cause = match segments.get(segment.number - 1) {
+                Some(previous) => format!("{} is truncated", names::segment(previous.base)),
+                None => format!("{} is missing", names::segment(walk.next)),
+            };
+            let detail = format!("it begins with LSN {}, expected {}: {cause}", segment.base, walk.next);
             return Err(corrupt(&segment.path, 24, detail));
         }
         let newest = index + 1 == tail.len();
@@ -77,7 +123,8 @@ pub(crate) fn recover(
         // Blocks below the start of the scan are not counted.
         segment.set_written(end, if offset == HEADER_BYTES { blocks } else { u32::MAX });
         if newest {
-            cut(files, options, segments, segment, &mut walk, known.durable, bad)?;
+            torn = check_tail(shared, manifest, segment, &walk, bad)?;
+            walk.clean &= !torn && segment.blocks() != Some(0);
         }
         offset = HEADER_BYTES;
     }
@@ -86,7 +133,7 @@ pub(crate) fn recover(
             format!("the log ends before LSN {}, a snapshot covers up to {}", walk.next, known.durable);
         return Err(corrupt(&options.dir, 0, detail));
     }
-    Ok(Recovered { next: walk.next, clean: walk.clean })
+    Ok(Recovered { next: walk.next, clean: walk.clean, newest: tail.last().cloned(), torn })
 }
 
 /// Index of the first segment to scan and the offset in it.
@@ -170,51 +217,42 @@ fn understood(header: &BatchHeader, segment: &Segment, at: u64) -> Result<(), St
     }
 }
 
-/// Ends the newest segment at its last good batch, after making sure that nothing durable is lost.
-fn cut(
-    files: &dyn Files,
-    options: &Options,
-    segments: &Segments,
+/// Checks that nothing durable follows the last intact batch. Returns whether there is a torn tail.
+fn check_tail(
+    shared: &Shared,
+    manifest: &Manifest,
     segment: &Segment,
-    walk: &mut Walk,
-    durable: Lsn,
+    walk: &Walk,
     bad: Option<&'static str>,
-) -> Result<(), StoreError> {
+) -> Result<bool, StoreError> {
     let end = segment.readable();
     let failed = |error| io_error("read", &segment.path, &error);
-    let file = files.open(&segment.path, true).map_err(|error| io_error("open", &segment.path, &error))?;
+    let file = shared.segments.file(segment)?;
     let len = file.size().map_err(failed)?;
     let remains = search(&*file, segment.seed, end, len).map_err(failed)?;
-    let detail = bad.unwrap_or("there are only zeros");
-    if remains.synced >= walk.next {
-        let proof = format!("a later batch says that LSN {} was synced", remains.synced);
-        return Err(corrupt(&segment.path, end, lost(detail, walk.next, &proof)));
+    if shared.read_only
+        && let Step::Batch(header, _) = Scan::new(&*file, segment.seed, end, len, 0).step().map_err(failed)?
+        && walk.misplaced(&header, segment).is_none()
+    {
+        // A running broker has appended since the scan.
+        return Ok(false);
     }
-    if durable >= walk.next {
-        let proof = format!("a snapshot covers LSN {durable}");
-        return Err(corrupt(&segment.path, end, lost(detail, walk.next, &proof)));
-    }
-    if remains.garbage {
-        walk.clean = false;
-        tracing::warn!(file = %segment.path.display(), offset = end, lsn = walk.next.0, "cut an unsynced tail");
-    }
-    if segment.blocks() == Some(0) {
-        // It was begun for something that is lost. Its name belongs to the next segment, which begins with the same LSN.
-        walk.clean = false;
-        files.remove(&segment.path).map_err(|error| io_error("remove", &segment.path, &error))?;
-        files.sync_dir(&options.dir).map_err(|error| io_error("sync", &options.dir, &error))?;
-        segments.remove(segment.number);
-        return Ok(());
-    }
-    let finish = || {
-        if len != end {
-            file.set_len(end)?;
-        }
-        file.sync()
+    let covered = shared.snapshots.known().durable;
+    let lacks_stop = !walk.clean || segment.blocks() == Some(0);
+    let proof = if remains.synced >= walk.next {
+        format!("a later batch says that LSN {} was synced", remains.synced)
+    } else if covered >= walk.next {
+        format!("a snapshot covers LSN {covered}")
+    } else if end < manifest.durable_bytes(segment.number) || (manifest.clean && lacks_stop) {
+        "the manifest records a longer log".to_owned()
+    } else if bad == Some(CUT_OFF) || (remains.garbage && len < end + BATCH_BYTES) {
+        // Segments get their full size before the first write, so a crash cannot shorten one.
+        let detail = "the file is truncated inside a batch; durable records may be lost";
+        return Err(corrupt(&segment.path, end, detail));
+    } else {
+        return Ok(remains.garbage);
     };
-    finish().map_err(|error| io_error("cut and sync", &segment.path, &error))?;
-    segment.size.store(end, std::sync::atomic::Ordering::Release);
-    Ok(())
+    Err(corrupt(&segment.path, end, lost(bad.unwrap_or("the data ends early"), walk.next, &proof)))
 }
 
 fn lost(detail: &str, lsn: Lsn, proof: &str) -> String {

@@ -2,20 +2,23 @@
 //! everything outside the damage is found again: a damaged range is replaced by one batch of the same length and the same
 //! number of records, whose content the caller provides. The damaged directory is only read.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use framegate_storage::{Epoch, Generation, Lsn, StoreError};
+use framegate_storage::{Epoch, Generation, Lsn, Pos, StoreError};
 
 use crate::batch::{BATCH_BYTES, BatchHeader, MARK, plausible};
 use crate::bodies;
+use crate::discarded::Discarded;
 use crate::files::{DiskFiles, FileHandle, Files, read_full, write_all};
 use crate::header::{HEADER_BYTES, SegmentHeader, seed};
 use crate::manifest::{Manifest, io_error};
 use crate::names;
 use crate::proof::search;
 use crate::scan::{Scan, Step};
+use crate::segments::corrupt;
 use crate::snapshot_file::Parts;
 
 const STEP_BYTES: usize = 1 << 20;
@@ -84,23 +87,38 @@ pub fn repair_with(
         let detail = "the directory is not empty; name a new one".to_owned();
         return Err(StoreError::Io { action: "repair into", path: to.to_owned(), detail });
     }
-    let mut job = Job { files, from, to, filler, done: Repaired::default(), newest_epoch: Epoch(0) };
-    let generation = job.snapshots(&listed)?;
+    let manifest = unless_corrupt(Manifest::load(files, from))?;
+    let mut job = Job {
+        files,
+        from,
+        to,
+        filler,
+        manifest: manifest.as_ref(),
+        replay_points: BTreeMap::new(),
+        discarded: unless_corrupt(Discarded::load(files, from))?,
+        done: Repaired::default(),
+        newest_epoch: manifest.as_ref().map_or(Epoch(0), |manifest| manifest.epoch),
+    };
+    // Snapshots hold the generation too, in case the manifest is lost.
+    let of_snapshots = job.snapshots(&listed)?;
     job.segments(&listed)?;
     job.bodies(&listed)?;
-    let manifest = match Manifest::load(files, from) {
-        Ok(Some(manifest)) => Manifest { clean: false, ..manifest },
-        // the name of the store is in its snapshots too
-        Ok(None) | Err(StoreError::Corrupt { .. }) => {
-            let random = || files.random().map(Generation);
-            let generation = generation.map_or_else(random, Ok);
-            let generation = generation.map_err(|error| io_error("name", to, &error))?;
-            Manifest { generation, epoch: job.newest_epoch, clean: false }
-        }
-        Err(error) => return Err(error),
+    job.discarded.store(files, to)?;
+    let generation = match job.manifest.map(|manifest| manifest.generation).or(of_snapshots) {
+        Some(generation) => generation,
+        None => Generation(files.random().map_err(|error| io_error("name", to, &error))?),
     };
-    manifest.store(files, to)?;
+    Manifest::new(generation, job.newest_epoch, false).store(files, to)?;
+    job.done.lost.sort_by_key(|lost| (lost.is_body, lost.first));
     Ok(job.done)
+}
+
+/// Treats a damaged file as absent.
+fn unless_corrupt<T: Default>(loaded: Result<T, StoreError>) -> Result<T, StoreError> {
+    match loaded {
+        Err(StoreError::Corrupt { .. }) => Ok(T::default()),
+        other => other,
+    }
 }
 
 struct Job<'j> {
@@ -108,12 +126,17 @@ struct Job<'j> {
     from: &'j Path,
     to: &'j Path,
     filler: Filler<'j>,
+    manifest: Option<&'j Manifest>,
+    /// Where replay starts after each intact snapshot, and the LSN that it expects there.
+    replay_points: BTreeMap<Pos, Lsn>,
+    discarded: Discarded,
     done: Repaired,
     newest_epoch: Epoch,
 }
 
 /// A segment on its way.
 struct Target {
+    number: u32,
     path: PathBuf,
     file: Arc<dyn FileHandle>,
     seed: u32,
@@ -128,11 +151,13 @@ impl Job<'_> {
             let path = self.from.join(name);
             let checked = Parts::open(self.files, &path).and_then(|mut parts| {
                 parts.check()?;
-                Ok(parts.header.generation)
+                Ok(parts.header)
             });
             match checked {
                 Ok(found) => {
-                    generation = Some(found);
+                    generation = Some(found.generation);
+                    self.newest_epoch = self.newest_epoch.max(found.epoch);
+                    self.replay_points.insert(found.replay_from, found.upto);
                     self.copy(&path, &self.to.join(name), u64::MAX)?;
                     self.done.snapshots += 1;
                 }
@@ -167,8 +192,11 @@ impl Job<'_> {
 
     /// Copies the bodies that have a file of their own. A damaged one is left out: its message is taken out when it is read.
     fn bodies(&mut self, listed: &[String]) -> Result<(), StoreError> {
-        for name in listed.iter().filter(|name| names::parse_body(name).is_some()) {
-            let path = self.from.join(name);
+        let numbers: BTreeSet<u64> = listed.iter().filter_map(|name| names::parse_body(name)).collect();
+        let mut gap_start = bodies::APART;
+        for number in numbers {
+            let name = names::body(number);
+            let path = self.from.join(&name);
             let bytes = self.files.open(&path, false).and_then(|file| bodies::read_file(&*file));
             let bytes = bytes.map_err(|error| io_error("read", &path, &error))?;
             if let Err((from, _)) = bodies::check(&bytes) {
@@ -176,40 +204,71 @@ impl Job<'_> {
                 self.done.lost.push(LostRange { file: path, from, to, first, records: 0, is_body: true });
             } else {
                 self.copy(&path, &self.to.join(name), u64::MAX)?;
+                self.discarded.insert(gap_start..bodies::APART | number);
+                gap_start = (bodies::APART | number).saturating_add(1);
+            }
+        }
+        // Bodies written after the repair have a later epoch in their number.
+        self.discarded.insert(gap_start..bodies::APART | (self.newest_epoch.0 + 1) << 32);
+        self.files.sync_dir(self.to).map_err(|error| io_error("sync", self.to, &error))
+    }
+
+    fn segments(&mut self, listed: &[String]) -> Result<(), StoreError> {
+        let headers = self.headers(listed)?;
+        let mut bases: BTreeMap<u32, Lsn> =
+            headers.iter().map(|(number, header)| (*number, header.base)).collect();
+        // Replay needs a segment to start in, even if its file is gone.
+        if self.replay_points.is_empty() {
+            bases.entry(1).or_insert(Lsn(1));
+        }
+        for (pos, upto) in &self.replay_points {
+            let (number, offset) = names::unpack(*pos);
+            if offset >= HEADER_BYTES {
+                bases.entry(number).or_insert(Lsn(upto.0.saturating_sub(u64::from(offset > HEADER_BYTES))));
+            }
+        }
+        let mut gap_start = 0;
+        for (&number, &base) in &bases {
+            let successor = bases.range(number..).nth(1).map(|(number, base)| (*number, *base));
+            let (target, end, next) = match headers.get(&number) {
+                Some(header) => self.segment(header)?,
+                None => (self.empty_segment(number, base)?, HEADER_BYTES, base),
+            };
+            self.tail(&target, end, next, successor)?;
+            self.done.segments += 1;
+            // An empty last segment is removed at the next start, and its number is used again.
+            let is_empty = target.file.size().is_ok_and(|size| size == HEADER_BYTES);
+            if !is_empty {
+                self.discarded.insert(gap_start..names::pack(number, 0).0);
+                gap_start = names::pack(number, 0).0.saturating_add(1 << 32);
+                self.discarded.insert(names::pack(number, end).0..gap_start);
             }
         }
         self.files.sync_dir(self.to).map_err(|error| io_error("sync", self.to, &error))
     }
 
-    fn segments(&mut self, listed: &[String]) -> Result<(), StoreError> {
-        let mut bases: Vec<Lsn> = listed.iter().filter_map(|name| names::parse_segment(name)).collect();
-        bases.sort_unstable();
-        let mut number = 0;
-        for (at, base) in bases.iter().enumerate() {
-            let path = self.from.join(names::segment(*base));
-            let next_base = bases.get(at + 1).copied();
-            match self.header(&path, *base)? {
-                Some(header) => {
-                    number = header.number;
-                    self.newest_epoch = self.newest_epoch.max(header.epoch);
-                    self.segment(&path, &header, next_base)?;
-                }
-                // nothing in it can be checked
-                None => {
-                    number += 1;
-                    let size = self.files.open(&path, false).and_then(|file| file.size());
-                    let to = size.map_err(|error| io_error("open", &path, &error))?;
-                    let records = next_base.map_or(0, |next| next.0 - base.0);
-                    let (file, first) = (path.clone(), *base);
-                    let lost = LostRange { file, from: 0, to, first, records, is_body: false };
-                    self.done.lost.push(lost);
-                    if let Some(next) = next_base {
-                        self.whole_filler(*base, next, number)?;
-                    }
-                }
+    /// The intact segment headers by number. Reports segments that are missing or have a damaged header.
+    fn headers(&mut self, listed: &[String]) -> Result<BTreeMap<u32, SegmentHeader>, StoreError> {
+        let recorded = self.manifest.iter().flat_map(|manifest| manifest.segments.values());
+        let mut sizes: BTreeMap<Lsn, u64> =
+            recorded.map(|segment| (segment.base, segment.durable_bytes)).collect();
+        let (mut headers, mut intact) = (BTreeMap::new(), BTreeSet::new());
+        for base in listed.iter().filter_map(|name| names::parse_segment(name)) {
+            let path = self.from.join(names::segment(base));
+            let size = self.files.open(&path, false).and_then(|file| file.size());
+            sizes.insert(base, size.map_err(|error| io_error("open", &path, &error))?);
+            if let Some(header) = self.header(&path, base)? {
+                self.newest_epoch = self.newest_epoch.max(header.epoch);
+                headers.insert(header.number as u32, header);
+                intact.insert(base);
             }
         }
-        self.files.sync_dir(self.to).map_err(|error| io_error("sync", self.to, &error))
+        for (&first, &to) in sizes.iter().filter(|(base, _)| !intact.contains(*base)) {
+            let records = sizes.range(first..).nth(1).map_or(0, |(next, _)| next.0 - first.0);
+            let file = self.from.join(names::segment(first));
+            self.done.lost.push(LostRange { file, from: 0, to, first, records, is_body: false });
+        }
+        Ok(headers)
     }
 
     fn header(&self, path: &Path, base: Lsn) -> Result<Option<SegmentHeader>, StoreError> {
@@ -219,19 +278,20 @@ impl Job<'_> {
         Ok(SegmentHeader::decode(&bytes).ok().filter(|header| header.base == base))
     }
 
-    /// Copies one segment and replaces what is damaged in it.
-    fn segment(
-        &mut self,
-        path: &Path,
-        header: &SegmentHeader,
-        next_base: Option<Lsn>,
-    ) -> Result<(), StoreError> {
+    /// Copies a segment and replaces damage inside it. Returns the offset and LSN after its last intact batch.
+    fn segment(&mut self, header: &SegmentHeader) -> Result<(Target, u64, Lsn), StoreError> {
+        let path = &self.from.join(names::segment(header.base));
         let failed = |error: std::io::Error| io_error("read", path, &error);
         let source = self.files.open(path, false).map_err(failed)?;
         let limit = source.size().map_err(failed)?;
         let file = self.copy(path, &self.to.join(names::segment(header.base)), limit)?;
-        let target = Target { path: path.to_owned(), file, seed: seed(header.salt), epoch: header.epoch };
-        self.done.segments += 1;
+        let target = Target {
+            number: header.number as u32,
+            path: path.clone(),
+            file,
+            seed: seed(header.salt),
+            epoch: header.epoch,
+        };
         let (mut at, mut next) = (HEADER_BYTES, header.base);
         loop {
             // good batches
@@ -249,7 +309,7 @@ impl Job<'_> {
                     self.replace(&target, at, to, next, batch.base)?;
                     (at, next) = (to, batch.base);
                 }
-                None => return self.tail(&target, at, limit, next, next_base),
+                None => return Ok((target, at, next)),
             }
         }
     }
@@ -266,13 +326,42 @@ impl Job<'_> {
         let records = next.0 - first.0;
         let file = target.path.clone();
         self.done.lost.push(LostRange { file, from: at, to, first, records, is_body: false });
-        let bytes = self.batches(target, at, to - at, first, records).ok_or_else(|| StoreError::Corrupt {
-            file: target.path.clone(),
-            offset: at,
-            detail: format!("{records} records do not fit the {} bytes that are damaged", to - at),
-        })?;
-        let written = write_all(&*target.file, at, &mut [IoSlice::new(&bytes)]);
-        written.and_then(|()| target.file.sync()).map_err(|error| io_error("repair", &target.path, &error))
+        self.discarded.insert(names::pack(target.number, at).0..names::pack(target.number, to).0);
+        self.fill(target, at, Some(to), first, next)
+    }
+
+    /// Writes filler for the records `first..next` from `at` up to `to`, or as compactly as possible. A batch
+    /// boundary is kept wherever a snapshot resumes.
+    fn fill(
+        &self,
+        target: &Target,
+        mut at: u64,
+        to: Option<u64>,
+        mut first: Lsn,
+        next: Lsn,
+    ) -> Result<(), StoreError> {
+        let inside = at + 1..to.unwrap_or(u64::MAX);
+        let boundaries = self.replay_points.iter().filter_map(|(pos, lsn)| {
+            let (number, offset) = names::unpack(*pos);
+            (number == target.number && inside.contains(&offset)).then_some((Some(offset), *lsn))
+        });
+        for (to, next) in boundaries.chain([(to, next)]) {
+            let records = next.0.saturating_sub(first.0);
+            let bytes = match to {
+                Some(to) => self.batches(target, at, to - at, first, records),
+                None if records == 0 => break,
+                None => (0..8).find_map(|more| {
+                    self.batches(target, at, BATCH_BYTES + 3 * records + more, first, records)
+                }),
+            };
+            let bytes = bytes.ok_or_else(|| {
+                corrupt(&target.path, at, format!("{records} lost records do not fit the damaged range"))
+            })?;
+            write_all(&*target.file, at, &mut [IoSlice::new(&bytes)])
+                .map_err(|error| io_error("repair", &target.path, &error))?;
+            (at, first) = (at + bytes.len() as u64, next);
+        }
+        Ok(())
     }
 
     /// Batches of exactly `len` bytes with `records` records.
@@ -306,53 +395,63 @@ impl Job<'_> {
         header.encode(target.seed, at + out.len() as u64, out);
     }
 
-    /// The end of a segment: nothing valid comes any more.
+    /// Ends a segment at `at` and fills the gap to its successor (number and first LSN), if replay crosses it.
     fn tail(
         &mut self,
         target: &Target,
         at: u64,
-        limit: u64,
         next: Lsn,
-        next_base: Option<Lsn>,
+        successor: Option<(u32, Lsn)>,
     ) -> Result<(), StoreError> {
         let failed = |error: std::io::Error| io_error("repair", &target.path, &error);
-        target.file.set_len(at).map_err(failed)?;
-        let records = next_base.map_or(0, |base| base.0.saturating_sub(next.0));
-        // a deleted segment after this one is no loss: a snapshot covers what was in it
-        let source = self.files.open(&target.path, false).map_err(failed)?;
-        let damaged = search(&*source, target.seed, at, limit).map_err(failed)?.garbage;
-        if damaged {
-            let file = target.path.clone();
-            let (to, first) = (limit, next);
-            self.done.lost.push(LostRange { file, from: at, to, first, records, is_body: false });
+        let size = target.file.size().map_err(failed)?;
+        let recorded = self.manifest.map_or(0, |manifest| manifest.durable_bytes(target.number));
+        let damaged = search(&*target.file, target.seed, at, size).map_err(failed)?.garbage || at < recorded;
+        // Before the older snapshot, gaps are reclaimed segments.
+        let replayed =
+            self.replay_points.keys().next().is_none_or(|pos| names::unpack(*pos).0 <= target.number);
+        let records =
+            successor.filter(|_| replayed || damaged).map_or(0, |(_, base)| base.0.saturating_sub(next.0));
+        let end_is_missing = successor.is_none()
+            && self.manifest.is_some_and(|manifest| {
+                let epoch = if at > HEADER_BYTES { target.epoch } else { Epoch(0) };
+                manifest.stopped_after(epoch)
+                    || manifest.segments.keys().any(|number| *number > target.number)
+            });
+        let listed = self.manifest.and_then(|manifest| manifest.segments.get(&target.number));
+        let is_reported = listed.is_some_and(|listed| {
+            self.done.lost.iter().any(|lost| lost.from == 0 && lost.first == listed.base)
+        });
+        if (damaged || records > 0 || end_is_missing) && !is_reported {
+            let (file, from, to) =
+                if damaged || successor.is_some_and(|(number, _)| number - 1 == target.number) {
+                    (target.path.clone(), at, size.max(recorded))
+                } else {
+                    (self.from.join(names::segment(next)), 0, 0)
+                };
+            if !self.done.lost.iter().any(|lost| lost.file == file && lost.from == 0) {
+                self.done.lost.push(LostRange { file, from, to, first: next, records, is_body: false });
+            }
         }
-        if damaged && records > 0 {
-            let len = BATCH_BYTES + 3 * records;
-            let bytes = (0..8).find_map(|more| self.batches(target, at, len + more, next, records));
-            let bytes = bytes.unwrap_or_default();
-            write_all(&*target.file, at, &mut [IoSlice::new(&bytes)]).map_err(failed)?;
+        target.file.set_len(at).map_err(failed)?;
+        if replayed {
+            // The length of a lost end is unknown; one filler record marks the gap for resuming subscribers.
+            let marker = successor.is_none() && (end_is_missing || at < recorded);
+            self.fill(target, at, None, next, Lsn(next.0 + records + u64::from(marker)))?;
         }
         target.file.sync().map_err(failed)
     }
 
-    /// A segment that holds nothing but the word that its records are lost.
-    fn whole_filler(&mut self, base: Lsn, next: Lsn, number: u64) -> Result<(), StoreError> {
+    /// Creates a placeholder for a segment that is lost.
+    fn empty_segment(&self, number: u32, base: Lsn) -> Result<Target, StoreError> {
         let path = self.to.join(names::segment(base));
         let failed = |error: std::io::Error| io_error("write", &path, &error);
         let salt = self.files.random().map_err(failed)?;
         let epoch = self.newest_epoch;
-        let header = SegmentHeader { shard: 0, number, base, epoch, salt, created_ms: 0 };
+        let header = SegmentHeader { shard: 0, number: number.into(), base, epoch, salt, created_ms: 0 };
         let file = self.files.create(&path).map_err(failed)?;
-        let target = Target { path: path.clone(), file, seed: seed(salt), epoch };
-        let records = next.0 - base.0;
-        let len = BATCH_BYTES + 3 * records;
-        let bytes = (0..8).find_map(|more| self.batches(&target, HEADER_BYTES, len + more, base, records));
-        let mut bytes = bytes.unwrap_or_default();
-        let mut all = header.encode().to_vec();
-        all.append(&mut bytes);
-        write_all(&*target.file, 0, &mut [IoSlice::new(&all)]).map_err(failed)?;
-        self.done.segments += 1;
-        target.file.sync().map_err(failed)
+        write_all(&*file, 0, &mut [IoSlice::new(&header.encode())]).map_err(failed)?;
+        Ok(Target { number, path: self.from.join(names::segment(base)), file, seed: seed(salt), epoch })
     }
 }
 

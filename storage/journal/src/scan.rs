@@ -6,6 +6,9 @@ use crate::batch::{BATCH_BYTES, BatchHeader};
 use crate::files::{FileHandle, read_full};
 use crate::header::u32_at;
 
+/// The reason given for a batch that extends past the end of the file.
+pub(crate) const CUT_OFF: &str = "the batch is cut off";
+
 /// What stands at an offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -62,7 +65,7 @@ impl<'a> Scan<'a> {
         let stored = header.stored_bytes();
         let whole = self.bytes(at, stored)?;
         if (whole.len() as u64) < stored {
-            return Ok(Step::Bad(at, "the batch is cut off"));
+            return Ok(Step::Bad(at, CUT_OFF));
         }
         if crc32c::crc32c_append(seed, &whole[BATCH_BYTES as usize..]) != header.body_crc {
             return Ok(Step::Bad(at, "the records do not match their checksum"));

@@ -5,6 +5,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use framegate_storage::{Claim, Generation, Lsn, StoreError};
 
 use crate::bodies::Bodies;
+use crate::discarded::Discarded;
 use crate::fetch::Checked;
 use crate::files::Files;
 use crate::maintenance::Maintenance;
@@ -16,7 +17,7 @@ use crate::snapshots::Snapshots;
 use crate::state::State;
 
 /// Files, tables and the lock around the queue. Lock order: no two of its locks are held together, except
-/// that a claim holds the manifest.
+/// that the manifest is locked first.
 pub(crate) struct Shared {
     pub(crate) files: Arc<dyn Files>,
     pub(crate) options: Options,
@@ -27,7 +28,8 @@ pub(crate) struct Shared {
     pub(crate) snapshots: Snapshots,
     pub(crate) maintenance: Maintenance,
     pub(crate) metrics: Arc<JournalMetrics>,
-    pub(crate) manifest: Mutex<Manifest>,
+    pub(crate) manifest: Arc<Mutex<Manifest>>,
+    pub(crate) discarded: Discarded,
     pub(crate) checked: Mutex<Checked>,
     pub(crate) state: Mutex<State>,
     /// Wakes the committer: appends while it is idle, wishes for a sync, the end.

@@ -178,6 +178,7 @@ impl Writer {
         };
         self.shared.segments.insert(Arc::clone(&live.segment), Arc::clone(&live.file));
         self.live = Some(live);
+        self.shared.maintenance.update_manifest();
         let log_bytes = self.shared.segments.all().iter().map(|segment| segment.readable()).sum();
         let capacity = self.shared.options.capacity(log_bytes);
         lock(&self.shared.state).next_capacity = capacity;

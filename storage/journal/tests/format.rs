@@ -1,17 +1,17 @@
-//! Files written by format 1 open with every later version (F6). `GOLDEN_WRITE=1` makes the fixture anew,
-//! which is only right when a new format gets a fixture of its own beside this one.
+//! Directories of every format open and migrate. `GOLDEN_WRITE=1` rewrites the newest fixture, which is allowed
+//! only until that format is released.
 
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use framegate_storage::conformance::{Reports, Sample};
-use framegate_storage::{Lsn, Pos, ShardId, ShardStore};
+use framegate_storage::{Lsn, Pos, ShardId, ShardStore, StoreError};
 use framegate_storage_journal::{Journal, Options};
 
 const SHARD: ShardId = ShardId(0);
 
-fn golden() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden-1")
+fn golden(format: u16) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden-{format}"))
 }
 
 fn options(dir: &Path) -> Options {
@@ -41,24 +41,75 @@ fn fill(store: &Journal) -> Sample {
 
 #[test]
 fn files_of_format_1_open() {
+    opens_and_migrates(1);
+}
+
+#[test]
+fn files_of_format_2_open() {
     if std::env::var_os("GOLDEN_WRITE").is_some() {
-        let _ = std::fs::remove_dir_all(golden());
-        let store = Journal::open(options(&golden())).expect("opens");
-        fill(&store);
+        let _ = std::fs::remove_dir_all(golden(2));
+        fill(&Journal::open(options(&golden(2))).expect("opens"));
+        std::fs::remove_file(golden(2).join("LOCK")).expect("removes");
     }
+    opens_and_migrates(2);
+}
+
+#[test]
+fn every_format_detects_a_missing_or_truncated_newest_segment() {
+    for format in [1, 2] {
+        for keep in [None, Some(0), Some(64), Some(70), Some(500)] {
+            let dir = copy_of(format);
+            let newest = dir.path().join("seg-00000000000000000068.log");
+            let bytes = std::fs::read(&newest).expect("reads");
+            match keep {
+                Some(len) => std::fs::write(&newest, &bytes[..len]).expect("truncates"),
+                None => std::fs::remove_file(&newest).expect("removes"),
+            }
+            let verified = Journal::open_read_only(dir.path()).and_then(|store| store.verify());
+            assert!(matches!(verified, Err(StoreError::Corrupt { .. })), "{format}, {keep:?}: {verified:?}");
+            let claimed =
+                Journal::open(options(dir.path())).and_then(|store| store.claim(SHARD, Box::new(drop)));
+            assert!(matches!(claimed, Err(StoreError::Corrupt { .. })), "{format}, {keep:?}: {claimed:?}");
+            assert_format(dir.path(), format);
+        }
+    }
+}
+
+fn assert_format(dir: &Path, format: u16) {
+    let manifest = std::fs::read_to_string(dir.join("MANIFEST")).expect("reads");
+    assert!(manifest.starts_with(&format!("framegate-journal {format}\n")), "{manifest}");
+}
+
+fn copy_of(format: u16) -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    for entry in std::fs::read_dir(golden()).expect("the fixture") {
+    for entry in std::fs::read_dir(golden(format)).expect("the fixture") {
         let entry = entry.expect("an entry");
         std::fs::copy(entry.path(), dir.path().join(entry.file_name())).expect("copies");
     }
+    dir
+}
+
+fn opens_and_migrates(format: u16) {
+    let dir = copy_of(format);
+    Journal::open_read_only(dir.path()).expect("opens").verify().expect("is complete");
+    assert_format(dir.path(), format);
     let store = Journal::open(options(dir.path())).expect("opens");
     let claim = store.claim(SHARD, Box::new(|_| {})).expect("claims");
     assert!(claim.clean);
+    // The version must rise before the first append, so that older releases refuse the directory.
+    assert_format(dir.path(), 2);
     // The same seed gives the same blocks at the same places today.
     let today = tempfile::tempdir().expect("a temporary directory");
-    let expected = fill(&Journal::open(options(today.path())).expect("opens"));
+    let mut expected = fill(&Journal::open(options(today.path())).expect("opens"));
     expected.check(&store, Pos(0), 0, 1000).expect("identical");
     let snapshot = store.snapshot(SHARD).expect("reads").expect("a snapshot");
     assert_eq!((snapshot.upto, snapshot.replay_from), (expected.blocks[15].1.first, expected.blocks[15].0));
     assert!(snapshot.parts.map(|part| part.expect("intact")).eq(parts()));
+
+    expected.append_many(&store, &claim, 10, 700, true).expect("appends");
+    store.shutdown().expect("stops");
+    drop(store);
+    let store = Journal::open(options(dir.path())).expect("reopens");
+    store.claim(SHARD, Box::new(drop)).expect("claims");
+    expected.check(&store, Pos(0), 0, 1000).expect("old and new segments read back");
 }

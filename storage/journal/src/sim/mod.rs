@@ -136,7 +136,7 @@ impl Files for SimFiles {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut world = self.changing()?;
-        if std::mem::take(&mut world.faults.fail_rename) {
+        if world.faults.fail_rename {
             return Err(eio());
         }
         let node = world.names.remove(from).ok_or_else(missing)?;
@@ -154,7 +154,7 @@ impl Files for SimFiles {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut world = self.changing()?;
-        if std::mem::take(&mut world.faults.fail_sync_dir) {
+        if world.faults.fail_sync_dir {
             return Err(eio());
         }
         let World { names, durable_names, .. } = &mut *world;

@@ -62,9 +62,9 @@ pub struct SimFaults {
     pub full_log: bool,
     /// A write takes at most this many bytes.
     pub write_bytes_max: Option<usize>,
-    /// The next rename fails with EIO.
+    /// Renames fail with EIO.
     pub fail_rename: bool,
-    /// The next sync of a directory fails with EIO.
+    /// Directory syncs fail with EIO.
     pub fail_sync_dir: bool,
     /// After this many more changes everything fails, the last write being torn.
     pub crash_after: Option<u64>,

@@ -62,7 +62,7 @@ fn damage_files(files: &mut AtRest, fault: Fault) -> Injected {
         Fault::NewerFormat => {
             let (_, bytes) =
                 files.iter_mut().find(|(path, _)| path.ends_with("MANIFEST")).expect("a manifest");
-            *bytes = b"framegate-journal 2\nwritten by the future\n".to_vec();
+            *bytes = b"framegate-journal 999\nwritten by the future\n".to_vec();
         }
         live => panic!("{live:?} is not a fault at rest"),
     }
