@@ -3,7 +3,7 @@
 use framegate_storage::{Extent, Lsn, Pos, ShardId, ShardStore};
 
 use crate::broker::StartError;
-use crate::fold::{Loaded, Survey, go_on, load};
+use crate::fold::{Loaded, Survey, check_bodies, go_on, load};
 use crate::name::Name;
 pub use crate::record::lost_records;
 
@@ -75,10 +75,11 @@ pub struct FoundTopic {
 /// Folds a store without claiming it. Blocks; takes as long as a start.
 ///
 /// # Errors
-/// The store's error, or a record that this version does not understand.
+/// The store's error, a missing body, or a record that this version does not understand.
 pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
     let shard = ShardId(0);
     let loaded = load(store, shard)?;
+    check_bodies(&loaded.state, store, shard)?;
     let (extents, bodies) = (store.extents(shard), store.bodies(shard));
     let frozen = loaded.state.freeze();
     let survey = Survey::new(&extents, &[&frozen]);
@@ -157,4 +158,12 @@ pub fn unreadable(store: &dyn ShardStore) -> Result<usize, StartError> {
     // those of one block side by side
     bodies.sort_unstable_by_key(|body| (body.block, body.offset));
     Ok(store.fetch(ShardId(0), &bodies).iter().filter(|body| body.is_err()).count())
+}
+
+/// Counts the messages and events whose bodies a repair discarded. Reads no body. Blocks.
+///
+/// # Errors
+/// As `inspect`.
+pub fn discarded_bodies(store: &dyn ShardStore) -> Result<u64, StartError> {
+    Ok(check_bodies(&load(store, ShardId(0))?.state, store, ShardId(0))?)
 }

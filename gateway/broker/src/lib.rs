@@ -48,7 +48,8 @@ pub use headers::{HeaderTable, HeadersFn};
 pub use hold::Hold;
 pub use ids::{ConnectionId, ConsumerId, Offset, PoolId, QueueId, RequestId, Seq, Token, TopicId, WatchId};
 pub use inspect::{
-    Fingerprints, FoundQueue, FoundTopic, Inspection, fingerprint, inspect, lost_records, unreadable,
+    Fingerprints, FoundQueue, FoundTopic, Inspection, discarded_bodies, fingerprint, inspect, lost_records,
+    unreadable,
 };
 pub use internal::InternalQueue;
 pub use limits::Limits;

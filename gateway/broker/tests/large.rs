@@ -133,15 +133,21 @@ async fn bodies_around_the_size_from_which_they_stand_apart_come_back_whole_and_
     let mut bytes = std::fs::read(&apart()[0]).expect("read");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
-    std::fs::write(&apart()[0], bytes).expect("written");
+    std::fs::write(&apart()[0], &bytes).expect("written");
 
     let journal = Arc::new(Journal::open(Options::new(dir.path())).expect("opens"));
     assert_eq!(unreadable(&*journal).expect("folded"), 1);
     let broker = start(&journal);
     let mut client = Client::new(&broker);
     client.consume(1, "large", None).await;
-    for expected in [&frames[0], &frames[2]] {
-        assert!(client.delivery().await.frame.as_bytes() == expected, "what is damaged is taken out");
+    assert!(client.delivery().await.frame.as_bytes() == &frames[0]);
+    while broker.read_alarms() == 0 {
+        tokio::task::yield_now().await;
+    }
+    bytes[middle] ^= 1;
+    std::fs::write(&apart()[0], bytes).expect("restored");
+    for expected in &frames[1..] {
+        assert!(client.delivery().await.frame.as_bytes() == expected, "the damaged message was kept");
     }
     drop(client);
     broker.stop().await.expect("stops");

@@ -116,6 +116,8 @@ impl Collector for ServerCollector {
         )?;
         self.messages(&mut encoder)?;
         self.storage(&mut encoder)?;
+        let help = "Queues, consumer groups and topics paused at a message that cannot be read";
+        gauge(&mut encoder, "storage_read_alarms", help, self.broker.read_alarms() as u64)?;
         self.listener_families(&mut encoder)?;
         for (protocol, name, value) in framegate_adaptor_api::counters() {
             let help = format!("Protocol {protocol}: {}", name.replace('_', " "));

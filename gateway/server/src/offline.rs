@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use framegate_broker::{Inspection, StartError, inspect as fold, lost_records};
+use framegate_broker::{Inspection, StartError, discarded_bodies, inspect as fold, lost_records};
 use framegate_storage::{Pos, ShardId, ShardStore as _, StoreError};
 use framegate_storage_journal::{Journal, LostRange, Repaired, StoredFile, repair as repair_journal};
 use serde_json::{Value, json};
@@ -28,7 +28,9 @@ pub(crate) fn inspect(args: &InspectArgs) -> Result<Exit, Ending> {
         tries += 1;
         match look(&args.dir) {
             // it was replaced while it was read
-            Err(StartError::Store(StoreError::Io { .. } | StoreError::NotFound { .. })) if tries < TRIES => {}
+            Err(StartError::Store(
+                StoreError::Io { .. } | StoreError::NotFound { .. } | StoreError::Corrupt { .. },
+            )) if tries < TRIES => {}
             outcome => break outcome.map_err(|error| not_read(&error))?,
         }
     };
@@ -53,20 +55,27 @@ pub(crate) fn repair(args: &RepairArgs) -> Result<Exit, Ending> {
         error => Ending::usage(error),
     })?;
     // a directory that cannot be read is no repair
-    let found = look(&args.new_dir).map_err(|error| {
+    let check = || -> Result<_, StartError> {
+        Ok((look(&args.new_dir)?, discarded_bodies(&Journal::open_read_only(&args.new_dir)?)?))
+    };
+    let (found, bodies_lost) = check().map_err(|error| {
         Ending::storage(format!(
             "{error}; {} was written but cannot be read: keep both directories",
             args.new_dir.display()
         ))
     })?;
     if args.json {
-        say(&json!({ "lost": lost(&repaired), "snapshots_lost": repaired.snapshots_lost, "found": found })
-            .to_string());
+        say(&json!({
+            "lost": lost(&repaired), "snapshots_lost": repaired.snapshots_lost,
+            "bodies_lost": bodies_lost, "found": found,
+        })
+        .to_string());
         return Ok(Exit::Done);
     }
     for range in lost(&repaired) {
         let what = match &range["records"] {
             Value::Null => "the body of one message".to_owned(),
+            records if *records == 0 => format!("any records there, from {}", range["first"]),
             records => format!("{records} records from {}", range["first"]),
         };
         let file = range["file"].as_str().unwrap_or_default();
@@ -75,7 +84,9 @@ pub(crate) fn repair(args: &RepairArgs) -> Result<Exit, Ending> {
     for path in &repaired.snapshots_lost {
         say(&format!("lost: snapshot {}", path.display()));
     }
-    if repaired.lost.is_empty() && repaired.snapshots_lost.is_empty() {
+    if bodies_lost > 0 {
+        say(&format!("lost: the bodies of {bodies_lost} messages and events; consumers will skip them"));
+    } else if repaired.lost.is_empty() && repaired.snapshots_lost.is_empty() {
         say("nothing is lost");
     }
     let dir = args.new_dir.display();
@@ -95,6 +106,7 @@ fn lost(repaired: &Repaired) -> Vec<Value> {
 
 fn look(dir: &Path) -> Result<Value, StartError> {
     let journal = Journal::open_read_only(dir)?;
+    journal.verify()?;
     let found = fold(&journal)?;
     let usage = journal.usage(ShardId(0));
     Ok(json_of(dir, &journal, &found, usage.disk_bytes))

@@ -31,6 +31,7 @@ pub(crate) fn open(config: &Config) -> Result<Arc<dyn ShardStore>, Ending> {
                 options.faults = faults::from_environment()?;
             }
             let journal = Journal::open(options).map_err(|error| cannot_start(&error))?;
+            journal.verify().map_err(|error| cannot_start(&error))?;
             Ok(Arc::new(journal))
         }
     }
@@ -57,11 +58,11 @@ pub(crate) fn cannot_start(error: &StoreError) -> Ending {
         }
         StoreError::Corrupt { file, .. } => {
             // a file of the directory, or the directory itself
-            let inside = file.extension().is_some() || file.ends_with("MANIFEST");
+            let inside = !file.is_dir();
             let dir = file.parent().filter(|_| inside).unwrap_or(file).display();
             Ending::storage(format!(
-                "{error}; nothing was changed: restore the directory from a backup, or save what is outside the \
-                 damage with: framegate repair {dir} {dir}-repaired"
+                "{error}; nothing was discarded: put the file back, restore the directory from a backup, or save \
+                 what is outside the damage with: framegate repair {dir} {dir}-repaired"
             ))
         }
         other => Ending::storage(what_to_do(other)),

@@ -1,1 +1,57 @@
 //! Damaged data directories, clock steps and cursors.
+
+mod files;
+mod unreadable;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use harness::peers::amqp::{Amqp, args};
+use harness::{Gateway, http};
+use serde_json::json;
+
+/// An AMQP connection in confirm mode.
+fn publisher(gateway: &Gateway, vhost: &str) -> Amqp {
+    let mut amqp = Amqp::login(&gateway.address("amqp"), vhost);
+    amqp.expect(10, 41);
+    amqp.open(1);
+    amqp.send(1, 85, 10, args().octet(0));
+    amqp.expect(85, 11);
+    amqp
+}
+
+/// Publishes a persistent message and waits for its confirm.
+fn publish(amqp: &mut Amqp, exchange: &str, key: &str, body: &[u8]) {
+    amqp.publish(1, exchange, key, 0, &[0x10, 0, 2], body);
+    amqp.expect(60, 80);
+}
+
+/// Publishes an event whose id and data are `text`, and returns its cursor.
+fn publish_event(gateway: &Gateway, topic: &str, text: &str) -> String {
+    let event = json!({"specversion": "1.0", "id": text, "source": "/t", "type": "t", "data": text});
+    let response = http::publish(&gateway.address("http"), topic, &event).json();
+    response["cursor"].as_str().expect("a cursor").to_owned()
+}
+
+fn stop(gateway: &mut Gateway) {
+    gateway.terminate();
+    assert!(gateway.wait().success());
+}
+
+/// The files of a directory whose names start with `prefix`, sorted.
+fn files(dir: &Path, prefix: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).expect("file access").map(|entry| entry.expect("an entry"));
+    let matching = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(prefix));
+    let mut paths: Vec<PathBuf> = matching.map(|entry| entry.path()).collect();
+    paths.sort();
+    paths
+}
+
+/// Replaces the directory `to` with a copy of `from`.
+fn copy_dir(from: &Path, to: &Path) {
+    let _ = fs::remove_dir_all(to);
+    fs::create_dir(to).expect("file access");
+    for path in files(from, "") {
+        fs::copy(&path, to.join(path.file_name().expect("file access"))).expect("file access");
+    }
+}

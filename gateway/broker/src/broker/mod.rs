@@ -180,6 +180,12 @@ impl Broker {
         &self.shared.metrics
     }
 
+    /// The number of queues, consumer groups and topics that hold a message whose body cannot be read.
+    #[must_use]
+    pub fn read_alarms(&self) -> usize {
+        self.shared.read_alarm.count()
+    }
+
     /// Turns to the storage error when the shard has failed: listeners close, the process exits with 70.
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<StoreError>> {

@@ -10,6 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 use crate::error::BrokerError;
 use crate::feed::{Hub, PageFuture, Replay};
+use crate::fold::ReadAlarm;
 use crate::fold::inbox::Inbox;
 use crate::fold::seat::Seat;
 use crate::headers::HeaderTable;
@@ -40,6 +41,7 @@ pub(crate) struct Shared {
     pub(crate) gate: Gate,
     pub(crate) hub: Hub,
     pub(crate) seat: Seat,
+    pub(crate) read_alarm: Arc<ReadAlarm>,
     /// None once the fold has ended: nobody waits for an answer that cannot come.
     inbox: Mutex<Option<Sender<Inbox>>>,
     admission: Arc<Semaphore>,
@@ -85,6 +87,7 @@ impl Shared {
             gate: Gate::default(),
             hub: Hub::default(),
             seat: Seat::default(),
+            read_alarm: Arc::default(),
             inbox: Mutex::new(Some(inbox)),
             admission: Arc::new(Semaphore::new(permits_max as usize)),
             permits_max,

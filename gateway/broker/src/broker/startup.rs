@@ -1,16 +1,18 @@
 //! From a store to a running broker.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
 
 use framegate_storage::{ReportFn, ShardId, ShardStore, StoreError};
 
 use super::{Alive, Broker, Shared};
 use crate::fold::inbox::Inbox;
-use crate::fold::{Clock, Core, Lookout, Now, spawn};
+use crate::fold::{Clock, Core, Lookout, Now, check_bodies, spawn};
 use crate::headers::HeaderTable;
 use crate::limits::Limits;
 use crate::name::Name;
 use crate::routing::TopologyEditor;
+use crate::state::State;
 
 /// What a broker is made of.
 pub struct Startup {
@@ -60,6 +62,8 @@ pub(super) fn start(startup: Startup) -> Result<Broker, StartError> {
     });
     let claim = store.claim(ShardId(0), report)?;
     let (state, time_ms) = crate::fold::replay(&*store, &claim)?;
+    check_bodies(&state, &*store, claim.shard)?;
+    warn_of_unconfigured_vhosts(&state, &vhosts);
     let topology = TopologyEditor::new(&vhosts).publish().unwrap_or_default();
     let shared = Shared::new(limits, headers, vhosts, claim.generation, topology, inbox);
     let _ = line.set(Arc::downgrade(&shared));
@@ -70,4 +74,23 @@ pub(super) fn start(startup: Startup) -> Result<Broker, StartError> {
     spawn(core, receiver, Arc::clone(&shared))?;
     let alive = Arc::new(Alive(Arc::clone(&shared)));
     Ok(Broker { shared, store, alive })
+}
+
+fn warn_of_unconfigured_vhosts(state: &State, configured: &[Name]) {
+    let messages = state.queues().map(|queue| (&queue.vhost, queue.count));
+    let events = state.topics().map(|topic| (&topic.vhost, topic.entries.next() - topic.entries.first()));
+    let schedules = state.schedules.iter().map(|((vhost, _), _)| (vhost, 1));
+    let mut stored = BTreeMap::<&Name, u64>::new();
+    for (vhost, count) in messages.chain(events).chain(schedules) {
+        *stored.entry(vhost).or_default() += count;
+    }
+    for (vhost, items) in
+        stored.into_iter().filter(|(vhost, items)| *items > 0 && !configured.contains(vhost))
+    {
+        tracing::warn!(
+            vhost = vhost.as_str(),
+            items,
+            "a vhost holds data but is not configured; add it to `vhosts` to reach the data"
+        );
+    }
 }

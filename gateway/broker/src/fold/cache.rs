@@ -4,9 +4,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use framegate_frame::{Frame, Limits};
-use framegate_storage::{Pos, StoreError};
+use framegate_frame::Frame;
+use framegate_storage::StoreError;
 
+use super::unreadable::{BodyRead, Source};
 use super::{Core, timers::Timer};
 use crate::ids::{QueueId, Seq};
 use crate::limits::PASS_BYTES_MAX;
@@ -167,38 +168,37 @@ impl Core {
         }
     }
 
-    /// Bodies came back. One that is damaged or gone is taken out, so that it blocks nothing; one that could not be read
-    /// for another reason is read again after a while.
+    /// Takes the result of a read. An unreadable message stays, and the queue waits at it.
     pub(super) fn loaded(&mut self, queue: QueueId, bodies: Vec<(Seq, Result<Bytes, StoreError>)>) {
         if is_group(queue) {
             return self.loaded_group(queue, bodies);
         }
         let mut again = false;
         for (seq, bytes) in bodies {
-            let there = self.state(queue).queue(queue).is_some_and(|q| q.slots.get(seq.0).is_some());
-            if !there || self.jobs.rewritten.contains(&(queue, seq.0)) {
+            let Some(state) = self.state(queue).queue(queue) else { continue };
+            let Some(at) = state.slots.get(seq.0).and_then(|slot| slot.body()) else { continue };
+            let has_moved = matches!(&bytes, Err(StoreError::NotFound { pos }) if *pos != at.block);
+            if has_moved || self.jobs.rewritten.contains(&(queue, seq.0)) {
                 continue;
             }
             Metrics::add(&self.shared.metrics.bodies_loaded, 1);
-            let limits = Limits::gateway(Limits::GATEWAY_DATA_BYTES_CEILING);
-            let lost = match bytes {
-                Ok(bytes) => match Frame::parse(bytes, &limits) {
-                    Ok(frame) => {
-                        self.keep_ahead(queue, seq, frame);
-                        continue;
-                    }
-                    Err(error) => error.to_string(),
-                },
-                // it was written again elsewhere meanwhile
-                Err(StoreError::NotFound { pos }) if self.stands_elsewhere(queue, seq, pos) => continue,
-                Err(error @ (StoreError::NotFound { .. } | StoreError::Corrupt { .. })) => error.to_string(),
-                Err(error) => {
-                    tracing::warn!(%queue, %seq, %error, "a stored message cannot be read now; it is read again");
+            let (alarm, source) = (&self.shared.read_alarm, Source::Queue(queue));
+            let (vhost, name) = (state.vhost.as_str(), state.spec.name.as_str());
+            match BodyRead::new(bytes, at, &*self.store, self.claim.shard) {
+                BodyRead::Frame(frame) => {
+                    alarm.clear(source, seq.0);
+                    self.keep_ahead(queue, seq, frame);
+                    continue;
+                }
+                BodyRead::Failed(error) => {
+                    alarm.raise(source, seq.0, vhost, name, &error);
                     again = true;
                     continue;
                 }
-            };
-            tracing::error!(%queue, %seq, error = lost, "a stored message is damaged and is taken out");
+                BodyRead::Discarded => {
+                    tracing::warn!(vhost, queue = name, %seq, "removing a message whose body a repair discarded");
+                }
+            }
             let weight = self.weight(queue, seq);
             if let Some(live) = self.live.get_mut(&queue) {
                 live.ready.forget(seq.0, weight);
@@ -211,14 +211,11 @@ impl Core {
         self.jobs.rewritten.retain(|(of, _)| *of != queue);
         self.bury_dying(queue);
         if again {
+            // Messages ahead of the unreadable one can still be delivered.
+            self.mark_dirty(queue);
             return self.read_later(queue);
         }
         self.reload(queue);
-    }
-
-    fn stands_elsewhere(&self, queue: QueueId, seq: Seq, pos: Pos) -> bool {
-        let slot = self.state(queue).queue(queue).and_then(|q| q.slots.get(seq.0));
-        slot.is_some_and(|slot| slot.body().is_none_or(|body| body.block != pos))
     }
 
     /// What comes next stands in the open block, which nobody can read: it is read when that block has gone to the log.

@@ -399,7 +399,7 @@ impl Core {
             }
         }
         let comes = !self.is_queue_open(queue) || self.live.get(&queue).is_some_and(|l| l.loading || l.dirty);
-        if comes && self.ready_count(queue) > 0 {
+        if comes && self.ready_count(queue) > 0 && !self.is_unreadable(queue) {
             self.timers.add(self.now.mono_ms + LOADING_MS, Timer::Wait(waiter));
         } else {
             self.end_wait(waiter);

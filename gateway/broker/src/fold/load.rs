@@ -1,6 +1,6 @@
 //! From a store to a state: the newest intact snapshot, then the log after it.
 
-use framegate_storage::{Claim, Lsn, Pos, ShardId, ShardStore, StoreError};
+use framegate_storage::{BodyStatus, Claim, Lsn, Pos, ShardId, ShardStore, StoreError};
 
 use crate::broker::StartError;
 use crate::record::{Joiner, Reader, Record};
@@ -63,6 +63,23 @@ pub(crate) fn load_log(store: &dyn ShardStore, shard: ShardId) -> Result<Loaded,
 pub(crate) fn replay(store: &dyn ShardStore, claim: &Claim) -> Result<(State, u64), StartError> {
     let loaded = load(store, claim.shard)?;
     Ok((loaded.state, loaded.time_ms))
+}
+
+/// Checks that every message's body is stored. Returns the number whose body a repair discarded.
+///
+/// # Errors
+/// The first missing or truncated file.
+pub(crate) fn check_bodies(state: &State, store: &dyn ShardStore, shard: ShardId) -> Result<u64, StoreError> {
+    let mut checked = Ok(0);
+    state.freeze().bodies(&mut |_, body| {
+        let Ok(discarded) = &mut checked else { return };
+        match store.body_status(shard, body) {
+            BodyStatus::Missing(error) => checked = Err(error),
+            BodyStatus::Discarded => *discarded += 1,
+            _ => {}
+        }
+    });
+    checked
 }
 
 /// Folds the pages of a snapshot alone.

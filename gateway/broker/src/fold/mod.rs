@@ -53,6 +53,7 @@ mod timers;
 mod topics;
 mod turns;
 mod undeliverable;
+mod unreadable;
 mod usage;
 mod volatile_ids;
 mod work;
@@ -64,11 +65,12 @@ use framegate_storage::{Claim, Lsn, ShardStore};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 pub(crate) use delayed::PARK;
-pub(crate) use load::{Loaded, go_on, load, replay};
+pub(crate) use load::{Loaded, check_bodies, go_on, load, replay};
 pub(crate) use lookout::Lookout;
 pub(crate) use reader::ReaderPool;
 pub(crate) use survey::Survey;
 pub(crate) use thread::{Clock, spawn};
+pub(crate) use unreadable::ReadAlarm;
 
 use crate::broker::Shared;
 use crate::error::BrokerError;

@@ -7,12 +7,13 @@ use std::thread::JoinHandle;
 
 use framegate_frame::{Frame, Limits};
 use framegate_storage::{BodyRef, Lsn, ShardId, ShardStore};
-use tokio::sync::oneshot;
 
 use super::AnswerTo;
 use super::browse::BrowseJob;
 use super::inbox::Inbox;
 use super::live::IdMap;
+use super::postponed::PageWanted;
+use super::unreadable::{BodyRead, ReadAlarm, Source};
 use crate::broker::Shared;
 use crate::error::BrokerError;
 use crate::feed::{Cursor, FeedEvent, Page};
@@ -34,11 +35,10 @@ pub(super) type Unread = (BodyRef, Name, Option<(TopicId, Offset)>, Cursor, Enve
 /// A page to read.
 pub(super) struct PageJob {
     pub(super) events: Vec<Unread>,
-    pub(super) after: Lsn,
     pub(super) complete_to: Lsn,
     pub(super) gone_to: Option<Lsn>,
     pub(super) told: Lsn,
-    pub(super) reply: oneshot::Sender<Result<Page, BrokerError>>,
+    pub(super) wanted: PageWanted,
 }
 
 /// Kept events to read.
@@ -71,18 +71,20 @@ impl ReaderPool {
     pub(crate) fn start(
         store: &Arc<dyn ShardStore>,
         shard: ShardId,
-        shared: &Weak<Shared>,
+        shared: &Arc<Shared>,
     ) -> std::io::Result<Self> {
         let (jobs, receiver) = channel();
         let pages = Arc::new(AtomicUsize::new(0));
         let receiver = Arc::new(Mutex::new(receiver));
         let mut threads = Vec::new();
         for n in 0..READERS {
-            let (receiver, store, shared) = (Arc::clone(&receiver), Arc::clone(store), Weak::clone(shared));
+            let alarm = Arc::clone(&shared.read_alarm);
+            let (receiver, store, shared) =
+                (Arc::clone(&receiver), Arc::clone(store), Arc::downgrade(shared));
             let pages = Arc::clone(&pages);
             let thread = std::thread::Builder::new()
                 .name(format!("reader-{n}"))
-                .spawn(move || run(&receiver, &*store, shard, &shared, &pages))?;
+                .spawn(move || run(&receiver, &*store, shard, &shared, &pages, &alarm))?;
             threads.push(thread);
         }
         Ok(Self { jobs: Some(jobs), pages, threads })
@@ -96,14 +98,14 @@ impl ReaderPool {
     /// Reads a page and answers it.
     pub(super) fn page(&self, job: PageJob) {
         if job.events.is_empty() {
-            let PageJob { complete_to, gone_to, told, reply, .. } = job;
-            let _ = reply.send(Ok(Page { events: Vec::new(), complete_to, gone_to, told }));
+            let PageJob { complete_to, gone_to, told, wanted, .. } = job;
+            let _ = wanted.reply.send(Ok(Page { events: Vec::new(), complete_to, gone_to, told }));
             return;
         }
         match self.count_in() {
             Ok(()) => self.send(Job::Page(job)),
             Err(error) => {
-                let _ = job.reply.send(Err(error));
+                let _ = job.wanted.reply.send(Err(error));
             }
         }
     }
@@ -167,6 +169,7 @@ fn run(
     shard: ShardId,
     shared: &Weak<Shared>,
     pages: &AtomicUsize,
+    alarm: &ReadAlarm,
 ) {
     loop {
         let job = receiver.lock().unwrap_or_else(PoisonError::into_inner).recv();
@@ -180,7 +183,7 @@ fn run(
             }
             Ok(Job::Page(job)) => {
                 pages.fetch_sub(1, Ordering::AcqRel);
-                read_page(job, store, shard);
+                read_page(job, store, shard, alarm);
             }
             Ok(Job::Browse(job)) => {
                 pages.fetch_sub(1, Ordering::AcqRel);
@@ -190,7 +193,9 @@ fn run(
             }
             Ok(Job::History(job)) => {
                 pages.fetch_sub(1, Ordering::AcqRel);
-                let history = History { events: read_events(job.events, store, shard), next: job.next };
+                let read = read_events(job.events, store, shard, alarm);
+                let next = read.failed_at.map(|(offset, _)| offset).or(job.next);
+                let history = History { events: read.events, next };
                 if let Some(shared) = shared.upgrade() {
                     shared.send(Inbox::History { to: job.to, history });
                 }
@@ -217,29 +222,44 @@ fn read_browse(job: BrowseJob, store: &dyn ShardStore, shard: ShardId) -> Inbox 
     Inbox::Browsed { to: job.to, messages, more: job.more, jobs: job.jobs }
 }
 
-fn read_page(job: PageJob, store: &dyn ShardStore, shard: ShardId) {
-    let PageJob { events, after, complete_to, gone_to, told, reply } = job;
-    let wanted = events.len();
-    let events = read_events(events, store, shard);
-    // one damaged event ends no stream: the subscriber hears of a loss
-    let gone_to = gone_to.or((events.len() < wanted).then_some(after));
-    let _ = reply.send(Ok(Page { events, complete_to, gone_to, told }));
+fn read_page(job: PageJob, store: &dyn ShardStore, shard: ShardId, alarm: &ReadAlarm) {
+    let PageJob { events, complete_to, gone_to, told, wanted } = job;
+    let ReadEvents { events, skipped, failed_at } = read_events(events, store, shard, alarm);
+    if events.is_empty() && !skipped {
+        return alarm.retry_later(wanted);
+    }
+    let complete_to = failed_at.map_or(complete_to, |(_, position)| Lsn(position.0 - 1));
+    let gone_to = gone_to.or(skipped.then_some(wanted.after));
+    let _ = wanted.reply.send(Ok(Page { events, complete_to, gone_to, told }));
 }
 
-/// Reads events. Those that cannot be read are left out.
-fn read_events(events: Vec<Unread>, store: &dyn ShardStore, shard: ShardId) -> Vec<SharedEvent> {
+#[derive(Default)]
+struct ReadEvents {
+    events: Vec<SharedEvent>,
+    /// Whether an event that a repair discarded was left out.
+    skipped: bool,
+    /// The unreadable event that ended the read.
+    failed_at: Option<(Offset, Lsn)>,
+}
+
+/// Reads events up to the first unreadable one.
+fn read_events(events: Vec<Unread>, store: &dyn ShardStore, shard: ShardId, alarm: &ReadAlarm) -> ReadEvents {
     let refs: Vec<BodyRef> = events.iter().map(|e| e.0).collect();
-    let limits = Limits::gateway(Limits::GATEWAY_DATA_BYTES_CEILING);
-    let mut read = Vec::new();
-    for ((_, key, kept, cursor, envelope, origin), bytes) in events.into_iter().zip(store.fetch(shard, &refs))
+    let mut read = ReadEvents::default();
+    for ((at, key, kept, cursor, envelope, origin), bytes) in
+        events.into_iter().zip(store.fetch(shard, &refs))
     {
-        let frame = bytes
-            .map_err(|e| e.to_string())
-            .and_then(|b| Frame::parse(b, &limits).map_err(|e| e.to_string()));
-        match frame {
-            Ok(frame) => read.push(Arc::new(FeedEvent::new(key, kept, cursor, envelope, frame, origin))),
-            Err(error) => {
-                tracing::error!(topic = %origin.name, offset = origin.seq, %error, "a stored event cannot be read");
+        let source = Source::Topic(TopicId(origin.id));
+        match BodyRead::new(bytes, at, store, shard) {
+            BodyRead::Frame(frame) => {
+                alarm.clear(source, origin.seq);
+                read.events.push(Arc::new(FeedEvent::new(key, kept, cursor, envelope, frame, origin)));
+            }
+            BodyRead::Discarded => read.skipped = true,
+            BodyRead::Failed(error) => {
+                alarm.raise(source, origin.seq, &origin.vhost, &origin.name, &error);
+                read.failed_at = Some((Offset(origin.seq), cursor.position));
+                break;
             }
         }
     }

@@ -50,7 +50,7 @@ impl Core {
             editor.bind(vhost, binding);
         }
         let weak: Weak<Shared> = Arc::downgrade(&shared);
-        let reader = ReaderPool::start(&store, claim.shard, &weak)?;
+        let reader = ReaderPool::start(&store, claim.shard, &shared)?;
         let keeper = Keeper::start(&store, claim, &weak)?;
         let bodies = BodyWriter::start(&store, claim, &shared)?;
         let durable_to = Lsn(claim.next.0 - 1);

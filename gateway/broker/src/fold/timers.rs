@@ -44,7 +44,7 @@ pub(super) enum Timer {
     Mark,
     /// The shard may have become idle.
     Idle,
-    /// Topics are looked at for events that are no longer kept.
+    /// Topics are looked at for events that are no longer kept, and failed reads are retried.
     Sweep,
     /// A snapshot is due.
     Snapshot,
@@ -206,7 +206,10 @@ impl Core {
                     self.mark_delivered();
                 }
                 Timer::Idle => self.maybe_idle(),
-                Timer::Sweep => self.sweep_topics(),
+                Timer::Sweep => {
+                    self.sweep_topics();
+                    self.retry_unreadable();
+                }
                 Timer::Snapshot => self.snapshot_due(),
                 Timer::Move => self.move_next(),
             }

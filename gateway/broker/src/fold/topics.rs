@@ -243,7 +243,7 @@ impl Core {
             }
         }
         let (gone_to, told) = (is_new.then_some(gone_to), self.newest());
-        self.reader.page(PageJob { events, after, complete_to, gone_to, told, reply: wanted.reply });
+        self.reader.page(PageJob { events, complete_to, gone_to, told, wanted });
     }
 
     /// An event whose body is still to be read.

@@ -1,10 +1,11 @@
 //! Frames of a group's events: kept as they come in while somebody takes them, read back otherwise.
 
 use bytes::Bytes;
-use framegate_frame::{Frame, Limits};
+use framegate_frame::Frame;
 use framegate_storage::{BodyRef, Lsn, StoreError};
 
 use super::super::Core;
+use super::super::unreadable::{BodyRead, Source};
 use super::GroupLive;
 use crate::ids::{Offset, QueueId, Seq, TopicId};
 use crate::metrics::Metrics;
@@ -84,41 +85,42 @@ impl Core {
         }
     }
 
-    /// Bodies came back. An event whose body is damaged or gone is passed over, so that it blocks nothing; one that could not
-    /// be read for another reason is read again after a while.
+    /// Takes the result of a read. An unreadable event stays unsettled, and the group waits at it.
     pub(in crate::fold) fn loaded_group(
         &mut self,
         id: QueueId,
         bodies: Vec<(Seq, Result<Bytes, StoreError>)>,
     ) {
-        let limits = Limits::gateway(Limits::GATEWAY_DATA_BYTES_CEILING);
         let (mut again, mut damaged) = (false, Vec::new());
         for (seq, bytes) in bodies {
-            if self.group_body(id, seq.0).is_none() {
+            let (Some(at), Some((_, topic))) = (self.group_body(id, seq.0), self.group_and_topic(id)) else {
                 continue;
-            }
+            };
             Metrics::add(&self.shared.metrics.bodies_loaded, 1);
-            let error = match bytes {
-                Ok(bytes) => match Frame::parse(bytes, &limits) {
-                    Ok(frame) => {
-                        self.keep_ahead(id, seq, frame);
-                        continue;
-                    }
-                    Err(error) => error.to_string(),
-                },
-                Err(error @ (StoreError::NotFound { .. } | StoreError::Corrupt { .. })) => error.to_string(),
-                Err(error) => {
-                    tracing::warn!(group = %id, offset = %seq, %error, "a stored event cannot be read now; it is read again");
+            let (alarm, source) = (&self.shared.read_alarm, Source::Queue(id));
+            let (vhost, name) = (topic.vhost.as_str(), topic.spec.name.as_str());
+            match BodyRead::new(bytes, at, &*self.store, self.claim.shard) {
+                BodyRead::Frame(frame) => {
+                    alarm.clear(source, seq.0);
+                    self.keep_ahead(id, seq, frame);
+                    continue;
+                }
+                BodyRead::Failed(error) => {
+                    alarm.raise(source, seq.0, vhost, name, &error);
                     again = true;
                     continue;
                 }
-            };
-            tracing::error!(group = %id, offset = %seq, error, "a stored event is damaged and is passed over");
+                BodyRead::Discarded => {
+                    tracing::warn!(vhost, topic = name, offset = %seq, "skipping an event whose body a repair discarded");
+                }
+            }
             self.drop_offset(id, seq.0);
             damaged.push(seq);
         }
         self.settle_group(id, &SeqSet::from_unsorted(damaged), Settled::Damaged);
         if again {
+            // Messages ahead of the unreadable one can still be delivered.
+            self.mark_dirty(id);
             return self.read_later(id);
         }
         self.reload(id);
