@@ -166,8 +166,8 @@ fn put_repeat(mut map: MapWriter<'_>, repeat: &JobRepeat, given: &Fields<'_>) {
     let given = given.map("repeat").ok().flatten().unwrap_or_default();
     match &repeat.timing {
         Timing::Every(every_ms) => map.int("every", ms(*every_ms)),
-        Timing::Pattern { text, zone } => {
-            map.text("pattern", text);
+        timing @ Timing::Pattern { zone, .. } => {
+            map.text_or_nil("pattern", timing.expression());
             if let Some(zone) = zone {
                 map.text("tz", zone);
             }

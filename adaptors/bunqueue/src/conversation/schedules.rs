@@ -144,7 +144,7 @@ pub(super) fn put_times(map: &mut MapWriter<'_>, schedule: &Schedule) {
 fn put_when(map: &mut MapWriter<'_>, schedule: &Schedule) {
     let (pattern, every_ms) = match &schedule.what.timing {
         Timing::Every(ms) => (None, Some(*ms)),
-        Timing::Pattern { text, .. } => (Some(&**text), None),
+        timing @ Timing::Pattern { .. } => (timing.expression(), None),
     };
     map.text_or_nil("schedule", pattern);
     map.int_or_nil("repeatEvery", every_ms.map(ms));

@@ -152,7 +152,7 @@ pub(crate) fn done(hub: &Hub, audience: Audience, told: &Told, reply: &JobReply)
 fn scheduled(schedule: &Schedule) -> Map<String, Value> {
     let when = match &schedule.what.timing {
         Timing::Every(ms) => ("every", json!(ms)),
-        Timing::Pattern { text, .. } => ("pattern", json!(&**text)),
+        timing @ Timing::Pattern { .. } => ("pattern", json!(timing.expression())),
     };
     let all = [
         ("name", json!(&*schedule.name)),

@@ -1,7 +1,7 @@
 //! Records of schedules.
 //!
 //! ```text
-//! SCHEDULE  vhost, name, number, next ms, runs, queue name, delay ms, bits u8 (0 skips missed, 1 needs a worker), runs max + 1 or 0, timing u8 (0 every: ms; 1 pattern: text; 2 pattern with zone: text, zone), terms as a job's, frame length, frame
+//! SCHEDULE  vhost, name, number, next ms, runs, queue name, delay ms, bits u8 (0 skips missed, 1 needs a worker), runs max + 1 or 0, timing u8 (0 every: ms; 1 pattern: text; 2 pattern with zone: text, zone; 3, 4: as 1, 2), terms as a job's, frame length, frame
 //! RAN       vhost, name, next ms, runs
 //! GONE      vhost, name
 //! ```
@@ -15,11 +15,14 @@ use super::envelope::put_text;
 use super::job::{maybe, option, text};
 use super::terms::{put_terms, take_terms};
 use super::{Record, RecordKind};
-use crate::schedule::{NewSchedule, Schedule, Timing};
+use crate::schedule::{NewSchedule, Schedule, Timing, legacy};
 
 const EVERY: u8 = 0;
 const PATTERN: u8 = 1;
 const PATTERN_IN_ZONE: u8 = 2;
+/// Format 2: patterns whose day fields would combine differently under format 1 (see `schedule::legacy`).
+const EITHER_DAY: u8 = 3;
+const EITHER_DAY_IN_ZONE: u8 = 4;
 
 /// Appends the content of a schedule's record; false when it is another one.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
@@ -47,14 +50,16 @@ pub(super) fn put_timing(out: &mut Vec<u8>, timing: &Timing) {
             out.push(EVERY);
             put_varint(out, *ms);
         }
-        Timing::Pattern { text, zone: None } => {
-            out.push(PATTERN);
+        Timing::Pattern { text, zone } => {
+            let (text, [plain, in_zone]) = match legacy::unmark(text) {
+                None if legacy::is_affected(text) => (&**text, [EITHER_DAY, EITHER_DAY_IN_ZONE]),
+                unmarked => (unmarked.unwrap_or(text), [PATTERN, PATTERN_IN_ZONE]),
+            };
+            out.push(if zone.is_some() { in_zone } else { plain });
             put_text(out, text);
-        }
-        Timing::Pattern { text, zone: Some(zone) } => {
-            out.push(PATTERN_IN_ZONE);
-            put_text(out, text);
-            put_text(out, zone);
+            if let Some(zone) = zone {
+                put_text(out, zone);
+            }
         }
     }
 }
@@ -63,8 +68,12 @@ pub(super) fn put_timing(out: &mut Vec<u8>, timing: &Timing) {
 pub(super) fn take_timing(f: &mut Fields<'_>) -> Result<Timing, DecodeError> {
     Ok(match f.byte("timing")? {
         EVERY => Timing::Every(f.number("every")?),
-        PATTERN => Timing::Pattern { text: text(f, "pattern")?, zone: None },
-        PATTERN_IN_ZONE => Timing::Pattern { text: text(f, "pattern")?, zone: Some(text(f, "zone")?) },
+        tag @ PATTERN..=EITHER_DAY_IN_ZONE => {
+            let pattern = text(f, "pattern")?;
+            let zone =
+                matches!(tag, PATTERN_IN_ZONE | EITHER_DAY_IN_ZONE).then(|| text(f, "zone")).transpose()?;
+            Timing::Pattern { text: if tag < EITHER_DAY { legacy::mark(pattern) } else { pattern }, zone }
+        }
         other => return Err(DecodeError(format!("timing {other} is unknown"))),
     })
 }
@@ -118,4 +127,33 @@ fn take_what(f: &mut Fields<'_>) -> Result<NewSchedule, DecodeError> {
         Frame::parse(bytes, &Limits::GATEWAY).map_err(|error| DecodeError(format!("frame: {error}")))?;
     let (skips_missed, needs_worker) = (bits & 1 != 0, bits & 2 != 0);
     Ok(NewSchedule { queue, frame, delay_ms, terms, timing, runs_max, skips_missed, needs_worker })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    fn encode(timing: &Timing) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        put_timing(&mut bytes, timing);
+        bytes
+    }
+
+    #[test]
+    fn stored_schedules_keep_their_day_field_rule() {
+        let first = |timing: &Timing| timing.clock().unwrap().first(0).unwrap();
+        let format_1 = b"\x02\x0b0 0 */2 * 1\x03UTC";
+        let old = take_timing(&mut Fields { rest: format_1 }).unwrap();
+        assert_eq!(first(&old), 4 * DAY_MS, "Monday, 5 January 1970");
+        assert_eq!(old.expression(), Some("0 0 */2 * 1"));
+        assert_eq!(encode(&old), format_1);
+
+        let mut new = Timing::Pattern { text: "0 0 */2 * 1".into(), zone: Some("UTC".into()) };
+        assert_eq!(first(&new), 2 * DAY_MS, "Saturday, 3 January 1970");
+        assert_eq!(take_timing(&mut Fields { rest: &encode(&new) }).unwrap(), new);
+        new.inherit_day_rule(&old);
+        assert_eq!(new, old);
+    }
 }

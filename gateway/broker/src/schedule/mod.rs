@@ -1,6 +1,8 @@
 //! What makes jobs by the clock: schedules as the log knows them, and when their next time is. Plain data and arithmetic; who fires
 //! them, and what becomes of times that were missed, is decided in the fold (`fold/jobs/schedules.rs`).
 
+mod fields;
+pub(crate) mod legacy;
 mod pattern;
 
 use std::sync::Arc;
@@ -60,7 +62,8 @@ pub enum Timing {
     Every(u64),
     /// By a cron expression.
     Pattern {
-        /// Five fields, six with leading seconds, or a name such as `@daily`.
+        /// Five fields, six with leading seconds, or a name such as `@daily`. For display, use
+        /// [`Timing::expression`].
         text: Arc<str>,
         /// IANA name of the time zone; None: the machine's.
         zone: Option<Arc<str>>,
@@ -74,6 +77,25 @@ impl Timing {
     /// What is wrong with it.
     pub fn check(&self) -> Result<(), PatternError> {
         self.clock().map(drop)
+    }
+
+    /// The cron expression as the client wrote it; `None` for an interval. It differs from `text` only for
+    /// stored schedules that keep the day-field rule of journal format 1.
+    #[must_use]
+    pub fn expression(&self) -> Option<&str> {
+        match self {
+            Self::Every(_) => None,
+            Self::Pattern { text, .. } => Some(legacy::unmark(text).unwrap_or(text)),
+        }
+    }
+
+    /// Keeps the day-field rule of a stored schedule that is declared again with the same expression.
+    pub(crate) fn inherit_day_rule(&mut self, stored: &Self) {
+        if self.expression() == stored.expression()
+            && let (Self::Pattern { text, .. }, Self::Pattern { text: stored, .. }) = (self, stored)
+        {
+            *text = Arc::clone(stored);
+        }
     }
 
     /// Checks it, and gives what can say when it is.

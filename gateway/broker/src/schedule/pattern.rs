@@ -1,22 +1,19 @@
-//! Cron expressions: five fields, six with leading seconds, or a name for some. A field that says something wrong is refused when it
-//! comes, not when it is due.
+//! A cron expression in its time zone.
 //!
-//! Around a change of the clock: where the hours are any (`*`, `*/2`), times go by as they do on a watch that nobody sets. Where
-//! hours are named, a time that the change leaves out comes as much later as the clock went forward, and one that it gives twice
-//! comes once.
+//! A local time that daylight saving skips runs later by the length of the gap. A local time that occurs twice
+//! runs once, unless the hour field starts with `*`.
 
-use cronexpr::{Crontab, FallbackTimezoneOption, ParseOptions, parse_crontab_with};
-use jiff::Timestamp;
 use jiff::civil::DateTime;
-use jiff::tz::TimeZone;
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::{SignedDuration, Timestamp};
 
-const SECONDS: u64 = 60;
-const SECOND_MS: u64 = 1000;
-const MINUTE_MS: u64 = 60_000;
+use super::fields::{DayRule, Fields};
+use super::legacy;
+
 /// Longest name of a time zone.
 const ZONE_BYTES_MAX: usize = 64;
-/// Local times that are passed over since they have been, though the clock was set back: every second of two hours.
-const LOCAL_TIMES_MAX: usize = 7201;
+/// The largest daylight saving shift of any zone.
+const SHIFT_MAX: SignedDuration = SignedDuration::from_hours(2);
 
 /// Why a cron expression is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -38,135 +35,54 @@ pub enum PatternError {
 /// An expression in its time zone.
 #[derive(Debug)]
 pub(crate) struct Pattern {
-    /// Seconds of a minute, a bit for each.
-    seconds: u64,
-    /// The other fields: in the time zone where hours are any, else as if local times were UTC.
-    minutes: Crontab,
-    /// Where hours are named.
-    zone: Option<TimeZone>,
+    fields: Fields,
+    zone: TimeZone,
 }
 
 impl Pattern {
     /// Reads an expression. `zone`: IANA name; None: the machine's.
     pub(crate) fn parse(text: &str, zone: Option<&str>) -> Result<Self, PatternError> {
-        let text = named(text.trim());
-        let fields: Vec<&str> = text.split_ascii_whitespace().collect();
-        let (seconds, fields) = match fields.len() {
-            5 => (1, &fields[..]),
-            6 => (seconds_of(fields[0])?, &fields[1..]),
-            count => return Err(PatternError::Fields(count)),
+        let fields = match legacy::unmark(text) {
+            Some(expression) => Fields::parse(expression, DayRule::Both)?,
+            None => Fields::parse(text, DayRule::Either)?,
         };
-        let own = match zone {
+        let zone = match zone {
             Some(name) if name.len() <= ZONE_BYTES_MAX => {
                 TimeZone::get(name).map_err(|_| PatternError::Zone(name.to_owned()))?
             }
             Some(_) => return Err(PatternError::Zone("a long name".to_owned())),
             None => TimeZone::system(),
         };
-        // cron and no more: the library knows of other zones and of hashed values
-        let is_cron =
-            |field: &&str| field.bytes().all(|b| b.is_ascii_alphanumeric() || b"*,-/#".contains(&b));
-        if !fields.iter().all(is_cron) {
-            return Err(PatternError::Field);
-        }
-        let is_any_hour = fields.get(1).is_some_and(|hours| hours.starts_with('*'));
-        let mut options = ParseOptions::default();
-        let minutes = match zone {
-            _ if !is_any_hour => format!("{} UTC", fields.join(" ")),
-            Some(name) => format!("{} {name}", fields.join(" ")),
-            None => {
-                options.fallback_timezone_option = FallbackTimezoneOption::System;
-                fields.join(" ")
-            }
-        };
-        let minutes = parse_crontab_with(&minutes, options).map_err(|_| PatternError::Field)?;
-        // it looks at four years, so that leap days count
-        if minutes.find_next(Timestamp::UNIX_EPOCH).is_err() {
-            return Err(PatternError::Never);
-        }
-        Ok(Self { seconds, minutes, zone: (!is_any_hour).then_some(own) })
+        fields.next(DateTime::ZERO).ok_or(PatternError::Never)?;
+        Ok(Self { fields, zone })
     }
 
-    /// The first time behind one, in ms since 1970; None: there is none within years.
+    /// The first occurrence after `after_ms`, in ms since the Unix epoch.
     pub(crate) fn next(&self, after_ms: u64) -> Option<u64> {
-        let Some(zone) = &self.zone else { return self.step(after_ms) };
-        let after = Timestamp::from_millisecond(i64::try_from(after_ms).ok()?).ok()?;
-        let mut local_ms = as_utc(zone.to_datetime(after))?;
-        for _ in 0..LOCAL_TIMES_MAX {
-            local_ms = self.step(local_ms)?;
-            let local = timestamp(local_ms)?.to_zoned(TimeZone::UTC).datetime();
-            let time = zone.to_ambiguous_timestamp(local).compatible().ok()?;
-            let time_ms = u64::try_from(time.as_millisecond()).ok()?;
-            if time_ms > after_ms {
-                return Some(time_ms);
-            }
-        }
-        None
+        let after = timestamp(after_ms)?;
+        // Near a transition, local time is not monotonic: search from the local time on each side of it.
+        let sides = [after.checked_sub(SHIFT_MAX).ok()?, after.checked_add(SHIFT_MAX).ok()?];
+        let candidates = sides.into_iter().filter_map(|side| {
+            let first = self.fields.next(self.zone.to_offset(side).to_datetime(after));
+            std::iter::successors(first, |local| self.fields.next(*local))
+                .find_map(|local| self.resolve(local, after))
+        });
+        u64::try_from(candidates.min()?.as_millisecond()).ok()
     }
 
-    /// The same in the time that `minutes` is in.
-    fn step(&self, after_ms: u64) -> Option<u64> {
-        let minute_ms = after_ms / MINUTE_MS * MINUTE_MS;
-        if self.minutes.matches(timestamp(minute_ms)?).ok()? {
-            let behind = (0..SECONDS).filter(|second| self.seconds & 1 << second != 0);
-            let mut behind = behind.map(|second| minute_ms + second * SECOND_MS);
-            if let Some(time_ms) = behind.find(|time_ms| *time_ms > after_ms) {
-                return Some(time_ms);
-            }
-        }
-        let next = self.minutes.find_next(timestamp(after_ms)?).ok()?;
-        let next_ms = u64::try_from(next.timestamp().as_millisecond()).ok()?;
-        Some(next_ms + u64::from(self.seconds.trailing_zeros()) * SECOND_MS)
+    /// The first instant later than `since` at which a local time runs.
+    fn resolve(&self, local: DateTime, since: Timestamp) -> Option<Timestamp> {
+        let offsets = match self.zone.to_ambiguous_timestamp(local).offset() {
+            AmbiguousOffset::Unambiguous { offset } => [Some(offset), None],
+            AmbiguousOffset::Gap { before, .. } => [Some(before), None],
+            AmbiguousOffset::Fold { before, after } => [Some(before), self.fields.any_hour.then_some(after)],
+        };
+        offsets.into_iter().filter_map(|offset| offset?.to_timestamp(local).ok()).find(|time| *time > since)
     }
 }
 
 fn timestamp(ms: u64) -> Option<Timestamp> {
     Timestamp::from_millisecond(i64::try_from(ms).ok()?).ok()
-}
-
-/// A local time as if it were UTC.
-fn as_utc(local: DateTime) -> Option<u64> {
-    let time = TimeZone::UTC.to_timestamp(local).ok()?;
-    u64::try_from(time.as_millisecond()).ok()
-}
-
-/// The fields that a name stands for.
-fn named(text: &str) -> &str {
-    match text {
-        "@yearly" | "@annually" => "0 0 1 1 *",
-        "@monthly" => "0 0 1 * *",
-        "@weekly" => "0 0 * * 0",
-        "@daily" | "@midnight" => "0 0 * * *",
-        "@hourly" => "0 * * * *",
-        other => other,
-    }
-}
-
-/// The field of seconds: any, single ones, ranges and steps, and lists of them.
-fn seconds_of(field: &str) -> Result<u64, PatternError> {
-    let number = |text: &str| {
-        let digits = !text.is_empty() && text.len() <= 2 && text.bytes().all(|b| b.is_ascii_digit());
-        text.parse::<u64>().ok().filter(|n| digits && *n < SECONDS).ok_or(PatternError::Field)
-    };
-    let mut seconds = 0;
-    for part in field.split(',') {
-        let (range, step) = match part.split_once('/') {
-            Some((range, step)) => (range, Some(number(step)?)),
-            None => (part, None),
-        };
-        let (first, last) = match range.split_once('-') {
-            _ if range == "*" => (0, SECONDS - 1),
-            Some((first, last)) => (number(first)?, number(last)?),
-            None if step.is_some() => (number(range)?, SECONDS - 1),
-            None => (number(range)?, number(range)?),
-        };
-        if first > last || step == Some(0) {
-            return Err(PatternError::Field);
-        }
-        let step = usize::try_from(step.unwrap_or(1)).map_err(|_| PatternError::Field)?;
-        (first..=last).step_by(step).for_each(|second| seconds |= 1 << second);
-    }
-    Ok(seconds)
 }
 
 #[cfg(test)]
@@ -201,6 +117,44 @@ mod tests {
         assert_eq!(hourly, ["2026-12-04T18:00:00Z", "2026-12-06T19:00:00Z"], "a weekend is passed over");
         assert_eq!(times("@yearly", "UTC", "2026-12-01T00:00:00Z", 1), ["2027-01-01T00:00:00Z"]);
         assert_eq!(times("0 0 29 2 *", "UTC", "2026-12-01T00:00:00Z", 1), ["2028-02-29T00:00:00Z"]);
+    }
+
+    fn assert_next(cases: &[(&str, &str)]) {
+        for (text, expected) in cases {
+            assert_eq!(times(text, "UTC", "2026-12-25T00:35:00Z", 1), [format!("{expected}:00Z")], "{text}");
+        }
+    }
+
+    #[test]
+    fn last_nearest_and_nth_days_work_in_every_month() {
+        assert_next(&[
+            ("0 0 L * *", "2026-12-31T00:00"),
+            ("0 0 L 12 *", "2026-12-31T00:00"),
+            ("0 0 L 2 *", "2027-02-28T00:00"),
+            ("0 0 * * 1L", "2026-12-28T00:00"),
+            ("0 0 * * 7L", "2026-12-27T00:00"),
+            ("0 0 27W * *", "2026-12-28T00:00"),
+            ("0 0 31W 1 *", "2027-01-29T00:00"),
+            ("0 0 1W 5 *", "2027-05-03T00:00"),
+            ("0 0 * * FRI#3", "2027-01-15T00:00"),
+            ("0 0 * 2 1#5", "2044-02-29T00:00"),
+        ]);
+    }
+
+    #[test]
+    fn the_dialect_is_that_of_bunqueue() {
+        assert_next(&[
+            ("*/60 * * * *", "2026-12-25T01:00"),
+            ("0 */24 * * *", "2026-12-26T00:00"),
+            ("*/60 * * * * *", "2026-12-25T00:36"),
+            ("0 9 * * monday", "2026-12-28T09:00"),
+            ("0 9 1 March-MAY *", "2027-03-01T09:00"),
+            ("@DAILY", "2026-12-26T00:00"),
+            ("0 9 */2 * 1", "2026-12-25T09:00"),
+            ("0 9 1 * */2", "2026-12-26T09:00"),
+        ]);
+        let spring = times("0 */2 * * *", "Europe/Berlin", "2027-03-28T00:11:00Z", 2);
+        assert_eq!(spring, ["2027-03-28T01:00:00Z", "2027-03-28T02:00:00Z"]);
     }
 
     #[test]

@@ -34,11 +34,14 @@ impl Core {
         &mut self,
         vhost: &Name,
         name: Arc<str>,
-        what: NewSchedule,
+        mut what: NewSchedule,
         at_once: bool,
     ) -> Answered {
         let key = (vhost.clone(), Arc::clone(&name));
         let known = self.durable.schedules.get(&key).cloned();
+        if let Some(known) = &known {
+            what.timing.inherit_day_rule(&known.what.timing);
+        }
         let clock = self.check_schedule(&name, &what, known.is_none())?;
         let now_ms = self.now.wall_ms;
         let never = || pattern(PatternError::Never);
