@@ -118,6 +118,8 @@ impl Collector for ServerCollector {
         self.storage(&mut encoder)?;
         let help = "Queues, consumer groups and topics paused at a message that cannot be read";
         gauge(&mut encoder, "storage_read_alarms", help, self.broker.read_alarms() as u64)?;
+        let offset = self.broker.clock_offset_ms() as f64 / 1000.0;
+        gauge(&mut encoder, "clock_offset_seconds", "Broker time minus system time", offset)?;
         self.listener_families(&mut encoder)?;
         for (protocol, name, value) in framegate_adaptor_api::counters() {
             let help = format!("Protocol {protocol}: {}", name.replace('_', " "));

@@ -186,6 +186,12 @@ impl Broker {
         self.shared.read_alarm.count()
     }
 
+    /// Broker time minus system time, in ms. It is not zero after the system clock has stepped.
+    #[must_use]
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.shared.clock_offset_ms.load(Ordering::Relaxed)
+    }
+
     /// Turns to the storage error when the shard has failed: listeners close, the process exits with 70.
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<StoreError>> {

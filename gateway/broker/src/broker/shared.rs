@@ -42,6 +42,8 @@ pub(crate) struct Shared {
     pub(crate) hub: Hub,
     pub(crate) seat: Seat,
     pub(crate) read_alarm: Arc<ReadAlarm>,
+    /// Broker time minus system time.
+    pub(crate) clock_offset_ms: AtomicI64,
     /// None once the fold has ended: nobody waits for an answer that cannot come.
     inbox: Mutex<Option<Sender<Inbox>>>,
     admission: Arc<Semaphore>,
@@ -88,6 +90,7 @@ impl Shared {
             hub: Hub::default(),
             seat: Seat::default(),
             read_alarm: Arc::default(),
+            clock_offset_ms: AtomicI64::new(0),
             inbox: Mutex::new(Some(inbox)),
             admission: Arc::new(Semaphore::new(permits_max as usize)),
             permits_max,

@@ -1,13 +1,14 @@
 //! From a store to a running broker.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak, mpsc};
 
 use framegate_storage::{ReportFn, ShardId, ShardStore, StoreError};
 
 use super::{Alive, Broker, Shared};
 use crate::fold::inbox::Inbox;
-use crate::fold::{Clock, Core, Lookout, Now, check_bodies, spawn};
+use crate::fold::{Clock, Core, Lookout, check_bodies, spawn};
 use crate::headers::HeaderTable;
 use crate::limits::Limits;
 use crate::name::Name;
@@ -67,11 +68,11 @@ pub(super) fn start(startup: Startup) -> Result<Broker, StartError> {
     let topology = TopologyEditor::new(&vhosts).publish().unwrap_or_default();
     let shared = Shared::new(limits, headers, vhosts, claim.generation, topology, inbox);
     let _ = line.set(Arc::downgrade(&shared));
-    // the clock of the log never goes back
-    let now = Now { wall_ms: time_ms.max(Clock::start().now().wall_ms), mono_ms: 0 };
+    let (clock, now) = Clock::start(time_ms);
+    shared.clock_offset_ms.store(clock.offset().0, Ordering::Relaxed);
     let mut core = Core::new(state, claim, Arc::clone(&store), Arc::clone(&shared), now)?;
     core.watched_by(Lookout::start(&store, ShardId(0), &shared)?);
-    spawn(core, receiver, Arc::clone(&shared))?;
+    spawn(core, clock, receiver, Arc::clone(&shared))?;
     let alive = Arc::new(Alive(Arc::clone(&shared)));
     Ok(Broker { shared, store, alive })
 }

@@ -8,6 +8,7 @@ mod browse;
 mod cache;
 mod callers;
 mod chance;
+mod clock;
 mod consume;
 mod dead_letter;
 mod dead_letter_retry;
@@ -64,12 +65,13 @@ use std::sync::Arc;
 use framegate_storage::{Claim, Lsn, ShardStore};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
+pub(crate) use clock::{Clock, ClockOffset};
 pub(crate) use delayed::PARK;
 pub(crate) use load::{Loaded, check_bodies, go_on, load, replay};
 pub(crate) use lookout::Lookout;
 pub(crate) use reader::ReaderPool;
 pub(crate) use survey::Survey;
-pub(crate) use thread::{Clock, spawn};
+pub(crate) use thread::spawn;
 pub(crate) use unreadable::ReadAlarm;
 
 use crate::broker::Shared;
@@ -86,7 +88,7 @@ use live::{ConnectionLive, IdMap, QueueLive, Waiter};
 /// The time, as the thread read it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Now {
-    /// ms since the Unix epoch; never goes back.
+    /// Broker time (see `clock.rs`) in ms since the Unix epoch; never goes back.
     pub(crate) wall_ms: u64,
     /// ms since the start.
     pub(crate) mono_ms: u64,
@@ -216,7 +218,7 @@ impl Core {
 
     /// One message. Effects are collected until `end_pass`.
     pub(crate) fn take(&mut self, message: Inbox, now: Now) {
-        self.now = Now { wall_ms: now.wall_ms.max(self.now.wall_ms), mono_ms: now.mono_ms };
+        self.advance(now);
         match message {
             // after a failure nothing more is decided; sessions hear the end from their outboxes
             Inbox::Batch(_) if self.failed => {}

@@ -37,8 +37,8 @@ pub(super) enum Then {
 }
 
 impl Fold {
-    pub(super) fn new(core: Core, inbox: Receiver<Inbox>) -> Self {
-        Self { core, inbox, clock: Clock::start(), ahead: None }
+    pub(super) fn new(core: Core, clock: Clock, inbox: Receiver<Inbox>) -> Self {
+        Self { core, inbox, clock, ahead: None }
     }
 
     fn next(&mut self) -> Option<Inbox> {
@@ -52,7 +52,7 @@ impl Fold {
 
     /// A pass over what waits, if there is anything to do.
     pub(super) fn pass(&mut self) -> Then {
-        let now = self.clock.now();
+        let now = self.clock.read(&mut self.core);
         let mut message = self.next();
         let is_due = self.core.next_timer().is_some_and(|due| due <= now.mono_ms);
         if message.is_none() && !is_due && !self.core.has_more() {
@@ -117,7 +117,8 @@ impl Seat {
             return Some(message);
         }
         let panicked = WakeOnPanic(self);
-        fold.core.take(message, fold.clock.now());
+        let now = fold.clock.read(&mut fold.core);
+        fold.core.take(message, now);
         fold.core.end_pass();
         drop(panicked);
         let is_early = fold.core.next_timer().is_some_and(|due| due < self.wakes_at.load(Ordering::Acquire));

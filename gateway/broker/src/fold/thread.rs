@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use framegate_storage::BlockFlags;
 use tokio::sync::oneshot;
 
 use super::inbox::Inbox;
 use super::seat::{Fold, Then};
-use super::{Core, Now};
+use super::{Clock, Core};
 use crate::broker::Shared;
 use crate::record::Record;
 
@@ -24,11 +24,12 @@ const IDLE: Duration = Duration::from_secs(3600);
 /// It could not be started.
 pub(crate) fn spawn(
     mut core: Core,
+    clock: Clock,
     inbox: Receiver<Inbox>,
     shared: Arc<Shared>,
 ) -> std::io::Result<JoinHandle<()>> {
     core.end_pass();
-    let fold = Fold::new(core, inbox);
+    let fold = Fold::new(core, clock, inbox);
     let (sender, receiver) = std::sync::mpsc::channel();
     let of_thread = Arc::clone(&shared);
     let handle = std::thread::Builder::new().name("fold".to_owned()).spawn(move || {
@@ -42,33 +43,6 @@ pub(crate) fn spawn(
     Ok(handle)
 }
 
-/// The system's clocks. Their milliseconds begin together, so that what is due at a time of the one is not early by the other.
-pub(crate) struct Clock {
-    started: Instant,
-    /// How far the wall clock was in its millisecond then.
-    phase: Duration,
-}
-
-impl Clock {
-    /// Monotonic time counts from here.
-    pub(crate) fn start() -> Self {
-        let started = Instant::now();
-        let phase = Duration::from_nanos(u64::from(wall().subsec_nanos() % 1_000_000));
-        Self { started, phase }
-    }
-
-    /// Both times.
-    pub(crate) fn now(&self) -> Now {
-        let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
-        Now { wall_ms: ms(wall()), mono_ms: ms(self.started.elapsed() + self.phase) }
-    }
-}
-
-/// Time since the Unix epoch.
-fn wall() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
 fn run(shared: &Arc<Shared>) {
     while let Some((then, fold)) = shared.seat.pass() {
         match (then, fold) {
@@ -76,7 +50,7 @@ fn run(shared: &Arc<Shared>) {
             (Then::Idle(Some(until)), _) => std::thread::park_timeout(until),
             (Then::Idle(None), _) => std::thread::park(),
             (Then::Stop(reply), Some(Fold { core, inbox, clock, .. })) => {
-                return end(core, &inbox, &clock, reply, shared);
+                return end(core, &inbox, clock, reply, shared);
             }
             (Then::Abandon, Some(Fold { mut core, .. })) => {
                 core.close_feeds();
@@ -93,7 +67,7 @@ fn run(shared: &Arc<Shared>) {
 fn end(
     mut core: Core,
     inbox: &Receiver<Inbox>,
-    clock: &Clock,
+    mut clock: Clock,
     reply: oneshot::Sender<()>,
     shared: &Arc<Shared>,
 ) {
@@ -119,7 +93,8 @@ fn end(
         let left = until.map_or(IDLE, |until| until.saturating_duration_since(Instant::now()));
         match inbox.recv_timeout(left) {
             Ok(message @ (Inbox::Report(_) | Inbox::Kept(_))) => {
-                core.take(message, clock.now());
+                let now = clock.read(&mut core);
+                core.take(message, now);
                 core.end_pass();
             }
             Ok(_) => {}

@@ -181,7 +181,7 @@ impl Core {
 
     /// Handles what is due, a slice of it.
     pub(crate) fn timer(&mut self, now: super::Now) {
-        self.now = super::Now { wall_ms: now.wall_ms.max(self.now.wall_ms), mono_ms: now.mono_ms };
+        self.advance(now);
         let mut waits = Vec::new();
         for _ in 0..DUE_MAX {
             let Some(timer) = self.timers.pop_due(self.now.mono_ms) else { break };

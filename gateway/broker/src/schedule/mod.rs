@@ -12,12 +12,16 @@ use framegate_frame::Frame;
 pub(crate) use pattern::Pattern;
 pub use pattern::PatternError;
 
+use crate::fold::ClockOffset;
 use crate::job::JobTerms;
 use crate::name::Name;
 
 /// A time at which the process was not there is not missed when it was no longer ago than this, in ms, or than half of the time
 /// to the next one.
 const LATE_MS_MAX: u64 = 60_000;
+
+/// A backward clock step of at least this many ms is a correction, after which occurrences may repeat.
+const CORRECTION_MS_MIN: u64 = 3 * 3_600_000;
 
 /// Something that makes jobs by the clock.
 #[derive(Debug, Clone, PartialEq)]
@@ -98,13 +102,18 @@ impl Timing {
         }
     }
 
-    /// Checks it, and gives what can say when it is.
+    /// Parses it, for use with system time.
     pub(crate) fn clock(&self) -> Result<Clock, PatternError> {
+        self.clock_at(ClockOffset::default())
+    }
+
+    /// Parses it, for use with broker time.
+    pub(crate) fn clock_at(&self, offset: ClockOffset) -> Result<Clock, PatternError> {
         match self {
             Self::Every(0) => Err(PatternError::Field),
             Self::Every(ms) => Ok(Clock::Every(*ms)),
             Self::Pattern { text, zone } => {
-                Ok(Clock::Pattern(Box::new(Pattern::parse(text, zone.as_deref())?)))
+                Ok(Clock::Pattern(Box::new(Pattern::parse(text, zone.as_deref())?), offset))
             }
         }
     }
@@ -114,7 +123,7 @@ impl Timing {
 #[derive(Debug)]
 pub(crate) enum Clock {
     Every(u64),
-    Pattern(Box<Pattern>),
+    Pattern(Box<Pattern>, ClockOffset),
 }
 
 impl Clock {
@@ -122,7 +131,7 @@ impl Clock {
     pub(crate) fn first(&self, now_ms: u64) -> Option<u64> {
         match self {
             Self::Every(every_ms) => Some(now_ms.saturating_add(*every_ms)),
-            Self::Pattern(pattern) => pattern.next(now_ms),
+            Self::Pattern(pattern, offset) => Some(offset.to_broker(pattern.next(offset.to_system(now_ms))?)),
         }
     }
 
@@ -133,8 +142,20 @@ impl Clock {
                 let passed = now_ms.saturating_sub(time_ms) / every_ms;
                 Some(time_ms.saturating_add(every_ms.saturating_mul(passed + 1)))
             }
-            Self::Pattern(pattern) => pattern.next(time_ms.max(now_ms)),
+            Self::Pattern(..) => self.first(time_ms.max(now_ms)),
         }
+    }
+
+    /// Where a pending occurrence belongs after the system clock has stepped by `step_ms`.
+    pub(crate) fn realign(&self, pending_ms: u64, now_ms: u64, step_ms: i64) -> Option<u64> {
+        if matches!(self, Self::Every(_)) || pending_ms <= now_ms {
+            return Some(pending_ms);
+        }
+        let same_occurrence = pending_ms.saturating_add_signed(-step_ms);
+        let period_ms = self.first(same_occurrence)?.saturating_sub(same_occurrence);
+        // A short step back must not repeat the occurrence that has just run.
+        let is_short = step_ms < 0 && step_ms.unsigned_abs() < period_ms.min(CORRECTION_MS_MIN);
+        if step_ms > 0 || is_short { Some(same_occurrence) } else { self.first(now_ms) }
     }
 
     /// A time that has passed is not just late: it was missed.

@@ -190,7 +190,12 @@ impl Core {
             JobRequest::Counts(queue) => Ok((Lsn(0), JobReply::Counts(self.count_jobs(vhost, &queue)))),
             JobRequest::Queues => Ok((Lsn(0), JobReply::Queues(self.job_queues(vhost, principal)))),
             JobRequest::Pause(queue, paused) => self.pause_jobs(connection, vhost, queue, paused),
-            JobRequest::SetRate(queue, rate) => self.rule_jobs(connection, vhost, &queue, |r| r.rate = rate),
+            JobRequest::SetRate(queue, mut rate) => {
+                if let Some(rate) = &mut rate {
+                    rate.until_ms = rate.until_ms.map(|ms| self.clock_offset().to_broker(ms));
+                }
+                self.rule_jobs(connection, vhost, &queue, |r| r.rate = rate)
+            }
             JobRequest::SetConcurrency(queue, max) => {
                 self.rule_jobs(connection, vhost, &queue, |r| r.concurrency = max)
             }

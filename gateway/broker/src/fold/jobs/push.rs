@@ -103,7 +103,7 @@ impl Core {
             true => Some(self.kept_queue(vhost).ok_or(BrokerError::Limit { what: "queues", max: 0 })?),
             false => None,
         };
-        let created_ms = new.created_ms.unwrap_or(now_ms);
+        let created_ms = new.created_ms.map_or(now_ms, |ms| self.clock_offset().to_broker(ms));
         let run_ms = created_ms.saturating_add(new.delay_ms);
         let group = new.group.as_ref().map(|group| JobGroup::named(&group.name));
         let mut envelope = envelope_of(&new.queue, &terms, group, [created_ms, run_ms, now_ms]);

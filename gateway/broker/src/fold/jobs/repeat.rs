@@ -30,7 +30,7 @@ impl JobRepeat {
                 let earliest_ms = ahead.unwrap_or(now_ms + 1);
                 next_ms + earliest_ms.saturating_sub(next_ms).div_ceil(*every_ms) * every_ms
             }
-            Clock::Pattern(pattern) => {
+            Clock::Pattern(pattern, _) => {
                 let from_ms = self.from_ms.map_or(0, |from_ms| from_ms.saturating_sub(1));
                 let behind_ms = now_ms.max(from_ms).max(self.last_ms.unwrap_or(0));
                 pattern.next(behind_ms.saturating_sub(self.offset_ms))?.saturating_add(self.offset_ms)
@@ -45,7 +45,11 @@ impl Core {
     pub(super) fn successor_of(&mut self, entry: &JobEntry) -> Option<Successor> {
         let repeat = entry.job.terms.repeat.as_deref()?;
         let now_ms = self.now.wall_ms;
-        let run_ms = repeat.next_ms(now_ms)?;
+        // Patterns, start dates and end dates are in system time.
+        let offset = self.clock_offset();
+        let last_ms = repeat.last_ms.map(|ms| offset.to_system(ms));
+        let run_ms =
+            offset.to_broker(JobRepeat { last_ms, ..repeat.clone() }.next_ms(offset.to_system(now_ms))?);
         let mut message = self.message_at(entry.place, true)?;
         let mut job = entry.job.clone();
         let count = repeat.count.saturating_add(1);

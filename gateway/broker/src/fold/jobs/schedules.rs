@@ -90,7 +90,7 @@ impl Core {
         if let Some((what, _, max)) = bounds.into_iter().find(|(_, is, max)| is > max) {
             return Err(BrokerError::Limit { what, max: max as u64 });
         }
-        what.timing.clock().map_err(pattern)
+        what.timing.clock_at(self.clock_offset()).map_err(pattern)
     }
 
     /// Schedules whose queues the principal may read.
@@ -124,13 +124,28 @@ impl Core {
     pub(in crate::fold) fn start_schedules(&mut self) {
         let all: Vec<_> = self.durable.schedules.iter().map(|(k, s)| (k.clone(), Arc::clone(s))).collect();
         all.into_iter().for_each(|(key, schedule)| self.start_schedule(key, &schedule));
+        // The stored times may have been computed with another clock offset.
+        self.realign_schedules(0);
+    }
+
+    /// Moves cron patterns back onto the system calendar after the clock has stepped by `step_ms`.
+    pub(in crate::fold) fn realign_schedules(&mut self, step_ms: i64) {
+        for (pending_ms, key) in self.jobs.due.clone() {
+            let Some(schedule) = self.durable.schedules.get(&key).cloned() else { continue };
+            let Ok(clock) = schedule.what.timing.clock_at(self.clock_offset()) else { continue };
+            let next_ms = clock.realign(pending_ms, self.now.wall_ms, step_ms);
+            if next_ms.is_some_and(|next_ms| next_ms != pending_ms) {
+                self.jobs.due.remove(&(pending_ms, key.clone()));
+                self.schedule_next(key, next_ms, schedule.runs);
+            }
+        }
         self.watch_schedules();
     }
 
     fn start_schedule(&mut self, key: ScheduleKey, schedule: &Schedule) {
         let now_ms = self.now.wall_ms;
         let passed = schedule.next_ms < now_ms && schedule.what.skips_missed;
-        match schedule.what.timing.clock() {
+        match schedule.what.timing.clock_at(self.clock_offset()) {
             Ok(clock) if passed && clock.is_missed(schedule.next_ms, now_ms) => {
                 let next_ms = clock.next(schedule.next_ms, now_ms);
                 self.schedule_next(key, next_ms, schedule.runs);
@@ -179,7 +194,7 @@ impl Core {
 
     /// The time of one has come.
     fn fire(&mut self, key: ScheduleKey, schedule: &Schedule) {
-        let next_ms = match schedule.what.timing.clock() {
+        let next_ms = match schedule.what.timing.clock_at(self.clock_offset()) {
             Ok(clock) => Clock::next(&clock, schedule.next_ms, self.now.wall_ms),
             // another release may know less of expressions, another machine less of time zones
             Err(error) => {

@@ -75,7 +75,7 @@ impl Core {
         if let Some(known) = self.jobs.workers.get(&key) {
             worker.since_ms = known.worker.since_ms;
         } else if worker.since_ms == 0 {
-            worker.since_ms = self.now.wall_ms;
+            worker.since_ms = self.clock_offset().to_system(self.now.wall_ms);
         }
         if self.jobs.workers.len() >= JOB_WORKERS_MAX && !self.jobs.workers.contains_key(&key) {
             return Err(BrokerError::Limit { what: "workers", max: JOB_WORKERS_MAX as u64 });
@@ -115,6 +115,8 @@ impl Core {
         let all = self.jobs.workers.iter();
         let own = all.filter(|((of, _), known)| of == vhost && known.allows(Access::Read, principal, vhost));
         let mut own: Vec<JobWorker> = own.map(|(_, known)| known.worker.clone()).collect();
+        // Callers compare this with the system clock.
+        own.iter_mut().for_each(|worker| worker.seen_ms = self.clock_offset().to_system(worker.seen_ms));
         own.sort_by_key(|worker| worker.since_ms);
         own
     }

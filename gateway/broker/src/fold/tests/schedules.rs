@@ -3,6 +3,7 @@
 use super::jobs::{ask, check, counts, ids, pull, started, terms};
 use super::rig::{Peer, Rig, frame, name};
 use crate::error::BrokerError;
+use crate::fold::ClockOffset;
 use crate::job::{JobTerms, JobUnique};
 use crate::request::{JobAck, JobError, JobReply, JobRequest, JobWorker};
 use crate::schedule::{NewSchedule, PatternError, Schedule, Timing};
@@ -270,4 +271,22 @@ fn what_says_nothing_or_too_much_is_refused() {
     let large = NewSchedule { frame: frame(&"x".repeat(70_000)), ..every(1) };
     assert!(matches!(why("s", large), BrokerError::Limit { .. }));
     assert_eq!(known(&mut rig, &mut peer, "s"), None);
+}
+
+#[test]
+fn patterns_follow_a_clock_step_and_intervals_ignore_it() {
+    // (step, time until the next full minute runs), 20 s before a full minute
+    for (step_ms, wait_ms) in [(5000, 15_000), (-45_000, 65_000), (-605_000, 25_000)] {
+        let (mut rig, mut peer) = started();
+        make(&mut rig, &mut peer, "interval", every(100_000));
+        make(&mut rig, &mut peer, "minute", NewSchedule { timing: pattern("* * * * *"), ..every(1) });
+        rig.core.clock_stepped(rig.now, ClockOffset(-step_ms));
+        wait(&mut rig, wait_ms - 1);
+        assert_eq!(counts(&mut rig, &mut peer).waiting, 0, "{step_ms}");
+        wait(&mut rig, 1);
+        assert_eq!(counts(&mut rig, &mut peer).waiting, 1, "{step_ms}");
+        assert_eq!(known(&mut rig, &mut peer, "minute").unwrap().next_ms, BEGIN_MS + wait_ms + 60_000);
+        assert_eq!(known(&mut rig, &mut peer, "interval").unwrap().next_ms, BEGIN_MS + 100_000);
+        check(&mut rig);
+    }
 }

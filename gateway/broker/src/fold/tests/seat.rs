@@ -12,7 +12,7 @@ use crate::ids::WatchId;
 fn seated() -> (Seat, std::sync::mpsc::Sender<Inbox>) {
     let (sender, inbox) = channel();
     let seat = Seat::default();
-    seat.sit(Fold::new(Rig::new().core, inbox), std::thread::current());
+    seat.sit(Fold::new(Rig::new().core, crate::fold::Clock::start(0).0, inbox), std::thread::current());
     while matches!(seat.pass(), Some((Then::Again, _))) {}
     (seat, sender)
 }
