@@ -1,5 +1,6 @@
-//! Damaged data directories, clock steps and cursors.
+//! Damaged data directories and cursors.
 
+mod cursors;
 mod files;
 mod unreadable;
 

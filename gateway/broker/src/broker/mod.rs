@@ -166,7 +166,7 @@ impl Broker {
         self.shared.hub.clone().run()
     }
 
-    /// Names the store; part of every cursor.
+    /// Names the store.
     #[must_use]
     pub fn generation(&self) -> Generation {
         self.shared.generation

@@ -18,7 +18,7 @@ const DIGITS_MAX: usize = 13;
 /// A place in the log to resume after. Text form: `generation.shard:position,...`, numbers in base 36.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Cursor {
-    /// The store it belongs to.
+    /// Identifies the store and the broker run that issued the cursor. Opaque.
     pub generation: Generation,
     /// Position in shard 0.
     pub position: Lsn,

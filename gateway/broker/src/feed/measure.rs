@@ -86,6 +86,7 @@ impl Feed {
             start: Start::Live,
             lost: None,
             told: Lsn(0),
+            runs: super::Runs::new(Generation(1), &[]),
             generation: Generation(1),
             ended: Box::new(drop),
         })

@@ -4,6 +4,7 @@
 mod cursor;
 mod event;
 mod hub;
+mod marks;
 #[cfg(feature = "measure")]
 #[doc(hidden)]
 pub mod measure;
@@ -11,6 +12,7 @@ mod parts;
 mod reader;
 mod replay;
 mod ring;
+mod runs;
 mod slow;
 mod subscribe;
 mod subscription;
@@ -26,7 +28,9 @@ pub use subscribe::{From, Subscribe};
 pub use subscription::Subscription;
 
 pub(crate) use hub::Hub;
+pub(crate) use marks::{MarkKey, Marks, NAMES_MAX};
 pub(crate) use parts::{Parts, Start};
 pub(crate) use reader::Reader;
 pub(crate) use replay::{Page, PageFuture, Replay};
+pub(crate) use runs::{Run, Runs};
 pub(crate) use watch::{RingBudget, Watch};

@@ -6,6 +6,7 @@ use framegate_storage::{Generation, Lsn};
 
 use super::cursor::Cursor;
 use super::replay::Replay;
+use super::runs::Runs;
 use super::watch::Watch;
 use crate::ids::WatchId;
 
@@ -30,7 +31,9 @@ pub(crate) struct Parts {
     pub(crate) lost: Option<(Option<String>, Cursor)>,
     /// Position of the newest record: losses before it are told already, or are no losses.
     pub(crate) told: Lsn,
-    /// Store that the cursors name.
+    /// Maps later positions to cursors.
+    pub(crate) runs: Runs,
+    /// Generation of the starting cursor.
     pub(crate) generation: Generation,
     /// Told when the subscription ends, so that an unused watch can be removed.
     pub(crate) ended: Box<dyn FnOnce(WatchId) + Send>,

@@ -31,6 +31,7 @@ use super::event::FeedItem;
 use super::parts::{Parts, Start};
 use super::reader::Reader;
 use super::replay::{Page, PageFuture, Replay};
+use super::runs::Runs;
 use super::slow::{Slow, newest};
 use super::waiters::Slot;
 use super::watch::Watch;
@@ -54,6 +55,7 @@ pub struct Subscription {
     position: Lsn,
     /// Place after the last item handed out.
     cursor: Cursor,
+    runs: Runs,
     /// While live: index in the ring of the next event to look at.
     next: u64,
     /// Index in the ring from which live-only events are wanted.
@@ -92,7 +94,7 @@ enum Look {
 impl Subscription {
     /// Joins the watch. Everything kept above the start, and everything pushed from now on, will be yielded.
     pub(crate) fn new(parts: Parts) -> Self {
-        let Parts { watch, replay, start, lost, told, generation, ended } = parts;
+        let Parts { watch, replay, start, lost, told, runs, generation, ended } = parts;
         let slot = watch.join();
         let (live_from, live_seen, head) = {
             let state = watch.state();
@@ -115,6 +117,7 @@ impl Subscription {
             ready,
             position,
             cursor,
+            runs,
             next: live_from,
             live_from,
             live_seen,
@@ -158,7 +161,7 @@ impl Subscription {
                 self.hand_out(into, max);
                 return Poll::Ready(true);
             }
-            self.cursor.position = self.cursor.position.max(self.position);
+            self.cursor = self.cursor_at(self.position);
             if self.slow.leaves_out() && matches!(self.phase, Phase::Live) && self.leave_out() {
                 continue;
             }
@@ -220,13 +223,20 @@ impl Subscription {
         matches!(self.phase, Phase::Replaying { page: Some(_), .. })
     }
 
+    /// The cursor after advancing to `position`.
+    fn cursor_at(&self, position: Lsn) -> Cursor {
+        if position > self.cursor.position { self.runs.cursor(position) } else { self.cursor }
+    }
+
     fn hand_out(&mut self, into: &mut Vec<FeedItem>, max: usize) {
         for item in self.ready.drain(..max.min(self.ready.len())) {
-            let position = match &item {
-                FeedItem::Event(event) => event.cursor.position,
-                FeedItem::Lost { resumed_from, .. } => resumed_from.position,
+            let cursor = match &item {
+                FeedItem::Event(event) => event.cursor,
+                FeedItem::Lost { resumed_from, .. } => *resumed_from,
             };
-            self.cursor.position = self.cursor.position.max(position);
+            if cursor.position > self.cursor.position {
+                self.cursor = cursor;
+            }
             into.push(item);
         }
     }
@@ -305,13 +315,15 @@ impl Subscription {
             let is_newest = newest.next().unwrap_or(true);
             if wanted {
                 self.position = self.position.max(position);
+                if position == self.position {
+                    self.cursor = event.cursor;
+                }
                 if is_newest {
                     into.push(FeedItem::Event(Arc::clone(event)));
                 }
             }
         }
         self.live_from = self.live_from.max(self.next);
-        self.cursor.position = self.position;
         if into.len() > full - max {
             Look::Found
         } else if state.closed {
@@ -387,7 +399,7 @@ impl Subscription {
 
     /// A loss notice: the feed goes on after `position`. Two losses without an event between them are one.
     fn lose(&mut self) {
-        let resumed_from = Cursor { position: self.position, ..self.cursor };
+        let resumed_from = self.cursor_at(self.position);
         if let Some(FeedItem::Lost { resumed_from: known, .. }) = self.ready.back_mut() {
             *known = resumed_from;
         } else {

@@ -245,6 +245,7 @@ impl World {
             start,
             lost,
             told: Lsn(0),
+            runs: super::Runs::new(GENERATION, &[]),
             generation: GENERATION,
             ended: Box::new(move |id| {
                 assert_eq!(id, WatchId(1));

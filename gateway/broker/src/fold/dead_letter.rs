@@ -167,6 +167,10 @@ impl Core {
         if frame.is_none() && (asked.get() || self.needs_frame(&targets, &envelope, body)) {
             return Err(NeedsFrame);
         }
+        // `place` does this too, but not every letter reaches it.
+        if targets.watches.is_empty() {
+            self.note_unretained(&vhost, &envelope, &targets);
+        }
         // Live subscribers store nothing, so they do not satisfy at-least-once.
         let has_other = !targets.topics.is_empty() || (accepted.is_none() && !targets.watches.is_empty());
         if targets.queues.is_empty() && !has_other {

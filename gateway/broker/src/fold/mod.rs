@@ -42,6 +42,7 @@ mod reader;
 mod ready;
 mod recovery;
 mod removal;
+mod resume;
 pub(crate) mod seat;
 mod settle;
 mod single;
@@ -188,6 +189,7 @@ pub(crate) struct Core {
     rings: Arc<RingBudget>,
     gated_feed: VecDeque<topics::Visible>,
     visible_to: Lsn,
+    cursors: resume::Cursors,
     /// Reads that wait for the open block.
     postponed: Vec<postponed::Postponed>,
     woken: Vec<Arc<Watch>>,

@@ -200,6 +200,7 @@ impl Core {
         body: Option<Body>,
         targets: &Targets,
     ) -> Outcome {
+        self.note_unretained(vhost, &envelope, targets);
         let mut published = Published::default();
         let mut gate = Lsn(0);
         let mut full = None;
@@ -321,7 +322,7 @@ impl Core {
 
     /// The cursor of a position.
     pub(super) fn cursor(&self, position: Lsn) -> Cursor {
-        Cursor { generation: self.claim.generation, position }
+        self.cursors.runs.cursor(position)
     }
 
     /// All of these or nothing: checked first, then done in one block.

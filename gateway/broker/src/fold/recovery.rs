@@ -10,9 +10,10 @@ use super::delayed::{is_hidden, is_park_queue};
 use super::effects::detached;
 use super::keeper::Keeper;
 use super::live::{IdMap, QueueLive};
+use super::resume::Cursors;
 use super::{Core, DETACHED, Now, ReaderPool};
 use crate::broker::{Shared, StartError};
-use crate::feed::RingBudget;
+use crate::feed::{RingBudget, Runs};
 use crate::ids::{QueueId, Seq};
 use crate::name::Name;
 use crate::record::{Encoder, Record};
@@ -117,6 +118,7 @@ impl Core {
             rings: Arc::new(RingBudget::default()),
             gated_feed: Default::default(),
             visible_to: durable_to,
+            cursors: Cursors::new(Runs::new(claim.generation, &[])),
             postponed: Vec::new(),
             woken: Vec::new(),
             topic_idle_since: Default::default(),
@@ -134,6 +136,7 @@ impl Core {
         // after a clean stop too: were this life lost with its start, the next one would begin as clean and give its numbers
         // again
         core.opens_at = core.log(Record::Start { clean: claim.clean }, None, true).0;
+        core.start_run();
         core.forget_lost_jobs();
         core.reset_cursors();
         core.reset_order();

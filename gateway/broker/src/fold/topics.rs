@@ -50,17 +50,21 @@ impl Core {
             if let Some((_, _, lsn)) = topic {
                 self.visible_to = lsn;
             }
+            let cursor = match topic {
+                Some((_, _, lsn)) => self.cursor(lsn),
+                None => self.cursors.count_unretained(&vhost, &name, self.visible_to),
+            };
             // by the topology of now: a watch that came since the publish was routed sees it too
             let mut watches = smallvec::SmallVec::new();
             self.editor.current().watches(&vhost, &name, &mut watches);
             if watches.is_empty() {
                 continue;
             }
-            let (id, seq) = topic.map_or((0, self.visible_to.0), |(id, offset, _)| (id.0, offset.0));
+            // An unretained event has no offset. Its cursor's generation is unique, also across restarts.
+            let (id, seq) = topic.map_or((0, cursor.generation.0), |(id, offset, _)| (id.0, offset.0));
             let origin = Origin { vhost, name: name.clone(), id, seq };
             let kept = topic.map(|(id, offset, _)| (id, offset));
-            let event =
-                Arc::new(FeedEvent::new(name, kept, self.cursor(self.visible_to), envelope, frame, origin));
+            let event = Arc::new(FeedEvent::new(name, kept, cursor, envelope, frame, origin));
             for id in watches {
                 if let Some(watch) = self.watches.get(&id) {
                     watch.push([Arc::clone(&event)]);
@@ -102,7 +106,10 @@ impl Core {
             self.watches.insert(id, Watch::new(id, self.visible_to, &self.rings));
         }
         let Some(watch) = self.watches.get(&id).map(Arc::clone) else { return };
-        let (start, lost) = self.start_of(id, what.from);
+        let (after, requested) = self.start_of(id, vhost, &what);
+        let start = after.map_or(Start::Live, |cursor| Start::After(cursor.position));
+        let cursor = after.unwrap_or_else(|| self.cursors.live(self.visible_to));
+        let lost = requested.map(|text| (Some(text), cursor));
         let shared = Arc::clone(&self.shared);
         shared.subscribed(1);
         let ended = Box::new(move |id| {
@@ -110,8 +117,8 @@ impl Core {
             shared.send(Inbox::Unwatch(id));
         });
         let replay = self.shared.replay();
-        let (told, generation) = (self.newest(), self.claim.generation);
-        let parts = Parts { watch, replay, start, lost, told, generation, ended };
+        let (told, runs, generation) = (self.newest(), self.cursors.runs.clone(), cursor.generation);
+        let parts = Parts { watch, replay, start, lost, told, runs, generation, ended };
         // whoever hears of the subscription may publish to it at once
         self.publish_topology();
         // dropping the parts of a caller that is gone would leave the watch: `ended` is not called then
@@ -121,8 +128,9 @@ impl Core {
         }
     }
 
-    /// Where a subscription starts, and what it must be told first.
-    fn start_of(&self, watch: WatchId, from: From) -> (Start, Option<(Option<String>, Cursor)>) {
+    /// The cursor that a subscription replays from (`None`: it starts live), and the requested cursor if that
+    /// cannot be honoured exactly.
+    fn start_of(&self, watch: WatchId, vhost: &Name, what: &Subscribe) -> (Option<Cursor>, Option<String>) {
         let topics = self.editor.topics_of(watch);
         let states = || topics.iter().filter_map(|(_, id)| self.durable.topic(*id));
         let gone_to = self.gone_to(watch);
@@ -136,32 +144,28 @@ impl Core {
         };
         // right behind what is gone, or before it where other topics keep something there
         let earliest = gone_to.min(before(|t, _| t.entries.first(), 0));
-        match from {
-            From::Latest => (Start::Live, None),
-            From::Earliest => (Start::After(earliest), None),
-            From::Time(time_ms) => (Start::After(before(|t, at| t.since(at), time_ms)), None),
-            From::Ago(ms) => self.start_of(watch, From::Time(self.now.wall_ms.saturating_sub(ms))),
-            From::Offset(offset) => (Start::After(before(|t, at| at.max(t.entries.first()), offset.0)), None),
-            From::Last(count) => (Start::After(self.before_last(&topics, count)), None),
-            From::After(text) => match text.parse::<Cursor>() {
-                Ok(cursor)
-                    if cursor.generation == self.claim.generation
-                        && cursor.position >= gone_to
-                        && cursor.position <= self.visible_to =>
-                {
-                    (Start::After(cursor.position), None)
-                }
-                // what other topics keep above it is still to come
-                Ok(cursor)
-                    if cursor.generation == self.claim.generation && cursor.position <= self.visible_to =>
-                {
-                    let at = cursor.position;
-                    let start = at.max(gone_to.min(before(|t, at| t.after(Lsn(at)), at.0)));
-                    (Start::After(start), Some((Some(text), self.cursor(start))))
-                }
-                _ => (Start::After(earliest), Some((Some(text), self.cursor(earliest)))),
-            },
-        }
+        let (position, requested) = match &what.from {
+            From::Latest => return (None, None),
+            From::Earliest => (earliest, None),
+            From::Time(time_ms) => (before(|t, at| t.since(at), *time_ms), None),
+            From::Ago(ms) => (before(|t, at| t.since(at), self.now.wall_ms.saturating_sub(*ms)), None),
+            From::Offset(offset) => (before(|t, at| at.max(t.entries.first()), offset.0), None),
+            From::Last(count) => (self.before_last(&topics, *count), None),
+            From::After(text) => {
+                let cursor = text.parse::<Cursor>().ok();
+                let has_gap = cursor.and_then(|cursor| self.has_gap(vhost, &what.patterns, cursor));
+                let position = match cursor.map(|cursor| cursor.position).zip(has_gap) {
+                    Some((at, false)) if at >= gone_to => return (cursor, None),
+                    // Events that are still retained after the cursor follow the loss notice.
+                    Some((at, false)) => at.max(gone_to.min(before(|t, at| t.after(Lsn(at)), at.0))),
+                    Some((at, true)) => at.max(before(|t, at| t.after(Lsn(at)), at.0)),
+                    None => earliest,
+                };
+                (position, Some(text.clone()))
+            }
+        };
+        let is_at_end = position == self.visible_to;
+        (Some(if is_at_end { self.cursors.live(position) } else { self.cursor(position) }), requested)
     }
 
     /// Position of the newest event of a watch's topics that is not kept any more.

@@ -114,6 +114,7 @@ fn content_of(
         }
         RecordKind::DeleteQueue => Record::DeleteQueue { id: QueueId(f.number32("queue")?) },
         RecordKind::DeleteTopic => Record::DeleteTopic { id: TopicId(f.number32("topic")?) },
+        RecordKind::Feed => Record::Feed(super::FeedRecord::decode(f)?),
         RecordKind::Start => Record::Start { clean: f.byte("clean")? != 0 },
         RecordKind::Tick | RecordKind::Spill | RecordKind::Lost => Record::Tick,
         RecordKind::Move | RecordKind::MoveRef => {

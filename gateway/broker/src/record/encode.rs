@@ -79,6 +79,7 @@ impl Encoder {
             }
             Record::DeleteQueue { id } => put_varint(&mut content, id.0.into()),
             Record::DeleteTopic { id } => put_varint(&mut content, id.0.into()),
+            Record::Feed(record) => record.encode(&mut content),
             Record::Start { clean } => content.push(u8::from(*clean)),
             Record::Spill { queue, seq, .. } => {
                 put_varint(&mut content, queue.0.into());

@@ -78,6 +78,7 @@ kinds! {
     QueueNumbers = 58,
     TopicNumbers = 59,
     Remembered = 60,
+    Feed = 62,
     Lost = 61 skip true,
 }
 
@@ -134,6 +135,7 @@ impl RecordKind {
             Record::At { .. } => Self::At,
             Record::QueueNumbers { .. } => Self::QueueNumbers,
             Record::TopicNumbers { .. } => Self::TopicNumbers,
+            Record::Feed(_) => Self::Feed,
             Record::Remembered { .. } => Self::Remembered,
             Record::Lost => Self::Lost,
         }

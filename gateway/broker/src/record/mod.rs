@@ -15,6 +15,7 @@ mod decode;
 mod definition;
 mod encode;
 mod envelope;
+mod feed;
 mod flow;
 mod group;
 mod job;
@@ -34,6 +35,7 @@ use framegate_storage::{BodyRef, Lsn};
 pub(crate) use decode::{Expected, Reader};
 pub(crate) use encode::Encoder;
 pub(crate) use envelope::Extras;
+pub(crate) use feed::FeedRecord;
 pub(crate) use group::Settled;
 pub(crate) use kind::RecordKind;
 pub(crate) use life::LogLines;
@@ -394,6 +396,8 @@ pub(crate) enum Record {
     },
     /// Something stood here that was damaged: what follows may speak of what nobody knows.
     Lost,
+    /// History that resuming subscribers depend on.
+    Feed(FeedRecord),
     /// A publish that is remembered.
     Remembered {
         /// Key and content.

@@ -179,6 +179,15 @@ fn samples() -> Vec<(&'static str, Record)> {
         ("topic-numbers", Record::TopicNumbers { topic, next: offset, gone_to: Lsn(5) }),
         ("lost", Record::Lost),
         (
+            "feed-run",
+            Record::Feed(FeedRecord::Run(crate::feed::Run {
+                id: framegate_storage::Generation(7),
+                first: Lsn(9),
+            })),
+        ),
+        ("feed-unretained", Record::Feed(FeedRecord::Unretained(Some((name("/"), name("t"))), Lsn(9)))),
+        ("feed-deleted", Record::Feed(FeedRecord::Deleted(None, Lsn(9)))),
+        (
             "remembered",
             Record::Remembered { dedup: remembered, lsn: Lsn(9), offset: Some(offset), time_ms: 77 },
         ),

@@ -29,6 +29,7 @@ mod watches;
 
 pub(crate) use editor::{Removed, TopologyEditor};
 pub(crate) use hash::Seed;
+pub(crate) use pattern::pattern_matches;
 pub(crate) use route::Parts;
 pub(crate) use targets::Targets;
 pub(crate) use topology::{Topology, is_predeclared};

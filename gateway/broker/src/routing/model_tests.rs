@@ -109,6 +109,7 @@ impl Model {
                 }
             }
             if exchange == "amq.topic" {
+                out.watchable = true;
                 let named = self.topics.get(key).copied();
                 named.into_iter().for_each(|id| out.topics.insert(before, id));
                 let mut seen = self.watches.clone();

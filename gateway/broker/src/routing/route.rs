@@ -153,6 +153,7 @@ impl<'t> Walk<'t, '_> {
         match &exchange.table {
             Table::Names => keys.iter().for_each(|key| reached |= self.vhost.named(key, self.out)),
             Table::Topics(trie) => {
+                self.out.watchable = true;
                 for key in keys {
                     trie.find(key, &mut found);
                     reached |= self.vhost.kept(key, self.out);

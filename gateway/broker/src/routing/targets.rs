@@ -16,6 +16,8 @@ pub(crate) struct Targets {
     pub(crate) topics: SmallVec<[TopicId; 1]>,
     /// Live subscriptions that see it.
     pub(crate) watches: SmallVec<[WatchId; 2]>,
+    /// It passed through `amq.topic`, so a subscriber that is not connected may miss it.
+    pub(crate) watchable: bool,
     /// Exchanges that hold it until its time has come, and route it then.
     pub(crate) parked: Vec<Name>,
     /// Version of the topology that said so.
@@ -47,6 +49,7 @@ impl Targets {
         self.queues.clear();
         self.topics.clear();
         self.watches.clear();
+        self.watchable = false;
         self.parked.clear();
         self.comparisons = 0;
     }

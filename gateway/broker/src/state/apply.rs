@@ -166,7 +166,9 @@ impl State {
                     let (vhost, target) = (topic.vhost.clone(), BindTarget::Topic(topic.spec.name.clone()));
                     self.bindings.remove_to(&vhost, &target);
                 }
-                self.topics.take(index(id.0));
+                if let Some(topic) = self.topics.take(index(id.0)) {
+                    self.feeds.topic_deleted(&topic);
+                }
                 let gone: Vec<u32> =
                     self.groups.iter().filter(|g| g.topic == id).map(|g| group_index(g.id)).collect();
                 for group in gone {
@@ -252,7 +254,11 @@ impl State {
                 let known = Known { content: dedup.content, lsn, offset };
                 self.dedups.restore(Remembered { key: dedup.key, known, time_ms });
             }
-            Record::Lost => self.holes = true,
+            Record::Feed(record) => self.feeds.apply(record),
+            Record::Lost => {
+                self.holes = true;
+                self.feeds.deleted.raise(None, at.lsn);
+            }
             Record::Tick | Record::At { .. } => {}
         }
     }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use framegate_storage::{BodyRef, Lsn, Pos};
 
 use super::dedup::Remembered;
+use super::feed_history::FeedHistory;
 use super::jobs::FrozenJobs;
 use super::pages::Pages;
 use super::schedules::Schedules;
@@ -39,6 +40,7 @@ pub(crate) struct Frozen {
     exchanges: BTreeMap<(Name, Name), ExchangeSpec>,
     bindings: Vec<(Name, BindingSpec)>,
     dedups: Pages<Remembered>,
+    feeds: FeedHistory,
     jobs: FrozenJobs,
     schedules: Schedules,
 }
@@ -47,7 +49,8 @@ impl State {
     /// Shares the state with a snapshot.
     pub(crate) fn freeze(&self) -> Frozen {
         // what follows a snapshot speaks of nothing that it does not know
-        let Self { queues, topics, groups, exchanges, bindings, dedups, jobs, schedules, holes: _ } = self;
+        let Self { queues, topics, groups, exchanges, bindings, dedups, feeds, jobs, schedules, holes: _ } =
+            self;
         Frozen {
             jobs: jobs.freeze(),
             schedules: schedules.clone(),
@@ -57,6 +60,7 @@ impl State {
             exchanges: exchanges.clone(),
             bindings: bindings.iter().cloned().collect(),
             dedups: dedups.freeze(),
+            feeds: feeds.clone(),
         }
     }
 }
@@ -137,6 +141,7 @@ impl Export {
                     let (vhost, spec) = (vhost.clone(), spec.clone());
                     Self::put(encoder, &Record::DefineExchange { vhost, spec });
                 }
+                self.state.feeds.records().for_each(|record| Self::put(encoder, &Record::Feed(record)));
                 Stage::Queue(0, 0)
             }
             Stage::Queue(at, from) => match self.state.queues.at_or_after(at) {

@@ -6,6 +6,7 @@ mod aside;
 mod bindings;
 mod dedup;
 mod export;
+mod feed_history;
 mod found;
 mod group;
 mod hash;
@@ -64,6 +65,8 @@ pub(crate) struct State {
     pub(crate) bindings: Bindings,
     /// Publishes that are remembered.
     pub(crate) dedups: Dedups,
+    /// What cursors are checked against.
+    pub(crate) feeds: feed_history::FeedHistory,
     /// Jobs.
     pub(crate) jobs: Jobs,
     /// What makes jobs by the clock.

@@ -105,6 +105,7 @@ pub(in crate::fold) struct Model {
     pub(in crate::fold) connections: BTreeMap<ConnectionId, Connection>,
     pub(in crate::fold) waiters: Vec<Waiter>,
     pub(in crate::fold) readers: BTreeMap<u32, Reader>,
+    gaps: Vec<topic::Gap>,
     /// Everything that subscribers can see, in order.
     pub(in crate::fold) events: Vec<Event>,
     shown: usize,
@@ -176,6 +177,7 @@ impl Model {
             connections: BTreeMap::new(),
             waiters: Vec::new(),
             readers: BTreeMap::new(),
+            gaps: Vec::new(),
             events: Vec::new(),
             shown: 0,
             shown_before: 0,
@@ -294,6 +296,7 @@ impl Model {
         self.connections.clear();
         self.waiters.clear();
         self.readers.clear();
+        self.gaps.iter_mut().for_each(|gap| gap.before = None);
         self.now = now;
         (self.durable, self.synced) = (left, left);
         self.next_sweep_ms = 1000;
@@ -383,14 +386,6 @@ impl Model {
     fn make_topic(&mut self, spec: TopicSpec) {
         let topic = Topic::new(spec, self.uid());
         self.world.topics.insert(topic.spec.name.clone(), Rc::new(topic));
-    }
-
-    /// A topic goes with its events and bindings. False: there is none.
-    fn drop_topic(&mut self, name: &Name) -> bool {
-        let (target, before) = (BindTarget::Topic(name.clone()), Rc::clone(&self.world.routing));
-        Rc::make_mut(&mut self.world.routing).unbind(|b| b.target == target);
-        self.tell_gone(&before);
-        self.world.topics.remove(name).is_some()
     }
 
     /// A queue goes with its messages, bindings and takers.

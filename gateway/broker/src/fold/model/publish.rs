@@ -233,6 +233,7 @@ impl Model {
         stored |= envelope.persistent && !parked.is_empty();
         let topics = self.topics_of(envelope, frame);
         let watched = self.watched_by(envelope, frame);
+        self.note_unretained(envelope, frame, &topics);
         let mut went = Went { queues: count, event: None, duplicate: false, routed: false };
         let exchange = self.world.routing.exchanges.get(&envelope.exchange);
         if exchange.is_some_and(|e| matches!(e.kind, ExchangeKind::ConsistentHash(_))) && count > 0 {
@@ -279,7 +280,7 @@ impl Model {
         Some(uid)
     }
 
-    fn reached(&self, envelope: &Envelope, frame: &Frame) -> super::routing::Reached {
+    pub(super) fn reached(&self, envelope: &Envelope, frame: &Frame) -> super::routing::Reached {
         let (queues, topics) = (&self.world.queues, &self.world.topics);
         let hit = |by_name: bool| {
             envelope.keys.iter().any(|key| {

@@ -164,6 +164,7 @@ impl Model {
             }
         }
         let (topics, watched) = (self.topics_of(envelope, frame), self.watched_by(envelope, frame));
+        self.note_unretained(envelope, frame, &topics);
         for topic in &topics {
             self.met("a dead letter in a topic");
             let gate = super::Gate::Logged(self.pass());

@@ -64,12 +64,24 @@ impl Topic {
     }
 }
 
+/// Events that cannot be replayed: unretained ones, or those of a deleted topic.
+#[derive(Debug)]
+pub(super) struct Gap {
+    key: Name,
+    /// A cursor of an event before this index has missed them. `None` after a restart, when the broker may
+    /// report the gap for any cursor.
+    pub(super) before: Option<usize>,
+    is_deletion: bool,
+}
+
 /// A subscription and what it must still be told.
 #[derive(Debug)]
 pub(in crate::fold) struct Reader {
     pub(super) patterns: Vec<Name>,
     /// Loss notice that comes first.
     pub(super) lost: bool,
+    /// A loss notice is allowed but not required.
+    may_be_lost: bool,
     /// Kept events that it replays, by place.
     pub(super) replay: VecDeque<usize>,
     /// From here on it sees everything that matches.
@@ -124,8 +136,13 @@ impl Model {
             }
         }
         let shown = self.shown;
-        let mut reader =
-            Reader { patterns: patterns.to_vec(), lost: false, replay: VecDeque::new(), next: shown };
+        let mut reader = Reader {
+            patterns: patterns.to_vec(),
+            lost: false,
+            may_be_lost: false,
+            replay: VecDeque::new(),
+            next: shown,
+        };
         let topics: Vec<_> =
             self.world.topics.values().filter(|t| reader.wants(&t.spec.name)).cloned().collect();
         let mut kept: Vec<usize> =
@@ -151,11 +168,45 @@ impl Model {
                     Some(place) => gone.is_some_and(|gone| gone > place),
                     None => true,
                 };
+                for gap in self.gaps.iter().filter(|gap| gap.before.is_none() || gap.before > place) {
+                    for pattern in patterns.iter().filter(|pattern| matches(pattern, &gap.key)) {
+                        reader.may_be_lost = true;
+                        reader.lost |=
+                            gap.before.is_some() && (gap.is_deletion || pattern.contains(['*', '#']));
+                    }
+                }
                 kept.retain(|at| place.is_none_or(|place| *at > place));
             }
         }
         reader.replay = kept.into();
         self.readers.insert(id, reader);
+    }
+
+    /// Records a gap if a message passes `amq.topic` and none of `topics` has its key as a name.
+    pub(super) fn note_unretained(&mut self, envelope: &Envelope, frame: &Frame, topics: &[Name]) {
+        let key = envelope.keys.first().cloned().unwrap_or_default();
+        if !topics.contains(&key) && self.reached(envelope, frame).topics {
+            // When subscribers are connected, the event follows the copies in other topics.
+            let copies = if self.watched_by(envelope, frame) { topics.len() } else { 0 };
+            self.gaps.push(Gap { key, before: Some(self.events.len() + copies), is_deletion: false });
+        }
+    }
+
+    /// A topic goes with its events and bindings. False: there is none.
+    pub(super) fn drop_topic(&mut self, name: &Name) -> bool {
+        let (target, before) = (BindTarget::Topic(name.clone()), std::rc::Rc::clone(&self.world.routing));
+        std::rc::Rc::make_mut(&mut self.world.routing).unbind(|b| b.target == target);
+        self.tell_gone(&before);
+        self.note_deleted(name);
+        self.world.topics.remove(name).is_some()
+    }
+
+    fn note_deleted(&mut self, name: &Name) {
+        let before =
+            self.world.topics.get(name).and_then(|topic| topic.events.back().copied().or(topic.gone));
+        if before.is_some() {
+            self.gaps.push(Gap { key: name.clone(), before, is_deletion: true });
+        }
     }
 
     /// A subscription ended.
@@ -167,8 +218,9 @@ impl Model {
     pub(in crate::fold) fn hear(&mut self, id: u32, item: &FeedItem) -> Result<(), String> {
         let reader = self.readers.get(&id).ok_or("a subscription that is not there")?;
         let event = match item {
-            FeedItem::Lost { .. } if reader.lost => {
-                self.readers.get_mut(&id).ok_or("gone")?.lost = false;
+            FeedItem::Lost { .. } if reader.lost || reader.may_be_lost => {
+                let reader = self.readers.get_mut(&id).ok_or("gone")?;
+                (reader.lost, reader.may_be_lost) = (false, false);
                 self.met("a loss notice");
                 return Ok(());
             }

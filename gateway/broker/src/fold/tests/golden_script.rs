@@ -19,7 +19,7 @@ use crate::job::{
 use crate::job_group::{JobGroup, JobGroupRules};
 use crate::message::{Death, DeathReason, Dedup, Envelope};
 use crate::name::Name;
-use crate::record::{Body, PackedJob, Record, SeqSet, Settled};
+use crate::record::{Body, FeedRecord, PackedJob, Record, SeqSet, Settled};
 use crate::schedule::{NewSchedule, Schedule, Timing};
 use crate::state::{JobEntry, Need, OPEN_BLOCK, Ties};
 
@@ -378,6 +378,7 @@ pub(super) fn first(s: &mut Script) {
 /// Format 2: the records of format 1, followed by the kinds that were added.
 pub(super) fn second(s: &mut Script) {
     first(s);
+    s.log(Record::Feed(FeedRecord::Unretained(Some((name("/"), name("live"))), s.0.core.first)));
     let entry = s.0.core.durable.jobs.get(&name("/"), "job-2").expect("the job exists");
     let (queue, seq) = entry.place;
     let line = Some(JobLogLine { at_ms: NOW_MS, level: 2, text: "appended".into() });

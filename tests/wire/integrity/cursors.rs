@@ -1,0 +1,100 @@
+//! A resume is reported as exact only if nothing was missed.
+
+use std::collections::BTreeSet;
+
+use harness::sse::Sse;
+use harness::{Gateway, Options, http};
+
+use super::{copy_dir, publish, publish_event, publisher, stop};
+
+/// Resumes a stream and checks its header, and its loss notice if one is expected.
+#[track_caller]
+fn resume(gateway: &Gateway, topic: &str, cursor: &str, expected: &str) -> Sse {
+    let mut stream =
+        Sse::open(&gateway.address("http"), &format!("topic={topic}"), &[("Last-Event-ID", cursor)]);
+    assert_eq!(stream.header("x-framegate-resume"), Some(expected), "{topic}");
+    if expected == "gap" {
+        let notice = stream.try_next().expect("is open").expect("a notice").json();
+        assert!(notice["lost"] == true && notice["requested"] == cursor, "{notice}");
+    }
+    stream
+}
+
+#[test]
+fn a_cursor_from_after_a_restored_copy_gets_a_loss_notice() {
+    let mut gateway = Gateway::start();
+    let shared = publish_event(&gateway, "t", "shared");
+    stop(&mut gateway);
+    let (data, backup) = (gateway.home().join("data"), gateway.home().join("backup"));
+    copy_dir(&data, &backup);
+    let mut gateway = gateway.kill_and_restart();
+    let abandoned = publish_event(&gateway, "t", "abandoned");
+    gateway.kill();
+    copy_dir(&backup, &data);
+    let gateway = gateway.kill_and_restart();
+    let cursors = ["a", "b", "c", "d"].map(|text| publish_event(&gateway, "t", text));
+
+    let mut stream = resume(&gateway, "t", &abandoned, "gap");
+    for text in ["shared", "a", "b", "c", "d"] {
+        assert_eq!(stream.next_event().json()["data"], text);
+    }
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(resume(&gateway, "t", &shared, "exact").next_event().id, cursors[0]);
+    assert_eq!(resume(&gateway, "t", &cursors[0], "exact").next_event().id, cursors[1]);
+}
+
+#[test]
+fn a_missed_unretained_event_gets_a_loss_notice() {
+    let gateway = Gateway::start().restart();
+    let mut amqp = publisher(&gateway, "/");
+    let mut stream = Sse::open(&gateway.address("http"), "topic=z.*", &[]);
+    publish(&mut amqp, "amq.topic", "z.a", b"1");
+    let cursor = stream.next_event().id;
+    drop(stream);
+    publish(&mut amqp, "amq.topic", "unwatched.a", b"other");
+    resume(&gateway, "z.*", &cursor, "exact");
+    publish(&mut amqp, "amq.topic", "z.a", b"2");
+    publish_event(&gateway, "z.b", "retained");
+    drop(amqp);
+
+    let check = |gateway: &Gateway| {
+        assert_eq!(resume(gateway, "z.*", &cursor, "gap").next_event().json()["data"], "retained");
+        resume(gateway, "unwatched.*", &cursor, "gap");
+        resume(gateway, "z.b", &cursor, "exact");
+        resume(gateway, "quiet.*", &cursor, "exact");
+    };
+    check(&gateway);
+    let gateway =
+        gateway.kill_and_restart_with(Options::default().config("[limits]\nsnapshot_every_ms = 20\n"));
+    check(&gateway);
+    harness::wait_until("a snapshot", || (gateway.metric("framegate_snapshots_total") > 0.0).then_some(()));
+    check(&gateway.kill_and_restart());
+}
+
+#[test]
+fn events_deleted_with_their_topic_get_a_loss_notice() {
+    let gateway = Gateway::start();
+    let [first, last] = ["1", "2"].map(|text| publish_event(&gateway, "d.a", text));
+    let response = http::request(&gateway.address("http"), "DELETE", "/admin/v1/topics/d.a", &[], b"");
+    assert!(response.status < 300, "{}", response.text());
+    for topic in ["d.*", "d.a"] {
+        resume(&gateway, topic, &first, "gap");
+        resume(&gateway, topic, &last, "exact");
+    }
+}
+
+#[test]
+fn unretained_events_have_distinct_ids_across_restarts() {
+    let mut gateway = Gateway::start();
+    let mut ids = BTreeSet::new();
+    for _ in 0..2 {
+        let mut stream = Sse::open(&gateway.address("http"), "topic=l.*", &[]);
+        let mut amqp = publisher(&gateway, "/");
+        for _ in 0..5 {
+            publish(&mut amqp, "amq.topic", "l.a", b"same");
+            ids.insert(stream.next_event().json()["id"].to_string());
+        }
+        gateway = gateway.kill_and_restart();
+    }
+    assert_eq!(ids.len(), 10, "{ids:?}");
+}
