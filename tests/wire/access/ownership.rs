@@ -143,3 +143,16 @@ fn the_a2a_reply_queue_is_write_only() {
             .then_some(())
     });
 }
+
+#[test]
+fn oversized_webhook_fields_are_refused() {
+    let fixture = Fixture::empty();
+    let error = |secret: usize, events: usize| {
+        let body = json!({"url": fixture.receiver.url(), "secret": "s".repeat(secret), "events": vec!["job.pushed"; events]});
+        fixture.open("bob", JOBS, "POST /webhooks", &body).finish().expect("a response").json()["error"]
+            .take()
+    };
+    assert_eq!(error(4096, 100), Value::Null);
+    assert_eq!(error(4097, 1), "Webhook secret too long: 4097 bytes (max 4096)");
+    assert_eq!(error(1, 101), "Too many webhook events: 101 (max 100)");
+}

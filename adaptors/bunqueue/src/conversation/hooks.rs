@@ -16,6 +16,9 @@ use crate::limits::HOOKS_MAX;
 use crate::news::begun;
 use crate::reply::{ReqId, put_data, put_done, put_error};
 
+const SECRET_BYTES_MAX: usize = 4096;
+const EVENT_NAMES_MAX: usize = 100;
+
 impl Conversation {
     /// The logged-in user and the vhost.
     fn identity(&self) -> Option<(&Principal, &Name)> {
@@ -53,6 +56,18 @@ impl Conversation {
                     return Err(wrong.into());
                 }
                 let events = fields.texts("events")?.ok_or("events is required")?;
+                if events.len() > EVENT_NAMES_MAX {
+                    return Err(
+                        format!("Too many webhook events: {} (max {EVENT_NAMES_MAX})", events.len()).into()
+                    );
+                }
+                if let Some(bytes) =
+                    fields.text("secret").map(str::len).filter(|bytes| *bytes > SECRET_BYTES_MAX)
+                {
+                    return Err(
+                        format!("Webhook secret too long: {bytes} bytes (max {SECRET_BYTES_MAX})").into()
+                    );
+                }
                 let wrong: Vec<&str> =
                     events.iter().copied().filter(|event| !EVENTS.contains(event)).collect();
                 if !wrong.is_empty() {

@@ -25,7 +25,7 @@ pub(super) struct Notice {
     /// As web hooks name it.
     pub(super) event: &'static str,
     at_ms: u64,
-    body: Bytes,
+    pub(super) body: Bytes,
 }
 
 impl Notice {

@@ -10,9 +10,10 @@ use framegate_broker::{
     Access, BrokerError, Connection, Effect, JobEvent, JobList, JobReply, JobRequest, JobWatch, Kind, Name,
     Principal, Reply, Request, RequestId,
 };
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::sleep;
 
+use super::backlog::{Backlog, HOOK_BYTES_MAX, VHOST_BYTES_MAX};
 use super::delivery::{Notice, Receiver};
 use super::{HOOKS, Hook, status};
 use crate::clock::stopped;
@@ -35,7 +36,13 @@ pub(crate) fn changed() {
 pub(crate) fn start(context: &HttpContext) {
     let settings = Settings::read(&context.settings).unwrap_or_default();
     let sender = Arc::new(Sender::new(settings.guard(), HOOK_TIME));
-    let engine = Engine { context: context.clone(), sender, hooks: HashMap::new(), watches: false };
+    let engine = Engine {
+        context: context.clone(),
+        sender,
+        hooks: HashMap::new(),
+        watches: false,
+        backlog: Backlog::new(VHOST_BYTES_MAX),
+    };
     tokio::spawn(engine.run());
 }
 
@@ -43,8 +50,15 @@ pub(crate) fn start(context: &HttpContext) {
 struct Line {
     hook: Hook,
     reader: Principal,
+    backlog: Backlog,
     /// Ends the worker with its value.
-    events: mpsc::Sender<Arc<Notice>>,
+    events: mpsc::Sender<Queued>,
+}
+
+/// An event that waits for a receiver, with its room in the backlogs of the webhook and of the vhost.
+struct Queued {
+    notice: Arc<Notice>,
+    _room: (OwnedSemaphorePermit, Arc<OwnedSemaphorePermit>),
 }
 
 struct Engine {
@@ -52,6 +66,7 @@ struct Engine {
     sender: Arc<Sender>,
     hooks: HashMap<String, Line>,
     watches: bool,
+    backlog: Backlog,
 }
 
 impl Engine {
@@ -130,7 +145,12 @@ impl Engine {
             let line = match before.remove(&hook.id) {
                 Some(line) => Line { hook, ..line },
                 None => match self.open(&hook) {
-                    Some(events) => Line { reader: hook.reader(&self.context.vhost), hook, events },
+                    Some(events) => Line {
+                        reader: hook.reader(&self.context.vhost),
+                        hook,
+                        events,
+                        backlog: Backlog::new(HOOK_BYTES_MAX),
+                    },
                     None => continue,
                 },
             };
@@ -139,7 +159,7 @@ impl Engine {
         before.keys().for_each(|id| status::forget(id));
     }
 
-    fn open(&self, hook: &Hook) -> Option<mpsc::Sender<Arc<Notice>>> {
+    fn open(&self, hook: &Hook) -> Option<mpsc::Sender<Queued>> {
         let sink = Sink::parse(&hook.url, true).ok()?;
         let (events, waiting) = mpsc::channel(HOOK_EVENTS_WAITING_MAX);
         let (hook, sender) = (hook.clone(), Arc::clone(&self.sender));
@@ -150,11 +170,14 @@ impl Engine {
 
     fn tell(&self, event: &JobEvent) {
         let Some(notice) = Notice::of(event).map(Arc::new) else { return };
+        let vhost_room = self.backlog.reserve(notice.body.len()).map(Arc::new);
         for line in self.hooks.values().filter(|line| line.hook.wants(notice.event, &event.queue)) {
             if line.reader.check(Access::Read, Kind::Queue, &event.queue, &self.context.vhost).is_err() {
                 continue;
             }
-            if line.events.try_send(Arc::clone(&notice)).is_err() {
+            let room = line.backlog.reserve(notice.body.len()).zip(vhost_room.clone());
+            let queued = room.map(|room| Queued { notice: Arc::clone(&notice), _room: room });
+            if queued.is_none_or(|queued| line.events.try_send(queued).is_err()) {
                 tracing::warn!(url = line.hook.url, "a web hook is too slow: an event is not sent to it");
                 status::note(&line.hook.id, None);
             }
@@ -163,14 +186,14 @@ impl Engine {
 }
 
 /// Sends what comes, several at once, until the web hook is gone.
-async fn work(receiver: Arc<Receiver>, mut waiting: mpsc::Receiver<Arc<Notice>>) {
+async fn work(receiver: Arc<Receiver>, mut waiting: mpsc::Receiver<Queued>) {
     let places = Arc::new(Semaphore::new(HOOK_REQUESTS_MAX));
-    while let Some(notice) = waiting.recv().await {
+    while let Some(queued) = waiting.recv().await {
         let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
         let receiver = Arc::clone(&receiver);
         tokio::spawn(async move {
-            receiver.deliver(&notice).await;
-            drop(place);
+            receiver.deliver(&queued.notice).await;
+            drop((place, queued));
         });
     }
 }

@@ -4,6 +4,7 @@
 //! protocol makes, lists and removes it with the requests that there are for jobs. One task for each vhost (`engine`) reads that queue, watches
 //! jobs as long as an enabled web hook wants to hear of them, and posts (`delivery`). What was sent is counted in memory only.
 
+mod backlog;
 mod delivery;
 mod engine;
 mod status;

@@ -178,7 +178,7 @@ impl Talk {
     fn shown(&self, news: Arc<News>) -> Option<Message> {
         let news = news.view(self.queue.as_deref(), &self.client.principal, &self.client.vhost)?;
         match &self.names {
-            None => news.raw.as_deref().map(Message::text),
+            None => news.raw().as_deref().map(Message::text),
             Some(own) if own.iter().any(|own| matches(own, news.name)) => {
                 let text = String::from_utf8_lossy(&news.message()).into_owned();
                 Some(Message::Text(text.into()))

@@ -15,6 +15,9 @@ use super::item::News;
 use crate::clock::{now_ms, stopped};
 use crate::limits::{NEWS_KEPT_MAX, NEWS_WAITING_MAX};
 
+/// Job data and results that are held for slow WebSocket listeners.
+const RAW_BYTES_MAX: usize = 64 * 1024 * 1024;
+
 /// See the top of the file.
 pub(crate) struct Hub {
     vhost: Name,
@@ -33,9 +36,24 @@ pub(crate) struct Hub {
 #[derive(Default)]
 struct Kept {
     jobs: VecDeque<Arc<News>>,
+    /// Job events that still have their TCP form, oldest first.
+    with_raw: VecDeque<Arc<News>>,
+    raw_bytes: usize,
     last: u64,
     queues: HashSet<Name>,
     schedules: HashSet<Arc<str>>,
+}
+
+impl Kept {
+    fn hold_raw(&mut self, news: &Arc<News>) {
+        self.raw_bytes += news.raw().as_ref().map_or(0, String::len);
+        while (self.raw_bytes > RAW_BYTES_MAX || self.with_raw.len() >= NEWS_WAITING_MAX)
+            && let Some(oldest) = self.with_raw.pop_front()
+        {
+            self.raw_bytes -= oldest.raw().take().map_or(0, |raw| raw.len());
+        }
+        self.with_raw.push_back(Arc::clone(news));
+    }
 }
 
 /// Somebody who listens.
@@ -141,6 +159,7 @@ impl Hub {
             if kept.jobs.len() >= NEWS_KEPT_MAX {
                 kept.jobs.pop_front();
             }
+            kept.hold_raw(&news);
             kept.jobs.push_back(Arc::clone(&news));
         }
         // an error says that nobody listens
@@ -188,5 +207,21 @@ impl Hub {
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Kept> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_listener_holds_only_the_newest_payloads() {
+        let hub = Hub::new(Name::from_static("/"));
+        let mut listener = hub.join(None);
+        for bytes in [2, 1, RAW_BYTES_MAX - 1] {
+            hub.put(News::new("job:completed", 0, None, Value::Null).with_raw(Some("x".repeat(bytes))));
+        }
+        let held = [(); 3].map(|()| listener.news.try_recv().unwrap().raw().is_some());
+        assert_eq!(held, [false, true, true]);
     }
 }

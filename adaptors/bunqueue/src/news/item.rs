@@ -1,6 +1,6 @@
 //! One piece of news, and the texts that are sent of it, each made once however many listen.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use framegate_broker::{Access, Kind, Name, Principal};
@@ -21,7 +21,8 @@ pub(crate) struct News {
     pub(crate) queue: Option<Name>,
     pub(crate) data: Value,
     /// The event as those hear of it who have asked for no names; None: they do not.
-    pub(crate) raw: Option<String>,
+    raw: Mutex<Option<String>>,
+    is_job_event: bool,
     pub(super) audience: Audience,
     event: OnceLock<Bytes>,
     message: OnceLock<Bytes>,
@@ -30,17 +31,33 @@ pub(crate) struct News {
 impl News {
     pub(crate) fn new(name: &'static str, at_ms: u64, queue: Option<Name>, data: Value) -> Self {
         let (event, message) = (OnceLock::new(), OnceLock::new());
-        Self { number: 0, name, at_ms, queue, data, raw: None, audience: Audience::Everyone, event, message }
+        Self {
+            number: 0,
+            name,
+            at_ms,
+            queue,
+            data,
+            raw: Mutex::default(),
+            is_job_event: false,
+            audience: Audience::Everyone,
+            event,
+            message,
+        }
     }
 
     /// The same with the event as it is over TCP: it tells what happened to a job.
     pub(crate) fn with_raw(self, raw: Option<String>) -> Self {
-        Self { raw, ..self }
+        Self { is_job_event: raw.is_some(), raw: Mutex::new(raw), ..self }
+    }
+
+    /// The TCP form of a job event. The hub clears it when newer events need the memory.
+    pub(crate) fn raw(&self) -> MutexGuard<'_, Option<String>> {
+        self.raw.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// It tells what happened to a job, or to the jobs of a queue.
     pub(crate) fn is_of_jobs(&self) -> bool {
-        self.raw.is_some()
+        self.is_job_event
     }
 
     /// The event as a listener to `queue` (`None`: all queues) receives it, or `None` if it is not for that listener.
