@@ -1,1 +1,33 @@
-//! Compatibility with release 0.1.0.
+//! Compatibility with release 0.1.0, checked against the recordings described in `tests/compat/README.md`.
+
+mod client;
+mod command_line;
+mod configuration;
+mod data;
+mod metrics;
+mod routes;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use harness::Options;
+
+fn recording_path(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/v0.1.0").join(name)
+}
+
+fn recording(name: &str) -> String {
+    let text = fs::read_to_string(recording_path(name)).expect(name);
+    assert!(!text.is_empty(), "{name} is empty");
+    text
+}
+
+/// The configuration that the recordings were made with.
+fn options() -> Options {
+    Options::default().config(&recording("server.toml"))
+}
+
+#[track_caller]
+fn assert_compatible(differences: &[String]) {
+    assert!(differences.is_empty(), "incompatible with 0.1.0:\n{}", differences.join("\n"));
+}

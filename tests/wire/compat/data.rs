@@ -1,0 +1,177 @@
+//! Opens a data directory written by 0.1.0 and reads its content through the public protocols.
+
+use std::fs;
+use std::path::Path;
+
+use aws_lc_rs::hmac;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use harness::gateway::run;
+use harness::peers::amqp::{Amqp, Field, args};
+use harness::receiver::Receiver;
+use harness::{Gateway, Options, wait_until};
+use serde_json::{Value, json};
+
+use super::client::Client;
+use super::{assert_compatible, options, recording, recording_path};
+
+/// Every object exists twice. Its name says whether it is in the snapshot or in the log after it.
+const PREFIXES: [&str; 2] = ["snapshot", "log"];
+
+/// Expands the fixture. A chunk is a literal length, a count of trailing zeros, and the literal bytes.
+pub(super) fn unpack(target: &Path) {
+    fs::create_dir(target).expect("data directory");
+    for entry in fs::read_dir(recording_path("data")).expect("fixture") {
+        let path = entry.expect("directory entry").path();
+        let packed = fs::read(&path).expect("fixture file");
+        let (mut rest, mut content) = (packed.as_slice(), Vec::new());
+        while !rest.is_empty() {
+            let [literal, zeros] =
+                [0, 4].map(|at| u32::from_le_bytes(rest[at..at + 4].try_into().expect("4 bytes")) as usize);
+            content.extend_from_slice(&rest[8..8 + literal]);
+            content.append(&mut vec![0; zeros]);
+            rest = &rest[8 + literal..];
+        }
+        fs::write(target.join(path.file_stem().expect("file name")), content).expect("data file");
+    }
+}
+
+fn open_fixture(options: Options) -> Gateway {
+    let mut gateway = Gateway::start_with(options);
+    gateway.kill();
+    let data = gateway.home().join("data");
+    fs::remove_dir_all(&data).expect("empty data directory");
+    unpack(&data);
+    gateway.kill_and_restart()
+}
+
+/// Collects the places where `actual` differs from `expected`. Objects may have gained fields.
+fn compare(path: &str, expected: &Value, actual: &Value, differences: &mut Vec<String>) {
+    match (expected, actual) {
+        (Value::Object(fields), Value::Object(_)) => {
+            for (key, value) in fields {
+                compare(&format!("{path}.{key}"), value, &actual[key], differences);
+            }
+        }
+        (Value::Array(old), Value::Array(new)) if old.len() == new.len() => {
+            for (index, (old, new)) in old.iter().zip(new).enumerate() {
+                compare(&format!("{path}[{index}]"), old, new, differences);
+            }
+        }
+        (Value::Number(old), Value::Number(new)) if old.as_f64() == new.as_f64() => {}
+        _ if expected == actual => {}
+        _ => differences.push(format!("{path}: expected {expected}, got {actual}")),
+    }
+}
+
+fn assert_recorded_replies(gateway: &Gateway) {
+    let mut client = Client::connect(gateway);
+    // Adaptors load their subscriptions after the server reports ready.
+    for prefix in PREFIXES {
+        for list in [
+            format!("GET /admin/clients?topic={prefix}.pushed"),
+            format!("GET /admin/subscriptions?topic={prefix}.BROADCAST"),
+        ] {
+            wait_until(&list, || client.call("eventmesh-admin", &list, &Value::Null).get(0).cloned());
+        }
+    }
+    let mut differences = Vec::new();
+    for (index, line) in recording("data.jsonl").lines().enumerate() {
+        let check: Value = serde_json::from_str(line).expect("JSON");
+        let [listener, request] = ["listener", "request"].map(|key| check[key].as_str().expect(key));
+        let reply = client.call(listener, request, &check["body"]);
+        let path = format!("data.jsonl:{}: {request}: reply", index + 1);
+        compare(&path, &check["reply"], &reply, &mut differences);
+    }
+    assert_compatible(&differences);
+}
+
+fn assert_amqp_messages(gateway: &Gateway, prefix: &str) {
+    let mut client = Amqp::login(&gateway.address("amqp"), "tenant");
+    client.expect(10, 41);
+    client.open(1);
+    let (queue, stream) = (format!("{prefix}.amqp"), format!("{prefix}.stream"));
+    // Applications declare their queues again on every start.
+    client.send_declare(
+        1,
+        &queue,
+        2,
+        &[("x-queue-type", Field::Text("classic")), ("x-max-length", Field::Int(5))],
+    );
+    client.expect(50, 11);
+    client.send_declare(
+        1,
+        &stream,
+        2,
+        &[("x-queue-type", Field::Text("stream")), ("x-max-age", Field::Text("7D"))],
+    );
+    client.expect(50, 11);
+
+    let properties =
+        args().short(0xB008).text("text/plain").table(&[("n", Field::Int(7))]).octet(2).text("shop").0;
+    for body in [b"small".to_vec(), [&b"head"[..], &vec![0; 1 << 20], b"tail"].concat()] {
+        let (_, content) = client.get(&queue).expect("a stored message");
+        assert_eq!(content.properties, properties);
+        assert!(content.body == body, "{queue}: the body of {} bytes changed", body.len());
+    }
+
+    client.publish(1, "amq.direct", prefix, 0, &properties, b"new");
+    client.send(1, 60, 10, args().long(0).short(10).octet(0));
+    client.expect(60, 11);
+    let from_first = [("x-stream-offset", Field::Text("first"))];
+    client.send(1, 60, 20, args().short(0).text(&stream).text("").octet(0).table(&from_first));
+    client.expect(60, 21);
+    for body in ["first", "second", "new"] {
+        assert_eq!(client.delivery().2.body, body.as_bytes());
+    }
+}
+
+/// Secrets are never shown, so only a delivery proves that they were kept.
+fn assert_paused_webhook_resumes(gateway: &Gateway, prefix: &str) {
+    let (receiver, mut client) = (Receiver::start(), Client::connect(gateway));
+    let list = client.call("http", &format!("GET /v1/subscriptions?topic={prefix}.paused"), &Value::Null);
+    let path =
+        format!("/v1/subscriptions/{}", list["subscriptions"][0]["id"].as_str().expect("a subscription"));
+    let patched = client.call("http", &format!("PATCH {path}"), &json!({"sink": receiver.url()}));
+    assert_eq!(patched["sink"], receiver.url(), "{patched}");
+    client.call("http", &format!("POST {path}/enable"), &Value::Null);
+
+    let post = receiver.post();
+    assert_eq!(post.json()["id"], "e1");
+    assert_eq!((post.header("authorization"), post.header("x-tenant")), ("Bearer stored", prefix));
+    let head = format!("{}.{}.", post.header("webhook-id"), post.header("webhook-timestamp"));
+    let key = hmac::Key::new(hmac::HMAC_SHA256, &[b'A'; 24]);
+    let signature = hmac::sign(&key, &[head.as_bytes(), &post.body].concat());
+    assert_eq!(post.header("webhook-signature"), format!("v1,{}", STANDARD.encode(signature)));
+}
+
+/// No protocol shows the messages that a delayed exchange holds, but `framegate inspect` counts them.
+fn assert_delayed_exchanges_hold_their_messages(gateway: &Gateway) {
+    let (_, stdout, stderr) = run(&["inspect", "data", "--json"], &[], gateway.home());
+    let report: Value = serde_json::from_str(&stdout).expect(&stderr);
+    let queues = report["queues"].as_array().expect("queues");
+    let delayed = queues.iter().find(|queue| queue["name"] == "amq.framegate.delayed").expect(&stdout);
+    assert_eq!(delayed["messages"], PREFIXES.len());
+}
+
+fn assert_content(gateway: &Gateway) {
+    assert_delayed_exchanges_hold_their_messages(gateway);
+    assert_recorded_replies(gateway);
+    for prefix in PREFIXES {
+        assert_amqp_messages(gateway, prefix);
+        assert_paused_webhook_resumes(gateway, prefix);
+    }
+}
+
+#[test]
+fn released_data_opens_with_all_its_content() {
+    assert_content(&open_fixture(options()));
+}
+
+#[test]
+fn released_data_survives_a_new_snapshot_and_a_restart() {
+    let gateway = open_fixture(options().env("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "1000"));
+    Client::connect(&gateway).call("http", "POST /v1/topics/filler/events", &json!({}));
+    wait_until("a snapshot", || (gateway.metric("framegate_snapshots_total") > 0.0).then_some(()));
+    assert_content(&gateway.kill_and_restart_with(options()));
+}

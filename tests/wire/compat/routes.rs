@@ -1,0 +1,40 @@
+//! Every HTTP route of 0.1.0 is still served, on the same listener and with the same method.
+
+use harness::Gateway;
+use serde_json::{Value, json};
+
+use super::client::Client;
+use super::{assert_compatible, options, recording};
+
+/// Keep in step with `tests/compat/record/interface.py`.
+fn body_for(method: &str, path: &str) -> Value {
+    match method {
+        "PUT" if path.ends_with("card") => json!({"name": "x", "description": "x"}),
+        // A valid event would wait for a reply.
+        _ if path.ends_with("/request") => json!({"specversion": "invalid"}),
+        "POST" | "PUT" | "PATCH" => json!({}),
+        _ => Value::Null,
+    }
+}
+
+#[test]
+fn released_routes_return_the_same_status() {
+    let gateway = Gateway::start_with(options());
+    let client = Client::connect(&gateway);
+    let mut differences = Vec::new();
+    for line in recording("routes.txt").lines() {
+        let words: Vec<_> = line.split(' ').collect();
+        let [listener, method, path, expected] = words[..] else { panic!("invalid line {line:?}") };
+        let body = body_for(method, path);
+        let send = |path: &str| client.open(listener, &format!("{method} {path}"), &body);
+        let error = |path: &str| send(path).finish().expect(line).text().replace(path, "");
+        let status = send(path).status;
+        if status.to_string() != expected {
+            differences.push(format!("{line}: got {status}"));
+        } else if status == 404 && error(path) == error(&format!("{path}/no/such/route")) {
+            // The recorded 404 is for a missing object, which reads differently from a missing route.
+            differences.push(format!("{line}: no such route"));
+        }
+    }
+    assert_compatible(&differences);
+}
