@@ -7,9 +7,9 @@ use std::sync::Arc;
 use crate::mirror::options;
 use crate::support::{Client, name};
 use framegate_broker::{Answer, Broker, HeaderTable, Limits, Outcome, Startup, inspect, lost_records};
-use framegate_storage::{Pos, ShardId, ShardStore, StoreError};
+use framegate_storage::{BodyRef, BodyStatus, Pos, ShardId, ShardStore, StoreError};
 use framegate_storage_journal::sim::{Crash, SimFiles};
-use framegate_storage_journal::{Journal, repair_with};
+use framegate_storage_journal::{Files as _, Journal, repair_with};
 
 const MESSAGES: usize = 900;
 
@@ -75,6 +75,24 @@ async fn a_flipped_bit_is_refused_and_a_repair_loses_nothing_outside_its_block()
     for at in [0, all.len() / 4, all.len() / 2, all.len() * 3 / 4] {
         check_damage_of(&files, all[at]).await;
     }
+}
+
+#[tokio::test]
+async fn a_second_repair_records_the_loss_that_a_format_1_repair_did_not() {
+    let files = written().await;
+    let all = blocks(&files);
+    let (path, offset, len) = place(&files, all[10]);
+    let mut bytes = files.bytes(&path).expect("bytes");
+    bytes[offset + len / 2] ^= 4;
+    files.set_bytes(&path, bytes);
+    repair_with(&files, Path::new("/sim"), Path::new("/old"), &lost_records).expect("repaired");
+    files.remove(Path::new("/old/DISCARDED")).expect("removed");
+
+    repair_with(&files, Path::new("/old"), Path::new("/new"), &lost_records).expect("repaired");
+    let journal = open_reader(&files, "/new");
+    let status = |block| journal.body_status(ShardId(0), BodyRef { block, offset: 0, len: 1 });
+    assert!(matches!(status(all[10]), BodyStatus::Discarded));
+    assert!(matches!(status(all[11]), BodyStatus::Stored));
 }
 
 /// Flips a bit in a block; what is not in it must be found after a repair.

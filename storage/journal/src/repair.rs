@@ -298,7 +298,14 @@ impl Job<'_> {
             let mut scan = Scan::new(&*source, target.seed, at, limit, STEP_BYTES);
             at = loop {
                 match scan.step().map_err(failed)? {
-                    Step::Batch(batch, _) if batch.base == next && batch.next().is_some() => {
+                    Step::Batch(batch, start) if batch.base == next && batch.next().is_some() => {
+                        // A format 1 repair wrote filler without recording it in DISCARDED.
+                        let filler = || (self.filler)(batch.count, batch.len as usize);
+                        if batch.time_ms == 0 && (batch.is_mark() || filler().as_deref() == Some(scan.body()))
+                        {
+                            let pos = names::pack(target.number, start).0;
+                            self.discarded.insert(pos..pos + batch.stored_bytes());
+                        }
                         next = batch.next().expect("checked");
                     }
                     Step::Batch(_, at) | Step::End(at) | Step::Bad(at, _) => break at,
