@@ -40,6 +40,7 @@ fn stored_results_above_the_budget_only_make_room_for_new_ones() {
     let mut client = connect(&gateway);
     assert_eq!(state(&mut client, "0"), "completed");
     complete(&mut client, "q", "new", text(90_000));
+    (0..3).for_each(|n| complete(&mut client, "q", &format!("small{n}"), text(10)));
     assert_eq!(["0", "1"].map(|id| state(&mut client, id)), ["unknown", "completed"]);
 }
 

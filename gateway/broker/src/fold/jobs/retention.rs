@@ -30,16 +30,17 @@ impl Core {
     /// Applies the count limit and the memory budget after jobs have completed.
     pub(super) fn trim_completed(&mut self, vhost: &Name) {
         self.remove_surplus(vhost);
-        let budget =
-            (self.shared.limits.index_bytes_max as u64 / INDEX_DIVISOR).max(self.jobs.completed_allowance);
+        let configured = self.shared.limits.index_bytes_max as u64 / INDEX_DIVISOR;
+        let budget = configured.max(self.jobs.completed_allowance);
         while self.durable.jobs.completed_bytes() > budget
             && let Some((kept, seq)) = self.durable.jobs.next_to_evict()
             && self.durable.queue(kept).is_some_and(|queue| queue.slots.get(seq.0).is_some())
         {
             self.remove(kept, &SeqSet::one(seq), RemovalReason::JobRetention);
         }
-        self.jobs.completed_allowance =
-            self.jobs.completed_allowance.min(self.durable.jobs.completed_bytes());
+        if self.durable.jobs.completed_bytes() <= configured {
+            self.jobs.completed_allowance = 0;
+        }
     }
 
     /// Deletes one obliterated, unused queue to make room for a new one. Returns whether there was one.
