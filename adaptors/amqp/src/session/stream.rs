@@ -295,6 +295,10 @@ fn as_queue(error: BrokerError, name: &Name) -> BrokerError {
 /// "1h" what is not older: a number and one of Y M D h m s
 /// ```
 pub(super) fn start_of(arguments: &Table<'_>, method: MethodId) -> Result<Option<feed::From>, Failure> {
+    let invalid = || {
+        let text = "x-stream-offset is none of first, last, next, an offset, a timestamp, a time span";
+        Failure::not_implemented(method, text)
+    };
     Ok(Some(match arguments.get("x-stream-offset") {
         None => return Ok(None),
         Some(Value::Str(b"first")) => feed::From::Earliest,
@@ -302,13 +306,10 @@ pub(super) fn start_of(arguments: &Table<'_>, method: MethodId) -> Result<Option
         Some(Value::Str(b"next")) => feed::From::Latest,
         Some(Value::Int(offset, _)) if offset >= 0 => feed::From::Offset(Offset(offset.unsigned_abs())),
         Some(Value::Time(seconds)) => feed::From::Time(seconds.saturating_mul(1000)),
-        Some(Value::Str(span)) if let Some(ms) = std::str::from_utf8(span).ok().and_then(span_ms) => {
-            feed::From::Ago(ms)
+        Some(Value::Str(span)) => {
+            feed::From::Ago(std::str::from_utf8(span).ok().and_then(span_ms).ok_or_else(invalid)?)
         }
-        Some(_) => {
-            let text = "x-stream-offset is none of first, last, next, an offset, a timestamp, a time span";
-            return Err(Failure::not_implemented(method, text));
-        }
+        Some(_) => return Err(invalid()),
     }))
 }
 
