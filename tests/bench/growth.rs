@@ -4,6 +4,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
@@ -133,12 +134,17 @@ async fn tasks(server: &Server, count: usize) -> io::Result<Value> {
     http(server, "PUT /a2a/agents/bench/card?via=queue", r#"{"name":"bench"}"#).await?;
     let (mut accepted, mut refusal) = (0, None);
     let mut figures = measure(server, async {
-        for id in 0..count {
+        let send = |id: usize| async move {
             let parts = [json!({"text": "x".repeat(100_000)})];
             let message = json!({"messageId": id.to_string(), "role": "ROLE_USER", "parts": parts});
             let params = json!({"message": message, "configuration": {"returnImmediately": true}});
             let request = json!({"jsonrpc": "2.0", "id": id, "method": "SendMessage", "params": params});
-            match http(server, "POST /a2a/agents/bench", &request.to_string()).await {
+            http(server, "POST /a2a/agents/bench", &request.to_string()).await
+        };
+        // Each call waits two seconds for the absent agent, so they run concurrently.
+        let mut replies = stream::iter(0..count).map(send).buffer_unordered(100);
+        while let Some(reply) = replies.next().await {
+            match reply {
                 Ok(reply) if reply.contains(r#""result""#) => accepted += 1,
                 Ok(reply) => refusal = Some(reply),
                 Err(error) if error.kind() == io::ErrorKind::Other => refusal = Some(error.to_string()),
