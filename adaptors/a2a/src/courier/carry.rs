@@ -35,7 +35,7 @@ pub(super) struct Errand {
 
 /// Why an attempt has come to nothing.
 pub(super) enum Failure {
-    /// Nobody has taken the request: it can be sent again, but not before the delay.
+    /// The agent did not accept the request; it can be retried after the delay.
     Away(String, Duration),
     /// The agent has it, or does not want it.
     Lost(String),

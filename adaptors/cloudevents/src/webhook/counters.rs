@@ -1,4 +1,4 @@
-//! Counters of web hooks, for the whole process. Plain atomics that only grow.
+//! Webhook counters, for the whole process. Plain atomics that only grow.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -120,7 +120,7 @@ impl Skipped {
         }
     }
 
-    /// Forgets a recipient. Messages that nobody else refused return to the ready order.
+    /// Forgets a recipient. Messages that no other recipient refused return to the ready order.
     pub(super) fn forget_recipient(&mut self, ready: &mut Ready, recipient: Recipient) {
         let refused = self.entries.iter().filter(|(_, entry)| entry.refused_by.contains(&recipient));
         for seq in refused.map(|(seq, _)| *seq).collect::<Vec<_>>() {
