@@ -32,22 +32,26 @@ mod framing;
 pub mod http;
 mod ignored;
 mod import;
+pub mod msgpack;
 mod object;
 pub mod openapi;
 mod outbound;
 mod per_vhost;
 pub mod post;
 mod problem;
+pub mod rate_limit;
 mod readable;
 mod records;
 mod registry;
 mod section;
 mod session;
 mod span;
+pub mod store;
 #[cfg(any(test, feature = "compliance"))]
 pub mod testing;
 mod unacked;
 mod views;
+pub mod webhook;
 mod websocket;
 
 pub use adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
