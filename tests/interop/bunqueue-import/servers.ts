@@ -56,8 +56,8 @@ export async function original(file: string): Promise<Server> {
   const args = ["node_modules/bunqueue/dist/cli/index.js", "start", "--host", "127.0.0.1", "--tcp-port", `${tcp}`, "--http-port", `${http}`, "--data-path", file];
   const process_ = start("node_modules/.bin/bun", args, `${file}.log`, { ...process.env, RATE_LIMIT_MAX_REQUESTS: "1000000000" });
   const server = await connected(tcp, process_);
-  // the end of what it prints: only then does it know what SIGTERM means
-  await until("the original's start", () => readFileSync(`${file}.log`, "utf8").includes("Shards"));
+  // bunqueue listens before it installs its SIGTERM handler, but replies only afterwards.
+  await server.ask({ cmd: "Ping" });
   return server;
 }
 
