@@ -2,10 +2,10 @@
 
 use framegate_storage::{Extent, Lsn, Pos, ShardId, ShardStore};
 
-use crate::broker::StartError;
-use crate::fold::{Loaded, Survey, check_bodies, go_on, load};
-use crate::name::Name;
+use crate::handle::StartError;
 pub use crate::record::lost_records;
+use crate::shard::{Loaded, Survey, check_bodies, go_on, load};
+use crate::types::name::Name;
 
 /// What a log holds. Counts are of what the log knows: persistent messages of durable queues.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use std::str::FromStr;
 
 use framegate_storage::{Generation, Lsn};
 
-use crate::error::BrokerError;
+use crate::types::error::BrokerError;
 
 /// Digits of the largest number.
 const DIGITS_MAX: usize = 13;

@@ -7,9 +7,9 @@ use framegate_frame::Frame;
 use smallvec::SmallVec;
 
 use super::cursor::Cursor;
-use crate::ids::{Offset, TopicId};
-use crate::message::{Envelope, Origin, SharedEvent};
-use crate::name::Name;
+use crate::types::ids::{Offset, TopicId};
+use crate::types::message::{Envelope, Origin, SharedEvent};
+use crate::types::name::Name;
 
 /// An event of a feed. Shared by all its subscribers; never changes.
 #[derive(Debug)]

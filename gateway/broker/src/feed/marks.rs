@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::name::Name;
 use crate::routing::pattern_matches;
+use crate::types::name::Name;
 
 /// Names in one table. Beyond this, the older half is merged into one mark without a name.
 pub(crate) const NAMES_MAX: usize = 4096;

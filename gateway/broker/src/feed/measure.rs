@@ -6,9 +6,9 @@ use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage::{Generation, Lsn};
 
 use super::{Cursor, FeedEvent, Hub, Page, PageFuture, Parts, Replay, Start, Subscription, Watch};
-use crate::ids::{Offset, TopicId, WatchId};
-use crate::message::{Envelope, Origin, SharedEvent};
-use crate::name::Name;
+use crate::types::ids::{Offset, TopicId, WatchId};
+use crate::types::message::{Envelope, Origin, SharedEvent};
+use crate::types::name::Name;
 
 /// A watch to push into and to subscribe to.
 pub struct Feed {

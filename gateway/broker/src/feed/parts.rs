@@ -8,7 +8,7 @@ use super::cursor::Cursor;
 use super::replay::Replay;
 use super::runs::Runs;
 use super::watch::Watch;
-use crate::ids::WatchId;
+use crate::types::ids::WatchId;
 
 /// Where a subscription starts, as the broker found out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Which topics a subscription with wildcards shows: those that its user may read, each by its own name. A pattern is no name, and what
 //! permissions say of its text says nothing of what it matches.
 
-use crate::error::{Access, Kind};
-use crate::name::Name;
-use crate::principal::Principal;
+use crate::types::error::{Access, Kind};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
 
 /// See the module.
 pub(crate) struct Reader {

@@ -6,9 +6,9 @@ use std::pin::Pin;
 
 use framegate_storage::Lsn;
 
-use crate::error::BrokerError;
-use crate::ids::WatchId;
-use crate::message::SharedEvent;
+use crate::types::error::BrokerError;
+use crate::types::ids::WatchId;
+use crate::types::message::SharedEvent;
 
 /// Events of one watch, read back from the store.
 #[derive(Debug, Default)]

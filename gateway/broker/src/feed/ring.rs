@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use framegate_storage::Lsn;
 
 use crate::limits::{RING_BYTES_MAX, RING_FRAMES_MAX};
-use crate::message::SharedEvent;
+use crate::types::message::SharedEvent;
 
 /// Frame bytes that a ring may keep even when all rings together are over their budget.
 const SHARE_BYTES: usize = 64 * 1024;

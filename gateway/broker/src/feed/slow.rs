@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use crate::message::SharedEvent;
+use crate::types::message::SharedEvent;
 
 /// See the module. Whatever it is, nobody else waits for the subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -1,7 +1,7 @@
 //! What a client asks of a feed: which topics, from where.
 
-use crate::ids::Offset;
-use crate::name::Name;
+use crate::types::ids::Offset;
+use crate::types::name::Name;
 
 /// Where a subscription starts.
 #[derive(Debug, Clone, PartialEq, Eq)]

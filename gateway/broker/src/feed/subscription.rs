@@ -35,8 +35,8 @@ use super::runs::Runs;
 use super::slow::{Slow, newest};
 use super::waiters::Slot;
 use super::watch::Watch;
-use crate::ids::WatchId;
 use crate::limits::READ_AHEAD_BYTES;
+use crate::types::ids::WatchId;
 
 /// Events of one page at most.
 const PAGE_EVENTS_MAX: usize = 256;

@@ -14,10 +14,10 @@ use framegate_storage::{Generation, Lsn};
 use super::{
     Cursor, FeedEvent, FeedItem, Hub, Page, PageFuture, Parts, Replay, RingBudget, Start, Subscription, Watch,
 };
-use crate::error::BrokerError;
-use crate::ids::{Offset, TopicId, WatchId};
-use crate::message::{Envelope, Origin, SharedEvent};
-use crate::name::Name;
+use crate::types::error::BrokerError;
+use crate::types::ids::{Offset, TopicId, WatchId};
+use crate::types::message::{Envelope, Origin, SharedEvent};
+use crate::types::name::Name;
 
 mod shown;
 

@@ -10,8 +10,8 @@ use framegate_storage::Lsn;
 use super::hub::Queued;
 use super::ring::Ring;
 use super::waiters::{Slot, Waiters};
-use crate::ids::WatchId;
-use crate::message::SharedEvent;
+use crate::types::ids::WatchId;
+use crate::types::message::SharedEvent;
 
 /// Frame bytes that the rings of all watches hold together; above it each keeps a small share. An event in two
 /// rings counts twice.

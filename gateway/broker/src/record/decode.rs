@@ -3,8 +3,8 @@
 use framegate_storage::{BodyRef, Pos, take_varint};
 
 use super::{Body, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, schedule, standing};
-use crate::ids::{Offset, QueueId, Seq, TopicId};
-use crate::name::Name;
+use crate::types::ids::{Offset, QueueId, Seq, TopicId};
+use crate::types::name::Name;
 
 /// Why a record cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]

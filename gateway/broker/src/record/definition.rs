@@ -21,12 +21,12 @@ use framegate_storage::put_varint;
 use super::decode::{DecodeError, Fields};
 use super::envelope::put_text;
 use super::{Record, RecordKind};
-use crate::definition::{
+use crate::types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, Overflow, PriorityMode,
     QueueProperties, QueueSpec, TopicSpec,
 };
-use crate::ids::{QueueId, TopicId};
-use crate::name::Name;
+use crate::types::ids::{QueueId, TopicId};
+use crate::types::name::Name;
 
 /// Appends the content of a definition.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) {

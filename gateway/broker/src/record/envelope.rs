@@ -15,9 +15,9 @@
 use framegate_storage::put_varint;
 
 use super::decode::{DecodeError, Fields};
-use crate::job_group::JobGroup;
-use crate::message::{Death, DeathReason, Dedup, Envelope, Keys};
-use crate::name::Name;
+use crate::types::job_group::JobGroup;
+use crate::types::message::{Death, DeathReason, Dedup, Envelope, Keys};
+use crate::types::name::Name;
 
 const SEQ: u8 = 1;
 const ROUTE: u8 = 2;

@@ -17,10 +17,10 @@ use super::decode::{DecodeError, Fields};
 use super::envelope::put_text;
 use super::job::{maybe, option, text};
 use super::{Record, RecordKind};
-use crate::flow::{ChildDeath, ChildOutcome};
-use crate::ids::QueueId;
-use crate::job_group::{JobGroup, JobGroupRules};
 use crate::state::{Need, Ties};
+use crate::types::flow::{ChildDeath, ChildOutcome};
+use crate::types::ids::QueueId;
+use crate::types::job_group::{JobGroup, JobGroupRules};
 
 const DEATHS: [ChildDeath; 5] = [
     ChildDeath::Unheard,

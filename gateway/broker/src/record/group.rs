@@ -20,8 +20,8 @@ use super::decode::{DecodeError, Fields};
 use super::encode::put_seqs;
 use super::envelope::put_text;
 use super::{Record, RecordKind};
-use crate::group::{Distribution, GroupCounts, GroupSpec, GroupStart, KeySource, Retry};
-use crate::ids::{Offset, QueueId, TopicId};
+use crate::types::group::{Distribution, GroupCounts, GroupSpec, GroupStart, KeySource, Retry};
+use crate::types::ids::{Offset, QueueId, TopicId};
 
 /// How an offset of a group was settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -20,8 +20,8 @@ use super::decode::{DecodeError, Fields};
 use super::envelope::put_text;
 use super::packed::{JobHome, PackedJob, unpack_job};
 use super::{Record, RecordKind};
-use crate::ids::{QueueId, Seq, Token};
-use crate::job::{JobCare, JobLock, JobLogLine, JobMinute, JobRate, JobRules};
+use crate::types::ids::{QueueId, Seq, Token};
+use crate::types::job::{JobCare, JobLock, JobLogLine, JobMinute, JobRate, JobRules};
 
 /// Appends the content of a job's record; false when it is another one.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {

@@ -15,8 +15,8 @@ use super::job::{list, maybe, option, text};
 use super::terms::{
     Key, bits, code, maybe_text, of, optional_text, put_terms, take_key, take_terms, unzigzag, zigzag,
 };
-use crate::job::{Job, JobFailure, JobId, JobLogLine, JobPhase, JobReason, JobState, JobStep};
-use crate::name::Name;
+use crate::types::job::{Job, JobFailure, JobId, JobLogLine, JobPhase, JobReason, JobState, JobStep};
+use crate::types::name::Name;
 
 const PHASES: [JobPhase; 4] = [JobPhase::Queued, JobPhase::Completed, JobPhase::Failed, JobPhase::Dependent];
 const STATES: [JobState; 7] = [

@@ -47,11 +47,11 @@ pub(crate) use parts::{Joiner, PartMap, plan_parts, split_block};
 pub(crate) use seqs::SeqSet;
 pub use standing::lost_records;
 
-use crate::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
-use crate::group::{GroupCounts, GroupSpec};
-use crate::ids::{Offset, QueueId, Seq, TopicId};
-use crate::message::{Dedup, Envelope};
-use crate::name::Name;
+use crate::types::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
+use crate::types::group::{GroupCounts, GroupSpec};
+use crate::types::ids::{Offset, QueueId, Seq, TopicId};
+use crate::types::message::{Dedup, Envelope};
+use crate::types::name::Name;
 
 /// One decision. Applying it needs nothing but the state and this.
 #[derive(Debug, Clone, PartialEq)]
@@ -307,7 +307,7 @@ pub(crate) enum Record {
         /// Number of newest lines to keep.
         keep: u32,
         /// The line to append.
-        line: Option<crate::job::JobLogLine>,
+        line: Option<crate::types::job::JobLogLine>,
     },
     /// Jobs of a queue are held back, or no longer.
     PauseJobs {
@@ -321,14 +321,14 @@ pub(crate) enum Record {
         /// The queue.
         queue: QueueId,
         /// All of them.
-        rules: crate::job::JobRules,
+        rules: crate::types::job::JobRules,
     },
     /// What becomes of jobs of a queue whose workers are silent, and of dead ones, from now on.
     JobCare {
         /// The queue.
         queue: QueueId,
         /// All of it.
-        care: crate::job::JobCare,
+        care: crate::types::job::JobCare,
     },
     /// Somebody works on a job, or nobody any more, though its message stays where it is.
     JobLock {
@@ -337,16 +337,16 @@ pub(crate) enum Record {
         /// Its place.
         seq: Seq,
         /// Until when, and who; None: nobody.
-        lock: Option<crate::job::JobLock>,
+        lock: Option<crate::types::job::JobLock>,
     },
     /// What holds a group of a queue's jobs back from now on.
     JobGroup {
         /// The queue.
         queue: QueueId,
         /// Which.
-        group: crate::job_group::JobGroup,
+        group: crate::types::job_group::JobGroup,
         /// All of it.
-        rules: crate::job_group::JobGroupRules,
+        rules: crate::types::job_group::JobGroupRules,
     },
     /// A job is tied to others like this from now on.
     JobTies {
@@ -360,7 +360,7 @@ pub(crate) enum Record {
         /// Who needs it.
         key: crate::state::JobKey,
         /// What it needs.
-        whom: crate::job::JobId,
+        whom: crate::types::job::JobId,
         /// What is known of it; None: it is needed no more.
         need: Option<Box<crate::state::Need>>,
     },
@@ -371,7 +371,7 @@ pub(crate) enum Record {
         /// Completed and dead jobs of minutes that are no longer kept.
         earlier: [u64; 2],
         /// Later ones than those that were said before, or the newest again with more.
-        minutes: Vec<crate::job::JobMinute>,
+        minutes: Vec<crate::types::job::JobMinute>,
     },
     /// A schedule is this from now on.
     Schedule {

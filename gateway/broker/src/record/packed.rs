@@ -13,11 +13,11 @@ use uuid::Uuid;
 use super::decode::{DecodeError, Fields};
 use super::envelope::{self, Extras, put_text};
 use super::life::{Listed, LogLines, put_life, take_life, take_listed, take_priority};
-use crate::ids::{QueueId, Seq};
-use crate::job::{Job, JobId};
-use crate::message::Envelope;
-use crate::name::Name;
 use crate::state::JobEntry;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::job::{Job, JobId};
+use crate::types::message::Envelope;
+use crate::types::name::Name;
 
 /// What all jobs of a queue have in common.
 #[derive(Debug, Clone, PartialEq, Eq)]

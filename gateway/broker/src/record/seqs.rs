@@ -1,6 +1,6 @@
 //! Sets of sequence numbers as runs: what acks and returns carry. In order they take 2 to 3 bytes a message.
 
-use crate::ids::Seq;
+use crate::types::ids::Seq;
 
 /// Ascending runs of (first, length), none touching the next.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -16,8 +16,8 @@ use framegate_storage::{Lsn, put_varint};
 
 use super::decode::{DecodeError, Fields};
 use super::{Record, RecordKind};
-use crate::ids::{Offset, QueueId, Seq, TopicId};
-use crate::message::Dedup;
+use crate::types::ids::{Offset, QueueId, Seq, TopicId};
+use crate::types::message::Dedup;
 
 /// Records that say that others are lost: exactly so many of exactly so many bytes. `None` when none fit.
 #[must_use]

@@ -13,7 +13,7 @@ use super::decode::{DecodeError, Fields};
 use super::envelope::put_text;
 use super::job::{maybe, option, text};
 use super::schedule::{put_timing, take_timing};
-use crate::job::{JobBackoff, JobGrowth, JobRepeat, JobTerms, JobUnique};
+use crate::types::job::{JobBackoff, JobGrowth, JobRepeat, JobTerms, JobUnique};
 
 const GROWTHS: [JobGrowth; 3] = [JobGrowth::Plain, JobGrowth::Fixed, JobGrowth::Exponential];
 

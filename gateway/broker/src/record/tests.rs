@@ -4,12 +4,12 @@ use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage::{BodyRef, Lsn, Pos};
 
 use super::*;
-use crate::definition::{
+use crate::state::OPEN_BLOCK;
+use crate::types::definition::{
     BindTarget, ExchangeKind, HashOn, HeaderValue, Overflow, PriorityMode, QueueProperties,
 };
-use crate::group::{Distribution, GroupCounts, GroupSpec, GroupStart, KeySource, Retry};
-use crate::message::{Death, DeathReason, Dedup};
-use crate::state::OPEN_BLOCK;
+use crate::types::group::{Distribution, GroupCounts, GroupSpec, GroupStart, KeySource, Retry};
+use crate::types::message::{Death, DeathReason, Dedup};
 
 const NEXT: u64 = 7;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::hash::Seed;
 use super::value::Value;
-use crate::definition::{BindTarget, BindingSpec};
-use crate::name::Name;
+use crate::types::definition::{BindTarget, BindingSpec};
+use crate::types::name::Name;
 
 /// What makes two bindings of an exchange the same: target, key and arguments, whatever their order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -3,7 +3,7 @@
 use super::entries::{Entries, Entry};
 use super::route::Found;
 use super::shared_map::SharedMap;
-use crate::name::Name;
+use crate::types::name::Name;
 
 /// Entries by key.
 #[derive(Debug, Clone, Default)]

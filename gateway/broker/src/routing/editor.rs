@@ -11,12 +11,12 @@ use super::route::Found;
 use super::topology::{Exchange, Table, Topology, Vhost};
 use super::watches::Watches;
 use super::{hashed, headers};
-use crate::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSpec};
-use crate::error::{BrokerError, Kind};
-use crate::event::{AMQ_EVENT, EventKind};
-use crate::ids::{QueueId, TopicId, WatchId};
-use crate::internal;
-use crate::name::Name;
+use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSpec};
+use crate::types::error::{BrokerError, Kind};
+use crate::types::event::{AMQ_EVENT, EventKind};
+use crate::types::ids::{QueueId, TopicId, WatchId};
+use crate::types::internal;
+use crate::types::name::Name;
 
 /// Edits the topology; see the module.
 #[derive(Debug)]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::ids::{QueueId, TopicId, WatchId};
-use crate::name::Name;
+use crate::types::ids::{QueueId, TopicId, WatchId};
+use crate::types::name::Name;
 
 /// Entries up to which they are kept in place.
 const FEW_MAX: usize = 16;

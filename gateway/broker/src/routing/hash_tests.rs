@@ -1,11 +1,11 @@
 //! Consistent-hash exchanges: how keys spread, and what moves.
 
 use super::{Parts, Targets, TopologyEditor};
-use crate::definition::{
+use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue,
 };
-use crate::ids::QueueId;
-use crate::name::Name;
+use crate::types::ids::QueueId;
+use crate::types::name::Name;
 
 const V: &str = "/";
 const KEYS: usize = 20_000;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use super::entries::Entry;
 use super::route::{Found, Parts};
-use crate::definition::{BindTarget, BindingSpec, HashOn, HeaderValue};
-use crate::error::BrokerError;
+use crate::types::definition::{BindTarget, BindingSpec, HashOn, HeaderValue};
+use crate::types::error::BrokerError;
 
 /// Highest weight of a binding.
 const WEIGHT_MAX: u32 = 1_000_000;

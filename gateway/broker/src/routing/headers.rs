@@ -15,9 +15,9 @@ use super::route::Found;
 use super::seen::Seen;
 use super::shared_map::SharedMap;
 use super::value::{AnyValue, Value};
-use crate::definition::{Arguments, HeaderValue};
-use crate::error::BrokerError;
-use crate::name::Name;
+use crate::types::definition::{Arguments, HeaderValue};
+use crate::types::error::BrokerError;
+use crate::types::name::Name;
 
 /// Argument that says how the others count. Never a criterion itself.
 const X_MATCH: &str = "x-match";

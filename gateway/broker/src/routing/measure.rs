@@ -5,9 +5,9 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use super::{Targets, TopologyEditor};
-use crate::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue};
-use crate::ids::QueueId;
-use crate::name::Name;
+use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue};
+use crate::types::ids::QueueId;
+use crate::types::name::Name;
 
 /// One line of the table.
 #[derive(Debug)]

@@ -6,9 +6,9 @@ use proptest::prelude::*;
 
 use super::pattern::tests::naive_text;
 use super::{Targets, TopologyEditor};
-use crate::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSpec};
-use crate::ids::{QueueId, TopicId, WatchId};
-use crate::name::Name;
+use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSpec};
+use crate::types::ids::{QueueId, TopicId, WatchId};
+use crate::types::name::Name;
 
 const V: &str = "/";
 const EXCHANGES: [(&str, ExchangeKind); 5] = [

@@ -8,11 +8,11 @@ use super::headers::HeadersOf;
 use super::seen::Seen;
 use super::targets::Targets;
 use super::topology::{Exchange, Table, Topology, Vhost};
-use crate::definition::{ExchangeKind, HashProperty};
-use crate::error::{BrokerError, Kind};
-use crate::ids::WatchId;
-use crate::internal;
-use crate::name::Name;
+use crate::types::definition::{ExchangeKind, HashProperty};
+use crate::types::error::{BrokerError, Kind};
+use crate::types::ids::WatchId;
+use crate::types::internal;
+use crate::types::name::Name;
 
 /// What the bindings of one exchange gave for one message.
 #[derive(Debug, Default)]

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use super::editor::TopologyEditor;
 use super::pattern::pattern_matches;
 use super::route::Found;
-use crate::definition::{BindTarget, BindingSpec, ExchangeSpec};
-use crate::ids::{TopicId, WatchId};
-use crate::name::Name;
-use crate::request::BindingInfo;
+use crate::types::definition::{BindTarget, BindingSpec, ExchangeSpec};
+use crate::types::ids::{TopicId, WatchId};
+use crate::types::name::Name;
+use crate::types::request::BindingInfo;
 
 /// How much a vhost holds.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use smallvec::SmallVec;
 
 use super::seen::Seen;
-use crate::ids::{QueueId, TopicId, WatchId};
-use crate::name::Name;
+use crate::types::ids::{QueueId, TopicId, WatchId};
+use crate::types::name::Name;
 
 /// Queues, topics and live subscriptions that get a message; each at most once. Queues and topics stand in the order in which
 /// the bindings that led to them were made, exchange by exchange.

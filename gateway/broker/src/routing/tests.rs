@@ -9,10 +9,10 @@ use super::headers::HeadersOf;
 use super::pattern::tests::{OBSERVED, naive_text, text};
 use super::topology::PREDECLARED;
 use super::{Targets, Topology, TopologyEditor, is_predeclared};
-use crate::definition::{Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue};
-use crate::error::BrokerError;
-use crate::ids::{QueueId, TopicId, WatchId};
-use crate::name::Name;
+use crate::types::definition::{Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue};
+use crate::types::error::BrokerError;
+use crate::types::ids::{QueueId, TopicId, WatchId};
+use crate::types::name::Name;
 
 const V: &str = "/";
 

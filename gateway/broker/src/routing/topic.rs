@@ -14,7 +14,7 @@ use super::pattern::words;
 use super::route::Found;
 use super::seen::Seen;
 use super::shared_map::SharedMap;
-use crate::name::Name;
+use crate::types::name::Name;
 
 /// The trie. A clone is one pointer; a change copies the nodes on its path.
 #[derive(Debug, Clone, Default)]

@@ -17,10 +17,10 @@ use super::headers::Headers;
 use super::shared_map::SharedMap;
 use super::topic::Trie;
 use crate::AMQ_TOPIC;
-use crate::definition::{BindingSpec, ExchangeKind, ExchangeSpec};
-use crate::event::AMQ_EVENT;
-use crate::ids::{QueueId, TopicId};
-use crate::name::Name;
+use crate::types::definition::{BindingSpec, ExchangeKind, ExchangeSpec};
+use crate::types::event::AMQ_EVENT;
+use crate::types::ids::{QueueId, TopicId};
+use crate::types::name::Name;
 
 /// Exchanges that every vhost has; all durable. The one for broker events is the broker's own to publish to.
 pub(super) const PREDECLARED: [(&str, ExchangeKind, bool); 8] = [

@@ -4,7 +4,7 @@
 use std::borrow::{Borrow, Cow};
 use std::hash::{Hash, Hasher};
 
-use crate::definition::HeaderValue;
+use crate::types::definition::HeaderValue;
 
 /// A header value that can be looked up.
 #[derive(Debug, Clone)]

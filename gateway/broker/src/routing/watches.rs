@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 
 use super::hash::Seed;
-use crate::ids::WatchId;
-use crate::name::Name;
+use crate::types::ids::WatchId;
+use crate::types::name::Name;
 
 /// A live set of patterns of a vhost.
 #[derive(Debug)]

@@ -12,9 +12,9 @@ use framegate_frame::Frame;
 pub(crate) use pattern::Pattern;
 pub use pattern::PatternError;
 
-use crate::fold::ClockOffset;
-use crate::job::JobTerms;
-use crate::name::Name;
+use crate::shard::ClockOffset;
+use crate::types::job::JobTerms;
+use crate::types::name::Name;
 
 /// A time at which the process was not there is not missed when it was no longer ago than this, in ms, or than half of the time
 /// to the next one.

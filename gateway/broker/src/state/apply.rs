@@ -6,10 +6,10 @@ use framegate_storage::Lsn;
 
 use super::dedup::{Known, Remembered};
 use super::{GROUP_BIT, GroupState, NO_BLOCK, QueueState, State, TopicEntry, TopicState, index};
-use crate::definition::BindTarget;
-use crate::ids::QueueId;
 use crate::limits::SEQ_STEP_AFTER_CRASH;
 use crate::record::{Body, Record};
+use crate::types::definition::BindTarget;
+use crate::types::ids::QueueId;
 
 /// Where a record stands.
 #[derive(Debug, Clone, Copy)]

@@ -1,9 +1,9 @@
 //! Envelopes that stand beside their slots, by number, as few bytes as they take in the log. A snapshot shares them.
 
 use super::packed::Packed;
-use crate::message::Envelope;
-use crate::name::Name;
 use crate::record::{Extras, pack_envelope, unpack_envelope, unpack_extras};
+use crate::types::message::Envelope;
+use crate::types::name::Name;
 
 /// See the module.
 #[derive(Debug, Clone, Default)]

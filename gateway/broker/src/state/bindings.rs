@@ -5,8 +5,8 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use crate::definition::{BindTarget, BindingSpec, HeaderValue};
-use crate::name::Name;
+use crate::types::definition::{BindTarget, BindingSpec, HeaderValue};
+use crate::types::name::Name;
 
 /// One end of bindings: an exchange that they hang on, or what they lead to.
 type End<T> = HashMap<(Name, T), BTreeSet<u64>>;

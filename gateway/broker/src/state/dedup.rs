@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use framegate_storage::Lsn;
 
 use super::pages::{Gone, Pages};
-use crate::ids::Offset;
-use crate::message::Dedup;
+use crate::types::ids::Offset;
+use crate::types::message::Dedup;
 
 /// How long a publish is remembered.
 const WINDOW_MS: u64 = 10 * 60 * 1000;

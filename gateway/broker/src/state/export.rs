@@ -20,11 +20,11 @@ use super::pages::Pages;
 use super::schedules::Schedules;
 use super::table::Table;
 use super::{GroupState, Placed, QueueState, State, TopicState};
-use crate::definition::{BindingSpec, ExchangeSpec};
-use crate::ids::{Offset, QueueId, Seq};
-use crate::message::Dedup;
-use crate::name::Name;
 use crate::record::{Body, Encoder, Record};
+use crate::types::definition::{BindingSpec, ExchangeSpec};
+use crate::types::ids::{Offset, QueueId, Seq};
+use crate::types::message::Dedup;
+use crate::types::name::Name;
 
 /// Version of a page, its first byte.
 pub(crate) const PAGE_VERSION: u8 = 1;

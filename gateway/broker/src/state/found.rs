@@ -1,9 +1,9 @@
 //! Queues and topics whose definition was lost in a repair: their messages are kept, under names that say so.
 
 use super::{QueueState, State, TopicState, index};
-use crate::definition::{QueueSpec, TopicSpec};
-use crate::ids::{QueueId, TopicId};
-use crate::name::Name;
+use crate::types::definition::{QueueSpec, TopicSpec};
+use crate::types::ids::{QueueId, TopicId};
+use crate::types::name::Name;
 
 /// The vhost that exists everywhere.
 const VHOST: &str = "/";

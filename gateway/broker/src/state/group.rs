@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::runs::Runs;
-use crate::group::{GroupCounts, GroupSpec};
-use crate::ids::{QueueId, TopicId};
-use crate::name::Name;
 use crate::record::{Record, SeqSet, Settled};
+use crate::types::group::{GroupCounts, GroupSpec};
+use crate::types::ids::{QueueId, TopicId};
+use crate::types::name::Name;
 
 /// An event that failed and is not settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -164,8 +164,8 @@ mod tests {
     use framegate_storage::Lsn;
 
     use super::*;
-    use crate::ids::Seq;
     use crate::state::{At, GROUP_BIT, State};
+    use crate::types::ids::Seq;
 
     fn set(offsets: &[u64]) -> SeqSet {
         SeqSet::from_unsorted(offsets.iter().map(|o| Seq(*o)).collect())

@@ -28,7 +28,7 @@ impl State {
             for (seq, slot) in queue.slots.iter().filter(|(_, s)| !s.is_transient()) {
                 (seq, slot.len, slot.attempts).hash(&mut hasher);
                 body(at(slot.block, slot.offset, slot.len), hasher);
-                format!("{:?}", queue.envelope(crate::ids::Seq(seq))).hash(&mut hasher);
+                format!("{:?}", queue.envelope(crate::types::ids::Seq(seq))).hash(&mut hasher);
             }
         }
         for topic in self.topics() {
@@ -41,7 +41,7 @@ impl State {
             for (offset, entry) in topic.entries.iter() {
                 (offset, entry.lsn, entry.len).hash(&mut hasher);
                 body(at(entry.block, entry.offset, entry.len), hasher);
-                format!("{:?}", topic.envelope(crate::ids::Offset(offset))).hash(&mut hasher);
+                format!("{:?}", topic.envelope(crate::types::ids::Offset(offset))).hash(&mut hasher);
             }
         }
         for group in self.groups() {
@@ -49,8 +49,10 @@ impl State {
                 .hash(&mut hasher);
             group.failed().for_each(|failed| failed.hash(&mut hasher));
             // where it began stands in its floor
-            let spec =
-                crate::group::GroupSpec { start: crate::group::GroupStart::Latest, ..group.spec.clone() };
+            let spec = crate::types::group::GroupSpec {
+                start: crate::types::group::GroupStart::Latest,
+                ..group.spec.clone()
+            };
             format!("{spec:?} {:?}", group.counts).hash(&mut hasher);
         }
         for ((vhost, name), spec) in &self.exchanges {
@@ -73,12 +75,12 @@ mod tests {
     use framegate_storage::Lsn;
 
     use super::*;
-    use crate::definition::QueueSpec;
-    use crate::ids::{QueueId, Seq};
-    use crate::message::{Dedup, Envelope};
-    use crate::name::Name;
     use crate::record::{Body, Record, SeqSet};
     use crate::state::At;
+    use crate::types::definition::QueueSpec;
+    use crate::types::ids::{QueueId, Seq};
+    use crate::types::message::{Dedup, Envelope};
+    use crate::types::name::Name;
 
     fn queue_with(messages: &[(u64, bool)]) -> State {
         let mut state = State::default();

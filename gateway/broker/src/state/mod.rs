@@ -36,10 +36,10 @@ pub(crate) use table::have_ids;
 pub(crate) use timed::Timed;
 pub(crate) use topic::{TopicEntry, TopicState};
 
-use crate::definition::ExchangeSpec;
-use crate::ids::{QueueId, TopicId};
-use crate::name::Name;
 use crate::record::Expected;
+use crate::types::definition::ExchangeSpec;
+use crate::types::ids::{QueueId, TopicId};
+use crate::types::name::Name;
 
 /// Bit of a queue id that marks volatile queues.
 pub(crate) const VOLATILE_BIT: u32 = 1 << 23;
@@ -179,9 +179,9 @@ impl State {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Placed {
     /// A message.
-    Queue(QueueId, crate::ids::Seq),
+    Queue(QueueId, crate::types::ids::Seq),
     /// An event.
-    Topic(TopicId, crate::ids::Offset),
+    Topic(TopicId, crate::types::ids::Offset),
 }
 
 impl Expected for State {

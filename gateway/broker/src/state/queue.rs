@@ -6,12 +6,12 @@ use framegate_storage::{BodyRef, Pos};
 
 use super::aside::Aside;
 use super::pages::{Gone, Pages};
-use crate::definition::{PriorityMode, QueueSpec};
-use crate::ids::{QueueId, Seq};
-use crate::job_group::JobGroup;
-use crate::message::{Envelope, Keys};
-use crate::name::Name;
 use crate::record::{Body, Extras};
+use crate::types::definition::{PriorityMode, QueueSpec};
+use crate::types::ids::{QueueId, Seq};
+use crate::types::job_group::JobGroup;
+use crate::types::message::{Envelope, Keys};
+use crate::types::name::Name;
 
 /// Different (exchange, keys) that a queue remembers once for all its messages; more go beside their slot.
 const ROUTES_MAX: usize = 4096;

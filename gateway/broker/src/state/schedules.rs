@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use crate::name::Name;
 use crate::schedule::Schedule;
+use crate::types::name::Name;
 
 /// Of which vhost, and its name.
 pub(crate) type ScheduleKey = (Name, Arc<str>);

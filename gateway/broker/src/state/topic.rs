@@ -4,10 +4,10 @@ use framegate_storage::{BodyRef, Lsn, Pos};
 
 use super::aside::Aside;
 use super::pages::{Gone, Pages};
-use crate::definition::TopicSpec;
-use crate::ids::{Offset, TopicId};
-use crate::message::Envelope;
-use crate::name::Name;
+use crate::types::definition::TopicSpec;
+use crate::types::ids::{Offset, TopicId};
+use crate::types::message::Envelope;
+use crate::types::name::Name;
 
 /// One event. 32 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use super::*;
 use crate::feed::slow::newest;
 use crate::feed::{Reader as Rights, Slow};
-use crate::principal::{Grant, Principal};
+use crate::types::principal::{Grant, Principal};
 
 fn of_topic(topic: &'static str, position: u64) -> SharedEvent {
     let FeedEvent { kept, cursor, frame, origin, .. } = event(position, true);

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use crate::flow::{ChildDeath, ChildOutcome};
-use crate::job::JobId;
-use crate::name::Name;
+use crate::types::flow::{ChildDeath, ChildOutcome};
+use crate::types::job::JobId;
+use crate::types::name::Name;
 
 /// A snapshot shares as many maps; whoever changes one afterwards copies it.
 const MAPS: usize = 256;

@@ -9,8 +9,8 @@
 
 use std::hash::{BuildHasher, Hash};
 
-use crate::ids::{QueueId, Seq};
 use crate::routing::Seed;
+use crate::types::ids::{QueueId, Seq};
 
 /// Entries that a bucket has on average, at most.
 const LOAD: usize = 8;

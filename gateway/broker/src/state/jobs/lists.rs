@@ -1,10 +1,10 @@
 //! Ordered views of the jobs of a queue.
 
 use super::{InPhase, JobEntry, JobOrder, Jobs};
-use crate::ids::{QueueId, Seq};
-use crate::job::{JobId, JobPhase};
 use crate::record::{listed_packed, priority_of_packed};
 use crate::state::Timed;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::job::{JobId, JobPhase};
 
 /// Jobs of a list behind one of them, if that is of the same phase; else all.
 fn behind(

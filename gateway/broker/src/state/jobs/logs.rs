@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::ids::{QueueId, Seq};
-use crate::job::JobLogLine;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::job::JobLogLine;
 
 /// Approximate memory of a line besides its text.
 const LINE_OVERHEAD_BYTES: u64 = 64;

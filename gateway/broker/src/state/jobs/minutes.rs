@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use crate::job::JobMinute;
 use crate::limits::JOB_MINUTES_MAX;
-use crate::request::JobHistory;
+use crate::types::job::JobMinute;
+use crate::types::request::JobHistory;
 
 /// Minutes in which jobs ended, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]

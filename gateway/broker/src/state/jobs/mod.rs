@@ -18,14 +18,14 @@ use self::logs::{Log, Logs};
 use self::minutes::Minutes;
 use super::packed::Packed;
 use super::timed::Timed;
-use crate::ids::{QueueId, Seq};
-use crate::job::{Job, JobCare, JobLock, JobLogLine, JobMinute, JobPhase, JobRules};
-use crate::job_group::{JobGroup, JobGroupRules};
-use crate::name::Name;
 use crate::record::{
     JobHome, LogLines, PackedId, PackedJob, SeqSet, home_of_packed, listed_packed, unpack_job,
 };
-use crate::request::JobHistory;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::job::{Job, JobCare, JobLock, JobLogLine, JobMinute, JobPhase, JobRules};
+use crate::types::job_group::{JobGroup, JobGroupRules};
+use crate::types::name::Name;
+use crate::types::request::JobHistory;
 
 /// A job and where it is.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,0 +1,168 @@
+//! Permission checks for requests, and filters for lists.
+//!
+//! Job requests are checked in the state machine, which can resolve a job id to its queue.
+
+use crate::routing::is_predeclared;
+use crate::types::definition::BindTarget;
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::internal;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::{Define, Query, Reply, Request};
+
+fn is_visible(principal: &Principal, kind: Kind, name: &str, vhost: &str) -> bool {
+    (kind == Kind::Exchange && is_predeclared(name)) || principal.may_see(kind, name, vhost)
+}
+
+fn binding_target(target: &BindTarget) -> (Kind, &Name) {
+    match target {
+        BindTarget::Queue(name) => (Kind::Queue, name),
+        BindTarget::Topic(name) => (Kind::Topic, name),
+        BindTarget::Exchange(name) => (Kind::Exchange, name),
+    }
+}
+
+/// Removes the entries of a list reply that the principal may not see.
+pub(super) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply) {
+    let visible = |kind, name: &Name| is_visible(principal, kind, name, vhost);
+    match reply {
+        Reply::Queues(queues) => queues.retain(|queue| visible(Kind::Queue, &queue.name)),
+        Reply::Exchanges(exchanges) => exchanges.retain(|exchange| visible(Kind::Exchange, &exchange.name)),
+        Reply::Topics(topics) => topics.retain(|topic| visible(Kind::Topic, &topic.name)),
+        Reply::Groups(groups) => groups.retain(|group| visible(Kind::Topic, &group.spec.topic)),
+        Reply::Bindings(bindings) => bindings.retain(|binding| {
+            let (kind, target) = binding_target(&binding.target);
+            visible(Kind::Exchange, &binding.exchange) && visible(kind, target)
+        }),
+        _ => {}
+    }
+}
+
+/// Checks a request other than a publish or a job request.
+pub(super) fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
+    let may = |access, kind, name: &Name| principal.check(access, kind, name, vhost);
+    let may_see = |kind, name: &Name| match is_visible(principal, kind, name, vhost) {
+        true => Ok(()),
+        false => Err(principal.forbidden(Access::Read, kind, name, vhost)),
+    };
+    match request {
+        Request::Fetch(fetch) => may(Access::Read, Kind::Queue, &fetch.queue),
+        Request::Browse(browse) => may(Access::Read, Kind::Queue, &browse.queue),
+        Request::Consume(consume) => may(Access::Read, Kind::Queue, &consume.queue),
+        Request::ConsumeGroup(consume, _) => may(Access::Read, Kind::Topic, &consume.queue),
+        Request::FetchGroup(fetch, _) => may(Access::Read, Kind::Topic, &fetch.queue),
+        Request::Define(define) => match define {
+            Define::Exchange(spec) => {
+                may(Access::Configure, Kind::Exchange, &spec.name)?;
+                match &spec.alternate {
+                    Some(alternate) => may(Access::Write, Kind::Exchange, alternate),
+                    None => Ok(()),
+                }
+            }
+            Define::DeleteExchange { name, .. } => may(Access::Configure, Kind::Exchange, name),
+            Define::Queue(spec) => {
+                // of a name that the broker makes only the beginning is known
+                let made = spec.name.is_empty().then(|| Name::from_static(spec.prefix));
+                let name = made.as_ref().unwrap_or(&spec.name);
+                may(Access::Configure, Kind::Queue, name)?;
+                match &spec.properties.dead_letter_exchange {
+                    Some(exchange) => {
+                        may(Access::Read, Kind::Queue, name)?;
+                        if let Some(key) = &spec.properties.dead_letter_key
+                            && exchange.is_empty()
+                            && internal::is_private(key)
+                        {
+                            may(Access::Write, Kind::Queue, key)?;
+                        }
+                        may(Access::Write, Kind::Exchange, exchange)
+                    }
+                    None => Ok(()),
+                }
+            }
+            Define::DeleteQueue { name, .. } => may(Access::Configure, Kind::Queue, name),
+            Define::Purge(name) => may(Access::Read, Kind::Queue, name),
+            Define::Bind(binding) | Define::Unbind(binding) => {
+                let (kind, target) = binding_target(&binding.target);
+                may(Access::Write, kind, target)?;
+                may(Access::Read, Kind::Exchange, &binding.exchange)
+            }
+            Define::Topic(spec) => may(Access::Configure, Kind::Topic, &spec.name),
+            Define::DeleteTopic(name) => may(Access::Configure, Kind::Topic, name),
+            Define::Group(spec) => {
+                may(Access::Configure, Kind::Topic, &spec.topic)?;
+                match &spec.dead_letter_topic {
+                    Some(dead) => {
+                        may(Access::Read, Kind::Topic, &spec.topic)?;
+                        may(Access::Write, Kind::Topic, dead)
+                    }
+                    None => Ok(()),
+                }
+            }
+            Define::DeleteGroup { topic, .. } | Define::SeekGroup { topic, .. } => {
+                may(Access::Configure, Kind::Topic, topic)
+            }
+            Define::ExchangePassive(name) => may_see(Kind::Exchange, name),
+            Define::QueuePassive(name) => {
+                // A publisher may check that its destination exists.
+                let may_publish = principal.allows(Access::Write, Kind::Queue, name, vhost)
+                    || (!internal::is_private(name)
+                        && principal.allows(Access::Write, Kind::Exchange, "", vhost));
+                if may_publish { Ok(()) } else { may_see(Kind::Queue, name) }
+            }
+        },
+        Request::Query(query) => match query {
+            Query::Presence(topic) => may(Access::Read, Kind::Topic, topic),
+            Query::History(query) => may(Access::Read, Kind::Topic, &query.topic),
+            Query::Queue(name) => may_see(Kind::Queue, name),
+            Query::Topic(topic) | Query::Groups(Some(topic)) | Query::Group { topic, .. } => {
+                may_see(Kind::Topic, topic)
+            }
+            Query::Connections | Query::Events { .. } if principal.may_monitor() => Ok(()),
+            Query::Connections => {
+                Err(principal.forbidden(Access::Read, Kind::Vhost, &Name::from_static("connections"), vhost))
+            }
+            Query::Events { .. } => may(Access::Read, Kind::Exchange, &Name::from_static(crate::AMQ_EVENT)),
+            // Lists go through `filter_list`, and totals contain no names.
+            Query::Queues
+            | Query::Exchanges
+            | Query::Bindings { .. }
+            | Query::Topics
+            | Query::Groups(None)
+            | Query::Stats => Ok(()),
+        },
+        // These act on the connection's own consumers and deliveries, or take a secret token.
+        Request::Mailbox { .. }
+        | Request::Credit(_)
+        | Request::Cancel(_)
+        | Request::Settle(_)
+        | Request::SettleAs(..)
+        | Request::Report(_)
+        | Request::Recover(_) => Ok(()),
+        Request::Publish(_) | Request::Atomic(_) | Request::Job(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::definition::QueueSpec;
+    use crate::types::principal::Grant;
+
+    #[test]
+    fn the_default_exchange_and_queues_without_a_name_have_names_for_patterns() {
+        let pattern = |text: &str| regex_lite::Regex::new(&format!("^(?:{text})$")).ok();
+        let user = |configure, write| {
+            let vhost = Name::from_static("/");
+            let grant = Grant { vhost, configure: pattern(configure), write: pattern(write), read: None };
+            Principal::new(Name::from_static("ann"), Vec::new(), vec![grant])
+        };
+        let vhost = Name::from_static("/");
+        let unnamed =
+            Request::Define(Define::Queue(QueueSpec { prefix: "amq.gen-", ..QueueSpec::default() }));
+        assert_eq!(check(&user("amq\\.gen.*", ""), &vhost, &unnamed), Ok(()));
+        assert!(check(&user("app\\..*|", ""), &vhost, &unnamed).is_err());
+        let write = |user: &Principal| user.check(Access::Write, Kind::Exchange, &Name::default(), &vhost);
+        assert_eq!(write(&user("", "amq\\.default")), Ok(()));
+        assert!(write(&user("", "app\\..*|")).is_err());
+    }
+}

@@ -1,0 +1,4 @@
+//! Tests that drive a shard directly, with injected time and manually controlled durability.
+
+mod model;
+mod scenarios;

@@ -1,0 +1,94 @@
+//! Pulls of callers without a connection: one that leaves stops waiting, and takes nothing with it.
+
+use tokio::sync::oneshot;
+
+use super::groups::{declare, event, group, info, publish};
+use super::rig::{Peer, Rig, name, text};
+use crate::shard::command::{Command, Task};
+use crate::types::error::BrokerError;
+use crate::types::group::Member;
+use crate::types::ids::{ConsumerId, Token};
+use crate::types::message::Delivery;
+use crate::types::request::{Fetch, Lease, Outcome, Reply, Request, Settle};
+
+type Answer = oneshot::Receiver<Result<Reply, BrokerError>>;
+
+fn call(rig: &mut Rig, request: Request) -> Answer {
+    let (reply, answer) = oneshot::channel();
+    let task = Box::new(Task::Request(request));
+    rig.core.take(Command::Call { vhost: name("/"), task, permit: None, reply }, rig.now);
+    rig.pass();
+    answer
+}
+
+fn pull(rig: &mut Rig) -> Answer {
+    let fetch = Fetch {
+        consumer: ConsumerId(0),
+        queue: name("orders"),
+        max: 1,
+        wait_ms: 300_000,
+        auto_ack: false,
+        lease_ms: None,
+        tokens: true,
+    };
+    call(rig, Request::FetchGroup(fetch, Member::of(name("g"))))
+}
+
+fn got(answer: &mut Answer) -> Vec<Delivery> {
+    match answer.try_recv() {
+        Ok(Ok(Reply::Fetched { messages, .. })) => messages,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn left(rig: &mut Rig, unread: Vec<Token>) {
+    rig.core.take(Command::Left { unread }, rig.now);
+    rig.pass();
+}
+
+fn members(rig: &mut Rig, peer: &mut Peer) -> usize {
+    info(rig, peer, "g").members.len()
+}
+
+#[test]
+fn a_caller_that_has_left_waits_no_more() {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    declare(&mut rig, &mut peer, group("g"));
+    let (gone, mut stays) = (pull(&mut rig), pull(&mut rig));
+    assert_eq!(members(&mut rig, &mut peer), 2);
+    drop(gone);
+    left(&mut rig, Vec::new());
+    assert_eq!(members(&mut rig, &mut peer), 1);
+    publish(&mut rig, &mut peer, &["a"]);
+    assert_eq!(got(&mut stays).iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(), [("a".into(), 1)]);
+}
+
+#[test]
+fn an_answer_that_nobody_read_counts_as_no_attempt() {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    declare(&mut rig, &mut peer, group("g"));
+    let mut unread = pull(&mut rig);
+    rig.call(&mut peer, event("a")).expect("published");
+    let given = got(&mut unread);
+    left(&mut rig, given.iter().filter_map(|delivery| delivery.token).collect());
+    let again = got(&mut pull(&mut rig));
+    assert_eq!(again.iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(), [("a".into(), 1)]);
+    assert_eq!(info(&mut rig, &mut peer, "g").unacked, 1);
+}
+
+#[test]
+fn an_ack_is_answered_when_it_is_durable() {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    declare(&mut rig, &mut peer, group("g"));
+    let mut pulled = pull(&mut rig);
+    publish(&mut rig, &mut peer, &["a"]);
+    let token = got(&mut pulled)[0].token.expect("a token");
+    let settle = Settle { lease: Lease::Token(token), outcome: Outcome::Ack, answer: true };
+    let mut answer = call(&mut rig, Request::Settle(settle));
+    assert!(answer.try_recv().is_err(), "a power cut now would bring it again");
+    rig.settle();
+    assert!(matches!(answer.try_recv(), Ok(Ok(Reply::Settled { count: 1 }))));
+}

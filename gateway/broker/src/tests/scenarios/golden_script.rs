@@ -1,0 +1,398 @@
+//! What the journals that are checked in were written from: every kind of record, each about something that is there.
+
+use framegate_frame::Frame;
+use framegate_storage::{BlockFlags, BodyRef, Pos};
+
+use super::rig::{Rig, frame, name};
+use crate::record::{Body, FeedRecord, PackedJob, Record, SeqSet, Settled};
+use crate::schedule::{NewSchedule, Schedule, Timing};
+use crate::shard::delayed::KEPT;
+use crate::state::{JobEntry, Need, OPEN_BLOCK, Ties};
+use crate::types::definition::{
+    BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, PriorityMode, QueueProperties,
+    QueueSpec, TopicSpec,
+};
+use crate::types::flow::{ChildDeath, ChildOutcome};
+use crate::types::group::{Distribution, GroupSpec, KeySource};
+use crate::types::ids::{Offset, QueueId, Seq, Token, TopicId};
+use crate::types::job::{
+    Job, JobBackoff, JobCare, JobFailure, JobGrowth, JobLock, JobLogLine, JobMinute, JobPhase, JobRate,
+    JobReason, JobRules, JobState, JobStep, JobTerms, JobUnique,
+};
+use crate::types::job_group::{JobGroup, JobGroupRules};
+use crate::types::message::{Death, DeathReason, Dedup, Envelope};
+use crate::types::name::Name;
+
+const NOW_MS: u64 = 1_780_000_000_000;
+
+/// Writes records, as the fold does.
+pub(super) struct Script(pub(super) Rig);
+
+/// Where a body of the open block stands, for another record of that block.
+fn shared(written: Option<Body>) -> Body {
+    let Some(Body::Here { offset, len }) = written else { panic!("it stands in the open block") };
+    Body::At(BodyRef { block: Pos(OPEN_BLOCK), offset, len })
+}
+
+fn in_memory(frame: &Frame) -> Body {
+    Body::Memory { len: frame.as_bytes().len() as u32 }
+}
+
+fn plain(key: &str) -> Envelope {
+    Envelope {
+        keys: smallvec::smallvec![name(key)],
+        persistent: true,
+        time_ms: NOW_MS,
+        ..Envelope::default()
+    }
+}
+
+impl Script {
+    fn log(&mut self, record: Record) {
+        self.0.core.log(record, None, true);
+    }
+
+    fn log_with(&mut self, record: Record, frame: &Frame) -> Option<Body> {
+        self.0.core.log(record, Some(frame), true).1
+    }
+
+    fn end_block(&mut self) {
+        self.0.core.close_block(BlockFlags::default());
+    }
+
+    fn snapshot(&mut self) {
+        self.0.core.snapshot_within(1);
+        self.0.core.now.mono_ms += 10;
+        self.0.core.snapshot_due();
+        self.0.core.keep();
+        self.0.until_kept();
+    }
+
+    fn queue(&mut self, of: &str, properties: QueueProperties) -> QueueId {
+        let id = self.0.core.durable.next_queue().expect("an id");
+        let spec = QueueSpec { name: name(of), durable: true, properties, ..QueueSpec::default() };
+        self.log(Record::DefineQueue { id, vhost: name("/"), spec: Box::new(spec) });
+        id
+    }
+
+    fn topic(&mut self, of: &str) -> TopicId {
+        let id = self.0.core.durable.next_topic().expect("an id");
+        let spec = TopicSpec { name: name(of), age_ms_max: Some(3_600_000), bytes_max: None };
+        self.log(Record::DefineTopic { id, vhost: name("/"), spec });
+        id
+    }
+
+    fn group(&mut self, topic: TopicId, spec: GroupSpec, floor: u64) -> QueueId {
+        let id = self.0.core.durable.next_group().expect("an id");
+        self.log(Record::DefineGroup { id, topic, vhost: name("/"), spec: Box::new(spec), floor });
+        id
+    }
+
+    fn message(&mut self, queue: QueueId, envelope: Envelope, text: &str) -> (Seq, Option<Body>) {
+        let frame = frame(text);
+        self.refer(queue, envelope, in_memory(&frame), &frame)
+    }
+
+    fn refer(
+        &mut self,
+        queue: QueueId,
+        envelope: Envelope,
+        body: Body,
+        frame: &Frame,
+    ) -> (Seq, Option<Body>) {
+        let seq = Seq(self.0.core.durable.queue(queue).expect("there").slots.next());
+        (seq, self.log_with(Record::Enqueue { queue, seq, envelope, body }, frame))
+    }
+
+    fn event(&mut self, topic: TopicId, envelope: Envelope, body: Option<Body>, text: &str) -> Option<Body> {
+        let offset = Offset(self.0.core.durable.topic(topic).expect("there").entries.next());
+        let frame = frame(text);
+        let body = body.unwrap_or_else(|| in_memory(&frame));
+        self.log_with(Record::Append { topic, offset, envelope, body }, &frame)
+    }
+
+    /// The first job needs the second, the jobs of a group are held back, and some jobs ended in earlier minutes.
+    fn flow(&mut self, jobs: QueueId, vhost: &Name) {
+        let rules = JobGroupRules {
+            is_paused: true,
+            rate: Some((5, 1000)),
+            concurrency: Some(2),
+            until_ms: Some(NOW_MS + 9000),
+        };
+        self.log(Record::JobGroup { queue: jobs, group: JobGroup::named("red"), rules });
+        let mut ties = Ties::default();
+        ties.on_death = ChildDeath::FailsParent;
+        ties.parent = Some(("job-1".into(), Some(name("jobs"))));
+        self.log(Record::JobTies { key: (vhost.clone(), "job-2".into()), ties: Box::new(ties) });
+        let end = Some((name("jobs"), ChildOutcome::Result(bytes::Bytes::from_static(b"\xc3"))));
+        let need = Need { number: 0, is_child: true, is_awaited: true, is_over: true, end };
+        self.log(Record::JobTies { key: (vhost.clone(), "job-1".into()), ties: Box::default() });
+        let key = (vhost.clone(), "job-1".into());
+        self.log(Record::JobNeed { key, whom: "job-2".into(), need: Some(Box::new(need)) });
+        let minutes = vec![JobMinute { minute: NOW_MS / 60_000, ended: [2, 1] }];
+        self.log(Record::JobMinutes { queue: jobs, earlier: [40, 3], minutes });
+    }
+
+    fn job(&mut self, home: QueueId, place: (QueueId, Seq), job: Job) {
+        self.log(Record::Job(PackedJob::from(&JobEntry { vhost: name("/"), home, place, job })));
+    }
+}
+
+fn terms(key: Option<&str>) -> JobTerms {
+    let unique = key.map(|key| JobUnique {
+        key: key.into(),
+        until_ms: Some(NOW_MS + 60_000),
+        ttl_ms: Some(60_000),
+        extend: true,
+        replace: false,
+    });
+    JobTerms {
+        priority: -7,
+        backoff: JobBackoff { delay_ms: 1000, growth: JobGrowth::Exponential },
+        ttl_ms: Some(86_400_000),
+        stall_ms: Some(30_000),
+        remove_on_fail: true,
+        unique,
+        ..JobTerms::default()
+    }
+}
+
+fn queued(id: &str) -> Job {
+    Job {
+        id: id.into(),
+        queue: name("jobs"),
+        phase: JobPhase::Queued,
+        is_named: true,
+        is_passing: false,
+        terms: terms(Some("key")),
+        created_ms: NOW_MS,
+        run_ms: NOW_MS + 5000,
+        started_ms: None,
+        finished_ms: None,
+        attempts: 0,
+        stalls: 0,
+        revivals: 0,
+        revived_ms: None,
+        heartbeat_ms: 0,
+        progress: 0.0,
+        progress_message: None,
+        stack: None,
+        result: None,
+        steps: vec![JobStep { state: JobState::Delayed, at_ms: NOW_MS, error: None, attempt: None }],
+        failures: Vec::new(),
+        logs: Vec::new(),
+    }
+}
+
+fn completed(id: &str) -> Job {
+    let step = |state, error: Option<&str>, attempt| JobStep {
+        state,
+        at_ms: NOW_MS + 1,
+        error: error.map(Into::into),
+        attempt,
+    };
+    Job {
+        phase: JobPhase::Completed,
+        terms: terms(None),
+        started_ms: Some(NOW_MS + 1),
+        finished_ms: Some(NOW_MS + 2),
+        attempts: 1,
+        stalls: 1,
+        heartbeat_ms: NOW_MS + 1,
+        progress: 99.5,
+        progress_message: Some("nearly".into()),
+        stack: Some(vec!["at line 1".into()]),
+        result: Some(bytes::Bytes::from_static(b"\x81\xa2ok\xc3")),
+        steps: vec![step(JobState::Failed, Some("once"), Some(1)), step(JobState::Completed, None, None)],
+        failures: vec![JobFailure {
+            attempt: 1,
+            started_ms: NOW_MS,
+            failed_ms: NOW_MS + 1,
+            reason: JobReason::Stalled,
+            error: Some("once".into()),
+        }],
+        logs: vec![JobLogLine { at_ms: NOW_MS, level: 1, text: "begun".into() }],
+        ..queued(id)
+    }
+}
+
+fn schedule(of: &str, timing: Timing) -> Record {
+    let what = NewSchedule {
+        queue: name("jobs"),
+        frame: frame("every day"),
+        delay_ms: 5,
+        terms: terms(None),
+        timing,
+        runs_max: Some(100),
+        skips_missed: true,
+        needs_worker: false,
+    };
+    let schedule = Schedule { name: of.into(), what, number: 1, next_ms: NOW_MS + 1000, runs: 2 };
+    Record::Schedule { vhost: name("/"), schedule: Box::new(schedule) }
+}
+
+fn seqs(all: &[Seq]) -> SeqSet {
+    SeqSet::from_unsorted(all.to_vec())
+}
+
+/// Format 1.
+pub(super) fn first(s: &mut Script) {
+    let vhost = name("/");
+    let dead_letters = QueueProperties {
+        dead_letter_exchange: Some(name("")),
+        dead_letter_key: Some(name("dead")),
+        priority: PriorityMode::Max(9),
+        length_max: Some(1000),
+        arguments: vec![(name("x-max-length"), "1000".to_owned())],
+        ..QueueProperties::default()
+    };
+    let work = s.queue("work", dead_letters);
+    let [dead, jobs, ended, gone] =
+        ["dead", "jobs", KEPT, "gone"].map(|of| s.queue(of, QueueProperties::default()));
+    for of in ["events", "old"] {
+        let kind = ExchangeKind::Headers;
+        let (durable, auto_delete, internal) = (true, false, false);
+        let spec = ExchangeSpec {
+            name: name(of),
+            kind,
+            durable,
+            auto_delete,
+            internal,
+            alternate: Some(name("alt")),
+        };
+        s.log(Record::DefineExchange { vhost: vhost.clone(), spec });
+    }
+    s.log(Record::DeleteExchange { vhost: vhost.clone(), name: name("old") });
+    for key in ["kept", "unbound"] {
+        let (exchange, target) = (name("events"), BindTarget::Queue(name("work")));
+        let arguments =
+            vec![(name("kind"), HeaderValue::Text("invoice".into())), (name("n"), HeaderValue::Int(-1))];
+        let binding = BindingSpec { exchange, target, key: name(key), arguments };
+        s.log(Record::Bind { vhost: vhost.clone(), binding: binding.clone() });
+        if key == "unbound" {
+            s.log(Record::Unbind { vhost: vhost.clone(), binding });
+        }
+    }
+    s.message(gone, plain("gone"), "goes with its queue");
+    s.log(Record::DeleteQueue { id: gone });
+    s.end_block();
+
+    // messages, a dead letter among them, and one body that two queues share
+    let (first, _) = s.message(work, plain("work"), "first");
+    let rich = Envelope {
+        exchange: name("events"),
+        keys: smallvec::smallvec![name("kept"), name("copy")],
+        priority: Some(4),
+        deliver_at_ms: NOW_MS + 31_536_000_000,
+        expires_at_ms: NOW_MS + 63_072_000_000,
+        ttl_ms: Some(63_072_000_000),
+        dedup: Some(Dedup { key: [7; 16], content: 8 }),
+        publisher: Some(name("guest")),
+        ..plain("kept")
+    };
+    let (second, body) = s.message(work, rich, "second, in a year");
+    let death = Death {
+        queue: name("work"),
+        reason: DeathReason::Rejected,
+        exchange: name("events"),
+        keys: smallvec::smallvec![name("kept")],
+        count: 2,
+        time_ms: NOW_MS,
+        ttl_ms: Some(5),
+    };
+    let letter = Envelope { attempts: 2, deaths: vec![death], ..plain("dead") };
+    let (letter, _) = s.refer(dead, letter, shared(body), &frame("second, in a year"));
+    let (third, _) = s.message(work, plain("work"), "third");
+    s.message(work, plain("work"), "fourth");
+
+    let (news, old_news) = (s.topic("news"), s.topic("old-news"));
+    let in_topic = |key| Envelope { exchange: name(crate::AMQ_TOPIC), ..plain(key) };
+    let body = s.event(news, in_topic("news"), None, "event 0");
+    s.event(news, in_topic("news"), body.map(|body| shared(Some(body))), "event 0");
+    for text in ["event 2", "event 3", "event 4"] {
+        s.event(news, in_topic("news"), None, text);
+    }
+    s.event(old_news, in_topic("old-news"), None, "goes with its topic");
+    s.log(Record::DeleteTopic { id: old_news });
+    s.end_block();
+
+    let sticky = GroupSpec {
+        distribution: Distribution::Sticky(KeySource::Attribute(name("partitionkey"))),
+        dead_letter_topic: Some(name("dead-news")),
+        ..GroupSpec::new(name("news"), name("readers"))
+    };
+    let readers = s.group(news, sticky, 0);
+    let left = s.group(news, GroupSpec::new(name("news"), name("left")), 5);
+    s.log(Record::SeekGroup { id: left, floor: 1 });
+    s.log(Record::SettleGroup { id: readers, how: Settled::Acked, offsets: seqs(&[Seq(0), Seq(3)]) });
+    s.log(Record::FailGroup { id: readers, failed: vec![(1, 0), (2, NOW_MS + 1000)] });
+    s.log(Record::Delivered { queue: readers, upto: Seq(3) });
+
+    let (job, _) = s.message(jobs, plain("jobs"), "a job");
+    s.job(jobs, (jobs, job), queued("job-1"));
+    let (done, _) = s.message(ended, plain("jobs"), "a job that is done");
+    s.job(jobs, (ended, done), completed("job-2"));
+    let (dying, _) = s.message(ended, plain("jobs"), "a job that is dead");
+    s.job(jobs, (ended, dying), Job { phase: JobPhase::Failed, ..completed("job-3") });
+    let rate = JobRate { max: 10, per_ms: 1000, until_ms: None };
+    s.log(Record::JobRules { queue: jobs, rules: JobRules { rate: Some(rate), concurrency: Some(4) } });
+    s.log(Record::JobCare { queue: jobs, care: JobCare { revives: true, ..JobCare::default() } });
+    s.log(Record::PauseJobs { queue: jobs, paused: true });
+    let lock = JobLock { token: Token(77), began_ms: NOW_MS, heard_ms: NOW_MS + 1, lock_ms: 30_000 };
+    s.log(Record::JobLock { queue: jobs, seq: job, lock: Some(lock) });
+    s.log(schedule(
+        "daily",
+        Timing::Pattern { text: "0 3 * * *".into(), zone: Some("Europe/Berlin".into()) },
+    ));
+    s.log(schedule("gone", Timing::Every(1000)));
+    s.log(Record::ScheduleGone { key: (vhost.clone(), "gone".into()) });
+    s.flow(jobs, &vhost);
+    s.end_block();
+    s.snapshot();
+
+    // what comes behind a snapshot
+    s.log(Record::Delivered { queue: work, upto: first });
+    s.log(Record::Ack { queue: work, seqs: seqs(&[first]) });
+    s.log(Record::Return { queue: work, seqs: seqs(&[third]) });
+    s.log(Record::Retain { topic: news, first: Offset(1) });
+    s.log(Record::DeleteGroup { id: left });
+    s.log(Record::ScheduleRan { key: (vhost, "daily".into()), next_ms: NOW_MS + 2000, runs: 3 });
+    let again = frame("second, in a year");
+    let body = s.log_with(Record::Move { queue: work, seq: second, body: in_memory(&again) }, &again);
+    s.log(Record::Move { queue: dead, seq: letter, body: shared(body) });
+    let again = frame("event 2");
+    let body =
+        s.log_with(Record::MoveEvent { topic: news, offset: Offset(2), body: in_memory(&again) }, &again);
+    let body = shared(body);
+    s.log(Record::MoveEvent { topic: news, offset: Offset(3), body });
+    let spilled = frame("transient");
+    s.log_with(Record::Spill { queue: work, seq: Seq(1 << 40), body: in_memory(&spilled) }, &spilled);
+    s.log(Record::JobLock { queue: jobs, seq: job, lock: None });
+    s.end_block();
+    s.log(Record::Start { clean: false });
+    s.message(work, plain("work"), "behind a crash");
+    s.log(Record::Lost);
+    s.end_block();
+}
+
+/// Format 2: the records of format 1, followed by the kinds that were added.
+pub(super) fn second(s: &mut Script) {
+    first(s);
+    s.log(Record::Feed(FeedRecord::Unretained(Some((name("/"), name("live"))), s.0.core.first)));
+    let entry = s.0.core.durable.jobs.get(&name("/"), "job-2").expect("the job exists");
+    let (queue, seq) = entry.place;
+    let line = Some(JobLogLine { at_ms: NOW_MS, level: 2, text: "appended".into() });
+    s.log(Record::JobLog { queue, seq, keep: 99, line });
+    s.log(Record::Job(PackedJob::at(entry.place, &entry, &entry.job)));
+    let mut ties = Ties::new(Some(("job-1".into(), None)), ChildDeath::FailsParent);
+    ties.authorized_queue = Some(name("jobs"));
+    s.log(Record::JobTies { key: (name("/"), "job-3".into()), ties: Box::new(ties) });
+    let topic = s.0.core.durable.topics().next().expect("a topic exists");
+    let (id, spec) = (topic.id, topic.spec.clone());
+    s.log(Record::DeclareTopic { id, spec });
+    let mut spec = Box::new(s.0.core.durable.queue(entry.home).expect("the queue exists").spec.clone());
+    spec.properties.delivery_limit = Some(7);
+    s.log(Record::UpdateQueue { id: entry.home, spec });
+    s.message(entry.home, plain("jobs"), "in a split block");
+    s.0.core.close_block_within(BlockFlags::default(), 128);
+}

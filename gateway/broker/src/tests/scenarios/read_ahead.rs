@@ -1,0 +1,121 @@
+//! What is read back for consumers has a budget of its own: it waits for its turn, is bounded, and starves nobody.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use framegate_storage_memory::MemoryStore;
+
+use super::rig::{Peer, Rig, consumer, message, queue, seq, settlement, text};
+use crate::limits::Limits;
+use crate::shard::Now;
+use crate::types::definition::QueueProperties;
+use crate::types::ids::Seq;
+use crate::types::request::{Outcome, Request};
+
+/// A core whose cache holds nothing.
+fn rig(read_ahead_bytes_max: usize) -> (Rig, Peer) {
+    let limits = Limits { cache_bytes_max: 0, read_ahead_bytes_max, ..Limits::default() };
+    let mut rig = Rig::start(&MemoryStore::paused(), Now { wall_ms: 1_000_000, mono_ms: 10 }, limits);
+    rig.settle();
+    let peer = rig.connect();
+    (rig, peer)
+}
+
+fn fill(rig: &mut Rig, peer: &mut Peer, name: &str, messages: u64, bytes: usize) {
+    rig.call(peer, queue(name, QueueProperties::default())).expect("declared");
+    for n in 0..messages {
+        rig.put(peer, message(name, &format!("{n} {}", "x".repeat(bytes))));
+    }
+}
+
+fn number(text: &str) -> u64 {
+    text.split(' ').next().and_then(|n| n.parse().ok()).expect("a number")
+}
+
+#[test]
+fn what_was_read_for_a_slow_consumer_is_not_read_again() {
+    const MESSAGES: u64 = 100;
+    let (mut rig, mut peer) = rig(1 << 20);
+    fill(&mut rig, &mut peer, "q", MESSAGES, 100);
+    rig.call(&mut peer, Request::Consume(consumer(1, "q", Some(1)))).expect("consuming");
+    for n in 0..MESSAGES {
+        let deliveries = rig.until(&mut peer);
+        assert_eq!(deliveries.iter().map(|d| number(&text(d))).collect::<Vec<_>>(), [n]);
+        // what is published meanwhile needs the cache
+        rig.put(&mut peer, message("q", "later"));
+        rig.call(&mut peer, Request::Settle(settlement(1, &[seq(&deliveries[0])], Outcome::Ack)))
+            .expect("acked");
+    }
+    let metrics = &rig.shared().metrics;
+    let loaded = metrics.bodies_loaded.load(Relaxed);
+    assert!(
+        (MESSAGES..=2 * MESSAGES).contains(&loaded),
+        "{loaded} bodies were read for {MESSAGES} deliveries"
+    );
+    assert_eq!(metrics.read_ahead_dropped.load(Relaxed), 0);
+}
+
+#[test]
+fn the_budget_holds_and_every_queue_has_its_turn() {
+    const QUEUES: u32 = 5;
+    const MESSAGES: u64 = 20;
+    const BUDGET: usize = 3000;
+    let (mut rig, mut peer) = rig(BUDGET);
+    for n in 0..QUEUES {
+        fill(&mut rig, &mut peer, &format!("q{n}"), MESSAGES, 500);
+    }
+    let consume = (0..QUEUES).map(|n| Request::Consume(consumer(n, &format!("q{n}"), Some(2)))).collect();
+    rig.send(&mut peer, consume);
+    rig.pass();
+    let mut next = [0; QUEUES as usize];
+    while next.iter().sum::<u64>() < u64::from(QUEUES) * MESSAGES {
+        let deliveries = rig.until(&mut peer);
+        let mut acks = Vec::new();
+        for d in &deliveries {
+            let next = &mut next[d.consumer.0 as usize];
+            assert_eq!(number(&text(d)), *next, "in order");
+            *next += 1;
+            acks.push(Request::Settle(settlement(d.consumer.0, &[seq(d)], Outcome::Ack)));
+        }
+        rig.send(&mut peer, acks);
+        rig.pass();
+        let (ahead, _) = rig.core.ahead.bytes();
+        assert!(ahead <= BUDGET, "{ahead} bytes are ahead");
+    }
+    rig.settle();
+    assert_eq!(rig.core.ahead.bytes(), (0, 0), "nothing is kept, and nothing is being read");
+}
+
+#[test]
+fn a_message_larger_than_the_budget_is_read_alone_and_a_lease_holds_no_budget() {
+    let (mut rig, mut peer) = rig(1);
+    fill(&mut rig, &mut peer, "q", 5, 100 << 10);
+    rig.call(&mut peer, Request::Consume(consumer(1, "q", None))).expect("consuming");
+    assert_eq!(peer.deliveries().iter().map(|d| seq(d).0).collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
+    assert_eq!(rig.core.ahead.bytes(), (0, 0));
+    rig.call(&mut peer, Request::Settle(settlement(1, &[Seq(1)], Outcome::Requeue { delay_ms: 0 })))
+        .expect("returned");
+    assert_eq!(peer.deliveries().iter().map(|d| seq(d).0).collect::<Vec<_>>(), [1], "it is read again");
+}
+
+#[test]
+fn queue_that_nobody_takes_from_has_those_in_memory_that_go_first() {
+    const MESSAGES: u64 = 100;
+    let limits = Limits { cache_bytes_max: 24_000, ..Limits::default() };
+    let mut rig = Rig::start(&MemoryStore::paused(), Now { wall_ms: 1_000_000, mono_ms: 10 }, limits);
+    let mut peer = rig.connect();
+    fill(&mut rig, &mut peer, "q", MESSAGES, 100);
+    rig.settle();
+    let id = rig.core.editor.current().queue("/", "q").expect("declared");
+    let mut held: Vec<u64> = rig.core.live[&id].frames.keys().copied().collect();
+    held.sort_unstable();
+    assert!((5..15).contains(&held.len()), "{held:?}");
+    assert!(held.iter().copied().eq(1..=held.len() as u64), "{held:?}");
+    rig.call(&mut peer, Request::Consume(consumer(1, "q", None))).expect("consuming");
+    let mut next = 0;
+    while next < MESSAGES {
+        for delivery in rig.until(&mut peer) {
+            assert_eq!(number(&text(&delivery)), next);
+            next += 1;
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Blocks that are larger than the store accepts.
+
+use framegate_storage_memory::{MemoryOptions, MemoryStore};
+
+use super::jobs::{ack, ask, check, counts, get, new, pull, push};
+use super::rig::{Peer, Rig, corpses, dead_to, frame, message, queue};
+use crate::shard::Now;
+use crate::types::definition::QueueProperties;
+use crate::types::request::{JobAck, JobRequest, Request};
+
+fn start() -> (Rig, Peer) {
+    let store = MemoryStore::with_options(MemoryOptions {
+        block_bytes_max: 512,
+        paused: true,
+        ..MemoryOptions::default()
+    });
+    let mut rig = Rig::on(&store, Now { wall_ms: 1_000_000, mono_ms: 10 });
+    let peer = rig.connect();
+    (rig, peer)
+}
+
+fn crash(rig: Rig) -> (Rig, Peer) {
+    let (store, now) = (rig.store.clone(), rig.now);
+    drop(rig);
+    store.cut_unwritten();
+    let mut rig = Rig::on(&store, now);
+    let peer = rig.connect();
+    (rig, peer)
+}
+
+#[test]
+fn a_split_block_is_confirmed_and_recovered_only_as_a_whole() {
+    for written in 0.. {
+        let (mut rig, mut peer) = start();
+        let jobs = (0..40).map(|n| new(&n.to_string())).collect();
+        rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::PushFlow(jobs)))]);
+        rig.pass();
+        let parts = rig.store.waiting();
+        assert!(parts > 3, "{parts} parts");
+        let (is_complete, durable_before) = (written == parts, rig.core.durable_to);
+        rig.store.release(written);
+        rig.pass();
+        assert_eq!(rig.core.durable_to > durable_before, is_complete);
+        assert_eq!(peer.effects().len(), usize::from(is_complete));
+
+        let (mut rig, mut peer) = crash(rig);
+        assert_eq!(counts(&mut rig, &mut peer).waiting, if is_complete { 40 } else { 0 });
+        push(&mut rig, &mut peer, (40..60).map(|n| new(&n.to_string())).collect());
+        check(&mut rig);
+        if is_complete {
+            for id in (0..60).map(|n| n.to_string()) {
+                assert_eq!(get(&mut rig, &mut peer, &id).frame, frame(&id));
+            }
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_record_larger_than_a_block_is_recovered() {
+    let (mut rig, mut peer) = start();
+    push(&mut rig, &mut peer, vec![new("a")]);
+    let token = pull(&mut rig, &mut peer)[0].token;
+    let result = Some((0..=255).cycle().take(20_000).collect::<Vec<u8>>().into());
+    let done = JobAck { result: result.clone(), ..ack("a", token) };
+    ask(&mut rig, &mut peer, JobRequest::Ack(vec![done])).expect("completed");
+    let (mut rig, mut peer) = crash(rig);
+    assert_eq!(get(&mut rig, &mut peer, "a").job.result, result);
+}
+
+#[test]
+fn a_record_can_refer_to_a_body_in_an_earlier_part() {
+    let (mut rig, mut peer) = start();
+    rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declared");
+    rig.call(&mut peer, queue("q", QueueProperties { length_max: Some(1), ..dead_to("dead") }))
+        .expect("declared");
+    let bodies: Vec<String> = (0..50).map(|n| format!("message {n}")).collect();
+    let publishes = bodies.iter().map(|body| Request::Publish(message("q", body))).collect();
+    rig.call(&mut peer, Request::Atomic(publishes)).expect("published");
+    check(&mut rig);
+    let (mut rig, mut peer) = crash(rig);
+    let dead: Vec<String> = corpses(&mut rig, &mut peer, "dead").into_iter().map(|(body, ..)| body).collect();
+    assert_eq!(dead, bodies[..49]);
+}

@@ -1,0 +1,58 @@
+//! Internal queues: queues in which plugins store their own state, and which clients cannot reach.
+
+use crate::types::error::Access;
+use crate::types::request::{JobRequest, Request};
+
+/// Reserves a queue name, in every vhost, for [`Principal::internal`](crate::Principal::internal).
+///
+/// Register it with `inventory::submit!`. Registration happens at link time, so that stored records stay
+/// protected while the plugin's listener is off.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct InternalQueue {
+    name: &'static str,
+    accepts_publishes: bool,
+}
+
+inventory::collect!(InternalQueue);
+
+impl InternalQueue {
+    /// A queue that clients cannot use at all and that no exchange routes to.
+    #[must_use]
+    pub const fn private(name: &'static str) -> Self {
+        Self { name, accepts_publishes: false }
+    }
+
+    /// A queue that clients can publish to, such as a reply address, but cannot read or configure.
+    #[must_use]
+    pub const fn write_only(name: &'static str) -> Self {
+        Self { name, accepts_publishes: true }
+    }
+}
+
+fn find(queue: &str) -> Option<&'static InternalQueue> {
+    inventory::iter::<InternalQueue>.into_iter().find(|internal| internal.name == queue)
+}
+
+pub(crate) fn is_internal(queue: &str) -> bool {
+    find(queue).is_some()
+}
+
+pub(crate) fn is_private(queue: &str) -> bool {
+    denies(queue, Access::Write)
+}
+
+/// Whether `access` to the queue is denied to clients, whatever their permissions.
+pub(crate) fn denies(queue: &str, access: Access) -> bool {
+    find(queue).is_some_and(|internal| !(internal.accepts_publishes && access == Access::Write))
+}
+
+impl Request {
+    /// A job request that may reach an [`InternalQueue`] on behalf of the connection's user, whose permission
+    /// patterns still apply. The adaptor must choose the queue itself and filter the reply.
+    #[must_use]
+    pub fn internal_job(request: JobRequest) -> Self {
+        // `Request` is exhaustive, so this uses a shape that is otherwise invalid instead of a new variant.
+        Self::Atomic(vec![Self::Job(Box::new(request))])
+    }
+}

@@ -1,0 +1,202 @@
+//! Authenticated users and their permissions.
+
+use std::sync::Arc;
+
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::internal;
+use crate::types::name::Name;
+
+/// An authenticated user.
+#[derive(Debug, Clone)]
+pub struct Principal {
+    inner: Arc<Inner>,
+    /// Whether internal queues are reachable. No login sets this.
+    is_internal: bool,
+}
+
+#[derive(Debug)]
+struct Inner {
+    name: Name,
+    tags: Vec<Name>,
+    grants: Vec<Grant>,
+}
+
+/// What patterns see of the default exchange.
+const DEFAULT_EXCHANGE: &str = "amq.default";
+
+/// What a user may do in one vhost (`*`: in every vhost). Patterns match the whole name; None allows nothing.
+#[derive(Debug, Clone)]
+pub struct Grant {
+    /// Vhost, or `*`.
+    pub vhost: Name,
+    /// Declare, delete, bind, purge.
+    pub configure: Option<regex_lite::Regex>,
+    /// Publish.
+    pub write: Option<regex_lite::Regex>,
+    /// Consume and subscribe.
+    pub read: Option<regex_lite::Regex>,
+}
+
+/// How much a user may read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reads {
+    /// No queue or topic.
+    Nothing,
+    /// Those whose names its pattern matches.
+    ByName,
+    /// Each of them.
+    Everything,
+}
+
+impl Principal {
+    /// A user with its grants.
+    #[must_use]
+    pub fn new(name: Name, tags: Vec<Name>, grants: Vec<Grant>) -> Self {
+        Self { inner: Arc::new(Inner { name, tags, grants }), is_internal: false }
+    }
+
+    /// An administrator with every permission in every vhost. Internal queues remain out of reach.
+    #[must_use]
+    pub fn unrestricted(name: Name) -> Self {
+        let all = || regex_lite::Regex::new("").ok();
+        let grant = Grant { vhost: Name::from_static("*"), configure: all(), write: all(), read: all() };
+        Self::new(name, vec![Name::from_static("administrator")], vec![grant])
+    }
+
+    /// The gateway itself: unrestricted, and with access to [internal queues](crate::InternalQueue).
+    #[must_use]
+    pub fn internal(name: Name) -> Self {
+        Self::unrestricted(name).with_internal_access()
+    }
+
+    /// Restores a stored [`read_pattern`](Self::read_pattern) as a read-only principal. An invalid pattern
+    /// allows nothing.
+    #[must_use]
+    pub fn reader(name: Name, vhost: Name, pattern: &str) -> Self {
+        let read = regex_lite::Regex::new(pattern).ok();
+        Self::new(name, Vec::new(), vec![Grant { vhost, configure: None, write: None, read }])
+    }
+
+    pub(crate) fn with_internal_access(&self) -> Self {
+        Self { is_internal: true, ..self.clone() }
+    }
+
+    pub(crate) fn is_internal(&self) -> bool {
+        self.is_internal
+    }
+
+    /// The user's name.
+    #[must_use]
+    pub fn name(&self) -> &Name {
+        &self.inner.name
+    }
+
+    /// Has the tag (`administrator`, `monitoring`, ...).
+    #[must_use]
+    pub fn has_tag(&self, tag: &str) -> bool {
+        self.inner.tags.iter().any(|t| t == tag)
+    }
+
+    /// Has any grant in the vhost.
+    #[must_use]
+    pub fn may_enter(&self, vhost: &str) -> bool {
+        self.grant(vhost).is_some()
+    }
+
+    /// Checks that the user has a grant in the vhost.
+    ///
+    /// # Errors
+    /// `Forbidden` otherwise.
+    pub fn check_vhost(&self, vhost: &Name) -> Result<(), BrokerError> {
+        if self.may_enter(vhost) {
+            Ok(())
+        } else {
+            Err(self.forbidden(Access::Read, Kind::Vhost, vhost, vhost))
+        }
+    }
+
+    /// Whether the user has the tag `administrator` or `monitoring`.
+    #[must_use]
+    pub fn may_monitor(&self) -> bool {
+        self.has_tag("administrator") || self.has_tag("monitoring")
+    }
+
+    /// Whether the user may manage an object, such as a webhook, that `owner` created.
+    #[must_use]
+    pub fn may_manage(&self, owner: &str) -> bool {
+        self.inner.name == owner || self.has_tag("administrator")
+    }
+
+    /// Whether lists show the object to this user, which takes any permission on it or a monitoring tag.
+    #[must_use]
+    pub fn may_see(&self, kind: Kind, name: &str, vhost: &str) -> bool {
+        if kind == Kind::Queue && !self.is_internal && internal::is_internal(name) {
+            return false;
+        }
+        let allows = |access| self.allows(access, kind, name, vhost);
+        (self.may_monitor() && self.may_enter(vhost))
+            || [Access::Read, Access::Write, Access::Configure].into_iter().any(allows)
+    }
+
+    /// The regular expression of the read permission in a vhost. It is empty if everything is readable, and
+    /// `None` if nothing is.
+    #[must_use]
+    pub fn read_pattern(&self, vhost: &str) -> Option<&str> {
+        self.grant(vhost)?.read.as_ref().map(regex_lite::Regex::as_str)
+    }
+
+    /// Checks one access. The default exchange, whose name is empty, is `amq.default` to patterns.
+    ///
+    /// # Errors
+    /// `Forbidden` when no grant of the vhost allows it, or the queue is internal.
+    pub fn check(&self, access: Access, kind: Kind, name: &Name, vhost: &Name) -> Result<(), BrokerError> {
+        if self.allows(access, kind, name, vhost) {
+            Ok(())
+        } else {
+            Err(self.forbidden(access, kind, name, vhost))
+        }
+    }
+
+    pub(crate) fn allows(&self, access: Access, kind: Kind, name: &str, vhost: &str) -> bool {
+        if kind == Kind::Queue && !self.is_internal && internal::denies(name, access) {
+            return false;
+        }
+        self.grant(vhost).is_some_and(|grant| {
+            let pattern = match access {
+                Access::Configure => &grant.configure,
+                Access::Write => &grant.write,
+                Access::Read => &grant.read,
+            };
+            let shown = if kind == Kind::Exchange && name.is_empty() { DEFAULT_EXCHANGE } else { name };
+            pattern.as_ref().is_some_and(|p| p.as_str().is_empty() || p.is_match(shown))
+        })
+    }
+
+    pub(crate) fn forbidden(&self, access: Access, kind: Kind, name: &Name, vhost: &Name) -> BrokerError {
+        BrokerError::Forbidden {
+            kind,
+            name: name.clone(),
+            vhost: vhost.clone(),
+            user: self.inner.name.clone(),
+            access,
+        }
+    }
+
+    /// May write to something in the vhost, as far as that is known without its name.
+    pub(crate) fn may_write(&self, vhost: &str) -> bool {
+        self.grant(vhost).is_some_and(|grant| grant.write.is_some())
+    }
+
+    /// How much of a vhost it may read, as far as that is known without names.
+    pub(crate) fn reads(&self, vhost: &str) -> Reads {
+        match self.grant(vhost).and_then(|grant| grant.read.as_ref()) {
+            None => Reads::Nothing,
+            Some(pattern) if pattern.as_str().is_empty() => Reads::Everything,
+            Some(_) => Reads::ByName,
+        }
+    }
+
+    fn grant(&self, vhost: &str) -> Option<&Grant> {
+        self.inner.grants.iter().find(|g| g.vhost == *vhost || g.vhost == "*")
+    }
+}
