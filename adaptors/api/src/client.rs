@@ -10,9 +10,11 @@ use framegate_broker::{
 
 use crate::auth::Authenticator;
 use crate::budget::UnfinishedBudget;
-use crate::registry::Adaptors;
+use crate::plugin::per_vhost::PerVhost;
+use crate::plugin::registry::Adaptors;
+use crate::plugin::state::ServerState;
+use crate::plugin::views::Views;
 use crate::session::{Credentials, LoginError, Secret};
-use crate::views::Views;
 
 /// What HTTP routes of a plugin are made with. Cheap to clone.
 #[derive(Clone)]
@@ -42,6 +44,25 @@ pub struct HttpContext {
 }
 
 impl HttpContext {
+    /// Returns the state shared by the whole server.
+    #[must_use]
+    pub fn state(&self) -> &ServerState {
+        self.adaptors.state()
+    }
+
+    /// Returns the `T` that all listeners of this vhost share, calling `init` if there is none.
+    ///
+    /// The server keeps only a weak reference, so `T` may hold this context.
+    pub fn per_vhost<T: Send + Sync + 'static>(&self, init: impl FnOnce() -> Arc<T>) -> Arc<T> {
+        self.state().get_or_init(PerVhost::new).of(self, init)
+    }
+
+    /// Returns broker time in ms, for comparison with the times in envelopes and jobs.
+    #[must_use]
+    pub fn broker_now_ms(&self) -> u64 {
+        crate::now_ms().saturating_add_signed(self.broker.clock_offset_ms())
+    }
+
     /// Checks the credentials of a request (`Authorization: Bearer` or `Basic`, else query `access_token`) and gives a client
     /// that acts for them.
     ///

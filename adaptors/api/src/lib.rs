@@ -17,7 +17,6 @@
 //!
 //! [`protocols`], [`imports`] and [`Adaptors::collect`] give what is linked in. Nothing in this crate names a protocol.
 
-mod adaptor;
 mod auth;
 mod body;
 mod budget;
@@ -31,30 +30,25 @@ mod driver;
 mod framing;
 pub mod http;
 mod ignored;
-mod import;
 pub mod msgpack;
 mod object;
 pub mod openapi;
 mod outbound;
-mod per_vhost;
+mod plugin;
 pub mod post;
 mod problem;
 pub mod rate_limit;
-mod readable;
 mod records;
-mod registry;
-mod section;
 mod session;
 mod span;
 pub mod store;
 #[cfg(any(test, feature = "compliance"))]
 pub mod testing;
+mod time;
 mod unacked;
-mod views;
 pub mod webhook;
 mod websocket;
 
-pub use adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
 pub use auth::Authenticator;
 pub use body::{BodyError, read_body};
 pub use budget::{Reservation, UNFINISHED_BYTES_MAX, UnfinishedBudget};
@@ -65,24 +59,30 @@ pub use compact_json::CompactJson;
 pub use driver::{DriverDeps, DriverMetrics, drive_stream, drive_websocket};
 pub use framing::{FramingError, PREFIX_BYTES, Packet, next_packet, put_packet};
 pub use ignored::warn_ignored;
-pub use import::{AskBroker, Import, ImportPlugin, OpenImport, imports};
 pub use inventory;
 pub use object::read_object;
 pub use outbound::{Chunk, Close, Outbound};
-pub use per_vhost::PerVhost;
-pub use problem::problem;
-pub use readable::{ReadablePlugin, readable};
-pub use records::RecordQueue;
-pub use registry::{
-    AdaptorPlugin, Adaptors, CounterPlugin, DefaultListener, Mount, OpenWebSocket, ProtocolPlugin,
-    RegistryError, Serve, TaskPlugin, WebSocketRequest, counters, protocols, start_tasks,
+pub use plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, encode_with_to_wire};
+pub use plugin::counters::{CounterPlugin, ServerCounterPlugin, counters, server_counters};
+pub use plugin::import::{AskBroker, Import, ImportPlugin, OpenImport, imports};
+pub use plugin::partial::{InboundOptions, PartialInbound};
+pub use plugin::per_vhost::PerVhost;
+pub use plugin::readable::{ReadablePlugin, readable};
+pub use plugin::registry::{
+    AdaptorLayer, AdaptorPlugin, Adaptors, DefaultListener, Mount, OpenWebSocket, ProtocolPlugin,
+    RegistryError, Serve, TaskPlugin, WebSocketRequest, protocols, start_tasks,
 };
-pub use section::{Setting, read_section};
+pub use plugin::section::{Setting, read_section};
+pub use plugin::state::ServerState;
+pub use plugin::views::Views;
+pub use plugin::wire_ref::{WireField, WireRef};
+pub use problem::problem;
+pub use records::RecordQueue;
 pub use session::{
     Credentials, Login, LoginError, MESSAGE_BYTES_MAX, MessageFormat, Progress, Secret, Session,
     SessionContext, SessionError, Subscribed, Welcome,
 };
 pub use span::span_ms;
+pub use time::{SteadyClock, now_ms};
 pub use unacked::{ConsumerSeqs, Unacked, UnackedError, UnackedUuids};
-pub use views::Views;
 pub use websocket::{origin_may_ask, websocket_router};

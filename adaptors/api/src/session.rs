@@ -11,7 +11,8 @@ use framegate_broker::{
 
 use crate::budget::UnfinishedBudget;
 use crate::outbound::Outbound;
-use crate::registry::Adaptors;
+use crate::plugin::registry::Adaptors;
+use crate::plugin::state::ServerState;
 
 /// Largest message of a WebSocket client in bytes, unless the session says otherwise.
 pub const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
@@ -134,6 +135,14 @@ pub struct SessionContext {
     pub settings: Arc<serde_json::Value>,
     /// Largest message in frame bytes.
     pub message_bytes_max: usize,
+}
+
+impl SessionContext {
+    /// Returns the state shared by the whole server.
+    #[must_use]
+    pub fn state(&self) -> &ServerState {
+        self.adaptors.state()
+    }
 }
 
 /// One connection of a stream protocol, or of a WebSocket (one message is one `read`).

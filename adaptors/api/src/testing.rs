@@ -12,7 +12,7 @@ use framegate_broker::{
 
 use crate::budget::UnfinishedBudget;
 use crate::outbound::{Chunk, Close, Outbound};
-use crate::registry::{Adaptors, RegistryError};
+use crate::plugin::registry::{Adaptors, RegistryError};
 use crate::session::{
     Credentials, Login, LoginError, Session, SessionContext, SessionError, Subscribed, Welcome,
 };

@@ -20,8 +20,8 @@ use hyper::upgrade::OnUpgrade;
 
 use crate::client::{HttpContext, credentials_of};
 use crate::driver::{DriverDeps, DriverMetrics, accept_websocket};
+use crate::plugin::registry::{Mount, OpenWebSocket, Serve, WebSocketRequest};
 use crate::problem::problem;
-use crate::registry::{Mount, OpenWebSocket, Serve, WebSocketRequest};
 use crate::session::{Credentials, Secret, SessionContext};
 
 /// Parameters of a query that are kept.

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use framegate_adaptor_api::UnfinishedBudget;
+use framegate_adaptor_api::{ServerState, UnfinishedBudget, server_counters};
 use framegate_broker::Broker;
 use framegate_storage::{ShardId, ShardStore};
 use prometheus_client::collector::Collector;
@@ -55,6 +55,7 @@ impl Metrics {
         broker: Broker,
         store: Arc<dyn ShardStore>,
         budget: UnfinishedBudget,
+        state: ServerState,
         listeners: Vec<Arc<ListenerStats>>,
     ) -> Self {
         let mut registry = Registry::with_prefix("framegate");
@@ -62,6 +63,7 @@ impl Metrics {
             broker,
             store,
             budget,
+            state,
             listeners,
             started: Instant::now(),
         }));
@@ -83,6 +85,7 @@ struct ServerCollector {
     broker: Broker,
     store: Arc<dyn ShardStore>,
     budget: UnfinishedBudget,
+    state: ServerState,
     listeners: Vec<Arc<ListenerStats>>,
     started: Instant,
 }
@@ -121,7 +124,7 @@ impl Collector for ServerCollector {
         let offset = self.broker.clock_offset_ms() as f64 / 1000.0;
         gauge(&mut encoder, "clock_offset_seconds", "Broker time minus system time", offset)?;
         self.listener_families(&mut encoder)?;
-        for (protocol, name, value) in framegate_adaptor_api::counters() {
+        for (protocol, name, value) in server_counters(&self.state) {
             let help = format!("Protocol {protocol}: {}", name.replace('_', " "));
             counter(&mut encoder, &format!("{protocol}_{name}"), &help, value)?;
         }

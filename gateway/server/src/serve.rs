@@ -161,7 +161,8 @@ async fn run(settled: Settled, open_files: OpenFileLimit) -> Result<Exit, Ending
     };
     let stats: Vec<Arc<ListenerStats>> =
         bound.iter().map(|b| Arc::new(ListenerStats::new(b.planned.name))).collect();
-    let metrics = Arc::new(Metrics::new(broker.clone(), store, budget, stats.clone()));
+    let metrics =
+        Arc::new(Metrics::new(broker.clone(), store, budget, context.state().clone(), stats.clone()));
     let health = Health { stopping: stopping.clone(), failure: broker.failure(), metrics };
     let assembly = Assembly { context, settings, health, section: config.http.clone(), policy };
 

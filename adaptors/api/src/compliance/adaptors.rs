@@ -10,8 +10,8 @@ use super::frames::{synthetic_frames, with_private};
 use super::mutation::{claiming, damaged};
 use super::random::Random;
 use super::report::{Report, show};
-use crate::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
-use crate::registry::Adaptors;
+use crate::plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
+use crate::plugin::registry::Adaptors;
 
 /// Damaged copies of each sample.
 const DAMAGED: usize = 200;

@@ -27,7 +27,7 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 
-use crate::registry::{Adaptors, protocols};
+use crate::plugin::registry::{Adaptors, protocols};
 
 pub use adaptors::{Samples, check_adaptors};
 pub use frames::synthetic_frames;

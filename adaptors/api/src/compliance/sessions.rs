@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::mutation::damaged;
 use super::random::Random;
 use super::report::{Report, show};
-use crate::registry::{ProtocolPlugin, Serve, WebSocketRequest};
+use crate::plugin::registry::{ProtocolPlugin, Serve, WebSocketRequest};
 use crate::session::{Session, SessionContext};
 use crate::testing::{SessionScript, session_context};
 

@@ -24,7 +24,7 @@ use super::drive;
 use super::metrics::DriverMetrics;
 use super::stream::StreamWire;
 use crate::budget::UnfinishedBudget;
-use crate::registry::Adaptors;
+use crate::plugin::registry::Adaptors;
 use crate::session::SessionContext;
 
 /// A connection that is being driven, and the client's end of it.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use framegate_broker::{HeaderTable, HeadersFn};
 
-use crate::adaptor::FrameAdaptor;
 use crate::client::HttpContext;
+use crate::plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
+use crate::plugin::state::ServerState;
 use crate::session::{Session, SessionContext};
 
 /// An adaptor that is linked in.
@@ -105,26 +106,43 @@ pub fn start_tasks(protocol: &str, context: &HttpContext) {
     own.for_each(|task| (task.start)(context));
 }
 
-/// Counters that a protocol keeps beside the broker's and the drivers'; they only grow.
-pub struct CounterPlugin {
-    /// Registry name of the protocol.
-    pub name: &'static str,
-    /// Every counter with its name, in a fixed order.
-    pub read: fn() -> Vec<(&'static str, u64)>,
+type WrapAdaptor = fn(Arc<dyn FrameAdaptor>, &ServerState) -> Arc<dyn FrameAdaptor>;
+
+/// Middleware around every registered adaptor, for example to count, validate or rewrite messages.
+///
+/// A wrapper must forward the provided methods of [`FrameAdaptor`] too: their defaults reject the parsed
+/// forms and output formats that only the inner adaptor knows.
+pub struct AdaptorLayer {
+    name: &'static str,
+    wrap: WrapAdaptor,
 }
 
-/// Counters of every protocol that keeps some: (protocol, counter, value).
-#[must_use]
-pub fn counters() -> Vec<(&'static str, &'static str, u64)> {
-    let mut all: Vec<_> = inventory::iter::<CounterPlugin>
-        .into_iter()
-        .flat_map(|plugin| (plugin.read)().into_iter().map(|(name, value)| (plugin.name, name, value)))
-        .collect();
-    all.sort_unstable();
-    all
+impl AdaptorLayer {
+    /// Creates the descriptor. Layers are applied in name order, so the last one is outermost.
+    #[must_use]
+    pub const fn new(name: &'static str, wrap: WrapAdaptor) -> Self {
+        Self { name, wrap }
+    }
 }
 
-inventory::collect!(CounterPlugin);
+/// Replaces an adaptor that is not linked in, and rejects every message.
+struct Unregistered(&'static str);
+
+impl FrameAdaptor for Unregistered {
+    fn name(&self) -> &'static str {
+        self.0
+    }
+
+    fn to_frame(&self, _: WireMessage) -> Result<Inbound, AdaptError> {
+        Err(AdaptError::invalid("message", format!("adaptor '{}' is not registered", self.0)))
+    }
+
+    fn to_wire(&self, _: Egress<'_>) -> Result<WireMessage, AdaptError> {
+        Err(AdaptError::Undeliverable { reason: format!("adaptor '{}' is not registered", self.0) })
+    }
+}
+
+inventory::collect!(AdaptorLayer);
 inventory::collect!(TaskPlugin);
 inventory::collect!(AdaptorPlugin);
 inventory::collect!(ProtocolPlugin);
@@ -139,6 +157,7 @@ pub struct RegistryError(pub String);
 pub struct Adaptors {
     by_name: Arc<BTreeMap<&'static str, Arc<dyn FrameAdaptor>>>,
     headers: HeaderTable,
+    state: ServerState,
 }
 
 impl Adaptors {
@@ -149,20 +168,24 @@ impl Adaptors {
     pub fn collect() -> Result<Self, RegistryError> {
         let mut by_name = BTreeMap::new();
         let mut headers = Vec::new();
+        let state = ServerState::default();
+        let mut layers: Vec<_> = inventory::iter::<AdaptorLayer>.into_iter().collect();
+        layers.sort_by_key(|layer| layer.name);
         for plugin in inventory::iter::<AdaptorPlugin> {
-            if by_name.insert(plugin.name, (plugin.build)()).is_some() {
+            let adaptor = layers.iter().fold((plugin.build)(), |inner, layer| (layer.wrap)(inner, &state));
+            if by_name.insert(plugin.name, adaptor).is_some() {
                 return Err(RegistryError(format!("two adaptors are named '{}'", plugin.name)));
             }
             headers.extend(plugin.headers.map(|read| (plugin.name, read)));
         }
-        Ok(Self { by_name: Arc::new(by_name), headers: HeaderTable::new(headers) })
+        Ok(Self { by_name: Arc::new(by_name), headers: HeaderTable::new(headers), state })
     }
 
     /// These adaptors and no others, without header functions.
     #[cfg(test)]
     pub(crate) fn of(adaptors: impl IntoIterator<Item = Arc<dyn FrameAdaptor>>) -> Self {
         let by_name = adaptors.into_iter().map(|adaptor| (adaptor.name(), adaptor)).collect();
-        Self { by_name: Arc::new(by_name), headers: HeaderTable::default() }
+        Self { by_name: Arc::new(by_name), headers: HeaderTable::default(), state: ServerState::default() }
     }
 
     /// An adaptor by name.
@@ -171,7 +194,19 @@ impl Adaptors {
         self.by_name.get(name)
     }
 
-    /// All, sorted by name.
+    /// Returns the adaptor `name` for a connection to keep. If it is not registered, conversions fail.
+    #[must_use]
+    pub fn resolve(&self, name: &'static str) -> Arc<dyn FrameAdaptor> {
+        self.get(name).cloned().unwrap_or_else(|| Arc::new(Unregistered(name)))
+    }
+
+    /// Returns the state of the server that these adaptors were collected for.
+    #[must_use]
+    pub fn state(&self) -> &ServerState {
+        &self.state
+    }
+
+    /// Iterates over the adaptors in name order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<dyn FrameAdaptor>> {
         self.by_name.values()
     }

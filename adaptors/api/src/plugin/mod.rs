@@ -1,0 +1,13 @@
+//! What a plugin registers with the server, and the state that it keeps there.
+
+pub(crate) mod adaptor;
+pub(crate) mod counters;
+pub(crate) mod import;
+pub(crate) mod partial;
+pub(crate) mod per_vhost;
+pub(crate) mod readable;
+pub(crate) mod registry;
+pub(crate) mod section;
+pub(crate) mod state;
+pub(crate) mod views;
+pub(crate) mod wire_ref;

@@ -1,0 +1,52 @@
+//! Clocks for timestamps and for deadlines.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use tokio::time::Instant;
+
+/// Returns the system time in ms since the Unix epoch.
+///
+/// Use it for timestamps that peers see. It jumps when the clock is set, so measure durations with
+/// [`SteadyClock`].
+#[must_use]
+pub fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, millis)
+}
+
+/// A clock that starts at the system time and then ignores steps of the system clock.
+#[derive(Debug, Clone, Copy)]
+pub struct SteadyClock {
+    started: Instant,
+    started_since_epoch: Duration,
+}
+
+impl Default for SteadyClock {
+    fn default() -> Self {
+        Self { started: Instant::now(), started_since_epoch: UNIX_EPOCH.elapsed().unwrap_or_default() }
+    }
+}
+
+impl SteadyClock {
+    /// Returns the time in ms since the Unix epoch. It never decreases.
+    #[must_use]
+    pub fn now_ms(&self) -> u64 {
+        millis(self.started_since_epoch + self.started.elapsed())
+    }
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn steady_clock_follows_monotonic_time_only() {
+        let clock = SteadyClock::default();
+        let before = clock.now_ms();
+        tokio::time::advance(Duration::from_secs(3600)).await;
+        assert_eq!(clock.now_ms() - before, 3_600_000);
+    }
+}
