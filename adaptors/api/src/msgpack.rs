@@ -1,1 +1,0 @@
-//! MessagePack and JSON transcoding.

@@ -1,0 +1,27 @@
+//! MessagePack values and their conversion to and from JSON.
+//!
+//! `rmp-serde` and `rmp` encode and decode the values. This module adds what they lack: borrowing a nested value
+//! without decoding it ([`Raw`]), and the conventions of JavaScript clients (`undefined`, map16 headers, and
+//! float64 for large integers).
+//!
+//! ```
+//! use bytes::BytesMut;
+//! use framegate_adaptor_api::msgpack;
+//!
+//! let mut packed = BytesMut::new();
+//! assert!(msgpack::from_json(br#"{"id": 7}"#, &mut packed));
+//! assert_eq!(msgpack::to_json(&packed).unwrap(), br#"{"id":7}"#);
+//! ```
+
+mod decode;
+mod encode;
+mod from_json;
+mod to_json;
+
+pub use decode::{Item, List, Map, Raw, Token, Tokens};
+pub use encode::{
+    MapWriter, put_bool, put_bytes, put_float, put_int, put_list_head, put_nil, put_number, put_text,
+    put_texts,
+};
+pub use from_json::{from_json, put_json, replace_lone_surrogates};
+pub use to_json::{to_json, to_json_lossy, to_json_value};
