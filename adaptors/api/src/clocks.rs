@@ -1,5 +1,4 @@
-//! What interrupts a stream that has no events: the stop, the end of its lifetime, heartbeats. A busy stream asks after
-//! each event, so clocks that are armed and not due are not touched. Never writes anything.
+//! Keep-alive, lifetime and shutdown timers for streaming responses.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -10,33 +9,35 @@ use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// What has happened.
+/// An event from [`Clocks::poll`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Tick {
-    /// The server stops.
+    /// The server is shutting down.
     Stopping,
-    /// The stream has lived long enough.
+    /// The stream has reached its maximum lifetime.
     LifetimeOver,
-    /// It is time for a sign of life.
+    /// A keep-alive message is due.
     Heartbeat,
 }
 
-/// See the top of the file.
+/// The timers of one stream, combined with the server's shutdown signal.
+///
+/// A busy stream polls after every event, so polling is cheap while nothing is due.
 pub struct Clocks {
     heartbeat: Option<(Duration, Instant)>,
     ends_at: Option<Instant>,
     stopping: watch::Receiver<bool>,
     stopped: Pin<Box<dyn Future<Output = ()> + Send>>,
-    /// One timer for whatever is due first.
+    /// One timer for the earliest deadline.
     sleep: Option<Pin<Box<Sleep>>>,
-    /// When it rings.
+    /// The deadline of `sleep`.
     due: Option<Instant>,
-    /// The task that signal and timer wake.
+    /// The waker that is registered with both the signal and the timer.
     armed: Option<Waker>,
 }
 
 impl Clocks {
-    /// Clocks that start now.
+    /// Starts the timers. `None` disables a timer.
     #[must_use]
     pub fn new(
         heartbeat: Option<Duration>,
@@ -49,29 +50,29 @@ impl Clocks {
         let mut signal = stopping.clone();
         let stopped = Box::pin(async move {
             if signal.wait_for(|stopping| *stopping).await.is_err() {
-                std::future::pending::<()>().await; // whoever stops the server is gone
+                std::future::pending::<()>().await; // The signal can no longer fire.
             }
         });
-        let due = first(heartbeat, ends_at);
+        let due = next_deadline(heartbeat, ends_at);
         let sleep = due.map(|at| Box::pin(sleep_until(at)));
         Self { heartbeat, ends_at, stopping, stopped, sleep, due, armed: None }
     }
 
-    /// Whether the server stops.
+    /// Returns whether shutdown has begun since the last call.
     pub fn stopping(&mut self) -> bool {
         self.stopping.has_changed().unwrap_or(false) && *self.stopping.borrow_and_update()
     }
 
-    /// What has happened; else sees to it that the task is woken when it does.
+    /// Polls for the next event.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<Tick> {
         let armed = self.armed.as_ref().is_some_and(|waker| waker.will_wake(context.waker()));
-        // The timer is not asked: it lies elsewhere, and is woken by others.
+        // Comparing deadlines avoids touching the timer's memory, which other threads write to.
         let due = armed && self.due.is_some_and(|due| due <= Instant::now());
         if armed && !due && !self.stopping.has_changed().unwrap_or(false) {
             return Poll::Pending;
         }
         self.armed = None;
-        // Not within the task's turn: one that has used it up is told to come back, but nothing would be armed.
+        // Without `unconstrained`, a task with no cooperative budget left would not register its waker.
         if pin!(unconstrained(self.stopped.as_mut())).poll(context).is_ready() {
             return Poll::Ready(Tick::Stopping);
         }
@@ -85,7 +86,7 @@ impl Clocks {
             if let Some((period, at)) = &mut self.heartbeat {
                 *at = now + *period;
             }
-            self.due = first(self.heartbeat, self.ends_at);
+            self.due = next_deadline(self.heartbeat, self.ends_at);
             if let Some(at) = self.due {
                 sleep.as_mut().reset(at);
             }
@@ -96,7 +97,7 @@ impl Clocks {
     }
 }
 
-fn first(heartbeat: Option<(Duration, Instant)>, ends_at: Option<Instant>) -> Option<Instant> {
+fn next_deadline(heartbeat: Option<(Duration, Instant)>, ends_at: Option<Instant>) -> Option<Instant> {
     heartbeat.map(|(_, at)| at).into_iter().chain(ends_at).min()
 }
 
@@ -121,7 +122,7 @@ mod tests {
         poll_fn(|context| clocks.poll(context)).await
     }
 
-    /// Polls once when the task's turn is used up.
+    /// Polls once after exhausting the task's cooperative budget.
     async fn poll_without_budget(clocks: &mut Clocks) {
         poll_fn(|context| {
             while has_budget_remaining() {
@@ -134,16 +135,16 @@ mod tests {
     }
 
     #[derive(Default)]
-    struct Count(AtomicUsize);
+    struct WakeCounter(AtomicUsize);
 
-    impl Wake for Count {
+    impl Wake for WakeCounter {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::SeqCst);
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn heartbeats_come_until_the_lifetime_is_over() {
+    async fn sends_heartbeats_until_the_lifetime_ends() {
         let start = Instant::now();
         let (mut clocks, _stop) = clocks(Some(20), Some(50));
         assert_eq!(next(&mut clocks).await, Tick::Heartbeat);
@@ -153,22 +154,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_task_that_has_used_up_its_turn_still_hears_timer_and_stop() {
+    async fn registers_the_waker_without_cooperative_budget() {
         let (mut timed, _stop) = clocks(Some(20), None);
         poll_without_budget(&mut timed).await;
         assert_eq!(next(&mut timed).await, Tick::Heartbeat);
-        let (mut told, stop) = clocks(None, None);
-        poll_without_budget(&mut told).await;
-        let stopping = tokio::spawn(async move { next(&mut told).await });
+        let (mut untimed, stop) = clocks(None, None);
+        poll_without_budget(&mut untimed).await;
+        let stopping = tokio::spawn(async move { next(&mut untimed).await });
         tokio::task::yield_now().await;
         stop.send_replace(true);
         assert_eq!(stopping.await.unwrap(), Tick::Stopping);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_task_that_asked_last_is_woken() {
+    async fn wakes_the_most_recent_poller() {
         let (mut clocks, _stop) = clocks(Some(20), None);
-        let (first, second) = (Arc::new(Count::default()), Arc::new(Count::default()));
+        let (first, second) = (Arc::new(WakeCounter::default()), Arc::new(WakeCounter::default()));
         for task in [&first, &second, &second] {
             let waker = Waker::from(Arc::clone(task));
             assert!(clocks.poll(&mut Context::from_waker(&waker)).is_pending());

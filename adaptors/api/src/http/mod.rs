@@ -1,12 +1,16 @@
-//! What HTTP routes share with the server's policy layer.
+//! Building blocks for HTTP routes: CORS, query strings, Server-Sent Events and request metadata.
 //!
 //! The server normalizes every request before a route sees it: `Host` holds the authority that the client used (also
 //! over HTTP/2 and behind a trusted proxy), and [`FORWARDED_PROTO`] and [`FORWARDED_PREFIX`] can be trusted.
 
 mod address;
+pub mod cors;
 mod long_poll;
 mod parameters;
+mod query;
+pub mod sse;
 
 pub use address::{FORWARDED_PREFIX, FORWARDED_PROTO, UnlistedHosts, base_url, host_name};
 pub use long_poll::LongPoll;
 pub use parameters::KnownParameters;
+pub use query::Query;

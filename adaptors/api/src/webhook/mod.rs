@@ -1,1 +1,36 @@
-//! Webhook delivery.
+//! Outbound HTTP requests to URLs that clients supply.
+//!
+//! Each layer builds on the previous one:
+//!
+//! - [`HttpClient`] sends one request, and only to addresses that its [`AddressFilter`] allows.
+//! - [`Endpoint`] posts a [`Payload`] with a [`Signature`] and interprets the response by a [`RetryPolicy`].
+//!   [`Endpoint::deliver`] retries in memory, for events that the broker does not store.
+//! - [`Worker`] delivers the events of a consumer group, so that retries survive a restart. A [`Handler`]
+//!   supplies the protocol's format.
+
+mod batch;
+mod capacity;
+mod client;
+mod connector;
+mod endpoint;
+mod error;
+mod retry;
+mod retry_after;
+mod signature;
+mod sink;
+mod ssrf;
+mod throttle;
+mod worker;
+
+pub use batch::Batching;
+pub use capacity::limit_connections;
+pub use client::{ConnectionPool, HttpClient, Response};
+pub use endpoint::{Attempt, Endpoint, Payload};
+pub use error::SendError;
+pub use retry::{RetryPolicy, Verdict};
+pub use retry_after::retry_after;
+pub use signature::{Secret, Signature, sign};
+pub use sink::Sink;
+pub use ssrf::{AddressFilter, AddressRefused, IpNetwork};
+pub use throttle::Throttle;
+pub use worker::{Handler, Report, Worker};

@@ -1,34 +1,34 @@
-//! Where a request is sent to: an absolute URL, checked as text. Whether its address may be connected to is the guard's.
+//! Parsing of webhook URLs. The resolved address is checked later, by the connector.
 
 use std::fmt;
 use std::net::IpAddr;
 
 use axum::http::Uri;
 
-use super::limits::URL_BYTES_MAX;
+const URL_BYTES_MAX: usize = 2048;
 
-/// A receiver's URL.
+/// The validated URL of a webhook receiver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sink {
     text: String,
-    /// TLS is spoken.
+    /// Whether the scheme is `https`.
     pub secure: bool,
-    /// Name or address, without brackets.
+    /// The host name or IP address, without brackets.
     pub host: String,
-    /// Its port.
+    /// The explicit port, or the scheme's default.
     pub port: u16,
-    /// Value of the header `Host`.
+    /// The value of the `Host` header.
     pub authority: String,
-    /// Path and query, as they are asked for.
+    /// The path and query.
     pub path: String,
 }
 
 impl Sink {
-    /// Reads a URL. `plain`: whether `http` is allowed.
+    /// Parses an absolute `https` URL, or also an `http` URL if `allow_http` is set.
     ///
     /// # Errors
-    /// What is wrong with it.
-    pub fn parse(text: &str, plain: bool) -> Result<Self, &'static str> {
+    /// Returns a reason that reads as a predicate, such as "has no host".
+    pub fn parse(text: &str, allow_http: bool) -> Result<Self, &'static str> {
         if text.len() > URL_BYTES_MAX {
             return Err("is longer than 2048 bytes");
         }
@@ -38,24 +38,24 @@ impl Sink {
         let uri: Uri = text.parse().map_err(|_| "is not a URL")?;
         let secure = match uri.scheme_str() {
             Some("https") => true,
-            Some("http") if plain => false,
+            Some("http") if allow_http => false,
             Some("http") => return Err("is not https, and webhooks.plain_http is not set"),
             Some(_) => return Err("is neither https nor http"),
             None => return Err("is not an absolute URL"),
         };
         let authority = uri.authority().ok_or("has no host")?;
         if authority.as_str().contains('@') {
-            return Err("has credentials in it; give them as sinkcredential");
+            return Err("must not contain credentials; use sinkcredential");
         }
         let host = authority.host().trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
         if host.is_empty() {
             return Err("has no host");
         }
         let port = match authority.port_u16() {
-            Some(0) => return Err("has the port 0"),
+            Some(0) => return Err("must not use port 0"),
             Some(port) => port,
-            // a colon without a number, or a number beyond 65535
-            None if authority.as_str().len() != authority.host().len() => return Err("has no usable port"),
+            // The port is empty or above 65535.
+            None if authority.as_str().len() != authority.host().len() => return Err("has an invalid port"),
             None if secure => 443,
             None => 80,
         };
@@ -64,7 +64,7 @@ impl Sink {
         Ok(Self { text: text.to_owned(), secure, host, port, authority: authority.as_str().to_owned(), path })
     }
 
-    /// The address, when the host is one and no name.
+    /// Returns the host if it is an IP literal.
     #[must_use]
     pub fn address(&self) -> Option<IpAddr> {
         self.host.parse().ok()
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_url_is_taken_apart() {
+    fn parses_url_components() {
         let sink = Sink::parse("https://Hooks.Example:8443/in/1?k=v", false).unwrap();
         assert_eq!((sink.secure, sink.host.as_str(), sink.port), (true, "hooks.example", 8443));
         assert_eq!((sink.authority.as_str(), sink.path.as_str()), ("Hooks.Example:8443", "/in/1?k=v"));
@@ -94,8 +94,8 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_sink_is_refused_with_the_reason() {
-        for (url, word) in [
+    fn rejects_invalid_urls() {
+        for (url, reason) in [
             ("http://a.example/", "plain_http"),
             ("ftp://a.example/", "neither"),
             ("/path", "absolute"),
@@ -111,7 +111,7 @@ mod tests {
             ("", ""),
         ] {
             let error = Sink::parse(url, false).unwrap_err();
-            assert!(error.contains(word), "{url}: {error}");
+            assert!(error.contains(reason), "{url}: {error}");
         }
         let long = format!("https://a.example/{}", "x".repeat(URL_BYTES_MAX));
         assert!(Sink::parse(&long, false).unwrap_err().contains("longer"));

@@ -1,36 +1,76 @@
-//! Signatures of what is posted (Standard Webhooks 1.0). The secret is the receiver's and ours; it is never printed.
+//! Webhook signatures. The Standard Webhooks 1.0 scheme is:
 //!
 //! ```text
 //! signed text        <webhook-id>.<webhook-timestamp>.<body bytes>
 //! whsec_<base64>     24 to 64 bytes, HMAC-SHA256:       webhook-signature: v1,<base64>
 //! whsk_<base64>      32 bytes (seed) or 64, Ed25519:     webhook-signature: v1a,<base64>   verified with whpk_<base64>
 //! ```
-//! While a secret is replaced there are two entries, separated by a space.
+//! During secret rotation the header has two entries, separated by a space.
 
 use std::fmt;
+use std::time::UNIX_EPOCH;
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use aws_lc_rs::{hmac, rand};
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 const SYMMETRIC: &str = "whsec_";
 const PRIVATE: &str = "whsk_";
 const PUBLIC: &str = "whpk_";
-/// Bytes of a symmetric secret (Standard Webhooks: 24 to 64).
+/// The length of a symmetric secret that Standard Webhooks allows.
 const SECRET_BYTES: std::ops::RangeInclusive<usize> = 24..=64;
-/// Bytes of a secret that is made here.
-const MADE_BYTES: usize = 32;
-/// Bytes of an Ed25519 seed; some libraries write the public key behind it.
+const GENERATED_BYTES: usize = 32;
+/// Some libraries append the public key to the Ed25519 seed.
 const SEED_BYTES: usize = 32;
 
-/// A secret that signs.
+/// The scheme and keys with which requests are signed.
+#[derive(Clone)]
+#[non_exhaustive]
+pub enum Signature {
+    /// Requests are not signed.
+    None,
+    /// Standard Webhooks, with one header entry per secret.
+    Standard(Vec<Secret>),
+    /// The HMAC-SHA256 of the body in lower-case hexadecimal.
+    HmacHex {
+        /// The header that carries the signature.
+        header: HeaderName,
+        /// The HMAC key.
+        secret: String,
+    },
+}
+
+impl Signature {
+    /// Returns [`Self::HmacHex`], or [`Self::None`] if there is no secret.
+    #[must_use]
+    pub fn hmac_hex(header: HeaderName, secret: Option<&str>) -> Self {
+        secret.map_or(Self::None, |secret| Self::HmacHex { header, secret: secret.to_owned() })
+    }
+
+    pub(super) fn apply(&self, headers: &mut HeaderMap, id: &str, body: &[u8]) {
+        match self {
+            Self::None => {}
+            Self::Standard(secrets) => {
+                // The receiver compares the timestamp with its own clock, so this is not broker time.
+                sign(headers, secrets, id, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(), body);
+            }
+            Self::HmacHex { header, secret } => {
+                let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), body);
+                let hex: String = tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+                headers.extend(HeaderValue::try_from(hex).map(|value| (header.clone(), value)));
+            }
+        }
+    }
+}
+
+/// A Standard Webhooks signing key. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Secret {
-    /// Shared with the receiver.
+    /// An HMAC-SHA256 key that is shared with the receiver.
     Symmetric(Vec<u8>),
-    /// The receiver has the public key.
+    /// The seed of an Ed25519 key pair. The receiver holds the public key.
     Ed25519([u8; SEED_BYTES]),
 }
 
@@ -41,43 +81,43 @@ impl fmt::Debug for Secret {
 }
 
 impl Secret {
-    /// A new symmetric secret. None: the system gives no random bytes.
+    /// Generates a symmetric secret. Returns `None` if the system's random source fails.
     #[must_use]
     pub fn generate() -> Option<Self> {
-        let mut bytes = vec![0; MADE_BYTES];
+        let mut bytes = vec![0; GENERATED_BYTES];
         rand::fill(&mut bytes).ok()?;
         Some(Self::Symmetric(bytes))
     }
 
-    /// Reads a secret in its usual form.
+    /// Parses a `whsec_` or `whsk_` secret.
     ///
     /// # Errors
-    /// What is wrong with it; never the text itself.
+    /// Returns a reason that does not contain the secret.
     pub fn parse(text: &str) -> Result<Self, &'static str> {
-        let decode = |text: &str| STANDARD.decode(text).map_err(|_| "is not base64 behind its prefix");
+        let decode = |text: &str| STANDARD.decode(text).map_err(|_| "must be base64 after its prefix");
         if let Some(encoded) = text.strip_prefix(SYMMETRIC) {
             let bytes = decode(encoded)?;
             if !SECRET_BYTES.contains(&bytes.len()) {
-                return Err("does not have 24 to 64 bytes");
+                return Err("must decode to 24 to 64 bytes");
             }
             return Ok(Self::Symmetric(bytes));
         }
         let Some(encoded) = text.strip_prefix(PRIVATE) else {
-            return Err("begins neither with whsec_ nor with whsk_");
+            return Err("must start with whsec_ or whsk_");
         };
         let bytes = decode(encoded)?;
         let seed = bytes.first_chunk().filter(|_| [SEED_BYTES, 2 * SEED_BYTES].contains(&bytes.len()));
-        let seed = *seed.ok_or("does not have 32 bytes, or 64 with the public key")?;
-        let pair = Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|_| "is no Ed25519 key")?;
+        let seed = *seed.ok_or("must decode to 32 bytes, or 64 with the public key")?;
+        let pair = Ed25519KeyPair::from_seed_unchecked(&seed).map_err(|_| "is not a valid Ed25519 key")?;
         match bytes.get(SEED_BYTES..) {
             Some(public) if !public.is_empty() && public != pair.public_key().as_ref() => {
-                Err("has a public key behind it that is not its own")
+                Err("contains a public key that does not match the private key")
             }
             _ => Ok(Self::Ed25519(seed)),
         }
     }
 
-    /// The form that `parse` reads. To be shown to its owner only.
+    /// Encodes the secret for [`Self::parse`]. Show the result only to the secret's owner.
     #[must_use]
     pub fn text(&self) -> String {
         match self {
@@ -86,7 +126,7 @@ impl Secret {
         }
     }
 
-    /// What a receiver verifies an asymmetric signature with.
+    /// Returns the `whpk_` public key of an Ed25519 secret.
     #[must_use]
     pub fn public_text(&self) -> Option<String> {
         let Self::Ed25519(seed) = self else { return None };
@@ -94,7 +134,7 @@ impl Secret {
         Some(format!("{PUBLIC}{}", STANDARD.encode(pair.public_key())))
     }
 
-    /// One entry of the signature header.
+    /// Returns one entry of the signature header.
     fn sign(&self, text: &[u8]) -> Option<String> {
         Some(match self {
             Self::Symmetric(key) => {
@@ -109,7 +149,7 @@ impl Secret {
     }
 }
 
-/// Adds the headers of a signed message: its id, the time of this attempt (seconds since the Unix epoch), the signatures.
+/// Adds the Standard Webhooks headers. `time_s` is the Unix time of this attempt, in seconds.
 pub fn sign<'s>(
     headers: &mut HeaderMap,
     secrets: impl IntoIterator<Item = &'s Secret>,
@@ -143,11 +183,22 @@ fn signatures<'s>(
 mod tests {
     use super::*;
 
-    /// The example of the Standard Webhooks libraries.
+    /// The test vector of the Standard Webhooks libraries.
     const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
     #[test]
-    fn the_published_example_has_its_published_signature() {
+    fn hmac_hex_matches_rfc_4231() {
+        let mut headers = HeaderMap::new();
+        let signature = Signature::hmac_hex(HeaderName::from_static("x-signature"), Some("Jefe"));
+        signature.apply(&mut headers, "", b"what do ya want for nothing?");
+        assert_eq!(
+            headers["x-signature"],
+            "5bdcc146bf60754e6a042426089575c75a003f089d2739839dec58b964ec3843"
+        );
+    }
+
+    #[test]
+    fn matches_the_standard_webhooks_test_vector() {
         let secret = Secret::parse(SECRET).unwrap();
         let signed =
             signatures([&secret], "msg_p5jXN8AQM9LWM0D4loKWxJek", 1_614_265_330, br#"{"test": 2432232314}"#);
@@ -156,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn an_asymmetric_signature_is_verified_with_the_public_key() {
+    fn ed25519_signature_verifies_with_the_public_key() {
         let secret = Secret::parse(&format!("whsk_{}", STANDARD.encode([7; 32]))).unwrap();
         let signed = signatures([&secret], "m", 1, b"body");
         let signature = STANDARD.decode(signed.strip_prefix("v1a,").unwrap()).unwrap();
@@ -171,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn two_secrets_give_two_entries_and_secrets_are_not_printed() {
+    fn signs_with_every_secret_and_redacts_debug_output() {
         let (old, new) = (Secret::parse(SECRET).unwrap(), Secret::generate().unwrap());
         assert_eq!(signatures([&new, &old], "m", 1, b"x").split(' ').count(), 2);
         assert_ne!(Secret::generate(), Secret::generate());
@@ -180,17 +231,17 @@ mod tests {
     }
 
     #[test]
-    fn unusable_secrets_are_refused_without_being_repeated() {
-        let wrong = [7; 64];
-        for (text, word) in [
-            ("secret".to_owned(), "neither"),
+    fn rejects_invalid_secrets() {
+        let mismatched = [7; 64];
+        for (text, reason) in [
+            ("secret".to_owned(), "must start"),
             ("whsec_%%".to_owned(), "base64"),
             (format!("whsec_{}", STANDARD.encode([0; 23])), "24 to 64"),
             (format!("whsec_{}", STANDARD.encode([0; 65])), "24 to 64"),
             (format!("whsk_{}", STANDARD.encode([0; 33])), "32 bytes"),
-            (format!("whsk_{}", STANDARD.encode(wrong)), "not its own"),
+            (format!("whsk_{}", STANDARD.encode(mismatched)), "does not match"),
         ] {
-            assert!(Secret::parse(&text).unwrap_err().contains(word), "{word}");
+            assert!(Secret::parse(&text).unwrap_err().contains(reason), "{reason}");
         }
     }
 }

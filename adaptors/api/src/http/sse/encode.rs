@@ -1,0 +1,94 @@
+//! Encoding of Server-Sent Events.
+
+use bytes::{BufMut, Bytes};
+
+/// A builder for one event.
+///
+/// CR, LF and NUL are removed from the id and the name, so that neither can inject a field.
+#[derive(Debug, Clone, Copy, Default)]
+#[must_use]
+pub struct Event<'a> {
+    id: Option<&'a str>,
+    name: Option<&'a str>,
+}
+
+impl<'a> Event<'a> {
+    /// Creates an event without an id or a name.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the `id` field.
+    pub fn id(self, id: impl Into<Option<&'a str>>) -> Self {
+        Self { id: id.into(), ..self }
+    }
+
+    /// Sets the `event` field.
+    pub fn name(self, name: impl Into<Option<&'a str>>) -> Self {
+        Self { name: name.into(), ..self }
+    }
+
+    /// Encodes the event into a new buffer.
+    #[must_use]
+    pub fn encode(self, data: &[u8]) -> Bytes {
+        let fields = self.id.map_or(0, str::len) + self.name.map_or(0, str::len);
+        let mut out = Vec::with_capacity("id: \nevent: \ndata: \n\n".len() + fields + data.len());
+        self.put(&mut out, data);
+        out.into()
+    }
+
+    /// Appends the event to `out`, with one `data` field per line of `data`.
+    pub fn put(self, out: &mut impl BufMut, data: &[u8]) {
+        self.put_parts(out, &[data]);
+    }
+
+    /// Like [`Self::put`], for data in several parts. A CRLF must not span two parts.
+    pub fn put_parts(self, out: &mut impl BufMut, parts: &[&[u8]]) {
+        for (field, value) in [("id: ", self.id), ("event: ", self.name)] {
+            let Some(value) = value else { continue };
+            out.put_slice(field.as_bytes());
+            for piece in value.as_bytes().split(|byte| matches!(byte, b'\r' | b'\n' | 0)) {
+                out.put_slice(piece);
+            }
+            out.put_u8(b'\n');
+        }
+        out.put_slice(b"data: ");
+        for mut rest in parts.iter().copied() {
+            while let Some(end) = rest.iter().position(|byte| matches!(byte, b'\r' | b'\n')) {
+                let (line, tail) = rest.split_at(end);
+                out.put_slice(line);
+                out.put_slice(b"\ndata: ");
+                rest = tail.strip_prefix(b"\r\n").or(tail.get(1..)).unwrap_or_default();
+            }
+            out.put_slice(rest);
+        }
+        out.put_slice(b"\n\n");
+    }
+}
+
+/// Appends a `retry` field, which sets the client's reconnection delay.
+pub fn put_retry(out: &mut impl BufMut, delay_ms: u64) {
+    out.put_slice(format!("retry: {delay_ms}\n").as_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn splits_data_at_every_kind_of_line_ending() {
+        let event = Event::new().id("c");
+        assert_eq!(
+            event.name("t").encode(b"a\nb\rc\r\nd"),
+            "id: c\nevent: t\ndata: a\ndata: b\ndata: c\ndata: d\n\n"
+        );
+        assert_eq!(event.encode(b"a\r"), "id: c\ndata: a\ndata: \n\n");
+        assert_eq!(event.encode(b""), "id: c\ndata: \n\n");
+    }
+
+    #[test]
+    fn id_and_name_cannot_inject_fields() {
+        let event = Event::new().id("1\nevent: x\r\0").name("n\ndata: y");
+        assert_eq!(event.encode(b"z"), "id: 1event: x\nevent: ndata: y\ndata: z\n\n");
+    }
+}

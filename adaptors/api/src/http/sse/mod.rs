@@ -1,0 +1,19 @@
+//! Server-Sent Events (WHATWG HTML, section 9.2): encoding, parsing and streaming responses.
+//!
+//! ```
+//! use framegate_adaptor_api::http::sse::{Event, Parser};
+//!
+//! let bytes = Event::new().id("7").encode(b"one\ntwo");
+//! assert_eq!(bytes, "id: 7\ndata: one\ndata: two\n\n");
+//!
+//! let events = Parser::new(1024).push(&bytes).unwrap();
+//! assert_eq!(events[0].data, b"one\ntwo");
+//! ```
+
+mod encode;
+mod parse;
+mod response;
+
+pub use encode::{Event, put_retry};
+pub use parse::{EventTooLarge, ParsedEvent, Parser};
+pub use response::{keep_alive, response, unbuffered_response};

@@ -1,0 +1,158 @@
+//! Signed requests to one webhook receiver.
+
+use std::time::Duration;
+
+use axum::http::{HeaderMap, Method};
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::client::{ConnectionPool, HttpClient, Response};
+use super::error::SendError;
+use super::retry::{RetryPolicy, Verdict};
+use super::signature::Signature;
+use super::sink::Sink;
+
+/// The content of a webhook request, before it is signed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Payload {
+    /// The `webhook-id` for [`Signature::Standard`]. It must be the same for every attempt.
+    pub id: String,
+    /// The request headers.
+    pub headers: HeaderMap,
+    /// The request body.
+    pub body: Bytes,
+}
+
+impl Payload {
+    /// Creates a payload with an empty id.
+    #[must_use]
+    pub fn new(headers: HeaderMap, body: Bytes) -> Self {
+        Self { id: String::new(), headers, body }
+    }
+
+    /// Sets the id.
+    #[must_use]
+    pub fn with_id(self, id: impl Into<String>) -> Self {
+        Self { id: id.into(), ..self }
+    }
+}
+
+/// The result of one request.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Attempt {
+    /// The response status, or the reason that there is none.
+    pub status: Result<u16, SendError>,
+    /// The retry policy's classification.
+    pub verdict: Verdict,
+    /// The `Retry-After` delay, if the policy honors it.
+    pub retry_after: Option<Duration>,
+    /// How long the request took.
+    pub duration: Duration,
+}
+
+/// A receiver's URL with its connection pool.
+pub struct Endpoint {
+    client: HttpClient,
+    sink: Sink,
+    headers: HeaderMap,
+    pool: ConnectionPool,
+}
+
+impl Endpoint {
+    /// Creates an endpoint. It connects when the first request is sent.
+    #[must_use]
+    pub fn new(client: HttpClient, sink: Sink) -> Self {
+        Self { client, sink, headers: HeaderMap::new(), pool: ConnectionPool::default() }
+    }
+
+    /// Sets headers that are sent with every payload, unless the payload overrides them.
+    #[must_use]
+    pub fn with_headers(self, headers: HeaderMap) -> Self {
+        Self { headers, ..self }
+    }
+
+    /// Signs and posts a payload once.
+    ///
+    /// # Errors
+    /// Fails if no response arrives.
+    pub async fn post(&self, payload: &Payload, signature: &Signature) -> Result<Response, SendError> {
+        let mut headers = self.headers.clone();
+        headers.extend(payload.headers.clone());
+        signature.apply(&mut headers, &payload.id, &payload.body);
+        self.client.send(&self.sink, Method::POST, &headers, payload.body.clone(), &self.pool).await
+    }
+
+    /// Posts a payload until the verdict is final or the attempts are used up, and returns the last verdict.
+    ///
+    /// Returns `None` if `is_active`, which is called before each attempt, returns false.
+    pub async fn deliver(
+        &self,
+        payload: &Payload,
+        signature: &Signature,
+        policy: &RetryPolicy,
+        is_active: impl Fn() -> bool,
+        on_attempt: impl Fn(&Attempt),
+    ) -> Option<Verdict> {
+        let mut number = 1;
+        while is_active() {
+            let attempt = self.attempt(payload, signature, policy).await;
+            on_attempt(&attempt);
+            if attempt.verdict != Verdict::Retry || policy.is_exhausted(number) {
+                return Some(attempt.verdict);
+            }
+            sleep(policy.delay(number, random()).max(attempt.retry_after).unwrap_or_default()).await;
+            number = number.saturating_add(1);
+        }
+        None
+    }
+
+    pub(super) async fn attempt(
+        &self,
+        payload: &Payload,
+        signature: &Signature,
+        policy: &RetryPolicy,
+    ) -> Attempt {
+        let started = Instant::now();
+        let (mut verdict, mut retry_after) = (Verdict::Retry, None);
+        let status = async {
+            let mut response = self.post(payload, signature).await?;
+            let status = response.status;
+            retry_after = policy.requested_delay(status, &response.headers);
+            verdict = match ((policy.classify)(status), policy.body_check) {
+                (Verdict::Delivered, Some(check)) => {
+                    let limit = self.client.timeout();
+                    let body = timeout(
+                        limit.saturating_sub(started.elapsed()),
+                        read_prefix(&mut response, check.bytes_max),
+                    );
+                    (check.classify)(&body.await.map_err(|_| SendError::timeout(limit))?)
+                }
+                (verdict, _) => verdict,
+            };
+            response.drain().await;
+            Ok(status)
+        }
+        .await;
+        if verdict != Verdict::Delivered {
+            tracing::debug!(host = self.sink.authority, ?status, "webhook request failed");
+        }
+        Attempt { status, verdict, retry_after, duration: started.elapsed() }
+    }
+}
+
+/// Returns a random number for jitter. Zero is acceptable if the system's random source fails.
+pub(super) fn random() -> u32 {
+    rand::TryRngCore::try_next_u32(&mut rand::rngs::OsRng).unwrap_or_default()
+}
+
+async fn read_prefix(response: &mut Response, bytes_max: usize) -> Vec<u8> {
+    let mut body = Vec::new();
+    while let Some(Ok(data)) = response.data().await
+        && body.len() + data.len() <= bytes_max
+    {
+        body.extend_from_slice(&data);
+    }
+    body
+}

@@ -1,0 +1,385 @@
+//! Delivers the events of a consumer group to a webhook.
+//!
+//! The group stores the position, the attempt counts and the retry deadlines. Each webhook has its own worker
+//! and broker connection, so a slow receiver delays no other.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use framegate_broker::{
+    BrokerError, Connection, Consume, ConsumerId, Define, Delivery, Effect, GroupSpec, Lease, Member, Outbox,
+    Outcome, Position, Request, RequestId, Settle,
+};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::batch::{Backlog, Batching, NextBatch};
+use super::endpoint::{Attempt, Endpoint, Payload, random};
+use super::retry::{RetryPolicy, Verdict};
+use super::signature::Signature;
+use super::throttle::Throttle;
+use crate::Client;
+
+const CONSUMER: ConsumerId = ConsumerId(1);
+const DEFINE: RequestId = RequestId(1);
+const CONSUME: RequestId = RequestId(2);
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
+
+/// The protocol-specific part of a [`Worker`].
+pub trait Handler: Send + Sync {
+    /// Encodes an event, or returns `None` if the format cannot represent it.
+    fn encode(&self, delivery: &Delivery) -> Option<Payload>;
+
+    /// Returns the signature for the next request.
+    fn signature(&self) -> Signature;
+
+    /// Returns whether to send an event. Other events are acknowledged without a request.
+    fn accepts(&self, _delivery: &Delivery) -> bool {
+        true
+    }
+
+    /// Returns whether an event is too old to be retried.
+    fn is_expired(&self, _delivery: &Delivery) -> bool {
+        false
+    }
+
+    /// Observes a completed request. `Break` stops the worker once the requests in flight have completed.
+    fn on_report(&self, _report: &Report<'_>) -> ControlFlow<()> {
+        ControlFlow::Continue(())
+    }
+}
+
+/// A completed request and its consequences.
+#[non_exhaustive]
+pub struct Report<'a> {
+    /// The id of the payload.
+    pub id: &'a str,
+    /// The result of the request.
+    pub attempt: &'a Attempt,
+    /// The events in the request.
+    pub deliveries: &'a [Delivery],
+    /// How each event is settled. Empty if a rejected batch is resent as single events.
+    pub outcomes: &'a [Outcome],
+    /// Whether the request failed and the throttle now delays further requests.
+    pub is_throttled: bool,
+    /// How long all requests have been failing. Zero without a throttle.
+    pub failing_for: Duration,
+}
+
+/// A consumer group member that posts each event to an [`Endpoint`].
+#[must_use]
+pub struct Worker<H> {
+    group: GroupSpec,
+    endpoint: Endpoint,
+    policy: RetryPolicy,
+    handler: H,
+    concurrency: u32,
+    batching: Option<Batching>,
+    throttle: Option<Throttle>,
+    accepts_existing_group: bool,
+}
+
+impl<H: Handler> Worker<H> {
+    /// Creates a worker that sends one event at a time.
+    pub fn new(group: GroupSpec, endpoint: Endpoint, policy: RetryPolicy, handler: H) -> Self {
+        Self {
+            group,
+            endpoint,
+            policy,
+            handler,
+            concurrency: 1,
+            batching: None,
+            throttle: None,
+            accepts_existing_group: false,
+        }
+    }
+
+    /// Sets the maximum number of requests in flight.
+    pub fn concurrency(self, requests: u32) -> Self {
+        Self { concurrency: requests.max(1), ..self }
+    }
+
+    /// Sends several events per request.
+    pub fn batching(self, batching: Batching) -> Self {
+        Self { batching: Some(batching), ..self }
+    }
+
+    /// Paces requests, and sends only one at a time while the receiver fails.
+    ///
+    /// With a throttle, `Retry-After` delays all requests. Without one, it delays only the failed event.
+    pub fn throttle(self, throttle: Throttle) -> Self {
+        Self { throttle: Some(throttle), ..self }
+    }
+
+    /// Joins an existing group even if the broker rejects this worker's definition of it.
+    pub fn accept_existing_group(self) -> Self {
+        Self { accepts_existing_group: true, ..self }
+    }
+
+    /// Delivers events until the broker stops, or until `cancel` is set or its sender is dropped.
+    ///
+    /// `label` names the connection, and `shutdown` is the server's shutdown signal. Requests in flight are
+    /// completed and settled first. Dropping the future aborts them, and their events are redelivered.
+    pub async fn run(
+        mut self,
+        client: Client,
+        label: String,
+        mut cancel: watch::Receiver<bool>,
+        mut shutdown: watch::Receiver<bool>,
+    ) {
+        let mut throttle = self.throttle.take();
+        loop {
+            let session = async {
+                let (connection, outbox) = client.connect(&label)?;
+                connection.submit(self.join_requests()).await?;
+                let session = Session {
+                    worker: &self,
+                    connection,
+                    last_request: CONSUME,
+                    backlog: Backlog::default(),
+                    throttle: throttle.as_mut(),
+                    state: State::Running,
+                };
+                session.run(outbox, &mut cancel, &mut shutdown).await
+            };
+            match session.await {
+                Ok(Exit::Finished) | Err(BrokerError::Stopping | BrokerError::StorageFailed) => return,
+                Ok(Exit::GroupDeleted) => {}
+                Err(error) => tracing::warn!(webhook = label, %error, "failed to consume events; retrying"),
+            }
+            tokio::select! {
+                () = sleep(RECONNECT_DELAY) => {}
+                () = signaled(&mut cancel) => return,
+            }
+        }
+    }
+
+    /// Defines the group on every join, because deleting its topic also deletes the group.
+    fn join_requests(&self) -> Vec<(RequestId, Request)> {
+        let prefetch =
+            self.concurrency.saturating_mul(self.batching.map_or(1, |batching| batching.events_max));
+        let consume =
+            Consume { prefetch: Some(prefetch), ..Consume::new(CONSUMER, self.group.topic.clone()) };
+        vec![
+            (DEFINE, Request::Define(Define::Group(self.group.clone()))),
+            (CONSUME, Request::ConsumeGroup(consume, Member::of(self.group.name.clone()))),
+        ]
+    }
+
+    async fn send(&self, mut deliveries: Vec<Delivery>) -> Completion {
+        let mut payloads = Vec::with_capacity(deliveries.len());
+        let unencodable = deliveries
+            .extract_if(.., |delivery| {
+                self.handler.encode(delivery).map(|payload| payloads.push(payload)).is_none()
+            })
+            .collect();
+        let payload = match self.batching {
+            Some(batching) if !payloads.is_empty() => Some((batching.combine)(&deliveries, &payloads)),
+            _ => payloads.pop(),
+        };
+        let Some(payload) = payload else { return Completion { deliveries, unencodable, request: None } };
+        let attempt = self.endpoint.attempt(&payload, &self.handler.signature(), &self.policy).await;
+        Completion { deliveries, unencodable, request: Some((payload.id, attempt)) }
+    }
+}
+
+struct Completion {
+    deliveries: Vec<Delivery>,
+    unencodable: Vec<Delivery>,
+    /// The payload id and the result, unless no event could be encoded.
+    request: Option<(String, Attempt)>,
+}
+
+enum Exit {
+    Finished,
+    GroupDeleted,
+}
+
+#[derive(PartialEq, Eq)]
+enum State {
+    Running,
+    /// Exits when no request is in flight.
+    Draining,
+    /// Keeps its leases until the broker stops, so that unsent events do not count as failed attempts.
+    ShuttingDown,
+}
+
+/// A worker's state for one broker connection.
+struct Session<'a, H> {
+    worker: &'a Worker<H>,
+    connection: Connection,
+    last_request: RequestId,
+    backlog: Backlog,
+    throttle: Option<&'a mut Throttle>,
+    state: State,
+}
+
+impl<H: Handler> Session<'_, H> {
+    async fn run(
+        mut self,
+        mut outbox: Outbox,
+        cancel: &mut watch::Receiver<bool>,
+        shutdown: &mut watch::Receiver<bool>,
+    ) -> Result<Exit, BrokerError> {
+        let mut in_flight = FuturesUnordered::new();
+        loop {
+            let wake_at = loop {
+                match self.next_batch(in_flight.len()) {
+                    NextBatch::Ready(batch) => in_flight.push(self.worker.send(batch)),
+                    NextBatch::WaitUntil(deadline) => break Some(deadline),
+                    NextBatch::Empty => break None,
+                }
+            };
+            if self.state == State::Draining && in_flight.is_empty() {
+                return Ok(Exit::Finished);
+            }
+            tokio::select! {
+                // Shutdown may also drop the sender of `cancel`, and must take precedence.
+                biased;
+                () = signaled(shutdown), if self.state == State::Running => self.state = State::ShuttingDown,
+                () = signaled(cancel), if self.state == State::Running => self.state = State::Draining,
+                Some(completion) = in_flight.next() => self.on_completion(completion).await?,
+                effects = outbox.recv() => {
+                    if let Some(exit) = self.on_effects(effects.ok_or(BrokerError::Stopping)?).await? {
+                        return Ok(exit);
+                    }
+                }
+                () = sleep_until(wake_at.unwrap_or_else(Instant::now)), if wake_at.is_some() => {}
+            }
+        }
+    }
+
+    fn failing_since(&self) -> Option<Instant> {
+        self.throttle.as_ref()?.failing_since()
+    }
+
+    fn blocked_until(&self, now: Instant) -> Option<Instant> {
+        self.throttle.as_ref()?.blocked_until(now)
+    }
+
+    fn next_batch(&mut self, in_flight: usize) -> NextBatch {
+        let limit = if self.failing_since().is_some() { 1 } else { self.worker.concurrency as usize };
+        if self.state != State::Running || in_flight >= limit {
+            return NextBatch::Empty;
+        }
+        let now = Instant::now();
+        if let Some(deadline) = self.blocked_until(now) {
+            return NextBatch::WaitUntil(deadline);
+        }
+        let next = self.backlog.next_batch(self.worker.batching.as_ref(), now);
+        if let (NextBatch::Ready(_), Some(throttle)) = (&next, &mut self.throttle) {
+            throttle.on_request(now);
+        }
+        next
+    }
+
+    async fn on_effects(&mut self, effects: Vec<Effect>) -> Result<Option<Exit>, BrokerError> {
+        let mut filtered = Vec::new();
+        let mut exit = None;
+        for effect in effects {
+            match effect {
+                Effect::Reply(DEFINE, Err(_)) if self.worker.accepts_existing_group => {}
+                Effect::Reply(DEFINE | CONSUME, Err(error)) => return Err(error),
+                Effect::Delivery(delivery) if self.worker.handler.accepts(&delivery) => {
+                    self.backlog.push(delivery)
+                }
+                Effect::Delivery(delivery) => filtered.push(delivery),
+                Effect::Cancelled { .. } if self.state == State::Running => exit = Some(Exit::GroupDeleted),
+                Effect::Cancelled { .. } => exit = Some(Exit::Finished),
+                _ => {}
+            }
+        }
+        self.settle(&filtered, std::iter::repeat(Outcome::Ack)).await?;
+        Ok(exit)
+    }
+
+    async fn on_completion(&mut self, completion: Completion) -> Result<(), BrokerError> {
+        let Completion { deliveries, unencodable, request } = completion;
+        self.settle(&unencodable, std::iter::repeat(Outcome::Undeliverable)).await?;
+        let Some((id, attempt)) = request else { return Ok(()) };
+
+        let now = Instant::now();
+        // A receiver that rejects an event is still healthy.
+        let has_failed = matches!(attempt.verdict, Verdict::Retry | Verdict::Gone);
+        match &mut self.throttle {
+            Some(throttle) if has_failed => throttle.on_failure(now, attempt.retry_after),
+            Some(throttle) => throttle.on_success(),
+            None => {}
+        }
+        let must_split = attempt.verdict == Verdict::Reject && deliveries.len() > 1;
+        let outcomes = if must_split { Vec::new() } else { self.outcomes(&attempt, &deliveries) };
+        let report = Report {
+            id: &id,
+            attempt: &attempt,
+            deliveries: &deliveries,
+            outcomes: &outcomes,
+            is_throttled: has_failed && self.blocked_until(now).is_some(),
+            failing_for: self.failing_since().map_or(Duration::ZERO, |since| now - since),
+        };
+        if self.worker.handler.on_report(&report).is_break() && self.state == State::Running {
+            self.state = State::Draining;
+        }
+        if must_split {
+            self.backlog.resend_individually(deliveries);
+            return Ok(());
+        }
+        self.settle(&deliveries, outcomes).await
+    }
+
+    fn outcomes(&self, attempt: &Attempt, deliveries: &[Delivery]) -> Vec<Outcome> {
+        let Worker { policy, handler, .. } = self.worker;
+        // The events of a batch share one jitter value, so that they are redelivered together.
+        let jitter = std::cell::LazyCell::new(random);
+        let retry_after = attempt.retry_after.filter(|delay| self.throttle.is_none() && !delay.is_zero());
+        let outcome = |delivery: &Delivery| match attempt.verdict {
+            Verdict::Delivered => Outcome::Ack,
+            Verdict::Reject => Outcome::Reject,
+            Verdict::Gone => requeue(Some(Duration::ZERO)),
+            Verdict::Retry if policy.is_exhausted(delivery.attempt) || handler.is_expired(delivery) => {
+                Outcome::Reject
+            }
+            Verdict::Retry => requeue(policy.delay(delivery.attempt, *jitter).max(retry_after)),
+        };
+        deliveries.iter().map(outcome).collect()
+    }
+
+    /// Settles deliveries and returns their bytes to the connection's flow-control window.
+    async fn settle(
+        &mut self,
+        deliveries: &[Delivery],
+        outcomes: impl IntoIterator<Item = Outcome>,
+    ) -> Result<(), BrokerError> {
+        if deliveries.is_empty() {
+            return Ok(());
+        }
+        let mut requests = Vec::new();
+        for (delivery, outcome) in deliveries.iter().zip(outcomes) {
+            let Position::Queue(seq) = delivery.position else { continue };
+            if let Some((_, Request::Settle(last))) = requests.last_mut()
+                && last.outcome == outcome
+                && let Lease::Positions(_, seqs) = &mut last.lease
+            {
+                seqs.push(seq);
+                continue;
+            }
+            self.last_request.0 += 1;
+            let settle = Settle { lease: Lease::Positions(CONSUMER, vec![seq]), outcome, answer: false };
+            requests.push((self.last_request, Request::Settle(settle)));
+        }
+        self.connection.written(deliveries.iter().map(Delivery::window_bytes).sum());
+        self.connection.submit(requests).await
+    }
+}
+
+/// A delay of zero selects the group's own backoff, so an explicit delay is at least 1 ms.
+fn requeue(delay: Option<Duration>) -> Outcome {
+    Outcome::Requeue {
+        delay_ms: delay.map_or(0, |delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX).max(1)),
+    }
+}
+
+/// Completes when the flag is set or its sender is dropped.
+async fn signaled(flag: &mut watch::Receiver<bool>) {
+    drop(flag.wait_for(|is_set| *is_set).await);
+}
