@@ -16,4 +16,12 @@ pub trait Authenticator: Send + Sync + 'static {
         credentials: &'a Credentials,
         anonymous: bool,
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>>;
+
+    /// Returns the principals that can currently log in as `name`, or `None` if users cannot be looked up.
+    ///
+    /// Stored webhooks use this to check their owner's permissions after a restart. A user and several tokens
+    /// may share a name.
+    fn principals(&self, _name: &str, _anonymous: bool) -> Option<Vec<Principal>> {
+        None
+    }
 }
