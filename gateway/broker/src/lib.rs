@@ -19,7 +19,7 @@ mod types;
 use shard::tests;
 
 pub use feed::{Cursor, FeedEvent, FeedItem, Slow, Subscribe, Subscription};
-pub use handle::{Broker, Connection, Outbox, StartError, Startup};
+pub use handle::{Broker, Connection, KvStore, Outbox, StartError, Startup};
 pub use inspect::{
     Fingerprints, FoundQueue, FoundTopic, Inspection, discarded_bodies, fingerprint, inspect, lost_records,
     unreadable,
@@ -43,6 +43,7 @@ pub use types::ids::{
     ConnectionId, ConsumerId, Offset, PoolId, QueueId, RequestId, Seq, Token, TopicId, WatchId,
 };
 pub use types::internal::InternalQueue;
+pub use types::kv::{KvEntry, WriteBatch};
 pub use types::message::{
     Death, DeathReason, Dedup, Delivery, Envelope, Keys, Origin, Position, SharedEvent,
 };

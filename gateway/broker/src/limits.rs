@@ -1,5 +1,12 @@
 //! Every bound of the broker in one table, with units. What can be configured is in `Limits`.
 
+/// The maximum length of a key in the key-value store.
+pub(crate) const KV_KEY_BYTES_MAX: usize = 64 * 1024;
+/// The maximum number of entries in one page of a key-value scan.
+pub(crate) const KV_PAGE_ENTRIES_MAX: usize = 1024;
+/// The value bytes after which a page of a key-value scan ends.
+pub(crate) const KV_PAGE_BYTES: usize = 4 * 1024 * 1024;
+
 /// Longest name or routing key, in bytes (AMQP short string).
 pub const NAME_BYTES_MAX: usize = 255;
 /// Requests that one pass of the fold takes at most.

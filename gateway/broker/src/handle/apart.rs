@@ -61,6 +61,9 @@ fn bodies<'t>(vhost: &Name, task: &'t mut Task) -> Vec<Large<'t>> {
         Task::Publish(routed) if is_logged(routed) => {
             vec![(routed.0.frame.as_bytes().clone(), &mut routed.2)]
         }
+        Task::KvWrite(write, blob) => {
+            Vec::from_iter(write.value.as_ref().map(|frame| (frame.as_bytes().clone(), blob)))
+        }
         Task::Atomic(tasks) => tasks.iter_mut().flat_map(|task| bodies(vhost, task)).collect(),
         Task::Job(request, principal, stored) => {
             let frames = frames(vhost, request, principal);

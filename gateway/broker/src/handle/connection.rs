@@ -11,6 +11,7 @@ use crate::shard::command::{Batch, Command, Window};
 use crate::types::error::BrokerError;
 use crate::types::event::Happening;
 use crate::types::ids::{ConnectionId, RequestId};
+use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Effect, Request};
@@ -148,6 +149,21 @@ impl Connection {
             }
             Ok(())
         }
+    }
+
+    /// Submits a write batch, which may settle this connection's deliveries. Once the batch is durable or
+    /// refused, an [`Effect::Reply`] with `id` reports the result, as for [`Request::Atomic`].
+    ///
+    /// # Errors
+    /// `Stopping` or `StorageFailed` if the broker has stopped.
+    pub async fn commit(&self, id: RequestId, batch: WriteBatch) -> Result<(), BrokerError> {
+        let shared = &self.shared;
+        let task = route::route_batch(shared, &self.principal, &self.vhost, batch).await?;
+        let bytes = route::bytes(&task);
+        let permit = shared.admit(bytes).await?;
+        let untaken = Arc::clone(&self.untaken).acquire_owned().await.map_err(|_| shared.why_ended())?;
+        let batch = Batch { connection: self.id, tasks: vec![(id, task)], permit, untaken, applied: None };
+        if shared.hand_over(Command::Batch(batch), 1, bytes) { Ok(()) } else { Err(shared.why_ended()) }
     }
 
     /// Tells of something that happened on the connection, for broker events. Never waits; what was submitted before comes

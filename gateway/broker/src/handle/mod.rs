@@ -4,6 +4,7 @@
 mod apart;
 mod awaited;
 mod connection;
+mod kv;
 mod permissions;
 mod route;
 mod shared;
@@ -17,6 +18,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use awaited::Awaited;
 pub use connection::{Connection, Outbox};
+pub use kv::KvStore;
 #[cfg(test)]
 pub(crate) use route::route as route_request;
 pub(crate) use shared::Shared;
@@ -164,6 +166,12 @@ impl Broker {
     /// Without it the fold wakes them itself. Never ends.
     pub fn wake_subscribers(&self) -> impl Future<Output = ()> + Send + use<> {
         self.shared.hub.clone().run()
+    }
+
+    /// Returns the key-value store of a plugin in a vhost. `namespace` is normally the plugin's name.
+    #[must_use]
+    pub fn kv_store(&self, vhost: &Name, namespace: &'static str) -> KvStore {
+        KvStore::new(Arc::clone(&self.shared), vhost.clone(), Name::from_static(namespace))
     }
 
     /// Names the store.

@@ -11,6 +11,7 @@ use crate::types::definition::ExchangeKind;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::hold::Hold;
 use crate::types::internal;
+use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Answer, Define, JobRequest, NewJob, Publish, Request};
@@ -82,6 +83,7 @@ pub(super) fn bytes(task: &Task) -> usize {
         // a stored body waits for nothing
         Task::Publish(publish) if publish.2.is_some() => 1,
         Task::Publish(publish) => publish.0.frame.as_bytes().len().max(1),
+        Task::KvWrite(write, None) => write.value.as_ref().map_or(0, |frame| frame.as_bytes().len()),
         Task::Atomic(tasks) => tasks.iter().map(bytes).sum(),
         Task::Job(request, _, stored) => match &**request {
             JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
@@ -174,4 +176,30 @@ fn find_targets(
         }
         None => Ok(()),
     }
+}
+
+/// Routes a write batch and stores its large bodies.
+///
+/// Flow control refuses only batches that publish. A plugin must be able to record its progress while
+/// publishers are blocked, because that may be what drains the backlog.
+pub(super) async fn route_batch(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    batch: WriteBatch,
+) -> Result<Task, BrokerError> {
+    let (writes, requests) = batch.into_parts();
+    let mut tasks: Vec<Task> =
+        requests.into_iter().map(|request| route(shared, principal, vhost, request)).collect();
+    if let Some(hold) = shared.gate.closed_for()
+        && tasks.iter().any(|task| bytes(task) > 0)
+    {
+        return Ok(Task::Refused(BrokerError::Held { hold }));
+    }
+    tasks.extend(
+        writes.into_iter().map(|write| write.map_or_else(Task::Refused, |write| Task::KvWrite(write, None))),
+    );
+    let mut task = Task::Atomic(tasks);
+    shared.store_apart(vhost, &mut task).await?;
+    Ok(task)
 }

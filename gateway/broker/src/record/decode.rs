@@ -2,7 +2,9 @@
 
 use framegate_storage::{BodyRef, Pos, take_varint};
 
-use super::{Body, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, schedule, standing};
+use super::{
+    Body, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, kv, schedule, standing,
+};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::name::Name;
 
@@ -114,6 +116,12 @@ fn content_of(
         }
         RecordKind::DeleteQueue => Record::DeleteQueue { id: QueueId(f.number32("queue")?) },
         RecordKind::DeleteTopic => Record::DeleteTopic { id: TopicId(f.number32("topic")?) },
+        RecordKind::Put | RecordKind::PutRef => {
+            let key = kv::decode_key(f)?;
+            let body = if kind == RecordKind::Put { here(f)? } else { f.body()? };
+            return Ok(Record::Put { key, body });
+        }
+        RecordKind::Delete => Record::Delete { key: kv::decode_key(f)? },
         RecordKind::Feed => Record::Feed(super::FeedRecord::decode(f)?),
         RecordKind::Start => Record::Start { clean: f.byte("clean")? != 0 },
         RecordKind::Tick | RecordKind::Spill | RecordKind::Lost => Record::Tick,

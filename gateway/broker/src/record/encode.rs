@@ -5,7 +5,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use framegate_frame::Frame;
 use framegate_storage::put_varint;
 
-use super::{Body, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, schedule, standing};
+use super::{
+    Body, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, kv, schedule, standing,
+};
 use crate::limits::{CACHE_COPY_BELOW_BYTES, PASS_BYTES_MAX};
 use crate::state::OPEN_BLOCK;
 
@@ -79,6 +81,11 @@ impl Encoder {
             }
             Record::DeleteQueue { id } => put_varint(&mut content, id.0.into()),
             Record::DeleteTopic { id } => put_varint(&mut content, id.0.into()),
+            Record::Put { key, body } => {
+                kv::encode_key(&mut content, key);
+                with_frame = put_body(&mut content, *body, frame);
+            }
+            Record::Delete { key } => kv::encode_key(&mut content, key),
             Record::Feed(record) => record.encode(&mut content),
             Record::Start { clean } => content.push(u8::from(*clean)),
             Record::Spill { queue, seq, .. } => {

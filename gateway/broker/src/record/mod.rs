@@ -20,6 +20,7 @@ mod flow;
 mod group;
 mod job;
 mod kind;
+mod kv;
 mod life;
 mod packed;
 mod parts;
@@ -50,6 +51,7 @@ pub use standing::lost_records;
 use crate::types::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
 use crate::types::group::{GroupCounts, GroupSpec};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
+use crate::types::kv::ScopedKey;
 use crate::types::message::{Dedup, Envelope};
 use crate::types::name::Name;
 
@@ -398,6 +400,10 @@ pub(crate) enum Record {
     Lost,
     /// History that resuming subscribers depend on.
     Feed(FeedRecord),
+    /// Sets a key of the key-value store. Compaction relocates a value by putting it again.
+    Put { key: ScopedKey, body: Body },
+    /// Deletes a key of the key-value store.
+    Delete { key: ScopedKey },
     /// A publish that is remembered.
     Remembered {
         /// Key and content.

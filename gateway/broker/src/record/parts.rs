@@ -135,6 +135,7 @@ impl Joiner {
     pub(crate) fn relocate(&self, record: &mut Record) {
         if let Record::Enqueue { body, .. }
         | Record::Append { body, .. }
+        | Record::Put { body, .. }
         | Record::Move { body, .. }
         | Record::MoveEvent { body, .. } = record
             && let Body::Here { offset, len } = *body

@@ -50,6 +50,7 @@ impl Shard {
         let mut open = false;
         if let Record::Enqueue { body, .. }
         | Record::Append { body, .. }
+        | Record::Put { body, .. }
         | Record::Spill { body, .. }
         | Record::Move { body, .. }
         | Record::MoveEvent { body, .. } = &mut record
@@ -78,6 +79,11 @@ impl Shard {
         let at = At { lsn, block: OPEN_BLOCK, logged: true };
         match record {
             Record::Spill { queue, .. } if queue.0 & VOLATILE_BIT != 0 => self.volatile.apply(record, at),
+            Record::Put { ref key, .. } if open => {
+                let key = key.clone();
+                self.durable.apply(record, at);
+                self.placed.extend(self.durable.kv.id(&key).map(Placed::Value));
+            }
             record => self.durable.apply(record, at),
         }
         (lsn, written)
@@ -291,7 +297,7 @@ impl Shard {
     fn plan_split(&mut self, bytes_max: usize) -> Vec<Range<usize>> {
         let body = |placed: &Placed| match placed {
             Placed::Queue(queue, _) => self.state(*queue).open_body(*placed),
-            Placed::Topic(..) => self.durable.open_body(*placed),
+            Placed::Topic(..) | Placed::Value(_) => self.durable.open_body(*placed),
         };
         let mut bodies: Vec<_> = self.placed.iter().filter_map(body).collect();
         bodies.sort_unstable_by_key(|body| body.start);

@@ -16,6 +16,7 @@ use crate::types::error::BrokerError;
 use crate::types::event::Happening;
 use crate::types::group::History;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq, Token, WatchId};
+use crate::types::kv::{KeyRange, KvEntry, KvWrite};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Browsed, Effect, JobRequest, Publish, Reply, Request};
@@ -94,6 +95,8 @@ pub(crate) enum Command {
     },
     /// A large body is to be stored apart.
     Put(Put),
+    /// Reads a page of the key-value store.
+    KvRead(Box<KvRead>),
     /// A subscription starts.
     Subscribe {
         /// Where.
@@ -149,6 +152,8 @@ pub(crate) enum Task {
     Publish(Routed),
     /// All or nothing.
     Atomic(Vec<Task>),
+    /// A write to the key-value store, with the blob that holds a large value.
+    KvWrite(KvWrite, Option<StoredBody>),
     /// Refused before the fold; answered in its order.
     Refused(BrokerError),
     /// A publish with watermark that was refused before the fold.
@@ -210,4 +215,10 @@ impl Window {
         let left = self.left.fetch_add(i64::try_from(bytes).unwrap_or(i64::MAX), Ordering::SeqCst);
         left + i64::try_from(bytes).unwrap_or(i64::MAX) > 0 && self.paused.swap(false, Ordering::SeqCst)
     }
+}
+
+/// A read of the key-value store.
+pub(crate) struct KvRead {
+    pub(crate) range: KeyRange,
+    pub(crate) reply: oneshot::Sender<Result<Vec<KvEntry>, BrokerError>>,
 }

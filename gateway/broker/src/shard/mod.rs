@@ -24,6 +24,7 @@ mod groups;
 mod holding;
 mod jobs;
 mod keeper;
+mod kv;
 mod later;
 mod limit;
 mod live;
@@ -262,6 +263,7 @@ impl Shard {
             }
             Command::Browsed { to, messages, more, jobs } => self.browsed(to, messages, more, jobs),
             Command::History { to, history } => self.answer(to, Lsn(0), Ok(Reply::History(history))),
+            Command::KvRead(read) => kv::read(self, *read),
             Command::Put(put) => self.bodies.put(put),
             Command::Subscribe { vhost, what, reply } => self.subscribe(&vhost, what, reply),
             Command::Kept(kept) => self.kept(kept),
@@ -284,6 +286,7 @@ impl Shard {
         match task {
             Task::Publish(mut routed) => self.publish(to, connection, vhost, &mut routed),
             Task::Atomic(tasks) => self.atomic(to, connection, vhost, tasks),
+            task @ Task::KvWrite(..) => self.atomic(to, connection, vhost, vec![task]),
             Task::Refused(error) => self.answer(to, Lsn(0), Err(error)),
             Task::RefusedPublish(error) => self.refuse_publish(to, error),
             Task::Job(request, principal, stored) => {

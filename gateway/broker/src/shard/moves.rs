@@ -57,6 +57,9 @@ impl Shard {
     fn stands_at(&self, what: Placed) -> Option<BodyRef> {
         match what {
             Placed::Queue(queue, seq) => self.state(queue).queue(queue)?.slots.get(seq.0)?.body(),
+            Placed::Value(id) => {
+                Some(self.durable.kv.get(id)?.body).filter(|body| body.block.0 != OPEN_BLOCK)
+            }
             Placed::Topic(topic, offset) => {
                 let entry = self.durable.topic(topic)?.entries.get(offset.0)?;
                 Some(entry.body()).filter(|body| body.block.0 != OPEN_BLOCK)
@@ -85,13 +88,17 @@ impl Shard {
                     let slot = self.state(queue).queue(queue).and_then(|q| q.slots.get(seq.0));
                     queue.0 & VOLATILE_BIT == 0 && slot.is_some_and(|s| !s.is_transient())
                 }
-                Placed::Topic(..) => true,
+                Placed::Topic(..) | Placed::Value(_) => true,
             };
             let body = shared.filter(|_| is_logged).unwrap_or(Body::Memory { len });
             let record = match survivor.what {
                 Placed::Queue(queue, seq) if is_logged => Record::Move { queue, seq, body },
                 Placed::Queue(queue, seq) => Record::Spill { queue, seq, body },
                 Placed::Topic(topic, offset) => Record::MoveEvent { topic, offset, body },
+                Placed::Value(id) => {
+                    let Some(value) = self.durable.kv.get(id) else { continue };
+                    Record::Put { key: value.key.clone(), body }
+                }
             };
             let (_, written) = self.log(record, Some(&frame), false);
             Metrics::add(&self.shared.metrics.survivors, 1);

@@ -28,6 +28,7 @@ pub(super) struct PageWanted {
 /// See the module.
 pub(super) enum Postponed {
     Page(PageWanted),
+    Kv(super::command::KvRead),
     History(AnswerTo, Name, HistoryQuery),
 }
 
@@ -42,6 +43,7 @@ impl Shard {
             Postponed::Page(page) => {
                 let _ = page.reply.send(Err(error));
             }
+            Postponed::Kv(read) => drop(read.reply.send(Err(error))),
             Postponed::History(to, ..) => self.answer(to, Lsn(0), Err(error)),
         }
     }
@@ -51,6 +53,7 @@ impl Shard {
         for read in std::mem::take(&mut self.postponed) {
             match read {
                 Postponed::Page(page) => self.page(page),
+                Postponed::Kv(read) => super::kv::read(self, read),
                 Postponed::History(to, vhost, query) => self.history(to, &vhost, query),
             }
         }

@@ -344,6 +344,7 @@ impl Shard {
                     gate = gate.max(outcome.gate);
                     published.push(outcome.published);
                 }
+                Task::KvWrite(write, blob) => gate = gate.max(super::kv::write(self, write, blob.as_ref())),
                 Task::Request(request) => self.request(AnswerTo::Nobody, connection, vhost, request),
                 _ => {}
             }
@@ -393,6 +394,7 @@ impl Shard {
                         return Err(BrokerError::UnknownDelivery);
                     }
                 }
+                Task::KvWrite(..) => {}
                 Task::Request(_) | Task::Atomic(_) | Task::Job(..) => {
                     let what = "anything but publishing and settling in an atomic request";
                     return Err(BrokerError::NotSupported { what });

@@ -10,15 +10,17 @@ use framegate_storage::{BodyRef, Lsn, ShardId, ShardStore};
 
 use super::AnswerTo;
 use super::browse::BrowseJob;
-use super::command::Command;
+use super::command::{Command, KvRead};
 use super::live::IdMap;
 use super::postponed::PageWanted;
 use super::unreadable::{BodyRead, ReadAlarm, Source};
 use crate::feed::{Cursor, FeedEvent, Page};
 use crate::handle::Shared;
+use crate::state::StoredValue;
 use crate::types::error::BrokerError;
 use crate::types::group::History;
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
+use crate::types::kv::KvEntry;
 use crate::types::message::{Envelope, Origin, SharedEvent};
 use crate::types::name::Name;
 
@@ -51,6 +53,7 @@ pub(super) struct HistoryJob {
 enum Job {
     Queue { queue: QueueId, wanted: Vec<(Seq, BodyRef)>, asked: usize },
     Page(PageJob),
+    Kv(KvRead, Vec<StoredValue>),
     Browse(BrowseJob),
     History(HistoryJob),
     Bury(IdMap<u64, Frame>),
@@ -146,6 +149,14 @@ impl ReaderPool {
         }
     }
 
+    /// Reads values of the key-value store and replies to `read`.
+    pub(super) fn read_values(&self, read: KvRead, values: Vec<StoredValue>) {
+        match self.count_in() {
+            Ok(()) => self.send(Job::Kv(read, values)),
+            Err(error) => drop(read.reply.send(Err(error))),
+        }
+    }
+
     fn send(&self, job: Job) {
         if let Some(jobs) = &self.jobs {
             // the readers live as long as the pool
@@ -199,6 +210,10 @@ fn run(
                 if let Some(shared) = shared.upgrade() {
                     shared.send(Command::History { to: job.to, history });
                 }
+            }
+            Ok(Job::Kv(read, values)) => {
+                pages.fetch_sub(1, Ordering::AcqRel);
+                let _ = read.reply.send(fetch_values(values, store, shard));
             }
             Ok(Job::Bury(frames)) => drop(frames),
             Err(_) => return,
@@ -264,4 +279,26 @@ fn read_events(events: Vec<Unread>, store: &dyn ShardStore, shard: ShardId, alar
         }
     }
     read
+}
+
+fn fetch_values(
+    values: Vec<StoredValue>,
+    store: &dyn ShardStore,
+    shard: ShardId,
+) -> Result<Vec<KvEntry>, BrokerError> {
+    let bodies: Vec<BodyRef> = values.iter().map(|value| value.body).collect();
+    let mut entries = Vec::with_capacity(values.len());
+    for (StoredValue { key, body }, bytes) in values.into_iter().zip(store.fetch(shard, &bodies)) {
+        match BodyRead::new(bytes, body, store, shard) {
+            BodyRead::Frame(frame) => entries.push(KvEntry { key: key.key, value: frame.data_bytes() }),
+            BodyRead::Discarded => {}
+            BodyRead::Failed(cause) => {
+                return Err(BrokerError::UnreadableValue {
+                    key: format!("{}:{}", key.namespace, key.key),
+                    cause,
+                });
+            }
+        }
+    }
+    Ok(entries)
 }

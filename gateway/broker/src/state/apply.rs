@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use framegate_storage::Lsn;
+use framegate_storage::{BodyRef, Lsn, Pos};
 
 use super::dedup::{Known, Remembered};
 use super::{GROUP_BIT, GroupState, NO_BLOCK, QueueState, State, TopicEntry, TopicState, index};
@@ -254,6 +254,12 @@ impl State {
                 let known = Known { content: dedup.content, lsn, offset };
                 self.dedups.restore(Remembered { key: dedup.key, known, time_ms });
             }
+            Record::Put { key, body } => {
+                if let Some((block, offset)) = place_of(body, at) {
+                    self.kv.put(key, BodyRef { block: Pos(block), offset, len: body.len() });
+                }
+            }
+            Record::Delete { key } => self.kv.delete(&key),
             Record::Feed(record) => self.feeds.apply(record),
             Record::Lost => {
                 self.holes = true;

@@ -16,6 +16,7 @@ use framegate_storage::{BodyRef, Lsn, Pos};
 use super::dedup::Remembered;
 use super::feed_history::FeedHistory;
 use super::jobs::FrozenJobs;
+use super::kv::{ValueId, ValuePages};
 use super::pages::Pages;
 use super::schedules::Schedules;
 use super::table::Table;
@@ -43,14 +44,26 @@ pub(crate) struct Frozen {
     feeds: FeedHistory,
     jobs: FrozenJobs,
     schedules: Schedules,
+    values: ValuePages,
 }
 
 impl State {
     /// Shares the state with a snapshot.
     pub(crate) fn freeze(&self) -> Frozen {
         // what follows a snapshot speaks of nothing that it does not know
-        let Self { queues, topics, groups, exchanges, bindings, dedups, feeds, jobs, schedules, holes: _ } =
-            self;
+        let Self {
+            queues,
+            topics,
+            groups,
+            exchanges,
+            bindings,
+            dedups,
+            feeds,
+            jobs,
+            schedules,
+            kv,
+            holes: _,
+        } = self;
         Frozen {
             jobs: jobs.freeze(),
             schedules: schedules.clone(),
@@ -61,6 +74,7 @@ impl State {
             bindings: bindings.iter().cloned().collect(),
             dedups: dedups.freeze(),
             feeds: feeds.clone(),
+            values: kv.freeze(),
         }
     }
 }
@@ -74,6 +88,9 @@ impl Frozen {
                     see(Placed::Queue(queue.id, Seq(number)), body);
                 }
             }
+        }
+        for (id, value) in self.values.iter_from(ValueId::default()) {
+            see(Placed::Value(*id), value.body);
         }
         for topic in self.topics.iter() {
             for (number, entry) in topic.entries.iter() {
@@ -104,6 +121,8 @@ enum Stage {
     Flows(usize),
     /// Schedules from that one on.
     Schedules(usize),
+    /// The key-value store, starting at this id.
+    Values(ValueId),
     Done,
 }
 
@@ -245,6 +264,15 @@ impl Export {
                     }
                     let schedule = Box::new((**schedule).clone());
                     Self::put(encoder, &Record::Schedule { vhost: vhost.clone(), schedule });
+                }
+                Stage::Values(ValueId::default())
+            }
+            Stage::Values(first) => {
+                for (id, value) in self.state.values.iter_from(first) {
+                    if encoder.len() >= PAGE_BYTES {
+                        return Stage::Values(*id);
+                    }
+                    Self::put(encoder, &Record::Put { key: value.key.clone(), body: Body::At(value.body) });
                 }
                 Stage::Done
             }

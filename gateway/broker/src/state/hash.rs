@@ -64,6 +64,10 @@ impl State {
         for (_, d) in self.dedups.freeze().iter() {
             (d.key, d.known.content, d.known.lsn.0, d.known.offset, d.time_ms).hash(&mut hasher);
         }
+        for value in self.kv.iter() {
+            value.key.hash(&mut hasher);
+            body(value.body, hasher);
+        }
         self.jobs.hash_content(&mut hasher);
         self.schedules.hash_content(&mut hasher);
         (self.queues.given(), self.topics.given()).hash(&mut hasher);

@@ -11,6 +11,7 @@ mod found;
 mod group;
 mod hash;
 mod jobs;
+mod kv;
 mod packed;
 mod pages;
 mod queue;
@@ -28,6 +29,7 @@ pub(crate) use dedup::Dedups;
 pub(crate) use export::{Export, Frozen, PAGE_VERSION};
 pub(crate) use group::GroupState;
 pub(crate) use jobs::{JobEntry, JobKey, JobOrder, Jobs, Need, Ties};
+pub(crate) use kv::{StoredValue, ValueId};
 pub(crate) use queue::{NO_BLOCK, OPEN_BLOCK, QueueState, Times, Weight};
 pub(crate) use schedules::{ScheduleKey, Schedules};
 use table::Table;
@@ -71,6 +73,8 @@ pub(crate) struct State {
     pub(crate) jobs: Jobs,
     /// What makes jobs by the clock.
     pub(crate) schedules: Schedules,
+    /// The plugins' key-value store.
+    pub(crate) kv: kv::KvIndex,
     /// A part of the log was lost in a repair: what follows may speak of queues and topics that nobody knows. Only a
     /// reader of the log asks.
     holes: bool,
@@ -116,7 +120,7 @@ impl State {
     pub(crate) fn index_bytes(&self) -> u64 {
         let queues = self.queues().map(|q| q.slots.stored_bytes() + q.aside.stored_bytes());
         let topics = self.topics().map(|t| t.entries.stored_bytes() + t.aside.stored_bytes());
-        queues.chain(topics).sum::<u64>() + self.jobs.stored_bytes()
+        queues.chain(topics).sum::<u64>() + self.jobs.stored_bytes() + self.kv.memory_bytes()
     }
 
     /// Id that the next topic gets; `None`: all are used.
@@ -148,6 +152,7 @@ impl State {
         let (block, offset, len) = match at {
             Placed::Queue(id, seq) => self.queue(id)?.slots.get(seq.0).map(|s| (s.block, s.offset, s.len))?,
             Placed::Topic(id, at) => self.topic(id)?.entries.get(at.0).map(|e| (e.block, e.offset, e.len))?,
+            Placed::Value(id) => self.kv.get(id).map(|v| (v.body.block.0, v.body.offset, v.body.len))?,
         };
         (block == OPEN_BLOCK).then(|| offset as usize..offset as usize + len as usize)
     }
@@ -166,6 +171,7 @@ impl State {
                 .topic_mut(id)
                 .and_then(|t| t.entries.get_mut(at.0))
                 .map(|e| (&mut e.block, &mut e.offset)),
+            Placed::Value(id) => self.kv.body_mut(id).map(|body| (&mut body.block.0, &mut body.offset)),
         };
         // A later record of the same block may have replaced the body with one stored elsewhere.
         if let Some((block, offset)) = body.filter(|(block, _)| **block == OPEN_BLOCK) {
@@ -182,6 +188,8 @@ pub(crate) enum Placed {
     Queue(QueueId, crate::types::ids::Seq),
     /// An event.
     Topic(TopicId, crate::types::ids::Offset),
+    /// A value of the key-value store.
+    Value(ValueId),
 }
 
 impl Expected for State {

@@ -195,4 +195,12 @@ pub enum BrokerError {
     /// The shard stopped: storage failed. Nothing that was not confirmed is promised.
     #[error("storage has failed, the broker is stopping")]
     StorageFailed,
+    /// A value of the key-value store cannot be read from storage. It is kept, and the read may be retried.
+    #[error("cannot read the stored value of key {key:?}: {cause}")]
+    UnreadableValue {
+        /// The key, after its namespace and a colon.
+        key: String,
+        /// The storage error.
+        cause: String,
+    },
 }

@@ -12,6 +12,7 @@ pub(crate) mod ids;
 pub(crate) mod internal;
 pub(crate) mod job;
 pub(crate) mod job_group;
+pub(crate) mod kv;
 pub(crate) mod message;
 pub(crate) mod name;
 pub(crate) mod principal;

@@ -20,6 +20,7 @@ use crate::types::job::{
     JobReason, JobRules, JobState, JobStep, JobTerms, JobUnique,
 };
 use crate::types::job_group::{JobGroup, JobGroupRules};
+use crate::types::kv::ScopedKey;
 use crate::types::message::{Death, DeathReason, Dedup, Envelope};
 use crate::types::name::Name;
 
@@ -393,6 +394,12 @@ pub(super) fn second(s: &mut Script) {
     let mut spec = Box::new(s.0.core.durable.queue(entry.home).expect("the queue exists").spec.clone());
     spec.properties.delivery_limit = Some(7);
     s.log(Record::UpdateQueue { id: entry.home, spec });
+    let key = |key: &str| ScopedKey { vhost: name("/"), namespace: name("plugin"), key: key.into() };
+    let value = frame("value");
+    let body = s.log_with(Record::Put { key: key("deleted"), body: in_memory(&value) }, &value);
+    s.log(Record::Put { key: key("shared"), body: shared(body) });
+    s.log(Record::Delete { key: key("deleted") });
+    s.log_with(Record::Put { key: key("inline"), body: in_memory(&value) }, &value);
     s.message(entry.home, plain("jobs"), "in a split block");
     s.0.core.close_block_within(BlockFlags::default(), 128);
 }

@@ -1,0 +1,132 @@
+//! The handle through which a plugin uses the key-value store.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::{Shared, route};
+use crate::shard::command::{Command, KvRead};
+use crate::types::error::BrokerError;
+use crate::types::kv::{KeyRange, KvEntry, ScopedKey, WriteBatch};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::Reply;
+
+/// Durable key-value storage for one plugin in one vhost. Clients cannot reach it. Cheap to clone.
+///
+/// Writes share the log with messages, so a [`WriteBatch`] is atomic with its publishes and
+/// acknowledgements. A write returns once it is durable; a concurrent read may see it earlier. Keys count
+/// against the index memory limit, and the plugin must bound what clients make it store.
+///
+/// # Examples
+///
+/// ```
+/// # use framegate_broker::{Broker, BrokerError, Name};
+/// # async fn example(broker: &Broker) -> Result<(), BrokerError> {
+/// let store = broker.kv_store(&Name::from_static("/"), "my-plugin");
+/// store.put("session/42", b"subscribed").await?;
+/// assert_eq!(store.scan("session/", None).await?.len(), 1);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct KvStore {
+    shared: Arc<Shared>,
+    vhost: Name,
+    namespace: Name,
+}
+
+impl KvStore {
+    pub(super) fn new(shared: Arc<Shared>, vhost: Name, namespace: Name) -> Self {
+        Self { shared, vhost, namespace }
+    }
+
+    /// Returns the vhost that the store belongs to.
+    #[must_use]
+    pub fn vhost(&self) -> &Name {
+        &self.vhost
+    }
+
+    /// Returns the value of a key.
+    ///
+    /// # Errors
+    /// `UnreadableValue` if storage cannot read the value; `Stopping` or `StorageFailed` if the broker has
+    /// stopped.
+    pub async fn get(&self, key: &str) -> Result<Option<Bytes>, BrokerError> {
+        Ok(self.read(KeyRange::Exact(self.scoped(key))).await?.pop().map(|entry| entry.value))
+    }
+
+    /// Returns the next page of entries whose keys start with `prefix` and sort after `after`, in key order.
+    /// A page ends after 1,024 entries or 4 MiB of values. An empty page marks the end.
+    ///
+    /// # Errors
+    /// As for [`get`](Self::get).
+    pub async fn scan(&self, prefix: &str, after: Option<&str>) -> Result<Vec<KvEntry>, BrokerError> {
+        self.read(KeyRange::Prefix { prefix: self.scoped(prefix), after: after.map(Arc::from) }).await
+    }
+
+    /// Calls `visit` for every entry whose key starts with `prefix`, in key order, reading page by page.
+    ///
+    /// # Errors
+    /// As for [`get`](Self::get).
+    pub async fn for_each(&self, prefix: &str, mut visit: impl FnMut(KvEntry)) -> Result<(), BrokerError> {
+        let mut after: Option<Arc<str>> = None;
+        loop {
+            let page = self.scan(prefix, after.as_deref()).await?;
+            let Some(last) = page.last() else { return Ok(()) };
+            after = Some(Arc::clone(&last.key));
+            page.into_iter().for_each(&mut visit);
+        }
+    }
+
+    /// Sets the value of a key.
+    ///
+    /// # Errors
+    /// As for [`commit`](Self::commit).
+    pub async fn put(&self, key: &str, value: &[u8]) -> Result<(), BrokerError> {
+        let mut batch = self.batch();
+        batch.put(key, value);
+        self.commit(&Principal::internal(self.namespace.clone()), batch).await.map(drop)
+    }
+
+    /// Deletes a key. Deleting a missing key is not an error.
+    ///
+    /// # Errors
+    /// As for [`commit`](Self::commit).
+    pub async fn delete(&self, key: &str) -> Result<(), BrokerError> {
+        let mut batch = self.batch();
+        batch.delete(key);
+        self.commit(&Principal::internal(self.namespace.clone()), batch).await.map(drop)
+    }
+
+    /// Creates an empty batch for [`commit`](Self::commit) or [`Connection::commit`](crate::Connection::commit).
+    pub fn batch(&self) -> WriteBatch {
+        WriteBatch::new(self.vhost.clone(), self.namespace.clone())
+    }
+
+    /// Commits a batch and returns a [`Reply::Atomic`]. Its publishes need the permissions of `principal`.
+    ///
+    /// # Errors
+    /// The first refusal of any part, in which case nothing is written; `Held` if the batch publishes while
+    /// publishers are blocked; `Stopping` or `StorageFailed` if the broker has stopped.
+    pub async fn commit(&self, principal: &Principal, batch: WriteBatch) -> Result<Reply, BrokerError> {
+        let task = Box::new(route::route_batch(&self.shared, principal, &self.vhost, batch).await?);
+        let bytes = route::bytes(&task);
+        let permit = self.shared.admit(bytes).await?;
+        let (reply, result) = oneshot::channel();
+        // If the shard has stopped, the command is dropped and the channel closes.
+        self.shared.hand_over(Command::Call { vhost: self.vhost.clone(), task, permit, reply }, 1, bytes);
+        result.await.map_err(|_| self.shared.why_ended())?
+    }
+
+    async fn read(&self, range: KeyRange) -> Result<Vec<KvEntry>, BrokerError> {
+        let (reply, result) = oneshot::channel();
+        self.shared.send(Command::KvRead(Box::new(KvRead { range, reply })));
+        result.await.map_err(|_| self.shared.why_ended())?
+    }
+
+    fn scoped(&self, key: &str) -> ScopedKey {
+        ScopedKey { vhost: self.vhost.clone(), namespace: self.namespace.clone(), key: key.into() }
+    }
+}
