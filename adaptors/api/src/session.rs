@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::{
@@ -211,6 +212,19 @@ pub trait Session: Send {
     ) -> Result<bool, SessionError> {
         let _ = (consumer, item, out);
         Ok(true)
+    }
+
+    /// Returns whether the session has deferred work, such as a key-value store write or replies that wait
+    /// for output space.
+    fn has_pending_work(&self) -> bool {
+        false
+    }
+
+    /// Advances deferred work, and returns `Ready` after making progress.
+    ///
+    /// Called only while [`Self::has_pending_work`] is true and all output has been written.
+    fn poll_work(&mut self, _cx: &mut Context<'_>, _out: &mut Outbound) -> Poll<()> {
+        Poll::Pending
     }
 
     /// The peer is not being read, because of us: its silence says nothing. Called right before a `tick` while that is so.

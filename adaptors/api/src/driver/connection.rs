@@ -169,6 +169,7 @@ where
             Phase::Open | Phase::HalfClosed { .. } => {
                 busy |= self.poll_uplink(cx, now);
                 busy |= self.poll_effects(cx, now);
+                busy |= self.poll_work(cx, now);
                 busy |= self.poll_feeds(cx, now);
                 busy |= self.offer_again(cx, now);
                 busy |= self.read(cx, now);
@@ -234,7 +235,7 @@ where
     }
 
     fn is_held_back(&self) -> bool {
-        self.wire.is_held_back() && self.uplink.asked()
+        self.wire.is_held_back() && (self.uplink.asked() || self.session.has_pending_work())
     }
 
     fn expire(&mut self, now: Instant) -> bool {
@@ -376,6 +377,18 @@ where
         busy
     }
 
+    fn poll_work(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
+        if !self.is_live() || self.wire.waiting() > 0 || !self.session.has_pending_work() {
+            return false;
+        }
+        let progressed = self.session.poll_work(cx, &mut self.out).is_ready();
+        if progressed {
+            self.again = true;
+            self.absorb(Ok(()), now);
+        }
+        progressed
+    }
+
     fn poll_feeds(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         if !self.is_live() || self.wire.waiting() > 0 {
             return false;
@@ -465,6 +478,7 @@ where
         let over = matches!(self.phase, Phase::HalfClosed { .. })
             && self.uplink.idle()
             && !self.uplink.answers_due()
+            && !self.session.has_pending_work()
             && self.wire.waiting() == 0;
         if over {
             self.close(End::Peer, Close::normal(), now);
