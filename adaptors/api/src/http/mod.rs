@@ -9,8 +9,10 @@ mod long_poll;
 mod parameters;
 mod query;
 pub mod sse;
+mod timeout;
 
 pub use address::{FORWARDED_PREFIX, FORWARDED_PROTO, UnlistedHosts, base_url, host_name};
 pub use long_poll::LongPoll;
 pub use parameters::KnownParameters;
 pub use query::Query;
+pub use timeout::{extend_timeout, with_timeout};

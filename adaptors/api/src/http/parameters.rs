@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
 
+use crate::ServerState;
+
 /// Distinct names that are logged, so that clients cannot fill the log or memory.
 const WARNINGS_MAX: usize = 256;
 /// Parameters of one request that are examined.
@@ -24,6 +26,7 @@ impl KnownParameters {
     }
 
     /// Like [`Self::warn_about_names`], for a raw query string.
+    #[deprecated(note = "use `check_query`")]
     pub fn warn_about_query(&self, query: Option<&str>) {
         let pairs = query.into_iter().flat_map(|query| query.split('&'));
         self.warn_about_names(pairs.filter_map(|pair| pair.split('=').next()));
@@ -35,6 +38,23 @@ impl KnownParameters {
             let Some(hint) = self.hint(name) else { continue };
             let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
             if logged.len() < WARNINGS_MAX && logged.insert(name.to_owned()) {
+                tracing::warn!("{}: ignoring unknown query parameter {name:?}; {hint}", self.api);
+            }
+        }
+    }
+
+    /// Like [`Self::check_names`], for a raw query string.
+    pub fn check_query(&self, state: &ServerState, query: Option<&str>) {
+        let pairs = query.into_iter().flat_map(|query| query.split('&'));
+        self.check_names(state, pairs.filter_map(|pair| pair.split('=').next()));
+    }
+
+    /// Logs one warning for each unknown name that is close to a known one, and for an unsupported `vhost`.
+    pub fn check_names<'a>(&self, state: &ServerState, names: impl Iterator<Item = &'a str>) {
+        for name in names.take(PARAMETERS_MAX) {
+            if let Some(hint) = self.hint(name)
+                && state.should_warn(self.api, name)
+            {
                 tracing::warn!("{}: ignoring unknown query parameter {name:?}; {hint}", self.api);
             }
         }

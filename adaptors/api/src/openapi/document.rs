@@ -1,29 +1,29 @@
-//! The document: operations by path, and what they have in common.
+//! The top-level OpenAPI document.
 
 use serde_json::{Map, Value, json};
 
 use super::Operation;
 
-/// An OpenAPI 3.1 document that is being put together.
+/// A builder for an OpenAPI 3.1 document.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Document {
     json: Value,
 }
 
-/// A schema that the document has under a name.
+/// Returns a reference to a schema added with [`Document::schemas`].
 #[must_use]
 pub fn schema(name: &str) -> Value {
     json!({"$ref": format!("#/components/schemas/{name}")})
 }
 
 impl Document {
-    /// A document without operations, for the server that serves it.
+    /// Creates an empty document with a relative server URL.
     #[must_use]
-    pub fn new(title: &str, about: &str) -> Self {
+    pub fn new(title: &str, description: &str) -> Self {
         let info = json!({
             "title": title,
             "version": env!("CARGO_PKG_VERSION"),
-            "description": about,
+            "description": description,
             "license": {"name": env!("CARGO_PKG_LICENSE"), "identifier": env!("CARGO_PKG_LICENSE")},
         });
         let servers = json!([{"url": "/"}]);
@@ -32,17 +32,17 @@ impl Document {
         }
     }
 
-    /// Credentials, any one of which will do. `optional`: requests without any are served as well.
+    /// Sets the alternative security schemes. If `optional`, anonymous requests are also allowed.
     #[must_use]
     pub fn security<const N: usize>(mut self, schemes: [(&str, Value); N], optional: bool) -> Self {
-        let none = optional.then(|| json!({}));
-        let ways = none.into_iter().chain(schemes.iter().map(|(name, _)| json!({*name: []})));
-        self.json["security"] = ways.collect();
-        self.json["components"]["securitySchemes"] = named(schemes);
+        let anonymous = optional.then(|| json!({}));
+        let requirements = anonymous.into_iter().chain(schemes.iter().map(|(name, _)| json!({*name: []})));
+        self.json["security"] = requirements.collect();
+        self.json["components"]["securitySchemes"] = object(schemes);
         self
     }
 
-    /// Adds schemas to which others refer by `schema`.
+    /// Adds named schemas, which [`schema`] can refer to.
     #[must_use]
     pub fn schemas<const N: usize>(mut self, schemas: [(&str, Value); N]) -> Self {
         for (name, schema) in schemas {
@@ -51,28 +51,28 @@ impl Document {
         self
     }
 
-    /// An answer that many operations have (`Operation::refusals`).
+    /// Adds a named error response, which [`Operation::error_responses`] can refer to.
     #[must_use]
-    pub fn refusal(mut self, name: &str, about: &str, media: &str, schema: Value) -> Self {
-        let answer = json!({"description": about, "content": {media: {"schema": schema}}});
-        self.json["components"]["responses"][name] = answer;
+    pub fn error_response(mut self, name: &str, description: &str, media: &str, schema: Value) -> Self {
+        let response = json!({"description": description, "content": {media: {"schema": schema}}});
+        self.json["components"]["responses"][name] = response;
         self
     }
 
-    /// Adds an operation. A part of the path that may hold slashes, `{*name}`, is shown as any other.
+    /// Adds an operation. OpenAPI has no wildcard segments, so `{*name}` becomes `{name}`.
     pub fn add(&mut self, method: &str, path: &str, operation: Operation) {
         self.json["paths"][path.replace("{*", "{")][method.to_ascii_lowercase()] = operation.members.into();
     }
 
-    /// The document.
+    /// Returns the document as JSON.
     #[must_use]
     pub fn json(&self) -> &Value {
         &self.json
     }
 }
 
-fn named<const N: usize>(all: [(&str, Value); N]) -> Value {
-    all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>().into()
+fn object<const N: usize>(members: [(&str, Value); N]) -> Value {
+    members.into_iter().map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>().into()
 }
 
 #[cfg(test)]
@@ -80,21 +80,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn document_has_each_operation_under_its_path_and_method() {
-        let about = "What is wrong";
+    fn lists_operations_by_path_and_method() {
+        let description = "Error details";
         let mut document = Document::new("Toy", "A toy.")
             .security([("token", json!({"type": "http", "scheme": "bearer"}))], true)
             .schemas([("Thing", json!({"type": "object"}))])
-            .refusal("Refused", about, "application/json", json!({"type": "string"}));
+            .error_response("Refused", description, "application/json", json!({"type": "string"}));
         let put = Operation::new("putThing", "Puts a thing")
-            .path("name", "Its name", json!({"type": "string"}))
-            .query("force", "Whatever is there", json!({"type": "boolean"}))
+            .path("name", "Name of the thing", json!({"type": "string"}))
+            .query("force", "Overwrite an existing thing", json!({"type": "boolean"}))
             .body(true, [("application/json", schema("Thing"))])
-            .answer(201, "It is there", [])
-            .answer_header(201, "Location", "Where", json!({"type": "string"}))
-            .refusals("Refused", &[400, 409]);
+            .response(201, "Created", [])
+            .response_header(201, "Location", "URL of the thing", json!({"type": "string"}))
+            .error_responses("Refused", &[400, 409]);
         document.add("PUT", "/things/{*name}", put);
-        document.add("GET", "/things/{*name}", Operation::new("getThing", "Gets it").open());
+        document.add("GET", "/things/{*name}", Operation::new("getThing", "Gets it").unauthenticated());
 
         let json = document.json();
         let put = &json["paths"]["/things/{name}"]["put"];
@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(put["responses"]["409"]["$ref"], "#/components/responses/Refused");
         assert_eq!(json["paths"]["/things/{name}"]["get"]["security"], json!([]));
         assert_eq!(json["security"], json!([{}, {"token": []}]));
-        assert_eq!(json["components"]["responses"]["Refused"]["description"], about);
+        assert_eq!(json["components"]["responses"]["Refused"]["description"], description);
         assert_eq!(json["components"]["schemas"]["Thing"]["type"], "object");
     }
 }

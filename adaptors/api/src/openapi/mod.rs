@@ -1,10 +1,21 @@
-//! HTTP routes as an OpenAPI 3.1 document. A protocol describes each route beside the table from which it serves them, and serves the
-//! document itself. Knows no protocol, and routes nothing.
+//! A builder for OpenAPI 3.1 documents.
+//!
+//! Each protocol generates its document from its route table at startup, so the document includes the
+//! configured limits.
+//!
+//! ```
+//! use framegate_adaptor_api::openapi::{Document, Operation};
+//!
+//! let mut document = Document::new("Example", "An example API.");
+//! document.add("GET", "/ping", Operation::new("ping", "Check liveness"));
+//! assert_eq!(document.json()["paths"]["/ping"]["get"]["operationId"], "ping");
+//! ```
 
+mod compat;
 mod document;
 mod operation;
-mod shapes;
+mod schemas;
 
 pub use document::{Document, schema};
 pub use operation::Operation;
-pub use shapes::{closed, list, nullable, number, one_of, or_null, text, time};
+pub use schemas::{closed, list, nullable, number, one_of, or_null, text, time};

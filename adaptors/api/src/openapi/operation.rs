@@ -1,111 +1,116 @@
-//! One operation: a method on a path, as OpenAPI describes it. Never checks a request.
+//! The description of one HTTP method on one path.
 
 use serde_json::{Map, Value, json};
 
-/// What a client can ask for. Schemas are JSON Schema 2020-12.
+/// A builder for an OpenAPI operation. Schemas use JSON Schema 2020-12.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Operation {
     pub(super) members: Map<String, Value>,
 }
 
 impl Operation {
-    /// An operation without parameters, body and answers. `id` is unique in the document.
+    /// Creates an operation. `id` must be unique within the document.
     #[must_use]
     pub fn new(id: &str, summary: &str) -> Self {
         let members = [("operationId", json!(id)), ("summary", json!(summary)), ("responses", json!({}))];
         Self { members: members.into_iter().map(|(name, value)| (name.to_owned(), value)).collect() }
     }
 
-    /// More about it, in CommonMark.
+    /// Sets the description, in CommonMark.
     #[must_use]
-    pub fn about(mut self, text: &str) -> Self {
+    pub fn description(mut self, text: &str) -> Self {
         self.members.insert("description".to_owned(), text.into());
         self
     }
 
-    /// Nobody is asked for credentials.
+    /// Marks the operation as requiring no credentials.
     #[must_use]
-    pub fn open(mut self) -> Self {
+    pub fn unauthenticated(mut self) -> Self {
         self.members.insert("security".to_owned(), json!([]));
         self
     }
 
-    /// A part of the path; its braces stand there.
+    /// Adds a path parameter.
     #[must_use]
-    pub fn path(self, name: &str, about: &str, schema: Value) -> Self {
+    pub fn path(self, name: &str, description: &str, schema: Value) -> Self {
         self.parameter(
-            json!({"name": name, "in": "path", "required": true, "description": about, "schema": schema}),
+            json!({"name": name, "in": "path", "required": true, "description": description, "schema": schema}),
         )
     }
 
-    /// A parameter of the query that may be left out.
+    /// Adds an optional query parameter.
     #[must_use]
-    pub fn query(self, name: &str, about: &str, schema: Value) -> Self {
-        self.parameter(json!({"name": name, "in": "query", "description": about, "schema": schema}))
+    pub fn query(self, name: &str, description: &str, schema: Value) -> Self {
+        self.parameter(json!({"name": name, "in": "query", "description": description, "schema": schema}))
     }
 
-    /// A parameter of the query that must be there.
+    /// Adds a required query parameter.
     #[must_use]
-    pub fn needs_query(self, name: &str, about: &str, schema: Value) -> Self {
+    pub fn required_query(self, name: &str, description: &str, schema: Value) -> Self {
         self.parameter(
-            json!({"name": name, "in": "query", "required": true, "description": about, "schema": schema}),
+            json!({"name": name, "in": "query", "required": true, "description": description, "schema": schema}),
         )
     }
 
-    /// A parameter of the query that holds JSON.
+    /// Adds an optional query parameter whose value is JSON.
     #[must_use]
-    pub fn json_query(self, name: &str, about: &str, schema: Value) -> Self {
+    pub fn json_query(self, name: &str, description: &str, schema: Value) -> Self {
         let content = json!({"application/json": {"schema": schema}});
-        self.parameter(json!({"name": name, "in": "query", "description": about, "content": content}))
+        self.parameter(json!({"name": name, "in": "query", "description": description, "content": content}))
     }
 
-    /// A header that may be left out.
+    /// Adds an optional request header.
     #[must_use]
-    pub fn header(self, name: &str, about: &str, schema: Value) -> Self {
-        self.parameter(json!({"name": name, "in": "header", "description": about, "schema": schema}))
+    pub fn header(self, name: &str, description: &str, schema: Value) -> Self {
+        self.parameter(json!({"name": name, "in": "header", "description": description, "schema": schema}))
     }
 
     fn parameter(mut self, parameter: Value) -> Self {
-        let all = self.members.entry("parameters").or_insert_with(|| json!([]));
-        if let Value::Array(all) = all {
-            all.push(parameter);
+        let parameters = self.members.entry("parameters").or_insert_with(|| json!([]));
+        if let Value::Array(parameters) = parameters {
+            parameters.push(parameter);
         }
         self
     }
 
-    /// A body: each media type with its schema.
+    /// Sets the request body, with a schema for each media type.
     #[must_use]
-    pub fn body<const N: usize>(mut self, is_needed: bool, content: [(&str, Value); N]) -> Self {
-        let body = json!({"required": is_needed, "content": media(content)});
+    pub fn body<const N: usize>(mut self, required: bool, content: [(&str, Value); N]) -> Self {
+        let body = json!({"required": required, "content": media(content)});
         self.members.insert("requestBody".to_owned(), body);
         self
     }
 
-    /// An answer: each media type with its schema; none: an answer without a body.
+    /// Adds a response, with a schema for each media type. Empty `content` means no body.
     #[must_use]
-    pub fn answer<const N: usize>(mut self, status: u16, about: &str, content: [(&str, Value); N]) -> Self {
-        let mut answer = json!({"description": about});
+    pub fn response<const N: usize>(
+        mut self,
+        status: u16,
+        description: &str,
+        content: [(&str, Value); N],
+    ) -> Self {
+        let mut response = json!({"description": description});
         if N > 0 {
-            answer["content"] = media(content);
+            response["content"] = media(content);
         }
-        self.members["responses"][status.to_string()] = answer;
+        self.members["responses"][status.to_string()] = response;
         self
     }
 
-    /// A header of an answer that was described before.
+    /// Adds a header to a response that has already been added.
     #[must_use]
-    pub fn answer_header(mut self, status: u16, name: &str, about: &str, schema: Value) -> Self {
-        let header = json!({"description": about, "schema": schema});
+    pub fn response_header(mut self, status: u16, name: &str, description: &str, schema: Value) -> Self {
+        let header = json!({"description": description, "schema": schema});
         self.members["responses"][status.to_string()]["headers"][name] = header;
         self
     }
 
-    /// Answers that the document describes once, under a name.
+    /// Uses the document's error response `name` for each of `statuses`.
     #[must_use]
-    pub fn refusals(mut self, name: &str, statuses: &[u16]) -> Self {
+    pub fn error_responses(mut self, name: &str, statuses: &[u16]) -> Self {
         for status in statuses {
-            let answer = json!({"$ref": format!("#/components/responses/{name}")});
-            self.members["responses"][status.to_string()] = answer;
+            let response = json!({"$ref": format!("#/components/responses/{name}")});
+            self.members["responses"][status.to_string()] = response;
         }
         self
     }

@@ -1,28 +1,50 @@
-//! The process-wide limit on outbound connections, which keeps file descriptors free for storage.
+//! The server's limit on outbound connections, which keeps file descriptors free for storage.
 
-use std::sync::OnceLock;
+use std::sync::Arc;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-static CAPACITY: OnceLock<Capacity> = OnceLock::new();
+use crate::ServerState;
 
-struct Capacity {
-    permits: Semaphore,
+/// Limits the connections of all clients created by [`HttpClient::for_server`](super::HttpClient::for_server).
+///
+/// Must be called before the first client is created. Otherwise there is no limit.
+pub fn set_connection_limit(state: &ServerState, max: usize) {
+    state.get_or_init(|| Capacity::new(max));
+}
+
+pub(super) struct Capacity {
+    permits: Arc<Semaphore>,
     total: usize,
 }
 
-/// Limits the connections that all senders may have open. Only the first call has an effect; without one there is no limit.
+impl Default for Capacity {
+    fn default() -> Self {
+        Self::new(DEFAULT_LIMIT.get().copied().unwrap_or(usize::MAX))
+    }
+}
+
+impl Capacity {
+    fn new(max: usize) -> Self {
+        let total = max.clamp(1, Semaphore::MAX_PERMITS);
+        Self { permits: Arc::new(Semaphore::new(total)), total }
+    }
+
+    /// Waits until another connection may be opened.
+    pub(super) async fn acquire(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.permits).acquire_owned().await.ok()
+    }
+
+    /// Idle connections may take only half of the capacity, so that they cannot starve other receivers.
+    pub(super) fn allows_idle(&self) -> bool {
+        self.permits.available_permits() > self.total / 2
+    }
+}
+
+static DEFAULT_LIMIT: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
+
+/// Sets the limit for servers that do not call [`set_connection_limit`].
+#[deprecated(note = "use `webhook::set_connection_limit`")]
 pub fn limit_connections(max: usize) {
-    let total = max.clamp(1, Semaphore::MAX_PERMITS);
-    CAPACITY.get_or_init(|| Capacity { permits: Semaphore::new(total), total });
-}
-
-/// Waits until another connection may be opened. Returns `None` if there is no limit.
-pub(super) async fn acquire() -> Option<SemaphorePermit<'static>> {
-    CAPACITY.get()?.permits.acquire().await.ok()
-}
-
-/// Idle connections may take only half of the capacity, so that they cannot starve other receivers.
-pub(super) fn allows_idle() -> bool {
-    CAPACITY.get().is_none_or(|capacity| capacity.permits.available_permits() > capacity.total / 2)
+    DEFAULT_LIMIT.get_or_init(|| max);
 }

@@ -13,7 +13,6 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::timeout;
 use tower::util::BoxCloneSyncService;
 
-use super::capacity;
 use super::connector::{Connector, Transport};
 use super::error::SendError;
 use super::sink::Sink;
@@ -113,13 +112,13 @@ impl HttpClient {
     /// Creates a standalone client. `timeout` covers a request up to the end of the response headers.
     #[must_use]
     pub fn new(filter: AddressFilter, timeout: Duration) -> Self {
-        Self { connector: Arc::new(Connector::new(filter, timeout)), timeout }
+        Self { connector: Arc::new(Connector::new(filter, timeout, Arc::default())), timeout }
     }
 
     /// Like [`Self::new`], but connections count against the server's outbound connection limit.
     #[must_use]
-    pub fn for_server(_context: &HttpContext, filter: AddressFilter, timeout: Duration) -> Self {
-        Self::new(filter, timeout)
+    pub fn for_server(context: &HttpContext, filter: AddressFilter, timeout: Duration) -> Self {
+        Self { connector: Arc::new(Connector::new(filter, timeout, context.state().get())), timeout }
     }
 
     pub(super) fn timeout(&self) -> Duration {
@@ -140,7 +139,7 @@ impl HttpClient {
     ) -> Result<Response, SendError> {
         let request = build_request(sink, method, headers, body).map_err(SendError::broken)?;
         let result = timeout(self.timeout, pool.client(&self.connector).request(request)).await;
-        if !capacity::allows_idle() {
+        if !self.connector.allows_idle() {
             *pool.lock() = None;
         }
         let response = result.map_err(|_| SendError::timeout(self.timeout))?.map_err(|error| {

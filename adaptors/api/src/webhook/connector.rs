@@ -17,12 +17,12 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
-use tokio::sync::{OnceCell, SemaphorePermit};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit};
 use tokio::task::spawn_blocking;
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_rustls::TlsConnector;
 
-use super::capacity;
+use super::capacity::Capacity;
 use super::error::SendError;
 use super::ssrf::AddressFilter;
 
@@ -30,6 +30,7 @@ use super::ssrf::AddressFilter;
 const ADDRESSES_MAX: usize = 4;
 
 pub(super) struct Connector {
+    capacity: Arc<Capacity>,
     filter: AddressFilter,
     timeout: Duration,
     /// Initialized by the first HTTPS request, because loading the system's certificates is slow.
@@ -37,8 +38,12 @@ pub(super) struct Connector {
 }
 
 impl Connector {
-    pub(super) fn new(filter: AddressFilter, timeout: Duration) -> Self {
-        Self { filter, timeout, tls: OnceCell::new() }
+    pub(super) fn new(filter: AddressFilter, timeout: Duration, capacity: Arc<Capacity>) -> Self {
+        Self { capacity, filter, timeout, tls: OnceCell::new() }
+    }
+
+    pub(super) fn allows_idle(&self) -> bool {
+        self.capacity.allows_idle()
     }
 
     /// Has its own timeout, because the pool lets a connection attempt outlive the request that started it.
@@ -48,7 +53,7 @@ impl Connector {
 
     async fn open(&self, uri: &Uri) -> Result<Transport, SendError> {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let permit = capacity::acquire().await;
+        let permit = self.capacity.acquire().await;
         let tcp = self.connect_tcp(host, uri.port_u16().unwrap_or_default()).await?;
         let stream: Box<dyn Stream> = if uri.scheme_str() == Some("https") {
             let load = || async { spawn_blocking(load_tls).await.map_err(SendError::tls)? };
@@ -135,7 +140,7 @@ pub(super) struct Transport {
     io: TokioIo<Box<dyn Stream>>,
     write_timeout: Duration,
     stalled: Option<Pin<Box<Sleep>>>,
-    _permit: Option<SemaphorePermit<'static>>,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Transport {
@@ -207,7 +212,7 @@ mod tests {
     fn select(networks: &[&str], resolved: &[&str]) -> Result<Vec<String>, SendError> {
         let filter = AddressFilter::new(networks.iter().map(|network| network.parse().unwrap()).collect());
         let resolved = resolved.iter().map(|address| address.parse().unwrap());
-        let allowed = Connector::new(filter, TIMEOUT).allowed_addresses("host", resolved)?;
+        let allowed = Connector::new(filter, TIMEOUT, Arc::default()).allowed_addresses("host", resolved)?;
         Ok(allowed.iter().map(IpAddr::to_string).collect())
     }
 
@@ -227,7 +232,8 @@ mod tests {
     async fn plain_http_does_not_load_certificates() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let uri = format!("http://{}/", listener.local_addr().unwrap()).parse().unwrap();
-        let connector = Connector::new(AddressFilter::new(vec!["127.0.0.1".parse().unwrap()]), TIMEOUT);
+        let connector =
+            Connector::new(AddressFilter::new(vec!["127.0.0.1".parse().unwrap()]), TIMEOUT, Arc::default());
         assert!(connector.open(&uri).await.is_ok());
         assert!(!connector.tls.initialized());
     }

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::rate_limit::RateLimiter;
+
 /// The number of consecutive failures that opens the circuit breaker.
 const BREAKER_THRESHOLD: u32 = 5;
 /// The first pause of an open breaker. It doubles with each further failure.
@@ -13,7 +15,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(300);
 /// Spaces out the requests to a receiver and backs off while it fails.
 #[derive(Debug, Clone)]
 pub struct Throttle {
-    interval: Duration,
+    limiter: Option<RateLimiter>,
+    created: Instant,
     not_before: Option<Instant>,
     consecutive_failures: u32,
     failing_since: Option<Instant>,
@@ -23,13 +26,20 @@ impl Throttle {
     /// Creates a throttle with an optional rate limit.
     #[must_use]
     pub fn new(requests_per_minute: Option<u32>) -> Self {
-        let interval =
-            requests_per_minute.map_or(Duration::ZERO, |rate| Duration::from_secs(60) / rate.max(1));
-        Self { interval, not_before: None, consecutive_failures: 0, failing_since: None }
+        let limiter =
+            requests_per_minute.map(|rate| RateLimiter::new(rate.max(1).into(), Duration::from_secs(60), 1));
+        Self {
+            limiter,
+            created: Instant::now(),
+            not_before: None,
+            consecutive_failures: 0,
+            failing_since: None,
+        }
     }
 
     pub(super) fn blocked_until(&self, now: Instant) -> Option<Instant> {
-        self.not_before.filter(|deadline| *deadline > now)
+        let next_permit = self.limiter.map(|limiter| self.created + limiter.next_available());
+        self.not_before.max(next_permit).filter(|deadline| *deadline > now)
     }
 
     /// Returns the time of the first failure since the last success.
@@ -38,7 +48,9 @@ impl Throttle {
     }
 
     pub(super) fn on_request(&mut self, now: Instant) {
-        self.block_until(now + self.interval);
+        if let Some(limiter) = &mut self.limiter {
+            limiter.try_acquire(1, now - self.created);
+        }
     }
 
     pub(super) fn on_success(&mut self) {
