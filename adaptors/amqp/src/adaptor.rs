@@ -1,21 +1,42 @@
-//! An AMQP message to a frame and back. Pure: no clock, no session. The border: on one side properties and headers, on the other
-//! attributes, envelope and headers. The table stands in `lib.rs`.
+//! The `amqp` adaptor. The crate documentation lists how properties map to attributes.
 
-use bytes::BytesMut;
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
+use std::any::Any;
+
+use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::{
+    AdaptError, Egress, FrameAdaptor, Inbound, PartialInbound, ServerState, WireMessage, WireRef,
+    encode_with_to_wire,
+};
+use framegate_broker::Name;
 use framegate_frame::Limits;
 
-use crate::codec::{FRAME_OVERHEAD_BYTES, Properties};
+use crate::codec::{Properties, Short, properties_bytes_max};
 use crate::headers::ADAPTOR;
 use crate::incoming::{Incoming, Refusal};
 use crate::limits::FRAME_BYTES_MAX;
-use crate::outgoing::{Extra, put_properties, too_large};
+use crate::outgoing::{Extra, put_properties};
 
-/// Bytes of a content header before flags and values.
-const CONTENT_HEAD_BYTES: usize = 12;
+/// The pseudo-queue for direct reply-to.
+pub(crate) const REPLY_TO: &[u8] = b"amq.rabbitmq.reply-to";
+/// The [`WireRef`] field with the name of the channel's direct reply-to queue.
+pub(crate) const REPLY_QUEUE_FIELD: &str = "reply_queue";
 
-/// The conversion. `WireMessage::head` is property flags and values as in a content header, or nothing for a message without
-/// properties; `body` is the body.
+/// The [`WireRef`] context of a publishing connection.
+pub(crate) struct DecodeContext {
+    pub(crate) user: Name,
+    pub(crate) limits: Limits,
+    pub(crate) state: ServerState,
+}
+
+/// The output format of a delivery: the property flags and values of a content header.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct DeliveryFormat {
+    pub(crate) extra: Extra,
+    /// The content header must fit a frame of this size.
+    pub(crate) frame_max: usize,
+}
+
+/// Converts AMQP messages. A head holds the property flags and values of a content header, or is empty.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Amqp;
 
@@ -25,38 +46,70 @@ impl FrameAdaptor for Amqp {
     }
 
     fn to_frame(&self, message: WireMessage) -> Result<Inbound, AdaptError> {
-        let raw: &[u8] = if message.head.is_empty() { &[0, 0] } else { &message.head };
-        let properties = Properties::parse(raw).map_err(|e| invalid("properties", e.to_string()))?;
-        let incoming = Incoming::new(properties, raw, None).map_err(refused)?;
-        let mut builder = incoming.frame(message.body.len(), &Limits::GATEWAY).map_err(refused)?;
-        builder.push(&message.body)?;
-        Ok(Inbound {
-            frame: builder.finish()?,
-            persistent: incoming.persistent(),
-            priority: incoming.priority(),
-            ttl_ms: incoming.ttl_ms,
-            delay_ms: 0,
-            keys: incoming.keys,
-        })
+        self.decode(WireRef::new(&message.head, &message.body))
     }
 
     fn to_wire(&self, message: Egress<'_>) -> Result<WireMessage, AdaptError> {
+        let mut format = DeliveryFormat { extra: Extra::default(), frame_max: FRAME_BYTES_MAX as usize };
         let mut head = BytesMut::new();
-        put_properties(message, Extra::default(), &mut head);
-        if CONTENT_HEAD_BYTES + head.len() > FRAME_BYTES_MAX as usize - FRAME_OVERHEAD_BYTES {
-            return Err(AdaptError::Undeliverable { reason: too_large(head.len()).into_owned() });
+        let body = self.encode(message, &mut format, &mut head)?;
+        Ok(WireMessage { head: head.freeze(), body })
+    }
+
+    fn decode(&self, message: WireRef<'_>) -> Result<Inbound, AdaptError> {
+        let mut partial = self.begin_decode(message, message.body.len())?;
+        partial.push(message.body)?;
+        self.finish_decode(partial)
+    }
+
+    fn begin_decode(&self, message: WireRef<'_>, body_len: usize) -> Result<PartialInbound, AdaptError> {
+        let context = message.context::<DecodeContext>();
+        // On a connection, a content header without flags is malformed.
+        let raw = if message.head.is_empty() && context.is_none() { &[0, 0] } else { message.head };
+        let properties =
+            Properties::parse(raw).map_err(|error| AdaptError::invalid("properties", error.to_string()))?;
+        let Some(context) = context else {
+            return Ok(Incoming::new(properties, raw, None, None)?.begin(body_len, &Limits::GATEWAY)?);
+        };
+        let reply_to = match properties.reply_to {
+            Some(Short(REPLY_TO)) => Some(message.text(REPLY_QUEUE_FIELD).ok_or(Refusal::NoReplyConsumer)?),
+            _ => None,
+        };
+        if let Some(claimed) = properties.user_id.filter(|user| user.0 != context.user.as_bytes()) {
+            let claimed = String::from_utf8_lossy(claimed.0).into_owned();
+            return Err(Refusal::UserId { claimed, user: context.user.clone() }.into());
         }
-        Ok(WireMessage { head: head.freeze(), body: message.frame.data_bytes() })
+        Ok(Incoming::new(properties, raw, reply_to, Some(&context.state))?
+            .begin(body_len, &context.limits)?)
+    }
+
+    fn encode(
+        &self,
+        message: Egress<'_>,
+        format: &mut dyn Any,
+        out: &mut BytesMut,
+    ) -> Result<Bytes, AdaptError> {
+        let Some(&DeliveryFormat { extra, frame_max }) = format.downcast_ref() else {
+            return encode_with_to_wire(self, message, format, out);
+        };
+        let start = out.len();
+        put_properties(message, extra, out);
+        let bytes = out.len() - start;
+        if bytes > properties_bytes_max(frame_max) {
+            out.truncate(start);
+            return Err(AdaptError::Undeliverable {
+                reason: format!("{bytes} bytes of properties do not fit a frame"),
+            });
+        }
+        Ok(message.frame.data_bytes())
     }
 }
 
-fn invalid(what: &str, reason: String) -> AdaptError {
-    AdaptError::Invalid { what: what.to_owned(), reason }
-}
-
-fn refused(refusal: Refusal) -> AdaptError {
-    match refusal {
-        Refusal::Frame(error) => AdaptError::Frame(error),
-        refusal => invalid("message", refusal.to_string()),
+impl From<Refusal> for AdaptError {
+    fn from(error: Refusal) -> Self {
+        match error {
+            Refusal::Frame(error) => Self::Frame(error),
+            error => Self::invalid("message", error.to_string()),
+        }
     }
 }

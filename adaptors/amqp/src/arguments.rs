@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use framegate_adaptor_api::warn_ignored;
+use framegate_adaptor_api::ServerState;
 use framegate_broker::{Name, Overflow, PriorityMode, QueueProperties};
 
 use crate::codec::{MethodId, Table, Value};
@@ -171,6 +171,7 @@ pub(crate) struct Flags {
 
 /// Properties that the arguments of a queue ask for.
 pub(crate) fn queue_properties(
+    state: &ServerState,
     subject: Subject<'_>,
     flags: Flags,
     table: &Table<'_>,
@@ -202,7 +203,7 @@ pub(crate) fn queue_properties(
             properties.arguments.push((Name::from_static(DEAD_LETTER_STRATEGY), word.to_owned()));
         }
         Some("at-least-once") => {
-            warn_ignored(
+            state.warn_ignored(
                 ADAPTOR,
                 DEAD_LETTER_STRATEGY,
                 "requires a quorum queue with x-overflow=reject-publish",
@@ -213,7 +214,7 @@ pub(crate) fn queue_properties(
     if kind != QueueType::Classic {
         replicated(subject, kind, flags, table)?;
     }
-    warn_unsupported(table, "not supported by this queue type", |name| kind.supports(name));
+    warn_unsupported(state, table, "not supported by this queue type", |name| kind.supports(name));
     Ok(properties)
 }
 
@@ -235,22 +236,27 @@ pub(crate) fn consumer_timeout(properties: &QueueProperties) -> Option<Duration>
 }
 
 /// The `x-consumer-timeout` argument of `basic.consume`, which overrides the queue's.
-pub(crate) fn own_consumer_timeout(table: &Table<'_>) -> Option<Duration> {
+pub(crate) fn own_consumer_timeout(state: &ServerState, table: &Table<'_>) -> Option<Duration> {
     match table.get(CONSUMER_TIMEOUT)? {
         Value::Int(ms @ 0.., _) => Some(Duration::from_millis(ms.unsigned_abs())),
         _ => {
-            warn_ignored(ADAPTOR, CONSUMER_TIMEOUT, "the value is not a non-negative integer");
+            state.warn_ignored(ADAPTOR, CONSUMER_TIMEOUT, "the value is not a non-negative integer");
             None
         }
     }
 }
 
 /// Warns about each argument that has no effect.
-pub(crate) fn warn_unsupported(table: &Table<'_>, reason: &'static str, is_supported: impl Fn(&str) -> bool) {
+pub(crate) fn warn_unsupported(
+    state: &ServerState,
+    table: &Table<'_>,
+    reason: &'static str,
+    is_supported: impl Fn(&str) -> bool,
+) {
     for entry in table.iter() {
         let name = String::from_utf8_lossy(entry.key);
         if !is_supported(&name) {
-            warn_ignored(ADAPTOR, &name, reason);
+            state.warn_ignored(ADAPTOR, &name, reason);
         }
     }
 }

@@ -42,11 +42,7 @@ pub(crate) fn typed<'a>(value: &Value<'a>) -> HeaderValue<'a> {
         },
         Value::Bytes(bytes) => HeaderValue::Bytes(bytes.into()),
         Value::Time(seconds) => HeaderValue::Time(seconds),
-        Value::Array(_) | Value::Table(_) => {
-            let mut text = String::new();
-            put_json(&mut text, value);
-            HeaderValue::Text(text.into())
-        }
+        Value::Array(_) | Value::Table(_) => HeaderValue::Text(crate::json::to_string(value).into()),
     }
 }
 
@@ -73,57 +69,4 @@ pub(crate) fn put_value(table: &mut TableWriter<'_>, name: &str, value: &HeaderV
         HeaderValue::Bytes(bytes) => table.bytes(name, bytes),
         HeaderValue::Time(seconds) => table.time(name, *seconds),
     }
-}
-
-fn put_json(out: &mut String, value: &Value<'_>) {
-    match value {
-        Value::Void => out.push_str("null"),
-        Value::Bool(flag) => out.push_str(if *flag { "true" } else { "false" }),
-        Value::Int(number, _) => out.push_str(&number.to_string()),
-        Value::Float(number) if number.is_finite() => out.push_str(&format!("{number:?}")),
-        Value::Float(_) => out.push_str("null"),
-        Value::Decimal { scale, value } => {
-            out.push_str(&format!("{:?}", f64::from(*value) / 10_f64.powi(i32::from(*scale))));
-        }
-        Value::Time(seconds) => out.push_str(&seconds.to_string()),
-        Value::Str(bytes) | Value::Bytes(bytes) => put_text(out, &String::from_utf8_lossy(bytes)),
-        Value::Array(array) => {
-            out.push('[');
-            for (at, item) in array.iter().enumerate() {
-                if at > 0 {
-                    out.push(',');
-                }
-                put_json(out, &item);
-            }
-            out.push(']');
-        }
-        Value::Table(table) => {
-            out.push('{');
-            for (at, entry) in table.iter().enumerate() {
-                if at > 0 {
-                    out.push(',');
-                }
-                put_text(out, &String::from_utf8_lossy(entry.key));
-                out.push(':');
-                put_json(out, &entry.value);
-            }
-            out.push('}');
-        }
-    }
-}
-
-fn put_text(out: &mut String, text: &str) {
-    out.push('"');
-    for character in text.chars() {
-        match character {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            c if u32::from(c) < 0x20 => out.push_str(&format!("\\u{:04x}", u32::from(c))),
-            c => out.push(c),
-        }
-    }
-    out.push('"');
 }

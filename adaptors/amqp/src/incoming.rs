@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use bytes::{BufMut as _, BytesMut};
-use framegate_adaptor_api::warn_ignored;
+use framegate_adaptor_api::{InboundOptions, PartialInbound, ServerState};
 use framegate_broker::{Keys, Name};
 use framegate_frame::{FrameBuilder, FrameError, FrameHead, FrameKind, Limits, Private, names};
 use jiff::fmt::temporal::DateTimePrinter;
@@ -30,6 +30,10 @@ pub(crate) enum Refusal {
     TooManyKeys,
     #[error("a key in CC or BCC is no text of at most 255 bytes")]
     Key,
+    #[error("fast reply consumer does not exist")]
+    NoReplyConsumer,
+    #[error("user_id property set to '{claimed}' but authenticated user was '{user}'")]
+    UserId { claimed: String, user: Name },
     #[error(transparent)]
     Frame(#[from] FrameError),
 }
@@ -40,10 +44,7 @@ pub(crate) struct Incoming<'a> {
     properties: Properties<'a>,
     /// Flags and values as they are kept.
     kept: Cow<'a, [u8]>,
-    pub(crate) keys: Keys,
-    pub(crate) ttl_ms: Option<u64>,
-    /// `x-delay`, when the headers have one.
-    pub(crate) delay_ms: u64,
+    options: InboundOptions,
 }
 
 impl<'a> Incoming<'a> {
@@ -51,7 +52,8 @@ impl<'a> Incoming<'a> {
     pub(crate) fn new(
         mut properties: Properties<'a>,
         raw: &'a [u8],
-        reply_to: Option<&'a Name>,
+        reply_to: Option<&'a str>,
+        state: Option<&ServerState>,
     ) -> Result<Self, Refusal> {
         let ttl_ms = properties.expiration.map(expiration).transpose()?;
         let (mut keys, mut delay_ms, mut has_bcc) = (Keys::new(), 0, false);
@@ -63,7 +65,9 @@ impl<'a> Incoming<'a> {
                         has_bcc = true;
                         add_keys(BCC, &value, &mut keys)?;
                     }
-                    (key, value) if key == X_DELAY.as_bytes() => delay_ms = delay(&value),
+                    (key, value) if key == X_DELAY.as_bytes() => {
+                        delay_ms = state.map_or(0, |state| delay(&value, state));
+                    }
                     _ => {}
                 }
             }
@@ -76,19 +80,21 @@ impl<'a> Incoming<'a> {
         } else {
             Cow::Borrowed(raw)
         };
-        Ok(Self { properties, kept, keys, ttl_ms, delay_ms })
-    }
-
-    pub(crate) fn persistent(&self) -> bool {
-        self.properties.delivery_mode == Some(2)
-    }
-
-    pub(crate) fn priority(&self) -> Option<i32> {
-        self.properties.priority.map(i32::from)
+        let mut options = InboundOptions::default();
+        options.persistent = properties.delivery_mode == Some(2);
+        options.priority = properties.priority.map(i32::from);
+        options.ttl_ms = ttl_ms;
+        options.delay_ms = delay_ms;
+        options.keys = keys;
+        Ok(Self { properties, kept, options })
     }
 
     /// Begins the frame: the one buffer that the body is copied into.
-    pub(crate) fn frame(&self, body_bytes: usize, limits: &Limits) -> Result<FrameBuilder, Refusal> {
+    pub(crate) fn begin(self, body_bytes: usize, limits: &Limits) -> Result<PartialInbound, Refusal> {
+        Ok(PartialInbound::new(self.frame_builder(body_bytes, limits)?, self.options))
+    }
+
+    fn frame_builder(&self, body_bytes: usize, limits: &Limits) -> Result<FrameBuilder, Refusal> {
         let properties = &self.properties;
         // Delivery mode 2 alone is what the envelope says already.
         let says_nothing = matches!(*self.kept, [0, 0] | [0x10, 0, 2] | []);
@@ -129,7 +135,7 @@ fn rewritten(properties: &Properties<'_>) -> Vec<u8> {
 }
 
 /// The `x-delay` header in ms. Negative values mean no delay.
-fn delay(value: &Value<'_>) -> u64 {
+fn delay(value: &Value<'_>, state: &ServerState) -> u64 {
     let ms = match *value {
         Value::Int(ms, _) => Some(ms),
         Value::Float(ms) => Some(ms as i64),
@@ -138,7 +144,7 @@ fn delay(value: &Value<'_>) -> u64 {
         _ => None,
     };
     if ms.is_none() {
-        warn_ignored(ADAPTOR, X_DELAY, "the value is not a number of milliseconds");
+        state.warn_ignored(ADAPTOR, X_DELAY, "the value is not a number of milliseconds");
     }
     ms.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(0)
 }

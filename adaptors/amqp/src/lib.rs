@@ -40,6 +40,7 @@ mod failure;
 mod fuzz;
 mod headers;
 mod incoming;
+mod json;
 mod limits;
 mod outgoing;
 mod plugin;

@@ -1,8 +1,6 @@
 //! A message on its way out: property flags and values for a client, whatever protocol the message came by. A message of this
 //! protocol gets the bytes that it came with, unless the broker has something to add.
 
-use std::borrow::Cow;
-
 use bytes::BytesMut;
 use framegate_adaptor_api::Egress;
 use framegate_frame::{names, unescape_into};
@@ -147,9 +145,4 @@ fn put_extra(writer: &mut TableWriter<'_>, extra: Extra) {
     if let Some(offset) = extra.stream_offset {
         writer.long("x-stream-offset", i64::try_from(offset).unwrap_or(i64::MAX));
     }
-}
-
-/// Text for logs of a message that does not fit.
-pub(crate) fn too_large(bytes: usize) -> Cow<'static, str> {
-    format!("{bytes} bytes of properties do not fit a frame").into()
 }

@@ -35,6 +35,11 @@ impl<'a> ContentHeader<'a> {
         Ok(Self { class, weight, body_bytes, properties: reader.rest() })
     }
 
+    /// Returns whether the flag of the `user-id` property is set.
+    pub(crate) fn has_user_id(&self) -> bool {
+        self.properties.get(1).is_some_and(|flags| flags & 0x10 != 0)
+    }
+
     pub(crate) fn put(
         class: u16,
         body_bytes: u64,
@@ -49,16 +54,21 @@ impl<'a> ContentHeader<'a> {
 }
 
 /// Appends header and body frames. `properties` writes flags and values. A large body is not copied.
-pub(crate) fn put_content(
+pub(crate) fn put_content<E>(
     out: &mut Outbound,
     channel: u16,
     frame_max: usize,
-    body: &Bytes,
-    properties: impl FnOnce(&mut BytesMut),
-) {
-    put_frame(out.buffer(), FrameType::Header, channel, |out| {
-        ContentHeader::put(BASIC, body.len() as u64, out, properties);
-    });
+    encode: impl FnOnce(&mut BytesMut) -> Result<Bytes, E>,
+) -> Result<(), E> {
+    let body = put_frame(out.buffer(), FrameType::Header, channel, |out| {
+        ContentHeader::put(BASIC, 0, out, |_| {});
+        let size_field = out.len() - size_of::<u64>()..out.len();
+        let body = encode(out)?;
+        if let Some(field) = out.get_mut(size_field) {
+            field.copy_from_slice(&(body.len() as u64).to_be_bytes());
+        }
+        Ok(body)
+    })?;
     let room = frame_max.saturating_sub(FRAME_OVERHEAD_BYTES).max(1);
     let mut at = 0;
     while at < body.len() {
@@ -77,4 +87,11 @@ pub(crate) fn put_content(
         }
         at = end;
     }
+    Ok(())
+}
+
+/// Returns the space for property flags and values in a content header frame.
+pub(crate) fn properties_bytes_max(frame_max: usize) -> usize {
+    const FIXED_FIELDS_BYTES: usize = 12;
+    frame_max.saturating_sub(FRAME_OVERHEAD_BYTES + FIXED_FIELDS_BYTES)
 }

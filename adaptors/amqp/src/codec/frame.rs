@@ -101,23 +101,24 @@ pub(crate) fn next_frame(input: &[u8], frame_max: usize) -> CutFrame<'_> {
 }
 
 /// Puts a frame around what `write` writes.
-pub(crate) fn put_frame(
+pub(crate) fn put_frame<T>(
     out: &mut BytesMut,
     kind: FrameType,
     channel: u16,
-    write: impl FnOnce(&mut BytesMut),
-) {
+    write: impl FnOnce(&mut BytesMut) -> T,
+) -> T {
     out.put_u8(kind.octet());
     out.put_u16(channel);
     let size_at = out.len();
     out.put_u32(0);
     let start = out.len();
-    write(out);
+    let result = write(out);
     let size = u32::try_from(out.len() - start).unwrap_or(u32::MAX);
     if let Some(place) = out.get_mut(size_at..start) {
         place.copy_from_slice(&size.to_be_bytes());
     }
     out.put_u8(FRAME_END);
+    result
 }
 
 /// Appends a method frame.

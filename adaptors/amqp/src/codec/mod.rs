@@ -9,7 +9,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use content::{BASIC, ContentHeader, put_content};
+pub(crate) use content::{BASIC, ContentHeader, properties_bytes_max, put_content};
 pub(crate) use field::{DecodeError, Long, Short};
 pub(crate) use frame::{
     CutFrame, FRAME_MIN_BYTES, FRAME_OVERHEAD_BYTES, FrameFault, FrameType, HEARTBEAT, PROTOCOL_HEADER,

@@ -84,6 +84,8 @@ pub(super) struct Channel {
     pub(super) reply_queue: Option<Name>,
     /// The exchange that the last publish of a transaction was checked for.
     pub(super) checked_exchange: Option<Name>,
+    /// Set by a publish, whose error must precede the next `basic.qos-ok`.
+    pub(super) needs_barrier: bool,
 }
 
 impl Channel {
@@ -104,6 +106,7 @@ impl Channel {
             getter: None,
             reply_queue: None,
             checked_exchange: None,
+            needs_barrier: false,
         }
     }
 
@@ -196,6 +199,20 @@ impl Channel {
         self.give_back(link, out);
         self.phase = Phase::Failing;
         self.say(Local::Fail(failure), out);
+    }
+
+    /// Closes the channel for a rejected publish. The error replaces the reply to a later `basic.qos`.
+    pub(super) fn fail_publish(
+        &mut self,
+        link: &mut Link,
+        publish: RequestId,
+        failure: Failure,
+        out: &mut Outbound,
+    ) {
+        self.pending.pop_back_if(
+            |last| matches!(last, Pending::Broker { id, waiting: Waiting::QosBarrier, .. } if *id > publish),
+        );
+        self.fail(link, failure, out);
     }
 
     /// The broker refused something: nothing that was asked later is answered.
@@ -310,7 +327,7 @@ impl Channel {
     ) -> Result<(), Failure> {
         let is_it = |pending: &Pending| matches!(pending, Pending::Broker { id: of, .. } if *of == id);
         let Some(at) = self.pending.iter().position(is_it) else {
-            return self.answer_unasked(link, result, out);
+            return self.answer_unasked(link, id, result, out);
         };
         let Some(Pending::Broker { method, waiting, .. }) = self.pending.remove(at) else { return Ok(()) };
         let done = match self.phase {
@@ -330,6 +347,7 @@ impl Channel {
     fn answer_unasked(
         &mut self,
         link: &mut Link,
+        id: RequestId,
         result: Result<Reply, BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
@@ -341,7 +359,7 @@ impl Channel {
                 if failure.scope == Scope::Connection {
                     return Err(failure);
                 }
-                self.fail(link, failure, out);
+                self.fail_publish(link, id, failure, out);
                 Ok(())
             }
         }
@@ -434,6 +452,7 @@ impl Channel {
                 }
             }
             Waiting::Got { consumer, no_ack } => self.got(link, method, consumer, no_ack, result, out)?,
+            Waiting::QosBarrier => self.put(&Method::BasicQosOk {}, out),
             Waiting::Committed => {
                 result.map_err(|error| link.failure(error, method))?;
                 self.put(&Method::TxCommitOk {}, out);

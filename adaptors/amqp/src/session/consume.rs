@@ -1,6 +1,6 @@
 //! Consumers and pulls: qos, consume, cancel, get, and the messages that they bring.
 
-use framegate_adaptor_api::{Egress, Outbound};
+use framegate_adaptor_api::{AdaptError, Egress, Outbound};
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Credit, Define, Delivery, Fetch, Kind, Name, Outcome, PoolId, Position,
     Reply, Request,
@@ -10,13 +10,14 @@ use super::channel::{Channel, Getter};
 use super::content::{is_pseudo, lossy};
 use super::link::{Consumer, Link, NOBODY};
 use super::pending::{Local, Pending, Waiting};
-use super::queue::{Named, REPLY_PREFIX, REPLY_TO};
+use super::queue::{Named, REPLY_PREFIX};
 use super::stream::start_of;
 use super::stream_filter::StreamFilter;
+use crate::adaptor::{DeliveryFormat, REPLY_TO};
 use crate::arguments::{Subject, consumer_timeout, own_consumer_timeout, warn_unsupported};
-use crate::codec::{FRAME_OVERHEAD_BYTES, Method, MethodId, Properties, Short, Table, put_content};
+use crate::codec::{FRAME_OVERHEAD_BYTES, Method, MethodId, Short, Table, put_content};
 use crate::failure::{Code, Failure};
-use crate::outgoing::{Extra, put_properties};
+use crate::outgoing::Extra;
 
 /// Bytes of a content header around its properties, and room for what the broker adds to them.
 const HEADER_SLACK_BYTES: usize = 512;
@@ -51,11 +52,11 @@ impl Channel {
         }
         if !global {
             self.prefetch = count;
-            self.say(Local::Send(Method::BasicQosOk {}), out);
+            self.qos_ok(link, method, out);
             return Ok(());
         }
         if self.pool.is_none() && count == 0 {
-            self.say(Local::Send(Method::BasicQosOk {}), out);
+            self.qos_ok(link, method, out);
             return Ok(());
         }
         let is_first = self.pool.is_none();
@@ -71,6 +72,18 @@ impl Channel {
         let waiting = Waiting::Plain { ok: Some(Method::BasicQosOk {}), lenient: false };
         self.ask(link, method, waiting, Request::Credit(Credit::Pool(pool, limit)), out);
         Ok(())
+    }
+
+    /// Replies to a `basic.qos` that changes nothing in the broker.
+    ///
+    /// Clients use this method to detect a failed publish, so after a publish the reply waits for a no-op
+    /// request.
+    fn qos_ok(&mut self, link: &mut Link, method: MethodId, out: &mut Outbound) {
+        if std::mem::take(&mut self.needs_barrier) {
+            self.ask(link, method, Waiting::QosBarrier, Request::Credit(Credit::Consumer(NOBODY, None)), out);
+        } else {
+            self.say(Local::Send(Method::BasicQosOk {}), out);
+        }
     }
 
     /// `basic.consume`. False: it comes again.
@@ -117,8 +130,10 @@ impl Channel {
             }),
         );
         self.consumers.push(consumer);
-        self.set_ack_timeout(link, consumer, own_consumer_timeout(&start.arguments), out);
-        warn_unsupported(&start.arguments, "not supported by consumers", |name| ARGUMENTS.contains(&name));
+        self.set_ack_timeout(link, consumer, own_consumer_timeout(link.state(), &start.arguments), out);
+        warn_unsupported(link.state(), &start.arguments, "not supported by consumers", |name| {
+            ARGUMENTS.contains(&name)
+        });
         if takes_replies {
             let request = Request::Mailbox { consumer, prefix: REPLY_PREFIX };
             let id = self.ask(link, method, Waiting::ReplyQueue { consumer, nowait }, request, out);
@@ -358,24 +373,21 @@ impl Channel {
         let tells_count = self.getter.as_ref().is_some_and(|getter| getter.tells_count);
         let failed = delivery.attempt.saturating_sub(1);
         let extra = Extra { delivery_count: tells_count.then_some(failed), stream_offset: None };
-        if !fits(message, extra, link.frame_max) {
+        let get_ok = Method::BasicGetOk {
+            delivery_tag: self.next_tag(),
+            redelivered: delivery.redelivered,
+            exchange: Short::text(&envelope.exchange),
+            routing_key: Short::text(envelope.key()),
+            message_count: u32::try_from(remaining).unwrap_or(u32::MAX),
+        };
+        if self.put_message(link, &get_ok, message, link.format(extra), out).is_err() {
             self.undeliverable(link, consumer, &delivery, no_ack, out);
             // The broker skips or dead-letters that message, so asking again reaches the ones behind it.
             let request = fetch_one(consumer, origin.name.clone(), no_ack);
             link.hold = Some(self.ask_first(link, method, Waiting::Got { consumer, no_ack }, request, out));
             return Ok(());
         }
-        let delivery_tag = self.tag(consumer, &delivery, no_ack);
-        let get_ok = Method::BasicGetOk {
-            delivery_tag,
-            redelivered: delivery.redelivered,
-            exchange: Short::text(&envelope.exchange),
-            routing_key: Short::text(envelope.key()),
-            message_count: u32::try_from(remaining).unwrap_or(u32::MAX),
-        };
-        self.put(&get_ok, out);
-        let body = frame.data_bytes();
-        put_content(out, self.number, link.frame_max, &body, |out| put_properties(message, extra, out));
+        self.track_delivery(consumer, &delivery, no_ack);
         self.ack_provisional(link, &delivery, out);
         Ok(())
     }
@@ -391,20 +403,18 @@ impl Channel {
         };
         let Delivery { envelope, frame, origin, .. } = delivery;
         let message = Egress { envelope, frame, origin, headers: &link.headers };
-        if !fits(message, extra, link.frame_max) {
-            return self.undeliverable(link, delivery.consumer, delivery, no_ack, out);
-        }
-        let delivery_tag = self.tag(delivery.consumer, delivery, no_ack);
+
         let deliver = Method::BasicDeliver {
             consumer_tag: Short::text(&consumer.tag),
-            delivery_tag,
+            delivery_tag: self.next_tag(),
             redelivered: delivery.redelivered,
             exchange: Short::text(&envelope.exchange),
             routing_key: Short::text(envelope.key()),
         };
-        self.put(&deliver, out);
-        let body = frame.data_bytes();
-        put_content(out, self.number, link.frame_max, &body, |out| put_properties(message, extra, out));
+        if self.put_message(link, &deliver, message, link.format(extra), out).is_err() {
+            return self.undeliverable(link, delivery.consumer, delivery, no_ack, out);
+        }
+        self.track_delivery(delivery.consumer, delivery, no_ack);
         self.ack_provisional(link, delivery, out);
     }
 
@@ -415,11 +425,32 @@ impl Channel {
         }
     }
 
-    fn tag(&mut self, consumer: ConsumerId, delivery: &Delivery, no_ack: bool) -> u64 {
+    /// Writes `method` and the converted message, or nothing if the adaptor rejects the message.
+    pub(super) fn put_message(
+        &self,
+        link: &Link,
+        method: &Method<'_>,
+        message: Egress<'_>,
+        mut format: DeliveryFormat,
+        out: &mut Outbound,
+    ) -> Result<(), AdaptError> {
+        let start = out.buffer().len();
+        self.put(method, out);
+        put_content(out, self.number, link.frame_max, |buffer| {
+            link.adaptor.encode(message, &mut format, buffer)
+        })
+        .inspect_err(|_| out.buffer().truncate(start))
+    }
+
+    pub(super) fn next_tag(&self) -> u64 {
+        self.unacked.last_tag() + 1
+    }
+
+    fn track_delivery(&mut self, consumer: ConsumerId, delivery: &Delivery, no_ack: bool) {
         match delivery.position {
             Position::Queue(seq) if !no_ack => self.unacked.push(consumer, seq),
             _ => self.unacked.skip(),
-        }
+        };
     }
 
     fn undeliverable(
@@ -445,11 +476,11 @@ impl Channel {
             exchange: Short::text(&message.envelope.exchange),
             routing_key: Short::text(message.envelope.key()),
         };
-        self.put(&returned, out);
-        let body = message.frame.data_bytes();
-        put_content(out, self.number, link.frame_max, &body, |out| {
-            put_properties(message, Extra::default(), out);
-        });
+        // The publisher sent these properties itself, so their size is not checked.
+        let format = DeliveryFormat { extra: Extra::default(), frame_max: usize::MAX };
+        if let Err(error) = self.put_message(link, &returned, message, format, out) {
+            tracing::warn!(%error, "failed to return an unroutable message");
+        }
     }
 }
 
@@ -468,16 +499,4 @@ fn made_tag() -> String {
     let random = uuid::Uuid::new_v4().as_u128();
     let characters = (0..22).filter_map(|n| ALPHABET.get((random >> (6 * n) & 63) as usize));
     "amq.ctag-".chars().chain(characters.map(|byte| char::from(*byte))).collect()
-}
-
-/// Whether the properties fit one frame. Nearly all do, which is seen without writing them.
-pub(super) fn fits(message: Egress<'_>, extra: Extra, frame_max: usize) -> bool {
-    let room = frame_max.saturating_sub(FRAME_OVERHEAD_BYTES);
-    let attributes = message.frame.as_bytes().len() - message.frame.data().len();
-    if attributes + message.envelope.deaths.len() * 512 <= safe_attribute_bytes(frame_max) {
-        return true;
-    }
-    let mut properties = bytes::BytesMut::new();
-    put_properties(message, extra, &mut properties);
-    properties.len() + 12 <= room && Properties::parse(&properties).is_ok()
 }

@@ -2,16 +2,15 @@
 
 use std::borrow::Cow;
 
-use framegate_adaptor_api::Outbound;
-use framegate_broker::{Answer, Keys, Name, Publish, Request};
-use framegate_frame::FrameBuilder;
+use framegate_adaptor_api::{AdaptError, Outbound, PartialInbound, WireField, WireRef};
+use framegate_broker::{Answer, Name, Publish, Request};
 
 use super::channel::{Channel, Mode};
 use super::link::{Link, name};
-use super::queue::{REPLY_TO, is_reply_to};
+use super::queue::is_reply_to;
+use crate::adaptor::{REPLY_QUEUE_FIELD, REPLY_TO};
 use crate::codec::{BASIC, ContentHeader, Method, MethodId, Properties, Short};
-use crate::failure::{Code, Failure};
-use crate::incoming::Incoming;
+use crate::failure::Failure;
 
 /// `basic.publish`: what failures of a publish name.
 pub(super) const PUBLISH: MethodId = MethodId::new(60, 40);
@@ -25,18 +24,10 @@ pub(super) struct Content {
 }
 
 struct Body {
-    builder: FrameBuilder,
+    partial: PartialInbound,
     /// Its share of what the connection holds.
     held: usize,
-    meta: Meta,
-}
 
-struct Meta {
-    keys: Keys,
-    persistent: bool,
-    priority: Option<i32>,
-    ttl_ms: Option<u64>,
-    delay_ms: u64,
     publisher: Option<Name>,
 }
 
@@ -96,7 +87,7 @@ impl Channel {
         if header.weight != 0 {
             return Err(Failure::unexpected(PUBLISH, content.due()));
         }
-        let max = link.limits.data_bytes_max;
+        let max = link.decode_context.limits.data_bytes_max;
         let body_bytes = match usize::try_from(header.body_bytes) {
             Ok(bytes) if bytes <= max => bytes,
             _ => {
@@ -105,39 +96,19 @@ impl Channel {
                 return Err(Failure::precondition(PUBLISH, text));
             }
         };
-        let properties =
-            Properties::parse(header.properties).map_err(|e| Failure::of_payload(e, Some(PUBLISH)))?;
-        let reply_to = match properties.reply_to {
-            Some(Short(REPLY_TO)) => {
-                let queue = self.reply_queue.as_ref();
-                let missing = || Failure::precondition(PUBLISH, "fast reply consumer does not exist");
-                Some(queue.ok_or_else(missing)?)
-            }
-            _ => None,
-        };
-        if let Some(user) = properties.user_id.filter(|user| user.0 != link.user.as_bytes()) {
-            let (claimed, user) = (String::from_utf8_lossy(user.0), &link.user);
-            let text = format!("user_id property set to '{claimed}' but authenticated user was '{user}'");
-            return Err(Failure::precondition(PUBLISH, text));
-        }
-        let has_user = properties.user_id.is_some();
-        let refused = |refusal: crate::incoming::Refusal| Failure::precondition(PUBLISH, refusal.to_string());
-        let incoming = Incoming::new(properties, header.properties, reply_to).map_err(refused)?;
-        let builder = incoming.frame(body_bytes, &link.limits).map_err(refused)?;
-        let meta = Meta {
-            persistent: incoming.persistent(),
-            priority: incoming.priority(),
-            ttl_ms: incoming.ttl_ms,
-            delay_ms: incoming.delay_ms,
-            keys: incoming.keys,
-            publisher: has_user.then(|| link.user.clone()),
-        };
+        let reply_queue = self.reply_queue.as_deref().map_or(WireField::Absent, WireField::Text);
+        let fields = [(REPLY_QUEUE_FIELD, reply_queue)];
+        let head =
+            WireRef::new(header.properties, &[]).with_fields(&fields).with_context(&link.decode_context);
+        let partial =
+            link.adaptor.begin_decode(head, body_bytes).map_err(|error| header_failure(&header, error))?;
+        let publisher = header.has_user_id().then(|| link.decode_context.user.clone());
         if body_bytes == 0 {
-            return self.finish(link, builder, meta, out);
+            return self.finish(link, partial, publisher, out);
         }
-        let held = builder.reserved_bytes();
+        let held = partial.reserved_bytes();
         link.unfinished += held;
-        content.body = Some(Body { builder, held, meta });
+        content.body = Some(Body { partial, held, publisher });
         Ok(())
     }
 
@@ -152,19 +123,19 @@ impl Channel {
         let Some(body) = content.body.as_mut() else {
             return Err(Failure::unexpected(PUBLISH, content.due()));
         };
-        if body.builder.push(payload).is_err() {
+        if body.partial.push(payload).is_err() {
             return Err(Failure::unexpected(PUBLISH, "content body is longer than its header says"));
         }
-        if body.builder.remaining() > 0 {
-            let held = body.builder.reserved_bytes();
+        if body.partial.remaining() > 0 {
+            let held = body.partial.reserved_bytes();
             link.unfinished = link.unfinished + held - body.held;
             body.held = held;
             return Ok(());
         }
         match content.body.take() {
-            Some(Body { builder, held, meta }) => {
+            Some(Body { partial, held, publisher }) => {
                 link.unfinished -= held;
-                self.finish(link, builder, meta, out)
+                self.finish(link, partial, publisher, out)
             }
             None => Ok(()),
         }
@@ -173,25 +144,25 @@ impl Channel {
     fn finish(
         &mut self,
         link: &mut Link,
-        builder: FrameBuilder,
-        meta: Meta,
+        partial: PartialInbound,
+        publisher: Option<Name>,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         let Some(Content { exchange, key, mandatory, .. }) = self.content.take() else { return Ok(()) };
-        let frame =
-            builder.finish().map_err(|e| Failure::new(Code::InternalError, PUBLISH, e.to_string()))?;
+        let inbound = link.adaptor.finish_decode(partial).map_err(conversion_failure)?;
         let is_confirmed = matches!(self.mode, Mode::Confirm { .. });
-        let mut publish = Publish::new(exchange, key, frame);
-        publish.keys.extend(meta.keys);
+        let mut publish = Publish::new(exchange, key, inbound.frame);
+        publish.keys.extend(inbound.keys);
         publish.mandatory = mandatory;
         publish.answer = if is_confirmed { Answer::Watermark } else { Answer::None };
-        publish.persistent = meta.persistent;
-        publish.priority = meta.priority;
-        publish.ttl_ms = meta.ttl_ms;
-        publish.publisher = meta.publisher;
-        publish.delay_ms = meta.delay_ms;
+        publish.persistent = inbound.persistent;
+        publish.priority = inbound.priority;
+        publish.ttl_ms = inbound.ttl_ms;
+        publish.publisher = publisher;
+        publish.delay_ms = inbound.delay_ms;
         publish.delay_by_exchange = true;
         link.has_published = true;
+        self.needs_barrier = true;
         if let Mode::Tx(_) = self.mode {
             return self.publish_in_tx(link, publish, PUBLISH, out);
         }
@@ -236,6 +207,21 @@ impl Channel {
             let nack = Method::BasicNack { delivery_tag: *confirmed, multiple: false, requeue: true };
             self.put(&nack, out);
         }
+    }
+}
+
+/// Malformed properties close the connection, with a code that only the parser's error determines.
+fn header_failure(header: &ContentHeader<'_>, error: AdaptError) -> Failure {
+    match Properties::parse(header.properties) {
+        Err(malformed) => Failure::of_payload(malformed, Some(PUBLISH)),
+        Ok(_) => conversion_failure(error),
+    }
+}
+
+fn conversion_failure(error: AdaptError) -> Failure {
+    match error {
+        AdaptError::Invalid { reason, .. } => Failure::precondition(PUBLISH, reason),
+        error => Failure::precondition(PUBLISH, error.to_string()),
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use framegate_adaptor_api::{Egress, Outbound, Subscribed, warn_ignored};
+use framegate_adaptor_api::{Egress, Outbound, Subscribed};
 use framegate_broker::{ConsumerId, Delivery, Effect, FeedItem, Happening, Origin, RequestId};
 
 use super::ack_timeout::check_interval;
@@ -261,7 +261,7 @@ impl Conversation {
         if failure.scope == Scope::Connection {
             return Err(failure);
         }
-        channel.fail(&mut self.link, failure, out);
+        channel.fail_publish(&mut self.link, id, failure, out);
         Ok(())
     }
 
@@ -325,7 +325,11 @@ fn method(
             queue, consumer_tag, no_local, no_ack, exclusive, nowait, arguments, ..
         } => {
             if no_local {
-                warn_ignored(ADAPTOR, "no-local", "consumers also receive their own connection's messages");
+                link.state().warn_ignored(
+                    ADAPTOR,
+                    "no-local",
+                    "consumers also receive their own connection's messages",
+                );
             }
             let start = Start { queue, tag: consumer_tag, no_ack, exclusive, nowait, arguments };
             channel.consume(link, &start, id, out)?

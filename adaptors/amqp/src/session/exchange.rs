@@ -48,7 +48,7 @@ impl Channel {
                 let kind = kind.map_err(|error| link.failure(error, id))?;
                 let alternate = alternate_exchange(&arguments, id)?;
                 let supported = kind.arguments();
-                warn_unsupported(&arguments, "not supported by this exchange type", |name| {
+                warn_unsupported(link.state(), &arguments, "not supported by this exchange type", |name| {
                     name == "alternate-exchange" || supported.iter().any(|(known, _)| known == name)
                 });
                 let spec = ExchangeSpec { name, kind, durable, auto_delete, internal, alternate };

@@ -8,9 +8,10 @@
 //! ```
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState, SessionContext};
 use framegate_broker::{
     BrokerError, ConsumerId, Happening, HeaderTable, Lease, Name, Outcome, Request, RequestId, Said, Seq,
     Settle, Word, feed,
@@ -19,9 +20,12 @@ use framegate_frame::Limits;
 
 use super::stream_filter::StreamFilter;
 use super::tx::InTx;
+use crate::adaptor::{DecodeContext, DeliveryFormat};
 use crate::codec::{MethodId, Short};
 use crate::failure::Failure;
+use crate::headers::ADAPTOR;
 use crate::limits::SETTLED_AT_ONCE_MAX;
+use crate::outgoing::Extra;
 
 /// What a client said that it understands.
 #[derive(Debug, Clone, Copy, Default)]
@@ -74,12 +78,12 @@ struct Settling {
 
 /// See the top of the file.
 pub(super) struct Link {
-    pub(super) user: Name,
+    pub(super) adaptor: Arc<dyn FrameAdaptor>,
     pub(super) vhost: Name,
     pub(super) capabilities: Capabilities,
     pub(super) channel_max: u16,
     pub(super) frame_max: usize,
-    pub(super) limits: Limits,
+    pub(super) decode_context: DecodeContext,
     pub(super) headers: HeaderTable,
     pub(super) consumers: BTreeMap<ConsumerId, Box<Consumer>>,
     /// Nothing is read before this is answered.
@@ -103,15 +107,16 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(headers: HeaderTable, limits: Limits) -> Self {
+    pub(super) fn new(context: &SessionContext) -> Self {
+        let limits = Limits::gateway(context.message_bytes_max.min(Limits::GATEWAY.data_bytes_max));
         Self {
-            user: Name::default(),
+            adaptor: context.adaptors.resolve(ADAPTOR),
             vhost: Name::default(),
             capabilities: Capabilities::default(),
             channel_max: 0,
             frame_max: 0,
-            limits,
-            headers,
+            decode_context: DecodeContext { user: Name::default(), limits, state: context.state().clone() },
+            headers: context.headers.clone(),
             consumers: BTreeMap::new(),
             hold: None,
             hold_for: None,
@@ -193,6 +198,14 @@ impl Link {
         self.flush(out);
         let id = self.next_id(channel);
         out.request(id, Request::Report(what));
+    }
+
+    pub(super) fn state(&self) -> &ServerState {
+        &self.decode_context.state
+    }
+
+    pub(super) fn format(&self, extra: Extra) -> DeliveryFormat {
+        DeliveryFormat { extra, frame_max: self.frame_max }
     }
 
     fn next_id(&mut self, channel: u16) -> RequestId {

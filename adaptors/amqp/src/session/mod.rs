@@ -28,10 +28,9 @@ use std::time::Duration;
 
 use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
-    Welcome, warn_ignored,
+    Welcome,
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};
-use framegate_frame::Limits;
 
 use self::conversation::{Conversation, Taken};
 use self::heartbeat::{Beat, Heartbeat};
@@ -108,14 +107,13 @@ pub(crate) struct AmqpSession {
 
 impl AmqpSession {
     pub(crate) fn new(context: &SessionContext) -> Self {
-        let limits = Limits::gateway(context.message_bytes_max.min(Limits::GATEWAY.data_bytes_max));
         Self {
             state: State::Header,
             // The server has checked them at its start.
             settings: Settings::parse(&context.settings).unwrap_or_default(),
             heartbeat: Heartbeat::default(),
             heartbeat_s: 0,
-            conversation: Conversation::new(Link::new(context.headers.clone(), limits)),
+            conversation: Conversation::new(Link::new(context)),
             credentials: None,
             certified: None,
             blocked: false,
@@ -220,7 +218,11 @@ impl AmqpSession {
                 self.state = State::Opening;
             }
             (State::Open, Method::ConnectionUpdateSecret { .. }) if channel == 0 => {
-                warn_ignored(ADAPTOR, "connection.update-secret", "the original login stays in force");
+                self.conversation.link.state().warn_ignored(
+                    ADAPTOR,
+                    "connection.update-secret",
+                    "the original login stays in force",
+                );
                 put_method(out.buffer(), 0, &Method::ConnectionUpdateSecretOk {});
             }
             (state, method) => {
@@ -389,7 +391,7 @@ impl Session for AmqpSession {
             },
             State::Opening => match result {
                 Ok(welcome) => {
-                    self.conversation.link.user = welcome.user;
+                    self.conversation.link.decode_context.user = welcome.user;
                     self.conversation.link.vhost = welcome.vhost;
                     self.heartbeat.set(self.heartbeat_s, self.now);
                     self.state = State::Open;

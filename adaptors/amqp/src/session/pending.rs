@@ -95,6 +95,8 @@ pub(super) enum Waiting {
         consumer: ConsumerId,
         no_ack: bool,
     },
+    /// A no-op that orders `basic.qos-ok` after the errors of earlier publishes.
+    QosBarrier,
     Committed,
     /// What a channel held has been given back.
     Closed,

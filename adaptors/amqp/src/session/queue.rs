@@ -8,13 +8,12 @@ use super::content::resource_name;
 use super::exchange::default_exchange;
 use super::link::{Link, name};
 use super::pending::{Local, Waiting};
+use crate::adaptor::REPLY_TO;
 use crate::arguments::{Flags, QueueType, Subject, queue_properties};
 use crate::codec::{Method, MethodId, Short, Table};
 use crate::failure::{Code, Failure};
 use crate::headers;
 
-/// The name that stands for the channel's own direct replies.
-pub(super) const REPLY_TO: &[u8] = b"amq.rabbitmq.reply-to";
 /// What the names of queues for direct replies begin with.
 pub(super) const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
 /// What the names that the server makes begin with.
@@ -166,7 +165,7 @@ impl Channel {
         let subject = Subject { queue: &name, vhost: &link.vhost, method: id };
         let flags = Flags { durable, exclusive, auto_delete, unnamed: name.is_empty() };
         let kind = subject.queue_type(arguments)?;
-        let properties = queue_properties(subject, flags, arguments)?;
+        let properties = queue_properties(link.state(), subject, flags, arguments)?;
         if kind == QueueType::Stream {
             self.last_queue = LastQueue::Named(name.clone());
             return self.declare_stream(link, name, nowait, arguments, id, out);

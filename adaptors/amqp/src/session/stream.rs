@@ -8,12 +8,11 @@ use framegate_broker::{
 };
 
 use super::channel::Channel;
-use super::consume::fits;
 use super::link::{Link, Stream};
 use super::pending::{Pending, Waiting};
-use crate::codec::{Method, MethodId, Short, Table, Value, put_content};
+use crate::codec::{Method, MethodId, Short, Table, Value};
 use crate::failure::{Code, Failure};
-use crate::outgoing::{Extra, put_properties};
+use crate::outgoing::Extra;
 
 /// A consumer whose queue may be a stream.
 #[derive(Debug)]
@@ -243,30 +242,31 @@ impl Channel {
             origin: &event.origin,
             headers: &link.headers,
         };
-        let Some(entry) = link.consumers.get_mut(&consumer) else { return false };
-        let Some(stream) = entry.stream.as_mut() else { return false };
+        let Some(entry) = link.consumers.get(&consumer).filter(|entry| entry.stream.is_some()) else {
+            return false;
+        };
         if entry.filter.as_ref().is_some_and(|filter| !filter.wants(&message)) {
             return true;
         }
-        // What cannot be carried is passed over in a broadcast.
-        if !fits(message, extra, link.frame_max) {
-            link.report(self.number, Happening::EventSkipped { topic: event.topic.clone() }, out);
-            return true;
-        }
-        stream.held += 1;
-        let has_room = stream.held < stream.prefetch;
-        let delivery_tag = self.unacked.push(consumer, Seq(offset.unwrap_or(Offset(0)).0));
+
         let deliver = Method::BasicDeliver {
             consumer_tag: Short::text(&entry.tag),
-            delivery_tag,
+            delivery_tag: self.next_tag(),
             redelivered: false,
             exchange: Short::text(&event.envelope.exchange),
             routing_key: Short::text(event.envelope.key()),
         };
-        self.put(&deliver, out);
-        let body = event.frame.data_bytes();
-        put_content(out, self.number, link.frame_max, &body, |out| put_properties(message, extra, out));
-        has_room
+        if self.put_message(link, &deliver, message, link.format(extra), out).is_err() {
+            // The event stays in the stream for other consumers.
+            link.report(self.number, Happening::EventSkipped { topic: event.topic.clone() }, out);
+            return true;
+        }
+        self.unacked.push(consumer, Seq(offset.unwrap_or(Offset(0)).0));
+        let Some(stream) = link.consumers.get_mut(&consumer).and_then(|entry| entry.stream.as_mut()) else {
+            return false;
+        };
+        stream.held += 1;
+        stream.held < stream.prefetch
     }
 }
 

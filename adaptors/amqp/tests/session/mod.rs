@@ -1,6 +1,7 @@
 //! The session without a socket: captured clients, split anywhere, and valid frames in any order.
 
 mod orders;
+mod qos;
 
 use framegate_adaptor_api::compliance::{self, Random, Transcripts};
 use framegate_adaptor_api::testing::{SessionScript, session_context};
