@@ -18,14 +18,18 @@
 //!
 //! The private attribute is left out when attributes and envelope say everything.
 
+use std::any::Any;
 use std::borrow::Cow;
+use std::cell::Cell;
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD as ALPHABET;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use bytes::{BufMut as _, Bytes, BytesMut};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
+use framegate_adaptor_api::{
+    AdaptError, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef, encode_with_to_wire,
+};
 use framegate_frame::{FrameBuilder, FrameHead, FrameKind, Limits, Private, names};
 
 use crate::body::{BASE64, Form, default_content_type};
@@ -53,22 +57,58 @@ pub(crate) struct Incoming<'a> {
     pub(crate) persistent: Option<bool>,
 }
 
-/// What became of it.
-#[derive(Debug)]
-pub(crate) struct Converted {
-    pub(crate) inbound: Inbound,
-    /// The client's, or the one that was made; empty when none was made.
-    pub(crate) message_id: String,
-    /// As claimed by the client.
-    pub(crate) user_id: Option<String>,
+/// The [`WireRef`] context of a PUBLISH command, whose JSON the session has already validated.
+pub(crate) struct PublishContext {
+    /// Generates the id of a message that has none.
+    pub(crate) generate_id: fn() -> String,
+    /// Receives the client's id or the generated one.
+    pub(crate) message_id: Cell<String>,
+    /// Receives the unverified `userId` property.
+    pub(crate) user_id: Cell<Option<String>>,
 }
 
-impl Incoming<'_> {
+/// The output format of a delivery: the payload's members from `messageId` to `headers`.
+///
+/// The members before the body continue an open object in the output buffer. A large body is returned by
+/// reference, so the members after it go to `tail`.
+#[derive(Default)]
+pub(crate) struct DeliveryFormat {
+    pub(crate) with_deaths: bool,
+    pub(crate) tail: BytesMut,
+}
+
+impl<'a> Incoming<'a> {
+    /// Converts the message through the registered adaptor.
+    pub(crate) fn decode_with(
+        &self,
+        adaptor: &dyn FrameAdaptor,
+        context: &PublishContext,
+    ) -> Result<Inbound, AdaptError> {
+        let fields = [
+            ("body", WireField::Text(self.body)),
+            ("encoding", self.encoding.map_or(WireField::Absent, WireField::Text)),
+            ("properties", WireField::Text(self.properties)),
+            ("headers", WireField::Text(self.headers)),
+            ("persistent", self.persistent.map_or(WireField::Absent, WireField::Flag)),
+        ];
+        adaptor.decode(WireRef::default().with_fields(&fields).with_context(context))
+    }
+
+    fn from_fields(message: WireRef<'a>) -> Self {
+        Self {
+            body: message.text("body").unwrap_or("null"),
+            encoding: message.text("encoding"),
+            properties: message.text("properties").unwrap_or("{}"),
+            headers: message.text("headers").unwrap_or("{}"),
+            persistent: message.flag("persistent"),
+        }
+    }
+
     /// Converts. `make_id` gives an id for a message without one, or "".
     ///
     /// # Errors
     /// `Invalid` naming the field, `Frame` when a limit of frames is passed.
-    pub(crate) fn convert(&self, make_id: impl FnOnce() -> String) -> Result<Converted, AdaptError> {
+    fn convert(&self, context: Option<&PublishContext>) -> Result<Inbound, AdaptError> {
         let properties = Properties::parse(self.properties)?;
         let (form, data) = self.data()?;
         let content_type = properties.content_type.as_deref().or(default_content_type(form));
@@ -76,10 +116,11 @@ impl Incoming<'_> {
         let time_text = time.map(|time| time.to_string());
         let own_time = properties.timestamp_ms.is_some() && time.is_none();
         let private = self.private(form, content_type, properties.has_own || own_time);
-        let message_id = properties.message_id.map_or_else(make_id, Cow::into_owned);
+        let message_id =
+            properties.message_id.or_else(|| context.map(|context| (context.generate_id)().into()));
 
         let attributes = [
-            (names::ID, Some(message_id.as_str()).filter(|id| !id.is_empty())),
+            (names::ID, message_id.as_deref()),
             (names::TYPE, properties.message_type.as_deref()),
             (names::DATACONTENTTYPE, content_type),
             (names::TIME, time_text.as_deref()),
@@ -99,7 +140,11 @@ impl Incoming<'_> {
             delay_ms: 0,
             keys: framegate_broker::Keys::new(),
         };
-        Ok(Converted { inbound, message_id, user_id: properties.user_id.map(Cow::into_owned) })
+        if let Some(context) = context {
+            context.message_id.set(message_id.unwrap_or_default().into_owned());
+            context.user_id.set(properties.user_id.map(Cow::into_owned));
+        }
+        Ok(inbound)
     }
 
     fn data(&self) -> Result<(Form, Cow<'_, [u8]>), AdaptError> {
@@ -143,7 +188,7 @@ impl Incoming<'_> {
         let mut buffer = BytesMut::new();
         let mut object = Object::begin(&mut buffer);
         if let Some(form) = form {
-            object.text("form", form.word());
+            object.field("form", form.word());
         }
         let properties = json::compact(self.properties);
         if properties != "{}" {
@@ -189,7 +234,41 @@ impl FrameAdaptor for Messagex {
             return Err(invalid("headers", "must be an object"));
         }
         incoming.encoding = encoding.as_deref();
-        incoming.convert(String::new).map(|converted| converted.inbound)
+        incoming.convert(None)
+    }
+
+    fn decode(&self, message: WireRef<'_>) -> Result<Inbound, AdaptError> {
+        match message.context::<PublishContext>() {
+            Some(context) => Incoming::from_fields(message).convert(Some(context)),
+            None => self.to_frame(message.to_message()?),
+        }
+    }
+
+    fn encode(
+        &self,
+        message: Egress<'_>,
+        format: &mut dyn Any,
+        out: &mut BytesMut,
+    ) -> Result<Bytes, AdaptError> {
+        let Some(DeliveryFormat { with_deaths, tail }) = format.downcast_mut() else {
+            return encode_with_to_wire(self, message, format, out);
+        };
+        let private = private_text(message.frame);
+        let outgoing = Outgoing::read(message, &private);
+        let mut object = Object::resume(out);
+        object.field("messageId", &outgoing.message_id());
+        object.field("exchangeName", message.envelope.exchange.as_str());
+        object.field("routingKey", message.envelope.key());
+        let shared = outgoing.put_body(object.name("body"));
+        tail.clear();
+        if let Some(encoding) = outgoing.encoding() {
+            Object::resume(tail).field("encoding", encoding);
+        }
+        tail.put_slice(b",\"properties\":");
+        outgoing.put_properties(tail);
+        tail.put_slice(b",\"headers\":");
+        outgoing.put_headers(tail, *with_deaths);
+        Ok(shared.unwrap_or_default())
     }
 
     fn to_wire(&self, message: Egress<'_>) -> Result<WireMessage, AdaptError> {
@@ -205,7 +284,7 @@ impl FrameAdaptor for Messagex {
         let mut head = BytesMut::new();
         let mut object = Object::begin(&mut head);
         if let Some(encoding) = outgoing.encoding() {
-            object.text("encoding", encoding);
+            object.field("encoding", encoding);
         }
         outgoing.put_properties(object.name("properties"));
         outgoing.put_headers(object.name("headers"), true);
@@ -219,11 +298,4 @@ impl FrameAdaptor for Messagex {
         }
         Ok(WireMessage { head: head.freeze(), body })
     }
-}
-
-/// Appends base64 text in quotes.
-pub(crate) fn put_base64(buffer: &mut BytesMut, bytes: &[u8]) {
-    buffer.put_u8(b'"');
-    buffer.put_slice(base64::engine::general_purpose::STANDARD.encode(bytes).as_bytes());
-    buffer.put_u8(b'"');
 }

@@ -9,9 +9,10 @@
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use framegate_adaptor_api::{FramingError, Outbound, PREFIX_BYTES, Packet as Cut};
+use serde::Serialize;
 
 use crate::errors::{Code, Failure};
-use crate::json::{put_flag, put_text};
+use crate::json;
 use crate::limits::PAYLOAD_BYTES_MAX;
 
 /// Cuts the next payload off. The length is judged as soon as it is there, before anything is kept for it.
@@ -90,9 +91,9 @@ pub(crate) fn begin_success(request_id: &str, out: &mut Outbound) -> Packet {
 }
 
 /// Writes a successful response with the payload that `payload` writes: one JSON object, below the packet's limit.
-pub(crate) fn put_success(request_id: &str, out: &mut Outbound, payload: impl FnOnce(&mut BytesMut)) {
+pub(crate) fn put_success(request_id: &str, out: &mut Outbound, payload: &impl Serialize) {
     let packet = begin_success(request_id, out);
-    payload(out.buffer());
+    json::put(out.buffer(), payload);
     out.put(b"}");
     if packet.end(out).is_err() {
         let failure = Failure::new(Code::InternalError, "The response does not fit a frame");
@@ -105,11 +106,9 @@ pub(crate) fn put_failure(request_id: Option<&str>, failure: &Failure, out: &mut
     let packet = Packet::begin(out);
     let buffer = out.buffer();
     put_response_head(buffer, request_id, false);
-    buffer.put_slice(b",\"error\":{\"code\":");
-    put_text(buffer, failure.code.as_str());
-    buffer.put_slice(b",\"message\":");
-    put_text(buffer, &failure.message);
-    buffer.put_slice(b"}}");
+    buffer.put_slice(b",\"error\":");
+    json::put(buffer, &failure.to_json());
+    buffer.put_u8(b'}');
     // Request ids and messages are bounded far below the limit.
     let _ = packet.end(out);
 }
@@ -119,15 +118,15 @@ pub(crate) fn begin_event(event: &str, out: &mut Outbound) -> Packet {
     let packet = Packet::begin(out);
     let buffer = out.buffer();
     buffer.put_slice(b"{\"version\":1,\"type\":\"EVENT\",\"event\":");
-    put_text(buffer, event);
+    json::put(buffer, event);
     buffer.put_slice(b",\"payload\":");
     packet
 }
 
 /// Writes an event with the small payload that `payload` writes: one JSON object.
-pub(crate) fn put_event(event: &str, out: &mut Outbound, payload: impl FnOnce(&mut BytesMut)) {
+pub(crate) fn put_event(event: &str, out: &mut Outbound, payload: &impl Serialize) {
     let packet = begin_event(event, out);
-    payload(out.buffer());
+    json::put(out.buffer(), payload);
     out.put(b"}");
     // Names and reasons are bounded far below the limit.
     let _ = packet.end(out);
@@ -135,12 +134,9 @@ pub(crate) fn put_event(event: &str, out: &mut Outbound, payload: impl FnOnce(&m
 
 fn put_response_head(buffer: &mut BytesMut, request_id: Option<&str>, success: bool) {
     buffer.put_slice(b"{\"version\":1,\"type\":\"RESPONSE\",\"requestId\":");
-    match request_id {
-        Some(id) => put_text(buffer, id),
-        None => buffer.put_slice(b"null"),
-    }
+    json::put(buffer, &request_id);
     buffer.put_slice(b",\"success\":");
-    put_flag(buffer, success);
+    json::put(buffer, &success);
 }
 
 #[cfg(test)]
@@ -189,7 +185,7 @@ mod tests {
     #[test]
     fn response_that_does_not_fit_becomes_a_failure() {
         let mut out = Outbound::default();
-        put_success("r", &mut out, |buffer| buffer.put_bytes(b' ', PAYLOAD_BYTES_MAX));
+        put_success("r", &mut out, &" ".repeat(PAYLOAD_BYTES_MAX));
         let bytes = written(&mut out);
         assert!(String::from_utf8_lossy(&bytes[4..]).contains("\"code\":\"INTERNAL_ERROR\""));
     }

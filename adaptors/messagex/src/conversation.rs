@@ -1,18 +1,21 @@
 //! What a client that is logged in and the broker have going: commands in progress, consumers, unsettled deliveries. Turns the
 //! broker's effects into responses and events. Never reads packets.
 
-use bytes::BytesMut;
-use framegate_adaptor_api::Outbound;
+use std::sync::Arc;
+
+use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState, SessionContext};
 use framegate_broker::{
     BrokerError, CancelReason, ConsumerId, Delivery, Effect, HeaderTable, Kind, Lease, Name, Outcome,
     Position, Query, Reply, Request, RequestId, Settle,
 };
+use serde_json::json;
 
+use crate::adaptor::DeliveryFormat;
 use crate::codec::{begin_event, put_event, put_failure};
 use crate::consumers::{Consumer, Consumers, Phase};
 use crate::delivery::{Place, put_delivery};
 use crate::errors::Failure;
-use crate::json::Object;
+use crate::headers::ADAPTOR;
 use crate::pending::{InProgress, Pending, Waiting};
 use crate::streams::Streams;
 use crate::unsettled::Unsettled;
@@ -36,12 +39,14 @@ pub(crate) struct Conversation {
     pub(crate) last_key: Name,
     pub(crate) headers: HeaderTable,
     /// What follows a body, reused.
-    pub(crate) tail: BytesMut,
+    pub(crate) format: DeliveryFormat,
+    pub(crate) adaptor: Arc<dyn FrameAdaptor>,
+    pub(crate) server: ServerState,
 }
 
 impl Conversation {
     /// Nothing going yet. `random` makes delivery tags unlike those of other connections.
-    pub(crate) fn new(headers: HeaderTable, random: u64) -> Self {
+    pub(crate) fn new(context: &SessionContext, random: u64) -> Self {
         Self {
             in_progress: InProgress::default(),
             consumers: Consumers::default(),
@@ -53,8 +58,10 @@ impl Conversation {
             pool_is_known: false,
             last_exchange: Name::default(),
             last_key: Name::default(),
-            headers,
-            tail: BytesMut::new(),
+            headers: context.headers.clone(),
+            format: DeliveryFormat::default(),
+            adaptor: context.adaptors.resolve(ADAPTOR),
+            server: context.state().clone(),
         }
     }
 
@@ -74,11 +81,7 @@ impl Conversation {
             Effect::Blocked(blocked) if self.return_events => {
                 let event = if blocked { "CONNECTION_BLOCKED" } else { "CONNECTION_UNBLOCKED" };
                 let reason = if blocked { "RESOURCES_EXHAUSTED" } else { "RESOURCES_AVAILABLE" };
-                put_event(event, out, |buffer| {
-                    let mut object = Object::begin(buffer);
-                    object.text("reason", reason);
-                    object.end();
-                });
+                put_event(event, out, &json!({"reason": reason}));
             }
             // Publishes here are answered by replies, so there is no watermark to hear of.
             Effect::Blocked(_) | Effect::Confirmed { .. } | Effect::Refused { .. } => {}
@@ -159,11 +162,12 @@ impl Conversation {
             queue: &consumer.queue,
             tag,
             consumer_tag: Some(&consumer.tag),
+            adaptor: &*self.adaptor,
             headers: &self.headers,
             end: "}",
         };
         let begin = |out: &mut Outbound| begin_event("MESSAGE_DELIVERED", out);
-        if put_delivery(delivery, &place, begin, &mut self.tail, out).is_err() {
+        if put_delivery(delivery, &place, begin, &mut self.format, out).is_err() {
             self.unsettled.take_back(tag);
             if seq.is_some() || delivery.token.is_some() {
                 self.settle_for_client(delivery, Outcome::Undeliverable, out);
@@ -186,19 +190,19 @@ impl Conversation {
     fn cancelled(&mut self, consumer: ConsumerId, reason: CancelReason, out: &mut Outbound) {
         let Some(ended) = self.consumers.remove(consumer) else { return };
         self.unsettled.end(consumer);
-        put_event("CONSUMER_CANCELLED", out, |buffer| {
-            let mut object = Object::begin(buffer);
-            object.text("consumerTag", &ended.tag);
-            object.text("queueName", &ended.queue);
-            object.text(
-                "reason",
-                match reason {
-                    CancelReason::QueueDeleted => "QUEUE_DELETED",
-                    _ => "CANCELLED",
-                },
-            );
-            object.end();
-        });
+        let reason = match reason {
+            CancelReason::QueueDeleted => "QUEUE_DELETED",
+            _ => "CANCELLED",
+        };
+        put_event(
+            "CONSUMER_CANCELLED",
+            out,
+            &json!({
+                "consumerTag": ended.tag.as_ref(),
+                "queueName": ended.queue.as_str(),
+                "reason": reason,
+            }),
+        );
     }
 
     fn complete(&mut self, request_id: &str, waiting: Waiting, reply: Reply, out: &mut Outbound) {

@@ -1,63 +1,62 @@
-//! The payload of a delivery, written once for events and GET responses. Never decides who gets it.
+//! Writes the payload of a delivery, for both events and GET responses.
 //!
 //! ```text
-//! {"queueName":..,"deliveryTag":..,"consumerTag":..,"messageId":..,"exchangeName":..,"routingKey":..,"body":..,"encoding":..,
-//!  "properties":{..},"headers":{..},"redelivered":..,"deliveryCount":..,"timestamp":..,"offset":..}
+//! {"queueName":..,"deliveryTag":..,"consumerTag":..,"messageId":..,"exchangeName":..,"routingKey":..,
+//!  "body":..,"encoding":..,"properties":{..},"headers":{..},"redelivered":..,"deliveryCount":..,
+//!  "timestamp":..,"offset":..}
 //! ```
-//! `consumerTag` is missing in GET, `encoding` unless the body is base64, `offset` unless the queue is a stream.
+//!
+//! GET omits `consumerTag`. Only base64 bodies have `encoding`, and only streams have `offset`.
 
 use bytes::{BufMut as _, BytesMut};
-use framegate_adaptor_api::{Egress, Outbound};
+use framegate_adaptor_api::{Egress, FrameAdaptor, Outbound};
 use framegate_broker::{Delivery, HeaderTable, Position};
 use uuid::Uuid;
 
+use crate::adaptor::DeliveryFormat;
 use crate::codec::{Packet, TooLarge};
-use crate::headers::private_text;
 use crate::json::{self, Object};
 use crate::limits::PAYLOAD_BYTES_MAX;
-use crate::outgoing::Outgoing;
 
-/// Where a delivery goes, and what its packet ends with.
+/// What the connection contributes to a delivery's packet.
 pub(crate) struct Place<'p> {
     pub(crate) queue: &'p str,
     pub(crate) tag: Uuid,
     pub(crate) consumer_tag: Option<&'p str>,
+    pub(crate) adaptor: &'p dyn FrameAdaptor,
     pub(crate) headers: &'p HeaderTable,
-    /// Written behind the payload.
+    /// The JSON that follows the payload and closes the packet.
     pub(crate) end: &'p str,
 }
 
-/// Writes a packet that `begin` starts and that goes on with the delivery's payload. `tail` is scratch space. Deaths are left
-/// out if it does not fit with them.
+/// Writes a delivery into the packet that `begin` starts. Omits the death headers if they do not fit.
 ///
 /// # Errors
-/// It does not fit at all; nothing of it is left.
+/// Fails and writes nothing if the message cannot be converted or does not fit a packet.
 pub(crate) fn put_delivery(
     delivery: &Delivery,
     place: &Place<'_>,
     begin: impl Fn(&mut Outbound) -> Packet,
-    tail: &mut BytesMut,
+    format: &mut DeliveryFormat,
     out: &mut Outbound,
 ) -> Result<(), TooLarge> {
-    // JSON is never shorter than text or bytes, and hardly ever shorter than the JSON it came from.
+    // The encoded body is almost never shorter than the data.
     if delivery.frame.data().len() > PAYLOAD_BYTES_MAX {
         return Err(TooLarge);
     }
-    let private = private_text(&delivery.frame);
-    let message = Egress {
-        envelope: &delivery.envelope,
-        frame: &delivery.frame,
-        origin: &delivery.origin,
-        headers: place.headers,
-    };
-    let outgoing = Outgoing::read(message, &private);
+    let message = Egress::from_delivery(delivery, place.headers);
     let mut attempt = |with_deaths| {
+        let start = out.buffer().len();
         let packet = begin(out);
-        let shared = put_head(out.buffer(), delivery, place, &outgoing);
-        tail.clear();
-        put_tail(tail, delivery, &outgoing, with_deaths);
-        tail.put_slice(place.end.as_bytes());
-        packet.end_with(shared.unwrap_or_default(), tail, out)
+        put_head(out.buffer(), place);
+        format.with_deaths = with_deaths;
+        let Ok(body) = place.adaptor.encode(message, format, out.buffer()) else {
+            out.buffer().truncate(start);
+            return Err(TooLarge);
+        };
+        put_tail(&mut format.tail, delivery);
+        format.tail.put_slice(place.end.as_bytes());
+        packet.end_with(body, &format.tail, out)
     };
     match attempt(true) {
         Err(TooLarge) if !delivery.envelope.deaths.is_empty() => attempt(false),
@@ -65,44 +64,26 @@ pub(crate) fn put_delivery(
     }
 }
 
-fn put_head(
-    buffer: &mut BytesMut,
-    delivery: &Delivery,
-    place: &Place<'_>,
-    outgoing: &Outgoing<'_>,
-) -> Option<bytes::Bytes> {
+fn put_head(buffer: &mut BytesMut, place: &Place<'_>) {
     let mut object = Object::begin(buffer);
-    object.text("queueName", place.queue);
+    object.field("queueName", place.queue);
     let mut text = [0; uuid::fmt::Hyphenated::LENGTH];
-    object.text("deliveryTag", place.tag.hyphenated().encode_lower(&mut text));
+    object.field("deliveryTag", place.tag.hyphenated().encode_lower(&mut text));
     if let Some(tag) = place.consumer_tag {
-        object.text("consumerTag", tag);
+        object.field("consumerTag", tag);
     }
-    object.text("messageId", &outgoing.message_id());
-    object.text("exchangeName", &delivery.envelope.exchange);
-    object.text("routingKey", delivery.envelope.key());
-    outgoing.put_body(object.name("body"))
 }
 
-/// What stands behind the body, the closing brace included.
-fn put_tail(tail: &mut BytesMut, delivery: &Delivery, outgoing: &Outgoing<'_>, with_deaths: bool) {
-    if let Some(encoding) = outgoing.encoding() {
-        tail.put_slice(b",\"encoding\":");
-        json::put_text(tail, encoding);
-    }
-    tail.put_slice(b",\"properties\":");
-    outgoing.put_properties(tail);
-    tail.put_slice(b",\"headers\":");
-    outgoing.put_headers(tail, with_deaths);
+fn put_tail(tail: &mut BytesMut, delivery: &Delivery) {
     tail.put_slice(b",\"redelivered\":");
-    json::put_flag(tail, delivery.redelivered);
+    json::put(tail, &delivery.redelivered);
     tail.put_slice(b",\"deliveryCount\":");
-    json::put_number(tail, delivery.attempt);
+    json::put(tail, &delivery.attempt);
     tail.put_slice(b",\"timestamp\":");
-    json::put_number(tail, delivery.envelope.time_ms);
+    json::put(tail, &delivery.envelope.time_ms);
     if let Position::Topic(_, offset) = delivery.position {
         tail.put_slice(b",\"offset\":");
-        json::put_number(tail, offset.0);
+        json::put(tail, &offset.0);
     }
     tail.put_u8(b'}');
 }

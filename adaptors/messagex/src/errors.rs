@@ -97,6 +97,10 @@ impl Failure {
         Self::field(&format!("arguments.{}", shortened(name)), "is not known")
     }
 
+    pub(crate) fn to_json(&self) -> serde_json::Value {
+        serde_json::json!({"code": self.code.as_str(), "message": self.message})
+    }
+
     pub(crate) fn unknown_tag(tag: &str) -> Self {
         Self::new(
             Code::UnknownDeliveryTag,

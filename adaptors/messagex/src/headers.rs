@@ -5,9 +5,10 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{BufMut as _, BytesMut};
 use framegate_broker::{Death, HeaderValue};
 use framegate_frame::{Frame, unescape_bytes};
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
 
 use crate::json::{self, Object, Shape};
 
@@ -56,33 +57,29 @@ pub(crate) fn value(raw: &str) -> HeaderValue<'_> {
 }
 
 /// Appends a header's value as JSON: bytes as base64 text, times in ms.
-pub(crate) fn put_value(buffer: &mut BytesMut, value: &HeaderValue<'_>) {
-    match value {
-        HeaderValue::Null => buffer.put_slice(b"null"),
-        HeaderValue::Bool(flag) => json::put_flag(buffer, *flag),
-        HeaderValue::Int(number) => json::put_number(buffer, number),
-        HeaderValue::Float(number) if number.is_finite() => {
-            json::put_number(buffer, format_args!("{number:?}"));
+pub(crate) struct HeaderJson<'a>(pub(crate) &'a HeaderValue<'a>);
+
+impl Serialize for HeaderJson<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            HeaderValue::Null => serializer.serialize_unit(),
+            HeaderValue::Bool(flag) => serializer.serialize_bool(*flag),
+            HeaderValue::Int(number) => serializer.serialize_i64(*number),
+            HeaderValue::Float(number) => serializer.serialize_f64(*number),
+            HeaderValue::Text(text) => serializer.serialize_str(text),
+            HeaderValue::Bytes(bytes) => serializer.serialize_str(&STANDARD.encode(bytes)),
+            HeaderValue::Time(seconds) => serializer.serialize_u64(seconds.saturating_mul(1000)),
         }
-        HeaderValue::Float(_) => buffer.put_slice(b"null"),
-        HeaderValue::Text(text) => json::put_text(buffer, text),
-        HeaderValue::Bytes(bytes) => json::put_text(buffer, &STANDARD.encode(bytes)),
-        HeaderValue::Time(seconds) => json::put_number(buffer, seconds.saturating_mul(1000)),
     }
 }
 
 /// Appends what is known of a message's deaths, in the words of AMQP.
 pub(crate) fn put_deaths(object: &mut Object<'_>, deaths: &[Death]) {
     let Some(first) = Death::first(deaths) else { return };
-    let buffer = object.name("x-death");
-    for (index, death) in deaths.iter().enumerate() {
-        buffer.put_u8(if index == 0 { b'[' } else { b',' });
-        put_death(buffer, death);
-    }
-    buffer.put_u8(b']');
-    object.text("x-first-death-reason", first.reason.as_str());
-    object.text("x-first-death-queue", &first.queue);
-    object.text("x-first-death-exchange", &first.exchange);
+    object.field("x-death", &deaths.iter().map(death_json).collect::<Value>());
+    object.field("x-first-death-reason", first.reason.as_str());
+    object.field("x-first-death-queue", first.queue.as_str());
+    object.field("x-first-death-exchange", first.exchange.as_str());
 }
 
 /// The header belongs to the broker when a message has died.
@@ -90,24 +87,17 @@ pub(crate) fn is_of_deaths(name: &str) -> bool {
     name == "x-death" || name.starts_with("x-first-death-")
 }
 
-fn put_death(buffer: &mut BytesMut, death: &Death) {
-    let mut object = Object::begin(buffer);
-    object.number("count", death.count);
-    object.text("reason", death.reason.as_str());
-    object.text("queue", &death.queue);
-    object.number("time", death.time_ms);
-    object.text("exchange", &death.exchange);
-    let keys = object.name("routing-keys");
-    keys.put_u8(b'[');
-    for (index, key) in death.keys.iter().enumerate() {
-        if index > 0 {
-            keys.put_u8(b',');
-        }
-        json::put_text(keys, key);
-    }
-    keys.put_u8(b']');
+fn death_json(death: &Death) -> Value {
+    let mut entry = json!({
+        "count": death.count,
+        "reason": death.reason.as_str(),
+        "queue": death.queue.as_str(),
+        "time": death.time_ms,
+        "exchange": death.exchange.as_str(),
+        "routing-keys": death.keys.iter().map(|key| key.as_str()).collect::<Value>(),
+    });
     if let Some(ttl_ms) = death.ttl_ms {
-        object.text("original-expiration", &ttl_ms.to_string());
+        entry["original-expiration"] = ttl_ms.to_string().into();
     }
-    object.end();
+    entry
 }

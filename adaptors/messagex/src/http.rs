@@ -11,13 +11,12 @@ use axum::extract::{Query as QueryString, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::{HttpContext, LoginError};
 use framegate_broker::{BrokerError, ConnectionInfo, Query, Reply, Request};
+use serde_json::{Value, json};
 
-use crate::commands::{listed, put_binding, put_exchange, put_listed, put_stats};
+use crate::commands::{binding_json, exchange_json, listed, listed_json, stats_json};
 use crate::errors::{Code, Failure};
-use crate::json::Object;
 
 /// The routes of the listener `messagex-http`.
 pub(crate) fn router(context: &HttpContext) -> Router {
@@ -52,11 +51,7 @@ fn health(context: &HttpContext) -> Response {
     } else {
         (StatusCode::OK, "ok")
     };
-    json(status, |buffer| {
-        let mut object = Object::begin(buffer);
-        object.text("status", word);
-        object.end();
-    })
+    json(status, &json!({"status": word}))
 }
 
 async fn answer(context: &HttpContext, headers: &HeaderMap, token: AccessToken, query: Query) -> Response {
@@ -66,55 +61,42 @@ async fn answer(context: &HttpContext, headers: &HeaderMap, token: AccessToken, 
     };
     match client.call(Request::Query(query)).await {
         Ok(Reply::Queues(queues)) => match client.call(Request::Query(Query::Topics)).await {
-            Ok(Reply::Topics(topics)) => json(StatusCode::OK, |buffer| {
-                put_list(buffer, "queues", &listed(&queues, &topics), put_listed);
-            }),
+            Ok(Reply::Topics(topics)) => {
+                response(StatusCode::OK, list_json("queues", &listed(&queues, &topics), listed_json))
+            }
             Ok(_) => failed(BrokerError::Stopping),
             Err(error) => failed(error),
         },
-        Ok(reply) => json(StatusCode::OK, |buffer| put_reply(buffer, &reply)),
+        Ok(reply) => response(StatusCode::OK, reply_json(&reply)),
         Err(error) => failed(error),
     }
 }
 
-fn put_reply(buffer: &mut BytesMut, reply: &Reply) {
+fn reply_json(reply: &Reply) -> String {
     match reply {
-        Reply::Exchanges(exchanges) => put_list(buffer, "exchanges", exchanges, put_exchange),
-        Reply::Bindings(bindings) => put_list(buffer, "bindings", bindings, put_binding),
-        Reply::Connections(connections) => put_list(buffer, "connections", connections, put_connection),
-        Reply::Stats(stats) => {
-            let mut object = Object::begin(buffer);
-            object.text("serverName", "framegate");
-            put_stats(object.name("totals"), stats);
-            object.end();
-        }
-        _ => buffer.put_slice(b"{}"),
+        Reply::Exchanges(exchanges) => list_json("exchanges", exchanges, exchange_json),
+        Reply::Bindings(bindings) => list_json("bindings", bindings, binding_json),
+        Reply::Connections(connections) => list_json("connections", connections, connection_json),
+        Reply::Stats(stats) => json!({"serverName": "framegate", "totals": stats_json(stats)}).to_string(),
+        _ => "{}".to_owned(),
     }
 }
 
-fn put_list<T>(buffer: &mut BytesMut, name: &str, items: &[T], put_item: impl Fn(&mut BytesMut, &T)) {
-    let mut object = Object::begin(buffer);
-    let list = object.name(name);
-    list.put_u8(b'[');
-    for (index, item) in items.iter().enumerate() {
-        if index > 0 {
-            list.put_u8(b',');
-        }
-        put_item(list, item);
-    }
-    list.put_u8(b']');
-    object.end();
+/// Serializes one item at a time, because a `Value` of a long list would be many times its size.
+fn list_json<T>(name: &str, items: &[T], to_json: impl Fn(&T) -> Value) -> String {
+    let items: Vec<String> = items.iter().map(|item| to_json(item).to_string()).collect();
+    format!("{{\"{name}\":[{}]}}", items.join(","))
 }
 
-fn put_connection(buffer: &mut BytesMut, connection: &ConnectionInfo) {
-    let mut object = Object::begin(buffer);
-    object.text("connectionId", &format!("c-{}", connection.id));
-    object.text("name", &connection.label);
-    object.text("username", &connection.user);
-    object.text("vhost", &connection.vhost);
-    object.number("consumerCount", connection.consumers);
-    object.number("unackedCount", connection.unacked);
-    object.end();
+fn connection_json(connection: &ConnectionInfo) -> Value {
+    json!({
+        "connectionId": format!("c-{}", connection.id),
+        "name": connection.label,
+        "username": connection.user.as_str(),
+        "vhost": connection.vhost.as_str(),
+        "consumerCount": connection.consumers,
+        "unackedCount": connection.unacked,
+    })
 }
 
 fn refused(error: LoginError) -> Response {
@@ -139,32 +121,24 @@ fn failed(error: BrokerError) -> Response {
 }
 
 fn failure(status: StatusCode, failure: &Failure) -> Response {
-    json(status, |buffer| {
-        let mut object = Object::begin(buffer);
-        let mut error = Object::begin(object.name("error"));
-        error.text("code", failure.code.as_str());
-        error.text("message", &failure.message);
-        error.end();
-        object.end();
-    })
+    json(status, &json!({"error": failure.to_json()}))
 }
 
-fn json(status: StatusCode, body: impl FnOnce(&mut BytesMut)) -> Response {
-    let mut buffer = BytesMut::new();
-    body(&mut buffer);
-    (status, [(header::CONTENT_TYPE, "application/json")], buffer.freeze()).into_response()
+fn json(status: StatusCode, body: &Value) -> Response {
+    response(status, body.to_string())
+}
+
+fn response(status: StatusCode, json: String) -> Response {
+    (status, [(header::CONTENT_TYPE, "application/json")], json).into_response()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use framegate_broker::{ConnectionId, Name, Stats};
-    use serde_json::{Value, json};
 
     fn written(reply: &Reply) -> Value {
-        let mut buffer = BytesMut::new();
-        put_reply(&mut buffer, reply);
-        serde_json::from_slice(&buffer).unwrap()
+        serde_json::from_str(&reply_json(reply)).unwrap()
     }
 
     #[test]

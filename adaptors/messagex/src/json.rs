@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use bytes::{BufMut as _, BytesMut};
+use serde::Serialize;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -153,20 +154,9 @@ impl Walk {
     }
 }
 
-/// Appends a JSON string.
-pub(crate) fn put_text(buffer: &mut BytesMut, text: &str) {
-    serde_json::to_writer(buffer.writer(), text)
-        .expect("a growing buffer takes all bytes, and text has no error");
-}
-
-/// Appends a number.
-pub(crate) fn put_number(buffer: &mut BytesMut, number: impl fmt::Display) {
-    fmt::Write::write_fmt(buffer, format_args!("{number}")).expect("a growing buffer takes all bytes");
-}
-
-/// Appends `true` or `false`.
-pub(crate) fn put_flag(buffer: &mut BytesMut, flag: bool) {
-    buffer.put_slice(if flag { b"true" } else { b"false" });
+/// Appends `value` as compact JSON.
+pub(crate) fn put(buffer: &mut BytesMut, value: &(impl Serialize + ?Sized)) {
+    serde_json::to_writer(buffer.writer(), value).expect("keys are strings and the buffer grows");
 }
 
 /// An object that is being appended to a buffer, member by member.
@@ -182,26 +172,23 @@ impl<'b> Object<'b> {
         Self { buffer, first: true }
     }
 
+    /// Continues an object that already has a member.
+    pub(crate) fn resume(buffer: &'b mut BytesMut) -> Self {
+        Self { buffer, first: false }
+    }
+
     /// Appends a name; the value is to be appended to what this returns.
     pub(crate) fn name(&mut self, name: &str) -> &mut BytesMut {
         if !std::mem::take(&mut self.first) {
             self.buffer.put_u8(b',');
         }
-        put_text(self.buffer, name);
+        put(self.buffer, name);
         self.buffer.put_u8(b':');
         self.buffer
     }
 
-    pub(crate) fn text(&mut self, name: &str, value: &str) {
-        put_text(self.name(name), value);
-    }
-
-    pub(crate) fn number(&mut self, name: &str, value: impl fmt::Display) {
-        put_number(self.name(name), value);
-    }
-
-    pub(crate) fn flag(&mut self, name: &str, value: bool) {
-        put_flag(self.name(name), value);
+    pub(crate) fn field(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
+        put(self.name(name), value);
     }
 
     /// Appends a member whose value is JSON text already.

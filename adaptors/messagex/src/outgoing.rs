@@ -3,13 +3,14 @@
 
 use std::borrow::Cow;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use framegate_adaptor_api::Egress;
 use framegate_frame::names;
 
-use crate::adaptor::put_base64;
 use crate::body::{BASE64, Form};
-use crate::headers::{self, is_of_deaths};
+use crate::headers::{self, HeaderJson, is_of_deaths};
 use crate::json::{self, Object, Shape};
 use crate::properties::Properties;
 
@@ -80,7 +81,7 @@ impl<'a> Outgoing<'a> {
         let text = || std::str::from_utf8(frame.data()).unwrap_or_default();
         match self.form {
             Form::Base64 => put_base64(buffer, frame.data()),
-            Form::Text => json::put_text(buffer, text()),
+            Form::Text => json::put(buffer, text()),
             Form::Json => match json::compact(text()) {
                 Cow::Borrowed(json) if json.len() >= SHARED_BYTES_MIN => return Some(frame.data_bytes()),
                 json => buffer.put_slice(json.as_bytes()),
@@ -106,7 +107,7 @@ impl<'a> Outgoing<'a> {
         }
         let mut attribute = |is_given: bool, name: &str, attribute: &str| {
             if let Some(value) = frame.attr(attribute).filter(|_| !is_given) {
-                object.text(name, value);
+                object.field(name, value);
             }
         };
         let given = &self.given;
@@ -115,26 +116,26 @@ impl<'a> Outgoing<'a> {
         attribute(given.reply_to.is_some(), "replyTo", names::REPLYTO);
         attribute(given.message_type.is_some(), "type", names::TYPE);
         if given.message_id.is_none() {
-            object.text("messageId", &self.message_id());
+            object.field("messageId", &self.message_id());
         }
         if given.delivery_mode.is_none() && envelope.persistent {
-            object.number("deliveryMode", 2);
+            object.field("deliveryMode", &2);
         }
         if let Some(priority) = envelope.priority.filter(|_| given.priority.is_none()) {
-            object.number("priority", priority);
+            object.field("priority", &priority);
         }
         if given.timestamp_ms.is_none()
             && let Some(time) = frame.attr(names::TIME).and_then(|time| time.parse::<jiff::Timestamp>().ok())
         {
-            object.number("timestamp", time.as_millisecond());
+            object.field("timestamp", &time.as_millisecond());
         }
         if given.expiration_ms.is_none()
             && let Some(ms) = frame.attr(names::EMTTL).and_then(|ms| ms.parse::<u64>().ok())
         {
-            object.number("expiration", ms);
+            object.field("expiration", &ms);
         }
         if let Some(user) = envelope.publisher.as_ref().filter(|_| given.user_id.is_none()) {
-            object.text("userId", user);
+            object.field("userId", user.as_str());
         }
         object.end();
     }
@@ -159,17 +160,24 @@ impl<'a> Outgoing<'a> {
         } else {
             for (attribute, header) in CONTEXT_HEADERS {
                 if let Some(value) = frame.attr(attribute) {
-                    object.text(header, value);
+                    object.field(header, value);
                 }
             }
             let is_shown = |name: &str| PROPERTY_ATTRIBUTES.contains(&name) && frame.attr(name).is_some();
             headers.read(frame, &mut |name, value| {
                 if !hidden(name) && !is_shown(name) {
-                    headers::put_value(object.name(name), &value);
+                    object.field(name, &HeaderJson(&value));
                 }
             });
         }
         headers::put_deaths(&mut object, deaths);
         object.end();
     }
+}
+
+/// Base64 needs no escaping, so it bypasses the serializer.
+fn put_base64(buffer: &mut BytesMut, bytes: &[u8]) {
+    buffer.put_u8(b'"');
+    buffer.put_slice(STANDARD.encode(bytes).as_bytes());
+    buffer.put_u8(b'"');
 }

@@ -13,14 +13,14 @@ use framegate_adaptor_api::{
     Subscribed, Welcome,
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};
+use serde_json::json;
 use uuid::Uuid;
 
 use crate::codec::{next_packet, put_event, put_failure, put_success};
-use crate::commands::{Call, Op, login_of, put_pong, put_welcome};
+use crate::commands::{Call, Op, login_of, pong_json, welcome_json};
 use crate::conversation::Conversation;
 use crate::envelope::{self, Envelope};
 use crate::errors::{Code, Failure};
-use crate::json::Object;
 use crate::limits::{
     AUTH_FAILURES_MAX, AUTH_TIMEOUT, BAD_JSON_MAX, COMMANDS_IN_PROGRESS_MAX, DRAIN_TIMEOUT,
     SAFE_DELIVERY_BYTES,
@@ -82,7 +82,7 @@ impl MessagexSession {
             anonymous: context.anonymous,
             // The server has checked them at its start.
             settings: Settings::parse(&context.settings).unwrap_or_default(),
-            conversation: Conversation::new(context.headers.clone(), Uuid::new_v4().as_u64_pair().0),
+            conversation: Conversation::new(context, Uuid::new_v4().as_u64_pair().0),
             bad_json: 0,
             auth_failures: 0,
             wants_events: false,
@@ -146,7 +146,7 @@ impl MessagexSession {
         }
         let payload = Payload::parse(envelope.command.fields, envelope.payload)?;
         match op {
-            Op::Ping => put_success(request_id, out, put_pong),
+            Op::Ping => put_success(request_id, out, &pong_json()),
             Op::Auth => self.auth(request_id, &payload, out)?,
             Op::Disconnect => {
                 self.state = State::Draining { goodbye: Some(Arc::from(request_id)), since: None };
@@ -174,7 +174,7 @@ impl MessagexSession {
         }
         if let State::Draining { goodbye, .. } = &self.state {
             if let Some(request_id) = goodbye {
-                put_success(request_id, out, |buffer| buffer.extend_from_slice(b"{}"));
+                put_success(request_id, out, &json!({}));
             }
             out.close(1000, "");
             self.state = State::Closed;
@@ -238,7 +238,7 @@ impl Session for MessagexSession {
                 self.conversation.user = welcome.user.clone();
                 self.conversation.return_events = self.wants_events;
                 if let Some(request_id) = request_id {
-                    put_success(&request_id, out, |buffer| put_welcome(buffer, &welcome));
+                    put_success(&request_id, out, &welcome_json(&welcome));
                 }
             }
             Err(error) => {
@@ -325,11 +325,7 @@ impl Session for MessagexSession {
         if matches!(self.state, State::Closed) {
             return;
         }
-        put_event("SERVER_SHUTDOWN", out, |buffer| {
-            let mut object = Object::begin(buffer);
-            object.text("reason", "SHUTDOWN");
-            object.end();
-        });
+        put_event("SERVER_SHUTDOWN", out, &json!({"reason": "SHUTDOWN"}));
         if !matches!(self.state, State::Draining { .. }) {
             self.state = State::Draining { goodbye: None, since: None };
         }

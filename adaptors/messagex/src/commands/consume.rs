@@ -2,6 +2,7 @@
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{Consume, ConsumerId, Credit, Fetch, Name, Outcome, PoolId, Position, Reply, Request};
+use serde_json::json;
 
 use super::Call;
 use super::stream::stream_start;
@@ -10,7 +11,6 @@ use crate::consumers::{Consumer, Phase};
 use crate::conversation::{Conversation, Unexpected};
 use crate::delivery::{Place, put_delivery};
 use crate::errors::{Code, Failure, shortened};
-use crate::json::Object;
 use crate::limits::{CONSUMERS_MAX, UNSETTLED_MAX};
 use crate::pending::Waiting;
 use crate::schema::Key;
@@ -66,12 +66,7 @@ impl Conversation {
             return put_failure(Some(request_id), &failure, out);
         };
         *start = None;
-        put_success(request_id, out, |buffer| {
-            let mut object = Object::begin(buffer);
-            object.text("consumerTag", tag);
-            object.text("queueName", queue);
-            object.end();
-        });
+        put_success(request_id, out, &json!({"consumerTag": tag.as_ref(), "queueName": queue.as_str()}));
         self.run(consumer, out);
     }
 
@@ -103,11 +98,7 @@ impl Conversation {
             return put_failure(Some(request_id), &failure, out);
         };
         self.unsettled.end(consumer);
-        put_success(request_id, out, |buffer| {
-            let mut object = Object::begin(buffer);
-            object.text("consumerTag", &ended.tag);
-            object.end();
-        });
+        put_success(request_id, out, &json!({"consumerTag": ended.tag.as_ref()}));
     }
 
     /// Without `global` for consumers that start later; with it for all consumers of the connection together, at once.
@@ -119,11 +110,7 @@ impl Conversation {
         } else {
             self.prefetch = prefetch;
         }
-        put_success(call.request_id, call.out, |buffer| {
-            let mut object = Object::begin(buffer);
-            object.number("prefetch", prefetch);
-            object.end();
-        });
+        put_success(call.request_id, call.out, &json!({"prefetch": prefetch}));
         Ok(())
     }
 
@@ -161,7 +148,7 @@ impl Conversation {
         let Reply::Fetched { messages, remaining } = reply else { return Err(Unexpected) };
         let mut messages = messages.into_iter();
         let Some(delivery) = messages.next() else {
-            put_success(request_id, out, |buffer| buffer.extend_from_slice(b"{\"message\":null}"));
+            put_success(request_id, out, &json!({"message": null}));
             return Ok(());
         };
         // One was asked for.
@@ -174,13 +161,20 @@ impl Conversation {
         };
         let tag = self.unsettled.push(holder.unwrap_or_default(), seq);
         let end = format!(",\"messageCount\":{remaining}}}}}");
-        let place = Place { queue, tag, consumer_tag: None, headers: &self.headers, end: &end };
+        let place = Place {
+            queue,
+            tag,
+            consumer_tag: None,
+            adaptor: &*self.adaptor,
+            headers: &self.headers,
+            end: &end,
+        };
         let begin = |out: &mut Outbound| {
             let packet = begin_success(request_id, out);
             out.put(b"{\"message\":");
             packet
         };
-        if put_delivery(&delivery, &place, begin, &mut self.tail, out).is_err() {
+        if put_delivery(&delivery, &place, begin, &mut self.format, out).is_err() {
             self.unsettled.take_back(tag);
             if seq.is_some() || delivery.token.is_some() {
                 self.settle_for_client(&delivery, Outcome::Undeliverable, out);

@@ -1,19 +1,19 @@
 //! Exchanges: declare, delete, list, bind to each other.
 
-use bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
     BindTarget, BindingSpec, BrokerError, Define, ExchangeInfo, ExchangeKind, ExchangeSpec, Name, Query,
     Reply, Request,
 };
+use serde_json::{Value, json};
 
 use super::Call;
 use super::arguments::{binding_arguments, exchange_argument_name, exchange_arguments};
-use super::queue::{check_not_reserved, put_arguments, put_list};
+use super::queue::{check_not_reserved, put_list};
 use crate::codec::put_success;
 use crate::conversation::{Conversation, Unexpected};
 use crate::errors::{Code, Failure, shortened};
-use crate::json::Object;
+use crate::headers::HeaderJson;
 use crate::pending::Waiting;
 use crate::schema::Key;
 
@@ -82,24 +82,24 @@ impl Conversation {
     ) -> Result<(), Unexpected> {
         match (waiting, reply) {
             (Waiting::ExchangeDeclared, Reply::Exchange(exchange)) => {
-                put_success(request_id, out, |buffer| put_exchange(buffer, exchange));
+                put_success(request_id, out, &exchange_json(exchange));
             }
-            (Waiting::ExchangeDeleted(name), _) => put_success(request_id, out, |buffer| {
-                let mut object = Object::begin(buffer);
-                object.text("name", name);
-                object.end();
-            }),
+            (Waiting::ExchangeDeleted(name), _) => {
+                put_success(request_id, out, &json!({"name": name.as_str()}))
+            }
             (Waiting::ExchangeBound { destination, exchange, key }, _) => {
-                put_success(request_id, out, |buffer| {
-                    let mut object = Object::begin(buffer);
-                    object.text("destinationExchange", destination);
-                    object.text("exchangeName", exchange);
-                    object.text("routingKey", key);
-                    object.end();
-                });
+                put_success(
+                    request_id,
+                    out,
+                    &json!({
+                        "destinationExchange": destination.as_str(),
+                        "exchangeName": exchange.as_str(),
+                        "routingKey": key.as_str(),
+                    }),
+                );
             }
             (Waiting::Exchanges, Reply::Exchanges(exchanges)) => {
-                put_list(request_id, "exchanges", exchanges, put_exchange, out);
+                put_list(request_id, "exchanges", exchanges, exchange_json, out);
             }
             _ => return Err(Unexpected),
         }
@@ -115,22 +115,16 @@ fn unknown_type(word: &str) -> Failure {
     Failure::new(Code::InvalidExchangeType, message)
 }
 
-pub(crate) fn put_exchange(buffer: &mut BytesMut, exchange: &ExchangeInfo) {
-    let mut object = Object::begin(buffer);
-    object.text("name", &exchange.name);
-    object.text("type", exchange.kind.as_str());
-    object.flag("durable", exchange.durable);
-    object.flag("autoDelete", exchange.auto_delete);
-    object.flag("internal", exchange.internal);
-    let arguments = exchange.arguments();
-    if !arguments.is_empty() {
-        let named = arguments
-            .into_iter()
-            .map(|(name, value)| (Name::new(exchange_argument_name(&name)).unwrap_or(name), value));
-        let buffer = object.name("arguments");
-        buffer.put_u8(b'{');
-        put_arguments(buffer, &named.collect::<Vec<_>>());
-        buffer.put_u8(b'}');
+pub(crate) fn exchange_json(exchange: &ExchangeInfo) -> Value {
+    let mut object = json!({
+        "name": exchange.name.as_str(),
+        "type": exchange.kind.as_str(),
+        "durable": exchange.durable,
+        "autoDelete": exchange.auto_delete,
+        "internal": exchange.internal,
+    });
+    for (name, value) in exchange.arguments() {
+        object["arguments"][exchange_argument_name(&name)] = json!(HeaderJson(&value));
     }
-    object.end();
+    object
 }

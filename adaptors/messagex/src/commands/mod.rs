@@ -12,12 +12,12 @@ mod settle;
 mod stream;
 mod table;
 
-pub(crate) use exchange::put_exchange;
+pub(crate) use exchange::exchange_json;
 pub(crate) use publish::Publication;
-pub(crate) use queue::put_binding;
-pub(crate) use session::{login_of, put_pong, put_stats, put_welcome};
+pub(crate) use queue::binding_json;
+pub(crate) use session::{login_of, pong_json, stats_json, welcome_json};
 pub(crate) use settle::{Settlement, Verb};
-pub(crate) use stream::{listed, put_listed};
+pub(crate) use stream::{listed, listed_json};
 pub(crate) use table::{Command, find};
 
 use framegate_adaptor_api::Outbound;

@@ -1,15 +1,18 @@
 //! PUBLISH and its confirm. The response is the confirm: it comes when the message is as safe as it can be.
 
+use std::cell::Cell;
+
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{Answer, BrokerError, Name, Publish, Reply, Request};
+use serde::Serialize;
+use serde_json::json;
 use uuid::Uuid;
 
 use super::Call;
-use crate::adaptor::{Converted, Incoming};
+use crate::adaptor::{Incoming, PublishContext};
 use crate::codec::{put_event, put_failure, put_success};
 use crate::conversation::Conversation;
 use crate::errors::{Code, Failure};
-use crate::json::Object;
 use crate::limits::{DELIVERY_RESERVE_BYTES, PAYLOAD_BYTES_MAX};
 use crate::pending::Waiting;
 use crate::schema::{Key, Payload};
@@ -22,6 +25,14 @@ pub(crate) struct Publication {
     mandatory: Option<Box<(Name, Name)>>,
     /// The broker gave it back.
     pub(crate) was_returned: bool,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Confirm<'a> {
+    message_id: &'a str,
+    routed: bool,
+    queues: u32,
 }
 
 impl Conversation {
@@ -45,7 +56,14 @@ impl Conversation {
             headers,
             persistent: payload.optional_flag(Key::Persistent),
         };
-        let Converted { inbound, message_id, user_id } = incoming.convert(|| Uuid::now_v7().to_string())?;
+        let context = PublishContext {
+            generate_id: || Uuid::now_v7().to_string(),
+            message_id: Cell::default(),
+            user_id: Cell::default(),
+        };
+        let inbound = incoming.decode_with(&*self.adaptor, &context)?;
+        let message_id = context.message_id.take();
+        let user_id = context.user_id.take();
         let mandatory = payload.flag(Key::Mandatory);
         let publish = Publish {
             mandatory,
@@ -102,24 +120,24 @@ impl Conversation {
             let message = format!("No queue is bound to exchange '{exchange}' for routing key '{key}'");
             put_failure(Some(request_id), &Failure::new(Code::Unroutable, message), out);
             if self.return_events {
-                put_event("MESSAGE_RETURNED", out, |buffer| {
-                    let mut object = Object::begin(buffer);
-                    object.text("exchangeName", exchange);
-                    object.text("routingKey", key);
-                    object.text("messageId", id);
-                    object.text("reason", Code::Unroutable.as_str());
-                    object.end();
-                });
+                put_event(
+                    "MESSAGE_RETURNED",
+                    out,
+                    &json!({
+                        "exchangeName": exchange.as_str(),
+                        "routingKey": key.as_str(),
+                        "messageId": id,
+                        "reason": Code::Unroutable.as_str(),
+                    }),
+                );
             }
             return;
         }
-        put_success(request_id, out, |buffer| {
-            let mut object = Object::begin(buffer);
-            object.text("messageId", id);
-            object.flag("routed", published.routed);
-            object.number("queues", published.queues);
-            object.end();
-        });
+        put_success(
+            request_id,
+            out,
+            &Confirm { message_id: id, routed: published.routed, queues: published.queues },
+        );
     }
 }
 

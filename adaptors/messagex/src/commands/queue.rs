@@ -1,20 +1,19 @@
 //! Queues and their bindings: declare, delete, purge, list, get, bind, unbind.
 
-use bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
-    BindTarget, BindingInfo, BindingSpec, Define, HeaderValue, Name, Query, QueueInfo, QueueSpec, Reply,
-    Request, TopicSpec,
+    BindTarget, BindingInfo, BindingSpec, Define, Name, Query, QueueInfo, QueueSpec, Reply, Request,
+    TopicSpec,
 };
+use serde_json::{Value, json};
 
 use super::arguments::binding_arguments;
-use super::queue_arguments::{Declared, Flags, put_arguments as put_queue_arguments, queue_properties};
+use super::queue_arguments::{Declared, Flags, arguments_json, queue_properties};
 use super::{Call, has_list_room};
 use crate::codec::{begin_success, put_success};
 use crate::conversation::{Conversation, Unexpected};
 use crate::errors::{Code, Failure};
-use crate::headers::put_value;
-use crate::json::Object;
+use crate::headers::HeaderJson;
 use crate::pending::Waiting;
 use crate::schema::Key;
 
@@ -49,7 +48,7 @@ impl Conversation {
                 exclusive: payload.flag(Key::Exclusive),
                 auto_delete: payload.flag(Key::AutoDelete),
             };
-            match queue_properties(payload.raw(Key::Arguments), flags)? {
+            match queue_properties(payload.raw(Key::Arguments), flags, &self.server)? {
                 Declared::Queue(properties) => Define::Queue(QueueSpec {
                     name,
                     prefix: GENERATED,
@@ -135,19 +134,14 @@ impl Conversation {
         out: &mut Outbound,
     ) -> Result<(), Unexpected> {
         let removed = |name: &Name, messages: u64, out: &mut Outbound| {
-            put_success(request_id, out, |buffer| {
-                let mut object = Object::begin(buffer);
-                object.text("name", name);
-                object.number("messageCount", messages);
-                object.end();
-            });
+            put_success(request_id, out, &json!({"name": name.as_str(), "messageCount": messages}));
         };
         match (waiting, reply) {
             (Waiting::QueueDeclared, Reply::Queue(queue)) => {
-                put_success(request_id, out, |buffer| put_declared(buffer, queue));
+                put_success(request_id, out, &declared_json(queue));
             }
             (Waiting::QueueInfo, Reply::Queue(queue)) => {
-                put_success(request_id, out, |buffer| put_queue(buffer, queue));
+                put_success(request_id, out, &queue_json(queue));
             }
             (Waiting::Deleted { name, .. } | Waiting::Purged(name), Reply::Removed { messages }) => {
                 removed(name, *messages, out);
@@ -159,13 +153,15 @@ impl Conversation {
     }
 
     pub(crate) fn bound_reply(request_id: &str, [queue, exchange, key]: [&Name; 3], out: &mut Outbound) {
-        put_success(request_id, out, |buffer| {
-            let mut object = Object::begin(buffer);
-            object.text("queueName", queue);
-            object.text("exchangeName", exchange);
-            object.text("routingKey", key);
-            object.end();
-        });
+        put_success(
+            request_id,
+            out,
+            &json!({
+                "queueName": queue.as_str(),
+                "exchangeName": exchange.as_str(),
+                "routingKey": key.as_str(),
+            }),
+        );
     }
 
     pub(crate) fn bindings_reply(
@@ -174,7 +170,7 @@ impl Conversation {
         out: &mut Outbound,
     ) -> Result<(), Unexpected> {
         let Reply::Bindings(bindings) = reply else { return Err(Unexpected) };
-        put_list(request_id, "bindings", bindings, put_binding, out);
+        put_list(request_id, "bindings", bindings, binding_json, out);
         Ok(())
     }
 }
@@ -184,7 +180,7 @@ pub(super) fn put_list<T>(
     request_id: &str,
     name: &str,
     items: &[T],
-    put_item: impl Fn(&mut BytesMut, &T),
+    to_json: impl Fn(&T) -> Value,
     out: &mut Outbound,
 ) {
     let packet = begin_success(request_id, out);
@@ -199,7 +195,7 @@ pub(super) fn put_list<T>(
         if written > 0 {
             out.put(b",");
         }
-        put_item(out.buffer(), item);
+        crate::json::put(out.buffer(), &to_json(item));
         written += 1;
     }
     out.put(if written < items.len() { b"],\"truncated\":true}}" } else { b"]}}" });
@@ -207,52 +203,40 @@ pub(super) fn put_list<T>(
     let _ = packet.end(out);
 }
 
-fn put_declared(buffer: &mut BytesMut, queue: &QueueInfo) {
-    let mut object = Object::begin(buffer);
-    object.text("name", &queue.name);
-    object.flag("durable", queue.durable);
-    object.flag("exclusive", queue.exclusive);
-    object.flag("autoDelete", queue.auto_delete);
-    object.number("messageCount", queue.ready);
-    object.number("consumerCount", queue.consumers);
-    object.end();
+fn declared_json(queue: &QueueInfo) -> Value {
+    json!({
+        "name": queue.name.as_str(),
+        "durable": queue.durable,
+        "exclusive": queue.exclusive,
+        "autoDelete": queue.auto_delete,
+        "messageCount": queue.ready,
+        "consumerCount": queue.consumers,
+    })
 }
 
-pub(crate) fn put_queue(buffer: &mut BytesMut, queue: &QueueInfo) {
-    let mut object = Object::begin(buffer);
-    object.text("name", &queue.name);
-    object.flag("durable", queue.durable);
-    object.flag("exclusive", queue.exclusive);
-    object.flag("autoDelete", queue.auto_delete);
-    object.number("messageCount", queue.ready);
-    object.number("unackedCount", queue.unacked);
-    object.number("consumerCount", queue.consumers);
-    put_queue_arguments(object.name("arguments"), &queue.properties);
-    object.end();
+pub(crate) fn queue_json(queue: &QueueInfo) -> Value {
+    json!({
+        "name": queue.name.as_str(),
+        "durable": queue.durable,
+        "exclusive": queue.exclusive,
+        "autoDelete": queue.auto_delete,
+        "messageCount": queue.ready,
+        "unackedCount": queue.unacked,
+        "consumerCount": queue.consumers,
+        "arguments": arguments_json(&queue.properties),
+    })
 }
 
-pub(crate) fn put_binding(buffer: &mut BytesMut, binding: &BindingInfo) {
-    let mut object = Object::begin(buffer);
-    match &binding.target {
-        BindTarget::Queue(queue) | BindTarget::Topic(queue) => object.text("queueName", queue),
-        BindTarget::Exchange(exchange) => object.text("destinationExchange", exchange),
-    }
-    object.text("exchangeName", &binding.exchange);
-    object.text("routingKey", &binding.key);
-    let arguments = object.name("arguments");
-    arguments.put_u8(b'{');
-    put_arguments(arguments, &binding.arguments);
-    arguments.put_u8(b'}');
-    object.end();
-}
-
-pub(super) fn put_arguments(buffer: &mut BytesMut, arguments: &[(Name, HeaderValue<'static>)]) {
-    for (index, (name, value)) in arguments.iter().enumerate() {
-        if index > 0 {
-            buffer.put_u8(b',');
-        }
-        crate::json::put_text(buffer, name);
-        buffer.put_u8(b':');
-        put_value(buffer, value);
-    }
+pub(crate) fn binding_json(binding: &BindingInfo) -> Value {
+    let (target_field, target) = match &binding.target {
+        BindTarget::Queue(queue) | BindTarget::Topic(queue) => ("queueName", queue),
+        BindTarget::Exchange(exchange) => ("destinationExchange", exchange),
+    };
+    let arguments = binding.arguments.iter().map(|(name, value)| (name.as_str(), json!(HeaderJson(value))));
+    json!({
+        target_field: target.as_str(),
+        "exchangeName": binding.exchange.as_str(),
+        "routingKey": binding.key.as_str(),
+        "arguments": arguments.collect::<Value>(),
+    })
 }

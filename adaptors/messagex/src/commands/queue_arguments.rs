@@ -1,13 +1,13 @@
 //! Arguments of queues: the one table of their names, how each is read into the broker's properties and shown again.
 //! What the broker cannot do is refused by name; storage hints are ignored with a warning.
 
-use bytes::BytesMut;
-use framegate_adaptor_api::{span_ms, warn_ignored};
+use framegate_adaptor_api::{ServerState, span_ms};
 use framegate_broker::{Name, Overflow, PriorityMode, QueueProperties};
+use serde_json::Value;
 
 use super::arguments::{each, text};
 use crate::errors::{Code, Failure};
-use crate::json::{self, Object};
+use crate::json;
 
 /// What an argument of a queue does here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +88,11 @@ enum QueueType {
 /// # Errors
 /// `VALIDATION_ERROR` naming the argument; `PRECONDITION_FAILED` for a dead-letter key without an exchange and for what a queue of
 /// type quorum or stream cannot be.
-pub(super) fn queue_properties(object: Option<&str>, flags: Flags) -> Result<Declared, Failure> {
+pub(super) fn queue_properties(
+    object: Option<&str>,
+    flags: Flags,
+    server: &ServerState,
+) -> Result<Declared, Failure> {
     let mut properties = QueueProperties::default();
     let (mut queue_type, mut unlimited, mut age_ms_max) = (QueueType::Classic, false, None);
     each(object, |name, raw| {
@@ -136,7 +140,7 @@ pub(super) fn queue_properties(object: Option<&str>, flags: Flags) -> Result<Dec
                     _ => return Err(wrong(name, "must be true or false")),
                 };
             }
-            QueueArgument::Hint => warn_ignored("messagex", name, "storage hints have no effect"),
+            QueueArgument::Hint => server.warn_ignored("messagex", name, "storage hints have no effect"),
         }
         Ok(())
     })?;
@@ -197,15 +201,16 @@ fn check_quorum(properties: &QueueProperties, flags: Flags) -> Result<(), Failur
 }
 
 /// Writes the arguments of a queue as members.
-pub(super) fn put_properties(arguments: &mut Object<'_>, properties: &QueueProperties) {
+pub(super) fn arguments_json(properties: &QueueProperties) -> Value {
+    let mut arguments = serde_json::json!({});
     if let Some(exchange) = &properties.dead_letter_exchange {
-        arguments.text("deadLetterExchange", exchange);
+        arguments["deadLetterExchange"] = exchange.as_str().into();
     }
     if let Some(key) = &properties.dead_letter_key {
-        arguments.text("deadLetterRoutingKey", key);
+        arguments["deadLetterRoutingKey"] = key.as_str().into();
     }
     if properties.deliver_durable {
-        arguments.text("deliver", "durable");
+        arguments["deliver"] = "durable".into();
     }
     let numbers = [
         ("messageTtl", properties.message_ttl_ms),
@@ -220,26 +225,20 @@ pub(super) fn put_properties(arguments: &mut Object<'_>, properties: &QueuePrope
     ];
     for (name, value) in numbers {
         if let Some(value) = value {
-            arguments.number(name, value);
+            arguments[name] = value.into();
         }
     }
     if properties.overflow != Overflow::DropHead {
-        arguments.text("overflow", properties.overflow.as_str());
+        arguments["overflow"] = properties.overflow.as_str().into();
     }
     if properties.single_active {
-        arguments.flag("singleActiveConsumer", true);
+        arguments["singleActiveConsumer"] = true.into();
     }
     for (name, value) in properties.arguments.iter().take(16) {
         let name = if name == QUEUE_TYPE { "queueType" } else { name };
-        arguments.text(name, value.get(..80).unwrap_or(value));
+        arguments[name] = value.get(..80).unwrap_or(value).into();
     }
-}
-
-/// Writes the arguments of a queue as one object.
-pub(super) fn put_arguments(buffer: &mut BytesMut, properties: &QueueProperties) {
-    let mut arguments = Object::begin(buffer);
-    put_properties(&mut arguments, properties);
-    arguments.end();
+    arguments
 }
 
 fn wrong(name: &str, reason: &str) -> Failure {
@@ -261,7 +260,7 @@ mod tests {
     const DURABLE: Flags = Flags { durable: true, exclusive: false, auto_delete: false };
 
     fn read(arguments: &str) -> Result<QueueProperties, Failure> {
-        match queue_properties(Some(arguments), DURABLE)? {
+        match queue_properties(Some(arguments), DURABLE, &ServerState::default())? {
             Declared::Queue(properties) => Ok(properties),
             stream => panic!("{stream:?}"),
         }
@@ -269,8 +268,13 @@ mod tests {
 
     #[test]
     fn a_stream_is_bounded_by_age_and_bytes_and_has_nothing_else() {
-        let stream =
-            |more: &str| queue_properties(Some(&format!("{{\"queueType\":\"stream\"{more}}}")), DURABLE);
+        let stream = |more: &str| {
+            queue_properties(
+                Some(&format!("{{\"queueType\":\"stream\"{more}}}")),
+                DURABLE,
+                &ServerState::default(),
+            )
+        };
         assert_eq!(stream(""), Ok(Declared::Stream { age_ms_max: None, bytes_max: None }));
         for age in ["\"1h\"", "3600000"] {
             let bounded =
@@ -306,13 +310,11 @@ mod tests {
             let properties = read(&format!("{{\"{own}\":{value}}}")).expect(name);
             assert_eq!(properties, read(&format!("{{\"{amqp}\":{value}}}")).expect(name));
             assert_ne!(properties, QueueProperties::default(), "{name}");
-            let mut shown = BytesMut::new();
-            put_arguments(&mut shown, &properties);
+            let shown = arguments_json(&properties).to_string();
             assert_eq!(shown, format!("{{\"{own}\":{value}}}"));
         }
-        let mut shown = BytesMut::new();
-        put_arguments(&mut shown, &read("{\"queueType\":\"quorum\"}").expect("quorum"));
-        assert_eq!(&shown[..], br#"{"deliveryLimit":20,"queueType":"quorum"}"#);
+        let shown = arguments_json(&read("{\"queueType\":\"quorum\"}").expect("quorum"));
+        assert_eq!(shown.to_string(), r#"{"deliveryLimit":20,"queueType":"quorum"}"#);
     }
 
     #[test]
@@ -350,7 +352,7 @@ mod tests {
             Flags { exclusive: true, ..DURABLE },
             Flags { auto_delete: true, ..DURABLE },
         ] {
-            let failure = queue_properties(Some(quorum), flags).expect_err("not so");
+            let failure = queue_properties(Some(quorum), flags, &ServerState::default()).expect_err("not so");
             assert_eq!(failure.code, Code::PreconditionFailed);
         }
         let priority = read("{\"queueType\":\"quorum\",\"maxPriority\":3}").expect_err("not both");

@@ -1,16 +1,13 @@
 //! What a connection says of itself: STATS, and the payloads of AUTH and PING.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
-use bytes::BytesMut;
-use framegate_adaptor_api::{Credentials, Login, Outbound, Secret, Welcome};
+use framegate_adaptor_api::{Credentials, Login, Outbound, Secret, Welcome, now_ms};
 use framegate_broker::{Query, Reply, Request, Stats};
+use serde_json::{Value, json};
 
 use super::Call;
 use crate::codec::put_success;
 use crate::conversation::{Conversation, Unexpected};
 use crate::errors::Failure;
-use crate::json::Object;
 use crate::limits::PAYLOAD_BYTES_MAX;
 use crate::pending::Waiting;
 use crate::schema::{Key, Payload};
@@ -23,20 +20,20 @@ impl Conversation {
 
     pub(crate) fn stats_reply(request_id: &str, reply: &Reply, out: &mut Outbound) -> Result<(), Unexpected> {
         let Reply::Stats(stats) = reply else { return Err(Unexpected) };
-        put_success(request_id, out, |buffer| put_stats(buffer, stats));
+        put_success(request_id, out, &stats_json(stats));
         Ok(())
     }
 }
 
 /// The totals that STATS gives.
-pub(crate) fn put_stats(buffer: &mut BytesMut, stats: &Stats) {
-    let mut object = Object::begin(buffer);
-    object.number("connections", stats.connections);
-    object.number("exchanges", stats.exchanges);
-    object.number("queues", stats.queues);
-    object.number("consumers", stats.consumers);
-    object.number("messages", stats.ready + stats.unacked);
-    object.end();
+pub(crate) fn stats_json(stats: &Stats) -> Value {
+    json!({
+        "connections": stats.connections,
+        "exchanges": stats.exchanges,
+        "queues": stats.queues,
+        "consumers": stats.consumers,
+        "messages": stats.ready + stats.unacked,
+    })
 }
 
 /// The login that an AUTH asks for. Without name and token it is anonymous, where that is allowed.
@@ -59,20 +56,16 @@ pub(crate) fn login_of(payload: &Payload<'_>, anonymous: bool) -> Result<Login, 
 }
 
 /// The payload that answers AUTH.
-pub(crate) fn put_welcome(buffer: &mut BytesMut, welcome: &Welcome) {
-    let mut object = Object::begin(buffer);
-    object.text("connectionId", &format!("c-{}", welcome.connection));
-    object.text("serverName", "framegate");
-    object.number("protocolVersion", 1);
-    object.number("maxFrameSize", PAYLOAD_BYTES_MAX);
-    object.end();
+pub(crate) fn welcome_json(welcome: &Welcome) -> Value {
+    json!({
+        "connectionId": format!("c-{}", welcome.connection),
+        "serverName": "framegate",
+        "protocolVersion": 1,
+        "maxFrameSize": PAYLOAD_BYTES_MAX,
+    })
 }
 
 /// The payload that answers PING: the wall clock in ms.
-pub(crate) fn put_pong(buffer: &mut BytesMut) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let mut object = Object::begin(buffer);
-    object.flag("pong", true);
-    object.number("time", now.as_millis());
-    object.end();
+pub(crate) fn pong_json() -> Value {
+    json!({"pong": true, "time": now_ms()})
 }

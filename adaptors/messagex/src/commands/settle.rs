@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{BrokerError, ConsumerId, Lease, Outcome, Reply, Request, Said, Seq, Settle, Word};
+use serde::Serialize;
 
 use super::Call;
 use crate::codec::{put_failure, put_success};
 use crate::conversation::{Conversation, Unexpected};
 use crate::errors::Failure;
-use crate::json::Object;
 use crate::pending::Waiting;
 use crate::schema::Key;
 use crate::unsettled::Tag;
@@ -24,11 +24,11 @@ pub(crate) enum Verb {
 
 impl Verb {
     /// Name of the count in its response.
-    fn counted(self) -> &'static str {
+    fn counted(self, count: u64) -> Count {
         match self {
-            Self::Ack => "acked",
-            Self::Nack => "nacked",
-            Self::Reject => "rejected",
+            Self::Ack => Count::Acked(count),
+            Self::Nack => Count::Nacked(count),
+            Self::Reject => Count::Rejected(count),
         }
     }
 }
@@ -87,7 +87,7 @@ impl Conversation {
             }
         }
         if leases.is_empty() {
-            put_count(call.request_id, verb.counted(), count, call.out);
+            put_success(call.request_id, call.out, &verb.counted(count));
             return Ok(());
         }
         let settles = leases.into_iter().map(|(consumer, seqs)| {
@@ -133,7 +133,7 @@ impl Conversation {
         let Reply::Settled { count } = reply else { return Err(Unexpected) };
         // Deliveries decided before came before this reply; those decided after it are still to come.
         self.unsettled.clear(|consumer| self.streams.has(consumer));
-        put_count(request_id, "requeued", *count, out);
+        put_success(request_id, out, &Count::Requeued(*count));
         Ok(())
     }
 }
@@ -156,14 +156,16 @@ impl Settlement {
         if let Reply::Settled { count } = reply {
             self.count += count;
         }
-        put_count(request_id, self.verb.counted(), self.count, out);
+        put_success(request_id, out, &self.verb.counted(self.count));
     }
 }
 
-fn put_count(request_id: &str, name: &str, count: u64, out: &mut Outbound) {
-    put_success(request_id, out, |buffer| {
-        let mut object = Object::begin(buffer);
-        object.number(name, count);
-        object.end();
-    });
+/// The payload of a response, such as `{"acked":2}`.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Count {
+    Acked(u64),
+    Nacked(u64),
+    Rejected(u64),
+    Requeued(u64),
 }

@@ -3,20 +3,20 @@
 
 use std::borrow::Cow;
 
-use bytes::BytesMut;
 use framegate_adaptor_api::{Egress, Outbound, Subscribed, span_ms};
 use framegate_broker::{
     BrokerError, ConsumerId, Define, Delivery, FeedEvent, Happening, Kind, Name, Offset, Position, Query,
     QueueInfo, Reply, Request, Seq, Subscribe, TopicInfo, feed,
 };
+use serde_json::{Value, json};
 
 use super::arguments::each;
-use super::queue::{put_list, put_queue};
+use super::queue::{put_list, queue_json};
 use crate::codec::{begin_event, put_failure, put_success};
 use crate::conversation::{Conversation, Unexpected};
 use crate::delivery::{Place, put_delivery};
 use crate::errors::{Code, Failure};
-use crate::json::{self, Object, Shape};
+use crate::json::{self, Shape};
 use crate::limits::FILTER_VALUES_MAX;
 use crate::pending::Waiting;
 use crate::streams::{Filter, Start};
@@ -111,11 +111,11 @@ impl Conversation {
         let Reply::Topic(topic) = reply else { return Err(Unexpected) };
         let refusal = match waiting {
             Waiting::QueueDeclared => {
-                put_success(request_id, out, |buffer| put_stream(buffer, &topic, false));
+                put_success(request_id, out, &declared_stream_json(&topic));
                 return Ok(());
             }
             Waiting::QueueInfo => {
-                put_success(request_id, out, |buffer| put_stream(buffer, &topic, true));
+                put_success(request_id, out, &stream_json(&topic));
                 return Ok(());
             }
             Waiting::Consuming(consumer) => {
@@ -199,11 +199,12 @@ impl Conversation {
             queue: &entry.queue,
             tag,
             consumer_tag: Some(&entry.tag),
+            adaptor: &*self.adaptor,
             headers: &self.headers,
             end: "}",
         };
         let begin = |out: &mut Outbound| begin_event("MESSAGE_DELIVERED", out);
-        if put_delivery(&delivery, &place, begin, &mut self.tail, out).is_err() {
+        if put_delivery(&delivery, &place, begin, &mut self.format, out).is_err() {
             // What does not fit a packet is passed over: others see it all the same.
             self.unsettled.take_back(tag);
             let skipped = Happening::EventSkipped { topic: event.topic.clone() };
@@ -231,7 +232,7 @@ impl Conversation {
         out: &mut Outbound,
     ) -> Result<(), Unexpected> {
         let Reply::Topics(topics) = reply else { return Err(Unexpected) };
-        put_list(request_id, "queues", &listed(queues, topics), put_listed, out);
+        put_list(request_id, "queues", &listed(queues, topics), listed_json, out);
         Ok(())
     }
 }
@@ -249,10 +250,10 @@ pub(crate) fn listed<'a>(queues: &'a [QueueInfo], topics: &'a [TopicInfo]) -> Ve
     queues.iter().map(Listed::Queue).chain(streams).collect()
 }
 
-pub(crate) fn put_listed(buffer: &mut BytesMut, item: &Listed<'_>) {
+pub(crate) fn listed_json(item: &Listed<'_>) -> Value {
     match item {
-        Listed::Queue(queue) => put_queue(buffer, queue),
-        Listed::Stream(topic) => put_stream(buffer, topic, true),
+        Listed::Queue(queue) => queue_json(queue),
+        Listed::Stream(topic) => stream_json(topic),
     }
 }
 
@@ -260,24 +261,23 @@ fn events(topic: &TopicInfo) -> u64 {
     topic.next.0.saturating_sub(topic.first.0)
 }
 
-/// Writes a stream as `put_declared` (`whole` false) and `put_queue` write queues.
-fn put_stream(buffer: &mut BytesMut, topic: &TopicInfo, whole: bool) {
-    let mut object = Object::begin(buffer);
-    object.text("name", &topic.name);
-    object.flag("durable", true);
-    object.flag("exclusive", false);
-    object.flag("autoDelete", false);
-    object.number("messageCount", events(topic));
-    if whole {
-        object.number("unackedCount", 0);
+fn stream_json(topic: &TopicInfo) -> Value {
+    json!({
+        "name": topic.name.as_str(),
+        "durable": true,
+        "exclusive": false,
+        "autoDelete": false,
+        "messageCount": events(topic),
+        "unackedCount": 0,
+        "consumerCount": topic.subscribers,
+        "arguments": {"queueType": "stream", "maxAge": topic.age_ms_max, "maxLengthBytes": topic.bytes_max},
+    })
+}
+
+fn declared_stream_json(topic: &TopicInfo) -> Value {
+    let mut stream = stream_json(topic);
+    if let Value::Object(members) = &mut stream {
+        members.retain(|name, _| name != "unackedCount" && name != "arguments");
     }
-    object.number("consumerCount", topic.subscribers);
-    if whole {
-        let mut arguments = Object::begin(object.name("arguments"));
-        arguments.text("queueType", "stream");
-        arguments.number("maxAge", topic.age_ms_max);
-        arguments.number("maxLengthBytes", topic.bytes_max);
-        arguments.end();
-    }
-    object.end();
+    stream
 }
