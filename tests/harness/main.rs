@@ -1,4 +1,6 @@
-//! The binary under test: the same entry as the product's.
+//! The server under test: the product's entry point plus a counting adaptor layer.
+
+mod counting;
 
 fn main() -> std::process::ExitCode {
     framegate::main()

@@ -122,3 +122,16 @@ fn a_client_that_never_reads_its_returns_is_not_read_either() {
     other.publish(1, "", "others", 0, &[0, 0], b"goes on");
     wait_until("the message", || other.get("others"));
 }
+
+#[test]
+fn one_channel_can_have_1500_consumers() {
+    let gateway = Gateway::start();
+    let mut client = connect(&gateway);
+    client.declare("q");
+    for _ in 0..1500 {
+        client.send(1, 60, 20, args().short(0).text("q").text("").octet(0).table(&[]));
+    }
+    for _ in 0..1500 {
+        client.expect(60, 21);
+    }
+}

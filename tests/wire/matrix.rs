@@ -1,9 +1,10 @@
-//! Publish by every way in, consume by every way out, over every registered protocol.
+//! Publishes over every transport of every registered protocol, and consumes over every other.
 
 use std::collections::BTreeSet;
 
-use harness::Gateway;
+use harness::bunqueue::Bunqueue;
 use harness::peers::{Keeps, Sample, peers};
+use harness::{Gateway, Options};
 
 fn samples(tag: &str) -> Vec<Sample> {
     let sample = |n: u32, content_type: &str, data: &[u8]| Sample {
@@ -22,48 +23,86 @@ fn samples(tag: &str) -> Vec<Sample> {
     ]
 }
 
+fn counting_gateway() -> Gateway {
+    Gateway::start_with(Options::default().env("COUNT_CONVERSIONS", "1"))
+}
+
+/// Returns how many messages the adaptors of `protocol` have converted in `direction`.
+fn conversions(gateway: &Gateway, protocol: &str, direction: &str) -> usize {
+    let count = |adaptor: &str| {
+        gateway.metric(&format!("framegate_conversions_{adaptor}_{direction}_total")) as usize
+    };
+    match protocol {
+        "eventmesh" => count("meshmessage") + count("cloudevents"),
+        _ => count(protocol),
+    }
+}
+
+/// Also checks that the registered adaptors convert each message exactly once in each direction.
 #[test]
 fn whatever_one_protocol_publishes_any_other_can_consume() {
-    let gateway = Gateway::start();
+    let gateway = counting_gateway();
+    let mut miscounted = BTreeSet::new();
     let mut checked = 0;
     for (i, publisher) in peers().into_iter().enumerate() {
         let Some(publish) = publisher.publish else { continue };
         for (j, consumer) in peers().into_iter().enumerate() {
             let Some(subscribe) = consumer.subscribe else { continue };
             let topic = format!("matrix.{i}.{j}");
-            let mut out = subscribe(&gateway, &topic);
+            let mut subscription = subscribe(&gateway, &topic);
             let only_lines = publisher.keeps == Keeps::LineOfText || consumer.keeps == Keeps::LineOfText;
-            for sample in samples(&topic).into_iter().filter(|s| !only_lines || s.is_line()) {
+            let ends = [(&publisher, "inbound"), (&consumer, "outbound")];
+            let before = ends.map(|(peer, direction)| conversions(&gateway, peer.protocol, direction));
+            let mut samples = samples(&topic);
+            samples.retain(|sample| !only_lines || sample.is_line());
+            let sent = samples.len();
+            for sample in samples {
                 publish(&gateway, &topic, &sample);
-                let got = out.next();
+                let received = subscription.next();
                 let pair = format!(
                     "{} {} -> {} {}",
                     publisher.protocol, publisher.way, consumer.protocol, consumer.way
                 );
                 if only_lines {
-                    assert_eq!(got.data, sample.data, "{pair}");
+                    assert_eq!(received.data, sample.data, "{pair}");
                 } else if sample.data.is_empty() {
-                    assert_eq!((&got.id, &got.kind), (&sample.id, &sample.kind), "{pair}");
+                    assert_eq!((&received.id, &received.kind), (&sample.id, &sample.kind), "{pair}");
                 } else {
-                    assert!(got.matches(&sample), "{pair}: sent {sample:?}, got {got:?}");
+                    assert!(received.matches(&sample), "{pair}: sent {sample:?}, got {received:?}");
                 }
                 checked += 1;
+            }
+            for ((peer, direction), before) in ends.into_iter().zip(before) {
+                let counted = conversions(&gateway, peer.protocol, direction) - before;
+                if counted != sent {
+                    miscounted
+                        .insert(format!("{} {} {direction}: {counted} of {sent}", peer.protocol, peer.way));
+                }
             }
         }
     }
     println!("matrix: {checked} messages crossed");
     assert!(checked >= 125);
+    assert!(miscounted.is_empty(), "unexpected conversion counts: {miscounted:#?}");
 }
 
-/// Protocols that publish to queues and never to topics: their way in has crossing tests of its own.
+#[test]
+fn pushed_jobs_pass_through_the_registered_adaptor() {
+    let gateway = counting_gateway();
+    let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
+    client.ok("PUSH", [("queue", "jobs".into()), ("data", "payload".into())]);
+    assert_eq!(conversions(&gateway, "bunqueue", "inbound"), 1);
+}
+
+/// Protocols that cannot publish to topics. Their publishers have separate cross-protocol tests.
 const TO_QUEUES_ONLY: [&str; 1] = ["bunqueue"];
 
 #[test]
 fn every_registered_protocol_is_in_the_matrix() {
-    let ways: BTreeSet<_> = peers().iter().map(|p| p.protocol).collect();
+    let covered: BTreeSet<_> = peers().iter().map(|p| p.protocol).collect();
     let registered: BTreeSet<_> =
         framegate_adaptor_api::protocols().expect("registry").iter().map(|p| p.name).collect();
-    assert_eq!(ways, registered, "each protocol needs a publisher and a consumer in harness/peers.rs");
+    assert_eq!(covered, registered, "each protocol needs a publisher and a consumer in harness/peers.rs");
     for protocol in registered {
         assert!(
             TO_QUEUES_ONLY.contains(&protocol)
