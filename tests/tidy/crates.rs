@@ -118,16 +118,14 @@ fn each_crate_uses_only_what_it_has_a_right_to() {
 }
 
 #[test]
-fn duplicate_crate_versions_are_listed() {
-    // `syn` runs only at build time, and the second `base64` is only linked into tests.
-    let expected = ["base64", "syn"];
+fn only_one_version_of_each_crate_is_built() {
     let mut versions: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     // The lock file also lists crates that only disabled features need.
     for (name, version) in built() {
         versions.entry(name).or_default().insert(version);
     }
     versions.retain(|_, versions| versions.len() > 1);
-    assert_eq!(versions.keys().collect::<Vec<_>>(), expected, "{versions:?}");
+    assert!(versions.is_empty(), "{versions:?}");
 }
 
 #[test]

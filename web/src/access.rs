@@ -11,20 +11,18 @@ use framegate_broker::Name;
 
 use crate::problem::Problem;
 
-/// What a request wants to do.
+/// The kind of access that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
-    /// Look: tag `administrator` or `monitoring`.
-    Look,
-    /// Change definitions or messages: tag `administrator`, and the broker's own permissions.
-    Change,
+    /// Requires the tag `administrator` or `monitoring`.
+    Read,
+    /// Requires the tag `administrator`, in addition to the broker's permissions.
+    Write,
 }
 
-/// A client that may do what the request intends, in the vhost of the query (`vhost`), else the listener's.
-///
-/// # Errors
-/// The problem to answer.
-pub(crate) async fn admit(
+/// Authenticates a request and checks its tags. The returned client uses the `vhost` parameter, or else the
+/// listener's vhost.
+pub(crate) async fn authorize(
     context: &HttpContext,
     headers: &HeaderMap,
     query: &HashMap<String, String>,
@@ -32,11 +30,11 @@ pub(crate) async fn admit(
 ) -> Result<Client, Problem> {
     let mut client = context.client(headers, query.get("access_token").map(String::as_str)).await?;
     let allowed = match intent {
-        Intent::Look => client.principal.has_tag("administrator") || client.principal.has_tag("monitoring"),
-        Intent::Change => client.principal.has_tag("administrator"),
+        Intent::Read => client.principal.has_tag("administrator") || client.principal.has_tag("monitoring"),
+        Intent::Write => client.principal.has_tag("administrator"),
     };
     if !allowed {
-        let needed = if intent == Intent::Look { "administrator or monitoring" } else { "administrator" };
+        let needed = if intent == Intent::Read { "administrator or monitoring" } else { "administrator" };
         return Err(Problem::forbidden(format!("user '{}' needs the tag {needed}", client.principal.name())));
     }
     if let Some(vhost) = query.get("vhost") {
@@ -45,10 +43,7 @@ pub(crate) async fn admit(
     Ok(client)
 }
 
-/// Refuses pages of other origins and, where anonymous access is on, host names that allow DNS rebinding.
-///
-/// # Errors
-/// 403.
+/// Rejects cross-origin requests and, if anonymous access is on, host names that allow DNS rebinding.
 pub(crate) fn check_site(request: &Request, anonymous: bool) -> Result<(), Problem> {
     let headers = request.headers();
     if anonymous {
@@ -97,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_that_somebody_else_can_own_are_refused() {
+    fn public_host_names_are_rejected() {
         for host in [
             "127.0.0.1:8080",
             "[::1]:8080",

@@ -1,4 +1,4 @@
-//! The console's files, embedded. They say nothing about the broker, so they are served to everybody.
+//! The console's embedded static files. They contain no broker data, so they need no credentials.
 
 use axum::Router;
 use axum::http::header;
@@ -8,7 +8,6 @@ use axum::routing::get;
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'; \
                       object-src 'none'";
 
-/// Routes of the console.
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/", get(|| file("text/html; charset=utf-8", include_str!("../static/index.html"))))
@@ -69,7 +68,7 @@ mod tests {
 
     #[test]
     fn every_element_that_the_scripts_name_is_on_the_page() {
-        // the last one makes its own part of the page
+        // The last script creates its own elements.
         let named = SCRIPTS[..2].iter().flat_map(|script| script.split("byId(\"").skip(1));
         let literal = named.filter_map(|rest| rest.split_once('"')).map(|(id, _)| id);
         let ids: Vec<&str> = literal.chain(["listeners", "connections", "queues", "topics"]).collect();
@@ -95,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_comes_from_elsewhere_and_nothing_is_inline() {
+    fn console_has_no_external_or_inline_resources() {
         for text in [PAGE].iter().chain(&SCRIPTS).chain(&STYLES) {
             assert!(!text.contains("http://") && !text.contains("https://"));
         }

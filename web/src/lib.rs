@@ -1,7 +1,7 @@
-//! The console at `/` and the admin API under `/admin/v1` that it, `framegate status` and scripts use.
+//! The web console at `/` and the admin API under `/admin/v1`.
 //!
-//! Both see the broker through the same client as any HTTP route. The console is a few files in the binary: no build
-//! step, nothing from elsewhere.
+//! Both use the same broker client as any HTTP route. The console is a few static files embedded in the
+//! binary, with no build step or external resources.
 
 mod access;
 mod api;

@@ -1,4 +1,4 @@
-//! Refusals in the shape of RFC 9457.
+//! Error responses as RFC 9457 problem documents.
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -6,24 +6,20 @@ use framegate_adaptor_api::LoginError;
 use framegate_broker::{BrokerError, JobError};
 use serde_json::json;
 
-/// Why a request was not carried out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Problem {
-    /// HTTP status.
     pub(crate) status: StatusCode,
-    /// Stable word for programs.
+    /// A stable, machine-readable error code.
     pub(crate) code: &'static str,
-    /// For people.
+    /// A human-readable explanation.
     pub(crate) detail: String,
 }
 
 impl Problem {
-    /// The client's request is not what the route takes.
     pub(crate) fn bad_request(detail: impl Into<String>) -> Self {
         Self { status: StatusCode::BAD_REQUEST, code: "bad_request", detail: detail.into() }
     }
 
-    /// The client is known, but not allowed.
     pub(crate) fn forbidden(detail: impl Into<String>) -> Self {
         Self { status: StatusCode::FORBIDDEN, code: "forbidden", detail: detail.into() }
     }

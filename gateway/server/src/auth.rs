@@ -1,5 +1,7 @@
-//! The table of users and tokens, for all protocols. Every comparison runs in constant time and looks at every
-//! entry, so that time says nothing about names or secrets. It decides who somebody is, never what they may do.
+//! Authenticates users and tokens for all protocols.
+//!
+//! Every comparison runs in constant time and visits every entry, so timing reveals nothing about names or
+//! secrets. Authorization is the broker's job.
 
 use std::future::Future;
 use std::path::Path;
@@ -9,14 +11,13 @@ use framegate_adaptor_api::{Authenticator, Credentials, LoginError};
 use framegate_broker::{Grant, Name, Principal};
 use subtle::{Choice, ConstantTimeEq};
 
-use crate::config::{AuthSection, Origins, PermissionSection, Problem};
+use crate::config::{AuthSection, ConfigError, Origins, PermissionSection};
 
-/// User and password that everybody knows; accepted only where clients without credentials are.
+/// The well-known default user name and password, accepted only where anonymous access is.
 const GUEST: &str = "guest";
-/// Longest secret that is compared, in bytes.
 const SECRET_BYTES_MAX: usize = 4096;
 
-/// Users and tokens.
+/// The configured users and tokens.
 #[derive(Debug)]
 pub(crate) struct UserTable {
     users: Vec<Entry>,
@@ -32,11 +33,9 @@ struct Entry {
 }
 
 impl UserTable {
-    /// Builds the table; reads `password_file` and `token_file`.
-    ///
-    /// # Errors
-    /// A secret file that cannot be read or is empty, a name that is too long.
-    pub(crate) fn new(section: &AuthSection, origins: &Origins) -> Result<Self, Problem> {
+    /// Builds the table, reading `password_file` and `token_file`. Fails if a secret file is unreadable or
+    /// empty, or if a name is invalid.
+    pub(crate) fn new(section: &AuthSection, origins: &Origins) -> Result<Self, ConfigError> {
         let mut users = Vec::with_capacity(section.users.len());
         for (index, user) in section.users.iter().enumerate() {
             let key = format!("auth.users[{index}].password_file");
@@ -59,7 +58,7 @@ impl UserTable {
         })
     }
 
-    /// Whether anybody can log in at all.
+    /// Returns `true` if any user or token is configured.
     pub(crate) fn has_credentials(&self) -> bool {
         !self.users.is_empty() || !self.tokens.is_empty()
     }
@@ -75,25 +74,26 @@ impl UserTable {
             Credentials::Anonymous => Err(LoginError::Required),
             Credentials::Password { user, password } => {
                 let found = find(&self.users, |entry| {
-                    same(entry.principal.name().as_bytes(), user.as_bytes())
-                        & same(&entry.secret, password.0.as_bytes())
-                        // who has no password logs in by certificate only
+                    constant_time_eq(entry.principal.name().as_bytes(), user.as_bytes())
+                        & constant_time_eq(&entry.secret, password.0.as_bytes())
+                        // A user without a password can only log in with a certificate.
                         & !entry.secret.len().ct_eq(&0)
                 });
-                let is_guest =
-                    same(GUEST.as_bytes(), user.as_bytes()) & same(GUEST.as_bytes(), password.0.as_bytes());
+                let is_guest = constant_time_eq(GUEST.as_bytes(), user.as_bytes())
+                    & constant_time_eq(GUEST.as_bytes(), password.0.as_bytes());
                 if anonymous && !self.has_credentials() && bool::from(is_guest) {
                     return Ok(self.guest.clone());
                 }
                 found.ok_or(LoginError::Refused)
             }
             Credentials::Token(token) => {
-                find(&self.tokens, |entry| same(&entry.secret, token.0.as_bytes())).ok_or(LoginError::Refused)
-            }
-            Credentials::Certificate(name) => {
-                find(&self.users, |entry| same(entry.principal.name().as_bytes(), name.as_bytes()))
+                find(&self.tokens, |entry| constant_time_eq(&entry.secret, token.0.as_bytes()))
                     .ok_or(LoginError::Refused)
             }
+            Credentials::Certificate(name) => find(&self.users, |entry| {
+                constant_time_eq(entry.principal.name().as_bytes(), name.as_bytes())
+            })
+            .ok_or(LoginError::Refused),
         }
     }
 }
@@ -106,9 +106,15 @@ impl Authenticator for UserTable {
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
         Box::pin(std::future::ready(self.check(credentials, anonymous)))
     }
+
+    fn principals(&self, name: &str, anonymous: bool) -> Option<Vec<Principal>> {
+        let configured = self.users.iter().chain(&self.tokens).map(|entry| &entry.principal);
+        let built_in = [&self.anonymous, &self.guest].into_iter().filter(|_| anonymous);
+        Some(configured.chain(built_in).filter(|principal| principal.name() == name).cloned().collect())
+    }
 }
 
-/// Looks at every entry, also after a hit.
+/// Finds an entry without stopping at the first match.
 fn find(entries: &[Entry], matches: impl Fn(&Entry) -> Choice) -> Option<Principal> {
     let mut found = None;
     for entry in entries {
@@ -119,31 +125,31 @@ fn find(entries: &[Entry], matches: impl Fn(&Entry) -> Choice) -> Option<Princip
     found.map(|entry| entry.principal.clone())
 }
 
-/// Compares in a time that depends on the length of what the client gave, and on nothing else.
-fn same(expected: &[u8], given: &[u8]) -> Choice {
-    let given = &given[..given.len().min(SECRET_BYTES_MAX + 1)];
-    let mut padded = vec![0_u8; given.len()];
-    let shared = expected.len().min(given.len());
-    padded[..shared].copy_from_slice(&expected[..shared]);
-    padded.ct_eq(given) & (expected.len() as u64).ct_eq(&(given.len() as u64))
+/// Compares two secrets in time that depends only on the length of the client's input.
+fn constant_time_eq(expected: &[u8], presented: &[u8]) -> Choice {
+    let presented = &presented[..presented.len().min(SECRET_BYTES_MAX + 1)];
+    let mut padded = vec![0_u8; presented.len()];
+    let common_len = expected.len().min(presented.len());
+    padded[..common_len].copy_from_slice(&expected[..common_len]);
+    padded.ct_eq(presented) & (expected.len() as u64).ct_eq(&(presented.len() as u64))
 }
 
-fn secret(text: &str, file: Option<&Path>, key: &str, origins: &Origins) -> Result<Vec<u8>, Problem> {
+fn secret(text: &str, file: Option<&Path>, key: &str, origins: &Origins) -> Result<Vec<u8>, ConfigError> {
     let secret = match file {
         None => text.to_owned(),
         Some(path) => {
-            let shown = format!("{:?}", path.display().to_string());
+            let quoted_path = format!("{:?}", path.display().to_string());
             let content = std::fs::read_to_string(path)
-                .map_err(|e| origins.problem(key, &shown, format!("cannot be read: {e}")))?;
+                .map_err(|e| origins.error(key, &quoted_path, format!("cannot be read: {e}")))?;
             let line = content.lines().next().unwrap_or_default().to_owned();
             if line.is_empty() {
-                return Err(origins.problem(key, &shown, "has an empty first line"));
+                return Err(origins.error(key, &quoted_path, "has an empty first line"));
             }
             line
         }
     };
     if secret.len() > SECRET_BYTES_MAX {
-        return Err(origins.problem(key, "***", format!("must be at most {SECRET_BYTES_MAX} bytes")));
+        return Err(origins.error(key, "***", format!("must be at most {SECRET_BYTES_MAX} bytes")));
     }
     Ok(secret.into_bytes())
 }
@@ -154,34 +160,33 @@ fn principal(
     permissions: &[PermissionSection],
     key: &str,
     origins: &Origins,
-) -> Result<Principal, Problem> {
-    let named = |text: &str| {
-        Name::declared(text).map_err(|e| origins.problem(key, format!("{text:?}"), e.to_string()))
-    };
-    let tags = tags.iter().map(|t| named(t)).collect::<Result<Vec<_>, _>>()?;
+) -> Result<Principal, ConfigError> {
+    let parse_name =
+        |text: &str| Name::declared(text).map_err(|e| origins.error(key, format!("{text:?}"), e.to_string()));
+    let tags = tags.iter().map(|t| parse_name(t)).collect::<Result<Vec<_>, _>>()?;
     let grants = permissions
         .iter()
         .map(|permission| {
             Ok(Grant {
-                vhost: named(&permission.vhost)?,
+                vhost: parse_name(&permission.vhost)?,
                 configure: pattern(&permission.configure, key, origins)?,
                 write: pattern(&permission.write, key, origins)?,
                 read: pattern(&permission.read, key, origins)?,
             })
         })
-        .collect::<Result<Vec<_>, Problem>>()?;
-    Ok(Principal::new(named(name)?, tags, grants))
+        .collect::<Result<Vec<_>, ConfigError>>()?;
+    Ok(Principal::new(parse_name(name)?, tags, grants))
 }
 
-/// A pattern of the whole name; `.*` becomes the empty pattern, which the broker does not even run.
-fn pattern(text: &str, key: &str, origins: &Origins) -> Result<Option<regex_lite::Regex>, Problem> {
+/// Compiles a pattern that must match the whole name. `.*` becomes the empty pattern, which the broker skips.
+fn pattern(text: &str, key: &str, origins: &Origins) -> Result<Option<regex_lite::Regex>, ConfigError> {
     let anchored = match text {
         "" => return Ok(None),
         ".*" => String::new(),
         other => format!("^(?:{other})$"),
     };
     let compiled = regex_lite::Regex::new(&anchored);
-    compiled.map(Some).map_err(|e| origins.problem(key, format!("{text:?}"), e.to_string()))
+    compiled.map(Some).map_err(|e| origins.error(key, format!("{text:?}"), e.to_string()))
 }
 
 #[cfg(test)]
@@ -210,25 +215,37 @@ mod tests {
     const ANN: &str = r#"[{ name = "ann", password = "pw", tags = ["monitoring"], permissions = [{ vhost = "/", write = "orders\\..*", read = ".*" }] }]"#;
 
     #[test]
-    fn guest_and_anonymous_work_where_nothing_is_configured() {
+    fn guest_and_anonymous_log_in_when_no_credentials_are_configured() {
         let table = table("");
-        assert_eq!(table.check(&password("guest", "guest"), true).expect("in").name(), &"guest");
-        assert_eq!(table.check(&Credentials::Anonymous, true).expect("in").name(), &"anonymous");
-        assert_eq!(table.check(&password("guest", "guest"), false).expect_err("out"), LoginError::Refused);
-        assert_eq!(table.check(&Credentials::Anonymous, false).expect_err("out"), LoginError::Required);
-        assert_eq!(table.check(&password("root", "guest"), true).expect_err("out"), LoginError::Refused);
-        assert_eq!(table.check(&token(""), true).expect_err("out"), LoginError::Refused);
+        assert_eq!(table.check(&password("guest", "guest"), true).expect("login succeeds").name(), &"guest");
+        assert_eq!(table.check(&Credentials::Anonymous, true).expect("login succeeds").name(), &"anonymous");
+        assert_eq!(
+            table.check(&password("guest", "guest"), false).expect_err("login fails"),
+            LoginError::Refused
+        );
+        assert_eq!(
+            table.check(&Credentials::Anonymous, false).expect_err("login fails"),
+            LoginError::Required
+        );
+        assert_eq!(
+            table.check(&password("root", "guest"), true).expect_err("login fails"),
+            LoginError::Refused
+        );
+        assert_eq!(table.check(&token(""), true).expect_err("login fails"), LoginError::Refused);
     }
 
     #[test]
     fn guest_is_unknown_once_users_are_configured() {
         let table = table(ANN);
         assert!(table.has_credentials());
-        assert_eq!(table.check(&password("guest", "guest"), true).expect_err("out"), LoginError::Refused);
+        assert_eq!(
+            table.check(&password("guest", "guest"), true).expect_err("login fails"),
+            LoginError::Refused
+        );
     }
 
     #[test]
-    fn only_the_whole_password_of_the_right_user_is_accepted() {
+    fn only_the_exact_user_and_password_are_accepted() {
         let table = table(ANN);
         assert!(table.check(&password("ann", "pw"), false).is_ok());
         for (user, wrong) in
@@ -239,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_logs_in_the_user_of_its_name_who_needs_no_password() {
+    fn certificate_logs_in_the_matching_user_without_a_password() {
         let user = |name: &str, password: &str| UserSection {
             name: name.to_owned(),
             password: SecretText(password.to_owned()),
@@ -248,25 +265,25 @@ mod tests {
         let auth =
             AuthSection { users: vec![user("ann", "pw"), user("CN=shop", "")], ..AuthSection::default() };
         let table = UserTable::new(&auth, &Origins::default()).expect("a table");
-        let certified = |name: &str| table.check(&Credentials::Certificate(name.to_owned()), true);
-        assert_eq!(certified("CN=shop").expect("in").name(), &"CN=shop");
-        assert_eq!(certified("ann").expect("in").name(), &"ann");
-        assert_eq!(certified("CN=sho").expect_err("out"), LoginError::Refused);
-        assert_eq!(certified("").expect_err("out"), LoginError::Refused);
-        assert!(table.check(&password("CN=shop", ""), true).is_err(), "no password is not an empty one");
+        let login_as = |name: &str| table.check(&Credentials::Certificate(name.to_owned()), true);
+        assert_eq!(login_as("CN=shop").expect("login succeeds").name(), &"CN=shop");
+        assert_eq!(login_as("ann").expect("login succeeds").name(), &"ann");
+        assert_eq!(login_as("CN=sho").expect_err("login fails"), LoginError::Refused);
+        assert_eq!(login_as("").expect_err("login fails"), LoginError::Refused);
+        assert!(table.check(&password("CN=shop", ""), true).is_err(), "an empty password must be rejected");
     }
 
     #[test]
     fn patterns_match_the_whole_name_and_nothing_is_allowed_by_default() {
-        let ann = table(ANN).check(&password("ann", "pw"), false).expect("in");
+        let ann = table(ANN).check(&password("ann", "pw"), false).expect("login succeeds");
         let vhost = Name::from_static("/");
-        let may = |access, name: &'static str| {
+        let is_allowed = |access, name: &'static str| {
             ann.check(access, Kind::Queue, &Name::from_static(name), &vhost).is_ok()
         };
-        assert!(may(Access::Write, "orders.new"));
-        assert!(!may(Access::Write, "my.orders.new"));
-        assert!(may(Access::Read, "anything"));
-        assert!(!may(Access::Configure, "orders.new"));
+        assert!(is_allowed(Access::Write, "orders.new"));
+        assert!(!is_allowed(Access::Write, "my.orders.new"));
+        assert!(is_allowed(Access::Read, "anything"));
+        assert!(!is_allowed(Access::Configure, "orders.new"));
         assert!(ann.has_tag("monitoring") && !ann.has_tag("administrator"));
         assert!(!ann.may_enter("other"));
     }
@@ -280,10 +297,13 @@ mod tests {
         let env = [("FRAMEGATE_AUTH__TOKENS".to_owned(), value)];
         let (config, origins) = load(None, env, &Flags::default()).expect("a configuration");
         let table = UserTable::new(&config.auth, &origins).expect("a table");
-        assert_eq!(table.check(&token("s3cret"), false).expect("in").name(), &"ci");
+        assert_eq!(table.check(&token("s3cret"), false).expect("login succeeds").name(), &"ci");
         assert!(table.check(&token("s3cret\n"), false).is_err());
         std::fs::remove_file(&path).expect("remove");
-        let said = UserTable::new(&config.auth, &origins).expect_err("refused").to_string();
-        assert!(said.contains("auth.tokens[0].token_file") && said.contains("cannot be read"), "{said}");
+        let message = UserTable::new(&config.auth, &origins).expect_err("refused").to_string();
+        assert!(
+            message.contains("auth.tokens[0].token_file") && message.contains("cannot be read"),
+            "{message}"
+        );
     }
 }

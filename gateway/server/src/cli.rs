@@ -1,4 +1,4 @@
-//! The command line: what can be said, not what is done about it.
+//! Command-line arguments.
 
 use std::path::PathBuf;
 
@@ -6,30 +6,27 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::config::{Flags, LogLevel};
 
-/// One broker that existing clients of many messaging protocols connect to unchanged.
+/// A message broker that existing clients of many protocols connect to unchanged.
 ///
-/// Without a command it serves: data in ./framegate-data, every listener on loopback.
+/// Without a command, it runs the server on loopback and stores its data in ./framegate-data.
 #[derive(Debug, Parser)]
 #[command(name = "framegate", version, args_conflicts_with_subcommands = true)]
 pub(crate) struct Cli {
-    /// What to do; `serve` when left out.
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
-    /// Flags of `serve`.
     #[command(flatten)]
     pub(crate) serve: ServeArgs,
 }
 
-/// Commands.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run the broker (the default).
     Serve(ServeArgs),
     /// Publish one event to a topic of a running broker.
     Pub(PubArgs),
-    /// Print the events of topics, or of a queue, one JSON event a line.
+    /// Print events from topics or a queue, one JSON event per line.
     Sub(SubArgs),
-    /// Show what a running broker is doing.
+    /// Show the status of a running broker.
     Status(ShowArgs),
     /// List the queues of a running broker.
     Queues(ListArgs),
@@ -37,11 +34,11 @@ pub(crate) enum Command {
     Topics(ListArgs),
     /// List the exchanges of a running broker.
     Exchanges(ExchangesArgs),
-    /// Show what a data directory holds, whether a broker runs on it or not.
+    /// Summarize a data directory; a running broker is not disturbed.
     Inspect(InspectArgs),
-    /// Copy what is valid in a damaged data directory into a new one.
+    /// Copy the intact parts of a damaged data directory into a new one.
     Repair(RepairArgs),
-    /// Take over what another server kept, while framegate does not run.
+    /// Import the data of another server while framegate is stopped.
     Import(ImportArgs),
 }
 
@@ -54,25 +51,25 @@ pub(crate) struct ServeArgs {
     /// Directory of the journal.
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Where a listener listens, or `off`; port 0 takes a free port. Can be given more than once.
+    /// Address of a listener, or `off`; port 0 picks a free port. May be repeated.
     #[arg(long, value_name = "NAME=ADDR", value_parser = listen)]
     pub(crate) listen: Vec<(String, String)>,
     /// Writes {"name":"addr",...} once every listener is bound.
     #[arg(long, value_name = "FILE")]
     pub(crate) ports_file: Option<PathBuf>,
-    /// Validate, print the effective configuration, and stop.
+    /// Validate and print the effective configuration, then exit.
     #[arg(long)]
     pub(crate) check: bool,
-    /// Serve clients without credentials on every listener, with all rights.
+    /// Give clients without credentials full access on every listener.
     #[arg(long)]
     pub(crate) allow_anonymous: bool,
-    /// Least important log level that is printed.
+    /// Minimum log level.
     #[arg(long, value_name = "LEVEL", value_enum)]
     pub(crate) log: Option<LogLevel>,
 }
 
 impl ServeArgs {
-    /// The flags that are configuration.
+    /// Returns the flags that override configuration keys.
     pub(crate) fn flags(&self) -> Flags {
         Flags {
             data_dir: self.data_dir.clone(),
@@ -83,10 +80,10 @@ impl ServeArgs {
     }
 }
 
-/// Where a running broker is.
+/// Connection options of the client commands.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Target {
-    /// Address of its HTTP listener [default: FRAMEGATE_URL, or http://127.0.0.1:8080].
+    /// URL of the broker's HTTP listener [default: FRAMEGATE_URL, or http://127.0.0.1:8080].
     #[arg(long, value_name = "URL")]
     pub(crate) url: Option<String>,
     /// Bearer token [default: FRAMEGATE_TOKEN].
@@ -109,7 +106,7 @@ pub(crate) struct InspectArgs {
 pub(crate) struct RepairArgs {
     /// Damaged data directory; it is only read.
     pub(crate) dir: PathBuf,
-    /// Directory to make.
+    /// Directory to create.
     pub(crate) new_dir: PathBuf,
     /// Print JSON.
     #[arg(long)]
@@ -121,7 +118,7 @@ pub(crate) struct RepairArgs {
 pub(crate) struct ImportArgs {
     /// Protocol of the other server.
     pub(crate) protocol: String,
-    /// The file that it kept everything in; it is only read. Stop the other server first.
+    /// Database file of the other server; it is not modified. Stop that server first.
     pub(crate) file: PathBuf,
     /// Configuration file (TOML) [default: FRAMEGATE_CONFIG].
     #[arg(long, value_name = "FILE")]
@@ -134,7 +131,7 @@ pub(crate) struct ImportArgs {
 /// `framegate pub`.
 #[derive(Debug, Args)]
 pub(crate) struct PubArgs {
-    /// Topic; it is made when it is missing.
+    /// Topic; it is created if it does not exist.
     pub(crate) topic: String,
     /// Data of the event; `-` reads standard input.
     pub(crate) data: Option<String>,
@@ -144,13 +141,12 @@ pub(crate) struct PubArgs {
     /// CloudEvents `source` [default: /framegate/cli].
     #[arg(long)]
     pub(crate) source: Option<String>,
-    /// CloudEvents `id`; the same id and source again is not published again [default: a new one].
+    /// CloudEvents `id`; events with the same id and source are deduplicated [default: generated].
     #[arg(long)]
     pub(crate) id: Option<String>,
     /// Media type of the data [default: application/json for JSON, else text/plain or application/octet-stream].
     #[arg(long, value_name = "TYPE")]
     pub(crate) content_type: Option<String>,
-    /// Which broker.
     #[command(flatten)]
     pub(crate) target: Target,
 }
@@ -158,10 +154,10 @@ pub(crate) struct PubArgs {
 /// `framegate sub`.
 #[derive(Debug, Args)]
 pub(crate) struct SubArgs {
-    /// Topics; `*` stands for one word, `#` for any number.
+    /// Topics; `*` matches one word, `#` zero or more.
     #[arg(required_unless_present = "queue", conflicts_with = "queue")]
     pub(crate) topics: Vec<String>,
-    /// Take the messages of a queue instead, competing with its other consumers.
+    /// Consume from a queue instead, competing with its other consumers.
     #[arg(long, value_name = "QUEUE", conflicts_with = "from")]
     pub(crate) queue: Option<String>,
     /// Print the queue's messages without consuming them; needs the tag administrator or monitoring.
@@ -170,10 +166,9 @@ pub(crate) struct SubArgs {
     /// Where to start: latest, earliest, a cursor, offset:N, or an RFC 3339 time.
     #[arg(long, value_name = "POSITION", value_parser = start_position)]
     pub(crate) from: Option<String>,
-    /// Stop after so many events.
+    /// Exit after N events.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) count: Option<u64>,
-    /// Which broker.
     #[command(flatten)]
     pub(crate) target: Target,
 }
@@ -181,16 +176,15 @@ pub(crate) struct SubArgs {
 /// `framegate queues` and `framegate topics`.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Only those whose names fit; `*` stands for any characters.
+    /// Filter by name; `*` matches any characters.
     #[arg(value_name = "NAME")]
     pub(crate) name: Option<String>,
-    /// Only those that hold something.
+    /// List only those that contain messages.
     #[arg(long)]
     pub(crate) nonempty: bool,
-    /// Only those without consumers or subscribers.
+    /// List only those without consumers or subscribers.
     #[arg(long)]
     pub(crate) unused: bool,
-    /// What all lists have.
     #[command(flatten)]
     pub(crate) show: ShowArgs,
 }
@@ -198,24 +192,22 @@ pub(crate) struct ListArgs {
 /// `framegate exchanges`.
 #[derive(Debug, Args)]
 pub(crate) struct ExchangesArgs {
-    /// Only those whose names fit; `*` stands for any characters.
+    /// Filter by name; `*` matches any characters.
     #[arg(value_name = "NAME")]
     pub(crate) name: Option<String>,
-    /// Only those of a kind: direct, fanout, topic, headers, x-consistent-hash, x-delayed-message.
+    /// Filter by kind: direct, fanout, topic, headers, x-consistent-hash, x-delayed-message.
     #[arg(long, value_name = "KIND")]
     pub(crate) kind: Option<String>,
-    /// What all lists have.
     #[command(flatten)]
     pub(crate) show: ShowArgs,
 }
 
-/// `framegate status`, and a part of the lists.
+/// Options of `framegate status` and the list commands.
 #[derive(Debug, Args)]
 pub(crate) struct ShowArgs {
     /// Print the API's JSON.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Which broker.
     #[command(flatten)]
     pub(crate) target: Target,
 }
@@ -254,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn no_command_is_serve_and_takes_its_flags() {
+    fn serve_is_the_default_command() {
         let cli = parse("framegate --listen amqp=127.0.0.1:0 --listen http=off --check --log debug")
             .expect("parses");
         assert!(cli.command.is_none());
@@ -269,13 +261,13 @@ mod tests {
     }
 
     #[test]
-    fn wrong_words_get_a_suggestion() {
-        let said = parse("framegate queue").expect_err("refused");
-        assert!(said.contains("queues"), "{said}");
-        let said = parse("framegate --lisen a=b").expect_err("refused");
-        assert!(said.contains("--listen"), "{said}");
-        let said = parse("framegate --listen 8080").expect_err("refused");
-        assert!(said.contains("must be NAME=IP:PORT, or NAME=off"), "{said}");
+    fn misspelt_arguments_get_a_suggestion() {
+        let message = parse("framegate queue").expect_err("refused");
+        assert!(message.contains("queues"), "{message}");
+        let message = parse("framegate --lisen a=b").expect_err("refused");
+        assert!(message.contains("--listen"), "{message}");
+        let message = parse("framegate --listen 8080").expect_err("refused");
+        assert!(message.contains("must be NAME=IP:PORT, or NAME=off"), "{message}");
     }
 
     #[test]
@@ -293,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn sub_wants_topics_or_a_queue() {
+    fn sub_requires_topics_or_a_queue() {
         assert!(parse("framegate sub").is_err());
         assert!(parse("framegate sub a --queue q").is_err());
         assert!(parse("framegate sub a b --from earliest --count 3").is_ok());

@@ -1,4 +1,4 @@
-//! The process: reads the command line, runs the command, turns its end into an exit code and one line.
+//! The entry point: parses the command line, runs the command and reports its result.
 
 use std::process::ExitCode;
 
@@ -6,31 +6,35 @@ use clap::Parser as _;
 
 use crate::cli::{Cli, Command};
 use crate::client;
-use crate::exit::{Ending, Exit};
+use crate::exit::{Exit, FatalError};
 use crate::{import, offline, serve};
 
-/// Runs the command line of this process and gives its exit code: 0 done; 1 a client command failed, or a stop cut
-/// connections; 2 wrong flags, configuration, address or data directory; 70 storage failed.
+/// Runs the command line of this process and returns its exit code.
+///
+/// - 0: success
+/// - 1: a client command failed, or shutdown had to abort connections
+/// - 2: an invalid flag, configuration, address or data directory
+/// - 70: storage failed
 #[must_use]
 pub fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
-        Err(said) => {
-            // Help goes to standard output, errors to standard error; a closed one changes nothing.
-            let _ = said.print();
-            return if said.use_stderr() { Exit::Usage.into() } else { Exit::Done.into() };
+        Err(error) => {
+            // A closed output stream must not change the exit code.
+            let _ = error.print();
+            return if error.use_stderr() { Exit::Usage.into() } else { Exit::Success.into() };
         }
     };
     match run(&cli) {
         Ok(exit) => exit.into(),
-        Err(Ending { exit, message }) => {
+        Err(FatalError { exit, message }) => {
             eprintln!("framegate: {message}");
             exit.into()
         }
     }
 }
 
-fn run(cli: &Cli) -> Result<Exit, Ending> {
+fn run(cli: &Cli) -> Result<Exit, FatalError> {
     match &cli.command {
         None => serve::serve(&cli.serve),
         Some(Command::Serve(args)) => serve::serve(args),

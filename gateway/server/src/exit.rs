@@ -1,25 +1,24 @@
-//! Exit codes, and the one message that goes with each. Nothing else in the crate decides about the process's end.
+//! Exit codes and fatal errors.
 
 use std::fmt;
 use std::process::ExitCode;
 
-/// How the process ends.
+/// The exit status of the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// All well; at a stop: nothing was cut.
-    Done,
-    /// A client command failed, or connections were cut at the end of the grace period.
+    Success,
+    /// A client command failed, or connections were aborted at the end of the grace period.
     Failed,
-    /// Wrong flag, configuration, address or data directory.
+    /// An invalid flag, configuration, address or data directory.
     Usage,
-    /// Storage failed: what was not confirmed is not promised.
+    /// Storage failed. Unconfirmed messages may be lost.
     Storage,
 }
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
         Self::from(match exit {
-            Exit::Done => 0,
+            Exit::Success => 0,
             Exit::Failed => 1,
             Exit::Usage => 2,
             Exit::Storage => 70,
@@ -27,16 +26,15 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// An end with its message.
+/// An error that ends the process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Ending {
-    /// The code.
+pub(crate) struct FatalError {
     pub(crate) exit: Exit,
-    /// One line for the operator: what, where, and the way out.
+    /// One line that tells the operator what failed and how to fix it.
     pub(crate) message: String,
 }
 
-impl Ending {
+impl FatalError {
     /// Exit code 2.
     pub(crate) fn usage(message: impl fmt::Display) -> Self {
         Self { exit: Exit::Usage, message: message.to_string() }

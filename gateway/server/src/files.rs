@@ -49,10 +49,7 @@ impl OpenFileLimit {
     }
 }
 
-/// Writes `{"name":"addr",...}` so that a reader sees all of it or nothing.
-///
-/// # Errors
-/// The file system's.
+/// Atomically writes the listeners' addresses as `{"name":"addr",...}`.
 pub(crate) fn write_ports(path: &Path, bound: &[(String, String)]) -> std::io::Result<()> {
     let ports: BTreeMap<&str, &str> =
         bound.iter().map(|(name, addr)| (name.as_str(), addr.as_str())).collect();

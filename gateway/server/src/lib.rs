@@ -1,9 +1,9 @@
-//! The framegate server: configuration, listeners, HTTP host, authentication, telemetry, command line.
+//! The framegate server: configuration, listeners, HTTP, authentication, telemetry and the command line.
 //!
-//! It wires what is linked in and names no protocol. A binary with protocols of its own needs three lines:
+//! The server serves every protocol that is linked in. To add one, link its crate with `use my_protocol as
+//! _;` and call [`main`]:
 //!
-//! ```text
-//! use my_protocol as _;
+//! ```no_run
 //! fn main() -> std::process::ExitCode {
 //!     framegate::main()
 //! }

@@ -1,4 +1,4 @@
-//! Log lines on standard error. Standard output belongs to what was asked for.
+//! Logging to standard error. Standard output is reserved for command output.
 
 use std::fmt;
 
@@ -8,7 +8,7 @@ use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 use crate::config::{LogFormat, LogLevel};
 
-/// Starts printing. Called once.
+/// Installs the global subscriber.
 pub(crate) fn start(level: LogLevel, format: LogFormat) {
     let filter = match level {
         LogLevel::Error => LevelFilter::ERROR,
@@ -28,7 +28,7 @@ pub(crate) fn start(level: LogLevel, format: LogFormat) {
         LogFormat::Human => builder.fmt_fields(EscapedFields).with_target(false).try_init(),
         LogFormat::Json => builder.json().try_init(),
     };
-    // A second subscriber is a test's own; its lines go there.
+    // This fails only if an embedding program or test has installed its own subscriber.
     drop(started);
 }
 

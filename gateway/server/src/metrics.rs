@@ -1,4 +1,4 @@
-//! `/metrics` in the OpenMetrics text form. It collects on request and keeps nothing but the start time.
+//! `/metrics` in the OpenMetrics text format. Values are collected at scrape time.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,10 +18,9 @@ use prometheus_client::registry::Registry;
 
 use crate::listeners::ListenerStats;
 
-/// Content type of the text.
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Counters of the broker that go up and down.
+/// The broker metrics that are gauges; the others are counters.
 const BROKER_GAUGES: [&str; 16] = [
     "admission_bytes",
     "log_queue_bytes",
@@ -41,16 +40,14 @@ const BROKER_GAUGES: [&str; 16] = [
     "live_bytes",
 ];
 
-/// Clock ticks a second in `/proc/self/stat`; fixed by the kernel's interface on every platform we run on.
+/// `USER_HZ`, the unit of `/proc/self/stat`, which is the same on every supported platform.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// Everything that is measured.
 pub(crate) struct Metrics {
     registry: Registry,
 }
 
 impl Metrics {
-    /// Metrics of a running server.
     pub(crate) fn new(
         broker: Broker,
         store: Arc<dyn ShardStore>,
@@ -70,10 +67,7 @@ impl Metrics {
         Self { registry }
     }
 
-    /// The text, as of now.
-    ///
-    /// # Errors
-    /// Never in practice: writing to a `String` does not fail.
+    /// Collects and encodes the current values.
     pub(crate) fn text(&self) -> Result<String, fmt::Error> {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &self.registry)?;
@@ -102,7 +96,7 @@ impl Collector for ServerCollector {
             if name == "snapshot_time_ms" && value > 0 {
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
                 let age = (now - value as f64 / 1000.0).max(0.0);
-                gauge(&mut encoder, "snapshot_age_seconds", "Age of the newest snapshot of this start", age)?;
+                gauge(&mut encoder, "snapshot_age_seconds", "Age of the newest snapshot since startup", age)?;
             }
             let help = format!("Broker: {}", name.replace('_', " "));
             if BROKER_GAUGES.contains(&name) {
@@ -211,7 +205,7 @@ fn counter<V: EncodeCounterValue>(
     counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)
 }
 
-/// What the kernel says about this process.
+/// Resource usage from `/proc`.
 struct Process {
     resident_bytes: f64,
     cpu_seconds: f64,
@@ -223,7 +217,7 @@ impl Process {
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
         let kib: f64 = resident.split_whitespace().next()?.parse().ok()?;
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-        // The command name may hold spaces; fields are counted from the parenthesis behind it.
+        // The command name may contain spaces, so fields are counted from its closing parenthesis.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let ticks: f64 = fields.get(11)?.parse::<f64>().ok()? + fields.get(12)?.parse::<f64>().ok()?;
         Some(Self { resident_bytes: kib * 1024.0, cpu_seconds: ticks / TICKS_PER_SECOND })
@@ -236,8 +230,8 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn the_process_says_its_memory_and_cpu() {
-        let process = Process::read().expect("linux says");
+    fn reads_memory_and_cpu_from_proc() {
+        let process = Process::read().expect("/proc is readable");
         assert!(process.resident_bytes > 100_000.0);
         assert!(process.cpu_seconds >= 0.0);
     }

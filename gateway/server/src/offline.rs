@@ -1,127 +1,124 @@
-//! `framegate inspect` and `framegate repair`: a data directory without a broker. Inspect changes nothing and may look at
-//! the directory of a running broker; repair writes into a new directory only.
+//! `framegate inspect` and `framegate repair`. Both only read the source directory, and `inspect` also works
+//! while a broker is running.
 
 use std::collections::HashMap;
 use std::io::Write as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use framegate_broker::{Inspection, StartError, discarded_bodies, inspect as fold, lost_records};
+use framegate_broker::{Inspection, StartError, discarded_bodies, lost_records};
 use framegate_storage::{Pos, ShardId, ShardStore as _, StoreError};
 use framegate_storage_journal::{Journal, LostRange, Repaired, StoredFile, repair as repair_journal};
 use serde_json::{Value, json};
 
 use crate::cli::{InspectArgs, RepairArgs};
-use crate::exit::{Ending, Exit};
-use crate::storage::cannot_start;
+use crate::exit::{Exit, FatalError};
+use crate::storage::startup_error;
 
-/// A running broker can replace what is being read; then it is read again, so often.
-const TRIES: usize = 5;
+/// A running broker may replace a file while it is being read, so inspection is retried.
+const ATTEMPTS_MAX: usize = 5;
 
-/// Prints what a data directory holds.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn inspect(args: &InspectArgs) -> Result<Exit, Ending> {
-    let mut tries = 0;
-    let found = loop {
-        tries += 1;
-        match look(&args.dir) {
-            // it was replaced while it was read
+/// Prints a summary of a data directory.
+pub(crate) fn inspect(args: &InspectArgs) -> Result<Exit, FatalError> {
+    let mut attempts = 0;
+    let report = loop {
+        attempts += 1;
+        match read_report(&args.dir) {
             Err(StartError::Store(
                 StoreError::Io { .. } | StoreError::NotFound { .. } | StoreError::Corrupt { .. },
-            )) if tries < TRIES => {}
-            outcome => break outcome.map_err(|error| not_read(&error))?,
+            )) if attempts < ATTEMPTS_MAX => {}
+            outcome => break outcome.map_err(|error| read_error(&error))?,
         }
     };
     if args.json {
-        say(&found.to_string());
+        print_line(&report.to_string());
     } else {
-        text(&found).iter().for_each(|line| say(line));
+        format_report(&report).iter().for_each(|line| print_line(line));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// Copies what is valid into a new directory and says what is lost.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn repair(args: &RepairArgs) -> Result<Exit, Ending> {
+/// Copies the intact data into a new directory and reports the losses.
+pub(crate) fn repair(args: &RepairArgs) -> Result<Exit, FatalError> {
     let repaired = repair_journal(&args.dir, &args.new_dir, &lost_records).map_err(|error| match error {
-        StoreError::InUse { path } => Ending::usage(format!(
+        StoreError::InUse { path } => FatalError::usage(format!(
             "data directory {} is in use by another process; stop framegate first",
             path.display()
         )),
-        error => Ending::usage(error),
+        error => FatalError::usage(error),
     })?;
-    // a directory that cannot be read is no repair
+    // Verify that the new directory opens.
     let check = || -> Result<_, StartError> {
-        Ok((look(&args.new_dir)?, discarded_bodies(&Journal::open_read_only(&args.new_dir)?)?))
+        Ok((read_report(&args.new_dir)?, discarded_bodies(&Journal::open_read_only(&args.new_dir)?)?))
     };
-    let (found, bodies_lost) = check().map_err(|error| {
-        Ending::storage(format!(
+    let (report, bodies_lost) = check().map_err(|error| {
+        FatalError::storage(format!(
             "{error}; {} was written but cannot be read: keep both directories",
             args.new_dir.display()
         ))
     })?;
     if args.json {
-        say(&json!({
-            "lost": lost(&repaired), "snapshots_lost": repaired.snapshots_lost,
-            "bodies_lost": bodies_lost, "found": found,
-        })
-        .to_string());
-        return Ok(Exit::Done);
+        print_line(
+            &json!({
+                "lost": lost(&repaired), "snapshots_lost": repaired.snapshots_lost,
+                "bodies_lost": bodies_lost, "found": report,
+            })
+            .to_string(),
+        );
+        return Ok(Exit::Success);
     }
     for range in lost(&repaired) {
-        let what = match &range["records"] {
+        let description = match &range["records"] {
             Value::Null => "the body of one message".to_owned(),
             records if *records == 0 => format!("any records there, from {}", range["first"]),
             records => format!("{records} records from {}", range["first"]),
         };
         let file = range["file"].as_str().unwrap_or_default();
-        say(&format!("lost: {file} bytes {} to {}, {what}", range["from"], range["to"]));
+        print_line(&format!("lost: {file} bytes {} to {}, {description}", range["from"], range["to"]));
     }
     for path in &repaired.snapshots_lost {
-        say(&format!("lost: snapshot {}", path.display()));
+        print_line(&format!("lost: snapshot {}", path.display()));
     }
     if bodies_lost > 0 {
-        say(&format!("lost: the bodies of {bodies_lost} messages and events; consumers will skip them"));
+        print_line(&format!(
+            "lost: the bodies of {bodies_lost} messages and events; consumers will skip them"
+        ));
     } else if repaired.lost.is_empty() && repaired.snapshots_lost.is_empty() {
-        say("nothing is lost");
+        print_line("nothing is lost");
     }
     let dir = args.new_dir.display();
-    say(&format!("{} segments and {} snapshots are in {dir}", repaired.segments, repaired.snapshots));
-    say(&format!("start with: framegate --data-dir {dir}"));
-    Ok(Exit::Done)
+    print_line(&format!("{} segments and {} snapshots are in {dir}", repaired.segments, repaired.snapshots));
+    print_line(&format!("start with: framegate --data-dir {dir}"));
+    Ok(Exit::Success)
 }
 
 fn lost(repaired: &Repaired) -> Vec<Value> {
     let range = |lost: &LostRange| {
-        // a body has no number
+        // Blobs have no LSN.
         let (first, records) = Some((lost.first.0, lost.records)).filter(|_| !lost.is_body).unzip();
         json!({ "file": lost.file, "from": lost.from, "to": lost.to, "first": first, "records": records })
     };
     repaired.lost.iter().map(range).collect()
 }
 
-fn look(dir: &Path) -> Result<Value, StartError> {
+fn read_report(dir: &Path) -> Result<Value, StartError> {
     let journal = Journal::open_read_only(dir)?;
     journal.verify()?;
-    let found = fold(&journal)?;
+    let report = framegate_broker::inspect(&journal)?;
     let usage = journal.usage(ShardId(0));
-    Ok(json_of(dir, &journal, &found, usage.disk_bytes))
+    Ok(to_json(dir, &journal, &report, usage.disk_bytes))
 }
 
-fn json_of(dir: &Path, journal: &Journal, found: &Inspection, disk_bytes: u64) -> Value {
+fn to_json(dir: &Path, journal: &Journal, report: &Inspection, disk_bytes: u64) -> Value {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let age = (found.snapshot_time_ms > 0)
-        .then(|| (now.as_millis() as u64).saturating_sub(found.snapshot_time_ms) as f64 / 1000.0);
+    let age = (report.snapshot_time_ms > 0)
+        .then(|| (now.as_millis() as u64).saturating_sub(report.snapshot_time_ms) as f64 / 1000.0);
     let live: HashMap<Pos, u64> =
-        found.extents.iter().chain(&found.bodies).map(|(extent, live)| (extent.first, *live)).collect();
+        report.extents.iter().chain(&report.bodies).map(|(extent, live)| (extent.first, *live)).collect();
     let file = |file: StoredFile| json!({ "file": file.name, "bytes": file.bytes, "live_bytes": live.get(&file.first) });
     let segments: Vec<Value> = journal.segment_files().into_iter().map(file).collect();
     let bodies: Vec<Value> = journal.body_files().into_iter().map(file).collect();
-    let queues: Vec<Value> = found
+    let queues: Vec<Value> = report
         .queues
         .iter()
         .map(|q| {
@@ -131,7 +128,7 @@ fn json_of(dir: &Path, journal: &Journal, found: &Inspection, disk_bytes: u64) -
             })
         })
         .collect();
-    let topics: Vec<Value> = found
+    let topics: Vec<Value> = report
         .topics
         .iter()
         .map(|t| {
@@ -142,50 +139,52 @@ fn json_of(dir: &Path, journal: &Journal, found: &Inspection, disk_bytes: u64) -
         })
         .collect();
     json!({
-        "dir": dir, "next_record": found.next.0, "disk_bytes": disk_bytes, "live_bytes": found.live_bytes,
-        "snapshot": age.map(|age| json!({ "age_seconds": age, "covers_below": found.from.0 })),
-        "log_bytes_behind_snapshot": found.log_bytes, "segments": segments, "bodies": bodies,
+        "dir": dir, "next_record": report.next.0, "disk_bytes": disk_bytes, "live_bytes": report.live_bytes,
+        "snapshot": age.map(|age| json!({ "age_seconds": age, "covers_below": report.from.0 })),
+        "log_bytes_behind_snapshot": report.log_bytes, "segments": segments, "bodies": bodies,
         "queues": queues, "topics": topics,
-        "exchanges": found.exchanges, "bindings": found.bindings, "remembered_publishes": found.remembered,
+        "exchanges": report.exchanges, "bindings": report.bindings, "remembered_publishes": report.remembered,
     })
 }
 
-fn text(found: &Value) -> Vec<String> {
-    let word = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let items = |name: &str| found[name].as_array().cloned().unwrap_or_default();
-    let snapshot = match &found["snapshot"] {
+fn format_report(report: &Value) -> Vec<String> {
+    let display = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let items = |name: &str| report[name].as_array().cloned().unwrap_or_default();
+    let snapshot = match &report["snapshot"] {
         Value::Null => "none".to_owned(),
-        some => format!("age {} s, covers records below {}", some["age_seconds"], some["covers_below"]),
+        snapshot => {
+            format!("age {} s, covers records below {}", snapshot["age_seconds"], snapshot["covers_below"])
+        }
     };
     let mut lines = vec![
-        format!("directory  {}", word(&found["dir"])),
+        format!("directory  {}", display(&report["dir"])),
         format!("snapshot   {snapshot}"),
         format!(
             "log        next record {}, {} bytes behind the snapshot",
-            found["next_record"], found["log_bytes_behind_snapshot"]
+            report["next_record"], report["log_bytes_behind_snapshot"]
         ),
-        format!("disk       {} bytes, {} of them live", found["disk_bytes"], found["live_bytes"]),
+        format!("disk       {} bytes, {} of them live", report["disk_bytes"], report["live_bytes"]),
     ];
     for segment in items("segments") {
         let live = match &segment["live_bytes"] {
             Value::Null => "newest".to_owned(),
             live => format!("{live} live"),
         };
-        lines.push(format!("segment    {} {} bytes, {live}", word(&segment["file"]), segment["bytes"]));
+        lines.push(format!("segment    {} {} bytes, {live}", display(&segment["file"]), segment["bytes"]));
     }
     for body in items("bodies") {
-        let (file, bytes, live) = (word(&body["file"]), &body["bytes"], &body["live_bytes"]);
+        let (file, bytes, live) = (display(&body["file"]), &body["bytes"], &body["live_bytes"]);
         lines.push(format!("body       {file} {bytes} bytes, {live} live"));
     }
     for queue in items("queues") {
-        let (vhost, name) = (word(&queue["vhost"]), word(&queue["name"]));
+        let (vhost, name) = (display(&queue["vhost"]), display(&queue["name"]));
         lines.push(format!(
             "queue      {vhost} {name} {} messages, {} bytes",
             queue["messages"], queue["bytes"]
         ));
     }
     for topic in items("topics") {
-        let (vhost, name) = (word(&topic["vhost"]), word(&topic["name"]));
+        let (vhost, name) = (display(&topic["vhost"]), display(&topic["name"]));
         lines.push(format!(
             "topic      {vhost} {name} {} events, {} bytes, offsets {} to {}",
             topic["events"], topic["bytes"], topic["first"], topic["next"]
@@ -194,15 +193,15 @@ fn text(found: &Value) -> Vec<String> {
     lines
 }
 
-fn not_read(error: &StartError) -> Ending {
+fn read_error(error: &StartError) -> FatalError {
     match error {
-        StartError::Store(error) => cannot_start(error),
-        other => Ending::storage(other),
+        StartError::Store(error) => startup_error(error),
+        other => FatalError::storage(other),
     }
 }
 
-/// One line; a closed output changes nothing.
-pub(crate) fn say(line: &str) {
+/// Prints a line, ignoring a closed standard output.
+pub(crate) fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{line}");
 }

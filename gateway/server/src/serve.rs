@@ -1,4 +1,5 @@
-//! `framegate serve`: configuration, storage, broker, listeners, and the wait for the end, in this order.
+//! `framegate serve`: validates the configuration, starts storage, the broker and the listeners, and waits
+//! for shutdown.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -13,26 +14,26 @@ use tokio::sync::watch;
 
 use crate::auth::UserTable;
 use crate::cli::ServeArgs;
-use crate::config::{Backend, Config, Flags, Origins, Problem, load};
-use crate::exit::{Ending, Exit};
+use crate::config::{Backend, Config, ConfigError, Flags, Origins, load};
+use crate::exit::{Exit, FatalError};
 use crate::files::OpenFileLimit;
-use crate::http::{Assembly, Health, Policy, Server, assemble};
+use crate::http::{Health, Policy, RouterInputs, Server, build_router};
 use crate::listeners::{
-    Accepting, Bound, Gate, ListenerStats, Planned, PlannedKind, StreamServer, Tls, accept, bind,
-    check_reach, effective, plan,
+    Acceptor, BoundListener, ConnectionLimiter, ListenerKind, ListenerPlan, ListenerStats, StreamServer, Tls,
+    accept, bind, check_exposure, effective, plan,
 };
 use crate::metrics::Metrics;
 use crate::shutdown::{Shutdown, Signals};
 use crate::{files, log, storage};
 
-/// How long tasks that are left may take to end once everything else is over.
+/// How long the remaining tasks may run after the broker has stopped.
 const RUNTIME_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What was decided before anything is opened.
-struct Settled {
+/// The validated configuration, prepared before any socket or store is opened.
+struct Setup {
     config: Config,
     warnings: Vec<String>,
-    planned: Vec<Planned>,
+    planned: Vec<ListenerPlan>,
     tls: BTreeMap<&'static str, Tls>,
     protocols: Vec<&'static ProtocolPlugin>,
     adaptors: Adaptors,
@@ -41,54 +42,48 @@ struct Settled {
     ports_file: Option<PathBuf>,
 }
 
-/// Runs the broker until it is told to stop.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, Ending> {
-    let settled = settle(args)?;
+/// Runs the server until a signal or a storage failure.
+pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, FatalError> {
+    let setup = prepare(args)?;
     if args.check {
-        settled.warnings.iter().for_each(|warning| eprintln!("framegate: warning: {warning}"));
-        let listeners = effective(&settled.protocols, &settled.planned);
-        let text = Config { listeners, ..settled.config }.to_toml().map_err(Ending::usage)?;
-        // What cannot be shown is valid all the same.
+        setup.warnings.iter().for_each(|warning| eprintln!("framegate: warning: {warning}"));
+        let listeners = effective(&setup.protocols, &setup.planned);
+        let text = Config { listeners, ..setup.config }.to_toml().map_err(FatalError::usage)?;
+        // The configuration is valid even if standard output is closed.
         let _ = std::io::stdout().lock().write_all(text.as_bytes());
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
-    log::start(settled.config.log.level, settled.config.log.format);
+    log::start(setup.config.log.level, setup.config.log.format);
     let open_files = OpenFileLimit::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("framegate-io")
         .build()
-        .map_err(|e| Ending::failed(format!("cannot start threads: {e}")))?;
-    let end = runtime.block_on(run(settled, open_files));
+        .map_err(|e| FatalError::failed(format!("cannot start threads: {e}")))?;
+    let result = runtime.block_on(run(setup, open_files));
     runtime.shutdown_timeout(RUNTIME_STOP_TIMEOUT);
-    end
+    result
 }
 
-/// The configuration by file, environment and flags.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn configuration(file: Option<&Path>, flags: &Flags) -> Result<(Config, Origins), Ending> {
+/// Loads the configuration from the file, the environment and the flags.
+pub(crate) fn configuration(file: Option<&Path>, flags: &Flags) -> Result<(Config, Origins), FatalError> {
     let env = std::env::vars_os().filter_map(|(k, v)| Some((k.into_string().ok()?, v.into_string().ok()?)));
     let file = file.map(Path::to_owned).or_else(|| std::env::var_os("FRAMEGATE_CONFIG").map(PathBuf::from));
-    load(file.as_deref(), env, flags).map_err(Ending::usage)
+    load(file.as_deref(), env, flags).map_err(FatalError::usage)
 }
 
-fn settle(args: &ServeArgs) -> Result<Settled, Ending> {
+fn prepare(args: &ServeArgs) -> Result<Setup, FatalError> {
     let (config, origins) = configuration(args.config.as_deref(), &args.flags())?;
-    let protocols = protocols().map_err(Ending::usage)?;
-    let adaptors = Adaptors::collect().map_err(Ending::usage)?;
-    let planned = plan(&protocols, &config, &origins).map_err(Ending::usage)?;
-    let users = Arc::new(UserTable::new(&config.auth, &origins).map_err(Ending::usage)?);
-    let policy = Policy::new(&config, users.has_credentials(), &origins).map_err(Ending::usage)?;
+    let protocols = protocols().map_err(FatalError::usage)?;
+    let adaptors = Adaptors::collect().map_err(FatalError::usage)?;
+    let planned = plan(&protocols, &config, &origins).map_err(FatalError::usage)?;
+    let users = Arc::new(UserTable::new(&config.auth, &origins).map_err(FatalError::usage)?);
+    let policy = Policy::new(&config, users.has_credentials(), &origins).map_err(FatalError::usage)?;
     for listener in &planned {
-        check_reach(listener, !users.has_credentials(), config.auth.allow_anonymous)?;
+        check_exposure(listener, !users.has_credentials(), config.auth.allow_anonymous)?;
     }
-    let tls = encrypted(&planned, &users, &origins).map_err(Ending::usage)?;
-    Ok(Settled {
+    let tls = tls_acceptors(&planned, &users, &origins).map_err(FatalError::usage)?;
+    Ok(Setup {
         warnings: origins.warnings(&config),
         config,
         planned,
@@ -101,48 +96,50 @@ fn settle(args: &ServeArgs) -> Result<Settled, Ending> {
     })
 }
 
-/// TLS of the listeners that have it, by name.
-fn encrypted(
-    planned: &[Planned],
+/// Builds the TLS acceptors, keyed by listener name.
+fn tls_acceptors(
+    planned: &[ListenerPlan],
     users: &Arc<UserTable>,
     origins: &Origins,
-) -> Result<BTreeMap<&'static str, Tls>, Problem> {
-    let with = planned.iter().filter_map(|listener| Some((listener, listener.tls.as_ref()?)));
-    with.map(|(listener, section)| {
-        let speaks: &[&str] = match listener.kind {
-            PlannedKind::Http(_) => &["h2", "http/1.1"],
-            PlannedKind::Stream { .. } => &[],
-        };
-        Ok((listener.name, Tls::new(listener.name, section, speaks, users, origins)?))
-    })
-    .collect()
+) -> Result<BTreeMap<&'static str, Tls>, ConfigError> {
+    let with_tls = planned.iter().filter_map(|listener| Some((listener, listener.tls.as_ref()?)));
+    with_tls
+        .map(|(listener, section)| {
+            let alpn: &[&str] = match listener.kind {
+                ListenerKind::Http(_) => &["h2", "http/1.1"],
+                ListenerKind::Stream { .. } => &[],
+            };
+            Ok((listener.name, Tls::new(listener.name, section, alpn, users, origins)?))
+        })
+        .collect()
 }
 
-async fn run(settled: Settled, open_files: OpenFileLimit) -> Result<Exit, Ending> {
-    settled.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    let signals = Signals::install().map_err(|e| Ending::failed(format!("cannot handle signals: {e}")))?;
-    let Settled { config, planned, tls, protocols, adaptors, users, policy, ports_file, .. } = settled;
+async fn run(setup: Setup, open_files: OpenFileLimit) -> Result<Exit, FatalError> {
+    setup.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    let signals =
+        Signals::install().map_err(|e| FatalError::failed(format!("cannot handle signals: {e}")))?;
+    let Setup { config, planned, tls, protocols, adaptors, users, policy, ports_file, .. } = setup;
     let anonymous = config.auth.allow_anonymous || !users.has_credentials();
     if config.auth.allow_anonymous {
         tracing::warn!("clients without credentials have all rights on every listener (allow_anonymous)");
     }
     let (broker, store) = start_broker(&config, &adaptors).await?;
     tokio::spawn(broker.wake_subscribers());
-    let bound = match planned.into_iter().map(bind).collect::<Result<Vec<Bound>, Ending>>() {
+    let bound = match planned.into_iter().map(bind).collect::<Result<Vec<BoundListener>, FatalError>>() {
         Ok(bound) => bound,
-        Err(ending) => {
-            // The start fails for the socket's reason, whatever the stop says.
+        Err(error) => {
+            // Report the bind error rather than any error from stopping.
             let _ = broker.stop().await;
-            return Err(ending);
+            return Err(error);
         }
     };
 
     let (stopping_sender, stopping) = watch::channel(false);
-    let (cut_sender, cut) = watch::channel(false);
+    let (abort_sender, abort) = watch::channel(false);
     let sockets = bound.iter().map(|b| 1 + usize::from(b.extra.is_some())).sum();
     let connections = open_files.divide(config.limits.connections_max, sockets);
     framegate_adaptor_api::post::limit_connections(connections.outbound);
-    let gate = Gate::new(connections.inbound, sockets);
+    let limiter = ConnectionLimiter::new(connections.inbound, sockets);
     let budget = UnfinishedBudget::new(config.limits.unfinished_bytes_max);
     let settings = sections(&protocols, &config);
     let listeners = Arc::new(OnceLock::new());
@@ -164,33 +161,30 @@ async fn run(settled: Settled, open_files: OpenFileLimit) -> Result<Exit, Ending
     let metrics =
         Arc::new(Metrics::new(broker.clone(), store, budget, context.state().clone(), stats.clone()));
     let health = Health { stopping: stopping.clone(), failure: broker.failure(), metrics };
-    let assembly = Assembly { context, settings, health, section: config.http.clone(), policy };
+    let inputs = RouterInputs { context, settings, health, section: config.http.clone(), policy };
 
-    let addresses: Vec<Vec<(String, String)>> = bound.iter().map(Bound::addresses).collect();
-    // Before anybody is served, so that it is the first event.
+    let addresses: Vec<Vec<(String, String)>> = bound.iter().map(BoundListener::addresses).collect();
+    // Announce before serving, so that `broker.started` is the first event.
     broker.announce(addresses.concat());
-    let started = start_listeners(bound, &stats, &tls, &assembly, &gate, &stopping, &cut);
-    if let Err(ending) = started.and_then(|()| announce(&addresses, ports_file.as_deref())) {
+    let started = start_listeners(bound, &stats, &tls, &inputs, &limiter, &stopping, &abort);
+    if let Err(error) = started.and_then(|()| announce(&addresses, ports_file.as_deref())) {
         let _ = broker.stop().await;
-        return Err(ending);
+        return Err(error);
     }
-    // Set once, here; nobody else has the cell before.
+    // This is the only writer of the cell.
     let _ = listeners.set(addresses.concat());
     tracing::info!("ready");
     let grace = Duration::from_millis(config.shutdown.grace_ms);
-    Shutdown { broker, gate, stopping: stopping_sender, cut: cut_sender, grace }.wait(signals).await
+    Shutdown { broker, limiter, stopping: stopping_sender, abort: abort_sender, grace }.wait(signals).await
 }
 
-/// A broker over the configured store, which is claimed.
-///
-/// # Errors
-/// An ending with its message.
+/// Opens the configured store and recovers a broker from it.
 pub(crate) async fn start_broker(
     config: &Config,
     adaptors: &Adaptors,
-) -> Result<(Broker, Arc<dyn ShardStore>), Ending> {
+) -> Result<(Broker, Arc<dyn ShardStore>), FatalError> {
     let vhosts = config.vhosts.iter().map(|v| Name::declared(v)).collect::<Result<Vec<_>, _>>();
-    let vhosts = vhosts.map_err(Ending::usage)?;
+    let vhosts = vhosts.map_err(FatalError::usage)?;
     let limits = config.limits.broker();
     let headers = adaptors.headers().clone();
     let config = config.clone();
@@ -198,22 +192,22 @@ pub(crate) async fn start_broker(
         let store = storage::open(&config)?;
         match config.storage.backend {
             Backend::Journal => tracing::info!("recovering {}", config.data_dir.display()),
-            Backend::Memory => tracing::warn!("storage.backend = \"memory\": nothing survives this process"),
+            Backend::Memory => tracing::warn!("storage.backend = \"memory\": all data is lost on exit"),
         }
         let startup = Startup { store: Arc::clone(&store), limits, headers, vhosts };
-        let broker = Broker::start(startup).map_err(|error| cannot_start(&error))?;
+        let broker = Broker::start(startup).map_err(|error| startup_error(&error))?;
         Ok((broker, store))
     });
-    started.await.unwrap_or_else(|e| Err(Ending::failed(format!("recovery ended early: {e}"))))
+    started.await.unwrap_or_else(|e| Err(FatalError::failed(format!("recovery ended early: {e}"))))
 }
 
-fn cannot_start(error: &StartError) -> Ending {
+fn startup_error(error: &StartError) -> FatalError {
     match error {
-        StartError::Store(error) => storage::cannot_start(error),
-        StartError::Record { .. } => Ending::usage(format!(
+        StartError::Store(error) => storage::startup_error(error),
+        StartError::Record { .. } => FatalError::usage(format!(
             "{error}; start the version of framegate that wrote it, or pass --data-dir with another directory"
         )),
-        other => Ending::failed(other),
+        other => FatalError::failed(other),
     }
 }
 
@@ -227,50 +221,56 @@ fn sections(
 }
 
 fn start_listeners(
-    bound: Vec<Bound>,
+    bound: Vec<BoundListener>,
     stats: &[Arc<ListenerStats>],
     tls: &BTreeMap<&'static str, Tls>,
-    assembly: &Assembly,
-    gate: &Gate,
+    inputs: &RouterInputs,
+    limiter: &ConnectionLimiter,
     stopping: &watch::Receiver<bool>,
-    cut: &watch::Receiver<bool>,
-) -> Result<(), Ending> {
+    abort: &watch::Receiver<bool>,
+) -> Result<(), FatalError> {
     let mut starts: Vec<Box<dyn FnOnce() + Send>> = Vec::new();
-    for (Bound { planned, socket, extra }, stats) in bound.into_iter().zip(stats) {
-        let accepting = Accepting {
-            gate: gate.clone(),
+    for (BoundListener { planned, socket, extra }, stats) in bound.into_iter().zip(stats) {
+        let acceptor = Acceptor {
+            limiter: limiter.clone(),
             stats: Arc::clone(stats),
             tls: tls.get(planned.name).cloned(),
             stopping: stopping.clone(),
-            cut: cut.clone(),
+            abort: abort.clone(),
         };
         let sockets = [Some(socket), extra].into_iter().flatten();
         match planned.kind {
-            PlannedKind::Http(mounts) => {
-                let router =
-                    assemble(assembly, planned.name, &planned.vhost, &mounts, planned.tls.is_some(), stats)?;
-                let server = Server::new(planned.name, router, &assembly.section, stopping.clone());
+            ListenerKind::Http(mounts) => {
+                let router = build_router(
+                    inputs,
+                    planned.name,
+                    &planned.vhost,
+                    &mounts,
+                    planned.tls.is_some(),
+                    stats,
+                )?;
+                let server = Server::new(planned.name, router, &inputs.section, stopping.clone());
                 for socket in sockets {
-                    let (server, accepting) = (server.clone(), accepting.clone());
+                    let (server, acceptor) = (server.clone(), acceptor.clone());
                     starts.push(Box::new(move || {
-                        tokio::spawn(accept(socket, accepting, move |s, peer| server.clone().serve(s, peer)));
+                        tokio::spawn(accept(socket, acceptor, move |s, peer| server.clone().serve(s, peer)));
                     }));
                 }
             }
-            PlannedKind::Stream { protocol, open } => {
-                let server = StreamServer::new(planned.name, protocol, open, planned.vhost, assembly, stats);
+            ListenerKind::Stream { protocol, open } => {
+                let server = StreamServer::new(planned.name, protocol, open, planned.vhost, inputs, stats);
                 let tasks = server.clone();
                 starts.push(Box::new(move || tasks.start_tasks(protocol)));
                 for socket in sockets {
-                    let (server, accepting) = (server.clone(), accepting.clone());
+                    let (server, acceptor) = (server.clone(), acceptor.clone());
                     starts.push(Box::new(move || {
-                        tokio::spawn(accept(socket, accepting, move |s, peer| server.clone().serve(s, peer)));
+                        tokio::spawn(accept(socket, acceptor, move |s, peer| server.clone().serve(s, peer)));
                     }));
                 }
             }
         }
     }
-    // Only now: a start that fails has not served anybody.
+    // Start only after every router is built, so that a failed startup has served no client.
     for start in starts {
         start();
     }
@@ -278,15 +278,19 @@ fn start_listeners(
 }
 
 /// Prints `name addr` lines and writes the ports file.
-fn announce(addresses: &[Vec<(String, String)>], ports_file: Option<&std::path::Path>) -> Result<(), Ending> {
+fn announce(
+    addresses: &[Vec<(String, String)>],
+    ports_file: Option<&std::path::Path>,
+) -> Result<(), FatalError> {
     let mut out = std::io::stdout().lock();
     for (name, addr) in addresses.iter().flatten() {
-        // A closed standard output is no reason not to serve.
+        // A closed standard output must not stop the server.
         let _ = writeln!(out, "{name} {addr}");
     }
     let _ = out.flush();
     let Some(path) = ports_file else { return Ok(()) };
-    let main: Vec<(String, String)> = addresses.iter().filter_map(|of_one| of_one.first().cloned()).collect();
+    let main: Vec<(String, String)> =
+        addresses.iter().filter_map(|listener| listener.first().cloned()).collect();
     files::write_ports(path, &main)
-        .map_err(|e| Ending::usage(format!("--ports-file {}: cannot be written: {e}", path.display())))
+        .map_err(|e| FatalError::usage(format!("--ports-file {}: cannot be written: {e}", path.display())))
 }

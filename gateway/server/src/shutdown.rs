@@ -1,4 +1,4 @@
-//! The stop: signals, the words to everybody, the grace period, the cut, the last sync.
+//! Graceful shutdown: notifies connections, waits for the grace period, aborts the rest and stops the broker.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -11,16 +11,17 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 
-use crate::exit::{Ending, Exit};
-use crate::listeners::Gate;
-use crate::storage::what_to_do;
+use crate::exit::{Exit, FatalError};
+use crate::listeners::ConnectionLimiter;
+use crate::storage::failure_message;
 
-/// How long connections that are cut may take to be gone, and those that storage failed under to say goodbye.
-const CUT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for connections to close after an abort or a storage failure.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the broker may take to stop after a storage failure.
 const FAILED_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// SIGTERM, SIGINT and SIGHUP. Installed before recovery, so that a stop that comes early is carried out late, but whole.
+/// Handlers for SIGTERM, SIGINT and SIGHUP. They are installed before recovery, so that an early signal still
+/// leads to a clean shutdown.
 pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -28,10 +29,6 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Takes the signals over.
-    ///
-    /// # Errors
-    /// The system's.
     pub(crate) fn install() -> std::io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -54,73 +51,71 @@ impl Signals {
     }
 }
 
-/// Everything a stop needs.
 pub(crate) struct Shutdown {
-    /// The broker.
     pub(crate) broker: Broker,
-    /// Every connection.
-    pub(crate) gate: Gate,
-    /// Tells everybody to stop.
+    pub(crate) limiter: ConnectionLimiter,
+    /// Asks connections and background tasks to finish.
     pub(crate) stopping: watch::Sender<bool>,
-    /// Drops whoever did not.
-    pub(crate) cut: watch::Sender<bool>,
-    /// Time between the two.
+    /// Drops the connections that remain.
+    pub(crate) abort: watch::Sender<bool>,
+    /// The time between `stopping` and `abort`.
     pub(crate) grace: Duration,
 }
 
 impl Shutdown {
-    /// Serves until a signal or a storage failure, then stops.
-    ///
-    /// # Errors
-    /// An ending with its message: connections were cut, or storage failed.
-    pub(crate) async fn wait(self, mut signals: Signals) -> Result<Exit, Ending> {
+    /// Waits for a signal or a storage failure, then shuts down. Returns an error if connections were aborted
+    /// or storage failed.
+    pub(crate) async fn wait(self, mut signals: Signals) -> Result<Exit, FatalError> {
         let mut failure = self.broker.failure();
         tokio::select! {
-            name = signals.next() => self.orderly(name, signals).await,
+            name = signals.next() => self.graceful(name, signals).await,
             error = failed(&mut failure) => self.after_failure(&error).await,
         }
     }
 
-    async fn orderly(self, name: &str, mut signals: Signals) -> Result<Exit, Ending> {
+    async fn graceful(self, name: &str, mut signals: Signals) -> Result<Exit, FatalError> {
         let grace_ms = self.grace.as_millis();
-        tracing::info!("{name}: stopping; {} connections have {grace_ms} ms to end", self.gate.connections());
+        tracing::info!(
+            "{name}: stopping; {} connections have {grace_ms} ms to end",
+            self.limiter.connections()
+        );
         self.stopping.send_replace(true);
         self.broker.refuse_publishes();
         let mut failure = self.broker.failure();
-        let waited = tokio::select! {
+        let reason = tokio::select! {
             biased;
-            () = self.gate.empty() => "",
+            () = self.limiter.all_closed() => "",
             error = failed(&mut failure) => return self.after_failure(&error).await,
             () = tokio::time::sleep(self.grace) => "after the grace period of shutdown.grace_ms",
             _ = signals.next() => "by a second signal",
         };
-        let left = self.gate.connections();
-        self.cut_connections().await;
+        let remaining = self.limiter.connections();
+        self.abort_connections().await;
         if let Err(error) = self.broker.stop().await {
-            return Err(Ending::storage(what_to_do(&error)));
+            return Err(FatalError::storage(failure_message(&error)));
         }
-        if left > 0 {
-            let what = if left == 1 { "connection was" } else { "connections were" };
-            return Err(Ending::failed(format!("{left} {what} cut {waited}")));
+        if remaining > 0 {
+            let subject = if remaining == 1 { "connection was" } else { "connections were" };
+            return Err(FatalError::failed(format!("{remaining} {subject} cut {reason}")));
         }
         tracing::info!("stopped");
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     }
 
-    /// Nothing that was not confirmed is promised: close everything and say where it happened.
-    async fn after_failure(self, error: &StoreError) -> Result<Exit, Ending> {
-        let message = what_to_do(error);
+    /// Closes all connections without a grace period, since nothing more can be confirmed.
+    async fn after_failure(self, error: &StoreError) -> Result<Exit, FatalError> {
+        let message = failure_message(error);
         tracing::error!("{message}");
         self.stopping.send_replace(true);
-        drop(tokio::time::timeout(CUT_TIMEOUT, self.gate.empty()).await);
-        self.cut_connections().await;
+        drop(tokio::time::timeout(ABORT_TIMEOUT, self.limiter.all_closed()).await);
+        self.abort_connections().await;
         drop(tokio::time::timeout(FAILED_STOP_TIMEOUT, self.broker.stop()).await);
-        Err(Ending::storage(message))
+        Err(FatalError::storage(message))
     }
 
-    async fn cut_connections(&self) {
-        self.cut.send_replace(true);
-        drop(tokio::time::timeout(CUT_TIMEOUT, self.gate.empty()).await);
+    async fn abort_connections(&self) {
+        self.abort.send_replace(true);
+        drop(tokio::time::timeout(ABORT_TIMEOUT, self.limiter.all_closed()).await);
     }
 }
 
@@ -131,37 +126,39 @@ async fn failed(failure: &mut watch::Receiver<Option<StoreError>>) -> StoreError
             Some(error) => error.clone(),
             None => StoreError::Fatal { action: "run", path: "the shard".into(), detail: "ended".to_owned() },
         },
-        // The sender goes with the broker only; then nothing can fail any more.
+        // The broker has been dropped and can no longer fail.
         Err(_) => std::future::pending().await,
     }
 }
 
-/// Waits until the signal is given, or until nobody can give it any more. Cancel-safe.
-pub(crate) async fn told(signal: &mut watch::Receiver<bool>) {
-    // An error means that the sender is gone, and the server with it.
-    drop(signal.wait_for(|told| *told).await);
+/// Waits until the signal is set or its sender is dropped. Cancel-safe.
+pub(crate) async fn signalled(signal: &mut watch::Receiver<bool>) {
+    drop(signal.wait_for(|is_set| *is_set).await);
 }
 
-/// `work` until it ends or the signal is given: None. Work that wakes often does not look at the signal each time, only
-/// when it has changed or when the task that waits is another one.
-pub(crate) async fn unless_told<F: Future + Unpin>(
+/// Runs `work` to completion, or returns `None` once the signal is set.
+///
+/// This is cheaper than `select!` for work that wakes often: the signal is polled only if it or the waker has
+/// changed.
+pub(crate) async fn until_signalled<F: Future + Unpin>(
     signal: &mut watch::Receiver<bool>,
     mut work: F,
 ) -> Option<F::Output> {
     let changes = signal.clone();
-    // Not within the task's turn: one that has used it up is told to come back, but nobody would listen to the signal.
-    let mut told = pin!(unconstrained(told(signal)));
-    let mut waits: Option<Waker> = None;
+    // Without `unconstrained`, a task that has exhausted its budget would not register its waker with the
+    // signal.
+    let mut signalled = pin!(unconstrained(signalled(signal)));
+    let mut registered: Option<Waker> = None;
     poll_fn(|context| {
         if let Poll::Ready(output) = Pin::new(&mut work).poll(context) {
             return Poll::Ready(Some(output));
         }
-        let known = waits.as_ref().is_some_and(|waker| waker.will_wake(context.waker()));
-        if known && matches!(changes.has_changed(), Ok(false)) {
+        let is_registered = registered.as_ref().is_some_and(|waker| waker.will_wake(context.waker()));
+        if is_registered && matches!(changes.has_changed(), Ok(false)) {
             return Poll::Pending;
         }
-        waits = Some(context.waker().clone());
-        told.as_mut().poll(context).map(|()| None)
+        registered = Some(context.waker().clone());
+        signalled.as_mut().poll(context).map(|()| None)
     })
     .await
 }
@@ -174,50 +171,51 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_that_never_wakes_is_ended_by_the_signal() {
-        let (give, mut signal) = watch::channel(false);
-        let work = tokio::spawn(async move { unless_told(&mut signal, std::future::pending::<()>()).await });
+    async fn signal_cancels_idle_work() {
+        let (sender, mut signal) = watch::channel(false);
+        let work =
+            tokio::spawn(async move { until_signalled(&mut signal, std::future::pending::<()>()).await });
         tokio::task::yield_now().await;
-        give.send_replace(true);
+        sender.send_replace(true);
         assert_eq!(work.await.expect("joined"), None);
     }
 
     #[tokio::test]
-    async fn a_signal_given_before_or_by_one_who_left_is_heard_too() {
-        let (give, mut signal) = watch::channel(false);
-        give.send_replace(true);
-        assert_eq!(unless_told(&mut signal, std::future::pending::<()>()).await, None);
-        let (give, mut signal) = watch::channel(false);
-        drop(give);
-        assert_eq!(unless_told(&mut signal, std::future::pending::<()>()).await, None);
+    async fn earlier_signal_or_dropped_sender_cancels_work() {
+        let (sender, mut signal) = watch::channel(false);
+        sender.send_replace(true);
+        assert_eq!(until_signalled(&mut signal, std::future::pending::<()>()).await, None);
+        let (sender, mut signal) = watch::channel(false);
+        drop(sender);
+        assert_eq!(until_signalled(&mut signal, std::future::pending::<()>()).await, None);
     }
 
     #[tokio::test]
-    async fn work_that_wakes_often_ends_by_itself_or_by_the_signal() {
-        let (give, mut signal) = watch::channel(false);
+    async fn busy_work_completes_or_is_cancelled() {
+        let (sender, mut signal) = watch::channel(false);
         let busy = Box::pin(async {
             for _ in 0..100 {
                 tokio::task::yield_now().await;
             }
             7
         });
-        assert_eq!(unless_told(&mut signal, busy).await, Some(7));
+        assert_eq!(until_signalled(&mut signal, busy).await, Some(7));
         let endless = Box::pin(async {
-            let mut give = Some(give);
+            let mut sender = Some(sender);
             for turn in 0.. {
                 tokio::task::yield_now().await;
                 if turn == 100 {
-                    give.take().expect("once").send_replace(true);
+                    sender.take().expect("once").send_replace(true);
                 }
             }
         });
-        assert_eq!(unless_told(&mut signal, endless).await, None);
+        assert_eq!(until_signalled(&mut signal, endless).await, None);
     }
 
     #[tokio::test]
-    async fn work_that_uses_up_the_turn_of_its_task_does_not_make_it_deaf() {
-        let (give, mut signal) = watch::channel(false);
-        let (begun, begins) = oneshot::channel();
+    async fn signal_is_seen_after_the_coop_budget_is_exhausted() {
+        let (sender, mut signal) = watch::channel(false);
+        let (started_tx, started_rx) = oneshot::channel();
         let greedy = Box::pin(async move {
             poll_fn(|context| {
                 while has_budget_remaining() {
@@ -226,12 +224,12 @@ mod tests {
                 Poll::Ready(())
             })
             .await;
-            begun.send(()).expect("somebody waits");
+            started_tx.send(()).expect("receiver is alive");
             std::future::pending::<()>().await;
         });
-        let work = tokio::spawn(async move { unless_told(&mut signal, greedy).await });
-        begins.await.expect("begun");
-        give.send_replace(true);
+        let work = tokio::spawn(async move { until_signalled(&mut signal, greedy).await });
+        started_rx.await.expect("begun");
+        sender.send_replace(true);
         assert_eq!(work.await.expect("joined"), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Opens the configured backend, and says in one line what an operator can do about a storage error.
+//! Opens the configured storage backend and turns its errors into advice for the operator.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +8,10 @@ use framegate_storage_journal::{Journal, Options, SyncMode as JournalSync};
 use framegate_storage_memory::MemoryStore;
 
 use crate::config::{Backend, Config, SyncMode};
-use crate::exit::Ending;
+use crate::exit::FatalError;
 
-/// Opens the backend. Blocks.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn open(config: &Config) -> Result<Arc<dyn ShardStore>, Ending> {
+/// Opens the backend. This call blocks.
+pub(crate) fn open(config: &Config) -> Result<Arc<dyn ShardStore>, FatalError> {
     match config.storage.backend {
         Backend::Memory => Ok(Arc::new(MemoryStore::new())),
         Backend::Journal => {
@@ -30,54 +27,54 @@ pub(crate) fn open(config: &Config) -> Result<Arc<dyn ShardStore>, Ending> {
             {
                 options.faults = faults::from_environment()?;
             }
-            let journal = Journal::open(options).map_err(|error| cannot_start(&error))?;
-            journal.verify().map_err(|error| cannot_start(&error))?;
+            let journal = Journal::open(options).map_err(|error| startup_error(&error))?;
+            journal.verify().map_err(|error| startup_error(&error))?;
             Ok(Arc::new(journal))
         }
     }
 }
 
-/// The ending of a start that storage refused.
-pub(crate) fn cannot_start(error: &StoreError) -> Ending {
+/// Describes a storage error that prevents startup.
+pub(crate) fn startup_error(error: &StoreError) -> FatalError {
     match error {
-        StoreError::InUse { path } => Ending::usage(format!(
+        StoreError::InUse { path } => FatalError::usage(format!(
             "data directory {} is in use by another process; stop the other framegate, or pass --data-dir with \
              another directory",
             path.display()
         )),
-        StoreError::Version { path, found, supported } => Ending::usage(format!(
+        StoreError::Version { path, found, supported } => FatalError::usage(format!(
             "{} has format version {found}, this version of framegate reads up to {supported}; start the version \
              that wrote it, or pass --data-dir with another directory",
             path.display()
         )),
-        StoreError::Io { .. } => Ending::usage(format!(
-            "{error}; the data directory must be one that this user can write to: make it so, or pass --data-dir with another"
+        StoreError::Io { .. } => FatalError::usage(format!(
+            "{error}; the data directory must be writable by this user: change its permissions, or pass --data-dir with another"
         )),
         StoreError::Full { .. } => {
-            Ending::usage(format!("{error}; free some space, or pass --data-dir with another directory"))
+            FatalError::usage(format!("{error}; free some space, or pass --data-dir with another directory"))
         }
         StoreError::Corrupt { file, .. } => {
-            // a file of the directory, or the directory itself
+            // The path is either the data directory or a file in it.
             let inside = !file.is_dir();
             let dir = file.parent().filter(|_| inside).unwrap_or(file).display();
-            Ending::storage(format!(
+            FatalError::storage(format!(
                 "{error}; nothing was discarded: put the file back, restore the directory from a backup, or save \
-                 what is outside the damage with: framegate repair {dir} {dir}-repaired"
+                 the intact data with: framegate repair {dir} {dir}-repaired"
             ))
         }
-        other => Ending::storage(what_to_do(other)),
+        other => FatalError::storage(failure_message(other)),
     }
 }
 
-/// The line for a shard that failed while it ran.
-pub(crate) fn what_to_do(error: &StoreError) -> String {
-    let way_out = match error {
+/// Describes a storage failure of a running server.
+pub(crate) fn failure_message(error: &StoreError) -> String {
+    let hint = match error {
         StoreError::Fenced { .. } => "another process took the shard over; stop one of the two",
         _ => {
-            "check the disk (dmesg, SMART, mount), then start framegate again: what was confirmed is in the journal"
+            "check the disk (dmesg, SMART, mount), then start framegate again: confirmed messages are in the journal"
         }
     };
-    format!("{error}; {way_out}")
+    format!("{error}; {hint}")
 }
 
 #[cfg(feature = "faults")]
@@ -88,17 +85,16 @@ mod faults {
 
     use framegate_storage_journal::Faults;
 
-    use crate::exit::Ending;
+    use crate::exit::FatalError;
 
     const ALLOWED: &str = "confirm-before-sync, hold-unsynced, block-sync-while=PATH, fail-sync-when=PATH, \
                            full-when=PATH, fail-write-when=PATH, low-when=PATH, quota=BYTES";
 
-    /// Reads the variable.
-    pub(super) fn from_environment() -> Result<Faults, Ending> {
+    pub(super) fn from_environment() -> Result<Faults, FatalError> {
         parse(&std::env::var("FRAMEGATE_FAULTS").unwrap_or_default())
     }
 
-    fn parse(list: &str) -> Result<Faults, Ending> {
+    fn parse(list: &str) -> Result<Faults, FatalError> {
         let mut faults = Faults::default();
         for word in list.split(',').map(str::trim).filter(|word| !word.is_empty()) {
             match word.split_once('=') {
@@ -111,8 +107,8 @@ mod faults {
                 Some(("low-when", path)) => faults.low_when = Some(PathBuf::from(path)),
                 Some(("quota", bytes)) if bytes.parse::<u64>().is_ok() => faults.quota = bytes.parse().ok(),
                 _ => {
-                    return Err(Ending::usage(format!(
-                        "environment FRAMEGATE_FAULTS: {word:?} is not a fault; allowed are {ALLOWED}"
+                    return Err(FatalError::usage(format!(
+                        "environment FRAMEGATE_FAULTS: {word:?} is not a fault; expected one of {ALLOWED}"
                     )));
                 }
             }
@@ -120,7 +116,7 @@ mod faults {
         if list.is_empty() {
             return Ok(faults);
         }
-        tracing::warn!("storage faults are switched on: {list}");
+        tracing::warn!("storage faults are enabled: {list}");
         Ok(faults)
     }
 
@@ -129,7 +125,7 @@ mod faults {
         use super::*;
 
         #[test]
-        fn every_fault_can_be_named_and_nothing_else() {
+        fn parses_known_faults_and_rejects_others() {
             let faults = parse(
                 "confirm-before-sync, hold-unsynced,block-sync-while=/a,fail-sync-when=/b,full-when=/c,\
                  fail-write-when=/d,low-when=/e,quota=4096",
@@ -157,36 +153,36 @@ mod tests {
     use crate::exit::Exit;
 
     #[test]
-    fn every_refusal_at_the_start_names_the_way_out() {
+    fn startup_errors_suggest_a_fix() {
         let path = || PathBuf::from("/d");
-        let ending = cannot_start(&StoreError::InUse { path: path() });
-        assert_eq!(ending.exit, Exit::Usage);
+        let error = startup_error(&StoreError::InUse { path: path() });
+        assert_eq!(error.exit, Exit::Usage);
         assert_eq!(
-            ending.message,
+            error.message,
             "data directory /d is in use by another process; stop the other framegate, or pass --data-dir with \
              another directory"
         );
-        let ending = cannot_start(&StoreError::Version { path: path(), found: 9, supported: 1 });
-        assert_eq!(ending.exit, Exit::Usage);
-        assert!(ending.message.contains("format version 9") && ending.message.contains("--data-dir"));
+        let error = startup_error(&StoreError::Version { path: path(), found: 9, supported: 1 });
+        assert_eq!(error.exit, Exit::Usage);
+        assert!(error.message.contains("format version 9") && error.message.contains("--data-dir"));
         let denied = StoreError::Io {
             action: "create",
             path: path(),
             detail: "Permission denied (os error 13)".into(),
         };
-        let ending = cannot_start(&denied);
-        assert_eq!(ending.exit, Exit::Usage);
+        let error = startup_error(&denied);
+        assert_eq!(error.exit, Exit::Usage);
         assert!(
-            ending
-                .message
-                .starts_with("create /d: Permission denied (os error 13); the data directory must be one")
+            error.message.starts_with(
+                "create /d: Permission denied (os error 13); the data directory must be writable"
+            )
         );
-        assert_eq!(cannot_start(&StoreError::Full { what: Resource::Disk }).exit, Exit::Usage);
+        assert_eq!(startup_error(&StoreError::Full { what: Resource::Disk }).exit, Exit::Usage);
         let file = PathBuf::from("/d/seg-00000000000000000001.log");
         let corrupt = StoreError::Corrupt { file, offset: 7, detail: "checksum".into() };
-        let ending = cannot_start(&corrupt);
-        assert_eq!(ending.exit, Exit::Storage);
+        let error = startup_error(&corrupt);
+        assert_eq!(error.exit, Exit::Storage);
         let command = "with: framegate repair /d /d-repaired";
-        assert!(ending.message.contains("at byte 7: checksum") && ending.message.ends_with(command));
+        assert!(error.message.contains("at byte 7: checksum") && error.message.ends_with(command));
     }
 }

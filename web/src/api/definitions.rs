@@ -1,33 +1,29 @@
-//! Changes of definitions and purges. They need the tag `administrator` and the broker's `configure` permission.
+//! Routes that declare, delete and purge. They need the tag `administrator` and the `configure` permission.
 
 use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::http::HeaderMap;
-use framegate_broker::{Define, Query as Ask, Reply, Request};
+use framegate_broker::{Define, Query as BrokerQuery, Reply, Request};
 use serde_json::json;
 
-use super::input::{BindingBody, ExchangeBody, QueueBody, TopicBody, body};
-use super::{Answer, Json, Query, Shared, name, output, removed, unexpected};
-use crate::access::{Intent, admit};
+use super::input::{BindingBody, ExchangeBody, QueueBody, TopicBody, body, flag};
+use super::{ApiResult, Json, Query, Shared, name, output, removed, unexpected};
+use crate::access::{Intent, authorize};
 use crate::problem::Problem;
 
 type Context = State<Arc<Shared>>;
 
-/// Admits first; only then is what the client wants looked at.
+/// Authorizes the request before parsing it, then submits the definition.
 async fn define(
     shared: &Shared,
     headers: &HeaderMap,
     query: &Query,
-    what: impl FnOnce() -> Result<Define, Problem>,
+    parse: impl FnOnce() -> Result<Define, Problem>,
 ) -> Result<Reply, Problem> {
-    let client = admit(&shared.context, headers, query, Intent::Change).await?;
-    Ok(client.call(Request::Define(what()?)).await?)
-}
-
-fn flag(query: &Query, key: &str) -> bool {
-    query.get(key).is_some_and(|value| value == "true" || value == "1" || value.is_empty())
+    let client = authorize(&shared.context, headers, query, Intent::Write).await?;
+    Ok(client.call(Request::Define(parse()?)).await?)
 }
 
 /// `POST /admin/v1/queues`
@@ -36,9 +32,9 @@ pub(super) async fn declare_queue(
     headers: HeaderMap,
     query: Query,
     bytes: Bytes,
-) -> Answer {
-    let what = || Ok(Define::Queue(body::<QueueBody>(&bytes)?.spec()?));
-    match define(&shared, &headers, &query, what).await? {
+) -> ApiResult {
+    let parse = || Ok(Define::Queue(body::<QueueBody>(&bytes)?.spec()?));
+    match define(&shared, &headers, &query, parse).await? {
         Reply::Queue(queue) => Ok(Json::created(output::queue(&queue))),
         other => Err(unexpected(&other)),
     }
@@ -50,10 +46,11 @@ pub(super) async fn delete_queue(
     Path(queue): Path<String>,
     headers: HeaderMap,
     query: Query,
-) -> Answer {
+) -> ApiResult {
     let (if_unused, if_empty) = (flag(&query, "if_unused"), flag(&query, "if_empty"));
-    let what = || Ok(Define::DeleteQueue { name: name(&queue)?, if_unused, if_empty });
-    Ok(Json::ok(removed(&define(&shared, &headers, &query, what).await?)))
+    let parse =
+        || Ok(Define::DeleteQueue { name: name(&queue)?, if_unused: if_unused?, if_empty: if_empty? });
+    Ok(Json::ok(removed(&define(&shared, &headers, &query, parse).await?)))
 }
 
 /// `POST /admin/v1/queues/{name}/purge`
@@ -62,9 +59,9 @@ pub(super) async fn purge_queue(
     Path(queue): Path<String>,
     headers: HeaderMap,
     query: Query,
-) -> Answer {
-    let what = || Ok(Define::Purge(name(&queue)?));
-    Ok(Json::ok(removed(&define(&shared, &headers, &query, what).await?)))
+) -> ApiResult {
+    let parse = || Ok(Define::Purge(name(&queue)?));
+    Ok(Json::ok(removed(&define(&shared, &headers, &query, parse).await?)))
 }
 
 /// `POST /admin/v1/exchanges`
@@ -73,9 +70,9 @@ pub(super) async fn declare_exchange(
     headers: HeaderMap,
     query: Query,
     bytes: Bytes,
-) -> Answer {
-    let what = || Ok(Define::Exchange(body::<ExchangeBody>(&bytes)?.spec()?));
-    match define(&shared, &headers, &query, what).await? {
+) -> ApiResult {
+    let parse = || Ok(Define::Exchange(body::<ExchangeBody>(&bytes)?.spec()?));
+    match define(&shared, &headers, &query, parse).await? {
         Reply::Exchange(exchange) => Ok(Json::created(output::exchange(&exchange))),
         _ => Ok(Json::created(json!({}))),
     }
@@ -87,20 +84,30 @@ pub(super) async fn delete_exchange(
     Path(exchange): Path<String>,
     headers: HeaderMap,
     query: Query,
-) -> Answer {
+) -> ApiResult {
     let if_unused = flag(&query, "if_unused");
-    let what = || Ok(Define::DeleteExchange { name: name(&exchange)?, if_unused });
-    Ok(Json::ok(removed(&define(&shared, &headers, &query, what).await?)))
+    let parse = || Ok(Define::DeleteExchange { name: name(&exchange)?, if_unused: if_unused? });
+    Ok(Json::ok(removed(&define(&shared, &headers, &query, parse).await?)))
 }
 
 /// `POST /admin/v1/bindings`
-pub(super) async fn bind(State(shared): Context, headers: HeaderMap, query: Query, bytes: Bytes) -> Answer {
+pub(super) async fn bind(
+    State(shared): Context,
+    headers: HeaderMap,
+    query: Query,
+    bytes: Bytes,
+) -> ApiResult {
     define(&shared, &headers, &query, || Ok(Define::Bind(body::<BindingBody>(&bytes)?.spec()?))).await?;
     Ok(Json::created(json!({})))
 }
 
-/// `DELETE /admin/v1/bindings`, the binding as body.
-pub(super) async fn unbind(State(shared): Context, headers: HeaderMap, query: Query, bytes: Bytes) -> Answer {
+/// `DELETE /admin/v1/bindings`, with the binding in the body.
+pub(super) async fn unbind(
+    State(shared): Context,
+    headers: HeaderMap,
+    query: Query,
+    bytes: Bytes,
+) -> ApiResult {
     define(&shared, &headers, &query, || Ok(Define::Unbind(body::<BindingBody>(&bytes)?.spec()?))).await?;
     Ok(Json::ok(json!({})))
 }
@@ -111,14 +118,14 @@ pub(super) async fn declare_topic(
     headers: HeaderMap,
     query: Query,
     bytes: Bytes,
-) -> Answer {
-    let client = admit(&shared.context, &headers, &query, Intent::Change).await?;
+) -> ApiResult {
+    let client = authorize(&shared.context, &headers, &query, Intent::Write).await?;
     let spec = body::<TopicBody>(&bytes)?.spec()?;
     let topic = spec.name.clone();
     let declared = client.call(Request::Define(Define::Topic(spec))).await?;
     let reply = match declared {
         Reply::Topic(_) => declared,
-        _ => client.call(Request::Query(Ask::Topic(topic))).await?,
+        _ => client.call(Request::Query(BrokerQuery::Topic(topic))).await?,
     };
     match reply {
         Reply::Topic(topic) => Ok(Json::created(output::topic(&topic))),
@@ -132,7 +139,7 @@ pub(super) async fn delete_topic(
     Path(topic): Path<String>,
     headers: HeaderMap,
     query: Query,
-) -> Answer {
-    let what = || Ok(Define::DeleteTopic(name(&topic)?));
-    Ok(Json::ok(removed(&define(&shared, &headers, &query, what).await?)))
+) -> ApiResult {
+    let parse = || Ok(Define::DeleteTopic(name(&topic)?));
+    Ok(Json::ok(removed(&define(&shared, &headers, &query, parse).await?)))
 }

@@ -1,4 +1,4 @@
-//! Bodies that the admin API takes. Unknown members are refused, so that a typing error is no silent default.
+//! Request bodies and query parameters. Unknown members are rejected, so that a typo cannot select a default.
 
 use axum::body::Bytes;
 use framegate_adaptor_api::read_object;
@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use super::name;
+use super::{Query, name};
 use crate::problem::Problem;
 
 /// Reads a JSON body.
@@ -18,7 +18,25 @@ pub(super) fn body<T: DeserializeOwned>(bytes: &Bytes) -> Result<T, Problem> {
     read_object(bytes).map_err(|error| Problem::bad_request(format!("body: {error}")))
 }
 
-fn yes() -> bool {
+/// Parses a boolean parameter. An absent one is false, and one without a value is true.
+pub(super) fn flag(query: &Query, key: &str) -> Result<bool, Problem> {
+    let Some(value) = query.get(key) else { return Ok(false) };
+    match value.to_ascii_lowercase().as_str() {
+        "false" | "0" => Ok(false),
+        "" | "true" | "1" => Ok(true),
+        _ => Err(Problem::bad_request(format!("invalid {key} {value:?}: expected true or false"))),
+    }
+}
+
+/// Parses an optional unsigned integer parameter.
+pub(super) fn integer<T: std::str::FromStr>(query: &Query, key: &str) -> Result<Option<T>, Problem> {
+    let Some(value) = query.get(key) else { return Ok(None) };
+    let invalid =
+        |_| Problem::bad_request(format!("invalid {key} {value:?}: expected a non-negative integer"));
+    value.parse().map(Some).map_err(invalid)
+}
+
+fn default_true() -> bool {
     true
 }
 
@@ -27,7 +45,7 @@ fn yes() -> bool {
 #[serde(deny_unknown_fields)]
 pub(super) struct QueueBody {
     name: String,
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     durable: bool,
     #[serde(default)]
     auto_delete: bool,
@@ -52,9 +70,9 @@ impl QueueBody {
         let key = self.dead_letter_key.map(|text| Name::new(&text)).transpose()?;
         let overflow = match &self.overflow {
             None => Overflow::DropHead,
-            Some(word) => Overflow::parse(word).ok_or_else(|| {
-                let words = "drop-head, reject-publish, reject-publish-dlx";
-                Problem::bad_request(format!("overflow '{word}' is none of {words}"))
+            Some(policy) => Overflow::parse(policy).ok_or_else(|| {
+                let policies = "drop-head, reject-publish, reject-publish-dlx";
+                Problem::bad_request(format!("invalid overflow {policy:?}: expected one of {policies}"))
             })?,
         };
         Ok(QueueSpec {
@@ -86,14 +104,14 @@ impl QueueBody {
 pub(super) struct ExchangeBody {
     name: String,
     kind: String,
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     durable: bool,
     #[serde(default)]
     auto_delete: bool,
     #[serde(default)]
     internal: bool,
     alternate: Option<String>,
-    /// Of the kind: `hash-header`, `hash-property`, `x-delayed-type`.
+    /// Kind-specific arguments: `hash-header`, `hash-property` or `x-delayed-type`.
     #[serde(default)]
     arguments: Map<String, Value>,
 }
@@ -103,7 +121,7 @@ impl ExchangeBody {
         let arguments = arguments(self.arguments)?;
         let kind = ExchangeKind::declared(&self.kind, &arguments).map_err(|error| match error {
             BrokerError::Invalid { what: "exchange type", value, .. } => Problem::bad_request(format!(
-                "kind '{value}' is none of direct, fanout, topic, headers, x-consistent-hash, x-delayed-message"
+                "invalid kind {value:?}: expected one of direct, fanout, topic, headers, x-consistent-hash, x-delayed-message"
             )),
             error => error.into(),
         })?;
@@ -118,7 +136,7 @@ impl ExchangeBody {
     }
 }
 
-/// A binding to make or to remove: to `queue` or to `to_exchange`.
+/// A binding to create or remove. Its target is either `queue` or `to_exchange`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct BindingBody {
@@ -136,15 +154,15 @@ impl BindingBody {
         let target = match (self.queue, self.to_exchange) {
             (Some(queue), None) => BindTarget::Queue(name(&queue)?),
             (None, Some(exchange)) => BindTarget::Exchange(name(&exchange)?),
-            _ => return Err(Problem::bad_request("give either queue or to_exchange")),
+            _ => return Err(Problem::bad_request("expected either queue or to_exchange")),
         };
         let arguments = arguments(self.arguments)?;
         Ok(BindingSpec { exchange: name(&self.exchange)?, target, key: Name::new(&self.key)?, arguments })
     }
 }
 
-fn arguments(given: Map<String, Value>) -> Result<Arguments, Problem> {
-    given.into_iter().map(|(key, value)| argument(&key, value)).collect()
+fn arguments(members: Map<String, Value>) -> Result<Arguments, Problem> {
+    members.into_iter().map(|(key, value)| argument(&key, value)).collect()
 }
 
 fn argument(key: &str, value: Value) -> Result<(Name, HeaderValue<'static>), Problem> {
@@ -159,7 +177,7 @@ fn argument(key: &str, value: Value) -> Result<(Name, HeaderValue<'static>), Pro
         },
         Value::Array(_) | Value::Object(_) => {
             return Err(Problem::bad_request(format!(
-                "arguments.{key} must be null, a boolean, a number or text"
+                "arguments.{key} must be null, a boolean, a number or a string"
             )));
         }
     };
@@ -191,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_is_durable_unless_said_otherwise() {
+    fn queues_are_durable_by_default() {
         let spec = read::<QueueBody>(r#"{"name":"q","dead_letter_exchange":""}"#)
             .and_then(QueueBody::spec)
             .expect("a spec");
@@ -204,21 +222,22 @@ mod tests {
     }
 
     #[test]
-    fn unknown_members_and_bad_names_are_refused_with_their_name() {
-        let said = read::<QueueBody>(r#"{"name":"q","durabel":true}"#).expect_err("refused").detail;
-        assert!(said.contains("unknown field `durabel`"), "{said}");
+    fn errors_name_the_invalid_member() {
+        let error = read::<QueueBody>(r#"{"name":"q","durabel":true}"#).expect_err("refused").detail;
+        assert!(error.contains("unknown field `durabel`"), "{error}");
         assert_eq!(read::<QueueBody>(r#"["q"]"#).expect_err("refused").detail, "body: not an object");
-        let said = read::<QueueBody>(r#"{"name":""}"#).and_then(QueueBody::spec).expect_err("refused").detail;
-        assert!(said.contains("is empty"), "{said}");
-        let said =
+        let error =
+            read::<QueueBody>(r#"{"name":""}"#).and_then(QueueBody::spec).expect_err("refused").detail;
+        assert!(error.contains("is empty"), "{error}");
+        let error =
             read::<TopicBody>(r#"{"name":"a.*"}"#).and_then(TopicBody::spec).expect_err("refused").detail;
-        assert!(said.contains("has a wildcard"), "{said}");
-        let said = read::<ExchangeBody>(r#"{"name":"x","kind":"ring"}"#)
+        assert!(error.contains("has a wildcard"), "{error}");
+        let error = read::<ExchangeBody>(r#"{"name":"x","kind":"ring"}"#)
             .and_then(ExchangeBody::spec)
             .expect_err("refused");
         assert_eq!(
-            said.detail,
-            "kind 'ring' is none of direct, fanout, topic, headers, x-consistent-hash, x-delayed-message"
+            error.detail,
+            "invalid kind \"ring\": expected one of direct, fanout, topic, headers, x-consistent-hash, x-delayed-message"
         );
         let delayed = r#"{"name":"x","kind":"x-delayed-message","arguments":{"x-delayed-type":"topic"}}"#;
         let spec = read::<ExchangeBody>(delayed).and_then(ExchangeBody::spec).expect("a spec");
@@ -237,8 +256,8 @@ mod tests {
             [HeaderValue::Int(3), HeaderValue::Float(1.5), HeaderValue::Bool(true), HeaderValue::Null]
         );
         for text in [r#"{"exchange":"x"}"#, r#"{"exchange":"x","queue":"q","to_exchange":"y"}"#] {
-            let said = read::<BindingBody>(text).and_then(BindingBody::spec).expect_err("refused");
-            assert_eq!(said.detail, "give either queue or to_exchange");
+            let error = read::<BindingBody>(text).and_then(BindingBody::spec).expect_err("refused");
+            assert_eq!(error.detail, "expected either queue or to_exchange");
         }
         let nested = r#"{"exchange":"x","queue":"q","arguments":{"a":[1]}}"#;
         assert!(read::<BindingBody>(nested).and_then(BindingBody::spec).is_err());

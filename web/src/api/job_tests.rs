@@ -1,4 +1,4 @@
-//! Jobs by the admin API: seen in every state, with what their workers said, and set going again.
+//! Tests of the admin API's job routes.
 
 use axum::Router;
 use framegate_adaptor_api::HttpContext;
@@ -12,15 +12,15 @@ use serde_json::{Value, json};
 use super::router;
 use super::tests::{call, context};
 
-async fn ask(context: &HttpContext, request: JobRequest) -> JobReply {
-    let (nobody, vhost) = (Principal::unrestricted(Name::from_static("test")), Name::from_static("/"));
-    match context.broker.call(&nobody, &vhost, Request::Job(Box::new(request))).await {
+async fn job_request(context: &HttpContext, request: JobRequest) -> JobReply {
+    let (principal, vhost) = (Principal::unrestricted(Name::from_static("test")), Name::from_static("/"));
+    match context.broker.call(&principal, &vhost, Request::Job(Box::new(request))).await {
         Ok(Reply::Job(reply)) => reply,
         other => panic!("{other:?}"),
     }
 }
 
-fn new(id: &str, delay_ms: u64) -> NewJob {
+fn new_job(id: &str, delay_ms: u64) -> NewJob {
     let attributes = [("type", "mail"), ("datacontenttype", "application/json")];
     let frame = Frame::build(FrameKind::Event, attributes, br#"{"to":"ann"}"#, &Limits::GATEWAY);
     let terms = JobTerms {
@@ -50,25 +50,25 @@ async fn pull(context: &HttpContext) -> JobInfo {
         detach: true,
         choice: Default::default(),
     };
-    match ask(context, JobRequest::Pull(pull)).await {
+    match job_request(context, JobRequest::Pull(pull)).await {
         JobReply::Pulled(mut jobs) => jobs.pop().expect("a job"),
         other => panic!("{other:?}"),
     }
 }
 
-/// One job done, one dead, one delayed.
+/// Creates one completed, one failed and one delayed job.
 async fn with_jobs() -> (HttpContext, Router) {
     let context = context(true);
     let routes = router(&context);
-    let jobs = vec![new("done", 0), new("dead/1", 0), new("later", 600_000)];
-    ask(&context, JobRequest::Push(jobs)).await;
+    let jobs = vec![new_job("done", 0), new_job("dead/1", 0), new_job("later", 600_000)];
+    job_request(&context, JobRequest::Push(jobs)).await;
     let done = pull(&context).await;
     let result = Some(br#"{"sent":true}"#.to_vec().into());
     let ack = JobAck { id: done.job.id, token: done.token, result, remove: None };
-    ask(&context, JobRequest::Ack(vec![ack])).await;
+    job_request(&context, JobRequest::Ack(vec![ack])).await;
     let dead = pull(&context).await;
     let line = JobRequest::Log { id: dead.job.id.clone(), level: 1, text: "no such host".into() };
-    ask(&context, line).await;
+    job_request(&context, line).await;
     let fail = JobFail {
         id: dead.job.id,
         token: dead.token,
@@ -77,7 +77,7 @@ async fn with_jobs() -> (HttpContext, Router) {
         is_final: false,
         remove: None,
     };
-    ask(&context, JobRequest::Fail(fail)).await;
+    job_request(&context, JobRequest::Fail(fail)).await;
     (context, routes)
 }
 
@@ -98,9 +98,9 @@ async fn queues_are_counted_by_state_and_jobs_are_listed() {
     assert_eq!((ids(&dead), &dead["jobs"][0]["error"]), (vec![json!("dead/1")], &json!("refused")));
     let (_, none) = call(&routes, "GET", "/admin/v1/job-queues/mails/jobs?state=failed&offset=1", None).await;
     assert_eq!(none["jobs"], json!([]));
-    for wrong in ["state=dead", "max=all"] {
-        let path = format!("/admin/v1/job-queues/mails/jobs?{wrong}");
-        assert_eq!(call(&routes, "GET", &path, None).await.0, 400, "{wrong}");
+    for query in ["state=dead", "max=all"] {
+        let path = format!("/admin/v1/job-queues/mails/jobs?{query}");
+        assert_eq!(call(&routes, "GET", &path, None).await.0, 400, "{query}");
     }
 }
 
@@ -119,7 +119,7 @@ async fn job_is_shown_with_its_data_attempts_and_log() {
 }
 
 #[tokio::test]
-async fn dead_jobs_run_again_and_delayed_ones_at_once() {
+async fn retry_and_promote_make_jobs_ready() {
     let (context, routes) = with_jobs().await;
     let (status, retried) = call(&routes, "POST", "/admin/v1/jobs/dead%2F1/retry", None).await;
     assert_eq!((status, retried), (200, json!({ "id": "dead/1", "state": "waiting" })));
@@ -128,7 +128,7 @@ async fn dead_jobs_run_again_and_delayed_ones_at_once() {
     assert_eq!((status, promoted), (200, json!({ "id": "later", "state": "waiting" })));
     let (status, done) = call(&routes, "POST", "/admin/v1/jobs/done/retry", None).await;
     assert_eq!((status, &done["state"]), (200, &json!("waiting")));
-    // neither is what it was
+    // Both jobs are waiting now, so repeating the requests conflicts.
     assert_eq!(call(&routes, "POST", "/admin/v1/jobs/done/retry", None).await.0, 409);
     assert_eq!(call(&routes, "POST", "/admin/v1/jobs/later/promote", None).await.0, 409);
     assert_eq!(call(&routes, "POST", "/admin/v1/jobs/none/retry", None).await.0, 404);

@@ -1,5 +1,4 @@
-//! Jobs of queues: how many there are in each state, lists of them, and one with its data, attempts and log; let a dead one run again, and
-//! a delayed one at once.
+//! Job routes: counts by state, lists, details, retry and promote.
 
 use std::sync::Arc;
 
@@ -16,17 +15,16 @@ use framegate_broker::{
 };
 use serde_json::{Value, json};
 
-use super::{Answer, Json, Query, Shared, name, unexpected};
-use crate::access::{Intent, admit};
+use super::input::integer;
+use super::{ApiResult, Json, Query, Shared, name, unexpected};
+use crate::access::{Intent, authorize};
 use crate::problem::Problem;
 
 type Context = State<Arc<Shared>>;
 
-/// Jobs of a list when the query does not say.
-const JOBS: u32 = 50;
-/// Bytes of data or a result that are shown; more are said to be there.
+const DEFAULT_PAGE_SIZE: u32 = 50;
+/// Larger data and results are reported by size only.
 const BYTES_MAX: usize = 64 * 1024;
-/// States and their words.
 const STATES: [(JobState, &str); 7] = [
     (JobState::Waiting, "waiting"),
     (JobState::Prioritized, "prioritized"),
@@ -41,38 +39,38 @@ pub(super) fn routes() -> Router<Arc<Shared>> {
     Router::new()
         .route("/job-queues", get(queues))
         .route("/job-queues/{name}/jobs", get(list))
-        .route("/jobs/{id}", get(one))
+        .route("/jobs/{id}", get(get_job))
         .route("/jobs/{id}/retry", post(retry))
         .route("/jobs/{id}/promote", post(promote))
 }
 
-async fn ask(client: &Client, request: JobRequest) -> Result<JobReply, Problem> {
+async fn job_request(client: &Client, request: JobRequest) -> Result<JobReply, Problem> {
     match client.call(Request::Job(Box::new(request))).await? {
         Reply::Job(reply) => Ok(reply),
         other => Err(unexpected(&other)),
     }
 }
 
-fn strange(reply: JobReply) -> Problem {
+fn unexpected_job_reply(reply: JobReply) -> Problem {
     unexpected(&Reply::Job(reply))
 }
 
-/// `GET /admin/v1/job-queues`: queues that have jobs, or had some.
-async fn queues(State(shared): Context, headers: HeaderMap, query: Query) -> Answer {
-    let client = admit(&shared.context, &headers, &query, Intent::Look).await?;
-    match ask(&client, JobRequest::Figures).await? {
-        JobReply::Figures(figures) => {
-            let queues: Vec<Value> = figures.queues.iter().map(queue).collect();
+/// `GET /admin/v1/job-queues`: the queues that have or have had jobs.
+async fn queues(State(shared): Context, headers: HeaderMap, query: Query) -> ApiResult {
+    let client = authorize(&shared.context, &headers, &query, Intent::Read).await?;
+    match job_request(&client, JobRequest::Figures).await? {
+        JobReply::Figures(stats) => {
+            let queues: Vec<Value> = stats.queues.iter().map(queue).collect();
             Ok(Json::ok(json!({ "queues": queues })))
         }
-        other => Err(strange(other)),
+        other => Err(unexpected_job_reply(other)),
     }
 }
 
-fn queue(figures: &JobQueueFigures) -> Value {
-    let counts = &figures.counts;
+fn queue(stats: &JobQueueFigures) -> Value {
+    let counts = &stats.counts;
     json!({
-        "name": figures.name.as_str(),
+        "name": stats.name.as_str(),
         "paused": counts.is_paused,
         "waiting": counts.waiting,
         "prioritized": counts.prioritized,
@@ -85,49 +83,63 @@ fn queue(figures: &JobQueueFigures) -> Value {
 }
 
 /// `GET /admin/v1/job-queues/{name}/jobs?state=&offset=&max=`: newest first.
-async fn list(State(shared): Context, Path(queue): Path<String>, headers: HeaderMap, query: Query) -> Answer {
-    let client = admit(&shared.context, &headers, &query, Intent::Look).await?;
-    let number = |key: &str, default: u32| match query.get(key).map(|text| text.parse()) {
-        None => Ok(default),
-        Some(Ok(number)) => Ok(number),
-        Some(Err(_)) => Err(Problem::bad_request(format!("{key} must be a whole number from 0"))),
-    };
+async fn list(
+    State(shared): Context,
+    Path(queue): Path<String>,
+    headers: HeaderMap,
+    query: Query,
+) -> ApiResult {
+    let client = authorize(&shared.context, &headers, &query, Intent::Read).await?;
+
     let states = match query.get("state") {
         None => Vec::new(),
-        Some(word) => {
-            let known = STATES.iter().find(|(_, own)| own == word).map(|(state, _)| *state);
-            let words = STATES.map(|(_, word)| word).join(", ");
-            vec![known.ok_or_else(|| Problem::bad_request(format!("state '{word}' is none of {words}")))?]
+        Some(label) => {
+            let known = STATES.iter().find(|(_, candidate)| candidate == label).map(|(state, _)| *state);
+            let labels = STATES.map(|(_, label)| label).join(", ");
+            vec![known.ok_or_else(|| {
+                Problem::bad_request(format!("invalid state {label:?}: expected one of {labels}"))
+            })?]
         }
     };
-    let (offset, max) = (number("offset", 0)?, number("max", JOBS)?);
-    // ready jobs of a queue that is held back are ready all the same to whoever looks
+    let (offset, max) =
+        (integer(&query, "offset")?.unwrap_or(0), integer(&query, "max")?.unwrap_or(DEFAULT_PAGE_SIZE));
+    // Operators expect to see the waiting jobs of a paused queue.
     let is_ready = |state: &JobState| matches!(state, JobState::Waiting | JobState::Prioritized);
     let held_back = states.iter().any(is_ready);
     let list = JobList { queue: name(&queue)?, states, held_back, offset, max, descending: true };
-    match ask(&client, JobRequest::List(list)).await? {
-        JobReply::Jobs(jobs) => Ok(Json::ok(json!({ "jobs": jobs.iter().map(head).collect::<Vec<_>>() }))),
-        other => Err(strange(other)),
+    match job_request(&client, JobRequest::List(list)).await? {
+        JobReply::Jobs(jobs) => Ok(Json::ok(json!({ "jobs": jobs.iter().map(summary).collect::<Vec<_>>() }))),
+        other => Err(unexpected_job_reply(other)),
     }
 }
 
 /// `GET /admin/v1/jobs/{id}`
-async fn one(State(shared): Context, Path(id): Path<String>, headers: HeaderMap, query: Query) -> Answer {
-    let client = admit(&shared.context, &headers, &query, Intent::Look).await?;
-    match ask(&client, JobRequest::Get(JobId::from(id))).await? {
-        JobReply::Jobs(jobs) if jobs.len() == 1 => Ok(Json::ok(whole(&jobs[0]))),
-        other => Err(strange(other)),
+async fn get_job(
+    State(shared): Context,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    query: Query,
+) -> ApiResult {
+    let client = authorize(&shared.context, &headers, &query, Intent::Read).await?;
+    match job_request(&client, JobRequest::Get(JobId::from(id))).await? {
+        JobReply::Jobs(jobs) if jobs.len() == 1 => Ok(Json::ok(details(&jobs[0]))),
+        other => Err(unexpected_job_reply(other)),
     }
 }
 
-/// `POST /admin/v1/jobs/{id}/retry`: a job that has ended runs again, as if for the first time.
-async fn retry(State(shared): Context, Path(id): Path<String>, headers: HeaderMap, query: Query) -> Answer {
-    let client = admit(&shared.context, &headers, &query, Intent::Change).await?;
+/// `POST /admin/v1/jobs/{id}/retry`: runs a completed or failed job again with its attempts reset.
+async fn retry(
+    State(shared): Context,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    query: Query,
+) -> ApiResult {
+    let client = authorize(&shared.context, &headers, &query, Intent::Write).await?;
     let id = JobId::from(id);
-    let (job, state) = match ask(&client, JobRequest::Peek(JobId::clone(&id))).await? {
-        JobReply::Job(Some(found)) => *found,
+    let (job, state) = match job_request(&client, JobRequest::Peek(JobId::clone(&id))).await? {
+        JobReply::Job(Some(entry)) => *entry,
         JobReply::Job(None) => return Err(BrokerError::Job(JobError::Unknown(id)).into()),
-        other => return Err(strange(other)),
+        other => return Err(unexpected_job_reply(other)),
     };
     let request = match state {
         JobState::Failed => JobRequest::RetryDead {
@@ -144,31 +156,36 @@ async fn retry(State(shared): Context, Path(id): Path<String>, headers: HeaderMa
         },
         state => return Err(BrokerError::Job(JobError::WrongState { id, state }).into()),
     };
-    ask(&client, request).await?;
-    now(&client, id).await
+    job_request(&client, request).await?;
+    current_state(&client, id).await
 }
 
-/// `POST /admin/v1/jobs/{id}/promote`: a delayed job is ready at once.
-async fn promote(State(shared): Context, Path(id): Path<String>, headers: HeaderMap, query: Query) -> Answer {
-    let client = admit(&shared.context, &headers, &query, Intent::Change).await?;
+/// `POST /admin/v1/jobs/{id}/promote`: makes a delayed job ready.
+async fn promote(
+    State(shared): Context,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+    query: Query,
+) -> ApiResult {
+    let client = authorize(&shared.context, &headers, &query, Intent::Write).await?;
     let id = JobId::from(id);
-    ask(&client, JobRequest::Change(JobId::clone(&id), None, JobChange::Promote)).await?;
-    now(&client, id).await
+    job_request(&client, JobRequest::Change(JobId::clone(&id), None, JobChange::Promote)).await?;
+    current_state(&client, id).await
 }
 
-/// What a changed job is now.
-async fn now(client: &Client, id: JobId) -> Answer {
-    match ask(client, JobRequest::Peek(JobId::clone(&id))).await? {
-        JobReply::Job(found) => {
-            let state = found.map(|found| word(found.1));
+/// Responds with the job's state after a change.
+async fn current_state(client: &Client, id: JobId) -> ApiResult {
+    match job_request(client, JobRequest::Peek(JobId::clone(&id))).await? {
+        JobReply::Job(entry) => {
+            let state = entry.map(|entry| state_name(entry.1));
             Ok(Json::ok(json!({ "id": &*id, "state": state })))
         }
-        other => Err(strange(other)),
+        other => Err(unexpected_job_reply(other)),
     }
 }
 
-fn word(state: JobState) -> &'static str {
-    STATES.iter().find(|(own, _)| *own == state).map_or("", |(_, word)| word)
+fn state_name(state: JobState) -> &'static str {
+    STATES.iter().find(|(candidate, _)| *candidate == state).map_or("", |(_, label)| label)
 }
 
 fn reason(reason: JobReason) -> &'static str {
@@ -181,14 +198,14 @@ fn reason(reason: JobReason) -> &'static str {
     }
 }
 
-/// What a list shows of a job.
-fn head(info: &JobInfo) -> Value {
+/// Returns the fields that lists show.
+fn summary(info: &JobInfo) -> Value {
     let job = &info.job;
     json!({
         "id": &*job.id,
         "queue": job.queue.as_str(),
         "type": info.frame.attr("type"),
-        "state": word(info.state),
+        "state": state_name(info.state),
         "priority": job.terms.priority,
         "attempts": job.attempts,
         "attempts_max": job.terms.max_attempts,
@@ -204,12 +221,12 @@ fn error(job: &Job) -> Option<&str> {
     job.failures.last().and_then(|failure| failure.error.as_deref())
 }
 
-fn whole(info: &JobInfo) -> Value {
+fn details(info: &JobInfo) -> Value {
     let (job, frame) = (&info.job, &info.frame);
     let media_type = frame.attr("datacontenttype").unwrap_or_default();
-    let mut shown = head(info);
+    let mut fields = summary(info);
     let steps = job.steps.iter().map(
-        |step| json!({ "state": word(step.state), "time_ms": step.at_ms, "error": step.error.as_deref() }),
+        |step| json!({ "state": state_name(step.state), "time_ms": step.at_ms, "error": step.error.as_deref() }),
     );
     let failures = job.failures.iter().map(|failure| {
         json!({
@@ -226,11 +243,11 @@ fn whole(info: &JobInfo) -> Value {
     });
     let ties = info.ties.as_deref();
     let ids = |ids: &[JobId]| ids.iter().map(|id| json!(&**id)).collect::<Vec<_>>();
-    let more = json!({
+    let extra = json!({
         "media_type": media_type,
-        "data": value(media_type, frame.data()),
-        // workers answer in the form in which they are asked
-        "result": job.result.as_deref().map(|result| value(media_type, result)),
+        "data": render_payload(media_type, frame.data()),
+        // A result has the same media type as the job's data.
+        "result": job.result.as_deref().map(|result| render_payload(media_type, result)),
         "progress": job.progress,
         "progress_text": job.progress_message.as_deref(),
         "stalls": job.stalls,
@@ -242,14 +259,14 @@ fn whole(info: &JobInfo) -> Value {
         "children": ties.map(|ties| ids(&ties.children)).unwrap_or_default(),
         "needs": ties.map(|ties| ids(&ties.needs)).unwrap_or_default(),
     });
-    if let (Value::Object(shown), Value::Object(more)) = (&mut shown, more) {
-        shown.extend(more);
+    if let (Value::Object(fields), Value::Object(extra)) = (&mut fields, extra) {
+        fields.extend(extra);
     }
-    shown
+    fields
 }
 
-/// Data as far as it can be shown: `json`, `text` or `base64`, and how long it is.
-fn value(media_type: &str, data: &[u8]) -> Value {
+/// Renders a payload as `json`, `text` or `base64`, along with its size.
+fn render_payload(media_type: &str, data: &[u8]) -> Value {
     let bytes = data.len();
     if bytes > BYTES_MAX {
         return json!({ "bytes": bytes });

@@ -1,4 +1,4 @@
-//! Messages of a queue as they stand there. Looking takes nothing: nobody's lease, attempt or place changes.
+//! Browses the messages of a queue without changing their leases, attempts or order.
 
 use std::sync::Arc;
 
@@ -9,13 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use framegate_broker::{Browse, Browsed, Reply, Request, Seq};
 use serde_json::{Map, Value, json};
 
-use super::{Answer, Json, Query, Shared, name, unexpected};
-use crate::access::{Intent, admit};
-use crate::problem::Problem;
+use super::input::integer;
+use super::{ApiResult, Json, Query, Shared, name, unexpected};
+use crate::access::{Intent, authorize};
 
-/// Messages shown when the query does not say.
-const MESSAGES: u32 = 20;
-/// Frame bytes of all messages shown.
+const DEFAULT_PAGE_SIZE: u64 = 20;
+/// The frame bytes after which a page ends.
 const BYTES_MAX: u64 = 1024 * 1024;
 
 /// `GET /admin/v1/queues/{name}/messages?after=&max=`
@@ -24,10 +23,10 @@ pub(super) async fn messages(
     Path(queue): Path<String>,
     headers: HeaderMap,
     query: Query,
-) -> Answer {
-    let client = admit(&shared.context, &headers, &query, Intent::Look).await?;
-    let after = number(&query, "after")?.map(Seq);
-    let max = number(&query, "max")?.unwrap_or(MESSAGES.into());
+) -> ApiResult {
+    let client = authorize(&shared.context, &headers, &query, Intent::Read).await?;
+    let after = integer(&query, "after")?.map(Seq);
+    let max = integer(&query, "max")?.unwrap_or(DEFAULT_PAGE_SIZE);
     let max = u32::try_from(max).unwrap_or(u32::MAX);
     let browse = Browse { queue: name(&queue)?, after, max, bytes_max: BYTES_MAX };
     match client.call(Request::Browse(browse)).await? {
@@ -39,15 +38,10 @@ pub(super) async fn messages(
     }
 }
 
-fn number(query: &Query, key: &str) -> Result<Option<u64>, Problem> {
-    let parsed = query.get(key).map(|text| text.parse());
-    parsed.transpose().map_err(|_| Problem::bad_request(format!("{key} must be a whole number from 0")))
-}
-
 fn message(message: &Browsed) -> Value {
     let (envelope, frame) = (&message.envelope, &message.frame);
     let keys: Vec<&str> = envelope.keys.iter().map(|key| key.as_str()).collect();
-    // what only its own protocol understands is not shown
+    // Attributes that start with `~` are private to their protocol.
     let attributes: Map<String, Value> = frame
         .attrs()
         .filter(|(name, _)| !name.starts_with('~'))

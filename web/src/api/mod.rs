@@ -1,4 +1,4 @@
-//! The admin API: routes, and what every handler does first. JSON in, JSON out, problems as RFC 9457.
+//! The admin API's router and shared helpers. Bodies are JSON, and errors are RFC 9457 problem documents.
 
 mod definitions;
 mod filter;
@@ -6,9 +6,9 @@ mod input;
 #[cfg(test)]
 mod job_tests;
 mod jobs;
-mod look;
 mod messages;
 mod output;
+mod queries;
 #[cfg(test)]
 mod tests;
 
@@ -53,34 +53,34 @@ static PARAMETERS: KnownParameters = KnownParameters::new(
     ],
 );
 
-/// What handlers share.
+/// The state shared by all handlers.
 pub(crate) struct Shared {
     context: HttpContext,
     started: Instant,
 }
 
 type Query = axum::extract::Query<HashMap<String, String>>;
-type Answer = Result<Json, Problem>;
+type ApiResult = Result<Json, Problem>;
 
-/// The console and the admin API as routes, for the `http` listener.
+/// Returns the routes of the console and the admin API.
 pub fn router(context: &HttpContext) -> Router {
     let shared = Arc::new(Shared { context: context.clone(), started: Instant::now() });
     let api = Router::new()
-        .route("/overview", get(look::overview))
-        .route("/listeners", get(look::listeners))
-        .route("/connections", get(look::connections))
-        .route("/events", get(look::events))
-        .route("/views", get(look::views))
-        .route("/queues", get(look::queues).post(definitions::declare_queue))
-        .route("/queues/{name}", get(look::queue).delete(definitions::delete_queue))
+        .route("/overview", get(queries::overview))
+        .route("/listeners", get(queries::listeners))
+        .route("/connections", get(queries::connections))
+        .route("/events", get(queries::events))
+        .route("/views", get(queries::views))
+        .route("/queues", get(queries::queues).post(definitions::declare_queue))
+        .route("/queues/{name}", get(queries::queue).delete(definitions::delete_queue))
         .route("/queues/{name}/messages", get(messages::messages))
         .route("/queues/{name}/purge", post(definitions::purge_queue))
         .merge(jobs::routes())
-        .route("/exchanges", get(look::exchanges).post(definitions::declare_exchange))
+        .route("/exchanges", get(queries::exchanges).post(definitions::declare_exchange))
         .route("/exchanges/{name}", delete(definitions::delete_exchange))
-        .route("/bindings", get(look::bindings).post(definitions::bind).delete(definitions::unbind))
-        .route("/topics", get(look::topics).post(definitions::declare_topic))
-        .route("/topics/{name}", get(look::topic).delete(definitions::delete_topic))
+        .route("/bindings", get(queries::bindings).post(definitions::bind).delete(definitions::unbind))
+        .route("/topics", get(queries::topics).post(definitions::declare_topic))
+        .route("/topics/{name}", get(queries::topic).delete(definitions::delete_topic))
         .route_layer(from_fn_with_state(Arc::clone(&shared), guard));
     Router::new().nest("/admin/v1", api).merge(assets::routes()).with_state(shared)
 }
@@ -101,7 +101,7 @@ async fn guard(
     Ok(next.run(request).await)
 }
 
-/// A JSON answer with its status.
+/// A JSON response and its status.
 pub(crate) struct Json(StatusCode, Value);
 
 impl Json {
@@ -121,18 +121,18 @@ impl IntoResponse for Json {
     }
 }
 
-/// A name from a path or body.
+/// Validates a name from a path or body.
 fn name(text: &str) -> Result<Name, Problem> {
     Name::declared(text).map_err(Problem::from)
 }
 
-/// The broker answered something that does not fit the question; never seen, still not a panic.
+/// Reports a reply that does not match its request as a 500 rather than panicking.
 fn unexpected(reply: &Reply) -> Problem {
-    let detail = format!("unexpected answer of the broker: {reply:?}").chars().take(200).collect();
+    let detail = format!("unexpected reply from the broker: {reply:?}").chars().take(200).collect();
     Problem { status: StatusCode::INTERNAL_SERVER_ERROR, code: "internal", detail }
 }
 
-/// How many messages went with what was removed.
+/// Reports how many messages a deletion or purge removed.
 fn removed(reply: &Reply) -> Value {
     match reply {
         Reply::Removed { messages } => json!({ "messages": messages }),

@@ -1,4 +1,4 @@
-//! What the broker says, as JSON. The shapes here are the API's.
+//! The JSON representations of the broker's replies.
 
 use framegate_broker::{
     BindTarget, BindingInfo, ConnectionInfo, EventInfo, ExchangeInfo, HeaderValue, Name, PriorityMode,
@@ -42,7 +42,7 @@ pub(super) fn exchange(exchange: &ExchangeInfo) -> Value {
         "auto_delete": exchange.auto_delete,
         "internal": exchange.internal,
         "alternate": exchange.alternate.as_deref(),
-        "arguments": named(&exchange.kind.arguments()),
+        "arguments": argument_map(&exchange.kind.arguments()),
     })
 }
 
@@ -52,7 +52,7 @@ pub(super) fn event(event: &EventInfo) -> Value {
         "type": event.kind.name(),
         "subject": event.subject.as_str(),
         "time_ms": event.time_ms,
-        // The broker writes nothing but JSON objects.
+        // Event bodies are always JSON objects.
         "data": serde_json::from_str::<Value>(&event.body).unwrap_or_default(),
     })
 }
@@ -61,10 +61,10 @@ pub(super) fn binding(binding: &BindingInfo) -> Value {
     let (queue, to_exchange) = match &binding.target {
         BindTarget::Queue(name) => (Some(name.as_str()), None),
         BindTarget::Exchange(name) => (None, Some(name.as_str())),
-        // under a queue's name, as it was given
+        // Streams are bound by a queue name, so they are reported as queues.
         BindTarget::Topic(name) => (Some(name.as_str()), None),
     };
-    let arguments = named(&binding.arguments);
+    let arguments = argument_map(&binding.arguments);
     json!({
         "exchange": binding.exchange.as_str(),
         "queue": queue,
@@ -74,7 +74,7 @@ pub(super) fn binding(binding: &BindingInfo) -> Value {
     })
 }
 
-fn named(arguments: &[(Name, HeaderValue<'_>)]) -> Map<String, Value> {
+fn argument_map(arguments: &[(Name, HeaderValue<'_>)]) -> Map<String, Value> {
     arguments.iter().map(|(name, value)| (name.to_string(), header(value))).collect()
 }
 

@@ -1,4 +1,4 @@
-//! The routes against a real broker over volatile storage.
+//! Tests of the admin routes against a broker with in-memory storage.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -30,7 +30,7 @@ impl Authenticator for TokenIsTag {
         anonymous: bool,
     ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>> {
         let name = |text: &str| Name::new(text).expect("a short name");
-        let answer = match credentials {
+        let result = match credentials {
             Credentials::Anonymous if anonymous => Ok(Principal::unrestricted(name("anonymous"))),
             Credentials::Anonymous => Err(LoginError::Required),
             Credentials::Token(token) if token.0 == "administrator" => {
@@ -41,17 +41,17 @@ impl Authenticator for TokenIsTag {
             }
             _ => Err(LoginError::Refused),
         };
-        Box::pin(std::future::ready(answer))
+        Box::pin(std::future::ready(result))
     }
 }
 
-/// Enters every vhost, may do nothing there.
+/// Grants entry to every vhost but no permissions.
 fn grant() -> Grant {
     Grant { vhost: Name::from_static("*"), configure: None, write: None, read: None }
 }
 
 pub(super) fn context(anonymous: bool) -> HttpContext {
-    let adaptors = Adaptors::collect().expect("no two adaptors of one name");
+    let adaptors = Adaptors::collect().expect("unique adaptor names");
     let broker = Broker::start(Startup {
         store: Arc::new(MemoryStore::new()),
         limits: Limits::default(),
@@ -86,7 +86,7 @@ async fn send(routes: &Router, method: &str, path: &str, token: &str, body: Opti
         request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
     }
     let body = body.map_or_else(Body::empty, |value| Body::from(value.to_string()));
-    routes.clone().oneshot(request.body(body).expect("a request")).await.expect("answered")
+    routes.clone().oneshot(request.body(body).expect("a request")).await.expect("response")
 }
 
 async fn read(response: Response) -> (u16, Value) {
@@ -108,17 +108,21 @@ async fn the_console_is_served_with_its_policy() {
 }
 
 #[tokio::test]
-async fn credentials_and_tags_are_asked_for() {
+async fn routes_require_credentials_and_tags() {
     let routes = routes(false);
-    let nobody = send(&routes, "GET", "/admin/v1/overview", "", None).await;
-    assert_eq!(nobody.status(), StatusCode::UNAUTHORIZED);
-    assert!(nobody.headers().contains_key(header::WWW_AUTHENTICATE));
-    for wrong in
+    let response = send(&routes, "GET", "/admin/v1/overview", "", None).await;
+    assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
+    assert!(response.headers().contains_key(header::WWW_AUTHENTICATE));
+    for invalid in
         ["queues?nonempty=x", "topics?unused=x", "exchanges?kind=", "events?max=x", "bindings?queue="]
     {
-        let path = format!("/admin/v1/{wrong}");
-        let nobody = send(&routes, "GET", &path, "", None).await;
-        assert_eq!(nobody.status(), StatusCode::UNAUTHORIZED, "{path}: first who asks, then what");
+        let path = format!("/admin/v1/{invalid}");
+        let response = send(&routes, "GET", &path, "", None).await;
+        assert_eq!(
+            response.status(),
+            StatusCode::UNAUTHORIZED,
+            "{path}: authentication comes before validation"
+        );
     }
     let queue = || Some(json!({ "name": "q" }));
     let status = async |method: &str, path: &str, token: &str| {
@@ -133,7 +137,7 @@ async fn credentials_and_tags_are_asked_for() {
 }
 
 #[tokio::test]
-async fn a_queue_is_made_bound_purged_and_deleted() {
+async fn queue_can_be_declared_bound_purged_and_deleted() {
     let routes = routes(true);
     let (status, queue) = call(&routes, "POST", "/admin/v1/queues", Some(json!({ "name": "a/b" }))).await;
     assert_eq!((status, &queue["name"], &queue["durable"]), (201, &json!("a/b"), &json!(true)));
@@ -146,13 +150,17 @@ async fn a_queue_is_made_bound_purged_and_deleted() {
     assert_eq!(call(&routes, "DELETE", "/admin/v1/bindings", Some(binding)).await.0, 200);
     let (status, removed) = call(&routes, "POST", "/admin/v1/queues/a%2Fb/purge", None).await;
     assert_eq!((status, &removed["messages"]), (200, &json!(0)));
+    for condition in ["if_empty=yes", "if_unused=on"] {
+        let path = format!("/admin/v1/queues/a%2Fb?{condition}");
+        assert_eq!(call(&routes, "DELETE", &path, None).await.0, 400, "{condition} must not delete");
+    }
     assert_eq!(call(&routes, "DELETE", "/admin/v1/queues/a%2Fb?if_empty=true", None).await.0, 200);
     let (status, problem) = call(&routes, "GET", "/admin/v1/queues/a%2Fb", None).await;
     assert_eq!((status, &problem["code"]), (404, &json!("not_found")));
 }
 
 #[tokio::test]
-async fn topics_and_exchanges_are_made_and_deleted() {
+async fn topics_and_exchanges_can_be_declared_and_deleted() {
     let routes = routes(true);
     let (status, topic) =
         call(&routes, "POST", "/admin/v1/topics", Some(json!({ "name": "t", "bytes_max": 4096 }))).await;
@@ -172,7 +180,7 @@ async fn topics_and_exchanges_are_made_and_deleted() {
 }
 
 #[tokio::test]
-async fn the_overview_has_listeners_and_totals_and_vhosts_are_apart() {
+async fn overview_has_listeners_and_totals_and_vhosts_are_isolated() {
     let routes = routes(true);
     assert_eq!(
         call(&routes, "POST", "/admin/v1/queues?vhost=other", Some(json!({ "name": "q" }))).await.0,
@@ -182,31 +190,31 @@ async fn the_overview_has_listeners_and_totals_and_vhosts_are_apart() {
     assert_eq!(status, 200);
     assert_eq!(overview["listeners"], json!([{ "name": "http", "addr": "127.0.0.1:8080" }]));
     assert!(overview["totals"]["connections"].is_u64() && overview["counters"]["published"].is_u64());
-    let (_, here) = call(&routes, "GET", "/admin/v1/queues", None).await;
+    let (_, default) = call(&routes, "GET", "/admin/v1/queues", None).await;
     let (_, other) = call(&routes, "GET", "/admin/v1/queues?vhost=other", None).await;
     assert_eq!(
-        (here["queues"].as_array().map(Vec::len), other["queues"].as_array().map(Vec::len)),
+        (default["queues"].as_array().map(Vec::len), other["queues"].as_array().map(Vec::len)),
         (Some(0), Some(1))
     );
     assert_eq!(call(&routes, "GET", "/admin/v1/queues?vhost=nowhere", None).await.0, 404);
 }
 
 #[tokio::test]
-async fn what_is_no_json_is_refused_before_anything_is_done() {
+async fn invalid_json_is_rejected() {
     let request = Request::post("/admin/v1/queues").body(Body::from("{")).expect("a request");
-    let (status, problem) = read(routes(true).oneshot(request).await.expect("answered")).await;
+    let (status, problem) = read(routes(true).oneshot(request).await.expect("response")).await;
     assert_eq!((status, &problem["code"]), (400, &json!("bad_request")));
 }
 
 #[tokio::test]
-async fn properties_of_a_queue_are_taken_and_shown_and_its_messages_can_be_looked_at() {
+async fn queue_properties_round_trip_and_messages_can_be_browsed() {
     let routes = routes(true);
     let body = json!({ "name": "q", "max_priority": 9, "message_ttl_ms": 60000, "expires_ms": 60000,
         "length_max": 10, "bytes_max": 1000, "overflow": "reject-publish", "single_active": true, "delivery_limit": 3 });
-    let (status, shown) = call(&routes, "POST", "/admin/v1/queues", Some(body.clone())).await;
-    assert_eq!(status, 201, "{shown}");
+    let (status, declared) = call(&routes, "POST", "/admin/v1/queues", Some(body.clone())).await;
+    assert_eq!(status, 201, "{declared}");
     for (name, value) in body.as_object().expect("an object") {
-        assert_eq!(&shown[name], value, "{name}");
+        assert_eq!(&declared[name], value, "{name}");
     }
     let other = json!({ "name": "q", "overflow": "spill" });
     let (status, problem) = call(&routes, "POST", "/admin/v1/queues", Some(other)).await;

@@ -1,13 +1,13 @@
-//! `framegate queues`, `topics` and `exchanges`: lists of the admin API as tables, filtered by the server.
+//! `framegate queues`, `topics` and `exchanges`: prints lists from the admin API as tables.
 
 use serde_json::Value;
 
 use super::segment;
 use super::show::{items, show, text};
 use crate::cli::{ExchangesArgs, ListArgs};
-use crate::exit::{Ending, Exit};
+use crate::exit::{Exit, FatalError};
 
-/// Columns of a table: head and member. The first is the name.
+/// The heading and JSON member of each column. The first column is the name.
 type Columns = [(&'static str, &'static str)];
 
 const QUEUES: &Columns = &[
@@ -33,29 +33,17 @@ const EXCHANGES: &Columns = &[
     ("alternate", "alternate"),
 ];
 
-/// Prints one line a queue.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn queues(args: &ListArgs) -> Result<Exit, Ending> {
-    show(&args.show, &path("queues", &filters(args)), |answer| table(items(&answer["queues"]), QUEUES))
+pub(crate) fn queues(args: &ListArgs) -> Result<Exit, FatalError> {
+    show(&args.show, &path("queues", &filters(args)), |response| table(items(&response["queues"]), QUEUES))
 }
 
-/// Prints one line a topic.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn topics(args: &ListArgs) -> Result<Exit, Ending> {
-    show(&args.show, &path("topics", &filters(args)), |answer| table(items(&answer["topics"]), TOPICS))
+pub(crate) fn topics(args: &ListArgs) -> Result<Exit, FatalError> {
+    show(&args.show, &path("topics", &filters(args)), |response| table(items(&response["topics"]), TOPICS))
 }
 
-/// Prints one line an exchange.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn exchanges(args: &ExchangesArgs) -> Result<Exit, Ending> {
+pub(crate) fn exchanges(args: &ExchangesArgs) -> Result<Exit, FatalError> {
     let filters = [("name", args.name.as_deref()), ("kind", args.kind.as_deref())];
-    show(&args.show, &path("exchanges", &filters), |answer| table(items(&answer["exchanges"]), EXCHANGES))
+    show(&args.show, &path("exchanges", &filters), |response| table(items(&response["exchanges"]), EXCHANGES))
 }
 
 fn filters(args: &ListArgs) -> [(&'static str, Option<&str>); 3] {
@@ -65,30 +53,30 @@ fn filters(args: &ListArgs) -> [(&'static str, Option<&str>); 3] {
 
 fn path(list: &str, filters: &[(&str, Option<&str>)]) -> String {
     let mut path = format!("/admin/v1/{list}");
-    let given = filters.iter().filter_map(|(key, value)| Some((key, (*value)?)));
-    for (index, (key, value)) in given.enumerate() {
+    let active = filters.iter().filter_map(|(key, value)| Some((key, (*value)?)));
+    for (index, (key, value)) in active.enumerate() {
         path.push(if index == 0 { '?' } else { '&' });
         path += &format!("{key}={}", segment(value));
     }
     path
 }
 
-/// Rows under their heads: the name to the left, the rest to the right.
+/// Formats a table with the first column aligned left and the others right.
 fn table(rows: &[Value], columns: &Columns) -> Vec<String> {
-    let heads: Vec<String> = columns.iter().map(|(head, _)| (*head).to_owned()).collect();
+    let headings: Vec<String> = columns.iter().map(|(heading, _)| (*heading).to_owned()).collect();
     let cell = |value: &Value| if value.is_null() { "-".to_owned() } else { text(value) };
     let cells = |row: &Value| columns.iter().map(|(_, member)| cell(&row[*member])).collect();
-    let lines: Vec<Vec<String>> = std::iter::once(heads).chain(rows.iter().map(cells)).collect();
+    let lines: Vec<Vec<String>> = std::iter::once(headings).chain(rows.iter().map(cells)).collect();
     let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..columns.len()).map(width).collect();
-    let put = |line: &Vec<String>| {
+    let format_row = |line: &Vec<String>| {
         let mut out = format!("{:<width$}", line[0], width = widths[0]);
         for (cell, width) in line.iter().zip(&widths).skip(1) {
             out += &format!("  {cell:>width$}");
         }
         out
     };
-    lines.iter().map(put).collect()
+    lines.iter().map(format_row).collect()
 }
 
 #[cfg(test)]
@@ -98,14 +86,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_go_into_the_query_escaped() {
+    fn filters_are_percent_encoded() {
         assert_eq!(path("queues", &[("name", None), ("unused", None)]), "/admin/v1/queues");
         let filters = [("name", Some("a b*&")), ("nonempty", None), ("unused", Some("true"))];
         assert_eq!(path("queues", &filters), "/admin/v1/queues?name=a%20b%2A%26&unused=true");
     }
 
     #[test]
-    fn a_table_is_as_wide_as_what_is_in_it() {
+    fn columns_are_as_wide_as_their_content() {
         let rows = [
             json!({"name": "q", "kind": "x-consistent-hash", "durable": true}),
             json!({"name": "longer", "kind": "topic", "durable": false}),

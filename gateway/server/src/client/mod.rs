@@ -1,7 +1,6 @@
-//! Small clients of a running broker's HTTP API: `pub`, `sub`, `status`, `queues`, `topics`, `exchanges`. They know nothing that any other
-//! client could not know.
+//! The client commands: `pub`, `sub`, `status`, `queues`, `topics` and `exchanges`. They use only the public
+//! HTTP API.
 
-mod events;
 mod list;
 mod publish;
 mod queue;
@@ -23,15 +22,15 @@ pub(crate) use show::status;
 pub(crate) use subscribe::subscribe;
 
 use crate::cli::Target;
-use crate::exit::Ending;
+use crate::exit::FatalError;
 
 const DEFAULT_URL: &str = "http://127.0.0.1:8080";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Characters of a path segment that need no escape.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The characters to percent-encode in a path segment.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// A broker's address and what to show it.
+/// An HTTP client for a running broker.
 pub(crate) struct Api {
     agent: Agent,
     /// May contain credentials; messages use `display_url`.
@@ -41,20 +40,20 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    /// From flags, else from the environment.
+    /// Creates a client from the flags, falling back to the environment.
     pub(crate) fn new(target: &Target) -> Self {
-        let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+        let env_var = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let url =
-            target.url.clone().or_else(|| set("FRAMEGATE_URL")).unwrap_or_else(|| DEFAULT_URL.to_owned());
+            target.url.clone().or_else(|| env_var("FRAMEGATE_URL")).unwrap_or_else(|| DEFAULT_URL.to_owned());
         let url = url.trim_end_matches('/');
         let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
-        let token = target.token.clone().or_else(|| set("FRAMEGATE_TOKEN"));
+        let token = target.token.clone().or_else(|| env_var("FRAMEGATE_TOKEN"));
         let tls = if url.starts_with("https://") { tls::config() } else { TlsConfig::default() };
         let agent = Agent::config_builder()
             .tls_config(tls)
             .http_status_as_error(false)
             .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_recv_response(Some(ANSWER_TIMEOUT))
+            .timeout_recv_response(Some(RESPONSE_TIMEOUT))
             .max_redirects(0)
             .max_redirects_will_error(false)
             .build()
@@ -74,55 +73,55 @@ impl Api {
         }
     }
 
-    /// What a failed exchange means to the operator.
-    fn unreachable(&self, error: &ureq::Error) -> Ending {
+    /// Describes a failed connection and suggests a fix.
+    fn transport_error(&self, error: &ureq::Error) -> FatalError {
         let refused = matches!(error, ureq::Error::ConnectionFailed)
             || matches!(error, ureq::Error::Io(io) if io.kind() == ErrorKind::ConnectionRefused);
         if refused {
-            return Ending::failed(format!(
+            return FatalError::failed(format!(
                 "no broker answers at {} (connection refused); start one with `framegate`, or pass --url",
                 self.display_url
             ));
         }
         if is_untrusted(error) {
-            return Ending::failed(format!(
+            return FatalError::failed(format!(
                 "{}: {error}; if its authority is your own, set SSL_CERT_FILE to the authority's certificate",
                 self.display_url
             ));
         }
         // An error about a malformed URL quotes it.
         let error = error.to_string().replace(&self.url, &self.display_url);
-        Ending::failed(format!("{}: {error}", self.display_url))
+        FatalError::failed(format!("{}: {error}", self.display_url))
     }
 
-    /// What a refusal means to the operator: the detail of problem JSON, or the status.
-    fn refused(&self, mut response: Response<Body>) -> Ending {
+    /// Describes an error response, preferring the `detail` of a problem document.
+    fn response_error(&self, mut response: Response<Body>) -> FatalError {
         let status = response.status();
         let body = response.body_mut().read_to_string().unwrap_or_default();
         let detail = serde_json::from_str::<serde_json::Value>(&body)
             .ok()
             .and_then(|problem| problem.get("detail")?.as_str().map(str::to_owned));
-        let way_out = match status.as_u16() {
+        let hint = match status.as_u16() {
             401 => "; pass --token, or set FRAMEGATE_TOKEN",
             404 if detail.is_none() => "; is this the address of a framegate http listener?",
             _ => "",
         };
-        let said = detail.unwrap_or_else(|| status.canonical_reason().unwrap_or("refused").to_lowercase());
-        Ending::failed(format!("{} answered {}: {said}{way_out}", self.display_url, status.as_u16()))
+        let reason = detail.unwrap_or_else(|| status.canonical_reason().unwrap_or("refused").to_lowercase());
+        FatalError::failed(format!("{} answered {}: {reason}{hint}", self.display_url, status.as_u16()))
     }
 
-    /// A GET whose answer is read whole.
-    fn get(&self, path: &str) -> Result<String, Ending> {
+    /// Sends a GET request and returns the whole body.
+    fn get(&self, path: &str) -> Result<String, FatalError> {
         let request = self.with_token(self.agent.get(format!("{}{path}", self.url)));
-        let mut response = request.call().map_err(|e| self.unreachable(&e))?;
+        let mut response = request.call().map_err(|e| self.transport_error(&e))?;
         if !response.status().is_success() {
-            return Err(self.refused(response));
+            return Err(self.response_error(response));
         }
-        response.body_mut().read_to_string().map_err(|e| self.unreachable(&e))
+        response.body_mut().read_to_string().map_err(|e| self.transport_error(&e))
     }
 }
 
-/// Whether the server's certificate was refused. The handshake tells by an error of I/O.
+/// Returns `true` if the server's certificate was rejected, which the handshake may report as an I/O error.
 fn is_untrusted(error: &ureq::Error) -> bool {
     let certificate = |error: &rustls::Error| matches!(error, rustls::Error::InvalidCertificate(_));
     match error {
@@ -148,12 +147,12 @@ fn mask_credentials(url: &str) -> String {
 }
 
 /// Prints one line. Returns false if the reader has closed the pipe, as `head` does.
-fn print_line(line: &str) -> Result<bool, Ending> {
+fn print_line(line: &str) -> Result<bool, FatalError> {
     let mut out = std::io::stdout().lock();
     match writeln!(out, "{line}").and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(Ending::failed(format!("cannot write to standard output: {error}"))),
+        Err(error) => Err(FatalError::failed(format!("cannot write to standard output: {error}"))),
     }
 }
 
@@ -162,13 +161,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_that_is_not_there_is_said_with_the_way_out() {
+    fn refused_connection_suggests_starting_a_broker() {
         let free =
             std::net::TcpListener::bind("127.0.0.1:0").and_then(|l| l.local_addr()).expect("an address");
         let api = Api::new(&Target { url: Some(free.to_string()), token: None });
-        let ending = api.get("/healthz").expect_err("refused");
+        let error = api.get("/healthz").expect_err("refused");
         assert_eq!(
-            ending.message,
+            error.message,
             format!(
                 "no broker answers at http://{free} (connection refused); start one with `framegate`, or pass --url"
             )

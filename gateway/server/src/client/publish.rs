@@ -1,4 +1,4 @@
-//! `framegate pub`: one CloudEvent in binary mode.
+//! `framegate pub`: publishes one CloudEvent in binary mode.
 
 use std::io::Read as _;
 use std::os::fd::AsFd as _;
@@ -9,18 +9,15 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::{Api, print_line, segment};
 use crate::cli::PubArgs;
-use crate::exit::{Ending, Exit};
+use crate::exit::{Exit, FatalError};
 
 const DEFAULT_TYPE: &str = "framegate.cli";
 const DEFAULT_SOURCE: &str = "/framegate/cli";
 /// Characters that a CloudEvents header value escapes.
 const HEADER: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
-/// Publishes and prints the broker's answer.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn publish(args: &PubArgs) -> Result<Exit, Ending> {
+/// Publishes the event and prints the broker's response.
+pub(crate) fn publish(args: &PubArgs) -> Result<Exit, FatalError> {
     let data = match args.data.as_deref() {
         None => {
             if stdin_is_redirected() {
@@ -33,7 +30,7 @@ pub(crate) fn publish(args: &PubArgs) -> Result<Exit, Ending> {
         Some("-") => {
             let mut bytes = Vec::new();
             let read = std::io::stdin().lock().read_to_end(&mut bytes);
-            read.map_err(|e| Ending::failed(format!("standard input cannot be read: {e}")))?;
+            read.map_err(|e| FatalError::failed(format!("standard input cannot be read: {e}")))?;
             Some(bytes)
         }
         Some(text) => Some(text.as_bytes().to_vec()),
@@ -51,16 +48,17 @@ pub(crate) fn publish(args: &PubArgs) -> Result<Exit, Ending> {
     if let Some(content_type) = content_type {
         request = request.header("content-type", content_type);
     }
-    let mut response = request.send(data.unwrap_or_default().as_slice()).map_err(|e| api.unreachable(&e))?;
+    let mut response =
+        request.send(data.unwrap_or_default().as_slice()).map_err(|e| api.transport_error(&e))?;
     if !response.status().is_success() {
-        return Err(api.refused(response));
+        return Err(api.response_error(response));
     }
-    let answer = response.body_mut().read_to_string().map_err(|e| api.unreachable(&e))?;
-    if !answer.is_empty() {
-        // Printed for whoever reads it; the event is published in any case.
-        let _ = print_line(answer.trim_end());
+    let receipt = response.body_mut().read_to_string().map_err(|e| api.transport_error(&e))?;
+    if !receipt.is_empty() {
+        // The event is already published, so a failed write is not an error.
+        let _ = print_line(receipt.trim_end());
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Whether standard input is a pipe, socket or file, rather than a terminal or `/dev/null`.
@@ -69,7 +67,7 @@ fn stdin_is_redirected() -> bool {
     stdin.and_then(|file| file.metadata()).is_ok_and(|metadata| !metadata.file_type().is_char_device())
 }
 
-/// Unique enough for one user's command line: time and process.
+/// Generates an event id from the time and the process id.
 fn new_id() -> String {
     let nanos = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos());
     format!("cli-{nanos:x}-{:x}", std::process::id())

@@ -12,7 +12,7 @@ use ureq::Body;
 use ureq::http::Response;
 
 use super::{Api, print_line, segment};
-use crate::exit::{Ending, Exit};
+use crate::exit::{Exit, FatalError};
 
 /// Messages per request.
 const BATCH_MAX: u64 = 64;
@@ -23,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 const ACK_ID_MEMBER: &str = ",\"framegateackid\":\"";
 
 /// Prints and acknowledges `count` messages, or runs until it is interrupted.
-pub(super) fn consume(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit, Ending> {
+pub(super) fn consume(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit, FatalError> {
     let mut remaining = count.unwrap_or(u64::MAX);
     let mut connected = false;
     while remaining > 0 {
@@ -46,16 +46,17 @@ pub(super) fn consume(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit
             break;
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Acknowledges the events that could be printed and requeues the rest. Returns whether output is still open.
-fn print_and_settle(api: &Api, events: &[Box<RawValue>]) -> Result<bool, Ending> {
+fn print_and_settle(api: &Api, events: &[Box<RawValue>]) -> Result<bool, FatalError> {
     let (mut acks, mut nacks) = (Vec::new(), Vec::new());
     let mut output = Ok(true);
     for event in events {
-        let (line, ack_id) = split_ack_id(event.get())
-            .ok_or_else(|| Ending::failed(format!("{} sent an event without an ack id", api.display_url)))?;
+        let (line, ack_id) = split_ack_id(event.get()).ok_or_else(|| {
+            FatalError::failed(format!("{} sent an event without an ack id", api.display_url))
+        })?;
         if output == Ok(true) {
             output = print_line(&line);
         }
@@ -64,7 +65,7 @@ fn print_and_settle(api: &Api, events: &[Box<RawValue>]) -> Result<bool, Ending>
     let request = api.with_token(api.agent.post(format!("{}/v1/acks", api.url)));
     let body = json!({"acks": acks, "nacks": nacks}).to_string();
     let failure = match read_json::<Value>(api, request.content_type("application/json").send(body)) {
-        Ok(answer) => answer["unknown"].get(0).map(|_| "their lease expired".to_owned()),
+        Ok(receipt) => receipt["unknown"].get(0).map(|_| "their lease expired".to_owned()),
         Err(error) => Some(error.message),
     };
     if let Some(reason) = failure {
@@ -80,7 +81,7 @@ fn split_ack_id(event: &str) -> Option<(String, &str)> {
 }
 
 /// Prints up to `count` messages as the admin API shows them, without leasing any.
-pub(super) fn peek(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit, Ending> {
+pub(super) fn peek(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit, FatalError> {
     #[derive(Deserialize)]
     struct Page {
         messages: Vec<Value>,
@@ -95,14 +96,14 @@ pub(super) fn peek(api: &Api, queue: &str, count: Option<u64>) -> Result<Exit, E
         let page: Page = read_json(api, get(api, &path))?;
         for message in &page.messages {
             if !print_line(&message.to_string())? {
-                return Ok(Exit::Done);
+                return Ok(Exit::Success);
             }
         }
         let Some(last) = page.messages.last().filter(|_| page.more) else { break };
         after = format!("&after={}", last["seq"]);
         remaining = remaining.saturating_sub(page.messages.len() as u64);
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn get(api: &Api, path: &str) -> Result<Response<Body>, ureq::Error> {
@@ -112,13 +113,13 @@ fn get(api: &Api, path: &str) -> Result<Response<Body>, ureq::Error> {
 fn read_json<T: DeserializeOwned>(
     api: &Api,
     result: Result<Response<Body>, ureq::Error>,
-) -> Result<T, Ending> {
-    let response = result.map_err(|error| api.unreachable(&error))?;
+) -> Result<T, FatalError> {
+    let response = result.map_err(|error| api.transport_error(&error))?;
     if !response.status().is_success() {
-        return Err(api.refused(response));
+        return Err(api.response_error(response));
     }
     serde_json::from_reader(BufReader::new(response.into_body().into_reader()))
-        .map_err(|error| Ending::failed(format!("invalid response from {}: {error}", api.display_url)))
+        .map_err(|error| FatalError::failed(format!("invalid response from {}: {error}", api.display_url)))
 }
 
 #[cfg(test)]

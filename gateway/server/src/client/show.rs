@@ -1,16 +1,13 @@
-//! `framegate status`, and what the lists share: the admin API as text.
+//! `framegate status`, and the output helpers shared with the list commands.
 
 use serde_json::Value;
 
 use super::{Api, print_line};
 use crate::cli::ShowArgs;
-use crate::exit::{Ending, Exit};
+use crate::exit::{Exit, FatalError};
 
-/// Prints totals and listeners.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn status(args: &ShowArgs) -> Result<Exit, Ending> {
+/// Prints the listeners and totals.
+pub(crate) fn status(args: &ShowArgs) -> Result<Exit, FatalError> {
     show(args, "/admin/v1/overview", |overview| {
         let mut lines = vec![format!(
             "framegate {}, generation {}",
@@ -27,22 +24,20 @@ pub(crate) fn status(args: &ShowArgs) -> Result<Exit, Ending> {
     })
 }
 
-/// Prints an answer of the API: its JSON, or the lines made of it.
-///
-/// # Errors
-/// An ending with its message.
+/// Fetches `path` and prints it, as JSON or formatted by `lines`.
 pub(super) fn show(
     args: &ShowArgs,
     path: &str,
     lines: impl FnOnce(&Value) -> Vec<String>,
-) -> Result<Exit, Ending> {
+) -> Result<Exit, FatalError> {
     let api = Api::new(&args.target);
     let body = api.get(path)?;
     let lines = if args.json {
         vec![body.trim_end().to_owned()]
     } else {
-        let value: Value = serde_json::from_str(&body)
-            .map_err(|e| Ending::failed(format!("{}{path} did not answer JSON: {e}", api.display_url)))?;
+        let value: Value = serde_json::from_str(&body).map_err(|e| {
+            FatalError::failed(format!("{}{path} returned invalid JSON: {e}", api.display_url))
+        })?;
         lines(&value)
     };
     for line in lines {
@@ -50,7 +45,7 @@ pub(super) fn show(
             break;
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 pub(super) fn items(value: &Value) -> &[Value] {

@@ -1,129 +1,134 @@
 //! `framegate sub`: follows topics over Server-Sent Events and resumes at its cursor after a lost connection.
 
-use std::io::BufReader;
+use std::io::Read;
 use std::time::Duration;
 
+use framegate_adaptor_api::http::sse::Parser;
+use serde_json::Value;
 use ureq::http::header::CONTENT_TYPE;
 
-use super::events::{EventReader, ServerEvent};
 use super::{Api, print_line, queue};
 use crate::cli::SubArgs;
-use crate::exit::{Ending, Exit};
+use crate::exit::{Exit, FatalError};
 
-/// Type of the events that are about the stream, not part of it.
+/// The name of the events that report the state of the stream.
 const CONTROL_EVENT: &str = "framegate";
+const EVENT_BYTES_MAX: usize = 256 * 1024 * 1024;
+const READ_BYTES: usize = 16 * 1024;
 const RETRY_MS_DEFAULT: u64 = 3000;
 const RETRY_MS_MAX: u64 = 60_000;
 
-/// How a stream ended.
-enum End {
-    /// As many events as asked for, or nobody reads any more, or the server says stop.
-    Done,
-    /// The connection is gone; why.
-    Lost(String),
+enum StreamEnd {
+    /// The count was reached, standard output was closed, or the server asked the client not to reconnect.
+    Finished,
+    /// The connection was lost for the given reason.
+    Disconnected(String),
 }
 
-/// Prints events until it has `count` of them, or for ever.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn subscribe(args: &SubArgs) -> Result<Exit, Ending> {
-    let api = Api::new(&args.target);
+/// The state that survives a reconnect.
+struct Subscriber<'a> {
+    api: &'a Api,
+    args: &'a SubArgs,
+    remaining: u64,
+    last_event_id: String,
+    retry_ms: u64,
+    /// Errors are retried only after a first successful connection.
+    has_connected: bool,
+}
+
+/// Prints events until `--count` is reached or the process is interrupted.
+pub(crate) fn subscribe(args: &SubArgs) -> Result<Exit, FatalError> {
+    let api = &Api::new(&args.target);
     match &args.queue {
-        Some(name) if args.peek => return queue::peek(&api, name, args.count),
-        Some(name) => return queue::consume(&api, name, args.count),
+        Some(name) if args.peek => return queue::peek(api, name, args.count),
+        Some(name) => return queue::consume(api, name, args.count),
         None => {}
     }
-    let mut left = args.count;
-    let mut last_event_id = String::new();
-    let mut retry_ms = RETRY_MS_DEFAULT;
-    let mut connected = false;
-    loop {
-        match stream(&api, args, &mut left, &mut last_event_id, &mut retry_ms, &mut connected)? {
-            End::Done => return Ok(Exit::Done),
-            End::Lost(why) => eprintln!("framegate: {}: {why}; again in {retry_ms} ms", api.display_url),
-        }
-        // Nobody unparks this thread: it is a pause that a signal ends together with the process.
-        std::thread::park_timeout(Duration::from_millis(retry_ms));
-    }
-}
-
-fn stream(
-    api: &Api,
-    args: &SubArgs,
-    left: &mut Option<u64>,
-    last_event_id: &mut String,
-    retry_ms: &mut u64,
-    connected: &mut bool,
-) -> Result<End, Ending> {
-    let mut request = api.with_token(api.agent.get(format!("{}/v1/sse", api.url)));
-    request = request.query_pairs(args.topics.iter().map(|topic| ("topic", topic.as_str())));
-    if !last_event_id.is_empty() {
-        request = request.header("last-event-id", last_event_id.as_str());
-    } else if let Some(from) = &args.from {
-        request = request.query("from", from);
-    }
-    let response = match request.header("accept", "text/event-stream").call() {
-        Ok(response) => response,
-        Err(error) if *connected => return Ok(End::Lost(error.to_string())),
-        Err(error) => return Err(api.unreachable(&error)),
+    let mut subscriber = Subscriber {
+        api,
+        args,
+        remaining: args.count.unwrap_or(u64::MAX),
+        last_event_id: String::new(),
+        retry_ms: RETRY_MS_DEFAULT,
+        has_connected: false,
     };
-    let status = response.status();
-    if status.as_u16() == 204 {
-        return Ok(End::Done);
+    while let StreamEnd::Disconnected(reason) = subscriber.follow()? {
+        eprintln!("framegate: {}: {reason}; retrying in {} ms", api.display_url, subscriber.retry_ms);
+        std::thread::park_timeout(Duration::from_millis(subscriber.retry_ms));
     }
-    if status.is_server_error() && *connected {
-        return Ok(End::Lost(format!("answered {}", status.as_u16())));
-    }
-    let is_stream =
-        response.headers().get(CONTENT_TYPE).is_some_and(|v| v.as_bytes().starts_with(b"text/event-stream"));
-    if status.as_u16() != 200 || !is_stream {
-        return Err(api.refused(response));
-    }
-    *connected = true;
-    let body = BufReader::new(response.into_body().into_reader());
-    let mut reader = EventReader::new(body, std::mem::take(last_event_id));
-    let end = read(&mut reader, left);
-    *last_event_id = reader.last_event_id;
-    *retry_ms = reader.retry_ms.unwrap_or(*retry_ms).clamp(1, RETRY_MS_MAX);
-    end
+    Ok(Exit::Success)
 }
 
-fn read<R: std::io::BufRead>(reader: &mut EventReader<R>, left: &mut Option<u64>) -> Result<End, Ending> {
-    loop {
-        let event = match reader.next() {
-            Ok(Some(event)) => event,
-            Ok(None) => return Ok(End::Lost("the stream ended".to_owned())),
-            Err(error) => return Ok(End::Lost(error.to_string())),
+impl Subscriber<'_> {
+    /// Connects once and prints events until the stream ends.
+    fn follow(&mut self) -> Result<StreamEnd, FatalError> {
+        let api = self.api;
+        let mut request = api.with_token(api.agent.get(format!("{}/v1/sse", api.url)));
+        request = request.query_pairs(self.args.topics.iter().map(|topic| ("topic", topic.as_str())));
+        if !self.last_event_id.is_empty() {
+            request = request.header("last-event-id", &self.last_event_id);
+        } else if let Some(from) = &self.args.from {
+            request = request.query("from", from);
+        }
+        let response = match request.header("accept", "text/event-stream").call() {
+            Ok(response) => response,
+            Err(error) if self.has_connected => return Ok(StreamEnd::Disconnected(error.to_string())),
+            Err(error) => return Err(api.transport_error(&error)),
         };
-        if event.event == CONTROL_EVENT {
-            notice(&event)?;
-            continue;
+        let content_type = response.headers().get(CONTENT_TYPE);
+        let is_stream = content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"));
+        match response.status().as_u16() {
+            200 if is_stream => self.has_connected = true,
+            204 => return Ok(StreamEnd::Finished),
+            status @ 500.. if self.has_connected => {
+                return Ok(StreamEnd::Disconnected(format!("status {status}")));
+            }
+            _ => return Err(api.response_error(response)),
         }
-        // Line breaks of JSON stand between tokens only, so one line means the same.
-        if !print_line(&event.data.replace('\n', " "))? {
-            return Ok(End::Done);
+        let mut parser = Parser::new(EVENT_BYTES_MAX);
+        let end = self.print_events(response.into_body().into_reader(), &mut parser);
+        if let Some(id) = parser.last_event_id() {
+            id.clone_into(&mut self.last_event_id);
         }
-        if let Some(left) = left {
-            *left -= 1;
-            if *left == 0 {
-                return Ok(End::Done);
+        self.retry_ms = parser.retry_ms().unwrap_or(self.retry_ms).clamp(1, RETRY_MS_MAX);
+        end
+    }
+
+    fn print_events(&mut self, mut body: impl Read, parser: &mut Parser) -> Result<StreamEnd, FatalError> {
+        let mut buffer = [0; READ_BYTES];
+        loop {
+            let len = match body.read(&mut buffer) {
+                Ok(0) => return Ok(StreamEnd::Disconnected("the stream ended".to_owned())),
+                Ok(len) => len,
+                Err(error) => return Ok(StreamEnd::Disconnected(error.to_string())),
+            };
+            for event in parser.push(&buffer[..len]).map_err(FatalError::failed)? {
+                let data = String::from_utf8_lossy(&event.data);
+                if event.name == CONTROL_EVENT {
+                    report_control_event(&data)?;
+                    continue;
+                }
+                self.remaining -= 1;
+                // JSON has line breaks only between tokens, so joining the lines is safe.
+                if !print_line(&data.replace('\n', " "))? || self.remaining == 0 {
+                    return Ok(StreamEnd::Finished);
+                }
             }
         }
     }
 }
 
-/// Says on standard error what the stream says about itself.
-fn notice(event: &ServerEvent) -> Result<(), Ending> {
-    let value: serde_json::Value = serde_json::from_str(&event.data).unwrap_or_default();
-    if value.get("lost").and_then(serde_json::Value::as_bool) == Some(true) {
-        eprintln!("framegate: events were lost: {}", event.data);
+/// Prints loss notices and errors to standard error. Fails if the error is not retryable.
+fn report_control_event(data: &str) -> Result<(), FatalError> {
+    let event: Value = serde_json::from_str(data).unwrap_or_default();
+    if event["lost"] == true {
+        eprintln!("framegate: events were lost: {data}");
     }
-    let Some(error) = value.get("detail").or_else(|| value.get("error")) else { return Ok(()) };
-    let said = error.as_str().map_or_else(|| error.to_string(), str::to_owned);
-    if value.get("retryable").and_then(serde_json::Value::as_bool) == Some(false) {
-        return Err(Ending::failed(said));
+    let Some(error) = event.get("detail").or_else(|| event.get("error")) else { return Ok(()) };
+    let message = error.as_str().map_or_else(|| error.to_string(), str::to_owned);
+    if event["retryable"] == false {
+        return Err(FatalError::failed(message));
     }
-    eprintln!("framegate: {said}");
+    eprintln!("framegate: {message}");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `[auth]` as structs: users, tokens, permissions, and secrets that are never printed.
+//! The `[auth]` section: users, tokens and permissions.
 
 use std::path::PathBuf;
 
@@ -8,11 +8,9 @@ use serde::{Deserialize, Serialize, Serializer};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct AuthSection {
-    /// Clients without credentials are let in, with all rights, on every listener.
+    /// Gives clients without credentials full access on every listener.
     pub(crate) allow_anonymous: bool,
-    /// `[[auth.users]]`
     pub(crate) users: Vec<UserSection>,
-    /// `[[auth.tokens]]`
     pub(crate) tokens: Vec<TokenSection>,
 }
 
@@ -20,17 +18,13 @@ pub(crate) struct AuthSection {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct UserSection {
-    /// User name.
     pub(crate) name: String,
-    /// Password.
     #[serde(skip_serializing_if = "SecretText::is_empty")]
     pub(crate) password: SecretText,
     /// File that holds the password (first line).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) password_file: Option<PathBuf>,
-    /// Tags.
     pub(crate) tags: Vec<String>,
-    /// What it may do.
     pub(crate) permissions: Vec<PermissionSection>,
 }
 
@@ -38,21 +32,19 @@ pub(crate) struct UserSection {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct TokenSection {
-    /// User name that it acts for.
+    /// The user name that the token authenticates as.
     pub(crate) name: String,
-    /// The token.
     #[serde(skip_serializing_if = "SecretText::is_empty")]
     pub(crate) token: SecretText,
     /// File that holds the token (first line).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) token_file: Option<PathBuf>,
-    /// Tags.
     pub(crate) tags: Vec<String>,
-    /// What it may do.
     pub(crate) permissions: Vec<PermissionSection>,
 }
 
-/// What a user may do in one vhost. Patterns are regular expressions of the whole name; empty allows nothing.
+/// A user's permissions in one vhost. Each is a regular expression that must match the whole name; an empty
+/// one matches nothing.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct PermissionSection {
@@ -72,13 +64,12 @@ impl Default for PermissionSection {
     }
 }
 
-/// Text that is printed as `***`.
+/// A string that is printed as `***`.
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct SecretText(pub(crate) String);
 
 impl SecretText {
-    /// Nothing is configured.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -1,23 +1,21 @@
-//! Layers of the configuration: reads the file, the environment and the flags into one table, and finds the
-//! key to blame when the table does not fit the structs.
+//! Merges the configuration file, the environment and the flags, and tracks where each value came from.
 //!
-//! An environment variable is `FRAMEGATE_` and the key's path in capitals, sections separated by two underscores:
-//! `FRAMEGATE_STORAGE__SYNC`, `FRAMEGATE_DATA_DIR`, `FRAMEGATE_LISTENERS__AMQP_HTTP__ADDR` (in names of listeners and
-//! protocols an underscore stands for a hyphen). Its value is a TOML value, or plain text.
+//! An environment variable is `FRAMEGATE_` followed by the key's path in capitals, with two underscores
+//! between sections: `FRAMEGATE_STORAGE__SYNC`, `FRAMEGATE_LISTENERS__AMQP_HTTP__ADDR`. In listener and
+//! protocol names, an underscore replaces a hyphen. The value is parsed as TOML, falling back to a string.
 
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
 use toml::{Table, Value};
 
-use super::blame::blame;
-use super::problem::{Origin, Problem};
+use super::deserialize::deserialize;
+use super::error::{ConfigError, Origin};
 use super::sections::Config;
-use super::{check, warnings};
+use super::{validate, warnings};
 
 const ENV_PREFIX: &str = "FRAMEGATE_";
 
-/// What the command line sets.
+/// Configuration set on the command line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Flags {
     /// `--data-dir`
@@ -46,7 +44,7 @@ impl Origins {
         variables.chain(warnings::unknown_tags(config)).collect()
     }
 
-    /// The origin of a key, by the longest path that was set on its own.
+    /// Returns the origin of a key. The most specific override wins.
     pub(crate) fn of(&self, key: &str) -> Origin {
         let covers = |path: &str| {
             key.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
@@ -59,34 +57,31 @@ impl Origins {
         }
     }
 
-    /// A problem with one key.
-    pub(crate) fn problem(
+    /// Builds an error for `key` that names its origin.
+    pub(crate) fn error(
         &self,
         key: &str,
         value: impl std::fmt::Display,
-        allowed: impl Into<String>,
-    ) -> Problem {
-        Problem::Value {
+        detail: impl Into<String>,
+    ) -> ConfigError {
+        ConfigError::Value {
             origin: self.of(key),
             key: key.to_owned(),
             value: value.to_string(),
-            allowed: allowed.into(),
+            detail: detail.into(),
         }
     }
 }
 
-/// Reads all layers and checks ranges. `env` is the process's environment.
-///
-/// # Errors
-/// The first thing that is wrong.
+/// Loads and validates the configuration. `env` is the process environment.
 pub(crate) fn load(
     file: Option<&Path>,
     env: impl IntoIterator<Item = (String, String)>,
     flags: &Flags,
-) -> Result<(Config, Origins), Problem> {
+) -> Result<(Config, Origins), ConfigError> {
     let mut origins = Origins { file: file.map(Path::to_owned), ..Origins::default() };
     let mut table = file.map_or_else(|| Ok(Table::new()), read_file)?;
-    fit(&table).map_err(|detail| blame(&table, &origins, detail))?;
+    deserialize(&table, &origins)?;
 
     let mut variables: Vec<(String, String)> =
         env.into_iter().filter(|(name, _)| name.starts_with(ENV_PREFIX)).collect();
@@ -99,17 +94,17 @@ pub(crate) fn load(
         set_env(&mut table, &mut origins, &name, &path, &text)?;
     }
     apply_flags(&mut table, &mut origins, flags);
-    let config = fit(&table).map_err(|detail| blame(&table, &origins, detail))?;
-    check::ranges(&config, &origins)?;
+    let config = deserialize(&table, &origins)?;
+    validate::validate(&config, &origins)?;
     Ok((config, origins))
 }
 
-fn read_file(path: &Path) -> Result<Table, Problem> {
+fn read_file(path: &Path) -> Result<Table, ConfigError> {
     let text = std::fs::read_to_string(path)
-        .map_err(|e| Problem::Unreadable { path: path.to_owned(), detail: e.to_string() })?;
+        .map_err(|e| ConfigError::Unreadable { path: path.to_owned(), detail: e.to_string() })?;
     text.parse::<Table>().map_err(|e| {
         let before = &text[..e.span().map_or(0, |s| s.start).min(text.len())];
-        Problem::Syntax {
+        ConfigError::Syntax {
             path: path.to_owned(),
             line: before.matches('\n').count() + 1,
             column: before.chars().rev().take_while(|c| *c != '\n').count() + 1,
@@ -118,28 +113,12 @@ fn read_file(path: &Path) -> Result<Table, Problem> {
     })
 }
 
-fn one_line(text: &str) -> String {
+pub(super) fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Reads a table as configuration.
-pub(super) fn fit(table: &Table) -> Result<Config, String> {
-    Config::deserialize(Value::Table(table.clone())).map_err(|e| in_words(&one_line(e.message())))
-}
-
-/// What serde says, without Rust's names of types.
-fn in_words(message: &str) -> String {
-    match message.rsplit_once(", expected ") {
-        Some((found, "u8" | "u16" | "u32" | "u64" | "usize")) => {
-            format!("{found}, expected a whole number, 0 or more")
-        }
-        Some((found, "path string")) => format!("{found}, expected text"),
-        _ => message.to_owned(),
-    }
-}
-
-/// Path of the key that a variable sets. None: not meant for the configuration (a container platform sets variables
-/// with the prefix, too, named after a service).
+/// Returns the path of the key that a variable sets, or `None` for an unrelated variable. Container platforms
+/// set variables with the same prefix, named after the service.
 fn env_path(name: &str) -> Option<Vec<String>> {
     let key = name.strip_prefix(ENV_PREFIX)?;
     let mut path: Vec<String> = key.split("__").map(str::to_ascii_lowercase).collect();
@@ -159,7 +138,7 @@ fn set_env(
     name: &str,
     path: &[String],
     text: &str,
-) -> Result<(), Problem> {
+) -> Result<(), ConfigError> {
     let key = path.join(".");
     let parsed = format!("v = {text}").parse::<Table>().ok().and_then(|mut t| t.remove("v"));
     let plain = Value::String(text.to_owned());
@@ -168,12 +147,12 @@ fn set_env(
     for value in parsed.into_iter().chain([plain]) {
         let mut candidate = table.clone();
         set(&mut candidate, path, value);
-        match fit(&candidate) {
+        match deserialize(&candidate, origins) {
             Ok(_) => {
                 *table = candidate;
                 return Ok(());
             }
-            Err(detail) => failure = failure.or(Some(blame(&candidate, origins, detail))),
+            Err(error) => failure = failure.or(Some(error)),
         }
     }
     failure.map_or(Ok(()), Err)
@@ -199,7 +178,7 @@ fn apply_flags(table: &mut Table, origins: &mut Origins, flags: &Flags) {
     }
 }
 
-/// Sets a value by path; whatever stands in the way is replaced by a table.
+/// Sets the value at `path`, replacing any parent that is not a table.
 fn set(table: &mut Table, path: &[String], value: Value) {
     let Some((first, rest)) = path.split_first() else { return };
     if rest.is_empty() {
@@ -229,12 +208,12 @@ mod tests {
             .map_err(|e| e.to_string().replace(&format!("{}/", dir.path().display()), ""))
     }
 
-    fn refusal(text: &str) -> String {
+    fn error_for(text: &str) -> String {
         from_text(text, &[], &Flags::default()).expect_err("refused")
     }
 
     #[test]
-    fn nothing_configured_is_the_default() {
+    fn empty_configuration_equals_the_defaults() {
         let (config, _) = load(None, [], &Flags::default()).expect("loads");
         assert_eq!(config, Config::default());
     }
@@ -271,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_in_the_environment_can_be_text() {
+    fn quoted_number_in_the_environment_stays_a_string() {
         let env = [
             ("FRAMEGATE_AUTH__TOKENS", r#"[{ name = "u", token = "7", tags = ["monitoring"] }]"#),
             ("FRAMEGATE_STORAGE__WIRE_CODEC", "frame"),
@@ -291,68 +270,71 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_is_named_with_what_is_allowed() {
+    fn unknown_key_error_lists_the_known_keys() {
         assert_eq!(
-            refusal("[shutdown]\ngrace = 5\n"),
+            error_for("[shutdown]\ngrace = 5\n"),
             "framegate.toml: shutdown.grace = 5: unknown field `grace`, expected `grace_ms`"
         );
-        assert!(refusal("storrage = 1\n").starts_with(
+        assert!(error_for("storrage = 1\n").starts_with(
             "framegate.toml: storrage = 1: unknown field `storrage`, expected one of `data_dir`, `shards`"
         ));
     }
 
     #[test]
-    fn a_bad_value_is_named_with_what_is_allowed() {
+    fn invalid_value_error_states_what_is_expected() {
         assert_eq!(
-            refusal("[storage]\nsegment_bytes = 67108864\nsync = \"never\"\n"),
+            error_for("[storage]\nsegment_bytes = 67108864\nsync = \"never\"\n"),
             "framegate.toml: storage.sync = \"never\": unknown variant `never`, expected `group` or `interval`"
         );
         assert_eq!(
-            refusal("[limits]\nqueues_max = \"many\"\n"),
-            "framegate.toml: limits.queues_max = \"many\": invalid type: string \"many\", expected a whole number, 0 or more"
+            error_for("[limits]\nqueues_max = \"many\"\n"),
+            "framegate.toml: limits.queues_max = \"many\": invalid type: string \"many\", expected a non-negative integer"
         );
         assert_eq!(
-            refusal("shards = -1"),
-            "framegate.toml: shards = -1: invalid value: integer `-1`, expected a whole number, 0 or more"
+            error_for("shards = -1"),
+            "framegate.toml: shards = -1: invalid value: integer `-1`, expected a non-negative integer"
         );
-        assert!(refusal("data_dir = 5").ends_with("invalid type: integer `5`, expected text"));
+        assert!(error_for("data_dir = 5").ends_with("invalid type: integer `5`, expected a string"));
     }
 
     #[test]
-    fn the_element_of_a_list_is_named_and_secrets_are_not_shown() {
+    fn errors_name_the_array_element_and_mask_secrets() {
         let text = "[[auth.users]]\nname = \"a\"\n[[auth.users]]\nname = \"b\"\npassword = 7\n";
-        let said = refusal(text);
-        assert!(said.starts_with("framegate.toml: auth.users[1].password = ***: invalid type"), "{said}");
+        let message = error_for(text);
+        assert!(
+            message.starts_with("framegate.toml: auth.users[1].password = ***: invalid type"),
+            "{message}"
+        );
     }
 
     #[test]
     fn the_variable_is_named_when_its_value_is_wrong() {
         let env = [("FRAMEGATE_HTTP__STREAMS_MAX", "lots")];
-        let said = from_text("", &env, &Flags::default()).expect_err("refused");
+        let message = from_text("", &env, &Flags::default()).expect_err("refused");
         assert!(
-            said.starts_with(
+            message.starts_with(
                 "environment FRAMEGATE_HTTP__STREAMS_MAX: http.streams_max = \"lots\": invalid type"
             ),
-            "{said}"
+            "{message}"
         );
         let env = [("FRAMEGATE_HTTP__STREEMS", "1")];
-        let said = from_text("", &env, &Flags::default()).expect_err("refused");
-        assert!(said.contains("unknown field `streems`"), "{said}");
+        let message = from_text("", &env, &Flags::default()).expect_err("refused");
+        assert!(message.contains("unknown field `streems`"), "{message}");
     }
 
     #[test]
     fn a_syntax_error_has_line_and_column() {
         assert!(
-            refusal("shards = 1\nvhosts = [\n\"/\" \"a\"]").starts_with("framegate.toml:3:5: "),
+            error_for("shards = 1\nvhosts = [\n\"/\" \"a\"]").starts_with("framegate.toml:3:5: "),
             "{}",
-            refusal("shards = 1\nvhosts = [\n\"/\" \"a\"]")
+            error_for("shards = 1\nvhosts = [\n\"/\" \"a\"]")
         );
     }
 
     #[test]
     fn a_missing_file_is_named() {
-        let said =
+        let message =
             load(Some(Path::new("/nowhere/x.toml")), [], &Flags::default()).expect_err("refused").to_string();
-        assert!(said.starts_with("/nowhere/x.toml: cannot be read: No such file"), "{said}");
+        assert!(message.starts_with("/nowhere/x.toml: cannot be read: No such file"), "{message}");
     }
 }

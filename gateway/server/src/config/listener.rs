@@ -1,4 +1,4 @@
-//! `[listeners.NAME]` as structs: address, vhost and TLS of one listener. No file is read here.
+//! The `[listeners.NAME]` section: the address, vhost and TLS settings of a listener.
 
 use std::path::PathBuf;
 
@@ -11,36 +11,34 @@ pub(crate) struct ListenerSection {
     /// `IP:PORT`, or `off`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) addr: Option<String>,
-    /// Vhost of clients that name none.
+    /// The vhost of clients that do not select one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) vhost: Option<String>,
-    /// `[listeners.NAME.tls]`: everything on this listener is encrypted.
+    /// If set, the listener accepts only TLS.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) tls: Option<TlsSection>,
 }
 
-/// `[listeners.NAME.tls]`. Files are PEM, and read at the start.
+/// `[listeners.NAME.tls]`. The files are PEM and are read at startup.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct TlsSection {
-    /// The server's certificate, and those between it and its authority.
+    /// The server certificate, followed by any intermediate certificates.
     pub(crate) certificate_file: PathBuf,
-    /// Its private key.
     pub(crate) key_file: PathBuf,
-    /// Authorities of clients. Given: who shows no certificate of theirs is refused.
+    /// If set, clients must present a certificate signed by one of these authorities.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) client_authority_file: Option<PathBuf>,
-    /// What in a client's certificate is the name of a user.
     pub(crate) client_name: ClientName,
 }
 
-/// Parts of a certificate that can name a user.
+/// The part of a client certificate that is used as the user name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum ClientName {
     /// The whole subject, such as `CN=shop,O=Example`.
     #[default]
     DistinguishedName,
-    /// Its common name.
+    /// The common name of the subject.
     CommonName,
 }

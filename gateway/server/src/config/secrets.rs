@@ -3,7 +3,6 @@
 
 use serde_json::Value;
 
-/// What is printed in place of a secret.
 pub(super) const MASK: &str = "***";
 
 /// Whether the last part of a dotted key names a secret.

@@ -1,4 +1,4 @@
-//! The configuration as structs, one per section, with every default. It reads nothing and checks no ranges.
+//! The configuration sections and their defaults.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,29 +10,20 @@ use serde::{Deserialize, Serialize};
 use super::identities::AuthSection;
 use super::listener::ListenerSection;
 
-/// The whole configuration.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Config {
-    /// Where the journal lives.
+    /// The journal's directory.
     pub(crate) data_dir: PathBuf,
-    /// Number of shards; 1 for now.
+    /// The number of shards. Only 1 is supported.
     pub(crate) shards: u16,
-    /// Vhosts that exist.
     pub(crate) vhosts: Vec<String>,
-    /// `[storage]`
     pub(crate) storage: StorageSection,
-    /// `[limits]`
     pub(crate) limits: LimitsSection,
-    /// `[http]`
     pub(crate) http: HttpSection,
-    /// `[log]`
     pub(crate) log: LogSection,
-    /// `[shutdown]`
     pub(crate) shutdown: ShutdownSection,
-    /// `[auth]`
     pub(crate) auth: AuthSection,
-    /// `[listeners.NAME]`
     pub(crate) listeners: BTreeMap<String, ListenerSection>,
     /// `[protocols.NAME]`, checked by the protocol of that name.
     pub(crate) protocols: BTreeMap<String, serde_json::Value>,
@@ -60,15 +51,12 @@ impl Default for Config {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct StorageSection {
-    /// Backend.
     pub(crate) backend: Backend,
-    /// When the journal syncs.
     pub(crate) sync: SyncMode,
     /// Time between syncs with `sync = "interval"`.
     pub(crate) interval_ms: u64,
-    /// Size of a journal segment.
     pub(crate) segment_bytes: u64,
-    /// Codec where frames leave the process.
+    /// The codec for frames that leave the process.
     pub(crate) wire_codec: String,
 }
 
@@ -84,34 +72,33 @@ impl Default for StorageSection {
     }
 }
 
-/// Storage backends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Backend {
     /// Segmented log in `data_dir`.
     Journal,
-    /// Nothing survives the process.
+    /// Volatile storage; all data is lost on exit.
     Memory,
 }
 
-/// When a durable block is synced.
+/// When the journal calls `fsync`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum SyncMode {
-    /// Before it is confirmed, all that wait at once.
+    /// Before confirming. All pending blocks share one sync.
     Group,
-    /// Every `interval_ms`: a power cut loses what was confirmed since.
+    /// Every `interval_ms`. A power failure loses the messages confirmed since the last sync.
     Interval,
 }
 
 macro_rules! limits_section {
     ($($(#[$doc:meta])* $name:ident: $type:ty),* $(,)?) => {
-        /// `[limits]`: bounds of the broker, and of messages that are still arriving.
+        /// `[limits]`: the broker's limits, plus the budget for partially received messages.
         #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
         #[serde(deny_unknown_fields, default)]
         pub(crate) struct LimitsSection {
             $($(#[$doc])* pub(crate) $name: $type,)*
-            /// Bytes of messages that are still arriving, all connections together.
+            /// Bytes of partially received messages, across all connections.
             pub(crate) unfinished_bytes_max: usize,
         }
 
@@ -123,7 +110,6 @@ macro_rules! limits_section {
         }
 
         impl LimitsSection {
-            /// The broker's part.
             pub(crate) fn broker(&self) -> Limits {
                 Limits { $($name: self.$name),* }
             }
@@ -138,19 +124,18 @@ macro_rules! limits_section {
 }
 
 limits_section! {
-    /// Connections of all protocols.
+    /// Connections across all protocols.
     connections_max: usize,
-    /// Consumers of one connection.
     consumers_per_connection_max: usize,
-    /// Queues of one vhost.
+    /// Queues per vhost.
     queues_max: usize,
-    /// Topics of one vhost.
+    /// Topics per vhost.
     topics_max: usize,
-    /// Bindings of one vhost.
+    /// Bindings per vhost.
     bindings_max: usize,
-    /// Pulls that wait for a message.
+    /// Pending long polls.
     waiters_max: usize,
-    /// Unanswered queries of one connection.
+    /// Pending queries per connection.
     queries_per_connection_max: usize,
     /// Bytes accepted but not yet durable.
     admission_bytes_max: usize,
@@ -158,7 +143,7 @@ limits_section! {
     cache_bytes_max: usize,
     /// Bytes of bodies read ahead.
     read_ahead_bytes_max: usize,
-    /// Bytes on the way to one connection.
+    /// Delivery bytes in flight to one connection.
     window_bytes: usize,
     /// Default retention of a topic by age.
     topic_age_ms_max: u64,
@@ -170,17 +155,17 @@ limits_section! {
     message_bytes_max: usize,
     /// Bytes of log after which a snapshot is written.
     snapshot_log_bytes: u64,
-    /// Time after a change within which a snapshot is written; 0: only by length of the log.
+    /// The maximum delay between a change and the next snapshot; 0 disables timed snapshots.
     snapshot_every_ms: u64,
-    /// How long an orderly stop waits for room on a full disk.
+    /// How long a graceful shutdown waits for space on a full disk.
     stop_full_ms: u64,
-    /// Free disk space below which publishers are held; 0: never.
+    /// Free disk space below which publishers are blocked; 0 disables the check.
     disk_free_min_bytes: u64,
-    /// Memory of the index of messages and events above which publishers are held.
+    /// Index memory above which publishers are blocked.
     index_bytes_max: usize,
-    /// Record bytes that wait for the log above which publishers are held.
+    /// Unwritten log bytes above which publishers are blocked.
     log_queue_bytes_max: usize,
-    /// Time between two looks at the disk and the index.
+    /// The interval between checks of disk space and index memory.
     look_every_ms: u64,
 }
 
@@ -188,19 +173,16 @@ limits_section! {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct HttpSection {
-    /// From the request's head to the response's head. Streams are not cut by it.
+    /// The time from the request head to the response head. It does not limit streams.
     pub(crate) request_timeout_ms: u64,
-    /// From the first byte of a request's head to its end, and idle time between requests.
+    /// The time to receive a request head, and the idle time between requests.
     pub(crate) head_timeout_ms: u64,
-    /// Largest request body.
     pub(crate) body_bytes_max: usize,
-    /// Largest head of a request.
     pub(crate) head_bytes_max: usize,
-    /// Header fields of a request.
     pub(crate) headers_max: usize,
-    /// Requests worked on at once, a listener; more are refused with 503.
+    /// Concurrent requests per listener; further requests get 503.
     pub(crate) requests_max: usize,
-    /// Event streams and WebSockets at once, a listener; more are refused with 503.
+    /// Concurrent event streams and WebSockets per listener; further ones get 503.
     pub(crate) streams_max: usize,
     /// Host names, besides loopback, under which browsers may use a server without credentials.
     pub(crate) allowed_hosts: Vec<String>,
@@ -227,13 +209,12 @@ impl Default for HttpSection {
     }
 }
 
-/// `[log]`: lines on standard error.
+/// `[log]`: logging to standard error.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct LogSection {
-    /// Least important level that is printed.
+    /// The minimum level that is logged.
     pub(crate) level: LogLevel,
-    /// For people or for machines.
     pub(crate) format: LogFormat,
 }
 
@@ -243,7 +224,6 @@ impl Default for LogSection {
     }
 }
 
-/// Levels of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)]
@@ -256,7 +236,7 @@ pub(crate) enum LogLevel {
 }
 
 impl LogLevel {
-    /// The word in the configuration.
+    /// Returns the level as it is spelt in the configuration.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Error => "error",
@@ -268,21 +248,18 @@ impl LogLevel {
     }
 }
 
-/// Forms of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum LogFormat {
-    /// Text.
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
-/// `[shutdown]`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ShutdownSection {
-    /// How long connections may take to say goodbye.
+    /// How long connections may take to close gracefully.
     pub(crate) grace_ms: u64,
 }
 

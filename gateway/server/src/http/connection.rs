@@ -1,5 +1,7 @@
-//! One HTTP connection: HTTP/1.1 or HTTP/2 with prior knowledge, told apart by its first bytes. It ends politely when
-//! the server stops; a peer that takes nothing is not waited for then. A request over HTTP/1.1 that is answered by an event stream takes the socket with it.
+//! Serves one HTTP/1.1 or HTTP/2 connection.
+//!
+//! At shutdown the connection closes gracefully, unless the peer has stopped reading. An HTTP/1.1 response
+//! that is an event stream takes the socket over from hyper.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -21,16 +23,15 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::sync::watch;
 use tower::{BoxError, ServiceExt as _};
 
+use super::detect::{HttpStream, Version, detect_version};
+use super::drain::{PendingWork, peer_stalled};
 use super::event_stream::{EventStream, is_event_stream};
-use super::farewell::{Work, takes_nothing};
-use super::opening::{HttpStream, Version, open};
 use crate::config::HttpSection;
-use crate::listeners::{HeldStream, StreamSlot};
-use crate::shutdown::{told, unless_told};
+use crate::listeners::{AcceptedStream, StreamSlot};
+use crate::shutdown::{signalled, until_signalled};
 
-/// Streams that an HTTP/2 connection may have open.
 const HTTP2_STREAMS_MAX: u32 = 256;
-/// How often an idle HTTP/2 peer is asked for a sign of life, and how long it may take.
+/// Keep-alive pings detect dead HTTP/2 peers.
 const HTTP2_PING_INTERVAL: Duration = Duration::from_secs(60);
 const HTTP2_PING_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -43,25 +44,24 @@ struct Shared {
     router: Router,
     http1: http1::Builder,
     http2: http2::Builder<TokioExecutor>,
-    opening_timeout: Duration,
+    head_timeout: Duration,
     stopping: watch::Receiver<bool>,
 }
 
 impl Server {
-    /// A server of these routes.
     pub(crate) fn new(
         name: &'static str,
         router: Router,
         section: &HttpSection,
         stopping: watch::Receiver<bool>,
     ) -> Self {
-        let opening_timeout = Duration::from_millis(section.head_timeout_ms);
+        let head_timeout = Duration::from_millis(section.head_timeout_ms);
         let mut http1 = http1::Builder::new();
         http1
             .timer(TokioTimer::new())
-            .header_read_timeout(opening_timeout)
+            .header_read_timeout(head_timeout)
             .max_headers(section.headers_max)
-            // answers are small: one copy costs less than handing the kernel three pieces
+            // Responses are small, so one copy is cheaper than a vectored write.
             .writev(false)
             .max_buf_size(section.head_bytes_max.max(8192));
         let mut http2 = http2::Builder::new(TokioExecutor::new());
@@ -71,18 +71,18 @@ impl Server {
             .keep_alive_timeout(HTTP2_PING_TIMEOUT)
             .max_concurrent_streams(HTTP2_STREAMS_MAX)
             .max_header_list_size(u32::try_from(section.head_bytes_max).unwrap_or(u32::MAX));
-        Self(Arc::new(Shared { name, router, http1, http2, opening_timeout, stopping }))
+        Self(Arc::new(Shared { name, router, http1, http2, head_timeout, stopping }))
     }
 
-    /// Serves one connection until it ends or the server stops and it is idle.
-    pub(crate) async fn serve(self, stream: HeldStream, peer: SocketAddr) {
-        // Boxed: what an HTTP server needs is gone when a stream outlives it.
-        let ended = match Box::pin(self.0.run(stream, peer)).await {
+    /// Serves a connection until it closes, or until it is idle during shutdown.
+    pub(crate) async fn serve(self, stream: AcceptedStream, peer: SocketAddr) {
+        // Boxed, so that hyper's state is freed when an event stream outlives it.
+        let result = match Box::pin(self.0.run(stream, peer)).await {
             Ok(Some(events)) => events.run().await.map_err(BoxError::from),
             Ok(None) => return,
             Err(error) => Err(error),
         };
-        if let Err(error) = ended {
+        if let Err(error) = result {
             tracing::debug!("{}: {peer}: {error}", self.0.name);
         }
     }
@@ -92,13 +92,15 @@ impl Shared {
     /// Serves until the connection ends, or an event stream takes it over.
     async fn run(
         &self,
-        stream: HeldStream,
+        stream: AcceptedStream,
         peer: SocketAddr,
-    ) -> Result<Option<EventStream<HeldStream>>, BoxError> {
+    ) -> Result<Option<EventStream<AcceptedStream>>, BoxError> {
         let slot = stream.slot();
-        let opened = pin!(tokio::time::timeout(self.opening_timeout, open(stream)));
-        let Some(opened) = unless_told(&mut self.stopping.clone(), opened).await else { return Ok(None) };
-        let (stream, version) = opened??;
+        let detected = pin!(tokio::time::timeout(self.head_timeout, detect_version(stream)));
+        let Some(detected) = until_signalled(&mut self.stopping.clone(), detected).await else {
+            return Ok(None);
+        };
+        let (stream, version) = detected??;
         match version {
             Version::Http1 => Ok(self.http1(stream, slot, peer).await?),
             Version::Http2 => Ok(self.http2(stream, slot, peer).await.map(|()| None)?),
@@ -110,7 +112,7 @@ impl Shared {
         stream: HttpStream,
         slot: StreamSlot,
         peer: SocketAddr,
-    ) -> hyper::Result<Option<EventStream<HeldStream>>> {
+    ) -> hyper::Result<Option<EventStream<AcceptedStream>>> {
         let output = stream.output();
         let half_close = stream.half_close();
         let long_poll = LongPoll::new({
@@ -118,47 +120,48 @@ impl Shared {
             move || half_close.release()
         });
         let handover = Handover::default();
-        let (router, to_stream) = (self.router.clone(), handover.clone());
+        let (router, stream_handover) = (self.router.clone(), handover.clone());
         let service = service_fn(move |request: hyper::Request<Incoming>| {
-            // HEAD is answered by the head alone
+            // A response to HEAD has no body to stream.
             let has_body = matches!(*request.method(), Method::GET | Method::POST);
             let streams = request.version() == HttpVersion::HTTP_11 && has_body;
-            let to_stream = streams.then(|| to_stream.clone());
+            let stream_handover = streams.then(|| stream_handover.clone());
             let mut request = request.map(|body| Body::new(half_close.begin_request(body)));
             request.extensions_mut().insert(long_poll.clone());
-            let answer = router.clone().oneshot(prepared(request, peer, &slot));
+            let handler = router.clone().oneshot(with_extensions(request, peer, &slot));
             let half_close = half_close.clone();
             async move {
-                let response = answer.await?;
+                let response = handler.await?;
                 let streamed = response.size_hint().exact().is_none();
                 half_close.begin_response(streamed).await;
-                let endless = streamed && is_event_stream(response.headers());
-                match to_stream.filter(|_| endless) {
-                    Some(to_stream) => to_stream.give(response).await,
+                let is_sse = streamed && is_event_stream(response.headers());
+                match stream_handover.filter(|_| is_sse) {
+                    Some(stream_handover) => stream_handover.put(response).await,
                     None => Ok(response),
                 }
             }
         });
         let mut connection = self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let mut stopping = self.stopping.clone();
-        let mut told_it = false;
+        let mut is_draining = false;
         let response = loop {
             let step = pin!(poll_fn(|context| match Pin::new(&mut connection).poll(context) {
-                Poll::Ready(ended) => Poll::Ready(ended.map(|()| None)),
-                // an earlier answer leaves first
-                Poll::Pending if output.waits() => Poll::Pending,
-                Poll::Pending => handover.take().map_or(Poll::Pending, |given| Poll::Ready(Ok(Some(given)))),
+                Poll::Ready(result) => Poll::Ready(result.map(|()| None)),
+                // Flush the previous pipelined response before the handover.
+                Poll::Pending if output.is_unflushed() => Poll::Pending,
+                Poll::Pending =>
+                    handover.take().map_or(Poll::Pending, |response| Poll::Ready(Ok(Some(response)))),
             }));
-            if told_it {
+            if is_draining {
                 break tokio::select! {
-                    ended = step => ended?,
-                    () = takes_nothing(&output, || output.waits()) => return Ok(None),
+                    result = step => result?,
+                    () = peer_stalled(&output, || output.is_unflushed()) => return Ok(None),
                 };
             }
-            match unless_told(&mut stopping, step).await {
-                Some(ended) => break ended?,
+            match until_signalled(&mut stopping, step).await {
+                Some(result) => break result?,
                 None => {
-                    told_it = true;
+                    is_draining = true;
                     Pin::new(&mut connection).graceful_shutdown();
                 }
             }
@@ -168,14 +171,14 @@ impl Shared {
     }
 
     async fn http2(&self, stream: HttpStream, slot: StreamSlot, peer: SocketAddr) -> hyper::Result<()> {
-        let (output, work) = (stream.output(), Work::default());
-        let (router, for_peer) = (self.router.clone(), work.clone());
+        let (output, work) = (stream.output(), PendingWork::default());
+        let (router, service_work) = (self.router.clone(), work.clone());
         let service = service_fn(move |request: hyper::Request<Incoming>| {
-            let answer = router.clone().oneshot(prepared(request.map(Body::new), peer, &slot));
-            let (working, work) = (for_peer.begin(), for_peer.clone());
+            let handler = router.clone().oneshot(with_extensions(request.map(Body::new), peer, &slot));
+            let (guard, work) = (service_work.begin(), service_work.clone());
             async move {
-                let response = answer.await?;
-                drop(working);
+                let response = handler.await?;
+                drop(guard);
                 Ok::<_, Infallible>(response.map(|body| work.count(body)))
             }
         });
@@ -183,29 +186,33 @@ impl Shared {
         let mut stopping = self.stopping.clone();
         tokio::select! {
             served = connection.as_mut() => return served,
-            () = told(&mut stopping) => connection.as_mut().graceful_shutdown(),
+            () = signalled(&mut stopping) => connection.as_mut().graceful_shutdown(),
         }
         tokio::select! {
             served = connection => served,
-            () = takes_nothing(&output, || work.is_done()) => Ok(()),
+            () = peer_stalled(&output, || work.is_done()) => Ok(()),
         }
     }
 }
 
-/// A request as the routes see it.
-fn prepared(mut request: hyper::Request<Body>, peer: SocketAddr, slot: &StreamSlot) -> hyper::Request<Body> {
+/// Adds the extensions that routes rely on.
+fn with_extensions(
+    mut request: hyper::Request<Body>,
+    peer: SocketAddr,
+    slot: &StreamSlot,
+) -> hyper::Request<Body> {
     request.extensions_mut().insert(ConnectInfo(peer));
     request.extensions_mut().insert(Arc::clone(slot));
     request
 }
 
-/// An answer on its way past the server that has read its request.
+/// Passes a streaming response from the service to the connection task, bypassing hyper.
 #[derive(Clone, Default)]
 struct Handover(Arc<Mutex<Option<Response<Body>>>>);
 
 impl Handover {
-    /// Gives the answer away. The server waits for it until it is dropped.
-    async fn give(self, response: Response<Body>) -> Result<Response<Body>, Infallible> {
+    /// Stores the response and never completes, so hyper writes nothing before it is dropped.
+    async fn put(self, response: Response<Body>) -> Result<Response<Body>, Infallible> {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
         std::future::pending().await
     }
@@ -223,93 +230,93 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::listeners::{Accepting, Gate, ListenerStats, accept};
+    use crate::listeners::{Acceptor, ConnectionLimiter, ListenerStats, accept};
 
-    struct Running {
+    struct TestServer {
         addr: SocketAddr,
-        gate: Gate,
+        limiter: ConnectionLimiter,
         stop: watch::Sender<bool>,
-        _cut: watch::Sender<bool>,
+        _abort: watch::Sender<bool>,
     }
 
-    async fn running(section: HttpSection) -> Running {
+    async fn start_default(section: HttpSection) -> TestServer {
         let peer = async |ConnectInfo(peer): ConnectInfo<SocketAddr>| peer.to_string();
-        serving(Router::new().route("/", get(peer)), section).await
+        start(Router::new().route("/", get(peer)), section).await
     }
 
-    async fn serving(router: Router, section: HttpSection) -> Running {
+    async fn start(router: Router, section: HttpSection) -> TestServer {
         let socket = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let addr = socket.local_addr().expect("an address");
         let (stop, stopping) = watch::channel(false);
-        let (cut_sender, cut) = watch::channel(false);
-        let gate = Gate::new(8, 1);
+        let (abort_sender, abort) = watch::channel(false);
+        let limiter = ConnectionLimiter::new(8, 1);
         let server = Server::new("toy", router, &section, stopping.clone());
         let stats = Arc::new(ListenerStats::new("toy"));
-        let accepting = Accepting { gate: gate.clone(), stats, tls: None, stopping, cut };
-        tokio::spawn(accept(socket, accepting, move |s, peer| server.clone().serve(s, peer)));
-        Running { addr, gate, stop, _cut: cut_sender }
+        let acceptor = Acceptor { limiter: limiter.clone(), stats, tls: None, stopping, abort };
+        tokio::spawn(accept(socket, acceptor, move |s, peer| server.clone().serve(s, peer)));
+        TestServer { addr, limiter, stop, _abort: abort_sender }
     }
 
-    async fn ask(stream: &mut TcpStream, head: &str) -> String {
+    async fn request(stream: &mut TcpStream, head: &str) -> String {
         stream.write_all(head.as_bytes()).await.expect("written");
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         loop {
             let mut buffer = [0_u8; 1024];
             let read = stream.read(&mut buffer).await.expect("read");
-            answer.extend_from_slice(&buffer[..read]);
-            let text = String::from_utf8_lossy(&answer);
-            let whole = text.split_once("\r\n\r\n").is_some_and(|(head, body)| {
+            response.extend_from_slice(&buffer[..read]);
+            let text = String::from_utf8_lossy(&response);
+            let is_complete = text.split_once("\r\n\r\n").is_some_and(|(head, body)| {
                 let length = head
                     .lines()
                     .find_map(|l| l.to_lowercase().strip_prefix("content-length: ").map(str::to_owned));
                 length.is_none_or(|l| l.parse() == Ok(body.len()))
             });
-            if read == 0 || whole {
+            if read == 0 || is_complete {
                 return text.into_owned();
             }
         }
     }
 
     #[tokio::test]
-    async fn a_route_sees_the_peer_and_an_idle_connection_ends_at_a_stop() {
-        let running = running(HttpSection::default()).await;
-        let mut idle = TcpStream::connect(running.addr).await.expect("connected");
-        let mut silent = TcpStream::connect(running.addr).await.expect("connected");
-        let answer = ask(&mut idle, "GET / HTTP/1.1\r\nhost: a\r\n\r\n").await;
-        assert!(answer.ends_with(&idle.local_addr().expect("an address").to_string()), "{answer}");
-        running.stop.send_replace(true);
+    async fn routes_see_the_peer_and_idle_connections_close_at_shutdown() {
+        let server = start_default(HttpSection::default()).await;
+        let mut idle = TcpStream::connect(server.addr).await.expect("connected");
+        let mut silent = TcpStream::connect(server.addr).await.expect("connected");
+        let response = request(&mut idle, "GET / HTTP/1.1\r\nhost: a\r\n\r\n").await;
+        assert!(response.ends_with(&idle.local_addr().expect("an address").to_string()), "{response}");
+        server.stop.send_replace(true);
         assert_eq!(idle.read(&mut [0_u8; 1]).await.expect("ended"), 0);
-        // Reset or ended: the accept may not have happened yet.
+        // The read may fail with a reset if the connection was not accepted yet.
         let _ = silent.read(&mut [0_u8; 1]).await;
-        running.gate.empty().await;
+        server.limiter.all_closed().await;
     }
 
     #[tokio::test]
-    async fn a_peer_that_says_nothing_is_let_go() {
+    async fn silent_peers_time_out() {
         let section = HttpSection { head_timeout_ms: 20, ..HttpSection::default() };
-        let running = running(section).await;
-        for opening in ["", "PRI * HT", "GET / HTT"] {
-            let mut peer = TcpStream::connect(running.addr).await.expect("connected");
-            peer.write_all(opening.as_bytes()).await.expect("written");
-            let mut answer = Vec::new();
-            let _ = peer.read_to_end(&mut answer).await;
-            assert!(!answer.starts_with(b"HTTP/1.1 200"), "{opening}");
+        let server = start_default(section).await;
+        for prefix in ["", "PRI * HT", "GET / HTT"] {
+            let mut peer = TcpStream::connect(server.addr).await.expect("connected");
+            peer.write_all(prefix.as_bytes()).await.expect("written");
+            let mut response = Vec::new();
+            let _ = peer.read_to_end(&mut response).await;
+            assert!(!response.starts_with(b"HTTP/1.1 200"), "{prefix}");
         }
-        running.gate.empty().await;
+        server.limiter.all_closed().await;
     }
 
     #[tokio::test]
     async fn more_header_fields_than_allowed_are_refused() {
         let section = HttpSection { headers_max: 16, ..HttpSection::default() };
-        let running = running(section).await;
-        let mut peer = TcpStream::connect(running.addr).await.expect("connected");
+        let server = start_default(section).await;
+        let mut peer = TcpStream::connect(server.addr).await.expect("connected");
         let fields: String = (0..20).map(|n| format!("x-{n}: 1\r\n")).collect();
-        let answer = ask(&mut peer, &format!("GET / HTTP/1.1\r\nhost: a\r\n{fields}\r\n")).await;
-        assert!(answer.starts_with("HTTP/1.1 431 "), "{answer}");
+        let response = request(&mut peer, &format!("GET / HTTP/1.1\r\nhost: a\r\n{fields}\r\n")).await;
+        assert!(response.starts_with("HTTP/1.1 431 "), "{response}");
     }
 
-    /// A server of one large answer at `/large` and one stream of two events at `/stream`.
-    async fn streaming() -> Running {
+    /// Serves a large response at `/large` and a stream of two events at `/stream`.
+    async fn start_streaming() -> TestServer {
         let events = || async {
             let events = futures_util::stream::iter(["data: 1\n\n", "data: 2\n\n"].map(Ok::<_, Infallible>));
             ([(CONTENT_TYPE, "text/event-stream")], Body::from_stream(events))
@@ -317,61 +324,65 @@ mod tests {
         let router = Router::new()
             .route("/stream", get(events).post(events))
             .route("/large", get(async || "x".repeat(LARGE)));
-        serving(router, HttpSection::default()).await
+        start(router, HttpSection::default()).await
     }
 
     const LARGE: usize = 8 * 1024 * 1024;
 
-    async fn all(addr: SocketAddr, requests: &str) -> String {
+    async fn read_to_close(addr: SocketAddr, requests: &str) -> String {
         let mut client = TcpStream::connect(addr).await.expect("connected");
         client.write_all(requests.as_bytes()).await.expect("written");
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).await.expect("read");
-        answer
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.expect("read");
+        response
     }
 
     const CHUNKS: &str = "\r\n\r\n9\r\ndata: 1\n\n\r\n9\r\ndata: 2\n\n\r\n0\r\n\r\n";
 
     #[tokio::test]
-    async fn an_event_stream_takes_the_socket_and_gives_its_place_back() {
-        let running = streaming().await;
+    async fn event_stream_takes_the_socket_and_releases_its_permit() {
+        let server = start_streaming().await;
         for request in [
             "GET /stream HTTP/1.1\r\nhost: a\r\n\r\n",
             "POST /stream HTTP/1.1\r\nhost: a\r\ncontent-length: 2\r\n\r\n{}",
         ] {
-            let answer = all(running.addr, request).await;
-            assert!(answer.starts_with("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n"), "{answer}");
-            assert!(answer.ends_with(CHUNKS), "{answer}");
+            let response = read_to_close(server.addr, request).await;
+            assert!(
+                response.starts_with("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n"),
+                "{response}"
+            );
+            assert!(response.ends_with(CHUNKS), "{response}");
         }
-        running.gate.empty().await;
+        server.limiter.all_closed().await;
     }
 
     #[tokio::test]
-    async fn a_stream_behind_an_answer_that_still_waits_does_not_cut_it() {
-        let running = streaming().await;
+    async fn pipelined_stream_does_not_truncate_the_previous_response() {
+        let server = start_streaming().await;
         let requests = "GET /large HTTP/1.1\r\nhost: a\r\n\r\nGET /stream HTTP/1.1\r\nhost: a\r\n\r\n";
-        let answer = all(running.addr, requests).await;
-        let (large, stream) = answer.rsplit_once("xHTTP/1.1 200 OK\r\n").expect("two answers");
+        let response = read_to_close(server.addr, requests).await;
+        let (large, stream) = response.rsplit_once("xHTTP/1.1 200 OK\r\n").expect("two responses");
         let (_, body) = large.split_once("\r\n\r\n").expect("a body");
         assert_eq!(body.len() + 1, LARGE);
         assert!(stream.ends_with(CHUNKS), "{stream}");
-        running.gate.empty().await;
+        server.limiter.all_closed().await;
     }
 
     #[tokio::test]
-    async fn who_cannot_read_chunks_or_wants_the_head_only_is_served_by_the_server() {
-        let running = streaming().await;
-        let old = all(running.addr, "GET /stream HTTP/1.0\r\n\r\n").await;
+    async fn http_1_0_and_head_requests_are_not_handed_over() {
+        let server = start_streaming().await;
+        let old = read_to_close(server.addr, "GET /stream HTTP/1.0\r\n\r\n").await;
         assert!(old.ends_with("\r\n\r\ndata: 1\n\ndata: 2\n\n"), "{old}");
-        let head = all(running.addr, "HEAD /stream HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
+        let head =
+            read_to_close(server.addr, "HEAD /stream HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
         assert!(head.contains("text/event-stream") && head.ends_with("\r\n\r\n"), "{head}");
-        running.gate.empty().await;
+        server.limiter.all_closed().await;
     }
 
     #[tokio::test]
     async fn a_half_close_does_not_truncate_a_large_response() {
-        let running = streaming().await;
-        let mut client = TcpStream::connect(running.addr).await.expect("connected");
+        let server = start_streaming().await;
+        let mut client = TcpStream::connect(server.addr).await.expect("connected");
         client.write_all(b"GET /large HTTP/1.1\r\nhost: a\r\n\r\n").await.expect("written");
         client.shutdown().await.expect("half-closed");
         let mut response = String::new();
@@ -384,17 +395,17 @@ mod tests {
         \0\0\x0d\x01\x05\0\0\0\x01\x82\x86\x04\x06/large\x41\x01a";
 
     #[tokio::test]
-    async fn a_peer_that_takes_no_more_of_an_answer_does_not_hold_a_stop_up() {
+    async fn stalled_peer_does_not_delay_shutdown() {
         for request in [&b"GET /large HTTP/1.1\r\nhost: a\r\n\r\n"[..], LARGE_OVER_HTTP2] {
-            let running = streaming().await;
-            let mut client = TcpStream::connect(running.addr).await.expect("connected");
+            let server = start_streaming().await;
+            let mut client = TcpStream::connect(server.addr).await.expect("connected");
             client.write_all(request).await.expect("written");
-            // the answer has begun
+            // Wait until the response has started.
             client.read_exact(&mut [0; 16 * 1024]).await.expect("read");
-            running.stop.send_replace(true);
+            server.stop.send_replace(true);
             tokio::time::pause();
-            let left = tokio::time::timeout(Duration::from_secs(60), running.gate.empty()).await;
-            assert!(left.is_ok(), "{:?}", String::from_utf8_lossy(&request[..3]));
+            let drained = tokio::time::timeout(Duration::from_secs(60), server.limiter.all_closed()).await;
+            assert!(drained.is_ok(), "{:?}", String::from_utf8_lossy(&request[..3]));
             tokio::time::resume();
         }
     }

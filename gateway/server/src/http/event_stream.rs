@@ -1,10 +1,11 @@
-//! An event stream after its request: the server of HTTP/1 hands the socket over and is gone, with its buffers. From here on a
-//! poll is the body's and one write. Writes head, chunks (RFC 9112 7.1) and the end; what the peer says is thrown away. Never looks
-//! into an event.
+//! Writes an HTTP/1.1 event stream directly to the socket, so that an idle stream holds none of hyper's
+//! buffers. Input from the peer is discarded.
+//!
+//! The output uses chunked encoding (RFC 9112 7.1), and all ready chunks share one write:
 //!
 //! ```text
 //! status line, fields, "transfer-encoding: chunked", "connection: close", CRLF
-//! *( size in hex CRLF, data CRLF )        everything that is there in one write
+//! *( size in hex CRLF, data CRLF )
 //! "0" CRLF CRLF
 //! ```
 
@@ -25,19 +26,18 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::farewell::FAREWELL_TIME;
-use crate::shutdown::told;
+use super::drain::DRAIN_TIMEOUT;
+use crate::shutdown::signalled;
 
-/// Data up to this size is copied beside its neighbours, so that one write takes all of it; larger data is written from where
-/// it is.
+/// Chunks up to this size are copied into one write; larger ones are written without a copy.
 const COPIED_BYTES_MAX: usize = 16 * 1024;
-/// Output that is gathered before it is written; one piece may pass it.
+/// The buffered output that triggers a write. The last chunk may exceed it.
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
-/// What the peer says is read into so many bytes and forgotten.
+/// The size of the buffer for discarded input.
 const IGNORED_BYTES: usize = 1024;
 
 thread_local! {
-    /// Where output is gathered; borrowed within one poll only.
+    /// Scratch space shared by all streams of a thread; borrowed only within one poll.
     static GATHERED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -46,47 +46,46 @@ pub(super) fn is_event_stream(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"))
 }
 
-/// See the top of the file.
+/// A streaming response that owns its socket.
 pub(super) struct EventStream<S> {
     socket: S,
-    /// None: it has ended, and all of it is in `waiting`.
+    /// `None` once the body has ended.
     body: Option<Body>,
-    /// Output that the socket did not take at once.
-    waiting: VecDeque<Bytes>,
-    /// Turns true when the server stops. The body hears of it when it is asked for more.
+    /// Output that the socket has not accepted yet.
+    pending: VecDeque<Bytes>,
+    /// The shutdown signal. The body cannot react to it while a full socket keeps it from being polled.
     stopping: watch::Receiver<bool>,
-    /// While the socket takes nothing: over when the server has stopped for so long.
-    patience: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    /// Armed while the socket is full; fires `DRAIN_TIMEOUT` after shutdown begins.
+    stall_timer: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
-    /// The stream that answers a request.
     pub(super) fn new(socket: S, response: Response<Body>, stopping: watch::Receiver<bool>) -> Self {
         let (parts, body) = response.into_parts();
-        let waiting = VecDeque::from([Bytes::from(head(&parts))]);
-        Self { socket, body: Some(body), waiting, stopping, patience: None }
+        let pending = VecDeque::from([Bytes::from(head(&parts))]);
+        Self { socket, body: Some(body), pending, stopping, stall_timer: None }
     }
 
-    /// Writes until the body ends or the peer is gone. A peer that takes nothing is left soon after the server was told to stop.
+    /// Writes until the body ends, the peer disconnects, or the peer stalls during shutdown.
     ///
-    /// # Errors
-    /// The socket's or the body's; the peer notices by the missing last chunk.
+    /// After an error the final chunk is omitted, so the peer can detect the truncation.
     pub(super) async fn run(mut self) -> io::Result<()> {
         poll_fn(|context| self.poll(context)).await?;
         poll_fn(|context| Pin::new(&mut self.socket).poll_shutdown(context)).await
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.poll_gone(context)? {
+        if self.poll_closed(context)? {
             return Poll::Ready(Ok(()));
         }
         loop {
-            if self.write_waiting(context)?.is_pending() {
-                let patience = self.patience.get_or_insert_with(|| Box::pin(stopped(self.stopping.clone())));
-                ready!(patience.as_mut().poll(context));
+            if self.write_pending(context)?.is_pending() {
+                let stall_timer =
+                    self.stall_timer.get_or_insert_with(|| Box::pin(drain_deadline(self.stopping.clone())));
+                ready!(stall_timer.as_mut().poll(context));
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
-            self.patience = None;
+            self.stall_timer = None;
             if self.body.is_none() {
                 return Poll::Ready(Ok(()));
             }
@@ -94,7 +93,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
                 gathered.clear();
                 let more = self.gather(context, gathered)?;
                 self.write(context, gathered)?;
-                Ok::<_, io::Error>(!more && self.waiting.is_empty())
+                Ok::<_, io::Error>(!more && self.pending.is_empty())
             })?;
             if done && self.body.is_some() {
                 return Poll::Pending;
@@ -102,7 +101,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
         }
     }
 
-    /// Takes what the body has. True: there may be more.
+    /// Buffers the body's ready chunks. Returns `true` if more may be ready.
     fn gather(&mut self, context: &mut Context<'_>, gathered: &mut Vec<u8>) -> io::Result<bool> {
         while let Some(body) = &mut self.body {
             match Pin::new(body).poll_frame(context) {
@@ -115,18 +114,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
                 Poll::Ready(Some(Ok(frame))) => {
                     let Ok(data) = frame.into_data() else { continue };
                     if data.is_empty() {
-                        continue; // an empty chunk would be the last
+                        continue; // An empty chunk would end the stream.
                     }
                     write!(gathered, "{:x}\r\n", data.len())?;
                     if data.len() <= COPIED_BYTES_MAX {
                         gathered.extend_from_slice(&data);
                     } else {
-                        self.waiting.push_back(Bytes::copy_from_slice(gathered));
-                        self.waiting.push_back(data);
+                        self.pending.push_back(Bytes::copy_from_slice(gathered));
+                        self.pending.push_back(data);
                         gathered.clear();
                     }
                     gathered.extend_from_slice(b"\r\n");
-                    if gathered.len() >= GATHERED_BYTES_MAX || !self.waiting.is_empty() {
+                    if gathered.len() >= GATHERED_BYTES_MAX || !self.pending.is_empty() {
                         return Ok(true);
                     }
                 }
@@ -135,18 +134,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
         Ok(false)
     }
 
-    /// Writes what was gathered, behind what waits; keeps what the socket does not take. A socket that encrypts may hold some of it
-    /// still: it is asked to pass that on each time, and wakes us for it.
+    /// Writes `gathered` after any pending output and queues the remainder. Always flushes, because a TLS
+    /// socket buffers output.
     fn write(&mut self, context: &mut Context<'_>, gathered: &[u8]) -> io::Result<()> {
         let mut rest = gathered;
-        while !rest.is_empty() && self.waiting.is_empty() {
+        while !rest.is_empty() && self.pending.is_empty() {
             match Pin::new(&mut self.socket).poll_write(context, rest) {
                 Poll::Ready(written) => rest = rest.get(nonzero(written)?..).unwrap_or_default(),
                 Poll::Pending => break,
             }
         }
         if !rest.is_empty() {
-            self.waiting.push_back(Bytes::copy_from_slice(rest));
+            self.pending.push_back(Bytes::copy_from_slice(rest));
         }
         match Pin::new(&mut self.socket).poll_flush(context) {
             Poll::Ready(flushed) => flushed,
@@ -154,20 +153,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
         }
     }
 
-    fn write_waiting(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while let Some(bytes) = self.waiting.front_mut() {
+    fn write_pending(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Some(bytes) = self.pending.front_mut() {
             let written = nonzero(ready!(Pin::new(&mut self.socket).poll_write(context, bytes)))?;
             drop(bytes.split_to(written));
             if bytes.is_empty() {
-                self.waiting.pop_front();
+                self.pending.pop_front();
             }
         }
-        self.waiting = VecDeque::new();
+        self.pending = VecDeque::new();
         Poll::Ready(Ok(()))
     }
 
-    /// Throws away what the peer says. True: it has left.
-    fn poll_gone(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+    /// Discards input. Returns `true` if the peer has closed the connection.
+    fn poll_closed(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let mut ignored = [std::mem::MaybeUninit::uninit(); IGNORED_BYTES];
         loop {
             let mut buffer = ReadBuf::uninit(&mut ignored);
@@ -182,10 +181,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> EventStream<S> {
     }
 }
 
-/// The server was told to stop, and the time for goodbyes is over.
-async fn stopped(mut stopping: watch::Receiver<bool>) {
-    told(&mut stopping).await;
-    sleep(FAREWELL_TIME).await;
+/// Completes `DRAIN_TIMEOUT` after shutdown begins.
+async fn drain_deadline(mut stopping: watch::Receiver<bool>) {
+    signalled(&mut stopping).await;
+    sleep(DRAIN_TIMEOUT).await;
 }
 
 fn nonzero(written: io::Result<usize>) -> io::Result<usize> {
@@ -203,7 +202,7 @@ fn head(parts: &Parts) -> Vec<u8> {
             head.extend_from_slice(piece);
         }
     }
-    // Fails for years of more than four digits only; then there is no date, as on a host without a clock.
+    // Formatting fails only after the year 9999, and the header is optional.
     if let Ok(date) = DateTimePrinter::new().timestamp_to_rfc9110_string(&Timestamp::now()) {
         head.extend_from_slice(format!("date: {date}\r\n").as_bytes());
     }

@@ -1,4 +1,4 @@
-//! Event streams over pipes: what is written, in how many writes, and that nothing is lost when the peer is slow.
+//! Tests of [`EventStream`] over in-memory pipes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,10 +11,10 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-/// Data from a channel; its end is the body's.
-struct Queue(mpsc::UnboundedReceiver<Result<Bytes, BoxError>>);
+/// A body that ends when its channel closes.
+struct ChannelBody(mpsc::UnboundedReceiver<Result<Bytes, BoxError>>);
 
-impl axum::body::HttpBody for Queue {
+impl axum::body::HttpBody for ChannelBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -26,10 +26,10 @@ impl axum::body::HttpBody for Queue {
     }
 }
 
-/// Counts the writes that were taken.
-struct Counted(DuplexStream, Arc<AtomicUsize>);
+/// A socket that counts completed writes.
+struct CountingSocket(DuplexStream, Arc<AtomicUsize>);
 
-impl AsyncRead for Counted {
+impl AsyncRead for CountingSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -39,7 +39,7 @@ impl AsyncRead for Counted {
     }
 }
 
-impl AsyncWrite for Counted {
+impl AsyncWrite for CountingSocket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -59,7 +59,7 @@ impl AsyncWrite for Counted {
     }
 }
 
-struct Rig {
+struct Fixture {
     client: DuplexStream,
     data: Option<mpsc::UnboundedSender<Result<Bytes, BoxError>>>,
     writes: Arc<AtomicUsize>,
@@ -68,24 +68,24 @@ struct Rig {
 }
 
 /// A stream over a pipe that holds `pipe` bytes.
-fn start(pipe: usize) -> Rig {
+fn start(pipe: usize) -> Fixture {
     let (client, server) = duplex(pipe);
     let (data, queue) = mpsc::unbounded_channel();
-    let mut response = Response::new(Body::new(Queue(queue)));
+    let mut response = Response::new(Body::new(ChannelBody(queue)));
     let fields = [("content-type", "text/event-stream"), ("connection", "keep-alive"), ("x-a", "1")];
     for (name, value) in fields {
         response.headers_mut().insert(name, value.parse().expect("a value"));
     }
     let writes = Arc::<AtomicUsize>::default();
     let (stop, stopping) = watch::channel(false);
-    let stream = EventStream::new(Counted(server, Arc::clone(&writes)), response, stopping);
-    Rig { client, data: Some(data), writes, stop, task: tokio::spawn(stream.run()) }
+    let stream = EventStream::new(CountingSocket(server, Arc::clone(&writes)), response, stopping);
+    Fixture { client, data: Some(data), writes, stop, task: tokio::spawn(stream.run()) }
 }
 
-impl Rig {
+impl Fixture {
     fn send(&self, text: &str) {
-        let data = self.data.as_ref().expect("not ended");
-        data.send(Ok(Bytes::copy_from_slice(text.as_bytes()))).expect("taken");
+        let data = self.data.as_ref().expect("body is open");
+        data.send(Ok(Bytes::copy_from_slice(text.as_bytes()))).expect("send");
     }
 
     async fn read_until(&mut self, end: &str) -> String {
@@ -97,8 +97,8 @@ impl Rig {
     }
 }
 
-/// The data of chunks; None: the last one is missing.
-fn unchunked(mut text: &str) -> Option<String> {
+/// Decodes a chunked body. Returns `None` if the final chunk is missing.
+fn decode_chunks(mut text: &str) -> Option<String> {
     let mut data = String::new();
     loop {
         let (size, rest) = text.split_once("\r\n")?;
@@ -115,98 +115,101 @@ fn unchunked(mut text: &str) -> Option<String> {
 
 #[tokio::test]
 async fn head_chunks_and_end_are_written() {
-    let mut rig = start(1 << 16);
-    let head = rig.read_until("\r\n\r\n").await;
+    let mut fixture = start(1 << 16);
+    let head = fixture.read_until("\r\n\r\n").await;
     assert!(head.starts_with("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\nx-a: 1\r\ndate: "));
     assert!(head.ends_with(" GMT\r\ntransfer-encoding: chunked\r\nconnection: close\r\n\r\n"), "{head}");
-    rig.send("data: 1\n\n");
-    assert_eq!(rig.read_until("\r\n").await, "9\r\ndata: 1\n\n\r\n");
-    rig.send("");
-    rig.send("data: twenty bytes.\n\n");
-    rig.data = None;
+    fixture.send("data: 1\n\n");
+    assert_eq!(fixture.read_until("\r\n").await, "9\r\ndata: 1\n\n\r\n");
+    fixture.send("");
+    fixture.send("data: twenty bytes.\n\n");
+    fixture.data = None;
     let mut rest = String::new();
-    rig.client.read_to_string(&mut rest).await.expect("read");
+    fixture.client.read_to_string(&mut rest).await.expect("read");
     assert_eq!(rest, "15\r\ndata: twenty bytes.\n\n\r\n0\r\n\r\n");
-    rig.task.await.expect("joined").expect("ended well");
+    fixture.task.await.expect("joined").expect("stream succeeds");
 }
 
 #[tokio::test]
-async fn what_is_there_is_one_write() {
-    let mut rig = start(1 << 16);
-    rig.read_until("\r\n\r\n").await;
-    let before = rig.writes.load(Ordering::Relaxed);
+async fn ready_chunks_share_one_write() {
+    let mut fixture = start(1 << 16);
+    fixture.read_until("\r\n\r\n").await;
+    let before = fixture.writes.load(Ordering::Relaxed);
     for n in 0..50 {
-        rig.send(&format!("data: {n}\n\n"));
+        fixture.send(&format!("data: {n}\n\n"));
     }
-    rig.data = None;
+    fixture.data = None;
     let mut rest = String::new();
-    rig.client.read_to_string(&mut rest).await.expect("read");
-    assert_eq!(unchunked(&rest).expect("complete").matches("data: ").count(), 50);
-    assert_eq!(rig.writes.load(Ordering::Relaxed) - before, 1);
+    fixture.client.read_to_string(&mut rest).await.expect("read");
+    assert_eq!(decode_chunks(&rest).expect("complete").matches("data: ").count(), 50);
+    assert_eq!(fixture.writes.load(Ordering::Relaxed) - before, 1);
 }
 
 #[tokio::test]
-async fn a_slow_peer_gets_everything_in_order_whatever_comes_meanwhile() {
+async fn slow_peer_receives_everything_in_order() {
     for pipe in [1, 7, 1000] {
-        let mut rig = start(pipe);
-        rig.read_until("\r\n\r\n").await;
+        let mut fixture = start(pipe);
+        fixture.read_until("\r\n\r\n").await;
         let mut expected = String::new();
         let mut rest = Vec::new();
         for n in 0..300 {
-            // small ones between large ones, and data that comes while the socket is full
-            let filling = if n % 100 == 50 { COPIED_BYTES_MAX + n } else { n % 7 };
-            let event = format!("data: {n} {}\n\n", "x".repeat(filling));
-            rig.send(&event);
+            // Mix small and large chunks, and send some while the socket is full.
+            let padding = if n % 100 == 50 { COPIED_BYTES_MAX + n } else { n % 7 };
+            let event = format!("data: {n} {}\n\n", "x".repeat(padding));
+            fixture.send(&event);
             expected.push_str(&event);
             if n % 3 == 0 {
-                assert_ne!(rig.client.read_buf(&mut rest).await.expect("read"), 0);
+                assert_ne!(fixture.client.read_buf(&mut rest).await.expect("read"), 0);
             }
         }
-        rig.data = None;
-        rig.client.read_to_end(&mut rest).await.expect("read");
-        assert!(unchunked(&String::from_utf8(rest).expect("text")) == Some(expected), "pipe of {pipe}");
-        rig.task.await.expect("joined").expect("ended well");
+        fixture.data = None;
+        fixture.client.read_to_end(&mut rest).await.expect("read");
+        assert!(decode_chunks(&String::from_utf8(rest).expect("text")) == Some(expected), "pipe of {pipe}");
+        fixture.task.await.expect("joined").expect("stream succeeds");
     }
 }
 
 #[tokio::test]
-async fn the_end_of_the_peer_is_noticed_in_silence_and_its_words_are_ignored() {
-    let mut rig = start(1 << 16);
-    rig.read_until("\r\n\r\n").await;
-    rig.client.write_all(&[b'x'; 5000]).await.expect("written");
-    rig.send("data: 1\n\n");
-    rig.read_until("1\n\n\r\n").await;
-    rig.client.shutdown().await.expect("shut");
-    rig.task.await.expect("joined").expect("ended well");
-    assert!(rig.data.expect("not ended").is_closed(), "the body is dropped");
+async fn input_is_ignored_and_disconnect_ends_an_idle_stream() {
+    let mut fixture = start(1 << 16);
+    fixture.read_until("\r\n\r\n").await;
+    fixture.client.write_all(&[b'x'; 5000]).await.expect("written");
+    fixture.send("data: 1\n\n");
+    fixture.read_until("1\n\n\r\n").await;
+    fixture.client.shutdown().await.expect("shut");
+    fixture.task.await.expect("joined").expect("stream succeeds");
+    assert!(fixture.data.expect("body is open").is_closed(), "the body is dropped");
 }
 
 #[tokio::test]
-async fn a_body_that_fails_leaves_out_the_last_chunk() {
-    let mut rig = start(1 << 16);
-    rig.read_until("\r\n\r\n").await;
-    rig.send("data: 1\n\n");
-    rig.data.take().expect("not ended").send(Err("broken".into())).expect("taken");
+async fn body_error_omits_the_final_chunk() {
+    let mut fixture = start(1 << 16);
+    fixture.read_until("\r\n\r\n").await;
+    fixture.send("data: 1\n\n");
+    fixture.data.take().expect("body is open").send(Err("broken".into())).expect("send");
     let mut rest = String::new();
-    rig.client.read_to_string(&mut rest).await.expect("read");
-    assert_eq!(unchunked(&rest), None);
-    assert_eq!(rig.task.await.expect("joined").expect_err("failed").to_string(), "broken");
+    fixture.client.read_to_string(&mut rest).await.expect("read");
+    assert_eq!(decode_chunks(&rest), None);
+    assert_eq!(fixture.task.await.expect("joined").expect_err("failed").to_string(), "broken");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_takes_nothing_does_not_hold_a_stop_up() {
-    let mut rig = start(16);
-    rig.send("data: 1\n\n");
-    tokio::time::sleep(FAREWELL_TIME * 100).await;
-    assert!(!rig.task.is_finished(), "while the server runs it may take its time");
-    rig.stop.send_replace(true);
-    assert_eq!((&mut rig.task).await.expect("joined").expect_err("left").kind(), io::ErrorKind::TimedOut);
-    let mut taken = start(16);
-    taken.send("data: 1\n\n");
-    taken.stop.send_replace(true);
-    taken.data = None;
+async fn stalled_peer_does_not_delay_shutdown() {
+    let mut fixture = start(16);
+    fixture.send("data: 1\n\n");
+    tokio::time::sleep(DRAIN_TIMEOUT * 100).await;
+    assert!(!fixture.task.is_finished(), "there is no timeout before shutdown");
+    fixture.stop.send_replace(true);
+    assert_eq!(
+        (&mut fixture.task).await.expect("joined").expect_err("stream times out").kind(),
+        io::ErrorKind::TimedOut
+    );
+    let mut reading = start(16);
+    reading.send("data: 1\n\n");
+    reading.stop.send_replace(true);
+    reading.data = None;
     let mut rest = String::new();
-    taken.client.read_to_string(&mut rest).await.expect("read");
-    assert!(rest.ends_with("9\r\ndata: 1\n\n\r\n0\r\n\r\n"), "who takes it gets all of it: {rest}");
-    taken.task.await.expect("joined").expect("ended well");
+    reading.client.read_to_string(&mut rest).await.expect("read");
+    assert!(rest.ends_with("9\r\ndata: 1\n\n\r\n0\r\n\r\n"), "a reading peer gets the whole stream: {rest}");
+    reading.task.await.expect("joined").expect("stream succeeds");
 }

@@ -1,5 +1,5 @@
-//! `/healthz`, `/readyz` and `/metrics`, on every HTTP listener and outside its limits, so that an overloaded server
-//! can still be looked at.
+//! `/healthz`, `/readyz` and `/metrics`. They bypass the listener's limits, so that an overloaded server can
+//! still be monitored.
 
 use std::sync::Arc;
 
@@ -14,18 +14,15 @@ use tokio::sync::watch;
 
 use crate::metrics::{CONTENT_TYPE, Metrics};
 
-/// What the probes look at. Cheap to clone.
+/// The state that the probes report. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Health {
-    /// The server stops.
     pub(crate) stopping: watch::Receiver<bool>,
-    /// The shard failed.
+    /// Set when storage has failed.
     pub(crate) failure: watch::Receiver<Option<StoreError>>,
-    /// Counters.
     pub(crate) metrics: Arc<Metrics>,
 }
 
-/// The probes' routes.
 pub(crate) fn routes(health: Health) -> Router {
     Router::new()
         .route("/healthz", get(alive))

@@ -1,16 +1,16 @@
-//! The HTTP host: one server for every HTTP listener. Routes come from mounts; this side owns connections, policy,
-//! health and the shape of errors that no route made.
+//! The HTTP server. Protocols supply the routes; this module handles connections, policy, health probes and
+//! fallback errors.
 
 mod connection;
+mod detect;
+mod drain;
 mod event_stream;
-mod farewell;
 mod half_close;
 mod health;
-mod opening;
 mod policy;
 mod routes;
 
 pub(crate) use connection::Server;
 pub(crate) use health::Health;
 pub(crate) use policy::Policy;
-pub(crate) use routes::{Assembly, assemble};
+pub(crate) use routes::{RouterInputs, build_router};

@@ -1,28 +1,25 @@
-//! Binds listeners. A listener that cannot be bound ends the start with one message that names the way out.
+//! Binds the listeners' sockets. Each error suggests a flag that fixes it.
 
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use tokio::net::{TcpListener, TcpSocket};
 
-use super::plan::{Planned, PlannedKind};
-use crate::exit::Ending;
+use super::plan::{ListenerKind, ListenerPlan};
+use crate::exit::FatalError;
 
-/// Connections that the kernel keeps until they are accepted.
 const BACKLOG: u32 = 1024;
 
 /// A listener with its socket.
-pub(crate) struct Bound {
-    /// What was planned.
-    pub(crate) planned: Planned,
-    /// The socket.
+pub(crate) struct BoundListener {
+    pub(crate) planned: ListenerPlan,
     pub(crate) socket: TcpListener,
     /// The extra socket on `[::1]` of a default address.
     pub(crate) extra: Option<TcpListener>,
 }
 
-impl Bound {
-    /// (name, address), the address of the main socket first.
+impl BoundListener {
+    /// Returns the listener's name with each of its addresses, the main socket first.
     pub(crate) fn addresses(&self) -> Vec<(String, String)> {
         [Some(&self.socket), self.extra.as_ref()]
             .into_iter()
@@ -33,35 +30,33 @@ impl Bound {
     }
 }
 
-/// Binds one listener. Must run inside the runtime.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn bind(planned: Planned) -> Result<Bound, Ending> {
-    let socket = listen(planned.addr).map_err(|e| refused(planned.name, planned.addr, &e))?;
+/// Binds a listener. Must be called within the runtime.
+pub(crate) fn bind(planned: ListenerPlan) -> Result<BoundListener, FatalError> {
+    let socket = listen(planned.addr).map_err(|e| bind_error(planned.name, planned.addr, &e))?;
     let mut extra = None;
-    if planned.is_default && matches!(planned.kind, PlannedKind::Stream { .. }) {
+    if planned.is_default && matches!(planned.kind, ListenerKind::Stream { .. }) {
         let addr = SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), planned.addr.port());
         match listen(addr) {
             Ok(socket) => extra = Some(socket),
             Err(error) if error.kind() == ErrorKind::AddrInUse => {
-                return Err(refused(planned.name, addr, &error));
+                return Err(bind_error(planned.name, addr, &error));
             }
-            Err(error) => tracing::warn!("{}: {addr} is left out: {error}", planned.name),
+            Err(error) => tracing::warn!("{}: not listening on {addr}: {error}", planned.name),
         }
     }
-    Ok(Bound { planned, socket, extra })
+    Ok(BoundListener { planned, socket, extra })
 }
 
-/// Refuses an address that others can reach while everybody would be let in.
-///
-/// # Errors
-/// An ending with its message.
-pub(crate) fn check_reach(planned: &Planned, open_to_all: bool, allowed: bool) -> Result<(), Ending> {
-    if planned.addr.ip().is_loopback() || !open_to_all || allowed {
+/// Rejects a non-loopback address without credentials, unless anonymous access is explicitly allowed.
+pub(crate) fn check_exposure(
+    planned: &ListenerPlan,
+    no_credentials: bool,
+    allow_anonymous: bool,
+) -> Result<(), FatalError> {
+    if planned.addr.ip().is_loopback() || !no_credentials || allow_anonymous {
         return Ok(());
     }
-    Err(Ending::usage(format!(
+    Err(FatalError::usage(format!(
         "{}: {} is not a loopback address and no credentials are configured; add [[auth.users]] or [[auth.tokens]] \
          to the configuration, or pass --allow-anonymous",
         planned.name, planned.addr
@@ -75,7 +70,7 @@ fn listen(addr: SocketAddr) -> std::io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-fn refused(name: &str, addr: SocketAddr, error: &std::io::Error) -> Ending {
+fn bind_error(name: &str, addr: SocketAddr, error: &std::io::Error) -> FatalError {
     let mut other = addr;
     let message = match error.kind() {
         ErrorKind::AddrInUse => {
@@ -92,7 +87,7 @@ fn refused(name: &str, addr: SocketAddr, error: &std::io::Error) -> Ending {
         }
         _ => format!("{addr} cannot be bound: {error}; pass --listen {name}=IP:PORT with another address"),
     };
-    Ending::usage(format!("{name}: {message} or --listen {name}=off"))
+    FatalError::usage(format!("{name}: {message} or --listen {name}=off"))
 }
 
 #[cfg(test)]
@@ -102,26 +97,26 @@ mod tests {
     use super::*;
     use crate::exit::Exit;
 
-    fn planned(addr: SocketAddr) -> Planned {
-        Planned {
+    fn planned(addr: SocketAddr) -> ListenerPlan {
+        ListenerPlan {
             name: "toy",
             addr,
             is_default: false,
             vhost: Name::from_static("/"),
             tls: None,
-            kind: PlannedKind::Http(Vec::new()),
+            kind: ListenerKind::Http(Vec::new()),
         }
     }
 
     #[tokio::test]
-    async fn an_address_in_use_names_the_way_out() {
+    async fn address_in_use_error_suggests_another_port() {
         let other = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
         let addr = other.local_addr().expect("an address");
-        let ending = bind(planned(addr)).err().expect("refused");
+        let error = bind(planned(addr)).err().expect("refused");
         let next = SocketAddr::new(addr.ip(), addr.port().checked_add(1).unwrap_or(1024));
-        assert_eq!(ending.exit, Exit::Usage);
+        assert_eq!(error.exit, Exit::Usage);
         assert_eq!(
-            ending.message,
+            error.message,
             format!(
                 "toy: {addr} is in use; stop the other program, or pass --listen toy={next} or --listen toy=off"
             )
@@ -129,23 +124,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_foreign_address_names_the_way_out() {
-        let ending = bind(planned(SocketAddr::from(([192, 0, 2, 1], 9)))).err().expect("refused");
+    async fn unavailable_address_error_suggests_loopback() {
+        let error = bind(planned(SocketAddr::from(([192, 0, 2, 1], 9)))).err().expect("refused");
         assert_eq!(
-            ending.message,
+            error.message,
             "toy: 192.0.2.1:9 is not an address of this machine; pass --listen toy=127.0.0.1:9 or --listen toy=off"
         );
     }
 
     #[test]
-    fn an_open_door_is_for_loopback_only() {
-        let everywhere = planned(SocketAddr::from(([0, 0, 0, 0], 5)));
-        assert!(check_reach(&everywhere, false, false).is_ok());
-        assert!(check_reach(&everywhere, true, true).is_ok());
-        assert!(check_reach(&planned(SocketAddr::from(([127, 0, 0, 9], 5))), true, false).is_ok());
-        let ending = check_reach(&everywhere, true, false).expect_err("refused");
+    fn unauthenticated_listeners_must_be_on_loopback() {
+        let wildcard = planned(SocketAddr::from(([0, 0, 0, 0], 5)));
+        assert!(check_exposure(&wildcard, false, false).is_ok());
+        assert!(check_exposure(&wildcard, true, true).is_ok());
+        assert!(check_exposure(&planned(SocketAddr::from(([127, 0, 0, 9], 5))), true, false).is_ok());
+        let error = check_exposure(&wildcard, true, false).expect_err("refused");
         assert_eq!(
-            ending.message,
+            error.message,
             "toy: 0.0.0.0:5 is not a loopback address and no credentials are configured; add [[auth.users]] or \
              [[auth.tokens]] to the configuration, or pass --allow-anonymous"
         );

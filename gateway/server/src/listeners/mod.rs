@@ -1,9 +1,8 @@
-//! Listeners: which there are (`plan`), their sockets (`bind`, `socket`, `tls`), and the accept loops (`accept`).
-//! Everything comes from the registry and the configuration; no protocol is named here.
+//! Listeners: planning them from the registry and the configuration, binding them, and accepting connections.
 
 mod accept;
 mod bind;
-mod gate;
+mod limiter;
 mod plan;
 mod socket;
 mod stats;
@@ -11,13 +10,13 @@ mod stream;
 mod subject;
 mod tls;
 
-pub(crate) use accept::{Accepting, accept};
-pub(crate) use bind::{Bound, bind, check_reach};
-pub(crate) use gate::Gate;
-pub(crate) use plan::{HTTP, HttpMount, Planned, PlannedKind, effective, plan};
+pub(crate) use accept::{Acceptor, accept};
+pub(crate) use bind::{BoundListener, bind, check_exposure};
+pub(crate) use limiter::ConnectionLimiter;
+pub(crate) use plan::{HTTP, HttpMount, ListenerKind, ListenerPlan, effective, plan};
 #[cfg(test)]
 pub(crate) use socket::Socket;
-pub(crate) use socket::{HeldStream, StreamSlot};
+pub(crate) use socket::{AcceptedStream, StreamSlot};
 pub(crate) use stats::ListenerStats;
 pub(crate) use stream::StreamServer;
 pub(crate) use tls::Tls;

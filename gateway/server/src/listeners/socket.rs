@@ -1,4 +1,5 @@
-//! An accepted socket: its options, and the stream that carries its place in the gate with it, through an upgrade too.
+//! Accepted sockets: their TCP options, and a stream type that keeps the connection's permit across an HTTP
+//! upgrade.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -11,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::gate::Held;
+use super::limiter::ConnectionGuard;
 use super::tls::TlsSocket;
 
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
@@ -21,9 +22,6 @@ const KEEPALIVE_PROBES: u32 = 3;
 /// Disables Nagle's algorithm and enables TCP keep-alive, which detects a dead idle peer within two minutes.
 ///
 /// `TCP_USER_TIMEOUT` stays unset: it also resets a live consumer that is too busy to read (see tcp(7)).
-///
-/// # Errors
-/// The system's; the socket is then of no use.
 pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -34,15 +32,13 @@ pub(crate) fn set_options(stream: &TcpStream) -> io::Result<()> {
     socket.set_tcp_keepalive(&keepalive)
 }
 
-/// Where an upgraded connection keeps its permit of the listener's streams.
+/// Holds the stream permit of an upgraded connection.
 pub(crate) type StreamSlot = Arc<Mutex<Option<OwnedSemaphorePermit>>>;
 
-/// A socket, encrypted or not.
 #[derive(Debug)]
 pub(crate) enum Socket {
-    /// What is said is what is sent.
     Plain(TcpStream),
-    /// Behind a TLS handshake. In a box: most connections have none.
+    /// Boxed, so that plain connections do not pay for its size.
     Tls(Box<TlsSocket>),
 }
 
@@ -58,26 +54,24 @@ impl Socket {
     }
 }
 
-/// A socket with its place in the gate. Whoever owns the stream owns the place.
+/// A socket that counts against the connection limit until it is dropped.
 #[derive(Debug)]
-pub(crate) struct HeldStream {
+pub(crate) struct AcceptedStream {
     socket: Socket,
     slot: StreamSlot,
-    _held: Held,
+    _guard: ConnectionGuard,
 }
 
-impl HeldStream {
-    /// Puts both together.
-    pub(crate) fn new(socket: Socket, held: Held) -> Self {
-        Self { socket, slot: StreamSlot::default(), _held: held }
+impl AcceptedStream {
+    pub(crate) fn new(socket: Socket, guard: ConnectionGuard) -> Self {
+        Self { socket, slot: StreamSlot::default(), _guard: guard }
     }
 
-    /// The slot for a stream permit.
     pub(crate) fn slot(&self) -> StreamSlot {
         Arc::clone(&self.slot)
     }
 
-    /// The name in the client's certificate, which the listener's authority has signed.
+    /// Returns the user name from the client's verified certificate.
     pub(crate) fn certified(&self) -> Option<&str> {
         match &self.socket {
             Socket::Plain(_) => None,
@@ -86,27 +80,28 @@ impl HeldStream {
     }
 }
 
-impl Drop for HeldStream {
+impl Drop for AcceptedStream {
     fn drop(&mut self) {
         drop(self.slot.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 }
 
-impl AsyncRead for HeldStream {
+impl AsyncRead for AcceptedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.socket.io().poll_read(context, buffer) {
-            // Many clients close the socket without TLS's goodbye. All protocols here know by themselves what is whole.
+            // Many clients close without a TLS `close_notify`. Every protocol's framing detects truncation
+            // itself.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => read,
         }
     }
 }
 
-impl AsyncWrite for HeldStream {
+impl AsyncWrite for AcceptedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -1,11 +1,10 @@
-//! Counters of one listener. Plain atomics; `/metrics` prints them.
+//! Per-listener counters for `/metrics`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use framegate_adaptor_api::DriverMetrics;
 
-/// What happened on one listener since the start.
 #[derive(Debug)]
 pub(crate) struct ListenerStats {
     name: &'static str,
@@ -17,7 +16,6 @@ pub(crate) struct ListenerStats {
 }
 
 impl ListenerStats {
-    /// Counters of the listener of that name.
     pub(crate) fn new(name: &'static str) -> Self {
         let zero = || AtomicU64::new(0);
         Self {
@@ -30,32 +28,28 @@ impl ListenerStats {
         }
     }
 
-    /// The listener.
     pub(crate) fn name(&self) -> &'static str {
         self.name
     }
 
-    /// Counters of its sessions, on sockets and WebSockets.
+    /// Returns the counters of the listener's TCP and WebSocket sessions.
     pub(crate) fn driver(&self) -> &Arc<DriverMetrics> {
         &self.driver
     }
 
-    /// A connection was accepted.
     pub(crate) fn accepted(&self) {
         self.accepted.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A connection is gone.
     pub(crate) fn closed(&self) {
         self.closed.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Accepting failed.
     pub(crate) fn accept_error(&self) {
         self.accept_errors.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// A request or stream was refused because there were too many.
+    /// Counts a request or stream that was rejected because of overload.
     pub(crate) fn shed(&self) {
         self.shed.fetch_add(1, Ordering::Relaxed);
     }
@@ -65,10 +59,10 @@ impl ListenerStats {
         self.driver.refused_total.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// (metric, help, value), in the same order for every listener.
+    /// Returns the name, help text and value of each metric, in the same order for every listener.
     pub(crate) fn snapshot(&self) -> Vec<(&'static str, &'static str, u64)> {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        // Closed first: a connection that ends in between is then counted as open, never as minus one.
+        // Read `closed` first, so that a concurrent close cannot make the difference negative.
         let closed = read(&self.closed);
         let accepted = read(&self.accepted);
         let driver = &self.driver;
@@ -82,12 +76,16 @@ impl ListenerStats {
             ("bytes_in", "Bytes that sessions read", read(&driver.bytes_in_total)),
             ("bytes_out", "Bytes that sessions wrote", read(&driver.bytes_out_total)),
             ("bytes_copied", "Bytes that sessions copied to write them", read(&driver.bytes_copied_total)),
-            ("reads", "Reads that brought something", read(&driver.reads_total)),
+            ("reads", "Reads that returned data", read(&driver.reads_total)),
             ("logins_refused", "Logins refused", read(&driver.refused_total)),
-            ("slow_closed", "Sessions closed because the peer took nothing", read(&driver.slow_closed_total)),
+            (
+                "slow_closed",
+                "Sessions closed because the peer stopped reading",
+                read(&driver.slow_closed_total),
+            ),
             (
                 "stalled_closed",
-                "Sessions closed because a message did not end",
+                "Sessions closed because a message was not completed in time",
                 read(&driver.stalled_closed_total),
             ),
             ("panics", "Sessions that panicked", read(&driver.panics_total)),

@@ -1,4 +1,7 @@
-//! Derives user names from the subject of a certificate (RFC 5280 4.1, RFC 4514). Does not validate the certificate.
+//! Derives user names from the subject of a certificate (RFC 5280 4.1, RFC 4514) that rustls has verified.
+//!
+//! Only the subject is decoded. `x509-cert` does not support `UniversalString`, so it would lock out users
+//! whose certificates are valid.
 //!
 //! ```text
 //! Certificate { TBSCertificate { [0] version?, serial, algorithm, issuer, validity, subject, .. }, .. }
@@ -24,7 +27,7 @@ const BMP_STRING: u8 = 0x1e;
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const PSEUDONYM: &[u8] = &[0x55, 4, 65];
-/// What parts of a subject are called; others go by their number.
+/// The short names of attribute types. Other types are written as dotted OIDs.
 const LABELS: [(&[u8], &str); 15] = [
     (COMMON_NAME, "CN"),
     (&[0x55, 4, 4], "SN"),
@@ -54,8 +57,8 @@ enum Spelling {
 /// Returns the spellings of the user name in a DER certificate, preferred first; none if it has no readable name.
 pub(super) fn names(certificate: &[u8], part: ClientName) -> Vec<String> {
     let spell = |spelling| match part {
-        ClientName::DistinguishedName => distinguished(subject(certificate)?, spelling),
-        ClientName::CommonName => common(subject(certificate)?),
+        ClientName::DistinguishedName => distinguished_name(subject(certificate)?, spelling),
+        ClientName::CommonName => common_name(subject(certificate)?),
     };
     let spellings = [Spelling::Native, Spelling::RabbitMq].into_iter();
     spellings.filter_map(spell).filter(|name| !name.is_empty()).collect()
@@ -78,8 +81,8 @@ fn subject(certificate: &[u8]) -> Option<Der<'_>> {
     fields.enter(SEQUENCE)
 }
 
-/// The last part first, `,` between parts, `+` within one.
-fn distinguished(mut subject: Der<'_>, spelling: Spelling) -> Option<String> {
+/// Formats the subject in reverse order, with `,` between RDNs and `+` within one.
+fn distinguished_name(mut subject: Der<'_>, spelling: Spelling) -> Option<String> {
     let mut parts = Vec::new();
     while !subject.0.is_empty() {
         let mut set = subject.enter(SET)?;
@@ -93,7 +96,7 @@ fn distinguished(mut subject: Der<'_>, spelling: Spelling) -> Option<String> {
     Some(parts.join(","))
 }
 
-fn common(mut subject: Der<'_>) -> Option<String> {
+fn common_name(mut subject: Der<'_>) -> Option<String> {
     let mut names = Vec::new();
     while !subject.0.is_empty() {
         let mut set = subject.enter(SET)?;
@@ -109,9 +112,9 @@ fn common(mut subject: Der<'_>) -> Option<String> {
 
 /// One attribute of a subject.
 struct Attribute<'a> {
-    /// Its object identifier.
+    /// The object identifier.
     kind: &'a [u8],
-    /// Its value in DER, with tag and length.
+    /// The DER value, including its tag and length.
     value: &'a [u8],
 }
 
@@ -183,10 +186,10 @@ fn label(kind: &[u8]) -> String {
 fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let last = text.len().saturating_sub(1);
-    for (at, byte) in text.bytes().enumerate() {
+    for (index, byte) in text.bytes().enumerate() {
         match byte {
-            b' ' if at == 0 || at == last => out.push_str("\\ "),
-            b'#' if at == 0 => out.push_str("\\#"),
+            b' ' if index == 0 || index == last => out.push_str("\\ "),
+            b'#' if index == 0 => out.push_str("\\#"),
             b'"' | b'+' | b',' | b';' | b'<' | b'>' | b'\\' => out.extend(['\\', char::from(byte)]),
             32..=125 => out.push(char::from(byte)),
             // Writing to a string cannot fail.
@@ -196,11 +199,11 @@ fn escaped(text: &str) -> String {
     out
 }
 
-/// Values in DER, one after the other.
+/// A reader over consecutive DER values.
 struct Der<'a>(&'a [u8]);
 
 impl<'a> Der<'a> {
-    /// Tag and content of the next value. None: nothing is left, or it is cut off.
+    /// Returns the tag and content of the next value, or `None` if it is missing or truncated.
     fn next(&mut self) -> Option<(u8, &'a [u8])> {
         let (&[tag, first], rest) = self.0.split_first_chunk()?;
         let (bytes, rest) = match first {
@@ -216,7 +219,7 @@ impl<'a> Der<'a> {
         Some((tag, content))
     }
 
-    /// The values in the next one, if that has this tag.
+    /// Returns a reader over the content of the next value, if it has the given tag.
     fn enter(&mut self, tag: u8) -> Option<Self> {
         self.next().filter(|(found, _)| *found == tag).map(|(_, content)| Self(content))
     }
@@ -235,7 +238,7 @@ mod tests {
         [&[tag, 0x82], &length[..], content].concat()
     }
 
-    /// A certificate as far as it is read, with these parts of its subject.
+    /// Builds a certificate up to its subject, from each attribute's OID, tag and value.
     fn certificate(parts: &[(&[u8], u8, &[u8])]) -> Vec<u8> {
         let part = |(kind, tag, text): &(&[u8], u8, &[u8])| {
             let fields = [der(OBJECT_IDENTIFIER, kind), der(*tag, text)].concat();
@@ -253,17 +256,17 @@ mod tests {
     }
 
     #[test]
-    fn a_subject_is_written_last_part_first_and_escaped() {
-        let whole = certificate(&[
+    fn subject_is_reversed_and_escaped() {
+        let encoded = certificate(&[
             (&[0x55, 4, 6], 0x13, b"DE"),
             (&[0x55, 4, 10], 0x0c, " Ex, \u{fc}b#er ".as_bytes()),
             (&[0x55, 4, 9], 0x13, b"Main St"),
             (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 13, 1, 9, 1], 0x16, b"a@b"),
             (COMMON_NAME, 0x1e, b"\0s\0h\0o\0p"),
         ]);
-        let wanted = r"CN=shop,EMAILADDRESS=a@b,2.5.4.9=Main St,O=\ Ex\, \C3\BCb#er\ ,C=DE";
-        assert_eq!(name(&whole, ClientName::DistinguishedName).as_deref(), Some(wanted));
-        assert_eq!(name(&whole, ClientName::CommonName).as_deref(), Some("shop"));
+        let expected = r"CN=shop,EMAILADDRESS=a@b,2.5.4.9=Main St,O=\ Ex\, \C3\BCb#er\ ,C=DE";
+        assert_eq!(name(&encoded, ClientName::DistinguishedName).as_deref(), Some(expected));
+        assert_eq!(name(&encoded, ClientName::CommonName).as_deref(), Some("shop"));
     }
 
     #[test]
@@ -275,31 +278,34 @@ mod tests {
             (3, b"\0", "#0382000100"),
         ];
         for (tag, value, text) in cases {
-            let whole = certificate(&[(&[0x55, 4, 45], tag, value), (COMMON_NAME, UTF8_STRING, b"app")]);
-            assert_eq!(name(&whole, ClientName::DistinguishedName), Some(format!("CN=app,2.5.4.45={text}")));
-            assert_eq!(name(&whole, ClientName::CommonName).as_deref(), Some("app"));
+            let encoded = certificate(&[(&[0x55, 4, 45], tag, value), (COMMON_NAME, UTF8_STRING, b"app")]);
+            assert_eq!(
+                name(&encoded, ClientName::DistinguishedName),
+                Some(format!("CN=app,2.5.4.45={text}"))
+            );
+            assert_eq!(name(&encoded, ClientName::CommonName).as_deref(), Some("app"));
         }
     }
 
     #[test]
-    fn a_certificate_without_a_name_names_nobody() {
+    fn missing_name_yields_none() {
         assert_eq!(name(&certificate(&[]), ClientName::DistinguishedName), None);
         assert_eq!(name(&certificate(&[(&[0x55, 4, 6], 0x13, b"DE")]), ClientName::CommonName), None);
         assert_eq!(name(&certificate(&[(COMMON_NAME, 2, b"1")]), ClientName::CommonName), None);
     }
 
     #[test]
-    fn a_certificate_that_is_cut_off_anywhere_names_nobody() {
-        let whole = certificate(&[(COMMON_NAME, 0x0c, b"shop")]);
-        for end in 0..whole.len() {
-            assert_eq!(name(&whole[..end], ClientName::CommonName), None, "{end}");
+    fn truncated_certificate_yields_no_name() {
+        let encoded = certificate(&[(COMMON_NAME, 0x0c, b"shop")]);
+        for end in 0..encoded.len() {
+            assert_eq!(name(&encoded[..end], ClientName::CommonName), None, "{end}");
         }
-        // and wrong bytes anywhere do no harm
-        for at in 0..whole.len() {
+        // Corrupt bytes must not cause a panic.
+        for index in 0..encoded.len() {
             for byte in [0, 0x7f, 0x80, 0xff] {
-                let mut wrong = whole.clone();
-                wrong[at] = byte;
-                let _ = name(&wrong, ClientName::DistinguishedName);
+                let mut corrupt = encoded.clone();
+                corrupt[index] = byte;
+                let _ = name(&corrupt, ClientName::DistinguishedName);
             }
         }
     }

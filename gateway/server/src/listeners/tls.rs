@@ -1,5 +1,4 @@
-//! TLS of one listener: its certificate, whose clients it takes, and handshakes, bounded in time and number. Whoever serves the
-//! connection sees a socket like any other.
+//! TLS termination for a listener: loads its certificates and limits the duration and number of handshakes.
 
 use std::fmt::Display;
 use std::io;
@@ -19,14 +18,14 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::subject;
 use crate::auth::UserTable;
-use crate::config::{ClientName, Origins, Problem, TlsSection};
+use crate::config::{ClientName, ConfigError, Origins, TlsSection};
 
-/// From an accepted socket to the end of the handshake, the wait for a place included.
+/// Includes the wait for a handshake permit.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Handshakes that one listener has under way; more wait. A client that has said nothing yet does not count.
+/// Concurrent handshakes per listener. A client counts only once it has sent data.
 const HANDSHAKES_MAX: usize = 1024;
-/// Time between two log lines about refused clients at the default level, so that clients cannot fill the log.
-const TOLD_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum interval between warnings about failed handshakes, so that clients cannot flood the log.
+const WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
 const VERSION_1: &str = "is an X.509 v1 certificate, but v3 is required; reissue it with an extension such as \
     subjectAltName (openssl x509 -req -extfile FILE)";
@@ -35,7 +34,7 @@ const ENCRYPTED_KEY: &str =
 const UNSUPPORTED_KEY: &str = "is damaged or of an unsupported type, such as RSA-PSS; use an RSA (2048 to 8192 \
     bits), ECDSA (P-256, P-384, P-521) or Ed25519 key";
 
-/// See the top of the file. Cheap to clone; all clones count together.
+/// A listener's TLS acceptor. Clones share the handshake limit.
 #[derive(Clone)]
 pub(crate) struct Tls(Arc<Shared>);
 
@@ -44,49 +43,45 @@ struct Shared {
     acceptor: TlsAcceptor,
     client_name: ClientName,
     users: Arc<UserTable>,
-    places: Semaphore,
-    told: Mutex<Option<Instant>>,
+    permits: Semaphore,
+    last_warning: Mutex<Option<Instant>>,
 }
 
 /// An encrypted socket.
 #[derive(Debug)]
 pub(crate) struct TlsSocket {
-    /// The socket.
     pub(super) stream: TlsStream<TcpStream>,
-    /// The name in the client's certificate, if it has shown one.
+    /// The user name from the client's certificate, if it presented one.
     pub(super) certified: Option<String>,
 }
 
 impl Tls {
-    /// Reads the files of a section. `protocols`: what the listener speaks, for clients that ask (ALPN).
-    ///
-    /// # Errors
-    /// A file that cannot be read, holds nothing of use, or does not fit the others.
+    /// Loads the certificates and key of `section`. `protocols` is the ALPN list.
     pub(crate) fn new(
         listener: &'static str,
         section: &TlsSection,
         protocols: &[&str],
         users: &Arc<UserTable>,
         origins: &Origins,
-    ) -> Result<Self, Problem> {
-        let wrong = |key: &str, file: &Path, said: &dyn Display| {
-            let shown = format!("{:?}", file.display().to_string());
-            origins.problem(&format!("listeners.{listener}.tls.{key}"), shown, said.to_string())
+    ) -> Result<Self, ConfigError> {
+        let file_error = |key: &str, file: &Path, reason: &dyn Display| {
+            let path = format!("{:?}", file.display().to_string());
+            origins.error(&format!("listeners.{listener}.tls.{key}"), path, reason.to_string())
         };
         let certificates = |key: &str, file: &Path| {
-            read_all::<CertificateDer<'static>>(file).map_err(|said| wrong(key, file, &said))
+            read_all::<CertificateDer<'static>>(file).map_err(|reason| file_error(key, file, &reason))
         };
         let chain = certificates("certificate_file", &section.certificate_file)?;
         if chain.first().is_some_and(|certificate| subject::is_version_1(certificate)) {
-            return Err(wrong("certificate_file", &section.certificate_file, &VERSION_1));
+            return Err(file_error("certificate_file", &section.certificate_file, &VERSION_1));
         }
-        let key =
-            read_key(&section.key_file).map_err(|reason| wrong("key_file", &section.key_file, &reason))?;
+        let key = read_key(&section.key_file)
+            .map_err(|reason| file_error("key_file", &section.key_file, &reason))?;
 
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
-            .map_err(|error| wrong("certificate_file", &section.certificate_file, &error))?;
+            .map_err(|error| file_error("certificate_file", &section.certificate_file, &error))?;
         let builder = match &section.client_authority_file {
             None => builder.with_no_client_auth(),
             Some(file) => {
@@ -94,23 +89,23 @@ impl Tls {
                 for authority in certificates("client_authority_file", file)? {
                     authorities
                         .add(authority)
-                        .map_err(|error| wrong("client_authority_file", file, &error))?;
+                        .map_err(|error| file_error("client_authority_file", file, &error))?;
                 }
                 let verifier =
                     WebPkiClientVerifier::builder_with_provider(Arc::new(authorities), provider).build();
                 builder.with_client_cert_verifier(
-                    verifier.map_err(|e| wrong("client_authority_file", file, &e))?,
+                    verifier.map_err(|e| file_error("client_authority_file", file, &e))?,
                 )
             }
         };
         let mut config = builder.with_single_cert(chain, key).map_err(|error| match error {
             rustls::Error::InconsistentKeys(_) => {
-                wrong("key_file", &section.key_file, &format!("does not fit certificate_file: {error}"))
+                file_error("key_file", &section.key_file, &format!("does not fit certificate_file: {error}"))
             }
             rustls::Error::InvalidCertificate(reason) => {
-                wrong("certificate_file", &section.certificate_file, &format!("is invalid: {reason}"))
+                file_error("certificate_file", &section.certificate_file, &format!("is invalid: {reason}"))
             }
-            _ => wrong("key_file", &section.key_file, &UNSUPPORTED_KEY),
+            _ => file_error("key_file", &section.key_file, &UNSUPPORTED_KEY),
         })?;
         config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         Ok(Self(Arc::new(Shared {
@@ -118,30 +113,30 @@ impl Tls {
             acceptor: TlsAcceptor::from(Arc::new(config)),
             client_name: section.client_name,
             users: Arc::clone(users),
-            places: Semaphore::new(HANDSHAKES_MAX),
-            told: Mutex::default(),
+            permits: Semaphore::new(HANDSHAKES_MAX),
+            last_warning: Mutex::default(),
         })))
     }
 
-    /// Does the server's part of the handshake. None: there is no connection, and the log says why.
+    /// Performs the server handshake. On failure, logs the reason and returns `None`.
     pub(crate) async fn handshake(&self, stream: TcpStream, peer: SocketAddr) -> Option<TlsSocket> {
         let shared = &self.0;
         let handshake = async {
             if stream.peek(&mut [0]).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
-            let _place = shared.places.acquire().await.map_err(io::Error::other)?;
+            let _permit = shared.permits.acquire().await.map_err(io::Error::other)?;
             shared.acceptor.accept(stream).await
         };
-        let late = || io::Error::new(io::ErrorKind::TimedOut, "its TLS handshake took more than 10 s");
-        match timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(late())) {
+        let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "handshake timed out after 10 s");
+        match timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(timed_out())) {
             Ok(stream) => {
-                let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-                let certified = shown.and_then(|der| shared.user_name(der));
+                let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                let certified = certificate.and_then(|der| shared.user_name(der));
                 Some(TlsSocket { stream, certified })
             }
             Err(error) => {
-                shared.tell(peer, &error);
+                shared.log_failure(peer, &error);
                 None
             }
         }
@@ -155,12 +150,15 @@ impl Shared {
         names.iter().find(|name| self.users.accepts_certificate(name)).or(names.first()).cloned()
     }
 
-    /// What the operator or the client has to mend (certificates, a client without TLS) is worth a warning.
-    fn tell(&self, peer: SocketAddr, error: &io::Error) {
+    /// Warns about protocol and certificate errors, which need a configuration change. Other failures are
+    /// routine.
+    fn log_failure(&self, peer: SocketAddr, error: &io::Error) {
         let listener = self.listener;
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        if error.kind() == io::ErrorKind::InvalidData && told.is_none_or(|at| at.elapsed() >= TOLD_INTERVAL) {
-            *told = Some(Instant::now());
+        let mut last_warning = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if error.kind() == io::ErrorKind::InvalidData
+            && last_warning.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+        {
+            *last_warning = Some(Instant::now());
             tracing::warn!("{listener}: {peer} is refused by TLS: {error}");
         } else {
             tracing::debug!("{listener}: {peer} is refused by TLS: {error}");
@@ -183,10 +181,10 @@ fn read_all<T: PemObject>(file: &Path) -> Result<Vec<T>, String> {
     if all.is_empty() { Err(unreadable(&pem::Error::NoItemsFound, "certificate")) } else { Ok(all) }
 }
 
-fn unreadable(error: &pem::Error, what: &str) -> String {
+fn unreadable(error: &pem::Error, item: &str) -> String {
     match error {
         pem::Error::Io(error) => format!("cannot be read: {error}"),
-        pem::Error::NoItemsFound => format!("holds no {what} in PEM"),
+        pem::Error::NoItemsFound => format!("holds no {item} in PEM"),
         other => format!("is not PEM: {other}"),
     }
 }
@@ -199,8 +197,8 @@ mod tests {
 
     use super::*;
 
-    /// TLS without any certificate, for handshakes that do not get that far.
-    fn tls(places: usize) -> Tls {
+    /// Creates an acceptor without a certificate, for handshakes that fail before needing one.
+    fn tls(permits: usize) -> Tls {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let resolver = Arc::new(ResolvesServerCertUsingSni::new());
@@ -210,24 +208,24 @@ mod tests {
             acceptor: TlsAcceptor::from(Arc::new(config)),
             client_name: ClientName::default(),
             users: Arc::new(UserTable::new(&Default::default(), &Origins::default()).expect("no users")),
-            places: Semaphore::new(places),
-            told: Mutex::default(),
+            permits: Semaphore::new(permits),
+            last_warning: Mutex::default(),
         }))
     }
 
-    async fn pair(said: &[u8]) -> (TcpStream, TcpStream, SocketAddr) {
+    async fn pair(input: &[u8]) -> (TcpStream, TcpStream, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let address = listener.local_addr().expect("an address");
         let mut client = TcpStream::connect(address).await.expect("connected");
-        client.write_all(said).await.expect("written");
+        client.write_all(input).await.expect("written");
         let (stream, peer) = listener.accept().await.expect("accepted");
         (client, stream, peer)
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_handshake_that_does_not_end_is_ended() {
-        for said in [&b""[..], &[0x16, 3, 1]] {
-            let (_client, stream, peer) = pair(said).await;
+    async fn incomplete_handshake_times_out() {
+        for input in [&b""[..], &[0x16, 3, 1]] {
+            let (_client, stream, peer) = pair(input).await;
             let since = Instant::now();
             assert!(tls(1).handshake(stream, peer).await.is_none());
             assert!(since.elapsed() >= HANDSHAKE_TIMEOUT);
@@ -235,7 +233,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn handshakes_wait_for_a_place_but_clients_that_say_nothing_take_none() {
+    async fn handshakes_wait_for_a_permit_but_silent_clients_hold_none() {
         let tls = tls(1);
         let (_silent, stream, peer) = pair(b"").await;
         let silent = tokio::spawn({
@@ -246,14 +244,14 @@ mod tests {
         assert!(tls.handshake(stream, peer).await.is_none(), "refused at once");
         silent.abort();
 
-        let place = tls.0.places.acquire().await.expect("a place");
+        let permit = tls.0.permits.acquire().await.expect("permit");
         let (_client, stream, peer) = pair(b"GET / HTTP/1.1\r\n").await;
         let mut waiting = tokio::spawn({
             let tls = tls.clone();
             async move { tls.handshake(stream, peer).await }
         });
-        assert!(timeout(Duration::from_millis(50), &mut waiting).await.is_err(), "there is no place");
-        drop(place);
+        assert!(timeout(Duration::from_millis(50), &mut waiting).await.is_err(), "no permit is free");
+        drop(permit);
         assert!(waiting.await.expect("joined").is_none());
     }
 }

@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method};
 use framegate_adaptor_api::http::{UnlistedHosts, host_name};
 
-use crate::config::{HttpSection, Origins, Problem};
+use crate::config::{ConfigError, HttpSection, Origins};
 
 /// Why a browser request was refused.
 #[derive(Debug, thiserror::Error)]
@@ -41,12 +41,12 @@ pub(super) struct AllowList {
 
 impl AllowList {
     /// Validates `allowed_hosts` and `allowed_origins`.
-    pub(super) fn new(section: &HttpSection, sources: &Origins) -> Result<Self, Problem> {
+    pub(super) fn new(section: &HttpSection, sources: &Origins) -> Result<Self, ConfigError> {
         let mut list = Self { hosts: Vec::new(), origins: Vec::new() };
         for host in &section.allowed_hosts {
             let Some(name) = host_name(host).filter(|name| *name == host.trim_matches(['[', ']'])) else {
                 let expected = "expected a host without scheme or port, such as \"broker.example.org\"";
-                return Err(sources.problem("http.allowed_hosts", format!("{host:?}"), expected));
+                return Err(sources.error("http.allowed_hosts", format!("{host:?}"), expected));
             };
             list.hosts.push(name.to_owned());
         }
@@ -54,7 +54,7 @@ impl AllowList {
             if origin != "*" && authority(origin.trim_end_matches('/')).and_then(host_name).is_none() {
                 let expected =
                     "expected \"*\" or an origin without a path, such as \"https://app.example.org\"";
-                return Err(sources.problem("http.allowed_origins", format!("{origin:?}"), expected));
+                return Err(sources.error("http.allowed_origins", format!("{origin:?}"), expected));
             }
         }
         list.add_origins(section.allowed_origins.iter().map(String::as_str));

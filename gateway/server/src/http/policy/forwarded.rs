@@ -5,23 +5,23 @@ use std::net::{IpAddr, SocketAddr};
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use framegate_adaptor_api::http::{FORWARDED_PREFIX, FORWARDED_PROTO, host_name};
-use framegate_adaptor_api::post::Block;
+use framegate_adaptor_api::webhook::IpNetwork;
 
-use crate::config::{HttpSection, Origins, Problem};
+use crate::config::{ConfigError, HttpSection, Origins};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// The peers whose `X-Forwarded-*` headers are honoured.
 #[derive(Clone)]
-pub(super) struct TrustedProxies(Vec<Block>);
+pub(super) struct TrustedProxies(Vec<IpNetwork>);
 
 impl TrustedProxies {
     /// Parses `trusted_proxies`.
-    pub(super) fn new(section: &HttpSection, origins: &Origins) -> Result<Self, Problem> {
+    pub(super) fn new(section: &HttpSection, origins: &Origins) -> Result<Self, ConfigError> {
         let parse = |text: &String| {
             let expected = "expected an IP address or a CIDR block, such as \"10.0.0.0/8\"";
-            text.parse().map_err(|_| origins.problem("http.trusted_proxies", format!("{text:?}"), expected))
+            text.parse().map_err(|_| origins.error("http.trusted_proxies", format!("{text:?}"), expected))
         };
         section.trusted_proxies.iter().map(parse).collect::<Result<_, _>>().map(Self)
     }

@@ -1,6 +1,5 @@
-//! Limits of an HTTP listener as layers: time to answer, size of bodies, requests at once, streams at once. Long-lived
-//! streams (Server-Sent Events, WebSockets) leave the first three behind once they have answered, and are counted by
-//! the last until they end.
+//! Middleware for the limits of an HTTP listener: response time, body size, concurrent requests and
+//! concurrent streams. Once established, an event stream or WebSocket counts only against the last.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -29,7 +28,7 @@ use crate::listeners::{ListenerStats, StreamSlot};
 
 /// Applies the limits to every route and the fallback.
 pub(crate) fn apply(router: Router, section: &HttpSection, stats: &Arc<ListenerStats>) -> Router {
-    let bounds = Bounds {
+    let limits = Limits {
         body_bytes_max: section.body_bytes_max,
         streams_max: section.streams_max,
         streams: Arc::new(Semaphore::new(section.streams_max)),
@@ -39,7 +38,7 @@ pub(crate) fn apply(router: Router, section: &HttpSection, stats: &Arc<ListenerS
     let timeout_ms = section.request_timeout_ms;
     let shed = Arc::clone(stats);
     let refuse = move |error: BoxError| {
-        let response = refused(&error, requests_max, timeout_ms, &shed);
+        let response = error_response(&error, requests_max, timeout_ms, &shed);
         async move { response }
     };
     let time_and_load = ServiceBuilder::new()
@@ -47,14 +46,13 @@ pub(crate) fn apply(router: Router, section: &HttpSection, stats: &Arc<ListenerS
         .load_shed()
         .layer(GlobalConcurrencyLimitLayer::new(requests_max))
         .timeout(Duration::from_millis(timeout_ms));
-    router.layer(DefaultBodyLimit::disable()).layer(from_fn_with_state(bounds, bound)).layer(time_and_load)
+    router.layer(DefaultBodyLimit::disable()).layer(from_fn_with_state(limits, enforce)).layer(time_and_load)
 }
 
-fn refused(error: &BoxError, requests_max: usize, timeout_ms: u64, stats: &ListenerStats) -> Response {
+fn error_response(error: &BoxError, requests_max: usize, timeout_ms: u64, stats: &ListenerStats) -> Response {
     if error.is::<Overloaded>() {
         stats.shed();
-        let detail =
-            format!("{requests_max} requests are being worked on, which is the limit of this listener");
+        let detail = format!("the listener's limit of {requests_max} concurrent requests is reached");
         return problem(StatusCode::SERVICE_UNAVAILABLE, "overloaded", &detail);
     }
     if error.is::<tower::timeout::error::Elapsed>() {
@@ -66,31 +64,31 @@ fn refused(error: &BoxError, requests_max: usize, timeout_ms: u64, stats: &Liste
 }
 
 #[derive(Clone)]
-struct Bounds {
+struct Limits {
     body_bytes_max: usize,
     streams_max: usize,
     streams: Arc<Semaphore>,
     stats: Arc<ListenerStats>,
 }
 
-async fn bound(State(bounds): State<Bounds>, request: Request, next: Next) -> Response {
+async fn enforce(State(limits): State<Limits>, request: Request, next: Next) -> Response {
     let announced = content_length(request.headers());
-    if announced.is_some_and(|bytes| bytes > bounds.body_bytes_max as u64) {
-        return too_large(&bounds);
+    if announced.is_some_and(|bytes| bytes > limits.body_bytes_max as u64) {
+        return too_large(&limits);
     }
     let slot = request.extensions().get::<StreamSlot>().cloned();
-    let max = bounds.body_bytes_max;
+    let max = limits.body_bytes_max;
     let response = next.run(request.map(|body| Body::new(Limited::new(body, max)))).await;
     if response.status() == StatusCode::PAYLOAD_TOO_LARGE && is_plain(response.headers()) {
-        return too_large(&bounds);
+        return too_large(&limits);
     }
     let upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     if !upgraded && !is_event_stream(response.headers()) {
         return response;
     }
-    let Ok(permit) = Arc::clone(&bounds.streams).try_acquire_owned() else {
-        bounds.stats.shed();
-        let detail = format!("{} streams are open, which is the limit of this listener", bounds.streams_max);
+    let Ok(permit) = Arc::clone(&limits.streams).try_acquire_owned() else {
+        limits.stats.shed();
+        let detail = format!("{} streams are open, which is the limit of this listener", limits.streams_max);
         return problem(StatusCode::SERVICE_UNAVAILABLE, "too_many_streams", &detail);
     };
     match slot {
@@ -102,8 +100,8 @@ async fn bound(State(bounds): State<Bounds>, request: Request, next: Next) -> Re
     }
 }
 
-fn too_large(bounds: &Bounds) -> Response {
-    let detail = format!("the body is larger than {} bytes", bounds.body_bytes_max);
+fn too_large(limits: &Limits) -> Response {
+    let detail = format!("the body is larger than {} bytes", limits.body_bytes_max);
     problem(StatusCode::PAYLOAD_TOO_LARGE, "body_too_large", &detail)
 }
 
@@ -111,12 +109,12 @@ fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// Made by an extractor, not by a route.
+/// Returns `true` for a plain-text rejection from an axum extractor.
 fn is_plain(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_TYPE).is_none_or(|value| value.as_bytes().starts_with(b"text/plain"))
 }
 
-/// A stream's body, counted until it is dropped.
+/// A response body that holds a stream permit until it is dropped.
 struct CountedBody {
     body: Body,
     _permit: OwnedSemaphorePermit,
@@ -177,18 +175,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_above_the_limit_is_refused_announced_or_not() {
+    async fn oversized_body_is_rejected_with_or_without_content_length() {
         let router =
             with_policy(Router::new().route("/", post(|body: Bytes| async move { body.len().to_string() })));
         let fits =
-            router.clone().oneshot(request("POST", "/", Body::from(vec![0; 1024]))).await.expect("answered");
+            router.clone().oneshot(request("POST", "/", Body::from(vec![0; 1024]))).await.expect("response");
         assert_eq!(fits.status(), StatusCode::OK);
         let mut announced = request("POST", "/", Body::empty());
         announced.headers_mut().insert(header::CONTENT_LENGTH, 1025.into());
-        let announced = router.clone().oneshot(announced).await.expect("answered");
+        let announced = router.clone().oneshot(announced).await.expect("response");
         assert_eq!(code(announced).await, (413, "body_too_large".to_owned()));
         let chunked =
-            router.oneshot(request("POST", "/", Body::from(vec![0; 1025]))).await.expect("answered");
+            router.oneshot(request("POST", "/", Body::from(vec![0; 1025]))).await.expect("response");
         assert_eq!(code(chunked).await, (413, "body_too_large".to_owned()));
     }
 
@@ -206,35 +204,35 @@ mod tests {
         let router = with_policy(Router::new().route("/", get(slow)).route("/other", get(|| async {})));
         let first = tokio::spawn(router.clone().oneshot(request("GET", "/", Body::empty())));
         entered.notified().await;
-        let second = router.clone().oneshot(request("GET", "/other", Body::empty())).await.expect("answered");
+        let second = router.clone().oneshot(request("GET", "/other", Body::empty())).await.expect("response");
         assert_eq!(second.headers()[header::RETRY_AFTER], "1");
         assert_eq!(code(second).await, (503, "overloaded".to_owned()));
         leave.notify_one();
-        assert_eq!(first.await.expect("joined").expect("answered").status(), StatusCode::OK);
-        let third = router.oneshot(request("GET", "/other", Body::empty())).await.expect("answered");
+        assert_eq!(first.await.expect("joined").expect("response").status(), StatusCode::OK);
+        let third = router.oneshot(request("GET", "/other", Body::empty())).await.expect("response");
         assert_eq!(third.status(), StatusCode::OK);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_without_answer_times_out_and_a_stream_does_not() {
+    async fn requests_time_out_but_streams_do_not() {
         let endless =
             || async { ([(header::CONTENT_TYPE, "text/event-stream")], Body::new(Limited::new(Forever, 1))) };
         let router =
             Router::new().route("/never", get(std::future::pending::<()>)).route("/stream", get(endless));
         let router = with_policy(router);
-        let never = router.clone().oneshot(request("GET", "/never", Body::empty())).await.expect("answered");
+        let never = router.clone().oneshot(request("GET", "/never", Body::empty())).await.expect("response");
         assert_eq!(code(never).await, (504, "timeout".to_owned()));
         let stream =
-            router.clone().oneshot(request("GET", "/stream", Body::empty())).await.expect("answered");
+            router.clone().oneshot(request("GET", "/stream", Body::empty())).await.expect("response");
         assert_eq!(stream.status(), StatusCode::OK);
         let mut body = stream.into_body();
         let waited = tokio::time::timeout(Duration::from_secs(3600), body.frame()).await;
         assert!(waited.is_err(), "still open after an hour");
         let second =
-            router.clone().oneshot(request("GET", "/stream", Body::empty())).await.expect("answered");
+            router.clone().oneshot(request("GET", "/stream", Body::empty())).await.expect("response");
         assert_eq!(code(second).await, (503, "too_many_streams".to_owned()));
         drop(body);
-        let third = router.oneshot(request("GET", "/stream", Body::empty())).await.expect("answered");
+        let third = router.oneshot(request("GET", "/stream", Body::empty())).await.expect("response");
         assert_eq!(third.status(), StatusCode::OK);
     }
 

@@ -14,7 +14,7 @@ use framegate_broker::Principal;
 
 use crate::listeners::ListenerStats;
 
-/// Characters of a user name that are logged.
+/// Logged user names are truncated to this length.
 const USER_CHARS_MAX: usize = 80;
 
 tokio::task_local! {
@@ -91,5 +91,9 @@ impl Authenticator for AuditedAuthenticator {
             }
             result
         })
+    }
+
+    fn principals(&self, name: &str, anonymous: bool) -> Option<Vec<Principal>> {
+        self.inner.principals(name, anonymous)
     }
 }

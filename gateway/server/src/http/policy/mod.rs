@@ -20,7 +20,7 @@ use self::browser::AllowList;
 use self::forwarded::TrustedProxies;
 pub(super) use self::logins::AuditedAuthenticator;
 use super::event_stream::is_event_stream;
-use crate::config::{Config, Origins, Problem};
+use crate::config::{Config, ConfigError, Origins};
 use crate::listeners::ListenerStats;
 
 /// The validated settings that all listeners share.
@@ -37,7 +37,11 @@ impl Policy {
     ///
     /// # Errors
     /// An invalid proxy address, host or origin.
-    pub(crate) fn new(config: &Config, has_credentials: bool, origins: &Origins) -> Result<Self, Problem> {
+    pub(crate) fn new(
+        config: &Config,
+        has_credentials: bool,
+        origins: &Origins,
+    ) -> Result<Self, ConfigError> {
         Ok(Self {
             proxies: TrustedProxies::new(&config.http, origins)?,
             allowed: AllowList::new(&config.http, origins)?,

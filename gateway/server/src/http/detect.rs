@@ -1,5 +1,4 @@
-//! The first bytes of a connection: which version of HTTP the peer speaks. Owns those bytes until the server of that
-//! version reads them again, and knows whether what it wrote has left.
+//! Detects the HTTP version from the first bytes of a connection, and tracks the progress of its output.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,13 +9,11 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 
 use super::half_close::HalfClose;
-use crate::listeners::HeldStream;
+use crate::listeners::AcceptedStream;
 
-/// First bytes of an HTTP/2 connection (RFC 9113 3.4): as long as they come, the server cannot tell which version it will
-/// be.
+/// The HTTP/2 connection preface (RFC 9113 3.4).
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// What a peer speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Version {
     /// HTTP/1.1 or 1.0.
@@ -25,67 +22,64 @@ pub(super) enum Version {
     Http2,
 }
 
-/// A socket whose first bytes are read twice.
+/// A socket that replays the bytes consumed by version detection.
 #[derive(Debug)]
 pub(super) struct HttpStream {
-    stream: HeldStream,
-    start: [u8; HTTP2_PREFACE.len()],
-    /// The part of `start` that is still to be read.
-    again: std::ops::Range<u8>,
+    stream: AcceptedStream,
+    prefix: [u8; HTTP2_PREFACE.len()],
+    /// The part of `prefix` that has not been replayed yet.
+    unread: std::ops::Range<u8>,
     output: Output,
     half_close: HalfClose,
 }
 
-/// What becomes of a stream's output; asked while somebody else owns the stream.
+/// A view of a stream's write progress, usable while hyper owns the stream.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Output(Arc<Progress>);
 
 #[derive(Debug, Default)]
 struct Progress {
-    waits: AtomicBool,
+    is_unflushed: AtomicBool,
     written: AtomicU64,
 }
 
 impl Output {
-    /// Some of it has not been flushed.
-    pub(super) fn waits(&self) -> bool {
-        self.0.waits.load(Ordering::Relaxed)
+    /// Returns `true` if output has been written since the last flush.
+    pub(super) fn is_unflushed(&self) -> bool {
+        self.0.is_unflushed.load(Ordering::Relaxed)
     }
 
-    /// Bytes that the socket has taken.
+    /// Returns the number of bytes that the socket has accepted.
     pub(super) fn written(&self) -> u64 {
         self.0.written.load(Ordering::Relaxed)
     }
 
-    fn note(&self, written: &Poll<io::Result<usize>>) {
-        self.0.waits.store(true, Ordering::Relaxed);
+    fn record(&self, written: &Poll<io::Result<usize>>) {
+        self.0.is_unflushed.store(true, Ordering::Relaxed);
         if let Poll::Ready(Ok(bytes)) = written {
             self.0.written.fetch_add(*bytes as u64, Ordering::Relaxed);
         }
     }
 }
 
-/// Reads until the version is known, or the peer says no more. The caller bounds the time.
-///
-/// # Errors
-/// The socket's.
-pub(super) async fn open(mut stream: HeldStream) -> io::Result<(HttpStream, Version)> {
-    let mut start = [0; HTTP2_PREFACE.len()];
+/// Reads until the version is known or the input ends. The caller applies the timeout.
+pub(super) async fn detect_version(mut stream: AcceptedStream) -> io::Result<(HttpStream, Version)> {
+    let mut prefix = [0; HTTP2_PREFACE.len()];
     let mut filled = 0;
     let version = loop {
-        let read = stream.read(&mut start[filled..]).await?;
+        let read = stream.read(&mut prefix[filled..]).await?;
         filled += read;
-        if read == 0 || !HTTP2_PREFACE.starts_with(&start[..filled]) {
+        if read == 0 || !HTTP2_PREFACE.starts_with(&prefix[..filled]) {
             break Version::Http1;
         }
-        if filled == start.len() {
+        if filled == prefix.len() {
             break Version::Http2;
         }
     };
-    // at most 24
-    let again = 0..filled as u8;
+    // The preface is 24 bytes, so the cast cannot truncate.
+    let unread = 0..filled as u8;
     Ok((
-        HttpStream { stream, start, again, output: Output::default(), half_close: HalfClose::default() },
+        HttpStream { stream, prefix, unread, output: Output::default(), half_close: HalfClose::default() },
         version,
     ))
 }
@@ -99,8 +93,8 @@ impl HttpStream {
         self.half_close.clone()
     }
 
-    /// The socket, without what was to be read twice.
-    pub(super) fn into_socket(self) -> HeldStream {
+    /// Returns the socket, dropping any bytes that were not replayed.
+    pub(super) fn into_socket(self) -> AcceptedStream {
         self.stream
     }
 }
@@ -111,18 +105,18 @@ impl AsyncRead for HttpStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.again.is_empty() {
-            let room = buffer.remaining();
+        if self.unread.is_empty() {
+            let capacity = buffer.remaining();
             ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
-            if room > 0 && buffer.remaining() == room {
+            if capacity > 0 && buffer.remaining() == capacity {
                 ready!(self.half_close.poll_eof(context));
             }
             return Poll::Ready(Ok(()));
         }
-        let kept = &self.start[usize::from(self.again.start)..usize::from(self.again.end)];
-        let fits = kept.len().min(buffer.remaining());
-        buffer.put_slice(&kept[..fits]);
-        self.again.start += fits as u8;
+        let replay = &self.prefix[usize::from(self.unread.start)..usize::from(self.unread.end)];
+        let len = replay.len().min(buffer.remaining());
+        buffer.put_slice(&replay[..len]);
+        self.unread.start += len as u8;
         Poll::Ready(Ok(()))
     }
 }
@@ -134,7 +128,7 @@ impl AsyncWrite for HttpStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.output.note(&written);
+        self.output.record(&written);
         written
     }
 
@@ -144,7 +138,7 @@ impl AsyncWrite for HttpStream {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        self.output.note(&written);
+        self.output.record(&written);
         written
     }
 
@@ -155,7 +149,7 @@ impl AsyncWrite for HttpStream {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = Pin::new(&mut self.stream).poll_flush(context);
         if flushed.is_ready() {
-            self.output.0.waits.store(false, Ordering::Relaxed);
+            self.output.0.is_unflushed.store(false, Ordering::Relaxed);
             self.half_close.flushed();
         }
         flushed
@@ -174,19 +168,20 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::listeners::{Gate, ListenerStats, Socket};
+    use crate::listeners::{ConnectionLimiter, ListenerStats, Socket};
 
-    async fn pair() -> (TcpStream, HeldStream) {
+    async fn pair() -> (TcpStream, AcceptedStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let client = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
         let (stream, _) = listener.accept().await.expect("accepted");
-        let gate = Gate::new(1, 1);
-        let held = gate.hold(gate.permit().await.expect("room"), &Arc::new(ListenerStats::new("toy")));
-        (client, HeldStream::new(Socket::Plain(stream), held))
+        let limiter = ConnectionLimiter::new(1, 1);
+        let guard =
+            limiter.register(limiter.permit().await.expect("permit"), &Arc::new(ListenerStats::new("toy")));
+        (client, AcceptedStream::new(Socket::Plain(stream), guard))
     }
 
     #[tokio::test]
-    async fn the_version_is_known_when_the_preface_ends_or_differs_and_nothing_is_lost() {
+    async fn version_detection_preserves_the_input() {
         let mut long = HTTP2_PREFACE.to_vec();
         long.extend_from_slice(b"\0\0\0");
         let cases: [(&[u8], Version); 5] = [
@@ -196,36 +191,36 @@ mod tests {
             (b"PRI * HT", Version::Http1),
             (b"", Version::Http1),
         ];
-        for (said, expected) in cases {
-            for piece in [1, 7, 100] {
+        for (input, expected) in cases {
+            for chunk_size in [1, 7, 100] {
                 let (mut client, stream) = pair().await;
-                let of_client = said.to_vec();
+                let sent = input.to_vec();
                 let client = tokio::spawn(async move {
-                    for bytes in of_client.chunks(piece) {
+                    for bytes in sent.chunks(chunk_size) {
                         client.write_all(bytes).await.expect("written");
                         tokio::task::yield_now().await;
                     }
                 });
-                let (mut stream, version) = open(stream).await.expect("opened");
-                assert_eq!(version, expected, "{said:?}");
+                let (mut stream, version) = detect_version(stream).await.expect("opened");
+                assert_eq!(version, expected, "{input:?}");
                 let mut read = Vec::new();
                 stream.read_to_end(&mut read).await.expect("read");
-                assert_eq!(read, said);
+                assert_eq!(read, input);
                 client.await.expect("joined");
             }
         }
     }
 
     #[tokio::test]
-    async fn output_waits_until_it_has_been_flushed() {
+    async fn output_is_unflushed_until_flush() {
         let (mut client, stream) = pair().await;
         client.write_all(b"GET").await.expect("written");
-        let (mut stream, _) = open(stream).await.expect("opened");
+        let (mut stream, _) = detect_version(stream).await.expect("opened");
         let output = stream.output();
-        assert!(!output.waits());
+        assert!(!output.is_unflushed());
         stream.write_all(b"x").await.expect("written");
-        assert!(output.waits());
+        assert!(output.is_unflushed());
         stream.flush().await.expect("flushed");
-        assert_eq!((output.waits(), output.written()), (false, 1));
+        assert_eq!((output.is_unflushed(), output.written()), (false, 1));
     }
 }

@@ -1,5 +1,4 @@
-//! Tests of what is in `deploy/`: the example configuration has every key with its default, and the files that start
-//! the server refer to things that exist.
+//! Checks the files in `deploy/` against the configuration and the command line.
 
 use std::path::{Path, PathBuf};
 
@@ -10,11 +9,11 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-fn deployed(name: &str) -> String {
+fn read_deploy_file(name: &str) -> String {
     std::fs::read_to_string(root().join("deploy").join(name)).expect("a file of deploy/")
 }
 
-/// Takes the comment sign off everything that is a key or a section.
+/// Uncomments every line that is a key or a section header.
 fn uncommented(text: &str) -> String {
     let is_setting = |line: &str| {
         let key = line.split_once(" = ").map(|(key, _)| key);
@@ -26,7 +25,7 @@ fn uncommented(text: &str) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-fn loaded(text: &str) -> Config {
+fn load_text(text: &str) -> Config {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("framegate.toml");
     std::fs::write(&path, text).expect("written");
@@ -36,7 +35,7 @@ fn loaded(text: &str) -> Config {
     }
 }
 
-/// Paths of all keys; elements of lists count as one.
+/// Collects the paths of all keys. The elements of an array share one path.
 fn keys(prefix: &str, value: &toml::Value, into: &mut Vec<String>) {
     match value {
         toml::Value::Table(table) => {
@@ -55,8 +54,8 @@ fn keys(prefix: &str, value: &toml::Value, into: &mut Vec<String>) {
 }
 
 #[test]
-fn the_example_as_it_is_changes_nothing() {
-    let mut config = loaded(&deployed("framegate.toml"));
+fn unmodified_example_equals_the_defaults() {
+    let mut config = load_text(&read_deploy_file("framegate.toml"));
     assert!(crate::listeners::plan(&[], &config, &Origins::default()).is_ok());
     config.listeners.clear();
     assert_eq!(config, Config::default());
@@ -64,26 +63,26 @@ fn the_example_as_it_is_changes_nothing() {
 
 #[test]
 fn the_example_shows_defaults_and_every_key() {
-    let text = uncommented(&deployed("framegate.toml"));
-    let mut config = loaded(&text);
-    let mut shown = Vec::new();
-    keys("", &toml::from_str(&text).expect("toml"), &mut shown);
+    let text = uncommented(&read_deploy_file("framegate.toml"));
+    let mut config = load_text(&text);
+    let mut documented = Vec::new();
+    keys("", &toml::from_str(&text).expect("toml"), &mut documented);
 
     let mut known = Vec::new();
     let listener = config.listeners.get("http").expect("the http listener");
     assert_eq!((listener.addr.as_deref(), listener.vhost.as_deref()), (Some("127.0.0.1:8080"), Some("/")));
     keys("", &toml::Value::try_from(&config).expect("toml"), &mut known);
     // Both forms of a secret are shown, each once.
-    assert_eq!(shown, known);
+    assert_eq!(documented, known);
     for key in
         ["auth.users.password_file", "auth.users.password", "auth.tokens.token_file", "auth.tokens.token"]
     {
         assert!(known.iter().any(|k| k == key), "{key}");
     }
 
-    // Sections of protocols are theirs to check.
+    // Each protocol validates its own section.
     if cfg!(feature = "bundle") {
-        let protocols = framegate_adaptor_api::protocols().expect("no two of one name");
+        let protocols = framegate_adaptor_api::protocols().expect("unique protocol names");
         let planned = crate::listeners::plan(&protocols, &config, &Origins::default());
         assert!(planned.is_ok(), "{}", planned.err().map(|e| e.to_string()).unwrap_or_default());
     }
@@ -95,15 +94,15 @@ fn the_example_shows_defaults_and_every_key() {
 }
 
 #[test]
-fn the_image_is_made_of_what_exists() {
-    let text = deployed("Dockerfile");
-    let words = |line: &'static str| move |l: &str| l.strip_prefix(line).map(str::to_owned);
+fn dockerfile_refers_only_to_existing_files() {
+    let text = read_deploy_file("Dockerfile");
+    let instruction = |line: &'static str| move |l: &str| l.strip_prefix(line).map(str::to_owned);
     let mut installed = Vec::new();
-    for copy in text.lines().filter_map(words("COPY ")) {
+    for copy in text.lines().filter_map(instruction("COPY ")) {
         let parts: Vec<&str> = copy.split_whitespace().collect();
         let (sources, target) = parts.split_at(parts.len() - 1);
         if sources[0] == "--from=build" {
-            // the certificate authorities are the image's own
+            // The CA bundle comes from the base image.
             if sources[1].starts_with("/etc/ssl/certs/") {
                 continue;
             }
@@ -116,10 +115,10 @@ fn the_image_is_made_of_what_exists() {
         }
         installed.extend(target.iter().map(|t| (*t).to_owned()));
     }
-    let entry = text.lines().find_map(words("ENTRYPOINT ")).expect("an entry point");
+    let entry = text.lines().find_map(instruction("ENTRYPOINT ")).expect("an entry point");
     let entry: Vec<String> = serde_json::from_str(&entry).expect("the exec form");
     assert!(installed.contains(&entry[0]));
-    let config = text.lines().find_map(words("ENV FRAMEGATE_CONFIG=")).expect("a configuration");
+    let config = text.lines().find_map(instruction("ENV FRAMEGATE_CONFIG=")).expect("a configuration");
     assert!(installed.contains(&config));
     assert!(text.lines().any(|l| l.starts_with("USER ") && !l.contains("root")));
     let members = std::fs::read_to_string(root().join("Cargo.toml")).expect("the workspace");
@@ -129,13 +128,13 @@ fn the_image_is_made_of_what_exists() {
 }
 
 #[test]
-fn the_environment_of_the_image_is_configuration() {
-    let text = deployed("Dockerfile");
+fn dockerfile_environment_is_valid_configuration() {
+    let text = read_deploy_file("Dockerfile");
     let env = text.lines().filter_map(|line| line.strip_prefix("ENV ")?.split_once('='));
     let env: Vec<(String, String)> = env.map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
     let (config, origins) = load(None, env, &Flags::default()).expect("a configuration");
     if cfg!(feature = "bundle") {
-        let protocols = framegate_adaptor_api::protocols().expect("no two of one name");
+        let protocols = framegate_adaptor_api::protocols().expect("unique protocol names");
         let planned = crate::listeners::plan(&protocols, &config, &origins);
         assert!(planned.is_ok(), "{}", planned.err().map(|e| e.to_string()).unwrap_or_default());
     }
@@ -150,9 +149,9 @@ fn the_environment_of_the_image_is_configuration() {
 }
 
 #[test]
-fn the_unit_calls_the_binary_with_flags_that_exist() {
+fn systemd_unit_uses_valid_flags() {
     use clap::Parser as _;
-    let unit = deployed("framegate.service");
+    let unit = read_deploy_file("framegate.service");
     let mut commands = 0;
     for line in unit.lines() {
         let Some(command) = line.strip_prefix("ExecStart=").or_else(|| line.strip_prefix("ExecStartPre="))

@@ -1,0 +1,67 @@
+//! Converts a TOML table to a [`Config`], with errors that name the invalid key and never show a secret.
+
+use serde_path_to_error::Segment;
+use toml::{Table, Value};
+
+use super::error::ConfigError;
+use super::layers::{Origins, one_line};
+use super::secrets;
+use super::sections::Config;
+
+/// Values in error messages are truncated to this length.
+const VALUE_CHARS_MAX: usize = 120;
+
+pub(super) fn deserialize(table: &Table, origins: &Origins) -> Result<Config, ConfigError> {
+    let root = Value::Table(table.clone());
+    serde_path_to_error::deserialize(root.clone()).map_err(|error| {
+        let (mut key, mut value) = (String::new(), &root);
+        for segment in error.path() {
+            let (separator, child) = match segment {
+                Segment::Seq { index } => ("", value.get(*index)),
+                Segment::Map { key: name } => (if key.is_empty() { "" } else { "." }, value.get(name)),
+                Segment::Enum { .. } | Segment::Unknown => break,
+            };
+            let Some(child) = child else { break };
+            (key, value) = (format!("{key}{separator}{segment}"), child);
+        }
+        let detail = replace_type_names(&one_line(error.inner().message()));
+        // An unknown section has no origin of its own, but the keys in it do.
+        while let Some((name, child)) = value.as_table().and_then(|table| table.iter().next()) {
+            (key, value) = (format!("{key}.{name}"), child);
+        }
+        describe(&key, value, detail, origins)
+    })
+}
+
+fn describe(key: &str, value: &Value, detail: String, origins: &Origins) -> ConfigError {
+    // An element of an array is as secret as the array.
+    let name = key.trim_end_matches(|c: char| c.is_ascii_digit() || c == '[' || c == ']');
+    if secrets::is_secret(name) {
+        // serde quotes the value in its message.
+        let detail = match detail.rsplit_once(", expected ") {
+            Some((found, expected)) if found.starts_with("invalid ") => {
+                format!("invalid type: {}, expected {expected}", value.type_str())
+            }
+            _ => detail,
+        };
+        return origins.error(key, secrets::MASK, detail);
+    }
+    let text = if value.is_array() {
+        let masked = secrets::masked(name, &serde_json::to_value(value).unwrap_or_default());
+        Value::try_from(masked).unwrap_or_else(|_| secrets::MASK.into()).to_string()
+    } else {
+        value.to_string()
+    };
+    origins.error(key, text.chars().take(VALUE_CHARS_MAX).collect::<String>(), detail)
+}
+
+/// Replaces the Rust type names in serde's message.
+fn replace_type_names(message: &str) -> String {
+    match message.rsplit_once(", expected ") {
+        Some((found, "u8" | "u16" | "u32" | "u64" | "usize")) => {
+            format!("{found}, expected a non-negative integer")
+        }
+        Some((found, "path string")) => format!("{found}, expected a string"),
+        _ => message.to_owned(),
+    }
+}
