@@ -138,7 +138,7 @@ async fn run(setup: Setup, open_files: OpenFileLimit) -> Result<Exit, FatalError
     let (abort_sender, abort) = watch::channel(false);
     let sockets = bound.iter().map(|b| 1 + usize::from(b.extra.is_some())).sum();
     let connections = open_files.divide(config.limits.connections_max, sockets);
-    framegate_adaptor_api::post::limit_connections(connections.outbound);
+    framegate_adaptor_api::webhook::set_connection_limit(adaptors.state(), connections.outbound);
     let limiter = ConnectionLimiter::new(connections.inbound, sockets);
     let budget = UnfinishedBudget::new(config.limits.unfinished_bytes_max);
     let settings = sections(&protocols, &config);

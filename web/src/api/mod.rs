@@ -97,7 +97,7 @@ async fn guard(
     if !request.body().is_end_stream() {
         shared.context.client(request.headers(), query.get("access_token").map(String::as_str)).await?;
     }
-    PARAMETERS.warn_about_query(request.uri().query());
+    PARAMETERS.check_query(shared.context.state(), request.uri().query());
     Ok(next.run(request).await)
 }
 

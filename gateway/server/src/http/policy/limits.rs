@@ -14,6 +14,7 @@ use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use framegate_adaptor_api::http::with_timeout;
 use framegate_adaptor_api::problem;
 use http_body_util::Limited;
 use hyper::body::{Frame, SizeHint};
@@ -29,42 +30,40 @@ use crate::listeners::{ListenerStats, StreamSlot};
 /// Applies the limits to every route and the fallback.
 pub(crate) fn apply(router: Router, section: &HttpSection, stats: &Arc<ListenerStats>) -> Router {
     let limits = Limits {
+        timeout: Duration::from_millis(section.request_timeout_ms),
         body_bytes_max: section.body_bytes_max,
         streams_max: section.streams_max,
         streams: Arc::new(Semaphore::new(section.streams_max)),
         stats: Arc::clone(stats),
     };
     let requests_max = section.requests_max;
-    let timeout_ms = section.request_timeout_ms;
+
     let shed = Arc::clone(stats);
     let refuse = move |error: BoxError| {
-        let response = error_response(&error, requests_max, timeout_ms, &shed);
+        let response = error_response(&error, requests_max, &shed);
         async move { response }
     };
-    let time_and_load = ServiceBuilder::new()
+    let load_shed = ServiceBuilder::new()
         .layer(HandleErrorLayer::new(refuse))
         .load_shed()
-        .layer(GlobalConcurrencyLimitLayer::new(requests_max))
-        .timeout(Duration::from_millis(timeout_ms));
-    router.layer(DefaultBodyLimit::disable()).layer(from_fn_with_state(limits, enforce)).layer(time_and_load)
+        .layer(GlobalConcurrencyLimitLayer::new(requests_max));
+    router.layer(DefaultBodyLimit::disable()).layer(from_fn_with_state(limits, enforce)).layer(load_shed)
 }
 
-fn error_response(error: &BoxError, requests_max: usize, timeout_ms: u64, stats: &ListenerStats) -> Response {
+fn error_response(error: &BoxError, requests_max: usize, stats: &ListenerStats) -> Response {
     if error.is::<Overloaded>() {
         stats.shed();
         let detail = format!("the listener's limit of {requests_max} concurrent requests is reached");
         return problem(StatusCode::SERVICE_UNAVAILABLE, "overloaded", &detail);
     }
-    if error.is::<tower::timeout::error::Elapsed>() {
-        let detail = format!("the request was not answered within {timeout_ms} ms");
-        return problem(StatusCode::GATEWAY_TIMEOUT, "timeout", &detail);
-    }
+
     tracing::error!("an http layer failed: {error}");
     problem(StatusCode::INTERNAL_SERVER_ERROR, "internal", "the request could not be handled")
 }
 
 #[derive(Clone)]
 struct Limits {
+    timeout: Duration,
     body_bytes_max: usize,
     streams_max: usize,
     streams: Arc<Semaphore>,
@@ -78,7 +77,11 @@ async fn enforce(State(limits): State<Limits>, request: Request, next: Next) -> 
     }
     let slot = request.extensions().get::<StreamSlot>().cloned();
     let max = limits.body_bytes_max;
-    let response = next.run(request.map(|body| Body::new(Limited::new(body, max)))).await;
+    let handler = next.run(request.map(|body| Body::new(Limited::new(body, max))));
+    let Some(response) = with_timeout(limits.timeout, handler).await else {
+        let detail = format!("the request timed out after {} ms", limits.timeout.as_millis());
+        return problem(StatusCode::GATEWAY_TIMEOUT, "timeout", &detail);
+    };
     if response.status() == StatusCode::PAYLOAD_TOO_LARGE && is_plain(response.headers()) {
         return too_large(&limits);
     }
