@@ -19,6 +19,7 @@ mod home;
 mod job_client;
 mod job_queues;
 mod jobs;
+mod kv;
 mod leases;
 mod list;
 mod priorities;

@@ -36,12 +36,13 @@ pub(super) fn unpack(target: &Path) {
     }
 }
 
-fn open_fixture(options: Options) -> Gateway {
+/// Starts a server on a data directory that `create` makes.
+pub(super) fn open_directory(options: Options, create: impl FnOnce(&Path)) -> Gateway {
     let mut gateway = Gateway::start_with(options);
     gateway.kill();
     let data = gateway.home().join("data");
     fs::remove_dir_all(&data).expect("empty data directory");
-    unpack(&data);
+    create(&data);
     gateway.kill_and_restart()
 }
 
@@ -154,7 +155,7 @@ fn assert_delayed_exchanges_hold_their_messages(gateway: &Gateway) {
     assert_eq!(delayed["messages"], PREFIXES.len());
 }
 
-fn assert_content(gateway: &Gateway) {
+pub(super) fn assert_content(gateway: &Gateway) {
     assert_delayed_exchanges_hold_their_messages(gateway);
     assert_recorded_replies(gateway);
     for prefix in PREFIXES {
@@ -165,12 +166,12 @@ fn assert_content(gateway: &Gateway) {
 
 #[test]
 fn released_data_opens_with_all_its_content() {
-    assert_content(&open_fixture(options()));
+    assert_content(&open_directory(options(), unpack));
 }
 
 #[test]
 fn released_data_survives_a_new_snapshot_and_a_restart() {
-    let gateway = open_fixture(options().env("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "1000"));
+    let gateway = open_directory(options().env("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "1000"), unpack);
     Client::connect(&gateway).call("http", "POST /v1/topics/filler/events", &json!({}));
     wait_until("a snapshot", || (gateway.metric("framegate_snapshots_total") > 0.0).then_some(()));
     assert_content(&gateway.kill_and_restart_with(options()));

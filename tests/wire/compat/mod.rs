@@ -5,6 +5,7 @@ mod command_line;
 mod configuration;
 mod data;
 mod metrics;
+mod migration;
 mod routes;
 
 use std::fs;
