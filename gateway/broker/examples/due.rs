@@ -1,8 +1,8 @@
-//! 100,000 messages or jobs that are due within one second, for each way in which something can be due, and 10,000 schedules beside the
-//! jobs: how late the latest is, and what it costs. `tests/bench/run due`; docs/benchmarks.md says what the figures mean.
+//! Measures timer lateness and CPU use when 100,000 messages or jobs become due within one second.
 //!
-//! The broker runs in this process, over a journal in a directory of its own, with its real clock and threads; the one
-//! consumer runs here too, and its CPU counts.
+//! Each kind of timer is measured separately; the job case adds 10,000 schedules. The broker and one consumer
+//! run in this process on a temporary journal with the real clock, so the CPU figure includes the consumer.
+//! Run with `tests/bench/run due`; `docs/benchmarks.md` explains the output.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -18,30 +18,30 @@ use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
 use framegate_storage_journal::{Journal, Options};
 
-/// Messages, and the time within which all of them are due.
+/// The number of messages. All become due within `SPREAD_MS`.
 const MESSAGES: u64 = 100_000;
 const SPREAD_MS: u64 = 1000;
-/// Schedules that are due within it too.
+/// The number of schedules that fire in the same period.
 const SCHEDULES: u64 = 10_000;
-/// Time before the first one is due: enough to publish them all.
+/// The lead time before the first deadline, long enough to publish every message.
 const AHEAD_MS: u64 = 6000;
-/// The same for jobs, each of which is more to write.
+/// The lead time for jobs, which take longer to write.
 const JOBS_AHEAD_MS: u64 = 15_000;
-/// Requests of one batch.
+/// Requests per batch.
 const BATCH: u64 = 250;
 
-/// The path that is measured with schedules.
+/// The case that includes schedules.
 const JOBS: &str = "delayed jobs and schedules";
 
-type Failure = Box<dyn Error>;
+type BoxError = Box<dyn Error>;
 
-fn main() -> Result<(), Failure> {
+fn main() -> Result<(), BoxError> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     for path in ["delay", "time to live, dead letter", "group retry", JOBS] {
         let dir = std::env::temp_dir().join(format!("framegate-due-{}", std::process::id()));
-        let figures = runtime.block_on(run(path, &dir));
+        let measurement = runtime.block_on(run(path, &dir));
         let _ = std::fs::remove_dir_all(&dir);
-        let (mut late, seconds, cpu) = figures?;
+        let (mut late, seconds, cpu) = measurement?;
         late.sort_unstable();
         let at = |share: f64| late.get(((late.len() as f64 * share) as usize).min(late.len() - 1)).copied();
         let (min, p50, p99, max) = (at(0.0), at(0.5), at(0.99), at(1.0));
@@ -58,7 +58,7 @@ fn main() -> Result<(), Failure> {
         );
         let met = |yes: bool| if yes { "met" } else { "missed" };
         eprintln!(
-            "due: {path}: latest {} ms (aim 1000): {}; {:.2} cores (aim 1): {}",
+            "due: {path}: latest {} ms (target 1000): {}; {:.2} cores (target 1): {}",
             max.unwrap_or(0),
             met(early == 0 && max.is_some_and(|max| max <= 1000)),
             cpu / seconds,
@@ -73,23 +73,23 @@ fn wall_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// CPU seconds of this process so far; 0 where there is no procfs.
+/// Returns the CPU time of this process, or 0 without procfs.
 fn cpu_seconds() -> f64 {
     let text = std::fs::read_to_string("/proc/self/schedstat").unwrap_or_default();
-    let own: f64 = text.split(' ').next().and_then(|ns| ns.parse().ok()).unwrap_or(0.0);
+    let main_thread: f64 = text.split(' ').next().and_then(|ns| ns.parse().ok()).unwrap_or(0.0);
     let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
-    let all: f64 = tasks
+    let all_threads: f64 = tasks
         .filter_map(|task| std::fs::read_to_string(task.path().join("schedstat")).ok())
         .filter_map(|text| text.split(' ').next()?.parse::<f64>().ok())
         .sum();
-    all.max(own) / 1e9
+    all_threads.max(main_thread) / 1e9
 }
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap_or_default()
 }
 
-/// One connection to a broker.
+/// A broker and one connection to it.
 struct Bench {
     broker: Broker,
     connection: Connection,
@@ -98,7 +98,7 @@ struct Bench {
 }
 
 impl Bench {
-    async fn send(&mut self, requests: Vec<Request>) -> Result<(), Failure> {
+    async fn send(&mut self, requests: Vec<Request>) -> Result<(), BoxError> {
         let numbered = requests.into_iter().map(|request| {
             self.next += 1;
             (RequestId(self.next), request)
@@ -108,50 +108,53 @@ impl Bench {
         Ok(())
     }
 
-    /// One request to its answer.
-    async fn call(&mut self, request: Request) -> Result<(), Failure> {
+    /// Sends a request and waits for its reply.
+    async fn call(&mut self, request: Request) -> Result<(), BoxError> {
         self.send(vec![request]).await?;
-        self.answer(self.next).await
+        self.wait_for_reply(self.next).await
     }
 
-    async fn answer(&mut self, number: u64) -> Result<(), Failure> {
-        let wanted = RequestId(number);
+    async fn wait_for_reply(&mut self, number: u64) -> Result<(), BoxError> {
+        let expected = RequestId(number);
         while let Some(effects) = self.outbox.recv().await {
             for effect in effects {
                 match effect {
-                    Effect::Reply(id, result) if id == wanted => return result.map(drop).map_err(Into::into),
+                    Effect::Reply(id, result) if id == expected => {
+                        return result.map(drop).map_err(Into::into);
+                    }
                     _ => {}
                 }
             }
         }
-        Err("the broker is gone".into())
+        Err("the broker has stopped".into())
     }
 
-    /// Deliveries that come next.
-    async fn deliveries(&mut self) -> Result<Vec<Delivery>, Failure> {
-        let effects = self.outbox.recv().await.ok_or("the broker is gone")?;
+    /// Receives the next batch of deliveries.
+    async fn deliveries(&mut self) -> Result<Vec<Delivery>, BoxError> {
+        let effects = self.outbox.recv().await.ok_or("the broker has stopped")?;
         let delivery = |effect| if let Effect::Delivery(delivery) = effect { Some(delivery) } else { None };
         let deliveries: Vec<Delivery> = effects.into_iter().filter_map(delivery).collect();
         self.connection.written(deliveries.iter().map(Delivery::window_bytes).sum());
         Ok(deliveries)
     }
 
-    /// Publishes all of them; `make` gets the number and what is left of its time in ms.
-    async fn publish(&mut self, due: &[u64], make: &dyn Fn(u64, u64) -> Publish) -> Result<(), Failure> {
+    /// Publishes every message. `make` receives the message index and its remaining delay in milliseconds.
+    async fn publish(&mut self, due: &[u64], make: &dyn Fn(u64, u64) -> Publish) -> Result<(), BoxError> {
         let mut at = 0;
         while at < MESSAGES {
             let now = wall_ms();
             let end = (at + BATCH).min(MESSAGES);
-            let one = |n: u64| Request::Publish(make(n, due[n as usize].saturating_sub(now)));
-            self.send((at..end).map(one).collect()).await?;
+            let request = |n: u64| Request::Publish(make(n, due[n as usize].saturating_sub(now)));
+            self.send((at..end).map(request).collect()).await?;
             at = end;
         }
         Ok(())
     }
 }
 
-/// Ms between the time of each and its arrival, seconds from the first time to the last arrival, CPU seconds in them.
-async fn run(path: &str, dir: &std::path::Path) -> Result<(Vec<i64>, f64, f64), Failure> {
+/// Returns each message's lateness in milliseconds, followed by the wall and CPU seconds between the first
+/// deadline and the last delivery.
+async fn run(path: &str, dir: &std::path::Path) -> Result<(Vec<i64>, f64, f64), BoxError> {
     let store: Arc<dyn ShardStore> = Arc::new(Journal::open(Options::new(dir))?);
     let (limits, headers) = (Limits::default(), HeaderTable::default());
     let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] })?;
@@ -169,7 +172,7 @@ async fn run(path: &str, dir: &std::path::Path) -> Result<(Vec<i64>, f64, f64), 
         _ => dead_letters(&mut bench, &due).await?,
     }
     if wall_ms() > first {
-        return Err("publishing took longer than there is time".into());
+        return Err("publishing did not finish before the first deadline".into());
     }
     let cpu = cpu_seconds();
     let mut late = Vec::new();
@@ -189,8 +192,8 @@ async fn run(path: &str, dir: &std::path::Path) -> Result<(Vec<i64>, f64, f64), 
 
 fn body(n: u64) -> Frame {
     let text = n.to_string();
-    let none: [(&str, &str); 0] = [];
-    Frame::build(FrameKind::Event, none, text.as_bytes(), &FrameLimits::GATEWAY)
+    let attributes: [(&str, &str); 0] = [];
+    Frame::build(FrameKind::Event, attributes, text.as_bytes(), &FrameLimits::GATEWAY)
         .unwrap_or_else(|_| unreachable!("a small frame"))
 }
 
@@ -208,20 +211,23 @@ fn consume(queue: &str, auto_ack: bool) -> Consume {
     }
 }
 
-fn queue(name_: &str, properties: QueueProperties) -> Request {
-    let spec = QueueSpec { name: name(name_), durable: true, properties, ..QueueSpec::default() };
+fn queue(queue_name: &str, properties: QueueProperties) -> Request {
+    let spec = QueueSpec { name: name(queue_name), durable: true, properties, ..QueueSpec::default() };
     Request::Define(Define::Queue(spec))
 }
 
-async fn delays(bench: &mut Bench, due: &[u64]) -> Result<(), Failure> {
+async fn delays(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
     bench.call(queue("q", QueueProperties::default())).await?;
-    let make =
-        |n, left| Publish { persistent: true, delay_ms: left, ..Publish::new(name(""), name("q"), body(n)) };
+    let make = |n, remaining_ms| Publish {
+        persistent: true,
+        delay_ms: remaining_ms,
+        ..Publish::new(name(""), name("q"), body(n))
+    };
     bench.publish(due, &make).await?;
     bench.call(Request::Consume(consume("q", true))).await
 }
 
-async fn dead_letters(bench: &mut Bench, due: &[u64]) -> Result<(), Failure> {
+async fn dead_letters(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
     bench.call(queue("dead", QueueProperties::default())).await?;
     let (exchange, key) = (Some(name("")), Some(name("dead")));
     let properties = QueueProperties {
@@ -230,17 +236,17 @@ async fn dead_letters(bench: &mut Bench, due: &[u64]) -> Result<(), Failure> {
         ..QueueProperties::default()
     };
     bench.call(queue("q", properties)).await?;
-    let make = |n, left| Publish {
+    let make = |n, remaining_ms| Publish {
         persistent: true,
-        ttl_ms: Some(left),
+        ttl_ms: Some(remaining_ms),
         ..Publish::new(name(""), name("q"), body(n))
     };
     bench.publish(due, &make).await?;
     bench.call(Request::Consume(consume("dead", true))).await
 }
 
-/// Delayed jobs, and among them in time one schedule for every ten.
-async fn jobs(bench: &mut Bench, due: &[u64]) -> Result<(), Failure> {
+/// Pushes delayed jobs, interleaved with one schedule per ten jobs.
+async fn jobs(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
     let terms = || JobTerms {
         backoff: JobBackoff { delay_ms: 1000, growth: JobGrowth::Fixed },
         remove_on_complete: true,
@@ -248,15 +254,15 @@ async fn jobs(bench: &mut Bench, due: &[u64]) -> Result<(), Failure> {
         ..JobTerms::default()
     };
     let numbers: Vec<u64> = (0..due.len() as u64).collect();
-    for some in numbers.chunks(BATCH as usize) {
+    for chunk in numbers.chunks(BATCH as usize) {
         let now = wall_ms();
-        let left = |n: u64| due[n as usize].saturating_sub(now).max(1);
-        let (schedules, delayed): (Vec<u64>, Vec<u64>) = some.iter().partition(|n| *n % 11 == 10);
+        let remaining_ms = |n: u64| due[n as usize].saturating_sub(now).max(1);
+        let (schedules, delayed): (Vec<u64>, Vec<u64>) = chunk.iter().partition(|n| *n % 11 == 10);
         let delayed = delayed.into_iter().map(|n| NewJob {
             queue: name("jobs"),
             id: None,
             frame: body(n),
-            delay_ms: left(n),
+            delay_ms: remaining_ms(n),
             created_ms: Some(now),
             terms: terms(),
             ties: Default::default(),
@@ -269,7 +275,7 @@ async fn jobs(bench: &mut Bench, due: &[u64]) -> Result<(), Failure> {
                 frame: body(n),
                 delay_ms: 0,
                 terms: terms(),
-                timing: Timing::Every(left(n)),
+                timing: Timing::Every(remaining_ms(n)),
                 runs_max: Some(1),
                 skips_missed: false,
                 needs_worker: false,
@@ -278,16 +284,16 @@ async fn jobs(bench: &mut Bench, due: &[u64]) -> Result<(), Failure> {
         });
         let requests = [JobRequest::Push(delayed.collect())].into_iter().chain(schedules);
         let requests: Vec<Request> = requests.map(|request| Request::Job(Box::new(request))).collect();
-        // the answer to the last one says that all are on disk
+        // The reply to the last request implies that the whole batch is durable.
         let last = bench.next + requests.len() as u64;
         bench.send(requests).await?;
-        bench.answer(last).await?;
+        bench.wait_for_reply(last).await?;
     }
     bench.call(Request::Consume(consume("jobs", true))).await
 }
 
-/// Two groups of two topics, since a group holds at most 65,536 events above its floor.
-async fn retries(bench: &mut Bench, due: &[u64]) -> Result<(), Failure> {
+/// Uses two groups because a group tracks at most 65,536 events above its floor.
+async fn retries(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
     for topic in 0..2 {
         let (topic, group) = (format!("t{topic}"), name("g"));
         let spec = GroupSpec {
@@ -308,15 +314,15 @@ async fn retries(bench: &mut Bench, due: &[u64]) -> Result<(), Failure> {
     while seen < MESSAGES {
         let (deliveries, now) = (bench.deliveries().await?, wall_ms());
         seen += deliveries.len() as u64;
-        let mut again = Vec::new();
+        let mut requeues = Vec::new();
         for delivery in deliveries {
             let n: usize = std::str::from_utf8(delivery.frame.data())?.parse()?;
             let Position::Queue(seq) = delivery.position else { continue };
             let lease = Lease::Positions(delivery.consumer, vec![seq]);
             let outcome = Outcome::Requeue { delay_ms: due[n].saturating_sub(now).max(1) };
-            again.push(Request::Settle(Settle { lease, outcome, answer: false }));
+            requeues.push(Request::Settle(Settle { lease, outcome, answer: false }));
         }
-        bench.send(again).await?;
+        bench.send(requeues).await?;
     }
     Ok(())
 }

@@ -1,8 +1,9 @@
-//! Prints what waking and reading cost with many subscriptions, beside two ready-made ways to wake:
-//! `cargo run --release -p framegate-broker --features measure --example feeds`.
+//! Compares the cost of waking many feed subscribers with Tokio's `Notify` and `watch`.
 //!
-//! Tasks do nothing but read; one event a pass, published from a thread outside the runtime, as the fold does. `paced`
-//! publishes when all tasks have read what was there, `burst` publishes as fast as it can.
+//! Run with `cargo run --release -p framegate-broker --features measure --example feeds`.
+//!
+//! Subscriber tasks only read. A thread outside the runtime publishes one event per pass, as the shard does.
+//! In `paced` mode it waits for every subscriber to catch up; in `burst` mode it does not.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -22,8 +23,8 @@ fn main() -> std::io::Result<()> {
     );
     for paced in [true, false] {
         for (name, run) in [
-            ("own list", own as fn(_, _) -> _),
-            ("own list, hub", hub),
+            ("waiters", waiter_list as fn(_, _) -> _),
+            ("waiters, hub", hub),
             ("Notify", notify),
             ("watch channel", channel),
         ] {
@@ -39,19 +40,19 @@ fn main() -> std::io::Result<()> {
     Ok(())
 }
 
-/// CPU time of this thread so far: wall time would count what preempts it. Zero where there is no procfs.
-fn on_cpu() -> Duration {
+/// Returns the CPU time of this thread, or zero without procfs. Wall time would include preemption.
+fn thread_cpu_time() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     Duration::from_nanos(text.split(' ').next().and_then(|ns| ns.parse().ok()).unwrap_or(0))
 }
 
-/// Publishes all events; CPU time spent publishing and time until all were read.
+/// Publishes all events. Returns the publisher's CPU time and the wall time until every event was read.
 fn drive(paced: bool, read: &AtomicU64, mut publish: impl FnMut()) -> (Duration, Duration) {
     let (start, mut publishing) = (Instant::now(), Duration::ZERO);
     for n in 1..=EVENTS {
-        let before = on_cpu();
+        let before = thread_cpu_time();
         publish();
-        publishing += on_cpu().saturating_sub(before);
+        publishing += thread_cpu_time().saturating_sub(before);
         while paced && read.load(Ordering::Relaxed) < n * SUBSCRIBERS as u64 {
             std::thread::yield_now();
         }
@@ -62,7 +63,7 @@ fn drive(paced: bool, read: &AtomicU64, mut publish: impl FnMut()) -> (Duration,
     (publishing, start.elapsed())
 }
 
-fn own(runtime: &tokio::runtime::Runtime, paced: bool) -> (Duration, Duration) {
+fn waiter_list(runtime: &tokio::runtime::Runtime, paced: bool) -> (Duration, Duration) {
     feed(runtime, paced, false)
 }
 
@@ -76,10 +77,10 @@ fn feed(runtime: &tokio::runtime::Runtime, paced: bool, by_hub: bool) -> (Durati
     for _ in 0..SUBSCRIBERS {
         let (mut subscription, read) = (feed.subscribe(), Arc::clone(&read));
         runtime.spawn(async move {
-            let mut into = Vec::new();
-            while subscription.next(&mut into, 64).await {
-                read.fetch_add(into.len() as u64, Ordering::Relaxed);
-                into.clear();
+            let mut events = Vec::new();
+            while subscription.next(&mut events, 64).await {
+                read.fetch_add(events.len() as u64, Ordering::Relaxed);
+                events.clear();
             }
         });
     }
@@ -89,37 +90,37 @@ fn feed(runtime: &tokio::runtime::Runtime, paced: bool, by_hub: bool) -> (Durati
     if by_hub {
         runtime.spawn(feed.hub());
     }
-    let figures = drive(paced, &read, || feed.publish(by_hub));
+    let measurement = drive(paced, &read, || feed.publish(by_hub));
     feed.close();
-    figures
+    measurement
 }
 
 type Shared = Arc<Mutex<VecDeque<SharedEvent>>>;
 
-fn copy(shared: &Shared, from: &mut usize, into: &mut Vec<SharedEvent>) {
+fn copy(shared: &Shared, from: &mut usize, events: &mut Vec<SharedEvent>) {
     let ring = shared.lock().unwrap_or_else(PoisonError::into_inner);
-    into.extend(ring.range(*from..).take(64).cloned());
-    *from += into.len();
+    events.extend(ring.range(*from..).take(64).cloned());
+    *from += events.len();
 }
 
 fn notify(runtime: &tokio::runtime::Runtime, paced: bool) -> (Duration, Duration) {
     let Some(mut feed) = Feed::new(256) else { return Default::default() };
-    let (read, ring, bell) = (Arc::new(AtomicU64::new(0)), Shared::default(), Arc::new(Notify::new()));
+    let (read, ring, notify) = (Arc::new(AtomicU64::new(0)), Shared::default(), Arc::new(Notify::new()));
     let waiting = Arc::new(AtomicUsize::new(0));
     for _ in 0..SUBSCRIBERS {
-        let (read, ring, bell, waiting) = (read.clone(), ring.clone(), bell.clone(), waiting.clone());
+        let (read, ring, notify, waiting) = (read.clone(), ring.clone(), notify.clone(), waiting.clone());
         runtime.spawn(async move {
-            let (mut from, mut into) = (0, Vec::new());
+            let (mut from, mut events) = (0, Vec::new());
             while from < EVENTS as usize {
-                let notified = bell.notified();
-                copy(&ring, &mut from, &mut into);
-                if into.is_empty() {
+                let notified = notify.notified();
+                copy(&ring, &mut from, &mut events);
+                if events.is_empty() {
                     waiting.fetch_add(1, Ordering::Relaxed);
                     notified.await;
                     waiting.fetch_sub(1, Ordering::Relaxed);
                 }
-                read.fetch_add(into.len() as u64, Ordering::Relaxed);
-                into.clear();
+                read.fetch_add(events.len() as u64, Ordering::Relaxed);
+                events.clear();
             }
         });
     }
@@ -129,7 +130,7 @@ fn notify(runtime: &tokio::runtime::Runtime, paced: bool) -> (Duration, Duration
     let publish = || {
         let event = feed.event();
         ring.lock().unwrap_or_else(PoisonError::into_inner).push_back(event);
-        bell.notify_waiters();
+        notify.notify_waiters();
     };
     drive(paced, &read, publish)
 }
@@ -141,15 +142,15 @@ fn channel(runtime: &tokio::runtime::Runtime, paced: bool) -> (Duration, Duratio
     for _ in 0..SUBSCRIBERS {
         let (read, ring, mut receiver) = (read.clone(), ring.clone(), receiver.clone());
         runtime.spawn(async move {
-            let (mut from, mut into) = (0, Vec::new());
+            let (mut from, mut events) = (0, Vec::new());
             while receiver.changed().await.is_ok() {
                 loop {
-                    copy(&ring, &mut from, &mut into);
-                    if into.is_empty() {
+                    copy(&ring, &mut from, &mut events);
+                    if events.is_empty() {
                         break;
                     }
-                    read.fetch_add(into.len() as u64, Ordering::Relaxed);
-                    into.clear();
+                    read.fetch_add(events.len() as u64, Ordering::Relaxed);
+                    events.clear();
                 }
             }
         });

@@ -1,4 +1,6 @@
-//! Prints nanoseconds of a route: `cargo run --release -p framegate-broker --features measure --example routes`.
+//! Measures the time to route one message.
+//!
+//! Run with `cargo run --release -p framegate-broker --features measure --example routes`.
 
 use framegate_broker::{ExchangeKind, measure_routing};
 

@@ -1,7 +1,7 @@
-//! Jobs of 256 bytes pushed, pulled and completed a hundred at a time: CPU of the core and the journal together, for each job.
-//! `tests/bench/run journal`; docs/benchmarks.md says what the figures mean.
+//! Measures the CPU cost of pushing, pulling and completing 256-byte jobs in batches of 100.
 //!
-//! `steady_jobs [jobs]`. The broker runs in this process, over a journal in a directory of its own.
+//! Usage: `steady_jobs [jobs]`, or `tests/bench/run journal`. The broker runs in this process on a temporary
+//! journal, whose cost is included. `docs/benchmarks.md` explains the output.
 
 use std::error::Error;
 use std::path::Path;
@@ -19,24 +19,24 @@ use framegate_storage_journal::{Journal, Options};
 const BATCH: u64 = 100;
 const DATA_BYTES: usize = 256;
 
-type Failure = Box<dyn Error>;
+type BoxError = Box<dyn Error>;
 
-fn main() -> Result<(), Failure> {
+fn main() -> Result<(), BoxError> {
     let jobs = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(200_000);
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let dir = std::env::temp_dir().join(format!("framegate-steady-jobs-{}", std::process::id()));
     let outcome = runtime.block_on(run(jobs, &dir));
     let _ = std::fs::remove_dir_all(&dir);
     let (seconds, cpu) = outcome?;
-    let each = cpu * 1e6 / jobs as f64;
+    let cpu_us = cpu * 1e6 / jobs as f64;
     println!(
-        "{{\"path\":\"jobs: pushed, pulled and completed\",\"jobs\":{jobs},\"jobs_per_s\":{:.0},\"cpu_us_per_job\":{each:.2}}}",
+        "{{\"path\":\"jobs: pushed, pulled and completed\",\"jobs\":{jobs},\"jobs_per_s\":{:.0},\"cpu_us_per_job\":{cpu_us:.2}}}",
         jobs as f64 / seconds
     );
     Ok(())
 }
 
-/// CPU seconds of this process's threads so far; 0 where there is no procfs. Threads that have ended do not count.
+/// Returns the CPU time of this process's running threads, or 0 without procfs.
 fn cpu_seconds() -> f64 {
     let tasks = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let nanoseconds: f64 = tasks
@@ -50,13 +50,13 @@ fn name(text: &str) -> Name {
     Name::new(text).unwrap_or_default()
 }
 
-async fn ask(
+async fn call(
     (connection, outbox): &mut (Connection, Outbox),
     request: JobRequest,
-) -> Result<JobReply, Failure> {
+) -> Result<JobReply, BoxError> {
     connection.submit(vec![(RequestId(1), Request::Job(Box::new(request)))]).await?;
     loop {
-        for effect in outbox.recv().await.ok_or("the broker is gone")? {
+        for effect in outbox.recv().await.ok_or("the broker has stopped")? {
             if let Effect::Reply(_, result) = effect
                 && let Reply::Job(reply) = result?
             {
@@ -79,16 +79,16 @@ fn job(frame: &Frame) -> NewJob {
     }
 }
 
-async fn run(jobs: u64, dir: &Path) -> Result<(f64, f64), Failure> {
+async fn run(jobs: u64, dir: &Path) -> Result<(f64, f64), BoxError> {
     let store: Arc<dyn ShardStore> = Arc::new(Journal::open(Options::new(dir))?);
     let (limits, headers) = (Limits::default(), HeaderTable::default());
     let broker = Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] })?;
     let mut client = broker.connect(&Principal::unrestricted(name("bench")), &name("/"), "bench")?;
-    let none: [(&str, &str); 0] = [];
-    let frame = Frame::build(FrameKind::Event, none, &vec![b'x'; DATA_BYTES], &FrameLimits::GATEWAY)?;
+    let attributes: [(&str, &str); 0] = [];
+    let frame = Frame::build(FrameKind::Event, attributes, &vec![b'x'; DATA_BYTES], &FrameLimits::GATEWAY)?;
     let (started, cpu) = (Instant::now(), cpu_seconds());
     for batch in 0..jobs / BATCH {
-        ask(&mut client, JobRequest::Push((0..BATCH).map(|_| job(&frame)).collect())).await?;
+        call(&mut client, JobRequest::Push((0..BATCH).map(|_| job(&frame)).collect())).await?;
         let pull = JobPull {
             consumer: ConsumerId(batch as u32),
             queue: name("jobs"),
@@ -98,23 +98,23 @@ async fn run(jobs: u64, dir: &Path) -> Result<(f64, f64), Failure> {
             detach: false,
             choice: JobChoice::default(),
         };
-        let JobReply::Pulled(pulled) = ask(&mut client, JobRequest::Pull(pull)).await? else {
+        let JobReply::Pulled(pulled) = call(&mut client, JobRequest::Pull(pull)).await? else {
             return Err("no jobs".into());
         };
         if pulled.len() as u64 != BATCH {
             return Err(format!("{} jobs", pulled.len()).into());
         }
         client.0.written(pulled.iter().map(JobInfo::window_bytes).sum());
-        let acks = pulled.into_iter().map(|one| JobAck {
-            id: one.job.id,
-            token: one.token,
+        let acks = pulled.into_iter().map(|info| JobAck {
+            id: info.job.id,
+            token: info.token,
             result: None,
             remove: None,
         });
-        ask(&mut client, JobRequest::Ack(acks.collect())).await?;
+        call(&mut client, JobRequest::Ack(acks.collect())).await?;
     }
-    let figures = (started.elapsed().as_secs_f64(), cpu_seconds() - cpu);
+    let measurement = (started.elapsed().as_secs_f64(), cpu_seconds() - cpu);
     drop(client);
     broker.stop().await?;
-    Ok(figures)
+    Ok(measurement)
 }

@@ -1,9 +1,10 @@
-//! Waiting jobs with priorities, delays and keys: memory of each, how long a start takes, and whether all come back.
-//! `tests/bench/run waiting-jobs`; docs/benchmarks.md says what the figures mean.
+//! Measures memory per waiting job and restart time, and checks that every job is recovered.
 //!
-//! `waiting_jobs [jobs]`. The broker runs in this process, over a journal in a directory of its own. A third of the jobs is ready, a
-//! third has one of ten priorities, a third is due in an hour; each has a key of its own and 100 bytes of data. A queue with a
-//! hundredth of them comes after it: a pull must not look at more in the long one.
+//! Usage: `waiting_jobs [jobs]`, or `tests/bench/run waiting-jobs`. The broker runs in this process on a
+//! temporary journal. A third of the jobs are ready, a third have one of ten priorities, and a third are
+//! delayed by an hour. Each has a unique key and 100 bytes of data. The run is repeated with a queue a
+//! hundredth of the size, to check that pull cost does not grow with depth. `docs/benchmarks.md` explains the
+//! output.
 
 use std::error::Error;
 use std::path::Path;
@@ -24,31 +25,31 @@ use framegate_storage_journal::{Journal, Options};
 const BATCH: u64 = 100;
 const DATA_BYTES: usize = 100;
 const PULLS: u64 = 10_000;
-/// Jobs of the short queue: one for so many.
-const SHORT: u64 = 100;
-/// A pull from the long queue may look at so many times as much in memory.
-const AIM_LOOKS: f64 = 1.1;
-/// Aims for so many jobs.
-const AIM_JOBS: u64 = 1_000_000;
-const AIM_MB: f64 = 200.0;
-const AIM_START_S: f64 = 5.0;
+/// The ratio between the depths of the long and the short queue.
+const DEPTH_RATIO: u64 = 100;
+/// The highest acceptable ratio of slots scanned per pull between the two queues.
+const TARGET_SCAN_RATIO: f64 = 1.1;
+/// The queue depth at which the memory and startup targets apply.
+const TARGET_JOBS: u64 = 1_000_000;
+const TARGET_MB: f64 = 200.0;
+const TARGET_START_S: f64 = 5.0;
 
-type Failure = Box<dyn Error>;
+type BoxError = Box<dyn Error>;
 
-fn main() -> Result<(), Failure> {
+fn main() -> Result<(), BoxError> {
     let jobs = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(1_000_000);
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let dir = std::env::temp_dir().join(format!("framegate-waiting-{}", std::process::id()));
-    let mut looks = Vec::new();
-    for jobs in [jobs, jobs / SHORT] {
+    let mut scans = Vec::new();
+    for jobs in [jobs, jobs / DEPTH_RATIO] {
         let outcome = runtime.block_on(run(jobs, &dir));
         let _ = std::fs::remove_dir_all(&dir);
-        looks.push(outcome?);
+        scans.push(outcome?);
     }
-    let ratio = looks[0] / looks[1].max(f64::MIN_POSITIVE);
+    let ratio = scans[0] / scans[1].max(f64::MIN_POSITIVE);
     eprintln!(
-        "waiting jobs: {ratio:.2} times the looks of a short queue (aim {AIM_LOOKS}): {}",
-        met(ratio <= AIM_LOOKS)
+        "waiting jobs: {ratio:.2} times the slots scanned in a short queue (target {TARGET_SCAN_RATIO}): {}",
+        met(ratio <= TARGET_SCAN_RATIO)
     );
     Ok(())
 }
@@ -76,11 +77,11 @@ struct Client {
 }
 
 impl Client {
-    async fn ask(&mut self, request: JobRequest) -> Result<JobReply, Failure> {
+    async fn call(&mut self, request: JobRequest) -> Result<JobReply, BoxError> {
         self.next += 1;
         self.connection.submit(vec![(RequestId(self.next), Request::Job(Box::new(request)))]).await?;
         loop {
-            for effect in self.outbox.recv().await.ok_or("the broker is gone")? {
+            for effect in self.outbox.recv().await.ok_or("the broker has stopped")? {
                 if let Effect::Reply(_, result) = effect
                     && let Reply::Job(reply) = result?
                 {
@@ -94,16 +95,16 @@ impl Client {
         }
     }
 
-    async fn counts(&mut self) -> Result<JobCounts, Failure> {
-        match self.ask(JobRequest::Counts(name("jobs"))).await? {
+    async fn counts(&mut self) -> Result<JobCounts, BoxError> {
+        match self.call(JobRequest::Counts(name("jobs"))).await? {
             JobReply::Counts(counts) => Ok(counts),
-            other => Err(format!("no counts but {other:?}").into()),
+            other => Err(format!("expected counts, got {other:?}").into()),
         }
     }
 }
 
-async fn start(dir: &Path) -> Result<(Broker, Client), Failure> {
-    // tasks of the one before may still hold it
+async fn start(dir: &Path) -> Result<(Broker, Client), BoxError> {
+    // Tasks of the previous broker may still hold the directory lock.
     let journal = loop {
         match Journal::open(Options::new(dir)) {
             Err(StoreError::InUse { .. }) => tokio::task::yield_now().await,
@@ -146,21 +147,21 @@ fn job(number: u64, frame: &Frame) -> NewJob {
     }
 }
 
-/// Gives at how many jobs in memory a pull looks for each that it gets.
-async fn run(jobs: u64, dir: &Path) -> Result<f64, Failure> {
+/// Returns the number of slots scanned per pulled job.
+async fn run(jobs: u64, dir: &Path) -> Result<f64, BoxError> {
     let (broker, mut client) = start(dir).await?;
     let empty_mb = resident_mb();
-    let none: [(&str, &str); 0] = [];
-    let frame = Frame::build(FrameKind::Event, none, &[b'x'; DATA_BYTES], &FrameLimits::GATEWAY)?;
-    let began = Instant::now();
+    let attributes: [(&str, &str); 0] = [];
+    let frame = Frame::build(FrameKind::Event, attributes, &[b'x'; DATA_BYTES], &FrameLimits::GATEWAY)?;
+    let started = Instant::now();
     for first in (0..jobs).step_by(BATCH as usize) {
         let batch = (first..jobs.min(first + BATCH)).map(|number| job(number, &frame)).collect();
-        client.ask(JobRequest::Push(batch)).await?;
+        client.call(JobRequest::Push(batch)).await?;
     }
-    let push_s = began.elapsed().as_secs_f64();
+    let push_s = started.elapsed().as_secs_f64();
     let counts = client.counts().await?;
     if counts.waiting + counts.prioritized + counts.delayed != jobs {
-        return Err(format!("{jobs} jobs were pushed, and there are {counts:?}").into());
+        return Err(format!("pushed {jobs} jobs, found {counts:?}").into());
     }
     let full_mb = resident_mb();
     let gauge = |gauge: &AtomicU64| gauge.load(Relaxed) as f64 / 1e6;
@@ -168,46 +169,46 @@ async fn run(jobs: u64, dir: &Path) -> Result<f64, Failure> {
     drop(client);
     broker.stop().await?;
     drop(broker);
-    let began = Instant::now();
+    let started = Instant::now();
     let (broker, mut client) = start(dir).await?;
-    let again = client.counts().await?;
-    let start_s = began.elapsed().as_secs_f64();
-    if again != counts {
-        return Err(format!("{counts:?} before, and {again:?} after the start").into());
+    let recovered = client.counts().await?;
+    let start_s = started.elapsed().as_secs_f64();
+    if recovered != counts {
+        return Err(format!("{counts:?} before, and {recovered:?} after the start").into());
     }
     let started_mb = resident_mb();
-    let looked = || broker.metrics().slots_looked_at.load(Relaxed);
-    let (began, looked_before) = (Instant::now(), looked());
+    let scanned = || broker.metrics().slots_looked_at.load(Relaxed);
+    let (started, scanned_before) = (Instant::now(), scanned());
     let mut pulled = 0;
     while pulled < PULLS.min(jobs / 2) {
         let max = BATCH as u32;
         let (consumer, queue, lock_ms) = (ConsumerId(1), name("jobs"), Some(30_000));
         let pull =
             JobPull { consumer, queue, max, wait_ms: 0, lock_ms, detach: true, choice: Default::default() };
-        let JobReply::Pulled(some) = client.ask(JobRequest::Pull(pull)).await? else {
-            return Err("a pull was answered by something else".into());
+        let JobReply::Pulled(batch) = client.call(JobRequest::Pull(pull)).await? else {
+            return Err("unexpected reply to a pull".into());
         };
-        if some.is_empty() {
+        if batch.is_empty() {
             return Err(format!("no job is ready after {pulled}").into());
         }
-        pulled += some.len() as u64;
+        pulled += batch.len() as u64;
     }
-    let pull_us = began.elapsed().as_secs_f64() * 1e6 / pulled.max(1) as f64;
-    let looks = (looked() - looked_before) as f64 / pulled.max(1) as f64;
-    let each = (full_mb - empty_mb) * 1e6 / jobs as f64;
+    let pull_us = started.elapsed().as_secs_f64() * 1e6 / pulled.max(1) as f64;
+    let scans = (scanned() - scanned_before) as f64 / pulled.max(1) as f64;
+    let bytes_per_job = (full_mb - empty_mb) * 1e6 / jobs as f64;
     println!(
-        "{{\"path\":\"waiting jobs\",\"jobs\":{jobs},\"push_per_s\":{:.0},\"rss_mb\":{full_mb:.0},\"index_mb\":{index_mb:.0},\"cache_mb\":{cache_mb:.0},\"bytes_per_job\":{each:.0},\
-         \"start_s\":{start_s:.2},\"rss_after_start_mb\":{started_mb:.0},\"us_per_pull\":{pull_us:.1},\"looks_per_pull\":{looks:.2}}}",
+        "{{\"path\":\"waiting jobs\",\"jobs\":{jobs},\"push_per_s\":{:.0},\"rss_mb\":{full_mb:.0},\"index_mb\":{index_mb:.0},\"cache_mb\":{cache_mb:.0},\"bytes_per_job\":{bytes_per_job:.0},\
+         \"start_s\":{start_s:.2},\"rss_after_start_mb\":{started_mb:.0},\"us_per_pull\":{pull_us:.1},\"looks_per_pull\":{scans:.2}}}",
         jobs as f64 / push_s
     );
-    if jobs >= AIM_JOBS {
-        eprintln!("waiting jobs: {full_mb:.0} MB (aim {AIM_MB}): {}", met(full_mb <= AIM_MB));
+    if jobs >= TARGET_JOBS {
+        eprintln!("waiting jobs: {full_mb:.0} MB (target {TARGET_MB}): {}", met(full_mb <= TARGET_MB));
         eprintln!(
-            "waiting jobs: start in {start_s:.2} s (aim {AIM_START_S}): {}",
-            met(start_s <= AIM_START_S)
+            "waiting jobs: start in {start_s:.2} s (target {TARGET_START_S}): {}",
+            met(start_s <= TARGET_START_S)
         );
     }
     drop(client);
     broker.stop().await?;
-    Ok(looks)
+    Ok(scans)
 }

@@ -1,5 +1,7 @@
-//! A delivery costs the same from a short queue and from a deep one, by counters: messages looked at in memory, and bytes read
-//! from files, by the readers and nobody else. `DEPTH_MESSAGES=1000000` drains one that deep.
+//! The cost of a delivery does not depend on queue depth.
+//!
+//! Cost is counted as slots scanned in memory and bytes read from files. Set `DEPTH_MESSAGES=1000000` to
+//! drain a queue of that depth.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,20 +18,20 @@ use framegate_storage::{BodyRef, Caps, Front, ShardId, ShardStore, StoreError};
 use framegate_storage_journal::sim::SimFiles;
 use framegate_storage_journal::{Journal, Options};
 
-/// Messages of one block, and of one pull.
+/// Messages per block and per pull.
 const BATCH: u64 = 10;
-/// Messages of a block behind those that are pulled.
-const BEHIND: u64 = 250;
-/// Above the ids that the client gives.
+/// Messages per block in the backlog that is never pulled.
+const BACKLOG_BATCH: u64 = 250;
+/// Higher than any request id that `Client` assigns.
 const FIRST_REQUEST: u64 = 10_000_000;
 
-/// Counts bodies that are asked for by anybody but the readers: whoever runs a pass of the fold must not wait for a file.
-struct Watched {
+/// Counts bodies fetched outside the reader pool. A shard pass must never block on file I/O.
+struct CountingStore {
     journal: Arc<Journal>,
-    elsewhere: Arc<AtomicUsize>,
+    blocking_reads: Arc<AtomicUsize>,
 }
 
-impl Front for Watched {
+impl Front for CountingStore {
     fn behind(&self) -> Result<Arc<dyn ShardStore>, StoreError> {
         Ok(Arc::clone(&self.journal) as Arc<dyn ShardStore>)
     }
@@ -40,23 +42,24 @@ impl Front for Watched {
 
     fn fetch(&self, shard: ShardId, at: &[BodyRef]) -> Vec<Result<Bytes, StoreError>> {
         if !std::thread::current().name().is_some_and(|name| name.starts_with("reader-")) {
-            self.elsewhere.fetch_add(at.len(), Relaxed);
+            self.blocking_reads.fetch_add(at.len(), Relaxed);
         }
         self.journal.fetch(shard, at)
     }
 }
 
-/// Nothing is in the cache.
+/// Starts a broker with the body cache disabled.
 fn start(
     files: &SimFiles,
     read_ahead_bytes_max: usize,
-    elsewhere: &Arc<AtomicUsize>,
+    blocking_reads: &Arc<AtomicUsize>,
 ) -> (Broker, Arc<Journal>) {
     let mut options = Options::new(PathBuf::from("/sim"));
     options.segment_bytes = 4 << 20;
     let journal = Arc::new(Journal::open_with(Arc::new(files.clone()), options).expect("opens"));
-    let watched = Watched { journal: Arc::clone(&journal), elsewhere: Arc::clone(elsewhere) };
-    let store: Arc<dyn ShardStore> = Arc::new(watched);
+    let counting =
+        CountingStore { journal: Arc::clone(&journal), blocking_reads: Arc::clone(blocking_reads) };
+    let store: Arc<dyn ShardStore> = Arc::new(counting);
     let limits = Limits {
         cache_bytes_max: 0,
         read_ahead_bytes_max,
@@ -69,49 +72,49 @@ fn start(
     (broker.expect("starts"), journal)
 }
 
-/// All bodies have the same length, and all blocks.
+/// Returns a fixed-length body, so that all blocks have the same size.
 fn body(n: u64) -> String {
     format!("{n:08}{}", "x".repeat(248))
 }
 
-/// Messages looked at, and bytes read, of draining a queue of so many messages.
+/// Returns the slots scanned and bytes read while draining a queue of the given depth.
 async fn drain(messages: u64, read_ahead_bytes_max: usize) -> (u64, u64) {
     pull(messages, messages, read_ahead_bytes_max).await
 }
 
-async fn publish(c: &mut Client, from: u64, count: u64) {
+async fn publish(client: &mut Client, from: u64, count: u64) {
     let publish = |n| {
         let publish = Publish::new(name(""), name("q"), frame(&body(n)));
         let publish = Publish { persistent: true, answer: Answer::Watermark, ..publish };
         (RequestId(FIRST_REQUEST + n), Request::Publish(publish))
     };
-    c.connection.submit((from..from + count).map(publish).collect()).await.expect("taken");
+    client.connection.submit((from..from + count).map(publish).collect()).await.expect("submit");
     let last = FIRST_REQUEST + from + count - 1;
-    while !matches!(c.effect().await, Effect::Confirmed { upto } if upto.0 == last) {}
+    while !matches!(client.effect().await, Effect::Confirmed { upto } if upto.0 == last) {}
 }
 
-/// The same of pulling some of them, from the head. Those behind are in larger blocks.
+/// Returns the slots scanned and bytes read while pulling the first `messages` of `depth` messages.
 async fn pull(messages: u64, depth: u64, read_ahead_bytes_max: usize) -> (u64, u64) {
-    let (files, elsewhere) = (SimFiles::new(), Arc::default());
-    let (broker, journal) = start(&files, read_ahead_bytes_max, &elsewhere);
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
+    let (files, blocking_reads) = (SimFiles::new(), Arc::default());
+    let (broker, journal) = start(&files, read_ahead_bytes_max, &blocking_reads);
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
     for from in (0..messages).step_by(BATCH as usize) {
-        publish(&mut c, from, BATCH.min(messages - from)).await;
+        publish(&mut client, from, BATCH.min(messages - from)).await;
     }
-    for from in (messages..depth).step_by(BEHIND as usize) {
-        publish(&mut c, from, BEHIND.min(depth - from)).await;
+    for from in (messages..depth).step_by(BACKLOG_BATCH as usize) {
+        publish(&mut client, from, BACKLOG_BATCH.min(depth - from)).await;
     }
-    drop(c);
+    drop(client);
     broker.stop().await.expect("a clean stop");
     drop((broker, journal));
-    let (broker, journal) = start(&files, read_ahead_bytes_max, &elsewhere);
-    let mut c = Client::new(&broker);
+    let (broker, journal) = start(&files, read_ahead_bytes_max, &blocking_reads);
+    let mut client = Client::new(&broker);
     let read = || journal.usage(ShardId(0)).bytes_read;
-    let looked = || broker.metrics().slots_looked_at.load(Relaxed);
-    // answered when the start is durable, so that the first pull begins with a queue that is open
-    c.declare("another").await;
-    let (looked_before, read_before) = (looked(), read());
+    let scanned = || broker.metrics().slots_looked_at.load(Relaxed);
+    // The reply waits for the startup record to be durable, so the queue is open for the first pull.
+    client.declare("another").await;
+    let (scanned_before, read_before) = (scanned(), read());
     let mut next = 0;
     while next < messages {
         let fetch = Fetch {
@@ -123,55 +126,58 @@ async fn pull(messages: u64, depth: u64, read_ahead_bytes_max: usize) -> (u64, u
             lease_ms: None,
             tokens: false,
         };
-        let Ok(Reply::Fetched { messages, .. }) = c.call(Request::Fetch(fetch)).await else {
-            panic!("a pull is answered");
+        let Ok(Reply::Fetched { messages, .. }) = client.call(Request::Fetch(fetch)).await else {
+            panic!("expected a fetch reply");
         };
         for message in &messages {
-            c.connection.written(message.window_bytes());
+            client.connection.written(message.window_bytes());
             assert_eq!(text(&message.frame), body(next));
             next += 1;
         }
     }
-    // the counters are told at the end of a pass
-    c.declare("last").await;
-    let cost = (looked() - looked_before, read() - read_before);
+    // Metrics are published at the end of a pass.
+    client.declare("last").await;
+    let cost = (scanned() - scanned_before, read() - read_before);
     if messages == depth {
         assert_eq!(broker.metrics().bodies_loaded.load(Relaxed), messages, "each body is read once");
     }
-    assert_eq!(elsewhere.load(Relaxed), 0, "bodies were read by another thread than a reader");
-    drop(c);
+    assert_eq!(blocking_reads.load(Relaxed), 0, "bodies were read outside the reader pool");
+    drop(client);
     broker.stop().await.expect("a clean stop");
     cost
 }
 
 #[tokio::test]
-async fn the_head_of_a_million_messages_costs_what_the_head_of_ten_does() {
-    // one stays: a read ends where it meets the next block, and behind the last message of a queue there is none
+async fn pulling_from_the_head_costs_the_same_at_any_depth() {
+    // Leave one message: a read stops at the next block, and the last message has no next block.
     let pulled = BATCH - 1;
     let short = pull(pulled, BATCH, 1).await;
     assert!(short.0 >= pulled && short.1 > pulled * 256, "{short:?}");
-    assert_eq!(pull(pulled, 1_000_000, 1).await, short, "messages looked at, and bytes read");
+    assert_eq!(pull(pulled, 1_000_000, 1).await, short, "slots scanned, and bytes read");
 }
 
 #[tokio::test]
-async fn a_delivery_from_a_deep_queue_looks_at_as_much_and_reads_as_much_as_from_a_short_one() {
+async fn drain_cost_is_linear_in_queue_depth() {
     let deep = std::env::var("DEPTH_MESSAGES").ok().and_then(|n| n.parse().ok()).unwrap_or(20_000);
-    // one block a read: then each block costs what the second of a short queue costs
-    let (one_looked, one_read) = drain(BATCH, 1).await;
-    let (two_looked, two_read) = drain(2 * BATCH, 1).await;
-    let (deep_looked, deep_read) = drain(deep, 1).await;
-    assert!(one_looked >= BATCH && one_read > BATCH * 256);
-    let more = deep / BATCH - 1;
-    assert_eq!(deep_looked, one_looked + more * (two_looked - one_looked), "messages looked at");
-    // the number that each block begins with is longer in a deep queue
-    let (least, number_bytes) = (one_read + more * (two_read - one_read), 3 * more);
+    // With one block per read, every block costs the same as the second block of a short queue.
+    let (one_scanned, one_read) = drain(BATCH, 1).await;
+    let (two_scanned, two_read) = drain(2 * BATCH, 1).await;
+    let (deep_scanned, deep_read) = drain(deep, 1).await;
+    assert!(one_scanned >= BATCH && one_read > BATCH * 256);
+    let extra_blocks = deep / BATCH - 1;
+    assert_eq!(deep_scanned, one_scanned + extra_blocks * (two_scanned - one_scanned), "slots scanned");
+    // The sequence number at the start of each block has a longer encoding in a deep queue.
+    let (least, number_bytes) = (one_read + extra_blocks * (two_read - one_read), 3 * extra_blocks);
     assert!((least..=least + number_bytes).contains(&deep_read), "{deep_read} bytes read, {least} expected");
-    // the head of a queue costs no more than its end, but for the look at what comes behind it
-    assert!(two_looked - one_looked <= one_looked + 1, "{two_looked} for two blocks, {one_looked} for one");
+    // A block that is not the last scans at most one extra slot.
+    assert!(
+        two_scanned - one_scanned <= one_scanned + 1,
+        "{two_scanned} for two blocks, {one_scanned} for one"
+    );
     assert_eq!(two_read, 2 * one_read);
-    // with the usual read-ahead a deep queue costs no more
-    let usual = Limits::default().read_ahead_bytes_max;
-    let (looked, read) = drain(deep, usual).await;
-    assert!(looked <= deep_looked, "{looked} messages were looked at, {deep_looked} without read-ahead");
+    // The default read-ahead adds no cost.
+    let default_read_ahead = Limits::default().read_ahead_bytes_max;
+    let (scanned, read) = drain(deep, default_read_ahead).await;
+    assert!(scanned <= deep_scanned, "{scanned} slots scanned, {deep_scanned} without read-ahead");
     assert_eq!(read, deep_read, "no block is read twice");
 }

@@ -1,14 +1,16 @@
-//! The faults of the files below a running broker, each with many who wait: what was confirmed is there after the next
-//! start, in order, what was never sent is not, and nobody waits for ever.
+//! File system faults under concurrent publishers.
 //!
-//! ```text
-//! ends the shard   a sync, a write, the rename or the directory sync of a new segment fails: nobody is confirmed any more
-//! waited out       no room for the next segment, or not even in what was set aside: publishers wait, then all is confirmed
-//! makes no odds    writes that take a few bytes at a time
-//! power cut        at each file operation of a burst; what is not synced is lost, torn or there without what came before
-//! ```
+//! After a restart, confirmed messages must be present and in order, and nothing may appear that was not
+//! sent. No publisher may hang.
 //!
-//! A torn last block at every byte is in `crashes.rs`, flipped bits are in `repair.rs`.
+//! | Fault | Expected result |
+//! |---|---|
+//! | A sync, write, rename or directory sync fails | The shard stops and sends no more confirms. |
+//! | The disk is full | Publishers wait and are confirmed once there is space. |
+//! | Short writes | No visible effect. |
+//! | Power failure | Only unsynced data is lost, torn or reordered. |
+//!
+//! `crashes.rs` covers torn final blocks and `repair.rs` covers bit flips.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -38,7 +40,7 @@ fn options() -> Options {
 fn start(files: &SimFiles) -> Broker {
     let journal = Journal::open_with(Arc::new(files.clone()), options()).expect("opens");
     let store: Arc<dyn ShardStore> = Arc::new(journal);
-    // only writes find out that the disk is full
+    // Disable the disk monitor, so that only a failed write detects a full disk.
     let limits = Limits { disk_free_min_bytes: 0, ..Limits::default() };
     let headers = HeaderTable::default();
     Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("starts")
@@ -46,7 +48,7 @@ fn start(files: &SimFiles) -> Broker {
 
 type Fault = fn(&mut SimFaults);
 
-/// A connection that publishes numbers and knows which of them were confirmed.
+/// A connection that publishes numbered messages and tracks their confirms.
 struct Publisher {
     connection: Connection,
     outbox: Outbox,
@@ -62,7 +64,7 @@ impl Publisher {
         Self { connection, outbox, first, sent: 0, confirmed: BTreeSet::new(), refused: 0 }
     }
 
-    /// Sends so many, one a batch, until the broker takes no more.
+    /// Sends `count` messages, one per batch, stopping early if the broker refuses one.
     async fn send(&mut self, count: u64, bytes: usize) {
         for _ in 0..count {
             let n = self.first + self.sent;
@@ -76,8 +78,8 @@ impl Publisher {
         }
     }
 
-    /// Hears of all that was sent, or of the end.
-    async fn hear(&mut self) {
+    /// Waits until every publish has a reply or the broker stops.
+    async fn wait_for_replies(&mut self) {
         while self.confirmed.len() as u64 + self.refused < self.sent {
             let Some(effects) = self.outbox.recv().await else { return };
             for effect in effects {
@@ -93,50 +95,53 @@ impl Publisher {
     }
 }
 
-/// A broker with a queue and ten safe messages.
-async fn begun(files: &SimFiles) -> (Broker, Publisher) {
+/// Starts a broker with one queue that holds ten confirmed messages.
+async fn start_with_messages(files: &SimFiles) -> (Broker, Publisher) {
     let broker = start(files);
     Client::new(&broker).declare("q").await;
     let mut first = Publisher::new(&broker, 0);
     first.send(10, 100).await;
-    first.hear().await;
+    first.wait_for_replies().await;
     assert_eq!(first.confirmed.len(), 10);
     (broker, first)
 }
 
-/// What the queue holds, in order.
+/// Returns the message numbers in the queue, in order.
 async fn content(broker: &Broker) -> Vec<u64> {
-    let mut c = Client::new(broker);
-    let Ok(Reply::Queue(info)) = c.call(Request::Query(Query::Queue(name("q")))).await else {
+    let mut client = Client::new(broker);
+    let Ok(Reply::Queue(info)) = client.call(Request::Query(Query::Queue(name("q")))).await else {
         return Vec::new();
     };
-    c.consume(1, "q", None).await;
-    let mut found = Vec::new();
+    client.consume(1, "q", None).await;
+    let mut recovered = Vec::new();
     for _ in 0..info.ready {
-        let body = text(&c.delivery().await.frame);
-        found.push(body.split(' ').next().and_then(|n| n.parse().ok()).expect("a number"));
+        let body = text(&client.delivery().await.frame);
+        recovered.push(body.split(' ').next().and_then(|n| n.parse().ok()).expect("a number"));
     }
-    found
+    recovered
 }
 
-/// All that was confirmed is there once, nothing that was not sent, each connection's in order.
-fn check<'a>(what: &str, found: &[u64], publishers: impl Iterator<Item = &'a Publisher>) {
-    let all: BTreeSet<u64> = found.iter().copied().collect();
-    assert_eq!(all.len(), found.len(), "{what}: something is there twice: {found:?}");
+/// Asserts that no confirmed message is lost, and that none is duplicated, invented or reordered.
+fn check<'a>(context: &str, recovered: &[u64], publishers: impl Iterator<Item = &'a Publisher>) {
+    let all: BTreeSet<u64> = recovered.iter().copied().collect();
+    assert_eq!(all.len(), recovered.len(), "{context}: duplicates: {recovered:?}");
     let mut sent = BTreeSet::new();
     for publisher in publishers {
         let lost: Vec<_> = publisher.confirmed.difference(&all).collect();
-        assert!(lost.is_empty(), "{what}: confirmed and lost: {lost:?}");
-        let own = publisher.first..publisher.first + publisher.sent;
-        assert!(found.iter().filter(|n| own.contains(n)).is_sorted(), "{what}: order: {found:?}");
-        sent.extend(own);
+        assert!(lost.is_empty(), "{context}: confirmed and lost: {lost:?}");
+        let range = publisher.first..publisher.first + publisher.sent;
+        assert!(
+            recovered.iter().filter(|n| range.contains(n)).is_sorted(),
+            "{context}: order: {recovered:?}"
+        );
+        sent.extend(range);
     }
     let invented: Vec<_> = all.difference(&sent).collect();
-    assert!(invented.is_empty(), "{what}: never sent: {invented:?}");
+    assert!(invented.is_empty(), "{context}: never sent: {invented:?}");
 }
 
 #[tokio::test]
-async fn a_failure_for_good_confirms_nobody_stops_the_shard_and_a_restart_recovers() {
+async fn fatal_io_error_stops_the_shard_and_a_restart_recovers() {
     let faults: [(&str, Fault); 4] = [
         ("sync", |f| f.fail_sync = true),
         ("write to", |f| f.fail_write = true),
@@ -145,21 +150,24 @@ async fn a_failure_for_good_confirms_nobody_stops_the_shard_and_a_restart_recove
     ];
     for (action, fault) in faults {
         let files = SimFiles::new();
-        let (broker, first) = begun(&files).await;
+        let (broker, first) = start_with_messages(&files).await;
         files.faults(fault);
         let mut publishers: Vec<Publisher> = (1..9).map(|n| Publisher::new(&broker, n * 1000)).collect();
-        // more than the segment takes
+        // Publish enough to start a new segment.
         for publisher in &mut publishers {
             publisher.send(30, 200).await;
         }
         for publisher in &mut publishers {
-            publisher.hear().await;
-            assert!(publisher.confirmed.len() < 30, "{action}: somebody hears nothing of it");
+            publisher.wait_for_replies().await;
+            assert!(
+                publisher.confirmed.len() < 30,
+                "{action}: every publish was confirmed despite the fault"
+            );
         }
         let mut failure = broker.failure();
-        let told = failure.wait_for(Option::is_some).await.expect("it is told").clone();
+        let reported = failure.wait_for(Option::is_some).await.expect("failure is reported").clone();
         let error = broker.stop().await.expect_err("the stop is not clean");
-        assert_eq!(told.map(|told| told.to_string()), Some(error.to_string()));
+        assert_eq!(reported.map(|reported| reported.to_string()), Some(error.to_string()));
         let StoreError::Fatal { action: failed, path, detail } = &error else { panic!("{action}: {error}") };
         assert_eq!(failed.split(' ').next(), action.split(' ').next(), "{error}");
         assert!(path.to_string_lossy().contains("seg-"), "{error} names the file");
@@ -176,13 +184,13 @@ async fn a_failure_for_good_confirms_nobody_stops_the_shard_and_a_restart_recove
 }
 
 #[tokio::test]
-async fn no_room_is_waited_out_consumers_go_on_and_nothing_confirmed_is_lost() {
-    for in_the_middle in [false, true] {
+async fn full_disk_blocks_publishers_but_not_consumers() {
+    for mid_write in [false, true] {
         let files = SimFiles::new();
-        let (broker, mut first) = begun(&files).await;
+        let (broker, mut first) = start_with_messages(&files).await;
         files.faults(|faults| {
-            (faults.full, faults.full_log) = (true, in_the_middle);
-            // a write that was cut short is the middle of one
+            (faults.full, faults.full_log) = (true, mid_write);
+            // Short writes make the disk fill up partway through a block.
             faults.write_bytes_max = Some(1000);
         });
         let held = &broker.metrics().held_disk_full;
@@ -198,7 +206,7 @@ async fn no_room_is_waited_out_consumers_go_on_and_nothing_confirmed_is_lost() {
             let refused = Publish::new(name(""), name("q"), frame("does not wait"));
             let answer = broker.call(&anyone(), &name("/"), Request::Publish(refused)).await;
             assert!(matches!(answer, Err(BrokerError::Held { .. })), "{answer:?}");
-            // what was there can be taken and settled
+            // Existing messages can still be consumed and settled.
             let mut worker = Client::new(&broker);
             worker.consume(1, "q", Some(5)).await;
             for _ in 0..5 {
@@ -209,45 +217,45 @@ async fn no_room_is_waited_out_consumers_go_on_and_nothing_confirmed_is_lost() {
             files.faults(|faults| *faults = SimFaults::default());
         };
         tokio::join!(publish, meanwhile);
-        one.hear().await;
-        two.hear().await;
-        assert_eq!((one.confirmed.len(), two.confirmed.len()), (60, 60), "all that waited was taken");
+        one.wait_for_replies().await;
+        two.wait_for_replies().await;
+        assert_eq!((one.confirmed.len(), two.confirmed.len()), (60, 60), "blocked publishes were confirmed");
         assert_eq!(held.load(Ordering::Relaxed), 0);
         first.send(1, 1).await;
-        first.hear().await;
-        check("after it", &content(&broker).await, [&first, &one, &two].into_iter());
+        first.wait_for_replies().await;
+        check("after freeing space", &content(&broker).await, [&first, &one, &two].into_iter());
         broker.stop().await.expect("a clean stop");
-        // a crash in the middle of it
+        // Crash the image that was taken while the disk was full.
         for crash in [Crash::Process, Crash::Power(4), Crash::Power(5)] {
-            let broker = start(&image.as_ref().expect("it was full").copy().crash(crash));
-            let found = content(&broker).await;
-            let safe: BTreeSet<u64> = (0..10).collect();
-            assert!(safe.is_subset(&found.iter().copied().collect()), "{crash:?}: {found:?}");
+            let broker = start(&image.as_ref().expect("image of the full disk").copy().crash(crash));
+            let recovered = content(&broker).await;
+            let confirmed: BTreeSet<u64> = (0..10).collect();
+            assert!(confirmed.is_subset(&recovered.iter().copied().collect()), "{crash:?}: {recovered:?}");
             broker.stop().await.expect("a clean stop");
         }
     }
 }
 
 #[tokio::test]
-async fn writes_that_take_a_few_bytes_at_a_time_make_no_odds() {
+async fn short_writes_lose_nothing() {
     let files = SimFiles::new();
     files.faults(|faults| faults.write_bytes_max = Some(7));
-    let (broker, first) = begun(&files).await;
+    let (broker, first) = start_with_messages(&files).await;
     let mut more = Publisher::new(&broker, 1000);
     more.send(100, 300).await;
-    more.hear().await;
+    more.wait_for_replies().await;
     assert_eq!(more.confirmed.len(), 100);
-    let broker_again = start(&files.copy().crash(Crash::Power(1)));
-    check("after a power cut", &content(&broker_again).await, [&first, &more].into_iter());
+    let restarted = start(&files.copy().crash(Crash::Power(1)));
+    check("after a power cut", &content(&restarted).await, [&first, &more].into_iter());
 }
 
 #[tokio::test]
 async fn a_power_cut_at_any_file_operation_of_a_burst_loses_nothing_confirmed() {
     const OPERATIONS: u64 = 80;
-    let mut dead = 0;
+    let mut failures = 0;
     for at in 1..=OPERATIONS {
         let files = SimFiles::new();
-        let (broker, first) = begun(&files).await;
+        let (broker, first) = start_with_messages(&files).await;
         files.faults(|faults| faults.crash_after = Some(at));
         let mut publishers: Vec<Publisher> = (1..5).map(|n| Publisher::new(&broker, n * 1000)).collect();
         for _ in 0..12 {
@@ -255,15 +263,15 @@ async fn a_power_cut_at_any_file_operation_of_a_burst_loses_nothing_confirmed() 
                 publisher.send(3, 150).await;
             }
             for publisher in &mut publishers {
-                publisher.hear().await;
+                publisher.wait_for_replies().await;
             }
         }
-        dead += u64::from(broker.failure().borrow().is_some());
+        failures += u64::from(broker.failure().borrow().is_some());
         let all: Vec<&Publisher> = publishers.iter().chain([&first]).collect();
         for seed in 0..3 {
             let broker = start(&files.copy().crash(Crash::Power(at * 3 + seed)));
             check(&format!("operation {at}, seed {seed}"), &content(&broker).await, all.iter().copied());
         }
     }
-    assert!(dead > OPERATIONS / 2, "the burst has hardly any file operations: it died {dead} times");
+    assert!(failures > OPERATIONS / 2, "too few file operations in the burst: only {failures} runs crashed");
 }

@@ -1,4 +1,4 @@
-//! Topics through the whole broker: visible when durable, resumed after a restart; admission; the end by a storage failure.
+//! Topic visibility and resumption, admission control and storage failure, through the public API.
 
 use crate::support::{Client, anyone, frame, name, start_on, text};
 use framegate_broker::feed::From;
@@ -6,8 +6,8 @@ use framegate_broker::{BrokerError, FeedItem, Limits, Publish, Reply, Request, S
 use framegate_storage_memory::MemoryStore;
 
 async fn subscribe(broker: &framegate_broker::Broker, from: From) -> Subscription {
-    let what = Subscribe { patterns: vec![name("orders.*")], from };
-    broker.subscribe(&anyone(), &name("/"), what).await.expect("subscribed")
+    let request = Subscribe { patterns: vec![name("orders.*")], from };
+    broker.subscribe(&anyone(), &name("/"), request).await.expect("subscribed")
 }
 
 async fn next_texts(feed: &mut Subscription, count: usize) -> Vec<String> {
@@ -33,14 +33,14 @@ fn event(topic: &str, body: &str) -> Request {
 async fn a_feed_resumes_after_its_cursor_when_the_broker_was_restarted() {
     let store = MemoryStore::new();
     let broker = start_on(&store, Limits::default());
-    let mut c = Client::new(&broker);
+    let mut client = Client::new(&broker);
     for n in 0..5 {
-        c.call(event(&format!("orders.{}", n % 2), &n.to_string())).await.expect("published");
+        client.call(event(&format!("orders.{}", n % 2), &n.to_string())).await.expect("published");
     }
     let mut feed = subscribe(&broker, From::Earliest).await;
     assert_eq!(next_texts(&mut feed, 3).await, ["0", "1", "2"]);
     let cursor = feed.cursor().to_string();
-    drop((feed, c));
+    drop((feed, client));
     broker.stop().await.expect("stopped");
     drop(broker);
     let broker = start_on(&store, Limits::default());
@@ -51,12 +51,12 @@ async fn a_feed_resumes_after_its_cursor_when_the_broker_was_restarted() {
 }
 
 #[tokio::test]
-async fn an_event_is_seen_when_it_is_durable_and_not_before() {
+async fn event_is_visible_only_once_durable() {
     let store = MemoryStore::paused();
     let broker = start_on(&store, Limits::default());
     let mut feed = subscribe(&broker, From::Latest).await;
-    let mut c = Client::new(&broker);
-    let id = c.send(event("orders.1", "a")).await;
+    let mut client = Client::new(&broker);
+    let id = client.send(event("orders.1", "a")).await;
     broker.call(&anyone(), &name("/"), Request::Query(framegate_broker::Query::Stats)).await.expect("stats");
     let mut items = Vec::new();
     {
@@ -64,14 +64,14 @@ async fn an_event_is_seen_when_it_is_durable_and_not_before() {
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         assert!(next.as_mut().poll(&mut context).is_pending(), "not durable yet");
     }
-    assert_eq!(c.pending(), 0);
+    assert_eq!(client.pending(), 0);
     let _pump = Pump::start(&store);
     assert_eq!(next_texts(&mut feed, 1).await, ["a"]);
-    assert!(matches!(c.reply(id).await, Ok(Reply::Published(p)) if p.offset.is_some()));
+    assert!(matches!(client.reply(id).await, Ok(Reply::Published(p)) if p.offset.is_some()));
 }
 
 #[tokio::test]
-async fn publishers_wait_for_the_budget_and_others_pass() {
+async fn admission_budget_blocks_only_publishes() {
     let store = MemoryStore::paused();
     let limits = Limits { admission_bytes_max: 16 * 1024, ..Limits::default() };
     let broker = start_on(&store, limits);
@@ -82,27 +82,27 @@ async fn publishers_wait_for_the_budget_and_others_pass() {
     let query = || Request::Query(framegate_broker::Query::Stats);
     let ids =
         |requests: Vec<Request>| (1..).map(framegate_broker::RequestId).zip(requests).collect::<Vec<_>>();
-    a.connection.submit(ids(vec![support_queue("q"), publish()])).await.expect("taken");
+    a.connection.submit(ids(vec![declare_queue("q"), publish()])).await.expect("submit");
     {
         let requests = ids(vec![publish()]);
         let mut waiting = std::pin::pin!(b.connection.submit(requests));
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         assert!(waiting.as_mut().poll(&mut context).is_pending(), "the budget is used up");
-        a.connection.submit(ids(vec![query()])).await.expect("what publishes nothing passes");
+        a.connection.submit(ids(vec![query()])).await.expect("queries bypass admission");
         let _pump = Pump::start(&store);
-        waiting.await.expect("taken");
+        waiting.await.expect("submit");
     }
 }
 
-/// Lets everything that is written become durable while it lives.
+/// Makes writes durable in the background until dropped.
 struct Pump(#[expect(dead_code, reason = "its drop ends the thread")] std::sync::Arc<()>);
 
 impl Pump {
     fn start(store: &MemoryStore) -> Self {
         let alive = std::sync::Arc::new(());
-        let (store, seen) = (store.clone(), std::sync::Arc::downgrade(&alive));
+        let (store, weak) = (store.clone(), std::sync::Arc::downgrade(&alive));
         std::thread::spawn(move || {
-            while seen.strong_count() > 0 {
+            while weak.strong_count() > 0 {
                 store.release(1);
                 std::thread::yield_now();
             }
@@ -111,24 +111,24 @@ impl Pump {
     }
 }
 
-fn support_queue(queue: &str) -> Request {
+fn declare_queue(queue: &str) -> Request {
     let spec = framegate_broker::QueueSpec { name: name(queue), durable: true, ..Default::default() };
     Request::Define(framegate_broker::Define::Queue(spec))
 }
 
 #[tokio::test]
-async fn after_a_storage_failure_everybody_hears_the_end() {
+async fn storage_failure_is_reported_and_fails_requests() {
     let store = MemoryStore::paused();
     let broker = start_on(&store, Limits::default());
-    let mut c = Client::new(&broker);
-    c.send(support_queue("q")).await;
+    let mut client = Client::new(&broker);
+    client.send(declare_queue("q")).await;
     broker.call(&anyone(), &name("/"), Request::Query(framegate_broker::Query::Stats)).await.expect("stats");
     let mut failure = broker.failure();
     store.fail_next_sync();
     let _pump = Pump::start(&store);
-    failure.changed().await.expect("told");
+    failure.changed().await.expect("failure is reported");
     assert!(failure.borrow().is_some());
     let query = vec![(framegate_broker::RequestId(9), Request::Query(framegate_broker::Query::Stats))];
-    assert!(matches!(c.connection.submit(query).await, Err(BrokerError::StorageFailed)));
+    assert!(matches!(client.connection.submit(query).await, Err(BrokerError::StorageFailed)));
     assert!(broker.stop().await.is_err());
 }

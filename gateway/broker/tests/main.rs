@@ -3,14 +3,14 @@
 mod clock;
 mod crashes;
 mod depth;
-mod edges;
+mod edge_cases;
 mod faults;
 mod feeds;
-mod keeping;
-mod large;
+mod large_messages;
+mod long_delays;
 #[path = "support/mirror.rs"]
 mod mirror;
 mod queues;
 mod repair;
+mod snapshots;
 mod support;
-mod year;

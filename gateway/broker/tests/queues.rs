@@ -1,4 +1,4 @@
-//! Queues: order, requeue, leases, credit, loss of a connection, deletion, restart.
+//! Queue ordering, requeueing, leases, credit, disconnects, deletion and restart.
 
 use crate::support::{Client, anyone, consumer, name, start, start_on, text};
 use framegate_broker::{
@@ -8,39 +8,39 @@ use framegate_broker::{
 use framegate_storage_memory::MemoryStore;
 
 #[tokio::test]
-async fn messages_come_in_order_and_a_requeued_one_keeps_its_place() {
+async fn messages_are_delivered_in_order_and_requeue_keeps_their_position() {
     let (broker, _store) = start();
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
     for n in 0..6 {
-        c.put("q", &n.to_string()).await;
+        client.put("q", &n.to_string()).await;
     }
-    c.consume(1, "q", Some(3)).await;
-    let held = [c.delivery().await, c.delivery().await, c.delivery().await];
+    client.consume(1, "q", Some(3)).await;
+    let held = [client.delivery().await, client.delivery().await, client.delivery().await];
     assert_eq!(held.iter().map(|d| text(&d.frame)).collect::<Vec<_>>(), ["0", "1", "2"]);
-    c.settle(&[&held[1], &held[0]], Outcome::Requeue { delay_ms: 0 }).await.expect("requeued");
-    let again = [c.delivery().await, c.delivery().await];
+    client.settle(&[&held[1], &held[0]], Outcome::Requeue { delay_ms: 0 }).await.expect("requeued");
+    let second = [client.delivery().await, client.delivery().await];
     assert_eq!(
-        again.iter().map(|d| (text(&d.frame), d.redelivered, d.attempt)).collect::<Vec<_>>(),
+        second.iter().map(|d| (text(&d.frame), d.redelivered, d.attempt)).collect::<Vec<_>>(),
         [("0".to_owned(), true, 2), ("1".to_owned(), true, 2)]
     );
-    c.settle(&[&held[2], &again[0], &again[1]], Outcome::Ack).await.expect("acked");
-    assert_eq!(c.texts(3).await, ["3", "4", "5"]);
+    client.settle(&[&held[2], &second[0], &second[1]], Outcome::Ack).await.expect("acked");
+    assert_eq!(client.texts(3).await, ["3", "4", "5"]);
 }
 
 #[tokio::test]
 async fn settling_is_all_or_nothing_and_an_unknown_delivery_is_an_error() {
     let (broker, _store) = start();
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
-    c.put("q", "a").await;
-    c.consume(1, "q", None).await;
-    let d = c.delivery().await;
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    client.put("q", "a").await;
+    client.consume(1, "q", None).await;
+    let d = client.delivery().await;
     let lease = Lease::Positions(ConsumerId(1), vec![crate::support::seq(&d), framegate_broker::Seq(99)]);
     let settle = Settle { lease, outcome: Outcome::Ack, answer: true };
-    assert!(matches!(c.call(Request::Settle(settle)).await, Err(BrokerError::UnknownDelivery)));
-    c.settle(&[&d], Outcome::Ack).await.expect("still leased");
-    assert!(matches!(c.settle(&[&d], Outcome::Ack).await, Err(BrokerError::UnknownDelivery)));
+    assert!(matches!(client.call(Request::Settle(settle)).await, Err(BrokerError::UnknownDelivery)));
+    client.settle(&[&d], Outcome::Ack).await.expect("still leased");
+    assert!(matches!(client.settle(&[&d], Outcome::Ack).await, Err(BrokerError::UnknownDelivery)));
 }
 
 #[tokio::test]
@@ -57,60 +57,60 @@ async fn a_lost_connection_returns_its_leases_in_order() {
     let _ = b.delivery().await;
     drop(b);
     a.consume(1, "q", None).await;
-    let mut got = Vec::new();
+    let mut received = Vec::new();
     for _ in 0..4 {
         let d = a.delivery().await;
-        got.push((text(&d.frame), d.redelivered));
+        received.push((text(&d.frame), d.redelivered));
     }
-    assert_eq!(got, [("0".into(), true), ("2".into(), true), ("3".into(), true), ("4".into(), false)]);
+    assert_eq!(received, [("0".into(), true), ("2".into(), true), ("3".into(), true), ("4".into(), false)]);
 }
 
 #[tokio::test]
-async fn a_pool_bounds_its_consumers_together() {
+async fn pool_limits_the_combined_prefetch_of_its_consumers() {
     let (broker, _store) = start();
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
     for n in 0..6 {
-        c.put("q", &n.to_string()).await;
+        client.put("q", &n.to_string()).await;
     }
-    c.call(Request::Credit(Credit::Pool(PoolId(1), Some(2)))).await.expect("set");
+    client.call(Request::Credit(Credit::Pool(PoolId(1), Some(2)))).await.expect("set");
     for id in [1, 2] {
         let consume = Consume { pool: Some(PoolId(1)), ..consumer(id, "q", None) };
-        c.call(Request::Consume(consume)).await.expect("consuming");
+        client.call(Request::Consume(consume)).await.expect("consuming");
     }
-    let (first, second) = (c.delivery().await, c.delivery().await);
-    c.call(Request::Query(framegate_broker::Query::Stats)).await.expect("stats");
-    assert_eq!(c.pending(), 0, "the pool is used up");
-    c.settle(&[&first], Outcome::Ack).await.expect("acked");
-    assert_eq!(c.texts(1).await, ["2"]);
-    c.settle(&[&second], Outcome::Ack).await.expect("acked");
-    assert_eq!(c.texts(1).await, ["3"]);
+    let (first, second) = (client.delivery().await, client.delivery().await);
+    client.call(Request::Query(framegate_broker::Query::Stats)).await.expect("stats");
+    assert_eq!(client.pending(), 0, "the pool is used up");
+    client.settle(&[&first], Outcome::Ack).await.expect("acked");
+    assert_eq!(client.texts(1).await, ["2"]);
+    client.settle(&[&second], Outcome::Ack).await.expect("acked");
+    assert_eq!(client.texts(1).await, ["3"]);
 }
 
 #[tokio::test]
-async fn consumers_are_served_in_turn_and_higher_priority_first() {
+async fn consumers_are_served_by_priority_then_round_robin() {
     let (broker, _store) = start();
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
-    c.consume(1, "q", None).await;
-    c.consume(2, "q", None).await;
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    client.consume(1, "q", None).await;
+    client.consume(2, "q", None).await;
     let high = Consume { priority: 5, ..consumer(3, "q", Some(1)) };
-    c.call(Request::Consume(high)).await.expect("consuming");
+    client.call(Request::Consume(high)).await.expect("consuming");
     for n in 0..5 {
-        c.put("q", &n.to_string()).await;
+        client.put("q", &n.to_string()).await;
     }
     let mut order = Vec::new();
     for _ in 0..5 {
-        order.push(c.delivery().await.consumer.0);
+        order.push(client.delivery().await.consumer.0);
     }
     assert_eq!(order, [3, 1, 2, 1, 2]);
 }
 
 #[tokio::test]
-async fn a_pull_takes_what_is_there_or_waits_for_the_first() {
+async fn pull_returns_immediately_or_waits_for_the_first_message() {
     let (broker, _store) = start();
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
     let fetch = |max, wait_ms| {
         Request::Fetch(Fetch {
             consumer: ConsumerId(9),
@@ -122,19 +122,25 @@ async fn a_pull_takes_what_is_there_or_waits_for_the_first() {
             tokens: false,
         })
     };
-    let Ok(Reply::Fetched { messages, .. }) = c.call(fetch(1, 0)).await else { panic!("fetched") };
+    let Ok(Reply::Fetched { messages, .. }) = client.call(fetch(1, 0)).await else {
+        panic!("expected a fetch reply")
+    };
     assert!(messages.is_empty());
-    let waiting = c.send(fetch(5, 60_000)).await;
-    c.put("q", "a").await;
-    let Ok(Reply::Fetched { messages, remaining }) = c.reply(waiting).await else { panic!("fetched") };
+    let waiting = client.send(fetch(5, 60_000)).await;
+    client.put("q", "a").await;
+    let Ok(Reply::Fetched { messages, remaining }) = client.reply(waiting).await else {
+        panic!("expected a fetch reply")
+    };
     assert_eq!((messages.len(), remaining), (1, 0));
-    let waiting = c.send(fetch(5, 1)).await;
-    let Ok(Reply::Fetched { messages, .. }) = c.reply(waiting).await else { panic!("the wait passes") };
+    let waiting = client.send(fetch(5, 1)).await;
+    let Ok(Reply::Fetched { messages, .. }) = client.reply(waiting).await else {
+        panic!("expected the pull to time out")
+    };
     assert!(messages.is_empty());
 }
 
 #[tokio::test]
-async fn a_token_settles_from_another_connection_and_a_lease_runs_out() {
+async fn token_settles_from_any_connection_until_the_lease_expires() {
     let (broker, _store) = start();
     let (mut a, mut b) = (Client::new(&broker), Client::new(&broker));
     a.declare("q").await;
@@ -142,8 +148,8 @@ async fn a_token_settles_from_another_connection_and_a_lease_runs_out() {
     let consume = Consume { tokens: true, lease_ms: Some(1), ..consumer(1, "q", Some(1)) };
     a.call(Request::Consume(consume)).await.expect("consuming");
     let first = a.delivery().await;
-    let again = a.delivery().await;
-    assert_eq!((again.redelivered, again.attempt >= 2), (true, true), "the lease ran out");
+    let second = a.delivery().await;
+    assert_eq!((second.redelivered, second.attempt >= 2), (true, true), "the lease expired");
     a.call(Request::Cancel(ConsumerId(1))).await.expect("cancelled");
     let fetched = broker
         .call(
@@ -170,20 +176,20 @@ async fn a_token_settles_from_another_connection_and_a_lease_runs_out() {
 #[tokio::test]
 async fn a_rejected_message_is_dead_lettered_with_its_history() {
     let (broker, _store) = start();
-    let mut c = Client::new(&broker);
-    c.declare("dead").await;
+    let mut client = Client::new(&broker);
+    client.declare("dead").await;
     let properties = QueueProperties {
         dead_letter_exchange: Some(name("")),
         dead_letter_key: Some(name("dead")),
         ..QueueProperties::default()
     };
-    c.declare_with("q", properties).await;
-    c.put("q", "poison").await;
-    c.consume(1, "q", None).await;
-    c.consume(2, "dead", None).await;
-    let d = c.delivery().await;
-    c.settle(&[&d], Outcome::Reject).await.expect("rejected");
-    let dead = c.delivery().await;
+    client.declare_with("q", properties).await;
+    client.put("q", "poison").await;
+    client.consume(1, "q", None).await;
+    client.consume(2, "dead", None).await;
+    let d = client.delivery().await;
+    client.settle(&[&d], Outcome::Reject).await.expect("rejected");
+    let dead = client.delivery().await;
     assert_eq!((dead.consumer, text(&dead.frame)), (ConsumerId(2), "poison".to_owned()));
     let death = &dead.envelope.deaths[0];
     assert_eq!((death.queue.as_str(), death.count, death.keys[0].as_str()), ("q", 1, "q"));
@@ -192,21 +198,21 @@ async fn a_rejected_message_is_dead_lettered_with_its_history() {
 #[tokio::test]
 async fn undeliverable_message_is_skipped_and_stays_for_another_consumer() {
     let (broker, _store) = start();
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
-    c.put("q", "odd").await;
-    c.put("q", "next").await;
-    c.consume(1, "q", Some(1)).await;
-    let d = c.delivery().await;
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    client.put("q", "odd").await;
+    client.put("q", "next").await;
+    client.consume(1, "q", Some(1)).await;
+    let d = client.delivery().await;
     assert_eq!(text(&d.frame), "odd");
-    c.settle(&[&d], Outcome::Undeliverable).await.expect("settled");
-    assert_eq!(c.texts(1).await, ["next"]);
-    c.consume(2, "q", Some(1)).await;
-    assert_eq!(c.texts(1).await, ["odd"]);
+    client.settle(&[&d], Outcome::Undeliverable).await.expect("settled");
+    assert_eq!(client.texts(1).await, ["next"]);
+    client.consume(2, "q", Some(1)).await;
+    assert_eq!(client.texts(1).await, ["odd"]);
 }
 
 #[tokio::test]
-async fn exclusive_auto_delete_and_server_named_queues_live_and_go_as_declared() {
+async fn exclusive_and_auto_delete_queues_are_deleted_automatically() {
     let (broker, _store) = start();
     let (mut a, mut b) = (Client::new(&broker), Client::new(&broker));
     let spec = QueueSpec { prefix: "gen-", exclusive: true, ..QueueSpec::default() };
@@ -244,26 +250,26 @@ async fn deleting_and_purging_obey_their_conditions_and_cancel_consumers() {
     assert!(matches!(b.effect().await, Effect::Cancelled { consumer: ConsumerId(1), .. }));
 }
 
-/// Lets everything that is written become durable while it is on.
+/// Makes writes durable in the background while enabled.
 struct Pump(std::sync::Arc<std::sync::atomic::AtomicBool>);
 
 impl Pump {
     fn start(store: &MemoryStore) -> Self {
-        let on = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
-        let (store, of_thread) = (store.clone(), std::sync::Arc::clone(&on));
+        let enabled = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(true));
+        let (store, flag) = (store.clone(), std::sync::Arc::clone(&enabled));
         std::thread::spawn(move || {
-            while std::sync::Arc::strong_count(&of_thread) > 1 {
-                if of_thread.load(std::sync::atomic::Ordering::Acquire) && store.waiting() > 0 {
+            while std::sync::Arc::strong_count(&flag) > 1 {
+                if flag.load(std::sync::atomic::Ordering::Acquire) && store.waiting() > 0 {
                     store.release(1);
                 }
                 std::thread::yield_now();
             }
         });
-        Self(on)
+        Self(enabled)
     }
 
-    fn set(&self, on: bool) {
-        self.0.store(on, std::sync::atomic::Ordering::Release);
+    fn set(&self, enabled: bool) {
+        self.0.store(enabled, std::sync::atomic::Ordering::Release);
     }
 }
 
@@ -272,56 +278,56 @@ async fn confirms_come_in_order_and_only_when_durable() {
     let store = MemoryStore::paused();
     let pump = Pump::start(&store);
     let broker = start_on(&store, Limits::default());
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
     pump.set(false);
-    let first = c.publish("q", "a", Answer::Watermark).await;
+    let first = client.publish("q", "a", Answer::Watermark).await;
     let publish = framegate_broker::Publish {
         answer: Answer::Watermark,
         ..framegate_broker::Publish::new(name(""), name("q"), crate::support::frame("transient"))
     };
-    let second = c.send(Request::Publish(publish)).await;
+    let second = client.send(Request::Publish(publish)).await;
     broker.call(&anyone(), &name("/"), Request::Query(framegate_broker::Query::Stats)).await.expect("stats");
-    assert_eq!(c.pending(), 0, "the transient one waits behind the persistent one");
+    assert_eq!(client.pending(), 0, "the transient one waits behind the persistent one");
     pump.set(true);
-    let Effect::Confirmed { upto } = c.effect().await else { panic!("a confirm") };
+    let Effect::Confirmed { upto } = client.effect().await else { panic!("a confirm") };
     assert!(upto == first || upto == second);
     if upto == first {
-        assert!(matches!(c.effect().await, Effect::Confirmed { upto } if upto == second));
+        assert!(matches!(client.effect().await, Effect::Confirmed { upto } if upto == second));
     }
 }
 
 #[tokio::test]
-async fn after_a_restart_durable_messages_are_there_and_numbers_do_not_repeat() {
+async fn restart_recovers_durable_messages_without_reusing_sequence_numbers() {
     let (broker, store) = start();
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
     for n in 0..10 {
-        c.put("q", &n.to_string()).await;
+        client.put("q", &n.to_string()).await;
     }
-    c.consume(1, "q", Some(10)).await;
+    client.consume(1, "q", Some(10)).await;
     let mut held = Vec::new();
     for _ in 0..10 {
-        held.push(c.delivery().await);
+        held.push(client.delivery().await);
     }
     let even: Vec<_> = held.iter().step_by(2).collect();
-    c.settle(&even, Outcome::Ack).await.expect("acked");
-    c.put("q", "last").await;
-    drop(c);
+    client.settle(&even, Outcome::Ack).await.expect("acked");
+    client.put("q", "last").await;
+    drop(client);
     drop(broker);
     let broker = start_on(&store, Limits::default());
-    let mut c = Client::new(&broker);
-    c.put("q", "after").await;
-    c.consume(1, "q", None).await;
-    let mut got = Vec::new();
+    let mut client = Client::new(&broker);
+    client.put("q", "after").await;
+    client.consume(1, "q", None).await;
+    let mut received = Vec::new();
     for _ in 0..7 {
-        got.push(c.delivery().await);
+        received.push(client.delivery().await);
     }
     assert_eq!(
-        got.iter().map(|d| text(&d.frame)).collect::<Vec<_>>(),
+        received.iter().map(|d| text(&d.frame)).collect::<Vec<_>>(),
         ["1", "3", "5", "7", "9", "last", "after"]
     );
-    assert!(crate::support::seq(&got[6]).0 >= 1 << 20, "numbers jump after an unclean stop");
+    assert!(crate::support::seq(&received[6]).0 >= 1 << 20, "numbers jump after an unclean stop");
     broker.stop().await.expect("clean stop");
 }
 
@@ -330,30 +336,30 @@ async fn bodies_that_do_not_fit_the_cache_are_read_back_in_order() {
     let store = MemoryStore::new();
     let limits = Limits { cache_bytes_max: 64 * 1024, ..Limits::default() };
     let broker = start_on(&store, limits);
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
     let body = "x".repeat(1000);
     for n in 0..1000 {
-        c.put("q", &format!("{n}-{body}")).await;
+        client.put("q", &format!("{n}-{body}")).await;
     }
     assert!(broker.metrics().cache_bytes.load(std::sync::atomic::Ordering::Relaxed) <= 64 * 1024 + 2048);
-    c.consume(1, "q", Some(50)).await;
+    client.consume(1, "q", Some(50)).await;
     for n in 0..1000 {
-        let d = c.delivery().await;
+        let d = client.delivery().await;
         assert!(text(&d.frame).starts_with(&format!("{n}-")));
-        c.settle(&[&d], Outcome::Ack).await.expect("acked");
+        client.settle(&[&d], Outcome::Ack).await.expect("acked");
     }
 }
 
 #[tokio::test]
-async fn transient_messages_that_do_not_fit_the_cache_wait_in_the_log_and_are_gone_after_a_restart() {
+async fn transient_messages_spill_to_the_log_but_do_not_survive_a_restart() {
     let store = MemoryStore::new();
     let limits = Limits { cache_bytes_max: 64 * 1024, ..Limits::default() };
     let broker = start_on(&store, limits);
-    let mut c = Client::new(&broker);
-    c.declare("durable").await;
+    let mut client = Client::new(&broker);
+    client.declare("durable").await;
     let spec = QueueSpec { name: name("volatile"), ..QueueSpec::default() };
-    c.call(Request::Define(Define::Queue(spec))).await.expect("declared");
+    client.call(Request::Define(Define::Queue(spec))).await.expect("declared");
     let body = "x".repeat(1000);
     for n in 0..500 {
         for queue in ["durable", "volatile"] {
@@ -365,30 +371,30 @@ async fn transient_messages_that_do_not_fit_the_cache_wait_in_the_log_and_are_go
                     crate::support::frame(&format!("{n}-{body}")),
                 )
             };
-            c.call(Request::Publish(publish)).await.expect("published");
+            client.call(Request::Publish(publish)).await.expect("published");
         }
     }
-    // what is written out leaves the memory as soon as the store has taken the block
+    // Spilled bodies leave the cache once the store has accepted their block.
     while broker.metrics().cache_bytes.load(std::sync::atomic::Ordering::Relaxed) > 64 * 1024 + 4096 {
-        c.call(Request::Query(framegate_broker::Query::Stats)).await.expect("stats");
+        client.call(Request::Query(framegate_broker::Query::Stats)).await.expect("stats");
     }
     for (id, queue) in [(1, "durable"), (2, "volatile")] {
-        c.consume(id, queue, Some(50)).await;
+        client.consume(id, queue, Some(50)).await;
         for n in 0..500 {
-            let d = c.delivery().await;
+            let d = client.delivery().await;
             assert!(text(&d.frame).starts_with(&format!("{n}-")));
             if n < 400 {
-                c.settle(&[&d], Outcome::Ack).await.expect("acked");
+                client.settle(&[&d], Outcome::Ack).await.expect("acked");
             } else if n % 50 == 49 {
-                c.call(Request::Credit(Credit::Consumer(ConsumerId(id), None))).await.expect("set");
+                client.call(Request::Credit(Credit::Consumer(ConsumerId(id), None))).await.expect("set");
             }
         }
     }
-    c.put("durable", "kept").await;
-    drop(c);
+    client.put("durable", "kept").await;
+    drop(client);
     drop(broker);
     let broker = start_on(&store, Limits::default());
-    let mut c = Client::new(&broker);
-    c.consume(1, "durable", None).await;
-    assert_eq!(c.texts(1).await, ["kept"]);
+    let mut client = Client::new(&broker);
+    client.consume(1, "durable", None).await;
+    assert_eq!(client.texts(1).await, ["kept"]);
 }

@@ -1,4 +1,4 @@
-//! A journal over simulated files, and beside it the plain list of what was appended; crashes of copies in between.
+//! Crash injection for a journal on simulated files, checked against an in-memory copy of the log.
 
 #![allow(dead_code, unreachable_pub, missing_docs)]
 
@@ -16,44 +16,45 @@ use framegate_storage::{
 use framegate_storage_journal::sim::{Crash, SimFiles};
 use framegate_storage_journal::{Journal, Options, damage};
 
-/// Small segments, so that many begin and go.
+/// Returns options with small segments, so that many are created and deleted.
 pub fn options() -> Options {
     let mut options = Options::new(PathBuf::from("/sim"));
     options.segment_bytes = 32 << 10;
     options.first_segment_bytes = 32 << 10;
     options.block_bytes_max = 1 << 20;
-    // the longest of the script
+    // Only the script's longest bodies become blobs.
     options.body_bytes_min = 248;
     options.idle_mark = None;
     options
 }
 
-/// Every so manieth crash all bodies are read too.
+/// Bodies are verified once per this many crashes.
 const BODIES_EVERY: u64 = 16;
 
 type Blocks = Arc<Mutex<Vec<StoredBlock>>>;
 
-/// What was appended, and how far it was promised.
+/// The appended blocks and how far they were reported durable.
 #[derive(Default)]
-pub struct Known {
+pub struct History {
     blocks: Blocks,
-    /// Last records of blocks that asked for a sync.
+    /// The last LSN of each block that requested a sync.
     synced: Mutex<Vec<u64>>,
-    /// Reported so far.
+    /// The highest LSN reported as durable.
     durable: AtomicU64,
-    folded: Mutex<Folded>,
+    replayed: Mutex<Replayed>,
 }
 
-/// What a fold of the blocks below a record gives, for each first record of a block so far.
+/// The state hash at each block boundary replayed so far.
 #[derive(Default)]
-struct Folded {
-    fold: Fingerprints,
+struct Replayed {
+    fingerprints: Fingerprints,
     blocks: usize,
     hashes: BTreeMap<Lsn, u64>,
 }
 
-impl Known {
-    /// The last record that a crash must leave: after a kill all that was reported, after a power cut what asked for a sync.
+impl History {
+    /// Returns the last LSN that must survive. A kill preserves everything reported as durable; a power
+    /// failure preserves only what was synced.
     fn promised(&self, power: bool) -> u64 {
         let durable = self.durable.load(Ordering::Acquire);
         let synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
@@ -61,149 +62,165 @@ impl Known {
         if power { newest.unwrap_or(0) } else { durable }
     }
 
-    /// What a fold of the records below `next` gives.
+    /// Returns the state hash after replaying the records below `next`.
     fn reference(&self, next: Lsn) -> u64 {
-        let mut folded = self.folded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut replayed = self.replayed.lock().unwrap_or_else(PoisonError::into_inner);
         let new: Vec<StoredBlock> = {
             let blocks = self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
-            blocks[folded.blocks..].iter().take_while(|block| block.first < next).cloned().collect()
+            blocks[replayed.blocks..].iter().take_while(|block| block.first < next).cloned().collect()
         };
-        let Folded { fold, blocks, hashes } = &mut *folded;
+        let Replayed { fingerprints, blocks, hashes } = &mut *replayed;
         if hashes.is_empty() {
-            hashes.insert(Lsn(1), fold.hash());
+            hashes.insert(Lsn(1), fingerprints.hash());
         }
         for block in new {
             let (pos, end) = (block.pos, Lsn(block.first.0 + u64::from(block.count)));
-            fold.go_on(&List(vec![block]), pos).expect("folded");
-            hashes.insert(end, fold.hash());
+            fingerprints.go_on(&BlockList(vec![block]), pos).expect("replay");
+            hashes.insert(end, fingerprints.hash());
             *blocks += 1;
         }
         hashes.get(&next).copied().expect("the log ends behind a block")
     }
 }
 
-/// Crashes copies of the files after changes.
-pub struct Watch {
+/// Crashes a copy of the files after each change and verifies recovery.
+pub struct CrashInjector {
     files: SimFiles,
     stride: u64,
     changes: AtomicU64,
     crashes: AtomicU64,
-    /// Blocks whose end was crashed at, and how many of these crashes came within a write of several.
-    ended: Mutex<usize>,
-    within: AtomicU64,
-    known: OnceLock<Arc<Known>>,
+    /// The number of block boundaries already tested.
+    boundaries_tested: Mutex<usize>,
+    mid_write_crashes: AtomicU64,
+    history: OnceLock<Arc<History>>,
 }
 
-impl Watch {
+impl CrashInjector {
     pub fn new(files: SimFiles, stride: u64) -> Self {
-        let (changes, crashes, within) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
-        Self { files, stride, changes, crashes, ended: Mutex::new(0), within, known: OnceLock::new() }
+        let (changes, crashes, mid_write_crashes) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+        Self {
+            files,
+            stride,
+            changes,
+            crashes,
+            boundaries_tested: Mutex::new(0),
+            mid_write_crashes,
+            history: OnceLock::new(),
+        }
     }
 
-    /// Crashes within a write of several blocks.
-    pub fn within(&self) -> u64 {
-        self.within.load(Ordering::Relaxed)
+    /// Returns the number of crashes injected inside multi-block writes.
+    pub fn mid_write_crashes(&self) -> u64 {
+        self.mid_write_crashes.load(Ordering::Relaxed)
     }
 
-    /// Changes so far, and crashes.
+    /// Returns the number of file changes and the number of crashes.
     pub fn counts(&self) -> (u64, u64) {
         (self.changes.load(Ordering::Relaxed), self.crashes.load(Ordering::Relaxed))
     }
 
-    /// After a change.
-    pub fn look(&self) {
+    /// Handles a file change.
+    pub fn on_change(&self) {
         let change = self.changes.fetch_add(1, Ordering::Relaxed);
-        let Some(known) = self.known.get().filter(|_| change.is_multiple_of(self.stride)) else { return };
+        let Some(history) = self.history.get().filter(|_| change.is_multiple_of(self.stride)) else { return };
         let power = !(change / self.stride).is_multiple_of(4);
-        self.look_within(known);
-        let promised = known.promised(power);
+        self.crash_mid_write(history);
+        let promised = history.promised(power);
         let image = self.files.copy();
         let crash = if power { Crash::Power(change) } else { Crash::Process };
         let crashed = image.crash(crash);
         let journal = Journal::open_with(Arc::new(crashed), options()).expect("opens after a crash");
         let claim = journal.claim(ShardId(0), Box::new(|_| {})).expect("recovers after a crash");
         assert!(claim.next.0 > promised, "{promised} was promised, the log ends before {}", claim.next);
-        let found = fingerprint(&journal).expect("folded after a crash");
-        assert_eq!(found, known.reference(claim.next), "change {change}, {crash:?}, next {}", claim.next);
+        let recovered = fingerprint(&journal).expect("replay after a crash");
+        assert_eq!(
+            recovered,
+            history.reference(claim.next),
+            "change {change}, {crash:?}, next {}",
+            claim.next
+        );
         if self.crashes.fetch_add(1, Ordering::Relaxed).is_multiple_of(BODIES_EVERY) {
             assert_eq!(
-                unreadable(&journal).expect("folded"),
+                unreadable(&journal).expect("replay"),
                 0,
                 "change {change}: a message without its body"
             );
         }
     }
-}
 
-impl Watch {
-    /// Crashes after each block of a write but the last one, which the next crash is after: the blocks behind are not there.
-    /// The thread that wrote them waits in here, so nothing of them is synced yet.
-    fn look_within(&self, known: &Known) {
-        let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
+    /// Crashes after each block of a write except the last, which the regular crash covers. The writing
+    /// thread is blocked in this call, so none of the blocks is synced yet.
+    fn crash_mid_write(&self, history: &History) {
+        let mut boundaries_tested = self.boundaries_tested.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = self.files.paths().into_iter().filter(|p| p.to_string_lossy().contains("seg-")).max();
         let Some((path, bytes)) = newest.and_then(|path| self.files.bytes(&path).map(|bytes| (path, bytes)))
         else {
             return;
         };
         let new: Vec<(Pos, u64)> = {
-            let blocks = known.blocks.lock().unwrap_or_else(PoisonError::into_inner);
-            blocks[*ended..].iter().map(|b| (b.pos, b.first.0 + u64::from(b.count))).collect()
+            let blocks = history.blocks.lock().unwrap_or_else(PoisonError::into_inner);
+            blocks[*boundaries_tested..].iter().map(|b| (b.pos, b.first.0 + u64::from(b.count))).collect()
         };
-        let written = |pos: Pos| damage::locate(&bytes, pos).map(|place| place.offset);
+        let written = |pos: Pos| damage::locate(&bytes, pos).map(|location| location.offset);
         let segment = |pos: Pos| pos.0 >> 32;
         for pair in new.windows(2) {
-            let ((at, next), (behind, _)) = (pair[0], pair[1]);
-            let (Some(_), Some(behind)) = (written(at), written(behind)) else {
-                // the last one of a segment ends where a file ends
-                if segment(behind) == segment(at) && written(at).is_some() {
+            let ((at, next), (following, _)) = (pair[0], pair[1]);
+            let (Some(_), Some(following)) = (written(at), written(following)) else {
+                // The last block of a segment ends with its file.
+                if segment(following) == segment(at) && written(at).is_some() {
                     return;
                 }
-                *ended += 1;
+                *boundaries_tested += 1;
                 continue;
             };
-            *ended += 1;
+            *boundaries_tested += 1;
             let image = self.files.copy();
             let mut cut = bytes.clone();
-            cut[behind..].fill(0);
+            cut[following..].fill(0);
             image.set_bytes(&path, cut);
             let journal =
                 Journal::open_with(Arc::new(image.crash(Crash::Process)), options()).expect("opens");
             let claim = journal.claim(ShardId(0), Box::new(|_| {})).expect("recovers within a write");
-            assert_eq!(claim.next, Lsn(next), "the block is there and nothing behind it");
-            assert_eq!(fingerprint(&journal).expect("folded"), known.reference(claim.next), "{}", claim.next);
-            self.within.fetch_add(1, Ordering::Relaxed);
+            assert_eq!(claim.next, Lsn(next), "the log ends after this block");
+            assert_eq!(
+                fingerprint(&journal).expect("replay"),
+                history.reference(claim.next),
+                "{}",
+                claim.next
+            );
+            self.mid_write_crashes.fetch_add(1, Ordering::Relaxed);
         }
     }
 }
 
-/// See the module.
+/// A store that forwards to the journal and keeps a copy of every block.
 pub struct Mirror {
     journal: Arc<Journal>,
-    known: Arc<Known>,
+    history: Arc<History>,
 }
 
 impl Mirror {
-    pub fn new(journal: Journal, watch: Arc<Watch>) -> Self {
-        let known = Arc::new(Known::default());
-        let _ = watch.known.set(Arc::clone(&known));
-        Self { journal: Arc::new(journal), known }
+    pub fn new(journal: Journal, injector: Arc<CrashInjector>) -> Self {
+        let history = Arc::new(History::default());
+        let _ = injector.history.set(Arc::clone(&history));
+        Self { journal: Arc::new(journal), history }
     }
 
-    /// Records appended.
+    /// Returns the number of records appended.
     pub fn records(&self) -> u64 {
-        let blocks = self.known.blocks.lock().unwrap_or_else(PoisonError::into_inner);
+        let blocks = self.history.blocks.lock().unwrap_or_else(PoisonError::into_inner);
         blocks.last().map_or(0, |block| block.first.0 + u64::from(block.count) - 1)
     }
 
-    /// The newest block.
+    /// Returns the position of the newest block.
     pub fn last_block(&self) -> Pos {
-        let blocks = self.known.blocks.lock().unwrap_or_else(PoisonError::into_inner);
+        let blocks = self.history.blocks.lock().unwrap_or_else(PoisonError::into_inner);
         blocks.last().expect("there are blocks").pos
     }
 
-    /// What a fold of the records below `next` gives.
+    /// Returns the state hash after replaying the records below `next`.
     pub fn reference(&self, next: Lsn) -> u64 {
-        self.known.reference(next)
+        self.history.reference(next)
     }
 }
 
@@ -218,18 +235,18 @@ impl Front for Mirror {
         self.journal.caps()
     }
     fn claim(&self, shard: ShardId, mut report: ReportFn) -> Result<Claim, StoreError> {
-        let known = Arc::clone(&self.known);
-        let watched = move |said: Report| {
-            if let Report::Durable { upto } = &said {
-                known.durable.store(upto.0, Ordering::Release);
+        let history = Arc::clone(&self.history);
+        let watched = move |event: Report| {
+            if let Report::Durable { upto } = &event {
+                history.durable.store(upto.0, Ordering::Release);
             }
-            report(said);
+            report(event);
         };
         self.journal.claim(shard, Box::new(watched))
     }
     fn append(&self, claim: &Claim, block: Block) -> Result<Pos, StoreError> {
-        // held until it is listed: whoever sees it in a file finds it in the list
-        let mut blocks = self.known.blocks.lock().unwrap_or_else(PoisonError::into_inner);
+        // Hold the lock across the append, so that any block visible in a file is also in the list.
+        let mut blocks = self.history.blocks.lock().unwrap_or_else(PoisonError::into_inner);
         let mut stored = StoredBlock {
             pos: Pos(0),
             epoch: claim.epoch,
@@ -242,7 +259,7 @@ impl Front for Mirror {
         let (sync, last) = (block.sync, block.last());
         stored.pos = self.journal.append(claim, block)?;
         if sync {
-            self.known.synced.lock().unwrap_or_else(PoisonError::into_inner).push(last.0);
+            self.history.synced.lock().unwrap_or_else(PoisonError::into_inner).push(last.0);
         }
         let pos = stored.pos;
         blocks.push(stored);
@@ -250,12 +267,12 @@ impl Front for Mirror {
     }
 }
 
-/// Blocks without files and without snapshots, to be folded.
-struct List(Vec<StoredBlock>);
+/// A read-only store of in-memory blocks, without snapshots.
+struct BlockList(Vec<StoredBlock>);
 
-impl Front for List {
+impl Front for BlockList {
     fn behind(&self) -> Result<Arc<dyn ShardStore>, StoreError> {
-        Err(StoreError::Io { action: "change", path: "list".into(), detail: "it is only read".to_owned() })
+        Err(StoreError::Io { action: "change", path: "list".into(), detail: "read-only store".to_owned() })
     }
     fn name(&self) -> &'static str {
         "list"

@@ -1,4 +1,4 @@
-//! A broker over the volatile store, and short ways to talk to it.
+//! Helpers for testing a broker on the in-memory store.
 
 #![allow(dead_code, unreachable_pub, missing_docs)]
 
@@ -14,12 +14,11 @@ use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
 use framegate_storage_memory::MemoryStore;
 
-/// A name.
 pub fn name(text: &str) -> Name {
-    Name::new(text).expect("short")
+    Name::new(text).expect("valid name")
 }
 
-/// A frame with a text.
+/// Builds a `text/plain` frame.
 pub fn frame(text: &str) -> Frame {
     Frame::build(
         FrameKind::Event,
@@ -30,120 +29,120 @@ pub fn frame(text: &str) -> Frame {
     .expect("frame")
 }
 
-/// Text of a frame.
+/// Returns the frame's data as a string.
 pub fn text(frame: &Frame) -> String {
     String::from_utf8(frame.data().to_vec()).expect("text")
 }
 
-/// The broker's own user.
+/// Returns a principal with every permission.
 pub fn anyone() -> Principal {
     Principal::unrestricted(name("test"))
 }
 
-/// Starts over a store.
+/// Starts a broker on an existing store.
 pub fn start_on(store: &MemoryStore, limits: Limits) -> Broker {
     let store: Arc<dyn ShardStore> = Arc::new(store.clone());
     let headers = HeaderTable::default();
     Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("broker starts")
 }
 
-/// Starts over a new store.
+/// Starts a broker on a new store.
 pub fn start() -> (Broker, MemoryStore) {
     let store = MemoryStore::new();
     (start_on(&store, Limits::default()), store)
 }
 
-/// A connection that waits for what it expects.
+/// A test connection that buffers effects until the test reads them.
 pub struct Client {
     pub connection: Connection,
     outbox: Outbox,
     next: u64,
-    seen: VecDeque<Effect>,
+    buffered: VecDeque<Effect>,
 }
 
 impl Client {
     pub fn new(broker: &Broker) -> Self {
         let (connection, outbox) = broker.connect(&anyone(), &name("/"), "test").expect("connected");
-        Self { connection, outbox, next: 0, seen: VecDeque::new() }
+        Self { connection, outbox, next: 0, buffered: VecDeque::new() }
     }
 
-    /// Sends a request and gives its id.
+    /// Sends a request and returns its id.
     pub async fn send(&mut self, request: Request) -> RequestId {
         self.next += 1;
         let id = RequestId(self.next);
-        self.connection.submit(vec![(id, request)]).await.expect("taken");
+        self.connection.submit(vec![(id, request)]).await.expect("submit");
         id
     }
 
-    /// The next effect of any kind.
+    /// Waits for the next effect.
     pub async fn effect(&mut self) -> Effect {
         loop {
-            if let Some(effect) = self.seen.pop_front() {
+            if let Some(effect) = self.buffered.pop_front() {
                 return effect;
             }
-            self.seen.extend(self.outbox.recv().await.expect("the broker runs"));
+            self.buffered.extend(self.outbox.recv().await.expect("the broker runs"));
         }
     }
 
-    /// Effects that are there now.
+    /// Returns the number of effects available without waiting.
     pub fn pending(&mut self) -> usize {
         while let Some(more) = self.outbox.try_recv() {
-            self.seen.extend(more);
+            self.buffered.extend(more);
         }
-        self.seen.len()
+        self.buffered.len()
     }
 
     /// Waits for the reply to a request; other effects are kept.
     pub async fn reply(&mut self, id: RequestId) -> Result<Reply, framegate_broker::BrokerError> {
-        let mut kept = VecDeque::new();
+        let mut skipped = VecDeque::new();
         loop {
             match self.effect().await {
-                Effect::Reply(of, result) if of == id => {
-                    kept.append(&mut self.seen);
-                    self.seen = kept;
+                Effect::Reply(reply_id, result) if reply_id == id => {
+                    skipped.append(&mut self.buffered);
+                    self.buffered = skipped;
                     return result;
                 }
-                other => kept.push_back(other),
+                other => skipped.push_back(other),
             }
         }
     }
 
-    /// A request and its reply.
+    /// Sends a request and waits for its reply.
     pub async fn call(&mut self, request: Request) -> Result<Reply, framegate_broker::BrokerError> {
         let id = self.send(request).await;
         self.reply(id).await
     }
 
-    /// A durable queue.
+    /// Declares a durable queue.
     pub async fn declare(&mut self, queue: &str) {
         self.declare_with(queue, QueueProperties::default()).await;
     }
 
-    /// A durable queue with properties.
+    /// Declares a durable queue with the given properties.
     pub async fn declare_with(&mut self, queue: &str, properties: QueueProperties) {
         let spec = QueueSpec { name: name(queue), durable: true, properties, ..QueueSpec::default() };
         self.call(Request::Define(Define::Queue(spec))).await.expect("declared");
     }
 
-    /// A persistent message to a queue, without waiting.
+    /// Publishes a persistent message without waiting for the confirm.
     pub async fn publish(&mut self, queue: &str, body: &str, answer: Answer) -> RequestId {
         let publish =
             Publish { persistent: true, answer, ..Publish::new(name(""), name(queue), frame(body)) };
         self.send(Request::Publish(publish)).await
     }
 
-    /// A persistent message to a queue, safe.
+    /// Publishes a persistent message and waits until it is durable.
     pub async fn put(&mut self, queue: &str, body: &str) {
         let id = self.publish(queue, body, Answer::Reply).await;
         self.reply(id).await.expect("published");
     }
 
-    /// A consumer.
+    /// Starts a consumer with manual acks.
     pub async fn consume(&mut self, id: u32, queue: &str, prefetch: Option<u32>) {
         self.call(Request::Consume(consumer(id, queue, prefetch))).await.expect("consuming");
     }
 
-    /// The next delivery; confirms and the like are passed over.
+    /// Waits for the next delivery, discarding other effects.
     pub async fn delivery(&mut self) -> Delivery {
         loop {
             if let Effect::Delivery(delivery) = self.effect().await {
@@ -153,7 +152,7 @@ impl Client {
         }
     }
 
-    /// The next so many deliveries' texts.
+    /// Returns the bodies of the next `n` deliveries.
     pub async fn texts(&mut self, n: usize) -> Vec<String> {
         let mut texts = Vec::new();
         for _ in 0..n {
@@ -165,23 +164,23 @@ impl Client {
     /// Settles deliveries of one consumer.
     pub async fn settle(
         &mut self,
-        of: &[&Delivery],
+        deliveries: &[&Delivery],
         outcome: Outcome,
     ) -> Result<Reply, framegate_broker::BrokerError> {
-        let lease = Lease::Positions(of[0].consumer, of.iter().map(|d| seq(d)).collect());
+        let lease = Lease::Positions(deliveries[0].consumer, deliveries.iter().map(|d| seq(d)).collect());
         self.call(Request::Settle(Settle { lease, outcome, answer: true })).await
     }
 }
 
-/// Place of a delivery in its queue.
+/// Returns the sequence number of a queue delivery.
 pub fn seq(delivery: &Delivery) -> Seq {
     match delivery.position {
         Position::Queue(seq) => seq,
-        Position::Topic(..) => panic!("not of a queue"),
+        Position::Topic(..) => panic!("expected a queue delivery"),
     }
 }
 
-/// A consumer with manual acks.
+/// Builds a consume request with manual acks.
 pub fn consumer(id: u32, queue: &str, prefetch: Option<u32>) -> Consume {
     Consume {
         consumer: ConsumerId(id),

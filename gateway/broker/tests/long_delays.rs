@@ -1,8 +1,9 @@
-//! Messages that are delayed for a year, among a hundred million that come and go: one costs at most the segment that it
-//! stands in, several are written again together, and what passes them by is gone.
+//! Messages delayed for a year must not prevent the log from being reclaimed.
 //!
-//! The first test has all sizes a thousandth of the usual ones, so as many segments and snapshots pass as with the real
-//! ones. The second is on real files, with `YEAR_MESSAGES=2000000` in the usual sizes, without it in a twentieth of them.
+//! A single such message pins at most its own segment; many are relocated together. The first test scales a
+//! workload of 100 million messages and all size limits down by 1,000, which preserves the number of segments
+//! and snapshots. The second uses real files at a twentieth of the default sizes, or at the defaults with
+//! `YEAR_MESSAGES=2000000`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,15 +19,15 @@ use framegate_storage_journal::sim::SimFiles;
 use framegate_storage_journal::{DiskFiles, Files, Journal, Options};
 
 const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
-/// The usual sizes.
+/// The workload before scaling.
 const MESSAGES: u64 = 100_000_000;
 const SEGMENT_BYTES: u64 = 64 << 20;
 const SNAPSHOT_BYTES: u64 = 256 << 20;
 const BODY_BYTES: usize = 256;
 const BATCH: u64 = 50;
-/// The longest that space may take to come back.
-const LATE: Duration = Duration::from_secs(120);
-/// Above the ids that the client gives.
+/// How long reclaiming space may take.
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(120);
+/// Higher than any request id that `Client` assigns.
 const FIRST_REQUEST: u64 = 1_000_000;
 
 struct Run {
@@ -34,13 +35,13 @@ struct Run {
     options: Options,
     limits: Limits,
     messages: u64,
-    /// Messages that stay, evenly among the others.
-    stay: u64,
+    /// The number of delayed messages, spread evenly through the workload.
+    delayed_count: u64,
 }
 
 impl Run {
-    /// Sizes divided by `scale`.
-    fn new(files: Arc<dyn Files>, dir: PathBuf, messages: u64, scale: u64, stay: u64) -> Self {
+    /// Divides the segment and snapshot sizes by `scale`.
+    fn new(files: Arc<dyn Files>, dir: PathBuf, messages: u64, scale: u64, delayed_count: u64) -> Self {
         let mut options = Options::new(dir);
         options.segment_bytes = SEGMENT_BYTES / scale;
         options.first_segment_bytes = options.segment_bytes;
@@ -50,7 +51,7 @@ impl Run {
             disk_free_min_bytes: 0,
             ..Limits::default()
         };
-        Self { files, options, limits, messages, stay }
+        Self { files, options, limits, messages, delayed_count }
     }
 
     fn start(&self) -> (Broker, Arc<Journal>) {
@@ -64,34 +65,34 @@ impl Run {
 
     async fn check(self) {
         let (broker, journal) = self.start();
-        let mut c = Client::new(&broker);
-        c.declare("later").await;
-        c.declare("q").await;
-        let take = Consume { auto_ack: true, ..consumer(1, "q", None) };
-        c.call(Request::Consume(take)).await.expect("consuming");
+        let mut client = Client::new(&broker);
+        client.declare("later").await;
+        client.declare("q").await;
+        let consume = Consume { auto_ack: true, ..consumer(1, "q", None) };
+        client.call(Request::Consume(consume)).await.expect("consuming");
         let body = frame(&"x".repeat(BODY_BYTES));
-        // those since the older snapshot, and a few around
+        // Allow the segments written since the older snapshot, plus some slack.
         let bound = 2 * self.limits.snapshot_log_bytes / self.options.segment_bytes + 8;
         let (mut disk_max, mut segments) = (0, 0);
         for from in (0..self.messages).step_by(BATCH as usize) {
-            if (from / BATCH).is_multiple_of(self.messages / BATCH / self.stay) {
+            if (from / BATCH).is_multiple_of(self.messages / BATCH / self.delayed_count) {
                 let publish = Publish::new(name(""), name("later"), frame("in a year"));
                 let delayed =
                     Publish { persistent: true, delay_ms: YEAR_MS, answer: Answer::Reply, ..publish };
-                c.call(Request::Publish(delayed)).await.expect("published");
+                client.call(Request::Publish(delayed)).await.expect("published");
             }
             let publish = |n| {
                 let publish = Publish::new(name(""), name("q"), body.clone());
                 let publish = Publish { persistent: true, answer: Answer::Watermark, ..publish };
                 (RequestId(FIRST_REQUEST + n), Request::Publish(publish))
             };
-            c.connection.submit((from..from + BATCH).map(publish).collect()).await.expect("taken");
-            let (mut came, mut confirmed) = (0, false);
-            while came < BATCH || !confirmed {
-                match c.effect().await {
+            client.connection.submit((from..from + BATCH).map(publish).collect()).await.expect("submit");
+            let (mut delivered, mut confirmed) = (0, false);
+            while delivered < BATCH || !confirmed {
+                match client.effect().await {
                     Effect::Delivery(delivery) => {
-                        c.connection.written(delivery.window_bytes());
-                        came += 1;
+                        client.connection.written(delivery.window_bytes());
+                        delivered += 1;
                     }
                     Effect::Confirmed { upto } => {
                         confirmed |= upto.0 == FIRST_REQUEST + from + BATCH - 1;
@@ -102,8 +103,8 @@ impl Run {
             let mut usage = journal.usage(ShardId(0));
             disk_max = disk_max.max(usage.disk_bytes);
             segments = segments.max(usage.segments);
-            // a busy machine may be late with a snapshot; what it sees dead goes without anything being published
-            let deadline = Instant::now() + LATE;
+            // A snapshot can be late on a busy machine. It must free dead segments without further publishes.
+            let deadline = Instant::now() + RECLAIM_TIMEOUT;
             while usage.segments > bound {
                 assert!(Instant::now() < deadline, "{} segments, at most {bound} are needed", usage.segments);
                 tokio::task::yield_now().await;
@@ -114,47 +115,51 @@ impl Run {
         let published = metrics.published_bytes.load(Relaxed);
         let written = log.bytes_written.load(Relaxed);
         let (snapshots, moved) = (metrics.snapshots.load(Relaxed), metrics.survivors.load(Relaxed));
-        let (begun, deleted) = (log.segments.load(Relaxed), log.segments_deleted.load(Relaxed));
+        let (created, deleted) = (log.segments.load(Relaxed), log.segments_deleted.load(Relaxed));
         let moved_bytes = metrics.survivor_bytes.load(Relaxed);
         println!(
             "{} messages, {published} bytes published, {written} written ({:.2} times), {moved} bodies of {moved_bytes} \
-             bytes written again, {snapshots} snapshots, {begun} segments begun, {deleted} deleted, at most {segments} \
+             bytes relocated, {snapshots} snapshots, {created} segments created, {deleted} deleted, at most {segments} \
              and {disk_max} bytes at once",
             self.messages,
             written as f64 / published as f64
         );
         assert!(written <= 2 * published, "written {written} for {published}");
-        assert_eq!(moved > 0, self.stay > 4, "a few are left where they stand, many are written again");
-        assert!(moved_bytes <= published / 10, "{moved_bytes} bytes written again");
-        drop(c);
+        assert_eq!(
+            moved > 0,
+            self.delayed_count > 4,
+            "messages are relocated only if they pin many segments"
+        );
+        assert!(moved_bytes <= published / 10, "{moved_bytes} bytes relocated");
+        drop(client);
         broker.stop().await.expect("a clean stop");
         drop((broker, journal));
         let (broker, _journal) = self.start();
-        let mut c = Client::new(&broker);
-        let Ok(Reply::Queue(info)) = c.call(Request::Query(Query::Queue(name("later")))).await else {
-            panic!("the queue is there");
+        let mut client = Client::new(&broker);
+        let Ok(Reply::Queue(info)) = client.call(Request::Query(Query::Queue(name("later")))).await else {
+            panic!("expected queue info");
         };
         assert_eq!(
             info.bytes,
-            self.stay * frame("in a year").as_bytes().len() as u64,
-            "they are still there: {info:?}"
+            self.delayed_count * frame("in a year").as_bytes().len() as u64,
+            "delayed messages survive: {info:?}"
         );
     }
 }
 
 #[tokio::test]
-async fn messages_delayed_for_a_year_do_not_keep_what_passes_them() {
+async fn messages_delayed_for_a_year_do_not_pin_the_log() {
     const SCALE: u64 = 1000;
-    for stay in [1, 20] {
+    for delayed_count in [1, 20] {
         let files = Arc::new(SimFiles::new());
-        Run::new(files, PathBuf::from("/sim"), MESSAGES / SCALE, SCALE, stay).check().await;
+        Run::new(files, PathBuf::from("/sim"), MESSAGES / SCALE, SCALE, delayed_count).check().await;
     }
 }
 
 #[tokio::test]
-async fn messages_delayed_for_a_year_do_not_keep_what_passes_them_on_real_files() {
-    let asked = std::env::var("YEAR_MESSAGES").ok().and_then(|n| n.parse().ok());
-    let (messages, scale) = asked.map_or((100_000, 20), |messages| (messages, 1));
+async fn messages_delayed_for_a_year_do_not_pin_the_log_on_real_files() {
+    let configured = std::env::var("YEAR_MESSAGES").ok().and_then(|n| n.parse().ok());
+    let (messages, scale) = configured.map_or((100_000, 20), |messages| (messages, 1));
     let dir = tempfile::tempdir().expect("a temporary directory");
     Run::new(Arc::new(DiskFiles), dir.path().join("data"), messages, scale, 1).check().await;
 }

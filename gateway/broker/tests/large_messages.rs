@@ -1,4 +1,4 @@
-//! Large messages over the journal: nobody waits for them but their own publishers, and their bodies are not copied on the way.
+//! Large messages delay only their own publisher, and their bodies are not copied into the log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,7 +18,7 @@ const LARGE: usize = 10;
 
 fn start(journal: &Arc<Journal>) -> Broker {
     let store: Arc<dyn ShardStore> = Arc::clone(journal) as Arc<dyn ShardStore>;
-    // the test says when a snapshot is due
+    // Snapshot often, so that space is reclaimed during the test.
     let limits = Limits { snapshot_every_ms: 100, disk_free_min_bytes: 0, ..Limits::default() };
     let headers = HeaderTable::default();
     Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("starts")
@@ -39,7 +39,7 @@ async fn publish(broker: Broker, frame: Frame) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_ten_messages_of_64_mib_are_published_no_small_confirm_waits_for_more_than_4_mib() {
+async fn large_publishes_do_not_delay_small_confirms() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let open = || Arc::new(Journal::open(Options::new(dir.path())).expect("opens"));
     let journal = open();
@@ -48,55 +48,55 @@ async fn while_ten_messages_of_64_mib_are_published_no_small_confirm_waits_for_m
     client.declare("large").await;
     client.declare("small").await;
     let frame = large(64 * MIB);
-    let left = Arc::new(AtomicUsize::new(LARGE));
+    let pending = Arc::new(AtomicUsize::new(LARGE));
     for _ in 0..LARGE {
-        let (broker, frame, left) = (broker.clone(), frame.clone(), Arc::clone(&left));
+        let (broker, frame, pending) = (broker.clone(), frame.clone(), Arc::clone(&pending));
         tokio::spawn(async move {
             publish(broker, frame).await;
-            left.fetch_sub(1, Ordering::Release);
+            pending.fetch_sub(1, Ordering::Release);
         });
     }
-    // how far the log had come when a small message was published, and when it was confirmed
+    // Measure how much the log grows between a small publish and its confirm.
     let end = || journal.usage(ShardId(0)).log_bytes;
-    let (mut most, mut confirmed) = (0, 0);
-    while left.load(Ordering::Acquire) > 0 {
+    let (mut max_growth, mut confirmed) = (0, 0);
+    while pending.load(Ordering::Acquire) > 0 {
         let before = end();
         client.put("small", "a small one").await;
-        most = most.max(end() - before);
+        max_growth = max_growth.max(end() - before);
         confirmed += 1;
     }
-    println!("{confirmed} small ones were confirmed meanwhile; the log grew by at most {most} bytes for one");
-    assert!(most <= 4 * MIB as u64, "{most} bytes");
+    println!("{confirmed} small confirms; the log grew by at most {max_growth} bytes during one");
+    assert!(max_growth <= 4 * MIB as u64, "{max_growth} bytes");
     assert!(confirmed >= LARGE, "{confirmed} confirms while {LARGE} large ones were written");
     let copied = journal.metrics().bytes_copied.load(Ordering::Relaxed);
     assert!(copied < MIB as u64, "{copied} bytes were copied for the log");
 
-    // a start finds them, each read back into one buffer
+    // After a restart, each body is read once, into a single buffer.
     drop(client);
     broker.stop().await.expect("stops");
     drop((broker, journal));
     let journal = open();
-    assert_eq!(unreadable(&*journal).expect("folded"), 0);
+    assert_eq!(unreadable(&*journal).expect("replay"), 0);
     let before = journal.usage(ShardId(0)).bytes_read;
     let broker = start(&journal);
     let mut client = Client::new(&broker);
     client.consume(1, "large", Some(1)).await;
     for _ in 0..LARGE {
         let delivery = client.delivery().await;
-        assert!(delivery.frame.as_bytes() == frame.as_bytes(), "it is whole");
+        assert!(delivery.frame.as_bytes() == frame.as_bytes(), "the body is intact");
         client.settle(&[&delivery], Outcome::Ack).await.expect("acked");
     }
     let read = journal.usage(ShardId(0)).bytes_read - before;
     let bodies = (LARGE * frame.as_bytes().len()) as u64;
     assert!(read < bodies + bodies / 100, "{read} bytes were read for {bodies}");
 
-    // and their space comes back
+    // The space of the acknowledged messages is reclaimed.
     while journal.usage(ShardId(0)).disk_bytes > 100 * MIB as u64 {
-        client.put("small", "so that there is something to write a snapshot of").await;
+        client.put("small", "triggers a snapshot").await;
         tokio::task::yield_now().await;
     }
     let Ok(Reply::Queue(info)) = client.call(Request::Query(Query::Queue(name("large")))).await else {
-        panic!("the queue is there");
+        panic!("expected queue info");
     };
     assert_eq!(info.ready, 0);
     drop(client);
@@ -104,7 +104,7 @@ async fn while_ten_messages_of_64_mib_are_published_no_small_confirm_waits_for_m
 }
 
 #[tokio::test]
-async fn bodies_around_the_size_from_which_they_stand_apart_come_back_whole_and_damage_is_noticed() {
+async fn bodies_near_the_blob_threshold_round_trip_and_corruption_is_detected() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let journal = Arc::new(Journal::open(Options::new(dir.path())).expect("opens"));
     let broker = start(&journal);
@@ -120,23 +120,23 @@ async fn bodies_around_the_size_from_which_they_stand_apart_come_back_whole_and_
     drop(client);
     broker.stop().await.expect("stops");
     drop((broker, journal));
-    let apart = || {
+    let blobs = || {
         let files = std::fs::read_dir(dir.path())
             .expect("the directory")
             .map(|entry| entry.expect("an entry").path());
-        let mut apart: Vec<_> = files.filter(|path| path.to_string_lossy().contains("body-")).collect();
-        apart.sort();
-        apart
+        let mut blobs: Vec<_> = files.filter(|path| path.to_string_lossy().contains("body-")).collect();
+        blobs.sort();
+        blobs
     };
-    assert_eq!(apart().len(), 2);
-    // one bit of the second
-    let mut bytes = std::fs::read(&apart()[0]).expect("read");
+    assert_eq!(blobs().len(), 2);
+    // Flip one bit in the second message.
+    let mut bytes = std::fs::read(&blobs()[0]).expect("read");
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
-    std::fs::write(&apart()[0], &bytes).expect("written");
+    std::fs::write(&blobs()[0], &bytes).expect("written");
 
     let journal = Arc::new(Journal::open(Options::new(dir.path())).expect("opens"));
-    assert_eq!(unreadable(&*journal).expect("folded"), 1);
+    assert_eq!(unreadable(&*journal).expect("replay"), 1);
     let broker = start(&journal);
     let mut client = Client::new(&broker);
     client.consume(1, "large", None).await;
@@ -145,7 +145,7 @@ async fn bodies_around_the_size_from_which_they_stand_apart_come_back_whole_and_
         tokio::task::yield_now().await;
     }
     bytes[middle] ^= 1;
-    std::fs::write(&apart()[0], bytes).expect("restored");
+    std::fs::write(&blobs()[0], bytes).expect("restored");
     for expected in &frames[1..] {
         assert!(client.delivery().await.frame.as_bytes() == expected, "the damaged message was kept");
     }
@@ -154,7 +154,7 @@ async fn bodies_around_the_size_from_which_they_stand_apart_come_back_whole_and_
 }
 
 #[tokio::test]
-async fn large_jobs_stand_apart_too_and_so_does_other_data_of_one() {
+async fn large_job_data_is_stored_in_blobs() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let open = || Arc::new(Journal::open(Options::new(dir.path())).expect("opens"));
     let journal = open();
@@ -163,9 +163,9 @@ async fn large_jobs_stand_apart_too_and_so_does_other_data_of_one() {
     let frames = [large(MIB), large(10), large(2 * MIB)];
     let job = |frame: &Frame, id: &str| NewJob { frame: frame.clone(), ..new_job(id) };
     let jobs = vec![job(&frames[0], "a"), job(&frames[1], "b")];
-    ask(&mut client, JobRequest::Push(jobs)).await;
-    ask(&mut client, JobRequest::PushFlow(vec![job(&frames[0], "c")])).await;
-    ask(&mut client, JobRequest::Change("b".into(), None, JobChange::Message(frames[2].clone()))).await;
+    job_call(&mut client, JobRequest::Push(jobs)).await;
+    job_call(&mut client, JobRequest::PushFlow(vec![job(&frames[0], "c")])).await;
+    job_call(&mut client, JobRequest::Change("b".into(), None, JobChange::Message(frames[2].clone()))).await;
     let logged = journal.usage(ShardId(0)).log_bytes;
     assert!(logged < MIB as u64 / 10, "{logged} bytes are in the log");
     assert_eq!(journal.body_files().len(), 3);
@@ -185,23 +185,23 @@ async fn large_jobs_stand_apart_too_and_so_does_other_data_of_one() {
         detach: false,
         choice: Default::default(),
     };
-    let mut found = Vec::new();
-    while found.len() < 3 {
-        let JobReply::Pulled(jobs) = ask(&mut client, JobRequest::Pull(pull.clone())).await else {
+    let mut pulled = Vec::new();
+    while pulled.len() < 3 {
+        let JobReply::Pulled(jobs) = job_call(&mut client, JobRequest::Pull(pull.clone())).await else {
             panic!("jobs")
         };
         for job in jobs {
             client.connection.written(job.window_bytes());
             let expected = if &*job.job.id == "b" { &frames[2] } else { &frames[0] };
-            assert!(job.frame.as_bytes() == expected.as_bytes(), "{} is whole", job.job.id);
-            found.push(job.job.id);
+            assert!(job.frame.as_bytes() == expected.as_bytes(), "{} is intact", job.job.id);
+            pulled.push(job.job.id);
         }
     }
     drop(client);
     broker.stop().await.expect("stops");
 }
 
-async fn ask(client: &mut Client, request: JobRequest) -> JobReply {
+async fn job_call(client: &mut Client, request: JobRequest) -> JobReply {
     match client.call(Request::Job(Box::new(request))).await {
         Ok(Reply::Job(reply)) => reply,
         other => panic!("{other:?}"),

@@ -1,0 +1,214 @@
+//! Queue edge cases: sequence numbers after crashes, concurrent pulls, credit pools, reply order and
+//! shutdown.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::support::{Client, anyone, consumer, frame, name, seq, start, start_on, text};
+use framegate_broker::{
+    Answer, BrokerError, Consume, ConsumerId, Credit, Define, Effect, Fetch, Lease, Limits, Outcome, PoolId,
+    Publish, Query, QueueProperties, QueueSpec, Reply, Request, Settle,
+};
+use framegate_storage_memory::MemoryStore;
+
+fn transient(queue: &str, body: &str, answer: Answer) -> Request {
+    Request::Publish(Publish { answer, ..Publish::new(name(""), name(queue), frame(body)) })
+}
+
+fn fetch(queue: &str, wait_ms: u64, auto_ack: bool) -> Request {
+    Request::Fetch(Fetch {
+        consumer: ConsumerId(9),
+        queue: name(queue),
+        max: 1,
+        wait_ms,
+        auto_ack,
+        lease_ms: None,
+        tokens: false,
+    })
+}
+
+#[tokio::test]
+async fn delivered_sequence_numbers_are_not_reused_after_repeated_crashes() {
+    let (broker, store) = start();
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    drop((client, broker));
+    let mut seen = Vec::new();
+    for _ in 0..3 {
+        let broker = start_on(&store, Limits::default());
+        let mut client = Client::new(&broker);
+        client.consume(1, "q", None).await;
+        client.send(transient("q", "t", Answer::None)).await;
+        seen.push(seq(&client.delivery().await).0);
+    }
+    assert!(seen[0] < seen[1] && seen[1] < seen[2], "{seen:?}");
+}
+
+#[tokio::test]
+async fn call_gets_a_reply_in_every_confirm_mode() {
+    let (broker, _store) = start();
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    for answer in [Answer::None, Answer::Watermark, Answer::Reply] {
+        let reply = broker.call(&anyone(), &name("/"), transient("q", "m", answer)).await;
+        assert!(matches!(reply, Ok(Reply::Published(_))), "{answer:?} {reply:?}");
+    }
+    broker.refuse_publishes();
+    let reply = broker.call(&anyone(), &name("/"), transient("q", "m", Answer::Watermark)).await;
+    assert!(matches!(reply, Err(BrokerError::Stopping)), "{reply:?}");
+}
+
+#[tokio::test]
+async fn concurrent_pulls_of_one_consumer_each_get_a_message() {
+    let (broker, _store) = start();
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    client.declare("other").await;
+    let first = client.send(fetch("q", 60_000, true)).await;
+    let second = client.send(fetch("q", 60_000, true)).await;
+    let reply = client.call(fetch("other", 0, true)).await;
+    assert!(matches!(reply, Err(BrokerError::ConsumerExists)), "the consumer is pulling from another queue");
+    client.put("q", "a").await;
+    client.put("q", "b").await;
+    for (id, expected) in [(first, "a"), (second, "b")] {
+        let Ok(Reply::Fetched { messages, .. }) = client.reply(id).await else {
+            panic!("expected a fetch reply")
+        };
+        assert_eq!(messages.iter().map(|m| text(&m.frame)).collect::<Vec<_>>(), [expected]);
+    }
+}
+
+#[tokio::test]
+async fn pull_does_not_inherit_the_previous_ack_mode() {
+    let (broker, _store) = start();
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    client.put("q", "held").await;
+    client.put("q", "settled at once").await;
+    client.call(fetch("q", 0, false)).await.expect("fetched");
+    client.call(fetch("q", 0, true)).await.expect("fetched");
+    let Ok(Reply::Queue(info)) = client.call(Request::Query(Query::Queue(name("q")))).await else {
+        panic!("expected queue info")
+    };
+    assert_eq!((info.ready, info.unacked), (0, 1));
+}
+
+#[tokio::test]
+async fn deleting_a_queue_releases_its_pool_credit() {
+    let (broker, _store) = start();
+    let mut client = Client::new(&broker);
+    client.call(Request::Credit(Credit::Pool(PoolId(1), Some(1)))).await.expect("set");
+    for (id, queue) in [(1, "gone"), (2, "stays")] {
+        client.declare(queue).await;
+        let consume = Consume { pool: Some(PoolId(1)), ..consumer(id, queue, None) };
+        client.call(Request::Consume(consume)).await.expect("consuming");
+    }
+    client.put("gone", "a").await;
+    let held = client.delivery().await;
+    client.put("stays", "b").await;
+    let delete = Define::DeleteQueue { name: name("gone"), if_unused: false, if_empty: false };
+    client.call(Request::Define(delete)).await.expect("deleted");
+    assert_eq!(client.texts(1).await, ["b"]);
+    assert!(matches!(client.settle(&[&held], Outcome::Ack).await, Err(BrokerError::UnknownDelivery)));
+}
+
+#[tokio::test]
+async fn atomic_request_cannot_settle_a_delivery_twice() {
+    let (broker, _store) = start();
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    client.put("q", "a").await;
+    client.consume(1, "q", None).await;
+    let d = client.delivery().await;
+    let ack = || {
+        let lease = Lease::Positions(ConsumerId(1), vec![seq(&d)]);
+        Request::Settle(Settle { lease, outcome: Outcome::Ack, answer: false })
+    };
+    let reply = client.call(Request::Atomic(vec![ack(), ack()])).await;
+    assert!(matches!(reply, Err(BrokerError::UnknownDelivery)), "{reply:?}");
+    client.settle(&[&d], Outcome::Ack).await.expect("the failed request had no effect");
+}
+
+#[tokio::test]
+async fn uncached_dead_letter_reaches_a_volatile_queue() {
+    let store = MemoryStore::new();
+    let broker = start_on(&store, Limits { cache_bytes_max: 0, ..Limits::default() });
+    let mut client = Client::new(&broker);
+    let dead = QueueSpec { name: name("dead"), exclusive: true, ..QueueSpec::default() };
+    client.call(Request::Define(Define::Queue(dead))).await.expect("declared");
+    let properties = QueueProperties {
+        dead_letter_exchange: Some(name("")),
+        dead_letter_key: Some(name("dead")),
+        ..QueueProperties::default()
+    };
+    client.declare_with("q", properties).await;
+    client.put("q", "poison").await;
+    client.consume(1, "q", None).await;
+    let d = client.delivery().await;
+    // Run a few passes so that the frame is evicted.
+    for _ in 0..3 {
+        client.call(Request::Query(Query::Stats)).await.expect("stats");
+    }
+    client.settle(&[&d], Outcome::Reject).await.expect("rejected");
+    client.consume(2, "dead", None).await;
+    assert_eq!(client.texts(1).await, ["poison"]);
+}
+
+#[tokio::test]
+async fn clean_stop_preserves_redelivered_flags_and_sequence_numbers() {
+    let (broker, store) = start();
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    client.put("q", "seen").await;
+    client.put("q", "new").await;
+    client.consume(1, "q", Some(1)).await;
+    let first = client.delivery().await;
+    assert!(!first.redelivered);
+    broker.stop().await.expect("clean stop");
+    let broker = start_on(&store, Limits::default());
+    let mut client = Client::new(&broker);
+    client.put("q", "last").await;
+    client.consume(1, "q", None).await;
+    let mut received = Vec::new();
+    for _ in 0..3 {
+        let d = client.delivery().await;
+        received.push((text(&d.frame), d.redelivered, seq(&d).0));
+    }
+    assert_eq!(received, [("seen".into(), true, 1), ("new".into(), false, 2), ("last".into(), false, 3)]);
+}
+
+#[tokio::test]
+async fn consume_reply_precedes_the_first_delivery() {
+    let store = MemoryStore::paused();
+    let (enabled, finished) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicBool::new(false)));
+    let pump = {
+        let (store, enabled, finished) = (store.clone(), Arc::clone(&enabled), Arc::clone(&finished));
+        std::thread::spawn(move || {
+            while !finished.load(Ordering::Acquire) {
+                if enabled.load(Ordering::Acquire) {
+                    store.release(1);
+                }
+                std::thread::yield_now();
+            }
+        })
+    };
+    let broker = start_on(&store, Limits::default());
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    client.put("q", "there").await;
+    enabled.store(false, Ordering::Release);
+    client.publish("q", "unsafe", Answer::Watermark).await;
+    let consuming = client.send(Request::Consume(consumer(1, "q", None))).await;
+    broker.call(&anyone(), &name("/"), Request::Query(Query::Stats)).await.expect("stats");
+    enabled.store(true, Ordering::Release);
+    loop {
+        match client.effect().await {
+            Effect::Reply(id, Ok(Reply::Done)) if id == consuming => break,
+            Effect::Confirmed { .. } => {}
+            other => panic!("before the reply: {other:?}"),
+        }
+    }
+    assert_eq!(client.texts(2).await, ["there", "unsafe"]);
+    finished.store(true, Ordering::Release);
+    pump.join().expect("pump");
+}
