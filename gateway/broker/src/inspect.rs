@@ -1,4 +1,4 @@
-//! What a log holds, for tools: folded from a store that is only read, whether a broker runs on it or not.
+//! Read-only inspection of a log. These functions work whether or not a broker is using the store.
 
 use framegate_storage::{Extent, Lsn, Pos, ShardId, ShardStore};
 
@@ -7,75 +7,75 @@ pub use crate::record::lost_records;
 use crate::shard::{Loaded, Survey, check_bodies, go_on, load};
 use crate::types::name::Name;
 
-/// What a log holds. Counts are of what the log knows: persistent messages of durable queues.
+/// A summary of a log. Message counts cover only persistent messages in durable queues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inspection {
-    /// First record that was read from the log and not from a snapshot: 1 without one.
+    /// The first LSN after the snapshot, or 1 if there is no snapshot.
     pub from: Lsn,
-    /// Clock of the newest block that the snapshot covers, ms since the Unix epoch; 0 without one.
+    /// The time of the newest block in the snapshot, in Unix milliseconds, or 0 if there is no snapshot.
     pub snapshot_time_ms: u64,
     /// LSN after the newest record.
     pub next: Lsn,
-    /// Clock of the newest block, ms since the Unix epoch.
+    /// The time of the newest block, in Unix milliseconds.
     pub time_ms: u64,
-    /// Record bytes of log that had to be read.
+    /// The number of record bytes replayed.
     pub log_bytes: u64,
-    /// Body bytes that live.
+    /// The total size of the bodies that are still referenced.
     pub live_bytes: u64,
-    /// Closed pieces of the log and the body bytes that live in each.
+    /// The closed segments, each with its live body bytes.
     pub extents: Vec<(Extent, u64)>,
-    /// Bodies that stand apart from the log, and the bytes of each that live.
+    /// The blobs, each with its live bytes.
     pub bodies: Vec<(Extent, u64)>,
-    /// Queues in the order in which they were made.
+    /// The queues, in creation order.
     pub queues: Vec<FoundQueue>,
-    /// Topics in the order in which they were made.
+    /// The topics, in creation order.
     pub topics: Vec<FoundTopic>,
-    /// Exchanges that were declared.
+    /// The number of declared exchanges.
     pub exchanges: usize,
-    /// Bindings.
+    /// The number of bindings.
     pub bindings: usize,
-    /// Publishes that are remembered.
+    /// The number of deduplication entries.
     pub remembered: usize,
 }
 
 /// A queue in a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundQueue {
-    /// Where.
+    /// The queue's vhost.
     pub vhost: Name,
-    /// Its name.
+    /// The queue name.
     pub name: Name,
-    /// Messages.
+    /// The number of messages.
     pub messages: u64,
-    /// Their frame bytes.
+    /// The total size of the messages, in frame bytes.
     pub bytes: u64,
-    /// Number that the next message gets.
+    /// The next sequence number.
     pub next: u64,
-    /// Everything up to this number may have been seen by a consumer.
+    /// The highest sequence number that may have been delivered.
     pub delivered: u64,
 }
 
 /// A topic in a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FoundTopic {
-    /// Where.
+    /// The topic's vhost.
     pub vhost: Name,
-    /// Its name.
+    /// The topic name.
     pub name: Name,
-    /// Events that are kept.
+    /// The number of retained events.
     pub events: u64,
-    /// Their frame bytes.
+    /// The total size of the events, in frame bytes.
     pub bytes: u64,
-    /// Offset of the first one that is kept.
+    /// The oldest retained offset.
     pub first: u64,
-    /// Offset that the next one gets.
+    /// The next offset.
     pub next: u64,
 }
 
-/// Folds a store without claiming it. Blocks; takes as long as a start.
+/// Replays a store without claiming it. This blocks for as long as a broker startup would.
 ///
 /// # Errors
-/// The store's error, a missing body, or a record that this version does not understand.
+/// Fails on a storage error, a missing body or an unsupported record.
 pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
     let shard = ShardId(0);
     let loaded = load(store, shard)?;
@@ -118,52 +118,52 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
     })
 }
 
-/// A hash of all that a log says: equal for equal content, whatever snapshots there are. Blocks.
+/// Returns a hash of the state in a log, independent of its snapshots. This function blocks.
 ///
 /// # Errors
-/// As `inspect`.
+/// See [`inspect`].
 pub fn fingerprint(store: &dyn ShardStore) -> Result<u64, StartError> {
     Ok(load(store, ShardId(0))?.state.content_hash())
 }
 
-/// The same for a log that grows: folds what is new. For tests that compare many places of one log.
+/// An incremental [`fingerprint`], for tests that compare many prefixes of one log.
 #[derive(Default)]
 pub struct Fingerprints(Option<Loaded>);
 
 impl Fingerprints {
-    /// Folds what a store holds from `from` on, behind what was folded before. Blocks.
+    /// Replays the blocks at and after `from` on top of the current state. This method blocks.
     ///
     /// # Errors
-    /// As `inspect`.
+    /// See [`inspect`].
     pub fn go_on(&mut self, store: &dyn ShardStore, from: Pos) -> Result<(), StartError> {
         let loaded = self.0.get_or_insert_with(|| Loaded::from(Lsn(1)));
         loaded.from = loaded.next;
         go_on(store, ShardId(0), from, loaded)
     }
 
-    /// The hash of what was folded so far.
+    /// Returns the hash of the state replayed so far.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.0.as_ref().map_or_else(|| Loaded::from(Lsn(1)).state.content_hash(), |l| l.state.content_hash())
     }
 }
 
-/// Messages and events whose bodies cannot be read. Reads all of them. Blocks.
+/// Reads every stored body and returns how many are unreadable. This function blocks.
 ///
 /// # Errors
-/// As `inspect`.
+/// See [`inspect`].
 pub fn unreadable(store: &dyn ShardStore) -> Result<usize, StartError> {
     let mut bodies = Vec::new();
     load(store, ShardId(0))?.state.freeze().bodies(&mut |_, body| bodies.push(body));
-    // those of one block side by side
+    // Sort so that the bodies of a block are read together.
     bodies.sort_unstable_by_key(|body| (body.block, body.offset));
     Ok(store.fetch(ShardId(0), &bodies).iter().filter(|body| body.is_err()).count())
 }
 
-/// Counts the messages and events whose bodies a repair discarded. Reads no body. Blocks.
+/// Counts the bodies that a repair discarded, without reading any. This function blocks.
 ///
 /// # Errors
-/// As `inspect`.
+/// See [`inspect`].
 pub fn discarded_bodies(store: &dyn ShardStore) -> Result<u64, StartError> {
     Ok(check_bodies(&load(store, ShardId(0))?.state, store, ShardId(0))?)
 }

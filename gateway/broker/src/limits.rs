@@ -1,4 +1,4 @@
-//! Every bound of the broker in one table, with units. What can be configured is in `Limits`.
+//! The broker's fixed limits, and the configurable ones in [`Limits`].
 
 /// The maximum length of a key in the key-value store.
 pub(crate) const KV_KEY_BYTES_MAX: usize = 64 * 1024;
@@ -7,96 +7,104 @@ pub(crate) const KV_PAGE_ENTRIES_MAX: usize = 1024;
 /// The value bytes after which a page of a key-value scan ends.
 pub(crate) const KV_PAGE_BYTES: usize = 4 * 1024 * 1024;
 
-/// Longest name or routing key, in bytes (AMQP short string).
+/// Maximum length of a name or routing key, matching an AMQP short string.
 pub const NAME_BYTES_MAX: usize = 255;
-/// Requests that one pass of the fold takes at most.
+/// Maximum number of requests in one shard pass.
 pub const PASS_REQUESTS_MAX: usize = 256;
-/// Requests of a pass that whoever brings them may run, when the fold sits idle.
+/// Maximum number of requests that a caller may run inline while the shard is idle.
 pub const OWN_PASS_REQUESTS_MAX: usize = 16;
-/// Frame bytes of such a pass.
+/// Maximum frame bytes in an inline pass.
 pub const OWN_PASS_BYTES_MAX: usize = 32 * 1024;
-/// Record bytes that one pass of the fold makes before it closes its block.
+/// Record bytes after which a pass closes its block.
 pub const PASS_BYTES_MAX: usize = 1024 * 1024;
-/// Messages that one slice of a long pass (expiry, purge, drain, lost connection) handles.
+/// Maximum number of messages per step of an incremental operation such as expiry, purge or disconnect.
 pub const SLICE_MESSAGES_MAX: usize = 1024;
-/// Batches of one connection that the fold has not taken yet.
+/// Maximum number of batches that one connection may have waiting for the shard.
 pub const BATCHES_UNTAKEN_MAX: usize = 4;
-/// Slots or entries a page of durable state holds.
+/// Number of entries in a page of durable state.
 pub const PAGE_ENTRIES: usize = 1024;
-/// Bytes of one read-ahead of a queue whose next message is not in memory.
+/// Bytes read ahead when a queue's next message is not cached.
 pub const READ_AHEAD_BYTES: usize = 256 * 1024;
-/// Frames in the ring of a watch.
+/// Maximum number of frames in a feed's ring buffer.
 pub const RING_FRAMES_MAX: usize = 4096;
-/// Frame bytes in the ring of a watch.
+/// Maximum frame bytes in a feed's ring buffer.
 pub const RING_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Frames below this size are copied when cached, so that they do not pin a large buffer.
 pub const CACHE_COPY_BELOW_BYTES: usize = 4096;
-/// Deaths kept in an envelope.
+/// Maximum length of a message's dead-letter history.
 pub const DEATHS_MAX: usize = 16;
-/// Topics whose replay can be merged by position; beyond it a pattern replays from the hot journal.
+/// Maximum number of topics merged by position during replay. Wider patterns replay from the recent journal.
 pub const REPLAY_TOPICS_MAX: usize = 1000;
-/// Offsets above its floor that a group may have in use; then it delivers nothing new before the floor moves.
+/// Maximum offsets in use above a group's floor. At the limit, new deliveries wait for the floor to advance.
 pub const GROUP_GAP_MAX: u64 = 65_536;
-/// Groups of one vhost.
+/// Maximum number of consumer groups per vhost.
 pub const GROUPS_MAX: usize = 10_000;
-/// Events that a sticky or filtered group has chosen a member for and that wait for its credit.
+/// Maximum number of events in a sticky or filtered group that are assigned but waiting for credit.
 pub const GROUP_ASSIGNED_MAX: usize = 1024;
-/// A member that holds all that it may hold for so many ms is slow.
+/// Time at its prefetch limit after which a group member is reported as slow.
 pub const SLOW_MEMBER_MS: u64 = 10_000;
-/// Events of one answer to a history query.
+/// Maximum number of events in a history page.
 pub const HISTORY_EVENTS_MAX: u32 = 1000;
-/// Frame bytes after which an answer to a history query is cut short.
+/// Frame bytes after which a history page ends early.
 pub const HISTORY_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Volatile queues (exclusive or not durable) of the shard. Their ids are given again.
+/// Maximum number of exclusive and non-durable queues per shard. Their ids are reused.
 pub const VOLATILE_QUEUES_MAX: u32 = 1 << 20;
-/// Deliveries that a consumer's protocol could not carry before the message is dead-lettered.
+/// Number of undeliverable attempts after which a message is dead-lettered.
 pub const UNDELIVERABLE_MAX: u32 = 3;
-/// Messages refused by full queues that wait to be dead-lettered; beyond it they are dropped.
+/// Maximum number of overflow-rejected messages waiting to be dead-lettered. Further ones are dropped.
 pub const LETTERS_MAX: usize = 16_384;
-/// Messages that one browse shows at most.
+/// Maximum number of messages in a browse reply.
 pub const BROWSE_MESSAGES_MAX: u32 = 1000;
-/// Frame bytes that one browse shows at most, but for a single message.
+/// Maximum frame bytes in a browse reply. A single larger message is still returned.
 pub const BROWSE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// After an unclean stop a plain queue's next sequence number moves to a multiple of this.
 pub const SEQ_STEP_AFTER_CRASH: u64 = 1 << 20;
 
-/// Schedules of the shard.
+/// Maximum number of schedules per shard.
 pub const SCHEDULES_MAX: usize = 10_000;
-/// Frame bytes of a schedule's message.
+/// Maximum size of a schedule's message.
 pub const SCHEDULE_FRAME_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of a schedule's name.
+/// Maximum length of a schedule name.
 pub const SCHEDULE_NAME_BYTES_MAX: usize = 1024;
-/// How long nobody looks at the clock for schedules, at most, in ms: it may have been set.
+/// Maximum interval between schedule checks, so that clock changes are detected.
 pub const SCHEDULE_LOOK_MS: u64 = 10_000;
-/// Broker events of a vhost that are kept for questions.
+/// Number of recent broker events retained per vhost.
 pub const EVENTS_KEPT_MAX: usize = 10_000;
-/// Kept events in one answer.
+/// Maximum number of broker events in one reply.
 pub const EVENTS_PAGE_MAX: usize = 1000;
 
-/// What the operator can set.
+/// Configurable resource limits.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::Limits;
+///
+/// let limits = Limits { cache_bytes_max: 256 << 20, ..Limits::default() };
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
-    /// Connections of all protocols.
+    /// Maximum number of connections across all protocols.
     pub connections_max: usize,
-    /// Consumers of one connection.
+    /// Maximum number of consumers per connection.
     pub consumers_per_connection_max: usize,
-    /// Queues of one vhost.
+    /// Maximum number of queues per vhost.
     pub queues_max: usize,
-    /// Topics of one vhost.
+    /// Maximum number of topics per vhost.
     pub topics_max: usize,
-    /// Bindings of one vhost.
+    /// Maximum number of bindings per vhost.
     pub bindings_max: usize,
-    /// Pulls that wait for a message, all connections together.
+    /// Maximum number of waiting pulls across all connections.
     pub waiters_max: usize,
-    /// Queries of one connection that are not answered yet.
+    /// Maximum number of outstanding queries per connection.
     pub queries_per_connection_max: usize,
-    /// Bytes of published messages accepted but not yet durable.
+    /// Maximum bytes of publishes that are accepted but not yet durable.
     pub admission_bytes_max: usize,
-    /// Bytes of message bodies kept in memory.
+    /// Capacity of the body cache.
     pub cache_bytes_max: usize,
-    /// Bytes of bodies read ahead for consumers.
+    /// Maximum bytes of bodies read ahead for consumers.
     pub read_ahead_bytes_max: usize,
-    /// Bytes on the way to one connection.
+    /// Maximum bytes in flight to one connection.
     pub window_bytes: usize,
     /// Default retention of a topic by age, in ms.
     pub topic_age_ms_max: u64,
@@ -108,18 +116,20 @@ pub struct Limits {
     pub message_bytes_max: usize,
     /// Record bytes of log after which a snapshot is written.
     pub snapshot_log_bytes: u64,
-    /// Time after a change, in ms, within which a snapshot is written; 0: only by length of the log.
+    /// Maximum time between a change and the next snapshot. Zero triggers snapshots by log length only.
     pub snapshot_every_ms: u64,
-    /// How long an orderly stop waits for room on a full disk, in ms.
+    /// How long a clean shutdown waits for space on a full disk.
     pub stop_full_ms: u64,
-    /// Publishers are held while less is free on the disk, in bytes, and until a quarter more is; 0: never.
+    /// Free disk space below which publishers are blocked. They resume at 125% of this value. Zero disables
+    /// the check.
     pub disk_free_min_bytes: u64,
-    /// Publishers are held while the index of messages and events takes more memory, until a tenth less is taken.
+    /// Index size above which publishers are blocked. They resume at 90% of this value.
     pub index_bytes_max: usize,
-    /// Publishers are held while more record bytes wait for the log, until half as many do. Larger than the admission
-    /// budget and the largest message: it is for what no publisher brings.
+    /// Unwritten record bytes above which publishers are blocked. They resume at half this value. The limit
+    /// covers records that bypass admission control, so it should exceed both the admission budget and the
+    /// largest message.
     pub log_queue_bytes_max: usize,
-    /// Time between two looks at the disk and the index, in ms.
+    /// Interval between checks of free disk space and index size.
     pub look_every_ms: u64,
 }
 
@@ -152,35 +162,36 @@ impl Default for Limits {
     }
 }
 
-/// Steps and failures of a job that are remembered.
+/// Maximum number of state transitions, and of failures, stored per job.
 pub const JOB_STEPS_MAX: usize = 20;
-/// Lines of a job's log.
+/// Maximum number of log lines per job.
 pub const JOB_LOG_LINES_MAX: usize = 100;
-/// Completed jobs of a vhost that are kept.
+/// Maximum number of completed jobs retained per vhost.
 pub const JOBS_COMPLETED_MAX: usize = 50_000;
-/// Longest wait between two attempts of a job, in ms.
+/// Maximum delay between two attempts of a job.
 pub const JOB_BACKOFF_MS_MAX: u64 = 3_600_000;
-/// How often dead jobs that come back without anybody's asking are looked at at least, in ms.
+/// Maximum interval between checks for automatic retries of failed jobs.
 pub const JOB_DEAD_LOOK_MS: u64 = 60_000;
-/// Time after which a worker that was not heard is forgotten, in ms.
+/// Time without a heartbeat after which a worker is unregistered.
 pub const JOB_WORKER_MS: u64 = 90_000;
-/// Time for which a worker that was heard counts as one that works, in ms.
+/// Time after a heartbeat during which a worker counts as active.
 pub const JOB_WORKER_SEEN_MS: u64 = 30_000;
-/// Workers of a process.
+/// Maximum number of registered workers.
 pub const JOB_WORKERS_MAX: usize = 10_000;
-/// Jobs that one job may need, and children that it may have when it is made.
+/// Maximum number of dependencies, and of children, of a new job.
 pub const JOB_NEEDS_MAX: usize = 10_000;
-/// Groups of jobs of a process that something holds back, or that have limits of their own.
+/// Maximum number of job groups that are paused, suspended or individually limited.
 pub const JOB_GROUPS_RULED_MAX: usize = 100_000;
-/// Bytes of kept job events of a vhost, with what they carry; there are at most `EVENTS_KEPT_MAX` of them.
+/// Maximum size of the job events retained per vhost, including payloads. `EVENTS_KEPT_MAX` limits their
+/// number.
 pub const JOB_EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// How long events are made for a watcher that has gone, so that it misses nothing when it comes again, in ms.
+/// How long events are still recorded after a watcher disconnects, so that it can resume without loss.
 pub const JOB_WATCH_AGAIN_MS: u64 = 60_000;
-/// Watched queues whose watchers have gone and that are remembered for that.
+/// Maximum number of queues recorded on behalf of disconnected watchers.
 pub const JOB_WATCHES_LEFT_MAX: usize = 100;
-/// Minutes of a queue's history: two weeks.
+/// Length of a queue's per-minute history: two weeks.
 pub const JOB_MINUTES_MAX: usize = 20_160;
-/// Jobs of one list at most.
+/// Maximum number of jobs in a list reply.
 pub const JOB_LIST_MAX: u32 = 1000;
 /// Bytes of job data and records after which a list ends early.
 pub(crate) const JOB_LIST_BYTES_MAX: usize = 62 * 1024 * 1024;

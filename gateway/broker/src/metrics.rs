@@ -1,14 +1,14 @@
-//! Counters of the broker. Plain atomics; the server prints them.
+//! Broker metrics, stored as atomics and exported by the server.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! metrics {
     ($($(#[$doc:meta])* $name:ident),* $(,)?) => {
-        /// Counters since the start; all grow only, unless the name says gauge.
+        /// Metrics since startup. Fields are monotonic counters unless marked as gauges.
         #[derive(Debug, Default)]
         pub struct Metrics { $($(#[$doc])* pub $name: AtomicU64),* }
         impl Metrics {
-            /// Every counter with its name, in a fixed order.
+            /// Returns the name and value of every metric, in a fixed order.
             #[must_use]
             pub fn snapshot(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name.load(Ordering::Relaxed))),*]
@@ -22,27 +22,27 @@ metrics! {
     published,
     /// Frame bytes published.
     published_bytes,
-    /// Publishes that reached nobody.
+    /// Publishes that matched no target.
     unroutable,
-    /// Messages given to consumers.
+    /// Messages delivered to consumers.
     delivered,
     /// Messages acked.
     acked,
-    /// Messages that went back to their queue.
+    /// Messages requeued.
     requeued,
     /// Messages rejected.
     rejected,
     /// Messages dead-lettered.
     dead_lettered,
-    /// Dead letters of groups that had nowhere to go, or were dead letters before.
+    /// Group events dropped for lack of a dead-letter topic, or because they were already dead letters.
     dead_letters_dropped,
-    /// Events that a topic no longer keeps and that a group had not settled.
+    /// Events removed by retention before a group settled them.
     group_lost,
     /// Events put into feeds, per watch.
     feed_events,
-    /// Broker events built, since somebody was bound for them.
+    /// Broker events generated.
     events,
-    /// Passes of the fold.
+    /// Shard passes.
     passes,
     /// Blocks appended.
     blocks,
@@ -50,35 +50,35 @@ metrics! {
     records,
     /// Bytes accepted and not yet durable (gauge).
     admission_bytes,
-    /// Record bytes that wait for the log (gauge).
+    /// Record bytes waiting to be written (gauge).
     log_queue_bytes,
-    /// Memory that the index of messages and events takes, in bytes (gauge).
+    /// Memory used by the message index, in bytes (gauge).
     index_bytes,
-    /// Times that publishers were held for a reason.
+    /// Times that publishers were blocked, counted per reason.
     holds,
-    /// 1: publishers are held because a write found no room (gauge).
+    /// 1 while publishers are blocked because the disk is full (gauge).
     held_disk_full,
-    /// 1: publishers are held because the disk has little room (gauge).
+    /// 1 while publishers are blocked because disk space is low (gauge).
     held_disk_low,
-    /// 1: publishers are held because the index is at its limit (gauge).
+    /// 1 while publishers are blocked because the index is at its limit (gauge).
     held_index_memory,
-    /// 1: publishers are held because the log is behind (gauge).
+    /// 1 while publishers are blocked by the log's write backlog (gauge).
     held_log_queue,
     /// Budget of bytes accepted and not yet durable (gauge).
     admission_bytes_max,
     /// Budget of the body cache (gauge).
     cache_bytes_max,
-    /// Budget of what is read ahead (gauge).
+    /// Read-ahead budget (gauge).
     read_ahead_bytes_max,
     /// Frame bytes in the body cache (gauge).
     cache_bytes,
-    /// Frame bytes that were read back and that nobody has been given yet (gauge).
+    /// Frame bytes read ahead and not yet delivered (gauge).
     read_ahead_bytes,
-    /// Frames that were read back and dropped before their turn, because more than their budget was read.
+    /// Frames evicted before delivery because read-ahead exceeded its budget.
     read_ahead_dropped,
     /// Bodies read back from storage.
     bodies_loaded,
-    /// Messages looked at to find the next one of a queue, in memory.
+    /// Index slots scanned to find the next message of a queue.
     slots_looked_at,
     /// Snapshots written.
     snapshots,
@@ -86,19 +86,19 @@ metrics! {
     snapshot_failures,
     /// Messages and events in the newest snapshot (gauge).
     snapshot_entries,
-    /// When the newest snapshot was written, ms since the Unix epoch; 0: not since the start (gauge).
+    /// Time of the newest snapshot in Unix milliseconds, or 0 if none was written since startup (gauge).
     snapshot_time_ms,
-    /// How long the newest snapshot kept the fold from its work, in microseconds (gauge).
+    /// Time for which the newest snapshot paused the shard, in microseconds (gauge).
     snapshot_freeze_us,
-    /// Body bytes that live in the log, as of the newest snapshot (gauge).
+    /// Live body bytes in the log, as of the newest snapshot (gauge).
     live_bytes,
-    /// Pieces of the log that were found to hold nothing; one is counted until it is gone.
+    /// Release attempts for extents without live data. An extent is counted until it is deleted.
     extents_released,
-    /// Pieces of the log that hold nothing and could not be given back.
+    /// Failed attempts to release an extent.
     release_failures,
-    /// Bodies that were written again to empty a piece of the log.
+    /// Bodies relocated by compaction.
     survivors,
-    /// Bytes of them.
+    /// Bytes relocated by compaction.
     survivor_bytes,
     /// Pauses of consumers because their connection's window was used up.
     paused_busy,
@@ -109,7 +109,6 @@ metrics! {
 }
 
 impl Metrics {
-    /// Adds to one counter.
     pub(crate) fn add(counter: &AtomicU64, n: u64) {
         counter.fetch_add(n, Ordering::Relaxed);
     }

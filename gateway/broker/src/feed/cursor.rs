@@ -1,9 +1,9 @@
-//! The cursor: a place in the log to resume after, and its text.
+//! Subscription cursors and their string form.
 //!
 //! ```text
 //! generation.shard:position[,shard:position...]      numbers in base 36, at most 13 digits
 //! ```
-//! The list is there so that more shards change no format; this version has shard 0 only, and refuses others.
+//! The list allows for more shards without a format change. Only shard 0 is currently accepted.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,10 +12,23 @@ use framegate_storage::{Generation, Lsn};
 
 use crate::types::error::BrokerError;
 
-/// Digits of the largest number.
+/// The length of `u64::MAX` in base 36.
 const DIGITS_MAX: usize = 13;
 
-/// A place in the log to resume after. Text form: `generation.shard:position,...`, numbers in base 36.
+/// A log position after which a subscription can resume.
+///
+/// The string form is `generation.shard:position`, with numbers in base 36.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::Cursor;
+///
+/// let cursor: Cursor = "a.0:10".parse()?;
+/// assert_eq!(cursor.position.0, 36);
+/// assert_eq!(cursor.to_string(), "a.0:10");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Cursor {
     /// Identifies the store and the broker run that issued the cursor. Opaque.
@@ -60,17 +73,17 @@ impl FromStr for Cursor {
 }
 
 fn parse(text: &str) -> Result<Cursor, &'static str> {
-    const NO_CURSOR: &str = "is not a cursor of this broker";
+    const MALFORMED: &str = "is not a cursor of this broker";
     let number = |digits: &str| {
-        let fits = digits.len() <= DIGITS_MAX
+        let is_valid = digits.len() <= DIGITS_MAX
             && digits.bytes().all(|b| b.is_ascii_digit() || b.is_ascii_lowercase());
-        u64::from_str_radix(digits, 36).ok().filter(|_| fits).ok_or(NO_CURSOR)
+        u64::from_str_radix(digits, 36).ok().filter(|_| is_valid).ok_or(MALFORMED)
     };
-    let (generation, list) = text.split_once('.').ok_or(NO_CURSOR)?;
+    let (generation, list) = text.split_once('.').ok_or(MALFORMED)?;
     let generation = Generation(number(generation)?);
     let mut position = None;
     for part in list.split(',') {
-        let (shard, at) = part.split_once(':').ok_or(NO_CURSOR)?;
+        let (shard, at) = part.split_once(':').ok_or(MALFORMED)?;
         if number(shard)? != 0 {
             return Err("names a shard that this broker does not have");
         }
@@ -78,7 +91,7 @@ fn parse(text: &str) -> Result<Cursor, &'static str> {
             return Err("names a shard twice");
         }
     }
-    Ok(Cursor { generation, position: position.ok_or(NO_CURSOR)? })
+    Ok(Cursor { generation, position: position.ok_or(MALFORMED)? })
 }
 
 #[cfg(test)]
@@ -92,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_short_and_comes_back() {
+    fn string_form_uses_base_36() {
         let cursor = Cursor { generation: Generation(u64::MAX), position: Lsn(36) };
         assert_eq!(cursor.to_string(), "3w5e11264sgsf.0:10");
         assert_eq!(read("3w5e11264sgsf.0:10"), Some((u64::MAX, 36)));
@@ -100,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn other_shards_and_other_texts_are_refused() {
+    fn malformed_cursors_and_unknown_shards_are_rejected() {
         for text in [
             "",
             ".",
@@ -133,13 +146,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_cursor_survives_its_text(generation: u64, position: u64) {
+        fn cursor_round_trips(generation: u64, position: u64) {
             let cursor = Cursor { generation: Generation(generation), position: Lsn(position) };
             prop_assert_eq!(cursor.to_string().parse::<Cursor>().unwrap(), cursor);
         }
 
         #[test]
-        fn no_text_panics_and_what_is_read_is_written_alike(text in "[0-9a-zA-Z.:,+ -]{0,30}|\\PC{0,30}") {
+        fn parsing_never_panics_and_accepted_input_round_trips(text in "[0-9a-zA-Z.:,+ -]{0,30}|\\PC{0,30}") {
             if let Ok(cursor) = text.parse::<Cursor>() {
                 prop_assert_eq!(cursor.to_string().parse::<Cursor>().unwrap(), cursor);
             }

@@ -1,4 +1,4 @@
-//! Events of a feed: shared by all who read them, encoded once per output format.
+//! Feed events, which are shared between subscribers and encoded once per output format.
 
 use std::sync::Mutex;
 
@@ -11,26 +11,26 @@ use crate::types::ids::{Offset, TopicId};
 use crate::types::message::{Envelope, Origin, SharedEvent};
 use crate::types::name::Name;
 
-/// An event of a feed. Shared by all its subscribers; never changes.
+/// An immutable event shared by all subscribers.
 #[derive(Debug)]
 pub struct FeedEvent {
-    /// Topic it was published to (its routing key).
+    /// The topic name, which is the routing key.
     pub topic: Name,
-    /// Topic that keeps it, with the offset there; None: live only.
+    /// The topic and offset at which the event is retained, or `None` for a live-only event.
     pub kept: Option<(TopicId, Offset)>,
-    /// Cursor to resume after it.
+    /// The cursor for resuming after this event.
     pub cursor: Cursor,
-    /// What the broker knows.
+    /// The broker's metadata.
     pub envelope: Envelope,
-    /// What the publisher said.
+    /// The message as published.
     pub frame: Frame,
-    /// For attributes that egress adaptors must make.
+    /// The source of generated attributes.
     pub origin: Origin,
     encodings: Mutex<SmallVec<[(&'static str, Bytes); 2]>>,
 }
 
 impl FeedEvent {
-    /// A new event without encodings.
+    /// Creates an event with no cached encodings.
     #[must_use]
     pub fn new(
         topic: Name,
@@ -43,8 +43,10 @@ impl FeedEvent {
         Self { topic, kept, cursor, envelope, frame, origin, encodings: Mutex::default() }
     }
 
-    /// The event in one output format, encoded by whoever asks first; others who ask meanwhile wait for it. `format`
-    /// names the format and every option that changes the bytes.
+    /// Returns the cached encoding for `format`, calling `encode` on first use. Concurrent callers wait for
+    /// the result.
+    ///
+    /// `format` must identify the format and every option that affects the output.
     pub fn encoded(&self, format: &'static str, encode: impl FnOnce(&Self) -> Bytes) -> Bytes {
         let mut encodings = self.encodings.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if let Some((_, bytes)) = encodings.iter().find(|(name, _)| *name == format) {
@@ -56,16 +58,16 @@ impl FeedEvent {
     }
 }
 
-/// What a subscription yields.
+/// An item yielded by a subscription.
 #[derive(Debug, Clone)]
 pub enum FeedItem {
     /// An event.
     Event(SharedEvent),
-    /// Events that were asked for are gone. Comes before the first event after the gap.
+    /// A notice that events were lost. It precedes the first event after the gap.
     Lost {
-        /// The cursor asked for, as given; None when a live subscriber fell below retention.
+        /// The requested cursor, or `None` if a running subscription fell behind retention.
         requested: Option<String>,
-        /// Where the feed goes on.
+        /// The cursor at which the feed continues.
         resumed_from: Cursor,
     },
 }
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_format_is_encoded_once_whoever_asks() {
+    fn concurrent_callers_encode_each_format_once() {
         let shared = Arc::new(event(7, true));
         let (encoded, start) = (AtomicU32::new(0), std::sync::Barrier::new(16));
         std::thread::scope(|scope| {

@@ -1,5 +1,7 @@
-//! The hub: wakes the subscriptions of large watches from a task of the runtime that they live on, so that the fold never spends a
-//! pass on handing thousands of tasks over, and each is woken by a thread that may run it next. Never touches an event.
+//! Wakes large sets of subscribers from a runtime task.
+//!
+//! This keeps the shard from spending a pass on thousands of wake-ups, and wakes each subscriber on a thread
+//! that can run it next.
 
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,13 +12,13 @@ use tokio::sync::Notify;
 
 use super::watch::Watch;
 
-/// Waiting subscriptions up to which a watch is woken by the caller itself: about 5 us.
+/// The number of waiters up to which the caller wakes them directly, which takes about 5 µs.
 const DIRECT_MAX: usize = 64;
-/// Subscriptions that the hub wakes before the runtime runs what it woke: their queue stays short, and other threads find
-/// some to take.
+/// The number of subscribers woken before yielding. Small batches keep the run queue short and let other
+/// threads steal work.
 const BATCH: usize = 64;
 
-/// See the module. Cheap to clone; all clones are one hub.
+/// A cloneable handle to the wake-up queue.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Hub(Arc<Shared>);
 
@@ -28,37 +30,37 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// Each watch at most once: it marks itself.
+    /// Each watch appears at most once, as enforced by its `Queued` flag.
     watches: Vec<Arc<Watch>>,
-    /// Tasks that run the hub; without one the caller does all the waking.
+    /// The number of tasks running the hub. Without one, callers wake subscribers directly.
     runners: usize,
 }
 
-/// Whether a watch stands in the hub's queue.
+/// Whether a watch is in the hub's queue.
 #[derive(Debug, Default)]
 pub(super) struct Queued(AtomicBool);
 
 impl Hub {
-    /// Wakes the subscriptions that wait for events of the watch, now or soon. Once a pass, after the last `push`.
-    /// Never waits for them.
+    /// Wakes the watch's subscribers, directly or through the hub task. Call this once per pass, after the
+    /// last `push`. It does not block.
     pub(crate) fn wake(&self, watch: &Arc<Watch>) {
-        if watch.waiting() > DIRECT_MAX && self.0.takes(watch) {
+        if watch.waiting() > DIRECT_MAX && self.0.try_enqueue(watch) {
             self.0.filled.notify_one();
         } else {
             watch.wake();
         }
     }
 
-    /// Runs the hub until it is dropped; then whoever it owed a wake-up has got it.
+    /// Runs the hub. Dropping the future performs all pending wake-ups.
     pub(crate) async fn run(self) {
-        let running = Running::new(&self.0);
-        let mut woken = Woken(Vec::new());
+        let running = RunnerGuard::new(&self.0);
+        let mut pending = PendingWakers(Vec::new());
         loop {
             running.0.filled.notified().await;
             while let Some(watch) = running.0.next() {
-                watch.take_waiting(&mut woken.0);
+                watch.take_waiting(&mut pending.0);
                 drop(watch);
-                while woken.wake(BATCH) {
+                while pending.wake(BATCH) {
                     yield_now().await;
                 }
             }
@@ -71,8 +73,8 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues a watch, unless nobody would come for it.
-    fn takes(&self, watch: &Arc<Watch>) -> bool {
+    /// Queues a watch. Returns `false` if no task is running the hub.
+    fn try_enqueue(&self, watch: &Arc<Watch>) -> bool {
         let mut queue = self.queue();
         if queue.runners > 0 && !watch.queued().0.swap(true, Ordering::AcqRel) {
             queue.watches.push(Arc::clone(watch));
@@ -82,23 +84,23 @@ impl Shared {
 
     fn next(&self) -> Option<Arc<Watch>> {
         let watch = self.queue().watches.pop()?;
-        // Unmarked first: an event pushed from here on queues the watch again.
+        // Clear the flag before waking, so that any later event queues the watch again.
         watch.queued().0.store(false, Ordering::Release);
         Some(watch)
     }
 }
 
-/// One task that runs the hub.
-struct Running<'a>(&'a Shared);
+/// Registers a task as running the hub until dropped.
+struct RunnerGuard<'a>(&'a Shared);
 
-impl<'a> Running<'a> {
+impl<'a> RunnerGuard<'a> {
     fn new(shared: &'a Shared) -> Self {
         shared.queue().runners += 1;
         Self(shared)
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunnerGuard<'_> {
     fn drop(&mut self) {
         self.0.queue().runners -= 1;
         while let Some(watch) = self.0.next() {
@@ -107,25 +109,25 @@ impl Drop for Running<'_> {
     }
 }
 
-/// Subscriptions that are due to be woken, and are when this is dropped.
-struct Woken(Vec<Waker>);
+/// Wakers that are guaranteed to be woken, at the latest on drop.
+struct PendingWakers(Vec<Waker>);
 
-impl Woken {
-    /// Wakes so many; false when none is left.
-    fn wake(&mut self, many: usize) -> bool {
-        let kept = self.0.len().saturating_sub(many);
-        self.0.drain(kept..).for_each(Waker::wake);
-        kept > 0
+impl PendingWakers {
+    /// Wakes up to `count` tasks and returns whether any remain.
+    fn wake(&mut self, count: usize) -> bool {
+        let remaining = self.0.len().saturating_sub(count);
+        self.0.drain(remaining..).for_each(Waker::wake);
+        remaining > 0
     }
 }
 
-impl Drop for Woken {
+impl Drop for PendingWakers {
     fn drop(&mut self) {
         self.wake(usize::MAX);
     }
 }
 
-/// Lets what was woken run.
+/// Yields so that the woken tasks can run.
 async fn yield_now() {
     let mut yielded = false;
     poll_fn(|context| {

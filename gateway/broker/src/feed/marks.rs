@@ -25,7 +25,7 @@ impl<T: Copy + Ord> Marks<T> {
 
     /// Sets a key's mark, unless it has a later one.
     pub(crate) fn raise(&mut self, key: MarkKey, mark: T) {
-        self.0.entry(key).and_modify(|known| *known = mark.max(*known)).or_insert(mark);
+        self.0.entry(key).and_modify(|current| *current = mark.max(*current)).or_insert(mark);
         if self.0.len() > NAMES_MAX {
             let mut marks: Vec<T> = self.0.values().copied().collect();
             let median = *marks.select_nth_unstable(NAMES_MAX / 2).1;
@@ -40,7 +40,7 @@ impl<T: Copy + Ord> Marks<T> {
         let candidates = self.0.range(Some((vhost.clone(), Name::new(prefix).unwrap_or_default()))..);
         candidates
             .filter_map(|(key, mark)| Some((key.as_ref()?, *mark)))
-            .take_while(move |((of, name), _)| of == vhost && name.starts_with(prefix))
+            .take_while(move |((key_vhost, name), _)| key_vhost == vhost && name.starts_with(prefix))
             .filter_map(move |((_, name), mark)| pattern_matches(pattern, name).then_some(mark))
             .chain(self.get(&None))
     }

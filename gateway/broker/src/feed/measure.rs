@@ -1,4 +1,4 @@
-//! What `examples/feeds.rs` measures: a watch with many subscriptions. Only with the feature `measure`.
+//! Benchmark support for `examples/feeds.rs`. Requires the `measure` feature.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::types::ids::{Offset, TopicId, WatchId};
 use crate::types::message::{Envelope, Origin, SharedEvent};
 use crate::types::name::Name;
 
-/// A watch to push into and to subscribe to.
+/// A standalone feed without a store.
 pub struct Feed {
     hub: Hub,
     watch: Arc<Watch>,
@@ -27,7 +27,7 @@ impl Replay for NoStore {
 }
 
 impl Feed {
-    /// A watch whose events have `bytes` bytes of data; None when a frame cannot be that large.
+    /// Creates a feed whose events carry `bytes` bytes. Returns `None` if that exceeds the frame limit.
     #[must_use]
     pub fn new(bytes: usize) -> Option<Self> {
         let frame = Frame::build(FrameKind::Event, [("id", "1")], &vec![7; bytes], &Limits::GATEWAY).ok()?;
@@ -39,15 +39,15 @@ impl Feed {
         })
     }
 
-    /// The next event.
+    /// Builds the next event.
     pub fn event(&mut self) -> SharedEvent {
         self.position += 1;
         let cursor = Cursor { generation: Generation(1), position: Lsn(self.position) };
-        let kept = Some((TopicId(1), Offset(self.position)));
+        let retained = Some((TopicId(1), Offset(self.position)));
         let origin = Origin { vhost: Name::default(), name: Name::default(), id: 1, seq: self.position };
         Arc::new(FeedEvent::new(
             Name::default(),
-            kept,
+            retained,
             cursor,
             Envelope::default(),
             self.frame.clone(),
@@ -55,7 +55,7 @@ impl Feed {
         ))
     }
 
-    /// Pushes and wakes, as a pass with one event; by the hub, or at once.
+    /// Publishes one event and wakes subscribers, through the hub or directly.
     pub fn publish(&mut self, by_hub: bool) {
         let event = self.event();
         self.watch.push([event]);
@@ -71,13 +71,13 @@ impl Feed {
         self.hub.clone().run()
     }
 
-    /// Subscriptions that wait.
+    /// Returns the number of waiting subscriptions.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.watch.waiting()
     }
 
-    /// One more subscription, from now on.
+    /// Creates a live subscription.
     #[must_use]
     pub fn subscribe(&self) -> Subscription {
         Subscription::new(Parts {

@@ -1,5 +1,7 @@
-//! Feeds: live and replayed topic events, outside the fold. A subscriber reads shared events at its own
-//! pace; it never acks and never holds anybody up.
+//! Live and replayed topic subscriptions.
+//!
+//! Subscribers read shared events at their own pace, outside the shard. They do not acknowledge events and
+//! never block publishers or each other.
 
 mod cursor;
 mod event;

@@ -1,4 +1,4 @@
-//! What a subscription is made of: the broker finds out where it starts, and hands over where events come from.
+//! The inputs from which the broker builds a subscription.
 
 use std::sync::Arc;
 
@@ -10,31 +10,30 @@ use super::runs::Runs;
 use super::watch::Watch;
 use crate::types::ids::WatchId;
 
-/// Where a subscription starts, as the broker found out.
+/// The resolved starting point of a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Start {
-    /// With what is pushed from now on.
+    /// The next event pushed.
     Live,
-    /// With the first kept event above this position.
+    /// The first retained event after this position.
     After(Lsn),
 }
 
-/// What a subscription is made of.
+/// The inputs of a new subscription.
 pub(crate) struct Parts {
-    /// Where the events come from.
+    /// The source of live events.
     pub(crate) watch: Arc<Watch>,
-    /// Where older ones are read.
+    /// The source of events that have left the ring.
     pub(crate) replay: Arc<dyn Replay>,
-    /// Where it starts.
     pub(crate) start: Start,
-    /// A loss to report first: the cursor asked for, if any, and where the feed goes on instead.
+    /// A loss to report first, with the requested cursor and the actual starting cursor.
     pub(crate) lost: Option<(Option<String>, Cursor)>,
-    /// Position of the newest record: losses before it are told already, or are no losses.
+    /// The newest LSN. Earlier losses have been reported or do not concern this subscription.
     pub(crate) told: Lsn,
     /// Maps later positions to cursors.
     pub(crate) runs: Runs,
     /// Generation of the starting cursor.
     pub(crate) generation: Generation,
-    /// Told when the subscription ends, so that an unused watch can be removed.
+    /// Called when the subscription is dropped, so that an unused watch can be removed.
     pub(crate) ended: Box<dyn FnOnce(WatchId) + Send>,
 }

@@ -1,15 +1,17 @@
-//! Which topics a subscription with wildcards shows: those that its user may read, each by its own name. A pattern is no name, and what
-//! permissions say of its text says nothing of what it matches.
+//! Per-topic authorization for wildcard subscriptions.
+//!
+//! A permission that matches the text of a pattern says nothing about the topics the pattern matches, so each
+//! event's topic is checked.
 
 use crate::types::error::{Access, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 
-/// See the module.
+/// Checks a user's read permission for each topic.
 pub(crate) struct Reader {
     principal: Principal,
     vhost: Name,
-    /// The topic asked for last: events of one come in runs.
+    /// The last result, cached because consecutive events usually share a topic.
     last: Option<(Name, bool)>,
 }
 
@@ -20,11 +22,11 @@ impl Reader {
 
     /// Whether the user may read the topic.
     pub(super) fn may_read(&mut self, topic: &Name) -> bool {
-        if let Some((_, may)) = self.last.as_ref().filter(|(name, _)| name == topic) {
-            return *may;
+        if let Some((_, allowed)) = self.last.as_ref().filter(|(name, _)| name == topic) {
+            return *allowed;
         }
-        let may = self.principal.check(Access::Read, Kind::Topic, topic, &self.vhost).is_ok();
-        self.last = Some((topic.clone(), may));
-        may
+        let allowed = self.principal.check(Access::Read, Kind::Topic, topic, &self.vhost).is_ok();
+        self.last = Some((topic.clone(), allowed));
+        allowed
     }
 }

@@ -1,5 +1,4 @@
-//! How a subscription reads what is no longer in a ring. The broker answers from its index and the store; a
-//! subscription sees pages.
+//! The interface through which a subscription reads events that have left the ring.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,30 +9,32 @@ use crate::types::error::BrokerError;
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
 
-/// Events of one watch, read back from the store.
+/// A page of events read from the store.
 #[derive(Debug, Default)]
 pub(crate) struct Page {
-    /// In order of position; all above `after`.
+    /// The events after the requested position, in log order.
     pub(crate) events: Vec<SharedEvent>,
-    /// Every event of the watch that is kept and stands at or below this is in this page or in one before. Not below
-    /// `after`; a page that was not cut short reaches at least the newest event pushed into the watch before the call.
+    /// The position up to which all retained events have been returned. It is never below `after`. Unless the
+    /// page is truncated, it covers every event pushed to the watch before the call.
     pub(crate) complete_to: Lsn,
-    /// Set when events above `after` are not kept any more and went later than `told`. Nothing that is kept stands above
-    /// `after` and at or below this; `after` itself when a kept event follows it.
+    /// The end of a gap, if events after `after` were removed and that loss has not been reported. No
+    /// retained event lies in the gap, so this equals `after` if a retained event comes next.
     pub(crate) gone_to: Option<Lsn>,
-    /// Position of the newest record: a loss that stands at or below it is told with this page.
+    /// The newest LSN. This page reports all losses up to it.
     pub(crate) told: Lsn,
 }
 
-/// The answer to come.
 pub(crate) type PageFuture = Pin<Box<dyn Future<Output = Result<Page, BrokerError>> + Send>>;
 
-/// Reads events back.
+/// Reads retained events from the store.
 pub(crate) trait Replay: Send + Sync {
-    /// The next events of a watch above a position: at most `events_max` (at least one, if there is one), and no more
-    /// once `bytes_max` frame bytes are passed. A loss is told once: `told` is that of the page before. The future holds no lock and may be dropped.
+    /// Reads up to `events_max` events after a position, stopping once `bytes_max` is exceeded. At least one
+    /// event is returned if any exists.
+    ///
+    /// Pass the previous page's `told` so that each loss is reported once. The future holds no lock and may
+    /// be dropped.
     ///
     /// # Errors
-    /// Any error ends the subscription: the broker is stopping, or storage failed.
+    /// Fails if the broker is stopping or storage has failed. Either ends the subscription.
     fn page(&self, watch: WatchId, after: Lsn, told: Lsn, events_max: usize, bytes_max: usize) -> PageFuture;
 }

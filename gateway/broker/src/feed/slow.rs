@@ -1,29 +1,31 @@
-//! What becomes of a subscriber that does not keep up with what is published.
+//! Policies for subscribers that fall behind.
 
 use std::collections::HashSet;
 
 use crate::types::message::SharedEvent;
 
-/// See the module. Whatever it is, nobody else waits for the subscriber.
+/// How a subscription behaves when it falls behind. No policy blocks publishers or other subscribers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Slow {
-    /// It gets everything, however late: what is not in memory any more is read from the log.
+    /// Delivers every event, reading from the log if necessary.
     #[default]
     Waits,
-    /// It is at most so many events behind (at least 1, and never more than are in memory). Older ones are left out, with a loss notice.
+    /// Skips old events, with a loss notice, to stay at most this many events behind. The limit is at least 1
+    /// and at most the number of events in memory.
     DropsOldest(u32),
-    /// Of each topic it gets the newest event only. There is a loss notice only when it may have missed that.
+    /// Delivers only the newest event of each topic. A loss notice is sent only if that event may have been
+    /// missed.
     LatestOnly,
 }
 
 impl Slow {
-    /// Whether it may be left without events that are kept.
-    pub(super) fn leaves_out(self) -> bool {
+    /// Returns whether the policy may skip retained events.
+    pub(super) fn is_lossy(self) -> bool {
         self != Self::Waits
     }
 }
 
-/// Which of some events, in order, are the newest of their topics.
+/// Returns, for each event, whether it is the last of its topic in `events`.
 pub(super) fn newest(events: &[SharedEvent]) -> Vec<bool> {
     let mut seen = HashSet::with_capacity(events.len().min(64));
     let mut newest: Vec<bool> = events.iter().rev().map(|event| seen.insert(event.topic.as_str())).collect();

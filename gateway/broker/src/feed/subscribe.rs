@@ -1,4 +1,4 @@
-//! What a client asks of a feed: which topics, from where.
+//! Subscription requests.
 
 use crate::types::ids::Offset;
 use crate::types::name::Name;
@@ -6,27 +6,27 @@ use crate::types::name::Name;
 /// Where a subscription starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum From {
-    /// With what is published from now on.
+    /// At the next event published.
     Latest,
-    /// With the oldest event that is kept.
+    /// At the oldest retained event.
     Earliest,
-    /// After the event with this cursor, given as text: a cursor that cannot be used (malformed, other generation,
-    /// below retention) starts at the earliest with a loss notice.
+    /// After this cursor. If it is malformed, from another generation or past retention, the subscription
+    /// starts at the earliest event with a loss notice.
     After(String),
-    /// With the first event at or after this time, in ms since the Unix epoch.
+    /// At the first event at or after this time, in Unix milliseconds.
     Time(u64),
-    /// With the first event that is not older than this, in ms.
+    /// At the first event that is at most this many milliseconds old.
     Ago(u64),
-    /// With the last so many events.
+    /// This many events before the end.
     Last(u32),
-    /// One topic, at this offset.
+    /// At this offset. Requires a single topic.
     Offset(Offset),
 }
 
-/// What to subscribe to.
+/// A request to subscribe to topics.
 #[derive(Debug, Clone)]
 pub struct Subscribe {
-    /// Topic names and patterns (`*`, `#`); exact names are created when missing. 1 to 100.
+    /// Between 1 and 100 topic names or patterns. Topics named without wildcards are created if missing.
     pub patterns: Vec<Name>,
     /// Where to start.
     pub from: From,

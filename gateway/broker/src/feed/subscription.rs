@@ -1,23 +1,17 @@
-//! One subscriber's way through a feed: what is kept first, then what comes. Owns the place of the subscriber; never
-//! holds anybody up.
+//! A subscription, which replays retained events and then follows live ones.
 //!
-//! ```text
-//!             the ring holds all above the place
-//! Replaying ------------------------------------> Live -----> Ended  (watch closed, or a page failed)
-//!     ^                                            |
-//!     +--------------------------------------------+
-//!       the place was evicted from the ring
-//! ```
-//! The fence: a subscription joins its watch before it looks at the store, so whatever is published meanwhile is in
-//! the ring or was evicted from it, and the ring knows up to which position it evicted (its floor). Pages are read
-//! until that floor is reached, and nothing above it is taken from them. Events in the ring at or below the place are
-//! passed over.
+//! It switches from replaying to live once the ring holds every event after its position, and back if its
+//! position is evicted. It ends when the watch closes or a page cannot be read.
 //!
-//! An event that no topic keeps is delivered to those that joined before it came. When it is evicted from the ring
-//! before one of them read it, that one gets a loss notice.
+//! A subscription joins its watch before reading the store. Any event published during replay is therefore
+//! either in the ring or at or below the ring's eviction floor. Replay reads pages up to that floor and no
+//! further, and ring events at or below the current position are skipped, so nothing is missed or duplicated.
 //!
-//! A subscription that is left without events rather than late (`Slow`) replays up to where it joined and no further: from then on
-//! it is always live, and passes over what it is too late for.
+//! Live-only events, which no topic retains, go to the subscriptions that had joined when they were
+//! published. If one is evicted unread, the subscriber gets a loss notice.
+//!
+//! With a lossy `Slow`, replay stops at the position where the subscription joined. It then stays live and
+//! skips events when it falls behind.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -38,10 +32,10 @@ use super::watch::Watch;
 use crate::limits::READ_AHEAD_BYTES;
 use crate::types::ids::WatchId;
 
-/// Events of one page at most.
+/// The maximum number of events per replay page.
 const PAGE_EVENTS_MAX: usize = 256;
-/// Looks in a row that found nothing that may be shown, before other tasks get their turn.
-const BARREN_MAX: usize = 16;
+/// The number of consecutive, fully filtered batches after which the task yields.
+const FILTERED_BATCHES_MAX: usize = 16;
 
 /// A live or replaying subscription to topics. Dropping it ends it.
 pub struct Subscription {
@@ -49,26 +43,26 @@ pub struct Subscription {
     replay: Arc<dyn Replay>,
     slot: Slot,
     phase: Phase,
-    /// Items found and not yet handed out.
+    /// Items waiting to be returned.
     ready: VecDeque<FeedItem>,
-    /// Place after which to go on when `ready` is handed out.
+    /// The position to continue from once `ready` is drained.
     position: Lsn,
-    /// Place after the last item handed out.
+    /// The cursor after the last item returned.
     cursor: Cursor,
     runs: Runs,
-    /// While live: index in the ring of the next event to look at.
+    /// The ring index of the next event to read while live.
     next: u64,
-    /// Index in the ring from which live-only events are wanted.
+    /// The ring index from which live-only events are delivered.
     live_from: u64,
     /// Live-only events pushed before `live_from` and before `next`.
     live_seen: u64,
     exact: bool,
-    /// Losses up to this record are told.
+    /// The LSN up to which losses have been reported.
     told: Lsn,
-    /// Newest position when it joined, and the index in the ring of the next event. What was there before is not left out.
+    /// The newest position and next ring index at the time of joining. Earlier events are never skipped.
     joined_at: (Lsn, u64),
-    slow: Slow,
-    /// Asked whether a topic may be shown; None: all may.
+    policy: Slow,
+    /// The per-topic permission check, or `None` if every topic is readable.
     reader: Option<Box<Reader>>,
     ended: Option<Box<dyn FnOnce(WatchId) + Send>>,
 }
@@ -76,23 +70,23 @@ pub struct Subscription {
 enum Phase {
     Replaying {
         page: Option<PageFuture>,
-        /// A loss of live-only events was reported in this phase; one notice is enough.
-        noticed: bool,
+        /// Whether a loss of live-only events has already been reported in this phase.
+        loss_reported: bool,
     },
     Live,
     Ended,
 }
 
-/// What a look into the ring found.
-enum Look {
-    Found,
-    Nothing,
-    Behind,
+/// The result of polling the ring.
+enum RingPoll {
+    Ready,
+    Empty,
+    Lagged,
     Closed,
 }
 
 impl Subscription {
-    /// Joins the watch. Everything kept above the start, and everything pushed from now on, will be yielded.
+    /// Joins the watch. The subscription yields all retained events after the start, and all future events.
     pub(crate) fn new(parts: Parts) -> Self {
         let Parts { watch, replay, start, lost, told, runs, generation, ended } = parts;
         let slot = watch.join();
@@ -103,7 +97,7 @@ impl Subscription {
         };
         let (position, phase) = match start {
             Start::Live => (head, Phase::Live),
-            Start::After(position) => (position, Phase::Replaying { page: None, noticed: false }),
+            Start::After(position) => (position, Phase::Replaying { page: None, loss_reported: false }),
         };
         let exact = lost.is_none();
         let notice = lost.map(|(requested, resumed_from)| FeedItem::Lost { requested, resumed_from });
@@ -124,70 +118,72 @@ impl Subscription {
             exact,
             told,
             joined_at: (head, live_from),
-            slow: Slow::default(),
+            policy: Slow::default(),
             reader: None,
             ended,
         }
     }
 
-    /// The same for a user who may not read every topic that its patterns match.
+    /// Restricts the subscription to the topics that a user may read.
     pub(crate) fn read_by(mut self, reader: Option<Reader>) -> Self {
         self.reader = reader.map(Box::new);
         self
     }
 
-    /// From now on this becomes of it when it does not keep up.
-    pub fn when_slow(&mut self, slow: Slow) {
-        self.slow = slow;
+    /// Sets the policy that applies when the subscriber falls behind.
+    pub fn when_slow(&mut self, policy: Slow) {
+        self.policy = policy;
     }
 
-    /// Appends the next items to `into` (at most `max`, at least one) and waits while there is none; false when the
-    /// broker has stopped. Cancel-safe: an item is either in `into` or comes again.
-    pub async fn next(&mut self, into: &mut Vec<FeedItem>, max: usize) -> bool {
-        poll_fn(|context| self.poll_next(context, into, max)).await
+    /// Waits for items and appends between one and `max` of them to `items`. Returns `false` once the broker
+    /// has stopped.
+    ///
+    /// This method is cancel safe.
+    pub async fn next(&mut self, items: &mut Vec<FeedItem>, max: usize) -> bool {
+        poll_fn(|context| self.poll_next(context, items, max)).await
     }
 
-    /// Like `next` without an async function's future: for bodies and drivers that poll many subscriptions.
+    /// The poll-based form of [`next`](Self::next), for response bodies and drivers.
     pub fn poll_next(
         &mut self,
         context: &mut Context<'_>,
-        into: &mut Vec<FeedItem>,
+        items: &mut Vec<FeedItem>,
         max: usize,
     ) -> Poll<bool> {
         let max = max.max(1);
-        let (before, mut barren) = (into.len(), 0);
+        let (before, mut filtered_batches) = (items.len(), 0);
         loop {
             if !self.ready.is_empty() {
-                self.hand_out(into, max);
+                self.drain_ready(items, max);
                 return Poll::Ready(true);
             }
             self.cursor = self.cursor_at(self.position);
-            if self.slow.leaves_out() && matches!(self.phase, Phase::Live) && self.leave_out() {
+            if self.policy.is_lossy() && matches!(self.phase, Phase::Live) && self.skip_backlog() {
                 continue;
             }
             match &mut self.phase {
-                Phase::Live => match self.look(context, into, max) {
-                    Look::Found if self.shows(into, before) => return Poll::Ready(true),
-                    Look::Found if barren < BARREN_MAX => barren += 1,
-                    Look::Found => {
+                Phase::Live => match self.poll_ring(context, items, max) {
+                    RingPoll::Ready if self.retain_authorized(items, before) => return Poll::Ready(true),
+                    RingPoll::Ready if filtered_batches < FILTERED_BATCHES_MAX => filtered_batches += 1,
+                    RingPoll::Ready => {
                         context.waker().wake_by_ref();
                         return Poll::Pending;
                     }
-                    Look::Nothing => return Poll::Pending,
-                    Look::Behind if self.slow.leaves_out() => {}
-                    Look::Behind => self.phase = Phase::Replaying { page: None, noticed: false },
-                    Look::Closed => self.phase = Phase::Ended,
+                    RingPoll::Empty => return Poll::Pending,
+                    RingPoll::Lagged if self.policy.is_lossy() => {}
+                    RingPoll::Lagged => self.phase = Phase::Replaying { page: None, loss_reported: false },
+                    RingPoll::Closed => self.phase = Phase::Ended,
                 },
                 Phase::Replaying { page, .. } => {
-                    let answer = match page {
+                    let result = match page {
                         Some(page) => page.as_mut().poll(context),
                         None => {
-                            self.ask_or_go_live();
+                            self.request_page_or_go_live();
                             continue;
                         }
                     };
-                    match answer {
-                        Poll::Ready(Ok(page)) => self.take_page(page),
+                    match result {
+                        Poll::Ready(Ok(page)) => self.apply_page(page),
                         Poll::Ready(Err(_)) => self.phase = Phase::Ended,
                         Poll::Pending => {
                             let mut watch = self.watch.state();
@@ -205,19 +201,19 @@ impl Subscription {
         }
     }
 
-    /// Cursor after which the subscription stands now.
+    /// Returns the cursor for resuming after the last item returned.
     #[must_use]
     pub fn cursor(&self) -> Cursor {
         self.cursor
     }
 
-    /// Whether the start that was asked for was found (false: a loss notice comes first).
+    /// Returns whether the requested start was available. If not, the first item is a loss notice.
     #[must_use]
     pub fn resumed_exactly(&self) -> bool {
         self.exact
     }
 
-    /// It reads what is kept, and a page is under way.
+    /// Returns whether a replay page is being read.
     #[cfg(test)]
     pub(crate) fn is_replaying(&self) -> bool {
         matches!(self.phase, Phase::Replaying { page: Some(_), .. })
@@ -228,7 +224,7 @@ impl Subscription {
         if position > self.cursor.position { self.runs.cursor(position) } else { self.cursor }
     }
 
-    fn hand_out(&mut self, into: &mut Vec<FeedItem>, max: usize) {
+    fn drain_ready(&mut self, items: &mut Vec<FeedItem>, max: usize) {
         for item in self.ready.drain(..max.min(self.ready.len())) {
             let cursor = match &item {
                 FeedItem::Event(event) => event.cursor,
@@ -237,28 +233,28 @@ impl Subscription {
             if cursor.position > self.cursor.position {
                 self.cursor = cursor;
             }
-            into.push(item);
+            items.push(item);
         }
     }
 
-    /// Takes out again what the user may not read. Whether something is left behind the first `before` items.
-    fn shows(&mut self, into: &mut Vec<FeedItem>, before: usize) -> bool {
+    /// Removes unauthorized events after the first `before` items. Returns whether any new items remain.
+    fn retain_authorized(&mut self, items: &mut Vec<FeedItem>, before: usize) -> bool {
         if let Some(reader) = &mut self.reader {
             let mut at = 0;
-            into.retain(|item| {
+            items.retain(|item| {
                 at += 1;
                 at <= before || !matches!(item, FeedItem::Event(event) if !reader.may_read(&event.topic))
             });
         }
-        into.len() > before
+        items.len() > before
     }
 
-    /// Live: passes over what this subscriber is too late for. True: it has to be told.
-    fn leave_out(&mut self) -> bool {
+    /// Skips the events that the policy allows dropping. Returns `true` if it queued a loss notice.
+    fn skip_backlog(&mut self) -> bool {
         let (to, position, live_before) = {
             let state = self.watch.state();
             let ring = &state.ring;
-            let oldest = match self.slow {
+            let oldest = match self.policy {
                 Slow::DropsOldest(events) if self.next >= self.joined_at.1 => {
                     ring.end().saturating_sub(events.max(1).into())
                 }
@@ -274,81 +270,82 @@ impl Subscription {
         self.live_from = self.live_from.max(to);
         self.live_seen = live_before;
         self.position = self.position.max(position);
-        self.lose();
+        self.report_loss();
         true
     }
 
-    /// Which of the events that wait are the newest of their topics, if only those are wanted. Found out on a copy: nobody waits for it.
+    /// Under `LatestOnly`, marks the pending events that are the newest of their topic. Works on a copy to
+    /// keep the lock short.
     fn newest_waiting(&self) -> Vec<bool> {
-        if self.slow != Slow::LatestOnly || self.next < self.joined_at.1 {
+        if self.policy != Slow::LatestOnly || self.next < self.joined_at.1 {
             return Vec::new();
         }
         let waiting: Vec<_> = {
             let state = self.watch.state();
-            state.ring.from(self.next.max(state.ring.first())).cloned().collect()
+            state.ring.iter_from(self.next.max(state.ring.first())).cloned().collect()
         };
         if waiting.len() > 1 { newest(&waiting) } else { Vec::new() }
     }
 
-    /// Live: copies what the ring has, or registers for the next wake.
-    fn look(&mut self, context: &Context<'_>, into: &mut Vec<FeedItem>, max: usize) -> Look {
+    /// Reads available events from the ring, or registers the waker if there are none.
+    fn poll_ring(&mut self, context: &Context<'_>, items: &mut Vec<FeedItem>, max: usize) -> RingPoll {
         let mut newest = self.newest_waiting().into_iter();
         let mut state = self.watch.state();
         if state.ring.first() > self.next {
-            return Look::Behind;
+            return RingPoll::Lagged;
         }
-        let full = into.len() + max;
-        for event in state.ring.from(self.next) {
-            if into.len() == full {
+        let full = items.len() + max;
+        for event in state.ring.iter_from(self.next) {
+            if items.len() == full {
                 break;
             }
             let position = event.cursor.position;
-            let wanted = match event.kept {
+            let is_new = match event.kept {
                 Some(_) => position > self.position,
                 None => self.next >= self.live_from,
             };
-            if event.kept.is_none() && wanted {
+            if event.kept.is_none() && is_new {
                 self.live_seen += 1;
             }
             self.next += 1;
-            // what came since they were looked at is newer still
+            // Events pushed after the marks were computed are the newest.
             let is_newest = newest.next().unwrap_or(true);
-            if wanted {
+            if is_new {
                 self.position = self.position.max(position);
                 if position == self.position {
                     self.cursor = event.cursor;
                 }
                 if is_newest {
-                    into.push(FeedItem::Event(Arc::clone(event)));
+                    items.push(FeedItem::Event(Arc::clone(event)));
                 }
             }
         }
         self.live_from = self.live_from.max(self.next);
-        if into.len() > full - max {
-            Look::Found
+        if items.len() > full - max {
+            RingPoll::Ready
         } else if state.closed {
-            Look::Closed
+            RingPoll::Closed
         } else {
             state.waiters.wait(self.slot, context.waker(), true);
-            Look::Nothing
+            RingPoll::Empty
         }
     }
 
-    /// Replaying, and no page under way: goes live when the ring holds all above the place, else asks for a page.
-    fn ask_or_go_live(&mut self) {
+    /// Goes live if the ring holds every event after the position, and otherwise requests the next page.
+    fn request_page_or_go_live(&mut self) {
         let (first, live_before, above, floor, closed) = {
             let state = self.watch.state();
             let ring = &state.ring;
             let first = ring.first();
             (first, ring.live_before(first), ring.index_above(self.position), ring.floor(), state.closed)
         };
-        let Phase::Replaying { page, noticed } = &mut self.phase else { return };
+        let Phase::Replaying { page, loss_reported } = &mut self.phase else { return };
         let mut lost = false;
         if first > self.live_from {
-            lost = live_before > self.live_seen && !std::mem::replace(noticed, true);
+            lost = live_before > self.live_seen && !std::mem::replace(loss_reported, true);
             (self.live_from, self.live_seen) = (first, live_before);
         }
-        if self.position >= floor || (self.slow.leaves_out() && self.position >= self.joined_at.0) {
+        if self.position >= floor || (self.policy.is_lossy() && self.position >= self.joined_at.0) {
             self.next = above.min(self.live_from);
             self.phase = Phase::Live;
             if self.position < floor {
@@ -362,21 +359,21 @@ impl Subscription {
             *page = Some(self.replay.page(id, self.position, told, PAGE_EVENTS_MAX, READ_AHEAD_BYTES));
         }
         if lost {
-            self.lose();
+            self.report_loss();
         }
     }
 
-    fn take_page(&mut self, read: Page) {
+    fn apply_page(&mut self, page: Page) {
         let before = self.position;
-        if let Some(gone_to) = read.gone_to {
+        if let Some(gone_to) = page.gone_to {
             self.position = before.max(gone_to);
-            self.lose();
+            self.report_loss();
         }
-        self.told = self.told.max(read.told);
-        // The ring has what is above its floor, with the encodings that others have made.
+        self.told = self.told.max(page.told);
+        // Read events above the floor from the ring instead, to share their cached encodings.
         let floor = self.watch.state().ring.floor();
-        let upto = read.complete_to.min(floor);
-        for event in read.events {
+        let upto = page.complete_to.min(floor);
+        for event in page.events {
             let position = event.cursor.position;
             if position > self.position && position <= upto {
                 self.position = position;
@@ -387,21 +384,21 @@ impl Subscription {
         }
         self.position = self.position.max(upto);
         if self.position == before && before < floor {
-            // The store does not reach what the ring has evicted. Going on with a notice beats asking for ever.
+            // The store lacks events that the ring evicted. Report a loss rather than retry forever.
             self.position = floor;
-            self.lose();
+            self.report_loss();
         }
         self.phase = Phase::Replaying {
             page: None,
-            noticed: matches!(self.phase, Phase::Replaying { noticed: true, .. }),
+            loss_reported: matches!(self.phase, Phase::Replaying { loss_reported: true, .. }),
         };
     }
 
-    /// A loss notice: the feed goes on after `position`. Two losses without an event between them are one.
-    fn lose(&mut self) {
+    /// Queues a loss notice at the current position, merging it with an adjacent one.
+    fn report_loss(&mut self) {
         let resumed_from = self.cursor_at(self.position);
-        if let Some(FeedItem::Lost { resumed_from: known, .. }) = self.ready.back_mut() {
-            *known = resumed_from;
+        if let Some(FeedItem::Lost { resumed_from: previous, .. }) = self.ready.back_mut() {
+            *previous = resumed_from;
         } else {
             self.ready.push_back(FeedItem::Lost { requested: None, resumed_from });
         }

@@ -1,22 +1,22 @@
-//! Tasks that wait for a watch. A slot per subscription; waking costs nothing for those that do not wait.
+//! The wakers of a watch's subscriptions. Waking visits only the subscriptions that are waiting.
 
 use std::task::Waker;
 
-/// A subscription's place among the waiters.
+/// A subscription's index in [`Waiters`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot(u32);
 
 #[derive(Debug, Default)]
-struct Place {
+struct Entry {
     waker: Option<Waker>,
-    /// Stands in `waiting`.
+    /// Whether the slot is in `waiting`.
     listed: bool,
 }
 
 /// Wakers by slot.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
-    places: Vec<Place>,
+    entries: Vec<Entry>,
     free: Vec<u32>,
     /// Slots to wake for the next event.
     waiting: Vec<u32>,
@@ -24,49 +24,49 @@ pub(super) struct Waiters {
 
 impl Waiters {
     pub(super) fn join(&mut self) -> Slot {
-        let at = self.free.pop().unwrap_or_else(|| {
-            self.places.push(Place::default());
-            self.places.len() as u32 - 1
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.entries.push(Entry::default());
+            self.entries.len() as u32 - 1
         });
-        Slot(at)
+        Slot(index)
     }
 
-    /// Gives the slot up. It may still be listed: a later owner is then woken once for nothing.
+    /// Frees a slot. If it is still in `waiting`, its next owner gets one spurious wake-up.
     pub(super) fn leave(&mut self, slot: Slot) {
-        self.places[slot.0 as usize].waker = None;
+        self.entries[slot.0 as usize].waker = None;
         self.free.push(slot.0);
     }
 
-    /// Wakes `waker` when the watch closes and, if `events`, when the next event comes.
-    pub(super) fn wait(&mut self, slot: Slot, waker: &Waker, events: bool) {
-        let place = &mut self.places[slot.0 as usize];
-        match &mut place.waker {
-            Some(known) => known.clone_from(waker),
+    /// Registers `waker` for the closing of the watch and, if `on_event` is set, for the next event.
+    pub(super) fn wait(&mut self, slot: Slot, waker: &Waker, on_event: bool) {
+        let entry = &mut self.entries[slot.0 as usize];
+        match &mut entry.waker {
+            Some(current) => current.clone_from(waker),
             none => *none = Some(waker.clone()),
         }
-        if events && !place.listed {
-            place.listed = true;
+        if on_event && !entry.listed {
+            entry.listed = true;
             self.waiting.push(slot.0);
         }
     }
 
-    /// Subscriptions that wait for the next event.
+    /// Returns the number of subscriptions waiting for an event.
     pub(super) fn waiting(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Moves the wakers of all that wait for events to `into`.
-    pub(super) fn take_waiting(&mut self, into: &mut Vec<Waker>) {
-        for at in self.waiting.drain(..) {
-            let place = &mut self.places[at as usize];
-            place.listed = false;
-            into.extend(place.waker.take());
+    /// Moves the wakers that are waiting for an event to `wakers`.
+    pub(super) fn take_waiting(&mut self, wakers: &mut Vec<Waker>) {
+        for index in self.waiting.drain(..) {
+            let entry = &mut self.entries[index as usize];
+            entry.listed = false;
+            wakers.extend(entry.waker.take());
         }
     }
 
-    /// Moves all wakers to `into`.
-    pub(super) fn take_all(&mut self, into: &mut Vec<Waker>) {
-        self.take_waiting(into);
-        into.extend(self.places.iter_mut().filter_map(|place| place.waker.take()));
+    /// Moves all wakers to `wakers`.
+    pub(super) fn take_all(&mut self, wakers: &mut Vec<Waker>) {
+        self.take_waiting(wakers);
+        wakers.extend(self.entries.iter_mut().filter_map(|entry| entry.waker.take()));
     }
 }

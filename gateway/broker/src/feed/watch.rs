@@ -1,5 +1,7 @@
-//! A watch: the live side of one set of patterns. The fold pushes events and wakes once a pass; any number of
-//! subscriptions read at their own pace. Never waits for a reader, never reads the store.
+//! Live event distribution for one set of topic patterns.
+//!
+//! The shard pushes events and wakes subscribers once per pass. A watch never waits for a subscriber and
+//! never reads the store.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,22 +15,22 @@ use super::waiters::{Slot, Waiters};
 use crate::types::ids::WatchId;
 use crate::types::message::SharedEvent;
 
-/// Frame bytes that the rings of all watches hold together; above it each keeps a small share. An event in two
-/// rings counts twice.
+/// The budget for all rings combined. Above it, each ring shrinks to a small share. An event in two rings
+/// counts twice.
 pub(crate) const RINGS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// What all rings hold together, in frame bytes.
+/// The total frame bytes in all rings.
 #[derive(Debug, Default)]
 pub(crate) struct RingBudget(AtomicUsize);
 
-/// See the module.
+/// The event ring and waiters shared by all subscriptions with the same patterns.
 #[derive(Debug)]
 pub(crate) struct Watch {
     id: WatchId,
     budget: Arc<RingBudget>,
     state: Mutex<State>,
     queued: Queued,
-    /// Buffer of `wake`, kept for its memory.
+    /// A scratch buffer that `wake` reuses.
     woken: Mutex<Vec<Waker>>,
 }
 
@@ -40,8 +42,8 @@ pub(super) struct State {
 }
 
 impl Watch {
-    /// A watch without events. `floor`: a position such that every kept event above it that matches will be pushed; the
-    /// store can be read up to it.
+    /// Creates an empty watch. Matching retained events after `floor` must be pushed, and earlier ones must
+    /// be readable from the store.
     pub(crate) fn new(id: WatchId, floor: Lsn, budget: &Arc<RingBudget>) -> Arc<Self> {
         let state = State { ring: Ring::new(floor), waiters: Waiters::default(), closed: false };
         Arc::new(Self {
@@ -53,43 +55,41 @@ impl Watch {
         })
     }
 
-    /// Its id.
     pub(crate) fn id(&self) -> WatchId {
         self.id
     }
 
-    /// Adds events in order of position; wakes nobody. Returns how many.
+    /// Appends events in log order without waking subscribers, and returns their number.
     pub(crate) fn push(&self, events: impl IntoIterator<Item = SharedEvent>) -> usize {
         let mut state = self.state();
         let mut count = 0;
         for event in events {
             let before = state.ring.bytes();
-            let tight = self.budget.bytes() > RINGS_BYTES_MAX;
-            state.ring.push(event, tight);
+            let over_budget = self.budget.bytes() > RINGS_BYTES_MAX;
+            state.ring.push(event, over_budget);
             self.budget.change(before, state.ring.bytes());
             count += 1;
         }
         count
     }
 
-    /// Wakes the subscriptions that wait for events, on the calling thread: some 80 ns each. The fold leaves it to
-    /// `Hub::wake`.
+    /// Wakes waiting subscriptions on the calling thread, at about 80 ns each. The shard uses `Hub::wake`.
     pub(crate) fn wake(&self) {
-        self.wake_taken(Waiters::take_waiting);
+        self.wake_with(Waiters::take_waiting);
     }
 
-    /// No more events come: subscriptions read what is left, then end.
+    /// Closes the watch. Subscriptions end after reading the remaining events.
     pub(crate) fn close(&self) {
         self.state().closed = true;
-        self.wake_taken(Waiters::take_all);
+        self.wake_with(Waiters::take_all);
     }
 
-    /// Moves the wakers of the subscriptions that wait for events to `into`; the caller has to wake them.
-    pub(super) fn take_waiting(&self, into: &mut Vec<Waker>) {
-        self.state().waiters.take_waiting(into);
+    /// Moves the wakers of waiting subscriptions to `wakers`. The caller must wake them.
+    pub(super) fn take_waiting(&self, wakers: &mut Vec<Waker>) {
+        self.state().waiters.take_waiting(wakers);
     }
 
-    /// Subscriptions that wait for the next event.
+    /// Returns the number of subscriptions waiting for an event.
     pub(crate) fn waiting(&self) -> usize {
         self.state().waiters.waiting()
     }
@@ -110,13 +110,13 @@ impl Watch {
         self.state().waiters.leave(slot);
     }
 
-    fn wake_taken(&self, take: fn(&mut Waiters, &mut Vec<Waker>)) {
-        let spare = || self.woken.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut woken = std::mem::take(&mut *spare());
+    fn wake_with(&self, take: fn(&mut Waiters, &mut Vec<Waker>)) {
+        let scratch = || self.woken.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut woken = std::mem::take(&mut *scratch());
         take(&mut self.state().waiters, &mut woken);
-        // No lock is held here: whoever is woken may read at once.
+        // Wake without holding a lock, because a woken task may read immediately.
         woken.drain(..).for_each(Waker::wake);
-        *spare() = woken;
+        *scratch() = woken;
     }
 }
 
@@ -128,7 +128,6 @@ impl Drop for Watch {
 }
 
 impl RingBudget {
-    /// Frame bytes held now.
     pub(crate) fn bytes(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }

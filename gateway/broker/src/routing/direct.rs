@@ -1,7 +1,7 @@
-//! Bindings of a direct exchange: key equals binding key, found by one hash look-up.
+//! The binding table of a direct exchange, which routes with one hash lookup.
 
 use super::entries::{Entries, Entry};
-use super::route::Found;
+use super::route::Matches;
 use super::shared_map::SharedMap;
 use crate::types::name::Name;
 
@@ -25,10 +25,10 @@ impl Direct {
         }
     }
 
-    pub(super) fn find<'t>(&'t self, key: &str, found: &mut Found<'t>) {
-        found.comparisons += 1;
+    pub(super) fn find<'t>(&'t self, key: &str, matches: &mut Matches<'t>) {
+        matches.comparisons += 1;
         if let Some(entries) = self.keys.get(key) {
-            found.entries.extend(entries.iter());
+            matches.entries.extend(entries.iter());
         }
     }
 }

@@ -1,16 +1,18 @@
-//! The editor of the topology, owned by the fold thread. Edits are cheap and invisible until `publish` gives the next
-//! snapshot. It refuses nothing that `check_bind` would refuse: whoever edits has decided before.
+//! The shard's mutable view of the topology.
+//!
+//! Edits are invisible to publishers until `publish` returns the next snapshot. Editing methods do not
+//! validate their input; callers use `check_bind` first.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::book::Book;
-use super::entries::{End, Entry};
-use super::hash::Seed;
-use super::route::Found;
+use foldhash::HashMap;
+
+use super::binding_index::BindingIndex;
+use super::entries::{Destination, Entry};
+use super::route::Matches;
 use super::topology::{Exchange, Table, Topology, Vhost};
 use super::watches::Watches;
-use super::{hashed, headers};
+use super::{consistent_hash, headers};
 use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSpec};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::{AMQ_EVENT, EventKind};
@@ -18,55 +20,55 @@ use crate::types::ids::{QueueId, TopicId, WatchId};
 use crate::types::internal;
 use crate::types::name::Name;
 
-/// Edits the topology; see the module.
+/// Applies topology changes and produces snapshots.
 #[derive(Debug)]
 pub(crate) struct TopologyEditor {
     pub(super) current: Arc<Topology>,
     dirty: bool,
-    /// Kinds of broker events that somebody is bound for, in some vhost: one bit each.
-    wanted: u32,
-    pub(super) books: HashMap<Name, Book, Seed>,
+    /// A bit mask of the broker event types that have a matching binding in any vhost.
+    event_mask: u32,
+    pub(super) binding_indexes: HashMap<Name, BindingIndex>,
     pub(super) watches: Watches,
 }
 
-/// What an edit took away besides what it named.
+/// The side effects of a removal.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(crate) struct Removed {
-    /// Bindings, in the order in which they were made.
+    /// The removed bindings, in creation order.
     pub(crate) bindings: Vec<BindingSpec>,
-    /// Auto-delete exchanges that lost their last binding by this: the caller deletes them next.
+    /// Auto-delete exchanges that lost their last binding. The caller must delete them.
     pub(crate) unused: Vec<Name>,
 }
 
 impl TopologyEditor {
-    /// These vhosts with their predeclared exchanges, and nothing else. The first `publish` gives them.
+    /// Creates a topology with the given vhosts and their predeclared exchanges.
     pub(crate) fn new(vhosts: &[Name]) -> Self {
         let tables = vhosts.iter().map(|name| (name.clone(), Arc::new(Vhost::new()))).collect();
         Self {
             current: Arc::new(Topology { version: 0, vhosts: tables }),
             dirty: true,
-            wanted: 0,
-            books: vhosts.iter().map(|name| (name.clone(), Book::default())).collect(),
+            event_mask: 0,
+            binding_indexes: vhosts.iter().map(|name| (name.clone(), BindingIndex::default())).collect(),
             watches: Watches::default(),
         }
     }
 
-    /// The next snapshot; None when nothing changed since the last.
+    /// Returns a new snapshot, or `None` if nothing has changed since the last one.
     pub(crate) fn publish(&mut self) -> Option<Arc<Topology>> {
         std::mem::take(&mut self.dirty).then(|| Arc::clone(&self.current))
     }
 
-    /// Version of the topology with every edit so far.
+    /// Returns the topology version, including unpublished edits.
     pub(crate) fn version(&self) -> u64 {
         self.current.version
     }
 
-    /// The topology with every edit so far, published or not.
+    /// Returns the topology, including unpublished edits.
     pub(crate) fn current(&self) -> &Topology {
         &self.current
     }
 
-    /// Adds an exchange; an exchange of that name stays as it is. True when it was added.
+    /// Adds an exchange unless one with that name exists. Returns whether it was added.
     pub(crate) fn declare_exchange(&mut self, vhost: &str, spec: ExchangeSpec) -> bool {
         let Some(tables) = self.edit(vhost) else { return false };
         if tables.exchanges.get(&*spec.name).is_some() {
@@ -76,14 +78,14 @@ impl TopologyEditor {
         true
     }
 
-    /// Deletes an exchange with all bindings on it and to it. Missing is no error.
+    /// Deletes an exchange, if it exists, and all bindings from and to it.
     pub(crate) fn delete_exchange(&mut self, vhost: &str, name: &Name) -> Removed {
-        let Some(book) = self.books.get(vhost) else { return Removed::default() };
-        let mut places: Vec<(Name, u64)> =
-            book.hanging_on(name).into_iter().map(|order| (name.clone(), order)).collect();
-        let to_itself = |place: &(Name, u64)| place.0 != *name;
-        places.extend(book.leading_to(&BindTarget::Exchange(name.clone())).into_iter().filter(to_itself));
-        let mut removed = self.take_bindings(vhost, places);
+        let Some(index) = self.binding_indexes.get(vhost) else { return Removed::default() };
+        let mut ids: Vec<(Name, u64)> =
+            index.with_source(name).into_iter().map(|order| (name.clone(), order)).collect();
+        let is_from_other = |id: &(Name, u64)| id.0 != *name;
+        ids.extend(index.with_target(&BindTarget::Exchange(name.clone())).into_iter().filter(is_from_other));
+        let mut removed = self.remove_bindings(vhost, ids);
         removed.unused.retain(|unused| unused != name);
         if let Some(tables) = self.edit(vhost) {
             tables.exchanges.remove(&**name);
@@ -91,11 +93,11 @@ impl TopologyEditor {
         removed
     }
 
-    /// Whether a binding may be made: exchange and target exist, the exchange is not the default one, the arguments
-    /// make sense. True when it would be a new one.
+    /// Validates a binding and returns whether it is new.
     ///
     /// # Errors
-    /// `NotFound`, `Reserved`, or `Invalid` arguments.
+    /// Returns `NotFound` for a missing source or target, `Reserved` for the default exchange, and `Invalid`
+    /// for bad arguments.
     pub(crate) fn check_bind(&self, vhost: &Name, binding: &BindingSpec) -> Result<bool, BrokerError> {
         let missing =
             |kind, name: &Name| BrokerError::NotFound { kind, name: name.clone(), vhost: vhost.clone() };
@@ -123,91 +125,90 @@ impl TopologyEditor {
             .ok_or_else(|| missing(Kind::Exchange, &binding.exchange))?;
         match exchange.spec.kind.routes_as() {
             ExchangeKind::Headers => headers::check(&binding.arguments)?,
-            ExchangeKind::ConsistentHash(_) => hashed::weight(&binding.key).map(drop)?,
+            ExchangeKind::ConsistentHash(_) => consistent_hash::weight(&binding.key).map(drop)?,
             _ => {}
         }
-        Ok(self.books.get(vhost).is_some_and(|book| !book.contains(binding)))
+        Ok(self.binding_indexes.get(vhost).is_some_and(|index| !index.contains(binding)))
     }
 
-    /// Makes a binding. False when it is there already, or leads from or to nothing.
+    /// Adds a binding. Returns `false` if it already exists or if its source or target is missing.
     pub(crate) fn bind(&mut self, vhost: &str, binding: &BindingSpec) -> bool {
         let Some(tables) = self.current.vhosts.get(vhost) else { return false };
-        let end = match &binding.target {
+        let destination = match &binding.target {
             // Older data directories can contain such a binding.
             BindTarget::Queue(name) if internal::is_private(name) => None,
-            BindTarget::Queue(name) => tables.queues.get(&**name).copied().map(End::Queue),
-            BindTarget::Exchange(name) => tables.exchanges.get(&**name).map(|_| End::Exchange(name.clone())),
-            BindTarget::Topic(name) => tables.topics.get(&**name).copied().map(End::Topic),
+            BindTarget::Queue(name) => tables.queues.get(&**name).copied().map(Destination::Queue),
+            BindTarget::Exchange(name) => tables.exchanges.get(&**name).map(|_| Destination::Exchange(name.clone())),
+            BindTarget::Topic(name) => tables.topics.get(&**name).copied().map(Destination::Topic),
         };
         let bindable =
             tables.exchanges.get(&*binding.exchange).is_some_and(|e| !matches!(e.table, Table::Names));
-        let (Some(end), true, Some(book)) = (end, bindable, self.books.get_mut(vhost)) else { return false };
-        let Some(order) = book.add(binding.clone()) else { return false };
-        self.edit_table(vhost, &binding.exchange, |table| table.bind(binding, Entry { order, end }));
-        self.note_wanted(&binding.exchange);
+        let (Some(destination), true, Some(index)) = (destination, bindable, self.binding_indexes.get_mut(vhost)) else { return false };
+        let Some(order) = index.add(binding.clone()) else { return false };
+        self.edit_table(vhost, &binding.exchange, |table| table.bind(binding, Entry { order, destination }));
+        self.update_event_mask(&binding.exchange);
         true
     }
 
-    /// Removes a binding. Nothing is in the result when it was not there.
+    /// Removes a binding, if it exists.
     pub(crate) fn unbind(&mut self, vhost: &str, binding: &BindingSpec) -> Removed {
-        match self.books.get(vhost).and_then(|book| book.order_of(binding)) {
-            Some(order) => self.take_bindings(vhost, vec![(binding.exchange.clone(), order)]),
+        match self.binding_indexes.get(vhost).and_then(|index| index.order_of(binding)) {
+            Some(order) => self.remove_bindings(vhost, vec![(binding.exchange.clone(), order)]),
             None => Removed::default(),
         }
     }
 
-    /// Names a queue.
+    /// Registers a queue name.
     pub(crate) fn add_queue(&mut self, vhost: &str, name: Name, id: QueueId) {
         if let Some(tables) = self.edit(vhost) {
             tables.queues.insert(name, id);
         }
     }
 
-    /// Forgets a queue and the bindings to it.
+    /// Removes a queue and its bindings.
     pub(crate) fn remove_queue(&mut self, vhost: &str, name: &Name) -> Removed {
-        let Some(book) = self.books.get(vhost) else { return Removed::default() };
-        let places = book.leading_to(&BindTarget::Queue(name.clone()));
-        let removed = self.take_bindings(vhost, places);
+        let Some(index) = self.binding_indexes.get(vhost) else { return Removed::default() };
+        let ids = index.with_target(&BindTarget::Queue(name.clone()));
+        let removed = self.remove_bindings(vhost, ids);
         if let Some(tables) = self.edit(vhost) {
             tables.queues.remove(&**name);
         }
         removed
     }
 
-    /// Names a topic.
+    /// Registers a topic name.
     pub(crate) fn add_topic(&mut self, vhost: &str, name: Name, id: TopicId) {
         if let Some(tables) = self.edit(vhost) {
             tables.topics.insert(name, id);
         }
     }
 
-    /// Forgets a topic and the bindings to it.
+    /// Removes a topic and its bindings.
     pub(crate) fn remove_topic(&mut self, vhost: &str, name: &Name) -> Removed {
-        let Some(book) = self.books.get(vhost) else { return Removed::default() };
-        let places = book.leading_to(&BindTarget::Topic(name.clone()));
-        let removed = self.take_bindings(vhost, places);
+        let Some(index) = self.binding_indexes.get(vhost) else { return Removed::default() };
+        let ids = index.with_target(&BindTarget::Topic(name.clone()));
+        let removed = self.remove_bindings(vhost, ids);
         if let Some(tables) = self.edit(vhost) {
             tables.topics.remove(&**name);
         }
         removed
     }
 
-    /// Counts one more live subscription to these patterns. The same set of patterns has the same id; true when this
-    /// is the first subscription to it.
+    /// Registers a subscription. Returns the watch for its set of patterns, and whether that watch is new.
     pub(crate) fn add_watch(&mut self, vhost: &Name, patterns: &[Name]) -> (WatchId, bool) {
         let (id, new) = self.watches.add(vhost, patterns);
         if let (true, Some(watch)) = (new, self.watches.get(id)) {
             let patterns = watch.patterns.clone();
             if let Some(tables) = self.edit(vhost) {
                 for pattern in patterns {
-                    tables.watches.bind(&pattern, Entry { order: id.0.into(), end: End::Watch(id) });
+                    tables.watches.bind(&pattern, Entry { order: id.0.into(), destination: Destination::Watch(id) });
                 }
             }
         }
         (id, new)
     }
 
-    /// Counts one live subscription less; true when nobody watches these patterns any more. An unknown id is no error.
+    /// Unregisters a subscription. Returns whether it was the watch's last. Unknown ids are ignored.
     pub(crate) fn remove_watch(&mut self, id: WatchId) -> bool {
         let Some(watch) = self.watches.remove(id) else { return false };
         if let Some(tables) = self.edit(&watch.vhost) {
@@ -218,34 +219,34 @@ impl TopologyEditor {
         true
     }
 
-    /// Somebody may be bound for a kind of broker event, in some vhost. One test of one bit.
+    /// Returns whether any vhost has a binding for this type of broker event.
     #[inline]
     pub(crate) fn wants(&self, kind: EventKind) -> bool {
-        self.wanted & kind.bit() != 0
+        self.event_mask & kind.bit() != 0
     }
 
-    /// Finds out anew which events are wanted, when the bindings of their exchange have changed.
-    fn note_wanted(&mut self, exchange: &str) {
+    /// Recomputes the event mask if `exchange` is the event exchange.
+    fn update_event_mask(&mut self, exchange: &str) {
         if exchange != AMQ_EVENT {
             return;
         }
-        let is_wanted = |kind: &EventKind| {
+        let is_bound = |kind: &EventKind| {
             self.current.vhosts.values().filter_map(|tables| tables.exchanges.get(AMQ_EVENT)).any(|events| {
-                let mut found = Found::default();
+                let mut matches = Matches::default();
                 if let Table::Topic(trie) = &events.table {
-                    trie.find(kind.name(), &mut found);
+                    trie.find(kind.name(), &mut matches);
                 }
-                !found.entries.is_empty()
+                !matches.entries.is_empty()
             })
         };
-        self.wanted =
-            EventKind::ALL.iter().filter(|kind| is_wanted(kind)).fold(0, |set, kind| set | kind.bit());
+        self.event_mask =
+            EventKind::ALL.iter().filter(|kind| is_bound(kind)).fold(0, |set, kind| set | kind.bit());
     }
 
-    /// The tables of a vhost for a change; copied when the last snapshot holds them.
+    /// Returns a vhost's tables for modification, copying them if a snapshot shares them.
     fn edit(&mut self, vhost: &str) -> Option<&mut Vhost> {
         let topology = Arc::make_mut(&mut self.current);
-        // the first edit since the last snapshot makes the next one
+        // The first edit after a snapshot starts a new version.
         topology.version += u64::from(!std::mem::replace(&mut self.dirty, true));
         topology.vhosts.get_mut(vhost).map(Arc::make_mut)
     }
@@ -257,15 +258,15 @@ impl TopologyEditor {
         }
     }
 
-    /// Removes the bindings at these places.
-    fn take_bindings(&mut self, vhost: &str, mut places: Vec<(Name, u64)>) -> Removed {
-        places.sort_unstable_by_key(|(_, order)| *order);
+    /// Removes the bindings identified by exchange and order number.
+    fn remove_bindings(&mut self, vhost: &str, mut ids: Vec<(Name, u64)>) -> Removed {
+        ids.sort_unstable_by_key(|(_, order)| *order);
         let mut removed = Removed::default();
-        for (exchange, order) in places {
-            let binding = self.books.get_mut(vhost).and_then(|book| book.remove(&exchange, order));
+        for (exchange, order) in ids {
+            let binding = self.binding_indexes.get_mut(vhost).and_then(|index| index.remove(&exchange, order));
             let Some(binding) = binding else { continue };
             self.edit_table(vhost, &exchange, |table| table.unbind(&binding, order));
-            self.note_wanted(&exchange);
+            self.update_event_mask(&exchange);
             let auto_delete = self.current.exchange(vhost, &exchange).is_some_and(|spec| spec.auto_delete);
             if auto_delete && !self.is_used(vhost, &exchange) {
                 removed.unused.push(exchange);

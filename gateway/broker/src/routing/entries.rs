@@ -1,5 +1,6 @@
-//! Where one key, pattern or criterion leads: binding ends in the order in which the bindings were made. A change
-//! copies one page, so that the ten-thousandth queue of a fanout costs what the first did.
+//! The destinations of one key, pattern or header criterion, in binding order.
+//!
+//! Long lists are paged and copy-on-write, so a change to a large fanout copies only one page.
 
 use std::sync::Arc;
 
@@ -8,14 +9,14 @@ use smallvec::SmallVec;
 use crate::types::ids::{QueueId, TopicId, WatchId};
 use crate::types::name::Name;
 
-/// Entries up to which they are kept in place.
-const FEW_MAX: usize = 16;
-/// Entries of a page.
+/// The number of entries above which the list is paged.
+const INLINE_MAX: usize = 16;
+/// Entries per page.
 const PAGE: usize = 256;
 
-/// What a binding leads to.
+/// The resolved target of a binding.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum Destination {
     /// A queue.
     Queue(QueueId),
     /// An exchange of the same vhost.
@@ -26,40 +27,40 @@ pub(super) enum End {
     Watch(WatchId),
 }
 
-/// One binding, as routing sees it. `order` is unique in its exchange and grows with each binding made.
+/// A binding in a routing table. `order` is unique within the exchange and increases in creation order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) order: u64,
-    pub(super) end: End,
+    pub(super) destination: Destination,
 }
 
 /// Entries by ascending order.
 #[derive(Debug, Clone)]
 pub(super) enum Entries {
-    Few(SmallVec<[Entry; 1]>),
+    Inline(SmallVec<[Entry; 1]>),
     Pages(Vec<Arc<Vec<Entry>>>),
 }
 
 impl Default for Entries {
     fn default() -> Self {
-        Self::Few(SmallVec::new())
+        Self::Inline(SmallVec::new())
     }
 }
 
 impl Entries {
     pub(super) fn is_empty(&self) -> bool {
         match self {
-            Self::Few(few) => few.is_empty(),
+            Self::Inline(inline) => inline.is_empty(),
             Self::Pages(pages) => pages.is_empty(),
         }
     }
 
-    /// Adds an entry, whose order is above all others.
+    /// Appends an entry, which must have the highest order number.
     pub(super) fn push(&mut self, entry: Entry) {
         match self {
-            Self::Few(few) if few.len() < FEW_MAX => few.push(entry),
-            Self::Few(few) => {
-                let mut page = std::mem::take(few).into_vec();
+            Self::Inline(inline) if inline.len() < INLINE_MAX => inline.push(entry),
+            Self::Inline(inline) => {
+                let mut page = std::mem::take(inline).into_vec();
                 page.push(entry);
                 *self = Self::Pages(vec![Arc::new(page)]);
             }
@@ -70,10 +71,10 @@ impl Entries {
         }
     }
 
-    /// Removes the entry of that order, if it is there.
+    /// Removes the entry with this order number, if any.
     pub(super) fn remove(&mut self, order: u64) {
         match self {
-            Self::Few(few) => few.retain(|entry| entry.order != order),
+            Self::Inline(inline) => inline.retain(|entry| entry.order != order),
             Self::Pages(pages) => {
                 let after =
                     pages.partition_point(|page| page.first().is_some_and(|first| first.order <= order));
@@ -89,11 +90,11 @@ impl Entries {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
-        let (few, pages) = match self {
-            Self::Few(few) => (few.as_slice(), &[][..]),
+        let (inline, pages) = match self {
+            Self::Inline(inline) => (inline.as_slice(), &[][..]),
             Self::Pages(pages) => (&[][..], pages.as_slice()),
         };
-        few.iter().chain(pages.iter().flat_map(|page| page.iter()))
+        inline.iter().chain(pages.iter().flat_map(|page| page.iter()))
     }
 }
 
@@ -102,10 +103,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_order_over_pages_and_forgets_what_is_removed() {
+    fn removal_preserves_order_and_snapshots_across_pages() {
         let mut entries = Entries::default();
         for order in 0..1000 {
-            entries.push(Entry { order, end: End::Queue(QueueId(order as u32)) });
+            entries.push(Entry { order, destination: Destination::Queue(QueueId(order as u32)) });
         }
         let snapshot = entries.clone();
         for order in (0..1000).filter(|order| order % 3 != 0) {

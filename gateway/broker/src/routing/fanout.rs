@@ -1,9 +1,8 @@
-//! Bindings of a fanout exchange: every one matches, whatever the key.
+//! The binding table of a fanout exchange, in which every binding matches.
 
 use super::entries::{Entries, Entry};
-use super::route::Found;
+use super::route::Matches;
 
-/// All entries.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Fanout {
     entries: Entries,
@@ -18,7 +17,7 @@ impl Fanout {
         self.entries.remove(order);
     }
 
-    pub(super) fn find<'t>(&'t self, found: &mut Found<'t>) {
-        found.entries.extend(self.entries.iter());
+    pub(super) fn find<'t>(&'t self, matches: &mut Matches<'t>) {
+        matches.entries.extend(self.entries.iter());
     }
 }

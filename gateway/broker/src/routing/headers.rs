@@ -1,17 +1,16 @@
-//! Bindings of a headers exchange: arguments against the message's headers, typed.
+//! The binding table of a headers exchange.
 //!
-//! Nothing is compared binding by binding. Each header name that some binding asks for has an index from value to
-//! the bindings that want it, so a route costs one look-up a header, and work only for bindings of which something
-//! matched. A binding that wants all of several headers stands in the index of the one that fewest others stand in,
-//! and is checked in full when that one matches. When every criterion of many bindings is common (any two of a hundred
-//! colours and a hundred sizes), those that share one are looked at.
+//! Bindings are indexed by header name and value, so routing costs one lookup per header plus work for
+//! bindings that match at least partly. An `all` binding is indexed under its rarest criterion and verified
+//! in full when that matches. If all criteria are common, every binding that shares the indexed one is
+//! verified.
 
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
 use super::entries::{Entries, Entry};
-use super::route::Found;
+use super::route::Matches;
 use super::seen::Seen;
 use super::shared_map::SharedMap;
 use super::value::{AnyValue, Value};
@@ -19,186 +18,180 @@ use crate::types::definition::{Arguments, HeaderValue};
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
 
-/// Argument that says how the others count. Never a criterion itself.
+/// The argument that selects the match mode. It is never a criterion itself.
 const X_MATCH: &str = "x-match";
 
-/// How the criteria of a binding count (`x-match`).
+/// Whether all criteria must match, or any one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mode {
     All,
     Any,
 }
 
-/// What a binding asks for: the mode, and each argument name once with the value wanted; Null wants any value.
+/// A binding's match mode and required headers. A `Null` value matches any value.
 #[derive(Debug)]
 struct Criteria {
     mode: Mode,
-    wanted: Vec<(Name, Value<'static>)>,
+    required: Vec<(Name, Value<'static>)>,
 }
 
 impl Criteria {
-    /// Reads binding arguments. The first of two arguments of one name counts.
-    ///
-    /// # Errors
-    /// `Invalid` for an `x-match` that is none of its four words.
-    fn read(arguments: &Arguments) -> Result<Self, BrokerError> {
+    /// Parses binding arguments. If a name is repeated, the first occurrence wins.
+    fn parse(arguments: &Arguments) -> Result<Self, BrokerError> {
         let (mode, with_x) = match arguments.iter().find(|(name, _)| name == X_MATCH).map(|(_, value)| value)
         {
             None => (Mode::All, false),
-            Some(HeaderValue::Text(word)) if word == "all" => (Mode::All, false),
-            Some(HeaderValue::Text(word)) if word == "any" => (Mode::Any, false),
-            Some(HeaderValue::Text(word)) if word == "all-with-x" => (Mode::All, true),
-            Some(HeaderValue::Text(word)) if word == "any-with-x" => (Mode::Any, true),
+            Some(HeaderValue::Text(mode)) if mode == "all" => (Mode::All, false),
+            Some(HeaderValue::Text(mode)) if mode == "any" => (Mode::Any, false),
+            Some(HeaderValue::Text(mode)) if mode == "all-with-x" => (Mode::All, true),
+            Some(HeaderValue::Text(mode)) if mode == "any-with-x" => (Mode::Any, true),
             Some(other) => {
                 let value = match other {
-                    HeaderValue::Text(word) => word.chars().take(40).collect(),
+                    HeaderValue::Text(mode) => mode.chars().take(40).collect(),
                     other => format!("{other:?}").chars().take(40).collect(),
                 };
-                let reason = "is none of all, any, all-with-x, any-with-x";
+                let reason = "must be one of all, any, all-with-x, any-with-x";
                 return Err(BrokerError::Invalid { what: X_MATCH, value, reason });
             }
         };
-        let mut wanted: Vec<(Name, Value<'static>)> = Vec::new();
+        let mut required: Vec<(Name, Value<'static>)> = Vec::new();
         for (name, value) in arguments {
-            let counts = name != X_MATCH && (with_x || !name.starts_with("x-"));
-            if counts && !wanted.iter().any(|(known, _)| known == name) {
-                wanted.push((name.clone(), Value(value.clone())));
+            let is_criterion = name != X_MATCH && (with_x || !name.starts_with("x-"));
+            if is_criterion && !required.iter().any(|(key, _)| key == name) {
+                required.push((name.clone(), Value(value.clone())));
             }
         }
-        Ok(Self { mode, wanted })
+        Ok(Self { mode, required })
     }
 }
 
-/// Checks the arguments of a binding to a headers exchange.
-///
-/// # Errors
-/// `Invalid` for an `x-match` that is none of its four words.
+/// Validates the `x-match` argument of a binding.
 pub(super) fn check(arguments: &Arguments) -> Result<(), BrokerError> {
-    Criteria::read(arguments).map(drop)
+    Criteria::parse(arguments).map(drop)
 }
 
 /// A binding in an index.
 #[derive(Debug, Clone)]
-struct Wish {
+struct IndexedBinding {
     entry: Entry,
-    /// What else it wants; empty when the header of the index is enough.
+    /// The criteria to verify in addition to the indexed one.
     others: Arc<[(Name, Value<'static>)]>,
 }
 
-/// Bindings that want one header.
+/// The bindings indexed under one header name.
 #[derive(Debug, Clone, Default)]
 struct Index {
-    /// That want this value.
-    equal: SharedMap<Value<'static>, Arc<Vec<Wish>>>,
-    /// That want any value.
-    present: Arc<Vec<Wish>>,
+    /// Bindings that require a specific value.
+    equal: SharedMap<Value<'static>, Arc<Vec<IndexedBinding>>>,
+    /// Bindings that accept any value.
+    present: Arc<Vec<IndexedBinding>>,
 }
 
 /// Bindings by header name.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Headers {
     names: SharedMap<Name, Arc<Index>>,
-    /// Without criteria, mode all: match everything.
+    /// `all` bindings without criteria, which match every message.
     always: Entries,
 }
 
 impl Headers {
     pub(super) fn bind(&mut self, arguments: &Arguments, entry: Entry) {
-        // Refused by `check` before; here an unreadable binding would match nothing.
-        let Ok(Criteria { mode, wanted }) = Criteria::read(arguments) else { return };
+        // `check_bind` has validated the arguments. Invalid ones would match nothing.
+        let Ok(Criteria { mode, required }) = Criteria::parse(arguments) else { return };
         match mode {
-            Mode::All if wanted.is_empty() => self.always.push(entry),
+            Mode::All if required.is_empty() => self.always.push(entry),
             Mode::All => {
-                let at = self.rarest(&wanted);
+                let at = self.rarest(&required);
                 let others =
-                    wanted.iter().enumerate().filter(|(i, _)| *i != at).map(|(_, w)| w.clone()).collect();
-                self.add(&wanted[at], Wish { entry, others });
+                    required.iter().enumerate().filter(|(i, _)| *i != at).map(|(_, w)| w.clone()).collect();
+                self.add(&required[at], IndexedBinding { entry, others });
             }
             Mode::Any => {
-                for criterion in &wanted {
-                    self.add(criterion, Wish { entry: entry.clone(), others: Arc::default() });
+                for criterion in &required {
+                    self.add(criterion, IndexedBinding { entry: entry.clone(), others: Arc::default() });
                 }
             }
         }
     }
 
     pub(super) fn unbind(&mut self, arguments: &Arguments, order: u64) {
-        let Ok(Criteria { mode, wanted }) = Criteria::read(arguments) else { return };
+        let Ok(Criteria { mode, required }) = Criteria::parse(arguments) else { return };
         match mode {
-            Mode::All if wanted.is_empty() => self.always.remove(order),
-            // of mode all it stands in one of them
-            Mode::All | Mode::Any => wanted.iter().for_each(|criterion| self.remove(criterion, order)),
+            Mode::All if required.is_empty() => self.always.remove(order),
+            // An `all` binding is indexed under only one criterion, but which one is not recorded.
+            Mode::All | Mode::Any => required.iter().for_each(|criterion| self.remove(criterion, order)),
         }
     }
 
-    /// Adds every entry whose arguments match; in no order, and more than once when several of `any` match.
-    pub(super) fn find<'t>(&'t self, headers: &HeadersOf<'_>, found: &mut Found<'t>) {
-        found.entries.extend(self.always.iter());
+    /// Adds the matching entries in arbitrary order. An `any` binding is added once per matching header.
+    pub(super) fn find<'t>(&'t self, headers: &HeaderSource<'_>, matches: &mut Matches<'t>) {
+        matches.entries.extend(self.always.iter());
         if self.names.is_empty() {
             return;
         }
-        let mut met = Seen::default();
-        let mut candidates: SmallVec<[&'t Wish; 8]> = SmallVec::new();
+        let mut seen = Seen::default();
+        let mut candidates: SmallVec<[&'t IndexedBinding; 8]> = SmallVec::new();
         headers(&mut |name, value| {
-            found.comparisons += 1;
+            matches.comparisons += 1;
             let Some(index) = self.names.get(name) else { return };
-            // Of two headers of one name the first counts.
-            if !met.first_ref(&**index) {
+            // If a header is repeated, the first occurrence wins.
+            if !seen.insert_ref(&**index) {
                 return;
             }
-            found.comparisons += 1;
+            matches.comparisons += 1;
             let value = Value(value);
             let equal =
-                index.equal.get(&value as &dyn AnyValue).map(|wishes| wishes.as_slice()).unwrap_or_default();
-            for wish in equal.iter().chain(index.present.iter()) {
-                if wish.others.is_empty() {
-                    found.entries.push(&wish.entry);
+                index.equal.get(&value as &dyn AnyValue).map(|bindings| bindings.as_slice()).unwrap_or_default();
+            for binding in equal.iter().chain(index.present.iter()) {
+                if binding.others.is_empty() {
+                    matches.entries.push(&binding.entry);
                 } else {
-                    candidates.push(wish);
+                    candidates.push(binding);
                 }
             }
         });
         if !candidates.is_empty() {
-            verify(&candidates, headers, found);
+            verify(&candidates, headers, matches);
         }
     }
 
-    /// The criterion that a binding of mode all is indexed by: the one that fewest others stand in; of those one with a
-    /// value, for it tells more than presence; and the last, since applications write the general before the particular.
-    fn rarest(&self, wanted: &[(Name, Value<'static>)]) -> usize {
-        let standing = |(name, value): &(Name, Value<'static>)| {
+    /// Chooses the criterion with the fewest indexed bindings. Ties prefer a value over mere presence, then
+    /// the later argument, because applications tend to list specific criteria last.
+    fn rarest(&self, required: &[(Name, Value<'static>)]) -> usize {
+        let indexed_count = |(name, value): &(Name, Value<'static>)| {
             let Some(index) = self.names.get(name) else { return 0 };
             let is_null = matches!(value.0, HeaderValue::Null);
             if is_null {
                 index.present.len()
             } else {
-                index.equal.get(value).map_or(0, |wishes| wishes.len())
+                index.equal.get(value).map_or(0, |bindings| bindings.len())
             }
         };
         let rank = |(_, criterion): &(usize, &(Name, Value<'static>))| {
-            (standing(criterion), matches!(criterion.1.0, HeaderValue::Null))
+            (indexed_count(criterion), matches!(criterion.1.0, HeaderValue::Null))
         };
-        wanted.iter().enumerate().rev().min_by_key(rank).map_or(0, |(at, _)| at)
+        required.iter().enumerate().rev().min_by_key(rank).map_or(0, |(at, _)| at)
     }
 
-    fn add(&mut self, (name, value): &(Name, Value<'static>), wish: Wish) {
+    fn add(&mut self, (name, value): &(Name, Value<'static>), binding: IndexedBinding) {
         let index = Arc::make_mut(self.names.entry(name.clone(), Arc::default));
-        let wishes = match value.0 {
+        let bindings = match value.0 {
             HeaderValue::Null => &mut index.present,
             _ => index.equal.entry(value.clone(), Arc::default),
         };
-        Arc::make_mut(wishes).push(wish);
+        Arc::make_mut(bindings).push(binding);
     }
 
     fn remove(&mut self, (name, value): &(Name, Value<'static>), order: u64) {
         let Some(index) = self.names.get_mut(name) else { return };
         let index = Arc::make_mut(index);
         if matches!(value.0, HeaderValue::Null) {
-            Arc::make_mut(&mut index.present).retain(|wish| wish.entry.order != order);
-        } else if let Some(wishes) = index.equal.get_mut(value) {
-            let wishes = Arc::make_mut(wishes);
-            wishes.retain(|wish| wish.entry.order != order);
-            if wishes.is_empty() {
+            Arc::make_mut(&mut index.present).retain(|binding| binding.entry.order != order);
+        } else if let Some(bindings) = index.equal.get_mut(value) {
+            let bindings = Arc::make_mut(bindings);
+            bindings.retain(|binding| binding.entry.order != order);
+            if bindings.is_empty() {
                 index.equal.remove(value);
             }
         }
@@ -208,26 +201,26 @@ impl Headers {
     }
 }
 
-/// Hands every header of the message to a visitor. Pure: the same headers each time.
-pub(crate) type HeadersOf<'a> = dyn Fn(&mut dyn FnMut(&str, HeaderValue<'_>)) + 'a;
+/// Calls a visitor for each message header. Repeated calls must yield the same headers.
+pub(crate) type HeaderSource<'a> = dyn Fn(&mut dyn FnMut(&str, HeaderValue<'_>)) + 'a;
 
-/// Takes the candidates whose other criteria match as well.
-fn verify<'t>(candidates: &[&'t Wish], headers: &HeadersOf<'_>, found: &mut Found<'t>) {
-    // Only now are headers copied, and only when a binding of several criteria came this far.
+/// Adds the candidates whose remaining criteria also match.
+fn verify<'t>(candidates: &[&'t IndexedBinding], headers: &HeaderSource<'_>, matches: &mut Matches<'t>) {
+    // Headers are copied only on this path, when a multi-criteria binding matches partly.
     let mut owned: Vec<(Box<str>, Value<'static>)> = Vec::new();
     headers(&mut |name, value| owned.push((name.into(), Value(value.into_owned()))));
-    // Stable, so that the first of one name stays first.
+    // A stable sort keeps the first occurrence of a repeated header first.
     owned.sort_by(|a, b| a.0.cmp(&b.0));
-    for wish in candidates {
-        let fits = wish.others.iter().all(|(name, value)| {
-            found.comparisons += 1;
-            let at = owned.partition_point(|(known, _)| **known < **name);
-            owned.get(at).is_some_and(|(known, header)| {
-                **known == **name && (matches!(value.0, HeaderValue::Null) || value == header)
+    for binding in candidates {
+        let is_match = binding.others.iter().all(|(name, value)| {
+            matches.comparisons += 1;
+            let at = owned.partition_point(|(key, _)| **key < **name);
+            owned.get(at).is_some_and(|(key, header)| {
+                **key == **name && (matches!(value.0, HeaderValue::Null) || value == header)
             })
         });
-        if fits {
-            found.entries.push(&wish.entry);
+        if is_match {
+            matches.entries.push(&binding.entry);
         }
     }
 }

@@ -1,5 +1,4 @@
-//! What `examples/routes.rs` measures: nanoseconds of a route and of a change, with few and with many bindings. Only
-//! with the feature `measure`.
+//! Benchmark support for `examples/routes.rs`. Requires the `measure` feature.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -9,20 +8,20 @@ use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSp
 use crate::types::ids::QueueId;
 use crate::types::name::Name;
 
-/// One line of the table.
+/// The results for one exchange type and table size.
 #[derive(Debug)]
 pub struct Row {
     /// Kind of the exchange.
     pub kind: &'static str,
-    /// Bindings that it has.
+    /// The number of bindings.
     pub bindings: u32,
-    /// Nanoseconds of a route that gives one queue.
+    /// The time to route a message that matches one queue.
     pub hit_ns: f64,
-    /// Nanoseconds of a route that gives nothing.
+    /// The time to route a message that matches nothing.
     pub miss_ns: f64,
-    /// Look-ups and comparisons of the latter.
+    /// The lookups and comparisons made for a miss.
     pub miss_comparisons: u64,
-    /// Nanoseconds of unbinding, binding and publishing the snapshot, while another snapshot is held.
+    /// The time to unbind, rebind and publish a snapshot while the previous one is in use.
     pub change_ns: f64,
 }
 
@@ -30,12 +29,12 @@ fn name(text: &str) -> Name {
     Name::new(text).unwrap_or_default()
 }
 
-/// Measures one kind.
+/// Measures one exchange type.
 #[must_use]
 pub fn row(kind: ExchangeKind, bindings: u32, rounds: u32) -> Row {
     let vhost = name("/");
     let mut editor = TopologyEditor::new(std::slice::from_ref(&vhost));
-    let (word, is_topic) = (kind.as_str(), kind == ExchangeKind::Topic);
+    let (kind_name, is_topic) = (kind.as_str(), kind == ExchangeKind::Topic);
     let (durable, auto_delete, internal, alternate) = (true, false, false, None);
     editor.declare_exchange(
         "/",
@@ -53,7 +52,7 @@ pub fn row(kind: ExchangeKind, bindings: u32, rounds: u32) -> Row {
     }
     let topology = editor.publish().unwrap_or_default();
     let mut out = Targets::default();
-    let mut time = |key: Name, number: i64, wanted: usize| {
+    let mut time = |key: Name, number: i64, expected: usize| {
         let keys = [key];
         let start = Instant::now();
         for _ in 0..rounds {
@@ -61,22 +60,22 @@ pub fn row(kind: ExchangeKind, bindings: u32, rounds: u32) -> Row {
             let headers =
                 |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| visit("number", HeaderValue::Int(number));
             let routed = topology.route("/", "x", black_box(&keys), &headers, &mut out);
-            assert!(routed.is_ok() && out.queues.len() == wanted, "{word} {out:?}");
+            assert!(routed.is_ok() && out.queues.len() == expected, "{kind_name} {out:?}");
         }
         (start.elapsed().as_nanos() as f64 / f64::from(rounds), out.comparisons)
     };
     let (hit_ns, _) = time(name("orders.7.paid"), 7, 1);
     let (miss_ns, miss_comparisons) = time(name("orders.none.paid"), -1, 0);
     let changes = rounds.min(2000);
-    let mut held = editor.publish();
+    let mut snapshot = editor.publish();
     let start = Instant::now();
     for i in 0..changes {
         let binding = spec(i % bindings);
         editor.unbind("/", &binding);
         editor.bind("/", &binding);
-        held = editor.publish();
+        snapshot = editor.publish();
     }
-    drop(held);
+    drop(snapshot);
     let change_ns = start.elapsed().as_nanos() as f64 / f64::from(changes);
-    Row { kind: word, bindings, hit_ns, miss_ns, miss_comparisons, change_ns }
+    Row { kind: kind_name, bindings, hit_ns, miss_ns, miss_comparisons, change_ns }
 }

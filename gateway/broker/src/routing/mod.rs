@@ -1,14 +1,15 @@
-//! Routing: an immutable topology that publishers read without a lock, and the editor that makes the next one.
+//! Message routing. Publishers read an immutable topology snapshot without locking, and the shard edits the
+//! next one.
 
-mod book;
+mod binding_index;
 mod direct;
 mod editor;
 mod entries;
 mod fanout;
-mod hash;
+
 #[cfg(test)]
-mod hash_tests;
-mod hashed;
+mod consistent_hash_tests;
+mod consistent_hash;
 mod headers;
 #[cfg(feature = "measure")]
 pub mod measure;
@@ -18,7 +19,7 @@ mod pattern;
 mod route;
 mod seen;
 mod shared_map;
-mod survey;
+mod queries;
 mod targets;
 #[cfg(test)]
 mod tests;
@@ -28,7 +29,7 @@ mod value;
 mod watches;
 
 pub(crate) use editor::{Removed, TopologyEditor};
-pub(crate) use hash::Seed;
+pub(crate) use foldhash::fast::RandomState as Seed;
 pub(crate) use pattern::pattern_matches;
 pub(crate) use route::Parts;
 pub(crate) use targets::Targets;

@@ -1,4 +1,4 @@
-//! The tables of a snapshot against a model that reads the list of bindings, after any sequence of definitions.
+//! Compares routing tables with a linear scan of the bindings, after random topology changes.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSp
 use crate::types::ids::{QueueId, TopicId, WatchId};
 use crate::types::name::Name;
 
-const V: &str = "/";
+const VHOST: &str = "/";
 const EXCHANGES: [(&str, ExchangeKind); 5] = [
     ("d", ExchangeKind::Direct),
     ("f", ExchangeKind::Fanout),
@@ -70,7 +70,7 @@ fn binding(exchange: usize, to_queue: bool, target: usize, key: usize) -> Bindin
     BindingSpec { exchange: name(EXCHANGES[exchange].0), target, key: name(KEYS[key]), arguments: Vec::new() }
 }
 
-/// What is declared, kept by hand; bindings are asked of the editor.
+/// The declared objects. Bindings are read from the editor.
 #[derive(Default)]
 struct Model {
     exchanges: BTreeMap<&'static str, ExchangeSpec>,
@@ -87,19 +87,19 @@ impl Model {
             at += 1;
             let follow = |name: &str, visit: &mut Vec<String>| {
                 let exists = self.exchanges.contains_key(name) || name.starts_with("amq.");
-                if exists && !visit.iter().any(|met| met == name) {
+                if exists && !visit.iter().any(|visited| visited == name) {
                     visit.push(name.to_owned());
                 }
             };
             let kind = &EXCHANGES.iter().find(|(name, _)| *name == exchange).unwrap().1;
             let (mut matched, before) = (false, out.topics.len());
-            for info in editor.bindings(V, Some(&exchange), None) {
-                let fits = match kind {
+            for info in editor.bindings(VHOST, Some(&exchange), None) {
+                let is_match = match kind {
                     ExchangeKind::Direct => *info.key == *key,
                     ExchangeKind::Topic => naive_text(&info.key, key),
                     _ => true,
                 };
-                if fits {
+                if is_match {
                     matched = true;
                     match &info.target {
                         BindTarget::Queue(queue) => out.queues.push(self.queues[queue]),
@@ -131,7 +131,7 @@ impl Model {
 proptest! {
     #[test]
     fn every_route_agrees_with_the_list_of_bindings(steps in proptest::collection::vec(step(), 0..60)) {
-        let mut editor = TopologyEditor::new(&[name(V)]);
+        let mut editor = TopologyEditor::new(&[name(VHOST)]);
         let mut model = Model::default();
         let mut bound = 0;
         for step in steps {
@@ -142,53 +142,53 @@ proptest! {
                     let (durable, internal) = (true, false);
                     let spec = ExchangeSpec { name: name(text), kind, durable, auto_delete, internal, alternate };
                     let new = !model.exchanges.contains_key(text);
-                    prop_assert_eq!(editor.declare_exchange(V, spec.clone()), new);
+                    prop_assert_eq!(editor.declare_exchange(VHOST, spec.clone()), new);
                     if new {
                         model.exchanges.insert(text, spec);
                     }
                 }
                 Step::Delete(exchange) => {
-                    let mut doomed = vec![name(EXCHANGES[exchange].0)];
-                    while let Some(exchange) = doomed.pop() {
-                        let removed = editor.delete_exchange(V, &exchange);
+                    let mut to_delete = vec![name(EXCHANGES[exchange].0)];
+                    while let Some(exchange) = to_delete.pop() {
+                        let removed = editor.delete_exchange(VHOST, &exchange);
                         model.exchanges.remove(&*exchange);
                         bound -= removed.bindings.len();
-                        doomed.extend(removed.unused);
+                        to_delete.extend(removed.unused);
                     }
                 }
                 Step::Bind { exchange, queue, target, key } => {
                     let spec = binding(exchange, queue, target, key);
-                    let expected = editor.check_bind(&name(V), &spec) == Ok(true);
-                    prop_assert_eq!(editor.bind(V, &spec), expected);
+                    let expected = editor.check_bind(&name(VHOST), &spec) == Ok(true);
+                    prop_assert_eq!(editor.bind(VHOST, &spec), expected);
                     bound += usize::from(expected);
                 }
                 Step::Unbind { exchange, queue, target, key } => {
-                    bound -= editor.unbind(V, &binding(exchange, queue, target, key)).bindings.len();
+                    bound -= editor.unbind(VHOST, &binding(exchange, queue, target, key)).bindings.len();
                 }
                 Step::AddQueue(id) if !model.queues.contains_key(&queue(id)) => {
-                    editor.add_queue(V, queue(id), QueueId(id));
+                    editor.add_queue(VHOST, queue(id), QueueId(id));
                     model.queues.insert(queue(id), QueueId(id));
                 }
                 Step::AddQueue(_) => {}
                 Step::RemoveQueue(id) => {
-                    let removed = editor.remove_queue(V, &queue(id));
+                    let removed = editor.remove_queue(VHOST, &queue(id));
                     model.queues.remove(&queue(id));
                     bound -= removed.bindings.len();
                     for exchange in &removed.unused {
-                        prop_assert!(model.exchanges[&**exchange].auto_delete && !editor.is_used(V, exchange));
+                        prop_assert!(model.exchanges[&**exchange].auto_delete && !editor.is_used(VHOST, exchange));
                     }
                 }
                 Step::AddTopic(key) => {
-                    editor.add_topic(V, name(KEYS[key]), TopicId(key as u32));
+                    editor.add_topic(VHOST, name(KEYS[key]), TopicId(key as u32));
                     model.topics.insert(KEYS[key], TopicId(key as u32));
                 }
                 Step::RemoveTopic(key) => {
-                    bound -= editor.remove_topic(V, &name(KEYS[key])).bindings.len();
+                    bound -= editor.remove_topic(VHOST, &name(KEYS[key])).bindings.len();
                     model.topics.remove(KEYS[key]);
                 }
                 Step::AddWatch(key) => {
-                    let (id, new) = editor.add_watch(&name(V), &[name(KEYS[key])]);
-                    prop_assert_eq!(new, !model.watches.iter().any(|(known, _)| *known == id));
+                    let (id, new) = editor.add_watch(&name(VHOST), &[name(KEYS[key])]);
+                    prop_assert_eq!(new, !model.watches.iter().any(|(existing, _)| *existing == id));
                     if new {
                         model.watches.push((id, KEYS[key]));
                     } else {
@@ -202,13 +202,13 @@ proptest! {
                 }
                 Step::Publish => drop(editor.publish()),
             }
-            prop_assert_eq!(editor.counts(V).bindings, bound);
+            prop_assert_eq!(editor.counts(VHOST).bindings, bound);
         }
         let topology = editor.current();
-        for (exchange, _) in EXCHANGES.iter().filter(|(text, _)| topology.exchange(V, text).is_some()) {
+        for (exchange, _) in EXCHANGES.iter().filter(|(text, _)| topology.exchange(VHOST, text).is_some()) {
             for key in KEYS {
                 let mut out = Targets::default();
-                topology.route(V, exchange, &[name(key)], &|_| {}, &mut out).unwrap();
+                topology.route(VHOST, exchange, &[name(key)], &|_| {}, &mut out).unwrap();
                 (out.comparisons, out.version) = (0, 0);
                 prop_assert_eq!(out, model.route(&editor, exchange, key), "{} {}", exchange, key);
             }

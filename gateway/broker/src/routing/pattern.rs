@@ -1,17 +1,18 @@
-//! One pattern against one key: words split at dots, `*` is exactly one word, `#` is any number of words. The empty
-//! text has no words, `a.` has two of which the second is empty (reference/amqp.md 5). For single questions; many
-//! patterns against one key are the trie's.
+//! Matches one topic pattern against one key. The trie in `topic` handles many patterns at once.
+//!
+//! Words are separated by dots. `*` matches one word and `#` matches zero or more. As in RabbitMQ, the empty
+//! string has no words, while `a.` has two, the second of them empty.
 
-/// The words of a key or pattern.
+/// Splits a key or pattern into words.
 pub(super) fn words(text: &str) -> impl Iterator<Item = &str> + Clone {
     text.split('.').filter(move |_| !text.is_empty())
 }
 
-/// Whether `key` matches `pattern`. Time is bounded by words times words, memory by nothing that a peer sends:
-/// only the last `#` can ever need another try.
+/// Returns whether `key` matches `pattern`. Only the last `#` needs backtracking, so this takes quadratic
+/// time at worst and constant memory.
 pub(crate) fn pattern_matches(pattern: &str, key: &str) -> bool {
     let (mut pattern, mut key) = (words(pattern), words(key));
-    // Where to go on when a word does not fit: behind the last `#`, one key word later.
+    // On a mismatch, resume after the last `#` and one word further into the key.
     let mut retry = None;
     loop {
         let before = key.clone();
@@ -21,7 +22,7 @@ pub(crate) fn pattern_matches(pattern: &str, key: &str) -> bool {
                 retry = Some((pattern.clone(), key.clone()));
             }
             (None, None) => return true,
-            (Some(want), Some(word)) if want == "*" || want == word => {}
+            (Some(expected), Some(word)) if expected == "*" || expected == word => {}
             _ => {
                 let Some((after_hash, mut from)) = retry.take() else { return false };
                 if from.next().is_none() {
@@ -41,14 +42,14 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// The definition, read aloud; exponential.
+    /// A reference implementation that takes exponential time.
     pub(crate) fn naive(pattern: &[&str], key: &[&str]) -> bool {
         match pattern.split_first() {
             None => key.is_empty(),
             Some((&"#", rest)) => (0..=key.len()).any(|skip| naive(rest, &key[skip..])),
-            Some((&want, rest)) => key
+            Some((&expected, rest)) => key
                 .split_first()
-                .is_some_and(|(&word, key)| (want == "*" || want == word) && naive(rest, key)),
+                .is_some_and(|(&word, key)| (expected == "*" || expected == word) && naive(rest, key)),
         }
     }
 
@@ -56,7 +57,7 @@ pub(super) mod tests {
         naive(&words(pattern).collect::<Vec<_>>(), &words(key).collect::<Vec<_>>())
     }
 
-    /// Few words, so that much matches; empty words too.
+    /// Generates strings from a small alphabet, including empty words, so that matches are frequent.
     pub(crate) fn text(with_wildcards: bool) -> impl Strategy<Value = String> {
         let alphabet =
             if with_wildcards { vec!["a", "b", "", "*", "#", "#"] } else { vec!["a", "b", "c", ""] };
@@ -70,7 +71,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Observed on RabbitMQ 3.10 (reference/amqp.md 5).
+    /// Keys with matching and non-matching patterns, as observed on RabbitMQ 3.10.
     pub(crate) const OBSERVED: [(&str, &[&str], &[&str]); 4] = [
         ("", &["#", "#.#"], &["*", "*.#"]),
         ("a.", &["#", "#.#", "*.#", "*.*", "a.*", "a."], &["*", "a"]),
@@ -79,7 +80,7 @@ pub(super) mod tests {
     ];
 
     #[test]
-    fn empty_words_count_as_rabbitmq_counts_them() {
+    fn empty_words_match_as_in_rabbitmq() {
         for (key, matching, others) in OBSERVED {
             for pattern in matching {
                 assert!(pattern_matches(pattern, key), "{pattern:?} {key:?}");

@@ -1,10 +1,9 @@
-//! Routing: a pure function of a topology, an exchange, keys and headers. Decides where a message goes; whether it
-//! may, and what becomes of it there, is not its business.
+//! Computes the targets of a message from a topology snapshot. Authorization and enqueueing happen elsewhere.
 
 use smallvec::SmallVec;
 
-use super::entries::{End, Entry};
-use super::headers::HeadersOf;
+use super::entries::{Destination, Entry};
+use super::headers::HeaderSource;
 use super::seen::Seen;
 use super::targets::Targets;
 use super::topology::{Exchange, Table, Topology, Vhost};
@@ -14,48 +13,46 @@ use crate::types::ids::WatchId;
 use crate::types::internal;
 use crate::types::name::Name;
 
-/// What the bindings of one exchange gave for one message.
+/// The bindings of one exchange that match a message.
 #[derive(Debug, Default)]
-pub(super) struct Found<'t> {
+pub(super) struct Matches<'t> {
     pub(super) entries: SmallVec<[&'t Entry; 8]>,
     pub(super) comparisons: u64,
 }
 
-/// What routing may look at.
+/// The parts of a message that affect routing.
 pub(crate) struct Parts<'m> {
     /// Routing keys, at least one.
     pub(crate) keys: &'m [Name],
-    /// Hands every header to its argument; called only when an exchange asks for headers, up to twice.
-    pub(crate) headers: &'m HeadersOf<'m>,
-    /// A property, if the message has it.
+    /// Visits the headers. Called only by exchanges that use headers, at most twice each.
+    pub(crate) headers: &'m HeaderSource<'m>,
+    /// Looks up a message property.
     pub(crate) property: &'m dyn Fn(HashProperty) -> Option<String>,
-    /// Its time has not come: an exchange for delayed messages holds it.
+    /// Whether the message has a pending delay, in which case a delayed exchange holds it.
     pub(crate) delayed: bool,
 }
 
 impl Topology {
-    /// As `route_parts`, for a message of headers alone that is not delayed.
-    ///
-    /// # Errors
-    /// `NotFound` for the exchange or the vhost; `out` is unchanged then.
+    /// Like `route_parts`, for a message without properties or a delay.
     pub(crate) fn route(
         &self,
         vhost: &str,
         exchange: &str,
         keys: &[Name],
-        headers: &HeadersOf<'_>,
+        headers: &HeaderSource<'_>,
         out: &mut Targets,
     ) -> Result<(), BrokerError> {
         let parts = Parts { keys, headers, property: &|_| None, delayed: false };
         self.route_parts(vhost, exchange, &parts, out)
     }
 
-    /// Adds to `out` where a message published to `exchange` with these keys goes. Exchanges bound to exchanges are
-    /// followed, each visited once; an exchange where nothing matched hands over to its alternate exchange.
-    /// A delayed exchange notes a message whose time has not come, and hands it to nobody.
+    /// Adds the targets of a message to `out`.
+    ///
+    /// Exchange-to-exchange bindings are followed, visiting each exchange once. An exchange without a match
+    /// forwards to its alternate exchange. A delayed exchange holds a delayed message instead of routing it.
     ///
     /// # Errors
-    /// `NotFound` for the exchange or the vhost; `out` is unchanged then.
+    /// Returns `NotFound`, leaving `out` unchanged, if the vhost or exchange does not exist.
     pub(crate) fn route_parts(
         &self,
         vhost: &str,
@@ -67,10 +64,10 @@ impl Topology {
         Ok(())
     }
 
-    /// The exchange that a message is published to.
+    /// Looks up the exchange that a message is published to.
     ///
     /// # Errors
-    /// `NotFound` for it or the vhost.
+    /// Returns `NotFound` if the vhost or exchange does not exist.
     pub(crate) fn entrance(&self, vhost: &str, exchange: &str) -> Result<Entrance<'_>, BrokerError> {
         let tables = self.vhosts.get(vhost).ok_or_else(|| not_found(Kind::Vhost, vhost, vhost))?;
         let first =
@@ -78,17 +75,17 @@ impl Topology {
         Ok(Entrance { version: self.version, vhost: tables, first })
     }
 
-    /// Adds the watches that see what is published to a topic of that name; each once.
+    /// Adds the watches that match a topic name, without duplicates.
     pub(crate) fn watches(&self, vhost: &str, topic: &str, out: &mut SmallVec<[WatchId; 2]>) {
         let Some(vhost) = self.vhosts.get(vhost) else { return };
         let mut targets = Targets { watches: std::mem::take(out), ..Targets::default() };
-        vhost.watched(topic, &mut targets);
+        vhost.route_to_watches(topic, &mut targets);
         targets.dedup();
         *out = targets.watches;
     }
 }
 
-/// Where a message begins its way; see `Topology::route_parts`.
+/// The exchange at which routing starts.
 pub(crate) struct Entrance<'t> {
     version: u64,
     vhost: &'t Vhost,
@@ -96,41 +93,41 @@ pub(crate) struct Entrance<'t> {
 }
 
 impl Entrance<'_> {
-    /// Clients may not publish to it.
+    /// Returns whether clients are barred from publishing to the exchange.
     pub(crate) fn is_internal(&self) -> bool {
         self.first.spec.internal
     }
 
-    /// Adds to `out` where the message goes.
+    /// Adds the message's targets to `out`.
     pub(crate) fn route(&self, parts: &Parts<'_>, out: &mut Targets) {
         out.version = self.version;
         let pending = SmallVec::new();
-        Walk { vhost: self.vhost, parts, out, pending, visited: Seen::default() }.go(self.first);
+        Walk { vhost: self.vhost, parts, out, pending, visited: Seen::default() }.run(self.first);
         out.dedup();
     }
 }
 
 fn not_found(kind: Kind, name: &str, vhost: &str) -> BrokerError {
-    let shortened = |text: &str| Name::new(text).unwrap_or_default();
-    BrokerError::NotFound { kind, name: shortened(name), vhost: shortened(vhost) }
+    let to_name = |text: &str| Name::new(text).unwrap_or_default();
+    BrokerError::NotFound { kind, name: to_name(name), vhost: to_name(vhost) }
 }
 
-/// A message on its way through the exchanges of a vhost.
+/// A traversal of the exchange graph for one message.
 struct Walk<'t, 'm> {
     vhost: &'t Vhost,
     parts: &'m Parts<'m>,
     out: &'m mut Targets,
-    /// Exchanges still to visit; each was met once.
+    /// The exchanges discovered so far, in visiting order.
     pending: SmallVec<[&'t Exchange; 4]>,
     visited: Seen,
 }
 
 impl<'t> Walk<'t, '_> {
-    fn go(&mut self, first: &'t Exchange) {
-        self.visited.first_ref(first);
+    fn run(&mut self, first: &'t Exchange) {
+        self.visited.insert_ref(first);
         self.pending.push(first);
         let mut next = 0;
-        // Breadth first, in a list that only grows: its length is bounded by the exchanges there are.
+        // Search breadth first. Each exchange is queued at most once, which bounds the list.
         while let Some(exchange) = self.pending.get(next).copied() {
             next += 1;
             if !self.visit(exchange)
@@ -141,50 +138,50 @@ impl<'t> Walk<'t, '_> {
         }
     }
 
-    /// Takes what one exchange gives; false when that is nothing.
+    /// Collects the targets of one exchange and returns whether there were any.
     fn visit(&mut self, exchange: &'t Exchange) -> bool {
         if self.parts.delayed && matches!(exchange.spec.kind, ExchangeKind::Delayed(_)) {
             self.out.parked.push(exchange.spec.name.clone());
             return true;
         }
-        let mut found = Found::default();
+        let mut matches = Matches::default();
         let mut reached = false;
         let keys = self.parts.keys;
         match &exchange.table {
-            Table::Names => keys.iter().for_each(|key| reached |= self.vhost.named(key, self.out)),
+            Table::Names => keys.iter().for_each(|key| reached |= self.vhost.route_by_name(key, self.out)),
             Table::Topics(trie) => {
                 self.out.watchable = true;
                 for key in keys {
-                    trie.find(key, &mut found);
-                    reached |= self.vhost.kept(key, self.out);
-                    reached |= self.vhost.watched(key, self.out);
+                    trie.find(key, &mut matches);
+                    reached |= self.vhost.route_to_topic(key, self.out);
+                    reached |= self.vhost.route_to_watches(key, self.out);
                 }
             }
-            Table::Direct(direct) => keys.iter().for_each(|key| direct.find(key, &mut found)),
-            Table::Fanout(fanout) => fanout.find(&mut found),
-            Table::Topic(trie) => keys.iter().for_each(|key| trie.find(key, &mut found)),
-            Table::Headers(headers) => headers.find(self.parts.headers, &mut found),
-            Table::Hashed(hashed) => hashed.find(self.parts, &mut found),
+            Table::Direct(direct) => keys.iter().for_each(|key| direct.find(key, &mut matches)),
+            Table::Fanout(fanout) => fanout.find(&mut matches),
+            Table::Topic(trie) => keys.iter().for_each(|key| trie.find(key, &mut matches)),
+            Table::Headers(headers) => headers.find(self.parts.headers, &mut matches),
+            Table::ConsistentHash(consistent_hash) => consistent_hash.find(self.parts, &mut matches),
         }
-        self.out.comparisons += found.comparisons;
-        // Sorted already for a direct exchange with one key and for a fanout.
-        if !found.entries.is_sorted_by_key(|entry| entry.order) {
-            found.entries.sort_unstable_by_key(|entry| entry.order);
+        self.out.comparisons += matches.comparisons;
+        // Fanout exchanges and single-key direct exchanges yield sorted entries.
+        if !matches.entries.is_sorted_by_key(|entry| entry.order) {
+            matches.entries.sort_unstable_by_key(|entry| entry.order);
         }
-        for entry in &found.entries {
-            match &entry.end {
-                End::Queue(id) => self.out.queues.push(*id),
-                End::Watch(id) => self.out.watches.push(*id),
-                End::Topic(id) => self.out.topics.push(*id),
-                End::Exchange(name) => self.follow(name),
+        for entry in &matches.entries {
+            match &entry.destination {
+                Destination::Queue(id) => self.out.queues.push(*id),
+                Destination::Watch(id) => self.out.watches.push(*id),
+                Destination::Topic(id) => self.out.topics.push(*id),
+                Destination::Exchange(name) => self.follow(name),
             }
         }
-        reached || !found.entries.is_empty()
+        reached || !matches.entries.is_empty()
     }
 
     fn follow(&mut self, name: &str) {
         if let Some(exchange) = self.vhost.exchanges.get(name)
-            && self.visited.first_ref(&**exchange)
+            && self.visited.insert_ref(&**exchange)
         {
             self.pending.push(exchange);
         }
@@ -192,8 +189,8 @@ impl<'t> Walk<'t, '_> {
 }
 
 impl Vhost {
-    /// The default exchange: the queue of that name, else the topic of that name with everybody who watches it.
-    fn named(&self, key: &str, out: &mut Targets) -> bool {
+    /// Routes through the default exchange: to the queue named `key`, or else to that topic and its watches.
+    fn route_by_name(&self, key: &str, out: &mut Targets) -> bool {
         out.comparisons += 1;
         if internal::is_private(key) {
             return false;
@@ -202,16 +199,16 @@ impl Vhost {
             out.queues.push(*id);
             return true;
         }
-        let kept = self.kept(key, out);
-        if kept {
-            // Whoever subscribes to a topic sees all that it keeps.
-            self.watched(key, out);
+        let has_topic = self.route_to_topic(key, out);
+        if has_topic {
+            // Subscribers must see every event that the topic retains.
+            self.route_to_watches(key, out);
         }
-        kept
+        has_topic
     }
 
-    /// The topic of that name.
-    fn kept(&self, key: &str, out: &mut Targets) -> bool {
+    /// Adds the topic named `key`, if it exists.
+    fn route_to_topic(&self, key: &str, out: &mut Targets) -> bool {
         if self.topics.is_empty() {
             return false;
         }
@@ -221,16 +218,16 @@ impl Vhost {
         true
     }
 
-    /// The live subscriptions with a pattern that matches.
-    fn watched(&self, key: &str, out: &mut Targets) -> bool {
-        let mut found = Found::default();
-        self.watches.find(key, &mut found);
-        out.comparisons += found.comparisons;
-        found.entries.sort_unstable_by_key(|entry| entry.order);
-        out.watches.extend(found.entries.iter().filter_map(|entry| match entry.end {
-            End::Watch(id) => Some(id),
-            End::Queue(_) | End::Exchange(_) | End::Topic(_) => None,
+    /// Adds the watches whose patterns match `key`.
+    fn route_to_watches(&self, key: &str, out: &mut Targets) -> bool {
+        let mut matches = Matches::default();
+        self.watches.find(key, &mut matches);
+        out.comparisons += matches.comparisons;
+        matches.entries.sort_unstable_by_key(|entry| entry.order);
+        out.watches.extend(matches.entries.iter().filter_map(|entry| match entry.destination {
+            Destination::Watch(id) => Some(id),
+            Destination::Queue(_) | Destination::Exchange(_) | Destination::Topic(_) => None,
         }));
-        !found.entries.is_empty()
+        !matches.entries.is_empty()
     }
 }

@@ -1,41 +1,36 @@
-//! A set for one route: finds out whether something was met before. Stays on the stack while it is small, and does
-//! not turn quadratic when it is large.
+//! A visited set for one routing operation. Small sets stay on the stack and large ones use a hash set.
 
-use std::collections::HashSet;
 
+use foldhash::HashSet;
 use smallvec::SmallVec;
 
-use super::hash::Seed;
 
-/// Members up to which the set is a list.
-const FEW_MAX: usize = 16;
+/// The size up to which members are searched linearly.
+const INLINE_MAX: usize = 16;
 
-/// Numbers met so far: ids, or addresses of parts of a snapshot.
+/// A set of ids, or of addresses within a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    few: SmallVec<[usize; FEW_MAX]>,
-    many: HashSet<usize, Seed>,
+    inline: SmallVec<[usize; INLINE_MAX]>,
+    spilled: Option<HashSet<usize>>,
 }
 
 impl Seen {
-    /// True when `member` is met for the first time.
-    pub(super) fn first(&mut self, member: usize) -> bool {
-        if self.few.len() < FEW_MAX {
-            if self.few.contains(&member) {
+    /// Inserts `member` and returns whether it is new.
+    pub(super) fn insert(&mut self, member: usize) -> bool {
+        if self.inline.len() < INLINE_MAX {
+            if self.inline.contains(&member) {
                 return false;
             }
-            self.few.push(member);
+            self.inline.push(member);
             return true;
         }
-        if self.many.is_empty() {
-            self.many.extend(self.few.iter().copied());
-        }
-        self.many.insert(member)
+        self.spilled.get_or_insert_with(|| self.inline.iter().copied().collect()).insert(member)
     }
 
-    /// As `first`, for a part of a snapshot, which is identified by where it is.
-    pub(super) fn first_ref<T>(&mut self, part: &T) -> bool {
-        self.first(std::ptr::from_ref(part).addr())
+    /// Inserts the address of `part` and returns whether it is new.
+    pub(super) fn insert_ref<T>(&mut self, part: &T) -> bool {
+        self.insert(std::ptr::from_ref(part).addr())
     }
 }
 
@@ -44,11 +39,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn knows_every_member_before_and_after_it_grows() {
+    fn detects_duplicates_before_and_after_spilling() {
         let mut seen = Seen::default();
         for round in 0..2 {
             for member in 0..100 {
-                assert_eq!(seen.first(member), round == 0, "{member}");
+                assert_eq!(seen.insert(member), round == 0, "{member}");
             }
         }
     }

@@ -1,34 +1,35 @@
-//! A map that many snapshots share: a clone copies at most 64 pointers, a change copies one of the 64 parts, and only
-//! when a snapshot still holds it. Owns the split; knows nothing of names and bindings.
+//! A copy-on-write hash map for topology snapshots.
+//!
+//! Cloning copies at most 64 pointers. A change copies one partition, and only if a snapshot still shares it.
 
 use std::borrow::Borrow;
-use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
-use super::hash::Seed;
 
-/// Parts of a large map.
+use foldhash::HashMap;
+
+/// The number of partitions in a large map.
 const PARTS: usize = 64;
-/// Entries up to which a map is one part.
+/// The size up to which a map has a single partition.
 const ONE_PART_MAX: usize = 64;
 
-type Part<K, V> = Arc<HashMap<K, V, Seed>>;
+type Part<K, VHOST> = Arc<HashMap<K, VHOST>>;
 
-/// Empty: no part. Up to `ONE_PART_MAX` entries: one. Beyond: `PARTS`, by hash.
+/// A map with zero, one or `PARTS` partitions, depending on its size.
 #[derive(Debug, Clone)]
-pub(super) struct SharedMap<K, V> {
-    parts: Vec<Part<K, V>>,
+pub(super) struct SharedMap<K, VHOST> {
+    parts: Vec<Part<K, VHOST>>,
     len: usize,
 }
 
-impl<K, V> Default for SharedMap<K, V> {
+impl<K, VHOST> Default for SharedMap<K, VHOST> {
     fn default() -> Self {
         Self { parts: Vec::new(), len: 0 }
     }
 }
 
-impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
+impl<K: Clone + Eq + Hash, VHOST: Clone> SharedMap<K, VHOST> {
     pub(super) fn len(&self) -> usize {
         self.len
     }
@@ -37,7 +38,7 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         self.len == 0
     }
 
-    pub(super) fn get<Q>(&self, key: &Q) -> Option<&V>
+    pub(super) fn get<Q>(&self, key: &Q) -> Option<&VHOST>
     where
         K: Borrow<Q>,
         Q: Eq + Hash + ?Sized,
@@ -45,24 +46,23 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         self.parts.get(self.part_of(key))?.get(key)
     }
 
-    /// The value of `key` for a change; None when it is missing.
-    pub(super) fn get_mut<Q>(&mut self, key: &Q) -> Option<&mut V>
+    pub(super) fn get_mut<Q>(&mut self, key: &Q) -> Option<&mut VHOST>
     where
         K: Borrow<Q>,
         Q: Eq + Hash + ?Sized,
     {
         let part = self.part_of(key);
         let part = self.parts.get_mut(part)?;
-        // Looked up first, so that a miss copies nothing.
+        // Check first, so that a miss does not copy the partition.
         if !part.contains_key(key) {
             return None;
         }
         Arc::make_mut(part).get_mut(key)
     }
 
-    /// The value of `key` for a change, made when it is missing.
-    pub(super) fn entry(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
-        self.make_room();
+    /// Returns the value for `key`, inserting the result of `make` if it is missing.
+    pub(super) fn entry(&mut self, key: K, make: impl FnOnce() -> VHOST) -> &mut VHOST {
+        self.reserve_one();
         let part = self.part_of(&key);
         let part = Arc::make_mut(&mut self.parts[part]);
         let len = &mut self.len;
@@ -72,16 +72,16 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         })
     }
 
-    /// Sets `key`; the former value, if any.
-    pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        self.make_room();
+    /// Inserts a value and returns the previous one.
+    pub(super) fn insert(&mut self, key: K, value: VHOST) -> Option<VHOST> {
+        self.reserve_one();
         let part = self.part_of(&key);
-        let former = Arc::make_mut(&mut self.parts[part]).insert(key, value);
-        self.len += usize::from(former.is_none());
-        former
+        let previous = Arc::make_mut(&mut self.parts[part]).insert(key, value);
+        self.len += usize::from(previous.is_none());
+        previous
     }
 
-    pub(super) fn remove<Q>(&mut self, key: &Q) -> Option<V>
+    pub(super) fn remove<Q>(&mut self, key: &Q) -> Option<VHOST>
     where
         K: Borrow<Q>,
         Q: Eq + Hash + ?Sized,
@@ -96,8 +96,8 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         removed
     }
 
-    /// All entries, in no order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+    /// Iterates over the entries in arbitrary order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &VHOST)> {
         self.parts.iter().flat_map(|part| part.iter())
     }
 
@@ -105,23 +105,23 @@ impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
         if self.parts.len() < PARTS {
             return 0;
         }
-        // Neither the low bits nor the top seven: the table of the part uses those.
-        (Seed::default().hash_one(key) >> 32) as usize % PARTS
+        // The first partition's hasher survives cloning, so all snapshots agree on the result. Avoid the low
+        // bits and the top seven, which the hash table itself uses.
+        (self.parts[0].hasher().hash_one(key) >> 32) as usize % PARTS
     }
 
-    /// Makes the parts that one more entry needs.
-    fn make_room(&mut self) {
+    /// Creates or splits partitions ahead of an insertion.
+    fn reserve_one(&mut self) {
         if self.parts.is_empty() {
             self.parts.push(Part::default());
         }
         if self.parts.len() < PARTS && self.len >= ONE_PART_MAX {
-            let whole = std::mem::take(&mut self.parts);
-            let mut parts = vec![HashMap::with_hasher(Seed::default()); PARTS];
+            let unsplit = std::mem::take(&mut self.parts);
+            
             self.parts = vec![Part::default(); PARTS];
-            for (key, value) in whole.iter().flat_map(|part| part.iter()) {
-                parts[self.part_of(key)].insert(key.clone(), value.clone());
-            }
-            self.parts = parts.into_iter().map(Arc::new).collect();
+            for (key, value) in unsplit.iter().flat_map(|part| part.iter()) {
+                let part = self.part_of(key);
+Arc::make_mut(&mut self.parts[part]).insert(key.clone(), value.clone()); }
         }
     }
 }
@@ -136,7 +136,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn behaves_as_a_map_and_leaves_snapshots_alone(
+        fn behaves_like_a_map_and_preserves_snapshots(
             steps in proptest::collection::vec((0_u16..200, any::<bool>(), any::<bool>()), 0..600),
         ) {
             let mut map = SharedMap::default();

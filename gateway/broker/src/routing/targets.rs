@@ -1,4 +1,4 @@
-//! Where one message goes. Filled by routing, read by the fold.
+//! The result of routing a message.
 
 use smallvec::SmallVec;
 
@@ -6,34 +6,32 @@ use super::seen::Seen;
 use crate::types::ids::{QueueId, TopicId, WatchId};
 use crate::types::name::Name;
 
-/// Queues, topics and live subscriptions that get a message; each at most once. Queues and topics stand in the order in which
-/// the bindings that led to them were made, exchange by exchange.
+/// The distinct destinations of a message. Queues and topics are listed by exchange, in binding order.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(crate) struct Targets {
-    /// Queues that get a copy.
+    /// Queues that receive a copy.
     pub(crate) queues: SmallVec<[QueueId; 4]>,
-    /// Topics that keep it.
+    /// Topics that retain the message.
     pub(crate) topics: SmallVec<[TopicId; 1]>,
-    /// Live subscriptions that see it.
+    /// Watches with a matching pattern.
     pub(crate) watches: SmallVec<[WatchId; 2]>,
-    /// It passed through `amq.topic`, so a subscriber that is not connected may miss it.
+    /// Whether the message passed through `amq.topic`, in which case a disconnected subscriber may miss it.
     pub(crate) watchable: bool,
-    /// Exchanges that hold it until its time has come, and route it then.
+    /// Delayed exchanges that hold the message and route it later.
     pub(crate) parked: Vec<Name>,
-    /// Version of the topology that said so.
+    /// The topology version used for routing.
     pub(crate) version: u64,
-    /// Look-ups and comparisons that it took.
+    /// The number of lookups and comparisons made.
     pub(crate) comparisons: u64,
 }
 
 impl Targets {
-    /// Nobody gets it.
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
         self.queues.is_empty() && self.topics.is_empty() && self.watches.is_empty() && self.parked.is_empty()
     }
 
-    /// The queue that alone gets it.
+    /// Returns the target queue if it is the only destination.
     pub(crate) fn only_queue(&self) -> Option<QueueId> {
         match self.queues[..] {
             [queue] if self.topics.is_empty() && self.watches.is_empty() && self.parked.is_empty() => {
@@ -43,7 +41,7 @@ impl Targets {
         }
     }
 
-    /// Ready for the next message; keeps its buffers.
+    /// Clears the targets, keeping the allocations.
     #[cfg(feature = "measure")]
     pub(crate) fn clear(&mut self) {
         self.queues.clear();
@@ -54,19 +52,19 @@ impl Targets {
         self.comparisons = 0;
     }
 
-    /// Leaves the first of each queue, topic and watch.
+    /// Removes duplicates, keeping the first occurrence.
     pub(super) fn dedup(&mut self) {
         if self.queues.len() > 1 {
             let mut seen = Seen::default();
-            self.queues.retain(|id| seen.first(id.0 as usize));
+            self.queues.retain(|id| seen.insert(id.0 as usize));
         }
         if self.topics.len() > 1 {
             let mut seen = Seen::default();
-            self.topics.retain(|id| seen.first(id.0 as usize));
+            self.topics.retain(|id| seen.insert(id.0 as usize));
         }
         if self.watches.len() > 1 {
             let mut seen = Seen::default();
-            self.watches.retain(|id| seen.first(id.0 as usize));
+            self.watches.retain(|id| seen.insert(id.0 as usize));
         }
     }
 }

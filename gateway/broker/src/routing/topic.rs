@@ -1,9 +1,8 @@
-//! Bindings of a topic exchange: a trie over the words of the patterns. Also holds the patterns of live topic
-//! subscriptions.
+//! A trie of topic patterns, used for topic exchanges and live subscriptions.
 //!
-//! A route walks the key word by word with the set of nodes that the words so far lead to. A `#` node, once reached,
-//! stays in the set, because it takes any further word. So a route costs words times live nodes, whatever the patterns
-//! are, and it neither recurses nor allocates as long as few nodes are live.
+//! Matching advances a set of active nodes through the key, one word at a time. A `#` node stays active once
+//! reached, because it accepts any further word. The cost is at most words times active nodes. Matching does
+//! not recurse, and does not allocate while the set is small.
 
 use std::sync::Arc;
 
@@ -11,12 +10,12 @@ use smallvec::SmallVec;
 
 use super::entries::{Entries, Entry};
 use super::pattern::words;
-use super::route::Found;
+use super::route::Matches;
 use super::seen::Seen;
 use super::shared_map::SharedMap;
 use crate::types::name::Name;
 
-/// The trie. A clone is one pointer; a change copies the nodes on its path.
+/// A persistent trie. Cloning copies one pointer, and a change copies the nodes on its path.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Trie {
     root: Arc<Node>,
@@ -26,11 +25,11 @@ pub(super) struct Trie {
 struct Node {
     /// Patterns that end here.
     entries: Entries,
-    /// Next word, spelled out.
+    /// The children for literal words.
     words: SharedMap<Name, Arc<Node>>,
-    /// Next word `*`.
+    /// The child for `*`.
     star: Option<Arc<Node>>,
-    /// Next word `#`. A `#` node has no such child: `#.#` is `#`.
+    /// The child for `#`. A `#` node never has one, because `#.#` is normalized to `#`.
     hash: Option<Arc<Node>>,
 }
 
@@ -43,7 +42,7 @@ impl Trie {
             let child = match word {
                 "*" => node.star.get_or_insert_default(),
                 "#" => node.hash.get_or_insert_default(),
-                // A word of a name is no longer than a name.
+                // This cannot fail, because the word is part of a valid name.
                 _ => node.words.entry(Name::new(word).unwrap_or_default(), Arc::default),
             };
             node = Arc::make_mut(child);
@@ -56,20 +55,20 @@ impl Trie {
         Arc::make_mut(&mut self.root).unbind(&steps, order);
     }
 
-    /// Adds every entry whose pattern matches `key`; each once, in no order.
-    pub(super) fn find<'t>(&'t self, key: &str, found: &mut Found<'t>) {
+    /// Adds each entry whose pattern matches `key` once, in arbitrary order.
+    pub(super) fn find<'t>(&'t self, key: &str, matches: &mut Matches<'t>) {
         let (mut live, mut next) = (Nodes::new(), Nodes::new());
         let mut sticky = Sticky::default();
         live.push(&self.root);
         sticky.enter(&self.root);
         for word in words(key) {
-            // Nodes that stick from this word on take part from the next.
-            let stuck = sticky.nodes.len();
+            // A `#` node reached by this word starts matching at the next word.
+            let sticky_count = sticky.nodes.len();
             for node in live.drain(..) {
-                node.step(word, &mut next, found);
+                node.step(word, &mut next, matches);
             }
-            for node in &sticky.nodes[..stuck] {
-                node.step(word, &mut next, found);
+            for node in &sticky.nodes[..sticky_count] {
+                node.step(word, &mut next, matches);
             }
             for node in &next {
                 sticky.enter(node);
@@ -80,12 +79,12 @@ impl Trie {
             }
         }
         for node in live.iter().chain(&sticky.nodes) {
-            found.entries.extend(node.entries.iter());
+            matches.entries.extend(node.entries.iter());
         }
     }
 }
 
-/// The words of a pattern, with runs of `#` taken as one.
+/// Splits a pattern into words, collapsing consecutive `#` wildcards.
 fn steps(pattern: &str) -> impl Iterator<Item = &str> {
     let mut after_hash = false;
     words(pattern).filter(move |word| {
@@ -103,10 +102,10 @@ struct Sticky<'t> {
 }
 
 impl<'t> Sticky<'t> {
-    /// Takes the `#` child of a node that was just reached: it matches no word as well.
+    /// Activates the `#` child of a newly reached node, since `#` also matches zero words.
     fn enter(&mut self, node: &'t Node) {
         if let Some(hash) = node.hash.as_deref()
-            && self.seen.get_or_insert_default().first_ref(hash)
+            && self.seen.get_or_insert_default().insert_ref(hash)
         {
             self.nodes.push(hash);
         }
@@ -114,18 +113,19 @@ impl<'t> Sticky<'t> {
 }
 
 impl Node {
-    fn step<'t>(&'t self, word: &str, next: &mut Nodes<'t>, found: &mut Found<'t>) {
+    fn step<'t>(&'t self, word: &str, next: &mut Nodes<'t>, matches: &mut Matches<'t>) {
         if !self.words.is_empty() {
-            found.comparisons += 1;
+            matches.comparisons += 1;
             next.extend(self.words.get(word).map(|child| &**child));
         }
         if let Some(star) = self.star.as_deref() {
-            found.comparisons += 1;
+            matches.comparisons += 1;
             next.push(star);
         }
     }
 
-    /// Removes the entry below; true when nothing is left here. As deep as a name has words: 256 at most.
+    /// Removes an entry and returns whether this node is now empty. Name length limits the recursion depth to
+    /// 256.
     fn unbind(&mut self, steps: &[&str], order: u64) -> bool {
         match steps.split_first() {
             None => self.entries.remove(order),

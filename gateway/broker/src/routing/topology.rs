@@ -1,18 +1,16 @@
-//! The topology: which exchanges, queues, topics, bindings and live subscriptions there are. An immutable snapshot
-//! that publishers route by without a lock; `TopologyEditor` makes the next one. Knows names and ids, no messages.
+//! An immutable snapshot of the exchanges, queues, topics, bindings and live subscriptions.
 //!
-//! Everything is shared between snapshots: names stand in up to 64 `Arc` maps by hash, each exchange has one `Arc`
-//! with its binding table, and tables are split again, so that a definition copies a few kilobytes, however much
-//! there is.
+//! Publishers route against a snapshot without locking, and `TopologyEditor` builds the next one. Snapshots
+//! share their name maps, exchanges and binding tables, so a change copies only a few kilobytes.
 
-use std::collections::HashMap;
 use std::sync::Arc;
+
+use foldhash::HashMap;
 
 use super::direct::Direct;
 use super::entries::Entry;
 use super::fanout::Fanout;
-use super::hash::Seed;
-use super::hashed::Hashed;
+use super::consistent_hash::ConsistentHash;
 use super::headers::Headers;
 use super::shared_map::SharedMap;
 use super::topic::Trie;
@@ -22,7 +20,7 @@ use crate::types::event::AMQ_EVENT;
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
 
-/// Exchanges that every vhost has; all durable. The one for broker events is the broker's own to publish to.
+/// The name, type and `internal` flag of the durable exchanges in every vhost.
 pub(super) const PREDECLARED: [(&str, ExchangeKind, bool); 8] = [
     ("", ExchangeKind::Direct, false),
     ("amq.direct", ExchangeKind::Direct, false),
@@ -30,22 +28,22 @@ pub(super) const PREDECLARED: [(&str, ExchangeKind, bool); 8] = [
     (AMQ_TOPIC, ExchangeKind::Topic, false),
     ("amq.headers", ExchangeKind::Headers, false),
     ("amq.match", ExchangeKind::Headers, false),
-    // clients of other brokers look for it; nothing is published to it
+    // RabbitMQ clients expect this exchange. Nothing is published to it.
     ("amq.rabbitmq.trace", ExchangeKind::Topic, true),
     (AMQ_EVENT, ExchangeKind::Topic, true),
 ];
 
-/// Whether the exchange is one that every vhost has and nobody may delete.
+/// Returns whether the exchange is predeclared and therefore cannot be deleted.
 pub(crate) fn is_predeclared(exchange: &str) -> bool {
     PREDECLARED.iter().any(|(name, _, _)| *name == exchange)
 }
 
-/// A snapshot of all definitions that routing needs. A clone copies one pointer a vhost.
+/// A snapshot of the definitions needed for routing. Cloning copies one pointer per vhost.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Topology {
-    /// Grows with each snapshot.
+    /// Increases with each snapshot.
     pub(super) version: u64,
-    pub(super) vhosts: HashMap<Name, Arc<Vhost>, Seed>,
+    pub(super) vhosts: HashMap<Name, Arc<Vhost>>,
 }
 
 /// One vhost: three namespaces, and the patterns of live topic subscriptions.
@@ -54,7 +52,7 @@ pub(super) struct Vhost {
     pub(super) exchanges: SharedMap<Name, Arc<Exchange>>,
     pub(super) queues: SharedMap<Name, QueueId>,
     pub(super) topics: SharedMap<Name, TopicId>,
-    /// Entries lead to watches; they hang on `amq.topic`, beside its bindings.
+    /// Subscription patterns, which `amq.topic` matches in addition to its bindings.
     pub(super) watches: Trie,
 }
 
@@ -65,37 +63,34 @@ pub(super) struct Exchange {
     pub(super) table: Table,
 }
 
-/// Bindings, in the shape that the kind of the exchange looks them up in.
+/// An exchange's bindings, in the lookup structure for its type.
 #[derive(Debug, Clone)]
 pub(super) enum Table {
-    /// The default exchange: every queue, then every topic, by its name. Has no bindings of its own.
+    /// The default exchange, which routes by queue or topic name and has no bindings.
     Names,
-    /// `amq.topic`: its bindings, the topics by their names, and the watches.
+    /// `amq.topic`, which routes to its bindings, the named topic and matching watches.
     Topics(Trie),
     Direct(Direct),
     Fanout(Fanout),
     Topic(Trie),
     Headers(Headers),
-    Hashed(Hashed),
+    ConsistentHash(ConsistentHash),
 }
 
 impl Topology {
-    /// The queue of that name.
     pub(crate) fn queue(&self, vhost: &str, name: &str) -> Option<QueueId> {
         self.vhosts.get(vhost)?.queues.get(name).copied()
     }
 
-    /// The topic of that name.
     pub(crate) fn topic(&self, vhost: &str, name: &str) -> Option<TopicId> {
         self.vhosts.get(vhost)?.topics.get(name).copied()
     }
 
-    /// The exchange of that name; the empty name is the default exchange.
+    /// Looks up an exchange. The empty name is the default exchange.
     pub(crate) fn exchange(&self, vhost: &str, name: &str) -> Option<&ExchangeSpec> {
         self.vhosts.get(vhost)?.exchanges.get(name).map(|exchange| &exchange.spec)
     }
 
-    /// Whether the vhost exists.
     #[cfg(test)]
     pub(crate) fn has_vhost(&self, name: &str) -> bool {
         self.vhosts.contains_key(name)
@@ -103,7 +98,7 @@ impl Topology {
 }
 
 impl Vhost {
-    /// A vhost with the predeclared exchanges.
+    /// Creates a vhost with the predeclared exchanges.
     pub(super) fn new() -> Self {
         let mut vhost = Self::default();
         for (name, kind, internal) in PREDECLARED {
@@ -130,8 +125,8 @@ impl Exchange {
             (ExchangeKind::Fanout, _) => Table::Fanout(Fanout::default()),
             (ExchangeKind::Topic, _) => Table::Topic(Trie::default()),
             (ExchangeKind::Headers, _) => Table::Headers(Headers::default()),
-            (ExchangeKind::ConsistentHash(on), _) => Table::Hashed(Hashed::new(on.clone())),
-            // what a delayed exchange routes as is never delayed itself
+            (ExchangeKind::ConsistentHash(on), _) => Table::ConsistentHash(ConsistentHash::new(on.clone())),
+            // `routes_as` never returns `Delayed`.
             (ExchangeKind::Direct | ExchangeKind::Delayed(_), _) => Table::Direct(Direct::default()),
         };
         Self { spec, table }
@@ -139,7 +134,7 @@ impl Exchange {
 }
 
 impl Table {
-    /// Adds a binding, whose order is above those of all others of the exchange.
+    /// Adds a binding, which must have the highest order number in the exchange.
     pub(super) fn bind(&mut self, binding: &BindingSpec, entry: Entry) {
         match self {
             Self::Names => {}
@@ -147,11 +142,10 @@ impl Table {
             Self::Fanout(fanout) => fanout.bind(entry),
             Self::Topic(trie) | Self::Topics(trie) => trie.bind(&binding.key, entry),
             Self::Headers(headers) => headers.bind(&binding.arguments, entry),
-            Self::Hashed(hashed) => hashed.bind(binding, entry),
+            Self::ConsistentHash(consistent_hash) => consistent_hash.bind(binding, entry),
         }
     }
 
-    /// Removes a binding.
     pub(super) fn unbind(&mut self, binding: &BindingSpec, order: u64) {
         match self {
             Self::Names => {}
@@ -159,7 +153,7 @@ impl Table {
             Self::Fanout(fanout) => fanout.unbind(order),
             Self::Topic(trie) | Self::Topics(trie) => trie.unbind(&binding.key, order),
             Self::Headers(headers) => headers.unbind(&binding.arguments, order),
-            Self::Hashed(hashed) => hashed.unbind(&binding.key, order),
+            Self::ConsistentHash(consistent_hash) => consistent_hash.unbind(&binding.key, order),
         }
     }
 }

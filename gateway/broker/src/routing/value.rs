@@ -1,16 +1,18 @@
-//! Equality of header values: by type, then by value. Integers of any width are one type and floats of any width
-//! another; an integer never equals a float, and text never equals bytes (as RabbitMQ compares).
+//! Equality and hashing of header values.
+//!
+//! As in RabbitMQ, the width of a number is ignored, but an integer never equals a float and a string never
+//! equals a byte string.
 
 use std::borrow::{Borrow, Cow};
 use std::hash::{Hash, Hasher};
 
 use crate::types::definition::HeaderValue;
 
-/// A header value that can be looked up.
+/// A header value that can be used as a map key.
 #[derive(Debug, Clone)]
 pub(super) struct Value<'a>(pub(super) HeaderValue<'a>);
 
-/// A value of any lifetime, so that a borrowed one finds an owned one in a map.
+/// Erases the lifetime, so that a borrowed value can look up an owned key.
 pub(super) trait AnyValue {
     fn value(&self) -> &HeaderValue<'_>;
 }
@@ -55,7 +57,7 @@ impl Hash for Value<'_> {
     }
 }
 
-/// Both zeros are one number, all NaN are one value: equality must be reflexive for a map.
+/// Normalizes zeros and NaNs, because map keys need reflexive equality.
 fn float_bits(value: f64) -> u64 {
     if value == 0.0 {
         0

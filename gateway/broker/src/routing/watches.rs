@@ -1,26 +1,26 @@
-//! The sets of patterns that somebody subscribes to right now. One set is one watch, however many subscribe to it.
+//! Reference-counted sets of subscription patterns. Subscriptions with the same set share one watch.
 
-use std::collections::HashMap;
 
-use super::hash::Seed;
+use foldhash::HashMap;
+
 use crate::types::ids::WatchId;
 use crate::types::name::Name;
 
-/// A live set of patterns of a vhost.
+/// The patterns of one watch.
 #[derive(Debug)]
 pub(super) struct Patterns {
     pub(super) vhost: Name,
-    /// Sorted, each once.
+    /// Sorted and deduplicated.
     pub(super) patterns: Vec<Name>,
     subscribers: u32,
 }
 
-/// All live sets.
+/// All active watches.
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    by_id: HashMap<WatchId, Patterns, Seed>,
-    ids: HashMap<(Name, Vec<Name>), WatchId, Seed>,
-    counts: HashMap<Name, usize, Seed>,
+    by_id: HashMap<WatchId, Patterns>,
+    ids: HashMap<(Name, Vec<Name>), WatchId>,
+    counts: HashMap<Name, usize>,
     last: u32,
 }
 
@@ -29,17 +29,17 @@ impl Watches {
         self.by_id.get(&id)
     }
 
-    /// Subscriptions to the set now.
+    /// Returns the number of subscriptions to a watch.
     pub(super) fn subscribers(&self, id: WatchId) -> u32 {
         self.by_id.get(&id).map_or(0, |watch| watch.subscribers)
     }
 
-    /// Live sets of a vhost.
+    /// Returns the number of watches in a vhost.
     pub(super) fn count(&self, vhost: &str) -> usize {
         self.counts.get(vhost).copied().unwrap_or(0)
     }
 
-    /// Counts one more subscription to these patterns; true when it is the first.
+    /// Adds a subscription. Returns its watch and whether that watch is new.
     pub(super) fn add(&mut self, vhost: &Name, patterns: &[Name]) -> (WatchId, bool) {
         let mut patterns = patterns.to_vec();
         patterns.sort_unstable();
@@ -51,7 +51,7 @@ impl Watches {
             watch.subscribers += 1;
             return (id, false);
         }
-        // Free ids come back only after all others were used.
+        // Ids are reused only after the counter wraps.
         loop {
             self.last = self.last.wrapping_add(1);
             if !self.by_id.contains_key(&WatchId(self.last)) {
@@ -65,7 +65,7 @@ impl Watches {
         (id, true)
     }
 
-    /// Counts one subscription less; the set when that was the last.
+    /// Removes a subscription. Returns the watch's patterns if it was the last.
     pub(super) fn remove(&mut self, id: WatchId) -> Option<Patterns> {
         let watch = self.by_id.get_mut(&id)?;
         watch.subscribers -= 1;

@@ -1,5 +1,4 @@
-//! What makes jobs by the clock: schedules as the log knows them, and when their next time is. Plain data and arithmetic; who fires
-//! them, and what becomes of times that were missed, is decided in the fold (`fold/jobs/schedules.rs`).
+//! Job schedules and the calculation of their run times. The shard fires them and handles missed runs.
 
 mod fields;
 pub(crate) mod legacy;
@@ -16,69 +15,79 @@ use crate::shard::ClockOffset;
 use crate::types::job::JobTerms;
 use crate::types::name::Name;
 
-/// A time at which the process was not there is not missed when it was no longer ago than this, in ms, or than half of the time
-/// to the next one.
+/// The longest delay after which a run still counts as late rather than missed. Half the schedule's period
+/// applies instead if that is shorter.
 const LATE_MS_MAX: u64 = 60_000;
 
 /// A backward clock step of at least this many ms is a correction, after which occurrences may repeat.
 const CORRECTION_MS_MIN: u64 = 3 * 3_600_000;
 
-/// Something that makes jobs by the clock.
+/// A schedule that creates jobs periodically.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Schedule {
-    /// Its name, unique in the vhost.
+    /// The schedule name, unique within the vhost.
     pub name: Arc<str>,
-    /// What it makes, and when.
+    /// The job template and timing.
     pub what: NewSchedule,
-    /// Later ones have higher numbers.
+    /// A number that increases in creation order.
     pub number: u64,
-    /// When it makes the next job, ms since 1970.
+    /// The next run time, in Unix milliseconds.
     pub next_ms: u64,
-    /// Times so far.
+    /// The number of runs so far.
     pub runs: u64,
 }
 
-/// What a schedule makes, and when.
+/// The job template and timing of a schedule.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NewSchedule {
-    /// The queue of its jobs.
+    /// The queue that receives the jobs.
     pub queue: Name,
-    /// Their message.
+    /// The message of each job.
     pub frame: Frame,
-    /// How long they wait when they are made, in ms.
+    /// The delay of each job.
     pub delay_ms: u64,
-    /// Their terms. A time at which their key is held makes no job, and counts.
+    /// The options of each job. A run that is deduplicated creates no job but still counts.
     pub terms: JobTerms,
-    /// When.
+    /// The interval or cron expression.
     pub timing: Timing,
-    /// It is gone after so many times; at least 1.
+    /// The number of runs after which the schedule is deleted. At least 1.
     pub runs_max: Option<u64>,
-    /// What was missed while the process was not there makes no job; else it makes one.
+    /// Whether runs missed during downtime are skipped. Otherwise they create a single job.
     pub skips_missed: bool,
-    /// A time at which no worker says that it serves the queue makes no job, and does not count.
+    /// Whether to skip, without counting it, a run for which the queue has no registered worker.
     pub needs_worker: bool,
 }
 
-/// When a schedule makes jobs.
+/// The recurrence of a schedule.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::{PatternError, Timing};
+///
+/// let cron = |text: &str| Timing::Pattern { text: text.into(), zone: Some("Europe/Rome".into()) };
+/// assert_eq!(cron("0 9 * * MON-FRI").check(), Ok(()));
+/// assert_eq!(cron("0 0 30 2 *").check(), Err(PatternError::Never));
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Timing {
-    /// Every so many ms, at least 1.
+    /// A fixed interval in milliseconds. At least 1.
     Every(u64),
-    /// By a cron expression.
+    /// A cron expression.
     Pattern {
         /// Five fields, six with leading seconds, or a name such as `@daily`. For display, use
         /// [`Timing::expression`].
         text: Arc<str>,
-        /// IANA name of the time zone; None: the machine's.
+        /// The IANA time zone name, or `None` for the system time zone.
         zone: Option<Arc<str>>,
     },
 }
 
 impl Timing {
-    /// Whether it says anything.
+    /// Validates the timing.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Fails for a zero interval, an unknown time zone, or an expression that is malformed or never matches.
     pub fn check(&self) -> Result<(), PatternError> {
         self.clock().map(drop)
     }
@@ -102,12 +111,12 @@ impl Timing {
         }
     }
 
-    /// Parses it, for use with system time.
+    /// Parses the timing for use with system time.
     pub(crate) fn clock(&self) -> Result<Clock, PatternError> {
         self.clock_at(ClockOffset::default())
     }
 
-    /// Parses it, for use with broker time.
+    /// Parses the timing for use with broker time.
     pub(crate) fn clock_at(&self, offset: ClockOffset) -> Result<Clock, PatternError> {
         match self {
             Self::Every(0) => Err(PatternError::Field),
@@ -119,7 +128,7 @@ impl Timing {
     }
 }
 
-/// Says when a schedule's times are.
+/// A parsed [`Timing`] that computes run times.
 #[derive(Debug)]
 pub(crate) enum Clock {
     Every(u64),
@@ -127,7 +136,7 @@ pub(crate) enum Clock {
 }
 
 impl Clock {
-    /// The first time of a new schedule, ms since 1970.
+    /// Returns the first run time of a new schedule.
     pub(crate) fn first(&self, now_ms: u64) -> Option<u64> {
         match self {
             Self::Every(every_ms) => Some(now_ms.saturating_add(*every_ms)),
@@ -135,7 +144,7 @@ impl Clock {
         }
     }
 
-    /// The first time behind one of its times, and behind now. Intervals keep their grid.
+    /// Returns the first run after both `time_ms` and `now_ms`. Intervals stay aligned to `time_ms`.
     pub(crate) fn next(&self, time_ms: u64, now_ms: u64) -> Option<u64> {
         match self {
             Self::Every(every_ms) => {
@@ -146,7 +155,7 @@ impl Clock {
         }
     }
 
-    /// Where a pending occurrence belongs after the system clock has stepped by `step_ms`.
+    /// Returns the new time of a pending run after the system clock has stepped by `step_ms`.
     pub(crate) fn realign(&self, pending_ms: u64, now_ms: u64, step_ms: i64) -> Option<u64> {
         if matches!(self, Self::Every(_)) || pending_ms <= now_ms {
             return Some(pending_ms);
@@ -158,7 +167,7 @@ impl Clock {
         if step_ms > 0 || is_short { Some(same_occurrence) } else { self.first(now_ms) }
     }
 
-    /// A time that has passed is not just late: it was missed.
+    /// Returns whether a run is overdue by enough to count as missed.
     pub(crate) fn is_missed(&self, time_ms: u64, now_ms: u64) -> bool {
         let gap_ms = self.next(time_ms, time_ms).map_or(u64::MAX, |next| next - time_ms);
         now_ms.saturating_sub(time_ms) > LATE_MS_MAX.min(gap_ms / 2)
@@ -170,22 +179,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn intervals_keep_their_grid_however_late_they_are() {
-        let clock = Timing::Every(100).clock().expect("right");
+    fn late_intervals_stay_aligned() {
+        let clock = Timing::Every(100).clock().expect("valid timing");
         assert_eq!(clock.first(1050), Some(1150));
         assert_eq!(clock.next(1150, 1150), Some(1250));
         assert_eq!(clock.next(1150, 1249), Some(1250));
-        assert_eq!(clock.next(1150, 1250), Some(1350), "behind now");
+        assert_eq!(clock.next(1150, 1250), Some(1350), "strictly after now");
         assert_eq!(clock.next(1150, 5000), Some(5050));
         assert!(matches!(Timing::Every(0).clock(), Err(PatternError::Field)));
     }
 
     #[test]
-    fn time_that_is_just_late_is_not_missed() {
-        let clock = Timing::Every(1000).clock().expect("right");
+    fn slightly_late_run_is_not_missed() {
+        let clock = Timing::Every(1000).clock().expect("valid timing");
         assert!(!clock.is_missed(5000, 5500));
         assert!(clock.is_missed(5000, 5501));
-        let hour = Timing::Every(3_600_000).clock().expect("right");
+        let hour = Timing::Every(3_600_000).clock().expect("valid timing");
         assert!(!hour.is_missed(5000, 65_000));
         assert!(hour.is_missed(5000, 65_001));
     }

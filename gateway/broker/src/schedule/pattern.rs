@@ -15,19 +15,19 @@ const ZONE_BYTES_MAX: usize = 64;
 /// The largest daylight saving shift of any zone.
 const SHIFT_MAX: SignedDuration = SignedDuration::from_hours(2);
 
-/// Why a cron expression is refused.
+/// The reason a cron expression is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PatternError {
-    /// Another number of fields than five or six.
-    #[error("five fields, or six with leading seconds, not {0}")]
+    /// The expression does not have five or six fields.
+    #[error("expected five fields, or six with leading seconds, not {0}")]
     Fields(usize),
-    /// A field that says nothing, or something that is not in its range.
+    /// A field is malformed or out of range.
     #[error("value out of range for field")]
     Field,
-    /// No such time zone.
+    /// The time zone is unknown.
     #[error("unknown time zone '{0}'")]
     Zone(String),
-    /// Its time never comes, such as the 30th of February.
+    /// The expression never matches, as with 30 February.
     #[error("no time matches")]
     Never,
 }
@@ -40,7 +40,7 @@ pub(crate) struct Pattern {
 }
 
 impl Pattern {
-    /// Reads an expression. `zone`: IANA name; None: the machine's.
+    /// Parses an expression in the given IANA time zone, or in the system time zone.
     pub(crate) fn parse(text: &str, zone: Option<&str>) -> Result<Self, PatternError> {
         let fields = match legacy::unmark(text) {
             Some(expression) => Fields::parse(expression, DayRule::Both)?,
@@ -92,29 +92,29 @@ mod tests {
     use super::*;
 
     fn ms(text: &str) -> u64 {
-        u64::try_from(text.parse::<Timestamp>().expect("a time").as_millisecond()).expect("after 1970")
+        u64::try_from(text.parse::<Timestamp>().expect("valid timestamp").as_millisecond()).expect("after 1970")
     }
 
-    /// Times behind one, as text.
+    /// Returns the next `count` occurrences as strings.
     fn times(text: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
-        let pattern = Pattern::parse(text, Some(zone)).expect("right");
+        let pattern = Pattern::parse(text, Some(zone)).expect("valid expression");
         let mut at = ms(after);
         (0..count)
             .map(|_| {
-                at = pattern.next(at).expect("there is one");
-                timestamp(at).expect("a time").to_string()
+                at = pattern.next(at).expect("next occurrence");
+                timestamp(at).expect("valid timestamp").to_string()
             })
             .collect()
     }
 
     #[test]
-    fn times_are_those_of_the_zone() {
+    fn occurrences_follow_the_time_zone() {
         let summer = times("0 9 * * *", "Europe/Rome", "2026-07-01T07:00:00Z", 2);
         assert_eq!(summer, ["2026-07-02T07:00:00Z", "2026-07-03T07:00:00Z"]);
         let winter = times("0 9 * * *", "Europe/Rome", "2026-12-01T07:59:59.999Z", 1);
         assert_eq!(winter, ["2026-12-01T08:00:00Z"]);
         let hourly = times("30 * * * 1-5", "Asia/Kolkata", "2026-12-04T17:59:00Z", 2);
-        assert_eq!(hourly, ["2026-12-04T18:00:00Z", "2026-12-06T19:00:00Z"], "a weekend is passed over");
+        assert_eq!(hourly, ["2026-12-04T18:00:00Z", "2026-12-06T19:00:00Z"], "the weekend is skipped");
         assert_eq!(times("@yearly", "UTC", "2026-12-01T00:00:00Z", 1), ["2027-01-01T00:00:00Z"]);
         assert_eq!(times("0 0 29 2 *", "UTC", "2026-12-01T00:00:00Z", 1), ["2028-02-29T00:00:00Z"]);
     }
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dialect_is_that_of_bunqueue() {
+    fn syntax_matches_bunqueue() {
         assert_next(&[
             ("*/60 * * * *", "2026-12-25T01:00"),
             ("0 */24 * * *", "2026-12-26T00:00"),
@@ -158,30 +158,30 @@ mod tests {
     }
 
     #[test]
-    fn seconds_come_first_of_six_fields() {
-        let each = times("*/20 * * * * *", "UTC", "2026-12-01T00:00:00Z", 4);
-        let wanted = ["00:00:20Z", "00:00:40Z", "00:01:00Z", "00:01:20Z"].map(|t| format!("2026-12-01T{t}"));
-        assert_eq!(each, wanted);
-        let some = times("5,50-52/2 0 12 * * *", "UTC", "2026-12-01T12:00:05Z", 3);
-        let wanted = ["2026-12-01T12:00:50Z", "2026-12-01T12:00:52Z", "2026-12-02T12:00:05Z"];
-        assert_eq!(some, wanted);
+    fn six_field_expression_starts_with_seconds() {
+        let actual = times("*/20 * * * * *", "UTC", "2026-12-01T00:00:00Z", 4);
+        let expected = ["00:00:20Z", "00:00:40Z", "00:01:00Z", "00:01:20Z"].map(|t| format!("2026-12-01T{t}"));
+        assert_eq!(actual, expected);
+        let actual = times("5,50-52/2 0 12 * * *", "UTC", "2026-12-01T12:00:05Z", 3);
+        let expected = ["2026-12-01T12:00:50Z", "2026-12-01T12:00:52Z", "2026-12-02T12:00:05Z"];
+        assert_eq!(actual, expected);
     }
 
     #[test]
-    fn time_that_the_clock_leaves_out_comes_later_and_one_that_it_gives_twice_comes_once() {
-        // 02:00 to 03:00 is left out on the 29th of March, and comes twice on the 25th of October
+    fn skipped_local_time_runs_later_and_repeated_local_time_runs_once() {
+        // The hour from 02:00 is skipped on 29 March and repeated on 25 October.
         let spring = times("30 2 * * *", "Europe/Berlin", "2026-03-28T12:00:00Z", 2);
         assert_eq!(spring, ["2026-03-29T01:30:00Z", "2026-03-30T00:30:00Z"]);
         let autumn = times("30 2 * * *", "Europe/Berlin", "2026-10-24T12:00:00Z", 2);
         assert_eq!(autumn, ["2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"]);
         let within = times("30 2 * * *", "Europe/Berlin", "2026-10-25T01:10:00Z", 1);
-        assert_eq!(within, ["2026-10-26T01:30:00Z"], "it has been, though the clock shows an earlier time");
-        let each = times("* * 2-3 * * *", "Europe/Berlin", "2026-10-25T01:00:00Z", 1);
-        assert_eq!(each, ["2026-10-25T02:00:00Z"], "every second has been until three o'clock");
+        assert_eq!(within, ["2026-10-26T01:30:00Z"], "the repeated hour does not run again");
+        let actual = times("* * 2-3 * * *", "Europe/Berlin", "2026-10-25T01:00:00Z", 1);
+        assert_eq!(actual, ["2026-10-25T02:00:00Z"], "the repeated hour is skipped entirely");
     }
 
     #[test]
-    fn intervals_go_on_through_a_change_of_the_clock() {
+    fn wildcard_hours_continue_through_daylight_saving_changes() {
         let spring = times("*/30 * * * *", "Europe/Berlin", "2026-03-29T00:30:00Z", 3);
         assert_eq!(spring, ["2026-03-29T01:00:00Z", "2026-03-29T01:30:00Z", "2026-03-29T02:00:00Z"]);
         let autumn = times("0 * * * *", "Europe/Berlin", "2026-10-24T23:00:00Z", 3);
@@ -189,38 +189,38 @@ mod tests {
     }
 
     #[test]
-    fn what_says_nothing_is_refused() {
-        let why = |text: &str, zone| Pattern::parse(text, zone).expect_err(text);
-        assert_eq!(why("nonsense", None), PatternError::Fields(1));
-        assert_eq!(why("* * * *", None), PatternError::Fields(4));
-        assert_eq!(why("* * * * * * *", None), PatternError::Fields(7));
+    fn invalid_expressions_are_rejected() {
+        let error = |text: &str, zone| Pattern::parse(text, zone).expect_err(text);
+        assert_eq!(error("nonsense", None), PatternError::Fields(1));
+        assert_eq!(error("* * * *", None), PatternError::Fields(4));
+        assert_eq!(error("* * * * * * *", None), PatternError::Fields(7));
         for text in
             ["99 * * * *", "* 24 * * *", "60 * * * * *", "*/0 * * * * *", "5-1 * * * * *", "x * * * *"]
         {
-            assert_eq!(why(text, None), PatternError::Field, "{text}");
+            assert_eq!(error(text, None), PatternError::Field, "{text}");
         }
-        assert_eq!(why("* * * * *", Some("Mars/Base")), PatternError::Zone("Mars/Base".to_owned()));
-        assert_eq!(why("0 0 30 2 *", None), PatternError::Never);
+        assert_eq!(error("* * * * *", Some("Mars/Base")), PatternError::Zone("Mars/Base".to_owned()));
+        assert_eq!(error("0 0 30 2 *", None), PatternError::Never);
         assert!(Pattern::parse("* * * * *", None).is_ok(), "the machine's zone");
     }
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in "[0-9*,/LW#A-Za-z @-]{0,40}", zone in "[A-Za-z/_+0-9-]{0,20}") {
+        fn parsing_never_panics(text in "[0-9*,/LW#A-Za-z @-]{0,40}", zone in "[A-Za-z/_+0-9-]{0,20}") {
             let _ = Pattern::parse(&text, Some(&zone));
             let _ = Pattern::parse(&text, None);
         }
 
         #[test]
-        fn next_time_is_behind_and_no_earlier_one_is_left_out(
+        fn next_returns_the_earliest_later_occurrence(
             minute in 0..60_u64, step in 1..24_u64, after in 0..4_000_000_000_u64,
         ) {
-            let pattern = Pattern::parse(&format!("{minute} */{step} * * *"), Some("America/New_York")).expect("right");
+            let pattern = Pattern::parse(&format!("{minute} */{step} * * *"), Some("America/New_York")).expect("valid expression");
             let after_ms = after * 1000;
-            let next = pattern.next(after_ms).expect("there is one");
+            let next = pattern.next(after_ms).expect("next occurrence");
             prop_assert!(next > after_ms);
             prop_assert_eq!(pattern.next(next - 1), Some(next));
-            // somewhere in between: the same one
+            // Starting halfway finds the same occurrence.
             prop_assert_eq!(pattern.next(after_ms + (next - after_ms) / 2), Some(next).filter(|n| *n > after_ms + (next - after_ms) / 2).or(pattern.next(next)));
         }
     }

@@ -1,4 +1,4 @@
-//! What can be declared: exchanges, queues, topics, bindings.
+//! Declarations of exchanges, queues, topics and bindings.
 
 pub use crate::types::exchange::{ExchangeKind, HashOn, HashProperty};
 use crate::types::name::Name;
@@ -9,22 +9,22 @@ pub use crate::types::properties::{Overflow, PriorityMode, QueueProperties};
 pub enum HeaderValue<'a> {
     /// No value.
     Null,
-    /// True or false.
+    /// A boolean.
     Bool(bool),
     /// Any integer type.
     Int(i64),
     /// Any floating-point type.
     Float(f64),
-    /// Text.
+    /// A UTF-8 string.
     Text(std::borrow::Cow<'a, str>),
-    /// Bytes.
+    /// A byte string.
     Bytes(std::borrow::Cow<'a, [u8]>),
     /// Seconds since the Unix epoch.
     Time(u64),
 }
 
 impl HeaderValue<'_> {
-    /// A copy that owns its text and bytes.
+    /// Converts the value into one that owns its data.
     #[must_use]
     pub fn into_owned(self) -> HeaderValue<'static> {
         match self {
@@ -45,45 +45,57 @@ pub type Arguments = Vec<(Name, HeaderValue<'static>)>;
 /// An exchange to declare.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ExchangeSpec {
-    /// Its name.
+    /// The exchange name.
     pub name: Name,
-    /// How it routes.
+    /// The routing algorithm.
     pub kind: ExchangeKind,
-    /// Survives a restart.
+    /// Whether the exchange survives a restart.
     pub durable: bool,
-    /// Deleted when its last binding goes.
+    /// Whether the exchange is deleted when its last binding is removed.
     pub auto_delete: bool,
-    /// Clients may not publish to it.
+    /// Whether clients are barred from publishing to the exchange.
     pub internal: bool,
-    /// Where unroutable messages go.
+    /// The exchange that receives unroutable messages.
     pub alternate: Option<Name>,
 }
 
 /// A queue to declare.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::{Define, Name, Overflow, QueueSpec, Request};
+///
+/// let mut spec = QueueSpec { name: Name::declared("orders")?, durable: true, ..QueueSpec::default() };
+/// spec.properties.length_max = Some(10_000);
+/// spec.properties.overflow = Overflow::RejectPublish;
+/// let request = Request::Define(Define::Queue(spec));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct QueueSpec {
-    /// Its name; empty: the broker makes one from `prefix`.
+    /// The queue name. If empty, the broker generates one that starts with `prefix`.
     pub name: Name,
-    /// Prefix of a name that the broker makes.
+    /// The prefix of a generated name.
     pub prefix: &'static str,
-    /// Survives a restart (unless exclusive).
+    /// Whether the queue survives a restart. Exclusive queues never do.
     pub durable: bool,
-    /// Used by the declaring connection only, gone with it.
+    /// Whether the queue is private to the declaring connection and deleted when that closes.
     pub exclusive: bool,
-    /// Deleted when its last consumer leaves.
+    /// Whether the queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
-    /// Everything else.
+    /// Ordering, limits and dead-lettering.
     pub properties: QueueProperties,
 }
 
 /// A topic to declare.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicSpec {
-    /// Its name.
+    /// The topic name.
     pub name: Name,
-    /// Retention by age in ms; None: the default of `Limits`.
+    /// The maximum age of an event, or `None` for the default in `Limits`.
     pub age_ms_max: Option<u64>,
-    /// Retention by frame bytes; None: the default of `Limits`.
+    /// The maximum total size in frame bytes, or `None` for the default in `Limits`.
     pub bytes_max: Option<u64>,
 }
 
@@ -99,26 +111,26 @@ impl TopicSpec {
     }
 }
 
-/// What a binding leads to.
+/// The destination of a binding.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum BindTarget {
     /// A queue.
     Queue(Name),
     /// Another exchange.
     Exchange(Name),
-    /// A topic. Who names a queue that is not there, and a topic has the name, gets this.
+    /// A topic. A `Queue` target resolves to this if only a topic has that name.
     Topic(Name),
 }
 
-/// A binding to make or to remove.
+/// A binding to create or remove.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BindingSpec {
-    /// Exchange it hangs on.
+    /// The source exchange.
     pub exchange: Name,
-    /// Where it leads.
+    /// The destination.
     pub target: BindTarget,
-    /// Key or pattern.
+    /// The binding key or pattern.
     pub key: Name,
-    /// Arguments (headers exchange).
+    /// The match criteria for a headers exchange.
     pub arguments: Arguments,
 }

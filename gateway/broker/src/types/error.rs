@@ -1,8 +1,8 @@
-//! Why the broker refused a request, by cause. Each protocol says it in its own words.
+//! Errors returned by the broker. Each protocol maps them to its own error codes.
 
 use crate::types::name::Name;
 
-/// What a request named.
+/// The kind of object that an error refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A virtual host.
@@ -20,7 +20,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Lower-case noun for messages.
+    /// Returns the lowercase name used in error messages.
     #[must_use]
     pub fn noun(self) -> &'static str {
         match self {
@@ -34,7 +34,7 @@ impl Kind {
     }
 }
 
-/// What a principal may do with a name.
+/// A permission on a named object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Access {
     /// Declare, delete, purge, bind.
@@ -46,7 +46,7 @@ pub enum Access {
 }
 
 impl Access {
-    /// Lower-case word for messages.
+    /// Returns the lowercase name used in error messages.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -57,142 +57,142 @@ impl Access {
     }
 }
 
-/// A refusal.
+/// The reason a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BrokerError {
-    /// No such thing.
+    /// The object does not exist.
     #[error("{} '{name}' does not exist in vhost '{vhost}'", kind.noun())]
     NotFound {
-        /// What was looked for.
+        /// The kind of object.
         kind: Kind,
-        /// Its name.
+        /// The object's name.
         name: Name,
-        /// Where.
+        /// The vhost that was searched.
         vhost: Name,
     },
-    /// It exists with other properties.
+    /// The object already exists with different properties.
     #[error("{} '{name}' exists with {argument} '{current}', not '{given}'", kind.noun())]
     Inequivalent {
-        /// What was declared.
+        /// The kind of object.
         kind: Kind,
-        /// Its name.
+        /// The object's name.
         name: Name,
         /// The property that differs.
         argument: String,
-        /// Value in force, as text.
+        /// The current value.
         current: String,
-        /// Value asked for, as text.
+        /// The requested value.
         given: String,
     },
-    /// Exclusive to another connection, or has an exclusive consumer.
+    /// The object is exclusive to another connection or has an exclusive consumer.
     #[error("{} '{name}' is locked: {reason}", kind.noun())]
     Locked {
-        /// What.
+        /// The kind of object.
         kind: Kind,
-        /// Its name.
+        /// The object's name.
         name: Name,
-        /// Why.
+        /// A description of the lock.
         reason: &'static str,
     },
-    /// Delete only if unused, but it is used.
+    /// A deletion with `if_unused` found the object in use.
     #[error("{} '{name}' is in use", kind.noun())]
     InUse {
-        /// What.
+        /// The kind of object.
         kind: Kind,
-        /// Its name.
+        /// The object's name.
         name: Name,
     },
-    /// Delete only if empty, but it is not.
+    /// A deletion with `if_empty` found messages in the queue.
     #[error("queue '{name}' is not empty ({messages} messages)")]
     NotEmpty {
         /// The queue.
         name: Name,
-        /// Messages in it.
+        /// The number of messages in the queue.
         messages: u64,
     },
-    /// The name belongs to the broker.
+    /// The name is reserved for the broker.
     #[error("{} name '{name}' is reserved", kind.noun())]
     Reserved {
-        /// What.
+        /// The kind of object.
         kind: Kind,
-        /// The name.
+        /// The reserved name.
         name: Name,
     },
-    /// The principal may not do that.
+    /// The user lacks a required permission.
     #[error("access to {} '{name}' in vhost '{vhost}' refused for user '{user}': no {} permission", kind.noun(), access.word())]
     Forbidden {
-        /// What.
+        /// The kind of object.
         kind: Kind,
-        /// Its name.
+        /// The object's name.
         name: Name,
-        /// Where.
+        /// The object's vhost.
         vhost: Name,
-        /// Who.
+        /// The user's name.
         user: Name,
-        /// Which permission is missing.
+        /// The missing permission.
         access: Access,
     },
-    /// The connection has a consumer of that id already.
+    /// The connection already has a consumer with this id.
     #[error("consumer exists already")]
     ConsumerExists,
-    /// The position or token is not leased (any more), or is another connection's.
+    /// The position or token is not leased, or is leased to another connection.
     #[error("unknown delivery")]
     UnknownDelivery,
-    /// A queue with a length limit takes no more.
+    /// The queue has reached its limit and rejects publishes.
     #[error("queue '{name}' is full")]
     QueueFull {
         /// The queue.
         name: Name,
     },
-    /// A bound of `Limits` is reached.
+    /// A resource limit has been reached.
     #[error("limit reached: at most {max} {what}")]
     Limit {
-        /// What is limited.
+        /// The limited resource.
         what: &'static str,
-        /// The bound.
+        /// The limit.
         max: u64,
     },
-    /// The job engine refused.
+    /// A job request failed.
     #[error(transparent)]
     Job(#[from] crate::types::request::JobError),
     /// The message is larger than `Limits::message_bytes_max`.
     #[error("message of {bytes} bytes is larger than {max}")]
     TooLarge {
-        /// Frame bytes.
+        /// The frame size in bytes.
         bytes: u64,
-        /// Allowed bytes.
+        /// The maximum size in bytes.
         max: u64,
     },
-    /// A value that cannot be used.
+    /// A field has an invalid value.
     #[error("{what} '{value}' {reason}")]
     Invalid {
-        /// What it is.
+        /// The field's name.
         what: &'static str,
-        /// The value, shortened.
+        /// The value, possibly truncated.
         value: String,
-        /// Why not.
+        /// Why the value is invalid.
         reason: &'static str,
     },
-    /// Same dedup key, other content.
+    /// The deduplication key was already used for different content.
     #[error("a message with the same id and other content was published before")]
     Conflict,
-    /// Known, but this version does not do it.
+    /// The feature is not supported by this version.
     #[error("{what} is not supported by this version")]
     NotSupported {
-        /// What.
+        /// The feature.
         what: &'static str,
     },
-    /// Publishers are held, and this one does not wait; nothing was taken. It clears itself.
+    /// Publishers are temporarily blocked and the request does not wait. Nothing was published.
     #[error("publishers are held: {hold}")]
     Held {
-        /// Why.
+        /// Why publishers are blocked.
         hold: crate::types::hold::Hold,
     },
-    /// The broker is stopping and takes no more publishes.
+    /// The broker is shutting down and accepts no more publishes.
     #[error("the broker is shutting down")]
     Stopping,
-    /// The shard stopped: storage failed. Nothing that was not confirmed is promised.
+    /// The shard stopped after a storage failure. Unconfirmed messages may be lost.
     #[error("storage has failed, the broker is stopping")]
     StorageFailed,
     /// A value of the key-value store cannot be read from storage. It is kept, and the read may be retried.

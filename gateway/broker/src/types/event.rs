@@ -1,22 +1,22 @@
-//! Broker events: their names, what protocols report for them, and what is kept of them for a while. Makes none.
+//! Broker event types, and the connection details that protocols report for them.
 
 use crate::types::name::Name;
 
-/// The predeclared exchange that broker events are published to. Clients bind to it, only the broker publishes.
+/// The predeclared exchange for broker events. Clients may bind to it but not publish to it.
 pub const AMQ_EVENT: &str = "amq.framegate.event";
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $name:literal),* $(,)?) => {
-        /// What happened. The routing key of its event is its name.
+        /// The type of a broker event.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
         #[non_exhaustive]
         pub enum EventKind { $($(#[$doc])* $kind),* }
 
         impl EventKind {
-            /// Every kind.
+            /// All event types.
             pub const ALL: &'static [Self] = &[$(Self::$kind),*];
 
-            /// Routing key and `type` of its events.
+            /// Returns the event's routing key, which is also its `type` attribute.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $(Self::$kind => $name),* }
@@ -28,66 +28,66 @@ macro_rules! kinds {
 kinds! {
     /// Listeners are bound.
     BrokerStarted = "broker.started",
-    /// The last event before an orderly end.
+    /// The broker is shutting down cleanly. This is the last event.
     BrokerStopped = "broker.stopped",
-    /// Something that an operator should know.
+    /// A condition needs an operator's attention.
     BrokerError = "broker.error",
     /// A client logged in.
     ConnectionOpen = "connection.open",
-    /// A connection is gone.
+    /// A connection closed.
     ConnectionClose = "connection.close",
     /// A connection ended because of an error.
     ConnectionError = "connection.error",
-    /// A channel opened, in a protocol that has some.
+    /// A channel opened.
     ChannelOpen = "channel.open",
     /// A channel closed.
     ChannelClose = "channel.close",
-    /// A channel asked for deliveries to stop or to go on.
+    /// A channel paused or resumed deliveries.
     ChannelFlow = "channel.flow",
-    /// An exchange is there.
+    /// An exchange was created.
     ExchangeCreated = "exchange.created",
-    /// An exchange is gone.
+    /// An exchange was deleted.
     ExchangeDeleted = "exchange.deleted",
-    /// A queue is there.
+    /// A queue was created.
     QueueCreated = "queue.created",
-    /// A queue is gone.
+    /// A queue was deleted.
     QueueDeleted = "queue.deleted",
-    /// A queue was emptied.
+    /// A queue was purged.
     QueuePurged = "queue.purged",
-    /// A binding is there.
+    /// A binding was created.
     BindingCreated = "binding.created",
-    /// A binding is gone.
+    /// A binding was deleted.
     BindingDeleted = "binding.deleted",
     /// A consumer started.
     ConsumerCreated = "consumer.created",
-    /// A consumer ended.
+    /// A consumer was cancelled.
     ConsumerCancelled = "consumer.cancelled",
-    /// A client published; not yet routed.
+    /// A message was published. Emitted before routing.
     MessagePublished = "message.published",
-    /// A published message stands in queues or a topic.
+    /// A message was routed to queues or a topic.
     MessageRouted = "message.routed",
-    /// A consumer got a message.
+    /// A message was delivered to a consumer.
     MessageDelivered = "message.delivered",
-    /// A consumer settled messages.
+    /// A consumer acknowledged messages.
     MessageAcked = "message.acked",
-    /// A consumer gave messages back.
+    /// A consumer negatively acknowledged messages.
     MessageNacked = "message.nacked",
     /// A consumer rejected messages.
     MessageRejected = "message.rejected",
-    /// A mandatory message reached nobody.
+    /// A mandatory message was unroutable.
     MessageReturned = "message.returned",
-    /// A message's time to live passed in a queue.
+    /// A message expired in a queue.
     MessageExpired = "message.expired",
 }
 
 impl EventKind {
-    /// Its place in a set of kinds.
+    /// Returns this type's bit in an event mask.
     pub(crate) fn bit(self) -> u32 {
         1 << self as u32
     }
 }
 
-/// What a protocol reports of a connection: events that only it can know. Never answered.
+/// A protocol-level event that a session reports to the broker. Reports get no reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Happening {
@@ -95,16 +95,16 @@ pub enum Happening {
     ChannelOpened(u32),
     /// A channel closed.
     ChannelClosed(u32),
-    /// A channel asked for deliveries to stop (`active` false) or to go on.
+    /// A channel paused or resumed deliveries.
     ChannelFlow {
-        /// Which.
+        /// The channel number.
         channel: u32,
-        /// Deliveries go on.
+        /// Whether deliveries are enabled.
         active: bool,
     },
     /// The connection is about to end because of an error.
     Failed(String),
-    /// Why the connection is about to end; said when it has ended.
+    /// The connection is about to close. The reason is included in the `connection.close` event.
     Closing(String),
     /// The protocol can carry every event up to these sizes, but may be unable to carry other messages.
     ///
@@ -124,41 +124,41 @@ pub enum Happening {
     },
 }
 
-/// How a client said what it wants of a delivery, where its protocol knows more than the outcome.
+/// Protocol-level details of a settlement, reported in broker events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Said {
-    /// Which word.
+    /// The command that the client used.
     pub word: Word,
-    /// On which channel, in a protocol that has some.
+    /// The channel, if the protocol has channels.
     pub channel: Option<u32>,
-    /// The session's own tag, if it is a number.
+    /// The delivery tag, if the protocol uses numeric tags.
     pub tag: Option<u64>,
-    /// One tag stood for all up to it.
+    /// Whether the tag also covered all earlier deliveries.
     pub multiple: bool,
 }
 
-/// The word of a settlement.
+/// The command with which a client settled a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Word {
-    /// Done.
+    /// An acknowledgement.
     Ack,
-    /// Given back, or dead-lettered.
+    /// A negative acknowledgement, with or without requeueing.
     Nack,
-    /// Dead-lettered, or given back.
+    /// A rejection, with or without requeueing.
     Reject,
 }
 
-/// An event that was made, kept for a while.
+/// A recent broker event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EventInfo {
-    /// Its number in the vhost since the start, from 1, without gaps.
+    /// The event's consecutive number in its vhost, starting at 1 when the broker starts.
     pub seq: u64,
-    /// What happened.
+    /// The event type.
     pub kind: EventKind,
-    /// To what.
+    /// The object that the event concerns.
     pub subject: Name,
-    /// When, in ms since the Unix epoch.
+    /// The time of the event, in Unix milliseconds.
     pub time_ms: u64,
-    /// JSON object with the fields of the kind.
+    /// A JSON object whose fields depend on the event type.
     pub body: String,
 }

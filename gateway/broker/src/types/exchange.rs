@@ -1,4 +1,4 @@
-//! Kinds of exchanges: the words that declare them, the arguments that belong to a kind, and back. Routes nothing.
+//! Exchange types and their conversion to and from AMQP type names and arguments.
 
 use crate::types::definition::{Arguments, HeaderValue};
 use crate::types::error::BrokerError;
@@ -10,48 +10,60 @@ const HASH_HEADER: &str = "hash-header";
 const HASH_PROPERTY: &str = "hash-property";
 const DELAYED_TYPE: &str = "x-delayed-type";
 
-/// How an exchange routes.
+/// The routing algorithm of an exchange.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::{ExchangeKind, HeaderValue, Name};
+///
+/// let arguments = vec![(Name::new("x-delayed-type")?, HeaderValue::Text("topic".into()))];
+/// let kind = ExchangeKind::declared("x-delayed-message", &arguments)?;
+/// assert_eq!(kind.routes_as(), &ExchangeKind::Topic);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ExchangeKind {
-    /// Key equals binding key.
+    /// Matches bindings whose key equals the routing key.
     Direct,
-    /// Every binding.
+    /// Matches every binding.
     Fanout,
-    /// Binding key is a pattern: `*` one word, `#` any number, words separated by dots.
+    /// Matches dot-separated patterns, in which `*` is one word and `#` is zero or more words.
     Topic,
-    /// Binding arguments against message headers, `x-match` = all (default), any, all-with-x, any-with-x.
+    /// Matches binding arguments against message headers. `x-match` is `all` (the default), `any`,
+    /// `all-with-x` or `any-with-x`.
     Headers,
-    /// One binding a message, chosen by a hash of the message; the binding key is its weight, 1 to 1,000,000. What has the
-    /// same hash goes to the same binding, whatever the order in which bindings were made; when one goes, only
-    /// what it had goes elsewhere.
+    /// Selects one binding by hashing the message. The binding key is a weight from 1 to 1,000,000.
+    ///
+    /// The selection does not depend on binding order, and removing a binding moves only that binding's keys.
     ConsistentHash(HashOn),
-    /// Holds a message with a delay, and routes it as the inner kind does when its time has come. A message without delay is
-    /// routed at once.
+    /// Holds a message until its delay has elapsed, then routes it by the inner type. Messages without a
+    /// delay are routed immediately.
     Delayed(Box<ExchangeKind>),
 }
 
-/// What a consistent-hash exchange takes the hash of.
+/// The input of a consistent-hash exchange.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
 pub enum HashOn {
     /// The first routing key.
     #[default]
     Key,
-    /// The header of that name; messages without it go together.
+    /// The named header. Messages without it all hash to the same binding.
     Header(Name),
-    /// A property; messages without it go together.
+    /// A message property. Messages without it all hash to the same binding.
     Property(HashProperty),
 }
 
-/// A property that a hash can be taken of. What the frame says, not what a protocol makes up.
+/// A hashable message property. It is read from the frame, so values generated on delivery do not count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum HashProperty {
-    /// The message's own id.
+    /// The message id.
     MessageId,
-    /// What links a reply to its request.
+    /// The correlation id.
     CorrelationId,
-    /// The publisher's time.
+    /// The publisher's timestamp.
     Timestamp,
 }
 
@@ -62,21 +74,21 @@ impl HashProperty {
         (Self::Timestamp, "timestamp"),
     ];
 
-    /// The argument's word for it.
+    /// Returns the value of the `hash-property` argument.
     #[must_use]
     pub fn as_str(self) -> &'static str {
-        Self::ALL.iter().find(|(property, _)| *property == self).map_or("", |(_, word)| word)
+        Self::ALL.iter().find(|(property, _)| *property == self).map_or("", |(_, keyword)| keyword)
     }
 
-    /// Reads that word.
+    /// Parses the value of the `hash-property` argument.
     #[must_use]
-    pub fn parse(word: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(_, known)| *known == word).map(|(property, _)| *property)
+    pub fn parse(keyword: &str) -> Option<Self> {
+        Self::ALL.iter().find(|(_, candidate)| *candidate == keyword).map(|(property, _)| *property)
     }
 }
 
 impl ExchangeKind {
-    /// The field's word for it.
+    /// Returns the AMQP exchange type name.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         match self {
@@ -89,10 +101,10 @@ impl ExchangeKind {
         }
     }
 
-    /// Reads the word of a kind that needs no arguments; a consistent hash is one of the routing key then.
+    /// Parses a type name that requires no arguments. `x-consistent-hash` then hashes the routing key.
     #[must_use]
-    pub fn parse(word: &str) -> Option<Self> {
-        Some(match word {
+    pub fn parse(keyword: &str) -> Option<Self> {
+        Some(match keyword {
             "direct" => Self::Direct,
             "fanout" => Self::Fanout,
             "topic" => Self::Topic,
@@ -102,28 +114,29 @@ impl ExchangeKind {
         })
     }
 
-    /// Reads a word with the arguments of the declaration: `hash-header` or `hash-property` (`message_id`,
-    /// `correlation_id`, `timestamp`) of a consistent hash, `x-delayed-type` of a delayed one, which it must have. Arguments
-    /// that do not belong to the kind are passed over.
+    /// Parses the type name and arguments of a declaration.
+    ///
+    /// `x-consistent-hash` accepts `hash-header` or `hash-property`, and `x-delayed-message` requires
+    /// `x-delayed-type`. Other arguments are ignored.
     ///
     /// # Errors
-    /// `Invalid` for an unknown word, and for arguments that cannot be used.
-    pub fn declared(word: &str, arguments: &Arguments) -> Result<Self, BrokerError> {
-        match word {
+    /// Returns `Invalid` for an unknown type or an invalid argument.
+    pub fn declared(keyword: &str, arguments: &Arguments) -> Result<Self, BrokerError> {
+        match keyword {
             CONSISTENT_HASH => Ok(Self::ConsistentHash(hash_on(arguments)?)),
             DELAYED => {
-                let inner = text(arguments, DELAYED_TYPE)?
-                    .ok_or_else(|| invalid(DELAYED_TYPE, "", "is missing: it names the kind to route by"))?;
+                let inner = string_argument(arguments, DELAYED_TYPE)?
+                    .ok_or_else(|| invalid(DELAYED_TYPE, "", "is missing: expected an exchange type"))?;
                 if inner == DELAYED {
                     return Err(invalid(DELAYED_TYPE, inner, "cannot be delayed itself"));
                 }
                 Self::declared(inner, arguments).map(|kind| Self::Delayed(Box::new(kind)))
             }
-            word => Self::parse(word).ok_or_else(|| invalid("exchange type", word, "is unknown")),
+            keyword => Self::parse(keyword).ok_or_else(|| invalid("exchange type", keyword, "is unknown")),
         }
     }
 
-    /// The arguments that `declared` reads the same kind of, the inner kind's with them.
+    /// Returns the arguments from which [`declared`](Self::declared) rebuilds this type.
     #[must_use]
     pub fn arguments(&self) -> Arguments {
         let argument =
@@ -142,7 +155,7 @@ impl ExchangeKind {
         }
     }
 
-    /// The kind that it routes by: its own, or the one inside a delayed exchange.
+    /// Returns the type used for routing, which for a delayed exchange is the inner type.
     #[must_use]
     pub fn routes_as(&self) -> &Self {
         match self {
@@ -151,37 +164,37 @@ impl ExchangeKind {
         }
     }
 
-    /// The first argument in which two kinds differ, with its value in each; None when only their words can.
+    /// Returns the first argument that differs between the two types, with both values.
     pub(crate) fn differs(&self, other: &Self) -> Option<(Name, Option<String>, Option<String>)> {
-        let (mine, theirs) = (self.arguments(), other.arguments());
+        let (ours, theirs) = (self.arguments(), other.arguments());
         let value = |list: &Arguments, name: &Name| {
-            list.iter().find(|(known, _)| known == name).map(|(_, value)| match value {
+            list.iter().find(|(candidate, _)| candidate == name).map(|(_, value)| match value {
                 HeaderValue::Text(text) => text.to_string(),
                 value => format!("{value:?}"),
             })
         };
-        let names = mine.iter().chain(&theirs).map(|(name, _)| name);
-        names.map(|name| (name.clone(), value(&mine, name), value(&theirs, name))).find(|(_, a, b)| a != b)
+        let names = ours.iter().chain(&theirs).map(|(name, _)| name);
+        names.map(|name| (name.clone(), value(&ours, name), value(&theirs, name))).find(|(_, a, b)| a != b)
     }
 }
 
 fn hash_on(arguments: &Arguments) -> Result<HashOn, BrokerError> {
-    match (text(arguments, HASH_HEADER)?, text(arguments, HASH_PROPERTY)?) {
+    match (string_argument(arguments, HASH_HEADER)?, string_argument(arguments, HASH_PROPERTY)?) {
         (None, None) => Ok(HashOn::Key),
         (Some(header), None) => Ok(HashOn::Header(Name::declared(header)?)),
-        (None, Some(word)) => HashProperty::parse(word)
+        (None, Some(keyword)) => HashProperty::parse(keyword)
             .map(HashOn::Property)
-            .ok_or_else(|| invalid(HASH_PROPERTY, word, "is none of message_id, correlation_id, timestamp")),
-        (Some(_), Some(word)) => Err(invalid(HASH_PROPERTY, word, "cannot be used beside hash-header")),
+            .ok_or_else(|| invalid(HASH_PROPERTY, keyword, "must be one of message_id, correlation_id, timestamp")),
+        (Some(_), Some(keyword)) => Err(invalid(HASH_PROPERTY, keyword, "cannot be combined with hash-header")),
     }
 }
 
-/// A text argument; the first of two of one name counts.
-fn text<'a>(arguments: &'a Arguments, wanted: &'static str) -> Result<Option<&'a str>, BrokerError> {
-    match arguments.iter().find(|(name, _)| name == wanted) {
+/// Returns the first argument named `key`, which must be a string.
+fn string_argument<'a>(arguments: &'a Arguments, key: &'static str) -> Result<Option<&'a str>, BrokerError> {
+    match arguments.iter().find(|(name, _)| name == key) {
         None => Ok(None),
         Some((_, HeaderValue::Text(text))) => Ok(Some(text)),
-        Some((_, other)) => Err(invalid(wanted, &format!("{other:?}"), "is not text")),
+        Some((_, other)) => Err(invalid(key, &format!("{other:?}"), "is not a string")),
     }
 }
 
@@ -200,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_is_read_back_from_its_word_and_arguments() {
+    fn kind_round_trips_through_name_and_arguments() {
         let hash = |on| ExchangeKind::ConsistentHash(on);
         let kinds = [
             ExchangeKind::Direct,
@@ -222,14 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_named() {
-        let refused = |word: &str, list: &[(&'static str, &'static str)]| {
-            ExchangeKind::declared(word, &arguments(list)).expect_err("refused").to_string()
+    fn errors_name_the_invalid_argument() {
+        let refused = |keyword: &str, list: &[(&'static str, &'static str)]| {
+            ExchangeKind::declared(keyword, &arguments(list)).expect_err("refused").to_string()
         };
         assert_eq!(refused("ring", &[]), "exchange type 'ring' is unknown");
         assert_eq!(
             refused("x-delayed-message", &[]),
-            "x-delayed-type '' is missing: it names the kind to route by"
+            "x-delayed-type '' is missing: expected an exchange type"
         );
         let delayed = [("x-delayed-type", "x-delayed-message")];
         assert_eq!(
@@ -240,23 +253,23 @@ mod tests {
             refused("x-delayed-message", &[("x-delayed-type", "ring")]),
             "exchange type 'ring' is unknown"
         );
-        let odd = [("hash-property", "priority")];
+        let unknown = [("hash-property", "priority")];
         assert_eq!(
-            refused("x-consistent-hash", &odd),
-            "hash-property 'priority' is none of message_id, correlation_id, timestamp"
+            refused("x-consistent-hash", &unknown),
+            "hash-property 'priority' must be one of message_id, correlation_id, timestamp"
         );
         let both = [("hash-property", "timestamp"), ("hash-header", "h")];
         assert_eq!(
             refused("x-consistent-hash", &both),
-            "hash-property 'timestamp' cannot be used beside hash-header"
+            "hash-property 'timestamp' cannot be combined with hash-header"
         );
         let number = vec![(Name::from_static("hash-header"), HeaderValue::Int(1))];
-        let said = ExchangeKind::declared("x-consistent-hash", &number).expect_err("refused").to_string();
-        assert_eq!(said, "hash-header 'Int(1)' is not text");
+        let message = ExchangeKind::declared("x-consistent-hash", &number).expect_err("refused").to_string();
+        assert_eq!(message, "hash-header 'Int(1)' is not a string");
         assert_eq!(
             ExchangeKind::declared("direct", &number),
             Ok(ExchangeKind::Direct),
-            "it is not the kind's"
+            "unrelated arguments are ignored"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What ties jobs to each other: parents, children, and others that a job needs. Plain data.
+//! Parent, child and dependency relations between jobs.
 
 use std::sync::Arc;
 
@@ -7,73 +7,73 @@ use bytes::Bytes;
 use crate::types::job::JobId;
 use crate::types::name::Name;
 
-/// What the death of a job does to its parent.
+/// The effect of a child's permanent failure on its parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ChildDeath {
-    /// Nothing: the parent waits on.
+    /// The parent keeps waiting.
     #[default]
     Unheard,
-    /// The parent is dead too.
+    /// The parent fails as well.
     FailsParent,
-    /// The parent waits for nobody any more, and can ask why this one died.
+    /// The parent stops waiting for all dependencies and can read the child's error.
     FreesParent,
-    /// The parent does not wait for this one any more, and can ask why it died.
+    /// The parent stops waiting for this child and can read its error.
     Excused,
-    /// The parent does not wait for this one any more.
+    /// The parent stops waiting for this child, and the error is not recorded.
     Forgotten,
 }
 
-/// What a new job is tied to.
+/// The relations of a job that is being created.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewTies {
-    /// Whose child it is.
+    /// The parent job.
     pub parent: Option<JobId>,
-    /// The queue of its parent. With it the parent has to be there and waits for the job from now on; without it the parent is
-    /// noted, there or not.
+    /// The parent's queue. If set, the parent must exist and starts waiting for this job. Otherwise the
+    /// parent id is only recorded.
     pub parent_queue: Option<Name>,
-    /// What its death does to its parent.
+    /// The effect of this job's permanent failure on its parent.
     pub on_death: ChildDeath,
-    /// Jobs that it waits for; at most `limits::JOB_NEEDS_MAX`, as children.
+    /// The jobs to wait for. This list and `children` each hold at most `limits::JOB_NEEDS_MAX` ids.
     pub needs: Vec<JobId>,
-    /// Its children, in their order.
+    /// The child jobs, in order.
     pub children: Vec<JobId>,
 }
 
-/// What a job is tied to, as its clients see it.
+/// The relations of an existing job.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct JobTies {
-    /// Whose child it is.
+    /// The parent job.
     pub parent: Option<JobId>,
-    /// The queue of its parent, if it was ever known.
+    /// The parent's queue, if known.
     pub parent_queue: Option<Name>,
-    /// What its death does to its parent.
+    /// The effect of this job's permanent failure on its parent.
     pub on_death: ChildDeath,
-    /// Jobs that it waits for, or waited for.
+    /// The job's dependencies, including finished ones.
     pub needs: Vec<JobId>,
-    /// Its children, in their order.
+    /// The child jobs, in order.
     pub children: Vec<JobId>,
-    /// Parent or children are others than when the job was made.
+    /// Whether the parent or children have changed since the job was created.
     pub is_changed: bool,
 }
 
-/// A child that has ended, for its parent.
+/// A finished child job, as reported to its parent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChildEnd {
-    /// Which.
+    /// The child's id.
     pub id: JobId,
-    /// Its queue.
+    /// The child's queue.
     pub queue: Name,
-    /// What it came to.
+    /// The child's result or error.
     pub outcome: ChildOutcome,
 }
 
-/// What a child came to, as far as its parent can ask for it.
+/// The result or error of a child job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChildOutcome {
-    /// Its result.
+    /// The child completed with this result.
     Result(Bytes),
-    /// Why it died; the parent went on without waiting for the others.
+    /// The child failed with this error, and the parent stopped waiting for its other dependencies.
     Death(Arc<str>),
-    /// Why it died; the parent waited for the others.
+    /// The child failed with this error, and the parent kept waiting for its other dependencies.
     Excused(Arc<str>),
 }

@@ -1,8 +1,8 @@
-//! Consumer groups of a topic: what can be declared, how a member takes part, what is seen from outside.
+//! Consumer groups: declarations, membership and status.
 //!
-//! A group is a queue over a topic: its messages are the topic's offsets. It remembers durably up to where everything is
-//! settled (the floor), what is settled above it, and how often an event failed. A subscription without a group is a
-//! broadcast and is no part of this.
+//! A group behaves like a queue whose messages are the offsets of a topic. Its durable state is a floor below
+//! which every offset is settled, the settled offsets above the floor, and a failure count per event.
+//! Broadcast subscriptions are handled by the `feed` module.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,31 +14,47 @@ use crate::types::ids::{ConnectionId, ConsumerId, Offset};
 use crate::types::message::{Envelope, SharedEvent};
 use crate::types::name::Name;
 
-/// A group to declare. Declared again with another `start` it is the same group; everything else must be equal.
+/// A consumer group to declare. A redeclaration may differ only in `start`.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::{Distribution, GroupSpec, KeySource, Name};
+///
+/// let spec = GroupSpec {
+///     distribution: Distribution::Sticky(KeySource::Attribute(Name::new("partitionkey")?)),
+///     dead_letter_topic: Some(Name::topic("orders.failed")?),
+///     ..GroupSpec::new(Name::topic("orders")?, Name::declared("billing")?)
+/// };
+/// assert_eq!(spec.retry.attempts_max, 6);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupSpec {
-    /// The topic; made when it is missing.
+    /// The topic, which is created if it does not exist.
     pub topic: Name,
-    /// Its name, unique for the topic.
+    /// The group name, unique within the topic.
     pub name: Name,
-    /// Where a new group begins.
+    /// The starting position of a new group.
     pub start: GroupStart,
-    /// Which member gets an event.
+    /// How events are assigned to members.
     pub distribution: Distribution,
-    /// What becomes of an event whose delivery failed.
+    /// The retry policy for failed deliveries.
     pub retry: Retry,
-    /// Where events go that were rejected or failed too often; None: they are dropped and counted. What was dead-lettered
-    /// into a dead-letter topic is never dead-lettered again from there: it is dropped and counted.
+    /// The topic for events that are rejected or run out of attempts. Without one they are dropped and
+    /// counted, as are events that have been dead-lettered before.
     pub dead_letter_topic: Option<Name>,
-    /// Events older than so many ms are passed over and counted, as are those whose own time has passed. Looked at before
-    /// each attempt.
+    /// The maximum age of an event, checked before each attempt. Older events, and events whose own TTL has
+    /// elapsed, are skipped and counted.
     pub ttl_ms: Option<u64>,
-    /// Lease of a delivery in ms, for members that name none; None: held until the connection ends.
+    /// The lease duration for members that do not set one. With `None`, leases last until the connection
+    /// closes.
     pub lease_ms: Option<u64>,
 }
 
 impl GroupSpec {
-    /// A load-balanced group that begins with the next event, retries by default and drops what fails for good.
+    /// Creates a load-balanced group that starts at the next event, with default retries and no dead-letter
+    /// topic.
     #[must_use]
     pub fn new(topic: Name, name: Name) -> Self {
         Self {
@@ -53,7 +69,7 @@ impl GroupSpec {
         }
     }
 
-    /// Values that no group can have.
+    /// Validates the declaration.
     pub(crate) fn check(&self) -> Result<(), BrokerError> {
         Name::declared(&self.name)?;
         let invalid =
@@ -77,8 +93,8 @@ impl GroupSpec {
         Ok(())
     }
 
-    /// Compares what is there with what is declared again; `start` only says where a new group begins.
-    pub(crate) fn check_equal(&self, given: &Self) -> Result<(), BrokerError> {
+    /// Checks that a redeclaration matches this group, ignoring `start`.
+    pub(crate) fn check_equal(&self, requested: &Self) -> Result<(), BrokerError> {
         let text = |spec: &Self| {
             [
                 ("distribution", format!("{:?}", spec.distribution)),
@@ -88,7 +104,7 @@ impl GroupSpec {
                 ("lease_ms", format!("{:?}", spec.lease_ms)),
             ]
         };
-        for ((argument, current), (_, given)) in text(self).into_iter().zip(text(given)) {
+        for ((argument, current), (_, given)) in text(self).into_iter().zip(text(requested)) {
             if current != given {
                 let (name, argument) = (self.name.clone(), argument.to_owned());
                 return Err(BrokerError::Inequivalent { kind: Kind::Group, name, argument, current, given });
@@ -98,35 +114,36 @@ impl GroupSpec {
     }
 }
 
-/// A place in a topic.
+/// A position in a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum GroupStart {
-    /// The first event that is kept.
+    /// The oldest retained event.
     Earliest,
-    /// Behind the newest event.
+    /// The next event to be published.
     #[default]
     Latest,
-    /// This offset, or the nearest that there is.
+    /// This offset, clamped to the retained range.
     Offset(Offset),
     /// The first event at or after this time, in ms since the Unix epoch.
     Time(u64),
 }
 
-/// Which member of a group gets an event.
+/// How a group assigns events to its members.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Distribution {
-    /// Whoever has credit, in turn.
+    /// Round-robin among the members that have credit.
     #[default]
     LoadBalance,
-    /// All events of a key go to one member, chosen by rendezvous hashing: when a member leaves only its keys move. Order per
-    /// key holds while nobody joins or leaves and nothing is retried. Events without the key go round.
+    /// Events with the same key go to the same member, chosen by rendezvous hashing. When a member leaves,
+    /// only its keys move. Per-key order holds while membership is stable and nothing is retried. Events
+    /// without a key are distributed round-robin.
     Sticky(KeySource),
-    /// A member takes only what its filter matches; of several whose filters match, the one that holds the least. What
-    /// matches no filter is passed over for the whole group. Without members nothing is passed over.
+    /// Each event goes to the least loaded member whose filter matches it. An event that matches no filter is
+    /// skipped for the whole group, unless the group has no members.
     Filtered,
 }
 
-/// What events are kept together by.
+/// The source of the key for sticky distribution.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeySource {
     /// The routing key that the event was published with.
@@ -137,63 +154,67 @@ pub enum KeySource {
     Header(Name),
 }
 
-/// What becomes of an event whose delivery failed. A lease that ran out and a connection that is gone are failures that
-/// are retried at once; a requeue waits.
+/// The retry policy of a group.
+///
+/// The backoff applies to requeued events. Lease expiry and disconnection count as failures but are retried
+/// immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retry {
-    /// Deliveries at most, the first one included; 0: no bound.
+    /// The maximum number of deliveries, including the first. Zero means unlimited.
     pub attempts_max: u32,
-    /// Wait after the first failure in ms; it doubles with each further one.
+    /// The delay after the first failure. It doubles with each further failure.
     pub base_ms: u64,
-    /// Longest wait in ms.
+    /// The maximum delay.
     pub max_ms: u64,
-    /// Each wait is longer or shorter by up to so many percent, at most 100.
+    /// The maximum random deviation of each delay, from 0 to 100 percent.
     pub jitter_percent: u8,
 }
 
 impl Default for Retry {
-    /// Six attempts, 1 to 16 s apart, give or take 20 percent.
+    /// Returns six attempts, 1 to 16 seconds apart, with 20 percent jitter.
     fn default() -> Self {
         Self { attempts_max: 6, base_ms: 1000, max_ms: 16_000, jitter_percent: 20 }
     }
 }
 
 impl Retry {
-    /// No bound, no wait.
+    /// Unlimited retries without delay.
     pub const AT_ONCE: Self = Self { attempts_max: 0, base_ms: 0, max_ms: 0, jitter_percent: 0 };
 
-    /// Wait after a failure, the `attempt`-th (from 1), in ms. `chance` picks the jitter.
-    pub(crate) fn wait_ms(&self, attempt: u32, chance: u64) -> u64 {
+    /// Returns the delay after the given attempt, counted from 1. `random` selects the jitter.
+    pub(crate) fn wait_ms(&self, attempt: u32, random: u64) -> u64 {
         let doubled = 1_u64.checked_shl(attempt.saturating_sub(1)).unwrap_or(u64::MAX);
         let wait = u128::from(self.base_ms.saturating_mul(doubled).min(self.max_ms));
         let jitter = u128::from(self.jitter_percent.min(100));
-        // 100 - jitter to 100 + jitter percent, in steps of 0.01
-        let percent = 10_000 - jitter * 100 + u128::from(chance) % (jitter * 200 + 1);
+        // The factor is 100 ± jitter percent, in steps of 0.01.
+        let percent = 10_000 - jitter * 100 + u128::from(random) % (jitter * 200 + 1);
         u64::try_from(wait * percent / 10_000).unwrap_or(u64::MAX)
     }
 }
 
-/// Says which events a member takes. It is asked on the shard's own thread, once for an event and member: it must be quick,
-/// must not wait and must always say the same of the same event.
+/// Selects the events that a group member accepts.
+///
+/// The shard calls the filter inline, once per event and member, so it must be fast, non-blocking and
+/// deterministic.
 pub trait Filter: Send + Sync {
-    /// Whether the member takes it.
+    /// Returns whether the member accepts the event.
     fn matches(&self, envelope: &Envelope, frame: &Frame) -> bool;
 }
 
-/// How a consumer takes part in a group.
+/// A consumer's membership in a group.
 #[derive(Clone, Default)]
 pub struct Member {
     /// The group.
     pub group: Name,
-    /// Shown to operators; sticky distribution goes by it, so that a member that comes back under its name gets its keys back.
-    /// None: as the connection and the consumer's id say.
+    /// The name shown to operators and used for sticky distribution. A member that reconnects under the same
+    /// name gets its keys back. Defaults to the connection and consumer ids.
     pub name: Option<Name>,
-    /// What it takes; None: everything. Only of effect in a filtered group.
+    /// The member's filter in a filtered group. `None` accepts every event.
     pub filter: Option<Arc<dyn Filter>>,
 }
 
 impl Member {
-    /// Of that group, without name and filter.
+    /// Creates an unnamed member without a filter.
     #[must_use]
     pub fn of(group: Name) -> Self {
         Self { group, name: None, filter: None }
@@ -210,114 +231,114 @@ impl fmt::Debug for Member {
     }
 }
 
-/// A group, as seen from outside.
+/// The status of a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupInfo {
-    /// What was declared.
+    /// The group's declaration.
     pub spec: GroupSpec,
     /// Everything below this offset is settled.
     pub floor: Offset,
-    /// Events above the floor that are settled.
+    /// The number of settled events above the floor.
     pub settled_above: u64,
-    /// Separate runs of them: how many gaps there are below the newest settled event.
+    /// The number of gaps below the newest settled event.
     pub gaps: u64,
-    /// Events that are not settled.
+    /// The number of unsettled events.
     pub lag: u64,
-    /// Of those, leased.
+    /// The number of leased events.
     pub unacked: u64,
-    /// Of those, failed and waiting for their next attempt.
+    /// The number of failed events that are waiting for a retry.
     pub waiting: u64,
-    /// So many offsets above the floor are in use that nothing new is delivered before the floor moves.
+    /// Whether new deliveries are paused because too many offsets above the floor are in use.
     pub paused: bool,
-    /// What became of events since the group exists, other than being acked.
+    /// Counts of events that left the group without an ack.
     pub counts: GroupCounts,
-    /// Its members, oldest first.
+    /// The members, oldest first.
     pub members: Vec<MemberInfo>,
 }
 
-/// What became of events of a group other than being acked. All grow only and survive a restart.
+/// Durable, monotonic counts of events that left a group without an ack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct GroupCounts {
-    /// Not kept any more by the topic before they were settled.
+    /// Events removed by topic retention before they were settled.
     pub lost: u64,
-    /// Matched no member's filter.
+    /// Events that matched no member's filter.
     pub skipped: u64,
-    /// Too old.
+    /// Events that expired.
     pub expired: u64,
-    /// Went to the dead-letter topic.
+    /// Events sent to the dead-letter topic.
     pub dead_lettered: u64,
-    /// Should have gone to a dead-letter topic, but the group has none.
+    /// Events dropped because the group has no dead-letter topic.
     pub dropped: u64,
-    /// Were dead letters before and failed again.
+    /// Dead letters dropped because they failed again.
     pub dropped_nested: u64,
-    /// Could not be read back.
+    /// Events whose body could not be read.
     pub damaged: u64,
 }
 
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberInfo {
-    /// Name of its group.
+    /// The group name.
     pub group: Name,
-    /// Its own name, if it gave one.
+    /// The member's name, if it set one.
     pub name: Option<Name>,
-    /// Its connection.
+    /// The member's connection.
     pub connection: ConnectionId,
-    /// Its consumer there.
+    /// The consumer id within that connection.
     pub consumer: ConsumerId,
     /// Protocol and peer of the connection.
     pub label: String,
     /// User of the connection.
     pub user: Name,
-    /// Since when, in ms since the Unix epoch.
+    /// When the member joined, in Unix milliseconds.
     pub since_ms: u64,
     /// Unsettled deliveries.
     pub unacked: u64,
-    /// Events chosen for it that wait for its credit.
+    /// Events assigned to the member that are waiting for credit.
     pub assigned: u64,
-    /// How it keeps up.
+    /// Whether the member is keeping up.
     pub state: MemberState,
 }
 
-/// How a member keeps up.
+/// Whether a member is keeping up with its deliveries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemberState {
-    /// It settles.
+    /// The member is settling deliveries.
     Healthy,
-    /// It has held all that it may hold for longer than `limits::SLOW_MEMBER_MS`.
+    /// The member has been at its prefetch limit for longer than `limits::SLOW_MEMBER_MS`.
     Slow,
 }
 
-/// Who hears of a topic's events right now.
+/// The current subscribers and group members of a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Presence {
-    /// Subscriptions without a group whose patterns name or match the topic.
+    /// The number of broadcast subscriptions that match the topic.
     pub subscribers: u32,
     /// Members of all groups.
     pub members: Vec<MemberInfo>,
 }
 
-/// Which kept events of a topic are asked for.
+/// A query for a topic's retained events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HistoryQuery {
     /// The topic.
     pub topic: Name,
-    /// The first one; `Latest`: the last `max` ones.
+    /// The first event to return. `Latest` selects the last `max` events.
     pub from: GroupStart,
-    /// Only those before this offset.
+    /// An exclusive upper bound on the offset.
     pub before: Option<Offset>,
-    /// Only those at or before this time, in ms since the Unix epoch.
+    /// An inclusive upper bound on the event time, in Unix milliseconds.
     pub until_ms: Option<u64>,
-    /// At most so many; at least 1, never more than `limits::HISTORY_EVENTS_MAX`.
+    /// The page size, from 1 to `limits::HISTORY_EVENTS_MAX`.
     pub max: u32,
 }
 
-/// Kept events of a topic.
+/// A page of retained events.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// In order of offset. Those that could not be read back are left out.
+    /// The events in offset order, omitting unreadable ones.
     pub events: Vec<SharedEvent>,
-    /// Offset to go on with; None: there is nothing more that was asked for.
+    /// The offset of the next page, or `None` if this is the last.
     pub next: Option<Offset>,
 }
 
@@ -326,12 +347,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_the_longest_and_stay_within_the_jitter() {
+    fn backoff_doubles_up_to_the_maximum_within_the_jitter() {
         let retry = Retry::default();
         for (attempt, wait) in [(1, 1000), (2, 2000), (4, 8000), (5, 16_000), (6, 16_000), (200, 16_000)] {
-            let seen: Vec<u64> = (0..10_000).map(|chance| retry.wait_ms(attempt, chance)).collect();
-            assert_eq!(seen.iter().min(), Some(&(wait * 8 / 10)));
-            assert!(seen.iter().max().is_some_and(|m| *m <= wait * 12 / 10 && *m > wait * 11 / 10));
+            let delays: Vec<u64> = (0..10_000).map(|random| retry.wait_ms(attempt, random)).collect();
+            assert_eq!(delays.iter().min(), Some(&(wait * 8 / 10)));
+            assert!(delays.iter().max().is_some_and(|m| *m <= wait * 12 / 10 && *m > wait * 11 / 10));
         }
         assert_eq!(Retry::AT_ONCE.wait_ms(9, 77), 0);
     }
@@ -341,10 +362,10 @@ mod tests {
         let name = Name::from_static;
         let spec = GroupSpec::new(name("t"), name("g"));
         assert_eq!(spec.check(), Ok(()));
-        let own = GroupSpec { dead_letter_topic: Some(name("t")), ..spec.clone() };
-        assert!(matches!(own.check(), Err(BrokerError::Invalid { .. })));
+        let cyclic = GroupSpec { dead_letter_topic: Some(name("t")), ..spec.clone() };
+        assert!(matches!(cyclic.check(), Err(BrokerError::Invalid { .. })));
         let other = GroupSpec { start: GroupStart::Earliest, ..spec.clone() };
-        assert_eq!(spec.check_equal(&other), Ok(()), "where it began does not matter afterwards");
+        assert_eq!(spec.check_equal(&other), Ok(()), "a redeclaration ignores the start");
         let leased = GroupSpec { lease_ms: Some(1), ..spec.clone() };
         assert!(matches!(spec.check_equal(&leased), Err(BrokerError::Inequivalent { .. })));
     }

@@ -1,4 +1,4 @@
-//! Headers of a message, read by the adaptor that wrote them. Nothing is stored twice.
+//! Access to message headers through the adaptor that encoded them, so that they are stored only once.
 
 use std::collections::HashMap;
 
@@ -6,24 +6,24 @@ use framegate_frame::Frame;
 
 use crate::types::definition::{HashProperty, HeaderValue};
 
-/// Reads the headers of a frame that its adaptor made and hands each to the visitor.
+/// An adaptor's function that calls a visitor for each header of a frame.
 pub type HeadersFn = fn(&Frame, &mut dyn FnMut(&str, HeaderValue<'_>));
 
-/// Which function reads the headers of which frame: by the name of its private attribute.
+/// Header readers by adaptor name. A frame's private attribute identifies its adaptor.
 #[derive(Debug, Clone, Default)]
 pub struct HeaderTable {
     by_adaptor: HashMap<&'static str, HeadersFn>,
 }
 
 impl HeaderTable {
-    /// A table of (adaptor name, function).
+    /// Creates a table from adaptor names and their header readers.
     #[must_use]
     pub fn new(entries: impl IntoIterator<Item = (&'static str, HeadersFn)>) -> Self {
         Self { by_adaptor: entries.into_iter().collect() }
     }
 
-    /// Hands every header of `frame` to `visit`: by the function of its private attribute's adaptor; without one
-    /// the frame's extension attributes as text.
+    /// Calls `visit` for each header of `frame`. If the frame has no registered adaptor, its extension
+    /// attributes are reported as string headers.
     pub fn read(&self, frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
         if let Some(read) = frame.private().and_then(|(adaptor, _)| self.by_adaptor.get(adaptor)) {
             return read(frame, visit);
@@ -36,7 +36,7 @@ impl HeaderTable {
     }
 }
 
-/// A property of a message, as its frame says it.
+/// Reads a message property from the frame's attributes.
 pub(crate) fn property(frame: &Frame, property: HashProperty) -> Option<String> {
     let attribute = match property {
         HashProperty::MessageId => framegate_frame::names::ID,

@@ -1,29 +1,30 @@
-//! Why publishers are held, and the gate that they wait at. Owns who may pass, not when the gate closes: the fold decides
-//! that. Consumers and settlements never come here.
+//! The reasons for blocking publishers, and the gate at which they wait.
+//!
+//! The shard's flow control opens and closes the gate. Consumers and settlements bypass it.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-/// Why publishers are held. Each clears itself, and none of them is an error of the publisher.
+/// The reason publishers are blocked. Publishing resumes automatically when the condition clears.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hold {
-    /// A write of the log found no room.
+    /// A log write failed for lack of space.
     DiskFull,
     /// Less than `Limits::disk_free_min_bytes` is free.
     DiskLow,
-    /// The index of messages and events takes more than `Limits::index_bytes_max`.
+    /// The message index exceeds `Limits::index_bytes_max`.
     IndexMemory,
-    /// More than `Limits::log_queue_bytes_max` record bytes wait for the log.
+    /// More than `Limits::log_queue_bytes_max` bytes are waiting to be written.
     LogQueue,
 }
 
 impl Hold {
-    /// All of them, the most urgent one first.
+    /// All reasons, most urgent first.
     pub const ALL: [Self; 4] = [Self::DiskFull, Self::DiskLow, Self::IndexMemory, Self::LogQueue];
 
-    /// What is short, for messages.
+    /// Returns a description for logs and error messages.
     #[must_use]
     pub fn what(self) -> &'static str {
         match self {
@@ -34,10 +35,10 @@ impl Hold {
         }
     }
 
-    /// What an operator can do about it.
+    /// Returns advice for the operator.
     pub(crate) fn way_out(self) -> &'static str {
         match self {
-            Self::DiskFull => "free disk space; what was accepted is kept and written then",
+            Self::DiskFull => "free disk space; accepted messages are kept and will then be written",
             Self::DiskLow => {
                 "free disk space, let consumers drain queues, or lower limits.disk_free_min_bytes"
             }
@@ -61,67 +62,67 @@ impl fmt::Display for Hold {
     }
 }
 
-/// Several of them.
+/// A set of reasons for blocking publishers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Holds(u8);
 
 impl Holds {
-    pub(crate) fn set(&mut self, hold: Hold, on: bool) {
-        self.0 = if on { self.0 | hold.bit() } else { self.0 & !hold.bit() };
+    pub(crate) fn set(&mut self, reason: Hold, active: bool) {
+        self.0 = if active { self.0 | reason.bit() } else { self.0 & !reason.bit() };
     }
 
-    pub(crate) fn has(self, hold: Hold) -> bool {
-        self.0 & hold.bit() != 0
+    pub(crate) fn has(self, reason: Hold) -> bool {
+        self.0 & reason.bit() != 0
     }
 
-    /// The most urgent one.
+    /// Returns the most urgent reason.
     pub(crate) fn first(self) -> Option<Hold> {
-        Hold::ALL.into_iter().find(|hold| self.has(*hold))
+        Hold::ALL.into_iter().find(|reason| self.has(*reason))
     }
 }
 
-/// Where publishers wait while they are held.
+/// The gate at which blocked publishers wait.
 pub(crate) struct Gate {
-    hold: watch::Sender<Option<Hold>>,
-    /// For those who need not wait.
+    reason: watch::Sender<Option<Hold>>,
+    /// Mirrors the channel so that the unblocked path takes no lock.
     closed: AtomicBool,
-    /// Nobody waits here any more: the broker stops.
-    over: AtomicBool,
+    /// Set at shutdown. The gate then stays open.
+    shut_down: AtomicBool,
 }
 
 impl Default for Gate {
     fn default() -> Self {
-        Self { hold: watch::channel(None).0, closed: AtomicBool::new(false), over: AtomicBool::new(false) }
+        Self { reason: watch::channel(None).0, closed: AtomicBool::new(false), shut_down: AtomicBool::new(false) }
     }
 }
 
 impl Gate {
-    /// Closes it for a reason, or opens it.
-    pub(crate) fn set(&self, hold: Option<Hold>) {
-        let hold = hold.filter(|_| !self.over.load(Ordering::SeqCst));
-        self.closed.store(hold.is_some(), Ordering::SeqCst);
-        self.hold.send_replace(hold);
-        if self.over.load(Ordering::SeqCst) && hold.is_some() {
+    /// Closes the gate for the given reason, or opens it for `None`.
+    pub(crate) fn set(&self, reason: Option<Hold>) {
+        let reason = reason.filter(|_| !self.shut_down.load(Ordering::SeqCst));
+        self.closed.store(reason.is_some(), Ordering::SeqCst);
+        self.reason.send_replace(reason);
+        if self.shut_down.load(Ordering::SeqCst) && reason.is_some() {
             self.open_for_good();
         }
     }
 
-    /// Opens it and keeps it open.
+    /// Opens the gate permanently.
     pub(crate) fn open_for_good(&self) {
-        self.over.store(true, Ordering::SeqCst);
+        self.shut_down.store(true, Ordering::SeqCst);
         self.closed.store(false, Ordering::SeqCst);
-        self.hold.send_replace(None);
+        self.reason.send_replace(None);
     }
 
-    /// Why publishers wait, if they do.
+    /// Returns why the gate is closed, if it is.
     pub(crate) fn closed_for(&self) -> Option<Hold> {
-        if self.closed.load(Ordering::SeqCst) { *self.hold.borrow() } else { None }
+        if self.closed.load(Ordering::SeqCst) { *self.reason.borrow() } else { None }
     }
 
-    /// Waits until it is open.
+    /// Waits until the gate is open.
     pub(crate) async fn pass(&self) {
-        // the sender is this gate's own
-        let _ = self.hold.subscribe().wait_for(Option::is_none).await;
+        // This cannot fail, because the gate owns the sender.
+        let _ = self.reason.subscribe().wait_for(Option::is_none).await;
     }
 }
 
@@ -130,20 +131,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_most_urgent_reason_is_named_and_the_last_one_to_clear_opens() {
-        let mut holds = Holds::default();
-        assert_eq!(holds.first(), None);
-        holds.set(Hold::LogQueue, true);
-        holds.set(Hold::DiskLow, true);
-        assert_eq!(holds.first(), Some(Hold::DiskLow));
-        holds.set(Hold::DiskLow, false);
-        assert_eq!((holds.first(), holds.has(Hold::DiskLow)), (Some(Hold::LogQueue), false));
-        holds.set(Hold::LogQueue, false);
-        assert_eq!(holds, Holds::default());
+    fn set_reports_the_most_urgent_reason_until_all_clear() {
+        let mut reasons = Holds::default();
+        assert_eq!(reasons.first(), None);
+        reasons.set(Hold::LogQueue, true);
+        reasons.set(Hold::DiskLow, true);
+        assert_eq!(reasons.first(), Some(Hold::DiskLow));
+        reasons.set(Hold::DiskLow, false);
+        assert_eq!((reasons.first(), reasons.has(Hold::DiskLow)), (Some(Hold::LogQueue), false));
+        reasons.set(Hold::LogQueue, false);
+        assert_eq!(reasons, Holds::default());
     }
 
     #[test]
-    fn a_gate_that_was_opened_for_good_does_not_close_again() {
+    fn gate_stays_open_after_shutdown() {
         let gate = Gate::default();
         gate.set(Some(Hold::DiskLow));
         assert_eq!(gate.closed_for(), Some(Hold::DiskLow));

@@ -1,4 +1,4 @@
-//! Identities that cross the broker's face. Newtypes, so that one is never taken for another.
+//! Identifier newtypes of the broker API.
 
 use std::fmt;
 
@@ -16,45 +16,46 @@ macro_rules! id {
 }
 
 id!(
-    /// A client's connection to the broker; never reused while the process lives. 0 is the detached
-    /// connection, which owns the leases of calls that have no connection (an HTTP long poll).
+    /// Identifies a connection. Ids are not reused within a process. Id 0 is the detached connection, which
+    /// owns the leases of connectionless calls such as HTTP long polls.
     ConnectionId(u64)
 );
 id!(
-    /// A consumer, or the holder of pulled messages. Chosen by the session, unique in its connection.
+    /// Identifies a consumer or the holder of pulled messages. Chosen by the session, and unique per
+    /// connection.
     ConsumerId(u32)
 );
 id!(
-    /// A group of consumers of one connection that share one limit of unsettled messages.
+    /// Identifies a set of consumers on one connection that share a prefetch limit.
     PoolId(u32)
 );
 id!(
-    /// A request. Chosen by the session, increasing in its connection.
+    /// Identifies a request. Chosen by the session, and increasing per connection.
     RequestId(u64)
 );
 id!(
-    /// A queue: shard in the top 8 bits, bit 23 set for volatile queues (exclusive or not durable).
+    /// Identifies a queue. The top 8 bits are the shard, and bit 23 marks exclusive and non-durable queues.
     QueueId(u32)
 );
 id!(
-    /// A topic: shard in the top 8 bits.
+    /// Identifies a topic. The top 8 bits are the shard.
     TopicId(u32)
 );
 id!(
-    /// Position of a message in its queue: dense, given at publish, kept for life. Starts at 1, or at 1 above a
-    /// multiple of 2^40 when the queue's id was that of another queue before.
+    /// A message's sequence number in its queue, assigned consecutively at publish time and never changed.
+    /// Numbering starts at 1, plus a multiple of 2^40 if the queue id is reused.
     Seq(u64)
 );
 id!(
-    /// Position of an event in its topic: dense. Starts at 0, or at a multiple of 2^40 when the topic's id was that of another topic
-    /// before.
+    /// An event's position in its topic. Offsets are consecutive and start at 0, or at a multiple of 2^40 if
+    /// the topic id is reused.
     Offset(u64)
 );
 id!(
-    /// A set of topic patterns that somebody subscribes to right now.
+    /// Identifies a set of topic patterns that has active subscribers.
     WatchId(u32)
 );
 id!(
-    /// Settles one leased message from any connection. Random, never reused.
+    /// A random, single-use token that settles one delivery from any connection.
     Token(u128)
 );

@@ -1,4 +1,6 @@
-//! A job: a message of a queue with a life of its own. What is known of it beside its message, as it stands in the log. Plain data.
+//! Job metadata and queue policies.
+//!
+//! A job is a queue message with a lifecycle. All timestamps are in milliseconds since the Unix epoch.
 
 use std::sync::Arc;
 
@@ -8,89 +10,104 @@ use crate::schedule::Timing;
 use crate::types::ids::Token;
 use crate::types::name::Name;
 
-/// A job's id: given by the client, or a UUID of version 7 made when the job is.
+/// A job id, either supplied by the client or generated as a version 7 UUID.
 pub type JobId = Arc<str>;
 
-/// Everything about a job but its message. Its data, result and texts are the client's; nothing here is looked into.
+/// A job's metadata, without its message. Results and strings are opaque to the broker, and timestamps are in
+/// Unix milliseconds.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Job {
-    /// Its id, unique in the vhost.
+    /// The job id, unique within the vhost.
     pub id: JobId,
-    /// Its queue.
+    /// The job's queue.
     pub queue: Name,
-    /// What became of it.
+    /// The durable lifecycle phase.
     pub phase: JobPhase,
-    /// The client gave the id.
+    /// Whether the client supplied the id.
     pub is_named: bool,
-    /// It came as a message of another protocol, and is forgotten when it is completed, unless its worker says otherwise.
+    /// Whether the job was published as a plain message. Such a job is removed on completion unless its
+    /// worker overrides that.
     pub is_passing: bool,
-    /// How it is ordered, retried and removed.
+    /// The ordering, retry and removal options.
     pub terms: JobTerms,
-    /// When it was made, or says that it was, ms since 1970.
+    /// The creation time, which the client may override.
     pub created_ms: u64,
-    /// When it is or was ready.
+    /// When the job becomes or became ready.
     pub run_ms: u64,
-    /// When its last attempt that ended began.
+    /// When the most recent finished attempt started.
     pub started_ms: Option<u64>,
-    /// When it was completed, or died.
+    /// When the job completed or failed permanently.
     pub finished_ms: Option<u64>,
-    /// Attempts that failed.
+    /// The number of failed attempts.
     pub attempts: u32,
-    /// Of those, by a lock that ran out, or a worker that was silent.
+    /// The number of attempts that failed through lock expiry or missed heartbeats.
     pub stalls: u32,
-    /// How often it was queued again after its death without anybody's asking, since somebody last did.
+    /// The number of automatic retries from the dead-letter queue (DLQ) since the last manual retry.
     pub revivals: u32,
-    /// When that was last, ms since 1970.
+    /// The time of the last automatic DLQ retry.
     pub revived_ms: Option<u64>,
-    /// When somebody last said that it is alive, or it was last given back.
+    /// The time of the last heartbeat or requeue.
     pub heartbeat_ms: u64,
-    /// 0 to 100, or not a number.
+    /// The progress from 0 to 100, or NaN.
     pub progress: f64,
-    /// Text with it.
+    /// The message reported with the progress.
     pub progress_message: Option<Arc<str>>,
     /// Stack trace of the last failure.
     pub stack: Option<Vec<Arc<str>>>,
-    /// Its result, if it has one.
+    /// The result, if any.
     pub result: Option<Bytes>,
-    /// What happened to it, at most `limits::JOB_STEPS_MAX`, oldest first.
+    /// The state transitions, oldest first, up to `limits::JOB_STEPS_MAX`.
     pub steps: Vec<JobStep>,
-    /// Attempts that failed, at most `limits::JOB_STEPS_MAX`, oldest first.
+    /// The failed attempts, oldest first, up to `limits::JOB_STEPS_MAX`.
     pub failures: Vec<JobFailure>,
-    /// Lines that its workers wrote, at most `limits::JOB_LOG_LINES_MAX`, oldest first.
+    /// The log lines, oldest first, up to `limits::JOB_LOG_LINES_MAX`.
     pub logs: Vec<JobLogLine>,
 }
 
-/// How a job is ordered, retried and removed.
+/// Options that control how a job is ordered, retried and removed.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::{JobBackoff, JobGrowth, JobTerms};
+///
+/// // Try five times, about 30 seconds apart.
+/// let options = JobTerms {
+///     max_attempts: 5,
+///     backoff: JobBackoff { delay_ms: 30_000, growth: JobGrowth::Fixed },
+///     ..JobTerms::default()
+/// };
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobTerms {
-    /// Higher is sooner.
+    /// Jobs with a higher priority run first.
     pub priority: i32,
-    /// Before others of its priority, and the newest of those that are so first.
+    /// Whether the job goes to the front of its priority level (LIFO).
     pub newest_first: bool,
-    /// Attempts before it is dead, at least 1.
+    /// The number of attempts before the job fails permanently. At least 1.
     pub max_attempts: u32,
-    /// How long the next attempt waits.
+    /// The delay between attempts.
     pub backoff: JobBackoff,
-    /// Removed when it was not taken so many ms after its creation.
+    /// The job is removed if it has not been pulled within this time of its creation.
     pub ttl_ms: Option<u64>,
-    /// An attempt fails after so many ms.
+    /// The time limit for one attempt.
     pub timeout_ms: Option<u64>,
-    /// An attempt without a lock fails when its worker was silent for so many ms; None: as its queue says.
+    /// The heartbeat timeout for an attempt without a lock, or `None` for the queue's setting.
     pub stall_ms: Option<u64>,
-    /// Removed when completed.
+    /// Whether to remove the job when it completes.
     pub remove_on_complete: bool,
-    /// Removed when dead.
+    /// Whether to remove the job when it fails permanently.
     pub remove_on_fail: bool,
-    /// Lines of stack traces that are kept.
+    /// The maximum number of stack trace lines to store.
     pub stack_lines_max: u32,
-    /// Only one job of its queue has this key while it is queued or active.
+    /// A deduplication key, unique among the queue's queued and active jobs.
     pub unique: Option<JobUnique>,
-    /// Another one follows when it is completed.
+    /// The rule for creating a successor when the job completes.
     pub repeat: Option<Box<JobRepeat>>,
 }
 
 impl Default for JobTerms {
-    /// Of a job that says nothing: three attempts, a few seconds between them.
+    /// Returns three attempts with an exponential backoff based on one second.
     fn default() -> Self {
         Self {
             priority: 0,
@@ -109,77 +126,78 @@ impl Default for JobTerms {
     }
 }
 
-/// When the next one of a job that repeats is ready, and whether there is one.
+/// The recurrence of a repeating job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobRepeat {
-    /// How often.
+    /// The interval or cron expression.
     pub timing: Timing,
-    /// Jobs before this one.
+    /// The number of earlier occurrences.
     pub count: u64,
-    /// As many are followed by another one; None: all.
+    /// The maximum number of repetitions, or `None` for no limit.
     pub max: Option<u64>,
-    /// None before that, ms since 1970.
+    /// The earliest time of an occurrence, in Unix milliseconds.
     pub from_ms: Option<u64>,
-    /// None after that.
+    /// The latest time of an occurrence, in Unix milliseconds.
     pub until_ms: Option<u64>,
-    /// Each is so much later than its timing says, in ms.
+    /// A delay added to every occurrence.
     pub offset_ms: u64,
-    /// When this one was meant to be, ms since 1970.
+    /// The scheduled time of this occurrence, in Unix milliseconds.
     pub last_ms: Option<u64>,
-    /// The one that followed this one.
+    /// The next occurrence, once it has been created.
     pub successor: Option<JobId>,
 }
 
-/// A job's key, and what another one with it does.
+/// A job's deduplication key and conflict policy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobUnique {
     /// The key.
     pub key: Arc<str>,
-    /// Until when it is held, ms since 1970; None: until the job ends; 0: another job has it.
+    /// When the key expires, in Unix milliseconds. `None` holds it until the job finishes, and 0 means that
+    /// another job has taken it over.
     pub until_ms: Option<u64>,
-    /// Its time to live when it was given.
+    /// The TTL with which the key was set.
     pub ttl_ms: Option<u64>,
-    /// Another one restarts the time.
+    /// Whether a duplicate restarts the TTL.
     pub extend: bool,
-    /// Another one takes its place.
+    /// Whether a duplicate replaces the existing job.
     pub replace: bool,
 }
 
-/// How long the next attempt waits.
+/// The delay between the attempts of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JobBackoff {
-    /// ms.
+    /// The base delay.
     pub delay_ms: u64,
-    /// How it grows.
+    /// How the delay grows.
     pub growth: JobGrowth,
 }
 
 /// How a backoff grows with the attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobGrowth {
-    /// As exponential; the client gave a number only.
+    /// The client gave only a delay. Behaves like `Exponential`.
     Plain,
-    /// Not at all.
+    /// The delay is constant.
     Fixed,
-    /// Doubled each time.
+    /// The delay doubles with each attempt.
     Exponential,
 }
 
-/// What became of a job, as far as the log knows: whether it is being worked on is known to nobody after a start.
+/// The lifecycle phase stored in the log. Unlike [`JobState`], it does not distinguish active jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum JobPhase {
     /// Waiting, delayed or active.
     Queued,
-    /// Done.
+    /// Completed successfully.
     Completed,
-    /// Dead.
+    /// Failed permanently.
     Failed,
     /// Waiting for other jobs.
     Dependent,
 }
 
 impl JobPhase {
-    /// It has not ended.
+    /// Returns whether the job is unfinished.
     pub(crate) fn is_open(self) -> bool {
         matches!(self, Self::Queued | Self::Dependent)
     }
@@ -188,94 +206,94 @@ impl JobPhase {
 /// A job's state as clients see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum JobState {
-    /// Ready.
+    /// Ready to run.
     Waiting,
     /// Ready, with a priority above 0.
     Prioritized,
-    /// Not ready before its time.
+    /// Waiting for its delay to elapse.
     Delayed,
-    /// Somebody works on it.
+    /// Being processed by a worker.
     Active,
-    /// Done.
+    /// Completed successfully.
     Completed,
-    /// Dead.
+    /// Failed permanently.
     Failed,
-    /// Waits for other jobs.
+    /// Waiting for other jobs.
     Dependent,
 }
 
-/// Something that happened to a job.
+/// A state transition in a job's timeline.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobStep {
-    /// What it was from then on.
+    /// The new state.
     pub state: JobState,
-    /// When, ms since 1970.
+    /// The time of the transition, in Unix milliseconds.
     pub at_ms: u64,
-    /// Why, for failures.
+    /// The error, if an attempt failed.
     pub error: Option<Arc<str>>,
-    /// Which attempt, for failures.
+    /// The attempt number, if an attempt failed.
     pub attempt: Option<u32>,
 }
 
 /// An attempt that failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobFailure {
-    /// Which one, from 1 on.
+    /// The attempt number, starting at 1.
     pub attempt: u32,
-    /// When it began, ms since 1970.
+    /// When the attempt started, in Unix milliseconds.
     pub started_ms: u64,
-    /// When it failed.
+    /// When the attempt failed, in Unix milliseconds.
     pub failed_ms: u64,
-    /// Why the job did not go on, or that it did.
+    /// The cause of the failure.
     pub reason: JobReason,
-    /// What its worker said.
+    /// The error reported by the worker.
     pub error: Option<Arc<str>>,
 }
 
-/// Why an attempt failed, or a job died.
+/// The cause of a job failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobReason {
-    /// Its worker said so, and another attempt follows.
+    /// The worker reported a failure, and the job will be retried.
     Explicit,
-    /// Its worker said so, for the last time.
+    /// The worker reported a failure on the final attempt.
     Attempts,
-    /// It took too long.
+    /// The attempt timed out.
     Timeout,
-    /// Its lock ran out.
+    /// The job stalled.
     Stalled,
-    /// Somebody gave it up.
+    /// A client discarded the job.
     Discarded,
 }
 
-/// How fast the jobs of a queue are handed out, and how many at once.
+/// The rate and concurrency limits of a job queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobRules {
-    /// At most so many in a time.
+    /// The rate limit.
     pub rate: Option<JobRate>,
-    /// At most so many at once, whoever has them; at least 1.
+    /// The maximum number of active jobs across all workers. At least 1.
     pub concurrency: Option<u32>,
 }
 
-/// What becomes of jobs of a queue whose workers are silent, and of dead ones.
+/// A job queue's settings for stall detection and for its dead-letter queue (DLQ).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JobCare {
-    /// Attempts without a lock fail when their worker is silent.
+    /// Whether stall detection is enabled for attempts without a lock.
     pub watches_silence: bool,
-    /// Silent for longer than so many ms.
+    /// The time without a heartbeat after which a job is stalled.
     pub silence_ms: u64,
-    /// Not so many ms after an attempt began.
+    /// The period at the start of an attempt during which it cannot stall.
     pub grace_ms: u64,
-    /// Stalls after which a job is dead; at least 1.
+    /// The number of stalls after which a job fails permanently. At least 1.
     pub stalls_max: u32,
-    /// Dead jobs are queued again without anybody's asking.
+    /// Whether jobs in the DLQ are retried automatically.
     pub revives: bool,
-    /// So many ms after their death, and twice as long each time.
+    /// The delay before the first automatic retry. It doubles with each retry.
     pub revive_ms: u64,
-    /// So often.
+    /// The maximum number of automatic retries.
     pub revivals_max: u32,
-    /// Dead jobs are removed after so many ms; None: never.
+    /// How long jobs stay in the DLQ, or `None` for no limit.
     pub dead_ms: Option<u64>,
-    /// Dead jobs that are kept, the newest; at least 1.
+    /// The capacity of the DLQ, at least 1. The oldest jobs are evicted first.
     pub dead_max: u32,
 }
 
@@ -296,61 +314,60 @@ impl Default for JobCare {
 }
 
 impl JobCare {
-    /// When a dead job is queued again, ms since 1970.
+    /// Returns when a failed job will be retried automatically, in Unix milliseconds.
     #[must_use]
     pub fn revival_ms(&self, job: &Job) -> Option<u64> {
-        let is_due = self.revives && job.revivals < self.revivals_max;
+        let can_retry = self.revives && job.revivals < self.revivals_max;
         let wait_ms = self.revive_ms.saturating_mul(1 << job.revivals.min(32));
-        job.finished_ms.filter(|_| is_due).map(|at| at.saturating_add(wait_ms))
+        job.finished_ms.filter(|_| can_retry).map(|at| at.saturating_add(wait_ms))
     }
 
-    /// When a dead job is removed, ms since 1970.
+    /// Returns when a failed job expires from the DLQ, in Unix milliseconds.
     #[must_use]
     pub fn removal_ms(&self, job: &Job) -> Option<u64> {
         Some(job.finished_ms?.saturating_add(self.dead_ms?))
     }
 }
 
-/// A rate: a bucket of so many, filled evenly.
+/// A token-bucket rate limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct JobRate {
-    /// How many, at least 1.
+    /// The number of jobs per period. At least 1.
     pub max: u32,
-    /// In so many ms, at least 1.
+    /// The length of the period. At least 1.
     pub per_ms: u64,
-    /// Until when it holds, ms since 1970; None: until it is taken away.
+    /// When the limit expires, in Unix milliseconds, or `None` if it does not.
     pub until_ms: Option<u64>,
 }
 
-/// Jobs of a queue that ended in one minute.
+/// The number of jobs that finished in a queue during one minute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub(crate) struct JobMinute {
-    /// Since 1970.
+    /// Minutes since the Unix epoch.
     pub(crate) minute: u64,
-    /// Completed ones, and those that died.
+    /// The completed and failed counts, in that order.
     pub(crate) ended: [u32; 2],
 }
 
 /// A line of a job's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobLogLine {
-    /// When, ms since 1970.
+    /// When the line was written, in Unix milliseconds.
     pub at_ms: u64,
-    /// 0 info, 1 warn, 2 error.
+    /// The severity: 0 for info, 1 for warning, 2 for error.
     pub level: u8,
     /// The line.
     pub text: Arc<str>,
 }
 
-/// Who works on a job, as far as the log knows: whoever has the token, until the lock runs out, whatever becomes of the process
-/// that gave it.
+/// A worker's lock on a job. It is logged, so the token remains valid across a broker restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct JobLock {
     pub(crate) token: Token,
-    /// When the attempt began, ms since 1970.
+    /// When the attempt started.
     pub(crate) began_ms: u64,
-    /// When it was last renewed, ms since 1970.
+    /// When the lock was last renewed.
     pub(crate) heard_ms: u64,
-    /// How long it holds from then on.
+    /// The lock duration, measured from the last renewal.
     pub(crate) lock_ms: u64,
 }

@@ -1,14 +1,14 @@
-//! Groups of a queue's jobs, which take turns. Plain data.
+//! Job groups, which share a queue in round-robin order.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
 
-/// A group of a queue, by the hash of its name. What two names have in common by chance is their turn, nothing else.
+/// Identifies a job group by the hash of its name. Names that collide are scheduled as one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobGroup(NonZeroU64);
 
 impl JobGroup {
-    /// The group with this name. The same in every release: the log holds it.
+    /// Returns the group with this name. The hash is stored in the log and must never change.
     #[must_use]
     pub fn named(name: &str) -> Self {
         // FNV-1a
@@ -27,75 +27,75 @@ impl JobGroup {
     }
 }
 
-/// The group that a new job is in.
+/// The group of a new job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewGroup {
-    /// Its name.
+    /// The group name.
     pub name: Arc<str>,
-    /// The job is refused when as many of the group are queued; None: it never is.
+    /// If set, the job is rejected when the group already has this many queued jobs.
     pub max: Option<u64>,
 }
 
-/// What holds a group of a queue back.
+/// The limits of one job group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobGroupRules {
-    /// Nothing of it is handed out.
+    /// Whether the group is paused.
     pub is_paused: bool,
-    /// At most so many in so many ms, for pulls that limit the rate of groups, in place of theirs.
+    /// A `(jobs, period_ms)` limit that overrides the pull's rate limit, if the pull has one.
     pub rate: Option<(u64, u64)>,
-    /// At most so many at once, for pulls that limit that of groups, in place of theirs.
+    /// A limit that overrides the pull's concurrency limit, if the pull has one.
     pub concurrency: Option<u64>,
-    /// Nothing of it is handed out before, ms since 1970.
+    /// The time until which the group is suspended, in Unix milliseconds.
     pub until_ms: Option<u64>,
 }
 
-/// Which jobs a pull takes, and how many of one group.
+/// The groups that a pull draws from, and its per-group limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobChoice {
-    /// Of which groups.
+    /// The eligible groups.
     pub from: JobSource,
-    /// At most so many of a group in so many ms, unless the group has a limit of its own; None: any number.
+    /// The default `(jobs, period_ms)` limit per group. `None` disables group rate limits.
     pub rate: Option<(u64, u64)>,
-    /// So many of a group at once, unless it has a limit of its own; None: any number.
+    /// The default number of active jobs per group. `None` disables group concurrency limits.
     pub concurrency: Option<u64>,
 }
 
-/// Of which groups a pull takes jobs.
+/// The groups that a pull draws from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum JobSource {
-    /// Jobs without a group first, then groups in turn.
+    /// Ungrouped jobs first, then all groups in round-robin order.
     #[default]
     Any,
-    /// Jobs without a group.
+    /// Ungrouped jobs only.
     NoGroup,
-    /// This one.
+    /// One group only.
     Group(JobGroup),
 }
 
-/// A change of a group.
+/// An update to a group's limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobGroupChange {
-    /// Hold it back, or let it go on.
+    /// Pauses or resumes the group.
     Pause(bool),
-    /// Its own rate: so many in so many ms; None: it has none.
+    /// Sets or clears the `(jobs, period_ms)` rate limit.
     Rate(Option<(u64, u64)>),
-    /// So many at once; None: it has no limit of its own.
+    /// Sets or clears the concurrency limit.
     Concurrency(Option<u64>),
-    /// Hold it back for so many ms.
+    /// Suspends the group for this many milliseconds.
     Rest(u64),
 }
 
-/// A group as it is.
+/// The status of a job group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobGroupInfo {
-    /// Queued jobs of it, active ones aside.
+    /// The number of queued jobs, excluding active ones.
     pub queued: u64,
-    /// Active ones.
+    /// The number of active jobs.
     pub active: u64,
-    /// What holds it back.
+    /// The group's limits.
     pub rules: JobGroupRules,
-    /// ms for which nothing of it is handed out.
+    /// The remaining suspension time.
     pub rest_ms: Option<u64>,
-    /// Jobs that were handed out in the time that its rate counts, and ms until that is over; None: nothing is counted.
+    /// The jobs delivered in the current rate window and the milliseconds until it ends, if one is open.
     pub window: Option<(u64, u64)>,
 }

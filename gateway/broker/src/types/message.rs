@@ -1,4 +1,4 @@
-//! A message: the envelope that the broker knows, and the frame that it never changes.
+//! Messages, which consist of a broker-managed envelope and an immutable frame.
 
 use std::sync::Arc;
 
@@ -12,43 +12,43 @@ use crate::types::name::Name;
 /// Routing keys of a message: the key it was published with first, then CC keys.
 pub type Keys = SmallVec<[Name; 1]>;
 
-/// What the broker knows about this copy of a message. Written in the record, never in the frame.
+/// The broker's metadata for one copy of a message. It is stored in the log record, outside the frame.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Envelope {
-    /// Exchange it was published to; empty for the default exchange.
+    /// The exchange the message was published to. Empty for the default exchange.
     pub exchange: Name,
-    /// Keys it was routed by; at least one.
+    /// The routing keys. Never empty.
     pub keys: Keys,
-    /// Survives a restart when its queue does.
+    /// Whether the message survives a restart in a durable queue.
     pub persistent: bool,
-    /// Higher goes first in a queue with priorities; None: the publisher gave none (taken as 0).
+    /// The publisher's priority. Higher values go first in a priority queue, and `None` counts as 0.
     pub priority: Option<i32>,
-    /// Before others of its priority, and the newest of those that are so first. Queues without priorities pass over it.
+    /// Whether the message goes to the front of its priority level. Ignored by queues without priorities.
     pub newest_first: bool,
-    /// The group of jobs that it is in: groups of a queue take turns. Queues without priorities pass over it.
+    /// The job group, for round-robin scheduling. Ignored by queues without priorities.
     pub job_group: Option<JobGroup>,
-    /// Not delivered before, in ms since the Unix epoch; 0: at once.
+    /// The earliest delivery time, in Unix milliseconds, or 0 for no delay.
     pub deliver_at_ms: u64,
-    /// Expires, in ms since the Unix epoch, by its own time to live or its queue's; 0: never.
+    /// The expiry time from the message or queue TTL, in Unix milliseconds, or 0 for none.
     pub expires_at_ms: u64,
-    /// Time to live that its publisher gave, in ms.
+    /// The TTL set by the publisher.
     pub ttl_ms: Option<u64>,
-    /// When the broker took it, in ms since the Unix epoch.
+    /// When the broker accepted the message, in Unix milliseconds.
     pub time_ms: u64,
-    /// Dedup key of the publisher, if it gave one.
+    /// The deduplication key, if the publisher set one.
     pub dedup: Option<Dedup>,
-    /// Authenticated user that published it, if the protocol passes it on.
+    /// The authenticated publisher, if the protocol forwards it.
     pub publisher: Option<Name>,
-    /// Failed deliveries that were recorded.
+    /// The number of recorded delivery failures.
     pub attempts: u32,
-    /// Bytes of the message's data, noted only in queues with a byte limit; 0: not noted.
+    /// The payload size. It is recorded only in queues with a byte limit, and is 0 otherwise.
     pub data_bytes: u32,
-    /// Why it was dead-lettered before, newest first; at most `limits::DEATHS_MAX`.
+    /// The dead-letter history, newest first, up to `limits::DEATHS_MAX` entries.
     pub deaths: Vec<Death>,
 }
 
 impl Envelope {
-    /// The key it was published with.
+    /// Returns the primary routing key.
     #[must_use]
     pub fn key(&self) -> &str {
         self.keys.first().map_or("", Name::as_str)
@@ -58,34 +58,33 @@ impl Envelope {
 /// Identity of a publish for de-duplication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dedup {
-    /// Hash of what makes it the same message (tenant, topic, source, id).
+    /// A hash of the message's tenant, topic, source and id.
     pub key: [u8; 16],
-    /// Hash of its content: same key and other content is a conflict.
+    /// A hash of the content. Reusing a key with different content is a conflict.
     pub content: u64,
 }
 
-/// One passage through a dead-letter exchange.
+/// An entry in a message's dead-letter history, corresponding to AMQP's `x-death`.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Death {
-    /// Queue it died in.
+    /// The queue that dead-lettered the message.
     pub queue: Name,
-    /// Why.
+    /// The reason for dead-lettering.
     pub reason: DeathReason,
-    /// Exchange it had been published to.
+    /// The exchange the message had been published to.
     pub exchange: Name,
-    /// Keys it had been published with.
+    /// The routing keys the message had been published with.
     pub keys: Keys,
-    /// How often it died there for that reason.
+    /// How often this queue dead-lettered the message for this reason.
     pub count: u64,
-    /// First time, in ms since the Unix epoch.
+    /// The time of the first occurrence, in Unix milliseconds.
     pub time_ms: u64,
-    /// Time to live that its publisher had given, in ms, the first time.
+    /// The publisher's TTL at the first occurrence.
     pub ttl_ms: Option<u64>,
 }
 
 impl Death {
-    /// The first death of a history that lists the newest first: one that happened again stands further in front than it
-    /// was.
+    /// Returns the earliest entry. This need not be the last, because a repeated entry moves to the front.
     #[must_use]
     pub fn first(deaths: &[Self]) -> Option<&Self> {
         deaths.iter().rev().min_by_key(|death| death.time_ms)
@@ -96,20 +95,20 @@ impl Death {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum DeathReason {
-    /// A consumer rejected it.
+    /// A consumer rejected the message.
     Rejected,
-    /// Its time to live passed.
+    /// The TTL elapsed.
     Expired,
     /// The queue was full.
     MaxLen,
-    /// It was delivered too often.
+    /// The delivery limit was exceeded.
     DeliveryLimit,
-    /// No consumer's protocol could carry it.
+    /// No consumer's protocol could carry the message.
     Undeliverable,
 }
 
 impl DeathReason {
-    /// The field's word for it.
+    /// Returns the `reason` value used in `x-death`.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -122,56 +121,56 @@ impl DeathReason {
     }
 }
 
-/// Where a delivered message stands.
+/// The position of a delivered message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Position {
-    /// In a queue; settles by this.
+    /// A sequence number in a queue, which is used to settle the delivery.
     Queue(Seq),
-    /// In a topic (broadcast; nothing to settle).
+    /// An offset in a topic. Broadcast deliveries are not settled.
     Topic(TopicId, Offset),
 }
 
-/// A message on its way to one consumer.
+/// A message delivered to a consumer.
 #[derive(Debug, Clone)]
 pub struct Delivery {
-    /// Whom it is for.
+    /// The receiving consumer.
     pub consumer: ConsumerId,
-    /// Where it stands.
+    /// The message's position in its queue or topic.
     pub position: Position,
-    /// Settles it from any connection, when the consumer asked for tokens.
+    /// A token that settles the delivery from any connection, if the consumer requested tokens.
     pub token: Option<Token>,
-    /// How often it was delivered and failed before, as recorded, plus one.
+    /// The number of recorded failures plus one.
     pub attempt: u32,
-    /// Somebody may have seen it before.
+    /// Whether the message may have been delivered before.
     pub redelivered: bool,
-    /// What the broker knows.
+    /// The broker's metadata.
     pub envelope: Envelope,
-    /// What the publisher said.
+    /// The message as published.
     pub frame: Frame,
-    /// Stable id text for egress adaptors that need an `id` the frame lacks: `<queue or topic id>-<seq>`.
+    /// The source of generated attributes, such as an `id` of the form `<queue or topic id>-<seq>`.
     pub origin: Origin,
 }
 
-/// What egress adaptors make missing attributes of: the same at each redelivery.
+/// The values from which adaptors generate missing attributes. They are stable across redeliveries.
 #[derive(Debug, Clone)]
 pub struct Origin {
     /// Vhost of the queue or topic.
     pub vhost: Name,
-    /// Name of the queue or topic it is delivered from.
+    /// Name of the queue or topic.
     pub name: Name,
     /// Numeric id of that queue or topic.
     pub id: u32,
-    /// Sequence number or offset there.
+    /// The message's sequence number or offset.
     pub seq: u64,
 }
 
 impl Delivery {
-    /// Bytes that count against the connection's window.
+    /// Returns the bytes that count against the connection's window.
     #[must_use]
     pub fn window_bytes(&self) -> usize {
         self.frame.as_bytes().len() + 128
     }
 }
 
-/// A shared, immutable event of a topic feed; encodings are kept beside it, one per output format.
+/// An immutable topic event, shared between subscribers together with its cached encodings.
 pub type SharedEvent = Arc<crate::feed::FeedEvent>;

@@ -1,4 +1,4 @@
-//! Names of vhosts, exchanges, queues, topics and routing keys: short shared text.
+//! The shared string type for names and routing keys.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -9,16 +9,29 @@ use std::sync::Arc;
 use crate::limits::NAME_BYTES_MAX;
 use crate::types::error::BrokerError;
 
-/// Shared text: 0 to 255 bytes of UTF-8. A clone is one reference count, and none for the empty name, which every message of the
-/// default exchange has. Sessions keep the last name they parsed, so that a publisher that repeats itself allocates nothing.
+/// A reference-counted UTF-8 string of at most 255 bytes.
+///
+/// Cloning increments a reference count, and is free for the empty name of the default exchange. Sessions
+/// cache the last name they parsed, so repeated publishes do not allocate.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::Name;
+///
+/// assert_eq!(Name::new("orders.*")?, "orders.*");
+/// assert!(Name::topic("orders.*").is_err());
+/// assert!(Name::declared("").is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Default)]
 pub struct Name(Option<Arc<str>>);
 
 impl Name {
-    /// Any text of at most 255 bytes: a routing key, or the default exchange's empty name.
+    /// Creates a name from any string, such as a routing key. The string may be empty.
     ///
     /// # Errors
-    /// `Invalid` when it is longer.
+    /// Returns `Invalid` if the string is longer than 255 bytes.
     pub fn new(text: &str) -> Result<Self, BrokerError> {
         if text.len() > NAME_BYTES_MAX {
             return Err(BrokerError::Invalid {
@@ -27,13 +40,13 @@ impl Name {
                 reason: "is longer than 255 bytes",
             });
         }
-        Ok(Self::of(text))
+        Ok(Self::new_unchecked(text))
     }
 
-    /// The name of something that is declared: 1 to 255 bytes without control characters.
+    /// Creates the name of a declared object.
     ///
     /// # Errors
-    /// `Invalid` otherwise.
+    /// Returns `Invalid` if the string is empty, is longer than 255 bytes or contains control characters.
     pub fn declared(text: &str) -> Result<Self, BrokerError> {
         let invalid = |reason| BrokerError::Invalid {
             what: "name",
@@ -49,10 +62,10 @@ impl Name {
         Self::new(text)
     }
 
-    /// The name of a topic: as `declared`, and without `*` and `#`, which are for patterns.
+    /// Creates a topic name.
     ///
     /// # Errors
-    /// `Invalid` otherwise.
+    /// Returns `Invalid` if [`declared`](Self::declared) would, or if the string contains `*` or `#`.
     pub fn topic(text: &str) -> Result<Self, BrokerError> {
         if text.contains(['*', '#']) {
             return Err(BrokerError::Invalid {
@@ -64,21 +77,21 @@ impl Name {
         Self::declared(text)
     }
 
-    /// A name known at compile time.
+    /// Creates a name from a string literal.
     ///
     /// # Panics
-    /// Never for text up to 255 bytes.
+    /// Panics in debug builds if the string is longer than 255 bytes.
     #[must_use]
     pub fn from_static(text: &'static str) -> Self {
         debug_assert!(text.len() <= NAME_BYTES_MAX);
-        Self::of(text)
+        Self::new_unchecked(text)
     }
 
-    fn of(text: &str) -> Self {
+    fn new_unchecked(text: &str) -> Self {
         Self((!text.is_empty()).then(|| Arc::from(text)))
     }
 
-    /// The text.
+    /// Returns the name as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         self.0.as_deref().unwrap_or_default()

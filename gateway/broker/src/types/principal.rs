@@ -7,6 +7,18 @@ use crate::types::internal;
 use crate::types::name::Name;
 
 /// An authenticated user.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::{Access, Kind, Name, Principal};
+///
+/// let (vhost, queue) = (Name::new("/")?, Name::new("orders")?);
+/// let user = Principal::reader(Name::new("ann")?, vhost.clone(), "^orders$");
+/// assert!(user.check(Access::Read, Kind::Queue, &queue, &vhost).is_ok());
+/// assert!(user.check(Access::Write, Kind::Queue, &queue, &vhost).is_err());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone)]
 pub struct Principal {
     inner: Arc<Inner>,
@@ -21,35 +33,36 @@ struct Inner {
     grants: Vec<Grant>,
 }
 
-/// What patterns see of the default exchange.
+/// The name under which permission patterns match the default exchange.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 
-/// What a user may do in one vhost (`*`: in every vhost). Patterns match the whole name; None allows nothing.
+/// A user's permissions in a vhost. Each pattern is applied to an object's name, and `None` denies all
+/// access.
 #[derive(Debug, Clone)]
 pub struct Grant {
-    /// Vhost, or `*`.
+    /// The vhost, or `*` for every vhost.
     pub vhost: Name,
-    /// Declare, delete, bind, purge.
+    /// The objects that the user may declare, delete, bind and purge.
     pub configure: Option<regex_lite::Regex>,
-    /// Publish.
+    /// The objects that the user may publish to.
     pub write: Option<regex_lite::Regex>,
-    /// Consume and subscribe.
+    /// The objects that the user may consume from and subscribe to.
     pub read: Option<regex_lite::Regex>,
 }
 
-/// How much a user may read.
+/// The scope of a user's read permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reads {
     /// No queue or topic.
     Nothing,
-    /// Those whose names its pattern matches.
+    /// The queues and topics that match a pattern.
     ByName,
-    /// Each of them.
+    /// Every queue and topic.
     Everything,
 }
 
 impl Principal {
-    /// A user with its grants.
+    /// Creates a user with the given tags and permissions.
     #[must_use]
     pub fn new(name: Name, tags: Vec<Name>, grants: Vec<Grant>) -> Self {
         Self { inner: Arc::new(Inner { name, tags, grants }), is_internal: false }
@@ -91,13 +104,13 @@ impl Principal {
         &self.inner.name
     }
 
-    /// Has the tag (`administrator`, `monitoring`, ...).
+    /// Returns whether the user has a tag, such as `administrator` or `monitoring`.
     #[must_use]
     pub fn has_tag(&self, tag: &str) -> bool {
         self.inner.tags.iter().any(|t| t == tag)
     }
 
-    /// Has any grant in the vhost.
+    /// Returns whether the user has a grant in the vhost.
     #[must_use]
     pub fn may_enter(&self, vhost: &str) -> bool {
         self.grant(vhost).is_some()
@@ -145,10 +158,10 @@ impl Principal {
         self.grant(vhost)?.read.as_ref().map(regex_lite::Regex::as_str)
     }
 
-    /// Checks one access. The default exchange, whose name is empty, is `amq.default` to patterns.
+    /// Checks a permission. Patterns match the default exchange as `amq.default`.
     ///
     /// # Errors
-    /// `Forbidden` when no grant of the vhost allows it, or the queue is internal.
+    /// Returns `Forbidden` if no grant in the vhost allows the access, or if the queue is internal.
     pub fn check(&self, access: Access, kind: Kind, name: &Name, vhost: &Name) -> Result<(), BrokerError> {
         if self.allows(access, kind, name, vhost) {
             Ok(())
@@ -167,8 +180,8 @@ impl Principal {
                 Access::Write => &grant.write,
                 Access::Read => &grant.read,
             };
-            let shown = if kind == Kind::Exchange && name.is_empty() { DEFAULT_EXCHANGE } else { name };
-            pattern.as_ref().is_some_and(|p| p.as_str().is_empty() || p.is_match(shown))
+            let subject = if kind == Kind::Exchange && name.is_empty() { DEFAULT_EXCHANGE } else { name };
+            pattern.as_ref().is_some_and(|p| p.as_str().is_empty() || p.is_match(subject))
         })
     }
 
@@ -182,12 +195,12 @@ impl Principal {
         }
     }
 
-    /// May write to something in the vhost, as far as that is known without its name.
+    /// Returns whether the user has a write pattern in the vhost.
     pub(crate) fn may_write(&self, vhost: &str) -> bool {
         self.grant(vhost).is_some_and(|grant| grant.write.is_some())
     }
 
-    /// How much of a vhost it may read, as far as that is known without names.
+    /// Returns the scope of the user's read permission in the vhost.
     pub(crate) fn reads(&self, vhost: &str) -> Reads {
         match self.grant(vhost).and_then(|grant| grant.read.as_ref()) {
             None => Reads::Nothing,

@@ -1,4 +1,4 @@
-//! Properties of a queue: order, times to live, limits, dead letters. Plain data; the fold acts on it.
+//! Queue properties: ordering, TTLs, length limits and dead-lettering.
 
 use crate::types::definition::QueueSpec;
 use crate::types::error::BrokerError;
@@ -6,21 +6,21 @@ use crate::types::name::Name;
 
 const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
 
-/// Which messages of a queue go first.
+/// How a queue orders messages by priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PriorityMode {
-    /// The oldest, whatever their priority says.
+    /// First in, first out. Priorities are ignored.
     #[default]
     None,
-    /// Those of the highest priority, oldest first within one. 0 to n (n is 1 to 255): a message above counts as n, one
-    /// below 0 or without a priority as 0.
+    /// Highest priority first, and FIFO within a priority. Priorities are clamped to `0..=n`, where `n` is at
+    /// least 1, and default to 0.
     Max(u8),
-    /// The same over all of i32; a message without a priority counts as 0.
+    /// Like `Max`, but over the whole range of `i32`.
     Full,
 }
 
 impl PriorityMode {
-    /// The priority that a message has in such a queue.
+    /// Returns a message's effective priority in this mode.
     #[must_use]
     pub fn rank(self, priority: Option<i32>) -> i32 {
         match self {
@@ -31,20 +31,20 @@ impl PriorityMode {
     }
 }
 
-/// What a queue does when a message comes in and its length or byte limit is passed.
+/// The behaviour of a queue when a publish exceeds its length or byte limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Overflow {
-    /// The head leaves, dead-lettered as `DeathReason::MaxLen`.
+    /// Removes the message at the head and dead-letters it as `DeathReason::MaxLen`.
     #[default]
     DropHead,
-    /// The new message is refused: `BrokerError::QueueFull`. Other queues that it is routed to get it all the same.
+    /// Rejects the publish with `BrokerError::QueueFull`. Other target queues still receive the message.
     RejectPublish,
-    /// The same, and the refused message is dead-lettered as `DeathReason::MaxLen`.
+    /// Like `RejectPublish`, but also dead-letters the new message as `DeathReason::MaxLen`.
     RejectPublishDeadLetter,
 }
 
 impl Overflow {
-    /// The property's word for it.
+    /// Returns the value of the `x-overflow` argument.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -54,48 +54,49 @@ impl Overflow {
         }
     }
 
-    /// Reads that word.
+    /// Parses the value of the `x-overflow` argument.
     #[must_use]
-    pub fn parse(word: &str) -> Option<Self> {
+    pub fn parse(value: &str) -> Option<Self> {
         [Self::DropHead, Self::RejectPublish, Self::RejectPublishDeadLetter]
             .into_iter()
-            .find(|o| o.as_str() == word)
+            .find(|o| o.as_str() == value)
     }
 }
 
 /// Properties of a queue beyond durable, exclusive and auto-delete. `Default` is a plain FIFO.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct QueueProperties {
-    /// Deliver only what is durable.
+    /// Whether messages are delivered only after they are durable.
     pub deliver_durable: bool,
-    /// Where rejected, expired and overflowing messages go.
+    /// The exchange for rejected, expired and overflowing messages.
     pub dead_letter_exchange: Option<Name>,
-    /// Key they go with; None: their own.
+    /// The routing key for dead letters, or `None` to keep the original keys.
     pub dead_letter_key: Option<Name>,
-    /// Which messages go first.
+    /// The priority ordering.
     pub priority: PriorityMode,
-    /// Time to live in ms of each message that has no shorter one; 0: expires unless it is delivered at once.
+    /// The TTL of messages without a shorter one. With 0, a message expires unless it is delivered
+    /// immediately.
     pub message_ttl_ms: Option<u64>,
-    /// The queue is deleted when it was not used for so many ms (at least 1). Consumers, pulls and declarations are uses;
-    /// messages that come in are not.
+    /// The idle time, at least 1, after which the queue is deleted. Consumers, pulls and declarations count
+    /// as use; publishes do not.
     pub expires_ms: Option<u64>,
-    /// Ready messages at most.
+    /// The maximum number of ready messages.
     pub length_max: Option<u64>,
-    /// Frame bytes of ready messages at most.
+    /// The maximum total size of ready messages.
     pub bytes_max: Option<u64>,
-    /// What happens beyond these two.
+    /// The behaviour when either limit is exceeded.
     pub overflow: Overflow,
-    /// One consumer gets everything; when it ends, the next one in (priority, age).
+    /// Whether only one consumer receives messages at a time. Its successor is chosen by priority, then age.
     pub single_active: bool,
-    /// Failed deliveries of a message that are borne; after one more it is dead-lettered as
+    /// The number of failed deliveries allowed. One more dead-letters the message as
     /// `DeathReason::DeliveryLimit`.
     pub delivery_limit: Option<u32>,
-    /// Arguments as the declaring protocol gave them, as (name, printed value): compared on redeclare and
-    /// shown. The broker acts only on `x-queue-type` and `x-dead-letter-strategy`.
+    /// The declaration's arguments with their values as strings, for display and for comparison on
+    /// redeclaration. The broker acts only on `x-queue-type` and `x-dead-letter-strategy`.
     pub arguments: Vec<(Name, String)>,
 }
 
-/// A property that two declarations of one queue do not agree on.
+/// A property that differs between two declarations of a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Difference {
     pub(crate) argument: String,
@@ -119,10 +120,7 @@ impl QueueProperties {
         self.arguments.iter().any(|argument| argument.0 == *name && argument.1 == value)
     }
 
-    /// Values that no queue can have.
-    ///
-    /// # Errors
-    /// `Invalid` naming the property.
+    /// Validates the properties.
     pub(crate) fn check(&self) -> Result<(), BrokerError> {
         let invalid = |what, reason| Err(BrokerError::Invalid { what, value: "0".to_owned(), reason });
         if self.expires_ms == Some(0) {
@@ -137,7 +135,7 @@ impl QueueProperties {
     fn max_priority(&self) -> Option<u8> {
         match self.priority {
             PriorityMode::Max(max) => Some(max),
-            // `Full` has no argument that says it
+            // No argument can express `Full`.
             PriorityMode::None | PriorityMode::Full => None,
         }
     }
@@ -155,32 +153,31 @@ impl QueueProperties {
     }
 }
 
-/// Compares what is there with what is declared again; the first property that differs, in a fixed order. "none" stands
-/// for a property that one side does not give.
+/// Checks a redeclaration and returns the first differing property. Absent values are reported as `none`.
 pub(crate) fn compare_specs(current: &QueueSpec, given: &QueueSpec) -> Result<(), Difference> {
     compare("durable", Some(current.durable), Some(given.durable))?;
     compare("exclusive", Some(current.exclusive), Some(given.exclusive))?;
     compare("auto_delete", Some(current.auto_delete), Some(given.auto_delete))?;
-    let (now, given) = (&current.properties, &given.properties);
-    // a queue made for jobs equals one without arguments: nobody can say what it is
-    if now.priority != PriorityMode::Full {
-        compare("deliver", Some(now.deliver_durable), Some(given.deliver_durable))?;
+    let (current, given) = (&current.properties, &given.properties);
+    // Clients cannot declare a job queue's properties, so it must match a declaration without arguments.
+    if current.priority != PriorityMode::Full {
+        compare("deliver", Some(current.deliver_durable), Some(given.deliver_durable))?;
     }
     compare(
         "x-dead-letter-exchange",
-        now.dead_letter_exchange.as_ref(),
+        current.dead_letter_exchange.as_ref(),
         given.dead_letter_exchange.as_ref(),
     )?;
-    compare("x-dead-letter-routing-key", now.dead_letter_key.as_ref(), given.dead_letter_key.as_ref())?;
-    compare("x-max-priority", now.max_priority(), given.max_priority())?;
-    compare("x-message-ttl", now.message_ttl_ms, given.message_ttl_ms)?;
-    compare("x-expires", now.expires_ms, given.expires_ms)?;
-    compare("x-max-length", now.length_max, given.length_max)?;
-    compare("x-max-length-bytes", now.bytes_max, given.bytes_max)?;
-    compare("x-overflow", Some(now.overflow.as_str()), Some(given.overflow.as_str()))?;
-    compare("x-single-active-consumer", Some(now.single_active), Some(given.single_active))?;
-    compare("x-delivery-limit", now.delivery_limit, given.delivery_limit)?;
-    now.arguments_equal(given)
+    compare("x-dead-letter-routing-key", current.dead_letter_key.as_ref(), given.dead_letter_key.as_ref())?;
+    compare("x-max-priority", current.max_priority(), given.max_priority())?;
+    compare("x-message-ttl", current.message_ttl_ms, given.message_ttl_ms)?;
+    compare("x-expires", current.expires_ms, given.expires_ms)?;
+    compare("x-max-length", current.length_max, given.length_max)?;
+    compare("x-max-length-bytes", current.bytes_max, given.bytes_max)?;
+    compare("x-overflow", Some(current.overflow.as_str()), Some(given.overflow.as_str()))?;
+    compare("x-single-active-consumer", Some(current.single_active), Some(given.single_active))?;
+    compare("x-delivery-limit", current.delivery_limit, given.delivery_limit)?;
+    current.arguments_equal(given)
 }
 
 fn compare<T: PartialEq + std::fmt::Display>(
@@ -200,7 +197,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_priority_counts_as_the_nearest_that_the_queue_has() {
+    fn priority_is_clamped_to_the_queue_range() {
         let max = PriorityMode::Max(9);
         assert_eq!([None, Some(-3), Some(4), Some(40)].map(|p| max.rank(p)), [0, 0, 4, 9]);
         assert_eq!([None, Some(i32::MIN), Some(5)].map(|p| PriorityMode::Full.rank(p)), [0, i32::MIN, 5]);
@@ -208,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn queue_made_for_jobs_equals_one_without_arguments() {
+    fn job_queue_matches_a_declaration_without_arguments() {
         let plain = QueueSpec { durable: true, ..QueueSpec::default() };
         let mut jobs = plain.clone();
         (jobs.properties.priority, jobs.properties.deliver_durable) = (PriorityMode::Full, true);
@@ -218,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn each_property_that_differs_is_named_with_both_values() {
+    fn difference_reports_the_property_and_both_values() {
         let base = QueueSpec { durable: true, ..QueueSpec::default() };
         type Change = fn(&mut QueueSpec);
         let changes: [(&str, &str, &str, Change); 11] = [
@@ -253,12 +250,12 @@ mod tests {
         assert_eq!(
             compare_specs(&full, &base),
             Ok(()),
-            "no declaration can say it, so none is refused for it"
+            "full priorities are ignored on redeclaration"
         );
     }
 
     #[test]
-    fn a_queue_that_expires_at_once_and_a_priority_of_none_are_refused() {
+    fn zero_expiry_and_zero_max_priority_are_invalid() {
         let expires = QueueProperties { expires_ms: Some(0), ..QueueProperties::default() };
         let priority = QueueProperties { priority: PriorityMode::Max(0), ..QueueProperties::default() };
         for properties in [expires, priority] {
@@ -268,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn words_of_overflow_are_read_back() {
+    fn overflow_names_round_trip() {
         for overflow in [Overflow::DropHead, Overflow::RejectPublish, Overflow::RejectPublishDeadLetter] {
             assert_eq!(Overflow::parse(overflow.as_str()), Some(overflow));
         }

@@ -1,11 +1,11 @@
-//! What a session hears from the job engine: answers, refusals, and what happens to jobs that it watches. Plain data.
+//! Replies, errors and events of the job API.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use framegate_frame::Frame;
 
-use super::job_figures::{DeadFigures, JobFigures, JobHistory};
+use super::job_stats::{DeadFigures, JobFigures, JobHistory};
 use super::jobs::JobWorker;
 use crate::schedule::{PatternError, Schedule};
 use crate::types::flow::{ChildEnd, JobTies};
@@ -14,198 +14,197 @@ use crate::types::job::{Job, JobCare, JobId, JobRate, JobReason, JobState};
 use crate::types::job_group::JobGroupInfo;
 use crate::types::name::Name;
 
-/// An answer of the job engine.
+/// The reply to a job request.
 #[derive(Debug, Clone)]
 pub enum JobReply {
-    /// Ids, in the order in which jobs were given.
+    /// The ids of the pushed jobs, in request order.
     Pushed(Vec<JobId>),
-    /// Jobs that were taken.
+    /// The pulled jobs.
     Pulled(Vec<JobInfo>),
-    /// Jobs.
+    /// The requested jobs.
     Jobs(Vec<JobInfo>),
-    /// A job without its message; None: there is none.
+    /// A job's metadata and state, or `None` if it does not exist.
     Job(Option<Box<(Job, JobState)>>),
-    /// Places in the request of those that were passed over: they had ended already, or were known.
+    /// The indices of request entries that were skipped because they had already finished or already existed.
     Ignored(Vec<usize>),
-    /// How many.
+    /// A count whose meaning depends on the request.
     Count(u64),
-    /// What became of jobs that another one needs, in their order.
+    /// The outcomes of a job's dependencies, in order.
     Children(Vec<ChildEnd>),
-    /// A group.
+    /// The status of a job group.
     Group(JobGroupInfo),
-    /// How many, by state.
+    /// Job counts by state.
     Counts(JobCounts),
-    /// What limits a queue.
+    /// A queue's rate and concurrency limits.
     Limits(JobLimits),
-    /// What becomes of silent and dead ones.
+    /// A queue's stall and dead-letter settings.
     Care(JobCare),
-    /// How many, by priority.
+    /// Job counts by priority.
     Priorities(Vec<(i32, u64)>),
-    /// Figures of all queues.
+    /// Statistics for all queues.
     Figures(Box<JobFigures>),
-    /// How many ended in which minute.
+    /// Per-minute counts of finished jobs.
     History(JobHistory),
-    /// Dead jobs in numbers.
+    /// Statistics for a dead-letter queue.
     DeadFigures(DeadFigures),
-    /// Who holds a key.
+    /// The job that holds a deduplication key.
     Holder(Option<JobId>),
-    /// Workers.
+    /// Registered workers.
     Workers(Vec<JobWorker>),
-    /// Schedules.
+    /// The requested schedules.
     Schedules(Vec<Arc<Schedule>>),
-    /// Names.
+    /// Queue names.
     Queues(Vec<Name>),
-    /// Those that were removed.
+    /// The ids of the removed jobs.
     Removed(Vec<JobId>),
-    /// Its result, when it is completed.
+    /// The job's optional result, or `None` if it has not completed.
     Waited(Option<Option<Bytes>>),
-    /// Done.
+    /// The request succeeded.
     Done,
-    /// Something happened to a job of the queue that the connection watches: comes under the id of that request, any number of
-    /// times.
+    /// An event in a watched queue. Any number of these arrive under the id of the `Watch` request.
     Event(Arc<JobEvent>),
 }
 
-/// What limits a queue.
+/// The status of a queue's rate and concurrency limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobLimits {
-    /// At most so many in a time.
+    /// The rate limit.
     pub rate: Option<JobRate>,
-    /// When the rate holds no more, in ms from now.
+    /// The time until the rate limit expires.
     pub rate_ends_in_ms: Option<u64>,
-    /// At most so many at once.
+    /// The maximum number of active jobs.
     pub concurrency: Option<u32>,
-    /// So many are worked on.
+    /// Whether the concurrency limit has been reached.
     pub is_maxed: bool,
 }
 
 /// A job with its message.
 #[derive(Debug, Clone)]
 pub struct JobInfo {
-    /// What is known of it.
+    /// The job's metadata.
     pub job: Job,
-    /// As clients see it.
+    /// The client-visible state.
     pub state: JobState,
-    /// When the attempt that is going on began, ms since 1970.
+    /// When the current attempt started, in Unix milliseconds.
     pub active_ms: Option<u64>,
-    /// When somebody last said that it is alive.
+    /// The time of the last heartbeat, in Unix milliseconds.
     pub heartbeat_ms: Option<u64>,
-    /// What becomes of it when it is dead.
+    /// The queue's stall and dead-letter settings.
     pub care: JobCare,
-    /// Token of its lock, for whoever pulled it.
+    /// The lock token. Set only in the reply to a pull.
     pub token: Option<Token>,
-    /// What it is tied to, if it is to anything.
+    /// The job's parent, children and dependencies, if any.
     pub ties: Option<Box<JobTies>>,
-    /// Its message.
+    /// The job's message.
     pub frame: Frame,
 }
 
 impl JobInfo {
-    /// Bytes that count against the connection's window, for whoever pulled it.
+    /// Returns the bytes that a pulled job counts against the connection's window.
     #[must_use]
     pub fn window_bytes(&self) -> usize {
         self.frame.as_bytes().len() + 128
     }
 }
 
-/// Jobs of a queue by state.
+/// A queue's job counts by state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobCounts {
-    /// Ready.
+    /// Ready jobs without a positive priority.
     pub waiting: u64,
-    /// Ready, with a priority above 0.
+    /// Ready jobs with a priority above 0.
     pub prioritized: u64,
-    /// Not ready yet.
+    /// Delayed jobs.
     pub delayed: u64,
-    /// Being worked on.
+    /// Jobs being processed.
     pub active: u64,
-    /// Done and kept.
+    /// Retained completed jobs.
     pub completed: u64,
-    /// Dead.
+    /// Permanently failed jobs.
     pub failed: u64,
-    /// Waiting for other jobs.
+    /// Jobs waiting for dependencies.
     pub dependent: u64,
-    /// The queue is held back.
+    /// Whether the queue is paused.
     pub is_paused: bool,
 }
 
-/// Why the job engine refused.
+/// The reason a job request failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JobError {
-    /// No such job.
-    #[error("no job '{0}'")]
+    /// The job does not exist.
+    #[error("job '{0}' not found")]
     Unknown(JobId),
-    /// It is in another state than the request needs.
+    /// The operation is not valid in the job's current state.
     #[error("job '{id}' is {state:?}")]
     WrongState {
-        /// Which.
+        /// The job id.
         id: JobId,
-        /// What it is.
+        /// The current state.
         state: JobState,
     },
-    /// It is locked, and no token was given.
-    #[error("job '{0}' needs its token")]
+    /// The job is locked and the request has no token.
+    #[error("job '{0}' is locked and requires a token")]
     TokenRequired(JobId),
-    /// Another token than its lock's.
+    /// The token does not match the job's lock.
     #[error("wrong token for job '{0}'")]
     WrongToken(JobId),
-    /// Its key is held by an active job, and cannot be held for longer.
-    #[error("key of an active job")]
+    /// The deduplication key belongs to an active job and cannot be extended.
+    #[error("deduplication key is held by an active job")]
     KeyHeld,
-    /// It cannot take the place of a job that others need.
-    #[error("job '{0}' is needed by others")]
+    /// The job cannot be replaced because other jobs depend on it.
+    #[error("other jobs depend on job '{0}'")]
     Needed(JobId),
-    /// A new job needs one that is not there.
-    #[error("no job '{id}', which job {at} of the request needs")]
+    /// A dependency of a new job does not exist.
+    #[error("dependency '{id}' of job {at} in the request not found")]
     NoNeed {
-        /// Its place in the request.
+        /// The index of the new job in the request.
         at: usize,
-        /// What it needs.
+        /// The missing dependency.
         id: JobId,
     },
-    /// A job of a flow is there already.
+    /// A job in the flow already exists.
     #[error("job '{0}' exists")]
     Exists(JobId),
-    /// No such parent.
-    #[error("no parent '{0}'")]
+    /// The parent does not exist.
+    #[error("parent job '{0}' not found")]
     NoParent(JobId),
-    /// No such child.
-    #[error("no child '{0}'")]
+    /// The child does not exist.
+    #[error("child job '{0}' not found")]
     NoChild(JobId),
-    /// A parent has ended, or somebody works on it.
-    #[error("job '{0}' can get no children")]
+    /// The parent is active or has finished.
+    #[error("cannot add children to active or finished job '{0}'")]
     NotLinkable(JobId),
-    /// A parent is in another queue.
+    /// The parent is not in the specified queue.
     #[error("job '{id}' is in queue '{queue}'")]
     Elsewhere {
-        /// Which.
+        /// The parent's id.
         id: JobId,
-        /// Where it is.
+        /// The parent's actual queue.
         queue: Name,
-        /// Where it was said to be.
+        /// The queue named in the request.
         wanted: Name,
     },
-    /// A child has another parent.
+    /// The child already has a different parent.
     #[error("job '{id}' is a child of job '{owner}'")]
     Taken {
-        /// Which.
+        /// The child's id.
         id: JobId,
-        /// Whose.
+        /// The current parent.
         owner: JobId,
     },
-    /// It has no parent.
+    /// The job has no parent.
     #[error("job '{0}' has no parent")]
     Parentless(JobId),
     /// A job cannot be its own parent.
     #[error("a job cannot be its own parent")]
     OwnParent,
-    /// As many jobs of its group are queued as may be.
-    #[error("group '{name}' has {max} jobs, which is its limit")]
+    /// The job's group has reached its size limit.
+    #[error("group '{name}' has reached its limit of {max} jobs")]
     GroupFull {
-        /// Its name.
+        /// The group name.
         name: Arc<str>,
-        /// Its limit.
+        /// The size limit.
         max: u64,
     },
     /// A field or batch exceeds its limit.
@@ -213,37 +212,37 @@ pub enum JobError {
     TooLarge {
         /// The field or batch.
         what: &'static str,
-        /// Its size.
+        /// The actual size.
         size: usize,
-        /// What `size` and `max` count.
+        /// The unit of `size` and `max`.
         unit: &'static str,
         /// The limit.
         max: usize,
     },
-    /// A schedule's time says nothing.
+    /// The schedule's timing is invalid.
     #[error("cron expression: {0}")]
     Pattern(PatternError),
 }
 
-/// Something that happened to a job of a queue that is watched.
+/// An event in a watched job queue.
 #[derive(Debug, Clone)]
 pub struct JobEvent {
-    /// Later ones have higher numbers, over restarts too; at most 2^53.
+    /// A sequence number that keeps increasing across restarts. At most 2^53.
     pub number: u64,
-    /// What.
+    /// The event type and its data.
     pub kind: JobEventKind,
-    /// Where.
+    /// The queue name.
     pub queue: Name,
-    /// Which; None: the queue as a whole.
+    /// The job, or `None` for an event about the whole queue.
     pub id: Option<JobId>,
-    /// When, ms since 1970.
+    /// The time of the event, in Unix milliseconds.
     pub at_ms: u64,
     /// The job's message, for failures.
     pub frame: Option<Frame>,
 }
 
 impl JobEvent {
-    /// Bytes that count against the connection's window.
+    /// Returns the bytes that count against the connection's window.
     #[must_use]
     pub fn window_bytes(&self) -> usize {
         let result = match &self.kind {
@@ -257,75 +256,75 @@ impl JobEvent {
     }
 }
 
-/// What happened.
+/// The type of a job event.
 #[derive(Debug, Clone)]
 pub enum JobEventKind {
-    /// It was made.
+    /// The job was created.
     Pushed,
-    /// It was handed out.
+    /// The job was delivered to a worker.
     Pulled,
-    /// It was completed.
+    /// The job completed, with an optional result.
     Completed(Option<Bytes>),
     /// An attempt failed.
     Failed {
-        /// Why.
+        /// The error message.
         error: Option<Arc<str>>,
-        /// For the last time.
+        /// Whether this was the last attempt.
         is_final: bool,
     },
-    /// It will be tried again.
+    /// The job will be retried.
     Retried,
-    /// It is so far.
+    /// The worker reported progress, with an optional message.
     Progress(f64, Option<Arc<str>>),
-    /// Its lock ran out, so often.
+    /// The job stalled.
     Stalled {
-        /// So often.
+        /// The number of stalls so far.
         count: u32,
-        /// It goes on.
+        /// Whether the job will be retried.
         goes_on: bool,
     },
-    /// It was removed.
+    /// The job was removed.
     Removed,
-    /// An active one waits for its children.
+    /// An active job started waiting for its children.
     Dependent,
-    /// An active one waits, so many ms.
+    /// An active job was delayed by this many milliseconds.
     Delayed(u64),
-    /// Another one had its key.
+    /// A push was deduplicated.
     Duplicated,
-    /// Its queue is held back.
+    /// The queue was paused.
     Paused,
-    /// Its queue goes on.
+    /// The queue was resumed.
     Resumed,
-    /// Told only to those who watch all queues.
+    /// A notification that only watchers of all queues receive.
     Aside(JobAside),
 }
 
-/// What is told beside what happens to a job.
+/// A supplementary job event, for dashboards.
 #[derive(Debug, Clone)]
 pub enum JobAside {
-    /// It is kept as dead, for this reason.
+    /// The job was moved to the dead-letter queue.
     Dead(JobReason),
-    /// It is dead, and was a child of this job.
+    /// The job failed permanently. Carries its parent's id and the error.
     ChildDied(JobId, Option<Arc<str>>),
-    /// All of its children are done, so many.
+    /// All of the job's children have completed. Carries their number.
     ChildrenDone(usize),
-    /// Its time to live was over, so many ms; it was so many ms old.
+    /// The job expired. Carries its TTL and its age, in milliseconds.
     Expired(u64, u64),
-    /// Its lock ran out.
+    /// The job's lock expired.
     LockOver,
-    /// Its queue tries dead jobs again.
+    /// The job was retried automatically from the dead-letter queue.
     Revived,
-    /// The time of the schedule with this name came.
+    /// The named schedule fired.
     Due(Arc<str>, JobDue),
 }
 
-/// What came of a schedule's time.
+/// The result of firing a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JobDue {
-    /// A job, or one that it was to make is there already.
+    /// A job was created, or an equivalent one already exists.
     Made,
-    /// Nothing: nobody serves its queue.
+    /// The run was skipped because the queue has no worker.
     Unserved,
-    /// Nothing, because of this.
+    /// Creating the job failed with this error.
     Refused(String),
 }

@@ -1,12 +1,11 @@
-//! What a session asks of the job engine. Plain data. A job's data and result are bytes that the engine never looks into; ids and texts
-//! are the client's.
+//! Requests of the job API. Job data, results and strings are opaque to the broker.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use framegate_frame::Frame;
 
-use super::job_figures::{DeadFilter, DeadList};
+use super::job_stats::{DeadFilter, DeadList};
 use super::restored::RestoredJob;
 use crate::schedule::{NewSchedule, Schedule};
 use crate::types::flow::NewTies;
@@ -15,369 +14,374 @@ use crate::types::job::{JobId, JobRate, JobState, JobTerms};
 use crate::types::job_group::{JobChoice, JobGroup, JobGroupChange, NewGroup};
 use crate::types::name::Name;
 
-/// A request to the job engine. Requests of a batch are decided in order.
+/// A job request. The requests of a batch are processed in order.
 #[derive(Debug, Clone)]
 pub enum JobRequest {
-    /// Make jobs. Answered with `JobReply::Pushed` when they are durable.
+    /// Creates jobs. Replies with `JobReply::Pushed` once they are durable.
     Push(Vec<NewJob>),
-    /// Make all of these jobs or none; their ids are new, and they need nobody but each other. Answered with `JobReply::Jobs` when
-    /// they are durable.
+    /// Creates a flow atomically. Its jobs must have new ids and depend only on each other. Replies with
+    /// `JobReply::Jobs` once they are durable.
     PushFlow(Vec<NewJob>),
-    /// Put jobs down as they stood in another store, all or none. Answered with `JobReply::Ignored` when they are durable: those
-    /// whose ids are known, which stay as they are.
+    /// Imports jobs atomically, preserving their state. Once they are durable, replies with
+    /// `JobReply::Ignored`, which lists the jobs skipped because their ids exist.
     Restore(Vec<RestoredJob>),
-    /// Take jobs. Answered with `JobReply::Pulled`.
+    /// Pulls jobs. Replies with `JobReply::Pulled`.
     Pull(JobPull),
-    /// Complete jobs. A wrong token refuses all; those that ended meanwhile are ignored, as are unknown ones beside others.
-    /// Answered with `JobReply::Ignored` when durable.
+    /// Completes jobs. A wrong token fails the whole request. Finished jobs are ignored, as are unknown jobs
+    /// in a batch of several. Replies with `JobReply::Ignored` once durable.
     Ack(Vec<JobAck>),
-    /// Fail an attempt. Answered with `JobReply::Ignored` when durable.
+    /// Fails an attempt. Replies with `JobReply::Ignored` once durable.
     Fail(JobFail),
-    /// Keep jobs for longer. Answered with `JobReply::Count`: those that were.
+    /// Extends locks. Replies with the `JobReply::Count` of extended jobs.
     Extend(Vec<JobExtend>),
-    /// Note how far an active job is.
+    /// Updates the progress of an active job.
     Progress {
-        /// Which.
+        /// The job id.
         id: JobId,
-        /// 0 to 100, or not a number.
+        /// The progress from 0 to 100, or NaN.
         progress: f64,
-        /// Text with it; None: as before.
+        /// A progress message, or `None` to keep the current one.
         message: Option<Arc<str>>,
     },
-    /// Add a line to a job's log.
+    /// Appends a line to a job's log.
     Log {
-        /// Which.
+        /// The job id.
         id: JobId,
-        /// 0 info, 1 warn, 2 error.
+        /// The severity: 0 for info, 1 for warning, 2 for error.
         level: u8,
         /// The line.
         text: Arc<str>,
     },
-    /// Remove lines of a job's log, but so many of the newest.
+    /// Truncates a job's log.
     ClearLog {
-        /// Which.
+        /// The job id.
         id: JobId,
-        /// Lines that stay.
+        /// The number of newest lines to keep.
         keep: u32,
     },
-    /// One job. Answered with `JobReply::Jobs`.
+    /// Gets a job with its message. Replies with `JobReply::Jobs`.
     Get(JobId),
-    /// What is known of a job but its message. Answered with `JobReply::Job`.
+    /// Gets a job's metadata. Replies with `JobReply::Job`.
     Peek(JobId),
-    /// Jobs of a queue in these states by creation. Answered with `JobReply::Jobs`.
+    /// Lists a queue's jobs in creation order. Replies with `JobReply::Jobs`.
     List(JobList),
-    /// Jobs of a queue by state. Answered with `JobReply::Counts`.
+    /// Counts a queue's jobs by state. Replies with `JobReply::Counts`.
     Counts(Name),
-    /// Queues that have jobs. Answered with `JobReply::Queues`.
+    /// Lists the queues that have jobs. Replies with `JobReply::Queues`.
     Queues,
-    /// Hold a queue back (true) or let it go on.
+    /// Pauses (`true`) or resumes (`false`) a queue.
     Pause(Name, bool),
-    /// Hand jobs of a queue out at a rate; None: as fast as they are wanted. The rate says until when it holds.
+    /// Sets or clears a queue's rate limit.
     SetRate(Name, Option<JobRate>),
-    /// Let so many jobs of a queue be worked on at once; None: any number.
+    /// Sets or clears a queue's concurrency limit.
     SetConcurrency(Name, Option<u32>),
-    /// Change what becomes of jobs of a queue whose workers are silent, and of dead ones.
+    /// Updates a queue's stall and dead-letter settings.
     SetCare(Name, JobCareChange),
-    /// The same as it is. Answered with `JobReply::Care`.
+    /// Gets a queue's stall and dead-letter settings. Replies with `JobReply::Care`.
     Care(Name),
-    /// What limits a queue. Answered with `JobReply::Limits`.
+    /// Gets a queue's limits. Replies with `JobReply::Limits`.
     Limits(Name),
-    /// Remove queued jobs of a queue. Answered with `JobReply::Count`.
+    /// Removes a queue's queued jobs. Replies with `JobReply::Count`.
     Drain(Name),
-    /// Remove everything of a queue.
+    /// Removes all of a queue's jobs and job state.
     Obliterate(Name),
-    /// Remove jobs of a queue that are older than so many ms. Answered with `JobReply::Removed`.
+    /// Removes old jobs. Replies with `JobReply::Removed`.
     Clean {
         /// The queue.
         queue: Name,
-        /// Age in ms.
+        /// The age above which jobs are removed.
         grace_ms: u64,
-        /// Those in this state; None: queued ones.
+        /// The state to clean, or `None` for queued jobs.
         state: Option<JobState>,
-        /// At most so many.
+        /// The maximum number of jobs to remove.
         max: u32,
     },
-    /// What became of what a job needs. Answered with `JobReply::Children`.
+    /// Gets the outcomes of a job's dependencies. Replies with `JobReply::Children`.
     Children(JobId),
-    /// A job is a child of another one from now on.
+    /// Makes one job the child of another.
     Adopt {
-        /// Which.
+        /// The child's id.
         child: JobId,
-        /// Whose.
+        /// The parent's id.
         parent: JobId,
     },
-    /// A job that has not ended is nobody's child any more. Answered with `JobReply::Count`: 0 when nobody waited for it.
+    /// Detaches an unfinished job from its parent. Replies with a `JobReply::Count` of 0 if no parent was
+    /// waiting for it.
     Disown(JobId),
-    /// Remove children of a job that nobody has begun with.
+    /// Removes a job's unstarted children.
     RemoveChildren(JobId),
-    /// Change what holds a group of a queue back. Answered with `JobReply::Count`: 0 when that was so before.
+    /// Updates a job group's limits. Replies with a `JobReply::Count` of 0 if nothing changed.
     ChangeGroup(Name, JobGroup, JobGroupChange),
-    /// A group of a queue. Answered with `JobReply::Group`.
+    /// Gets the status of a job group. Replies with `JobReply::Group`.
     Group(Name, JobGroup),
-    /// Queued jobs of a queue that are in groups. Answered with `JobReply::Count`.
+    /// Counts the queued jobs that belong to a group. Replies with `JobReply::Count`.
     CountGrouped(Name),
-    /// Change one job.
+    /// Modifies one job.
     Change(JobId, Option<Token>, JobChange),
-    /// Let dead jobs run again. Answered with `JobReply::Count`.
+    /// Retries jobs from the dead-letter queue. Replies with `JobReply::Count`.
     RetryDead {
         /// The queue.
         queue: Name,
-        /// Only this one.
+        /// Restricts the request to one job.
         id: Option<JobId>,
-        /// Only those.
+        /// Restricts the request to matching jobs.
         filter: DeadFilter,
-        /// At most so many, oldest first.
+        /// The maximum number of jobs to retry, oldest first.
         max: u32,
     },
-    /// Dead jobs of a queue. Answered with `JobReply::Jobs`.
+    /// Lists a dead-letter queue. Replies with `JobReply::Jobs`.
     Dead(DeadList),
-    /// The same in numbers. Answered with `JobReply::DeadFigures`.
+    /// Gets statistics for a dead-letter queue. Replies with `JobReply::DeadFigures`.
     DeadFigures(Name),
-    /// Let completed jobs run again. Answered with `JobReply::Count`.
+    /// Requeues completed jobs. Replies with `JobReply::Count`.
     RetryCompleted {
         /// The queue.
         queue: Name,
-        /// Only this one.
+        /// Restricts the request to one job.
         id: Option<JobId>,
-        /// Only those that were completed by then.
+        /// The latest completion time to include, in Unix milliseconds.
         until_ms: Option<u64>,
-        /// At most so many, oldest first.
+        /// The maximum number of jobs to requeue, oldest first.
         max: u32,
     },
-    /// Let delayed jobs of a queue be ready at once, so many, oldest first. Answered with `JobReply::Count`.
+    /// Makes up to this many delayed jobs ready, oldest first. Replies with `JobReply::Count`.
     PromoteAll(Name, u32),
-    /// Queued jobs of a queue by priority, active ones aside. Answered with `JobReply::Priorities`.
+    /// Counts queued jobs by priority, excluding active ones. Replies with `JobReply::Priorities`.
     Priorities(Name),
-    /// The job that holds a key of a queue. Answered with `JobReply::Holder`.
+    /// Finds the job that holds a deduplication key. Replies with `JobReply::Holder`.
     KeyHolder(Name, Arc<str>),
-    /// Let go of a key of a queue. Answered with `JobReply::Count`.
+    /// Releases a deduplication key. Replies with `JobReply::Count`.
     FreeKey(Name, Arc<str>),
-    /// Let go of the key that a job holds. Answered with `JobReply::Count`: 0 when it holds none.
+    /// Releases a job's deduplication key. Replies with a `JobReply::Count` of 0 if it holds none.
     FreeKeyOf(JobId),
-    /// A worker is there, as long as the connection and as it says so again within `limits::JOB_WORKER_MS`. Answered with
-    /// `JobReply::Workers`: it alone.
+    /// Registers a worker until its connection closes or it sends no heartbeat for `limits::JOB_WORKER_MS`.
+    /// Replies with that worker in `JobReply::Workers`.
     Register(JobWorker),
-    /// A worker says that it is there: what it works on, has done and has failed. Answered with `JobReply::Count`: 0 when it is unknown.
+    /// Records a worker heartbeat, optionally with its active, completed and failed counts. Replies with a
+    /// `JobReply::Count` of 0 for an unknown worker.
     Beat(Arc<str>, Option<[u64; 3]>),
-    /// A worker leaves. Answered with `JobReply::Count`: 0 when it is unknown.
+    /// Unregisters a worker. Replies with a `JobReply::Count` of 0 for an unknown worker.
     Unregister(Arc<str>),
-    /// Workers of the vhost. Answered with `JobReply::Workers`.
+    /// Lists the vhost's workers. Replies with `JobReply::Workers`.
     Workers,
-    /// Make jobs by the clock from now on, or by another one, or others. Answered with `JobReply::Schedules`: it alone.
+    /// Creates or replaces a schedule. Replies with that schedule in `JobReply::Schedules`.
     Schedule {
-        /// Its name, unique in the vhost.
+        /// The schedule name, unique within the vhost.
         name: Arc<str>,
-        /// What it makes, and when.
+        /// The job template and timing.
         what: Box<NewSchedule>,
-        /// A new one makes its first job at once.
+        /// Whether a new schedule fires immediately.
         at_once: bool,
     },
-    /// Put a schedule down as it stood in another store; its number is made here. Answered with `JobReply::Ignored`: 0 when its name is
-    /// known, and it stays as it is.
+    /// Imports a schedule and assigns it a new number. Replies with `JobReply::Ignored`, which contains 0 if
+    /// the name exists and the import was skipped.
     RestoreSchedule(Box<Schedule>),
-    /// Schedules of the vhost in the order in which they were made, or the one with this name, if there is one. Answered with
-    /// `JobReply::Schedules`.
+    /// Lists all schedules in creation order, or only the named one. Replies with `JobReply::Schedules`.
     Schedules(Option<Arc<str>>),
-    /// Make no more jobs by the clock. Answered with `JobReply::Count`: 0 when there is no such schedule.
+    /// Deletes a schedule. Replies with a `JobReply::Count` of 0 if it does not exist.
     Unschedule(Arc<str>),
-    /// Remove dead jobs. Answered with `JobReply::Count`.
+    /// Removes jobs from the dead-letter queue. Replies with `JobReply::Count`.
     PurgeDead {
         /// The queue.
         queue: Name,
-        /// Only this one.
+        /// Restricts the request to one job.
         id: Option<JobId>,
     },
-    /// Wait until a job is completed, so many ms. Answered with `JobReply::Waited`.
+    /// Waits up to this many milliseconds for a job to complete. Replies with `JobReply::Waited`.
     Wait(JobId, u64),
-    /// Hear of what happens to jobs, in place of what was asked for before; None: of nothing.
+    /// Replaces the connection's job event subscription. `None` unsubscribes.
     Watch(Option<JobWatch>),
-    /// Forget events of a queue that are kept for those who come again, but so many of the newest. Answered with `JobReply::Count`.
+    /// Trims a queue's retained events to this many. Replies with `JobReply::Count`.
     TrimEvents(Name, u64),
-    /// Figures of all queues. Answered with `JobReply::Figures`.
+    /// Gets statistics for all queues. Replies with `JobReply::Figures`.
     Figures,
-    /// How many jobs of a queue were completed (true) or died in which minute. Answered with `JobReply::History`.
+    /// Gets per-minute counts of completed (`true`) or failed (`false`) jobs. Replies with
+    /// `JobReply::History`.
     History(Name, bool),
-    /// Give back memory that jobs took before.
+    /// Releases unused memory in the job tables.
     Compact,
 }
 
-/// A change of what becomes of silent and dead jobs; None: as before. What has to be at least 1 is.
+/// A partial update of a `JobCare`. `None` leaves a field unchanged, and values below a field's minimum are
+/// raised to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct JobCareChange {
-    /// See `JobCare`.
+    /// Enables or disables stall detection.
     pub watches_silence: Option<bool>,
-    /// ms.
+    /// The heartbeat timeout.
     pub silence_ms: Option<u64>,
-    /// ms.
+    /// The grace period at the start of an attempt.
     pub grace_ms: Option<u64>,
-    /// How many.
+    /// The maximum number of stalls.
     pub stalls_max: Option<u32>,
-    /// See `JobCare`.
+    /// Enables or disables automatic retries from the dead-letter queue.
     pub revives: Option<bool>,
-    /// ms.
+    /// The delay before the first automatic retry.
     pub revive_ms: Option<u64>,
-    /// How often.
+    /// The maximum number of automatic retries.
     pub revivals_max: Option<u32>,
-    /// ms; None in it: never.
+    /// The retention of failed jobs. `Some(None)` removes the limit.
     pub dead_ms: Option<Option<u64>>,
-    /// How many.
+    /// The capacity of the dead-letter queue.
     pub dead_max: Option<u32>,
 }
 
-/// A change of one job.
+/// A modification of one job.
 #[derive(Debug, Clone)]
 pub enum JobChange {
-    /// Remove it, unless somebody works on it or it has ended.
+    /// Removes the job unless it is active or finished.
     Cancel,
-    /// Ready at once, if it is delayed.
+    /// Makes a delayed job ready.
     Promote,
-    /// Ready at once, whatever it is.
+    /// Makes the job ready, whatever its state.
     Requeue,
-    /// Ready in so many ms; an active one goes back.
+    /// Delays the job by this many milliseconds. An active job returns to its queue.
     Delay(u64),
-    /// Dead.
+    /// Moves the job to the dead-letter queue.
     Discard,
-    /// An active one waits until its children have ended, or the next one that it gets.
+    /// Suspends an active job until its children finish. A job without children waits for the next one added.
     AwaitChildren,
-    /// Another place in the order; queued ones only.
+    /// Changes the priority of a queued job.
     Priority {
-        /// Its priority.
+        /// The new priority.
         priority: i32,
-        /// Before others of its priority; None: as before.
+        /// Whether the job goes to the front of its priority level, or `None` to keep the setting.
         newest_first: Option<bool>,
     },
-    /// Another message; not for those that have ended.
+    /// Replaces the message of an unfinished job.
     Message(Frame),
 }
 
-/// What is watched.
+/// A subscription to job events.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct JobWatch {
-    /// Jobs of this queue; None: of all that may be read.
+    /// The queue to watch, or `None` for all readable queues.
     pub queue: Option<Name>,
-    /// Kept events behind this number come first; None: only what happens from now on.
+    /// Replays the retained events after this number. With `None`, only new events are sent.
     pub after: Option<u64>,
 }
 
-/// A job to make.
+/// A job to create.
 #[derive(Debug, Clone)]
 pub struct NewJob {
-    /// Its queue, which is made when it is missing.
+    /// The queue, which is created if it does not exist.
     pub queue: Name,
-    /// Its id; None: one is made. An id that is queued or active already is answered, and nothing is made.
+    /// The job id, or `None` to generate one. If a queued or active job has this id, the id is returned and
+    /// nothing is created.
     pub id: Option<JobId>,
-    /// Its message.
+    /// The job's message.
     pub frame: Frame,
-    /// ms before it is ready.
+    /// The delay before the job becomes ready.
     pub delay_ms: u64,
-    /// When it says that it was created, ms since 1970.
+    /// Overrides the creation time, in Unix milliseconds.
     pub created_ms: Option<u64>,
-    /// How it is ordered, retried and removed.
+    /// The ordering, retry and removal options.
     pub terms: JobTerms,
-    /// Whose child it is, and what it waits for.
+    /// The parent, children and dependencies.
     pub ties: NewTies,
-    /// The group that it is in.
+    /// The job group.
     pub group: Option<NewGroup>,
 }
 
-/// A pull of jobs.
+/// A request to pull jobs.
 #[derive(Debug, Clone)]
 pub struct JobPull {
-    /// Who holds them.
+    /// The consumer that will hold the jobs.
     pub consumer: ConsumerId,
-    /// From where.
+    /// The queue to pull from.
     pub queue: Name,
-    /// At most so many, at least 1.
+    /// The maximum number of jobs. At least 1.
     pub max: u32,
-    /// How long to wait for the first, ms; 0: not at all.
+    /// How long to wait for the first job. Zero replies immediately.
     pub wait_ms: u64,
-    /// How long each is held before it counts as stalled, ms; None: until the connection ends, and no token is asked for.
+    /// The lock duration, after which a job stalls. With `None`, jobs need no token and are held until the
+    /// connection closes.
     pub lock_ms: Option<u64>,
-    /// They stay held when the connection ends.
+    /// Whether the jobs stay active after the connection closes.
     pub detach: bool,
-    /// Of which groups.
+    /// The eligible groups and their limits.
     pub choice: JobChoice,
 }
 
-/// Jobs to list.
+/// A query for a page of jobs.
 #[derive(Debug, Clone)]
 pub struct JobList {
-    /// Their queue.
+    /// The queue name.
     pub queue: Name,
-    /// In these states; empty: in any.
+    /// The states to include. An empty list includes all.
     pub states: Vec<JobState>,
-    /// Ready ones of a queue that is held back, which are otherwise listed only when any state will do.
+    /// Whether to include the ready jobs of a paused queue, which otherwise appear only if `states` is empty.
     pub held_back: bool,
-    /// Passed over.
+    /// The number of matching jobs to skip.
     pub offset: u32,
-    /// At most so many.
+    /// The page size.
     pub max: u32,
-    /// Newest first.
+    /// Whether to list the newest jobs first.
     pub descending: bool,
 }
 
-/// A completion.
+/// A request to complete a job.
 #[derive(Debug, Clone)]
 pub struct JobAck {
-    /// Which.
+    /// The job id.
     pub id: JobId,
-    /// Token of its lock.
+    /// The lock token.
     pub token: Option<Token>,
-    /// Its result, if there is one.
+    /// The result, if any.
     pub result: Option<Bytes>,
-    /// In place of the job's own option.
+    /// Overrides the job's `remove_on_complete`.
     pub remove: Option<bool>,
 }
 
-/// A failed attempt.
+/// A request to fail a job's current attempt.
 #[derive(Debug, Clone)]
 pub struct JobFail {
-    /// Which.
+    /// The job id.
     pub id: JobId,
-    /// Token of its lock.
+    /// The lock token.
     pub token: Option<Token>,
-    /// Why.
+    /// The error message.
     pub error: Option<Arc<str>>,
-    /// Stack trace.
+    /// The stack trace lines.
     pub stack: Vec<Arc<str>>,
-    /// No further attempt.
+    /// Whether to skip the remaining attempts.
     pub is_final: bool,
-    /// In place of the job's own option.
+    /// Overrides the job's `remove_on_fail`.
     pub remove: Option<bool>,
 }
 
-/// A renewal.
+/// A job heartbeat or lock extension.
 #[derive(Debug, Clone)]
 pub struct JobExtend {
-    /// Which.
+    /// The job id.
     pub id: JobId,
-    /// Token of its lock. Without one the job is only marked as alive, unless `needs_lock` is set.
+    /// The lock token. Without one, only a heartbeat is recorded, unless `needs_lock` is set.
     pub token: Option<Token>,
-    /// New time from now, ms; None: the lock's own.
+    /// The new lock duration from now, or `None` to reuse the current duration.
     pub lock_ms: Option<u64>,
-    /// Whoever knows the job renews its lock; one without a lock is not touched.
+    /// Whether to extend the lock even without a token. Jobs without a lock are then left unchanged.
     pub needs_lock: bool,
 }
 
-/// Somebody who says that it works on jobs.
+/// A registered worker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JobWorker {
-    /// Its id.
+    /// The worker id.
     pub id: Arc<str>,
-    /// Its name.
+    /// The display name.
     pub name: Arc<str>,
-    /// Queues that it serves.
+    /// The queues that the worker serves.
     pub queues: Vec<Arc<str>>,
-    /// Jobs at once.
+    /// The number of jobs that the worker can process concurrently.
     pub concurrency: u64,
-    /// Where it runs.
+    /// The host name.
     pub host: Option<Arc<str>>,
-    /// Its process.
+    /// The process id.
     pub process: u64,
-    /// Since when, ms since 1970.
+    /// When the worker started, in Unix milliseconds.
     pub since_ms: u64,
-    /// When it was heard last.
+    /// The time of the last heartbeat, in Unix milliseconds.
     pub seen_ms: u64,
-    /// Jobs that it works on, has done and has failed, as it says.
+    /// The active, completed and failed job counts reported by the worker.
     pub counts: [u64; 3],
 }

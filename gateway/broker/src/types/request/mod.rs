@@ -1,6 +1,6 @@
-//! What a session asks of the broker, and (in `reply`) what it hears back. Plain data.
+//! Requests that sessions submit to the broker, and their replies.
 
-mod job_figures;
+mod job_stats;
 mod job_reply;
 mod jobs;
 mod reply;
@@ -8,7 +8,7 @@ mod restored;
 
 use framegate_frame::Frame;
 
-pub use job_figures::{
+pub use job_stats::{
     DeadFigures, DeadFilter, DeadList, JobFigures, JobHistory, JobQueueFigures, JobTotals,
 };
 pub use job_reply::{
@@ -31,104 +31,120 @@ use crate::types::ids::{ConsumerId, PoolId, Seq, Token};
 use crate::types::message::{Dedup, Keys};
 use crate::types::name::Name;
 
-/// One request. Requests of a batch are decided in order.
+/// A request to the broker. The requests of a batch are processed in order.
 #[derive(Debug, Clone)]
 pub enum Request {
-    /// Publish a message.
+    /// Publishes a message.
     Publish(Publish),
-    /// Several publishes and settlements as one block, or nothing.
+    /// Applies several publishes and settlements atomically.
     Atomic(Vec<Request>),
-    /// Pull messages from a queue, waiting if it is empty.
+    /// Pulls messages from a queue, optionally waiting if it is empty.
     Fetch(Fetch),
-    /// Have messages pushed.
+    /// Starts a push consumer.
     Consume(Consume),
-    /// The same as a member of a topic's group: `queue` names the topic. Deliveries stand at `Position::Queue` with the
-    /// topic's offset as number, and are settled by it.
+    /// Starts a consumer in a group. `queue` names the topic. Deliveries carry the topic offset in
+    /// `Position::Queue` and are settled by it.
     ConsumeGroup(Consume, Member),
-    /// Pull events as a member of a topic's group: `queue` names the topic. It is a member while it waits.
+    /// Pulls events from a group. `queue` names the topic. The caller is a member while the pull waits.
     FetchGroup(Fetch, Member),
-    /// A queue for answers to this connection, and its only consumer, settled as delivered. Both end with the consumer. Nothing of
-    /// anybody else is touched, so it needs no rights. Answered with `Reply::Queue`: the broker makes the name.
+    /// Creates a private reply queue with one auto-ack consumer, and deletes it when the consumer ends. This
+    /// requires no permissions. `Reply::Queue` carries the generated name.
     Mailbox {
         /// Id of the consumer in the connection.
         consumer: ConsumerId,
-        /// Prefix of the name.
+        /// The prefix of the generated queue name.
         prefix: &'static str,
     },
-    /// Change how many unsettled messages a consumer or pool may hold.
+    /// Changes the prefetch limit of a consumer or pool.
     Credit(Credit),
-    /// Stop a consumer; what it holds stays leased until settled or the connection ends.
+    /// Cancels a consumer. Its deliveries stay leased until they are settled or the connection closes.
     Cancel(ConsumerId),
-    /// Settle leased messages.
+    /// Settles leased messages.
     Settle(Settle),
-    /// Settle leased messages, with what the client said beyond the outcome.
+    /// Settles leased messages, with protocol details for broker events.
     SettleAs(Settle, Said),
-    /// Something happened that only the protocol knows; not answered.
+    /// Reports a protocol-level event. There is no reply.
     Report(Happening),
-    /// Requeue everything that the connection (or one of its consumers) holds.
+    /// Requeues all unsettled deliveries of the connection, or of one consumer.
     Recover(Option<ConsumerId>),
-    /// Look at messages of a queue without taking them.
+    /// Reads messages from a queue without consuming them.
     Browse(Browse),
-    /// Declare, delete, bind, purge.
+    /// Declares, deletes, binds or purges an object.
     Define(Define),
-    /// Ask about definitions and counts.
+    /// Queries definitions or statistics.
     Query(Query),
-    /// Jobs.
+    /// Performs a job operation.
     Job(Box<JobRequest>),
 }
 
-/// How the publisher hears that its message is safe.
+/// How a publish is confirmed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Answer {
-    /// Not at all.
+    /// No confirmation.
     #[default]
     None,
-    /// By `Effect::Confirmed { upto }`, which covers every earlier publish of the connection too.
+    /// A cumulative `Effect::Confirmed`, which also covers the connection's earlier publishes.
     Watermark,
-    /// By `Reply::Published` (or an error) under the request's id.
+    /// An individual `Reply::Published`, or an error, under the request id.
     Reply,
 }
 
 /// A message to publish.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::{Answer, Name, Publish, Request};
+/// use framegate_frame::{Frame, FrameKind, Limits};
+///
+/// let frame = Frame::build(FrameKind::Event, [("id", "1")], b"hello", &Limits::GATEWAY)?;
+/// // Publish to the queue `orders` and confirm once the message is durable.
+/// let request = Request::Publish(Publish {
+///     persistent: true,
+///     answer: Answer::Reply,
+///     ..Publish::new(Name::default(), Name::new("orders")?, frame)
+/// });
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone)]
 pub struct Publish {
-    /// Exchange; empty: the default exchange (key = queue name).
+    /// The exchange. The empty name is the default exchange, which routes by queue name.
     pub exchange: Name,
     /// Routing keys, at least one.
     pub keys: Keys,
-    /// Tell the publisher when no queue, topic or subscriber gets it (`Effect::Returned`, before the answer).
+    /// Whether an unroutable message is returned. `Effect::Returned` precedes the confirmation.
     pub mandatory: bool,
-    /// A topic publish (design.md 4 rule 1): `exchange` is `amq.topic`, and the topic named by the first key is made
-    /// when it is missing.
+    /// Whether to create the topic named by the first key if it does not exist. `exchange` must be
+    /// `amq.topic`.
     pub create_topic: bool,
-    /// A queue publish that makes its durable queue when it is missing.
+    /// Whether to create the target as a durable queue if it does not exist.
     pub create_queue: bool,
-    /// Refused with `NotFound` when no queue would get it, and the whole block with it.
+    /// Whether to fail with `NotFound` if no queue matches. An enclosing atomic request fails too.
     pub needs_queue: bool,
-    /// How the publisher hears of it.
+    /// How the publish is confirmed.
     pub answer: Answer,
-    /// Refused with `Held` while publishers are held, instead of waiting with all that stands behind it.
+    /// Whether to fail with `Held` while publishers are blocked, rather than wait and delay later requests.
     pub refuse_held: bool,
-    /// Survives a restart where its queue does.
+    /// Whether the message survives a restart in a durable queue.
     pub persistent: bool,
-    /// Priority, if given.
+    /// The message priority.
     pub priority: Option<i32>,
-    /// Time to live in ms, if given.
+    /// The time to live.
     pub ttl_ms: Option<u64>,
-    /// Delay in ms.
+    /// The delivery delay.
     pub delay_ms: u64,
-    /// The delay is one for exchanges that delay; any other routes the message at once.
+    /// Whether the delay applies only in delayed-message exchanges.
     pub delay_by_exchange: bool,
-    /// De-duplication, if asked for.
+    /// The deduplication key.
     pub dedup: Option<Dedup>,
-    /// User id to pass on, if the protocol does.
+    /// The user id to forward to consumers.
     pub publisher: Option<Name>,
     /// The message.
     pub frame: Frame,
 }
 
 impl Publish {
-    /// A plain message: not persistent, no answer, nothing else set.
+    /// Creates a transient, unconfirmed publish with default options.
     #[must_use]
     pub fn new(exchange: Name, key: Name, frame: Frame) -> Self {
         Self {
@@ -151,7 +167,7 @@ impl Publish {
         }
     }
 
-    /// A topic publish: persistent, to `amq.topic`, making the topic if needed.
+    /// Creates a persistent, confirmed publish to a topic, which is created if necessary.
     #[must_use]
     pub fn to_topic(topic: Name, frame: Frame) -> Self {
         Self {
@@ -163,63 +179,75 @@ impl Publish {
     }
 }
 
-/// A pull.
+/// A request to pull messages.
 #[derive(Debug, Clone)]
 pub struct Fetch {
-    /// Who holds what is pulled; need not be a consumer.
+    /// The id that will hold the leases. It need not belong to a running consumer.
     pub consumer: ConsumerId,
     /// The queue.
     pub queue: Name,
-    /// At most so many messages, at least 1.
+    /// The maximum number of messages. At least 1.
     pub max: u32,
-    /// How long to wait for the first, in ms; 0: answer at once.
+    /// How long to wait for the first message. Zero replies immediately.
     pub wait_ms: u64,
-    /// Settled as soon as delivered.
+    /// Whether messages are acknowledged on delivery.
     pub auto_ack: bool,
-    /// Returned to the queue when not settled by then; None: held until the connection ends.
+    /// The time after which unsettled messages are requeued. With `None`, leases last until the connection
+    /// closes.
     pub lease_ms: Option<u64>,
-    /// Give each delivery a token.
+    /// Whether each delivery carries a settlement token.
     pub tokens: bool,
 }
 
-/// A look at a queue's messages: nothing is leased, counted or marked as delivered.
+/// A request to read messages without leasing them or marking them as delivered.
 #[derive(Debug, Clone)]
 pub struct Browse {
     /// The queue.
     pub queue: Name,
-    /// Only messages behind this one in the order of their numbers; None: from the first on.
+    /// The sequence number to start after, or `None` to start at the first message.
     pub after: Option<Seq>,
-    /// At most so many messages, at least 1 and at most `limits::BROWSE_MESSAGES_MAX`.
+    /// The page size, from 1 to `limits::BROWSE_MESSAGES_MAX`.
     pub max: u32,
-    /// At most so many frame bytes in all, but one message in any case.
+    /// The maximum total frame size. The first message is returned even if it is larger.
     pub bytes_max: u64,
 }
 
 /// A consumer to start.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::{Consume, ConsumerId, Name, Request};
+///
+/// let consume = Consume::new(ConsumerId(1), Name::new("orders")?);
+/// let request = Request::Consume(Consume { prefetch: Some(100), ..consume });
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone)]
 pub struct Consume {
-    /// Its id in the connection.
+    /// The consumer id, unique within the connection.
     pub consumer: ConsumerId,
     /// The queue.
     pub queue: Name,
-    /// Unsettled messages it may hold; None: no bound but the connection's window.
+    /// The maximum number of unsettled deliveries. With `None`, only the connection's window applies.
     pub prefetch: Option<u32>,
-    /// A limit that it shares with other consumers of the connection.
+    /// A prefetch pool shared with other consumers on the connection.
     pub pool: Option<PoolId>,
-    /// No other consumer beside it.
+    /// Whether this must be the queue's only consumer.
     pub exclusive: bool,
-    /// Settled as soon as delivered.
+    /// Whether messages are acknowledged on delivery.
     pub auto_ack: bool,
-    /// A delivery not settled by then returns to the queue; None: held until the connection ends.
+    /// The time after which unsettled messages are requeued. With `None`, leases last until the connection
+    /// closes.
     pub lease_ms: Option<u64>,
-    /// Give each delivery a token.
+    /// Whether each delivery carries a settlement token.
     pub tokens: bool,
     /// Consumers of higher priority are served first.
     pub priority: i32,
 }
 
 impl Consume {
-    /// A consumer without limits, which settles what it gets.
+    /// Creates a consumer with manual acks and no prefetch limit.
     #[must_use]
     pub fn new(consumer: ConsumerId, queue: Name) -> Self {
         Self {
@@ -236,120 +264,121 @@ impl Consume {
     }
 }
 
-/// New limit of unsettled messages.
+/// A change to a prefetch limit.
 #[derive(Debug, Clone, Copy)]
 pub enum Credit {
-    /// Of one consumer.
+    /// Sets the limit of one consumer.
     Consumer(ConsumerId, Option<u32>),
-    /// Of a pool.
+    /// Sets the limit of a pool.
     Pool(PoolId, Option<u32>),
-    /// A running consumer shares the limit of a pool from now on, with what it holds already.
+    /// Adds a running consumer to a pool. Its unsettled deliveries count against the pool's limit.
     Join(ConsumerId, PoolId),
 }
 
-/// Which deliveries are meant.
+/// Identifies the deliveries to settle.
 #[derive(Debug, Clone)]
 pub enum Lease {
-    /// Deliveries to a consumer of this connection, by position. All must be leased, or nothing is settled. A position names
-    /// the message, not one of its deliveries: when it was returned and has come to the same consumer again, that delivery
-    /// is meant. A token names one delivery.
+    /// Deliveries to a consumer on this connection. If any is not leased, none is settled.
+    ///
+    /// A position identifies a message rather than a delivery, so after a redelivery to the same consumer it
+    /// refers to the new delivery.
     Positions(ConsumerId, Vec<Seq>),
-    /// One delivery, by token, whatever connection got it.
+    /// Exactly one delivery, on any connection.
     Token(Token),
 }
 
-/// A settlement.
+/// A request to settle deliveries.
 #[derive(Debug, Clone)]
 pub struct Settle {
-    /// What.
+    /// The deliveries to settle.
     pub lease: Lease,
-    /// How.
+    /// The outcome to apply.
     pub outcome: Outcome,
-    /// Whether a `Reply::Settled` is wanted; an unknown delivery is answered in any case. A call without connection hears it
-    /// when it is durable, a connection at once.
+    /// Whether to send `Reply::Settled`. An unknown delivery is always reported. A connection gets the reply
+    /// immediately, and a connectionless call gets it once the settlement is durable.
     pub answer: bool,
 }
 
-/// What becomes of a leased message.
+/// The outcome of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// Done.
+    /// Acknowledges and removes the message.
     Ack,
-    /// Back to its place, marked redelivered, after a delay.
+    /// Returns the message to its original position, marked as redelivered.
     Requeue {
-        /// ms; 0: at once.
+        /// The delay before the message is available again.
         delay_ms: u64,
     },
-    /// Dead-lettered, or dropped when the queue has no dead-letter exchange.
+    /// Dead-letters the message, or drops it if the queue has no dead-letter exchange.
     Reject,
     /// The consumer's protocol cannot carry the message. It is dead-lettered after the third attempt. Without a
     /// dead-letter target it stays in its queue and is skipped for this consumer.
     Undeliverable,
-    /// Keep it for longer.
+    /// Extends the lease.
     Extend {
-        /// New time from now, in ms.
+        /// The new lease duration, from now.
         lease_ms: u64,
     },
 }
 
-/// A change of definitions.
+/// A topology operation.
 #[derive(Debug, Clone)]
 pub enum Define {
-    /// Declare an exchange; passive: only check that it exists.
+    /// Declare an exchange.
     Exchange(ExchangeSpec),
     /// Check that an exchange exists.
     ExchangePassive(Name),
     /// Delete an exchange.
     DeleteExchange {
-        /// Which.
+        /// The exchange name.
         name: Name,
-        /// Only when nothing is bound.
+        /// Whether to fail if the exchange has bindings.
         if_unused: bool,
     },
     /// Declare a queue.
     Queue(QueueSpec),
-    /// Check that a queue exists (and is not another connection's).
+    /// Check that a queue exists and is not exclusive to another connection.
     QueuePassive(Name),
     /// Delete a queue.
     DeleteQueue {
-        /// Which.
+        /// The queue name.
         name: Name,
-        /// Only without consumers.
+        /// Whether to fail if the queue has consumers.
         if_unused: bool,
-        /// Only without messages.
+        /// Whether to fail if the queue has messages.
         if_empty: bool,
     },
     /// Remove all ready messages.
     Purge(Name),
-    /// Make a binding (again is no error).
+    /// Create a binding. This is idempotent.
     Bind(BindingSpec),
-    /// Remove a binding (missing is no error).
+    /// Remove a binding. This is idempotent.
     Unbind(BindingSpec),
     /// Declare a topic.
     Topic(TopicSpec),
-    /// Delete a topic and what it keeps.
+    /// Delete a topic and its events.
     DeleteTopic(Name),
     /// Declare a consumer group of a topic.
     Group(GroupSpec),
-    /// Delete a group: its members end, what it remembers is gone.
+    /// Delete a group and its progress, cancelling its members.
     DeleteGroup {
-        /// Of which topic.
+        /// The topic name.
         topic: Name,
-        /// Which.
+        /// The group name.
         group: Name,
     },
-    /// Set a group to a place: everything from there on is delivered (again), nothing before it. Leases are void.
+    /// Move a group to a position, from which all events are delivered. Outstanding leases are invalidated.
     SeekGroup {
-        /// Of which topic.
+        /// The topic name.
         topic: Name,
-        /// Which.
+        /// The group name.
         group: Name,
-        /// Where to.
+        /// The new position.
         to: GroupStart,
     },
 }
 
-/// A question. Answers show the connection's vhost.
+/// A read-only query, scoped to the connection's vhost.
 #[derive(Debug, Clone)]
 pub enum Query {
     /// All queues.
@@ -360,37 +389,37 @@ pub enum Query {
     Exchanges,
     /// Bindings, filtered by exchange or queue.
     Bindings {
-        /// Only of this exchange.
+        /// Filters by source exchange.
         exchange: Option<Name>,
-        /// Only to this queue.
+        /// Filters by destination queue.
         queue: Option<Name>,
     },
     /// All topics.
     Topics,
     /// One topic.
     Topic(Name),
-    /// Broker events that were made for somebody and are kept, oldest first.
+    /// Recent broker events, oldest first.
     Events {
-        /// Behind this number; 0: all.
+        /// The event number to start after. Zero starts at the oldest.
         after: u64,
-        /// At most so many, and at most `limits::EVENTS_PAGE_MAX`.
+        /// The page size, capped at `limits::EVENTS_PAGE_MAX`.
         max: u32,
     },
     /// All groups, or those of one topic.
     Groups(Option<Name>),
     /// One group.
     Group {
-        /// Of which topic.
+        /// The topic name.
         topic: Name,
-        /// Which.
+        /// The group name.
         group: Name,
     },
-    /// Who hears of a topic's events right now.
+    /// A topic's current subscribers and group members.
     Presence(Name),
-    /// Events that a topic keeps.
+    /// A topic's retained events.
     History(HistoryQuery),
     /// Connections with their consumers.
     Connections,
-    /// Totals.
+    /// Broker-wide totals.
     Stats,
 }

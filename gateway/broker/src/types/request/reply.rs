@@ -1,4 +1,4 @@
-//! What a session hears back: replies with what they describe, and effects. Plain data.
+//! Replies and effects that the broker sends to sessions.
 
 use framegate_frame::Frame;
 
@@ -11,42 +11,42 @@ use crate::types::ids::{ConsumerId, Offset, RequestId, Seq};
 use crate::types::message::{Delivery, Envelope};
 use crate::types::name::Name;
 
-/// An answer to a request.
+/// The reply to a successful request.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Reply {
-    /// Done, nothing to say.
+    /// The request has no result.
     Done,
-    /// A publish is as safe as it can be.
+    /// A publish was confirmed.
     Published(Published),
-    /// Every publish of an atomic request, in order.
+    /// The result of each publish in an atomic request, in order.
     Atomic(Vec<Published>),
-    /// A queue as it is now (declared, or asked for).
+    /// The status of a declared or queried queue.
     Queue(QueueInfo),
     /// A queue was deleted or purged.
     Removed {
-        /// Messages that were in it.
+        /// The number of messages removed.
         messages: u64,
     },
-    /// An exchange as it is now.
+    /// The definition of an exchange.
     Exchange(ExchangeInfo),
-    /// What was pulled; empty when the wait passed.
+    /// The result of a pull.
     Fetched {
-        /// In order.
+        /// The messages in delivery order. Empty if the pull timed out.
         messages: Vec<Delivery>,
         /// Ready messages left in the queue.
         remaining: u64,
     },
-    /// What was browsed, ascending by number. Messages that cannot be read are left out.
+    /// Browsed messages in sequence order, omitting unreadable ones.
     Browsed {
         /// The messages.
         messages: Vec<Browsed>,
-        /// There are more behind the last one.
+        /// Whether more messages follow.
         more: bool,
     },
-    /// So many deliveries were settled or requeued.
+    /// Deliveries were settled or requeued.
     Settled {
-        /// How many.
+        /// The number of deliveries.
         count: u64,
     },
     /// All queues.
@@ -59,81 +59,81 @@ pub enum Reply {
     Topics(Vec<TopicInfo>),
     /// One topic.
     Topic(TopicInfo),
-    /// Kept broker events.
+    /// Recent broker events.
     Events(Vec<EventInfo>),
     /// Groups, by topic and name.
     Groups(Vec<GroupInfo>),
-    /// A group as it is now (declared, set to a place, or asked for).
+    /// The status of a declared, repositioned or queried group.
     Group(Box<GroupInfo>),
-    /// Who hears of a topic.
+    /// A topic's subscribers and group members.
     Presence(Presence),
-    /// Kept events.
+    /// A page of a topic's retained events.
     History(History),
     /// Connections.
     Connections(Vec<ConnectionInfo>),
-    /// Totals.
+    /// Broker-wide totals.
     Stats(Stats),
-    /// Of the job engine.
+    /// The reply to a job request.
     Job(super::JobReply),
 }
 
-/// Where a published message went.
+/// The result of a publish.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Published {
-    /// Queues that got a copy.
+    /// The number of queues that received a copy.
     pub queues: u32,
-    /// Offset in the topic named by its key, if there is one.
+    /// The offset in the topic named by the routing key, if that topic exists.
     pub offset: Option<Offset>,
-    /// Cursor of that event, to resume after it.
+    /// The cursor for resuming after the event.
     pub cursor: Option<Cursor>,
-    /// Published before; `offset` is the first one's.
+    /// Whether the publish was a duplicate. If so, `offset` refers to the original.
     pub duplicate: bool,
-    /// At least one queue, topic or live subscriber got it.
+    /// Whether any queue, topic or live subscriber received the message.
     pub routed: bool,
 }
 
-/// A queue, as seen from outside.
+/// The status of a queue.
 #[derive(Debug, Clone, PartialEq)]
 pub struct QueueInfo {
-    /// Its name.
+    /// The queue name.
     pub name: Name,
-    /// Survives a restart.
+    /// Whether the queue survives a restart.
     pub durable: bool,
-    /// One connection's.
+    /// Whether the queue is private to one connection.
     pub exclusive: bool,
-    /// Goes with its last consumer.
+    /// Whether the queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
-    /// Other properties.
+    /// Ordering, limits and dead-lettering.
     pub properties: QueueProperties,
     /// Ready messages.
     pub ready: u64,
     /// Leased messages.
     pub unacked: u64,
-    /// Frame bytes of both.
+    /// The total size of the messages, in frame bytes.
     pub bytes: u64,
-    /// Consumers.
+    /// The number of consumers.
     pub consumers: u32,
 }
 
-/// An exchange, as seen from outside.
+/// The definition of an exchange.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ExchangeInfo {
-    /// Its name.
+    /// The exchange name.
     pub name: Name,
-    /// How it routes.
+    /// The routing algorithm.
     pub kind: ExchangeKind,
-    /// Survives a restart.
+    /// Whether the exchange survives a restart.
     pub durable: bool,
-    /// Goes with its last binding.
+    /// Whether the exchange is deleted when its last binding is removed.
     pub auto_delete: bool,
-    /// Not for clients.
+    /// Whether clients are barred from publishing to the exchange.
     pub internal: bool,
-    /// Where unroutable messages go.
+    /// The exchange that receives unroutable messages.
     pub alternate: Option<Name>,
 }
 
 impl ExchangeInfo {
-    /// Arguments that declare it again: those of its kind, and `alternate-exchange`.
+    /// Returns the arguments needed to redeclare the exchange, including `alternate-exchange`.
     #[must_use]
     pub fn arguments(&self) -> Arguments {
         let mut arguments = self.kind.arguments();
@@ -144,56 +144,56 @@ impl ExchangeInfo {
     }
 }
 
-/// A binding, as seen from outside.
+/// The definition of a binding.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BindingInfo {
-    /// Exchange.
+    /// The source exchange.
     pub exchange: Name,
-    /// Where it leads.
+    /// The destination.
     pub target: BindTarget,
-    /// Key or pattern.
+    /// The binding key or pattern.
     pub key: Name,
-    /// Arguments.
+    /// The binding arguments.
     pub arguments: Arguments,
 }
 
-/// A topic, as seen from outside.
+/// The status of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicInfo {
-    /// Its name.
+    /// The topic name.
     pub name: Name,
-    /// First offset that is kept.
+    /// The oldest retained offset.
     pub first: Offset,
-    /// Offset that the next event gets.
+    /// The offset of the next event.
     pub next: Offset,
-    /// Frame bytes kept.
+    /// The total size of the retained events, in frame bytes.
     pub bytes: u64,
-    /// Live subscriptions whose patterns name or match it.
+    /// The number of live subscriptions that match the topic.
     pub subscribers: u32,
-    /// Retention by age, ms.
+    /// The maximum age of an event.
     pub age_ms_max: u64,
-    /// Retention by size, frame bytes.
+    /// The maximum total size, in frame bytes.
     pub bytes_max: u64,
 }
 
-/// A connection, as seen from outside.
+/// The status of a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectionInfo {
-    /// Its id.
+    /// The connection id.
     pub id: crate::types::ids::ConnectionId,
     /// Protocol and peer, as the driver described them.
     pub label: String,
-    /// User.
+    /// The authenticated user.
     pub user: Name,
-    /// Vhost.
+    /// The connection's vhost.
     pub vhost: Name,
-    /// Consumers.
+    /// The number of consumers.
     pub consumers: u32,
     /// Unsettled deliveries.
     pub unacked: u64,
 }
 
-/// Totals of the process.
+/// Broker-wide totals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stats {
     /// Open connections.
@@ -214,68 +214,67 @@ pub struct Stats {
     pub subscriptions: u64,
 }
 
-/// What a connection hears, in the order in which it was decided.
+/// An output of the broker. A connection receives its effects in the order the shard produced them.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "deliveries are the common case and are not boxed one by one")]
 pub enum Effect {
-    /// Answer to a request.
+    /// The reply to a request.
     Reply(RequestId, Result<Reply, BrokerError>),
-    /// Every publish of the connection with `Answer::Watermark` and an id at or below `upto` is safe, save those
-    /// refused before.
+    /// Confirms every `Answer::Watermark` publish up to and including `upto`, except those already refused.
     Confirmed {
-        /// The newest.
+        /// The highest confirmed request id.
         upto: RequestId,
     },
     /// A publish with `Answer::Watermark` was refused.
     Refused {
-        /// Which.
+        /// The request id.
         id: RequestId,
-        /// Why.
+        /// The reason for the refusal.
         error: BrokerError,
     },
-    /// A mandatory publish reached nobody.
+    /// A mandatory publish was unroutable.
     Returned {
-        /// Which.
+        /// The request id.
         id: RequestId,
-        /// As it was published.
+        /// The envelope as published.
         envelope: Box<Envelope>,
         /// The message.
         frame: Frame,
     },
     /// A message for a consumer.
     Delivery(Delivery),
-    /// A consumer was ended by the broker.
+    /// The broker cancelled a consumer.
     Cancelled {
-        /// Which.
+        /// The consumer id.
         consumer: ConsumerId,
-        /// Why.
+        /// The reason for the cancellation.
         reason: CancelReason,
     },
-    /// Publishers are held (true) or may go on (false).
+    /// Publishers were blocked (`true`) or unblocked (`false`).
     Blocked(bool),
 }
 
-/// Why the broker ended a consumer.
+/// The reason the broker cancelled a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CancelReason {
-    /// Its queue was deleted.
+    /// The consumer's queue was deleted.
     QueueDeleted,
 }
 
-/// A message as a browser sees it.
+/// A message returned by a browse request.
 #[derive(Debug, Clone)]
 pub struct Browsed {
-    /// Its number in the queue.
+    /// The sequence number in the queue.
     pub seq: Seq,
-    /// Somebody holds it, or it waits for its time: it is not ready.
+    /// Whether the message is leased or delayed.
     pub held: bool,
-    /// Somebody may have seen it before.
+    /// Whether the message may have been delivered before.
     pub redelivered: bool,
-    /// What the broker knows.
+    /// The broker's metadata.
     pub envelope: Envelope,
-    /// What the publisher said.
+    /// The message as published.
     pub frame: Frame,
-    /// What egress adaptors make missing attributes of.
+    /// The source of generated attributes.
     pub origin: crate::types::message::Origin,
 }

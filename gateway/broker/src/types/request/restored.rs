@@ -1,4 +1,4 @@
-//! Jobs as they stood in another store, for those who bring them here. Plain data.
+//! Jobs imported from another server.
 
 use std::sync::Arc;
 
@@ -8,34 +8,34 @@ use crate::types::flow::{ChildDeath, ChildOutcome};
 use crate::types::job::{Job, JobId};
 use crate::types::name::Name;
 
-/// A job in whatever state it was. Its phase says where it is put: nobody works on it.
+/// A job to import. It is placed according to its phase and is never active.
 #[derive(Debug, Clone, PartialEq)]
 pub struct RestoredJob {
-    /// All of it. Of lists that are longer than the limits say the newest entries are kept.
+    /// The job's metadata. Lists that exceed their limits are truncated to the newest entries.
     pub job: Job,
-    /// Its message.
+    /// The job's message.
     pub frame: Frame,
-    /// The group that it is in.
+    /// The name of the job's group.
     pub group: Option<Arc<str>>,
-    /// Whose child it is, and the queue of that one when it is known.
+    /// The parent job, and its queue if known.
     pub parent: Option<(JobId, Option<Name>)>,
-    /// What its death does to its parent.
+    /// The effect of this job's permanent failure on its parent.
     pub on_death: ChildDeath,
-    /// Jobs that it needs, in their order; at most `limits::JOB_NEEDS_MAX`.
+    /// The dependencies in order, up to `limits::JOB_NEEDS_MAX`.
     pub needs: Vec<RestoredNeed>,
 }
 
-/// A job that a restored one needs, there or not.
+/// A dependency of an imported job. It need not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoredNeed {
-    /// Which.
+    /// The dependency's job id.
     pub id: JobId,
-    /// It is a child.
+    /// Whether the dependency is a child.
     pub is_child: bool,
-    /// It is waited for, or was until it was done.
+    /// Whether the imported job waits, or waited, for the dependency.
     pub is_awaited: bool,
-    /// It has ended, as far as the restored one minds.
+    /// Whether the dependency is resolved.
     pub is_over: bool,
-    /// Its queue and what it came to, if that is known.
+    /// The dependency's queue and outcome, if known.
     pub end: Option<(Name, ChildOutcome)>,
 }

@@ -1,17 +1,16 @@
-//! What there is: the questions of the fold and of operators, answered from the editor's state with every edit so
-//! far. Changes nothing.
+//! Read-only topology queries. Results include unpublished edits.
 
 use std::sync::Arc;
 
 use super::editor::TopologyEditor;
 use super::pattern::pattern_matches;
-use super::route::Found;
+use super::route::Matches;
 use crate::types::definition::{BindTarget, BindingSpec, ExchangeSpec};
 use crate::types::ids::{TopicId, WatchId};
 use crate::types::name::Name;
 use crate::types::request::BindingInfo;
 
-/// How much a vhost holds.
+/// The number of objects in a vhost.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) exchanges: usize,
@@ -22,13 +21,13 @@ pub(crate) struct Counts {
 }
 
 impl TopologyEditor {
-    /// Vhost and patterns of a watch; the patterns are sorted.
+    /// Returns the vhost and sorted patterns of a watch.
     #[cfg(test)]
     pub(crate) fn watch(&self, id: WatchId) -> Option<(&Name, &[Name])> {
         self.watches.get(id).map(|watch| (&watch.vhost, watch.patterns.as_slice()))
     }
 
-    /// The topics that a watch replays: those whose names match one of its patterns, in no order.
+    /// Returns the topics that match a watch, in arbitrary order.
     pub(crate) fn topics_of(&self, id: WatchId) -> Vec<(Name, TopicId)> {
         let Some(watch) = self.watches.get(id) else { return Vec::new() };
         let Some(tables) = self.current.vhosts.get(&watch.vhost) else { return Vec::new() };
@@ -41,29 +40,29 @@ impl TopologyEditor {
         tables.topics.iter().filter(|(name, _)| matches(name)).map(|(name, id)| (name.clone(), *id)).collect()
     }
 
-    /// Live subscriptions with a pattern that matches a topic name.
+    /// Counts the live subscriptions that match a topic name.
     pub(crate) fn subscribers(&self, vhost: &str, topic: &str) -> u32 {
         let Some(tables) = self.current.vhosts.get(vhost) else { return 0 };
-        let mut found = Found::default();
-        tables.watches.find(topic, &mut found);
-        let mut ids: Vec<u64> = found.entries.iter().map(|entry| entry.order).collect();
+        let mut matches = Matches::default();
+        tables.watches.find(topic, &mut matches);
+        let mut ids: Vec<u64> = matches.entries.iter().map(|entry| entry.order).collect();
         ids.sort_unstable();
         ids.dedup();
         ids.into_iter().map(|id| self.watches.subscribers(WatchId(id as u32))).sum()
     }
 
-    /// Whether a binding hangs on the exchange.
+    /// Returns whether the exchange is the source of any binding.
     pub(crate) fn is_used(&self, vhost: &str, exchange: &str) -> bool {
-        self.books.get(vhost).is_some_and(|book| book.is_used(exchange))
+        self.binding_indexes.get(vhost).is_some_and(|index| index.is_used(exchange))
     }
 
-    /// Whether a binding leads to the topic.
+    /// Returns whether the topic is the target of any binding.
     pub(crate) fn is_bound(&self, vhost: &str, topic: &Name) -> bool {
         let target = BindTarget::Topic(topic.clone());
-        self.books.get(vhost).is_some_and(|book| !book.leading_to(&target).is_empty())
+        self.binding_indexes.get(vhost).is_some_and(|index| !index.with_target(&target).is_empty())
     }
 
-    /// Every exchange, by name.
+    /// Returns all exchanges, sorted by name.
     pub(crate) fn exchanges(&self, vhost: &str) -> Vec<&ExchangeSpec> {
         let Some(tables) = self.current.vhosts.get(vhost) else { return Vec::new() };
         let mut specs: Vec<&ExchangeSpec> =
@@ -72,33 +71,32 @@ impl TopologyEditor {
         specs
     }
 
-    /// Bindings of one exchange or of all, leading to one queue or anywhere, in the order in which they were made.
+    /// Lists bindings in creation order, optionally filtered by exchange and queue.
     pub(crate) fn bindings(
         &self,
         vhost: &str,
         exchange: Option<&str>,
         queue: Option<&Name>,
     ) -> Vec<BindingInfo> {
-        let Some(book) = self.books.get(vhost) else { return Vec::new() };
+        let Some(index) = self.binding_indexes.get(vhost) else { return Vec::new() };
         let info = |binding: Arc<BindingSpec>| BindingInfo {
             exchange: binding.exchange.clone(),
             target: binding.target.clone(),
             key: binding.key.clone(),
             arguments: binding.arguments.clone(),
         };
-        book.list(exchange, queue).into_iter().map(info).collect()
+        index.list(exchange, queue).into_iter().map(info).collect()
     }
 
-    /// How much the vhost holds.
     pub(crate) fn counts(&self, vhost: &str) -> Counts {
-        let (Some(tables), Some(book)) = (self.current.vhosts.get(vhost), self.books.get(vhost)) else {
+        let (Some(tables), Some(index)) = (self.current.vhosts.get(vhost), self.binding_indexes.get(vhost)) else {
             return Counts::default();
         };
         Counts {
             exchanges: tables.exchanges.len(),
             queues: tables.queues.len(),
             topics: tables.topics.len(),
-            bindings: book.len(),
+            bindings: index.len(),
             watches: self.watches.count(vhost),
         }
     }
