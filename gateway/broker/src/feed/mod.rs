@@ -3,8 +3,6 @@
 //! Subscribers read shared events at their own pace, outside the shard. They do not acknowledge events and
 //! never block publishers or each other.
 
-mod cursor;
-mod event;
 mod hub;
 mod marks;
 #[cfg(feature = "measure")]
@@ -23,8 +21,8 @@ mod tests;
 mod waiters;
 mod watch;
 
-pub use cursor::Cursor;
-pub use event::{FeedEvent, FeedItem};
+pub use crate::types::cursor::Cursor;
+pub use crate::types::feed_event::{FeedEvent, FeedItem};
 pub use slow::Slow;
 pub use subscribe::{From, Subscribe};
 pub use subscription::Subscription;

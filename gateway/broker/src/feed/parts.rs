@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use framegate_storage::{Generation, Lsn};
 
-use super::cursor::Cursor;
+use crate::types::cursor::Cursor;
 use super::replay::Replay;
 use super::runs::Runs;
 use super::watch::Watch;

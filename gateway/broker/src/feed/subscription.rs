@@ -20,8 +20,8 @@ use std::task::{Context, Poll};
 
 use framegate_storage::Lsn;
 
-use super::cursor::Cursor;
-use super::event::FeedItem;
+use crate::types::cursor::Cursor;
+use crate::types::feed_event::FeedItem;
 use super::parts::{Parts, Start};
 use super::reader::Reader;
 use super::replay::{Page, PageFuture, Replay};

@@ -19,6 +19,7 @@ use crate::types::message::{Envelope, Origin, SharedEvent};
 use crate::types::name::Name;
 use crate::tests::rng::TestRng;
 
+mod encoding;
 mod filtering;
 
 const GENERATION: Generation = Generation(9);

@@ -29,7 +29,6 @@ mod value;
 mod watches;
 
 pub(crate) use editor::{Removed, TopologyEditor};
-pub(crate) use foldhash::fast::RandomState as Seed;
 pub(crate) use pattern::pattern_matches;
 pub(crate) use route::Parts;
 pub(crate) use targets::Targets;

@@ -6,14 +6,10 @@ mod pattern;
 
 use std::sync::Arc;
 
-use framegate_frame::Frame;
-
 pub(crate) use pattern::Pattern;
-pub use pattern::PatternError;
+pub use crate::types::schedule::{NewSchedule, PatternError, Schedule, Timing};
 
 use crate::shard::ClockOffset;
-use crate::types::job::JobTerms;
-use crate::types::name::Name;
 
 /// The longest delay after which a run still counts as late rather than missed. Half the schedule's period
 /// applies instead if that is shorter.
@@ -21,67 +17,6 @@ const LATE_MS_MAX: u64 = 60_000;
 
 /// A backward clock step of at least this many ms is a correction, after which occurrences may repeat.
 const CORRECTION_MS_MIN: u64 = 3 * 3_600_000;
-
-/// A schedule that creates jobs periodically.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Schedule {
-    /// The schedule name, unique within the vhost.
-    pub name: Arc<str>,
-    /// The job template and timing.
-    pub what: NewSchedule,
-    /// A number that increases in creation order.
-    pub number: u64,
-    /// The next run time, in Unix milliseconds.
-    pub next_ms: u64,
-    /// The number of runs so far.
-    pub runs: u64,
-}
-
-/// The job template and timing of a schedule.
-#[derive(Debug, Clone, PartialEq)]
-pub struct NewSchedule {
-    /// The queue that receives the jobs.
-    pub queue: Name,
-    /// The message of each job.
-    pub frame: Frame,
-    /// The delay of each job.
-    pub delay_ms: u64,
-    /// The options of each job. A run that is deduplicated creates no job but still counts.
-    pub terms: JobTerms,
-    /// The interval or cron expression.
-    pub timing: Timing,
-    /// The number of runs after which the schedule is deleted. At least 1.
-    pub runs_max: Option<u64>,
-    /// Whether runs missed during downtime are skipped. Otherwise they create a single job.
-    pub skips_missed: bool,
-    /// Whether to skip, without counting it, a run for which the queue has no registered worker.
-    pub needs_worker: bool,
-}
-
-/// The recurrence of a schedule.
-///
-/// # Examples
-///
-/// ```
-/// use framegate_broker::{PatternError, Timing};
-///
-/// let cron = |text: &str| Timing::Pattern { text: text.into(), zone: Some("Europe/Rome".into()) };
-/// assert_eq!(cron("0 9 * * MON-FRI").check(), Ok(()));
-/// assert_eq!(cron("0 0 30 2 *").check(), Err(PatternError::Never));
-/// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Timing {
-    /// A fixed interval in milliseconds. At least 1.
-    Every(u64),
-    /// A cron expression.
-    Pattern {
-        /// Five fields, six with leading seconds, or a name such as `@daily`. For display, use
-        /// [`Timing::expression`].
-        text: Arc<str>,
-        /// The IANA time zone name, or `None` for the system time zone.
-        zone: Option<Arc<str>>,
-    },
-}
 
 impl Timing {
     /// Validates the timing.

@@ -8,29 +8,12 @@ use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 
 use super::fields::{DayRule, Fields};
-use super::legacy;
+use super::{PatternError, legacy};
 
 /// Longest name of a time zone.
 const ZONE_BYTES_MAX: usize = 64;
 /// The largest daylight saving shift of any zone.
 const SHIFT_MAX: SignedDuration = SignedDuration::from_hours(2);
-
-/// The reason a cron expression is invalid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum PatternError {
-    /// The expression does not have five or six fields.
-    #[error("expected five fields, or six with leading seconds, not {0}")]
-    Fields(usize),
-    /// A field is malformed or out of range.
-    #[error("value out of range for field")]
-    Field,
-    /// The time zone is unknown.
-    #[error("unknown time zone '{0}'")]
-    Zone(String),
-    /// The expression never matches, as with 30 February.
-    #[error("no time matches")]
-    Never,
-}
 
 /// An expression in its time zone.
 #[derive(Debug)]

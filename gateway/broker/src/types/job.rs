@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::schedule::Timing;
+use crate::types::schedule::Timing;
 use crate::types::ids::Token;
 use crate::types::name::Name;
 

@@ -173,4 +173,4 @@ impl Delivery {
 }
 
 /// An immutable topic event, shared between subscribers together with its cached encodings.
-pub type SharedEvent = Arc<crate::feed::FeedEvent>;
+pub type SharedEvent = Arc<super::feed_event::FeedEvent>;

@@ -19,3 +19,6 @@ pub(crate) mod principal;
 pub(crate) mod properties;
 pub(crate) mod removal;
 pub(crate) mod request;
+pub(crate) mod cursor;
+pub(crate) mod feed_event;
+pub(crate) mod schedule;

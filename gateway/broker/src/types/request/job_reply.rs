@@ -7,7 +7,7 @@ use framegate_frame::Frame;
 
 use super::job_stats::{DeadFigures, JobFigures, JobHistory};
 use super::jobs::JobWorker;
-use crate::schedule::{PatternError, Schedule};
+use crate::types::schedule::{PatternError, Schedule};
 use crate::types::flow::{ChildEnd, JobTies};
 use crate::types::ids::Token;
 use crate::types::job::{Job, JobCare, JobId, JobRate, JobReason, JobState};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::schedule::Schedule;
+use crate::types::schedule::Schedule;
 use crate::types::job::JobReason;
 use crate::types::name::Name;
 use crate::types::request::{JobCounts, JobWorker};

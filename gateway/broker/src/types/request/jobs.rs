@@ -7,7 +7,7 @@ use framegate_frame::Frame;
 
 use super::job_stats::{DeadFilter, DeadList};
 use super::restored::RestoredJob;
-use crate::schedule::{NewSchedule, Schedule};
+use crate::types::schedule::{NewSchedule, Schedule};
 use crate::types::flow::NewTies;
 use crate::types::ids::{ConsumerId, Token};
 use crate::types::job::{JobId, JobRate, JobState, JobTerms};

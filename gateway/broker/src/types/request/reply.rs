@@ -2,7 +2,7 @@
 
 use framegate_frame::Frame;
 
-use crate::feed::Cursor;
+use crate::types::cursor::Cursor;
 use crate::types::definition::{Arguments, BindTarget, ExchangeKind, QueueProperties};
 use crate::types::error::BrokerError;
 use crate::types::event::EventInfo;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use framegate_frame::Frame;
 use smallvec::SmallVec;
 
-use super::cursor::Cursor;
+use crate::types::cursor::Cursor;
 use crate::types::ids::{Offset, TopicId};
 use crate::types::message::{Envelope, Origin, SharedEvent};
 use crate::types::name::Name;
@@ -70,37 +70,4 @@ pub enum FeedItem {
         /// The cursor at which the feed continues.
         resumed_from: Cursor,
     },
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicU32, Ordering};
-
-    use crate::feed::tests::event;
-
-    use super::*;
-
-    #[test]
-    fn concurrent_callers_encode_each_format_once() {
-        let shared = Arc::new(event(7, true));
-        let (encoded, start) = (AtomicU32::new(0), std::sync::Barrier::new(16));
-        std::thread::scope(|scope| {
-            for thread in 0..16 {
-                let format = if thread % 2 == 0 { "sse" } else { "ws" };
-                let (shared, encoded, start) = (&shared, &encoded, &start);
-                scope.spawn(move || {
-                    start.wait();
-                    for _ in 0..100 {
-                        let bytes = shared.encoded(format, |event| {
-                            encoded.fetch_add(1, Ordering::Relaxed);
-                            Bytes::from(format!("{format} {}", event.cursor))
-                        });
-                        assert!(bytes.starts_with(format.as_bytes()));
-                    }
-                });
-            }
-        });
-        assert_eq!(encoded.load(Ordering::Relaxed), 2);
-    }
 }
