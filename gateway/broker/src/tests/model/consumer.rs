@@ -1,4 +1,4 @@
-//! Connections, who takes messages, and what they may hold: deliveries are judged here, and settled.
+//! Models connections, consumers, credit and waiting pulls.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,26 +13,25 @@ use crate::types::message::{DeathReason, Position};
 use crate::types::name::Name;
 use crate::types::request::{Consume, Credit, Fetch, JobPull};
 
-/// One connection.
 #[derive(Debug, Default)]
 pub(crate) struct Connection {
     pub(crate) consumers: BTreeMap<ConsumerId, Consumer>,
     pub(super) pools: BTreeMap<PoolId, Option<u32>>,
     pub(super) expected: VecDeque<Expected>,
-    /// Pulls that are decided and whose answer waits for its turn: pass, and numbers.
+    /// Pulls whose reply is still queued, with the pass that served them and the positions delivered.
     pub(super) decided: BTreeMap<RequestId, (usize, Vec<Position>)>,
-    /// The same of jobs.
+    /// Job pulls whose reply is still queued.
     pub(super) pulled: BTreeMap<RequestId, (usize, Vec<JobId>)>,
 }
 
 impl Connection {
-    /// Answers of pulls are on their way: what is in them fills its window.
+    /// Returns whether queued pull replies occupy the connection's window.
     pub(super) fn awaits_pulls(&self) -> bool {
         !(self.decided.is_empty() && self.pulled.is_empty())
     }
 }
 
-/// A consumer, or somebody who holds pulled messages.
+/// A push consumer, or the holder of pulled messages.
 #[derive(Debug, Clone)]
 pub(crate) struct Consumer {
     pub(crate) queue: Name,
@@ -42,7 +41,7 @@ pub(crate) struct Consumer {
     pub(super) terms: Terms,
     pub(super) priority: i32,
     pub(crate) active: bool,
-    /// The answer to its start was heard.
+    /// Whether the client has received the reply to its consume request.
     pub(super) announced: bool,
 }
 
@@ -57,19 +56,19 @@ pub(super) fn terms_of(fetch: &Fetch) -> Terms {
     Terms { auto_ack: fetch.auto_ack, lease_ms: fetch.lease_ms, tokens: fetch.tokens }
 }
 
-/// A pull that waits.
+/// A waiting pull.
 #[derive(Debug, Clone)]
 pub(crate) struct Waiter {
     pub(super) connection: ConnectionId,
     pub(super) id: RequestId,
     pub(super) fetch: Fetch,
-    /// It pulls jobs.
+    /// Set for a job pull.
     pub(super) jobs: Option<JobPull>,
     pub(super) deadline_ms: u64,
     pub(super) incarnation: u64,
-    /// Its queue is gone: the answer is empty.
+    /// Whether the queue was deleted, in which case the reply must be empty.
     pub(super) orphan: bool,
-    /// When its time was first found to be over.
+    /// When the deadline was first observed to have passed.
     pub(super) over_ms: Option<u64>,
 }
 
@@ -78,7 +77,6 @@ impl Waiter {
         self.deadline_ms
     }
 
-    /// How it chooses among jobs.
     pub(super) fn choice(&self) -> JobChoice {
         self.jobs.as_ref().map(|pull| pull.choice).unwrap_or_default()
     }
@@ -94,14 +92,14 @@ impl Model {
         self.tell(EventKind::ConnectionOpen, &id.to_string(), &[field("connection", id.0)]);
     }
 
-    /// A connection is gone: what it holds returns, what is its own goes.
+    /// Closes a connection, requeueing its leases and deleting its exclusive queues.
     pub(crate) fn disconnect(&mut self, id: ConnectionId) {
         let consumers: Vec<ConsumerId> =
             self.connections.get(&id).map(|c| c.consumers.keys().copied().collect()).unwrap_or_default();
         self.waiters.retain(|w| w.connection != id);
         self.part_with_jobs(id);
-        self.workers.retain(|_, (of, _)| *of != id);
-        // a queue that goes with its consumers goes with what they held
+        self.workers.retain(|_, (owner, _)| *owner != id);
+        // End consumers first, so that an auto-delete queue is deleted together with its leased messages.
         for consumer in consumers {
             self.end_consumer(id, consumer);
         }
@@ -127,7 +125,7 @@ impl Model {
         self.forget_members();
     }
 
-    /// Deliveries of these failed: they are ready again, after a delay, or died of it.
+    /// Requeues failed deliveries, or dead-letters them if they exceed the delivery limit.
     pub(super) fn fail(&mut self, name: &Name, uids: &[u64], delay_ms: u64) {
         let due = self.now.mono_ms + delay_ms;
         for id in uids.iter().filter_map(|uid| self.job_of(*uid)).collect::<Vec<_>>() {
@@ -154,7 +152,7 @@ impl Model {
         self.world.queues.keys().cloned().collect()
     }
 
-    /// A queue that a connection may use.
+    /// Looks up a queue, checking that it is not exclusive to another connection.
     pub(super) fn usable(&self, id: ConnectionId, name: &Name) -> Result<&Queue, &'static str> {
         let queue = self.world.queues.get(name).ok_or("not found")?;
         if queue.owner.is_some_and(|owner| owner != id) { Err("locked") } else { Ok(queue) }
@@ -184,24 +182,24 @@ impl Model {
         held
     }
 
-    /// Consumers of a queue.
+    /// Counts a queue's active consumers.
     pub(crate) fn consumers(&self, queue: &Queue) -> u32 {
-        let of = |c: &&Consumer| c.active && c.incarnation == queue.incarnation;
-        self.connections.values().map(|c| c.consumers.values().filter(of).count() as u32).sum()
+        let belongs = |c: &&Consumer| c.active && c.incarnation == queue.incarnation;
+        self.connections.values().map(|c| c.consumers.values().filter(belongs).count() as u32).sum()
     }
 
-    /// Holders that hold nothing, to whom nothing is pushed and who wait for nothing are no longer known.
+    /// Removes inactive consumers that have no leases and no waiting pulls.
     pub(super) fn forget_holders(&mut self) {
-        let mut gone = Vec::new();
+        let mut idle = Vec::new();
         for (id, connection) in &self.connections {
-            for (consumer, known) in &connection.consumers {
+            for (consumer, entry) in &connection.consumers {
                 let waits = self.waiters.iter().any(|w| w.connection == *id && w.fetch.consumer == *consumer);
-                if !known.active && !waits && self.holds(*id, *consumer) == 0 {
-                    gone.push((*id, *consumer));
+                if !entry.active && !waits && self.holds(*id, *consumer) == 0 {
+                    idle.push((*id, *consumer));
                 }
             }
         }
-        for (id, consumer) in gone {
+        for (id, consumer) in idle {
             self.connections.get_mut(&id).map(|c| c.consumers.remove(&consumer));
         }
         self.forget_members();
@@ -210,19 +208,19 @@ impl Model {
     pub(super) fn consume(&mut self, id: ConnectionId, consume: &Consume) -> Answered {
         let queue = match self.usable(id, &consume.queue) {
             Ok(queue) => queue,
-            Err(why) => return Answered::Because(why),
+            Err(error) => return Answered::Because(error),
         };
-        let (incarnation, count, taken) =
+        let (incarnation, count, has_exclusive) =
             (queue.incarnation, self.consumers(queue), queue.exclusive_consumer.is_some());
         let single = queue.spec.properties.single_active;
         if self.connections.get(&id).is_some_and(|c| c.consumers.contains_key(&consume.consumer)) {
             return Answered::Because("consumer exists");
         }
-        if taken || (consume.exclusive && (count > 0 || single)) {
+        if has_exclusive || (consume.exclusive && (count > 0 || single)) {
             return Answered::Because("locked");
         }
-        let answer = self.start_consumer(id, consume, incarnation);
-        if answer == Answered::Done {
+        let reply = self.start_consumer(id, consume, incarnation);
+        if reply == Answered::Done {
             self.tell_consumer(EventKind::ConsumerCreated, id, consume.consumer, &consume.queue);
         }
         if let Some(queue) = self.queue_mut(&consume.queue) {
@@ -231,10 +229,10 @@ impl Model {
                 queue.exclusive_consumer = Some((id, consume.consumer));
             }
         }
-        answer
+        reply
     }
 
-    /// A consumer of a queue or group, by its incarnation.
+    /// Starts a consumer on the queue or group identified by `incarnation`.
     pub(super) fn start_consumer(
         &mut self,
         id: ConnectionId,
@@ -269,22 +267,22 @@ impl Model {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         match credit {
             Credit::Consumer(consumer, limit) => {
-                if let Some(known) = connection.consumers.get_mut(&consumer) {
-                    known.prefetch = limit;
+                if let Some(entry) = connection.consumers.get_mut(&consumer) {
+                    entry.prefetch = limit;
                 }
             }
             Credit::Pool(pool, limit) => drop(connection.pools.insert(pool, limit)),
             Credit::Join(consumer, pool) => {
-                if let Some(known) = connection.consumers.get_mut(&consumer) {
-                    known.pool = Some(pool);
+                if let Some(entry) = connection.consumers.get_mut(&consumer) {
+                    entry.pool = Some(pool);
                 }
             }
         }
     }
 
     pub(super) fn cancel(&mut self, id: ConnectionId, consumer: ConsumerId) -> Answered {
-        let known = self.connections.get(&id).and_then(|c| c.consumers.get(&consumer));
-        if !known.is_some_and(|c| c.active) {
+        let entry = self.connections.get(&id).and_then(|c| c.consumers.get(&consumer));
+        if !entry.is_some_and(|c| c.active) {
             return Answered::Because("not found");
         }
         self.end_consumer(id, consumer);
@@ -293,10 +291,10 @@ impl Model {
     }
 
     fn end_consumer(&mut self, id: ConnectionId, consumer: ConsumerId) {
-        let known = self.connections.get_mut(&id).and_then(|c| c.consumers.get_mut(&consumer));
-        let Some(known) = known.filter(|c| c.active) else { return };
-        known.active = false;
-        let (name, incarnation) = (known.queue.clone(), known.incarnation);
+        let entry = self.connections.get_mut(&id).and_then(|c| c.consumers.get_mut(&consumer));
+        let Some(entry) = entry.filter(|c| c.active) else { return };
+        entry.active = false;
+        let (name, incarnation) = (entry.queue.clone(), entry.incarnation);
         self.forget_recipient((id, Some(consumer)));
         let Some(queue) = self.queue_mut(&name).filter(|q| q.incarnation == incarnation) else { return };
         if queue.exclusive_consumer == Some((id, consumer)) {
@@ -312,14 +310,14 @@ impl Model {
         }
     }
 
-    /// Everybody who takes from a queue that goes is told.
+    /// Cancels the consumers and pulls of a queue that is being deleted.
     pub(super) fn end_takers(&mut self, name: &Name) {
         let Some(incarnation) = self.world.queues.get(name).map(|q| q.incarnation) else { return };
         let group = self.uid();
         for id in self.connections.keys().copied().collect::<Vec<_>>() {
-            let of = |c: &Consumer| c.incarnation == incarnation && c.active;
-            let known = self.connections[&id].consumers.iter().filter(|(_, c)| of(c));
-            for consumer in known.map(|(consumer, _)| *consumer).collect::<Vec<_>>() {
+            let belongs = |c: &Consumer| c.incarnation == incarnation && c.active;
+            let entry = self.connections[&id].consumers.iter().filter(|(_, c)| belongs(c));
+            for consumer in entry.map(|(consumer, _)| *consumer).collect::<Vec<_>>() {
                 self.tell_consumer(EventKind::ConsumerCancelled, id, consumer, name);
             }
         }
@@ -331,14 +329,15 @@ impl Model {
         self.tell(kind, queue, &fields);
     }
 
-    /// The same, of a queue or group; those of one `group` hear of it in any order.
+    /// Cancels the consumers and pulls of a queue or group. Notices with the same `group` may arrive in any
+    /// order.
     pub(super) fn end_takers_of(&mut self, incarnation: u64, group: u64) {
         for id in self.connections.keys().copied().collect::<Vec<_>>() {
             let Some(connection) = self.connections.get_mut(&id) else { continue };
-            let of = |c: &Consumer| c.incarnation == incarnation;
+            let belongs = |c: &Consumer| c.incarnation == incarnation;
             let ended: Vec<ConsumerId> =
-                connection.consumers.iter().filter(|(_, c)| of(c) && c.active).map(|c| *c.0).collect();
-            connection.consumers.retain(|_, c| !of(c));
+                connection.consumers.iter().filter(|(_, c)| belongs(c) && c.active).map(|c| *c.0).collect();
+            connection.consumers.retain(|_, c| !belongs(c));
             for consumer in ended {
                 self.expect_in(id, Gate::Free, group, What::Cancelled(consumer));
             }
@@ -351,18 +350,18 @@ impl Model {
     pub(super) fn fetch(&mut self, id: ConnectionId, request: RequestId, fetch: &Fetch) {
         let incarnation = match self.usable(id, &fetch.queue) {
             Ok(queue) => queue.incarnation,
-            Err(why) => {
-                return self.expect(id, Gate::Free, What::Reply(request, Answered::Because(why), None));
+            Err(error) => {
+                return self.expect(id, Gate::Free, What::Reply(request, Answered::Because(error), None));
             }
         };
-        // one that is refused is a use too: somebody wants what is there
+        // A refused pull also counts as use of the queue.
         self.touch(&fetch.queue);
         if self.start_pull(id, request, fetch, incarnation) {
             self.expire(&fetch.queue);
         }
     }
 
-    /// A pull of a queue or group; false when it is refused.
+    /// Starts a pull from a queue or group. Returns `false` if it is refused.
     pub(super) fn start_pull(
         &mut self,
         id: ConnectionId,
@@ -371,10 +370,10 @@ impl Model {
         incarnation: u64,
     ) -> bool {
         let Some(connection) = self.connections.get_mut(&id) else { return false };
-        let known = connection.consumers.get(&fetch.consumer);
-        if known.is_some_and(|c| c.incarnation != incarnation) {
-            let why = Answered::Because("consumer exists");
-            self.expect(id, Gate::Free, What::Reply(request, why, None));
+        let entry = connection.consumers.get(&fetch.consumer);
+        if entry.is_some_and(|c| c.incarnation != incarnation) {
+            let error = Answered::Because("consumer exists");
+            self.expect(id, Gate::Free, What::Reply(request, error, None));
             return false;
         }
         connection.consumers.entry(fetch.consumer).or_insert(Consumer {

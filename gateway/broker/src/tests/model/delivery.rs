@@ -1,4 +1,4 @@
-//! What consumers get: each delivery is judged here, and held by whoever got it.
+//! Validates deliveries and pull replies, and records the resulting leases.
 
 use std::rc::Rc;
 
@@ -16,19 +16,19 @@ use crate::types::message::{Delivery, Position};
 use crate::types::name::Name;
 
 impl Model {
-    /// Something is pushed to a consumer.
+    /// Validates a push delivery.
     pub(crate) fn accept_delivery(&mut self, id: ConnectionId, delivery: &Delivery) -> Result<(), String> {
         let consumer = self.connections.get(&id).and_then(|c| c.consumers.get(&delivery.consumer));
-        let consumer = consumer.filter(|c| c.active).ok_or("nothing may be pushed to that consumer")?;
+        let consumer = consumer.filter(|c| c.active).ok_or("delivery to an inactive consumer")?;
         if !consumer.announced {
-            return Err("its start is not answered".to_owned());
+            return Err("delivery before the consume reply".to_owned());
         }
         let queue = self.world.queues.get(&consumer.queue).filter(|q| q.incarnation == consumer.incarnation);
         if !queue.is_none_or(|q| is_active(q, id, delivery.consumer)) {
             return Err("another consumer is the single active one".to_owned());
         }
         if !self.has_credit(id, delivery.consumer, consumer) {
-            return Err("it may hold no more".to_owned());
+            return Err("delivery without credit".to_owned());
         }
         let (name, terms, priority) = (consumer.queue.clone(), consumer.terms, consumer.priority);
         if let Some(key) = self.group_of(consumer.incarnation) {
@@ -37,25 +37,25 @@ impl Model {
         }
         if !self.is_tight {
             for (other, connection) in &self.connections {
-                let before = |(c, known): (&ConsumerId, &Consumer)| {
-                    known.priority > priority
-                        && known.queue == name
-                        && self.can_take(*other, *c, known)
+                let before = |(c, entry): (&ConsumerId, &Consumer)| {
+                    entry.priority > priority
+                        && entry.queue == name
+                        && self.can_take(*other, *c, entry)
                         && queue.is_none_or(|q| {
                             !self.next_for(&self.seen_by(q, *other, *c), &JobChoice::default()).is_empty()
                         })
                 };
                 if connection.consumers.iter().any(before) {
-                    return Err("a consumer of higher priority can take it".to_owned());
+                    return Err("a consumer with higher priority has credit".to_owned());
                 }
             }
         }
-        self.give(&name, id, terms, delivery)?;
+        self.deliver(&name, id, terms, delivery)?;
         self.met("delivered");
         Ok(())
     }
 
-    /// The message that is next for somebody who chooses like this: is it the one with this frame?
+    /// Returns the index of the message with this frame, if the pull may receive it next.
     pub(super) fn next_like(
         &self,
         queue: &Queue,
@@ -65,33 +65,34 @@ impl Model {
         let next = self.next_for(queue, choice);
         let frame_at = |at: &usize| &queue.messages[*at].frame;
         let first = next.first().map(frame_at).ok_or("nothing is ready")?;
-        let found = next.iter().find(|at| frame_at(at).as_bytes() == frame.as_bytes());
-        found.copied().ok_or_else(|| format!("'{}' is given, '{}' is first", text(frame), text(first)))
+        let position = next.iter().find(|at| frame_at(at).as_bytes() == frame.as_bytes());
+        position.copied().ok_or_else(|| format!("delivered '{}', but the head is '{}'", text(frame), text(first)))
     }
 
-    /// The world as it is, and how many jobs were completed and how much of jobs is news.
+    /// Returns a checkpoint for `undo`: the state and the lengths of the pending completion and job event
+    /// lists.
     pub(super) fn before(&self) -> (World, usize, usize) {
         (self.world.clone(), self.completed.len(), self.news.len())
     }
 
-    /// Forgets what has become of all that since then.
+    /// Rolls back to a checkpoint.
     pub(super) fn undo(&mut self, (world, completed, news): (World, usize, usize)) {
         self.world = world;
         self.completed.truncate(completed);
         self.news.truncate(news);
     }
 
-    /// The first message of a queue goes to somebody: is it this one, and as it must be?
-    fn give(
+    /// Checks that a delivery matches the head of the queue, then leases or removes that message.
+    fn deliver(
         &mut self,
         name: &Name,
         id: ConnectionId,
         terms: Terms,
         delivery: &Delivery,
     ) -> Result<(), String> {
-        let queue = self.world.queues.get(name).ok_or("its queue is gone")?;
+        let queue = self.world.queues.get(name).ok_or("the queue was deleted")?;
         if !self.may_hand_out(queue) {
-            return Err("none may be handed out now".to_owned());
+            return Err("the queue is paused or at a limit".to_owned());
         }
         let choice = JobChoice::default();
         let at = self.next_like(&self.seen_by(queue, id, delivery.consumer), &choice, &delivery.frame)?;
@@ -102,35 +103,35 @@ impl Model {
         if delivery.attempt != message.attempts + 1 {
             return Err(format!("attempt {}, not {}", delivery.attempt, message.attempts + 1));
         }
-        let wanted = match message.seen {
+        let expected = match message.seen {
             _ if message.attempts > 0 => Some(true),
             Seen::Yes => Some(true),
             Seen::No => Some(false),
             Seen::Maybe => None,
         };
-        if wanted.is_some_and(|wanted| wanted != delivery.redelivered) {
+        if expected.is_some_and(|expected| expected != delivery.redelivered) {
             return Err(format!("redelivered {}", delivery.redelivered));
         }
         if delivery.token.is_some() != (terms.tokens && !terms.auto_ack) {
             return Err(format!("token {:?}", delivery.token));
         }
-        let Position::Queue(seq) = delivery.position else { return Err("a position in a topic".to_owned()) };
+        let Position::Queue(seq) = delivery.position else { return Err("expected a queue position".to_owned()) };
         if delivery.origin.name != *name || delivery.origin.seq != seq.0 {
             return Err(format!("origin {:?}", delivery.origin));
         }
         if queue.id.is_some_and(|queue_id| queue_id != delivery.origin.id) {
             return Err(format!("queue {} was {:?}", delivery.origin.id, queue.id));
         }
-        let named = self.numbers.get(&(delivery.origin.id, seq.0));
-        if named.is_some_and(|uid| *uid != message.uid) {
-            return Err(format!("{}-{seq} named another message before", delivery.origin.id));
+        let previous = self.numbers.get(&(delivery.origin.id, seq.0));
+        if previous.is_some_and(|uid| *uid != message.uid) {
+            return Err(format!("message id {}-{seq} was reused", delivery.origin.id));
         }
         let (uid, wall_ms, mono_ms) = (message.uid, self.now.wall_ms, self.now.mono_ms);
         let redelivered = delivery.redelivered;
-        let mut changed = (**queue).clone();
-        changed.learn(at, seq)?;
-        changed.id = Some(delivery.origin.id);
-        changed.turns = self.turns_after(&self.seen_by(queue, id, delivery.consumer), at, &choice)?;
+        let mut updated = (**queue).clone();
+        updated.learn(at, seq)?;
+        updated.id = Some(delivery.origin.id);
+        updated.turns = self.turns_after(&self.seen_by(queue, id, delivery.consumer), at, &choice)?;
         let job = self.job_of(uid);
         let lease = Lease {
             connection: id,
@@ -139,15 +140,15 @@ impl Model {
             token: delivery.token,
         };
         if terms.auto_ack && job.is_none() {
-            changed.messages.remove(at);
+            updated.messages.remove(at);
         } else {
-            let message = &mut changed.messages[at];
+            let message = &mut updated.messages[at];
             message.given_ms.get_or_insert(wall_ms);
             message.place = Place::Leased(lease.clone());
         }
-        changed.used_ms = mono_ms;
+        updated.used_ms = mono_ms;
         self.numbers.insert((delivery.origin.id, seq.0), uid);
-        self.world.queues.insert(name.clone(), Rc::new(changed));
+        self.world.queues.insert(name.clone(), Rc::new(updated));
         self.handed_out(name);
         if !is_event(&delivery.envelope) {
             let fields =
@@ -165,7 +166,8 @@ impl Model {
         Ok(())
     }
 
-    /// A pull is decided: these are its messages. `is_cold`: not all of its queue is in memory, so that it may get fewer. Its answer may still wait for its turn.
+    /// Validates the messages assigned to a pull, whose reply may still be queued. If `is_cold` is set, some
+    /// bodies are not cached and the pull may be short.
     pub(crate) fn accept_fetched(
         &mut self,
         id: ConnectionId,
@@ -174,12 +176,12 @@ impl Model {
         remaining: u64,
         is_cold: bool,
     ) -> Result<(), String> {
-        let found = self.waiters.iter().position(|w| w.connection == id && w.id == request);
-        let waiter = self.waiters[found.ok_or("a pull that does not wait")?].clone();
+        let position = self.waiters.iter().position(|w| w.connection == id && w.id == request);
+        let waiter = self.waiters[position.ok_or("reply to an unknown pull")?].clone();
         let fetch = &waiter.fetch;
         if waiter.orphan {
             if !messages.is_empty() {
-                return Err("messages of a queue that is gone".to_owned());
+                return Err("delivery from a deleted queue".to_owned());
             }
             self.met("a pull whose queue went");
         } else {
@@ -187,47 +189,48 @@ impl Model {
                 return Err(format!("{} messages, at most {}", messages.len(), fetch.max));
             }
             if messages.is_empty() && waiter.deadline_ms > self.now.mono_ms {
-                return Err("an empty answer before its time".to_owned());
+                return Err("empty reply before the timeout".to_owned());
             }
             if let Some(key) = self.group_of(waiter.incarnation) {
                 self.accept_events(&key, id, &waiter, messages, remaining, is_cold)?;
             } else {
                 let (before, newest) = (self.before(), self.next_uid);
-                let known = before.0.queues.get(&fetch.queue);
-                let (ready, given) = known.map_or((0, 0), |q| (q.ready(), q.given_in(self.pass())));
+                let entry = before.0.queues.get(&fetch.queue);
+                let (ready, delivered) = entry.map_or((0, 0), |q| (q.ready(), q.given_in(self.pass())));
                 let terms =
                     Terms { auto_ack: fetch.auto_ack, lease_ms: fetch.lease_ms, tokens: fetch.tokens };
                 for delivery in messages {
-                    let given = match delivery.consumer == fetch.consumer {
-                        true => self.give(&fetch.queue, id, terms, delivery),
+                    let result = match delivery.consumer == fetch.consumer {
+                        true => self.deliver(&fetch.queue, id, terms, delivery),
                         false => Err(format!("pulled by {}, given to {}", fetch.consumer, delivery.consumer)),
                     };
-                    if let Err(why) = given {
+                    if let Err(error) = result {
                         self.undo(before);
-                        return Err(why);
+                        return Err(error);
                     }
                 }
-                let queue = self.world.queues.get(&fetch.queue).ok_or("its queue is gone")?;
-                // its time was over before the time of what is ready now
-                let was_over = messages.is_empty() && waiter.deadline_ms < self.now.mono_ms;
+                let queue = self.world.queues.get(&fetch.queue).ok_or("the queue was deleted")?;
+                // The pull timed out before the current messages became ready.
+                let timed_out = messages.is_empty() && waiter.deadline_ms < self.now.mono_ms;
                 if messages.len() < fetch.max as usize
-                    && !was_over
+                    && !timed_out
                     && self.seen_by(queue, id, fetch.consumer).ready_before(self.pass()) > 0
                     && self.must_give(&self.seen_by(queue, id, fetch.consumer), &JobChoice::default())
                     && (messages.is_empty() || !is_cold)
                 {
                     self.undo(before);
-                    return Err("it was given fewer than there are".to_owned());
+                    return Err("the pull received fewer messages than are ready".to_owned());
                 }
-                // those that have expired may count until they are looked at
-                let least = if was_over { 0 } else { queue.ready_before(self.pass()) };
-                // whoever was judged before may have taken its messages after it; a job that is done may have freed others
+                // Expired messages may be counted until they are examined.
+                let min = if timed_out { 0 } else { queue.ready_before(self.pass()) };
+                // Consumers validated earlier may have been served later, and a completed job may have
+                // released others.
                 let freed = queue.messages.iter().filter(|m| m.uid > newest && m.place == Place::Ready);
-                let most = (ready + given + freed.count() as u64).saturating_sub(messages.len() as u64);
-                let left = least..=most;
-                if !left.contains(&remaining) {
+                let max = (ready + delivered + freed.count() as u64).saturating_sub(messages.len() as u64);
+                let allowed = min..=max;
+                if !allowed.contains(&remaining) {
                     self.undo(before);
-                    return Err(format!("{remaining} remaining, not {left:?}"));
+                    return Err(format!("{remaining} remaining, not {allowed:?}"));
                 }
                 self.met(if messages.is_empty() { "an empty pull" } else { "pulled" });
             }
@@ -245,20 +248,20 @@ impl Model {
         Ok(())
     }
 
-    /// The answer of a decided pull, in its turn.
+    /// Validates the reply to a pull that has already been served.
     pub(crate) fn accept_answer(
         &mut self,
         id: ConnectionId,
         request: RequestId,
         messages: &[Delivery],
     ) -> Result<(), String> {
-        let connection = self.connections.get_mut(&id).ok_or("a connection that is gone")?;
-        let (pass, positions) = connection.decided.get(&request).ok_or("a pull that is not decided")?;
+        let connection = self.connections.get_mut(&id).ok_or("unknown connection")?;
+        let (pass, positions) = connection.decided.get(&request).ok_or("reply to a pull that was not served")?;
         if let Some(front) = connection.expected.front().filter(|e| e.pass < *pass) {
-            return Err(format!("it came before {front:?}"));
+            return Err(format!("the reply overtook {front:?}"));
         }
         if !messages.iter().map(|m| &m.position).eq(positions) {
-            return Err(format!("it was decided to give {positions:?}"));
+            return Err(format!("expected positions {positions:?}"));
         }
         connection.decided.remove(&request);
         self.forget_holders();
@@ -266,7 +269,7 @@ impl Model {
     }
 
     pub(crate) fn is_decided(&self, id: ConnectionId, request: RequestId) -> bool {
-        let known = self.connections.get(&id);
-        known.is_some_and(|c| c.decided.contains_key(&request) || c.pulled.contains_key(&request))
+        let entry = self.connections.get(&id);
+        entry.is_some_and(|c| c.decided.contains_key(&request) || c.pulled.contains_key(&request))
     }
 }

@@ -1,4 +1,4 @@
-//! What a connection must hear, in which order, and not before what is durable.
+//! The effects that each connection must receive, with their order and durability requirements.
 
 use super::{Gate, Model};
 use crate::types::error::BrokerError;
@@ -6,41 +6,41 @@ use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
 use crate::types::message::Envelope;
 use crate::types::request::{Effect, JobError, Published, Reply};
 
-/// An answer, as far as the contract says what is in it.
+/// The parts of a reply that the contract specifies.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Answered {
     Done,
-    /// Any refusal.
+    /// Any error.
     Refused,
-    /// A refusal for this cause.
+    /// An error with this `cause`.
     Because(&'static str),
-    /// Ready messages and consumers.
+    /// The numbers of ready messages and consumers.
     Queue(u64, u32),
     Exchange,
     Topic,
     Group,
     Removed(u64),
     Settled(u64),
-    Published(Place),
-    Atomic(Vec<Place>),
-    /// An answer of the job engine, as text.
+    Published(PublishResult),
+    Atomic(Vec<PublishResult>),
+    /// A job reply in `Debug` format.
     Job(String),
 }
 
-/// Where a publish went.
+/// The expected result of a publish.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Place {
+pub(crate) struct PublishResult {
     pub(super) queues: u32,
-    /// Offset and place in the list of events.
+    /// The event's offset and its index in `Model::events`.
     pub(super) event: Option<(u64, usize)>,
     pub(super) duplicate: bool,
     pub(super) routed: bool,
 }
 
-/// Something that a connection must hear.
+/// An effect that a connection must receive.
 #[derive(Debug, Clone)]
 pub(crate) enum What {
-    /// An answer; from then on messages may be pushed to that consumer.
+    /// A reply, and the consumer that may receive deliveries after it.
     Reply(RequestId, Answered, Option<ConsumerId>),
     Confirm(RequestId),
     Refused(RequestId),
@@ -48,17 +48,17 @@ pub(crate) enum What {
     Cancelled(ConsumerId),
 }
 
-/// In its turn.
+/// An expected effect with its ordering constraints.
 #[derive(Debug, Clone)]
 pub(crate) struct Expected {
     pub(super) gate: Gate,
     pub(super) pass: usize,
-    /// Those of one group come in any order.
+    /// Effects with the same group may arrive in any order.
     pub(super) group: u64,
-    pub(super) what: What,
+    pub(super) effect_kind: What,
 }
 
-/// The cause of a refusal, in a word.
+/// Returns a short label for an error.
 pub(crate) fn cause(error: &BrokerError) -> &'static str {
     match error {
         BrokerError::NotFound { .. } => "not found",
@@ -93,45 +93,45 @@ pub(crate) fn cause(error: &BrokerError) -> &'static str {
 }
 
 impl Model {
-    pub(super) fn expect(&mut self, id: ConnectionId, gate: Gate, what: What) {
+    pub(super) fn expect(&mut self, id: ConnectionId, gate: Gate, effect_kind: What) {
         self.tell_waits();
         let group = self.uid();
-        self.expect_in(id, gate, group, what);
+        self.expect_in(id, gate, group, effect_kind);
     }
 
-    pub(super) fn expect_in(&mut self, id: ConnectionId, gate: Gate, group: u64, what: What) {
+    pub(super) fn expect_in(&mut self, id: ConnectionId, gate: Gate, group: u64, effect_kind: What) {
         let pass = self.pass();
         if let Some(connection) = self.connections.get_mut(&id) {
-            connection.expected.push_back(Expected { gate, pass, group, what });
+            connection.expected.push_back(Expected { gate, pass, group, effect_kind });
         }
     }
 
-    /// An effect that stands in its connection's turn.
+    /// Validates an effect against the front of the connection's expectations.
     pub(super) fn accept_in_turn(&mut self, id: ConnectionId, effect: &Effect) -> Result<(), String> {
-        let connection = self.connections.get(&id).ok_or("a connection that is gone")?;
+        let connection = self.connections.get(&id).ok_or("unknown connection")?;
         let front = connection.expected.front().ok_or("nothing was expected")?;
         let group = front.group;
-        let mut why = String::new();
+        let mut mismatch = String::new();
         let run = connection.expected.iter().take_while(|e| e.group == group);
-        let found = run.enumerate().find_map(|(at, expected)| match self.fits(expected, effect) {
+        let matched = run.enumerate().find_map(|(at, expected)| match self.check_effect(expected, effect) {
             Ok(()) => Some((at, expected.clone())),
             Err(reason) => {
-                why = reason;
+                mismatch = reason;
                 None
             }
         });
-        let (at, expected) = found.ok_or(why)?;
+        let (at, expected) = matched.ok_or(mismatch)?;
         if self.lo(expected.gate) > self.synced {
             return Err(format!("too early: {:?} is not durable, {} is", expected, self.synced));
         }
-        if let What::Confirm(_) = &expected.what {
+        if let What::Confirm(_) = &expected.effect_kind {
             return self.confirm(id, effect);
         }
-        self.take_positions(&expected.what, effect)?;
-        self.count_effect(&expected.what, effect);
-        let connection = self.connections.get_mut(&id).ok_or("gone")?;
+        self.record_cursors(&expected.effect_kind, effect)?;
+        self.count_effect(&expected.effect_kind, effect);
+        let connection = self.connections.get_mut(&id).ok_or("unknown connection")?;
         connection.expected.remove(at);
-        if let What::Reply(_, _, Some(consumer)) = expected.what
+        if let What::Reply(_, _, Some(consumer)) = expected.effect_kind
             && let Some(consumer) = connection.consumers.get_mut(&consumer)
         {
             consumer.announced = true;
@@ -139,64 +139,64 @@ impl Model {
         Ok(())
     }
 
-    /// A watermark covers the publishes in front up to its number.
+    /// Validates a cumulative confirm.
     fn confirm(&mut self, id: ConnectionId, effect: &Effect) -> Result<(), String> {
         let Effect::Confirmed { upto } = effect else { return Err("no confirm".to_owned()) };
-        let connection = self.connections.get(&id).ok_or("gone")?;
+        let connection = self.connections.get(&id).ok_or("unknown connection")?;
         let covered =
-            connection.expected.iter().take_while(|e| matches!(e.what, What::Confirm(r) if r <= *upto));
+            connection.expected.iter().take_while(|e| matches!(e.effect_kind, What::Confirm(r) if r <= *upto));
         let covered: Vec<_> = covered.cloned().collect();
-        if !matches!(covered.last().map(|e| &e.what), Some(What::Confirm(last)) if last == upto) {
+        if !matches!(covered.last().map(|e| &e.effect_kind), Some(What::Confirm(last)) if last == upto) {
             return Err(format!("{upto} is not the next to be confirmed"));
         }
         if let Some(early) = covered.iter().find(|e| self.lo(e.gate) > self.synced) {
             return Err(format!("too early: {early:?} is not durable, {} is", self.synced));
         }
         self.met(if covered.len() > 1 { "several confirmed at once" } else { "confirmed" });
-        let connection = self.connections.get_mut(&id).ok_or("gone")?;
+        let connection = self.connections.get_mut(&id).ok_or("unknown connection")?;
         connection.expected.drain(..covered.len());
         Ok(())
     }
 
-    fn fits(&self, expected: &Expected, effect: &Effect) -> Result<(), String> {
-        let fits = match (&expected.what, effect) {
-            (What::Reply(wanted, answer, _), Effect::Reply(id, result)) if wanted == id => {
-                return answers(answer, result).then_some(()).ok_or(format!("{result:?}, not {answer:?}"));
+    fn check_effect(&self, expected: &Expected, effect: &Effect) -> Result<(), String> {
+        let is_match = match (&expected.effect_kind, effect) {
+            (What::Reply(want, answer, _), Effect::Reply(id, result)) if want == id => {
+                return reply_matches(answer, result).then_some(()).ok_or(format!("{result:?}, not {answer:?}"));
             }
-            (What::Confirm(wanted), Effect::Confirmed { upto }) => wanted <= upto,
-            (What::Refused(wanted), Effect::Refused { id, .. }) => wanted == id,
-            (What::Returned(wanted, envelope, frame), Effect::Returned { id, envelope: e, frame: f }) => {
-                wanted == id && envelope == e && frame.as_bytes() == f.as_bytes()
+            (What::Confirm(want), Effect::Confirmed { upto }) => want <= upto,
+            (What::Refused(want), Effect::Refused { id, .. }) => want == id,
+            (What::Returned(want, envelope, frame), Effect::Returned { id, envelope: e, frame: f }) => {
+                want == id && envelope == e && frame.as_bytes() == f.as_bytes()
             }
-            (What::Cancelled(wanted), Effect::Cancelled { consumer, .. }) => wanted == consumer,
+            (What::Cancelled(want), Effect::Cancelled { consumer, .. }) => want == consumer,
             _ => false,
         };
-        if fits { Ok(()) } else { Err(format!("expected {:?}", expected.what)) }
+        if is_match { Ok(()) } else { Err(format!("expected {:?}", expected.effect_kind)) }
     }
 
-    /// Positions that an answer tells are those of the events.
-    fn take_positions(&mut self, what: &What, effect: &Effect) -> Result<(), String> {
-        let told: Vec<(&Place, &Published)> = match (what, effect) {
-            (What::Reply(_, Answered::Published(place), _), Effect::Reply(_, Ok(Reply::Published(p)))) => {
-                vec![(place, p)]
+    /// Records the cursors in a publish reply, checking them against the events.
+    fn record_cursors(&mut self, effect_kind: &What, effect: &Effect) -> Result<(), String> {
+        let pairs: Vec<(&PublishResult, &Published)> = match (effect_kind, effect) {
+            (What::Reply(_, Answered::Published(expected), _), Effect::Reply(_, Ok(Reply::Published(p)))) => {
+                vec![(expected, p)]
             }
-            (What::Reply(_, Answered::Atomic(places), _), Effect::Reply(_, Ok(Reply::Atomic(all)))) => {
-                places.iter().zip(all).collect()
+            (What::Reply(_, Answered::Atomic(expected_results), _), Effect::Reply(_, Ok(Reply::Atomic(results)))) => {
+                expected_results.iter().zip(results).collect()
             }
             _ => Vec::new(),
         };
-        for (place, published) in told {
-            match (place.event, published.cursor) {
+        for (expected, published) in pairs {
+            match (expected.event, published.cursor) {
                 (Some((_, at)), Some(cursor)) => self.learn_cursor(at, cursor)?,
                 (None, None) => {}
-                (wanted, cursor) => return Err(format!("cursor {cursor:?} of {wanted:?}")),
+                (want, cursor) => return Err(format!("cursor {cursor:?} of {want:?}")),
             }
         }
         Ok(())
     }
 
-    fn count_effect(&mut self, what: &What, effect: &Effect) {
-        let name = match (what, effect) {
+    fn count_effect(&mut self, effect_kind: &What, effect: &Effect) {
+        let name = match (effect_kind, effect) {
             (_, Effect::Reply(_, Err(error))) => cause(error),
             (What::Reply(_, answer, _), _) => match answer {
                 Answered::Atomic(_) => "atomic done",
@@ -215,32 +215,32 @@ impl Model {
         self.met(name);
     }
 
-    /// Nothing that has become durable is still owed.
+    /// Checks that no effect is outstanding once its records are durable.
     pub(super) fn all_answered(&self) -> Result<(), String> {
         for (id, connection) in &self.connections {
-            // jobs leave when their locks are written, and what comes behind them waits
+            // Pulled jobs wait for their locks to be written, and later effects wait behind them.
             let waits = connection.pulled.values().any(|(pass, _)| self.passes[*pass].1 > self.durable);
             if let Some(front) = connection.expected.front()
                 && !waits
                 && self.hi(front.gate) <= self.durable
             {
-                return Err(format!("connection {id} did not hear {front:?}, durable is {}", self.durable));
+                return Err(format!("connection {id} did not receive {front:?}, durable is {}", self.durable));
             }
         }
         Ok(())
     }
 }
 
-fn answers(wanted: &Answered, result: &Result<Reply, BrokerError>) -> bool {
-    let same = |place: &Place, p: &Published| {
-        place.queues == p.queues
-            && place.event.map(|e| e.0) == p.offset.map(|o| o.0)
-            && place.duplicate == p.duplicate
-            && place.routed == p.routed
+fn reply_matches(want: &Answered, result: &Result<Reply, BrokerError>) -> bool {
+    let same = |expected: &PublishResult, p: &Published| {
+        expected.queues == p.queues
+            && expected.event.map(|e| e.0) == p.offset.map(|o| o.0)
+            && expected.duplicate == p.duplicate
+            && expected.routed == p.routed
     };
-    match (wanted, result) {
+    match (want, result) {
         (Answered::Refused, Err(_)) => true,
-        (Answered::Because(why), Err(error)) => cause(error) == *why,
+        (Answered::Because(mismatch), Err(error)) => cause(error) == *mismatch,
         (Answered::Done, Ok(Reply::Done))
         | (Answered::Exchange, Ok(Reply::Exchange(_)))
         | (Answered::Topic, Ok(Reply::Topic(_)))
@@ -249,11 +249,11 @@ fn answers(wanted: &Answered, result: &Result<Reply, BrokerError>) -> bool {
             info.ready == *ready && info.consumers == *consumers
         }
         (Answered::Job(text), Ok(Reply::Job(reply))) => format!("{reply:?}") == *text,
-        (Answered::Removed(wanted), Ok(Reply::Removed { messages })) => wanted == messages,
-        (Answered::Settled(wanted), Ok(Reply::Settled { count })) => wanted == count,
-        (Answered::Published(place), Ok(Reply::Published(p))) => same(place, p),
-        (Answered::Atomic(places), Ok(Reply::Atomic(all))) => {
-            places.len() == all.len() && places.iter().zip(all).all(|(place, p)| same(place, p))
+        (Answered::Removed(want), Ok(Reply::Removed { messages })) => want == messages,
+        (Answered::Settled(want), Ok(Reply::Settled { count })) => want == count,
+        (Answered::Published(expected), Ok(Reply::Published(p))) => same(expected, p),
+        (Answered::Atomic(expected_results), Ok(Reply::Atomic(results))) => {
+            expected_results.len() == results.len() && expected_results.iter().zip(results).all(|(expected, p)| same(expected, p))
         }
         _ => false,
     }

@@ -1,34 +1,33 @@
-//! Which binding of a consistent-hash exchange has a message: the one that draws best in proportion to its weight. What a
-//! draw gives is the same on every machine and in every version, so that it is worked out here once more.
+//! An independent implementation of consistent-hash routing, whose results must never change.
 
 use framegate_frame::Frame;
 
 use crate::types::definition::{BindTarget, BindingSpec, HashOn};
 use crate::types::name::Name;
 
-/// The weight that a binding key says, if it does.
+/// Parses a binding key as a weight.
 pub(super) fn weight(key: &str) -> Option<u32> {
     key.parse().ok().filter(|weight| (1..=1_000_000).contains(weight))
 }
 
-/// The place of the one that the message goes to, among these bindings.
+/// Returns the index of the binding that receives the message.
 pub(super) fn winner(on: &HashOn, bindings: &[&BindingSpec], keys: &[Name], frame: &Frame) -> Option<usize> {
-    let said = match on {
+    let input = match on {
         HashOn::Header(header) => frame.attr(header),
         _ => keys.first().map(Name::as_str),
     };
-    let hash = hash(said.unwrap_or_default());
-    let wait = |binding: &BindingSpec| {
-        let drawn = mix(hash ^ place(&binding.target)) >> 11;
-        let uniform = (drawn as f64 + 0.5) / (1_u64 << 53) as f64;
+    let hash = hash(input.unwrap_or_default());
+    let score = |binding: &BindingSpec| {
+        let bits = mix(hash ^ target_hash(&binding.target)) >> 11;
+        let uniform = (bits as f64 + 0.5) / (1_u64 << 53) as f64;
         -uniform.ln() / f64::from(weight(&binding.key).unwrap_or(1))
     };
-    let waits: Vec<f64> = bindings.iter().map(|b| wait(b)).collect();
-    let least = waits.iter().copied().fold(f64::INFINITY, f64::min);
-    waits.iter().position(|wait| *wait == least)
+    let scores: Vec<f64> = bindings.iter().map(|b| score(b)).collect();
+    let best = scores.iter().copied().fold(f64::INFINITY, f64::min);
+    scores.iter().position(|score| *score == best)
 }
 
-fn place(target: &BindTarget) -> u64 {
+fn target_hash(target: &BindTarget) -> u64 {
     match target {
         BindTarget::Queue(name) => hash(name),
         BindTarget::Exchange(name) => !hash(name),

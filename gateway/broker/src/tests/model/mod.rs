@@ -1,13 +1,12 @@
-//! A naive model of the broker: what a client may rely on, in lists and maps, without a log, a cache or a timer wheel.
-//! It is told what was asked and judges what was heard; where the contract leaves a choice (which consumer takes a
-//! message), any legal choice is taken over. It never looks into the core.
+//! A reference model of the broker, built from plain lists and maps with no log, cache or timer wheel.
 //!
-//! `driver/requests.rs` draws exchanges, queues and topics of every kind, and who is bound for broker events; `driver/groups.rs`
-//! consumer groups; `driver/jobs.rs` and `driver/flows.rs` jobs and schedules. Mailboxes have tests of their own.
+//! The model receives the same requests as the shard and validates every effect. Where the contract allows a
+//! choice, such as which consumer receives a message, it accepts any legal outcome and adopts it. Only the
+//! driver inspects the shard.
 //!
-//! ```text
-//! pass:  begin -> request* -> tick -> accept* -> end      (one pass of the fold; `end` keeps a copy for a restart)
-//! ```
+//! Each shard pass corresponds to `begin`, any number of `request` calls, `tick`, any number of `accept_*`
+//! calls, and `end`, which saves a checkpoint for restarts. Reply queues are not modelled and have their own
+//! tests.
 
 mod consumer;
 mod delivery;
@@ -53,52 +52,54 @@ use crate::types::message::{DeathReason, Envelope};
 use crate::types::name::Name;
 use crate::types::request::{JobReply, JobWorker};
 
-/// When something may be seen: at once, when the records of a pass are durable, or when those before that pass are (and
-/// those of it may have to be).
+/// The durability condition under which an effect becomes visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Gate {
-    Free,
-    Logged(usize),
-    Behind(usize),
-    /// When this position is durable.
+    /// Visible immediately.
+Free,
+/// Visible once the records of this pass are durable.
+Logged(usize),
+/// Waits for the records before this pass, and may also wait for those of the pass.
+Behind(usize),
+    /// Visible once this LSN is durable.
     At(u64),
-    /// Promises nothing that is stored, and may wait for the pass all the same.
+    /// Requires no durability, but may wait for the records of this pass.
     Upto(usize),
 }
 
-/// What survives, and what hangs on it. Cheap to copy.
+/// The state that is checkpointed for restarts. Cloning is cheap.
 #[derive(Debug, Clone)]
 pub(crate) struct World {
     pub(crate) queues: BTreeMap<Name, Rc<Queue>>,
     pub(crate) topics: BTreeMap<Name, Rc<Topic>>,
     pub(crate) groups: BTreeMap<GroupKey, Rc<Group>>,
-    /// There is none before the first message is held.
+    /// Created when a delayed exchange first holds a message.
     park: Option<Rc<Park>>,
     pub(crate) jobs: Rc<Jobs>,
     pub(crate) routing: Rc<Routing>,
 }
 
-/// A publish that is remembered.
+/// A deduplication entry.
 #[derive(Debug, Clone)]
-struct Known {
+struct DedupEntry {
     key: [u8; 16],
     content: u64,
     time_ms: u64,
-    /// Offset and place of its event.
+    /// The event's offset and its index in `Model::events`.
     event: Option<(u64, usize)>,
     gate: Gate,
 }
 
-/// What a restart finds when the log ends there.
-struct Copy {
+/// The state that a restart recovers if the log ends at `newest`.
+struct Checkpoint {
     newest: u64,
     wall_ms: u64,
     world: World,
     events: usize,
-    known: usize,
+    dedups: usize,
 }
 
-/// See the module.
+/// The reference model.
 pub(crate) struct Model {
     pub(crate) now: Now,
     pub(crate) world: World,
@@ -106,58 +107,59 @@ pub(crate) struct Model {
     pub(crate) waiters: Vec<Waiter>,
     pub(crate) readers: BTreeMap<u32, Reader>,
     gaps: Vec<topic::Gap>,
-    /// Everything that subscribers can see, in order.
+    /// All topic events, in order.
     pub(crate) events: Vec<Event>,
     shown: usize,
-    /// What was shown before the last pass.
+    /// The number of events visible before the last pass.
     shown_before: usize,
-    known: Vec<Known>,
+    dedups: Vec<DedupEntry>,
     limits: Limits,
-    /// Positions of the newest record before and after each pass.
+    /// The newest LSN before and after each pass.
     passes: Vec<(u64, u64)>,
     pub(crate) durable: u64,
     pub(crate) synced: u64,
-    /// Nothing is delivered before the log is durable up to here.
+    /// The LSN that must be durable before deliveries start.
     opens_at: u64,
-    copies: Vec<Copy>,
+    checkpoints: Vec<Checkpoint>,
     next_uid: u64,
     next_sweep_ms: u64,
-    /// Which copy every number that was seen names; a restart does not forget it.
+    /// The message behind each observed queue id and sequence number. Kept across restarts to detect reuse.
     numbers: HashMap<(u32, u64), u64>,
     offsets: HashMap<(u32, u64), (u64, u64)>,
-    /// How often each kind of outcome was met.
+    /// Coverage counters by outcome.
     pub(crate) counts: BTreeMap<&'static str, u64>,
-    /// Fewer messages than there are may be handed out at once: bodies are being read, or the window is small.
+    /// Whether a small cache or window may delay deliveries.
     pub(crate) is_tight: bool,
     /// Monotonic time in ms at which bodies were last read.
     pub(crate) read_ms: u64,
-    /// Refused messages on their way to a dead-letter exchange.
+    /// Overflow-rejected messages waiting to be dead-lettered.
     letters: Vec<(Envelope, Frame)>,
-    /// Held messages that have left in this pass, and are not routed yet.
+    /// The number of delayed messages that the shard released in this pass and the model has yet to route.
     leaving: usize,
-    /// Nobody publishes what comes now.
+    /// Whether the message being routed comes from the broker rather than from a client.
     by_itself: bool,
-    /// What happened, and events that the broker made and that are on their way, and those that have come.
+    /// Broker events that the model expects. The next two fields hold the shard's events, before and after
+    /// routing.
     told: Vec<told::Told>,
     happened: VecDeque<EventInfo>,
     made: Vec<EventInfo>,
 
-    /// What the broker said to the request that is decided, where it chooses something.
+    /// The shard's reply to the current job request, from which the model adopts generated values.
     pub(crate) said: Option<JobReply>,
-    /// Grows whenever something of a job is written.
+    /// The number of job writes so far.
     writes: u64,
     job_waits: Vec<JobWait>,
-    /// Jobs that were completed, with their results and whether anything was written of it, until those who wait for them have been
-    /// told.
+    /// Completed jobs whose waiters have not been notified, with their results and whether a record was
+    /// written.
     completed: Vec<(JobId, Option<bytes::Bytes>, bool)>,
-    /// What whoever watches jobs has not heard yet.
+    /// Job events that the watcher has yet to receive.
     news: Vec<jobs::News>,
-    /// What happened to jobs since the start, for who asks late.
+    /// Job activity since startup, for later queries.
     recent: jobs::Recent,
-    /// Holders of what nobody in particular has.
+    /// The next consumer id for detached leases.
     next_holder: u32,
     workers: BTreeMap<Arc<str>, (ConnectionId, JobWorker)>,
-    /// Jobs so far whose id nobody has said.
+    /// The number of jobs created with a placeholder id.
     unnamed: u64,
 }
 
@@ -181,13 +183,13 @@ impl Model {
             events: Vec::new(),
             shown: 0,
             shown_before: 0,
-            known: Vec::new(),
+            dedups: Vec::new(),
             limits,
             passes: vec![(0, 0)],
             durable: 0,
             synced: 0,
             opens_at: 0,
-            copies: Vec::new(),
+            checkpoints: Vec::new(),
             next_uid: 0,
             next_sweep_ms: 1000,
             numbers: HashMap::new(),
@@ -211,21 +213,21 @@ impl Model {
             workers: BTreeMap::new(),
             unnamed: 0,
         };
-        model.keep(0);
+        model.save_checkpoint(0);
         model
     }
 
-    /// Something happened that the test wants to have met.
-    pub(crate) fn met(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+    /// Counts an outcome for the coverage check.
+    pub(crate) fn met(&mut self, outcome: &'static str) {
+        *self.counts.entry(outcome).or_default() += 1;
     }
 
-    /// Number of the pass that is under way.
+    /// Returns the index of the current pass.
     pub(crate) fn pass(&self) -> usize {
         self.passes.len() - 1
     }
 
-    /// Queues with their messages, for whoever reads a mismatch.
+    /// Formats the queues and their messages for a failure report.
     pub(crate) fn picture(&self) -> String {
         let mut lines = format!("  durable {} synced {} {:?}\n", self.durable, self.synced, self.now);
         for (name, queue) in &self.world.queues {
@@ -246,7 +248,7 @@ impl Model {
         lines
     }
 
-    /// Certainly not before this position is durable.
+    /// Returns the lowest durable LSN at which the gate may open.
     fn lo(&self, gate: Gate) -> u64 {
         match gate {
             Gate::Free | Gate::Upto(_) => 0,
@@ -256,7 +258,7 @@ impl Model {
         }
     }
 
-    /// Certainly once this position is durable.
+    /// Returns the durable LSN at which the gate must be open.
     fn hi(&self, gate: Gate) -> u64 {
         match gate {
             Gate::Free => 0,
@@ -265,40 +267,40 @@ impl Model {
         }
     }
 
-    /// A pass begins.
+    /// Begins a pass.
     pub(crate) fn begin(&mut self, newest: u64, durable: u64, synced: u64, now: Now) {
         self.passes.push((newest, u64::MAX));
         (self.durable, self.synced, self.now) = (durable, synced, now);
     }
 
-    /// Everything of the pass was taken: what is left of it for a restart is kept until it is on stable storage.
+    /// Ends a pass and saves a checkpoint, dropping those that no crash can return to.
     pub(crate) fn end(&mut self, newest: u64) {
         let pass = self.pass();
         self.passes[pass].1 = newest;
         self.settle_members();
         self.show();
-        let keep = self.copies.iter().rposition(|c| c.newest <= self.synced).unwrap_or(0);
-        self.copies.drain(..keep);
-        self.keep(newest);
+        let keep = self.checkpoints.iter().rposition(|c| c.newest <= self.synced).unwrap_or(0);
+        self.checkpoints.drain(..keep);
+        self.save_checkpoint(newest);
     }
 
-    /// The broker's process ends and starts again over a log that ends at `left`.
-    pub(crate) fn restart(&mut self, left: u64, clean: bool, now: Now) -> Result<(), String> {
-        let at = self.copies.iter().rposition(|c| c.newest <= left).ok_or("no copy is old enough")?;
-        if self.copies[at].newest != left {
-            return Err(format!("the log ends at {left}, inside a pass"));
+    /// Restarts from a log that ends at `last_lsn`.
+    pub(crate) fn restart(&mut self, last_lsn: u64, clean: bool, now: Now) -> Result<(), String> {
+        let at = self.checkpoints.iter().rposition(|c| c.newest <= last_lsn).ok_or("no checkpoint is old enough")?;
+        if self.checkpoints[at].newest != last_lsn {
+            return Err(format!("the log ends at {last_lsn}, inside a pass"));
         }
-        let Copy { wall_ms, world, events, known, .. } = self.copies.swap_remove(at);
-        self.copies.clear();
+        let Checkpoint { wall_ms, world, events, dedups, .. } = self.checkpoints.swap_remove(at);
+        self.checkpoints.clear();
         self.world = world;
         self.events.truncate(events);
-        self.known.truncate(known);
+        self.dedups.truncate(dedups);
         self.connections.clear();
         self.waiters.clear();
         self.readers.clear();
         self.gaps.iter_mut().for_each(|gap| gap.before = None);
         self.now = now;
-        (self.durable, self.synced) = (left, left);
+        (self.durable, self.synced) = (last_lsn, last_lsn);
         self.next_sweep_ms = 1000;
         self.world.queues.retain(|_, q| q.is_stored());
         for queue in self.world.queues.values_mut() {
@@ -326,33 +328,33 @@ impl Model {
         self.tick_schedules(true);
         let queues = &self.world.queues;
         Rc::make_mut(&mut self.world.routing).restart(|name| queues.contains_key(name));
-        self.passes.push((left, left));
+        self.passes.push((last_lsn, last_lsn));
         self.shown = self.events.len();
-        self.keep(left);
+        self.save_checkpoint(last_lsn);
         Ok(())
     }
 
-    fn keep(&mut self, newest: u64) {
-        self.copies.push(Copy {
+    fn save_checkpoint(&mut self, newest: u64) {
+        self.checkpoints.push(Checkpoint {
             newest,
             wall_ms: self.now.wall_ms,
             world: self.world.clone(),
             events: self.events.len(),
-            known: self.known.len(),
+            dedups: self.dedups.len(),
         });
     }
 
-    /// The start of an unclean log must be durable before anything is delivered.
+    /// Holds back deliveries until the startup record at `position` is durable.
     pub(crate) fn opens_at(&mut self, position: u64) {
         self.opens_at = position;
     }
 
-    /// The last block is out: nothing is delivered any more.
+    /// Stops deliveries after the final block.
     pub(crate) fn closes(&mut self) {
         self.opens_at = u64::MAX;
     }
 
-    /// Nothing is owed to anybody.
+    /// Checks that no effect or delivery is outstanding.
     pub(crate) fn settled(&mut self) -> Result<(), String> {
         self.all_told()?;
         self.all_news_heard()?;
@@ -388,7 +390,7 @@ impl Model {
         self.world.topics.insert(topic.spec.name.clone(), Rc::new(topic));
     }
 
-    /// A queue goes with its messages, bindings and takers.
+    /// Deletes a queue with its messages, bindings and consumers.
     fn drop_queue(&mut self, name: &Name) {
         self.end_takers(name);
         let messages = self.world.queues.remove(name).map_or(0, |queue| queue.messages.len());
@@ -400,10 +402,10 @@ impl Model {
         self.tell(EventKind::QueueDeleted, name, &fields);
     }
 
-    /// Monotonic time in ms of the next lease, delay, expiry or wait that is over.
+    /// Returns the monotonic time of the next lease, delay, expiry or pull deadline.
     pub(crate) fn next_due(&self) -> Option<u64> {
         let now = self.now;
-        let of = |m: &Message| match &m.place {
+        let deadline = |m: &Message| match &m.place {
             Place::Ready => None,
             Place::Leased(lease) => lease.deadline_ms,
             Place::Delayed(due) => Some(*due),
@@ -413,7 +415,7 @@ impl Model {
             (at > now.wall_ms).then(|| now.mono_ms + at - now.wall_ms)
         };
         let messages = self.world.queues.values().flat_map(|q| &q.messages);
-        let due = messages.flat_map(|m| [of(m), expiry(m)]).flatten();
+        let due = messages.flat_map(|m| [deadline(m), expiry(m)]).flatten();
         let parked = self.parked_due().filter(|at| *at > now.wall_ms);
         due.chain(parked.map(|at| now.mono_ms + at - now.wall_ms))
             .chain(self.groups_due())
@@ -423,7 +425,7 @@ impl Model {
             .min()
     }
 
-    /// What has become due.
+    /// Processes everything that has become due.
     pub(crate) fn tick(&mut self) {
         self.tick_minutes();
         self.tick_jobs();
@@ -453,7 +455,7 @@ impl Model {
             }
             self.fail(name, &failed, 0);
         }
-        // what became due before the sweep came before it
+        // Group timers that were due before the retention sweep fire first.
         self.tick_groups(self.next_sweep_ms);
         self.forget_holders();
         for name in &names {
@@ -467,34 +469,34 @@ impl Model {
         }
     }
 
-    /// Everybody may see this message of a queue that shows what is durable.
+    /// Returns whether a message's gate must be open.
     pub(crate) fn is_certain(&self, message: &Message) -> bool {
         self.hi(message.gate) <= self.durable
     }
 
-    /// What is not shown yet holds back what came after it: nothing from there on.
+    /// Returns the uid of the first message that is not yet visible. It holds back all later ones.
     fn end_of_shown(&self, queue: &Queue, bound: fn(&Self, Gate) -> u64) -> u64 {
         let hidden = |m: &&Message| queue.is_gated() && bound(self, m.gate) > self.durable;
         queue.messages.iter().find(hidden).map_or(u64::MAX, |m| m.uid)
     }
 
-    /// Something of a queue may be given to somebody.
+    /// Returns whether the queue may deliver messages.
     fn may_show(&self, queue: &Queue) -> bool {
         self.is_open() && self.lo(queue.gate) <= self.synced
     }
 
-    /// The first message in no group that a taker may have, by place.
+    /// Returns the index of the next deliverable message outside any job group.
     fn head(&self, queue: &Queue) -> Option<usize> {
         self.head_but(queue, &[])
     }
 
-    fn head_but(&self, queue: &Queue, gone: &[u64]) -> Option<usize> {
+    fn head_but(&self, queue: &Queue, excluded: &[u64]) -> Option<usize> {
         let end = self.end_of_shown(queue, Self::lo);
-        let is_meant = |m: &Message| m.place == Place::Ready && m.uid < end && !gone.contains(&m.uid);
-        queue.first(is_meant).filter(|_| self.may_show(queue))
+        let is_eligible = |m: &Message| m.place == Place::Ready && m.uid < end && !excluded.contains(&m.uid);
+        queue.first(is_eligible).filter(|_| self.may_show(queue))
     }
 
-    /// A queue that nobody used for a while goes.
+    /// Deletes a queue if its idle time has elapsed.
     fn drop_unused(&mut self, name: &Name) {
         let Some(queue) = self.world.queues.get(name) else { return };
         let Some(expires_ms) = queue.spec.properties.expires_ms else { return };
@@ -507,7 +509,7 @@ impl Model {
         }
     }
 
-    /// A queue is used now.
+    /// Marks a queue as used.
     fn touch(&mut self, name: &Name) {
         let mono_ms = self.now.mono_ms;
         if let Some(queue) = self.queue_mut(name).filter(|q| q.spec.properties.expires_ms.is_some()) {
@@ -515,7 +517,8 @@ impl Model {
         }
     }
 
-    /// Queues that hold too many drop their heads, once everybody took what they can. True when one did.
+    /// Performs one step of deferred work, such as routing a delayed message or enforcing length limits.
+    /// Returns whether anything changed.
     pub(crate) fn relieve(&mut self) -> bool {
         if self.release_parked() {
             return true;
@@ -527,34 +530,34 @@ impl Model {
             self.tell_waits();
             return true;
         }
-        let mut any = !self.letters.is_empty();
+        let mut changed = !self.letters.is_empty();
         self.send_letters();
         for name in self.world.queues.keys().cloned().collect::<Vec<_>>() {
-            any |= self.drop_heads(&name);
-            // what comes to the head may have expired
+            changed |= self.drop_heads(&name);
+            // The new head may have expired.
             self.expire(&name);
         }
-        any
+        changed
     }
 
-    /// After each request a queue drops its head as soon as it holds too many, once whoever can take something has taken
-    /// it: where somebody can, what was heard says what was left.
+    /// Enforces length limits after a request. Queues with an available consumer are skipped, because the
+    /// observed deliveries determine what remains.
     pub(super) fn relieve_at_once(&mut self) {
         self.send_letters();
         for name in self.names() {
-            let is_meant = |q: &Queue| {
+            let must_drop = |q: &Queue| {
                 q.spec.properties.overflow == Overflow::DropHead && q.is_over(0, 0) && !self.is_wanted(q)
             };
-            if self.world.queues.get(&name).is_some_and(|q| is_meant(q)) {
+            if self.world.queues.get(&name).is_some_and(|q| must_drop(q)) {
                 self.expire(&name);
                 self.drop_heads(&name);
             }
         }
     }
 
-    /// Drops heads until the limits hold. True when it did.
+    /// Drops messages from the head until the queue is within its limits. Returns whether any were dropped.
     fn drop_heads(&mut self, name: &Name) -> bool {
-        let mut any = false;
+        let mut changed = false;
         while let Some(queue) = self.world.queues.get(name)
             && queue.spec.properties.overflow == Overflow::DropHead
             && queue.is_over(0, 0)
@@ -563,12 +566,12 @@ impl Model {
             let uid = queue.messages[at].uid;
             self.met("dropped");
             self.dead_letter(name, &[uid], DeathReason::MaxLen);
-            any = true;
+            changed = true;
         }
-        any
+        changed
     }
 
-    /// Messages that full queues refused go to their dead-letter exchanges.
+    /// Routes overflow-rejected messages to their dead-letter exchanges.
     pub(crate) fn send_letters(&mut self) {
         while !self.letters.is_empty() {
             let (envelope, frame) = self.letters.remove(0);

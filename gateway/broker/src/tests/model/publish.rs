@@ -1,14 +1,14 @@
-//! Requests in their turn: publishing, definitions, all or nothing.
+//! Models request dispatch, publishing, atomic requests and topology changes.
 
 use std::rc::Rc;
 
 use framegate_frame::Frame;
 
-use super::expect::Place as Went;
+use super::expect::PublishResult;
 use super::hashed::weight;
 use super::routing::{is_predeclared, same};
 use super::told::field;
-use super::{Answered, Gate, Known, Model, What};
+use super::{Answered, Gate, DedupEntry, Model, What};
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, Overflow, QueueSpec, TopicSpec,
 };
@@ -18,20 +18,20 @@ use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::request::{Answer, Define, Publish, Request};
 
-/// How long a publish is remembered.
-const REMEMBERED_MS: u64 = 10 * 60 * 1000;
+/// The deduplication window.
+const DEDUP_WINDOW_MS: u64 = 10 * 60 * 1000;
 
-/// A publish that was taken.
-struct Taken {
-    went: Went,
+/// An accepted publish.
+struct Accepted {
+    result: PublishResult,
     gate: Gate,
     envelope: Envelope,
-    /// A queue did not take it.
+    /// Whether a full queue rejected the message.
     full: bool,
 }
 
 impl Model {
-    /// A request in its turn.
+    /// Applies a request.
     pub(crate) fn request(&mut self, id: ConnectionId, request_id: RequestId, request: &Request) {
         self.decide(id, request_id, request);
         self.relieve_at_once();
@@ -55,7 +55,7 @@ impl Model {
             Request::Settle(settle) | Request::SettleAs(settle, _) => match self.settle(id, settle) {
                 Ok(count) if settle.answer => (Gate::Free, Answered::Settled(count)),
                 Ok(_) => return self.forget_holders(),
-                Err(why) => (Gate::Free, Answered::Because(why)),
+                Err(error) => (Gate::Free, Answered::Because(error)),
             },
             Request::Recover(consumer) => (Gate::Free, Answered::Settled(self.recover(id, *consumer))),
             Request::Define(define) => self.define(id, define),
@@ -66,7 +66,7 @@ impl Model {
             }
             Request::FetchGroup(fetch, member) => return self.fetch_group(id, request_id, fetch, member),
             Request::Job(request) => return self.job(id, request_id, request),
-            // a mailbox has tests of its own; the driver makes none
+            // The driver creates no reply queues.
             Request::Mailbox { .. } => return,
         };
         self.forget_holders();
@@ -75,22 +75,22 @@ impl Model {
     }
 
     fn publish(&mut self, id: ConnectionId, request: RequestId, publish: &Publish) {
-        match self.take(id, publish) {
-            Ok(taken) => {
-                self.return_unrouted(id, request, publish, &taken);
+        match self.accept_publish(id, publish) {
+            Ok(accepted) => {
+                self.return_unrouted(id, request, publish, &accepted);
                 match publish.answer {
-                    Answer::Watermark if taken.full => self.expect(id, Gate::Free, What::Refused(request)),
-                    Answer::Reply if taken.full => {
-                        let why = Answered::Because("queue full");
-                        self.expect(id, Gate::Free, What::Reply(request, why, None));
+                    Answer::Watermark if accepted.full => self.expect(id, Gate::Free, What::Refused(request)),
+                    Answer::Reply if accepted.full => {
+                        let error = Answered::Because("queue full");
+                        self.expect(id, Gate::Free, What::Reply(request, error, None));
                     }
                     Answer::None => {}
-                    Answer::Watermark => self.expect(id, taken.gate, What::Confirm(request)),
+                    Answer::Watermark => self.expect(id, accepted.gate, What::Confirm(request)),
                     Answer::Reply => {
                         self.expect(
                             id,
-                            taken.gate,
-                            What::Reply(request, Answered::Published(taken.went), None),
+                            accepted.gate,
+                            What::Reply(request, Answered::Published(accepted.result), None),
                         );
                     }
                 }
@@ -98,30 +98,30 @@ impl Model {
             Err(_) if publish.answer == Answer::Watermark => {
                 self.expect(id, Gate::Free, What::Refused(request));
             }
-            Err(why) => self.expect(id, Gate::Free, What::Reply(request, Answered::Because(why), None)),
+            Err(error) => self.expect(id, Gate::Free, What::Reply(request, Answered::Because(error), None)),
         }
     }
 
-    fn return_unrouted(&mut self, id: ConnectionId, request: RequestId, publish: &Publish, taken: &Taken) {
-        if publish.mandatory && !taken.went.routed {
+    fn return_unrouted(&mut self, id: ConnectionId, request: RequestId, publish: &Publish, accepted: &Accepted) {
+        if publish.mandatory && !accepted.result.routed {
             self.tell(EventKind::MessageReturned, "", &[field("exchange", publish.exchange.as_str())]);
-            let what = What::Returned(request, Box::new(taken.envelope.clone()), publish.frame.clone());
-            self.expect(id, Gate::Free, what);
+            let effect = What::Returned(request, Box::new(accepted.envelope.clone()), publish.frame.clone());
+            self.expect(id, Gate::Free, effect);
         }
     }
 
-    /// All of it, tried on a copy, or nothing of it.
+    /// Applies every part, rolling back if one fails.
     fn atomic(&mut self, id: ConnectionId, request: RequestId, parts: &[Request]) {
         let (before, counts) = (self.before(), self.counts.clone());
-        let (events, known, told) = (self.events.len(), self.known.len(), self.told.len());
-        let mut taken = Vec::new();
+        let (events, dedups, told) = (self.events.len(), self.dedups.len(), self.told.len());
+        let mut accepted = Vec::new();
         let mut refused = false;
         for part in parts {
             refused |= match part {
-                Request::Publish(publish) => match self.take(id, publish) {
+                Request::Publish(publish) => match self.accept_publish(id, publish) {
                     Ok(done) => {
                         let full = done.full;
-                        taken.push((publish, done));
+                        accepted.push((publish, done));
                         full
                     }
                     Err(_) => true,
@@ -137,7 +137,7 @@ impl Model {
             self.undo(before);
             self.told.truncate(told);
             self.events.truncate(events);
-            self.known.truncate(known);
+            self.dedups.truncate(dedups);
             self.counts = counts;
             self.letters.clear();
             self.met("atomic refused");
@@ -145,19 +145,19 @@ impl Model {
         }
         self.forget_holders();
         let mut gate = Gate::Free;
-        let mut went = Vec::new();
-        for (publish, done) in taken {
+        let mut result = Vec::new();
+        for (publish, done) in accepted {
             self.return_unrouted(id, request, publish, &done);
             if self.lo(done.gate) > self.lo(gate) || gate == Gate::Free {
                 gate = done.gate;
             }
-            went.push(done.went);
+            result.push(done.result);
         }
-        self.expect(id, gate, What::Reply(request, Answered::Atomic(went), None));
+        self.expect(id, gate, What::Reply(request, Answered::Atomic(result), None));
     }
 
-    /// A publish, whoever hears of it.
-    fn take(&mut self, id: ConnectionId, publish: &Publish) -> Result<Taken, &'static str> {
+    /// Applies a publish without queueing its reply.
+    fn accept_publish(&mut self, id: ConnectionId, publish: &Publish) -> Result<Accepted, &'static str> {
         let now = self.now;
         let exchange = self.world.routing.exchanges.get(&publish.exchange).ok_or("not found")?;
         if exchange.internal {
@@ -181,13 +181,13 @@ impl Model {
             deaths: Vec::new(),
         };
         if let Some(dedup) = &publish.dedup {
-            let known = self.known.iter().rev().find(|k| k.key == dedup.key);
-            if let Some(known) = known.filter(|k| k.time_ms + REMEMBERED_MS >= now.wall_ms) {
-                if known.content != dedup.content {
+            let entry = self.dedups.iter().rev().find(|k| k.key == dedup.key);
+            if let Some(entry) = entry.filter(|k| k.time_ms + DEDUP_WINDOW_MS >= now.wall_ms) {
+                if entry.content != dedup.content {
                     return Err("conflict");
                 }
-                let went = Went { queues: 0, event: known.event, duplicate: true, routed: true };
-                return Ok(Taken { went, gate: known.gate, envelope, full: false });
+                let result = PublishResult { queues: 0, event: entry.event, duplicate: true, routed: true };
+                return Ok(Accepted { result, gate: entry.gate, envelope, full: false });
             }
         }
         let key = publish.keys.first().cloned().unwrap_or_default();
@@ -203,23 +203,23 @@ impl Model {
         let key = publish.keys.first().map_or("", Name::as_str);
         let fields = [field("exchange", publish.exchange.as_str()), field("routing_key", key)];
         self.tell(EventKind::MessagePublished, "", &fields);
-        let (went, gate, full) = self.place(&envelope, &publish.frame);
-        if went.queues > 0 || went.event.is_some() {
+        let (result, gate, full) = self.place(&envelope, &publish.frame);
+        if result.queues > 0 || result.event.is_some() {
             self.tell(EventKind::MessageRouted, "", &fields);
         }
-        if !went.routed {
+        if !result.routed {
             self.met("unroutable");
         }
-        Ok(Taken { went, gate, envelope, full })
+        Ok(Accepted { result, gate, envelope, full })
     }
 
-    /// A message goes wherever its exchange leads. True in the end: a queue did not take it.
-    pub(super) fn place(&mut self, envelope: &Envelope, frame: &Frame) -> (Went, Gate, bool) {
+    /// Routes and stores a message. The final value is whether a full queue rejected it.
+    pub(super) fn place(&mut self, envelope: &Envelope, frame: &Frame) -> (PublishResult, Gate, bool) {
         let queues = self.queues_of(envelope, frame);
         let mut stored = false;
         let mut count = 0;
         let full = queues.iter().any(|name| self.would_refuse(name, frame));
-        // what was refused somewhere is published again, and is no repetition then
+        // A rejected publish will be retried, and the retry must not count as a duplicate.
         let dedup = envelope.dedup.filter(|_| !full);
         let envelope = &Envelope { dedup, ..envelope.clone() };
         for name in &queues {
@@ -234,17 +234,17 @@ impl Model {
         let topics = self.topics_of(envelope, frame);
         let watched = self.watched_by(envelope, frame);
         self.note_unretained(envelope, frame, &topics);
-        let mut went = Went { queues: count, event: None, duplicate: false, routed: false };
+        let mut result = PublishResult { queues: count, event: None, duplicate: false, routed: false };
         let exchange = self.world.routing.exchanges.get(&envelope.exchange);
         if exchange.is_some_and(|e| matches!(e.kind, ExchangeKind::ConsistentHash(_))) && count > 0 {
             self.met("a message by its hash");
         }
-        went.routed = !queues.is_empty() || !topics.is_empty() || !parked.is_empty() || watched;
+        result.routed = !queues.is_empty() || !topics.is_empty() || !parked.is_empty() || watched;
         for exchange in parked {
             self.park(&exchange, envelope, frame);
         }
         let logged = Gate::Logged(self.pass());
-        let kept = topics.clone();
+        let retaining = topics.clone();
         for topic in topics {
             if envelope.exchange != crate::AMQ_TOPIC && envelope.keys.first() != Some(&topic) {
                 self.met("an event came by a binding");
@@ -252,19 +252,19 @@ impl Model {
             let at = self.events.len();
             stored = true;
             let offset = self.append(Some(topic), envelope.clone(), frame.clone(), logged);
-            went.event = went.event.or(offset.map(|offset| (offset, at)));
+            result.event = result.event.or(offset.map(|offset| (offset, at)));
         }
         if watched {
-            self.show_live(envelope, frame, &kept);
+            self.show_live(envelope, frame, &retaining);
         }
         if let Some(dedup) = dedup.filter(|_| stored) {
-            let (event, gate, time_ms) = (went.event, logged, self.now.wall_ms);
-            self.known.push(Known { key: dedup.key, content: dedup.content, time_ms, event, gate });
+            let (event, gate, time_ms) = (result.event, logged, self.now.wall_ms);
+            self.dedups.push(DedupEntry { key: dedup.key, content: dedup.content, time_ms, event, gate });
         }
-        (went, if stored { logged } else { Gate::Free }, full)
+        (result, if stored { logged } else { Gate::Free }, full)
     }
 
-    /// A copy goes into a queue.
+    /// Adds a copy of a message to a queue.
     pub(super) fn enqueue(&mut self, name: &Name, envelope: Envelope, frame: &Frame) -> Option<u64> {
         let (uid, pass, now, by_itself) = (self.uid(), self.pass(), self.now, self.by_itself);
         let queue = self.queue_mut(name)?;
@@ -292,20 +292,20 @@ impl Model {
         self.world.routing.route(&envelope.exchange, &envelope.keys, frame, delayed, hit)
     }
 
-    /// Queues that a message goes to, each once.
+    /// Returns the distinct target queues of a message.
     pub(super) fn queues_of(&self, envelope: &Envelope, frame: &Frame) -> Vec<Name> {
         let reached = self.reached(envelope, frame);
         let named = envelope.keys.iter().filter(|_| reached.named).cloned();
-        let mut found: Vec<Name> = Vec::new();
+        let mut targets: Vec<Name> = Vec::new();
         for name in reached.queues.into_iter().chain(named) {
-            if self.world.queues.contains_key(&name) && !found.contains(&name) {
-                found.push(name);
+            if self.world.queues.contains_key(&name) && !targets.contains(&name) {
+                targets.push(name);
             }
         }
-        found
+        targets
     }
 
-    /// The publish goes to a queue with a limit: what it refuses, and the order in which it drops, hang on who takes.
+    /// Returns whether a publish targets a queue whose overflow behaviour depends on consumer timing.
     pub(crate) fn is_limited(&self, request: &Request) -> bool {
         let Request::Publish(publish) = request else { return false };
         let (exchange, keys) = (publish.exchange.clone(), publish.keys.clone());
@@ -318,37 +318,37 @@ impl Model {
         self.queues_of(&envelope, &publish.frame).iter().any(limited)
     }
 
-    /// A consumer's queue has a limit.
+    /// Returns whether a consumer's queue has a length or byte limit.
     pub(crate) fn is_limited_for(&self, id: ConnectionId, consumer: ConsumerId) -> bool {
-        let known = self.connections.get(&id).and_then(|c| c.consumers.get(&consumer));
-        let queue = known.and_then(|known| self.world.queues.get(&known.queue));
+        let entry = self.connections.get(&id).and_then(|c| c.consumers.get(&consumer));
+        let queue = entry.and_then(|entry| self.world.queues.get(&entry.queue));
         let properties = queue.map(|queue| &queue.spec.properties);
         properties.is_some_and(|p| p.length_max.is_some() || p.bytes_max.is_some())
     }
 
-    /// The topics that keep it, each once: those that keys name, and those that are bound.
+    /// Returns the distinct target topics of a message, by name and by binding.
     pub(super) fn topics_of(&self, envelope: &Envelope, frame: &Frame) -> Vec<Name> {
         let reached = self.reached(envelope, frame);
         let named = |key: &&Name| {
             let by_name = reached.named && !self.world.queues.contains_key(*key);
             (reached.topics || by_name) && self.world.topics.contains_key(*key)
         };
-        let mut found: Vec<Name> = Vec::new();
-        for met in &reached.met {
-            let names = match met {
+        let mut targets: Vec<Name> = Vec::new();
+        for target in &reached.topic_targets {
+            let names = match target {
                 Some(topic) => vec![topic.clone()],
                 None => envelope.keys.iter().filter(named).cloned().collect(),
             };
             for name in names {
-                if !found.contains(&name) {
-                    found.push(name);
+                if !targets.contains(&name) {
+                    targets.push(name);
                 }
             }
         }
-        found
+        targets
     }
 
-    /// Those who watch the key of a message see it, unless the topic of that name is among these and keeps it.
+    /// Appends a live-only event, unless one of `topics` retains the message under its routing key.
     pub(super) fn show_live(&mut self, envelope: &Envelope, frame: &Frame, topics: &[Name]) {
         if envelope.keys.first().is_none_or(|key| !topics.contains(key)) {
             let waits = self.events.len() > self.shown;
@@ -357,13 +357,13 @@ impl Model {
         }
     }
 
-    /// Live subscriptions see it.
+    /// Returns whether a live subscription matches the message.
     pub(super) fn watched_by(&self, envelope: &Envelope, frame: &Frame) -> bool {
         let reached = self.reached(envelope, frame);
         reached.topics && envelope.keys.iter().any(|key| self.is_watched(key))
     }
 
-    /// A definition: from when on its answer may be heard, and the answer.
+    /// Applies a topology change and returns its reply with the reply's gate.
     fn define(&mut self, id: ConnectionId, define: &Define) -> (Gate, Answered) {
         let (logged, upto) = (Gate::Logged(self.pass()), Gate::Upto(self.pass()));
         match define {
@@ -380,7 +380,7 @@ impl Model {
                     self.touch(name);
                     (Gate::Free, answer)
                 }
-                Err(why) => (Gate::Free, Answered::Because(why)),
+                Err(error) => (Gate::Free, Answered::Because(error)),
             },
             Define::DeleteQueue { name, if_unused, if_empty } => match self.usable(id, name) {
                 Ok(queue) if *if_unused && self.consumers(queue) > 0 => (upto, Answered::Because("in use")),
@@ -391,30 +391,30 @@ impl Model {
                     self.forget_holders();
                     (if stored { logged } else { upto }, Answered::Removed(messages))
                 }
-                Err(why) => (upto, Answered::Because(why)),
+                Err(error) => (upto, Answered::Because(error)),
             },
             Define::Purge(name) => match self.usable(id, name) {
                 Ok(queue) => {
                     let ready = queue.ready();
                     let is_ready = |m: &super::Message| m.place == super::Place::Ready;
-                    let gone: Vec<u64> =
+                    let purged: Vec<u64> =
                         queue.messages.iter().filter(|m| is_ready(m)).map(|m| m.uid).collect();
                     let fields = [field("queue", name.as_str()), field("count", ready)];
                     self.tell(EventKind::QueuePurged, name, &fields);
-                    self.jobs_gone(&gone);
+                    self.jobs_gone(&purged);
                     if let Some(queue) = self.queue_mut(name) {
                         queue.messages.retain(|m| !is_ready(m));
                     }
                     (upto, Answered::Removed(ready))
                 }
-                Err(why) => (upto, Answered::Because(why)),
+                Err(error) => (upto, Answered::Because(error)),
             },
             Define::Bind(binding) => self.bind(id, binding),
             Define::Unbind(binding) => self.unbind(id, binding),
             Define::Topic(spec) => match self.world.topics.get(&spec.name).map(|t| t.spec.clone()) {
-                Some(now)
-                    if spec.age_ms_max.is_some_and(|v| now.age_ms_max != Some(v))
-                        || spec.bytes_max.is_some_and(|v| now.bytes_max != Some(v)) =>
+                Some(current)
+                    if spec.age_ms_max.is_some_and(|v| current.age_ms_max != Some(v))
+                        || spec.bytes_max.is_some_and(|v| current.bytes_max != Some(v)) =>
                 {
                     (Gate::Free, Answered::Because("inequivalent"))
                 }
@@ -441,7 +441,7 @@ impl Model {
 
     fn declare_exchange(&mut self, spec: &ExchangeSpec) -> (Gate, Answered) {
         match self.world.routing.exchanges.get(&spec.name) {
-            Some(now) if now == spec => (Gate::Free, Answered::Exchange),
+            Some(current) if current == spec => (Gate::Free, Answered::Exchange),
             Some(_) => (Gate::Free, Answered::Because("inequivalent")),
             None if is_predeclared(&spec.name) => (Gate::Free, Answered::Because("reserved")),
             None => {
@@ -459,8 +459,8 @@ impl Model {
         let pass = self.pass();
         let routing = &self.world.routing;
         let Some(spec) = routing.exchanges.get(name) else {
-            let why = if is_predeclared(name) { "reserved" } else { "not found" };
-            return (Gate::Free, Answered::Because(why));
+            let error = if is_predeclared(name) { "reserved" } else { "not found" };
+            return (Gate::Free, Answered::Because(error));
         };
         if is_predeclared(name) {
             return (Gate::Free, Answered::Because("reserved"));
@@ -478,7 +478,7 @@ impl Model {
     fn declare_queue(&mut self, id: ConnectionId, spec: &QueueSpec) -> (Gate, Answered) {
         if self.world.queues.contains_key(&spec.name) {
             return match self.usable(id, &spec.name) {
-                Err(why) => (Gate::Free, Answered::Because(why)),
+                Err(error) => (Gate::Free, Answered::Because(error)),
                 Ok(queue) if queue.spec != *spec => (Gate::Free, Answered::Because("inequivalent")),
                 Ok(queue) => {
                     let answer = Answered::Queue(queue.ready(), self.consumers(queue));
@@ -493,8 +493,8 @@ impl Model {
         (if stored { Gate::Logged(pass) } else { Gate::Upto(pass) }, Answered::Queue(0, 0))
     }
 
-    /// A queue name that no queue has may be a topic's.
-    fn aimed(&self, binding: &BindingSpec) -> BindingSpec {
+    /// Resolves a queue target to a topic if only a topic has that name.
+    fn resolve_target(&self, binding: &BindingSpec) -> BindingSpec {
         let mut binding = binding.clone();
         if let BindTarget::Queue(name) = &binding.target
             && !self.world.queues.contains_key(name)
@@ -506,12 +506,12 @@ impl Model {
     }
 
     fn bind(&mut self, id: ConnectionId, binding: &BindingSpec) -> (Gate, Answered) {
-        let refused = |why| (Gate::Free, Answered::Because(why));
-        let binding = &self.aimed(binding);
+        let refused = |error| (Gate::Free, Answered::Because(error));
+        let binding = &self.resolve_target(binding);
         if let BindTarget::Queue(name) = &binding.target
-            && let Err(why) = self.usable(id, name)
+            && let Err(error) = self.usable(id, name)
         {
-            return refused(why);
+            return refused(error);
         }
         let routing = &self.world.routing;
         if binding.exchange.is_empty() || binding.target == BindTarget::Exchange(Name::default()) {
@@ -524,20 +524,20 @@ impl Model {
         }
         let Some(exchange) = routing.exchanges.get(&binding.exchange) else { return refused("not found") };
         let mode = binding.arguments.iter().find(|(name, _)| name.as_str() == "x-match");
-        let words = ["all", "any", "all-with-x", "any-with-x"];
-        let known = |value: &HeaderValue<'_>| matches!(value, HeaderValue::Text(w) if words.contains(&&**w));
+        let modes = ["all", "any", "all-with-x", "any-with-x"];
+        let is_valid = |value: &HeaderValue<'_>| matches!(value, HeaderValue::Text(w) if modes.contains(&&**w));
         if let ExchangeKind::ConsistentHash(_) = exchange.kind
             && weight(&binding.key).is_none()
         {
             return refused("other");
         }
-        if exchange.kind == ExchangeKind::Headers && mode.is_some_and(|(_, value)| !known(value)) {
+        if exchange.kind == ExchangeKind::Headers && mode.is_some_and(|(_, value)| !is_valid(value)) {
             return refused("other");
         }
         if routing.is_bound(binding) {
             return (Gate::Free, Answered::Done);
         }
-        let gate = self.gate_of(binding);
+        let gate = self.binding_gate(binding);
         if let BindTarget::Topic(_) = &binding.target {
             self.met("a topic was bound");
         }
@@ -547,32 +547,32 @@ impl Model {
     }
 
     fn unbind(&mut self, id: ConnectionId, binding: &BindingSpec) -> (Gate, Answered) {
-        let binding = &self.aimed(binding);
+        let binding = &self.resolve_target(binding);
         let routing = &self.world.routing;
-        let there = match &binding.target {
+        let exists = match &binding.target {
             BindTarget::Queue(name) => self.world.queues.contains_key(name),
             BindTarget::Exchange(name) => routing.exchanges.contains_key(name),
             BindTarget::Topic(name) => self.world.topics.contains_key(name),
         };
-        if !there || !routing.exchanges.contains_key(&binding.exchange) {
+        if !exists || !routing.exchanges.contains_key(&binding.exchange) {
             return (Gate::Free, Answered::Because("not found"));
         }
         if let BindTarget::Queue(name) = &binding.target
-            && let Err(why) = self.usable(id, name)
+            && let Err(error) = self.usable(id, name)
         {
-            return (Gate::Free, Answered::Because(why));
+            return (Gate::Free, Answered::Because(error));
         }
         if !routing.is_bound(binding) {
             return (Gate::Free, Answered::Done);
         }
-        let (gate, before) = (self.gate_of(binding), Rc::clone(routing));
+        let (gate, before) = (self.binding_gate(binding), Rc::clone(routing));
         Rc::make_mut(&mut self.world.routing).unbind(|b| same(b, binding));
         self.tell_gone(&before);
         (gate, Answered::Done)
     }
 
-    /// A binding is stored when both of its ends are.
-    fn gate_of(&self, binding: &BindingSpec) -> Gate {
+    /// Returns the gate of a binding change. A binding is logged only if both ends are durable.
+    fn binding_gate(&self, binding: &BindingSpec) -> Gate {
         let durable = |name: &Name| self.world.routing.exchanges.get(name).is_some_and(|e| e.durable);
         let target = match &binding.target {
             BindTarget::Queue(name) => self.world.queues.get(name).is_some_and(|q| q.is_stored()),

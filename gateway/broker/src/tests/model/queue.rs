@@ -1,5 +1,4 @@
-//! A queue as the contract describes it: a list of messages in publish order, each in one place. Knows nothing of
-//! consumers, logs and limits of the core.
+//! Models a queue as a list of messages in publish order.
 
 use std::rc::Rc;
 
@@ -14,45 +13,41 @@ use crate::types::job_group::JobGroup;
 use crate::types::message::{Death, DeathReason, Envelope};
 use crate::types::name::Name;
 
-/// Where a message is.
+/// The delivery state of a message.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Place {
-    /// The next taker may have it, when its turn comes.
     Ready,
-    /// Somebody has it.
     Leased(Lease),
     /// Not ready before this monotonic time in ms.
     Delayed(u64),
 }
 
-/// Who has a message.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Lease {
     pub(crate) connection: ConnectionId,
     pub(crate) consumer: ConsumerId,
-    /// Monotonic time in ms when it returns.
+    /// The monotonic time at which the lease expires.
     pub(crate) deadline_ms: Option<u64>,
     pub(crate) token: Option<Token>,
 }
 
-/// Whether somebody saw a message before the last start.
+/// Whether a message was delivered before the last restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Seen {
     No,
-    /// It was shown, and nobody promised to remember that.
+    /// The broker may or may not have recorded a delivery.
     Maybe,
     Yes,
 }
 
-/// One message of one queue.
 #[derive(Debug, Clone)]
 pub(crate) struct Message {
-    /// Names this copy for ever.
+    /// Identifies this copy across restarts.
     pub(crate) uid: u64,
-    /// The queue's life in which it came, and its place among those that came in it.
-    pub(crate) life: usize,
+    /// The broker run in which the message arrived. `ordinal` is its index within that run.
+    pub(crate) run: usize,
     pub(crate) ordinal: u64,
-    /// What the broker knows; `attempts` counts apart.
+    /// The envelope, whose attempt count is tracked separately.
     pub(crate) envelope: Rc<Envelope>,
     pub(crate) frame: Frame,
     pub(crate) attempts: u32,
@@ -61,21 +56,21 @@ pub(crate) struct Message {
     pub(super) refused_by: Vec<Recipient>,
     /// The last delivery was refused, so the message is skipped for those recipients.
     pub(super) skipped: bool,
-    /// It survives a restart.
+    /// Whether the message survives a restart.
     pub(crate) stored: bool,
-    /// When it may be shown (queues that deliver only what is durable).
+    /// When the message becomes visible in a `deliver_durable` queue.
     pub(crate) gate: Gate,
     pub(crate) place: Place,
-    /// The pass in which it came, and whether it came by itself, at some moment of it.
+    /// The pass in which the message arrived. Broker-generated messages can arrive at any point in it.
     pub(crate) came: usize,
     pub(super) by_itself: bool,
-    /// When it was given to somebody in this life of the broker, ms since the Unix epoch.
+    /// The wall-clock time of the first delivery in this broker run.
     pub(crate) given_ms: Option<u64>,
     pub(crate) seen: Seen,
 }
 
 impl Message {
-    /// As a consumer must see it.
+    /// Returns the envelope that a consumer must receive.
     pub(crate) fn shown(&self) -> Envelope {
         Envelope { attempts: self.attempts, ..(*self.envelope).clone() }
     }
@@ -89,42 +84,40 @@ impl Message {
     }
 }
 
-/// One queue.
 #[derive(Debug, Clone)]
 pub(crate) struct Queue {
     pub(crate) spec: QueueSpec,
-    /// Names this queue among all that ever had its name.
+    /// Distinguishes this queue from earlier ones with the same name.
     pub(crate) incarnation: u64,
     /// In publish order.
     pub(crate) messages: Vec<Message>,
-    /// Number of the first message of each life, as far as somebody saw one of that life.
-    lives: Vec<Option<u64>>,
+    /// The first sequence number of each broker run, once it has been observed.
+    run_bases: Vec<Option<u64>>,
     next: u64,
-    /// The broker's number for it, once somebody saw it.
+    /// The broker's id for the queue, once it has been observed.
     pub(crate) id: Option<u32>,
-    /// When something of it may be seen.
+    /// When the queue may start delivering.
     pub(super) gate: Gate,
-    /// The connection that it belongs to.
+    /// The owner of an exclusive queue.
     pub(crate) owner: Option<ConnectionId>,
-    pub(crate) exclusive_consumer: Option<Whom>,
-    /// Of a queue with a single active consumer: that one, and those that wait, with their priorities.
-    pub(super) active: Option<Whom>,
-    pub(super) waiting: Vec<(i32, Whom)>,
-    /// When it was last used, monotonic ms.
+    pub(crate) exclusive_consumer: Option<ConsumerKey>,
+    /// The single active consumer. `waiting` holds the standby consumers with their priorities.
+    pub(super) active: Option<ConsumerKey>,
+    pub(super) waiting: Vec<(i32, ConsumerKey)>,
+    /// The monotonic time of the last use.
     pub(super) used_ms: u64,
-    /// A pass, and how many messages it has handed out.
+    /// A pass and the number of messages delivered in it.
     pub(super) given: (usize, u64),
-    /// Of a queue whose jobs are handed out at a rate.
+    /// The token bucket of a rate-limited job queue.
     pub(super) bucket: Option<Bucket>,
-    /// Of a queue whose jobs are in groups.
+    /// The round-robin state of job groups.
     pub(super) turns: Turns,
 }
 
-/// A consumer of some connection.
-type Whom = (ConnectionId, ConsumerId);
+type ConsumerKey = (ConnectionId, ConsumerId);
 
 impl Queue {
-    /// Empty. `at`: the pass, and the monotonic time in ms.
+    /// Creates an empty queue. `at` is the current pass and monotonic time.
     pub(super) fn new(
         spec: QueueSpec,
         incarnation: u64,
@@ -132,12 +125,12 @@ impl Queue {
         at: (usize, u64),
     ) -> Self {
         let stored = spec.durable && !spec.exclusive;
-        let lives = vec![stored.then_some(1)];
+        let run_bases = vec![stored.then_some(1)];
         Self {
             spec,
             incarnation,
             messages: Vec::new(),
-            lives,
+            run_bases,
             next: 0,
             id: None,
             gate: if stored { Gate::Logged(at.0) } else { Gate::Free },
@@ -152,12 +145,12 @@ impl Queue {
         }
     }
 
-    /// Survives a restart.
+    /// Returns whether the queue survives a restart.
     pub(crate) fn is_stored(&self) -> bool {
         self.spec.durable && !self.spec.exclusive
     }
 
-    /// Shows only what is durable.
+    /// Returns whether the queue delivers messages only once they are durable.
     pub(crate) fn is_gated(&self) -> bool {
         self.spec.properties.deliver_durable && self.is_stored()
     }
@@ -175,8 +168,8 @@ impl Queue {
         let place = if delay > 0 { Place::Delayed(mono_ms + delay) } else { Place::Ready };
         if let Some(ttl_ms) = self.spec.properties.message_ttl_ms {
             let end = wall_ms.max(envelope.deliver_at_ms) + ttl_ms;
-            let own = envelope.expires_at_ms;
-            envelope.expires_at_ms = if own == 0 { end } else { own.min(end) };
+            let message_expiry = envelope.expires_at_ms;
+            envelope.expires_at_ms = if message_expiry == 0 { end } else { message_expiry.min(end) };
         }
         if self.spec.properties.bytes_max.is_some() {
             envelope.data_bytes = frame.data().len() as u32;
@@ -187,7 +180,7 @@ impl Queue {
         self.next += 1;
         self.messages.push(Message {
             uid,
-            life: self.lives.len() - 1,
+            run: self.run_bases.len() - 1,
             ordinal,
             envelope: Rc::new(Envelope { attempts: 0, ..envelope }),
             frame,
@@ -205,73 +198,73 @@ impl Queue {
         });
     }
 
-    /// The group of a message, in a queue where groups count.
+    /// Returns a message's job group. Queues without priorities ignore groups.
     pub(super) fn group_of(&self, message: &Message) -> Option<JobGroup> {
         message.envelope.job_group.filter(|_| self.spec.properties.priority != PriorityMode::None)
     }
 
-    /// Which goes first of those in no group: the highest priority as this queue counts it, then the newest of those that are to go
-    /// first, then the oldest.
-    pub(super) fn first(&self, is_meant: impl Fn(&Message) -> bool) -> Option<usize> {
+    /// Returns the index of the next ungrouped message. Within the highest priority, LIFO messages go first,
+    /// newest first, followed by the others, oldest first.
+    pub(super) fn first(&self, is_eligible: impl Fn(&Message) -> bool) -> Option<usize> {
         let rank = |m: &Message| self.spec.properties.priority.rank(m.envelope.priority);
-        let is_meant = |m: &Message| self.group_of(m).is_none() && is_meant(m);
-        let meant = |m: &&Message| is_meant(m);
-        let highest = self.messages.iter().filter(meant).map(rank).max()?;
-        let is_next = |m: &Message| is_meant(m) && rank(m) == highest;
+        let is_eligible = |m: &Message| self.group_of(m).is_none() && is_eligible(m);
+        let eligible = |m: &&Message| is_eligible(m);
+        let highest = self.messages.iter().filter(eligible).map(rank).max()?;
+        let is_next = |m: &Message| is_eligible(m) && rank(m) == highest;
         let has_order = self.spec.properties.priority != PriorityMode::None;
         let newest = self.messages.iter().rposition(|m| m.envelope.newest_first && is_next(m));
         newest.filter(|_| has_order).or_else(|| self.messages.iter().position(is_next))
     }
 
-    /// So many more messages and bytes would be too many; ready ones count.
-    pub(super) fn is_over(&self, more: u64, bytes: u64) -> bool {
+    /// Returns whether the ready messages plus the given amounts would exceed a limit.
+    pub(super) fn is_over(&self, messages: u64, bytes: u64) -> bool {
         let ready = self.messages.iter().filter(|m| m.place == Place::Ready);
-        let held: u64 = ready.map(|m| m.frame.data().len() as u64).sum();
-        self.spec.properties.length_max.is_some_and(|max| self.ready() + more > max)
-            || self.spec.properties.bytes_max.is_some_and(|max| held + bytes > max)
+        let ready_bytes: u64 = ready.map(|m| m.frame.data().len() as u64).sum();
+        self.spec.properties.length_max.is_some_and(|max| self.ready() + messages > max)
+            || self.spec.properties.bytes_max.is_some_and(|max| ready_bytes + bytes > max)
     }
 
-    /// A consumer came to a queue with a single active one.
-    pub(super) fn join(&mut self, priority: i32, whom: Whom) {
+    /// Registers a consumer for single-active selection.
+    pub(super) fn join(&mut self, priority: i32, consumer: ConsumerKey) {
         if self.spec.properties.single_active {
             match self.active {
-                None => self.active = Some(whom),
-                Some(_) => self.waiting.push((priority, whom)),
+                None => self.active = Some(consumer),
+                Some(_) => self.waiting.push((priority, consumer)),
             }
         }
     }
 
-    /// A consumer left: the oldest of the highest priority comes after it.
-    pub(super) fn leave(&mut self, whom: Whom) {
-        self.waiting.retain(|w| w.1 != whom);
-        if self.active == Some(whom) {
+    /// Unregisters a consumer. If it was active, the oldest standby with the highest priority takes over.
+    pub(super) fn leave(&mut self, consumer: ConsumerKey) {
+        self.waiting.retain(|w| w.1 != consumer);
+        if self.active == Some(consumer) {
             let highest = self.waiting.iter().map(|w| w.0).max();
             let next = self.waiting.iter().position(|w| Some(w.0) == highest);
             self.active = next.map(|at| self.waiting.remove(at).1);
         }
     }
 
-    /// The number of a message, when it can be known.
+    /// Returns a message's sequence number, if it is known.
     pub(crate) fn number(&self, message: &Message) -> Option<u64> {
-        self.lives[message.life].map(|base| base + message.ordinal)
+        self.run_bases[message.run].map(|base| base + message.ordinal)
     }
 
-    /// A message was seen under this number: from now on all of its life are known.
+    /// Records an observed sequence number, which determines all others from the same run.
     pub(super) fn learn(&mut self, at: usize, seq: Seq) -> Result<(), String> {
         let message = &self.messages[at];
-        let (life, ordinal) = (message.life, message.ordinal);
+        let (run, ordinal) = (message.run, message.ordinal);
         match self.number(message) {
-            Some(known) if known == seq.0 => return Ok(()),
-            Some(known) => return Err(format!("number {seq}, not {known}")),
+            Some(expected) if expected == seq.0 => return Ok(()),
+            Some(expected) => return Err(format!("number {seq}, not {expected}")),
             None => {}
         }
         let base = seq.0.checked_sub(ordinal).ok_or(format!("number {seq} is too small"))?;
-        self.lives[life] = Some(base);
+        self.run_bases[run] = Some(base);
         let numbers: Vec<u64> = self.messages.iter().filter_map(|m| self.number(m)).collect();
         if numbers.is_sorted_by(|a, b| a < b) { Ok(()) } else { Err(format!("numbers {numbers:?}")) }
     }
 
-    /// How long a message waits behind others was left to the broker, which has decided it.
+    /// Replaces the indeterminate gates of a pass with the LSNs that the shard chose.
     pub(crate) fn resolve(&mut self, pass: usize, decided: impl Fn(usize) -> Option<u64>) {
         for (at, message) in self.messages.iter_mut().enumerate() {
             if message.gate == Gate::Behind(pass) {
@@ -280,18 +273,19 @@ impl Queue {
         }
     }
 
-    /// Ready messages without those that came by themselves in this pass: who took before they came did not see them.
+    /// Counts ready messages, excluding those the broker generated in this pass, which a consumer may have
+    /// preceded.
     pub(crate) fn ready_before(&self, pass: usize) -> u64 {
         let fresh = |m: &Message| m.came == pass && (m.by_itself || !m.envelope.deaths.is_empty());
         self.messages.iter().filter(|m| m.place == Place::Ready && !fresh(m)).count() as u64
     }
 
-    /// How many messages a pass has handed out so far.
+    /// Returns the number of messages delivered in a pass.
     pub(super) fn given_in(&self, pass: usize) -> u64 {
         if self.given.0 == pass { self.given.1 } else { 0 }
     }
 
-    /// Ready messages, those included that nobody may see yet.
+    /// Counts ready messages, including those that are not visible yet.
     pub(crate) fn ready(&self) -> u64 {
         self.messages.iter().filter(|m| m.place == Place::Ready).count() as u64
     }
@@ -304,11 +298,11 @@ impl Queue {
         self.messages.iter().map(|m| m.frame.as_bytes().len() as u64).sum()
     }
 
-    /// What is left of it after a restart. `clean`: everything that was shown is remembered as such; otherwise what was
-    /// shown at least a second before the last record that is left.
-    pub(super) fn restart(&mut self, clean: bool, left_ms: u64, wall_ms: u64, mono_ms: u64) {
+    /// Applies a restart. A clean stop records every delivery. A crash is only guaranteed to record
+    /// deliveries made at least a second before the last surviving record.
+    pub(super) fn restart(&mut self, clean: bool, last_record_ms: u64, wall_ms: u64, mono_ms: u64) {
         self.messages.retain(|m| m.stored);
-        self.lives.push(None);
+        self.run_bases.push(None);
         self.next = 0;
         self.exclusive_consumer = None;
         (self.active, self.used_ms, self.bucket) = (None, mono_ms, None);
@@ -318,9 +312,9 @@ impl Queue {
         self.gate = Gate::Free;
         for message in &mut self.messages {
             message.seen = match message.given_ms.take() {
-                Some(at) if clean || at + 1000 <= left_ms => Seen::Yes,
+                Some(at) if clean || at + 1000 <= last_record_ms => Seen::Yes,
                 Some(_) if message.seen == Seen::No => Seen::Maybe,
-                // passed over before its time, as if it had been shown
+                // The delivery watermark may have passed a message that was overtaken.
                 None if message.seen == Seen::No && (ranked || message.envelope.deliver_at_ms != 0) => {
                     Seen::Maybe
                 }
@@ -335,7 +329,7 @@ impl Queue {
     }
 }
 
-/// The envelope of the copy that goes to the dead-letter exchange.
+/// Builds the envelope of a dead letter.
 pub(super) fn buried(
     envelope: &Envelope,
     queue: &QueueSpec,
@@ -371,8 +365,7 @@ pub(super) fn buried(
     Some(envelope)
 }
 
-/// A dead letter may enter a queue, unless it died there before and nobody rejected it since: it would go round without
-/// anybody touching it.
+/// Returns whether a dead letter may enter a queue. Re-entering without a rejection in between is a cycle.
 pub(super) fn may_enter(envelope: &Envelope, queue: &Name) -> bool {
     let rejected = |d: &Death| d.reason == DeathReason::Rejected;
     match envelope.deaths.iter().position(|d| d.queue == *queue) {

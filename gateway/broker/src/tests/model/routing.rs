@@ -1,4 +1,4 @@
-//! Exchanges and bindings as lists, read from front to back.
+//! Models routing as a linear scan of the bindings.
 
 use std::collections::BTreeMap;
 
@@ -20,26 +20,25 @@ const PREDECLARED: [(&str, ExchangeKind); 7] = [
     (AMQ_EVENT, ExchangeKind::Topic),
 ];
 
-/// All of it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Routing {
     pub(crate) exchanges: BTreeMap<Name, ExchangeSpec>,
-    /// In the order in which they were made.
+    /// In creation order.
     pub(crate) bindings: Vec<BindingSpec>,
 }
 
-/// Where a message goes by exchanges and bindings; which of the names are queues or topics is not known here.
+/// The result of traversing the exchanges. Routing keys are resolved to queues and topics by the caller.
 #[derive(Debug, Default)]
 pub(super) struct Reached {
-    /// Queues by binding.
+    /// Queues reached through bindings.
     pub(super) queues: Vec<Name>,
-    /// Keys that the default exchange looks up.
+    /// Whether the message reached the default exchange.
     pub(super) named: bool,
-    /// Keys that `amq.topic` looks up among topics and subscriptions.
+    /// Whether the message reached `amq.topic`.
     pub(super) topics: bool,
-    /// Topics in the order in which they are met: None is what the keys name, else by binding.
-    pub(super) met: Vec<Option<Name>>,
-    /// Exchanges that hold it.
+    /// Topics in traversal order. `None` stands for those named by the routing keys.
+    pub(super) topic_targets: Vec<Option<Name>>,
+    /// Delayed exchanges that hold the message.
     pub(super) parked: Vec<Name>,
 }
 
@@ -58,8 +57,8 @@ impl Routing {
         Self { exchanges, bindings: Vec::new() }
     }
 
-    /// What a message reaches; `hit` says whether a key finds something in the default exchange (true) or in
-    /// `amq.topic`, so that alternates are followed only when nothing was found. `delayed`: its time has not come.
+    /// Traverses the exchanges. `hit(true)` reports a match by name in the default exchange and `hit(false)`
+    /// one in `amq.topic`; either suppresses the alternate exchange.
     pub(super) fn route(
         &self,
         exchange: &Name,
@@ -77,26 +76,26 @@ impl Routing {
                 reached.parked.push(name);
                 continue;
             }
-            let mut any = false;
+            let mut matched = false;
             if name.is_empty() {
                 reached.named = true;
-                reached.met.push(None);
-                any = hit(true);
+                reached.topic_targets.push(None);
+                matched = hit(true);
             } else if name == crate::AMQ_TOPIC {
                 reached.topics = true;
-                reached.met.push(None);
-                any = hit(false);
+                reached.topic_targets.push(None);
+                matched = hit(false);
             }
             let mut next = Vec::new();
-            for binding in self.fitting(spec, keys, frame) {
-                any = true;
+            for binding in self.matching_bindings(spec, keys, frame) {
+                matched = true;
                 match &binding.target {
                     BindTarget::Queue(queue) => reached.queues.push(queue.clone()),
                     BindTarget::Exchange(exchange) => next.push(exchange.clone()),
-                    BindTarget::Topic(topic) => reached.met.push(Some(topic.clone())),
+                    BindTarget::Topic(topic) => reached.topic_targets.push(Some(topic.clone())),
                 }
             }
-            if !any {
+            if !matched {
                 next.extend(spec.alternate.clone());
             }
             for name in next {
@@ -108,16 +107,16 @@ impl Routing {
         reached
     }
 
-    /// The bindings of an exchange that a message goes by.
-    fn fitting(&self, spec: &ExchangeSpec, keys: &[Name], frame: &Frame) -> Vec<&BindingSpec> {
-        let mut all: Vec<&BindingSpec> = self.bindings.iter().filter(|b| b.exchange == spec.name).collect();
+    /// Returns the bindings of an exchange that match a message.
+    fn matching_bindings(&self, spec: &ExchangeSpec, keys: &[Name], frame: &Frame) -> Vec<&BindingSpec> {
+        let mut bindings: Vec<&BindingSpec> = self.bindings.iter().filter(|b| b.exchange == spec.name).collect();
         match spec.kind.routes_as() {
             ExchangeKind::ConsistentHash(on) => {
-                winner(on, &all, keys, frame).map(|at| all.swap_remove(at)).into_iter().collect()
+                winner(on, &bindings, keys, frame).map(|at| bindings.swap_remove(at)).into_iter().collect()
             }
             kind => {
-                all.retain(|b| fits(kind, b, keys, frame));
-                all
+                bindings.retain(|b| binding_matches(kind, b, keys, frame));
+                bindings
             }
         }
     }
@@ -126,19 +125,19 @@ impl Routing {
         self.bindings.iter().any(|b| same(b, binding))
     }
 
-    /// Removes bindings; exchanges that lived by them go too, and so on.
-    pub(super) fn unbind(&mut self, gone: impl Fn(&BindingSpec) -> bool) {
-        let lost: Vec<Name> = self.bindings.iter().filter(|b| gone(b)).map(|b| b.exchange.clone()).collect();
-        self.bindings.retain(|b| !gone(b));
-        for exchange in lost {
-            let lives = self.bindings.iter().any(|b| b.exchange == exchange);
-            if !lives && self.exchanges.get(&exchange).is_some_and(|e| e.auto_delete) {
+    /// Removes the selected bindings and, recursively, auto-delete exchanges that become unused.
+    pub(super) fn unbind(&mut self, should_remove: impl Fn(&BindingSpec) -> bool) {
+        let sources: Vec<Name> = self.bindings.iter().filter(|b| should_remove(b)).map(|b| b.exchange.clone()).collect();
+        self.bindings.retain(|b| !should_remove(b));
+        for exchange in sources {
+            let is_used = self.bindings.iter().any(|b| b.exchange == exchange);
+            if !is_used && self.exchanges.get(&exchange).is_some_and(|e| e.auto_delete) {
                 self.delete(&exchange);
             }
         }
     }
 
-    /// Removes an exchange with all bindings on it and to it.
+    /// Removes an exchange with all bindings from and to it.
     pub(super) fn delete(&mut self, name: &Name) {
         self.exchanges.remove(name);
         let target = BindTarget::Exchange(name.clone());
@@ -146,23 +145,23 @@ impl Routing {
         self.unbind(|b| b.target == target);
     }
 
-    /// What a restart leaves. `is_stored`: the queue survives.
+    /// Drops everything that is not durable. `is_stored` reports whether a queue survives.
     pub(super) fn restart(&mut self, is_stored: impl Fn(&Name) -> bool) {
         self.exchanges.retain(|_, e| e.durable);
         let exchanges = &self.exchanges;
         self.bindings.retain(|b| {
-            let there = match &b.target {
+            let exists = match &b.target {
                 BindTarget::Queue(queue) => is_stored(queue),
                 BindTarget::Exchange(exchange) => exchanges.contains_key(exchange),
-                // a topic is always stored, and one that is gone took its bindings with it
+                // Topics are always durable, and deleting one removes its bindings.
                 BindTarget::Topic(_) => true,
             };
-            there && exchanges.contains_key(&b.exchange)
+            exists && exchanges.contains_key(&b.exchange)
         });
     }
 }
 
-/// The same binding, whatever the order of its arguments.
+/// Compares two bindings, ignoring argument order.
 pub(crate) fn same(a: &BindingSpec, b: &BindingSpec) -> bool {
     let within = |a: &Arguments, b: &Arguments| a.iter().all(|x| b.contains(x));
     a.exchange == b.exchange
@@ -172,17 +171,17 @@ pub(crate) fn same(a: &BindingSpec, b: &BindingSpec) -> bool {
         && within(&b.arguments, &a.arguments)
 }
 
-fn fits(kind: &ExchangeKind, binding: &BindingSpec, keys: &[Name], frame: &Frame) -> bool {
+fn binding_matches(kind: &ExchangeKind, binding: &BindingSpec, keys: &[Name], frame: &Frame) -> bool {
     match kind {
         ExchangeKind::Direct => keys.contains(&binding.key),
         ExchangeKind::Fanout => true,
         ExchangeKind::Topic => keys.iter().any(|key| matches(&binding.key, key)),
-        ExchangeKind::Headers => headers_fit(&binding.arguments, frame),
+        ExchangeKind::Headers => headers_match(&binding.arguments, frame),
         _ => false,
     }
 }
 
-/// A pattern against a key, word by word: `*` one word, `#` any number.
+/// Matches a topic pattern against a key.
 pub(super) fn matches(pattern: &str, key: &str) -> bool {
     fn words(pattern: &[&str], key: &[&str]) -> bool {
         match pattern.split_first() {
@@ -199,23 +198,23 @@ pub(super) fn matches(pattern: &str, key: &str) -> bool {
     words(&pattern, &key)
 }
 
-/// Binding arguments against the text headers of a frame.
-fn headers_fit(arguments: &Arguments, frame: &Frame) -> bool {
+/// Matches binding arguments against a frame's string headers.
+fn headers_match(arguments: &Arguments, frame: &Frame) -> bool {
     let mode = arguments.iter().find(|(name, _)| name.as_str() == "x-match");
     let mode = match mode.map(|(_, value)| value) {
         Some(HeaderValue::Text(word)) => word.to_string(),
         _ => "all".to_owned(),
     };
     let with_x = mode.ends_with("-with-x");
-    let counts = |name: &str| name != "x-match" && (with_x || !name.starts_with("x-"));
-    let hit = |(name, wanted): &(Name, HeaderValue<'_>)| {
+    let is_criterion = |name: &str| name != "x-match" && (with_x || !name.starts_with("x-"));
+    let hit = |(name, required): &(Name, HeaderValue<'_>)| {
         let header = frame.attrs().find(|(n, _)| *n == name.as_str()).map(|(_, value)| value.to_owned());
-        match (header, wanted) {
+        match (header, required) {
             (Some(_), HeaderValue::Null) => true,
             (Some(value), HeaderValue::Text(text)) => value == *text,
             _ => false,
         }
     };
-    let mut criteria = arguments.iter().filter(|(name, _)| counts(name));
+    let mut criteria = arguments.iter().filter(|(name, _)| is_criterion(name));
     if mode.starts_with("any") { criteria.any(hit) } else { criteria.all(hit) }
 }

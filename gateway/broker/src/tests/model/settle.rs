@@ -1,4 +1,4 @@
-//! How leases are settled, and what becomes of messages that are rejected.
+//! Models settlement, dead-lettering and expiry.
 
 use framegate_frame::Frame;
 
@@ -14,7 +14,7 @@ use crate::types::name::Name;
 use crate::types::request::{Outcome, Settle};
 
 impl Model {
-    /// Settles what somebody holds, all of it or nothing. Gives how many.
+    /// Settles deliveries atomically and returns their number.
     pub(super) fn settle(&mut self, id: ConnectionId, settle: &Settle) -> Result<u64, &'static str> {
         if let Some((key, offsets)) = self.group_leases(id, &settle.lease) {
             return self.settle_group(id, &settle.lease, &key, &offsets, settle.outcome);
@@ -24,7 +24,7 @@ impl Model {
         for (name, queue) in &self.world.queues {
             for message in &queue.messages {
                 let Some(lease) = message.lease() else { continue };
-                let meant = match &settle.lease {
+                let selected = match &settle.lease {
                     crate::types::request::Lease::Token(token) => lease.token == Some(*token),
                     crate::types::request::Lease::Positions(consumer, seqs) => {
                         lease.connection == id
@@ -32,37 +32,37 @@ impl Model {
                             && queue.number(message).is_some_and(|n| seqs.contains(&Seq(n)))
                     }
                 };
-                if meant {
+                if selected {
                     uids.push(message.uid);
                     queue_name = Some(name.clone());
                 }
             }
         }
-        let wanted = match &settle.lease {
+        let expected = match &settle.lease {
             crate::types::request::Lease::Token(_) => 1,
             crate::types::request::Lease::Positions(consumer, seqs) => {
-                let known = self.connections.get(&id).is_some_and(|c| c.consumers.contains_key(consumer));
+                let exists = self.connections.get(&id).is_some_and(|c| c.consumers.contains_key(consumer));
                 let mut distinct = seqs.clone();
                 distinct.sort_unstable();
                 distinct.dedup();
-                if known { distinct.len() } else { usize::MAX }
+                if exists { distinct.len() } else { usize::MAX }
             }
         };
-        if uids.len() != wanted {
+        if uids.len() != expected {
             return Err("unknown delivery");
         }
         let Some(name) = queue_name else { return Ok(0) };
         let count = uids.len() as u64;
         let queue = &self.world.queues[&name];
-        let (told, lease) = (Self::told_of(queue, &uids), queue.messages.iter().find(|m| m.uid == uids[0]));
+        let (reported, lease) = (Self::told_of(queue, &uids), queue.messages.iter().find(|m| m.uid == uids[0]));
         let kind = match settle.outcome {
             Outcome::Ack => Some(EventKind::MessageAcked),
             Outcome::Requeue { .. } | Outcome::Undeliverable => Some(EventKind::MessageNacked),
             Outcome::Reject => Some(EventKind::MessageRejected),
             Outcome::Extend { .. } => None,
         };
-        if let (Some(kind), Some(lease), true) = (kind, lease.and_then(|m| m.lease()), told > 0) {
-            let fields = [field("count", told), field("connection", lease.connection.0)];
+        if let (Some(kind), Some(lease), true) = (kind, lease.and_then(|m| m.lease()), reported > 0) {
+            let fields = [field("count", reported), field("connection", lease.connection.0)];
             self.tell(kind, &name, &fields);
         }
         uids.retain(|uid| !self.settle_job(*uid, settle.outcome));
@@ -70,7 +70,7 @@ impl Model {
         Ok(count)
     }
 
-    /// The word of another protocol for a job, if it is one and the word ends its attempt.
+    /// Applies a plain settlement to a job. Returns whether it completed or failed the job.
     fn settle_job(&mut self, uid: u64, outcome: Outcome) -> bool {
         let Some(id) = self.job_of(uid).filter(|_| !matches!(outcome, Outcome::Extend { .. })) else {
             return false;
@@ -92,8 +92,8 @@ impl Model {
         let (mut dead, mut failed, mut delay) = (Vec::new(), Vec::new(), 0);
         let Some(queue) = self.queue_mut(name) else { return };
         let retries = queue.spec.properties.dead_letter_exchange.is_some();
-        let meant = |uid: u64| uids.contains(&uid);
-        for message in queue.messages.iter_mut().filter(|m| meant(m.uid)) {
+        let selected = |uid: u64| uids.contains(&uid);
+        for message in queue.messages.iter_mut().filter(|m| selected(m.uid)) {
             match outcome {
                 Outcome::Ack => {}
                 Outcome::Requeue { delay_ms } => {
@@ -116,7 +116,7 @@ impl Model {
                 }
             }
         }
-        let what = match outcome {
+        let label = match outcome {
             Outcome::Ack => "acked",
             Outcome::Requeue { delay_ms: 0 } => "requeued",
             Outcome::Requeue { .. } => "requeued with a delay",
@@ -125,9 +125,9 @@ impl Model {
             Outcome::Extend { .. } => "extended",
         };
         if outcome == Outcome::Ack {
-            queue.messages.retain(|m| !meant(m.uid));
+            queue.messages.retain(|m| !selected(m.uid));
         }
-        self.met(what);
+        self.met(label);
         match outcome {
             Outcome::Undeliverable => dead.iter().for_each(|uid| self.refuse_delivery(name, *uid)),
             _ => self.dead_letter(name, &dead, DeathReason::Rejected),
@@ -135,14 +135,14 @@ impl Model {
         self.fail(name, &failed, delay);
     }
 
-    /// Messages leave a queue for its dead-letter exchange, in order.
+    /// Dead-letters messages in queue order.
     pub(super) fn dead_letter(&mut self, name: &Name, uids: &[u64], reason: DeathReason) {
         let wall_ms = self.now.wall_ms;
         let Some(queue) = self.queue_mut(name) else { return };
         let spec = queue.spec.clone();
-        let (dead, left): (Vec<_>, Vec<_>) =
+        let (dead, remaining): (Vec<_>, Vec<_>) =
             std::mem::take(&mut queue.messages).into_iter().partition(|m| uids.contains(&m.uid));
-        queue.messages = left;
+        queue.messages = remaining;
         self.jobs_gone(uids);
         for message in dead {
             let Some(envelope) = buried(&message.envelope, &spec, reason, wall_ms) else { continue };
@@ -153,7 +153,7 @@ impl Model {
         }
     }
 
-    /// A dead letter goes wherever its exchange leads, save where it would go round.
+    /// Routes a dead letter, skipping queues that would form a cycle.
     pub(super) fn send_letter(&mut self, envelope: &Envelope, frame: &Frame) {
         for target in self.queues_of(envelope, frame) {
             if may_enter(envelope, &target) {
@@ -176,13 +176,13 @@ impl Model {
         }
     }
 
-    /// A queue is full and keeps what it has.
+    /// Returns whether a queue would reject the message as overflow.
     pub(super) fn would_refuse(&self, name: &Name, frame: &Frame) -> bool {
         let Some(queue) = self.world.queues.get(name) else { return false };
         queue.spec.properties.overflow != Overflow::DropHead && queue.is_over(1, frame.data().len() as u64)
     }
 
-    /// A message comes to a queue, which takes it unless it is full; false then.
+    /// Enqueues a message, or returns `false` if the queue is full.
     pub(super) fn offer(&mut self, name: &Name, envelope: &Envelope, frame: &Frame) -> bool {
         let Some(queue) = self.world.queues.get(name) else { return true };
         let overflow = queue.spec.properties.overflow;
@@ -200,13 +200,13 @@ impl Model {
         false
     }
 
-    /// Everything that a connection, or one of its consumers, holds is ready again. Gives how many.
+    /// Requeues all leases of a connection or consumer and returns their number.
     pub(super) fn recover(&mut self, id: ConnectionId, consumer: Option<ConsumerId>) -> u64 {
         let mut count = self.return_group_leases(id, consumer);
         for name in self.names() {
             let Some(queue) = self.queue_mut(&name) else { continue };
-            let meant = |l: &Lease| l.connection == id && consumer.is_none_or(|c| c == l.consumer);
-            let held = queue.messages.iter().filter(|m| m.lease().is_some_and(meant));
+            let selected = |l: &Lease| l.connection == id && consumer.is_none_or(|c| c == l.consumer);
+            let held = queue.messages.iter().filter(|m| m.lease().is_some_and(selected));
             let failed: Vec<u64> = held.map(|m| m.uid).collect();
             count += failed.len() as u64;
             self.fail(&name, &failed, 0);
@@ -215,7 +215,7 @@ impl Model {
         count
     }
 
-    /// Messages that have expired leave when they come to the head; those of one look in the order in which they came.
+    /// Expires messages at the head. Those that expire together are dead-lettered in publish order.
     pub(super) fn expire(&mut self, name: &Name) {
         let Some(queue) = self.world.queues.get(name) else { return };
         // Skipped messages expire wherever they are, and do not hold back the others.

@@ -11,8 +11,8 @@ use crate::types::name::Name;
 
 impl Model {
     fn recipient(&self, id: ConnectionId, consumer: ConsumerId) -> Recipient {
-        let known = self.connections.get(&id).and_then(|c| c.consumers.get(&consumer));
-        (id, known.is_some_and(|known| known.active).then_some(consumer))
+        let entry = self.connections.get(&id).and_then(|c| c.consumers.get(&consumer));
+        (id, entry.is_some_and(|entry| entry.active).then_some(consumer))
     }
 
     /// The queue as a consumer sees it: the messages that it refused are never ready.

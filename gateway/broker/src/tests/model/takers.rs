@@ -1,31 +1,31 @@
-//! Who can take what is ready, by credit, pool and turn; and that nobody who can goes without.
+//! Models consumer eligibility, and checks that no eligible consumer is starved.
 
 use super::consumer::Consumer;
 use super::{Model, Queue, Waiter};
 use crate::types::ids::{ConnectionId, ConsumerId};
 use crate::types::job_group::JobChoice;
 
-/// How much longer than asked for a pull may wait.
-const PATIENCE_MS: u64 = 5;
+/// How far a pull may overrun its timeout.
+const PULL_GRACE_MS: u64 = 5;
 
-/// Messages may be pushed to that consumer, as far as the queue has a single active one.
+/// Returns `false` for the standby consumers of a single-active queue.
 pub(super) fn is_active(queue: &Queue, id: ConnectionId, consumer: ConsumerId) -> bool {
     !queue.spec.properties.single_active || queue.active == Some((id, consumer))
 }
 
 impl Model {
-    /// Somebody takes from a queue, or waits to.
+    /// Returns whether a queue has consumers or waiting pulls.
     pub(super) fn has_takers(&self, queue: &Queue) -> bool {
         self.consumers(queue) > 0 || self.waiters.iter().any(|w| w.is_for(queue))
     }
 
-    /// Somebody can take the head of a queue now.
+    /// Returns whether any consumer or pull can receive the head of the queue now.
     pub(super) fn is_wanted(&self, queue: &Queue) -> bool {
-        let of = |id: ConnectionId, (consumer, known): (&ConsumerId, &Consumer)| {
-            known.active
-                && known.incarnation == queue.incarnation
+        let is_eligible = |id: ConnectionId, (consumer, entry): (&ConsumerId, &Consumer)| {
+            entry.active
+                && entry.incarnation == queue.incarnation
                 && is_active(queue, id, *consumer)
-                && self.has_credit(id, *consumer, known)
+                && self.has_credit(id, *consumer, entry)
                 && self.head(&self.seen_by(queue, id, *consumer)).is_some()
         };
         let waits =
@@ -33,56 +33,55 @@ impl Model {
         self.head(queue).is_some()
             && self.may_hand_out(queue)
             && (waits
-                || self.connections.iter().any(|(id, c)| c.consumers.iter().any(|known| of(*id, known))))
+                || self.connections.iter().any(|(id, c)| c.consumers.iter().any(|entry| is_eligible(*id, entry))))
     }
 
-    pub(super) fn can_take(&self, id: ConnectionId, consumer: ConsumerId, known: &Consumer) -> bool {
-        let queue = self.world.queues.get(&known.queue).filter(|q| q.incarnation == known.incarnation);
+    pub(super) fn can_take(&self, id: ConnectionId, consumer: ConsumerId, entry: &Consumer) -> bool {
+        let queue = self.world.queues.get(&entry.queue).filter(|q| q.incarnation == entry.incarnation);
         queue.is_none_or(|q| is_active(q, id, consumer))
-            && known.active
-            && known.announced
-            && self.has_credit(id, consumer, known)
+            && entry.active
+            && entry.announced
+            && self.has_credit(id, consumer, entry)
     }
 
-    pub(super) fn has_credit(&self, id: ConnectionId, consumer: ConsumerId, known: &Consumer) -> bool {
-        if known.terms.auto_ack {
-            return known.prefetch != Some(0);
+    pub(super) fn has_credit(&self, id: ConnectionId, consumer: ConsumerId, entry: &Consumer) -> bool {
+        if entry.terms.auto_ack {
+            return entry.prefetch != Some(0);
         }
-        let room = |limit: Option<u32>, used: usize| limit.is_none_or(|limit| used < limit as usize);
+        let has_capacity = |limit: Option<u32>, used: usize| limit.is_none_or(|limit| used < limit as usize);
         let Some(connection) = self.connections.get(&id) else { return false };
-        let pooled = known.pool.is_none_or(|pool| {
+        let pooled = entry.pool.is_none_or(|pool| {
             let members = connection.consumers.iter().filter(|(_, c)| c.pool == Some(pool));
             let used = members.map(|(c, _)| self.holds(id, *c)).sum();
-            room(connection.pools.get(&pool).copied().flatten(), used)
+            has_capacity(connection.pools.get(&pool).copied().flatten(), used)
         });
-        pooled && room(known.prefetch, self.holds(id, consumer))
+        pooled && has_capacity(entry.prefetch, self.holds(id, consumer))
     }
 
-    /// It holds all that it may hold.
-    pub(crate) fn is_full(&self, whom: (ConnectionId, ConsumerId)) -> bool {
-        let known = self.connections.get(&whom.0).and_then(|c| c.consumers.get(&whom.1));
-        known.is_some_and(|known| !self.has_credit(whom.0, whom.1, known))
+    /// Returns whether a consumer has used all its credit.
+    pub(crate) fn is_full(&self, key: (ConnectionId, ConsumerId)) -> bool {
+        let entry = self.connections.get(&key.0).and_then(|c| c.consumers.get(&key.1));
+        entry.is_some_and(|entry| !self.has_credit(key.0, key.1, entry))
     }
 
-    /// Nobody who can take a message waits while one is ready.
+    /// Checks that no eligible consumer is idle while a message is ready, and that no pull is overdue.
     pub(super) fn all_given(&mut self) -> Result<(), String> {
         for (name, queue) in &self.world.queues {
-            let misses =
-                |w: &&Waiter| w.is_for(queue) && self.must_give(&self.seen_by_pull(queue, w), &w.choice());
-            if let Some(waiter) = self.waiters.iter().find(misses) {
+            let is_starved = |w: &&Waiter| w.is_for(queue) && self.must_give(&self.seen_by_pull(queue, w), &w.choice());
+            if let Some(waiter) = self.waiters.iter().find(is_starved) {
                 return Err(format!("{name} has ready messages and {waiter:?} waits"));
             }
             if !self.must_give(queue, &JobChoice::default()) {
                 continue;
             }
             for (id, connection) in &self.connections {
-                // a pull that is decided and not answered yet fills a small window
+                // A queued pull reply can fill a small window.
                 if self.is_tight && connection.awaits_pulls() {
                     continue;
                 }
-                let idle = |(c, known): &(&ConsumerId, &Consumer)| {
-                    known.incarnation == queue.incarnation
-                        && self.can_take(*id, **c, known)
+                let idle = |(c, entry): &(&ConsumerId, &Consumer)| {
+                    entry.incarnation == queue.incarnation
+                        && self.can_take(*id, **c, entry)
                         && self.must_give(&self.seen_by(queue, *id, **c), &JobChoice::default())
                 };
                 if let Some((consumer, _)) = connection.consumers.iter().find(idle) {
@@ -99,23 +98,23 @@ impl Model {
                 && group.is_none_or(|g| self.hi(g.gate) <= self.durable)
         };
         let now_ms = self.now.mono_ms;
-        let over = |w: &Waiter| w.orphan || (self.is_open() && open(w) && w.deadline_ms <= now_ms);
-        // something had to be read just now, or went to others: it looks once more
-        let misses = |w: &Waiter| {
+        let overdue = |w: &Waiter| w.orphan || (self.is_open() && open(w) && w.deadline_ms <= now_ms);
+        // A body read or a competing delivery at this instant extends the pull's grace period.
+        let extended = |w: &Waiter| {
             let queue = self.world.queues.get(&w.fetch.queue).filter(|q| w.is_for(q));
             self.read_ms == now_ms || (self.is_tight && queue.is_some_and(|q| q.used_ms == now_ms))
         };
-        let over: Vec<_> = self.waiters.iter().map(|w| (over(w), misses(w))).collect();
-        for (waiter, (over, misses)) in self.waiters.iter_mut().zip(over) {
-            if misses && waiter.over_ms.is_some() {
+        let overdue: Vec<_> = self.waiters.iter().map(|w| (overdue(w), extended(w))).collect();
+        for (waiter, (overdue, extended)) in self.waiters.iter_mut().zip(overdue) {
+            if extended && waiter.over_ms.is_some() {
                 waiter.over_ms = Some(now_ms);
             }
-            // it may look once more whether its message has been read
-            let looks = if self.is_tight { 4 } else { 1 };
-            if over && waiter.over_ms.is_some_and(|since| since + looks * PATIENCE_MS <= now_ms) {
+            // A pull may recheck whether its body has been read.
+            let rechecks = if self.is_tight { 4 } else { 1 };
+            if overdue && waiter.over_ms.is_some_and(|since| since + rechecks * PULL_GRACE_MS <= now_ms) {
                 return Err(format!("{waiter:?} waits too long"));
             }
-            if over {
+            if overdue {
                 waiter.over_ms.get_or_insert(now_ms);
             }
         }

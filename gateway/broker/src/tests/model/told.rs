@@ -1,5 +1,5 @@
-//! Broker events: what the model has seen happen beside what the broker told of it, and the messages that tell it. In which
-//! order things of one moment happened is the broker's to say.
+//! Compares the broker events that the model expects with those the shard emits, and routes them as messages.
+//! Simultaneous events may be emitted in any order.
 
 use std::rc::Rc;
 
@@ -12,17 +12,17 @@ use crate::types::event::{AMQ_EVENT, EventInfo, EventKind};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
-/// Something that happened while somebody was bound for it.
+/// An event that the shard must emit.
 #[derive(Debug, Clone)]
 pub(super) struct Told {
     kind: EventKind,
     subject: String,
-    /// What is in its body, among others.
+    /// JSON members that the body must contain.
     fields: Vec<String>,
 }
 
 impl Told {
-    fn is(&self, info: &EventInfo) -> bool {
+    fn matches(&self, info: &EventInfo) -> bool {
         let has = |field: &String| {
             info.body.contains(&format!("{field},")) || info.body.contains(&format!("{field}}}"))
         };
@@ -30,36 +30,36 @@ impl Told {
     }
 }
 
-/// A field of an event's body.
+/// Formats a JSON member of an event body.
 pub(super) fn field(name: &str, value: impl std::fmt::Debug) -> String {
     format!("\"{name}\":{value:?}")
 }
 
-/// A message is an event itself, also one that died.
+/// Returns whether a message is a broker event, even if it has since been dead-lettered.
 pub(super) fn is_event(envelope: &Envelope) -> bool {
     envelope.exchange == AMQ_EVENT || envelope.deaths.iter().any(|death| death.exchange == AMQ_EVENT)
 }
 
 impl Model {
-    /// Something happened.
+    /// Expects an event if a binding matches it.
     pub(super) fn tell(&mut self, kind: EventKind, subject: &str, fields: &[String]) {
-        let hears = |b: &BindingSpec| b.exchange == AMQ_EVENT && matches(&b.key, kind.name());
-        if self.world.routing.bindings.iter().any(hears) {
+        let is_bound = |b: &BindingSpec| b.exchange == AMQ_EVENT && matches(&b.key, kind.name());
+        if self.world.routing.bindings.iter().any(is_bound) {
             let (subject, fields) = (subject.to_owned(), fields.to_vec());
             self.told.push(Told { kind, subject, fields });
         }
     }
 
-    /// Exchanges and bindings that went since then.
+    /// Expects events for the exchanges and bindings removed since `before`.
     pub(super) fn tell_gone(&mut self, before: &Rc<Routing>) {
-        let now = Rc::clone(&self.world.routing);
-        if Rc::ptr_eq(before, &now) {
+        let current = Rc::clone(&self.world.routing);
+        if Rc::ptr_eq(before, &current) {
             return;
         }
-        for binding in before.bindings.iter().filter(|b| !now.bindings.contains(b)) {
+        for binding in before.bindings.iter().filter(|b| !current.bindings.contains(b)) {
             self.tell_binding(EventKind::BindingDeleted, binding);
         }
-        for name in before.exchanges.keys().filter(|name| !now.exchanges.contains_key(*name)) {
+        for name in before.exchanges.keys().filter(|name| !current.exchanges.contains_key(*name)) {
             self.tell(EventKind::ExchangeDeleted, name, &[field("exchange", name.as_str())]);
         }
     }
@@ -74,17 +74,17 @@ impl Model {
         self.tell(kind, &binding.exchange, &fields);
     }
 
-    /// Messages of a queue, as far as they are no events themselves.
+    /// Counts the given messages that are not themselves broker events.
     pub(super) fn told_of(queue: &Queue, uids: &[u64]) -> usize {
         queue.messages.iter().filter(|m| uids.contains(&m.uid) && !is_event(&m.envelope)).count()
     }
 
-    /// The broker told of these, in this order.
+    /// Records the events that the shard emitted.
     pub(crate) fn adopt_events(&mut self, events: Vec<EventInfo>) {
         self.happened.extend(events);
     }
 
-    /// The next event comes into the queues that are bound for it; false when there is none.
+    /// Routes the next emitted event. Returns `false` if there is none.
     pub(super) fn release_event(&mut self) -> bool {
         let Some(info) = self.happened.pop_front() else { return false };
         let time = jiff::Timestamp::from_millisecond(info.time_ms as i64).unwrap_or_default().to_string();
@@ -112,24 +112,24 @@ impl Model {
         true
     }
 
-    /// The last thing that happens.
+    /// Expects and verifies the final `broker.stopped` event.
     pub(crate) fn tell_stopped(&mut self) -> Result<(), String> {
         self.tell(EventKind::BrokerStopped, "", &[]);
         while self.release_event() {}
         self.all_told()
     }
 
-    /// What happened was told, and nothing else.
+    /// Checks that the expected and emitted events are the same.
     pub(super) fn all_told(&mut self) -> Result<(), String> {
-        for told in std::mem::take(&mut self.told) {
-            let found = self.made.iter().position(|info| told.is(info));
-            let found =
-                found.ok_or_else(|| format!("nobody was told of {told:?}, but of {:?}", self.made))?;
-            self.made.remove(found);
-            self.met(told.kind.name());
+        for expected in std::mem::take(&mut self.told) {
+            let index = self.made.iter().position(|info| expected.matches(info));
+            let index =
+                index.ok_or_else(|| format!("expected {expected:?}, but the shard emitted {:?}", self.made))?;
+            self.made.remove(index);
+            self.met(expected.kind.name());
         }
         match self.made.first() {
-            Some(info) => Err(format!("{info:?} did not happen")),
+            Some(info) => Err(format!("unexpected event {info:?}")),
             None => Ok(()),
         }
     }

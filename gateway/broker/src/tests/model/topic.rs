@@ -1,5 +1,4 @@
-//! Topics and subscriptions as the contract describes them: one list of all that was published, and readers that walk
-//! along it.
+//! Models topics and subscriptions as one list of events with a read position per subscriber.
 
 use std::collections::VecDeque;
 
@@ -15,33 +14,31 @@ use crate::types::ids::TopicId;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
-/// One event that subscribers see.
 #[derive(Debug, Clone)]
 pub(crate) struct Event {
     pub(super) key: Name,
-    /// Topic (by incarnation) and offset; None: live only.
-    pub(super) kept: Option<(u64, u64)>,
+    /// The topic incarnation and offset, or `None` for a live-only event.
+    pub(super) retained: Option<(u64, u64)>,
     pub(super) envelope: Envelope,
     pub(super) frame: Frame,
     pub(super) gate: Gate,
-    /// Position, once somebody heard of it.
+    /// The cursor, once it has been observed.
     pub(crate) cursor: Option<Cursor>,
 }
 
-/// A topic.
 #[derive(Debug, Clone)]
 pub(crate) struct Topic {
     pub(crate) spec: TopicSpec,
     pub(super) incarnation: u64,
     pub(super) id: Option<TopicId>,
-    /// Kept events, by place in the list of all.
+    /// The retained events, as indices into `Model::events`.
     pub(super) events: VecDeque<usize>,
     pub(crate) next: u64,
-    /// Place of the newest event that is not kept any more.
-    pub(super) gone: Option<usize>,
+    /// The index of the newest event removed by retention.
+    pub(super) trimmed: Option<usize>,
     /// Declared explicitly, so never removed for being idle.
     pub(super) declared: bool,
-    /// Empty and without subscriber since, monotonic ms.
+    /// The monotonic time since which the topic has been empty and unused.
     pub(super) idle_ms: Option<u64>,
 }
 
@@ -53,7 +50,7 @@ impl Topic {
             id: None,
             events: VecDeque::new(),
             next: 0,
-            gone: None,
+            trimmed: None,
             declared: false,
             idle_ms: None,
         }
@@ -74,38 +71,38 @@ pub(super) struct Gap {
     is_deletion: bool,
 }
 
-/// A subscription and what it must still be told.
+/// A subscription and the items it has yet to receive.
 #[derive(Debug)]
 pub(crate) struct Reader {
     pub(super) patterns: Vec<Name>,
-    /// Loss notice that comes first.
+    /// Whether the first item must be a loss notice.
     pub(super) lost: bool,
     /// A loss notice is allowed but not required.
     may_be_lost: bool,
-    /// Kept events that it replays, by place.
+    /// The indices of the retained events to replay.
     pub(super) replay: VecDeque<usize>,
-    /// From here on it sees everything that matches.
+    /// The index from which all matching events are delivered.
     pub(super) next: usize,
 }
 
 impl Reader {
-    fn wants(&self, key: &str) -> bool {
+    fn matches_key(&self, key: &str) -> bool {
         self.patterns.iter().any(|p| matches(p, key))
     }
 }
 
 impl Model {
-    /// Somebody listens to this key.
+    /// Returns whether any subscription matches the key.
     pub(super) fn is_watched(&self, key: &str) -> bool {
-        self.readers.values().any(|r| r.wants(key))
+        self.readers.values().any(|r| r.matches_key(key))
     }
 
-    /// Subscriptions that name or match a topic.
+    /// Counts the subscriptions that match a topic.
     pub(crate) fn subscribers(&self, topic: &str) -> u32 {
-        self.readers.values().filter(|r| r.wants(topic)).count() as u32
+        self.readers.values().filter(|r| r.matches_key(topic)).count() as u32
     }
 
-    /// Subscribers see what has become durable, in order.
+    /// Makes durable events visible, in order.
     pub(super) fn show(&mut self) {
         self.shown_before = self.shown;
         while self.events.get(self.shown).is_some_and(|e| self.hi(e.gate) <= self.durable) {
@@ -113,22 +110,22 @@ impl Model {
         }
     }
 
-    /// The broker decides when an event that no topic keeps had its turn: so many events still wait.
+    /// Adopts the shard's count of pending events, since the timing of live-only events is its choice.
     pub(crate) fn wait_for_turn(&mut self, waiting: usize) {
         let turn = self.events.len().saturating_sub(waiting);
         while self.shown < turn
-            && self.events.get(self.shown).is_some_and(|e| e.kept.is_none() || self.lo(e.gate) <= self.synced)
+            && self.events.get(self.shown).is_some_and(|e| e.retained.is_none() || self.lo(e.gate) <= self.synced)
         {
             self.shown += 1;
         }
     }
 
-    /// Subscribers have seen an event, or may ask for it.
+    /// Returns whether an event is visible to subscribers.
     pub(crate) fn is_shown(&self, at: usize) -> bool {
         at < self.shown
     }
 
-    /// A subscription starts.
+    /// Starts a subscription.
     pub(crate) fn subscribe(&mut self, id: u32, patterns: &[Name], from: &From) {
         for name in patterns.iter().filter(|p| !p.contains(['*', '#'])) {
             if !self.world.topics.contains_key(name) {
@@ -144,41 +141,41 @@ impl Model {
             next: shown,
         };
         let topics: Vec<_> =
-            self.world.topics.values().filter(|t| reader.wants(&t.spec.name)).cloned().collect();
-        let mut kept: Vec<usize> =
+            self.world.topics.values().filter(|t| reader.matches_key(&t.spec.name)).cloned().collect();
+        let mut retained: Vec<usize> =
             topics.iter().flat_map(|t| t.events.iter().copied()).filter(|at| *at < shown).collect();
-        kept.sort_unstable();
-        let gone = topics.iter().filter_map(|t| t.gone).max();
+        retained.sort_unstable();
+        let trimmed = topics.iter().filter_map(|t| t.trimmed).max();
         match from {
-            From::Latest => kept.clear(),
+            From::Latest => retained.clear(),
             From::Earliest => {}
-            From::Time(time) => kept.retain(|at| self.events[*at].envelope.time_ms >= *time),
+            From::Time(time) => retained.retain(|at| self.events[*at].envelope.time_ms >= *time),
             From::Ago(ms) => {
                 let time = self.now.wall_ms.saturating_sub(*ms);
-                kept.retain(|at| self.events[*at].envelope.time_ms >= time);
+                retained.retain(|at| self.events[*at].envelope.time_ms >= time);
             }
-            From::Last(count) => drop(kept.drain(..kept.len().saturating_sub(*count as usize))),
-            From::Offset(offset) => kept.retain(|at| self.events[*at].kept.is_some_and(|k| k.1 >= offset.0)),
+            From::Last(count) => drop(retained.drain(..retained.len().saturating_sub(*count as usize))),
+            From::Offset(offset) => retained.retain(|at| self.events[*at].retained.is_some_and(|k| k.1 >= offset.0)),
             From::After(text) => {
-                let place = self
+                let index = self
                     .events
                     .iter()
-                    .position(|e| e.kept.is_some() && e.cursor.is_some_and(|c| c.to_string() == *text));
-                reader.lost = match place {
-                    Some(place) => gone.is_some_and(|gone| gone > place),
+                    .position(|e| e.retained.is_some() && e.cursor.is_some_and(|c| c.to_string() == *text));
+                reader.lost = match index {
+                    Some(index) => trimmed.is_some_and(|trimmed| trimmed > index),
                     None => true,
                 };
-                for gap in self.gaps.iter().filter(|gap| gap.before.is_none() || gap.before > place) {
+                for gap in self.gaps.iter().filter(|gap| gap.before.is_none() || gap.before > index) {
                     for pattern in patterns.iter().filter(|pattern| matches(pattern, &gap.key)) {
                         reader.may_be_lost = true;
                         reader.lost |=
                             gap.before.is_some() && (gap.is_deletion || pattern.contains(['*', '#']));
                     }
                 }
-                kept.retain(|at| place.is_none_or(|place| *at > place));
+                retained.retain(|at| index.is_none_or(|index| *at > index));
             }
         }
-        reader.replay = kept.into();
+        reader.replay = retained.into();
         self.readers.insert(id, reader);
     }
 
@@ -192,7 +189,7 @@ impl Model {
         }
     }
 
-    /// A topic goes with its events and bindings. False: there is none.
+    /// Deletes a topic with its events and bindings. Returns whether it existed.
     pub(super) fn drop_topic(&mut self, name: &Name) -> bool {
         let (target, before) = (BindTarget::Topic(name.clone()), std::rc::Rc::clone(&self.world.routing));
         std::rc::Rc::make_mut(&mut self.world.routing).unbind(|b| b.target == target);
@@ -203,23 +200,22 @@ impl Model {
 
     fn note_deleted(&mut self, name: &Name) {
         let before =
-            self.world.topics.get(name).and_then(|topic| topic.events.back().copied().or(topic.gone));
+            self.world.topics.get(name).and_then(|topic| topic.events.back().copied().or(topic.trimmed));
         if before.is_some() {
             self.gaps.push(Gap { key: name.clone(), before, is_deletion: true });
         }
     }
 
-    /// A subscription ended.
     pub(crate) fn unsubscribe(&mut self, id: u32) {
         self.readers.remove(&id);
     }
 
-    /// A subscription saw something.
+    /// Validates an item that a subscription received.
     pub(crate) fn hear(&mut self, id: u32, item: &FeedItem) -> Result<(), String> {
-        let reader = self.readers.get(&id).ok_or("a subscription that is not there")?;
+        let reader = self.readers.get(&id).ok_or("unknown subscription")?;
         let event = match item {
             FeedItem::Lost { .. } if reader.lost || reader.may_be_lost => {
-                let reader = self.readers.get_mut(&id).ok_or("gone")?;
+                let reader = self.readers.get_mut(&id).ok_or("unknown subscription")?;
                 (reader.lost, reader.may_be_lost) = (false, false);
                 self.met("a loss notice");
                 return Ok(());
@@ -228,26 +224,26 @@ impl Model {
             FeedItem::Event(_) if reader.lost => return Err("an event before the loss notice".to_owned()),
             FeedItem::Event(event) => event.clone(),
         };
-        if self.is_left_over(&event) {
+        if self.is_past_retention(&event) {
             self.met("an event that is kept no more");
             return Ok(());
         }
         let at = match reader.replay.front() {
             Some(at) => *at,
             None => {
-                let wants = |at: &usize| reader.wants(&self.events[*at].key);
-                (reader.next..self.events.len()).find(wants).ok_or("an event that nobody published")?
+                let matches_key = |at: &usize| reader.matches_key(&self.events[*at].key);
+                (reader.next..self.events.len()).find(matches_key).ok_or("received an event that was never published")?
             }
         };
-        self.same_event(at, &event)?;
-        let known = &self.events[at];
-        // one that no topic keeps promises its turn, and nothing that is stored
-        if known.kept.is_some() && self.lo(known.gate) > self.synced {
-            return Err(format!("{} is shown before it is durable", event.topic));
+        self.check_event(at, &event)?;
+        let expected = &self.events[at];
+        // Live-only events are ordered but need not wait for durability.
+        if expected.retained.is_some() && self.lo(expected.gate) > self.synced {
+            return Err(format!("{} is visible before it is durable", event.topic));
         }
         self.learn_cursor(at, event.cursor)?;
-        self.met(if self.events[at].kept.is_some() { "a kept event" } else { "a live-only event" });
-        let reader = self.readers.get_mut(&id).ok_or("gone")?;
+        self.met(if self.events[at].retained.is_some() { "a kept event" } else { "a live-only event" });
+        let reader = self.readers.get_mut(&id).ok_or("unknown subscription")?;
         if reader.replay.pop_front().is_some() {
             self.met("a replayed event");
         } else {
@@ -256,35 +252,35 @@ impl Model {
         Ok(())
     }
 
-    /// An event that its topic does not keep any more, still in memory because somebody else listens too.
-    fn is_left_over(&self, event: &FeedEvent) -> bool {
-        let at = self.events.iter().rposition(|e| e.kept.is_some() && e.cursor == Some(event.cursor));
-        let Some((incarnation, at)) = at.and_then(|at| Some((self.events[at].kept?.0, at))) else {
+    /// Returns whether an event is past retention but still in a ring shared with another subscriber.
+    fn is_past_retention(&self, event: &FeedEvent) -> bool {
+        let at = self.events.iter().rposition(|e| e.retained.is_some() && e.cursor == Some(event.cursor));
+        let Some((incarnation, at)) = at.and_then(|at| Some((self.events[at].retained?.0, at))) else {
             return false;
         };
         let topic = self.world.topics.get(&event.topic).filter(|t| t.incarnation == incarnation);
         event.kept.is_some() && at < self.shown_before && !topic.is_some_and(|t| t.events.contains(&at))
     }
 
-    fn same_event(&mut self, at: usize, event: &FeedEvent) -> Result<(), String> {
-        let known = &self.events[at];
-        let body = text(&known.frame);
-        if event.frame.as_bytes() != known.frame.as_bytes() {
+    fn check_event(&mut self, at: usize, event: &FeedEvent) -> Result<(), String> {
+        let expected = &self.events[at];
+        let body = text(&expected.frame);
+        if event.frame.as_bytes() != expected.frame.as_bytes() {
             return Err(format!("event '{}', not '{body}'", text(&event.frame)));
         }
-        if event.topic != known.key || event.envelope != known.envelope {
-            return Err(format!("'{body}' came as {:?}, not {:?}", event.envelope, known.envelope));
+        if event.topic != expected.key || event.envelope != expected.envelope {
+            return Err(format!("'{body}' came as {:?}, not {:?}", event.envelope, expected.envelope));
         }
-        match (known.kept, event.kept) {
-            (Some((incarnation, offset)), Some((id, seen))) if seen.0 == offset => {
-                let topic = self.world.topics.get(&known.key).filter(|t| t.incarnation == incarnation);
+        match (expected.retained, event.kept) {
+            (Some((incarnation, offset)), Some((id, actual))) if actual.0 == offset => {
+                let topic = self.world.topics.get(&expected.key).filter(|t| t.incarnation == incarnation);
                 if let Some(before) = topic.and_then(|t| t.id).filter(|before| *before != id) {
-                    return Err(format!("topic {} is {id} and was {before}", known.key));
+                    return Err(format!("topic {} is {id} and was {before}", expected.key));
                 }
-                let what = (id.0, offset);
-                let (key, uid) = (known.key.clone(), (incarnation, offset));
-                if self.offsets.insert(what, uid).is_some_and(|before| before != uid) {
-                    return Err(format!("offset {offset} of {key} named another event before"));
+                let position = (id.0, offset);
+                let (key, uid) = (expected.key.clone(), (incarnation, offset));
+                if self.offsets.insert(position, uid).is_some_and(|before| before != uid) {
+                    return Err(format!("offset {offset} of {key} was reused"));
                 }
                 if let Some(topic) = self.world.topics.get_mut(&key).filter(|t| t.incarnation == incarnation)
                 {
@@ -293,44 +289,44 @@ impl Model {
                 Ok(())
             }
             (None, None) => Ok(()),
-            (wanted, seen) => Err(format!("'{body}' is kept as {seen:?}, not {wanted:?}")),
+            (expected_position, actual) => Err(format!("'{body}' is kept as {actual:?}, not {expected_position:?}")),
         }
     }
 
-    /// The position of an event: the same for everybody, growing along the list.
+    /// Records an event's cursor, checking that it is stable and that cursors increase.
     pub(super) fn learn_cursor(&mut self, at: usize, cursor: Cursor) -> Result<(), String> {
         if let Some(before) = self.events[at].cursor.filter(|before| *before != cursor) {
             return Err(format!("an event has cursor {cursor} and had {before}"));
         }
-        if self.events[at].kept.is_none() {
+        if self.events[at].retained.is_none() {
             return Ok(());
         }
-        let before = self.events[..at].iter().rev().find_map(|e| e.kept.and(e.cursor));
-        let after = self.events[at + 1..].iter().find_map(|e| e.kept.and(e.cursor));
+        let before = self.events[..at].iter().rev().find_map(|e| e.retained.and(e.cursor));
+        let after = self.events[at + 1..].iter().find_map(|e| e.retained.and(e.cursor));
         if before.is_some_and(|c| c.position >= cursor.position)
             || after.is_some_and(|c| c.position <= cursor.position)
         {
-            return Err(format!("cursor {cursor} stands between {before:?} and {after:?}"));
+            return Err(format!("cursor {cursor} is not between {before:?} and {after:?}"));
         }
         self.events[at].cursor = Some(cursor);
         Ok(())
     }
 
-    /// Everything that is durable was shown.
+    /// Checks that every subscription has received all visible events.
     pub(super) fn all_heard(&self) -> Result<(), String> {
         let shown = self.shown;
         for (id, reader) in &self.readers {
-            let waits = reader.lost
+            let is_pending = reader.lost
                 || !reader.replay.is_empty()
-                || (reader.next..shown).any(|at| reader.wants(&self.events[at].key));
-            if waits {
-                return Err(format!("subscription {id} was not told all: {reader:?}, {shown} events"));
+                || (reader.next..shown).any(|at| reader.matches_key(&self.events[at].key));
+            if is_pending {
+                return Err(format!("subscription {id} is missing items: {reader:?}, {shown} events"));
             }
         }
         Ok(())
     }
 
-    /// An event goes to a topic, to live subscribers, or both. Gives its offset.
+    /// Appends an event and returns its offset, if a topic retains it.
     pub(super) fn append(
         &mut self,
         topic: Option<Name>,
@@ -340,19 +336,19 @@ impl Model {
     ) -> Option<u64> {
         let at = self.events.len();
         let key = topic.clone().or(envelope.keys.first().cloned()).unwrap_or_default();
-        let kept = topic.and_then(|name| {
+        let retained = topic.and_then(|name| {
             let topic = std::rc::Rc::make_mut(self.world.topics.get_mut(&name)?);
             topic.events.push_back(at);
             topic.next += 1;
             Some((topic.incarnation, topic.next - 1))
         });
-        let time_ms = if kept.is_some() { self.now.wall_ms } else { envelope.time_ms };
+        let time_ms = if retained.is_some() { self.now.wall_ms } else { envelope.time_ms };
         let envelope = Envelope { time_ms, ..envelope };
-        self.events.push(Event { key, kept, envelope, frame, gate, cursor: None });
-        kept.map(|k| k.1)
+        self.events.push(Event { key, retained, envelope, frame, gate, cursor: None });
+        retained.map(|k| k.1)
     }
 
-    /// Events beyond a topic's retention go, oldest first; topics that nobody needs go too. Once a second.
+    /// Applies retention and deletes idle topics, once per second.
     pub(super) fn sweep(&mut self, limits: &Limits) {
         if self.now.mono_ms < self.next_sweep_ms {
             return;
@@ -369,25 +365,25 @@ impl Model {
             let bytes_max = topic.spec.bytes_max.unwrap_or(limits.topic_bytes_max);
             let size = |at: &usize| self.events[*at].frame.as_bytes().len() as u64;
             let mut bytes: u64 = topic.events.iter().map(size).sum();
-            let mut topic_now = (**topic).clone();
-            while let Some(at) = topic_now.events.front().copied() {
+            let mut updated = (**topic).clone();
+            while let Some(at) = updated.events.front().copied() {
                 let old = self.events[at].envelope.time_ms < self.now.wall_ms.saturating_sub(age);
                 if !old && bytes <= bytes_max {
                     break;
                 }
                 bytes -= size(&at);
-                topic_now.events.pop_front();
-                topic_now.gone = Some(at);
+                updated.events.pop_front();
+                updated.trimmed = Some(at);
                 *self.counts.entry("retention").or_default() += 1;
             }
-            let (first, is_group) = (topic_now.first(), self.world.groups.keys().any(|key| key.0 == name));
+            let (first, is_group) = (updated.first(), self.world.groups.keys().any(|key| key.0 == name));
             let was_empty = topic.events.is_empty() && !is_group;
-            topic_now.idle_ms = (was_empty && !topic.declared && !watched && !is_bound)
+            updated.idle_ms = (was_empty && !topic.declared && !watched && !is_bound)
                 .then_some(topic.idle_ms.unwrap_or(self.now.mono_ms));
-            if topic_now.idle_ms.is_some_and(|since| self.now.mono_ms - since >= limits.topic_idle_ms) {
+            if updated.idle_ms.is_some_and(|since| self.now.mono_ms - since >= limits.topic_idle_ms) {
                 idle.push(name.clone());
             }
-            *topic = topic_now.into();
+            *topic = updated.into();
             self.retain_groups(&name, first);
         }
         for name in idle {

@@ -1,4 +1,4 @@
-//! The order of what a connection hears, pulls, atomic requests.
+//! Reply ordering, pulls and atomic requests.
 
 use framegate_storage::{Report, Resource, StoreError};
 
@@ -9,17 +9,17 @@ use crate::types::ids::{ConsumerId, PoolId, Seq};
 use crate::types::message::Dedup;
 use crate::types::request::{Answer, Consume, Define, Effect, Outcome, Publish, Query, Reply, Request};
 
-fn plain(rig: &mut Rig, peer: &mut super::rig::Peer, queues: &[&str]) {
+fn declare_queues(rig: &mut Rig, peer: &mut super::rig::Peer, queues: &[&str]) {
     for name in queues {
         rig.call(peer, queue(name, QueueProperties::default())).expect("declared");
     }
 }
 
 #[test]
-fn the_first_delivery_follows_the_answer_that_waits_behind_a_confirm() {
+fn first_delivery_follows_a_consume_reply_queued_behind_a_confirm() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    plain(&mut rig, &mut peer, &["q"]);
+    declare_queues(&mut rig, &mut peer, &["q"]);
     let publish = Publish { answer: Answer::Watermark, ..message("q", "a") };
     rig.send(&mut peer, vec![Request::Publish(publish), Request::Consume(consumer(1, "q", None))]);
     rig.pass();
@@ -33,10 +33,10 @@ fn the_first_delivery_follows_the_answer_that_waits_behind_a_confirm() {
 }
 
 #[test]
-fn one_confirm_stands_for_all_of_a_block() {
+fn one_confirm_covers_a_whole_block() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    plain(&mut rig, &mut peer, &["q"]);
+    declare_queues(&mut rig, &mut peer, &["q"]);
     let publish = || Request::Publish(Publish { answer: Answer::Watermark, ..message("q", "a") });
     let ids = rig.send(&mut peer, (0..100).map(|_| publish()).collect());
     rig.settle();
@@ -45,10 +45,10 @@ fn one_confirm_stands_for_all_of_a_block() {
 }
 
 #[test]
-fn one_confirm_stands_for_the_transient_ones_of_a_pass() {
+fn one_confirm_covers_the_transient_publishes_of_a_pass() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    plain(&mut rig, &mut peer, &["q"]);
+    declare_queues(&mut rig, &mut peer, &["q"]);
     let transient =
         || Request::Publish(Publish { answer: Answer::Watermark, persistent: false, ..message("q", "a") });
     let ids = rig.send(&mut peer, (0..50).map(|_| transient()).collect());
@@ -58,27 +58,27 @@ fn one_confirm_stands_for_the_transient_ones_of_a_pass() {
 }
 
 #[test]
-fn who_publishes_first_while_there_is_no_room_is_told_as_the_others_were() {
+fn first_publish_on_a_full_disk_gets_one_blocked_notice() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    plain(&mut rig, &mut peer, &["q"]);
+    declare_queues(&mut rig, &mut peer, &["q"]);
     rig.core.report(Report::Full(StoreError::Full { what: Resource::Disk }));
     rig.pass();
-    assert!(peer.effects().is_empty(), "it has published nothing");
+    assert!(peer.effects().is_empty(), "only publishers are notified");
     rig.send(&mut peer, vec![Request::Publish(message("q", "a")), Request::Publish(message("q", "b"))]);
     rig.pass();
-    let told = |effects: &[Effect]| effects.iter().filter(|e| matches!(e, Effect::Blocked(true))).count();
-    assert_eq!(told(&peer.effects()), 1);
+    let blocked_notices = |effects: &[Effect]| effects.iter().filter(|e| matches!(e, Effect::Blocked(true))).count();
+    assert_eq!(blocked_notices(&peer.effects()), 1);
     rig.core.report(Report::Room);
     rig.pass();
     assert!(peer.effects().iter().any(|e| matches!(e, Effect::Blocked(false))));
 }
 
 #[test]
-fn a_running_consumer_that_joins_a_pool_counts_with_what_it_holds() {
+fn joining_a_pool_counts_existing_leases() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    plain(&mut rig, &mut peer, &["q"]);
+    declare_queues(&mut rig, &mut peer, &["q"]);
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.put(&mut peer, message("q", "a"));
     assert_eq!(peer.texts(), ["a"]);
@@ -92,10 +92,10 @@ fn a_running_consumer_that_joins_a_pool_counts_with_what_it_holds() {
 }
 
 #[test]
-fn two_pulls_of_one_holder_each_get_their_message_in_their_way() {
+fn concurrent_pulls_keep_their_own_ack_modes() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    plain(&mut rig, &mut peer, &["q"]);
+    declare_queues(&mut rig, &mut peer, &["q"]);
     rig.send(&mut peer, vec![pull(7, "q", 1, 60_000, true), pull(7, "q", 1, 60_000, false)]);
     rig.put(&mut peer, message("q", "a"));
     rig.put(&mut peer, message("q", "b"));
@@ -117,10 +117,10 @@ fn two_pulls_of_one_holder_each_get_their_message_in_their_way() {
 }
 
 #[test]
-fn an_atomic_request_does_all_of_it_or_nothing() {
+fn atomic_request_is_all_or_nothing() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    plain(&mut rig, &mut peer, &["q"]);
+    declare_queues(&mut rig, &mut peer, &["q"]);
     rig.put(&mut peer, message("q", "a"));
     rig.call(&mut peer, pull(1, "q", 1, 0, false)).expect("pulled");
     let ack = |seqs: &[Seq]| Request::Settle(settlement(1, seqs, Outcome::Ack));
@@ -132,10 +132,10 @@ fn an_atomic_request_does_all_of_it_or_nothing() {
         vec![publish(), pull(2, "q", 1, 0, true)],
     ] {
         assert!(rig.call(&mut peer, Request::Atomic(refused)).is_err());
-        assert_eq!(rig.hashes().1, before, "nothing of it was done");
+        assert_eq!(rig.hashes().1, before, "the failed request had no effect");
     }
-    let nowhere = Publish { mandatory: true, ..message("nobody", "c") };
-    let requests = vec![publish(), ack(&[Seq(1)]), Request::Publish(nowhere)];
+    let unroutable = Publish { mandatory: true, ..message("nobody", "c") };
+    let requests = vec![publish(), ack(&[Seq(1)]), Request::Publish(unroutable)];
     let id = rig.send(&mut peer, vec![Request::Atomic(requests)])[0];
     let blocks = rig.store.waiting();
     rig.pass();
@@ -144,13 +144,13 @@ fn an_atomic_request_does_all_of_it_or_nothing() {
     assert_eq!(effects.len(), 1, "the answer waits until it is durable: {effects:?}");
     rig.settle();
     effects.extend(peer.effects());
-    assert!(matches!(&effects[0], Effect::Returned { id: of, .. } if *of == id), "{effects:?}");
+    assert!(matches!(&effects[0], Effect::Returned { id: returned_id, .. } if *returned_id == id), "{effects:?}");
     let Effect::Reply(_, Ok(Reply::Atomic(published))) = &effects[1] else { panic!("{effects:?}") };
     assert_eq!(published.iter().map(|p| p.queues).collect::<Vec<_>>(), [1, 0]);
 }
 
 #[test]
-fn a_repeated_publish_is_stored_once_and_answered_as_the_first() {
+fn duplicate_publish_returns_the_original_result() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let publish = |content, body| {
@@ -159,11 +159,11 @@ fn a_repeated_publish_is_stored_once_and_answered_as_the_first() {
     };
     let Ok(Reply::Published(first)) = rig.call(&mut peer, publish(1, "a")) else { panic!("published") };
     for _ in 0..2 {
-        let Ok(Reply::Published(again)) = rig.call(&mut peer, publish(1, "a")) else { panic!("published") };
-        assert!(again.duplicate);
-        assert_eq!((again.offset, again.cursor), (first.offset, first.cursor));
+        let Ok(Reply::Published(repeated)) = rig.call(&mut peer, publish(1, "a")) else { panic!("published") };
+        assert!(repeated.duplicate);
+        assert_eq!((repeated.offset, repeated.cursor), (first.offset, first.cursor));
         assert!(matches!(rig.call(&mut peer, publish(2, "b")), Err(BrokerError::Conflict)));
-        // the log remembers
+        // Deduplication survives a restart.
         rig = Rig::on(&rig.store, rig.now);
         peer = rig.connect();
     }
@@ -173,10 +173,10 @@ fn a_repeated_publish_is_stored_once_and_answered_as_the_first() {
 }
 
 #[test]
-fn a_purge_is_answered_in_its_turn_and_leaves_what_is_leased() {
+fn purge_is_ordered_and_keeps_leased_messages() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    plain(&mut rig, &mut peer, &["q"]);
+    declare_queues(&mut rig, &mut peer, &["q"]);
     rig.send(&mut peer, (0..5000).map(|n| Request::Publish(message("q", &n.to_string()))).collect());
     rig.settle();
     rig.call(&mut peer, pull(1, "q", 2, 0, false)).expect("pulled");
@@ -203,7 +203,7 @@ fn a_purge_is_answered_in_its_turn_and_leaves_what_is_leased() {
 fn thousands_of_leases_of_a_lost_connection_return_in_order() {
     let mut rig = Rig::new();
     let (mut a, mut b) = (rig.connect(), rig.connect());
-    plain(&mut rig, &mut a, &["q"]);
+    declare_queues(&mut rig, &mut a, &["q"]);
     rig.send(&mut a, (0..3000).map(|n| Request::Publish(message("q", &n.to_string()))).collect());
     rig.send(&mut b, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();
@@ -213,17 +213,17 @@ fn thousands_of_leases_of_a_lost_connection_return_in_order() {
     assert_eq!((info.ready, info.unacked), (3000, 0));
     rig.send(&mut a, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();
-    let got = a.deliveries();
-    assert!(got.iter().all(|d| d.redelivered && d.attempt == 2));
-    assert!(got.iter().map(|d| seq(d).0).eq(1..=3000));
+    let received = a.deliveries();
+    assert!(received.iter().all(|d| d.redelivered && d.attempt == 2));
+    assert!(received.iter().map(|d| seq(d).0).eq(1..=3000));
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
 #[test]
-fn a_pool_goes_on_when_a_queue_takes_its_leases_with_it() {
+fn deleting_a_queue_releases_its_pool_credit() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    plain(&mut rig, &mut peer, &["gone", "kept"]);
+    declare_queues(&mut rig, &mut peer, &["gone", "kept"]);
     let credit = crate::types::request::Credit::Pool(PoolId(1), Some(1));
     rig.call(&mut peer, Request::Credit(credit)).expect("set");
     for (id, queue) in [(1, "gone"), (2, "kept")] {

@@ -1,4 +1,4 @@
-//! Looking at messages without taking them.
+//! Browsing a queue without consuming its messages.
 
 use super::rig::{Peer, Rig, consumer, frame, message, name, queue, text};
 use crate::types::definition::QueueProperties;
@@ -6,8 +6,8 @@ use crate::types::error::BrokerError;
 use crate::types::ids::Seq;
 use crate::types::request::{Browse, Define, Publish, Reply, Request};
 
-/// What a browse shows: texts, whether each is held, whether there are more.
-fn look(
+/// Returns each browsed body with its `held` flag, and whether more messages follow.
+fn browse_page(
     rig: &mut Rig,
     peer: &mut Peer,
     after: Option<u64>,
@@ -17,17 +17,17 @@ fn look(
     let browse = Browse { queue: name("q"), after: after.map(Seq), max, bytes_max };
     match rig.call(peer, Request::Browse(browse)) {
         Ok(Reply::Browsed { messages, more }) => {
-            let shown = |m: &crate::types::request::Browsed| {
+            let browsed = |m: &crate::types::request::Browsed| {
                 (String::from_utf8(m.frame.data().to_vec()).expect("text"), m.held)
             };
-            (messages.iter().map(shown).collect(), more)
+            (messages.iter().map(browsed).collect(), more)
         }
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_browse_shows_ready_leased_and_delayed_messages_and_takes_none() {
+fn browse_returns_messages_in_every_state_without_consuming_them() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -39,7 +39,7 @@ fn a_browse_shows_ready_leased_and_delayed_messages_and_takes_none() {
     assert_eq!(peer.texts(), ["leased"]);
     let all = vec![("leased".to_owned(), true), ("late".to_owned(), true), ("ready".to_owned(), false)];
     for _ in 0..2 {
-        assert_eq!(look(&mut rig, &mut peer, None, 10, 1 << 20), (all.clone(), false));
+        assert_eq!(browse_page(&mut rig, &mut peer, None, 10, 1 << 20), (all.clone(), false));
     }
     let mut other = rig.connect();
     rig.send(&mut other, vec![Request::Consume(consumer(1, "q", None))]);
@@ -51,7 +51,7 @@ fn a_browse_shows_ready_leased_and_delayed_messages_and_takes_none() {
 }
 
 #[test]
-fn a_browse_goes_on_behind_the_last_one_within_its_bounds() {
+fn browse_pages_by_count_and_size() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -59,16 +59,16 @@ fn a_browse_goes_on_behind_the_last_one_within_its_bounds() {
         rig.put(&mut peer, message("q", body));
     }
     let ready = |bodies: &[&str]| bodies.iter().map(|b| ((*b).to_owned(), false)).collect::<Vec<_>>();
-    assert_eq!(look(&mut rig, &mut peer, None, 2, 1 << 20), (ready(&["a", "b"]), true));
-    assert_eq!(look(&mut rig, &mut peer, Some(2), 2, 1 << 20), (ready(&["c"]), false));
-    assert_eq!(look(&mut rig, &mut peer, Some(u64::MAX), 2, 1 << 20), (ready(&[]), false));
-    let one = frame("a").as_bytes().len() as u64;
-    assert_eq!(look(&mut rig, &mut peer, None, 9, 2 * one), (ready(&["a", "b"]), true));
-    assert_eq!(look(&mut rig, &mut peer, None, 9, 0), (ready(&["a"]), true), "one in any case");
+    assert_eq!(browse_page(&mut rig, &mut peer, None, 2, 1 << 20), (ready(&["a", "b"]), true));
+    assert_eq!(browse_page(&mut rig, &mut peer, Some(2), 2, 1 << 20), (ready(&["c"]), false));
+    assert_eq!(browse_page(&mut rig, &mut peer, Some(u64::MAX), 2, 1 << 20), (ready(&[]), false));
+    let frame_len = frame("a").as_bytes().len() as u64;
+    assert_eq!(browse_page(&mut rig, &mut peer, None, 9, 2 * frame_len), (ready(&["a", "b"]), true));
+    assert_eq!(browse_page(&mut rig, &mut peer, None, 9, 0), (ready(&["a"]), true), "the first message ignores the size limit");
 }
 
 #[test]
-fn bodies_that_are_not_in_memory_are_read() {
+fn browse_reads_uncached_bodies() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -79,8 +79,8 @@ fn bodies_that_are_not_in_memory_are_read() {
     rig.put(&mut peer, message("q", "c"));
     let request = Browse { queue: name("q"), after: None, max: 10, bytes_max: 1 << 20 };
     rig.send(&mut peer, vec![Request::Browse(request)]);
-    let shown = rig.until_browsed(&mut peer);
-    let texts: Vec<_> = shown.iter().map(|m| String::from_utf8_lossy(m.frame.data()).into_owned()).collect();
+    let browsed = rig.until_browsed(&mut peer);
+    let texts: Vec<_> = browsed.iter().map(|m| String::from_utf8_lossy(m.frame.data()).into_owned()).collect();
     assert_eq!(texts, ["a", "b", "c"]);
 }
 

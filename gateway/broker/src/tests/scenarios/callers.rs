@@ -1,4 +1,4 @@
-//! Pulls of callers without a connection: one that leaves stops waiting, and takes nothing with it.
+//! Connectionless calls. A cancelled pull stops waiting and loses no messages.
 
 use tokio::sync::oneshot;
 
@@ -11,9 +11,9 @@ use crate::types::ids::{ConsumerId, Token};
 use crate::types::message::Delivery;
 use crate::types::request::{Fetch, Lease, Outcome, Reply, Request, Settle};
 
-type Answer = oneshot::Receiver<Result<Reply, BrokerError>>;
+type ReplyReceiver = oneshot::Receiver<Result<Reply, BrokerError>>;
 
-fn call(rig: &mut Rig, request: Request) -> Answer {
+fn call(rig: &mut Rig, request: Request) -> ReplyReceiver {
     let (reply, answer) = oneshot::channel();
     let task = Box::new(Task::Request(request));
     rig.core.take(Command::Call { vhost: name("/"), task, permit: None, reply }, rig.now);
@@ -21,7 +21,7 @@ fn call(rig: &mut Rig, request: Request) -> Answer {
     answer
 }
 
-fn pull(rig: &mut Rig) -> Answer {
+fn pull(rig: &mut Rig) -> ReplyReceiver {
     let fetch = Fetch {
         consumer: ConsumerId(0),
         queue: name("orders"),
@@ -34,14 +34,14 @@ fn pull(rig: &mut Rig) -> Answer {
     call(rig, Request::FetchGroup(fetch, Member::of(name("g"))))
 }
 
-fn got(answer: &mut Answer) -> Vec<Delivery> {
+fn fetched(answer: &mut ReplyReceiver) -> Vec<Delivery> {
     match answer.try_recv() {
         Ok(Ok(Reply::Fetched { messages, .. })) => messages,
         other => panic!("{other:?}"),
     }
 }
 
-fn left(rig: &mut Rig, unread: Vec<Token>) {
+fn cancel_call(rig: &mut Rig, unread: Vec<Token>) {
     rig.core.take(Command::Left { unread }, rig.now);
     rig.pass();
 }
@@ -51,30 +51,30 @@ fn members(rig: &mut Rig, peer: &mut Peer) -> usize {
 }
 
 #[test]
-fn a_caller_that_has_left_waits_no_more() {
+fn cancelled_pull_leaves_the_group() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
-    let (gone, mut stays) = (pull(&mut rig), pull(&mut rig));
+    let (cancelled, mut waiting) = (pull(&mut rig), pull(&mut rig));
     assert_eq!(members(&mut rig, &mut peer), 2);
-    drop(gone);
-    left(&mut rig, Vec::new());
+    drop(cancelled);
+    cancel_call(&mut rig, Vec::new());
     assert_eq!(members(&mut rig, &mut peer), 1);
     publish(&mut rig, &mut peer, &["a"]);
-    assert_eq!(got(&mut stays).iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(), [("a".into(), 1)]);
+    assert_eq!(fetched(&mut waiting).iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(), [("a".into(), 1)]);
 }
 
 #[test]
-fn an_answer_that_nobody_read_counts_as_no_attempt() {
+fn unread_reply_does_not_count_as_an_attempt() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
     let mut unread = pull(&mut rig);
     rig.call(&mut peer, event("a")).expect("published");
-    let given = got(&mut unread);
-    left(&mut rig, given.iter().filter_map(|delivery| delivery.token).collect());
-    let again = got(&mut pull(&mut rig));
-    assert_eq!(again.iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(), [("a".into(), 1)]);
+    let delivered = fetched(&mut unread);
+    cancel_call(&mut rig, delivered.iter().filter_map(|delivery| delivery.token).collect());
+    let redelivered = fetched(&mut pull(&mut rig));
+    assert_eq!(redelivered.iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(), [("a".into(), 1)]);
     assert_eq!(info(&mut rig, &mut peer, "g").unacked, 1);
 }
 
@@ -85,10 +85,10 @@ fn an_ack_is_answered_when_it_is_durable() {
     declare(&mut rig, &mut peer, group("g"));
     let mut pulled = pull(&mut rig);
     publish(&mut rig, &mut peer, &["a"]);
-    let token = got(&mut pulled)[0].token.expect("a token");
+    let token = fetched(&mut pulled)[0].token.expect("a token");
     let settle = Settle { lease: Lease::Token(token), outcome: Outcome::Ack, answer: true };
     let mut answer = call(&mut rig, Request::Settle(settle));
-    assert!(answer.try_recv().is_err(), "a power cut now would bring it again");
+    assert!(answer.try_recv().is_err(), "the ack is not durable yet");
     rig.settle();
     assert!(matches!(answer.try_recv(), Ok(Ok(Reply::Settled { count: 1 }))));
 }

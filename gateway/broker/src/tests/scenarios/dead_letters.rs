@@ -1,4 +1,4 @@
-//! Dead letters: reasons, rounds, delivery limits, and messages whose frames have to be read first.
+//! Dead-letter reasons, cycles, delivery limits and routing of uncached messages.
 
 use super::rig::{
     Peer, Rig, consumer, corpses, dead_to, frame, info, message, name, queue, seq, settlement, text,
@@ -15,22 +15,22 @@ use crate::types::ids::{ConsumerId, Seq};
 use crate::types::message::DeathReason;
 use crate::types::request::{Define, Outcome, Publish, Query, Reply, Request};
 
-/// Takes one message and returns it, as often as it comes, at most `times`; how often it came.
+/// Settles up to `times` deliveries with `outcome` and returns how many arrived.
 fn fail(rig: &mut Rig, peer: &mut Peer, times: usize, outcome: Outcome) -> usize {
     rig.send(peer, vec![Request::Consume(consumer(5, "q", Some(1)))]);
-    let mut came = 0;
+    let mut delivered = 0;
     for _ in 0..times {
         rig.settle();
         let Some(delivery) = peer.deliveries().pop() else { break };
-        came += 1;
-        assert_eq!(delivery.attempt as usize, came);
+        delivered += 1;
+        assert_eq!(delivery.attempt as usize, delivered);
         rig.call(peer, Request::Settle(settlement(5, &[seq(&delivery)], outcome))).expect("settled");
     }
-    came
+    delivered
 }
 
 #[test]
-fn a_message_that_fails_once_too_often_dies_of_the_delivery_limit() {
+fn exceeding_the_delivery_limit_dead_letters_the_message() {
     for outcome in [Outcome::Requeue { delay_ms: 0 }, Outcome::Undeliverable] {
         let mut rig = Rig::new();
         let mut peer = rig.connect();
@@ -38,7 +38,7 @@ fn a_message_that_fails_once_too_often_dies_of_the_delivery_limit() {
         let properties = QueueProperties { delivery_limit: Some(1), ..dead_to("dead") };
         rig.call(&mut peer, queue("q", properties)).expect("declared");
         rig.put(&mut peer, message("q", "a"));
-        assert_eq!(fail(&mut rig, &mut peer, 9, outcome), 2, "one failure is borne");
+        assert_eq!(fail(&mut rig, &mut peer, 9, outcome), 2, "one failure is allowed");
         let expected = [("a".to_owned(), DeathReason::DeliveryLimit, 1)];
         assert_eq!(corpses(&mut rig, &mut peer, "dead"), expected);
         assert_eq!(rig.hashes().0, rig.hashes().1);
@@ -46,7 +46,7 @@ fn a_message_that_fails_once_too_often_dies_of_the_delivery_limit() {
 }
 
 #[test]
-fn what_several_consumers_give_back_at_once_dies_in_the_order_of_its_queue() {
+fn leases_returned_together_are_dead_lettered_in_queue_order() {
     for lost in [true, false] {
         let mut rig = Rig::new();
         let (mut peer, mut other) = (rig.connect(), rig.connect());
@@ -89,15 +89,15 @@ fn failures_count_over_lost_connections_delays_and_a_restart() {
     let mut peer = rig.connect();
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", Some(1)))]);
     rig.pass();
-    assert_eq!(rig.until(&mut peer)[0].attempt, 3, "two were borne");
+    assert_eq!(rig.until(&mut peer)[0].attempt, 3, "two failures are allowed");
     rig.disconnect(peer);
     let mut peer = rig.connect();
-    let left = info(&mut rig, &mut peer, "q");
-    assert_eq!((left.ready, left.unacked), (0, 0), "the third was one too many");
+    let status = info(&mut rig, &mut peer, "q");
+    assert_eq!((status.ready, status.unacked), (0, 0), "the third was one too many");
 }
 
 #[test]
-fn a_queue_without_a_limit_bears_everything() {
+fn queue_without_a_delivery_limit_redelivers_indefinitely() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -106,7 +106,7 @@ fn a_queue_without_a_limit_bears_everything() {
 }
 
 #[test]
-fn a_message_that_expires_back_into_its_queue_is_dropped_and_a_rejected_one_comes_back() {
+fn expiry_cycle_drops_the_message_but_rejection_cycle_does_not() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", dead_to("q"))).expect("declared");
@@ -118,45 +118,45 @@ fn a_message_that_expires_back_into_its_queue_is_dropped_and_a_rejected_one_come
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", Some(1)))]);
     for count in 1..4 {
         rig.settle();
-        let got = peer.deliveries();
-        assert_eq!(got.iter().map(text).collect::<Vec<_>>(), ["rejected"]);
-        let deaths = &got[0].envelope.deaths;
+        let received = peer.deliveries();
+        assert_eq!(received.iter().map(text).collect::<Vec<_>>(), ["rejected"]);
+        let deaths = &received[0].envelope.deaths;
         assert_eq!(
             deaths.iter().map(|d| d.count).collect::<Vec<_>>(),
             if count == 1 { vec![] } else { vec![count - 1] }
         );
-        rig.call(&mut peer, Request::Settle(settlement(1, &[seq(&got[0])], Outcome::Reject)))
+        rig.call(&mut peer, Request::Settle(settlement(1, &[seq(&received[0])], Outcome::Reject)))
             .expect("rejected");
     }
 }
 
 #[test]
-fn a_waiting_room_sends_a_rejected_message_round_as_often_as_it_is_rejected() {
+fn retry_queue_returns_a_message_after_every_rejection() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.call(&mut peer, queue("q", dead_to("room"))).expect("declared");
-    let room = QueueProperties { message_ttl_ms: Some(100), ..dead_to("q") };
-    rig.call(&mut peer, queue("room", room)).expect("declared");
+    rig.call(&mut peer, queue("q", dead_to("retry"))).expect("declared");
+    let retry = QueueProperties { message_ttl_ms: Some(100), ..dead_to("q") };
+    rig.call(&mut peer, queue("retry", retry)).expect("declared");
     rig.put(&mut peer, message("q", "a"));
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", Some(1)))]);
     for round in 0..20_u64 {
         rig.settle();
-        let got = peer.deliveries().pop().expect("it is back");
-        let counts: Vec<_> = got.envelope.deaths.iter().map(|d| (d.reason, d.count)).collect();
+        let received = peer.deliveries().pop().expect("redelivery");
+        let counts: Vec<_> = received.envelope.deaths.iter().map(|d| (d.reason, d.count)).collect();
         if round > 0 {
             assert_eq!(counts, [(DeathReason::Expired, round), (DeathReason::Rejected, round)]);
         }
-        rig.call(&mut peer, Request::Settle(settlement(1, &[seq(&got)], Outcome::Reject))).expect("rejected");
+        rig.call(&mut peer, Request::Settle(settlement(1, &[seq(&received)], Outcome::Reject))).expect("rejected");
         rig.wait(99);
         rig.settle();
-        assert!(peer.deliveries().is_empty(), "none early");
+        assert!(peer.deliveries().is_empty(), "the deadline has not passed");
         rig.wait(1);
     }
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
-/// A headers exchange that leads to `dead` by one attribute, and a topic exchange's topic.
-fn by_headers(rig: &mut Rig, peer: &mut Peer) {
+/// Declares a headers exchange that routes red messages to the queue `dead`.
+fn declare_headers_exchange(rig: &mut Rig, peer: &mut Peer) {
     let exchange = ExchangeSpec {
         name: name("dlx"),
         kind: ExchangeKind::Headers,
@@ -177,10 +177,10 @@ fn by_headers(rig: &mut Rig, peer: &mut Peer) {
 }
 
 #[test]
-fn a_dead_letter_that_is_not_in_memory_is_read_before_its_headers_are_matched() {
+fn uncached_dead_letter_is_routed_by_its_headers() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    by_headers(&mut rig, &mut peer);
+    declare_headers_exchange(&mut rig, &mut peer);
     let to_headers =
         QueueProperties { dead_letter_exchange: Some(name("dlx")), ..QueueProperties::default() };
     rig.call(&mut peer, queue("q", to_headers)).expect("declared");
@@ -196,35 +196,35 @@ fn a_dead_letter_that_is_not_in_memory_is_read_before_its_headers_are_matched() 
         let publish = Publish { ttl_ms: Some(100), frame: frame.expect("frame"), ..message("q", "") };
         rig.put(&mut peer, publish);
     }
-    // nothing is in memory after a start
+    // A restart empties the cache.
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
     rig.wait(100);
     rig.settle();
-    let left = info(&mut rig, &mut peer, "q");
-    assert_eq!((left.ready, left.unacked), (0, 0));
+    let status = info(&mut rig, &mut peer, "q");
+    assert_eq!((status.ready, status.unacked), (0, 0));
     let red = ("red".to_owned(), DeathReason::Expired, 1);
     assert_eq!(corpses(&mut rig, &mut peer, "dead"), [red.clone(), red]);
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
 #[test]
-fn a_dead_letter_that_is_not_in_memory_reaches_a_topic() {
+fn uncached_dead_letter_reaches_a_topic() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let to_topic = QueueProperties {
         dead_letter_exchange: Some(name(crate::AMQ_TOPIC)),
-        dead_letter_key: Some(name("graves")),
+        dead_letter_key: Some(name("dead")),
         ..QueueProperties::default()
     };
     rig.call(&mut peer, queue("q", to_topic)).expect("declared");
-    rig.put(&mut peer, Publish::to_topic(name("graves"), frame("first")));
+    rig.put(&mut peer, Publish::to_topic(name("dead"), frame("first")));
     rig.put(&mut peer, Publish { ttl_ms: Some(100), ..message("q", "a") });
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
     rig.wait(100);
     rig.settle();
-    let Ok(Reply::Topic(topic)) = rig.call(&mut peer, Request::Query(Query::Topic(name("graves")))) else {
+    let Ok(Reply::Topic(topic)) = rig.call(&mut peer, Request::Query(Query::Topic(name("dead")))) else {
         panic!("a topic")
     };
     assert_eq!(topic.next.0, 2);
@@ -233,7 +233,7 @@ fn a_dead_letter_that_is_not_in_memory_reaches_a_topic() {
 }
 
 #[test]
-fn what_was_rejected_before_the_limit_is_rejected_and_the_consumer_goes_on() {
+fn rejection_and_delivery_limit_record_different_reasons() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declared");
@@ -253,8 +253,8 @@ fn what_was_rejected_before_the_limit_is_rejected_and_the_consumer_goes_on() {
 }
 
 #[test]
-fn a_dead_letter_is_spread_by_its_property_as_a_publish_is() {
-    // with its frame in memory, and without
+fn dead_letter_is_hashed_by_the_same_property_as_a_publish() {
+    // Test with and without a cached body.
     for cache_bytes_max in [1 << 30, 0] {
         let limits = Limits { cache_bytes_max, ..Limits::default() };
         let mut rig = Rig::start(&MemoryStore::paused(), Now { wall_ms: 1_000_000, mono_ms: 10 }, limits);
@@ -289,13 +289,13 @@ fn a_dead_letter_is_spread_by_its_property_as_a_publish_is() {
                 .expect("frame");
             Publish { frame, ..message("q", "") }
         };
-        let mut wanted = [0; 4];
+        let mut expected = [0; 4];
         for n in 0..40 {
             rig.put(&mut peer, Publish { exchange: name("spread"), ..with_id(n) });
         }
         for (at, to) in targets.iter().enumerate() {
-            wanted[at] = info(&mut rig, &mut peer, to).ready;
-            assert!(wanted[at] > 0, "{to} got nothing");
+            expected[at] = info(&mut rig, &mut peer, to).ready;
+            assert!(expected[at] > 0, "{to} got nothing");
         }
         for n in 0..40 {
             rig.put(&mut peer, with_id(n));
@@ -303,7 +303,7 @@ fn a_dead_letter_is_spread_by_its_property_as_a_publish_is() {
         rig.wait(10);
         rig.settle();
         for (at, to) in targets.iter().enumerate() {
-            assert_eq!(info(&mut rig, &mut peer, to).ready, 2 * wanted[at], "{to}, cache {cache_bytes_max}");
+            assert_eq!(info(&mut rig, &mut peer, to).ready, 2 * expected[at], "{to}, cache {cache_bytes_max}");
         }
     }
 }

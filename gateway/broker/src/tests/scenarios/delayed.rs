@@ -1,4 +1,4 @@
-//! Exchanges for delayed messages: held, routed when due, over restarts.
+//! Delayed-message exchanges.
 
 use super::rig::{Peer, Rig, consumer, frame, name, queue, text};
 use crate::types::definition::{
@@ -7,9 +7,9 @@ use crate::types::definition::{
 use crate::types::error::BrokerError;
 use crate::types::request::{Answer, Define, Effect, Publish, Query, Reply, Request};
 
-fn delayed(name_: &str, inner: ExchangeKind) -> Request {
+fn delayed(exchange: &str, inner: ExchangeKind) -> Request {
     let spec = ExchangeSpec {
-        name: name(name_),
+        name: name(exchange),
         kind: ExchangeKind::Delayed(Box::new(inner)),
         durable: true,
         auto_delete: false,
@@ -25,7 +25,7 @@ fn bind(exchange: &str, queue: &str, key: &str) -> Request {
     Request::Define(Define::Bind(binding))
 }
 
-fn later(exchange: &str, key: &str, body: &str, delay_ms: u64) -> Publish {
+fn delayed_publish(exchange: &str, key: &str, body: &str, delay_ms: u64) -> Publish {
     Publish {
         persistent: true,
         delay_ms,
@@ -34,7 +34,7 @@ fn later(exchange: &str, key: &str, body: &str, delay_ms: u64) -> Publish {
     }
 }
 
-/// Bodies of everything in a queue, taken.
+/// Consumes a queue and returns the bodies.
 fn drain(rig: &mut Rig, peer: &mut Peer, queue: &str) -> Vec<String> {
     let pull = super::rig::pull(900, queue, 1000, 0, true);
     match rig.call(peer, pull) {
@@ -53,10 +53,10 @@ fn setup(inner: ExchangeKind) -> (Rig, Peer) {
 }
 
 #[test]
-fn messages_come_at_their_times_and_in_the_order_of_their_times() {
+fn messages_are_routed_at_their_deadlines_in_order() {
     let (mut rig, mut peer) = setup(ExchangeKind::Direct);
     for (body, delay) in [("c", 300), ("a", 100), ("b", 200), ("a2", 100), ("now", 0)] {
-        let published = rig.call(&mut peer, Request::Publish(later("later", "k", body, delay)));
+        let published = rig.call(&mut peer, Request::Publish(delayed_publish("later", "k", body, delay)));
         let Ok(Reply::Published(published)) = published else { panic!("{published:?}") };
         assert!(published.routed, "mandatory is answered as routed");
         assert_eq!(published.queues, u32::from(delay == 0));
@@ -64,7 +64,7 @@ fn messages_come_at_their_times_and_in_the_order_of_their_times() {
     assert_eq!(drain(&mut rig, &mut peer, "q"), ["now"]);
     rig.wait(99);
     rig.settle();
-    assert!(drain(&mut rig, &mut peer, "q").is_empty(), "none early");
+    assert!(drain(&mut rig, &mut peer, "q").is_empty(), "the deadline has not passed");
     rig.wait(1);
     rig.settle();
     assert_eq!(drain(&mut rig, &mut peer, "q"), ["a", "a2"]);
@@ -75,12 +75,12 @@ fn messages_come_at_their_times_and_in_the_order_of_their_times() {
 }
 
 #[test]
-fn a_held_message_survives_a_restart_and_comes_once() {
+fn delayed_message_survives_a_restart_and_is_delivered_once() {
     let (mut rig, mut peer) = setup(ExchangeKind::Topic);
     for (body, delay) in [("c", 300), ("a", 100), ("b", 200)] {
-        rig.put(&mut peer, later("later", "k", body, delay));
+        rig.put(&mut peer, delayed_publish("later", "k", body, delay));
     }
-    let transient = Publish { persistent: false, ..later("later", "k", "lost", 100) };
+    let transient = Publish { persistent: false, ..delayed_publish("later", "k", "lost", 100) };
     rig.put(&mut peer, transient);
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
@@ -89,29 +89,29 @@ fn a_held_message_survives_a_restart_and_comes_once() {
     assert!(drain(&mut rig, &mut peer, "q").is_empty());
     rig.wait(1);
     rig.settle();
-    // another start, with everything due meanwhile
+    // Restart again after every deadline has passed.
     rig.wait(500);
     rig = Rig::on(&rig.store, rig.now);
     rig.settle();
     let mut peer = rig.connect();
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.pass();
-    let mut got = Vec::new();
-    while got.len() < 3 {
-        got.extend(rig.until(&mut peer).iter().map(text));
+    let mut received = Vec::new();
+    while received.len() < 3 {
+        received.extend(rig.until(&mut peer).iter().map(text));
     }
-    assert_eq!(got, ["a", "b", "c"]);
+    assert_eq!(received, ["a", "b", "c"]);
     rig.settle();
-    assert!(peer.deliveries().is_empty(), "none twice");
+    assert!(peer.deliveries().is_empty(), "no duplicates");
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
 #[test]
-fn it_is_routed_by_the_bindings_of_its_time() {
+fn routing_uses_the_bindings_at_the_deadline() {
     let (mut rig, mut peer) = setup(ExchangeKind::Direct);
     rig.call(&mut peer, queue("r", QueueProperties::default())).expect("declared");
-    rig.put(&mut peer, later("later", "k", "a", 100));
-    rig.put(&mut peer, later("later", "other", "b", 100));
+    rig.put(&mut peer, delayed_publish("later", "k", "a", 100));
+    rig.put(&mut peer, delayed_publish("later", "other", "b", 100));
     let Request::Define(Define::Bind(first)) = bind("later", "q", "k") else { panic!("a binding") };
     rig.call(&mut peer, Request::Define(Define::Unbind(first))).expect("unbound");
     rig.call(&mut peer, bind("later", "r", "k")).expect("bound");
@@ -120,9 +120,9 @@ fn it_is_routed_by_the_bindings_of_its_time() {
     rig.settle();
     assert!(drain(&mut rig, &mut peer, "q").is_empty());
     assert_eq!(drain(&mut rig, &mut peer, "r"), ["a", "b"]);
-    rig.put(&mut peer, later("later", "k", "gone", 100));
-    let name_ = name("later");
-    rig.call(&mut peer, Request::Define(Define::DeleteExchange { name: name_, if_unused: false }))
+    rig.put(&mut peer, delayed_publish("later", "k", "gone", 100));
+    let exchange = name("later");
+    rig.call(&mut peer, Request::Define(Define::DeleteExchange { name: exchange, if_unused: false }))
         .expect("gone");
     rig.wait(100);
     rig.settle();
@@ -131,9 +131,9 @@ fn it_is_routed_by_the_bindings_of_its_time() {
 }
 
 #[test]
-fn time_to_live_begins_when_it_is_routed() {
+fn ttl_starts_when_the_message_is_routed() {
     let (mut rig, mut peer) = setup(ExchangeKind::Fanout);
-    rig.put(&mut peer, Publish { ttl_ms: Some(50), ..later("later", "k", "a", 100) });
+    rig.put(&mut peer, Publish { ttl_ms: Some(50), ..delayed_publish("later", "k", "a", 100) });
     rig.wait(100);
     rig.settle();
     rig.wait(49);
@@ -150,13 +150,13 @@ fn time_to_live_begins_when_it_is_routed() {
 }
 
 #[test]
-fn headers_are_read_when_it_is_routed_though_its_frame_has_left_memory() {
+fn uncached_message_is_routed_by_its_headers() {
     let (mut rig, mut peer) = setup(ExchangeKind::Headers);
     let target = BindTarget::Queue(name("q"));
     let arguments = vec![(name("color"), HeaderValue::Text("red".into()))];
     let binding = BindingSpec { exchange: name("later"), target: target.clone(), key: name(""), arguments };
     rig.call(&mut peer, Request::Define(Define::Bind(binding))).expect("bound");
-    // the binding of the set-up has no criteria and matches everything
+    // The binding from `setup` has no criteria and would match everything.
     let all = BindingSpec { exchange: name("later"), target, key: name("k"), arguments: Vec::new() };
     rig.call(&mut peer, Request::Define(Define::Unbind(all))).expect("unbound");
     for color in ["red", "blue"] {
@@ -168,7 +168,7 @@ fn headers_are_read_when_it_is_routed_though_its_frame_has_left_memory() {
             color.as_bytes(),
             &limits,
         );
-        rig.put(&mut peer, Publish { frame: frame.expect("a frame"), ..later("later", "k", "", 100) });
+        rig.put(&mut peer, Publish { frame: frame.expect("a frame"), ..delayed_publish("later", "k", "", 100) });
     }
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
@@ -178,9 +178,9 @@ fn headers_are_read_when_it_is_routed_though_its_frame_has_left_memory() {
 }
 
 #[test]
-fn the_hidden_queue_is_nobodys() {
+fn hidden_queue_is_inaccessible_to_clients() {
     let (mut rig, mut peer) = setup(ExchangeKind::Direct);
-    rig.put(&mut peer, later("later", "k", "a", 100));
+    rig.put(&mut peer, delayed_publish("later", "k", "a", 100));
     let Ok(Reply::Queues(queues)) = rig.call(&mut peer, Request::Query(Query::Queues)) else {
         panic!("queues")
     };
@@ -188,40 +188,40 @@ fn the_hidden_queue_is_nobodys() {
     let Ok(Reply::Stats(stats)) = rig.call(&mut peer, Request::Query(Query::Stats)) else { panic!("stats") };
     assert_eq!((stats.queues, stats.ready), (1, 0));
     let hidden = "amq.framegate.delayed";
-    let taken = rig.call(&mut peer, super::rig::pull(1, hidden, 1, 0, true));
-    assert!(matches!(taken, Err(BrokerError::NotFound { .. })), "{taken:?}");
+    let pulled = rig.call(&mut peer, super::rig::pull(1, hidden, 1, 0, true));
+    assert!(matches!(pulled, Err(BrokerError::NotFound { .. })), "{pulled:?}");
     let declared = rig.call(&mut peer, queue(hidden, QueueProperties::default()));
     assert!(matches!(declared, Err(BrokerError::Reserved { .. })), "{declared:?}");
-    let push = Publish { create_queue: true, ..later("", hidden, "x", 0) };
+    let push = Publish { create_queue: true, ..delayed_publish("", hidden, "x", 0) };
     let pushed = rig.call(&mut peer, Request::Publish(push));
     assert!(matches!(pushed, Err(BrokerError::Reserved { .. })), "{pushed:?}");
 }
 
 #[test]
-fn a_thousand_due_at_once_come_in_order_and_a_duplicate_is_known_before_it_is_routed() {
+fn simultaneous_deadlines_keep_order_and_duplicates_are_detected_early() {
     let (mut rig, mut peer) = setup(ExchangeKind::Direct);
     let dedup = |i: u32| Some(crate::types::message::Dedup { key: [(i % 251) as u8; 16], content: i.into() });
-    rig.put(&mut peer, Publish { dedup: dedup(7), ..later("later", "k", "first", 50) });
-    let again = Publish { dedup: dedup(7), ..later("later", "k", "first", 50) };
-    let Ok(Reply::Published(known)) = rig.call(&mut peer, Request::Publish(again)) else {
+    rig.put(&mut peer, Publish { dedup: dedup(7), ..delayed_publish("later", "k", "first", 50) });
+    let duplicate = Publish { dedup: dedup(7), ..delayed_publish("later", "k", "first", 50) };
+    let Ok(Reply::Published(published)) = rig.call(&mut peer, Request::Publish(duplicate)) else {
         panic!("published")
     };
-    assert!(known.duplicate);
-    let many: Vec<Request> =
-        (0..1500).map(|i| Request::Publish(later("later", "k", &i.to_string(), 100))).collect();
-    rig.send(&mut peer, many);
+    assert!(published.duplicate);
+    let publishes: Vec<Request> =
+        (0..1500).map(|i| Request::Publish(delayed_publish("later", "k", &i.to_string(), 100))).collect();
+    rig.send(&mut peer, publishes);
     rig.settle();
     rig.wait(100);
     rig.settle();
     let mut expected = vec!["first".to_owned()];
     expected.extend((0..1500).map(|i| i.to_string()));
-    let mut got = Vec::new();
-    while got.len() < expected.len() {
+    let mut received = Vec::new();
+    while received.len() < expected.len() {
         let more = drain(&mut rig, &mut peer, "q");
-        assert!(!more.is_empty(), "{} came", got.len());
-        got.extend(more);
+        assert!(!more.is_empty(), "received only {}", received.len());
+        received.extend(more);
     }
-    assert_eq!(got, expected);
+    assert_eq!(received, expected);
     let returned = |e: &Effect| matches!(e, Effect::Returned { .. });
     assert!(!peer.effects().iter().any(returned));
 }

@@ -1,4 +1,4 @@
-//! Broker events: which, in which order, with what in them; and none when nobody asked.
+//! The order and content of broker events.
 
 use std::sync::atomic::Ordering;
 
@@ -21,7 +21,7 @@ fn define(rig: &mut Rig, peer: &mut Peer, define: Define) {
     rig.call(peer, Request::Define(define)).expect("defined");
 }
 
-/// A volatile queue for events of a pattern.
+/// Binds a volatile queue to the events that match `pattern`.
 fn watch(rig: &mut Rig, pattern: &str) -> Peer {
     let mut peer = rig.connect();
     let spec = QueueSpec { name: name("events"), ..QueueSpec::default() };
@@ -30,8 +30,8 @@ fn watch(rig: &mut Rig, pattern: &str) -> Peer {
     peer
 }
 
-/// Events so far: key, subject and body of each, taken.
-fn taken(rig: &mut Rig, watcher: &mut Peer) -> Vec<(String, String, String)> {
+/// Consumes the queued events and returns the key, subject and body of each.
+fn drain_events(rig: &mut Rig, watcher: &mut Peer) -> Vec<(String, String, String)> {
     rig.settle();
     match rig.call(watcher, pull(900, "events", 1000, 0, true)) {
         Ok(Reply::Fetched { messages, .. }) => messages
@@ -52,12 +52,12 @@ fn keys(events: &[(String, String, String)]) -> Vec<&str> {
     events.iter().map(|(key, ..)| key.as_str()).collect()
 }
 
-fn built(rig: &Rig) -> u64 {
+fn generated(rig: &Rig) -> u64 {
     rig.shared().metrics.events.load(Ordering::Relaxed)
 }
 
-/// Something of everything.
-fn live_a_little(rig: &mut Rig) {
+/// Runs a workload that triggers most event types.
+fn run_workload(rig: &mut Rig) {
     let mut peer = rig.connect();
     let properties = QueueProperties::default();
     rig.call(&mut peer, queue("q", properties)).expect("declared");
@@ -70,41 +70,41 @@ fn live_a_little(rig: &mut Rig) {
     for (seq, outcome) in seqs.iter().zip([Outcome::Ack, Outcome::Reject, Outcome::Requeue { delay_ms: 0 }]) {
         rig.call(&mut peer, Request::Settle(settlement(1, &[*seq], outcome))).expect("settled");
     }
-    let nobody = Publish { mandatory: true, ..Publish::new(name("amq.direct"), name("none"), frame("m")) };
-    rig.put(&mut peer, nobody);
+    let unroutable = Publish { mandatory: true, ..Publish::new(name("amq.direct"), name("none"), frame("m")) };
+    rig.put(&mut peer, unroutable);
     define(rig, &mut peer, Define::Purge(name("q")));
     define(rig, &mut peer, Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: false });
     rig.disconnect(peer);
 }
 
 #[test]
-fn nothing_is_built_while_nobody_is_bound_for_it() {
+fn events_are_generated_only_for_matching_bindings() {
     let mut rig = Rig::new();
-    live_a_little(&mut rig);
-    assert_eq!(built(&rig), 0);
-    // bound, but for something else
+    run_workload(&mut rig);
+    assert_eq!(generated(&rig), 0);
+    // This binding matches none of the workload's events.
     let mut watcher = watch(&mut rig, "channel.*");
-    live_a_little(&mut rig);
-    assert_eq!((built(&rig), taken(&mut rig, &mut watcher).len()), (0, 0));
+    run_workload(&mut rig);
+    assert_eq!((generated(&rig), drain_events(&mut rig, &mut watcher).len()), (0, 0));
     define(&mut rig, &mut watcher, Define::Bind(binding(AMQ_EVENT, "events", "queue.purged")));
-    live_a_little(&mut rig);
-    assert_eq!(built(&rig), 1);
-    assert_eq!(keys(&taken(&mut rig, &mut watcher)), ["queue.purged"]);
+    run_workload(&mut rig);
+    assert_eq!(generated(&rig), 1);
+    assert_eq!(keys(&drain_events(&mut rig, &mut watcher)), ["queue.purged"]);
     define(&mut rig, &mut watcher, Define::Unbind(binding(AMQ_EVENT, "events", "queue.purged")));
-    live_a_little(&mut rig);
-    assert_eq!(built(&rig), 1);
+    run_workload(&mut rig);
+    assert_eq!(generated(&rig), 1);
 }
 
 #[test]
-fn everything_that_happens_is_told_in_its_order() {
+fn events_are_emitted_in_order() {
     let mut rig = Rig::new();
     let mut watcher = watch(&mut rig, "#");
-    taken(&mut rig, &mut watcher);
-    live_a_little(&mut rig);
-    let events = taken(&mut rig, &mut watcher);
-    let of_message = ["message.published", "message.routed", "message.delivered"];
+    drain_events(&mut rig, &mut watcher);
+    run_workload(&mut rig);
+    let events = drain_events(&mut rig, &mut watcher);
+    let per_message = ["message.published", "message.routed", "message.delivered"];
     let mut expected = vec!["connection.open", "queue.created", "binding.created", "consumer.created"];
-    expected.extend(of_message.iter().chain(&of_message).chain(&of_message));
+    expected.extend(per_message.iter().chain(&per_message).chain(&per_message));
     expected.extend(["message.acked", "message.rejected", "message.nacked", "message.delivered"]);
     expected.extend(["message.published", "message.returned", "queue.purged", "consumer.cancelled"]);
     expected.extend(["binding.deleted", "queue.deleted", "connection.close"]);
@@ -150,11 +150,11 @@ fn everything_that_happens_is_told_in_its_order() {
 }
 
 #[test]
-fn what_a_protocol_reports_and_how_it_said_it_is_passed_on() {
+fn protocol_reports_and_settlement_details_appear_in_events() {
     let mut rig = Rig::new();
     let mut watcher = watch(&mut rig, "#");
     let mut peer = rig.connect();
-    taken(&mut rig, &mut watcher);
+    drain_events(&mut rig, &mut watcher);
     let reports = [
         Happening::ChannelOpened(3),
         Happening::ChannelFlow { channel: 3, active: false },
@@ -168,8 +168,8 @@ fn what_a_protocol_reports_and_how_it_said_it_is_passed_on() {
     rig.put(&mut peer, message("q", "a"));
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();
-    let said = Said { word: Word::Nack, channel: Some(3), tag: Some(77), multiple: true };
-    rig.call(&mut peer, Request::SettleAs(settlement(1, &[Seq(1)], Outcome::Reject), said)).expect("settled");
+    let details = Said { word: Word::Nack, channel: Some(3), tag: Some(77), multiple: true };
+    rig.call(&mut peer, Request::SettleAs(settlement(1, &[Seq(1)], Outcome::Reject), details)).expect("settled");
     rig.disconnect(peer);
     let failing = rig.connect();
     rig.core.take(
@@ -177,10 +177,10 @@ fn what_a_protocol_reports_and_how_it_said_it_is_passed_on() {
         rig.now,
     );
     rig.disconnect(failing);
-    let events = taken(&mut rig, &mut watcher);
+    let events = drain_events(&mut rig, &mut watcher);
     let body = |key: &str| {
-        let found = events.iter().rev().find(|(k, ..)| k == key);
-        found.map_or_else(|| panic!("no {key} in {events:?}"), |(_, _, body)| body.clone())
+        let event = events.iter().rev().find(|(k, ..)| k == key);
+        event.map_or_else(|| panic!("no {key} in {events:?}"), |(_, _, body)| body.clone())
     };
     assert_eq!(keys(&events)[..3], ["channel.open", "channel.flow", "channel.close"]);
     assert!(body("channel.flow").ends_with(r#""channel":3,"active":false}"#));
@@ -200,60 +200,60 @@ fn an_event_causes_no_event() {
     let mut watcher = watch(&mut rig, "#");
     let properties = QueueProperties {
         dead_letter_exchange: Some(name("")),
-        dead_letter_key: Some(name("grave")),
+        dead_letter_key: Some(name("dead")),
         message_ttl_ms: Some(10),
         ..QueueProperties::default()
     };
     rig.call(&mut watcher, queue("second", properties)).expect("declared");
-    rig.call(&mut watcher, queue("grave", QueueProperties::default())).expect("declared");
+    rig.call(&mut watcher, queue("dead", QueueProperties::default())).expect("declared");
     define(&mut rig, &mut watcher, Define::Bind(binding(AMQ_EVENT, "second", "#")));
     rig.call(&mut watcher, queue("more", QueueProperties::default())).expect("declared");
     rig.send(&mut watcher, vec![Request::Consume(consumer(1, "second", Some(1)))]);
     rig.settle();
-    let before = built(&rig);
-    // delivered, acked, rejected, requeued, expired and delivered again in the grave: all of them are events
+    let before = generated(&rig);
+    // Delivering, settling and expiring event messages must not generate events.
     for outcome in [Outcome::Ack, Outcome::Reject, Outcome::Requeue { delay_ms: 0 }] {
         let seq = super::rig::seq(&watcher.deliveries()[0]);
         rig.call(&mut watcher, Request::Settle(settlement(1, &[seq], outcome))).expect("settled");
     }
     rig.wait(20);
     rig.settle();
-    rig.call(&mut watcher, pull(901, "grave", 100, 0, true)).expect("pulled");
+    rig.call(&mut watcher, pull(901, "dead", 100, 0, true)).expect("pulled");
     rig.settle();
-    assert_eq!(built(&rig), before);
-    let events = taken(&mut rig, &mut watcher);
+    assert_eq!(generated(&rig), before);
+    let events = drain_events(&mut rig, &mut watcher);
     assert!(keys(&events).iter().all(|key| !key.starts_with("message.")), "{:?}", keys(&events));
 }
 
 #[test]
-fn expiry_is_told_and_what_was_made_can_be_asked_for_again() {
+fn expiry_emits_an_event_and_recent_events_can_be_queried() {
     let mut rig = Rig::new();
     let mut watcher = watch(&mut rig, "message.expired");
     rig.call(&mut watcher, queue("q", QueueProperties::default())).expect("declared");
     rig.put(&mut watcher, Publish { ttl_ms: Some(5), ..message("q", "a") });
     rig.wait(5);
-    let events = taken(&mut rig, &mut watcher);
+    let events = drain_events(&mut rig, &mut watcher);
     assert_eq!(events[0].2, r#"{"message":null,"queue":"q","tag":1}"#);
-    let ask = |after, max| Request::Query(Query::Events { after, max });
-    let Ok(Reply::Events(kept)) = rig.call(&mut watcher, ask(0, 10)) else { panic!("events") };
-    assert_eq!(kept.iter().map(|e| (e.seq, e.kind)).collect::<Vec<_>>(), [(1, EventKind::MessageExpired)]);
-    assert_eq!((kept[0].time_ms, &kept[0].body), (rig.now.wall_ms, &events[0].2));
+    let query = |after, max| Request::Query(Query::Events { after, max });
+    let Ok(Reply::Events(recent)) = rig.call(&mut watcher, query(0, 10)) else { panic!("events") };
+    assert_eq!(recent.iter().map(|e| (e.seq, e.kind)).collect::<Vec<_>>(), [(1, EventKind::MessageExpired)]);
+    assert_eq!((recent[0].time_ms, &recent[0].body), (rig.now.wall_ms, &events[0].2));
     define(&mut rig, &mut watcher, Define::Bind(binding(AMQ_EVENT, "events", "channel.flow")));
-    let many = EVENTS_KEPT_MAX as u32 + 5;
-    for first in (0..many).step_by(500) {
-        let reports = (first..many.min(first + 500))
+    let count = EVENTS_KEPT_MAX as u32 + 5;
+    for first in (0..count).step_by(500) {
+        let reports = (first..count.min(first + 500))
             .map(|channel| Request::Report(Happening::ChannelFlow { channel, active: true }));
         rig.send(&mut watcher, reports.collect());
         rig.settle();
     }
-    let Ok(Reply::Events(kept)) = rig.call(&mut watcher, ask(0, u32::MAX)) else { panic!("events") };
-    assert_eq!((kept.len(), kept[0].seq), (1000, 7), "the oldest have gone");
-    let Ok(Reply::Events(kept)) = rig.call(&mut watcher, ask(10_003, 2)) else { panic!("events") };
-    assert_eq!(kept.iter().map(|e| e.seq).collect::<Vec<_>>(), [10_004, 10_005]);
+    let Ok(Reply::Events(recent)) = rig.call(&mut watcher, query(0, u32::MAX)) else { panic!("events") };
+    assert_eq!((recent.len(), recent[0].seq), (1000, 7), "the oldest events were evicted");
+    let Ok(Reply::Events(recent)) = rig.call(&mut watcher, query(10_003, 2)) else { panic!("events") };
+    assert_eq!(recent.iter().map(|e| e.seq).collect::<Vec<_>>(), [10_004, 10_005]);
 }
 
 #[test]
-fn start_and_stop_are_the_first_and_the_last_and_the_last_survives() {
+fn start_and_stop_emit_events_and_the_stop_event_is_durable() {
     let mut rig = Rig::new();
     let mut watcher = rig.connect();
     rig.call(&mut watcher, queue("log", QueueProperties::default())).expect("declared");
@@ -291,17 +291,17 @@ fn a_topic_subscriber_sees_events_when_their_exchange_is_bound_to_the_topics() {
         arguments: Vec::new(),
     };
     define(&mut rig, &mut peer, Define::Bind(bridge));
-    let fed = |rig: &Rig| rig.shared().metrics.feed_events.load(Ordering::Relaxed);
-    let before = fed(&rig);
+    let feed_events = |rig: &Rig| rig.shared().metrics.feed_events.load(Ordering::Relaxed);
+    let before = feed_events(&rig);
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
     define(&mut rig, &mut peer, Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: false });
     rig.settle();
-    assert_eq!(fed(&rig), before + 2);
+    assert_eq!(feed_events(&rig), before + 2);
     let Ok(Reply::Topic(topic)) = rig.call(&mut peer, Request::Query(Query::Topic(name("queue.deleted"))))
     else {
         panic!("a topic")
     };
-    assert_eq!(topic.next.0, 0, "events are not kept by topics, though one has that name");
+    assert_eq!(topic.next.0, 0, "topics do not retain broker events");
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 

@@ -1,4 +1,4 @@
-//! Exchanges: declared again, deleted with their last binding, closed to clients, before each other.
+//! Exchange redeclaration, auto-deletion, internal exchanges and alternate exchanges.
 
 use super::rig::{Peer, Rig, frame, name, pull, queue, text};
 use crate::types::definition::{
@@ -7,9 +7,9 @@ use crate::types::definition::{
 use crate::types::error::{BrokerError, Kind};
 use crate::types::request::{Answer, Define, Effect, Publish, Query, Reply, Request};
 
-fn spec(name_: &str, kind: ExchangeKind) -> ExchangeSpec {
+fn spec(object: &str, kind: ExchangeKind) -> ExchangeSpec {
     let (durable, auto_delete, internal, alternate) = (true, false, false, None);
-    ExchangeSpec { name: name(name_), kind, durable, auto_delete, internal, alternate }
+    ExchangeSpec { name: name(object), kind, durable, auto_delete, internal, alternate }
 }
 
 fn declare(rig: &mut Rig, peer: &mut Peer, spec: ExchangeSpec) -> Result<Reply, BrokerError> {
@@ -24,35 +24,35 @@ fn bind(rig: &mut Rig, peer: &mut Peer, binding: BindingSpec) {
     rig.call(peer, Request::Define(Define::Bind(binding))).expect("bound");
 }
 
-fn to_queue(name_: &str) -> BindTarget {
-    BindTarget::Queue(name(name_))
+fn to_queue(object: &str) -> BindTarget {
+    BindTarget::Queue(name(object))
 }
 
-fn to_exchange(name_: &str) -> BindTarget {
-    BindTarget::Exchange(name(name_))
+fn to_exchange(object: &str) -> BindTarget {
+    BindTarget::Exchange(name(object))
 }
 
 fn exchanges(rig: &mut Rig, peer: &mut Peer) -> Vec<String> {
     match rig.call(peer, Request::Query(Query::Exchanges)) {
         Ok(Reply::Exchanges(all)) => {
-            let own = all.into_iter().filter(|e| !e.name.is_empty() && !e.name.starts_with("amq."));
-            own.map(|e| e.name.to_string()).collect()
+            let declared = all.into_iter().filter(|e| !e.name.is_empty() && !e.name.starts_with("amq."));
+            declared.map(|e| e.name.to_string()).collect()
         }
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn declaring_again_names_what_differs_in_the_order_of_its_weight() {
+fn redeclaration_reports_the_first_differing_property() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let hash = |header: &str| ExchangeKind::ConsistentHash(HashOn::Header(name(header)));
     let first = ExchangeSpec { alternate: Some(name("alt")), ..spec("x", hash("h")) };
     declare(&mut rig, &mut peer, first.clone()).expect("declared");
-    let Ok(Reply::Exchange(again)) = declare(&mut rig, &mut peer, first.clone()) else { panic!("declared") };
-    assert_eq!((again.kind.clone(), again.alternate.as_deref()), (hash("h"), Some("alt")));
-    let shown: Vec<_> = again.arguments().iter().map(|(n, v)| format!("{n}={v:?}")).collect();
-    assert_eq!(shown, ["hash-header=Text(\"h\")", "alternate-exchange=Text(\"alt\")"]);
+    let Ok(Reply::Exchange(redeclared)) = declare(&mut rig, &mut peer, first.clone()) else { panic!("declared") };
+    assert_eq!((redeclared.kind.clone(), redeclared.alternate.as_deref()), (hash("h"), Some("alt")));
+    let arguments: Vec<_> = redeclared.arguments().iter().map(|(n, v)| format!("{n}={v:?}")).collect();
+    assert_eq!(arguments, ["hash-header=Text(\"h\")", "alternate-exchange=Text(\"alt\")"]);
     let all_wrong = ExchangeSpec {
         kind: ExchangeKind::Topic,
         durable: false,
@@ -77,10 +77,10 @@ fn declaring_again_names_what_differs_in_the_order_of_its_weight() {
         (ExchangeSpec { alternate: None, ..first.clone() }, ("alternate-exchange", "alt", "none")),
         (ExchangeSpec { alternate: Some(name("b")), ..first }, ("alternate-exchange", "alt", "b")),
     ];
-    for (given, (wrong, now, wanted)) in cases {
+    for (given, (property, existing, requested)) in cases {
         match declare(&mut rig, &mut peer, given.clone()) {
             Err(BrokerError::Inequivalent { kind: Kind::Exchange, name, argument, current, given }) => {
-                assert_eq!((&*name, &*argument, &*current, &*given), ("x", wrong, now, wanted));
+                assert_eq!((&*name, &*argument, &*current, &*given), ("x", property, existing, requested));
             }
             other => panic!("{given:?}: {other:?}"),
         }
@@ -91,11 +91,11 @@ fn declaring_again_names_what_differs_in_the_order_of_its_weight() {
     assert_eq!(refused.to_string(), "exchange 'd' exists with x-delayed-type 'direct', not 'topic'");
     let refused = declare(&mut rig, &mut peer, spec("d", ExchangeKind::Direct)).expect_err("refused");
     assert_eq!(refused.to_string(), "exchange 'd' exists with type 'x-delayed-message', not 'direct'");
-    declare(&mut rig, &mut peer, spec("amq.topic", ExchangeKind::Topic)).expect("the same as it is");
+    declare(&mut rig, &mut peer, spec("amq.topic", ExchangeKind::Topic)).expect("equivalent declaration");
 }
 
 #[test]
-fn kinds_with_their_arguments_are_there_after_a_restart() {
+fn exchange_arguments_survive_a_restart() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let hash = ExchangeKind::ConsistentHash(HashOn::Property(HashProperty::CorrelationId));
@@ -106,13 +106,13 @@ fn kinds_with_their_arguments_are_there_after_a_restart() {
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
     for (i, kind) in kinds.iter().enumerate() {
-        declare(&mut rig, &mut peer, spec(&format!("x{i}"), kind.clone())).expect("the same as before");
+        declare(&mut rig, &mut peer, spec(&format!("x{i}"), kind.clone())).expect("equivalent declaration");
     }
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
 #[test]
-fn an_auto_delete_exchange_goes_with_its_last_binding_and_not_before_it_had_one() {
+fn auto_delete_exchange_is_deleted_with_its_last_binding() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     for x in ["a", "b", "c"] {
@@ -121,8 +121,8 @@ fn an_auto_delete_exchange_goes_with_its_last_binding_and_not_before_it_had_one(
     }
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
     bind(&mut rig, &mut peer, binding("amq.direct", to_exchange("a"), "k"));
-    assert_eq!(exchanges(&mut rig, &mut peer), ["a", "b", "c"], "a binding to it is none from it");
-    // a leads to b leads to q: when q goes, b goes, and then a
+    assert_eq!(exchanges(&mut rig, &mut peer), ["a", "b", "c"], "inbound bindings do not trigger auto-deletion");
+    // With the chain a -> b -> q, deleting q deletes b and then a.
     bind(&mut rig, &mut peer, binding("a", to_exchange("b"), ""));
     bind(&mut rig, &mut peer, binding("b", to_queue("q"), ""));
     bind(&mut rig, &mut peer, binding("c", to_queue("q"), "1"));
@@ -137,15 +137,15 @@ fn an_auto_delete_exchange_goes_with_its_last_binding_and_not_before_it_had_one(
     assert_eq!(rig.hashes().0, rig.hashes().1);
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
-    assert!(exchanges(&mut rig, &mut peer).is_empty(), "what was decided is in the log");
+    assert!(exchanges(&mut rig, &mut peer).is_empty(), "the deletions are durable");
 }
 
 #[test]
-fn an_auto_delete_exchange_goes_with_the_connection_of_its_only_queue() {
+fn auto_delete_exchange_is_deleted_with_its_exclusive_queue() {
     let mut rig = Rig::new();
     let (mut owner, mut other) = (rig.connect(), rig.connect());
-    let mine = QueueSpec { name: name("mine"), exclusive: true, ..QueueSpec::default() };
-    rig.call(&mut owner, Request::Define(Define::Queue(mine))).expect("declared");
+    let exclusive = QueueSpec { name: name("mine"), exclusive: true, ..QueueSpec::default() };
+    rig.call(&mut owner, Request::Define(Define::Queue(exclusive))).expect("declared");
     declare(&mut rig, &mut owner, ExchangeSpec { auto_delete: true, ..spec("x", ExchangeKind::Topic) })
         .expect("declared");
     bind(&mut rig, &mut owner, binding("x", to_queue("mine"), "#"));
@@ -185,7 +185,7 @@ fn an_internal_exchange_is_for_exchanges_and_dead_letters_only() {
 }
 
 #[test]
-fn what_matches_nothing_goes_along_the_alternates_and_is_returned_at_their_end() {
+fn unroutable_message_is_returned_after_the_last_alternate() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let with = |x: &str, alternate: &str| ExchangeSpec {
@@ -197,10 +197,10 @@ fn what_matches_nothing_goes_along_the_alternates_and_is_returned_at_their_end()
     }
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
     bind(&mut rig, &mut peer, binding("c", to_queue("q"), "k"));
-    for (exchange, key, back) in [("a", "k", false), ("a", "other", true), ("d", "k", true)] {
+    for (exchange, key, is_returned) in [("a", "k", false), ("a", "other", true), ("d", "k", true)] {
         let publish = Publish { mandatory: true, ..Publish::new(name(exchange), name(key), frame("m")) };
         rig.put(&mut peer, publish);
         let returned = peer.effects().iter().any(|e| matches!(e, Effect::Returned { .. }));
-        assert_eq!(returned, back, "{exchange} {key}");
+        assert_eq!(returned, is_returned, "{exchange} {key}");
     }
 }

@@ -1,4 +1,4 @@
-//! Subscriptions to several topics of which one keeps less than another.
+//! Subscriptions that span topics with different retention.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
@@ -10,9 +10,9 @@ use crate::shard::command::Command;
 use crate::types::definition::TopicSpec;
 use crate::types::request::{Define, Publish, Request};
 
-struct Bell(Sender<()>);
+struct ChannelWaker(Sender<()>);
 
-impl Wake for Bell {
+impl Wake for ChannelWaker {
     fn wake(self: Arc<Self>) {
         let _ = self.0.send(());
     }
@@ -25,20 +25,20 @@ fn subscribe(rig: &mut Rig, from: From) -> Subscription {
     Subscription::new(parts.try_recv().expect("answered").expect("subscribed"))
 }
 
-/// Everything up to the event "end": texts of events, and `lost` for each notice.
+/// Reads up to the event `end`. Returns the bodies, with `lost` for each loss notice, and the final position.
 fn read(rig: &mut Rig, mut subscription: Subscription) -> (Vec<String>, u64) {
-    let (bell, rung) = channel();
-    let waker = Waker::from(Arc::new(Bell(bell)));
-    let (mut seen, mut last) = (Vec::new(), 0);
-    while seen.last().map(String::as_str) != Some("end") {
+    let (sender, wakeups) = channel();
+    let waker = Waker::from(Arc::new(ChannelWaker(sender)));
+    let (mut received, mut last) = (Vec::new(), 0);
+    while received.last().map(String::as_str) != Some("end") {
         let mut items = Vec::new();
-        // one at a time, so that the place is one between two events
+        // Read one item at a time, so that the cursor stops between events.
         if subscription.poll_next(&mut Context::from_waker(&waker), &mut items, 1).is_pending() {
             rig.pass();
-            rung.recv().expect("a reader answers");
+            wakeups.recv().expect("a reader answers");
         }
         for item in items {
-            seen.push(match item {
+            received.push(match item {
                 FeedItem::Event(event) => String::from_utf8(event.frame.data().to_vec()).expect("text"),
                 FeedItem::Lost { .. } => "lost".to_owned(),
             });
@@ -46,15 +46,16 @@ fn read(rig: &mut Rig, mut subscription: Subscription) -> (Vec<String>, u64) {
         last = subscription.cursor().position.0;
     }
     drop(subscription);
-    (seen, last)
+    (received, last)
 }
 
 fn publish(rig: &mut Rig, peer: &mut Peer, topic: &str, body: &str) {
     rig.call(peer, Request::Publish(Publish::to_topic(name(topic), frame(body)))).expect("published");
 }
 
-/// `short` has lost what came before "s2", `long` keeps everything. Gives the cursor behind "l1".
-fn world() -> (Rig, Peer, String) {
+/// Creates a topic `short` that has dropped its events before `s2`, and a topic `long` that retains
+/// everything. Also returns the cursor after `l1`.
+fn setup() -> (Rig, Peer, String) {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let spec = TopicSpec { name: name("short"), age_ms_max: Some(10_000), bytes_max: None };
@@ -75,15 +76,15 @@ fn world() -> (Rig, Peer, String) {
 }
 
 #[test]
-fn the_earliest_of_several_topics_passes_over_nothing_that_one_of_them_keeps() {
-    let (mut rig, _peer, _) = world();
+fn earliest_replays_every_retained_event_of_all_topics() {
+    let (mut rig, _peer, _) = setup();
     let subscription = subscribe(&mut rig, From::Earliest);
     assert_eq!(read(&mut rig, subscription).0, ["l1", "l2", "l3", "s2", "l4", "end"]);
 }
 
 #[test]
-fn a_lost_cursor_of_several_topics_gives_one_notice_and_all_that_is_kept_above_it() {
-    let (mut rig, _peer, after) = world();
+fn lost_cursor_yields_one_notice_and_all_later_retained_events() {
+    let (mut rig, _peer, after) = setup();
     let subscription = subscribe(&mut rig, From::After(after));
     assert!(!subscription.resumed_exactly());
     assert_eq!(read(&mut rig, subscription).0, ["lost", "l2", "l3", "s2", "l4", "end"]);
@@ -92,12 +93,12 @@ fn a_lost_cursor_of_several_topics_gives_one_notice_and_all_that_is_kept_above_i
 }
 
 #[test]
-fn what_goes_while_a_subscription_reads_is_told_once_and_nothing_else_is_passed_over() {
-    let (mut rig, mut peer, _) = world();
+fn retention_during_replay_is_reported_once() {
+    let (mut rig, mut peer, _) = setup();
     let subscription = subscribe(&mut rig, From::Earliest);
     rig.wait(9000);
     rig.settle();
-    // "s2" is gone, and `long` keeps what stands before and behind it
+    // `s2` has expired, while `long` retains the events on both sides of it.
     assert_eq!(read(&mut rig, subscription).0, ["lost", "l1", "l2", "l3", "l4", "end"]);
     publish(&mut rig, &mut peer, "short", "s3");
 }

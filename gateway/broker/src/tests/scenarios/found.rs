@@ -1,4 +1,4 @@
-//! What the model test found, each by itself.
+//! Regression tests for bugs found by the model test.
 
 use super::rig::{Peer, Rig, consumer, frame, message, name, queue, seq, settlement};
 use crate::feed::{FeedItem, From, Subscribe};
@@ -17,7 +17,7 @@ fn events(items: &[FeedItem]) -> Vec<String> {
     items.iter().map(text).collect()
 }
 
-fn heard(rig: &mut Rig, patterns: &[&str], from: From) -> Vec<String> {
+fn replay_bodies(rig: &mut Rig, patterns: &[&str], from: From) -> Vec<String> {
     let patterns = patterns.iter().map(|p| name(p)).collect();
     let mut subscription = rig.subscribe(Subscribe { patterns, from }).expect("subscribed");
     events(&rig.read(&mut subscription))
@@ -28,26 +28,26 @@ fn event(rig: &mut Rig, peer: &mut Peer, topic: &str, body: &str) {
 }
 
 #[test]
-fn a_live_subscriber_sees_the_envelope_that_a_replay_shows() {
+fn live_and_replayed_events_have_the_same_envelope() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    let what = Subscribe { patterns: vec![name("t")], from: From::Latest };
-    let mut live = rig.subscribe(what).expect("subscribed");
+    let request = Subscribe { patterns: vec![name("t")], from: From::Latest };
+    let mut live = rig.subscribe(request).expect("subscribed");
     rig.settle();
     let publish = Publish { persistent: false, ..Publish::to_topic(name("t"), frame("a")) };
     rig.put(&mut peer, publish);
-    let what = Subscribe { patterns: vec![name("t")], from: From::Earliest };
-    let mut replay = rig.subscribe(what).expect("subscribed");
+    let request = Subscribe { patterns: vec![name("t")], from: From::Earliest };
+    let mut replay = rig.subscribe(request).expect("subscribed");
     let envelopes = [rig.read(&mut live), rig.read(&mut replay)].map(|items| match &items[..] {
         [FeedItem::Event(event)] => event.envelope.clone(),
         other => panic!("{other:?}"),
     });
     assert_eq!(envelopes[0], envelopes[1]);
-    assert!(!envelopes[0].persistent, "what its publisher said, though the topic keeps it");
+    assert!(!envelopes[0].persistent, "the publisher's flag is preserved");
 }
 
 #[test]
-fn a_delivery_that_is_named_twice_is_settled_and_counted_once() {
+fn repeated_position_is_settled_once() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -59,24 +59,24 @@ fn a_delivery_that_is_named_twice_is_settled_and_counted_once() {
 }
 
 #[test]
-fn the_last_events_are_the_last_that_can_be_seen() {
+fn last_counts_only_durable_events() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     event(&mut rig, &mut peer, "t", "a");
     rig.send(&mut peer, vec![Request::Publish(Publish::to_topic(name("t"), frame("b")))]);
     rig.pass();
-    assert_eq!(heard(&mut rig, &["t"], From::Last(1)), ["a"], "b is not durable yet");
+    assert_eq!(replay_bodies(&mut rig, &["t"], From::Last(1)), ["a"], "b is not durable yet");
 }
 
 #[test]
-fn after_a_power_cut_in_the_life_after_a_clean_stop_no_number_is_given_again() {
+fn power_failure_after_a_clean_restart_does_not_reuse_sequence_numbers() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
     rig.core.finish();
     rig.store.release(usize::MAX);
     rig.pass();
-    let mut given = Vec::new();
+    let mut delivered = Vec::new();
     for _ in 0..2 {
         let (store, now) = (rig.store.clone(), rig.now);
         rig = Rig::start(&store, now, crate::limits::Limits::default());
@@ -84,14 +84,14 @@ fn after_a_power_cut_in_the_life_after_a_clean_stop_no_number_is_given_again() {
         rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
         rig.send(&mut peer, vec![Request::Publish(message("q", "a"))]);
         rig.pass();
-        given.extend(peer.deliveries().iter().map(|d| seq(d).0));
+        delivered.extend(peer.deliveries().iter().map(|d| seq(d).0));
         rig.store.cut_unsynced();
     }
-    assert!(given.is_empty(), "{given:?}: the start that keeps numbers from coming again is not durable");
+    assert!(delivered.is_empty(), "delivered {delivered:?} before the startup record was durable");
 }
 
 #[test]
-fn ids_of_messages_in_volatile_queues_do_not_come_again_after_a_start() {
+fn volatile_message_ids_are_not_reused_after_a_restart() {
     let mut rig = Rig::new();
     let mut seen = Vec::new();
     for _ in 0..3 {
@@ -110,7 +110,7 @@ fn ids_of_messages_in_volatile_queues_do_not_come_again_after_a_start() {
 }
 
 #[test]
-fn nothing_of_a_queue_is_seen_before_the_queue_is_durable() {
+fn queue_delivers_nothing_until_its_declaration_is_durable() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let consume = Request::Consume(consumer(1, "q", None));
@@ -118,13 +118,13 @@ fn nothing_of_a_queue_is_seen_before_the_queue_is_durable() {
     rig.pass();
     rig.send(&mut peer, vec![consume, Request::Publish(message("q", "a"))]);
     rig.pass();
-    assert!(peer.effects().is_empty(), "a power cut now, and another queue would get this one's id");
+    assert!(peer.effects().is_empty(), "a power failure could still reassign the queue id");
     rig.settle();
     assert_eq!(peer.texts(), ["a"]);
 }
 
 #[test]
-fn a_delay_that_passes_before_the_message_is_durable_does_not_show_it() {
+fn elapsed_delay_does_not_bypass_the_durability_gate() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let gated = QueueProperties { deliver_durable: true, ..QueueProperties::default() };
@@ -140,7 +140,7 @@ fn a_delay_that_passes_before_the_message_is_durable_does_not_show_it() {
 }
 
 #[test]
-fn the_earliest_of_several_topics_is_what_any_of_them_keeps() {
+fn replay_includes_events_older_than_another_topics_retention() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let short = TopicSpec { name: name("short"), age_ms_max: Some(1000), bytes_max: None };
@@ -150,14 +150,14 @@ fn the_earliest_of_several_topics_is_what_any_of_them_keeps() {
     rig.wait(5000);
     rig.settle();
     event(&mut rig, &mut peer, "long", "c");
-    assert_eq!(heard(&mut rig, &["#"], From::Earliest), ["a", "c"], "b is gone, and nothing else");
-    assert_eq!(heard(&mut rig, &["#"], From::Time(0)), ["a", "c"]);
-    assert_eq!(heard(&mut rig, &["#"], From::Last(2)), ["a", "c"]);
-    assert_eq!(heard(&mut rig, &["#"], From::After("no cursor".to_owned())), ["lost", "a", "c"]);
+    assert_eq!(replay_bodies(&mut rig, &["#"], From::Earliest), ["a", "c"], "only b has expired");
+    assert_eq!(replay_bodies(&mut rig, &["#"], From::Time(0)), ["a", "c"]);
+    assert_eq!(replay_bodies(&mut rig, &["#"], From::Last(2)), ["a", "c"]);
+    assert_eq!(replay_bodies(&mut rig, &["#"], From::After("no cursor".to_owned())), ["lost", "a", "c"]);
 }
 
 #[test]
-fn a_part_of_an_atomic_request_cannot_keep_what_an_earlier_part_settles() {
+fn atomic_request_cannot_extend_a_lease_it_already_settled() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -172,7 +172,7 @@ fn a_part_of_an_atomic_request_cannot_keep_what_an_earlier_part_settles() {
 }
 
 #[test]
-fn a_binding_that_was_removed_by_its_arguments_in_another_order_stays_away_after_a_restart() {
+fn unbind_with_reordered_arguments_is_durable() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -203,7 +203,7 @@ fn a_binding_that_was_removed_by_its_arguments_in_another_order_stays_away_after
 }
 
 #[test]
-fn what_comes_to_the_head_of_a_full_queue_expires_in_time() {
+fn new_head_of_a_full_queue_expires_on_time() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let properties = QueueProperties { length_max: Some(2), ..QueueProperties::default() };
@@ -217,7 +217,7 @@ fn what_comes_to_the_head_of_a_full_queue_expires_in_time() {
 }
 
 #[test]
-fn a_queue_that_holds_too_many_after_a_restart_drops_its_head() {
+fn length_limit_is_enforced_after_a_restart() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let properties = QueueProperties { length_max: Some(1), ..QueueProperties::default() };
@@ -232,17 +232,17 @@ fn a_queue_that_holds_too_many_after_a_restart_drops_its_head() {
 }
 
 #[test]
-fn a_duplicate_in_an_atomic_request_makes_no_topic() {
+fn duplicate_in_an_atomic_request_creates_no_topic() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let dedup = Some(Dedup { key: [7; 16], content: 1 });
     let publish =
         |topic: &str| Request::Publish(Publish { dedup, ..Publish::to_topic(name(topic), frame("once")) });
     rig.call(&mut peer, publish("first")).expect("published");
-    let Ok(Reply::Atomic(went)) = rig.call(&mut peer, Request::Atomic(vec![publish("second")])) else {
+    let Ok(Reply::Atomic(published)) = rig.call(&mut peer, Request::Atomic(vec![publish("second")])) else {
         panic!("refused")
     };
-    assert!(went[0].duplicate);
+    assert!(published[0].duplicate);
     let Ok(Reply::Topics(topics)) = rig.call(&mut peer, Request::Query(Query::Topics)) else {
         panic!("no topics")
     };

@@ -1,9 +1,11 @@
-//! Journals that are checked in, one for each format that was released: a start opens them, and finds in them what today's code
-//! makes of the records that they were written from: every definition, message with its body, event, group, job and schedule.
+//! Format compatibility tests against one checked-in journal per format.
 //!
-//! `GOLDEN_WRITE=1 cargo test --locked -p framegate-broker golden` writes the newest one anew: after a new kind of record was
-//! added to its script, and only until it was released. A format that changes after that gets a journal of its own, a
-//! line in `JOURNALS` with a script that goes on where the one before ends; the older ones stay as they are.
+//! Each journal must open and yield the same state, including bodies, as its script produces with the current
+//! code.
+//!
+//! After adding a record type to the newest script, regenerate its journal with `GOLDEN_WRITE=1 cargo test
+//! --locked -p framegate-broker golden`. Never regenerate a released format. Add an entry to `JOURNALS`
+//! instead, with a script that extends the previous one.
 
 use std::collections::BTreeSet;
 use std::hash::Hasher;
@@ -26,23 +28,23 @@ use crate::types::headers::HeaderTable;
 use crate::types::principal::Principal;
 use crate::types::request::{Query, Reply, Request};
 
-/// A folder, and what writes its journal.
+/// A journal's directory and the script that produced it.
 type Golden = (&'static str, fn(&mut Script));
 
-/// The newest one last.
+/// Oldest format first.
 const JOURNALS: &[Golden] = &[("journal-1", golden_script::first), ("journal-2", golden_script::second)];
 
 fn folder(journal: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(journal)
 }
 
-/// A journal written by a script, now.
+/// Runs a script with the current code.
 fn write(script: fn(&mut Script)) -> Rig {
     let now = Now { wall_ms: 1_780_000_000_000, mono_ms: 10 };
     let limits = Limits { snapshot_every_ms: 0, ..Limits::default() };
-    let mut script_of = Script(Rig::start(Store::files(), now, limits));
-    script(&mut script_of);
-    let Script(mut rig) = script_of;
+    let mut writer = Script(Rig::start(Store::files(), now, limits));
+    script(&mut writer);
+    let Script(mut rig) = writer;
     rig.core.finish();
     rig.store.release(usize::MAX);
     rig.store.shutdown().expect("stops");
@@ -58,7 +60,7 @@ fn check_in(journal: &str, rig: &Rig) {
     }
 }
 
-/// All that a state says, with the bodies of its messages.
+/// A serialization of the whole state, including message bodies.
 #[derive(Default)]
 struct Transcript(Vec<u8>);
 
@@ -77,29 +79,29 @@ impl Transcript {
         let mut transcript = Self::default();
         state.hash_content(&mut transcript, &mut |body, hasher| {
             let bytes = store.fetch(ShardId(0), &[body]).remove(0);
-            hasher.write(&bytes.expect("a body is there"));
+            hasher.write(&bytes.expect("readable body"));
         });
         transcript
     }
 
-    fn expect(&self, expected: &Self, what: &str) {
+    fn expect(&self, expected: &Self, context: &str) {
         if self.0 == expected.0 {
             return;
         }
-        let differs = |(found, expected): (&u8, &u8)| found != expected;
+        let differs = |(present, expected): (&u8, &u8)| present != expected;
         let same = self.0.iter().zip(&expected.0).position(differs);
         let at = same.unwrap_or_else(|| self.0.len().min(expected.0.len()));
-        let near = |all: &Self| {
-            String::from_utf8_lossy(&all.0[at.saturating_sub(150)..all.0.len().min(at + 150)]).into_owned()
+        let excerpt = |transcript: &Self| {
+            String::from_utf8_lossy(&transcript.0[at.saturating_sub(150)..transcript.0.len().min(at + 150)]).into_owned()
         };
-        panic!("{what}, byte {at}:\n{}\nis now\n{}", near(self), near(expected));
+        panic!("{context}, byte {at}:\n{}\nis now\n{}", excerpt(self), excerpt(expected));
     }
 }
 
-/// Kinds of the records in these bytes.
-fn kinds(mut records: &[u8], into: &mut BTreeSet<u8>) {
+/// Collects the record kinds in a block.
+fn kinds(mut records: &[u8], present: &mut BTreeSet<u8>) {
     while let [kind, _, rest @ ..] = records {
-        into.insert(*kind);
+        present.insert(*kind);
         records = rest;
         let len = take_varint(&mut records).expect("a length");
         records = &records[len as usize..];
@@ -107,7 +109,7 @@ fn kinds(mut records: &[u8], into: &mut BTreeSet<u8>) {
 }
 
 #[tokio::test]
-async fn journals_that_are_checked_in_open_and_say_what_they_said() {
+async fn golden_journals_recover_the_expected_state() {
     let newest = JOURNALS.len() - 1;
     for (at, (journal, script)) in JOURNALS.iter().enumerate() {
         let rig = write(*script);
@@ -115,7 +117,7 @@ async fn journals_that_are_checked_in_open_and_say_what_they_said() {
             check_in(journal, &rig);
         }
         let dir = tempfile::tempdir().expect("a temporary directory");
-        for entry in std::fs::read_dir(folder(journal)).expect("it is checked in") {
+        for entry in std::fs::read_dir(folder(journal)).expect("golden journal exists") {
             let entry = entry.expect("an entry");
             std::fs::copy(entry.path(), dir.path().join(entry.file_name())).expect("copied");
         }
@@ -124,28 +126,28 @@ async fn journals_that_are_checked_in_open_and_say_what_they_said() {
         assert!(claim.clean, "{journal}");
 
         let expected = Transcript::of(&rig.core.durable, &*rig.store);
-        let loaded = load(&*store, claim.shard).expect("understood");
-        assert!(loaded.from.0 > 1, "{journal}: there is a snapshot");
+        let loaded = load(&*store, claim.shard).expect("replay");
+        assert!(loaded.from.0 > 1, "{journal}: expected a snapshot");
         Transcript::of(&loaded.state, &*store).expect(&expected, journal);
-        let of_log = load_log(&*store, claim.shard).expect("understood").state;
-        Transcript::of(&of_log, &*store).expect(&expected, &format!("{journal}, without its snapshot"));
+        let from_log = load_log(&*store, claim.shard).expect("replay").state;
+        Transcript::of(&from_log, &*store).expect(&expected, &format!("{journal}, without its snapshot"));
 
-        let mut found = BTreeSet::new();
+        let mut present = BTreeSet::new();
         let blocks = store.read(claim.shard, Pos(0), usize::MAX).expect("read");
         let mut joiner = Joiner::default();
         for block in blocks {
-            kinds(&block.records, &mut found);
+            kinds(&block.records, &mut present);
             if let Some(joined) = joiner.push(block).expect("valid parts") {
-                kinds(&joined.records, &mut found);
+                kinds(&joined.records, &mut present);
             }
         }
-        let snapshot = store.snapshot(claim.shard).expect("read").expect("there is one");
-        snapshot.parts.for_each(|part| kinds(&part.expect("intact")[1..], &mut found));
-        let is_missing = |kind: &&RecordKind| !found.contains(&(**kind as u8));
+        let snapshot = store.snapshot(claim.shard).expect("read").expect("snapshot exists");
+        snapshot.parts.for_each(|part| kinds(&part.expect("intact")[1..], &mut present));
+        let is_missing = |kind: &&RecordKind| !present.contains(&(**kind as u8));
         let missing: Vec<_> = RecordKind::ALL.iter().filter(is_missing).collect();
         assert!(
             at < newest || missing.is_empty(),
-            "{journal} has no record of {missing:?}: add them to golden_script.rs and write it anew (see golden.rs)"
+            "{journal} has no record of {missing:?}: add them to golden_script.rs and regenerate it (see golden.rs)"
         );
 
         let (limits, headers) = (Limits::default(), HeaderTable::default());
@@ -155,9 +157,9 @@ async fn journals_that_are_checked_in_open_and_say_what_they_said() {
         let Ok(Reply::Queue(info)) =
             broker.call(&Principal::unrestricted(name("test")), &name("/"), query).await
         else {
-            panic!("{journal}: the queue is there");
+            panic!("{journal}: expected queue info");
         };
-        let work = rig.core.durable.queues().find(|queue| *queue.spec.name == *"work").expect("there");
+        let work = rig.core.durable.queues().find(|queue| *queue.spec.name == *"work").expect("queue exists");
         assert_eq!(info.bytes, work.bytes, "{journal}");
         broker.stop().await.expect("stops");
     }

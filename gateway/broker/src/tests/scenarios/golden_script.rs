@@ -1,4 +1,4 @@
-//! What the journals that are checked in were written from: every kind of record, each about something that is there.
+//! The scripts that produce the golden journals. Together they write every kind of record.
 
 use framegate_frame::Frame;
 use framegate_storage::{BlockFlags, BodyRef, Pos};
@@ -26,12 +26,12 @@ use crate::types::name::Name;
 
 const NOW_MS: u64 = 1_780_000_000_000;
 
-/// Writes records, as the fold does.
+/// Writes records directly to a shard's log.
 pub(super) struct Script(pub(super) Rig);
 
-/// Where a body of the open block stands, for another record of that block.
+/// Returns a reference to a body written earlier in the open block.
 fn shared(written: Option<Body>) -> Body {
-    let Some(Body::Here { offset, len }) = written else { panic!("it stands in the open block") };
+    let Some(Body::Here { offset, len }) = written else { panic!("expected a body in the open block") };
     Body::At(BodyRef { block: Pos(OPEN_BLOCK), offset, len })
 }
 
@@ -69,16 +69,16 @@ impl Script {
         self.0.until_kept();
     }
 
-    fn queue(&mut self, of: &str, properties: QueueProperties) -> QueueId {
+    fn queue(&mut self, label: &str, properties: QueueProperties) -> QueueId {
         let id = self.0.core.durable.next_queue().expect("an id");
-        let spec = QueueSpec { name: name(of), durable: true, properties, ..QueueSpec::default() };
+        let spec = QueueSpec { name: name(label), durable: true, properties, ..QueueSpec::default() };
         self.log(Record::DefineQueue { id, vhost: name("/"), spec: Box::new(spec) });
         id
     }
 
-    fn topic(&mut self, of: &str) -> TopicId {
+    fn topic(&mut self, label: &str) -> TopicId {
         let id = self.0.core.durable.next_topic().expect("an id");
-        let spec = TopicSpec { name: name(of), age_ms_max: Some(3_600_000), bytes_max: None };
+        let spec = TopicSpec { name: name(label), age_ms_max: Some(3_600_000), bytes_max: None };
         self.log(Record::DefineTopic { id, vhost: name("/"), spec });
         id
     }
@@ -101,18 +101,18 @@ impl Script {
         body: Body,
         frame: &Frame,
     ) -> (Seq, Option<Body>) {
-        let seq = Seq(self.0.core.durable.queue(queue).expect("there").slots.next());
+        let seq = Seq(self.0.core.durable.queue(queue).expect("exists").slots.next());
         (seq, self.log_with(Record::Enqueue { queue, seq, envelope, body }, frame))
     }
 
     fn event(&mut self, topic: TopicId, envelope: Envelope, body: Option<Body>, text: &str) -> Option<Body> {
-        let offset = Offset(self.0.core.durable.topic(topic).expect("there").entries.next());
+        let offset = Offset(self.0.core.durable.topic(topic).expect("exists").entries.next());
         let frame = frame(text);
         let body = body.unwrap_or_else(|| in_memory(&frame));
         self.log_with(Record::Append { topic, offset, envelope, body }, &frame)
     }
 
-    /// The first job needs the second, the jobs of a group are held back, and some jobs ended in earlier minutes.
+    /// Writes a dependency of the first job on the second, a paused job group and per-minute statistics.
     fn flow(&mut self, jobs: QueueId, vhost: &Name) {
         let rules = JobGroupRules {
             is_paused: true,
@@ -217,7 +217,7 @@ fn completed(id: &str) -> Job {
     }
 }
 
-fn schedule(of: &str, timing: Timing) -> Record {
+fn schedule(label: &str, timing: Timing) -> Record {
     let what = NewSchedule {
         queue: name("jobs"),
         frame: frame("every day"),
@@ -228,12 +228,12 @@ fn schedule(of: &str, timing: Timing) -> Record {
         skips_missed: true,
         needs_worker: false,
     };
-    let schedule = Schedule { name: of.into(), what, number: 1, next_ms: NOW_MS + 1000, runs: 2 };
+    let schedule = Schedule { name: label.into(), what, number: 1, next_ms: NOW_MS + 1000, runs: 2 };
     Record::Schedule { vhost: name("/"), schedule: Box::new(schedule) }
 }
 
-fn seqs(all: &[Seq]) -> SeqSet {
-    SeqSet::from_unsorted(all.to_vec())
+fn seqs(values: &[Seq]) -> SeqSet {
+    SeqSet::from_unsorted(values.to_vec())
 }
 
 /// Format 1.
@@ -249,12 +249,12 @@ pub(super) fn first(s: &mut Script) {
     };
     let work = s.queue("work", dead_letters);
     let [dead, jobs, ended, gone] =
-        ["dead", "jobs", KEPT, "gone"].map(|of| s.queue(of, QueueProperties::default()));
-    for of in ["events", "old"] {
+        ["dead", "jobs", KEPT, "gone"].map(|label| s.queue(label, QueueProperties::default()));
+    for label in ["events", "old"] {
         let kind = ExchangeKind::Headers;
         let (durable, auto_delete, internal) = (true, false, false);
         let spec = ExchangeSpec {
-            name: name(of),
+            name: name(label),
             kind,
             durable,
             auto_delete,
@@ -278,7 +278,7 @@ pub(super) fn first(s: &mut Script) {
     s.log(Record::DeleteQueue { id: gone });
     s.end_block();
 
-    // messages, a dead letter among them, and one body that two queues share
+    // Write messages, including a dead letter that shares its body with another queue.
     let (first, _) = s.message(work, plain("work"), "first");
     let rich = Envelope {
         exchange: name("events"),
@@ -351,19 +351,19 @@ pub(super) fn first(s: &mut Script) {
     s.end_block();
     s.snapshot();
 
-    // what comes behind a snapshot
+    // The remaining records follow the snapshot.
     s.log(Record::Delivered { queue: work, upto: first });
     s.log(Record::Ack { queue: work, seqs: seqs(&[first]) });
     s.log(Record::Return { queue: work, seqs: seqs(&[third]) });
     s.log(Record::Retain { topic: news, first: Offset(1) });
     s.log(Record::DeleteGroup { id: left });
     s.log(Record::ScheduleRan { key: (vhost, "daily".into()), next_ms: NOW_MS + 2000, runs: 3 });
-    let again = frame("second, in a year");
-    let body = s.log_with(Record::Move { queue: work, seq: second, body: in_memory(&again) }, &again);
+    let relocated = frame("second, in a year");
+    let body = s.log_with(Record::Move { queue: work, seq: second, body: in_memory(&relocated) }, &relocated);
     s.log(Record::Move { queue: dead, seq: letter, body: shared(body) });
-    let again = frame("event 2");
+    let relocated = frame("event 2");
     let body =
-        s.log_with(Record::MoveEvent { topic: news, offset: Offset(2), body: in_memory(&again) }, &again);
+        s.log_with(Record::MoveEvent { topic: news, offset: Offset(2), body: in_memory(&relocated) }, &relocated);
     let body = shared(body);
     s.log(Record::MoveEvent { topic: news, offset: Offset(3), body });
     let spilled = frame("transient");

@@ -1,5 +1,5 @@
-//! Ids of durable queues, topics and groups are given again when all were given, and nothing of an earlier life is taken for
-//! something of a later one: not in memory, not in the log, not after a snapshot.
+//! Reusing the ids of durable queues, topics and groups never mixes up old and new objects, in memory, in the
+//! log or in snapshots.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ fn delete(rig: &mut Rig, peer: &mut Peer, queue: &str) {
     rig.call(peer, Request::Define(delete)).expect("deleted");
 }
 
-/// What a snapshot says is what the log says.
+/// Asserts that the live state, the log and a snapshot agree.
 fn check(rig: &Rig) {
     assert_eq!(rig.hashes().0, rig.hashes().1);
     let state = of_pages(Export::new(rig.core.durable.freeze(), 7)).expect("pages").state;
@@ -25,8 +25,8 @@ fn check(rig: &Rig) {
 }
 
 #[test]
-fn queues_may_be_declared_for_ever_and_no_number_is_seen_twice() {
-    let _few = have_ids(4);
+fn reused_queue_ids_do_not_repeat_sequence_numbers() {
+    let _guard = have_ids(4);
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let mut seen = BTreeSet::new();
@@ -34,7 +34,7 @@ fn queues_may_be_declared_for_ever_and_no_number_is_seen_twice() {
     for round in 0..30_u32 {
         let q = format!("q{round}");
         rig.call(&mut peer, queue(&q, QueueProperties::default())).expect("declared");
-        assert_eq!(info(&mut rig, &mut peer, &q).ready, 0, "it is new");
+        assert_eq!(info(&mut rig, &mut peer, &q).ready, 0, "a new queue is empty");
         rig.put(&mut peer, message("stays", &q));
         for persistent in [true, false, true] {
             rig.put(&mut peer, Publish { persistent, ..message(&q, &q) });
@@ -60,14 +60,14 @@ fn queues_may_be_declared_for_ever_and_no_number_is_seen_twice() {
     for n in 0..3 {
         rig.call(&mut peer, queue(&n.to_string(), QueueProperties::default())).expect("declared");
     }
-    let error = rig.call(&mut peer, queue("more", QueueProperties::default())).expect_err("all are used");
+    let error = rig.call(&mut peer, queue("more", QueueProperties::default())).expect_err("ids are exhausted");
     assert!(matches!(error, BrokerError::Limit { .. }), "{error}");
     assert!(seen.len() > 50);
 }
 
 #[test]
-fn topics_and_groups_come_and_go_for_ever_and_no_offset_is_seen_twice() {
-    let _few = have_ids(3);
+fn reused_topic_ids_do_not_repeat_offsets() {
+    let _guard = have_ids(3);
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let mut seen = BTreeSet::new();
@@ -96,18 +96,18 @@ fn topics_and_groups_come_and_go_for_ever_and_no_offset_is_seen_twice() {
 }
 
 #[test]
-fn a_publish_that_was_routed_to_a_durable_queue_that_went_does_not_reach_the_next_one_of_its_id() {
-    let _few = have_ids(1);
+fn stale_route_does_not_reach_a_queue_that_reuses_the_id() {
+    let _guard = have_ids(1);
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("old", QueueProperties::default())).expect("declared");
     let user = crate::types::principal::Principal::unrestricted(name("test"));
     let publish = Publish { answer: Answer::Reply, ..message("old", "for the old one") };
-    let late = crate::handle::route_request(rig.shared(), &user, &name("/"), Request::Publish(publish));
+    let stale = crate::handle::route_request(rig.shared(), &user, &name("/"), Request::Publish(publish));
     delete(&mut rig, &mut peer, "old");
     rig.call(&mut peer, queue("new", QueueProperties::default())).expect("declared");
     let to = crate::shard::AnswerTo::Request(peer.id, crate::types::ids::RequestId(1000));
-    rig.core.task(to, peer.id, &name("/"), late);
+    rig.core.task(to, peer.id, &name("/"), stale);
     rig.settle();
     assert_eq!(info(&mut rig, &mut peer, "new").ready, 0);
 }

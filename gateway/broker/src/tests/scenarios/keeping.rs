@@ -1,5 +1,4 @@
-//! What is kept and for how long: snapshots, timers, and bodies that are written again in the moment in which they are
-//! wanted.
+//! Snapshots, retention, timer cleanup, and reads that race with body relocation.
 
 use framegate_storage::ShardId;
 use framegate_storage_memory::MemoryStore;
@@ -22,45 +21,45 @@ fn start(limits: Limits) -> Rig {
     rig
 }
 
-/// A core that keeps no frame which it can read again.
-fn forgetful() -> (Rig, Peer) {
+/// Starts a shard with the body cache disabled.
+fn start_uncached() -> (Rig, Peer) {
     let mut rig = start(Limits { cache_bytes_max: 0, ..Limits::default() });
     let peer = rig.connect();
     (rig, peer)
 }
 
-/// Writes the body of a message again, in the open block.
-fn write_again(rig: &mut Rig, queue: QueueId, seq: u64) {
-    let slot = rig.core.durable.queue(queue).and_then(|q| q.slots.get(seq)).expect("it is there");
-    let body = slot.body().expect("it is in the log");
+/// Relocates a message body into the open block.
+fn relocate(rig: &mut Rig, queue: QueueId, seq: u64) {
+    let slot = rig.core.durable.queue(queue).and_then(|q| q.slots.get(seq)).expect("exists");
+    let body = slot.body().expect("logged body");
     let bytes = rig.store.fetch(ShardId(0), &[body]).remove(0);
     rig.core.move_bodies(vec![(Survivor { what: Placed::Queue(queue, Seq(seq)), body }, bytes)]);
 }
 
-/// Writes the body of an event again, in the open block.
-fn write_event_again(rig: &mut Rig, offset: u64) {
-    let topic = rig.core.durable.topics().next().expect("there is one");
+/// Relocates an event body into the open block.
+fn relocate_event(rig: &mut Rig, offset: u64) {
+    let topic = rig.core.durable.topics().next().expect("exists");
     let what = Placed::Topic(topic.id, Offset(offset));
-    let body = topic.entries.get(offset).expect("it is there").body();
+    let body = topic.entries.get(offset).expect("exists").body();
     let bytes = rig.store.fetch(ShardId(0), &[body]).remove(0);
     rig.core.move_bodies(vec![(Survivor { what, body }, bytes)]);
 }
 
 #[test]
-fn a_replay_misses_no_event_that_is_being_written_again() {
+fn replay_includes_an_event_that_is_being_relocated() {
     for moved in 0..3_usize {
-        let (mut rig, mut peer) = forgetful();
+        let (mut rig, mut peer) = start_uncached();
         for body in ["a", "b", "c"] {
             rig.put(&mut peer, Publish::to_topic(name("t"), frame(body)));
         }
         let what = Subscribe { patterns: vec![name("t")], from: From::Earliest };
         let mut subscription = rig.subscribe(what).expect("subscribed");
-        write_event_again(&mut rig, moved as u64);
+        relocate_event(&mut rig, moved as u64);
         let waker = std::task::Waker::noop();
         let mut items = Vec::new();
-        // the page is asked for while the body stands in the open block
-        let asked = subscription.poll_next(&mut std::task::Context::from_waker(waker), &mut items, 10);
-        assert!(asked.is_pending() && items.is_empty());
+        // Request the page while the body is in the open block.
+        let poll = subscription.poll_next(&mut std::task::Context::from_waker(waker), &mut items, 10);
+        assert!(poll.is_pending() && items.is_empty());
         rig.take_inbox();
         rig.pass();
         items.extend(rig.read(&mut subscription));
@@ -71,32 +70,32 @@ fn a_replay_misses_no_event_that_is_being_written_again() {
                 FeedItem::Lost { .. } => "lost".to_owned(),
             })
             .collect();
-        assert_eq!(bodies, ["a", "b", "c"], "{moved} was written again");
+        assert_eq!(bodies, ["a", "b", "c"], "{moved} was relocated");
     }
 }
 
 #[test]
-fn a_history_ends_before_an_event_that_is_being_written_again_and_waits_for_the_first_one() {
-    let (mut rig, mut peer) = forgetful();
+fn history_page_stops_at_a_relocating_event_unless_it_is_first() {
+    let (mut rig, mut peer) = start_uncached();
     for body in ["a", "b", "c"] {
         rig.put(&mut peer, Publish::to_topic(name("t"), frame(body)));
     }
     for (moved, expected) in [(0, ("abc", None)), (1, ("a", Some(1))), (2, ("ab", Some(2)))] {
-        write_event_again(&mut rig, moved);
+        relocate_event(&mut rig, moved);
         let from = GroupStart::Earliest;
         let query = HistoryQuery { topic: name("t"), from, before: None, until_ms: None, max: 10 };
         let id = rig.send(&mut peer, vec![Request::Query(Query::History(query))])[0];
         let history = rig.until_history(&mut peer, id);
         let bodies: String = history.events.iter().map(|e| String::from_utf8_lossy(e.frame.data())).collect();
-        assert_eq!((bodies.as_str(), history.next.map(|n| n.0)), expected, "{moved} was written again");
+        assert_eq!((bodies.as_str(), history.next.map(|n| n.0)), expected, "{moved} was relocated");
         rig.settle();
     }
-    let topic = rig.core.durable.topic(TopicId(0)).expect("it is there");
+    let topic = rig.core.durable.topic(TopicId(0)).expect("exists");
     assert_eq!(topic.entries.iter().count(), 3);
 }
 
 #[test]
-fn a_shard_in_which_nothing_changes_writes_no_snapshots() {
+fn idle_shard_writes_no_snapshots() {
     let mut rig = start(Limits { snapshot_every_ms: 1000, ..Limits::default() });
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -115,16 +114,16 @@ fn a_shard_in_which_nothing_changes_writes_no_snapshots() {
         rig.settle();
         rig.until_kept();
     }
-    let made = snapshots(&rig) - before;
-    assert!((20..=27).contains(&made), "{made} in 25 intervals with changes");
+    let written = snapshots(&rig) - before;
+    assert!((20..=27).contains(&written), "{written} in 25 intervals with changes");
 }
 
 #[test]
-fn a_queue_whose_head_changes_has_one_timer_for_it() {
+fn head_expiry_timers_do_not_accumulate() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
-    // each head expires earlier than the one before it, and one stays
+    // Each head expires earlier than the previous one, and one message remains.
     for round in 0..20_u64 {
         for n in 0..10 {
             let ttl_ms = Some(10_000 - 1000 * n);
@@ -147,7 +146,7 @@ fn a_queue_whose_head_changes_has_one_timer_for_it() {
 }
 
 #[test]
-fn a_message_that_somebody_else_could_take_is_forgotten_as_undeliverable() {
+fn ack_clears_the_undeliverable_count() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", super::rig::dead_to("dead"))).expect("declared");
@@ -162,8 +161,8 @@ fn a_message_that_somebody_else_could_take_is_forgotten_as_undeliverable() {
 }
 
 #[test]
-fn an_early_message_that_is_written_again_when_it_is_due_is_routed() {
-    let (mut rig, mut peer) = forgetful();
+fn delayed_message_is_routed_while_being_relocated() {
+    let (mut rig, mut peer) = start_uncached();
     let spec = ExchangeSpec {
         name: name("later"),
         kind: ExchangeKind::Delayed(Box::new(ExchangeKind::Fanout)),
@@ -189,28 +188,28 @@ fn an_early_message_that_is_written_again_when_it_is_due_is_routed() {
         ..Publish::new(name("later"), name("k"), frame(body))
     };
     rig.put(&mut peer, publish("a", Some(u64::MAX)));
-    let park = *rig.core.parks.keys().next().expect("there is one");
+    let park = *rig.core.parks.keys().next().expect("exists");
     rig.wait(1000);
-    write_again(&mut rig, park, 1);
+    relocate(&mut rig, park, 1);
     rig.send(&mut peer, vec![pull(1, "q", 1, 5000, true)]);
     rig.settle();
-    let got: Vec<String> = rig.until_fetched(&mut peer).iter().map(text).collect();
-    assert_eq!(got, ["a"], "and the longest time to live is no short one");
+    let received: Vec<String> = rig.until_fetched(&mut peer).iter().map(text).collect();
+    assert_eq!(received, ["a"], "the maximum TTL must not overflow");
 }
 
 #[test]
-fn a_head_that_is_written_again_when_a_consumer_comes_is_delivered() {
-    let (mut rig, mut peer) = forgetful();
+fn head_is_delivered_while_being_relocated() {
+    let (mut rig, mut peer) = start_uncached();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
     rig.put(&mut peer, message("q", "a"));
-    write_again(&mut rig, QueueId(0), 1);
+    relocate(&mut rig, QueueId(0), 1);
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();
     assert_eq!(peer.texts(), ["a"]);
 }
 
 #[test]
-fn a_topic_gives_back_more_than_a_slice_a_second() {
+fn retention_removes_more_than_one_slice_per_second() {
     let mut rig = start(Limits { topic_age_ms_max: 1000, ..Limits::default() });
     let mut peer = rig.connect();
     let spec = TopicSpec { name: name("t"), age_ms_max: None, bytes_max: None };
@@ -225,7 +224,7 @@ fn a_topic_gives_back_more_than_a_slice_a_second() {
         rig.wait(20);
         rig.settle();
     }
-    let topic = rig.core.durable.topics().next().expect("there is one");
+    let topic = rig.core.durable.topics().next().expect("exists");
     assert_eq!(topic.entries.first(), topic.entries.next());
     assert!(matches!(rig.call(&mut peer, Request::Query(Query::Topics)), Ok(Reply::Topics(_))));
 }

@@ -1,4 +1,4 @@
-//! Length and byte limits: what is dropped, what is refused, and what does not count.
+//! Queue length and byte limits.
 
 use super::rig::{
     Peer, Rig, consumer, corpses, dead_to, info, message, name, pull, queue, seq, settlement, text,
@@ -30,7 +30,7 @@ fn publish(body: &str) -> Request {
 }
 
 #[test]
-fn the_oldest_ready_message_leaves_a_queue_that_is_too_long() {
+fn overflow_drops_the_oldest_ready_message() {
     let (mut rig, mut peer) = rig_with(limited(Overflow::DropHead, 2));
     for body in ["a", "b", "c", "d"] {
         rig.put(&mut peer, message("q", body));
@@ -57,7 +57,7 @@ fn leased_messages_do_not_count_until_they_return() {
 }
 
 #[test]
-fn what_a_consumer_takes_at_once_is_never_too_many() {
+fn immediately_delivered_messages_do_not_overflow() {
     for overflow in [Overflow::DropHead, Overflow::RejectPublish] {
         let (mut rig, mut peer) = rig_with(limited(overflow, 1));
         rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
@@ -69,25 +69,25 @@ fn what_a_consumer_takes_at_once_is_never_too_many() {
 }
 
 #[test]
-fn what_returns_to_a_queue_that_is_too_long_is_with_its_consumer_again_before_the_next_settlement() {
+fn requeue_into_a_full_queue_is_redelivered_before_the_next_settlement() {
     let (mut rig, mut peer) = rig_with(limited(Overflow::DropHead, 1));
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();
     rig.send(&mut peer, ["a", "b"].map(publish).to_vec());
     rig.settle();
     assert_eq!(peer.texts(), ["a", "b"]);
-    let again = settlement(1, &[Seq(1), Seq(2)], Outcome::Requeue { delay_ms: 0 });
+    let requeue = settlement(1, &[Seq(1), Seq(2)], Outcome::Requeue { delay_ms: 0 });
     let ack = settlement(1, &[Seq(1)], Outcome::Ack);
-    rig.send(&mut peer, vec![Request::Settle(again), Request::Settle(ack)]);
+    rig.send(&mut peer, vec![Request::Settle(requeue), Request::Settle(ack)]);
     rig.settle();
     assert_eq!(peer.texts(), ["a", "b"], "none was dropped");
-    let left = info(&mut rig, &mut peer, "q");
-    assert_eq!((left.ready, left.unacked), (0, 1), "the ack is of what came again");
+    let status = info(&mut rig, &mut peer, "q");
+    assert_eq!((status.ready, status.unacked), (0, 1), "the ack applies to the redelivery");
     assert_eq!(corpses(&mut rig, &mut peer, "dead"), []);
 }
 
 #[test]
-fn a_queue_of_length_0_gives_to_who_waits_and_keeps_nothing() {
+fn zero_length_queue_delivers_only_to_waiting_consumers() {
     let (mut rig, mut peer) = rig_with(limited(Overflow::DropHead, 0));
     rig.put(&mut peer, message("q", "a"));
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 0);
@@ -97,7 +97,7 @@ fn a_queue_of_length_0_gives_to_who_waits_and_keeps_nothing() {
 }
 
 #[test]
-fn a_publish_that_a_full_queue_refuses_is_answered_as_its_publisher_asked() {
+fn overflow_rejection_follows_the_confirm_mode() {
     let (mut rig, mut peer) = rig_with(limited(Overflow::RejectPublish, 1));
     rig.put(&mut peer, message("q", "a"));
     let ids = rig.send(
@@ -125,7 +125,7 @@ fn a_publish_that_a_full_queue_refuses_is_answered_as_its_publisher_asked() {
 }
 
 #[test]
-fn another_queue_of_the_same_publish_gets_the_message_all_the_same() {
+fn overflow_rejection_does_not_affect_other_target_queues() {
     let (mut rig, mut peer) = rig_with(limited(Overflow::RejectPublish, 1));
     let mut both = Publish { answer: Answer::Reply, ..message("q", "a") };
     both.keys.push(name("dead"));
@@ -137,7 +137,7 @@ fn another_queue_of_the_same_publish_gets_the_message_all_the_same() {
 }
 
 #[test]
-fn a_refused_message_is_dead_lettered_when_the_queue_says_so() {
+fn reject_publish_dlx_dead_letters_the_new_message() {
     let (mut rig, mut peer) = rig_with(limited(Overflow::RejectPublishDeadLetter, 1));
     rig.put(&mut peer, message("q", "a"));
     let refused =
@@ -163,7 +163,7 @@ fn an_atomic_request_that_does_not_fit_is_refused_as_a_whole() {
 }
 
 #[test]
-fn bytes_of_the_data_count_and_nothing_around_it() {
+fn byte_limit_counts_only_the_payload() {
     let properties = QueueProperties { bytes_max: Some(100), ..dead_to("dead") };
     let (mut rig, mut peer) = rig_with(properties);
     let body = |mark: char| mark.to_string().repeat(40);
@@ -171,7 +171,7 @@ fn bytes_of_the_data_count_and_nothing_around_it() {
         rig.put(&mut peer, message("q", &body(mark)));
     }
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 2);
-    // and so they do after a restart
+    // Payload sizes survive a restart.
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
     rig.put(&mut peer, message("q", &"c".repeat(20)));
@@ -179,14 +179,14 @@ fn bytes_of_the_data_count_and_nothing_around_it() {
     rig.put(&mut peer, message("q", "d"));
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 3);
     rig.put(&mut peer, message("q", &"e".repeat(101)));
-    assert_eq!(info(&mut rig, &mut peer, "q").ready, 0, "it does not even fit alone");
+    assert_eq!(info(&mut rig, &mut peer, "q").ready, 0, "the message alone exceeds the limit");
     let dead = corpses(&mut rig, &mut peer, "dead");
     assert_eq!(dead.iter().map(|d| &d.0[..1]).collect::<Vec<_>>(), ["a", "b", "c", "d", "e"]);
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
 #[test]
-fn bytes_come_and_go_with_leases_delays_purges_and_refusals() {
+fn byte_limit_tracks_leases_delays_and_purges() {
     let properties = QueueProperties {
         bytes_max: Some(10),
         overflow: Overflow::RejectPublish,
@@ -201,14 +201,14 @@ fn bytes_come_and_go_with_leases_delays_purges_and_refusals() {
     assert!(!fits(&mut rig, &mut peer, 3));
     rig.send(&mut peer, vec![pull(1, "q", 1, 0, false)]);
     let held = rig.until_fetched(&mut peer);
-    assert!(fits(&mut rig, &mut peer, 10), "what is held does not count");
+    assert!(fits(&mut rig, &mut peer, 10), "leased messages do not count");
     let ack = settlement(1, &[seq(&held[0])], Outcome::Ack);
     rig.call(&mut peer, Request::Settle(ack)).expect("acked");
     assert!(!fits(&mut rig, &mut peer, 1));
     let purge = Request::Define(crate::types::request::Define::Purge(name("q")));
     rig.call(&mut peer, purge).expect("purged");
     rig.put(&mut peer, Publish { delay_ms: 50, ..message("q", &"y".repeat(7)) });
-    assert!(fits(&mut rig, &mut peer, 5), "what waits for its time does not count");
+    assert!(fits(&mut rig, &mut peer, 5), "delayed messages do not count");
     rig.wait(50);
     rig.settle();
     assert!(!fits(&mut rig, &mut peer, 1));
@@ -216,7 +216,7 @@ fn bytes_come_and_go_with_leases_delays_purges_and_refusals() {
 }
 
 #[test]
-fn full_queues_that_dead_letter_into_each_other_come_to_rest() {
+fn dead_letter_cycle_between_full_queues_terminates() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let to = |key: &str| QueueProperties { length_max: Some(3), ..dead_to(key) };
@@ -233,7 +233,7 @@ fn full_queues_that_dead_letter_into_each_other_come_to_rest() {
 }
 
 #[test]
-fn a_publish_that_one_of_its_queues_refused_is_no_repetition_when_it_comes_again() {
+fn retry_of_a_partly_rejected_publish_is_not_a_duplicate() {
     let (mut rig, mut peer) = rig_with(limited(Overflow::RejectPublish, 1));
     rig.call(&mut peer, queue("a", QueueProperties::default())).expect("declared");
     for to in ["a", "q"] {
@@ -255,7 +255,7 @@ fn a_publish_that_one_of_its_queues_refused_is_no_repetition_when_it_comes_again
     }
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 1);
     match rig.call(&mut peer, Request::Publish(publish)) {
-        Ok(Reply::Published(p)) => assert!(p.duplicate, "all of it is there now"),
+        Ok(Reply::Published(p)) => assert!(p.duplicate, "every queue has accepted the message"),
         other => panic!("{other:?}"),
     }
     assert_eq!(rig.hashes().0, rig.hashes().1);

@@ -1,4 +1,4 @@
-//! What the log promises: a clean end, numbers that are not used again, nothing after a failure.
+//! Log behaviour on shutdown, on storage failure and with unknown records.
 
 use framegate_storage::{Lsn, ShardId, ShardStore};
 
@@ -8,7 +8,7 @@ use crate::types::definition::QueueProperties;
 use crate::types::request::{Answer, Publish, Request};
 
 #[test]
-fn numbers_that_somebody_saw_are_not_used_again_after_a_clean_stop() {
+fn clean_stop_does_not_reuse_delivered_sequence_numbers() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -27,8 +27,8 @@ fn numbers_that_somebody_saw_are_not_used_again_after_a_clean_stop() {
     let mut peer = rig.connect();
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.put(&mut peer, message("q", "d"));
-    let got = peer.deliveries();
-    assert_eq!(got.iter().map(|d| seq(d).0).collect::<Vec<_>>(), [4]);
+    let received = peer.deliveries();
+    assert_eq!(received.iter().map(|d| seq(d).0).collect::<Vec<_>>(), [4]);
 }
 
 #[test]
@@ -44,11 +44,11 @@ fn after_the_last_block_nothing_is_appended() {
     rig.pass();
     let blocks = rig.store.read(ShardId(0), framegate_storage::Pos(0), usize::MAX).expect("read");
     assert!(blocks.last().is_some_and(|b| b.flags.clean_shutdown));
-    assert_eq!(peer.effects().len(), 1, "what was promised has left, and nothing else");
+    assert_eq!(peer.effects().len(), 1, "only the confirm is sent");
 }
 
 #[test]
-fn after_a_failure_nothing_leaves_and_nothing_grows() {
+fn failed_shard_sends_and_buffers_nothing() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");

@@ -1,4 +1,4 @@
-//! The core alone: time is injected, durability is steered by hand, no thread decides anything.
+//! Deterministic shard scenarios with injected time and manually controlled durability.
 
 mod answers;
 mod browse;

@@ -1,4 +1,4 @@
-//! What is read back for consumers has a budget of its own: it waits for its turn, is bounded, and starves nobody.
+//! Read-ahead has its own budget, which is bounded and shared fairly between queues.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,7 +11,7 @@ use crate::types::definition::QueueProperties;
 use crate::types::ids::Seq;
 use crate::types::request::{Outcome, Request};
 
-/// A core whose cache holds nothing.
+/// Starts a shard with the body cache disabled.
 fn rig(read_ahead_bytes_max: usize) -> (Rig, Peer) {
     let limits = Limits { cache_bytes_max: 0, read_ahead_bytes_max, ..Limits::default() };
     let mut rig = Rig::start(&MemoryStore::paused(), Now { wall_ms: 1_000_000, mono_ms: 10 }, limits);
@@ -32,7 +32,7 @@ fn number(text: &str) -> u64 {
 }
 
 #[test]
-fn what_was_read_for_a_slow_consumer_is_not_read_again() {
+fn bodies_read_ahead_for_a_slow_consumer_are_not_reread() {
     const MESSAGES: u64 = 100;
     let (mut rig, mut peer) = rig(1 << 20);
     fill(&mut rig, &mut peer, "q", MESSAGES, 100);
@@ -40,7 +40,7 @@ fn what_was_read_for_a_slow_consumer_is_not_read_again() {
     for n in 0..MESSAGES {
         let deliveries = rig.until(&mut peer);
         assert_eq!(deliveries.iter().map(|d| number(&text(d))).collect::<Vec<_>>(), [n]);
-        // what is published meanwhile needs the cache
+        // New publishes compete for memory.
         rig.put(&mut peer, message("q", "later"));
         rig.call(&mut peer, Request::Settle(settlement(1, &[seq(&deliveries[0])], Outcome::Ack)))
             .expect("acked");
@@ -55,7 +55,7 @@ fn what_was_read_for_a_slow_consumer_is_not_read_again() {
 }
 
 #[test]
-fn the_budget_holds_and_every_queue_has_its_turn() {
+fn read_ahead_stays_within_budget_and_serves_every_queue() {
     const QUEUES: u32 = 5;
     const MESSAGES: u64 = 20;
     const BUDGET: usize = 3000;
@@ -98,7 +98,7 @@ fn a_message_larger_than_the_budget_is_read_alone_and_a_lease_holds_no_budget() 
 }
 
 #[test]
-fn queue_that_nobody_takes_from_has_those_in_memory_that_go_first() {
+fn idle_queue_caches_its_head() {
     const MESSAGES: u64 = 100;
     let limits = Limits { cache_bytes_max: 24_000, ..Limits::default() };
     let mut rig = Rig::start(&MemoryStore::paused(), Now { wall_ms: 1_000_000, mono_ms: 10 }, limits);

@@ -1,4 +1,4 @@
-//! A queue with a single active consumer: order is kept, and another one takes over.
+//! Single active consumer selection and failover.
 
 use super::rig::{Peer, Rig, consumer, message, name, queue, seq, settlement};
 use crate::types::definition::QueueProperties;
@@ -22,7 +22,7 @@ fn put(rig: &mut Rig, bodies: &[&str]) {
 }
 
 #[test]
-fn one_gets_everything_until_it_is_cancelled_then_the_next_one() {
+fn standby_takes_over_when_the_active_consumer_is_cancelled() {
     let (mut rig, mut first) = rig();
     let mut second = rig.connect();
     rig.call(&mut first, Request::Consume(consumer(1, "q", None))).expect("consumes");
@@ -32,7 +32,7 @@ fn one_gets_everything_until_it_is_cancelled_then_the_next_one() {
     rig.call(&mut first, Request::Cancel(ConsumerId(1))).expect("cancelled");
     put(&mut rig, &["c"]);
     assert_eq!((first.texts(), second.texts()), (vec![], vec!["c".to_owned()]));
-    // what the first one holds stays its own until it is settled or gone
+    // The cancelled consumer keeps its leases until it settles them or disconnects.
     rig.disconnect(first);
     assert_eq!(
         second.deliveries().iter().map(|d| (seq(d).0, d.redelivered)).collect::<Vec<_>>(),
@@ -41,7 +41,7 @@ fn one_gets_everything_until_it_is_cancelled_then_the_next_one() {
 }
 
 #[test]
-fn a_lost_connection_makes_room_for_the_highest_priority_and_the_oldest_within_it() {
+fn failover_prefers_priority_then_age() {
     let (mut rig, mut active) = rig();
     rig.call(&mut active, Request::Consume(consumer(1, "q", None))).expect("consumes");
     rig.call(&mut active, Request::Consume(consumer(2, "q", None))).expect("consumes");
@@ -56,21 +56,21 @@ fn a_lost_connection_makes_room_for_the_highest_priority_and_the_oldest_within_i
     assert_eq!(active.texts(), ["a"]);
     rig.disconnect(active);
     put(&mut rig, &["b"]);
-    let got: Vec<Vec<String>> = peers.iter_mut().map(Peer::texts).collect();
-    assert_eq!(got, [vec![], vec!["a".to_owned(), "b".into()], vec![], vec![]]);
+    let received: Vec<Vec<String>> = peers.iter_mut().map(Peer::texts).collect();
+    assert_eq!(received, [vec![], vec!["a".to_owned(), "b".into()], vec![], vec![]]);
 }
 
 #[test]
-fn the_others_get_nothing_while_the_active_one_has_no_credit() {
+fn standby_receives_nothing_while_the_active_consumer_lacks_credit() {
     let (mut rig, mut first) = rig();
     let mut second = rig.connect();
     rig.call(&mut first, Request::Consume(consumer(1, "q", Some(1)))).expect("consumes");
     rig.call(&mut second, Request::Consume(consumer(1, "q", None))).expect("consumes");
     put(&mut rig, &["a", "b", "c"]);
-    let got = first.deliveries();
-    assert_eq!((got.len(), second.texts().len()), (1, 0));
+    let received = first.deliveries();
+    assert_eq!((received.len(), second.texts().len()), (1, 0));
     rig.call(&mut second, Request::Credit(Credit::Consumer(ConsumerId(1), Some(9)))).expect("set");
-    rig.call(&mut first, Request::Settle(settlement(1, &[seq(&got[0])], Outcome::Ack))).expect("acked");
+    rig.call(&mut first, Request::Settle(settlement(1, &[seq(&received[0])], Outcome::Ack))).expect("acked");
     assert_eq!((first.texts(), second.texts()), (vec!["b".to_owned()], vec![]));
 }
 

@@ -1,5 +1,4 @@
-//! What a rig starts over: a paused store in memory, or a journal over simulated files whose reports are held back until
-//! a test lets them go.
+//! Test stores whose durability reports are withheld until the test releases them.
 
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -13,7 +12,7 @@ use framegate_storage_journal::sim::{Crash, SimFiles};
 use framegate_storage_journal::{Journal, Options};
 use framegate_storage_memory::MemoryStore;
 
-/// See the module; clones are the same one.
+/// A shared handle to a paused memory store, or to a journal on simulated files.
 #[derive(Clone)]
 pub(crate) enum Store {
     Memory(MemoryStore),
@@ -55,7 +54,7 @@ impl Store {
         }
     }
 
-    /// The files as they are now, by name.
+    /// Returns the name and contents of every file.
     pub(crate) fn image(&self) -> Vec<(String, Vec<u8>)> {
         let Self::Files(store) = self else { return Vec::new() };
         let files = lock(&store.files);
@@ -66,31 +65,31 @@ impl Store {
         files.paths().into_iter().filter_map(named).collect()
     }
 
-    /// Lets so many blocks be reported. Gives how many were.
+    /// Reports up to `blocks` blocks as durable and returns how many were reported.
     pub(crate) fn release(&self, blocks: usize) -> usize {
         match self {
             Self::Memory(store) => store.release(blocks),
-            Self::Files(store) => store.let_go(blocks),
+            Self::Files(store) => store.release_reports(blocks),
         }
     }
 
-    /// Blocks that are not reported.
+    /// Returns the number of unreported blocks.
     pub(crate) fn waiting(&self) -> usize {
         match self {
             Self::Memory(store) => store.waiting(),
-            Self::Files(store) => lock(&store.held).blocks.len(),
+            Self::Files(store) => lock(&store.pending).blocks.len(),
         }
     }
 
-    /// Position up to which nothing that was reported is lost by a power cut. `reported` and `synced`: up to which it was
-    /// reported, and what this said before.
+    /// Returns the sync count and the LSN that survives a power failure, given the reported LSN and the
+    /// previous result.
     pub(crate) fn synced(&self, reported: u64, before: (u64, u64)) -> (u64, u64) {
         match self {
             Self::Memory(store) => match store.usage(ShardId(0)).syncs {
                 syncs if syncs == before.0 => before,
                 syncs => (syncs, reported),
             },
-            Self::Files(store) => (0, before.1.max(lock(&store.held).synced)),
+            Self::Files(store) => (0, before.1.max(lock(&store.pending).synced)),
         }
     }
 
@@ -116,25 +115,25 @@ impl Store {
     }
 }
 
-/// Reports that are held back.
+/// Withheld durability reports.
 #[derive(Default)]
-struct Held {
-    /// Last records of blocks, and whether they asked for a sync.
+struct PendingReports {
+    /// The last LSN of each unreported block, and whether it requested a sync.
     blocks: VecDeque<(u64, bool)>,
-    /// Up to where the journal has reported.
+    /// The highest LSN that the journal has reported.
     reached: u64,
-    /// Last record of the newest block that was let go and had asked for a sync.
+    /// The last LSN of the newest released block that requested a sync.
     synced: u64,
     report: Option<ReportFn>,
     crashes: u64,
 }
 
-/// The journal.
+/// A journal on simulated files.
 #[derive(Clone, Default)]
 pub(crate) struct FileStore {
     files: Arc<Mutex<SimFiles>>,
     journal: Arc<Mutex<Option<Arc<Journal>>>>,
-    held: Arc<Mutex<Held>>,
+    pending: Arc<Mutex<PendingReports>>,
     reached: Arc<Condvar>,
 }
 
@@ -142,7 +141,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Small segments, so that many begin and go.
+/// Returns options with small segments, so that many are created and deleted.
 fn options() -> Options {
     let mut options = Options::new(PathBuf::from("/sim"));
     options.segment_bytes = 32 << 10;
@@ -153,38 +152,38 @@ fn options() -> Options {
 }
 
 impl FileStore {
-    fn now(&self) -> Result<Arc<Journal>, StoreError> {
-        let gone = || StoreError::Io { action: "use", path: "/sim".into(), detail: "crashed".to_owned() };
-        lock(&self.journal).clone().ok_or_else(gone)
+    fn current_journal(&self) -> Result<Arc<Journal>, StoreError> {
+        let crashed = || StoreError::Io { action: "use", path: "/sim".into(), detail: "crashed".to_owned() };
+        lock(&self.journal).clone().ok_or_else(crashed)
     }
 
-    fn let_go(&self, blocks: usize) -> usize {
-        let mut held = lock(&self.held);
-        let count = blocks.min(held.blocks.len());
-        let Some(last) = count.checked_sub(1).map(|at| held.blocks[at].0) else { return 0 };
-        while held.reached < last {
-            held = self.reached.wait(held).unwrap_or_else(PoisonError::into_inner);
+    fn release_reports(&self, blocks: usize) -> usize {
+        let mut pending = lock(&self.pending);
+        let count = blocks.min(pending.blocks.len());
+        let Some(last) = count.checked_sub(1).map(|at| pending.blocks[at].0) else { return 0 };
+        while pending.reached < last {
+            pending = self.reached.wait(pending).unwrap_or_else(PoisonError::into_inner);
         }
-        for (last, sync) in held.blocks.drain(..count).collect::<Vec<_>>() {
+        for (last, sync) in pending.blocks.drain(..count).collect::<Vec<_>>() {
             if sync {
-                held.synced = last;
+                pending.synced = last;
             }
         }
-        if let Some(report) = &mut held.report {
+        if let Some(report) = &mut pending.report {
             report(Report::Durable { upto: Lsn(last) });
         }
         count
     }
 
-    /// The process ends, or the power: whatever the threads of the journal are doing, their files are dead.
+    /// Simulates a kill or a power failure. The journal's threads lose access to the files immediately.
     fn crash(&self, power: bool) {
-        let mut held = lock(&self.held);
-        held.report = None;
-        held.crashes += 1;
-        let how = if power { Crash::Power(held.crashes) } else { Crash::Process };
-        drop(held);
+        let mut pending = lock(&self.pending);
+        pending.report = None;
+        pending.crashes += 1;
+        let crash = if power { Crash::Power(pending.crashes) } else { Crash::Process };
+        drop(pending);
         let mut files = lock(&self.files);
-        *files = files.crash(how);
+        *files = files.crash(crash);
         drop(files);
         let journal = lock(&self.journal).take();
         drop(journal);
@@ -193,7 +192,7 @@ impl FileStore {
 
 impl Front for FileStore {
     fn behind(&self) -> Result<Arc<dyn ShardStore>, StoreError> {
-        Ok(self.now()?)
+        Ok(self.current_journal()?)
     }
     fn name(&self) -> &'static str {
         "files"
@@ -210,21 +209,21 @@ impl Front for FileStore {
     fn claim(&self, shard: ShardId, report: ReportFn) -> Result<Claim, StoreError> {
         if let Some(journal) = lock(&self.journal).take() {
             journal.shutdown()?;
-            // the process ends, whoever still reads
+            // Simulate a process exit, which cuts off any remaining readers.
             let mut files = lock(&self.files);
             *files = files.crash(Crash::Process);
         }
         let files = lock(&self.files).clone();
         let journal = Arc::new(Journal::open_with(Arc::new(files), options())?);
-        let crashes = lock(&self.held).crashes;
-        *lock(&self.held) = Held { report: Some(report), crashes, ..Held::default() };
-        let (held, reached) = (Arc::clone(&self.held), Arc::clone(&self.reached));
+        let crashes = lock(&self.pending).crashes;
+        *lock(&self.pending) = PendingReports { report: Some(report), crashes, ..PendingReports::default() };
+        let (pending, reached) = (Arc::clone(&self.pending), Arc::clone(&self.reached));
         let claim = journal.claim(
             shard,
-            Box::new(move |said| {
-                if let Report::Durable { upto } = said {
-                    let mut held = lock(&held);
-                    held.reached = held.reached.max(upto.0);
+            Box::new(move |report| {
+                if let Report::Durable { upto } = report {
+                    let mut pending = lock(&pending);
+                    pending.reached = pending.reached.max(upto.0);
                     reached.notify_all();
                 }
             }),
@@ -233,9 +232,9 @@ impl Front for FileStore {
         Ok(claim)
     }
     fn append(&self, claim: &Claim, block: Block) -> Result<Pos, StoreError> {
-        let what = (block.last().0, block.sync);
-        let pos = self.now()?.append(claim, block)?;
-        lock(&self.held).blocks.push_back(what);
+        let entry = (block.last().0, block.sync);
+        let pos = self.current_journal()?.append(claim, block)?;
+        lock(&self.pending).blocks.push_back(entry);
         Ok(pos)
     }
 }

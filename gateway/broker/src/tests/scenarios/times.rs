@@ -1,4 +1,4 @@
-//! What becomes due: expiry, delays, leases, marks, the tick of an idle shard.
+//! Expiry, delays, lease timeouts, delivery watermarks and idle ticks.
 
 use super::rig::{Rig, consumer, dead_to, info, message, name, queue, seq, settlement, text};
 use crate::types::definition::QueueProperties;
@@ -18,7 +18,7 @@ fn a_message_expires_at_the_head_and_is_dead_lettered_with_its_former_ttl() {
     rig.put(&mut peer, with_ttl("c", 100));
     rig.wait(499);
     rig.settle();
-    assert_eq!(info(&mut rig, &mut peer, "q").ready, 3, "the head has not expired, what is behind it waits");
+    assert_eq!(info(&mut rig, &mut peer, "q").ready, 3, "messages expire only at the head");
     rig.wait(1);
     rig.settle();
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 2);
@@ -27,8 +27,8 @@ fn a_message_expires_at_the_head_and_is_dead_lettered_with_its_former_ttl() {
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 0);
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "dead", None))]);
     rig.settle();
-    let got = peer.deliveries();
-    let deaths: Vec<_> = got
+    let received = peer.deliveries();
+    let deaths: Vec<_> = received
         .iter()
         .map(|d| {
             (text(d), d.envelope.deaths[0].reason, d.envelope.deaths[0].ttl_ms, d.envelope.expires_at_ms)
@@ -55,7 +55,7 @@ fn an_expired_message_is_never_delivered_and_expiry_survives_a_restart() {
 }
 
 #[test]
-fn a_delayed_message_is_ready_at_its_time_and_at_its_place() {
+fn delayed_message_takes_its_original_position_when_due() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -78,7 +78,7 @@ fn a_delayed_message_is_ready_at_its_time_and_at_its_place() {
 }
 
 #[test]
-fn a_delayed_message_waits_on_after_a_restart_and_a_purge_leaves_it() {
+fn delayed_message_survives_a_restart_and_a_purge() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -98,7 +98,7 @@ fn a_delayed_message_waits_on_after_a_restart_and_a_purge_leaves_it() {
 }
 
 #[test]
-fn a_delay_for_exchanges_that_delay_is_none_elsewhere() {
+fn exchange_delay_is_ignored_by_other_exchange_types() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -109,7 +109,7 @@ fn a_delay_for_exchanges_that_delay_is_none_elsewhere() {
 }
 
 #[test]
-fn a_lease_that_is_extended_runs_out_later_than_the_others() {
+fn extended_lease_expires_later() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -125,15 +125,15 @@ fn a_lease_that_is_extended_runs_out_later_than_the_others() {
     rig.call(&mut peer, Request::Settle(settlement(1, &[Seq(2)], extend))).expect("extended");
     rig.wait(100);
     rig.settle();
-    let again = peer.deliveries();
-    assert_eq!(again.iter().map(|d| (seq(d).0, d.attempt)).collect::<Vec<_>>(), [(1, 2), (3, 2)]);
+    let redelivered = peer.deliveries();
+    assert_eq!(redelivered.iter().map(|d| (seq(d).0, d.attempt)).collect::<Vec<_>>(), [(1, 2), (3, 2)]);
     rig.wait(400);
     rig.settle();
     assert_eq!(peer.deliveries().iter().map(|d| seq(d).0).collect::<Vec<_>>(), [2]);
 }
 
 #[test]
-fn what_was_delivered_before_a_crash_is_marked_redelivered_after_it() {
+fn delivered_messages_are_marked_redelivered_after_a_crash() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -148,12 +148,12 @@ fn what_was_delivered_before_a_crash_is_marked_redelivered_after_it() {
     let mut peer = rig.connect();
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.pass();
-    let mut got = Vec::new();
-    while got.len() < 3 {
-        got.extend(rig.until(&mut peer));
+    let mut received = Vec::new();
+    while received.len() < 3 {
+        received.extend(rig.until(&mut peer));
     }
-    let seen: Vec<_> = got.iter().map(|d| (text(d), d.redelivered)).collect();
-    assert_eq!(seen, [("a".into(), true), ("b".into(), true), ("c".into(), false)]);
+    let flags: Vec<_> = received.iter().map(|d| (text(d), d.redelivered)).collect();
+    assert_eq!(flags, [("a".into(), true), ("b".into(), true), ("c".into(), false)]);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn an_idle_shard_appends_one_tick_and_no_more() {
 }
 
 #[test]
-fn the_shorter_of_the_messages_and_the_queues_time_to_live_holds() {
+fn shorter_of_message_and_queue_ttl_applies() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declared");
@@ -189,32 +189,32 @@ fn the_shorter_of_the_messages_and_the_queues_time_to_live_holds() {
     rig.put(&mut peer, message("q", "queue's"));
     rig.wait(399);
     rig.settle();
-    assert_eq!(info(&mut rig, &mut peer, "q").ready, 3, "none early");
+    assert_eq!(info(&mut rig, &mut peer, "q").ready, 3, "the deadline has not passed");
     rig.wait(1);
     rig.settle();
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 2);
-    // the log knows the time, whoever replays it
+    // The expiry time survives a restart.
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
     rig.wait(599);
     rig.settle();
-    assert_eq!(info(&mut rig, &mut peer, "q").ready, 2, "none early");
+    assert_eq!(info(&mut rig, &mut peer, "q").ready, 2, "the deadline has not passed");
     rig.wait(1);
     rig.settle();
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 0);
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "dead", None))]);
     rig.pass();
-    let mut got = Vec::new();
-    while got.len() < 3 {
-        got.extend(rig.until(&mut peer));
+    let mut received = Vec::new();
+    while received.len() < 3 {
+        received.extend(rig.until(&mut peer));
     }
-    let deaths: Vec<_> = got.iter().map(|d| (text(d), d.envelope.deaths[0].ttl_ms)).collect();
+    let deaths: Vec<_> = received.iter().map(|d| (text(d), d.envelope.deaths[0].ttl_ms)).collect();
     let expected = [("own", Some(400)), ("both", Some(9000)), ("queue's", None)];
-    assert_eq!(deaths, expected.map(|(body, ttl)| (body.to_owned(), ttl)), "what the publisher gave");
+    assert_eq!(deaths, expected.map(|(body, ttl)| (body.to_owned(), ttl)), "the history records the publisher's TTL");
 }
 
 #[test]
-fn a_message_without_any_time_is_delivered_at_once_or_not_at_all() {
+fn zero_ttl_message_is_delivered_immediately_or_expires() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let properties = QueueProperties { message_ttl_ms: Some(0), ..QueueProperties::default() };
@@ -232,7 +232,7 @@ fn a_message_without_any_time_is_delivered_at_once_or_not_at_all() {
 }
 
 #[test]
-fn a_delayed_message_lives_from_the_time_when_it_is_ready() {
+fn queue_ttl_starts_after_the_delay() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let properties = QueueProperties { message_ttl_ms: Some(100), ..QueueProperties::default() };

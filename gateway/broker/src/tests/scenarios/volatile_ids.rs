@@ -1,4 +1,4 @@
-//! Ids of exclusive and transient queues are given again, and nothing that was meant for the one before reaches the next.
+//! Reusing the ids of exclusive and non-durable queues never leaks state into the new queue.
 
 use super::rig::{Peer, Rig, consumer, info, message, name, queue, seq, settlement, text};
 use crate::handle::route_request;
@@ -20,7 +20,7 @@ fn delete(rig: &mut Rig, peer: &mut Peer, queue: &str) {
 }
 
 #[test]
-fn ids_never_run_out_while_queues_come_and_go() {
+fn ids_of_deleted_queues_are_reused() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.core.have_volatile_ids(8);
@@ -41,18 +41,18 @@ fn ids_never_run_out_while_queues_come_and_go() {
 }
 
 #[test]
-fn a_publish_that_was_routed_to_a_queue_that_went_does_not_reach_the_next_one_of_its_id() {
+fn stale_route_does_not_reach_a_queue_that_reuses_the_id() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.core.have_volatile_ids(1);
     declare(&mut rig, &mut peer, "old").expect("declared");
     let (user, vhost) = (Principal::unrestricted(name("test")), name("/"));
     let publish = Publish { answer: Answer::Reply, ..message("old", "for the old one") };
-    let late = route_request(rig.shared(), &user, &vhost, Request::Publish(publish));
+    let stale = route_request(rig.shared(), &user, &vhost, Request::Publish(publish));
     delete(&mut rig, &mut peer, "old");
     declare(&mut rig, &mut peer, "new").expect("declared");
     let to = AnswerTo::Request(ConnectionId(peer.id.0), RequestId(1000));
-    rig.core.task(to, peer.id, &vhost, late);
+    rig.core.task(to, peer.id, &vhost, stale);
     rig.settle();
     assert_eq!(info(&mut rig, &mut peer, "new").ready, 0);
     rig.put(&mut peer, message("new", "for the new one"));
@@ -60,7 +60,7 @@ fn a_publish_that_was_routed_to_a_queue_that_went_does_not_reach_the_next_one_of
 }
 
 #[test]
-fn an_id_is_free_at_once_and_the_timers_of_its_queue_are_not_those_of_the_next() {
+fn stale_timer_does_not_affect_a_queue_that_reuses_the_id() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.core.have_volatile_ids(1);
@@ -77,11 +77,11 @@ fn an_id_is_free_at_once_and_the_timers_of_its_queue_are_not_those_of_the_next()
     assert_eq!(peer.texts(), ["b"]);
     rig.wait(1000);
     rig.settle();
-    assert_eq!(info(&mut rig, &mut peer, "new").unacked, 1, "the timer of the old one gave nothing back");
+    assert_eq!(info(&mut rig, &mut peer, "new").unacked, 1, "the stale timer requeued nothing");
 }
 
 #[test]
-fn timers_of_queues_and_connections_that_are_gone_do_not_stay_until_they_are_due() {
+fn timers_of_deleted_queues_and_closed_connections_are_purged() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let before = rig.core.timers.len();
@@ -105,15 +105,15 @@ fn timers_of_queues_and_connections_that_are_gone_do_not_stay_until_they_are_due
         rig.settle();
         rig.disconnect(other);
     }
-    let left = rig.core.timers.len() - before;
-    assert!(left < 300, "{left} timers are left of 5050");
+    let remaining = rig.core.timers.len() - before;
+    assert!(remaining < 300, "{remaining} timers are left of 5050");
     rig.wait(1 << 40);
     rig.settle();
     assert!(rig.core.timers.len() < before + 10);
 }
 
 #[test]
-fn an_id_comes_again_though_its_queue_went_while_its_bodies_were_to_be_read_again() {
+fn id_is_reusable_while_a_read_retry_is_pending() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.core.have_volatile_ids(1);
@@ -121,5 +121,5 @@ fn an_id_comes_again_though_its_queue_went_while_its_bodies_were_to_be_read_agai
     let id = rig.core.editor.current().queue("/", "old").expect("there");
     rig.core.live.get_mut(&id).expect("live").loading = true;
     delete(&mut rig, &mut peer, "old");
-    declare(&mut rig, &mut peer, "new").expect("nothing is being read that could come back");
+    declare(&mut rig, &mut peer, "new").expect("no read is in flight");
 }

@@ -1,29 +1,33 @@
-//! What the driver can do, and random sequences of it. A command says everything by small numbers that are taken modulo
-//! what there is, so that a sequence still makes sense when some of it is left out.
+//! Driver commands and their random generation.
+//!
+//! Commands select objects by numbers that are reduced modulo the available choices, so a sequence stays
+//! valid when shrinking removes part of it.
 
 use super::groups::GroupCommand;
 use super::jobs::JobCommand;
 use super::requests::QUEUES;
+use crate::tests::rng::TestRng;
 use crate::types::request::Outcome;
 
-/// Few queues that have to do with each other: rings of dead letters, and limits with what becomes of the rest.
-const JOBS: &[&str] = &["work", "tasks", "work", "tasks", "plain", "volatile"];
-const FEW: [&[&str]; 4] = [
+/// The queues used by runs with jobs.
+const JOB_QUEUES: &[&str] = &["work", "tasks", "work", "tasks", "plain", "volatile"];
+/// Sets of interacting queues: dead-letter cycles, and limited queues with their dead-letter targets.
+const QUEUE_SETS: [&[&str]; 4] = [
     &["round", "turn"],
     &["round", "turn", "a", "dead"],
     &["short", "d.short", "strict", "letters", "d.letters"],
     &["gated", "single", "brief", "limited", "d.brief", "d.limited"],
 ];
 
-/// Connections that there are.
+/// The number of connections.
 pub(super) const PEERS: u64 = 3;
 
-/// One command. Numbers choose among names, connections and deliveries; see `requests`.
+/// A step of a simulation. The `requests` module maps its numbers to names and deliveries.
 #[derive(Debug, Clone)]
 pub(super) enum ModelCommand {
-    /// Publishes of one batch.
+    /// A batch of publishes.
     Publish(u64, Vec<Message>),
-    /// All or nothing: publishes and settlements.
+    /// An atomic request.
     Atomic(u64, Vec<Part>),
     Consume {
         peer: u64,
@@ -66,7 +70,7 @@ pub(super) enum ModelCommand {
     DeclareQueue {
         peer: u64,
         queue: u64,
-        other: bool,
+        mismatch: bool,
     },
     PassiveQueue {
         peer: u64,
@@ -85,7 +89,7 @@ pub(super) enum ModelCommand {
     DeclareExchange {
         peer: u64,
         exchange: u64,
-        other: bool,
+        mismatch: bool,
     },
     DeleteExchange {
         peer: u64,
@@ -100,7 +104,7 @@ pub(super) enum ModelCommand {
     DeclareTopic {
         peer: u64,
         topic: u64,
-        other: bool,
+        mismatch: bool,
     },
     DeleteTopic {
         peer: u64,
@@ -115,41 +119,36 @@ pub(super) enum ModelCommand {
     Unsubscribe {
         slot: u64,
     },
-    /// Looks at messages of a queue.
     Browse {
         peer: u64,
         queue: u64,
         max: u64,
-        /// Passed over.
+        /// The number of messages to skip.
         after: u64,
     },
-    /// Declares a queue whose name the broker makes, and publishes to it.
+    /// Declares a server-named queue and publishes to it.
     DeclareNamed(u64, Vec<Message>),
-    /// Looks at events of a topic.
     History {
         topic: u64,
         max: u64,
         from: u64,
         at: u64,
     },
-    /// Something with jobs.
     Job(u64, JobCommand),
-    /// Something with consumer groups.
     Group(u64, GroupCommand),
     Wait(u64),
-    /// Until the next thing is due, or the moment before.
+    /// Advances time to the next deadline, or to 1 ms before it if `true`.
     WaitDue(bool),
-    /// So many blocks become durable.
+    /// Makes this many blocks durable.
     Release(u64),
-    /// A connection is lost, and another one comes.
+    /// Drops a connection and opens a new one.
     Lose(u64),
-    /// The process ends in order, by a kill, or by a power cut, and starts again.
+    /// Restarts after a clean shutdown.
     Stop,
     Kill,
     Cut,
 }
 
-/// One message.
 #[derive(Debug, Clone)]
 pub(super) struct Message {
     pub(super) to: u64,
@@ -168,7 +167,6 @@ pub(super) enum Part {
     Settle(Settlement),
 }
 
-/// How messages are handed over.
 #[derive(Debug, Clone)]
 pub(super) struct Terms {
     pub(super) auto_ack: bool,
@@ -177,17 +175,17 @@ pub(super) struct Terms {
     pub(super) exclusive: bool,
 }
 
-/// A settlement of what somebody holds.
+/// A settlement of leased messages.
 #[derive(Debug, Clone)]
 pub(super) struct Settlement {
     pub(super) pick: u64,
     pub(super) count: u64,
     pub(super) outcome: Outcome,
-    /// 0: by token, maybe from elsewhere; 1: one that is not held; 2: one of them twice; otherwise by position.
-    pub(super) how: u64,
+    /// 0 settles by token, 1 includes an unknown position, 2 repeats a position, and other values settle
+    /// normally.
+    pub(super) mode: u64,
 }
 
-/// A binding.
 #[derive(Debug, Clone)]
 pub(super) struct Binding {
     pub(super) exchange: u64,
@@ -198,7 +196,7 @@ pub(super) struct Binding {
 }
 
 impl ModelCommand {
-    /// Its word, for counting.
+    /// Returns the command's coverage label.
     pub(super) fn word(&self) -> &'static str {
         match self {
             Self::Publish(..) => "publish",
@@ -239,43 +237,37 @@ impl ModelCommand {
     }
 }
 
-/// Random numbers by a seed (splitmix64), and what a life prefers.
+/// A seeded command generator.
 #[derive(Debug, Clone)]
 pub(super) struct Random {
-    state: u64,
-    /// Queues that this life knows, when it knows few; all otherwise.
+    rng: TestRng,
+    /// The queues to concentrate on, or empty for all.
     queues: &'static [&'static str],
-    /// Topics and groups more than anything else.
+    /// Whether to favour topics and groups.
     groups: bool,
-    /// Jobs as often as everything else.
+    /// Whether half of the commands are job commands.
     jobs: bool,
 }
 
 impl Random {
-    /// Every fourth life has jobs; every third one knows few queues, so that more happens in each.
+    /// Every fourth seed uses jobs. Every third uses only a few queues, so that more happens in each.
     pub(super) fn new(seed: u64) -> Self {
         let jobs = seed % 4 == 2;
         let queues = match seed % 3 {
-            _ if jobs => JOBS,
-            0 => FEW[(seed / 3) as usize % FEW.len()],
+            _ if jobs => JOB_QUEUES,
+            0 => QUEUE_SETS[(seed / 3) as usize % QUEUE_SETS.len()],
             _ => &[],
         };
-        Self { state: seed, queues, groups: seed % 3 == 1 && !jobs, jobs }
+        Self { rng: TestRng::new(seed), queues, groups: seed % 3 == 1 && !jobs, jobs }
     }
 
-    pub(super) fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
+    
 
     pub(super) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
+        self.rng.below(bound)
     }
 
-    /// Chooses among whatever there is.
+    /// Returns a selector for the caller to reduce modulo its choices.
     pub(super) fn any(&mut self) -> u64 {
         self.below(100_800)
     }
@@ -284,8 +276,8 @@ impl Random {
     fn queue(&mut self) -> u64 {
         let any = self.any();
         let count = QUEUES.len() as u64;
-        let known = self.queues.get((any % (self.queues.len() as u64).max(1)) as usize);
-        let at = known.and_then(|name| QUEUES.iter().position(|q| q == name));
+        let preferred = self.queues.get((any % (self.queues.len() as u64).max(1)) as usize);
+        let at = preferred.and_then(|name| QUEUES.iter().position(|q| q == name));
         at.map_or(any, |at| any / count * count + at as u64)
     }
 
@@ -327,10 +319,9 @@ impl Random {
             10 | 11 => Outcome::Undeliverable,
             _ => Outcome::Extend { lease_ms: 1 + self.below(2000) },
         };
-        Settlement { pick: self.any(), count: 1 + self.below(5), outcome, how: self.below(16) }
+        Settlement { pick: self.any(), count: 1 + self.below(5), outcome, mode: self.below(16) }
     }
 
-    /// The next command.
     pub(super) fn command(&mut self) -> ModelCommand {
         let peer = self.below(PEERS);
         if self.jobs && self.one_in(2) {
@@ -388,14 +379,14 @@ impl Random {
                 ModelCommand::Settles(peer, (0..count).map(|_| self.settlement()).collect())
             }
             119..=121 => ModelCommand::Recover { peer, consumer: self.maybe(2, |r| r.below(4)) },
-            122..=130 => ModelCommand::DeclareQueue { peer, queue, other: self.one_in(8) },
+            122..=130 => ModelCommand::DeclareQueue { peer, queue, mismatch: self.one_in(8) },
             131 => ModelCommand::PassiveQueue { peer, queue },
             132..=134 => {
                 let (if_unused, if_empty) = (self.one_in(3), self.one_in(3));
                 ModelCommand::DeleteQueue { peer, queue, if_unused, if_empty }
             }
             135..=137 => ModelCommand::Purge { peer, queue },
-            138..=140 => ModelCommand::DeclareExchange { peer, exchange: self.any(), other: self.one_in(6) },
+            138..=140 => ModelCommand::DeclareExchange { peer, exchange: self.any(), mismatch: self.one_in(6) },
             141 => ModelCommand::DeleteExchange { peer, exchange: self.any(), if_unused: self.one_in(2) },
             142..=151 => {
                 let binding = Binding {
@@ -407,7 +398,7 @@ impl Random {
                 };
                 ModelCommand::Bind { peer, binding, undo: self.one_in(4) }
             }
-            152 => ModelCommand::DeclareTopic { peer, topic: self.any(), other: self.one_in(3) },
+            152 => ModelCommand::DeclareTopic { peer, topic: self.any(), mismatch: self.one_in(3) },
             153 => ModelCommand::DeleteTopic { peer, topic: self.any() },
             154..=158 => ModelCommand::Subscribe {
                 slot: self.below(5),

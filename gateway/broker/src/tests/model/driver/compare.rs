@@ -1,4 +1,4 @@
-//! What the core says and holds beside what the model expects.
+//! Compares the shard's effects and state with the model.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,63 +14,63 @@ use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq};
 use crate::types::message::Delivery;
 use crate::types::request::{BindingInfo, Effect, JobInfo, JobReply, Query, Reply};
 
-/// Something that a connection hears, or that is decided and waits for its turn.
+/// An effect that a connection received, or a served pull whose reply is still queued.
 #[expect(clippy::large_enum_variant, reason = "there are few at a time")]
-enum Heard {
+enum Observed {
     Effect(Effect),
-    Decided(RequestId, Vec<Delivery>, u64, bool),
+    Fetched(RequestId, Vec<Delivery>, u64, bool),
     Pulled(RequestId, Vec<JobInfo>, bool),
 }
 
 impl Life {
-    /// Takes everything that was heard in this pass, in an order that makes sense, if there is one. True when there may be
-    /// more at once.
+    /// Validates the effects of this pass, searching for an interleaving that the model accepts. Returns
+    /// whether another pass is needed.
     pub(super) fn judge(&mut self) -> Result<bool, String> {
         let mut more = false;
-        let mut lines: BTreeMap<(ConnectionId, Option<RequestId>), VecDeque<Heard>> = BTreeMap::new();
+        let mut streams: BTreeMap<(ConnectionId, Option<RequestId>), VecDeque<Observed>> = BTreeMap::new();
         for at in 0..self.peers.len() {
             let (id, effects) = (self.peers[at].id, self.peers[at].effects());
-            let line = lines.entry((id, None)).or_default();
+            let stream = streams.entry((id, None)).or_default();
             for effect in effects {
                 let bytes = window_bytes(&effect);
                 if bytes > 0 && self.room.window_bytes < 1 << 20 {
                     self.rig.give_back(&self.peers[at], bytes);
                     more = true;
                 }
-                line.push_back(Heard::Effect(effect));
+                stream.push_back(Observed::Effect(effect));
             }
         }
         for at in 0..self.peers.len() {
             let id = self.peers[at].id;
-            let decided = self.decided(id, lines.get(&(id, None)));
-            lines.extend(decided.into_iter().map(|(request, heard)| ((id, Some(request)), [heard].into())));
+            let decided = self.served_pulls(id, streams.get(&(id, None)));
+            streams.extend(decided.into_iter().map(|(request, observed)| ((id, Some(request)), [observed].into())));
         }
-        while lines.values().any(|line| !line.is_empty()) {
-            let mut why = Vec::new();
-            let mut any = false;
-            for ((id, _), line) in &mut lines {
-                while let Some(heard) = line.front() {
-                    match accept(&mut self.model, *id, heard) {
+        while streams.values().any(|stream| !stream.is_empty()) {
+            let mut errors = Vec::new();
+            let mut progressed = false;
+            for ((id, _), stream) in &mut streams {
+                while let Some(observed) = stream.front() {
+                    match accept(&mut self.model, *id, observed) {
                         Ok(()) => {
-                            any = true;
-                            line.pop_front();
+                            progressed = true;
+                            stream.pop_front();
                         }
                         Err(reason) => {
-                            why.push(format!("connection {id} heard {}: {reason}", describe(heard)));
+                            errors.push(format!("connection {id} received {}: {reason}", describe(observed)));
                             break;
                         }
                     }
                 }
             }
-            if !any && !self.model.relieve() {
-                return Err(why.join("\n"));
+            if !progressed && !self.model.relieve() {
+                return Err(errors.join("\n"));
             }
         }
         while self.model.relieve() {}
         for (slot, subscription) in &mut self.subscriptions {
             for item in self.rig.read(subscription) {
-                let heard = self.model.hear(*slot, &item);
-                heard.map_err(|why| format!("subscription {slot}: {why}, heard {}", brief(&item)))?;
+                let observed = self.model.hear(*slot, &item);
+                observed.map_err(|error| format!("subscription {slot}: {error}, received {}", describe_item(&item)))?;
             }
         }
         if self.rig.load() {
@@ -80,37 +80,36 @@ impl Life {
         Ok(more)
     }
 
-    /// Pulls that are decided: their answers may wait behind what is not durable yet.
-    fn decided(&self, id: ConnectionId, line: Option<&VecDeque<Heard>>) -> Vec<(RequestId, Heard)> {
-        let said = line.into_iter().flatten();
-        let said = said.filter_map(|h| if let Heard::Effect(e) = h { Some(e) } else { None });
+    /// Returns newly served pulls, including those whose replies are waiting for durability.
+    fn served_pulls(&self, id: ConnectionId, stream: Option<&VecDeque<Observed>>) -> Vec<(RequestId, Observed)> {
+        let received = stream.into_iter().flatten();
+        let received = received.filter_map(|h| if let Observed::Effect(e) = h { Some(e) } else { None });
         let waits = self.rig.core.connections.get(&id).map(|c| c.gated.iter().map(|g| &g.1));
-        let mut found = Vec::new();
-        for effect in said.chain(waits.into_iter().flatten()) {
+        let mut served = Vec::new();
+        for effect in received.chain(waits.into_iter().flatten()) {
             if let Effect::Reply(request, Ok(Reply::Job(JobReply::Pulled(jobs)))) = effect
                 && !self.model.is_decided(id, *request)
             {
                 let queue =
                     jobs.first().and_then(|info| self.rig.core.editor.current().queue("/", &info.job.queue));
                 let is_cold = queue.is_some_and(|queue| is_cold(&self.rig.core, queue));
-                found.push((*request, Heard::Pulled(*request, jobs.clone(), is_cold)));
+                served.push((*request, Observed::Pulled(*request, jobs.clone(), is_cold)));
             }
             if let Effect::Reply(request, Ok(Reply::Fetched { messages, remaining })) = effect
                 && !self.model.is_decided(id, *request)
             {
-                let of_topic =
+                let is_topic =
                     messages.first().is_some_and(|m| self.model.world.topics.contains_key(&m.origin.name));
-                // frames of a group's events are read when somebody wants them
+                // Group events are read on demand.
                 let queue = messages.first().map(|m| QueueId(m.origin.id));
-                let is_cold = of_topic || queue.is_some_and(|queue| is_cold(&self.rig.core, queue));
-                found.push((*request, Heard::Decided(*request, messages.clone(), *remaining, is_cold)));
+                let is_cold = is_topic || queue.is_some_and(|queue| is_cold(&self.rig.core, queue));
+                served.push((*request, Observed::Fetched(*request, messages.clone(), *remaining, is_cold)));
             }
         }
-        found
+        served
     }
 
-    /// Behind which record of the pass a transient message waits, in a queue that shows only what is durable, is the core's
-    /// choice: it is taken over.
+    /// Adopts the LSN that the shard chose for each transient message in a `deliver_durable` queue.
     pub(super) fn resolve_gates(&mut self) {
         let (core, pass) = (&self.rig.core, self.model.pass());
         self.model.wait_for_turn(core.gated_feed.len());
@@ -131,16 +130,16 @@ impl Life {
         }
     }
 
-    /// Names, numbers and sizes of queues.
+    /// Compares the names, counts and sizes of all queues.
     pub(super) fn compare_counts(&mut self) -> Result<(), String> {
         let Ok(Reply::Queues(queues)) = self.rig.core.query(&name("/"), Query::Queues) else {
             return Err("no list of queues".to_owned());
         };
-        let seen: Vec<_> = queues
+        let actual: Vec<_> = queues
             .iter()
             .map(|q| (q.name.clone(), q.durable, q.ready, q.unacked, q.bytes, q.consumers))
             .collect();
-        let wanted: Vec<_> = self
+        let expected: Vec<_> = self
             .model
             .world
             .queues
@@ -150,15 +149,15 @@ impl Life {
                 (name.clone(), q.spec.durable, q.ready(), q.unacked(), q.bytes(), consumers)
             })
             .collect();
-        if seen != wanted {
+        if actual != expected {
             return Err(format!(
-                "queues (name, durable, ready, unacked, bytes, consumers)\n{seen:?}, not\n{wanted:?}"
+                "queues (name, durable, ready, unacked, bytes, consumers)\n{actual:?}, not\n{expected:?}"
             ));
         }
         Ok(())
     }
 
-    /// Everything that is there, message by message.
+    /// Compares all state, message by message.
     pub(super) fn compare_content(&mut self) -> Result<(), String> {
         self.compare_counts()?;
         self.compare_definitions()?;
@@ -172,7 +171,7 @@ impl Life {
     fn compare_messages(&mut self) -> Result<(), String> {
         let core = &self.rig.core;
         for (name, queue) in &self.model.world.queues {
-            let id = core.editor.current().queue("/", name).ok_or(format!("{name} is not there"))?;
+            let id = core.editor.current().queue("/", name).ok_or(format!("{name} does not exist"))?;
             let state = core.state(id).queue(id).ok_or(format!("{name} has no state"))?;
             let live = core.live.get(&id).ok_or(format!("{name} is not live"))?;
             let seqs: Vec<u64> = state.slots.iter().map(|(seq, _)| seq).collect();
@@ -181,7 +180,7 @@ impl Life {
             }
             for (seq, message) in seqs.into_iter().zip(&queue.messages) {
                 let text = text(&message.frame);
-                if queue.number(message).is_some_and(|known| known != seq) {
+                if queue.number(message).is_some_and(|expected| expected != seq) {
                     return Err(format!("'{text}' of {name} has number {seq}"));
                 }
                 let envelope = state.envelope(Seq(seq));
@@ -197,7 +196,7 @@ impl Life {
                 }
                 let cached = live.frames.get(&seq);
                 if cached.is_some_and(|frame| frame.as_bytes() != message.frame.as_bytes()) {
-                    return Err(format!("'{text}' of {name} is another frame in memory"));
+                    return Err(format!("'{text}' of {name} differs in the cache"));
                 }
             }
         }
@@ -208,9 +207,9 @@ impl Life {
         let Ok(Reply::Topics(topics)) = self.rig.core.query(&name("/"), Query::Topics) else {
             return Err("no list of topics".to_owned());
         };
-        let seen: Vec<_> =
+        let actual: Vec<_> =
             topics.iter().map(|t| (t.name.clone(), t.first.0, t.next.0, t.subscribers)).collect();
-        let wanted: Vec<_> = self
+        let expected: Vec<_> = self
             .model
             .world
             .topics
@@ -220,8 +219,8 @@ impl Life {
                 (t.spec.name.clone(), t.first(), t.next, subscribers)
             })
             .collect();
-        if seen != wanted {
-            return Err(format!("topics (name, first, next, subscribers)\n{seen:?}, not\n{wanted:?}"));
+        if actual != expected {
+            return Err(format!("topics (name, first, next, subscribers)\n{actual:?}, not\n{expected:?}"));
         }
         Ok(())
     }
@@ -231,13 +230,13 @@ impl Life {
         let Ok(Reply::Exchanges(exchanges)) = core.query(&name("/"), Query::Exchanges) else {
             return Err("no list of exchanges".to_owned());
         };
-        let own = |n: &crate::types::name::Name| !n.is_empty() && !n.starts_with("amq.");
-        let seen: Vec<_> = exchanges.iter().filter(|e| own(&e.name)).map(|e| (&e.name, &e.kind)).collect();
+        let is_declared = |n: &crate::types::name::Name| !n.is_empty() && !n.starts_with("amq.");
+        let actual: Vec<_> = exchanges.iter().filter(|e| is_declared(&e.name)).map(|e| (&e.name, &e.kind)).collect();
         let routing = &self.model.world.routing;
-        let wanted: Vec<_> =
-            routing.exchanges.values().filter(|e| own(&e.name)).map(|e| (&e.name, &e.kind)).collect();
-        if seen != wanted {
-            return Err(format!("exchanges {seen:?}, not {wanted:?}"));
+        let expected: Vec<_> =
+            routing.exchanges.values().filter(|e| is_declared(&e.name)).map(|e| (&e.name, &e.kind)).collect();
+        if actual != expected {
+            return Err(format!("exchanges {actual:?}, not {expected:?}"));
         }
         let Ok(Reply::Bindings(bindings)) =
             core.query(&name("/"), Query::Bindings { exchange: None, queue: None })
@@ -250,34 +249,34 @@ impl Life {
             key: b.key.clone(),
             arguments: b.arguments.clone(),
         };
-        let wanted: Vec<_> = routing.bindings.iter().map(info).collect();
-        if bindings != wanted {
-            return Err(format!("bindings\n{bindings:?}, not\n{wanted:?}"));
+        let expected: Vec<_> = routing.bindings.iter().map(info).collect();
+        if bindings != expected {
+            return Err(format!("bindings\n{bindings:?}, not\n{expected:?}"));
         }
         Ok(())
     }
 }
 
-/// Not every frame of the queue is in memory.
+/// Returns whether any of the queue's bodies is not cached.
 fn is_cold(core: &Shard, id: QueueId) -> bool {
     let queue = core.live.get(&id).and_then(|live| Some((live, core.state(id).queue(id)?)));
     queue.is_some_and(|(live, state)| state.slots.iter().any(|(seq, _)| !live.frames.contains_key(&seq)))
 }
 
-fn accept(model: &mut super::super::Model, id: ConnectionId, heard: &Heard) -> Result<(), String> {
-    match heard {
-        Heard::Decided(request, messages, remaining, is_cold) => {
+fn accept(model: &mut super::super::Model, id: ConnectionId, observed: &Observed) -> Result<(), String> {
+    match observed {
+        Observed::Fetched(request, messages, remaining, is_cold) => {
             model.accept_fetched(id, *request, messages, *remaining, *is_cold)
         }
-        Heard::Pulled(request, jobs, is_cold) => model.accept_jobs(id, *request, jobs, *is_cold),
-        Heard::Effect(Effect::Delivery(delivery)) => model.accept_delivery(id, delivery),
-        Heard::Effect(Effect::Reply(request, Ok(Reply::Job(JobReply::Pulled(jobs))))) => {
+        Observed::Pulled(request, jobs, is_cold) => model.accept_jobs(id, *request, jobs, *is_cold),
+        Observed::Effect(Effect::Delivery(delivery)) => model.accept_delivery(id, delivery),
+        Observed::Effect(Effect::Reply(request, Ok(Reply::Job(JobReply::Pulled(jobs))))) => {
             model.accept_pulled(id, *request, jobs)
         }
-        Heard::Effect(Effect::Reply(request, Ok(Reply::Fetched { messages, .. }))) => {
+        Observed::Effect(Effect::Reply(request, Ok(Reply::Fetched { messages, .. }))) => {
             model.accept_answer(id, *request, messages)
         }
-        Heard::Effect(effect) => model.accept_in_turn(id, effect),
+        Observed::Effect(effect) => model.accept_in_turn(id, effect),
     }
 }
 
@@ -294,36 +293,36 @@ fn window_bytes(effect: &Effect) -> usize {
     }
 }
 
-fn brief(item: &FeedItem) -> String {
+fn describe_item(item: &FeedItem) -> String {
     match item {
         FeedItem::Event(e) => format!("'{}' of {} {:?} at {}", text(&e.frame), e.topic, e.kept, e.cursor),
         FeedItem::Lost { resumed_from, .. } => format!("a loss up to {resumed_from}"),
     }
 }
 
-/// The beginning of a body.
+/// Returns the first characters of a body, for diagnostics.
 pub(crate) fn text(frame: &Frame) -> String {
     String::from_utf8_lossy(frame.data()).chars().take(10).collect()
 }
 
-fn describe(heard: &Heard) -> String {
+fn describe(observed: &Observed) -> String {
     let delivery = |d: &Delivery| {
         let (text, queue, seq, consumer) = (text(&d.frame), &d.origin.name, d.origin.seq, d.consumer);
         format!("'{text}' {queue} {seq} to {consumer} attempt {} redelivered {}", d.attempt, d.redelivered)
     };
     let list = |messages: &[Delivery]| messages.iter().map(delivery).collect::<Vec<_>>().join(", ");
-    match heard {
-        Heard::Decided(id, messages, remaining, _) => {
+    match observed {
+        Observed::Fetched(id, messages, remaining, _) => {
             format!("pull {id} decided [{}], {remaining} remaining", list(messages))
         }
-        Heard::Pulled(id, jobs, _) => {
+        Observed::Pulled(id, jobs, _) => {
             let ids: Vec<_> = jobs.iter().map(|info| (&info.job.id, text(&info.frame))).collect();
             format!("pull {id} decided {ids:?}")
         }
-        Heard::Effect(Effect::Delivery(d)) => delivery(d),
-        Heard::Effect(Effect::Reply(id, Ok(Reply::Fetched { messages, .. }))) => {
+        Observed::Effect(Effect::Delivery(d)) => delivery(d),
+        Observed::Effect(Effect::Reply(id, Ok(Reply::Fetched { messages, .. }))) => {
             format!("pull {id} answered [{}]", list(messages))
         }
-        Heard::Effect(effect) => format!("{effect:?}").chars().take(400).collect(),
+        Observed::Effect(effect) => format!("{effect:?}").chars().take(400).collect(),
     }
 }

@@ -1,7 +1,8 @@
-//! The same random lives over a journal with simulated files: the broker writes its snapshots, segments go, bodies are
-//! written again, and the process or the power ends at any moment of the journal's threads. What a start finds is judged
-//! as always: every message, definition and event, and everything that is heard afterwards. `CRASH_SEED` is the first seed;
-//! which write a crash meets is up to the threads, so that a seed repeats the commands only.
+//! Runs the model against a journal on simulated files, with snapshots, compaction, kills and power failures.
+//!
+//! After each restart, the recovered state and all later effects are validated as usual. `CRASH_SEED` sets
+//! the first seed. A seed reproduces the commands only, because thread timing decides which write a crash
+//! interrupts.
 
 use std::sync::atomic::Ordering;
 
@@ -10,26 +11,25 @@ use super::commands::{ModelCommand, Random};
 use super::life::Life;
 use crate::tests::scenarios::store::Store;
 
-/// Commands of one life, and of one between crashes.
-const LIFE: usize = 1500;
-const CRASH: usize = 50;
-/// Lives; two of them have jobs.
-const LIVES: u64 = 7;
-/// Bytes of log from snapshot to snapshot.
+const COMMANDS_PER_RUN: usize = 1500;
+const COMMANDS_PER_CRASH: usize = 50;
+/// Two of these runs use jobs.
+const RUNS: u64 = 7;
+/// Log bytes between snapshots.
 const SNAPSHOT_BYTES: u64 = 1000;
 
 #[test]
-fn after_crashes_of_a_journal_with_snapshots_the_core_has_what_the_model_has() {
+fn shard_matches_the_model_after_journal_crashes() {
     let first = std::env::var("CRASH_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(300);
     let (mut snapshots, mut released, mut moved) = (0, 0, 0);
-    let mut met = super::Counts::new();
-    for seed in first..first + LIVES {
+    let mut coverage = super::Counts::new();
+    for seed in first..first + RUNS {
         let mut random = Random::new(seed);
         let room = ROOMS[(seed % ROOMS.len() as u64) as usize];
         let mut life = Life::over(Store::files(), room, SNAPSHOT_BYTES).expect("started");
-        for at in 0..LIFE {
-            let crash = at % CRASH == CRASH - 1;
-            let command = match (at / CRASH) % 4 {
+        for at in 0..COMMANDS_PER_RUN {
+            let crash = at % COMMANDS_PER_CRASH == COMMANDS_PER_CRASH - 1;
+            let command = match (at / COMMANDS_PER_CRASH) % 4 {
                 0 if crash => ModelCommand::Kill,
                 3 if crash => ModelCommand::Stop,
                 _ if crash => ModelCommand::Cut,
@@ -41,16 +41,16 @@ fn after_crashes_of_a_journal_with_snapshots_the_core_has_what_the_model_has() {
                 released += metrics.extents_released.load(Ordering::Relaxed);
                 moved += metrics.survivors.load(Ordering::Relaxed);
             }
-            life.step(&command).unwrap_or_else(|why| {
-                panic!("CRASH_SEED={seed}, command {at} {command:?}: {why}\n{}", life.model.picture())
+            life.step(&command).unwrap_or_else(|error| {
+                panic!("CRASH_SEED={seed}, command {at} {command:?}: {error}\n{}", life.model.picture())
             });
         }
-        life.model.counts.into_iter().for_each(|(what, count)| *met.entry(what).or_default() += count);
+        life.model.counts.into_iter().for_each(|(label, count)| *coverage.entry(label).or_default() += count);
     }
-    println!("snapshots {snapshots}, extents released {released}, bodies written again {moved}");
+    println!("snapshots {snapshots}, extents released {released}, bodies relocated {moved}");
     assert!(snapshots > 30 && released > 0, "{snapshots} snapshots, {released} extents released");
-    // what comes often: the model's other lives see to the rest
-    for what in ["a flow was made", "a job waits for nobody any more", "a group had its turn"] {
-        assert!(met.contains_key(what), "never met between crashes: {what}");
+    // Check only frequent outcomes. The main model test covers the rest.
+    for label in ["a flow was made", "a job waits for nobody any more", "a group had its turn"] {
+        assert!(coverage.contains_key(label), "not covered between crashes: {label}");
     }
 }

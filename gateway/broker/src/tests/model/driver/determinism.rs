@@ -1,5 +1,5 @@
-//! The same log gives the same state: whoever was connected, whenever it was, however it is cut into passes, and however
-//! often the broker started over it.
+//! Replaying a log yields the same state regardless of connections, time, read size and the number of
+//! restarts.
 
 use framegate_storage::{Lsn, Pos};
 
@@ -10,10 +10,9 @@ use crate::record::Reader;
 use crate::shard::replay;
 use crate::state::{At, State};
 
-/// Commands of one log.
-const LIFE: usize = 1500;
+const COMMANDS_PER_RUN: usize = 1500;
 
-/// Folds the log one block at a time.
+/// Replays the log one block at a time and returns the state hash.
 fn block_by_block(life: &Life) -> u64 {
     let (store, shard) = (&life.rig.store, life.rig.claim.shard);
     let mut state = State::default();
@@ -32,45 +31,45 @@ fn block_by_block(life: &Life) -> u64 {
     state.content_hash()
 }
 
-fn folded(life: &Life) -> u64 {
+fn replayed_hash(life: &Life) -> u64 {
     replay(&*life.rig.store, &life.rig.claim).expect("replayed").0.content_hash()
 }
 
 #[test]
-fn one_log_gives_one_state_whoever_is_connected_and_whatever_the_time() {
+fn replay_is_deterministic() {
     for seed in 900..904 {
         let mut random = Random::new(seed);
         let mut life = Life::new(ROOMS[(seed % 4) as usize]).expect("started");
-        for at in 0..LIFE {
+        for at in 0..COMMANDS_PER_RUN {
             let command = random.command();
-            life.step(&command).unwrap_or_else(|why| panic!("seed {seed}, command {at}: {why}"));
+            life.step(&command).unwrap_or_else(|error| panic!("seed {seed}, command {at}: {error}"));
             if at % 100 == 99 {
                 life.step(&ModelCommand::Release(u64::MAX)).expect("written");
                 while life.rig.store.waiting() > 0 {
                     life.step(&ModelCommand::Release(u64::MAX)).expect("written");
                 }
-                assert_eq!(folded(&life), life.rig.core.durable.content_hash(), "seed {seed}, command {at}");
+                assert_eq!(replayed_hash(&life), life.rig.core.durable.content_hash(), "seed {seed}, command {at}");
             }
         }
         life.step(&ModelCommand::Cut).expect("restarted");
-        let one = folded(&life);
-        assert_eq!(folded(&life), one, "seed {seed}: the second time");
-        assert_eq!(block_by_block(&life), one, "seed {seed}: in other pieces");
-        // others take, settle and wait; none of it is written, so that the log stays as it is
-        for other in 1..5 {
-            let mut random = Random::new(seed * 100 + other);
-            for _ in 0..40 * other {
+        let expected = replayed_hash(&life);
+        assert_eq!(replayed_hash(&life), expected, "seed {seed}: the second time");
+        assert_eq!(block_by_block(&life), expected, "seed {seed}: block by block");
+        // Run more commands without releasing their blocks, so that the log stays unchanged.
+        for restart in 1..5 {
+            let mut random = Random::new(seed * 100 + restart);
+            for _ in 0..40 * restart {
                 let command = random.command();
                 let writes = matches!(
                     command,
                     ModelCommand::Release(_) | ModelCommand::Stop | ModelCommand::Kill | ModelCommand::Cut
                 );
                 if !writes {
-                    life.step(&command).unwrap_or_else(|why| panic!("seed {seed}, {command:?}: {why}"));
+                    life.step(&command).unwrap_or_else(|error| panic!("seed {seed}, {command:?}: {error}"));
                 }
             }
             life.step(&ModelCommand::Kill).expect("restarted");
-            assert_eq!(folded(&life), one, "seed {seed}: after {other} more starts");
+            assert_eq!(replayed_hash(&life), expected, "seed {seed}: after {restart} more starts");
         }
     }
 }

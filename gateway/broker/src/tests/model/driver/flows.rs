@@ -1,4 +1,4 @@
-//! Flows and groups of jobs in the driver: what new jobs are tied to, and which groups they are in.
+//! Generates job dependencies, flows and job groups.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::types::job_group::{JobChoice, JobGroup, JobGroupChange, JobSource, Ne
 use crate::types::request::NewJob;
 
 const GROUPS: [&str; 3] = ["red", "green", "blue"];
-const DEATHS: [ChildDeath; 5] = [
+const FAILURE_POLICIES: [ChildDeath; 5] = [
     ChildDeath::Unheard,
     ChildDeath::FailsParent,
     ChildDeath::FreesParent,
@@ -20,23 +20,24 @@ const DEATHS: [ChildDeath; 5] = [
 ];
 
 impl JobCommand {
-    pub(super) fn on_death(&self, more: u64) -> ChildDeath {
-        DEATHS[((self.flags / 5 + more) % DEATHS.len() as u64) as usize]
+    pub(super) fn on_death(&self, index: u64) -> ChildDeath {
+        FAILURE_POLICIES[((self.flags / 5 + index) % FAILURE_POLICIES.len() as u64) as usize]
     }
 
-    /// What a new job is tied to, mostly to nothing: a parent that is there, one that is yet to come, or jobs that it needs.
-    pub(super) fn ties(&self, model: &Model, more: u64) -> NewTies {
-        let on_death = self.on_death(more);
-        match (self.flags / 3 + more) % 12 {
+    /// Generates a job's relations. Most jobs have none; others get an existing parent, a future parent or
+    /// dependencies.
+    pub(super) fn ties(&self, model: &Model, index: u64) -> NewTies {
+        let on_death = self.on_death(index);
+        match (self.flags / 3 + index) % 12 {
             0 | 1 => {
-                let (parent, _) = self.pick(model, more, |now| now.job.phase.is_open());
-                let queue = model.world.jobs.all.get(&parent).map(|now| now.job.queue.clone());
-                let parent_queue = queue.filter(|_| !self.is(9, 4)).or_else(|| Some(self.queue()));
+                let (parent, _) = self.pick(model, index, |entry| entry.job.phase.is_open());
+                let queue = model.world.jobs.all.get(&parent).map(|entry| entry.job.queue.clone());
+                let parent_queue = queue.filter(|_| !self.one_in(9, 4)).or_else(|| Some(self.queue()));
                 NewTies { parent: Some(parent), parent_queue, on_death, ..NewTies::default() }
             }
             2 => NewTies { parent: Some(Arc::from("pending")), on_death, ..NewTies::default() },
             3 | 4 => {
-                let mut needs: Vec<JobId> = (0..2).map(|n| self.pick(model, more + n, |_| true).0).collect();
+                let mut needs: Vec<JobId> = (0..2).map(|n| self.pick(model, index + n, |_| true).0).collect();
                 needs.dedup();
                 let children = needs.iter().skip((self.number % 3) as usize).cloned().collect();
                 NewTies { needs, children, ..NewTies::default() }
@@ -45,13 +46,13 @@ impl JobCommand {
         }
     }
 
-    /// A tree of jobs, parents first or last; seldom with one that is there already.
+    /// Generates a tree of jobs with parents first or last, occasionally reusing an existing id.
     pub(super) fn flow(&self, model: &Model, message: u64) -> Vec<NewJob> {
         let count = 2 + self.number % 4;
         let parent = |at: u64| self.job / at % at;
-        let known = self.pick(model, 0, |_| true).0;
+        let existing = self.pick(model, 0, |_| true).0;
         let id = |at: u64| match at {
-            1 if self.is(11, 2) => JobId::clone(&known),
+            1 if self.one_in(11, 2) => JobId::clone(&existing),
             _ => JobId::from(format!("flow {message}.{at}")),
         };
         let job = |at: u64| {
@@ -68,36 +69,36 @@ impl JobCommand {
             NewJob { id: Some(id(at)), ties, terms, ..new }
         };
         let jobs = (0..count).map(job);
-        if self.is(2, 1) { jobs.rev().collect() } else { jobs.collect() }
+        if self.one_in(2, 1) { jobs.rev().collect() } else { jobs.collect() }
     }
 
-    /// The group of a new job, if it is in one.
-    pub(super) fn group(&self, more: u64) -> Option<NewGroup> {
-        let n = self.number / 43 + more;
+    /// Generates an optional group for a new job.
+    pub(super) fn group(&self, index: u64) -> Option<NewGroup> {
+        let n = self.number / 43 + index;
         let max = (n / 9).is_multiple_of(5).then_some(1 + n % 3);
         (n % 3 < 2).then(|| NewGroup { name: Arc::from(pick(&GROUPS, n / 3)), max })
     }
 
-    pub(super) fn one_group(&self) -> JobGroup {
+    pub(super) fn pick_group(&self) -> JobGroup {
         JobGroup::named(pick(&GROUPS, self.job))
     }
 
     pub(super) fn group_change(&self) -> JobGroupChange {
         let n = self.number / 4;
         match self.number % 4 {
-            0 => JobGroupChange::Pause(self.is(3, 1)),
-            1 => JobGroupChange::Rate((!self.is(2, 2)).then_some((1 + n % 3, 100 + n % 900))),
-            2 => JobGroupChange::Concurrency((!self.is(2, 2)).then_some(1 + n % 3)),
+            0 => JobGroupChange::Pause(self.one_in(3, 1)),
+            1 => JobGroupChange::Rate((!self.one_in(2, 2)).then_some((1 + n % 3, 100 + n % 900))),
+            2 => JobGroupChange::Concurrency((!self.one_in(2, 2)).then_some(1 + n % 3)),
             _ => JobGroupChange::Rest(n % 900),
         }
     }
 
-    /// Of which groups a pull takes jobs, and how many.
+    /// Generates a pull's group selection and limits.
     pub(super) fn choice(&self) -> JobChoice {
         let n = self.flags / 11;
         let from = match n % 7 {
             0 => JobSource::NoGroup,
-            1 => JobSource::Group(self.one_group()),
+            1 => JobSource::Group(self.pick_group()),
             _ => JobSource::Any,
         };
         let rate = (n / 7).is_multiple_of(3).then_some((1 + n % 2, 100 + n % 900));

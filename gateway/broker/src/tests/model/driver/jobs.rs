@@ -1,4 +1,4 @@
-//! Jobs in the driver: what it asks for.
+//! Generates job requests.
 
 use std::sync::Arc;
 
@@ -21,63 +21,62 @@ use crate::types::request::{
     JobWorker, NewJob,
 };
 
-/// Queues of jobs. The last ones are ordinary ones, and one that can have none.
+/// The target queues. `plain` is an ordinary queue, and `volatile` cannot hold jobs.
 const QUEUES: [&str; 8] = ["work", "work", "work", "tasks", "tasks", "tasks", "plain", "volatile"];
 const KEYS: [&str; 3] = ["key", "other", "third"];
 const SCHEDULES: [&str; 3] = ["often", "seldom", "by pattern"];
 
-/// What is asked, and how often beside the others.
-const WORDS: &[(u64, JobWord)] = &[
-    (30, JobWord::Push),
-    (4, JobWord::TakeKey),
-    (4, JobWord::Restore),
-    (1, JobWord::RestoreSchedule),
-    (30, JobWord::Pull),
-    (16, JobWord::Ack),
-    (14, JobWord::Fail),
-    (8, JobWord::Extend),
-    (3, JobWord::Progress),
-    (2, JobWord::Log),
-    (1, JobWord::ClearLog),
-    (2, JobWord::Cancel),
-    (3, JobWord::Promote),
-    (3, JobWord::Requeue),
-    (3, JobWord::Delay),
-    (2, JobWord::Discard),
-    (3, JobWord::Priority),
-    (3, JobWord::Message),
-    (4, JobWord::Pause),
-    (3, JobWord::Rate),
-    (3, JobWord::Concurrency),
-    (4, JobWord::Care),
-    (1, JobWord::Drain),
-    (1, JobWord::Obliterate),
-    (2, JobWord::Clean),
-    (3, JobWord::RetryDead),
-    (3, JobWord::RetryCompleted),
-    (2, JobWord::PromoteAll),
-    (1, JobWord::PurgeDead),
-    (2, JobWord::FreeKey),
-    (1, JobWord::FreeKeyOf),
-    (3, JobWord::Wait),
-    (2, JobWord::Worker),
-    (3, JobWord::Schedule),
-    (1, JobWord::Unschedule),
-    (10, JobWord::Flow),
-    (3, JobWord::Adopt),
-    (2, JobWord::Disown),
-    (1, JobWord::RemoveChildren),
-    (3, JobWord::AwaitChildren),
-    (5, JobWord::Group),
-    (10, JobWord::Ask),
-    (3, JobWord::List),
+/// The operations with their relative frequencies.
+const OPERATIONS: &[(u64, JobOp)] = &[
+    (30, JobOp::Push),
+    (4, JobOp::TakeKey),
+    (4, JobOp::Restore),
+    (1, JobOp::RestoreSchedule),
+    (30, JobOp::Pull),
+    (16, JobOp::Ack),
+    (14, JobOp::Fail),
+    (8, JobOp::Extend),
+    (3, JobOp::Progress),
+    (2, JobOp::Log),
+    (1, JobOp::ClearLog),
+    (2, JobOp::Cancel),
+    (3, JobOp::Promote),
+    (3, JobOp::Requeue),
+    (3, JobOp::Delay),
+    (2, JobOp::Discard),
+    (3, JobOp::Priority),
+    (3, JobOp::Message),
+    (4, JobOp::Pause),
+    (3, JobOp::Rate),
+    (3, JobOp::Concurrency),
+    (4, JobOp::Care),
+    (1, JobOp::Drain),
+    (1, JobOp::Obliterate),
+    (2, JobOp::Clean),
+    (3, JobOp::RetryDead),
+    (3, JobOp::RetryCompleted),
+    (2, JobOp::PromoteAll),
+    (1, JobOp::PurgeDead),
+    (2, JobOp::FreeKey),
+    (1, JobOp::FreeKeyOf),
+    (3, JobOp::Wait),
+    (2, JobOp::Worker),
+    (3, JobOp::Schedule),
+    (1, JobOp::Unschedule),
+    (10, JobOp::Flow),
+    (3, JobOp::Adopt),
+    (2, JobOp::Disown),
+    (1, JobOp::RemoveChildren),
+    (3, JobOp::AwaitChildren),
+    (5, JobOp::Group),
+    (10, JobOp::Ask),
+    (3, JobOp::List),
 ];
 
-/// See `WORDS`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum JobWord {
+pub(super) enum JobOp {
     Push,
-    /// A job takes the key of one that repeats and that somebody works on.
+    /// Pushes a job that takes over the key of an active repeating job.
     TakeKey,
     Restore,
     RestoreSchedule,
@@ -122,19 +121,19 @@ pub(super) enum JobWord {
     List,
 }
 
-/// What the driver does with jobs; see `ModelCommand`.
+/// A job command.
 #[derive(Debug, Clone)]
 pub(super) struct JobCommand {
-    pub(super) word: JobWord,
+    pub(super) op: JobOp,
     queue: u64,
-    /// Which job.
+    /// Selects a job.
     pub(super) job: u64,
-    /// How much of it.
+    /// Selects counts and durations.
     pub(super) number: u64,
     pub(super) flags: u64,
 }
 
-/// One of few keys, held and taken over in every way.
+/// Generates one of a few deduplication keys, with any combination of options.
 fn unique(n: u64) -> JobUnique {
     JobUnique {
         key: Arc::from(pick(&KEYS, n)),
@@ -147,44 +146,44 @@ fn unique(n: u64) -> JobUnique {
 
 impl JobCommand {
     pub(super) fn any(r: &mut Random) -> Self {
-        let mut at = r.below(WORDS.iter().map(|(weight, _)| weight).sum());
-        let chosen = WORDS.iter().find(|(weight, _)| match at.checked_sub(*weight) {
-            Some(left) => {
-                at = left;
+        let mut at = r.below(OPERATIONS.iter().map(|(weight, _)| weight).sum());
+        let chosen = OPERATIONS.iter().find(|(weight, _)| match at.checked_sub(*weight) {
+            Some(remaining) => {
+                at = remaining;
                 false
             }
             None => true,
         });
-        let word = chosen.map_or(JobWord::Push, |(_, word)| *word);
-        Self { word, queue: r.any(), job: r.any(), number: r.any(), flags: r.any() }
+        let op = chosen.map_or(JobOp::Push, |(_, op)| *op);
+        Self { op, queue: r.any(), job: r.any(), number: r.any(), flags: r.any() }
     }
 
     pub(super) fn queue(&self) -> Name {
         name(pick(&QUEUES, self.queue))
     }
 
-    pub(super) fn is(&self, one_in: u64, shift: u32) -> bool {
+    pub(super) fn one_in(&self, one_in: u64, shift: u32) -> bool {
         (self.flags >> shift).is_multiple_of(one_in)
     }
 
-    /// One of those jobs, or one that is not there. In the order in which they came, whatever their ids.
+    /// Picks a matching job in creation order, or occasionally an unknown id.
     pub(super) fn pick(
         &self,
         model: &Model,
-        more: u64,
-        is_meant: impl Fn(&JobNow) -> bool,
+        index: u64,
+        predicate: impl Fn(&JobNow) -> bool,
     ) -> (JobId, Option<Token>) {
-        let mut jobs: Vec<_> = model.world.jobs.all.iter().filter(|(_, now)| is_meant(now)).collect();
-        jobs.sort_by_key(|(_, now)| now.number());
-        match jobs.get(((self.job + more) % (jobs.len() as u64 + 1).max(1)) as usize) {
-            Some((id, now)) => (JobId::clone(id), now.attempt.as_ref().and_then(|attempt| attempt.token)),
+        let mut jobs: Vec<_> = model.world.jobs.all.iter().filter(|(_, entry)| predicate(entry)).collect();
+        jobs.sort_by_key(|(_, entry)| entry.number());
+        match jobs.get(((self.job + index) % (jobs.len() as u64 + 1).max(1)) as usize) {
+            Some((id, entry)) => (JobId::clone(id), entry.attempt.as_ref().and_then(|attempt| attempt.token)),
             None => (Arc::from("nothing"), None),
         }
     }
 
-    /// One that somebody works on, mostly, with its token, mostly.
-    fn active(&self, model: &Model, more: u64) -> (JobId, Option<Token>) {
-        let (id, token) = self.pick(model, more, |now| now.attempt.is_some() || self.is(13, 1));
+    /// Usually picks an active job and its token, and sometimes an invalid combination.
+    fn active(&self, model: &Model, index: u64) -> (JobId, Option<Token>) {
+        let (id, token) = self.pick(model, index, |entry| entry.attempt.is_some() || self.one_in(13, 1));
         let token = match self.flags / 7 % 17 {
             0 => None,
             1 => Some(Token(1)),
@@ -193,8 +192,8 @@ impl JobCommand {
         (id, token)
     }
 
-    pub(super) fn terms(&self, more: u64) -> JobTerms {
-        let n = self.number / (more + 1);
+    pub(super) fn terms(&self, index: u64) -> JobTerms {
+        let n = self.number / (index + 1);
         JobTerms {
             priority: [0, 0, 0, 3, -1][(n % 5) as usize],
             newest_first: (n / 2).is_multiple_of(6),
@@ -214,9 +213,9 @@ impl JobCommand {
         }
     }
 
-    /// Whether others follow a new job, and when.
-    fn repeat(&self, model: &Model, more: u64) -> Option<Box<JobRepeat>> {
-        let n = self.flags / 17 + more;
+    /// Generates an optional recurrence.
+    fn repeat(&self, model: &Model, index: u64) -> Option<Box<JobRepeat>> {
+        let n = self.flags / 17 + index;
         let (now_ms, every_ms) = (model.now.wall_ms, [1, 70, 400][(n / 5 % 3) as usize]);
         let seconds = Timing::Pattern { text: Arc::from("*/2 * * * * *"), zone: None };
         let repeat = JobRepeat {
@@ -232,24 +231,24 @@ impl JobCommand {
         n.is_multiple_of(5).then(|| Box::new(repeat))
     }
 
-    /// `message`: makes its text unlike any other.
-    pub(super) fn new_job(&self, model: &Model, message: u64, more: u64) -> NewJob {
-        let n = self.number / (more + 2);
-        let (ties, group) = (self.ties(model, more), self.group(more));
-        let is_tied = ties != NewTies::default();
+    /// Generates a job. `message` makes its body unique.
+    pub(super) fn new_job(&self, model: &Model, message: u64, index: u64) -> NewJob {
+        let n = self.number / (index + 2);
+        let (ties, group) = (self.ties(model, index), self.group(index));
+        let has_relations = ties != NewTies::default();
         let id = (n % 5 < 2).then(|| Arc::from(format!("job {}", n / 5 % 30)));
-        let mut terms = self.terms(more);
-        // one of a group expires when somebody looks at it
+        let mut terms = self.terms(index);
+        // Grouped jobs expire lazily, which the model does not track.
         terms.ttl_ms = terms.ttl_ms.filter(|_| group.is_none());
-        terms.repeat = self.repeat(model, more).filter(|_| !is_tied);
-        if terms.repeat.is_some() && self.is(2, 9) {
-            // what becomes of the key while one follows another
+        terms.repeat = self.repeat(model, index).filter(|_| !has_relations);
+        if terms.repeat.is_some() && self.one_in(2, 9) {
+            // Exercise the handover of a key between occurrences.
             terms.unique = Some(unique(n));
         }
         NewJob {
             queue: self.queue(),
-            id: if is_tied { Some(Arc::from(format!("tied {message}.{more}"))) } else { id },
-            frame: frame(&format!("w{message}.{more}")),
+            id: if has_relations { Some(Arc::from(format!("tied {message}.{index}"))) } else { id },
+            frame: frame(&format!("w{message}.{index}")),
             delay_ms: if (n / 3).is_multiple_of(5) { n % 1500 } else { 0 },
             created_ms: None,
             terms,
@@ -258,28 +257,28 @@ impl JobCommand {
         }
     }
 
-    /// `message`: makes its text unlike any other.
+    /// Builds the request. `message` makes its bodies unique.
     pub(super) fn request(&self, model: &Model, message: u64) -> JobRequest {
         let (queue, n) = (self.queue(), self.number);
-        let (any, any_token) = self.pick(model, 0, |now| now.job.queue == queue || self.is(9, 2));
+        let (any, any_token) = self.pick(model, 0, |entry| entry.job.queue == queue || self.one_in(9, 2));
         let remove = [None, None, None, Some(true), Some(false)][(n / 3 % 5) as usize];
         let change =
-            |change| JobRequest::Change(JobId::clone(&any), any_token.filter(|_| !self.is(11, 3)), change);
-        let id = self.is(2, 1).then(|| JobId::clone(&any));
+            |change| JobRequest::Change(JobId::clone(&any), any_token.filter(|_| !self.one_in(11, 3)), change);
+        let id = self.one_in(2, 1).then(|| JobId::clone(&any));
         let max = 1 + (n % 5) as u32;
         let seconds = |all: &[u64]| all[(n % all.len() as u64) as usize];
-        match self.word {
-            JobWord::Push => {
-                JobRequest::Push((0..1 + n % 3).map(|more| self.new_job(model, message, more)).collect())
+        match self.op {
+            JobOp::Push => {
+                JobRequest::Push((0..1 + n % 3).map(|index| self.new_job(model, message, index)).collect())
             }
-            JobWord::TakeKey => JobRequest::Push(vec![self.taking(model, message)]),
-            JobWord::Restore => {
-                let left = n % 4;
-                JobRequest::Restore((0..=left).rev().map(|left| self.stood(model, message, left)).collect())
+            JobOp::TakeKey => JobRequest::Push(vec![self.key_takeover(model, message)]),
+            JobOp::Restore => {
+                let remaining = n % 4;
+                JobRequest::Restore((0..=remaining).rev().map(|remaining| self.restored_job(model, message, remaining)).collect())
             }
-            JobWord::RestoreSchedule => {
+            JobOp::RestoreSchedule => {
                 let what = self.schedule(message);
-                // it may have missed some of its times
+                // The schedule may have missed runs.
                 let next_ms = (model.now.wall_ms + 500).saturating_sub(n % 9000);
                 let name = Arc::from(pick(&SCHEDULES, self.job));
                 JobRequest::RestoreSchedule(Box::new(Schedule {
@@ -290,141 +289,141 @@ impl JobCommand {
                     runs: n % 2,
                 }))
             }
-            JobWord::Pull => JobRequest::Pull(JobPull {
+            JobOp::Pull => JobRequest::Pull(JobPull {
                 consumer: ConsumerId(20 + (n % 4) as u32),
                 queue,
                 max,
-                wait_ms: if self.is(3, 0) { n % 900 } else { 0 },
-                lock_ms: (!self.is(4, 2)).then_some(60 + n / 2 % 1500),
-                detach: self.is(5, 4),
+                wait_ms: if self.one_in(3, 0) { n % 900 } else { 0 },
+                lock_ms: (!self.one_in(4, 2)).then_some(60 + n / 2 % 1500),
+                detach: self.one_in(5, 4),
                 choice: self.choice(),
             }),
-            JobWord::Ack => JobRequest::Ack(
+            JobOp::Ack => JobRequest::Ack(
                 (0..1 + n % 2)
-                    .map(|more| {
-                        let (id, token) = self.active(model, more);
-                        let result = self.is(2, 3).then(|| bytes::Bytes::from(format!("r{message}")));
+                    .map(|index| {
+                        let (id, token) = self.active(model, index);
+                        let result = self.one_in(2, 3).then(|| bytes::Bytes::from(format!("r{message}")));
                         JobAck { id, token, result, remove }
                     })
                     .collect(),
             ),
-            JobWord::Fail => {
+            JobOp::Fail => {
                 let (id, token) = self.active(model, 0);
                 let stack = [" a ", "", "b"].map(Arc::from)[..(n % 4).min(3) as usize].to_vec();
-                let error = self.is(2, 1).then(|| Arc::from("boom"));
-                JobRequest::Fail(JobFail { id, token, error, stack, is_final: self.is(7, 2), remove })
+                let error = self.one_in(2, 1).then(|| Arc::from("boom"));
+                JobRequest::Fail(JobFail { id, token, error, stack, is_final: self.one_in(7, 2), remove })
             }
-            JobWord::Extend => JobRequest::Extend(
+            JobOp::Extend => JobRequest::Extend(
                 (0..1 + n % 2)
-                    .map(|more| {
-                        let (id, token) = self.active(model, more);
-                        let lock_ms = self.is(2, 3).then_some(100 + n % 1000);
-                        JobExtend { id, token, lock_ms, needs_lock: self.is(2, 5) }
+                    .map(|index| {
+                        let (id, token) = self.active(model, index);
+                        let lock_ms = self.one_in(2, 3).then_some(100 + n % 1000);
+                        JobExtend { id, token, lock_ms, needs_lock: self.one_in(2, 5) }
                     })
                     .collect(),
             ),
-            JobWord::Progress => {
-                let message = self.is(2, 1).then(|| Arc::from("so far"));
+            JobOp::Progress => {
+                let message = self.one_in(2, 1).then(|| Arc::from("so far"));
                 JobRequest::Progress { id: self.active(model, 0).0, progress: (n % 101) as f64, message }
             }
-            JobWord::Log => {
+            JobOp::Log => {
                 JobRequest::Log { id: any, level: (n % 3) as u8, text: Arc::from(format!("l{message}")) }
             }
-            JobWord::ClearLog => JobRequest::ClearLog { id: any, keep: (n % 2) as u32 },
-            JobWord::Cancel => change(JobChange::Cancel),
-            JobWord::Promote => change(JobChange::Promote),
-            JobWord::Requeue => change(JobChange::Requeue),
-            JobWord::Delay => change(JobChange::Delay(n % 900)),
-            JobWord::Discard => change(JobChange::Discard),
-            JobWord::Priority => {
+            JobOp::ClearLog => JobRequest::ClearLog { id: any, keep: (n % 2) as u32 },
+            JobOp::Cancel => change(JobChange::Cancel),
+            JobOp::Promote => change(JobChange::Promote),
+            JobOp::Requeue => change(JobChange::Requeue),
+            JobOp::Delay => change(JobChange::Delay(n % 900)),
+            JobOp::Discard => change(JobChange::Discard),
+            JobOp::Priority => {
                 let newest_first = [None, None, Some(true), Some(false)][(n / 5 % 4) as usize];
                 change(JobChange::Priority { priority: (n % 5) as i32 - 1, newest_first })
             }
-            JobWord::Message => change(JobChange::Message(self.message(message))),
-            JobWord::Pause => JobRequest::Pause(queue, self.is(3, 1)),
-            JobWord::Rate => {
-                let until_ms = self.is(2, 2).then(|| model.now.wall_ms + n % 3000);
+            JobOp::Message => change(JobChange::Message(self.message(message))),
+            JobOp::Pause => JobRequest::Pause(queue, self.one_in(3, 1)),
+            JobOp::Rate => {
+                let until_ms = self.one_in(2, 2).then(|| model.now.wall_ms + n % 3000);
                 let rate = JobRate { max, per_ms: 1 + n % 1000, until_ms };
-                JobRequest::SetRate(queue, (!self.is(2, 4)).then_some(rate))
+                JobRequest::SetRate(queue, (!self.one_in(2, 4)).then_some(rate))
             }
-            JobWord::Concurrency => {
-                JobRequest::SetConcurrency(queue, (!self.is(2, 4)).then_some((n % 4) as u32))
+            JobOp::Concurrency => {
+                JobRequest::SetConcurrency(queue, (!self.one_in(2, 4)).then_some((n % 4) as u32))
             }
-            JobWord::Care => JobRequest::SetCare(
+            JobOp::Care => JobRequest::SetCare(
                 queue,
                 JobCareChange {
-                    watches_silence: self.is(4, 0).then(|| self.is(2, 1)),
-                    silence_ms: self.is(2, 1).then_some(seconds(&[300, 1000, 30_000])),
-                    grace_ms: self.is(2, 2).then_some(seconds(&[0, 200, 5000])),
-                    stalls_max: self.is(3, 3).then_some((n % 4) as u32),
-                    revives: self.is(2, 4).then(|| !self.is(3, 5)),
-                    revive_ms: self.is(2, 5).then_some(seconds(&[400, 2000])),
-                    revivals_max: self.is(3, 6).then_some((n % 3) as u32),
-                    dead_ms: self.is(3, 7).then(|| self.is(2, 3).then_some(seconds(&[900, 9000]))),
-                    dead_max: self.is(3, 8).then_some((n % 5) as u32),
+                    watches_silence: self.one_in(4, 0).then(|| self.one_in(2, 1)),
+                    silence_ms: self.one_in(2, 1).then_some(seconds(&[300, 1000, 30_000])),
+                    grace_ms: self.one_in(2, 2).then_some(seconds(&[0, 200, 5000])),
+                    stalls_max: self.one_in(3, 3).then_some((n % 4) as u32),
+                    revives: self.one_in(2, 4).then(|| !self.one_in(3, 5)),
+                    revive_ms: self.one_in(2, 5).then_some(seconds(&[400, 2000])),
+                    revivals_max: self.one_in(3, 6).then_some((n % 3) as u32),
+                    dead_ms: self.one_in(3, 7).then(|| self.one_in(2, 3).then_some(seconds(&[900, 9000]))),
+                    dead_max: self.one_in(3, 8).then_some((n % 5) as u32),
                 },
             ),
-            JobWord::Drain => JobRequest::Drain(queue),
-            JobWord::Obliterate => JobRequest::Obliterate(queue),
-            JobWord::Clean => {
+            JobOp::Drain => JobRequest::Drain(queue),
+            JobOp::Obliterate => JobRequest::Obliterate(queue),
+            JobOp::Clean => {
                 let states = [JobState::Completed, JobState::Failed, JobState::Waiting, JobState::Active];
                 let state = states.get((n / 7 % 5) as usize).copied();
                 JobRequest::Clean { queue, grace_ms: seconds(&[0, 100, 1000]), state, max }
             }
-            JobWord::RetryDead => {
-                let (dead, _) = self.pick(model, 0, |now| now.job.phase == JobPhase::Failed);
+            JobOp::RetryDead => {
+                let (dead, _) = self.pick(model, 0, |entry| entry.job.phase == JobPhase::Failed);
                 let reasons = [JobReason::Attempts, JobReason::Stalled, JobReason::Discarded];
                 let filter = DeadFilter {
                     reason: reasons.get((n / 5 % 9) as usize).copied(),
-                    until_ms: self.is(3, 3).then(|| model.now.wall_ms.saturating_sub(200)),
+                    until_ms: self.one_in(3, 3).then(|| model.now.wall_ms.saturating_sub(200)),
                     ..DeadFilter::default()
                 };
                 JobRequest::RetryDead { queue, id: id.map(|_| dead), filter, max }
             }
-            JobWord::RetryCompleted => {
-                let (done, _) = self.pick(model, 0, |now| now.job.phase == JobPhase::Completed);
-                let until_ms = self.is(3, 3).then(|| model.now.wall_ms.saturating_sub(200));
+            JobOp::RetryCompleted => {
+                let (done, _) = self.pick(model, 0, |entry| entry.job.phase == JobPhase::Completed);
+                let until_ms = self.one_in(3, 3).then(|| model.now.wall_ms.saturating_sub(200));
                 JobRequest::RetryCompleted { queue, id: id.map(|_| done), until_ms, max }
             }
-            JobWord::PromoteAll => JobRequest::PromoteAll(queue, max),
-            JobWord::PurgeDead => JobRequest::PurgeDead { queue, id },
-            JobWord::FreeKey => JobRequest::FreeKey(queue, Arc::from(pick(&KEYS, n))),
-            JobWord::FreeKeyOf => JobRequest::FreeKeyOf(any),
-            JobWord::Wait => JobRequest::Wait(self.active(model, 0).0, n % 2000),
-            JobWord::Worker => self.worker(),
-            JobWord::Schedule => JobRequest::Schedule {
+            JobOp::PromoteAll => JobRequest::PromoteAll(queue, max),
+            JobOp::PurgeDead => JobRequest::PurgeDead { queue, id },
+            JobOp::FreeKey => JobRequest::FreeKey(queue, Arc::from(pick(&KEYS, n))),
+            JobOp::FreeKeyOf => JobRequest::FreeKeyOf(any),
+            JobOp::Wait => JobRequest::Wait(self.active(model, 0).0, n % 2000),
+            JobOp::Worker => self.worker(),
+            JobOp::Schedule => JobRequest::Schedule {
                 name: Arc::from(pick(&SCHEDULES, self.job)),
                 what: Box::new(self.schedule(message)),
-                at_once: self.is(2, 6),
+                at_once: self.one_in(2, 6),
             },
-            JobWord::Unschedule => JobRequest::Unschedule(Arc::from(pick(&SCHEDULES, self.job))),
-            JobWord::Flow => JobRequest::PushFlow(self.flow(model, message)),
-            JobWord::Adopt => JobRequest::Adopt { child: any, parent: self.pick(model, 1, |_| true).0 },
-            JobWord::Disown => JobRequest::Disown(self.pick(model, 0, |now| model.has_parent(&now.job.id)).0),
-            JobWord::RemoveChildren => JobRequest::RemoveChildren(any),
-            JobWord::AwaitChildren => {
+            JobOp::Unschedule => JobRequest::Unschedule(Arc::from(pick(&SCHEDULES, self.job))),
+            JobOp::Flow => JobRequest::PushFlow(self.flow(model, message)),
+            JobOp::Adopt => JobRequest::Adopt { child: any, parent: self.pick(model, 1, |_| true).0 },
+            JobOp::Disown => JobRequest::Disown(self.pick(model, 0, |entry| model.has_parent(&entry.job.id)).0),
+            JobOp::RemoveChildren => JobRequest::RemoveChildren(any),
+            JobOp::AwaitChildren => {
                 let (id, token) = self.active(model, 0);
                 JobRequest::Change(id, token, JobChange::AwaitChildren)
             }
-            JobWord::Group => JobRequest::ChangeGroup(queue, self.one_group(), self.group_change()),
-            JobWord::Ask => match n % 18 {
+            JobOp::Group => JobRequest::ChangeGroup(queue, self.pick_group(), self.group_change()),
+            JobOp::Ask => match n % 18 {
                 15 => JobRequest::Figures,
-                16 | 17 => JobRequest::History(queue, self.is(2, 1)),
-                9 => JobRequest::Group(queue, self.one_group()),
+                16 | 17 => JobRequest::History(queue, self.one_in(2, 1)),
+                9 => JobRequest::Group(queue, self.pick_group()),
                 10 => JobRequest::CountGrouped(queue),
-                11..=13 => JobRequest::Children(self.pick(model, 0, |now| model.has_needs(&now.job.id)).0),
+                11..=13 => JobRequest::Children(self.pick(model, 0, |entry| model.has_needs(&entry.job.id)).0),
                 0 => JobRequest::Counts(queue),
                 1 => JobRequest::Queues,
                 2 => JobRequest::Care(queue),
                 3 => JobRequest::Limits(queue),
                 4 => JobRequest::Priorities(queue),
                 5 => JobRequest::KeyHolder(queue, Arc::from(pick(&KEYS, n / 9))),
-                6 => JobRequest::Schedules(self.is(2, 1).then(|| Arc::from(pick(&SCHEDULES, n / 9)))),
+                6 => JobRequest::Schedules(self.one_in(2, 1).then(|| Arc::from(pick(&SCHEDULES, n / 9)))),
                 7 => JobRequest::Workers,
                 14 => JobRequest::DeadFigures(queue),
                 _ => JobRequest::Peek(any),
             },
-            JobWord::List => JobRequest::List(JobList {
+            JobOp::List => JobRequest::List(JobList {
                 queue,
                 states: Vec::new(),
                 held_back: false,
@@ -435,14 +434,14 @@ impl JobCommand {
         }
     }
 
-    /// A job that takes the key of one that repeats and that somebody works on, if there is one.
-    fn taking(&self, model: &Model, message: u64) -> NewJob {
-        let repeats = |now: &JobNow| now.attempt.is_some() && now.job.terms.repeat.is_some();
-        let (id, _) = self.pick(model, 0, |now| repeats(now) && now.job.terms.unique.is_some());
+    /// Generates a job that takes over the key of an active repeating job, if there is one.
+    fn key_takeover(&self, model: &Model, message: u64) -> NewJob {
+        let repeats = |entry: &JobNow| entry.attempt.is_some() && entry.job.terms.repeat.is_some();
+        let (id, _) = self.pick(model, 0, |entry| repeats(entry) && entry.job.terms.unique.is_some());
         let mut new = self.new_job(model, message, 0);
-        if let Some(now) = model.world.jobs.all.get(&id) {
-            new.queue = now.job.queue.clone();
-            let unique = now.job.terms.unique.clone();
+        if let Some(entry) = model.world.jobs.all.get(&id) {
+            new.queue = entry.job.queue.clone();
+            let unique = entry.job.terms.unique.clone();
             new.terms.unique = unique.map(|unique| JobUnique { until_ms: None, replace: true, ..unique });
         }
         new
@@ -456,7 +455,7 @@ impl JobCommand {
         let id: Arc<str> = Arc::from(pick(&["ann", "bob"], self.job));
         match self.number % 5 {
             0 => JobRequest::Unregister(id),
-            1 | 2 => JobRequest::Beat(id, self.is(2, 1).then_some([1, 2, self.number])),
+            1 | 2 => JobRequest::Beat(id, self.one_in(2, 1).then_some([1, 2, self.number])),
             _ => JobRequest::Register(JobWorker {
                 name: Arc::clone(&id),
                 id,
@@ -482,13 +481,13 @@ impl JobCommand {
         NewSchedule {
             queue: name(pick(&QUEUES[..6], self.queue)),
             frame: self.message(message),
-            delay_ms: if self.is(4, 1) { 100 } else { 0 },
+            delay_ms: if self.one_in(4, 1) { 100 } else { 0 },
             terms: self.terms(1),
             timing,
-            // one that goes on for ever is seldom
-            runs_max: (every_ms < 20_000 || self.is(2, 2)).then_some(1 + self.number % 6),
-            skips_missed: self.is(2, 3),
-            needs_worker: self.is(4, 4),
+            // Only slow schedules may run forever.
+            runs_max: (every_ms < 20_000 || self.one_in(2, 2)).then_some(1 + self.number % 6),
+            skips_missed: self.one_in(2, 3),
+            needs_worker: self.one_in(4, 4),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One life after another of a broker over one log, step by step beside the model.
+//! Runs a shard and the model in lockstep on one log, across restarts.
 
 use std::collections::BTreeMap;
 
@@ -18,36 +18,34 @@ use crate::types::ids::{ConsumerId, Offset, PoolId};
 use crate::types::name::Name;
 use crate::types::request::{Credit, Define, Fetch, Publish, Query, Reply, Request};
 
-/// Passes after one command, at most: what takes more goes on for ever.
+/// More passes than this for one command indicate a livelock.
 const PASSES_MAX: usize = 1000;
-/// How names begin that the broker makes.
-const MADE: &str = "amq.gen-";
+/// The prefix of server-generated queue names.
+const GENERATED_PREFIX: &str = "amq.gen-";
 
-/// What a life is given.
+/// The memory budgets of a run.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Room {
-    /// Frame bytes in memory.
     pub(super) cache_bytes: usize,
-    /// Bytes on the way to a connection.
     pub(super) window_bytes: usize,
 }
 
-/// See the module.
+/// A shard, its model and the connections that drive both.
 pub(super) struct Life {
     pub(super) rig: Rig,
     pub(super) model: Model,
     pub(super) peers: Vec<Peer>,
-    /// Who hears of jobs.
+    /// The connection that receives job events.
     pub(super) watcher: Option<Peer>,
     pub(super) subscriptions: BTreeMap<u32, Subscription>,
     pub(super) room: Room,
     snapshot_bytes: u64,
-    /// A count of the store, and the position that a power cut leaves.
+    /// The store's sync count, and the LSN that survives a power failure.
     synced: (u64, u64),
     pub(super) messages: u64,
     steps: u64,
-    /// Events so far.
-    told: u64,
+    /// The number of the last broker event adopted.
+    last_event: u64,
 }
 
 impl Life {
@@ -55,7 +53,7 @@ impl Life {
         Self::over(Store::Memory(MemoryStore::paused()), room, u64::MAX)
     }
 
-    /// `snapshot_bytes`: bytes of log from snapshot to snapshot.
+    /// Starts on `store`, with a snapshot every `snapshot_bytes` of log.
     pub(super) fn over(store: Store, room: Room, snapshot_bytes: u64) -> Result<Self, String> {
         let now = Now { wall_ms: 1_000_000, mono_ms: 10 };
         let limits = limits(room, snapshot_bytes);
@@ -74,16 +72,16 @@ impl Life {
             synced,
             messages: 0,
             steps: 0,
-            told: 0,
+            last_event: 0,
         };
         life.model.is_tight = room.cache_bytes < 1 << 20 || room.window_bytes < 1 << 20;
-        life.started()?;
+        life.after_start()?;
         Ok(life)
     }
 
-    /// A broker has started: its connections come.
-    fn started(&mut self) -> Result<(), String> {
-        (self.synced, self.told) = ((0, self.rig.claim.next.0 - 1), 0);
+    /// Opens the connections after a start and verifies the recovered state.
+    fn after_start(&mut self) -> Result<(), String> {
+        (self.synced, self.last_event) = ((0, self.rig.claim.next.0 - 1), 0);
         self.subscriptions.clear();
         self.model.opens_at(self.rig.claim.next.0);
         self.begin_at(self.synced.1);
@@ -94,7 +92,7 @@ impl Life {
             self.peers.push(peer);
         }
         self.watch_jobs();
-        self.passes()?;
+        self.run_passes()?;
         self.compare_content()
     }
 
@@ -106,7 +104,7 @@ impl Life {
         self.model.begin(newest, self.rig.reported(), self.synced.1, self.rig.now);
     }
 
-    /// One command to its end.
+    /// Runs one command to completion.
     pub(super) fn step(&mut self, command: &ModelCommand) -> Result<(), String> {
         self.steps += 1;
         self.model.met(command.word());
@@ -126,7 +124,7 @@ impl Life {
         self.begin();
         self.perform(command)?;
         self.adopt_jobs()?;
-        self.passes()?;
+        self.run_passes()?;
         self.compare_counts()?;
         if self.steps.is_multiple_of(8) || matches!(command, ModelCommand::Job(..)) {
             self.compare_jobs()?;
@@ -138,8 +136,8 @@ impl Life {
         Ok(())
     }
 
-    /// Lets time go by. While something of jobs is due, whatever becomes due has its own moment: what becomes of them hangs on
-    /// the order.
+    /// Advances time. While job timers are pending, it stops at every deadline, because their order affects
+    /// the result.
     fn wait(&mut self, ms: u64) -> Result<(), String> {
         let end_ms = self.rig.now.mono_ms + ms;
         while self.model.next_job_due().is_some_and(|due| due < end_ms)
@@ -147,14 +145,14 @@ impl Life {
         {
             self.rig.wait(due_ms - self.rig.now.mono_ms);
             self.begin();
-            self.passes()?;
+            self.run_passes()?;
         }
         self.rig.wait(end_ms - self.rig.now.mono_ms);
         Ok(())
     }
 
-    /// Passes until nothing is left to do.
-    fn passes(&mut self) -> Result<(), String> {
+    /// Runs passes until the shard is idle.
+    fn run_passes(&mut self) -> Result<(), String> {
         for _ in 0..PASSES_MAX {
             self.model.tick();
             self.rig.pass();
@@ -163,7 +161,7 @@ impl Life {
             self.model.adopt_parked(self.parked())?;
             self.adopt_jobs()?;
             let more = self.judge()?;
-            // who takes a message without acks completes a job, and another one may follow
+            // An auto-ack delivery completes a job, which may create its successor.
             self.adopt_jobs()?;
             self.judge_news()?;
             self.resolve_gates();
@@ -174,7 +172,7 @@ impl Life {
             }
             self.begin();
         }
-        Err(format!("there is something to do after {PASSES_MAX} passes"))
+        Err(format!("the shard is still busy after {PASSES_MAX} passes"))
     }
 
     fn release(&mut self, blocks: usize) {
@@ -182,7 +180,7 @@ impl Life {
         self.synced = self.rig.store.synced(self.rig.reported(), self.synced);
     }
 
-    /// An orderly end.
+    /// Shuts down cleanly and restarts.
     fn stop(&mut self) -> Result<(), String> {
         self.begin();
         self.model.tick();
@@ -200,25 +198,25 @@ impl Life {
         self.restart(self.synced.1, true)
     }
 
-    fn crash(&mut self, how: fn(&Store), left: u64) -> Result<(), String> {
-        how(&self.rig.store);
-        self.restart(left, false)
+    fn crash(&mut self, crash_store: fn(&Store), last_lsn: u64) -> Result<(), String> {
+        crash_store(&self.rig.store);
+        self.restart(last_lsn, false)
     }
 
-    fn restart(&mut self, left: u64, orderly: bool) -> Result<(), String> {
+    fn restart(&mut self, last_lsn: u64, clean: bool) -> Result<(), String> {
         self.subscriptions.clear();
         self.peers.clear();
         let (store, now) = (self.rig.store.clone(), self.rig.now);
         self.rig = rig(&store, now, limits(self.room, self.snapshot_bytes));
         let next = self.rig.claim.next.0;
-        // files may keep more than was promised
-        let is_left = next == left + 1 || (next > left && matches!(store, Store::Files(_)));
-        if !is_left {
-            return Err(format!("the log ends before {next}, not after {left}"));
+        // Files may retain more than was reported as durable.
+        let is_expected = next == last_lsn + 1 || (next > last_lsn && matches!(store, Store::Files(_)));
+        if !is_expected {
+            return Err(format!("the log ends before {next}, not after {last_lsn}"));
         }
-        let left = next - 1;
-        self.model.restart(left, orderly, now)?;
-        self.started()
+        let last_lsn = next - 1;
+        self.model.restart(last_lsn, clean, now)?;
+        self.after_start()
     }
 
     fn perform(&mut self, command: &ModelCommand) -> Result<(), String> {
@@ -228,7 +226,7 @@ impl Life {
                     self.messages += 1;
                     Request::Publish(requests::publish(&self.model, m, self.messages))
                 });
-                (*peer, routed_alike(&self.model, publishes.collect()))
+                (*peer, predictable_batch(&self.model, publishes.collect()))
             }
             ModelCommand::Atomic(peer, parts) => {
                 let id = self.peers[*peer as usize].id;
@@ -241,7 +239,7 @@ impl Life {
                 };
                 (
                     *peer,
-                    vec![Request::Atomic(routed_alike(&self.model, parts.iter().filter_map(part).collect()))],
+                    vec![Request::Atomic(predictable_batch(&self.model, parts.iter().filter_map(part).collect()))],
                 )
             }
             ModelCommand::Consume { peer, consumer, queue, prefetch, pool, terms, rank } => (
@@ -301,12 +299,12 @@ impl Life {
                 None => return Ok(()),
             },
         };
-        self.ask_all(peer, requests);
+        self.submit(peer, requests);
         Ok(())
     }
 
-    /// Requests of one batch.
-    fn ask_all(&mut self, peer: u64, requests: Vec<Request>) {
+    /// Submits a batch to the shard and the model.
+    fn submit(&mut self, peer: u64, requests: Vec<Request>) {
         let peer = &mut self.peers[peer as usize];
         let ids = self.rig.send(peer, requests.clone());
         for (id, request) in ids.iter().zip(&requests) {
@@ -314,48 +312,48 @@ impl Life {
         }
     }
 
-    /// What the broker tells of what happened.
+    /// Passes the shard's new broker events to the model.
     fn adopt_events(&mut self) {
         loop {
-            let events = self.rig.core.kept_events(&name("/"), self.told, 1000);
+            let events = self.rig.core.kept_events(&name("/"), self.last_event, 1000);
             let Some(last) = events.last() else { return };
-            self.told = last.seq;
+            self.last_event = last.seq;
             self.model.adopt_events(events);
         }
     }
 
-    /// Messages that exchanges hold.
+    /// Counts the messages held by delayed exchanges.
     fn parked(&self) -> usize {
         let core = &self.rig.core;
-        let of =
+        let message_count =
             |id: &crate::types::ids::QueueId| core.durable.queue(*id).map_or(0, |queue| queue.count as usize);
-        core.parks.keys().map(of).sum()
+        core.parks.keys().map(message_count).sum()
     }
 
-    /// A queue of one connection whose name the broker makes, with messages in it, one of them taken.
+    /// Declares an exclusive server-named queue, publishes to it and pulls one message.
     fn declare_named(&mut self, peer_at: u64, messages: &[super::commands::Message]) -> Result<(), String> {
         let peer = &mut self.peers[peer_at as usize];
-        let mut spec = QueueSpec { prefix: MADE, exclusive: true, ..QueueSpec::default() };
+        let mut spec = QueueSpec { prefix: GENERATED_PREFIX, exclusive: true, ..QueueSpec::default() };
         let ids = self.rig.send(peer, vec![Request::Define(Define::Queue(spec.clone()))]);
         let Ok(Reply::Queues(queues)) = self.rig.core.query(&name("/"), Query::Queues) else {
             return Err("no list of queues".to_owned());
         };
-        let is_new = |queue: &&Name| queue.starts_with(MADE) && !self.model.world.queues.contains_key(*queue);
-        let mut made = queues.iter().map(|q| &q.name).filter(is_new);
-        let (Some(made), None) = (made.next(), made.next()) else {
-            return Err("not one new name".to_owned());
+        let is_new = |queue: &&Name| queue.starts_with(GENERATED_PREFIX) && !self.model.world.queues.contains_key(*queue);
+        let mut generated = queues.iter().map(|q| &q.name).filter(is_new);
+        let (Some(generated), None) = (generated.next(), generated.next()) else {
+            return Err("expected exactly one generated queue".to_owned());
         };
-        let made = made.clone();
-        spec.name = made.clone();
+        let generated = generated.clone();
+        spec.name = generated.clone();
         self.model.request(peer.id, ids[0], &Request::Define(Define::Queue(spec)));
-        // whoever publishes knows the name by the answer
-        self.passes()?;
+        // A client learns the name from the reply, so finish the declaration first.
+        self.run_passes()?;
         self.begin();
         let mut requests = Vec::new();
         for message in messages {
             self.messages += 1;
             let publish = requests::publish(&self.model, message, self.messages);
-            let (exchange, keys) = (Name::default(), smallvec::smallvec![made.clone()]);
+            let (exchange, keys) = (Name::default(), smallvec::smallvec![generated.clone()]);
             let (create_queue, create_topic) = (false, false);
             requests.push(Request::Publish(Publish {
                 exchange,
@@ -365,10 +363,10 @@ impl Life {
                 ..publish
             }));
         }
-        let (consumer, queue) = (ConsumerId(90), made);
+        let (consumer, queue) = (ConsumerId(90), generated);
         let (max, wait_ms, auto_ack, lease_ms, tokens) = (1, 0, false, None, false);
         requests.push(Request::Fetch(Fetch { consumer, queue, max, wait_ms, auto_ack, lease_ms, tokens }));
-        self.ask_all(peer_at, requests);
+        self.submit(peer_at, requests);
         self.model.met("a queue whose name was made");
         Ok(())
     }
@@ -377,15 +375,15 @@ impl Life {
         match command {
             ModelCommand::Subscribe { slot, patterns, from, at } => {
                 let slot = *slot as u32;
-                // the place is free, whoever had it
+                // Replace any subscription in this slot.
                 if self.subscriptions.remove(&slot).is_some() {
                     self.model.unsubscribe(slot);
                     self.rig.take_inbox();
                 }
                 let patterns = requests::patterns(*patterns);
-                let from = self.from(*from, *at, &patterns);
-                let what = Subscribe { patterns: patterns.clone(), from: from.clone() };
-                let subscription = self.rig.subscribe(what).map_err(|e| format!("subscribe: {e}"))?;
+                let from = self.start_position(*from, *at, &patterns);
+                let request = Subscribe { patterns: patterns.clone(), from: from.clone() };
+                let subscription = self.rig.subscribe(request).map_err(|e| format!("subscribe: {e}"))?;
                 self.model.subscribe(slot, &patterns, &from);
                 self.subscriptions.insert(slot, subscription);
             }
@@ -400,43 +398,44 @@ impl Life {
         Ok(())
     }
 
-    fn from(&self, from: u64, at: u64, patterns: &[crate::types::name::Name]) -> From {
-        let one = patterns.len() == 1 && !patterns[0].contains(['*', '#']);
+    fn start_position(&self, from: u64, at: u64, patterns: &[crate::types::name::Name]) -> From {
+        let is_single_topic = patterns.len() == 1 && !patterns[0].contains(['*', '#']);
         match from % 7 {
             0 => From::Latest,
             1 => From::Earliest,
-            2 if one => From::Ago(at % 10_000),
+            2 if is_single_topic => From::Ago(at % 10_000),
             2 => From::Time(self.rig.now.wall_ms.saturating_sub(at % 10_000)),
             3 => From::Last((at % 6) as u32),
-            4 if one => From::Offset(Offset(at % 20)),
+            4 if is_single_topic => From::Offset(Offset(at % 20)),
             5 => From::After("nonsense".to_owned()),
             _ => {
-                let told: Vec<_> = self.model.events.iter().filter_map(|e| e.cursor).collect();
-                let newest = told.len().saturating_sub(1 + (at % 40) as usize);
-                told.get(newest).map_or(From::Latest, |c| From::After(c.to_string()))
+                let cursors: Vec<_> = self.model.events.iter().filter_map(|e| e.cursor).collect();
+                let newest = cursors.len().saturating_sub(1 + (at % 40) as usize);
+                cursors.get(newest).map_or(From::Latest, |c| From::After(c.to_string()))
             }
         }
     }
 }
 
-/// A batch is routed before any of it is taken: beside a publish that makes its target stand only others that do.
-fn routed_alike(model: &Model, mut requests: Vec<Request>) -> Vec<Request> {
-    let makes = |r: &Request| matches!(r, Request::Publish(p) if p.create_queue || p.create_topic);
-    if requests.iter().any(makes) {
-        requests.retain(|r| makes(r) || !matches!(r, Request::Publish(_)));
+/// Reduces a batch to one that the model can predict. A batch is routed before it is applied, so publishes
+/// that create their target are not mixed with others.
+fn predictable_batch(model: &Model, mut requests: Vec<Request>) -> Vec<Request> {
+    let creates_target = |r: &Request| matches!(r, Request::Publish(p) if p.create_queue || p.create_topic);
+    if requests.iter().any(creates_target) {
+        requests.retain(|r| creates_target(r) || !matches!(r, Request::Publish(_)));
     }
-    // whether a queue is full hangs on what others take of it in between
+    // Whether a queue is full depends on the deliveries between publishes.
     if requests.iter().any(|r| model.is_limited(r)) {
         requests.truncate(1);
     }
     requests
 }
 
-/// `is_cold`: frames have to be read before they are used.
+/// Builds a topology change. `is_cold` means that bodies may have to be read from the store.
 fn definition(command: &ModelCommand, is_cold: bool) -> Option<(u64, Define)> {
     Some(match command {
-        ModelCommand::DeclareQueue { peer, queue, other } => {
-            (*peer, Define::Queue(requests::queue_spec(*queue, *other)))
+        ModelCommand::DeclareQueue { peer, queue, mismatch } => {
+            (*peer, Define::Queue(requests::queue_spec(*queue, *mismatch)))
         }
         ModelCommand::PassiveQueue { peer, queue } => {
             (*peer, Define::QueuePassive(requests::queue_name(*queue)))
@@ -446,8 +445,8 @@ fn definition(command: &ModelCommand, is_cold: bool) -> Option<(u64, Define)> {
             (*peer, Define::DeleteQueue { name, if_unused, if_empty })
         }
         ModelCommand::Purge { peer, queue } => (*peer, Define::Purge(requests::queue_name(*queue))),
-        ModelCommand::DeclareExchange { peer, exchange, other } => {
-            (*peer, Define::Exchange(requests::exchange_spec(*exchange, *other)))
+        ModelCommand::DeclareExchange { peer, exchange, mismatch } => {
+            (*peer, Define::Exchange(requests::exchange_spec(*exchange, *mismatch)))
         }
         ModelCommand::DeleteExchange { peer, exchange, if_unused } => {
             let name = requests::exchange_spec(*exchange, false).name;
@@ -455,14 +454,15 @@ fn definition(command: &ModelCommand, is_cold: bool) -> Option<(u64, Define)> {
         }
         ModelCommand::Bind { peer, binding, undo } => {
             let binding = requests::binding(binding);
-            // a dead letter that needs its frame moves when that has been read: what comes to its queues meanwhile is open
+            // A dead letter that needs its body moves only after the read, so its order in the target is
+            // unspecified.
             if is_cold && requests::needs_frame(&binding.target) {
                 return None;
             }
             (*peer, if *undo { Define::Unbind(binding) } else { Define::Bind(binding) })
         }
-        ModelCommand::DeclareTopic { peer, topic, other } => {
-            (*peer, Define::Topic(requests::topic_spec(*topic, *other)))
+        ModelCommand::DeclareTopic { peer, topic, mismatch } => {
+            (*peer, Define::Topic(requests::topic_spec(*topic, *mismatch)))
         }
         ModelCommand::DeleteTopic { peer, topic } => {
             (*peer, Define::DeleteTopic(name(&requests::topic_spec(*topic, false).name)))

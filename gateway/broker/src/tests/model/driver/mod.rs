@@ -1,7 +1,7 @@
-//! Drives the core and the model by the same random commands. `MODEL_COMMANDS` sets how many, `MODEL_SEED` the first seed.
+//! Drives the shard and the model with the same random commands.
 //!
-//! On a mismatch the sequence is shortened while it still fails, and the seed, the last commands and the difference are
-//! printed.
+//! `MODEL_COMMANDS` sets the number of commands and `MODEL_SEED` the first seed. On a mismatch, the driver
+//! shrinks the sequence and prints the seed, the last commands and the difference.
 
 mod commands;
 mod compare;
@@ -25,16 +25,14 @@ use commands::{ModelCommand, Random};
 pub(crate) use compare::text;
 use life::{Life, Room};
 
-/// Commands of one seed.
-const LIFE: usize = 2500;
-/// Commands by default.
+const COMMANDS_PER_RUN: usize = 2500;
+/// The default total number of commands.
 const COMMANDS: usize = 100_000;
-/// Commands that are printed.
-const SHOWN: usize = 30;
-/// Attempts to shorten a sequence that fails.
-const ATTEMPTS: usize = 100;
+/// The number of commands in a failure report.
+const REPORTED_COMMANDS: usize = 30;
+const SHRINK_ATTEMPTS: usize = 100;
 
-/// Enough for everything, a cache that holds little, a window that holds little.
+/// Unconstrained budgets (twice), a small cache and a small window.
 const ROOMS: [Room; 4] = [
     Room { cache_bytes: 1 << 30, window_bytes: 1 << 40 },
     Room { cache_bytes: 1 << 30, window_bytes: 1 << 40 },
@@ -44,68 +42,68 @@ const ROOMS: [Room; 4] = [
 
 type Counts = BTreeMap<&'static str, u64>;
 
-/// Runs commands to their end, or to the first that fails.
+/// Runs commands until one fails.
 fn run(room: Room, commands: &[ModelCommand]) -> Result<Counts, (usize, String)> {
-    let mut life = Life::new(room).map_err(|why| (0, why))?;
+    let mut life = Life::new(room).map_err(|error| (0, error))?;
     for (at, command) in commands.iter().enumerate() {
         let step = life.step(command);
-        step.map_err(|why| (at, format!("{why}\nthe model has\n{}", life.model.picture())))?;
+        step.map_err(|error| (at, format!("{error}\nthe model has\n{}", life.model.picture())))?;
     }
     Ok(life.model.counts)
 }
 
-/// Leaves out what is not needed to fail.
-fn shorten(room: Room, commands: Vec<ModelCommand>) -> (Vec<ModelCommand>, String) {
+/// Removes commands that are not needed to reproduce a failure.
+fn shrink(room: Room, commands: Vec<ModelCommand>) -> (Vec<ModelCommand>, String) {
     let mut shortest = commands;
-    let mut why = String::new();
-    let mut piece = shortest.len().div_ceil(2);
+    let mut error = String::new();
+    let mut chunk = shortest.len().div_ceil(2);
     let mut attempts = 0;
     loop {
         let mut at = 0;
-        while at < shortest.len() && attempts < ATTEMPTS {
+        while at < shortest.len() && attempts < SHRINK_ATTEMPTS {
             attempts += 1;
             let mut shorter = shortest.clone();
-            shorter.drain(at..(at + piece).min(shortest.len()));
+            shorter.drain(at..(at + chunk).min(shortest.len()));
             match run(room, &shorter) {
                 Err((last, reason)) => {
                     shorter.truncate(last + 1);
-                    (shortest, why) = (shorter, reason);
+                    (shortest, error) = (shorter, reason);
                 }
-                Ok(_) => at += piece,
+                Ok(_) => at += chunk,
             }
         }
-        if piece == 1 || attempts >= ATTEMPTS {
-            return (shortest, why);
+        if chunk == 1 || attempts >= SHRINK_ATTEMPTS {
+            return (shortest, error);
         }
-        piece = piece.div_ceil(2);
+        chunk = chunk.div_ceil(2);
     }
 }
 
-fn life_of(seed: u64, count: usize) -> Result<Counts, String> {
+fn run_seed(seed: u64, count: usize, failed: &AtomicBool) -> Result<Counts, String> {
     let mut random = Random::new(seed);
-    let room = ROOMS[(random.next() % ROOMS.len() as u64) as usize];
+    let room = ROOMS[random.below(ROOMS.len() as u64) as usize];
     let commands: Vec<ModelCommand> = (0..count).map(|_| random.command()).collect();
-    static FAILED: AtomicBool = AtomicBool::new(false);
-    if FAILED.load(Ordering::Relaxed) {
+    
+    if failed.load(Ordering::Relaxed) {
         return Ok(Counts::new());
     }
-    run(room, &commands).map_err(|(at, why)| {
-        // one is enough to look at
-        if FAILED.swap(true, Ordering::Relaxed) {
-            return format!("MODEL_SEED={seed} failed at command {at} ({room:?}): {why}");
+    run(room, &commands).map_err(|(at, error)| {
+        // Shrink only the first failure.
+        if failed.swap(true, Ordering::Relaxed) {
+            return format!("MODEL_SEED={seed} failed at command {at} ({room:?}): {error}");
         }
         let list = |commands: &[ModelCommand]| {
-            let last = &commands[commands.len().saturating_sub(SHOWN)..];
+            let last = &commands[commands.len().saturating_sub(REPORTED_COMMANDS)..];
             last.iter().map(|c| format!("  {c:?}\n")).collect::<String>()
         };
         println!(
-            "MODEL_SEED={seed} failed at command {at}: {why}\n{}it is being shortened",
+            "MODEL_SEED={seed} failed at command {at}: {error}\n{}shrinking",
             list(&commands[..=at])
         );
-        let (short, shortest_why) = shorten(room, commands[..=at].to_vec());
+        let (short, shortest_error) = shrink(room, commands[..=at].to_vec());
         format!(
-            "MODEL_SEED={seed} failed at command {at} ({room:?}): {why}\nlast commands:\n{}shortened to {}: \
-             {shortest_why}\n{}",
+            "MODEL_SEED={seed} failed at command {at} ({room:?}): {error}\nlast commands:\n{}shortened to {}: \
+             {shortest_error}\n{}",
             list(&commands[..=at]),
             short.len(),
             list(&short),
@@ -113,12 +111,12 @@ fn life_of(seed: u64, count: usize) -> Result<Counts, String> {
     })
 }
 
-fn number(variable: &str, default: u64) -> u64 {
+fn env_number(variable: &str, default: u64) -> u64 {
     std::env::var(variable).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// Every kind of command and of outcome that a run must have met.
-const MET: &[&str] = &[
+/// The commands and outcomes that a full run must cover.
+const REQUIRED_COVERAGE: &[&str] = &[
     "a dead event without a dead-letter topic",
     "a child was excused",
     "a child was forgotten",
@@ -288,27 +286,28 @@ const MET: &[&str] = &[
 ];
 
 #[test]
-fn whatever_is_asked_the_core_does_what_the_model_does() {
-    let commands = number("MODEL_COMMANDS", COMMANDS as u64) as usize;
-    let first = number("MODEL_SEED", 1);
-    let seeds: Vec<u64> = (0..commands.div_ceil(LIFE) as u64).map(|n| first + n).collect();
-    let run =
-        |seeds: Vec<u64>| seeds.into_iter().map(|seed| life_of(seed, LIFE.min(commands))).collect::<Vec<_>>();
-    let lives: Vec<_> = std::thread::scope(|scope| {
+fn shard_matches_the_model_for_random_commands() {
+    let commands = env_number("MODEL_COMMANDS", COMMANDS as u64) as usize;
+    let first = env_number("MODEL_SEED", 1);
+    let seeds: Vec<u64> = (0..commands.div_ceil(COMMANDS_PER_RUN) as u64).map(|n| first + n).collect();
+    let failed = AtomicBool::new(false);
+let run =
+        |seeds: Vec<u64>| seeds.into_iter().map(|seed| run_seed(seed, COMMANDS_PER_RUN.min(commands), &failed)).collect::<Vec<_>>();
+    let results: Vec<_> = std::thread::scope(|scope| {
         let halves: Vec<Vec<u64>> =
             [0, 1].map(|half| seeds.iter().copied().filter(|s| s % 2 == half).collect()).into();
         let threads: Vec<_> = halves.into_iter().map(|half| scope.spawn(|| run(half))).collect();
         threads.into_iter().flat_map(|t| t.join().expect("no panic")).collect()
     });
-    let mut met = Counts::new();
-    for life in lives {
-        for (what, count) in life.unwrap_or_else(|why| panic!("{why}")) {
-            *met.entry(what).or_default() += count;
+    let mut coverage = Counts::new();
+    for life in results {
+        for (label, count) in life.unwrap_or_else(|error| panic!("{error}")) {
+            *coverage.entry(label).or_default() += count;
         }
     }
-    println!("{met:?}");
+    println!("{coverage:?}");
     if commands >= COMMANDS {
-        let missing: Vec<_> = MET.iter().filter(|what| !met.contains_key(**what)).collect();
-        assert!(missing.is_empty(), "never met: {missing:?}");
+        let missing: Vec<_> = REQUIRED_COVERAGE.iter().filter(|label| !coverage.contains_key(**label)).collect();
+        assert!(missing.is_empty(), "not covered: {missing:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! From a command's small numbers to names and requests.
+//! Builds names and requests from the numbers in a command.
 
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 
@@ -15,7 +15,7 @@ use crate::types::message::Dedup;
 use crate::types::name::Name;
 use crate::types::request::{Answer, Consume, Fetch, Lease, Outcome, Publish, Request, Settle};
 
-/// Queues by what they are.
+/// The test queues. `queue_spec` derives their properties from their names.
 pub(super) const QUEUES: [&str; 27] = [
     "plain",
     "a",
@@ -61,7 +61,7 @@ const EXCHANGES: [&str; 12] = [
     "by size",
     "later",
 ];
-/// The last one is none.
+/// The last weight is invalid.
 const WEIGHTS: [&str; 4] = ["1", "3", "20", "x"];
 const KEYS: [&str; 6] = ["k", "k.l", "*.l", "#", "k.#", "t.a"];
 const TOPICS: [&str; 4] = ["t.a", "t.b", "short", "small"];
@@ -74,14 +74,14 @@ pub(super) fn queue_name(number: u64) -> Name {
     name(pick(&QUEUES, number))
 }
 
-/// Only one message list grows without bound otherwise.
+/// The queue length above which publishes are diverted, to keep the model small.
 const MESSAGES_MAX: usize = 40;
 
-/// A queue by its name; `other`: with a property that it does not have.
-pub(super) fn queue_spec(number: u64, other: bool) -> QueueSpec {
+/// Builds a queue declaration. `mismatch` alters a property to provoke a conflict.
+pub(super) fn queue_spec(number: u64, mismatch: bool) -> QueueSpec {
     let text = pick(&QUEUES, number);
     if matches!(text, "work" | "tasks") {
-        return QueueSpec { auto_delete: other, ..job_queue(&name(text)) };
+        return QueueSpec { auto_delete: mismatch, ..job_queue(&name(text)) };
     }
     let dead = |key: &str| QueueProperties {
         dead_letter_exchange: Some(name("")),
@@ -90,10 +90,10 @@ pub(super) fn queue_spec(number: u64, other: bool) -> QueueSpec {
     };
     let properties = match text {
         "a" => dead("dead"),
-        // round and round
+        // Forms a dead-letter cycle with `a`.
         "dead" => dead("a"),
         "gated" => QueueProperties { deliver_durable: true, ..QueueProperties::default() },
-        // by its own key, through a fanout
+        // Dead-letters through a fanout exchange with the original key.
         "ttl" => QueueProperties { dead_letter_exchange: Some(name("fanout")), ..QueueProperties::default() },
         "ranked" => QueueProperties { priority: PriorityMode::Max(3), ..QueueProperties::default() },
         "brief" => {
@@ -101,7 +101,7 @@ pub(super) fn queue_spec(number: u64, other: bool) -> QueueSpec {
         }
         "limited" => QueueProperties { delivery_limit: Some(1), ..dead("d.limited") },
         "short" => QueueProperties { length_max: Some(3), ..dead("d.short") },
-        // what expires in both comes back and ends there
+        // A message that expires in both queues is dropped as a cycle.
         "round" => QueueProperties { message_ttl_ms: Some(250), ..dead("turn") },
         "turn" => QueueProperties { message_ttl_ms: Some(300), delivery_limit: Some(2), ..dead("round") },
         "heavy" => QueueProperties { bytes_max: Some(60), ..QueueProperties::default() },
@@ -116,7 +116,7 @@ pub(super) fn queue_spec(number: u64, other: bool) -> QueueSpec {
             ..dead("d.letters")
         },
         "single" => QueueProperties { single_active: true, ..QueueProperties::default() },
-        // nobody needs old ones
+        // Keep the event queue short.
         "events" => QueueProperties { message_ttl_ms: Some(200), ..QueueProperties::default() },
         "fleeting" => QueueProperties { expires_ms: Some(1500), ..QueueProperties::default() },
         _ => QueueProperties::default(),
@@ -125,14 +125,14 @@ pub(super) fn queue_spec(number: u64, other: bool) -> QueueSpec {
         name: name(text),
         durable: text != "volatile",
         exclusive: text == "mine",
-        auto_delete: (text == "auto") != other,
+        auto_delete: (text == "auto") != mismatch,
         properties,
         ..QueueSpec::default()
     }
 }
 
-/// An exchange by its name; `other`: with a property that it does not have.
-pub(super) fn exchange_spec(number: u64, other: bool) -> ExchangeSpec {
+/// Builds an exchange declaration. `mismatch` alters a property to provoke a conflict.
+pub(super) fn exchange_spec(number: u64, mismatch: bool) -> ExchangeSpec {
     let text = pick(&EXCHANGES, number);
     let kind = match text {
         "fanout" | "passing" => ExchangeKind::Fanout,
@@ -146,20 +146,20 @@ pub(super) fn exchange_spec(number: u64, other: bool) -> ExchangeSpec {
     ExchangeSpec {
         name: name(text),
         kind,
-        durable: (text != "passing") != other,
+        durable: (text != "passing") != mismatch,
         auto_delete: matches!(text, "passing" | "topic"),
         internal: text == "inner",
         alternate: (text == "direct").then(|| name("fanout")),
     }
 }
 
-/// A topic by its name; `other`: with a retention that it does not have.
-pub(super) fn topic_spec(number: u64, other: bool) -> TopicSpec {
+/// Builds a topic declaration. `mismatch` alters the retention to provoke a conflict.
+pub(super) fn topic_spec(number: u64, mismatch: bool) -> TopicSpec {
     let text = pick(&TOPICS, number);
     TopicSpec {
         name: name(text),
-        age_ms_max: (text == "short").then_some(if other { 9 } else { 3000 }),
-        bytes_max: (text == "small").then_some(if other { 9 } else { 400 }),
+        age_ms_max: (text == "short").then_some(if mismatch { 9 } else { 3000 }),
+        bytes_max: (text == "small").then_some(if mismatch { 9 } else { 400 }),
     }
 }
 
@@ -186,32 +186,32 @@ fn arguments(number: u64) -> Arguments {
     arguments
 }
 
-pub(super) fn binding(wanted: &Binding) -> BindingSpec {
-    if wanted.arguments.is_multiple_of(13) {
+pub(super) fn binding(params: &Binding) -> BindingSpec {
+    if params.arguments.is_multiple_of(13) {
         let (exchange, target) = (name(AMQ_EVENT), BindTarget::Queue(name("events")));
-        return BindingSpec { exchange, target, key: name(pick(&EVENTS, wanted.key)), arguments: vec![] };
+        return BindingSpec { exchange, target, key: name(pick(&EVENTS, params.key)), arguments: vec![] };
     }
-    let exchange = name(pick(&EXCHANGES, wanted.exchange));
-    let target = match wanted.to_queue {
-        // not to a queue that weighs what comes: a dead letter needs its frame there too
-        true => BindTarget::Queue(match queue_name(wanted.target) {
+    let exchange = name(pick(&EXCHANGES, params.exchange));
+    let target = match params.to_queue {
+        // Avoid queues that need a dead letter's body before they can accept it.
+        true => BindTarget::Queue(match queue_name(params.target) {
             heavy if matches!(heavy.as_str(), "heavy" | "letters") => name("plain"),
-            // nor to one that dead letters of another queue come to: whose are first at one time is open
+            // Avoid dead-letter targets, where the order of simultaneous arrivals is unspecified.
             dead if dead.starts_with("d.") || matches!(dead.as_str(), "round" | "turn") => name("plain"),
-            // nor to one where a dead letter of higher priority may come before a head that expires in the same moment, or after
+            // Avoid queues where a high-priority dead letter could race with an expiring head.
             brief if matches!(brief.as_str(), "brief" | "work" | "tasks" | "events") => name("plain"),
-            // a stream is bound by a queue's name
-            _ if wanted.key % 16 == 3 => name(pick(&TOPICS, wanted.target)),
+            // Streams are bound as if they were queues.
+            _ if params.key % 16 == 3 => name(pick(&TOPICS, params.target)),
             queue => queue,
         }),
-        false => BindTarget::Exchange(name(pick(&EXCHANGES, wanted.target))),
+        false => BindTarget::Exchange(name(pick(&EXCHANGES, params.target))),
     };
-    let arguments = if exchange.as_str() == "headers" { arguments(wanted.arguments) } else { vec![] };
+    let arguments = if exchange.as_str() == "headers" { arguments(params.arguments) } else { vec![] };
     let keys: &[&str] = if matches!(exchange.as_str(), "shared" | "by size") { &WEIGHTS } else { &KEYS };
-    BindingSpec { exchange, target, key: name(pick(keys, wanted.key)), arguments }
+    BindingSpec { exchange, target, key: name(pick(keys, params.key)), arguments }
 }
 
-/// A dead letter that comes there needs its frame.
+/// Returns whether routing a dead letter to this target requires its body.
 pub(super) fn needs_frame(target: &BindTarget) -> bool {
     match target {
         BindTarget::Exchange(name) => matches!(name.as_str(), "amq.topic" | "headers" | "by size"),
@@ -236,56 +236,56 @@ pub(super) fn patterns(number: u64) -> Vec<Name> {
     texts.iter().map(|t| name(t)).collect()
 }
 
-/// A message. `number`: makes its text unlike any other.
-pub(super) fn publish(model: &Model, wanted: &Message, number: u64) -> Publish {
+/// Builds a publish. `number` makes its body unique.
+pub(super) fn publish(model: &Model, params: &Message, number: u64) -> Publish {
     let mut attributes = Vec::new();
-    if wanted.key.is_multiple_of(2) {
+    if params.key.is_multiple_of(2) {
         attributes.push(("colour", "red"));
     }
-    match (wanted.key / 2) % 3 {
+    match (params.key / 2) % 3 {
         0 => attributes.push(("size", "big")),
         1 => attributes.push(("size", "small")),
         _ => {}
     }
     let mut text = format!("m{number}");
-    text.extend(std::iter::repeat_n('.', wanted.size as usize));
+    text.extend(std::iter::repeat_n('.', params.size as usize));
     let frame =
         Frame::build(FrameKind::Event, attributes, text.as_bytes(), &FrameLimits::GATEWAY).expect("a frame");
-    let mut publish = match wanted.to % 24 {
+    let mut publish = match params.to % 24 {
         0..=2 => {
-            let key = if wanted.key.is_multiple_of(8) { "live" } else { pick(&TOPICS, wanted.key) };
-            let create_topic = key != "live" && wanted.key % 16 > 2;
+            let key = if params.key.is_multiple_of(8) { "live" } else { pick(&TOPICS, params.key) };
+            let create_topic = key != "live" && params.key % 16 > 2;
             Publish { create_topic, ..Publish::new(name("amq.topic"), name(key), frame) }
         }
         3..=10 => {
             let exchange =
-                if wanted.to.is_multiple_of(97) { "missing" } else { pick(&EXCHANGES[1..], wanted.to / 24) };
-            Publish::new(name(exchange), name(pick(&KEYS, wanted.key)), frame)
+                if params.to.is_multiple_of(97) { "missing" } else { pick(&EXCHANGES[1..], params.to / 24) };
+            Publish::new(name(exchange), name(pick(&KEYS, params.key)), frame)
         }
-        11 => Publish::new(name(""), name(pick(&TOPICS, wanted.key)), frame),
+        11 => Publish::new(name(""), name(pick(&TOPICS, params.key)), frame),
         12 => Publish { create_queue: true, ..Publish::new(name(""), name("made"), frame) },
-        _ => Publish::new(name(""), queue_name(wanted.key), frame),
+        _ => Publish::new(name(""), queue_name(params.key), frame),
     };
     let full = model.world.queues.values().any(|q| q.messages.len() > MESSAGES_MAX);
     if full && publish.keys[0].as_str() != "volatile" {
-        // a queue that is long enough: to one that is not there
+        // A queue is long enough already, so make the message unroutable.
         publish.exchange = name("");
         publish.keys = smallvec::smallvec![name("nowhere")];
         publish.create_queue = false;
         publish.create_topic = false;
     }
-    publish.persistent = !wanted.flags.is_multiple_of(3);
-    publish.mandatory = (wanted.flags / 3).is_multiple_of(3);
+    publish.persistent = !params.flags.is_multiple_of(3);
+    publish.mandatory = (params.flags / 3).is_multiple_of(3);
     publish.answer = [Answer::None, Answer::Watermark, Answer::Watermark, Answer::Reply]
-        [((wanted.flags / 9) % 4) as usize];
-    publish.priority = (wanted.flags / 36).is_multiple_of(5).then_some((wanted.flags / 180 % 10) as i32);
-    publish.publisher = (wanted.flags / 1800).is_multiple_of(9).then(|| name("user"));
-    publish.ttl_ms = wanted.ttl_ms;
-    publish.delay_ms = wanted.delay_ms;
-    if publish.exchange.as_str() == "later" && wanted.flags.is_multiple_of(2) {
-        publish.delay_ms = 1 + wanted.flags % 900;
+        [((params.flags / 9) % 4) as usize];
+    publish.priority = (params.flags / 36).is_multiple_of(5).then_some((params.flags / 180 % 10) as i32);
+    publish.publisher = (params.flags / 1800).is_multiple_of(9).then(|| name("user"));
+    publish.ttl_ms = params.ttl_ms;
+    publish.delay_ms = params.delay_ms;
+    if publish.exchange.as_str() == "later" && params.flags.is_multiple_of(2) {
+        publish.delay_ms = 1 + params.flags % 900;
     }
-    publish.dedup = wanted.dedup.map(|(key, content)| Dedup { key: [key as u8; 16], content });
+    publish.dedup = params.dedup.map(|(key, content)| Dedup { key: [key as u8; 16], content });
     publish
 }
 
@@ -310,7 +310,7 @@ pub(super) fn consume(
     }
 }
 
-/// Holders of pulled messages: some are consumers too.
+/// Builds a pull. Its consumer id may coincide with a push consumer's.
 pub(super) fn fetch(holder: u64, queue: u64, max: u64, wait_ms: u64, terms: &Terms) -> Fetch {
     Fetch {
         consumer: ConsumerId(holder as u32 + 3),
@@ -323,15 +323,15 @@ pub(super) fn fetch(holder: u64, queue: u64, max: u64, wait_ms: u64, terms: &Ter
     }
 }
 
-/// A settlement of something that is held, if anything is.
-pub(super) fn settle(model: &Model, id: ConnectionId, wanted: &Settlement) -> Option<Request> {
+/// Builds a settlement, if anything is leased.
+pub(super) fn settle(model: &Model, id: ConnectionId, params: &Settlement) -> Option<Request> {
     let ids = model.connections.keys();
     let tokens: Vec<_> = ids.flat_map(|id| model.held_by(*id)).filter_map(|h| h.2).collect();
-    settle_of(&model.held_by(id), &tokens, wanted)
+    settle_of(&model.held_by(id), &tokens, params)
 }
 
-/// Settlements of one batch. What returns to a queue with a limit may be with its consumer again before the next of them,
-/// under the same number: that one does not name it then.
+/// Drops settlements that repeat a position requeued earlier in the batch. A limited queue may redeliver the
+/// message between the two, which would make the position ambiguous.
 pub(super) fn settled_once(model: &Model, id: ConnectionId, mut requests: Vec<Request>) -> Vec<Request> {
     let mut returned: Vec<(ConsumerId, Seq)> = Vec::new();
     requests.retain(|request| {
@@ -349,28 +349,28 @@ pub(super) fn settled_once(model: &Model, id: ConnectionId, mut requests: Vec<Re
     requests
 }
 
-/// The same of what is held, by position or by one of all tokens.
+/// Builds a settlement from the given leases or tokens.
 pub(super) fn settle_of(
     held: &[(ConsumerId, Seq, Option<Token>)],
     tokens: &[Token],
-    wanted: &Settlement,
+    params: &Settlement,
 ) -> Option<Request> {
-    let answer = !wanted.pick.is_multiple_of(3);
-    if wanted.how == 0 {
-        let token = *tokens.get((wanted.pick % (tokens.len() as u64).max(1)) as usize)?;
+    let answer = !params.pick.is_multiple_of(3);
+    if params.mode == 0 {
+        let token = *tokens.get((params.pick % (tokens.len() as u64).max(1)) as usize)?;
         let lease = Lease::Token(token);
-        return Some(Request::Settle(Settle { lease, outcome: wanted.outcome, answer }));
+        return Some(Request::Settle(Settle { lease, outcome: params.outcome, answer }));
     }
-    let (consumer, _, _) = held.get((wanted.pick % (held.len() as u64).max(1)) as usize)?;
+    let (consumer, _, _) = held.get((params.pick % (held.len() as u64).max(1)) as usize)?;
     let mut seqs: Vec<Seq> = held.iter().filter(|h| h.0 == *consumer).map(|h| h.1).collect();
-    let first = (wanted.pick / 7) as usize % seqs.len();
+    let first = (params.pick / 7) as usize % seqs.len();
     seqs.rotate_left(first);
-    seqs.truncate(wanted.count as usize);
-    match wanted.how {
+    seqs.truncate(params.count as usize);
+    match params.mode {
         1 => seqs.push(Seq(seqs[0].0 + 1_000_000_000)),
         2 => seqs.push(seqs[0]),
         _ => {}
     }
     let lease = Lease::Positions(*consumer, seqs);
-    Some(Request::Settle(Settle { lease, outcome: wanted.outcome, answer }))
+    Some(Request::Settle(Settle { lease, outcome: params.outcome, answer }))
 }
