@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use framegate_storage::{Generation, Lsn};
 
-use crate::types::cursor::Cursor;
 use super::replay::Replay;
 use super::runs::Runs;
 use super::watch::Watch;
+use crate::types::cursor::Cursor;
 use crate::types::ids::WatchId;
 
 /// The resolved starting point of a subscription.

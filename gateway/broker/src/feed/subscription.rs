@@ -20,8 +20,6 @@ use std::task::{Context, Poll};
 
 use framegate_storage::Lsn;
 
-use crate::types::cursor::Cursor;
-use crate::types::feed_event::FeedItem;
 use super::parts::{Parts, Start};
 use super::reader::Reader;
 use super::replay::{Page, PageFuture, Replay};
@@ -30,6 +28,8 @@ use super::slow::{Slow, newest};
 use super::waiters::Slot;
 use super::watch::Watch;
 use crate::limits::READ_AHEAD_BYTES;
+use crate::types::cursor::Cursor;
+use crate::types::feed_event::FeedItem;
 use crate::types::ids::WatchId;
 
 /// The maximum number of events per replay page.

@@ -13,11 +13,11 @@ use framegate_storage::{Generation, Lsn};
 use super::{
     Cursor, FeedEvent, FeedItem, Hub, Page, PageFuture, Parts, Replay, RingBudget, Start, Subscription, Watch,
 };
+use crate::tests::rng::TestRng;
 use crate::types::error::BrokerError;
 use crate::types::ids::{Offset, TopicId, WatchId};
 use crate::types::message::{Envelope, Origin, SharedEvent};
 use crate::types::name::Name;
-use crate::tests::rng::TestRng;
 
 mod encoding;
 mod filtering;
@@ -268,8 +268,6 @@ impl Fixture {
         retained.map(|event| event.cursor.position.0).filter(|at| *at > position).collect()
     }
 }
-
-
 
 fn check(feed: &Fixture, reader: &Subscriber, seed: u64) {
     assert!(reader.seqs.is_sorted_by(|a, b| a < b), "seed {seed}: {:?}", reader.seqs);

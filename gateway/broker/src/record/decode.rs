@@ -1,47 +1,45 @@
-//! Reading records. Total: any bytes give records or one error.
+//! Record decoding. Arbitrary input yields records or an error, never a panic.
 
 use framegate_storage::{BodyRef, Pos, take_varint};
 
 use super::{
-    Body, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, kv, schedule, standing,
+    Body, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, kv, schedule, snapshot,
 };
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::name::Name;
 
-/// Why a record cannot be read.
+/// A malformed or unsupported record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DecodeError(pub(crate) String);
 
-/// What a reader must know of the state: abbreviated fields are completed from it.
+/// The state needed to restore fields that the encoder omitted.
 pub(crate) trait Expected {
-    /// Sequence number that the queue gives next, and its name.
+    /// Returns a queue's next sequence number and its name.
     fn queue(&self, id: QueueId) -> Option<(u64, Name)>;
-    /// Offset that the topic gives next, and its name.
+    /// Returns a topic's next offset and its name.
     fn topic(&self, id: TopicId) -> Option<(u64, Name)>;
 }
 
-/// Reads one record after the other out of a block's record bytes.
+/// Decodes the records of a block in order.
 pub(crate) struct Reader<'a> {
-    all: &'a [u8],
+    block: &'a [u8],
     rest: &'a [u8],
 }
 
-/// A field reader that fails with the field's name.
+/// A cursor over a record's content. Errors name the field being read.
 pub(super) struct Fields<'a> {
     pub(super) rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    /// Over the record bytes of one block.
     pub(crate) fn new(records: &'a [u8]) -> Self {
-        Self { all: records, rest: records }
+        Self { block: records, rest: records }
     }
 
-    /// The next record; `None` inside when it is passed over (an unknown kind that may be, a spilled frame); `None` at the
-    /// end.
+    /// Decodes the next record. Returns `Some(None)` for a skipped record and `None` at the end of the block.
     ///
     /// # Errors
-    /// Bytes that are no record, and unknown kinds that may not be skipped.
+    /// Fails on malformed input, and on an unknown kind that is not marked as skippable.
     pub(crate) fn next(&mut self, expected: &dyn Expected) -> Result<Option<Option<Record>>, DecodeError> {
         if self.rest.is_empty() {
             return Ok(None);
@@ -51,28 +49,28 @@ impl<'a> Reader<'a> {
         let len = fields.number("length")?;
         let len = usize::try_from(len).ok().filter(|l| *l <= fields.rest.len());
         let len = len.ok_or_else(|| DecodeError("record is longer than its block".to_owned()))?;
-        let start = self.all.len() - fields.rest.len();
+        let start = self.block.len() - fields.rest.len();
         let content = &fields.rest[..len];
         self.rest = &fields.rest[len..];
-        let Some(kind) = RecordKind::of(code) else {
+        let Some(kind) = RecordKind::from_code(code) else {
             if flags & super::kind::MAY_BE_SKIPPED != 0 {
                 return Ok(Some(None));
             }
             return Err(DecodeError(format!("record kind {code} is unknown to this version")));
         };
         if kind == RecordKind::Spill {
-            // what it belongs to is not in the log
+            // The message that owns this body is not in the log.
             return Ok(Some(None));
         }
         if kind == RecordKind::Lost {
-            // whatever it holds
+            // The content is padding.
             return Ok(Some(Some(Record::Lost)));
         }
-        content_of(kind, flags, content, start, expected).map(|record| Some(Some(record)))
+        decode_content(kind, flags, content, start, expected).map(|record| Some(Some(record)))
     }
 }
 
-fn content_of(
+fn decode_content(
     kind: RecordKind,
     flags: u8,
     content: &[u8],
@@ -81,7 +79,7 @@ fn content_of(
 ) -> Result<Record, DecodeError> {
     let mut fields = Fields { rest: content };
     let f = &mut fields;
-    let here = |f: &Fields<'_>| {
+    let inline_body = |f: &Fields<'_>| {
         let len = f.rest.len();
         let offset = start + content.len() - len;
         match (u32::try_from(offset), u32::try_from(len)) {
@@ -95,7 +93,7 @@ fn content_of(
             let (next, name) =
                 expected.queue(queue).ok_or_else(|| DecodeError(format!("queue {queue} is not defined")))?;
             let (seq, envelope) = envelope::take(f, flags, next, &name)?;
-            let body = if kind == RecordKind::Enqueue { here(f)? } else { f.body()? };
+            let body = if kind == RecordKind::Enqueue { inline_body(f)? } else { f.body()? };
             return Ok(Record::Enqueue { queue, seq: Seq(seq), envelope, body });
         }
         RecordKind::Append | RecordKind::AppendRef => {
@@ -103,7 +101,7 @@ fn content_of(
             let (next, name) =
                 expected.topic(topic).ok_or_else(|| DecodeError(format!("topic {topic} is not defined")))?;
             let (offset, envelope) = envelope::take(f, flags, next, &name)?;
-            let body = if kind == RecordKind::Append { here(f)? } else { f.body()? };
+            let body = if kind == RecordKind::Append { inline_body(f)? } else { f.body()? };
             return Ok(Record::Append { topic, offset: Offset(offset), envelope, body });
         }
         RecordKind::Ack => Record::Ack { queue: QueueId(f.number32("queue")?), seqs: f.seqs()? },
@@ -118,7 +116,7 @@ fn content_of(
         RecordKind::DeleteTopic => Record::DeleteTopic { id: TopicId(f.number32("topic")?) },
         RecordKind::Put | RecordKind::PutRef => {
             let key = kv::decode_key(f)?;
-            let body = if kind == RecordKind::Put { here(f)? } else { f.body()? };
+            let body = if kind == RecordKind::Put { inline_body(f)? } else { f.body()? };
             return Ok(Record::Put { key, body });
         }
         RecordKind::Delete => Record::Delete { key: kv::decode_key(f)? },
@@ -127,12 +125,12 @@ fn content_of(
         RecordKind::Tick | RecordKind::Spill | RecordKind::Lost => Record::Tick,
         RecordKind::Move | RecordKind::MoveRef => {
             let (queue, seq) = (QueueId(f.number32("queue")?), Seq(f.number("seq")?));
-            let body = if kind == RecordKind::Move { here(f)? } else { f.body()? };
+            let body = if kind == RecordKind::Move { inline_body(f)? } else { f.body()? };
             return Ok(Record::Move { queue, seq, body });
         }
         RecordKind::MoveEvent | RecordKind::MoveEventRef => {
             let (topic, offset) = (TopicId(f.number32("topic")?), Offset(f.number("offset")?));
-            let body = if kind == RecordKind::MoveEvent { here(f)? } else { f.body()? };
+            let body = if kind == RecordKind::MoveEvent { inline_body(f)? } else { f.body()? };
             return Ok(Record::MoveEvent { topic, offset, body });
         }
         RecordKind::Standing
@@ -140,7 +138,7 @@ fn content_of(
         | RecordKind::QueueNumbers
         | RecordKind::TopicNumbers
         | RecordKind::Remembered => {
-            standing::take(kind, f)?.ok_or_else(|| DecodeError("no record of a snapshot".to_owned()))?
+            snapshot::take(kind, f)?.ok_or_else(|| DecodeError("not a snapshot record".to_owned()))?
         }
         RecordKind::DefineQueue
         | RecordKind::DefineExchange
@@ -174,36 +172,36 @@ fn content_of(
 }
 
 impl<'a> Fields<'a> {
-    pub(super) fn byte(&mut self, what: &str) -> Result<u8, DecodeError> {
+    pub(super) fn byte(&mut self, field: &str) -> Result<u8, DecodeError> {
         let (first, rest) =
-            self.rest.split_first().ok_or_else(|| DecodeError(format!("{what} is missing")))?;
+            self.rest.split_first().ok_or_else(|| DecodeError(format!("{field} is missing")))?;
         self.rest = rest;
         Ok(*first)
     }
 
-    pub(super) fn number(&mut self, what: &str) -> Result<u64, DecodeError> {
-        take_varint(&mut self.rest).ok_or_else(|| DecodeError(format!("{what} is not a number")))
+    pub(super) fn number(&mut self, field: &str) -> Result<u64, DecodeError> {
+        take_varint(&mut self.rest).ok_or_else(|| DecodeError(format!("{field} is not a valid varint")))
     }
 
-    pub(super) fn number32(&mut self, what: &str) -> Result<u32, DecodeError> {
-        u32::try_from(self.number(what)?).map_err(|_| DecodeError(format!("{what} is larger than 32 bits")))
+    pub(super) fn number32(&mut self, field: &str) -> Result<u32, DecodeError> {
+        u32::try_from(self.number(field)?).map_err(|_| DecodeError(format!("{field} is larger than 32 bits")))
     }
 
-    pub(super) fn bytes(&mut self, len: usize, what: &str) -> Result<&'a [u8], DecodeError> {
-        let (taken, rest) =
-            self.rest.split_at_checked(len).ok_or_else(|| DecodeError(format!("{what} is cut short")))?;
+    pub(super) fn bytes(&mut self, len: usize, field: &str) -> Result<&'a [u8], DecodeError> {
+        let (bytes, rest) =
+            self.rest.split_at_checked(len).ok_or_else(|| DecodeError(format!("{field} is truncated")))?;
         self.rest = rest;
-        Ok(taken)
+        Ok(bytes)
     }
 
-    pub(super) fn text(&mut self, what: &str) -> Result<&'a str, DecodeError> {
-        let len = self.number32(what)? as usize;
-        let bytes = self.bytes(len, what)?;
-        std::str::from_utf8(bytes).map_err(|_| DecodeError(format!("{what} is not UTF-8")))
+    pub(super) fn text(&mut self, field: &str) -> Result<&'a str, DecodeError> {
+        let len = self.number32(field)? as usize;
+        let bytes = self.bytes(len, field)?;
+        std::str::from_utf8(bytes).map_err(|_| DecodeError(format!("{field} is not UTF-8")))
     }
 
-    pub(super) fn name(&mut self, what: &str) -> Result<Name, DecodeError> {
-        Name::new(self.text(what)?).map_err(|e| DecodeError(e.to_string()))
+    pub(super) fn name(&mut self, field: &str) -> Result<Name, DecodeError> {
+        Name::new(self.text(field)?).map_err(|e| DecodeError(e.to_string()))
     }
 
     pub(super) fn seqs(&mut self) -> Result<SeqSet, DecodeError> {
@@ -211,7 +209,9 @@ impl<'a> Fields<'a> {
         let mut end = 0_u64;
         while !self.rest.is_empty() {
             let (gap, len) = (self.number("gap")?, self.number("run")?);
-            let first = end.checked_add(gap).ok_or_else(|| DecodeError("a run is too far".to_owned()))?;
+            let first = end
+                .checked_add(gap)
+                .ok_or_else(|| DecodeError("sequence number overflow in a run".to_owned()))?;
             if !set.push_run(first, len) {
                 return Err(DecodeError("runs are not ascending".to_owned()));
             }

@@ -1,4 +1,4 @@
-//! Definitions in a record: queues, exchanges, topics, bindings. Rare, so written plainly.
+//! Records that define queues, exchanges, topics and bindings. They are rare, so size is not optimized.
 //!
 //! ```text
 //! DEFINE_QUEUE     id, vhost, name, bits u8 (0 durable, 1 auto-delete, 2 deliver-durable, 3 dead-letter exchange,
@@ -10,7 +10,8 @@
 //! DEFINE_EXCHANGE  vhost, name, kind text, bits u8 (0 durable, 1 auto-delete, 2 internal, 3 alternate, 4 arguments),
 //!                  [alternate], [arguments of the kind: as those of a binding]
 //! DELETE_EXCHANGE  vhost, name
-//! BIND, UNBIND     vhost, exchange, bit u8 (0 queue, 1 exchange), target, key, arguments: count, (name, type u8, value)
+//! BIND, UNBIND     vhost, exchange, target type u8 (0 queue, 1 exchange, 2 topic), target, key,
+//!                  arguments: count, (name, type u8, value)
 //! DEFINE_TOPIC     id, vhost, name, age + 1 or 0, bytes + 1 or 0
 //! DECLARE_TOPIC    as DEFINE_TOPIC without the vhost (format 2)
 //! UPDATE_QUEUE     as DEFINE_QUEUE without the vhost (format 2)
@@ -28,7 +29,7 @@ use crate::types::definition::{
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
 
-/// Appends the content of a definition.
+/// Encodes the content of a definition record.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) {
     match record {
         Record::DefineQueue { id, vhost, spec } => {
@@ -83,12 +84,18 @@ fn put_topic(out: &mut Vec<u8>, spec: &TopicSpec) {
 }
 
 fn put_queue(out: &mut Vec<u8>, spec: &QueueSpec) {
-    let p = &spec.properties;
+    let properties = &spec.properties;
     put_text(out, &spec.name);
-    let (exchange, key) = (&p.dead_letter_exchange, &p.dead_letter_key);
-    let (mask, limits) = limits_of(p);
-    let bits =
-        [spec.durable, spec.auto_delete, p.deliver_durable, exchange.is_some(), key.is_some(), mask != 0];
+    let (exchange, key) = (&properties.dead_letter_exchange, &properties.dead_letter_key);
+    let (mask, limits) = encode_limits(properties);
+    let bits = [
+        spec.durable,
+        spec.auto_delete,
+        properties.deliver_durable,
+        exchange.is_some(),
+        key.is_some(),
+        mask != 0,
+    ];
     out.push(pack(&bits));
     for name in [exchange, key].into_iter().flatten() {
         put_text(out, name);
@@ -97,17 +104,17 @@ fn put_queue(out: &mut Vec<u8>, spec: &QueueSpec) {
         put_varint(out, mask);
         out.extend_from_slice(&limits);
     }
-    put_varint(out, p.arguments.len() as u64);
-    for (name, value) in &p.arguments {
+    put_varint(out, properties.arguments.len() as u64);
+    for (name, value) in &properties.arguments {
         put_text(out, name);
         put_text(out, value);
     }
 }
 
-/// Order and limits: their mask, and what follows it.
-fn limits_of(p: &QueueProperties) -> (u64, Vec<u8>) {
+/// Encodes a queue's ordering and limits. Returns the mask and the fields that follow it.
+fn encode_limits(properties: &QueueProperties) -> (u64, Vec<u8>) {
     let (mut mask, mut out) = (0, Vec::new());
-    match p.priority {
+    match properties.priority {
         PriorityMode::None => {}
         PriorityMode::Max(max) => {
             mask |= 1;
@@ -115,13 +122,18 @@ fn limits_of(p: &QueueProperties) -> (u64, Vec<u8>) {
         }
         PriorityMode::Full => mask |= 2,
     }
-    for (bit, value) in [(4, p.message_ttl_ms), (8, p.expires_ms), (16, p.length_max), (32, p.bytes_max)] {
+    for (bit, value) in [
+        (4, properties.message_ttl_ms),
+        (8, properties.expires_ms),
+        (16, properties.length_max),
+        (32, properties.bytes_max),
+    ] {
         if let Some(value) = value {
             mask |= bit;
             put_varint(&mut out, value);
         }
     }
-    let overflow = match p.overflow {
+    let overflow = match properties.overflow {
         Overflow::DropHead => 0,
         Overflow::RejectPublish => 1,
         Overflow::RejectPublishDeadLetter => 2,
@@ -130,43 +142,43 @@ fn limits_of(p: &QueueProperties) -> (u64, Vec<u8>) {
         mask |= 64;
         out.push(overflow);
     }
-    if p.single_active {
+    if properties.single_active {
         mask |= 128;
     }
-    if let Some(limit) = p.delivery_limit {
+    if let Some(limit) = properties.delivery_limit {
         mask |= 256;
         put_varint(&mut out, limit.into());
     }
     (mask, out)
 }
 
-/// Reads order and limits into the properties.
-fn take_limits(f: &mut Fields<'_>, p: &mut QueueProperties) -> Result<(), DecodeError> {
+/// Decodes a queue's ordering and limits.
+fn take_limits(f: &mut Fields<'_>, properties: &mut QueueProperties) -> Result<(), DecodeError> {
     let mask = f.number("mask")?;
     if mask >= 512 {
-        // a property that is not acted on would change what the queue does
+        // Ignoring an unknown property would change the queue's behaviour.
         return Err(DecodeError(format!("queue properties {mask:#x} are unknown to this version")));
     }
     if mask & 1 != 0 {
-        p.priority = PriorityMode::Max(f.byte("highest priority")?);
+        properties.priority = PriorityMode::Max(f.byte("highest priority")?);
     } else if mask & 2 != 0 {
-        p.priority = PriorityMode::Full;
+        properties.priority = PriorityMode::Full;
     }
-    let mut optional = |bit, what| if mask & bit != 0 { f.number(what).map(Some) } else { Ok(None) };
-    p.message_ttl_ms = optional(4, "message ttl")?;
-    p.expires_ms = optional(8, "expires")?;
-    p.length_max = optional(16, "length")?;
-    p.bytes_max = optional(32, "bytes")?;
+    let mut optional = |bit, field| if mask & bit != 0 { f.number(field).map(Some) } else { Ok(None) };
+    properties.message_ttl_ms = optional(4, "message ttl")?;
+    properties.expires_ms = optional(8, "expires")?;
+    properties.length_max = optional(16, "length")?;
+    properties.bytes_max = optional(32, "bytes")?;
     if mask & 64 != 0 {
-        p.overflow = match f.byte("overflow")? {
+        properties.overflow = match f.byte("overflow")? {
             1 => Overflow::RejectPublish,
             2 => Overflow::RejectPublishDeadLetter,
             code => return Err(DecodeError(format!("overflow {code} is unknown"))),
         };
     }
-    p.single_active = mask & 128 != 0;
+    properties.single_active = mask & 128 != 0;
     if mask & 256 != 0 {
-        p.delivery_limit = Some(f.number32("delivery limit")?);
+        properties.delivery_limit = Some(f.number32("delivery limit")?);
     }
     Ok(())
 }
@@ -220,7 +232,7 @@ fn put_value(out: &mut Vec<u8>, value: &HeaderValue<'_>) {
     }
 }
 
-/// Reads the content of a definition.
+/// Decodes the content of a definition record.
 pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, DecodeError> {
     Ok(match kind {
         RecordKind::DefineQueue => Record::DefineQueue {
@@ -288,11 +300,11 @@ fn take_queue(f: &mut Fields<'_>) -> Result<QueueSpec, DecodeError> {
 
 fn take_exchange(f: &mut Fields<'_>) -> Result<ExchangeSpec, DecodeError> {
     let name = f.name("name")?;
-    let word = f.text("kind")?;
+    let type_name = f.text("kind")?;
     let bits = f.byte("bits")?;
     let alternate = if bits & 8 != 0 { Some(f.name("alternate")?) } else { None };
     let arguments = if bits & 16 != 0 { take_arguments(f)? } else { Arguments::new() };
-    let kind = ExchangeKind::declared(word, &arguments).map_err(|e| DecodeError(e.to_string()))?;
+    let kind = ExchangeKind::declared(type_name, &arguments).map_err(|e| DecodeError(e.to_string()))?;
     Ok(ExchangeSpec {
         name,
         kind,
@@ -324,7 +336,7 @@ fn take_binding(f: &mut Fields<'_>) -> Result<BindingSpec, DecodeError> {
 
 fn take_value(f: &mut Fields<'_>) -> Result<HeaderValue<'static>, DecodeError> {
     let code = f.byte("type")?;
-    let mut eight = || -> Result<[u8; 8], DecodeError> {
+    let mut fixed64 = || -> Result<[u8; 8], DecodeError> {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(f.bytes(8, "value")?);
         Ok(bytes)
@@ -332,19 +344,19 @@ fn take_value(f: &mut Fields<'_>) -> Result<HeaderValue<'static>, DecodeError> {
     Ok(match code {
         0 => HeaderValue::Null,
         1 => HeaderValue::Bool(f.byte("value")? != 0),
-        2 => HeaderValue::Int(i64::from_le_bytes(eight()?)),
-        3 => HeaderValue::Float(f64::from_bits(u64::from_le_bytes(eight()?))),
+        2 => HeaderValue::Int(i64::from_le_bytes(fixed64()?)),
+        3 => HeaderValue::Float(f64::from_bits(u64::from_le_bytes(fixed64()?))),
         4 => HeaderValue::Text(f.text("value")?.to_owned().into()),
         5 => {
             let len = f.number32("value")? as usize;
             HeaderValue::Bytes(f.bytes(len, "value")?.to_vec().into())
         }
-        6 => HeaderValue::Time(u64::from_le_bytes(eight()?)),
+        6 => HeaderValue::Time(u64::from_le_bytes(fixed64()?)),
         _ => return Err(DecodeError(format!("argument type {code} is unknown"))),
     })
 }
 
-/// Bits of a byte, lowest first.
+/// Packs flags into a byte, least significant bit first.
 fn pack(bits: &[bool]) -> u8 {
     bits.iter().enumerate().fold(0, |byte, (n, bit)| byte | (u8::from(*bit) << n))
 }

@@ -1,15 +1,14 @@
-//! Writing records into the chunks of a block. Small pieces share a chunk; a large frame is a chunk of its own, so
-//! that it is written from where it is.
+//! Record encoding. Small records share a buffer, while a large frame becomes its own chunk to avoid a copy.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use framegate_frame::Frame;
 use framegate_storage::put_varint;
 
 use super::{
-    Body, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, kv, schedule, standing,
+    Body, OPEN_BLOCK, Record, RecordKind, SeqSet, definition, envelope, flow, group, job, kv, schedule,
+    snapshot,
 };
 use crate::limits::{CACHE_COPY_BELOW_BYTES, PASS_BYTES_MAX};
-use crate::state::OPEN_BLOCK;
 
 /// Collects the records of a block.
 #[derive(Debug, Default)]
@@ -17,33 +16,36 @@ pub(crate) struct Encoder {
     chunks: Vec<Bytes>,
     current: BytesMut,
     scratch: Vec<u8>,
-    before: usize,
+    chunked_len: usize,
     count: u32,
 }
 
 impl Encoder {
-    /// Records so far.
+    /// Returns the number of records in the open block.
     pub(crate) fn count(&self) -> u32 {
         self.count
     }
 
-    /// Record bytes so far.
+    /// Returns the size of the open block in bytes.
     pub(crate) fn len(&self) -> usize {
-        self.before + self.current.len()
+        self.chunked_len + self.current.len()
     }
 
-    /// Takes the chunks; the next record begins a new block.
+    /// Returns the block's chunks and record count, and starts a new block.
     pub(crate) fn take(&mut self) -> (Vec<Bytes>, u32) {
-        self.cut();
-        self.before = 0;
+        self.finish_chunk();
+        self.chunked_len = 0;
         // One large record must not pin its buffer for the life of the process.
         self.scratch.clear();
         self.scratch.shrink_to(PASS_BYTES_MAX);
         (std::mem::take(&mut self.chunks), std::mem::take(&mut self.count))
     }
 
-    /// Adds a record. A message's frame is written behind it unless its body says that it stands elsewhere; then the
-    /// body is returned as it is. `next` is the sequence number that a reader expects, `name` the queue's or topic's.
+    /// Appends a record, followed by `frame` unless the body is stored elsewhere. Returns the frame's
+    /// location if it was written.
+    ///
+    /// `next` is the sequence number that the decoder will expect, and `name` is the queue or topic name.
+    /// Fields equal to them are omitted.
     pub(crate) fn put(
         &mut self,
         record: &Record,
@@ -55,17 +57,17 @@ impl Encoder {
         content.clear();
         let kind = RecordKind::for_record(record);
         let mut flags = kind.flags();
-        let mut with_frame = None;
+        let mut inline_frame = None;
         match record {
             Record::Enqueue { queue, seq, envelope, body } => {
                 put_varint(&mut content, queue.0.into());
                 flags |= envelope::put(&mut content, seq.0, next, envelope, name);
-                with_frame = put_body(&mut content, *body, frame);
+                inline_frame = put_body(&mut content, *body, frame);
             }
             Record::Append { topic, offset, envelope, body } => {
                 put_varint(&mut content, topic.0.into());
                 flags |= envelope::put(&mut content, offset.0, next, envelope, name);
-                with_frame = put_body(&mut content, *body, frame);
+                inline_frame = put_body(&mut content, *body, frame);
             }
             Record::Ack { queue, seqs } | Record::Return { queue, seqs } => {
                 put_varint(&mut content, queue.0.into());
@@ -83,7 +85,7 @@ impl Encoder {
             Record::DeleteTopic { id } => put_varint(&mut content, id.0.into()),
             Record::Put { key, body } => {
                 kv::encode_key(&mut content, key);
-                with_frame = put_body(&mut content, *body, frame);
+                inline_frame = put_body(&mut content, *body, frame);
             }
             Record::Delete { key } => kv::encode_key(&mut content, key),
             Record::Feed(record) => record.encode(&mut content),
@@ -91,17 +93,17 @@ impl Encoder {
             Record::Spill { queue, seq, .. } => {
                 put_varint(&mut content, queue.0.into());
                 put_varint(&mut content, seq.0);
-                with_frame = frame;
+                inline_frame = frame;
             }
             Record::Move { queue, seq, body } => {
                 put_varint(&mut content, queue.0.into());
                 put_varint(&mut content, seq.0);
-                with_frame = put_body(&mut content, *body, frame);
+                inline_frame = put_body(&mut content, *body, frame);
             }
             Record::MoveEvent { topic, offset, body } => {
                 put_varint(&mut content, topic.0.into());
                 put_varint(&mut content, offset.0);
-                with_frame = put_body(&mut content, *body, frame);
+                inline_frame = put_body(&mut content, *body, frame);
             }
             Record::Tick | Record::Lost => {}
             Record::DefineGroup { .. }
@@ -111,7 +113,7 @@ impl Encoder {
             | Record::FailGroup { .. }
             | Record::GroupStands { .. } => group::put(&mut content, record),
             other => {
-                if !standing::put(&mut content, other)
+                if !snapshot::put(&mut content, other)
                     && !job::put(&mut content, other)
                     && !flow::put(&mut content, other)
                     && !schedule::put(&mut content, other)
@@ -122,10 +124,10 @@ impl Encoder {
         }
         if self.current.len() >= PASS_BYTES_MAX {
             // Growing one buffer by doubling would reserve up to twice the size of a large block.
-            self.cut();
+            self.finish_chunk();
             self.current = BytesMut::new();
         }
-        let frame_len = with_frame.map_or(0, |f| f.as_bytes().len());
+        let frame_len = inline_frame.map_or(0, |f| f.as_bytes().len());
         self.current.put_u8(kind as u8);
         self.current.put_u8(flags);
         let len = (content.len() + frame_len) as u64;
@@ -133,27 +135,27 @@ impl Encoder {
         self.current.put_slice(&content);
         self.scratch = content;
         self.count += 1;
-        let frame = with_frame?;
+        let frame = inline_frame?;
         let offset = u32::try_from(self.len()).ok()?;
         if frame_len < CACHE_COPY_BELOW_BYTES {
             self.current.put_slice(frame.as_bytes());
         } else {
-            self.cut();
+            self.finish_chunk();
             self.chunks.push(frame.as_bytes().clone());
-            self.before += frame_len;
+            self.chunked_len += frame_len;
         }
         Some(Body::Here { offset, len: u32::try_from(frame_len).ok()? })
     }
 
-    fn cut(&mut self) {
+    fn finish_chunk(&mut self) {
         if !self.current.is_empty() {
-            self.before += self.current.len();
+            self.chunked_len += self.current.len();
             self.chunks.push(self.current.split().freeze());
         }
     }
 }
 
-/// The same as `put_varint`, into the chunk itself.
+/// Writes a varint directly into the chunk.
 fn put_len(out: &mut BytesMut, mut value: u64) {
     while value >= 0x80 {
         out.put_u8((value as u8) | 0x80);
@@ -164,7 +166,7 @@ fn put_len(out: &mut BytesMut, mut value: u64) {
 
 fn put_body<'f>(content: &mut Vec<u8>, body: Body, frame: Option<&'f Frame>) -> Option<&'f Frame> {
     if let Body::At(at) = body {
-        // 0: in this block
+        // Zero refers to the current block.
         put_varint(content, if at.block.0 == OPEN_BLOCK { 0 } else { at.block.0 + 1 });
         put_varint(content, at.offset.into());
         put_varint(content, at.len.into());

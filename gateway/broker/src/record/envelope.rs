@@ -1,14 +1,14 @@
-//! The envelope in a record: a plain message takes 2 to 9 bytes, the rest stands behind flag bits.
+//! Envelope encoding. A plain message takes 2 to 9 bytes, and flag bits select optional fields.
 //!
 //! ```text
-//! flags  bit 0  seq          the number is not the next one: varint
+//! flags  bit 0  seq          varint, present unless it is the expected number
 //!        bit 1  route        exchange text, count of keys, key texts; without it: exchange "", key = the name
 //!        bit 2  persistent
 //!        bit 3  extras       mask u8, then for each bit: 0 priority zigzag, 1 deliver-at, 2 expires-at,
 //!                            3 dedup (16 bytes + 8 bytes), 4 publisher text, 5 attempts, 6 deaths, 7 more
-//!                     more   mask u8: 0 time to live + 1 or 0, when it is not expires-at less time; 1 data bytes,
-//!                            2 newest first (nothing follows), 3 group of jobs (8 bytes)
-//!        bit 4  exchange     route without exchange: it is "amq.topic", one key = the name
+//!                     more   mask u8: 0 time to live + 1 or 0, unless it equals expires-at minus time; 1 data bytes,
+//!                            2 newest first (nothing follows), 3 job group (8 bytes)
+//!        bit 4  exchange     implied route: exchange "amq.topic", key = the name
 //! always time_ms varint
 //! ```
 
@@ -25,7 +25,7 @@ const PERSISTENT: u8 = 4;
 const EXTRAS: u8 = 8;
 const TOPIC: u8 = 16;
 
-/// An envelope beside its route, time and persistence. The fields are the envelope's.
+/// The fields of an [`Envelope`] other than its route, time and persistence.
 #[derive(Debug, Default)]
 pub(crate) struct Extras {
     pub(crate) priority: Option<i32>,
@@ -41,7 +41,7 @@ pub(crate) struct Extras {
     deaths: Vec<Death>,
 }
 
-/// Appends number and envelope; gives the flags.
+/// Encodes a sequence number and an envelope, and returns the record flags.
 pub(super) fn put(out: &mut Vec<u8>, seq: u64, next: u64, envelope: &Envelope, name: &str) -> u8 {
     let mut flags = 0;
     if seq != next {
@@ -49,10 +49,10 @@ pub(super) fn put(out: &mut Vec<u8>, seq: u64, next: u64, envelope: &Envelope, n
         put_varint(out, seq);
     }
     put_varint(out, envelope.time_ms);
-    let own_key = envelope.keys.len() == 1 && envelope.keys[0] == *name;
-    if own_key && envelope.exchange == *crate::AMQ_TOPIC {
+    let key_is_name = envelope.keys.len() == 1 && envelope.keys[0] == *name;
+    if key_is_name && envelope.exchange == *crate::AMQ_TOPIC {
         flags |= TOPIC;
-    } else if !(own_key && envelope.exchange.is_empty()) {
+    } else if !(key_is_name && envelope.exchange.is_empty()) {
         flags |= ROUTE;
         put_text(out, &envelope.exchange);
         put_keys(out, &envelope.keys);
@@ -120,7 +120,7 @@ fn put_extras(out: &mut Vec<u8>, envelope: &Envelope) -> u8 {
 
 fn put_more(out: &mut Vec<u8>, envelope: &Envelope) -> u8 {
     let mut mask = 0;
-    if envelope.ttl_ms != usual_ttl(envelope.expires_at_ms, envelope.time_ms) {
+    if envelope.ttl_ms != implied_ttl(envelope.expires_at_ms, envelope.time_ms) {
         mask |= 1;
         put_varint(out, envelope.ttl_ms.map_or(0, |t| t.saturating_add(1)));
     }
@@ -138,8 +138,8 @@ fn put_more(out: &mut Vec<u8>, envelope: &Envelope) -> u8 {
     mask
 }
 
-/// The publisher's time to live of a message that expires by nothing else.
-fn usual_ttl(expires_at_ms: u64, time_ms: u64) -> Option<u64> {
+/// Returns the TTL implied by the expiry time, which need not be stored.
+fn implied_ttl(expires_at_ms: u64, time_ms: u64) -> Option<u64> {
     (expires_at_ms != 0).then(|| expires_at_ms.saturating_sub(time_ms))
 }
 
@@ -153,7 +153,7 @@ fn put_death(out: &mut Vec<u8>, death: &Death) {
     put_varint(out, death.ttl_ms.map_or(0, |t| t.saturating_add(1)));
 }
 
-/// Reads number and envelope.
+/// Decodes a sequence number and an envelope.
 pub(super) fn take(
     f: &mut Fields<'_>,
     flags: u8,
@@ -190,8 +190,8 @@ pub(super) fn take(
     Ok((seq, envelope))
 }
 
-/// Reads an envelope without a number and passes over its route.
-pub(super) fn take_beside_route(f: &mut Fields<'_>, flags: u8) -> Result<Extras, DecodeError> {
+/// Decodes the extras of an envelope that has no sequence number, skipping its route.
+pub(super) fn take_extras_only(f: &mut Fields<'_>, flags: u8) -> Result<Extras, DecodeError> {
     let time_ms = f.number("time")?;
     if flags & ROUTE != 0 {
         f.text("exchange")?;
@@ -231,21 +231,21 @@ fn take_extras(f: &mut Fields<'_>, time_ms: u64) -> Result<Extras, DecodeError> 
     if mask & 64 != 0 {
         let count = f.number("deaths")?;
         if count > crate::limits::DEATHS_MAX as u64 {
-            return Err(DecodeError(format!("{count} deaths are more than fit")));
+            return Err(DecodeError(format!("dead-letter history of {count} entries exceeds the limit")));
         }
         for _ in 0..count {
             envelope.deaths.push(take_death(f)?);
         }
     }
     let more = if mask & 128 != 0 { f.byte("more")? } else { 0 };
-    let usual = usual_ttl(envelope.expires_at_ms, time_ms);
-    envelope.ttl_ms = if more & 1 != 0 { f.number("time to live")?.checked_sub(1) } else { usual };
+    let implied = implied_ttl(envelope.expires_at_ms, time_ms);
+    envelope.ttl_ms = if more & 1 != 0 { f.number("time to live")?.checked_sub(1) } else { implied };
     if more & 2 != 0 {
         envelope.data_bytes = f.number32("data bytes")?;
     }
     envelope.newest_first = more & 4 != 0;
     if more & 8 != 0 {
-        let number = f.bytes(8, "group of jobs")?.try_into().map_or(0, u64::from_le_bytes);
+        let number = f.bytes(8, "job group")?.try_into().map_or(0, u64::from_le_bytes);
         envelope.job_group = JobGroup::from_number(number);
     }
     if more > 15 {
@@ -257,7 +257,7 @@ fn take_extras(f: &mut Fields<'_>, time_ms: u64) -> Result<Extras, DecodeError> 
 fn take_death(f: &mut Fields<'_>) -> Result<Death, DecodeError> {
     Ok(Death {
         queue: f.name("queue")?,
-        reason: reason_of(f.byte("reason")?)?,
+        reason: reason_from_code(f.byte("reason")?)?,
         exchange: f.name("exchange")?,
         keys: take_keys(f)?,
         count: f.number("count")?,
@@ -276,7 +276,7 @@ fn reason_code(reason: DeathReason) -> u8 {
     }
 }
 
-fn reason_of(code: u8) -> Result<DeathReason, DecodeError> {
+fn reason_from_code(code: u8) -> Result<DeathReason, DecodeError> {
     Ok(match code {
         1 => DeathReason::Rejected,
         2 => DeathReason::Expired,
@@ -301,9 +301,9 @@ fn put_keys(out: &mut Vec<u8>, keys: &Keys) {
 
 fn take_keys(f: &mut Fields<'_>) -> Result<Keys, DecodeError> {
     let count = f.number("keys")?;
-    // each key takes a byte at least
+    // Each key takes at least one byte.
     if count > f.rest.len() as u64 {
-        return Err(DecodeError(format!("{count} keys are more than there are bytes")));
+        return Err(DecodeError(format!("key count {count} exceeds the record length")));
     }
     (0..count).map(|_| f.name("key")).collect()
 }

@@ -1,11 +1,12 @@
-//! Records of what ties jobs to each other, and of their groups.
+//! Records for job dependencies and job groups.
 //!
 //! ```text
-//! TIES   vhost, id, bits u8 (0 parent, 1 its queue, 2 changed, 3 authorized queue), [parent], [its queue],
-//!        [authorized queue], on death u8, needs: id and need each
-//! NEED   vhost, id, whom, there u8, when there: need
+//! LINKS  vhost, id, bits u8 (0 parent, 1 parent queue, 2 changed, 3 authorized queue), [parent], [parent queue],
+//!        [authorized queue], failure policy u8, count, (id, dep) each
+//! DEP    vhost, id, dependency id, present u8, [dep]
 //! GROUP  queue, group u64, bits u8 (0 paused, 1 rate), [max, ms], concurrency (0: none), until + 1 or 0
-//! need   number, bits u8 (0 child, 1 awaited, 2 over), end u8 (0 none, 1 result, 2 death, 3 excused), [queue name, bytes]
+//! dep    number, bits u8 (0 child, 1 awaited, 2 resolved),
+//!        outcome u8 (0 none, 1 result, 2 failure, 3 ignored failure), [queue name, bytes]
 //! ```
 
 use std::sync::Arc;
@@ -15,14 +16,13 @@ use framegate_storage::put_varint;
 
 use super::decode::{DecodeError, Fields};
 use super::envelope::put_text;
-use super::job::{maybe, option, text};
-use super::{Record, RecordKind};
-use crate::state::{Need, Ties};
+use super::job::{put_optional, take_optional, text};
+use super::{Need, Record, RecordKind, Ties};
 use crate::types::flow::{ChildDeath, ChildOutcome};
 use crate::types::ids::QueueId;
 use crate::types::job_group::{JobGroup, JobGroupRules};
 
-const DEATHS: [ChildDeath; 5] = [
+const FAILURE_POLICIES: [ChildDeath; 5] = [
     ChildDeath::Unheard,
     ChildDeath::FailsParent,
     ChildDeath::FreesParent,
@@ -30,13 +30,13 @@ const DEATHS: [ChildDeath; 5] = [
     ChildDeath::Forgotten,
 ];
 
-/// Appends the content of one of these records; false when it is another one.
+/// Encodes a flow or job group record. Returns `false` for other records.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     match record {
         Record::JobTies { key: (vhost, id), ties } => {
             put_text(out, vhost);
             put_text(out, id);
-            put_ties(out, ties);
+            put_links(out, ties);
         }
         Record::JobNeed { key: (vhost, id), whom, need } => {
             put_text(out, vhost);
@@ -44,7 +44,7 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
             put_text(out, whom);
             out.push(u8::from(need.is_some()));
             if let Some(need) = need {
-                put_need(out, need);
+                put_dependency(out, need);
             }
         }
         Record::JobGroup { queue, group, rules } => {
@@ -56,14 +56,14 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
                 put_varint(out, per_ms);
             }
             put_varint(out, rules.concurrency.unwrap_or(0));
-            option(out, rules.until_ms);
+            put_optional(out, rules.until_ms);
         }
         _ => return false,
     }
     true
 }
 
-fn put_ties(out: &mut Vec<u8>, ties: &Ties) {
+fn put_links(out: &mut Vec<u8>, ties: &Ties) {
     let queue = ties.parent.as_ref().and_then(|(_, queue)| queue.as_ref());
     let bits = [ties.parent.is_some(), queue.is_some(), ties.is_changed, ties.authorized_queue.is_some()];
     out.push(bits.iter().enumerate().fold(0, |byte, (n, bit)| byte | (u8::from(*bit) << n)));
@@ -73,15 +73,15 @@ fn put_ties(out: &mut Vec<u8>, ties: &Ties) {
     for queue in queue.into_iter().chain(&ties.authorized_queue) {
         put_text(out, queue);
     }
-    out.push(DEATHS.iter().position(|death| *death == ties.on_death).unwrap_or(0) as u8);
+    out.push(FAILURE_POLICIES.iter().position(|death| *death == ties.on_death).unwrap_or(0) as u8);
     put_varint(out, ties.needs.len() as u64);
     for (id, need) in &ties.needs {
         put_text(out, id);
-        put_need(out, need);
+        put_dependency(out, need);
     }
 }
 
-fn put_need(out: &mut Vec<u8>, need: &Need) {
+fn put_dependency(out: &mut Vec<u8>, need: &Need) {
     put_varint(out, need.number.into());
     let bits = [need.is_child, need.is_awaited, need.is_over];
     out.push(bits.iter().enumerate().fold(0, |byte, (n, bit)| byte | (u8::from(*bit) << n)));
@@ -97,56 +97,56 @@ fn put_need(out: &mut Vec<u8>, need: &Need) {
     out.extend_from_slice(bytes);
 }
 
-/// Reads the content of one of these records.
+/// Decodes a flow or job group record.
 pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, DecodeError> {
     if kind == RecordKind::JobGroup {
         return take_group(f);
     }
     let key = (f.name("vhost")?, text(f, "id")?);
     if kind == RecordKind::JobTies {
-        return Ok(Record::JobTies { key, ties: Box::new(take_ties(f)?) });
+        return Ok(Record::JobTies { key, ties: Box::new(take_links(f)?) });
     }
-    let whom = text(f, "whom")?;
-    let need = if f.byte("there")? != 0 { Some(Box::new(take_need(f)?)) } else { None };
+    let whom = text(f, "dependency id")?;
+    let need = if f.byte("presence flag")? != 0 { Some(Box::new(take_dependency(f)?)) } else { None };
     Ok(Record::JobNeed { key, whom, need })
 }
 
 fn take_group(f: &mut Fields<'_>) -> Result<Record, DecodeError> {
     let queue = QueueId(f.number32("queue")?);
     let number = f.bytes(8, "group")?.try_into().map_or(0, u64::from_le_bytes);
-    let group = JobGroup::from_number(number).ok_or_else(|| DecodeError("group 0 is none".to_owned()))?;
+    let group = JobGroup::from_number(number).ok_or_else(|| DecodeError("invalid job group 0".to_owned()))?;
     let bits = f.byte("bits")?;
     let rate = if bits & 2 != 0 { Some((f.number("max")?, f.number("ms")?)) } else { None };
     let concurrency = Some(f.number("concurrency")?).filter(|max| *max > 0);
-    let until_ms = maybe(f, "until")?;
+    let until_ms = take_optional(f, "until")?;
     let rules = JobGroupRules { is_paused: bits & 1 != 0, rate, concurrency, until_ms };
     Ok(Record::JobGroup { queue, group, rules })
 }
 
-fn take_ties(f: &mut Fields<'_>) -> Result<Ties, DecodeError> {
+fn take_links(f: &mut Fields<'_>) -> Result<Ties, DecodeError> {
     let bits = f.byte("bits")?;
     let parent = if bits & 1 != 0 { Some(text(f, "parent")?) } else { None };
     let queue = if bits & 2 != 0 { Some(f.name("queue name")?) } else { None };
     let authorized_queue = if bits & 8 != 0 { Some(f.name("authorized queue")?) } else { None };
-    let code = f.byte("on death")?;
-    let on_death = DEATHS.get(usize::from(code)).copied();
-    let on_death = on_death.ok_or_else(|| DecodeError(format!("on death {code} is unknown")))?;
+    let code = f.byte("failure policy")?;
+    let on_death = FAILURE_POLICIES.get(usize::from(code)).copied();
+    let on_death = on_death.ok_or_else(|| DecodeError(format!("unknown failure policy {code}")))?;
     let parent = parent.map(|parent| (parent, queue));
     let mut ties = Ties::new(parent, on_death);
     ties.authorized_queue = authorized_queue;
     ties.is_changed = bits & 4 != 0;
-    // each need takes bytes
-    for _ in 0..f.number("needs")? {
+    // Each entry consumes input, so a corrupt count cannot loop for long.
+    for _ in 0..f.number("dependency count")? {
         let id = text(f, "id")?;
-        ties.put(id, Some(take_need(f)?));
+        ties.put(id, Some(take_dependency(f)?));
     }
     Ok(ties)
 }
 
-fn take_need(f: &mut Fields<'_>) -> Result<Need, DecodeError> {
+fn take_dependency(f: &mut Fields<'_>) -> Result<Need, DecodeError> {
     let number = f.number32("number")?;
     let bits = f.byte("bits")?;
-    let code = f.byte("end")?;
+    let code = f.byte("outcome")?;
     let end = if code == 0 {
         None
     } else {
@@ -159,7 +159,7 @@ fn take_need(f: &mut Fields<'_>) -> Result<Need, DecodeError> {
             }
             2 => ChildOutcome::Death(error(f)?),
             3 => ChildOutcome::Excused(error(f)?),
-            _ => return Err(DecodeError(format!("end {code} is unknown"))),
+            _ => return Err(DecodeError(format!("unknown dependency outcome {code}"))),
         };
         Some((queue, outcome))
     };

@@ -3,16 +3,16 @@
 //! ```text
 //! DEFINE_GROUP  id, topic, vhost, topic name, name, floor, bits u8 (0 dead-letter topic, 1 ttl, 2 lease), [dead-letter
 //!               topic], [ttl], [lease], distribution u8 (0 load-balance, 1 sticky by routing key, 2 by attribute, 3 by
-//!               header, 4 filtered), [name], attempts, base, longest wait, jitter u8
+//!               header, 4 filtered), [name], attempts, base, maximum delay, jitter u8
 //! DELETE_GROUP  id
 //! SEEK_GROUP    id, floor
-//! SETTLE_GROUP  id, how u8 (0 acked, 1 skipped, 2 expired, 3 dead-lettered, 4 dropped, 5 dropped as nested, 6 damaged),
+//! SETTLE_GROUP  id, outcome u8 (0 acked, 1 skipped, 2 expired, 3 dead-lettered, 4 dropped, 5 dropped as nested, 6 damaged),
 //!               runs as in ACK
-//! FAIL_GROUP    id, then for each: gap to the offset behind the one before, due (0: at once)
-//! GROUP_STANDS  id, seen, lost, skipped, expired, dead-lettered, dropped, dropped as nested, damaged, count of failed,
-//!               then for each: gap as above, attempts, due; then runs of what is settled as in ACK
+//! FAIL_GROUP    id, then for each: gap after the previous offset, retry time (0: immediately)
+//! GROUP_STATE   id, seen, lost, skipped, expired, dead-lettered, dropped, dropped as nested, damaged, count of failed,
+//!               then for each: gap as above, attempts, due; then the settled runs as in ACK
 //! ```
-//! Where a group began is its floor; the word that it was declared with is not kept.
+//! The start position is stored only as the resolved floor.
 
 use framegate_storage::put_varint;
 
@@ -23,22 +23,20 @@ use super::{Record, RecordKind};
 use crate::types::group::{Distribution, GroupCounts, GroupSpec, GroupStart, KeySource, Retry};
 use crate::types::ids::{Offset, QueueId, TopicId};
 
-/// How an offset of a group was settled.
+/// The outcome of a settled group offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Settled {
-    /// A member acked it.
+    /// A member acknowledged the event.
     Acked,
-    /// It matched no member's filter.
+    /// No member's filter matched.
     Skipped,
-    /// It was too old.
     Expired,
-    /// It went to the dead-letter topic.
     DeadLettered,
-    /// It should have, but the group has none.
+    /// The group has no dead-letter topic.
     Dropped,
-    /// It was a dead letter before.
+    /// The event was already a dead letter.
     DroppedNested,
-    /// It could not be read back.
+    /// The body could not be read.
     Damaged,
 }
 
@@ -52,7 +50,7 @@ const SETTLED: [Settled; 7] = [
     Settled::Damaged,
 ];
 
-/// Appends the content of a group's record.
+/// Encodes the content of a group record.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) {
     match record {
         Record::DefineGroup { id, topic, vhost, spec, floor } => {
@@ -99,7 +97,7 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) {
             }
             put_seqs(out, settled);
         }
-        _ => debug_assert!(false, "not of a group"),
+        _ => debug_assert!(false, "not a group record"),
     }
 }
 
@@ -132,7 +130,7 @@ fn put_spec(out: &mut Vec<u8>, spec: &GroupSpec, floor: u64) {
     out.push(spec.retry.jitter_percent);
 }
 
-/// Reads the content of a group's record.
+/// Decodes the content of a group record.
 pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, DecodeError> {
     let id = QueueId(f.number32("group")?);
     Ok(match kind {
@@ -144,9 +142,9 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
         }
         RecordKind::SeekGroup => Record::SeekGroup { id, floor: f.number("floor")? },
         RecordKind::SettleGroup => {
-            let code = f.byte("how")?;
+            let code = f.byte("outcome")?;
             let how = SETTLED.get(usize::from(code)).copied();
-            let how = how.ok_or_else(|| DecodeError(format!("way {code} of settling is unknown")))?;
+            let how = how.ok_or_else(|| DecodeError(format!("unknown settlement outcome {code}")))?;
             Record::SettleGroup { id, how, offsets: f.seqs()? }
         }
         RecordKind::FailGroup => {
@@ -181,7 +179,7 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
 
 fn take_offset(f: &mut Fields<'_>, end: &mut u64) -> Result<u64, DecodeError> {
     let offset = end.checked_add(f.number("offset")?).filter(|o| *o < u64::MAX);
-    let offset = offset.ok_or_else(|| DecodeError("an offset is too far".to_owned()))?;
+    let offset = offset.ok_or_else(|| DecodeError("offset overflow".to_owned()))?;
     *end = offset + 1;
     Ok(offset)
 }
@@ -204,7 +202,7 @@ fn take_spec(f: &mut Fields<'_>) -> Result<(GroupSpec, u64), DecodeError> {
     let retry = Retry {
         attempts_max: f.number32("attempts")?,
         base_ms: f.number("base")?,
-        max_ms: f.number("longest wait")?,
+        max_ms: f.number("maximum delay")?,
         jitter_percent: f.byte("jitter")?,
     };
     let start = GroupStart::Offset(Offset(floor));

@@ -1,16 +1,17 @@
 //! Records of jobs.
 //!
 //! ```text
-//! JOB    place (queue, seq), vhost, queue name, the job as `packed.rs` draws it
+//! JOB    queue, seq, vhost, queue name, packed job (see `packed.rs`)
 //! LOG    queue, seq, lines to keep, then optionally: time ms, level u8, text
 //! PAUSE  queue, paused u8
-//! RULES  queue, rate (0: none, else max), when there is one: ms, until + 1 or 0; concurrency (0: none)
-//! CARE   queue, bits u8 (0 watches silence, 1 revives), silence, grace, stalls, revive ms, revivals, dead ms + 1 or 0, dead max
+//! RULES  queue, rate (0: none, else max), if set: ms, until + 1 or 0; concurrency (0: none)
+//! POLICY queue, bits u8 (0 stall detection, 1 auto-retry), stall ms, grace ms, max stalls, retry ms,
+//!        max retries, DLQ retention + 1 or 0, DLQ capacity
 //! LOCK   queue, seq, locked u8, when locked: token (16 bytes), began ms, renewed ms, lock ms
-//! MINUTES  queue, completed and dead ones of earlier minutes, count, each: minutes since the one before (the first: since 1970), completed, dead
+//! STATS  queue, earlier completed, earlier failed, count, (minute delta, completed, failed) each
 //! ```
-//! Every change rewrites the whole job except its log. Optional numbers are one more than
-//! they are, 0 for none; lists stand behind their length.
+//! Every change rewrites the whole job except its log. Optional numbers are stored plus one, with 0 for
+//! `None`. Lists are length-prefixed.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use super::{Record, RecordKind};
 use crate::types::ids::{QueueId, Seq, Token};
 use crate::types::job::{JobCare, JobLock, JobLogLine, JobMinute, JobRate, JobRules};
 
-/// Appends the content of a job's record; false when it is another one.
+/// Encodes a job record. Returns `false` for other records.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     match record {
         Record::Job(job) => {
@@ -52,7 +53,7 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
             put_varint(out, rules.rate.map_or(0, |rate| rate.max.into()));
             if let Some(rate) = rules.rate {
                 put_varint(out, rate.per_ms);
-                option(out, rate.until_ms);
+                put_optional(out, rate.until_ms);
             }
             put_varint(out, rules.concurrency.map_or(0, u64::from));
         }
@@ -64,7 +65,7 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
             put_varint(out, care.stalls_max.into());
             put_varint(out, care.revive_ms);
             put_varint(out, care.revivals_max.into());
-            option(out, care.dead_ms);
+            put_optional(out, care.dead_ms);
             put_varint(out, care.dead_max.into());
         }
         Record::JobLock { queue, seq, lock } => {
@@ -82,11 +83,11 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
             put_varint(out, queue.0.into());
             earlier.iter().for_each(|count| put_varint(out, *count));
             put_varint(out, minutes.len() as u64);
-            let mut before = 0;
+            let mut previous = 0;
             for minute in minutes {
-                put_varint(out, minute.minute.saturating_sub(before));
+                put_varint(out, minute.minute.saturating_sub(previous));
                 minute.ended.iter().for_each(|count| put_varint(out, (*count).into()));
-                before = minute.minute;
+                previous = minute.minute;
             }
         }
         _ => return false,
@@ -94,11 +95,11 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     true
 }
 
-pub(super) fn option(out: &mut Vec<u8>, number: Option<u64>) {
+pub(super) fn put_optional(out: &mut Vec<u8>, number: Option<u64>) {
     put_varint(out, number.map_or(0, |number| number.saturating_add(1)));
 }
 
-/// Reads the content of a job's record.
+/// Decodes a job record.
 pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, DecodeError> {
     if kind == RecordKind::JobLog {
         let (queue, seq, keep) = (QueueId(f.number32("queue")?), Seq(f.number("seq")?), f.number32("keep")?);
@@ -120,7 +121,7 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
         let queue = QueueId(f.number32("queue")?);
         let rate = match f.number32("rate")? {
             0 => None,
-            max => Some(JobRate { max, per_ms: f.number("per")?, until_ms: maybe(f, "until")? }),
+            max => Some(JobRate { max, per_ms: f.number("per")?, until_ms: take_optional(f, "until")? }),
         };
         let concurrency = Some(f.number32("concurrency")?).filter(|max| *max > 0);
         return Ok(Record::JobRules { queue, rules: JobRules { rate, concurrency } });
@@ -131,12 +132,12 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
         let care = JobCare {
             watches_silence: bits & 1 != 0,
             revives: bits & 2 != 0,
-            silence_ms: f.number("silence")?,
+            silence_ms: f.number("stall timeout")?,
             grace_ms: f.number("grace")?,
             stalls_max: f.number32("stalls")?,
-            revive_ms: f.number("revive")?,
-            revivals_max: f.number32("revivals")?,
-            dead_ms: maybe(f, "dead")?,
+            revive_ms: f.number("retry delay")?,
+            revivals_max: f.number32("retry limit")?,
+            dead_ms: take_optional(f, "dead")?,
             dead_max: f.number32("dead max")?,
         };
         return Ok(Record::JobCare { queue, care });
@@ -157,42 +158,42 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
     if kind == RecordKind::JobMinutes {
         let queue = QueueId(f.number32("queue")?);
         let earlier = [f.number("completed")?, f.number("dead")?];
-        let mut before = 0_u64;
+        let mut previous = 0_u64;
         let minutes = list(f, "minutes", |f| {
-            before = before.saturating_add(f.number("minute")?);
-            Ok(JobMinute { minute: before, ended: [f.number32("completed")?, f.number32("dead")?] })
+            previous = previous.saturating_add(f.number("minute")?);
+            Ok(JobMinute { minute: previous, ended: [f.number32("completed")?, f.number32("dead")?] })
         })?;
         return Ok(Record::JobMinutes { queue, earlier, minutes });
     }
     take_job(f).map(Record::Job)
 }
 
-pub(super) fn text(f: &mut Fields<'_>, what: &str) -> Result<Arc<str>, DecodeError> {
-    Ok(Arc::from(f.text(what)?))
+pub(super) fn text(f: &mut Fields<'_>, field: &str) -> Result<Arc<str>, DecodeError> {
+    Ok(Arc::from(f.text(field)?))
 }
 
-pub(super) fn maybe(f: &mut Fields<'_>, what: &str) -> Result<Option<u64>, DecodeError> {
-    Ok(f.number(what)?.checked_sub(1))
+pub(super) fn take_optional(f: &mut Fields<'_>, field: &str) -> Result<Option<u64>, DecodeError> {
+    Ok(f.number(field)?.checked_sub(1))
 }
 
-/// A list: at most as many as there are bytes.
+/// Decodes a length-prefixed list without preallocating, since the count is untrusted.
 pub(super) fn list<T>(
     f: &mut Fields<'_>,
-    what: &str,
-    mut one: impl FnMut(&mut Fields<'_>) -> Result<T, DecodeError>,
+    field: &str,
+    mut take_item: impl FnMut(&mut Fields<'_>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
-    let mut all = Vec::new();
-    for _ in 0..f.number(what)? {
-        all.push(one(f)?);
+    let mut items = Vec::new();
+    for _ in 0..f.number(field)? {
+        items.push(take_item(f)?);
     }
-    Ok(all)
+    Ok(items)
 }
 
 fn take_job(f: &mut Fields<'_>) -> Result<PackedJob, DecodeError> {
-    let place = (QueueId(f.number32("place")?), Seq(f.number("seq")?));
+    let place = (QueueId(f.number32("queue")?), Seq(f.number("seq")?));
     let home = JobHome { vhost: f.name("vhost")?, queue: f.name("queue name")? };
     let job = PackedJob { home, place, bytes: std::mem::take(&mut f.rest).to_vec() };
-    // whoever reads it later relies on that
+    // Validate now, because later reads assume that the packed job is well formed.
     unpack_job(&job.bytes, place, |_| Some(&job.home))?;
     Ok(job)
 }

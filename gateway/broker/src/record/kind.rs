@@ -1,25 +1,23 @@
-//! Codes of the record kinds. A code is never used again for something else.
+//! Record type codes. They are part of the storage format and are never reused.
 
 use super::Record;
 
-/// Set in a record's flags when a version that does not know the kind may pass it over.
+/// The record flag that lets versions without support for the kind skip it.
 pub(crate) const MAY_BE_SKIPPED: u8 = 0x80;
 
 macro_rules! kinds {
     ($($name:ident = $code:literal $(skip $skip:literal)?),* $(,)?) => {
-        /// See the module.
+        /// The first byte of a record.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[repr(u8)]
         pub(crate) enum RecordKind { $($name = $code),* }
         impl RecordKind {
-            /// All of them.
             #[cfg(test)]
             pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
-            /// Reads a code.
-            pub(crate) fn of(code: u8) -> Option<Self> {
+            pub(crate) fn from_code(code: u8) -> Option<Self> {
                 match code { $($code => Some(Self::$name),)* _ => None }
             }
-            /// Flags that every record of the kind has.
+            /// Returns the flags set on every record of this kind.
             pub(crate) fn flags(self) -> u8 {
                 match self { $($(Self::$name if $skip => MAY_BE_SKIPPED,)?)* _ => 0 }
             }
@@ -86,7 +84,6 @@ kinds! {
 }
 
 impl RecordKind {
-    /// The kind of a record.
     pub(crate) fn for_record(record: &Record) -> Self {
         use super::Body;
         match record {

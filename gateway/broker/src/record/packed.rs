@@ -1,8 +1,8 @@
-//! Records as memory holds them: as few bytes as they take in the log.
+//! Compact in-memory forms of jobs and envelopes, which reuse the log encoding.
 //!
 //! ```text
-//! job       twice its queue's number, and one more when its id is written as a UUID is: varint; id (16 bytes or text), life
-//! envelope  flags u8, as in its record without a number
+//! job       varint (queue id << 1 | id is a UUID), id (16 bytes or text), job state
+//! envelope  flags u8, the envelope as in a record, without a sequence number
 //! ```
 
 use std::sync::Arc;
@@ -12,31 +12,43 @@ use uuid::Uuid;
 
 use super::decode::{DecodeError, Fields};
 use super::envelope::{self, Extras, put_text};
-use super::life::{Listed, LogLines, put_life, take_life, take_listed, take_priority};
-use crate::state::JobEntry;
+use super::job_state::{
+    IndexFields, LogLines, put_job_state, take_index_fields, take_job_state, take_priority,
+};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{Job, JobId};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
-/// What all jobs of a queue have in common.
+/// The vhost and name shared by all jobs of a queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct JobHome {
     pub(crate) vhost: Name,
     pub(crate) queue: Name,
 }
 
-/// A job as the log and memory hold it.
+/// A decoded job and its location.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct JobEntry {
+    pub(crate) vhost: Name,
+    /// The queue that the job belongs to.
+    pub(crate) home: QueueId,
+    /// The location of the job's message, in its own queue or in the vhost's hidden queue.
+    pub(crate) place: (QueueId, Seq),
+    pub(crate) job: Job,
+}
+
+/// An encoded job.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PackedJob {
     pub(crate) home: JobHome,
-    /// Where its message is.
+    /// The location of the job's message.
     pub(crate) place: (QueueId, Seq),
-    /// The rest, as drawn above.
+    /// The encoding described in the module documentation.
     pub(crate) bytes: Vec<u8>,
 }
 
-/// An id as it is packed.
+/// A job id, in binary form if it is a lowercase, hyphenated UUID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum PackedId<'a> {
     Uuid([u8; 16]),
@@ -45,10 +57,10 @@ pub(crate) enum PackedId<'a> {
 
 impl<'a> From<&'a str> for PackedId<'a> {
     fn from(id: &'a str) -> Self {
-        // without a way out of the loop all bytes are looked at at once
+        // A fold without an early exit can be vectorized.
         let has_upper = id.bytes().fold(false, |any, byte| any | byte.is_ascii_uppercase());
-        let may_be = id.len() == uuid::fmt::Hyphenated::LENGTH && !has_upper;
-        match may_be.then(|| Uuid::try_parse(id)) {
+        let may_be_uuid = id.len() == uuid::fmt::Hyphenated::LENGTH && !has_upper;
+        match may_be_uuid.then(|| Uuid::try_parse(id)) {
             Some(Ok(uuid)) => Self::Uuid(uuid.into_bytes()),
             _ => Self::Text(id),
         }
@@ -90,7 +102,7 @@ impl PackedJob {
                 put_text(&mut bytes, text);
             }
         }
-        put_life(&mut bytes, job, log);
+        put_job_state(&mut bytes, job, log);
         let home = JobHome { vhost: entry.vhost.clone(), queue: job.queue.clone() };
         Self { home, place, bytes }
     }
@@ -105,16 +117,16 @@ fn take_home<'a>(f: &mut Fields<'a>) -> Result<(QueueId, PackedId<'a>), DecodeEr
     Ok((QueueId(first >> 1), id))
 }
 
-/// The queue that a packed job is of, and its id.
+/// Returns a packed job's queue and id.
 pub(crate) fn home_of_packed(packed: &[u8]) -> Option<(QueueId, PackedId<'_>)> {
     take_home(&mut Fields { rest: packed }).ok()
 }
 
-/// The same, and what it is listed by.
-pub(crate) fn listed_packed(packed: &[u8]) -> Option<(QueueId, PackedId<'_>, Listed<'_>)> {
+/// Returns a packed job's queue, id and indexed fields.
+pub(crate) fn listed_packed(packed: &[u8]) -> Option<(QueueId, PackedId<'_>, IndexFields<'_>)> {
     let mut f = Fields { rest: packed };
     let (home, id) = take_home(&mut f).ok()?;
-    Some((home, id, take_listed(&mut f).ok()?))
+    Some((home, id, take_index_fields(&mut f).ok()?))
 }
 
 /// Returns the priority of a packed job.
@@ -124,10 +136,10 @@ pub(crate) fn priority_of_packed(packed: &[u8]) -> Option<i32> {
     take_priority(&mut f).ok()
 }
 
-/// The job again.
+/// Decodes a packed job.
 ///
 /// # Errors
-/// Of a queue that is not known, or no job.
+/// Fails if the encoding is malformed or the queue is unknown.
 pub(crate) fn unpack_job<'a>(
     packed: &[u8],
     place: (QueueId, Seq),
@@ -136,11 +148,11 @@ pub(crate) fn unpack_job<'a>(
     let mut f = Fields { rest: packed };
     let (home, id) = take_home(&mut f)?;
     let names = home_of(home).ok_or_else(|| DecodeError(format!("queue {home} has no jobs")))?;
-    let job = take_life(&mut f, id.into(), names.queue.clone())?;
+    let job = take_job_state(&mut f, id.into(), names.queue.clone())?;
     Ok(JobEntry { vhost: names.vhost.clone(), home, place, job })
 }
 
-/// An envelope of a message in a queue or topic with this name.
+/// Encodes the envelope of a message in the queue or topic called `name`.
 pub(crate) fn pack_envelope(envelope: &Envelope, name: &str) -> Vec<u8> {
     let mut out = Vec::with_capacity(32);
     out.push(0);
@@ -148,16 +160,16 @@ pub(crate) fn pack_envelope(envelope: &Envelope, name: &str) -> Vec<u8> {
     out
 }
 
-/// The envelope again.
+/// Decodes a packed envelope.
 pub(crate) fn unpack_envelope(packed: &[u8], name: &Name) -> Option<Envelope> {
     let mut f = Fields { rest: packed };
     let flags = f.byte("flags").ok()?;
     envelope::take(&mut f, flags, 0, name).ok().map(|(_, envelope)| envelope)
 }
 
-/// What it says beside its route, without reading the names of that.
+/// Decodes a packed envelope's extras without allocating its route.
 pub(crate) fn unpack_extras(packed: &[u8]) -> Option<Extras> {
     let mut f = Fields { rest: packed };
     let flags = f.byte("flags").ok()?;
-    envelope::take_beside_route(&mut f, flags).ok()
+    envelope::take_extras_only(&mut f, flags).ok()
 }

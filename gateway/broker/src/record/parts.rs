@@ -21,10 +21,10 @@ const HEADER_BYTES_MAX: usize = 2 + 10 + 8;
 /// Returns the byte ranges of the parts of a block of `len` bytes. No part ends inside one of the sorted `bodies`,
 /// because a body is read back from a single block.
 pub(crate) fn plan_parts(len: usize, block_bytes_max: usize, bodies: &[Range<usize>]) -> Vec<Range<usize>> {
-    let room = block_bytes_max.saturating_sub(HEADER_BYTES_MAX).max(1);
+    let capacity = block_bytes_max.saturating_sub(HEADER_BYTES_MAX).max(1);
     let (mut parts, mut start) = (Vec::new(), 0);
     while start < len {
-        let mut end = len.min(start + room);
+        let mut end = len.min(start + capacity);
         if let Some(body) = bodies.get(bodies.partition_point(|body| body.end <= end))
             && body.start < end
         {

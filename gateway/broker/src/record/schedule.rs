@@ -1,9 +1,11 @@
 //! Records of schedules.
 //!
 //! ```text
-//! SCHEDULE  vhost, name, number, next ms, runs, queue name, delay ms, bits u8 (0 skips missed, 1 needs a worker), runs max + 1 or 0, timing u8 (0 every: ms; 1 pattern: text; 2 pattern with zone: text, zone; 3, 4: as 1, 2), terms as a job's, frame length, frame
+//! SCHEDULE  vhost, name, number, next ms, runs, queue name, delay ms, bits u8 (0 skips missed, 1 needs a worker),
+//!           runs max + 1 or 0, timing u8 (0 every: ms; 1 pattern: text; 2 pattern with zone: text, zone;
+//!           3, 4: as 1, 2), job options, frame length, frame
 //! RAN       vhost, name, next ms, runs
-//! GONE      vhost, name
+//! DELETE    vhost, name
 //! ```
 
 use bytes::Bytes;
@@ -12,8 +14,8 @@ use framegate_storage::put_varint;
 
 use super::decode::{DecodeError, Fields};
 use super::envelope::put_text;
-use super::job::{maybe, option, text};
-use super::terms::{put_terms, take_terms};
+use super::job::{put_optional, take_optional, text};
+use super::job_options::{put_options, take_options};
 use super::{Record, RecordKind};
 use crate::schedule::{NewSchedule, Schedule, Timing, legacy};
 
@@ -24,7 +26,7 @@ const PATTERN_IN_ZONE: u8 = 2;
 const EITHER_DAY: u8 = 3;
 const EITHER_DAY_IN_ZONE: u8 = 4;
 
-/// Appends the content of a schedule's record; false when it is another one.
+/// Encodes a schedule record. Returns `false` for other records.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     match record {
         Record::Schedule { vhost, schedule } => put_schedule(out, vhost, schedule),
@@ -43,7 +45,6 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     true
 }
 
-/// Appends when something is.
 pub(super) fn put_timing(out: &mut Vec<u8>, timing: &Timing) {
     match timing {
         Timing::Every(ms) => {
@@ -64,7 +65,6 @@ pub(super) fn put_timing(out: &mut Vec<u8>, timing: &Timing) {
     }
 }
 
-/// What `put_timing` wrote.
 pub(super) fn take_timing(f: &mut Fields<'_>) -> Result<Timing, DecodeError> {
     Ok(match f.byte("timing")? {
         EVERY => Timing::Every(f.number("every")?),
@@ -79,24 +79,24 @@ pub(super) fn take_timing(f: &mut Fields<'_>) -> Result<Timing, DecodeError> {
 }
 
 fn put_schedule(out: &mut Vec<u8>, vhost: &str, schedule: &Schedule) {
-    let what = &schedule.what;
+    let template = &schedule.what;
     put_text(out, vhost);
     put_text(out, &schedule.name);
     put_varint(out, schedule.number);
     put_varint(out, schedule.next_ms);
     put_varint(out, schedule.runs);
-    put_text(out, &what.queue);
-    put_varint(out, what.delay_ms);
-    out.push(u8::from(what.skips_missed) | u8::from(what.needs_worker) << 1);
-    option(out, what.runs_max);
-    put_timing(out, &what.timing);
-    put_terms(out, &what.terms);
-    let frame = what.frame.as_bytes();
+    put_text(out, &template.queue);
+    put_varint(out, template.delay_ms);
+    out.push(u8::from(template.skips_missed) | u8::from(template.needs_worker) << 1);
+    put_optional(out, template.runs_max);
+    put_timing(out, &template.timing);
+    put_options(out, &template.terms);
+    let frame = template.frame.as_bytes();
     put_varint(out, frame.len() as u64);
     out.extend_from_slice(frame);
 }
 
-/// Reads the content of a schedule's record.
+/// Decodes a schedule record.
 pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, DecodeError> {
     let key = (f.name("vhost")?, text(f, "name")?);
     match kind {
@@ -107,20 +107,20 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
         _ => {
             let (vhost, name) = key;
             let (number, next_ms, runs) = (f.number("number")?, f.number("next")?, f.number("runs")?);
-            let what = take_what(f)?;
-            let schedule = Box::new(Schedule { name, what, number, next_ms, runs });
+            let template = take_template(f)?;
+            let schedule = Box::new(Schedule { name, what: template, number, next_ms, runs });
             Ok(Record::Schedule { vhost, schedule })
         }
     }
 }
 
-fn take_what(f: &mut Fields<'_>) -> Result<NewSchedule, DecodeError> {
+fn take_template(f: &mut Fields<'_>) -> Result<NewSchedule, DecodeError> {
     let queue = f.name("queue")?;
     let delay_ms = f.number("delay")?;
     let bits = f.byte("bits")?;
-    let runs_max = maybe(f, "runs max")?;
+    let runs_max = take_optional(f, "runs max")?;
     let timing = take_timing(f)?;
-    let terms = take_terms(f)?;
+    let terms = take_options(f)?;
     let length = usize::try_from(f.number("length")?).unwrap_or(usize::MAX);
     let bytes = Bytes::copy_from_slice(f.bytes(length, "frame")?);
     let frame =

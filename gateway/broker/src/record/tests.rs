@@ -1,10 +1,10 @@
-//! Records as bytes: the checked-in ones, every kind there and back, and bytes that are none.
+//! Golden vectors, round trips and malformed input for the record encoding.
 
 use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage::{BodyRef, Lsn, Pos};
 
 use super::*;
-use crate::state::OPEN_BLOCK;
+use crate::tests::rng::TestRng;
 use crate::types::definition::{
     BindTarget, ExchangeKind, HashOn, HeaderValue, Overflow, PriorityMode, QueueProperties,
 };
@@ -13,9 +13,9 @@ use crate::types::message::{Death, DeathReason, Dedup};
 
 const NEXT: u64 = 7;
 
-struct Known;
+pub(super) struct FixedContext;
 
-impl Expected for Known {
+impl Expected for FixedContext {
     fn queue(&self, _: QueueId) -> Option<(u64, Name)> {
         Some((NEXT, name("q")))
     }
@@ -68,7 +68,7 @@ fn full() -> Envelope {
     }
 }
 
-fn here() -> Body {
+fn in_memory() -> Body {
     Body::Memory { len: frame().as_bytes().len() as u32 }
 }
 
@@ -133,20 +133,20 @@ fn samples() -> Vec<(&'static str, Record)> {
     ];
     let target = BindTarget::Exchange(name("y"));
     let binding = BindingSpec { exchange: name("x"), target, key: name("#"), arguments };
-    let remembered = Dedup { key: [7; 16], content: 8 };
-    let of_topic = TopicSpec { name: name("q"), age_ms_max: Some(5), bytes_max: None };
+    let entry = Dedup { key: [7; 16], content: 8 };
+    let topic_spec = TopicSpec { name: name("q"), age_ms_max: Some(5), bytes_max: None };
     let limits = Envelope { expires_at_ms: 5000, ttl_ms: None, data_bytes: 300, ..plain() };
     let in_topic = Envelope { exchange: name(crate::AMQ_TOPIC), ..plain() };
     vec![
-        ("enqueue", Record::Enqueue { queue, seq, envelope: plain(), body: here() }),
-        ("enqueue-full", Record::Enqueue { queue, seq: Seq(90), envelope: full(), body: here() }),
-        ("enqueue-limits", Record::Enqueue { queue, seq, envelope: limits, body: here() }),
+        ("enqueue", Record::Enqueue { queue, seq, envelope: plain(), body: in_memory() }),
+        ("enqueue-full", Record::Enqueue { queue, seq: Seq(90), envelope: full(), body: in_memory() }),
+        ("enqueue-limits", Record::Enqueue { queue, seq, envelope: limits, body: in_memory() }),
         ("enqueue-ref", Record::Enqueue { queue, seq, envelope: plain(), body: at(77) }),
         ("enqueue-ref-here", Record::Enqueue { queue, seq, envelope: plain(), body: at(OPEN_BLOCK) }),
         ("ack", Record::Ack { queue, seqs: seqs.clone() }),
         ("return", Record::Return { queue, seqs }),
         ("delivered", Record::Delivered { queue, upto: Seq(300) }),
-        ("append", Record::Append { topic, offset, envelope: in_topic.clone(), body: here() }),
+        ("append", Record::Append { topic, offset, envelope: in_topic.clone(), body: in_memory() }),
         ("append-ref", Record::Append { topic, offset, envelope: in_topic, body: at(0) }),
         ("retain", Record::Retain { topic, first: Offset(6) }),
         ("define-queue", Record::DefineQueue { id: queue, vhost: vhost.clone(), spec: Box::new(spec) }),
@@ -164,14 +164,14 @@ fn samples() -> Vec<(&'static str, Record)> {
         ("delete-exchange", Record::DeleteExchange { vhost: vhost.clone(), name: name("x") }),
         ("bind", Record::Bind { vhost: vhost.clone(), binding: binding.clone() }),
         ("unbind", Record::Unbind { vhost: vhost.clone(), binding }),
-        ("define-topic", Record::DefineTopic { id: topic, vhost, spec: of_topic }),
+        ("define-topic", Record::DefineTopic { id: topic, vhost, spec: topic_spec }),
         ("delete-topic", Record::DeleteTopic { id: topic }),
         ("start", Record::Start { clean: true }),
         ("tick", Record::Tick),
-        ("spill", Record::Spill { queue, seq, body: here() }),
-        ("move", Record::Move { queue, seq, body: here() }),
+        ("spill", Record::Spill { queue, seq, body: in_memory() }),
+        ("move", Record::Move { queue, seq, body: in_memory() }),
         ("move-ref", Record::Move { queue, seq, body: at(77) }),
-        ("move-event", Record::MoveEvent { topic, offset, body: here() }),
+        ("move-event", Record::MoveEvent { topic, offset, body: in_memory() }),
         ("move-event-ref", Record::MoveEvent { topic, offset, body: at(OPEN_BLOCK) }),
         ("standing", Record::Standing { queues: 300, topics: 4, time_ms: 1_700_000_000_000 }),
         ("at", Record::At { lsn: Lsn(4_000_000_000) }),
@@ -187,10 +187,7 @@ fn samples() -> Vec<(&'static str, Record)> {
         ),
         ("feed-unretained", Record::Feed(FeedRecord::Unretained(Some((name("/"), name("t"))), Lsn(9)))),
         ("feed-deleted", Record::Feed(FeedRecord::Deleted(None, Lsn(9)))),
-        (
-            "remembered",
-            Record::Remembered { dedup: remembered, lsn: Lsn(9), offset: Some(offset), time_ms: 77 },
-        ),
+        ("remembered", Record::Remembered { dedup: entry, lsn: Lsn(9), offset: Some(offset), time_ms: 77 }),
     ]
     .into_iter()
     .chain(group_samples())
@@ -198,7 +195,7 @@ fn samples() -> Vec<(&'static str, Record)> {
 }
 
 fn group_samples() -> Vec<(&'static str, Record)> {
-    let (id, topic, vhost) = (QueueId(crate::state::GROUP_BIT | 2), TopicId(3), name("/"));
+    let (id, topic, vhost) = (QueueId(0x40_0002), TopicId(3), name("/"));
     let plain = GroupSpec { start: GroupStart::Offset(Offset(9)), ..GroupSpec::new(name("t"), name("g")) };
     let sticky = GroupSpec {
         distribution: Distribution::Sticky(KeySource::Attribute(name("partitionkey"))),
@@ -248,18 +245,18 @@ fn encode(record: &Record) -> (Vec<u8>, Option<Body>) {
     (encoder.take().0.concat(), written)
 }
 
-/// Reads until the end or the first error; gives how many records there were.
+/// Decodes all records and returns their number.
 fn read_all(bytes: &[u8]) -> Result<usize, String> {
     let mut reader = Reader::new(bytes);
     let mut count = 0;
-    while reader.next(&Known).map_err(|e| e.0)?.is_some() {
+    while reader.next(&FixedContext).map_err(|e| e.0)?.is_some() {
         count += 1;
     }
     Ok(count)
 }
 
 #[test]
-fn the_bytes_of_every_kind_are_those_checked_in() {
+fn encoding_matches_the_golden_vectors() {
     let mut text = String::new();
     for (label, record) in samples() {
         let hex: String = encode(&record).0.iter().map(|b| format!("{b:02x}")).collect();
@@ -269,7 +266,7 @@ fn the_bytes_of_every_kind_are_those_checked_in() {
 }
 
 #[test]
-fn every_kind_comes_back_as_it_was_written() {
+fn records_round_trip() {
     for (label, record) in samples() {
         let (bytes, written) = encode(&record);
         let mut expected = record;
@@ -285,11 +282,11 @@ fn every_kind_comes_back_as_it_was_written() {
             if let Body::Here { offset, len } = *body
                 && written.is_some()
             {
-                let stands = &bytes[offset as usize..][..len as usize];
-                assert_eq!(stands, &frame().as_bytes()[..], "{label}");
+                let stored = &bytes[offset as usize..][..len as usize];
+                assert_eq!(stored, &frame().as_bytes()[..], "{label}");
             }
         }
-        let read = Reader::new(&bytes).next(&Known).expect(label).expect("one record");
+        let read = Reader::new(&bytes).next(&FixedContext).expect(label).expect("one record");
         let is_spill = matches!(expected, Record::Spill { .. });
         assert_eq!(read, (!is_spill).then_some(expected), "{label}");
         assert_eq!(read_all(&bytes), Ok(1), "{label}");
@@ -297,36 +294,31 @@ fn every_kind_comes_back_as_it_was_written() {
 }
 
 #[test]
-fn a_plain_message_costs_8_to_12_bytes_beside_its_frame() {
-    let record = Record::Enqueue { queue: QueueId(3), seq: Seq(NEXT), envelope: plain(), body: here() };
+fn plain_message_overhead_is_8_to_12_bytes() {
+    let record = Record::Enqueue { queue: QueueId(3), seq: Seq(NEXT), envelope: plain(), body: in_memory() };
     let cost = encode(&record).0.len() - frame().as_bytes().len();
     assert!((8..=12).contains(&cost), "{cost} bytes");
 }
 
 #[test]
-fn an_unknown_kind_is_passed_over_only_when_it_says_that_it_may_be() {
+fn unknown_kind_is_skipped_only_if_flagged() {
     assert_eq!(read_all(&[200, 0x80, 2, 9, 9, 33, 0x80, 0]), Ok(2));
     let error = read_all(&[200, 0, 2, 9, 9]).expect_err("unknown");
     assert!(error.contains("200"), "{error}");
 }
 
 #[test]
-fn whatever_is_cut_or_changed_gives_records_or_an_error() {
-    let mut state = 0x2545_f491_4f6c_dd1d_u64;
-    let mut next = |bound: usize| {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        (state % bound as u64) as usize
-    };
-    let all: Vec<Vec<u8>> = samples().iter().map(|(_, record)| encode(record).0).collect();
-    for bytes in &all {
+fn truncated_or_mutated_input_never_panics() {
+    let mut rng = TestRng::new(1);
+    let mut next = |bound: usize| rng.below(bound as u64) as usize;
+    let encoded: Vec<Vec<u8>> = samples().iter().map(|(_, record)| encode(record).0).collect();
+    for bytes in &encoded {
         for cut in 1..bytes.len() {
-            assert!(read_all(&bytes[..cut]).is_err(), "a record that is cut is no record");
+            assert!(read_all(&bytes[..cut]).is_err(), "a truncated record must be rejected");
         }
     }
     for _ in 0..20_000 {
-        let mut bytes = all[next(all.len())].clone();
+        let mut bytes = encoded[next(encoded.len())].clone();
         for _ in 0..=next(3) {
             let at = next(bytes.len());
             match next(3) {

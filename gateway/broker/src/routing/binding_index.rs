@@ -103,7 +103,10 @@ impl BindingIndex {
 
     /// Returns the order number of every binding from `exchange`.
     pub(super) fn with_source(&self, exchange: &str) -> Vec<u64> {
-        self.exchanges.get(exchange).map(|bindings| bindings.by_order.keys().copied().collect()).unwrap_or_default()
+        self.exchanges
+            .get(exchange)
+            .map(|bindings| bindings.by_order.keys().copied().collect())
+            .unwrap_or_default()
     }
 
     /// Lists bindings in creation order, optionally filtered by exchange and by target queue or topic name.

@@ -144,7 +144,8 @@ fn a_binding_key_must_be_a_weight() {
     let editor = by_key(&[]);
     for key in ["", "0", "-1", "1.5", "abc", "1000001", "#"] {
         let refused = editor.check_bind(&name(VHOST), &binding(1, key)).unwrap_err().to_string();
-        let expected = format!("binding key '{key}' is not a valid weight: expected an integer from 1 to 1000000");
+        let expected =
+            format!("binding key '{key}' is not a valid weight: expected an integer from 1 to 1000000");
         assert_eq!(refused, expected);
     }
     assert_eq!(editor.check_bind(&name(VHOST), &binding(1, "1000000")), Ok(true));

@@ -138,12 +138,18 @@ impl TopologyEditor {
             // Older data directories can contain such a binding.
             BindTarget::Queue(name) if internal::is_private(name) => None,
             BindTarget::Queue(name) => tables.queues.get(&**name).copied().map(Destination::Queue),
-            BindTarget::Exchange(name) => tables.exchanges.get(&**name).map(|_| Destination::Exchange(name.clone())),
+            BindTarget::Exchange(name) => {
+                tables.exchanges.get(&**name).map(|_| Destination::Exchange(name.clone()))
+            }
             BindTarget::Topic(name) => tables.topics.get(&**name).copied().map(Destination::Topic),
         };
         let bindable =
             tables.exchanges.get(&*binding.exchange).is_some_and(|e| !matches!(e.table, Table::Names));
-        let (Some(destination), true, Some(index)) = (destination, bindable, self.binding_indexes.get_mut(vhost)) else { return false };
+        let (Some(destination), true, Some(index)) =
+            (destination, bindable, self.binding_indexes.get_mut(vhost))
+        else {
+            return false;
+        };
         let Some(order) = index.add(binding.clone()) else { return false };
         self.edit_table(vhost, &binding.exchange, |table| table.bind(binding, Entry { order, destination }));
         self.update_event_mask(&binding.exchange);
@@ -201,7 +207,9 @@ impl TopologyEditor {
             let patterns = watch.patterns.clone();
             if let Some(tables) = self.edit(vhost) {
                 for pattern in patterns {
-                    tables.watches.bind(&pattern, Entry { order: id.0.into(), destination: Destination::Watch(id) });
+                    tables
+                        .watches
+                        .bind(&pattern, Entry { order: id.0.into(), destination: Destination::Watch(id) });
                 }
             }
         }
@@ -263,7 +271,8 @@ impl TopologyEditor {
         ids.sort_unstable_by_key(|(_, order)| *order);
         let mut removed = Removed::default();
         for (exchange, order) in ids {
-            let binding = self.binding_indexes.get_mut(vhost).and_then(|index| index.remove(&exchange, order));
+            let binding =
+                self.binding_indexes.get_mut(vhost).and_then(|index| index.remove(&exchange, order));
             let Some(binding) = binding else { continue };
             self.edit_table(vhost, &exchange, |table| table.unbind(&binding, order));
             self.update_event_mask(&exchange);

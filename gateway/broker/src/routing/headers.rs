@@ -141,8 +141,11 @@ impl Headers {
             }
             matches.comparisons += 1;
             let value = Value(value);
-            let equal =
-                index.equal.get(&value as &dyn AnyValue).map(|bindings| bindings.as_slice()).unwrap_or_default();
+            let equal = index
+                .equal
+                .get(&value as &dyn AnyValue)
+                .map(|bindings| bindings.as_slice())
+                .unwrap_or_default();
             for binding in equal.iter().chain(index.present.iter()) {
                 if binding.others.is_empty() {
                     matches.entries.push(&binding.entry);

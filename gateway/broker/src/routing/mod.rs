@@ -7,19 +7,19 @@ mod editor;
 mod entries;
 mod fanout;
 
+mod consistent_hash;
 #[cfg(test)]
 mod consistent_hash_tests;
-mod consistent_hash;
 mod headers;
 #[cfg(feature = "measure")]
 pub mod measure;
 #[cfg(test)]
 mod model_tests;
 mod pattern;
+mod queries;
 mod route;
 mod seen;
 mod shared_map;
-mod queries;
 mod targets;
 #[cfg(test)]
 mod tests;

@@ -89,7 +89,8 @@ impl TopologyEditor {
     }
 
     pub(crate) fn counts(&self, vhost: &str) -> Counts {
-        let (Some(tables), Some(index)) = (self.current.vhosts.get(vhost), self.binding_indexes.get(vhost)) else {
+        let (Some(tables), Some(index)) = (self.current.vhosts.get(vhost), self.binding_indexes.get(vhost))
+        else {
             return Counts::default();
         };
         Counts {

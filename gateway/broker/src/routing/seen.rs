@@ -1,9 +1,7 @@
 //! A visited set for one routing operation. Small sets stay on the stack and large ones use a hash set.
 
-
 use foldhash::HashSet;
 use smallvec::SmallVec;
-
 
 /// The size up to which members are searched linearly.
 const INLINE_MAX: usize = 16;

@@ -6,7 +6,6 @@ use std::borrow::Borrow;
 use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
-
 use foldhash::HashMap;
 
 /// The number of partitions in a large map.
@@ -117,11 +116,12 @@ impl<K: Clone + Eq + Hash, VHOST: Clone> SharedMap<K, VHOST> {
         }
         if self.parts.len() < PARTS && self.len >= ONE_PART_MAX {
             let unsplit = std::mem::take(&mut self.parts);
-            
+
             self.parts = vec![Part::default(); PARTS];
             for (key, value) in unsplit.iter().flat_map(|part| part.iter()) {
                 let part = self.part_of(key);
-Arc::make_mut(&mut self.parts[part]).insert(key.clone(), value.clone()); }
+                Arc::make_mut(&mut self.parts[part]).insert(key.clone(), value.clone());
+            }
         }
     }
 }

@@ -106,10 +106,7 @@ fn direct_and_fanout_targets_are_unique_and_in_binding_order() {
     let mut editor = editor();
     for (queue, key) in [("q3", "a"), ("q1", "a"), ("q2", "b"), ("q1", "b"), ("q1", "")] {
         assert!(editor.bind(VHOST, &to_queue("amq.direct", queue, key)));
-        assert!(
-            !editor.bind(VHOST, &to_queue("amq.direct", queue, key)),
-            "binding is idempotent"
-        );
+        assert!(!editor.bind(VHOST, &to_queue("amq.direct", queue, key)), "binding is idempotent");
         assert!(editor.bind(VHOST, &to_queue("amq.fanout", queue, key)));
     }
     let topology = editor.publish().unwrap();
@@ -196,7 +193,8 @@ fn cost_of_a_miss_is_independent_of_the_binding_count() {
         (headers_kind(), true),
     ] {
         let comparisons = |count| {
-            let targets = route_all(&fill(count, kind.clone(), reversed), "x", &["orders.none.paid"], &headers);
+            let targets =
+                route_all(&fill(count, kind.clone(), reversed), "x", &["orders.none.paid"], &headers);
             assert!(targets.is_empty());
             targets.comparisons
         };

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
+use super::consistent_hash::ConsistentHash;
 use super::direct::Direct;
 use super::entries::Entry;
 use super::fanout::Fanout;
-use super::consistent_hash::ConsistentHash;
 use super::headers::Headers;
 use super::shared_map::SharedMap;
 use super::topic::Trie;

@@ -1,6 +1,5 @@
 //! Reference-counted sets of subscription patterns. Subscriptions with the same set share one watch.
 
-
 use foldhash::HashMap;
 
 use crate::types::ids::WatchId;

@@ -6,8 +6,8 @@ mod pattern;
 
 use std::sync::Arc;
 
-pub(crate) use pattern::Pattern;
 pub use crate::types::schedule::{NewSchedule, PatternError, Schedule, Timing};
+pub(crate) use pattern::Pattern;
 
 use crate::shard::ClockOffset;
 

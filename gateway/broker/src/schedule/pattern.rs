@@ -75,7 +75,8 @@ mod tests {
     use super::*;
 
     fn ms(text: &str) -> u64 {
-        u64::try_from(text.parse::<Timestamp>().expect("valid timestamp").as_millisecond()).expect("after 1970")
+        u64::try_from(text.parse::<Timestamp>().expect("valid timestamp").as_millisecond())
+            .expect("after 1970")
     }
 
     /// Returns the next `count` occurrences as strings.
@@ -143,7 +144,8 @@ mod tests {
     #[test]
     fn six_field_expression_starts_with_seconds() {
         let actual = times("*/20 * * * * *", "UTC", "2026-12-01T00:00:00Z", 4);
-        let expected = ["00:00:20Z", "00:00:40Z", "00:01:00Z", "00:01:20Z"].map(|t| format!("2026-12-01T{t}"));
+        let expected =
+            ["00:00:20Z", "00:00:40Z", "00:01:00Z", "00:01:20Z"].map(|t| format!("2026-12-01T{t}"));
         assert_eq!(actual, expected);
         let actual = times("5,50-52/2 0 12 * * *", "UTC", "2026-12-01T12:00:05Z", 3);
         let expected = ["2026-12-01T12:00:50Z", "2026-12-01T12:00:52Z", "2026-12-02T12:00:05Z"];

@@ -1,40 +1,37 @@
-//! The one place where state changes. Never refuses: what cannot be applied (a queue that is gone) has no effect.
+//! Applies records to the state. This is infallible: a record for an object that no longer exists has no
+//! effect.
 
 use std::sync::Arc;
 
 use framegate_storage::{BodyRef, Lsn, Pos};
 
-use super::dedup::{Known, Remembered};
+use super::dedup::{DedupEntry, OriginalPublish};
 use super::{GROUP_BIT, GroupState, NO_BLOCK, QueueState, State, TopicEntry, TopicState, index};
 use crate::limits::SEQ_STEP_AFTER_CRASH;
 use crate::record::{Body, Record};
 use crate::types::definition::BindTarget;
 use crate::types::ids::QueueId;
 
-/// Where a record stands.
+/// The location of a record in the log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct At {
-    /// Its position in the log; 0 for records that are not logged.
+    /// The record's LSN, or 0 if it is not logged.
     pub(crate) lsn: Lsn,
-    /// The block it stands in, or `OPEN_BLOCK`, or `NO_BLOCK`.
+    /// The block position, `OPEN_BLOCK` or `NO_BLOCK`.
     pub(crate) block: u64,
-    /// A reader of the log will see it.
+    /// Whether replay will see the record.
     pub(crate) logged: bool,
 }
 
 impl At {
-    /// A record of a snapshot: the log knows it, and it stands in no block.
+    /// Returns the location of a snapshot record, which is durable but belongs to no block.
     pub(crate) fn of_snapshot(lsn: Lsn) -> Self {
         Self { lsn, block: NO_BLOCK, logged: true }
     }
 
-    /// Something new is defined, and not said again by a snapshot.
-    fn defines(self) -> bool {
-        self.logged && self.block != NO_BLOCK
-    }
-
-    /// What a snapshot says of remembered publishes it says itself, not through its messages.
-    fn remembers(self) -> bool {
+    /// Returns whether the record belongs to the log proper. Snapshots restore id counters and deduplication
+    /// entries explicitly, so their other records must not update them.
+    fn is_in_log(self) -> bool {
         self.logged && self.block != NO_BLOCK
     }
 }
@@ -44,9 +41,9 @@ impl State {
     pub(crate) fn apply(&mut self, record: Record, at: At) {
         match record {
             Record::Enqueue { queue, seq, envelope, body } => {
-                self.find_queue(queue);
+                self.recover_queue(queue);
                 self.jobs.note_enqueue(queue);
-                if let Some(dedup) = envelope.dedup.filter(|_| at.remembers()) {
+                if let Some(dedup) = envelope.dedup.filter(|_| at.is_in_log()) {
                     self.dedups.put(&dedup, at.lsn, None, envelope.time_ms);
                 }
                 if let Some(queue) = self.queue_mut(queue) {
@@ -55,7 +52,7 @@ impl State {
             }
             Record::Ack { queue, seqs } => {
                 for (first, len) in seqs.runs() {
-                    self.jobs.gone(queue, *first, *len);
+                    self.jobs.remove_range(queue, *first, *len);
                 }
                 if let Some(queue) = self.queue_mut(queue) {
                     for (first, len) in seqs.runs() {
@@ -78,14 +75,14 @@ impl State {
                 }
                 if let Some(queue) = self.queue_mut(queue) {
                     queue.delivered = queue.delivered.max(upto.0);
-                    // a number that somebody saw is not given again, whether the log knows its message or not
+                    // Never reuse a delivered sequence number, even if its message was not logged.
                     queue.next_logged = queue.next_logged.max(upto.0 + 1);
                     queue.slots.skip_to(queue.next_logged);
                 }
             }
             Record::Append { topic, offset, envelope, body } => {
-                self.find_topic(topic);
-                if let Some(dedup) = envelope.dedup.filter(|_| at.remembers()) {
+                self.recover_topic(topic);
+                if let Some(dedup) = envelope.dedup.filter(|_| at.is_in_log()) {
                     self.dedups.put(&dedup, at.lsn, Some(offset), envelope.time_ms);
                 }
                 let (block, start) = match body {
@@ -109,44 +106,44 @@ impl State {
             }
             Record::DefineQueue { id, vhost, spec } => {
                 let mut queue = QueueState::new(id, vhost, *spec);
-                if at.defines() {
-                    queue.begin_after(self.queues.give(index(id.0)));
+                if at.is_in_log() {
+                    queue.begin_after(self.queues.allocate(index(id.0)));
                 }
                 self.queues.put(index(id.0), queue);
             }
             Record::DeleteQueue { id } => {
                 self.delete_queue(id);
-                self.jobs.queue_gone(id);
+                self.jobs.remove_queue(id);
             }
             Record::Job(job) => self.jobs.put(job),
             Record::JobLog { queue, seq, keep, line } => self.jobs.change_log((queue, seq), keep, line),
             Record::PauseJobs { queue, paused } => self.jobs.pause(queue, paused),
             Record::JobLock { queue, seq, lock } => self.jobs.lock(queue, seq, lock),
-            Record::JobCare { queue, care } => self.jobs.care_for(queue, care),
+            Record::JobCare { queue, care } => self.jobs.set_policy(queue, care),
             Record::JobMinutes { queue, earlier, minutes } => self.jobs.add_minutes(queue, earlier, &minutes),
-            Record::JobRules { queue, rules } => self.jobs.rule(queue, rules),
-            Record::JobGroup { queue, group, rules } => self.jobs.rule_group(queue, group, rules),
+            Record::JobRules { queue, rules } => self.jobs.set_rules(queue, rules),
+            Record::JobGroup { queue, group, rules } => self.jobs.set_group_rules(queue, group, rules),
             Record::JobTies { key, ties } => self.jobs.flows.put(key, *ties),
             Record::JobNeed { key, whom, need } => {
-                self.jobs.flows.put_need(&key, whom, need.map(|need| *need));
+                self.jobs.flows.put_dependency(&key, whom, need.map(|need| *need));
             }
             Record::Schedule { vhost, schedule } => self.schedules.put(vhost, *schedule),
-            Record::ScheduleRan { key, next_ms, runs } => self.schedules.ran(&key, next_ms, runs),
+            Record::ScheduleRan { key, next_ms, runs } => self.schedules.advance(&key, next_ms, runs),
             Record::ScheduleGone { key } => self.schedules.remove(&key),
             Record::DefineExchange { vhost, spec } => {
                 self.exchanges.insert((vhost, spec.name.clone()), spec);
             }
             Record::DeleteExchange { vhost, name } => {
                 self.exchanges.remove(&(vhost.clone(), name.clone()));
-                self.bindings.remove_of(&vhost, &name);
-                self.bindings.remove_to(&vhost, &BindTarget::Exchange(name));
+                self.bindings.remove_by_source(&vhost, &name);
+                self.bindings.remove_by_target(&vhost, &BindTarget::Exchange(name));
             }
             Record::Bind { vhost, binding } => self.bindings.insert(vhost, binding),
             Record::Unbind { vhost, binding } => self.bindings.remove(&vhost, &binding),
             Record::DefineTopic { id, vhost, spec } => {
                 let mut topic = TopicState::new(id, vhost, spec);
-                if at.defines() {
-                    topic.entries.skip_to(self.topics.give(index(id.0)));
+                if at.is_in_log() {
+                    topic.entries.skip_to(self.topics.allocate(index(id.0)));
                 }
                 self.topics.put(index(id.0), topic);
             }
@@ -164,21 +161,21 @@ impl State {
             Record::DeleteTopic { id } => {
                 if let Some(topic) = self.topic(id) {
                     let (vhost, target) = (topic.vhost.clone(), BindTarget::Topic(topic.spec.name.clone()));
-                    self.bindings.remove_to(&vhost, &target);
+                    self.bindings.remove_by_target(&vhost, &target);
                 }
                 if let Some(topic) = self.topics.take(index(id.0)) {
                     self.feeds.topic_deleted(&topic);
                 }
-                let gone: Vec<u32> =
+                let groups: Vec<u32> =
                     self.groups.iter().filter(|g| g.topic == id).map(|g| group_index(g.id)).collect();
-                for group in gone {
+                for group in groups {
                     self.groups.take(group);
                 }
             }
             Record::DefineGroup { id, topic, vhost, spec, floor } => {
                 let group = GroupState::new(id, topic, vhost, *spec, floor);
-                if at.defines() {
-                    self.groups.give(group_index(id));
+                if at.is_in_log() {
+                    self.groups.allocate(group_index(id));
                 }
                 self.groups.put(group_index(id), group);
             }
@@ -208,7 +205,8 @@ impl State {
             Record::Start { clean } => {
                 if !clean {
                     for queue in self.queues.iter_mut().map(Arc::make_mut) {
-                        // above it even when it is a multiple itself: the number may have been seen before the cut
+                        // Advance even from an exact multiple, which may have been delivered before the
+                        // crash.
                         let next = (queue.slots.next() / SEQ_STEP_AFTER_CRASH + 1) * SEQ_STEP_AFTER_CRASH;
                         queue.slots.skip_to(next);
                         queue.next_logged = next;
@@ -223,20 +221,21 @@ impl State {
                 }
             }
             Record::Move { queue, seq, body } => {
-                if let (Some(queue), Some((block, offset))) = (self.queue_mut(queue), place_of(body, at)) {
+                if let (Some(queue), Some((block, offset))) = (self.queue_mut(queue), body_location(body, at))
+                {
                     queue.move_body(seq, block, offset, body.len());
                 }
             }
             Record::MoveEvent { topic, offset, body } => {
                 if let Some(entry) = self.topic_mut(topic).and_then(|t| t.entries.get_mut(offset.0))
-                    && let Some((block, start)) = place_of(body, at)
+                    && let Some((block, start)) = body_location(body, at)
                 {
                     (entry.block, entry.offset) = (block, start);
                 }
             }
             Record::Standing { queues, topics, .. } => {
-                self.queues.have_given(queues);
-                self.topics.have_given(topics);
+                self.queues.restore_allocated(queues);
+                self.topics.restore_allocated(topics);
             }
             Record::QueueNumbers { queue, next, delivered } => {
                 if let Some(queue) = self.queue_mut(queue) {
@@ -251,18 +250,18 @@ impl State {
                 }
             }
             Record::Remembered { dedup, lsn, offset, time_ms } => {
-                let known = Known { content: dedup.content, lsn, offset };
-                self.dedups.restore(Remembered { key: dedup.key, known, time_ms });
+                let original = OriginalPublish { content: dedup.content, lsn, offset };
+                self.dedups.restore(DedupEntry { key: dedup.key, original, time_ms });
             }
             Record::Put { key, body } => {
-                if let Some((block, offset)) = place_of(body, at) {
+                if let Some((block, offset)) = body_location(body, at) {
                     self.kv.put(key, BodyRef { block: Pos(block), offset, len: body.len() });
                 }
             }
             Record::Delete { key } => self.kv.delete(&key),
             Record::Feed(record) => self.feeds.apply(record),
             Record::Lost => {
-                self.holes = true;
+                self.has_lost_records = true;
                 self.feeds.deleted.raise(None, at.lsn);
             }
             Record::Tick | Record::At { .. } => {}
@@ -272,13 +271,13 @@ impl State {
     fn delete_queue(&mut self, id: QueueId) {
         if let Some(queue) = self.queues.take(index(id.0)) {
             let target = BindTarget::Queue(queue.spec.name.clone());
-            self.bindings.remove_to(&queue.vhost, &target);
+            self.bindings.remove_by_target(&queue.vhost, &target);
         }
     }
 }
 
-/// Block and offset of a body that was written again.
-fn place_of(body: Body, at: At) -> Option<(u64, u32)> {
+/// Returns the block and offset of a stored body.
+fn body_location(body: Body, at: At) -> Option<(u64, u32)> {
     match body {
         Body::Here { offset, .. } => Some((at.block, offset)),
         Body::At(body) => Some((body.block.0, body.offset)),

@@ -1,5 +1,4 @@
-//! Bindings as the log knows them, in the order in which they were made. Each change finds its own by hash, so that ten
-//! thousand others cost it nothing.
+//! Durable bindings in creation order, indexed so that a change does not scan the others.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -8,70 +7,68 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use crate::types::definition::{BindTarget, BindingSpec, HeaderValue};
 use crate::types::name::Name;
 
-/// One end of bindings: an exchange that they hang on, or what they lead to.
-type End<T> = HashMap<(Name, T), BTreeSet<u64>>;
+/// Binding ids by vhost and by source or target.
+type EndpointIndex<T> = HashMap<(Name, T), BTreeSet<u64>>;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Bindings {
-    all: BTreeMap<u64, (Name, BindingSpec)>,
+    by_id: BTreeMap<u64, (Name, BindingSpec)>,
     next: u64,
-    /// By hash of everything that makes two bindings the same; different ones may share one.
-    same: HashMap<u64, BTreeSet<u64>>,
-    of: End<Name>,
-    to: End<BindTarget>,
+    /// Binding ids by the hash of their identity. Collisions are resolved by comparison.
+    by_hash: HashMap<u64, BTreeSet<u64>>,
+    by_source: EndpointIndex<Name>,
+    by_target: EndpointIndex<BindTarget>,
 }
 
 impl Bindings {
-    /// Adds a binding behind the others; one that is there is there once.
+    /// Appends a binding unless it already exists.
     pub(crate) fn insert(&mut self, vhost: Name, binding: BindingSpec) {
         if self.find(&vhost, &binding).is_some() {
             return;
         }
-        let at = self.next;
+        let id = self.next;
         self.next += 1;
-        self.same.entry(hash(&vhost, &binding)).or_default().insert(at);
-        self.of.entry((vhost.clone(), binding.exchange.clone())).or_default().insert(at);
-        self.to.entry((vhost.clone(), binding.target.clone())).or_default().insert(at);
-        self.all.insert(at, (vhost, binding));
+        self.by_hash.entry(hash(&vhost, &binding)).or_default().insert(id);
+        self.by_source.entry((vhost.clone(), binding.exchange.clone())).or_default().insert(id);
+        self.by_target.entry((vhost.clone(), binding.target.clone())).or_default().insert(id);
+        self.by_id.insert(id, (vhost, binding));
     }
 
-    /// Removes a binding, if it is there.
     pub(crate) fn remove(&mut self, vhost: &Name, binding: &BindingSpec) {
-        if let Some(at) = self.find(vhost, binding) {
-            self.remove_at(at);
+        if let Some(id) = self.find(vhost, binding) {
+            self.remove_at(id);
         }
     }
 
-    /// Removes all that hang on an exchange.
-    pub(crate) fn remove_of(&mut self, vhost: &Name, exchange: &Name) {
-        for at in self.of.remove(&(vhost.clone(), exchange.clone())).unwrap_or_default() {
-            self.remove_at(at);
+    /// Removes all bindings from an exchange.
+    pub(crate) fn remove_by_source(&mut self, vhost: &Name, exchange: &Name) {
+        for id in self.by_source.remove(&(vhost.clone(), exchange.clone())).unwrap_or_default() {
+            self.remove_at(id);
         }
     }
 
-    /// Removes all that lead to something.
-    pub(crate) fn remove_to(&mut self, vhost: &Name, target: &BindTarget) {
-        for at in self.to.remove(&(vhost.clone(), target.clone())).unwrap_or_default() {
-            self.remove_at(at);
+    /// Removes all bindings to a target.
+    pub(crate) fn remove_by_target(&mut self, vhost: &Name, target: &BindTarget) {
+        for id in self.by_target.remove(&(vhost.clone(), target.clone())).unwrap_or_default() {
+            self.remove_at(id);
         }
     }
 
-    /// All, in the order in which they were made.
+    /// Iterates in creation order.
     pub(crate) fn iter(&self) -> std::collections::btree_map::Values<'_, u64, (Name, BindingSpec)> {
-        self.all.values()
+        self.by_id.values()
     }
 
     fn find(&self, vhost: &Name, binding: &BindingSpec) -> Option<u64> {
-        let same = self.same.get(&hash(vhost, binding))?;
-        same.iter().copied().find(|at| self.all.get(at).is_some_and(|(v, b)| v == vhost && b == binding))
+        let by_hash = self.by_hash.get(&hash(vhost, binding))?;
+        by_hash.iter().copied().find(|id| self.by_id.get(id).is_some_and(|(v, b)| v == vhost && b == binding))
     }
 
-    fn remove_at(&mut self, at: u64) {
-        let Some((vhost, binding)) = self.all.remove(&at) else { return };
-        take(self.same.entry(hash(&vhost, &binding)), at);
-        take(self.of.entry((vhost.clone(), binding.exchange)), at);
-        take(self.to.entry((vhost, binding.target)), at);
+    fn remove_at(&mut self, id: u64) {
+        let Some((vhost, binding)) = self.by_id.remove(&id) else { return };
+        unindex(self.by_hash.entry(hash(&vhost, &binding)), id);
+        unindex(self.by_source.entry((vhost.clone(), binding.exchange)), id);
+        unindex(self.by_target.entry((vhost, binding.target)), id);
     }
 }
 
@@ -84,16 +81,16 @@ impl<'a> IntoIterator for &'a Bindings {
     }
 }
 
-fn take<K>(entry: Entry<'_, K, BTreeSet<u64>>, at: u64) {
+fn unindex<K>(entry: Entry<'_, K, BTreeSet<u64>>, id: u64) {
     if let Entry::Occupied(mut entry) = entry {
-        entry.get_mut().remove(&at);
+        entry.get_mut().remove(&id);
         if entry.get().is_empty() {
             entry.remove();
         }
     }
 }
 
-/// Equal for bindings that are the same.
+/// Hashes a binding consistently with its equality.
 fn hash(vhost: &Name, binding: &BindingSpec) -> u64 {
     let mut hasher = DefaultHasher::new();
     (vhost, &binding.exchange, &binding.target, &binding.key).hash(&mut hasher);
@@ -105,7 +102,7 @@ fn hash(vhost: &Name, binding: &BindingSpec) -> u64 {
             HeaderValue::Time(v) => v.hash(&mut hasher),
             HeaderValue::Text(v) => v.hash(&mut hasher),
             HeaderValue::Bytes(v) => v.hash(&mut hasher),
-            // equal floats need not have equal bits
+            // Equal floats can differ in their bits.
             HeaderValue::Null | HeaderValue::Float(_) => {}
         }
     }
@@ -137,14 +134,14 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn they_behave_like_a_list_in_order(
+        fn behaves_like_an_ordered_list(
             steps in proptest::collection::vec((0_u8..10, 0_u8..2, 0_u8..2, 0_u8..3, 0_u8..5), 1..300)
         ) {
             let mut bindings = Bindings::default();
             let mut model: Vec<(Name, BindingSpec)> = Vec::new();
-            for (what, vhost, exchange, target, key) in steps {
+            for (op, vhost, exchange, target, key) in steps {
                 let (vhost, spec) = (name(&format!("v{vhost}")), binding(exchange, target, key));
-                match what {
+                match op {
                     0..=6 => {
                         if !model.iter().any(|(v, b)| *v == vhost && *b == spec) {
                             model.push((vhost.clone(), spec.clone()));
@@ -157,16 +154,16 @@ mod tests {
                     }
                     8 => {
                         model.retain(|(v, b)| *v != vhost || b.exchange != spec.exchange);
-                        bindings.remove_of(&vhost, &spec.exchange);
+                        bindings.remove_by_source(&vhost, &spec.exchange);
                     }
                     _ => {
                         model.retain(|(v, b)| *v != vhost || b.target != spec.target);
-                        bindings.remove_to(&vhost, &spec.target);
+                        bindings.remove_by_target(&vhost, &spec.target);
                     }
                 }
                 assert!(bindings.iter().eq(model.iter()));
-                let ends = bindings.of.values().map(BTreeSet::len).sum::<usize>();
-                assert_eq!((ends, bindings.same.values().map(BTreeSet::len).sum()), (model.len(), model.len()));
+                let ends = bindings.by_source.values().map(BTreeSet::len).sum::<usize>();
+                assert_eq!((ends, bindings.by_hash.values().map(BTreeSet::len).sum()), (model.len(), model.len()));
             }
         }
     }

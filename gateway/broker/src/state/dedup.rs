@@ -1,112 +1,109 @@
-//! Publishes that are remembered, so that a repeated one is stored once: 10 minutes and a million keys.
+//! The deduplication window, which covers the last ten minutes and at most a million keys.
 
 use std::collections::HashMap;
 
 use framegate_storage::Lsn;
 
-use super::pages::{Gone, Pages};
+use super::pages::{Pages, Vacant};
 use crate::types::ids::Offset;
 use crate::types::message::Dedup;
 
-/// How long a publish is remembered.
 const WINDOW_MS: u64 = 10 * 60 * 1000;
-/// Publishes that are remembered at most.
 const KEYS_MAX: u64 = 1_000_000;
 
-/// A publish that was taken before.
+/// The first publish with a given key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Known {
-    /// Hash of its content.
+pub(crate) struct OriginalPublish {
+    /// The content hash.
     pub(crate) content: u64,
-    /// Its record: the answer to a repeated publish waits for it too.
+    /// The record's LSN. The reply to a duplicate also waits for it to be durable.
     pub(crate) lsn: Lsn,
-    /// Its place in a topic, if it has one.
+    /// The offset, if the message was appended to a topic.
     pub(crate) offset: Option<Offset>,
 }
 
-/// A publish in the order in which they came.
+/// An entry in the window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Remembered {
+pub(crate) struct DedupEntry {
     pub(crate) key: [u8; 16],
-    pub(crate) known: Known,
-    /// When the broker took it; `u64::MAX`: nothing is here.
+    pub(crate) original: OriginalPublish,
+    /// The publish time, or `u64::MAX` for a vacant entry.
     pub(crate) time_ms: u64,
 }
 
-impl Gone for Remembered {
-    fn gone() -> Self {
-        let known = Known { content: 0, lsn: Lsn(0), offset: None };
-        Self { key: [0; 16], known, time_ms: u64::MAX }
+impl Vacant for DedupEntry {
+    fn vacant() -> Self {
+        let original = OriginalPublish { content: 0, lsn: Lsn(0), offset: None };
+        Self { key: [0; 16], original, time_ms: u64::MAX }
     }
 
-    fn is_gone(&self) -> bool {
+    fn is_vacant(&self) -> bool {
         self.time_ms == u64::MAX
     }
 }
 
-/// See the module.
+/// Deduplication entries in arrival order, indexed by key.
 #[derive(Debug)]
 pub(crate) struct Dedups {
-    /// Number in `order` by key.
-    at: HashMap<[u8; 16], u64>,
-    order: Pages<Remembered>,
+    /// Indices into `order`.
+    by_key: HashMap<[u8; 16], u64>,
+    order: Pages<DedupEntry>,
 }
 
 impl Default for Dedups {
     fn default() -> Self {
-        Self { at: HashMap::new(), order: Pages::starting_at(0) }
+        Self { by_key: HashMap::new(), order: Pages::starting_at(0) }
     }
 }
 
 impl Dedups {
-    /// A publish of that key, if it is remembered at that time.
-    pub(crate) fn get(&self, key: &[u8; 16], now_ms: u64) -> Option<Known> {
-        let found = self.order.get(*self.at.get(key)?)?;
-        // what has passed the window is forgotten when the next one comes; until then it must not be found
-        (found.time_ms.saturating_add(WINDOW_MS) >= now_ms).then_some(found.known)
+    /// Returns the original publish for a key that is still within the window.
+    pub(crate) fn get(&self, key: &[u8; 16], now_ms: u64) -> Option<OriginalPublish> {
+        let entry = self.order.get(*self.by_key.get(key)?)?;
+        // Expired entries are evicted only by the next `put`.
+        (entry.time_ms.saturating_add(WINDOW_MS) >= now_ms).then_some(entry.original)
     }
 
-    /// Remembers a publish. The first one of a key stays (one message in several queues is one publish).
+    /// Records a publish. A message routed to several queues has several records, and the first one wins.
     pub(super) fn put(&mut self, dedup: &Dedup, lsn: Lsn, offset: Option<Offset>, time_ms: u64) {
         while let Some((number, first)) = self.order.at_or_after(0) {
             let is_old = first.time_ms.saturating_add(WINDOW_MS) < time_ms;
-            if !is_old && (self.at.len() as u64) < KEYS_MAX {
+            if !is_old && (self.by_key.len() as u64) < KEYS_MAX {
                 break;
             }
             let key = first.key;
-            self.at.remove(&key);
+            self.by_key.remove(&key);
             self.order.take(number);
         }
-        let known = self.at.get(&dedup.key).and_then(|number| self.order.get_mut(*number));
-        if let Some(Remembered { known, .. }) = known {
-            // the event of a topic is what a cursor points at
-            if let (None, Some(_)) = (known.offset, offset) {
-                (known.offset, known.lsn) = (offset, lsn);
+        let original = self.by_key.get(&dedup.key).and_then(|number| self.order.get_mut(*number));
+        if let Some(DedupEntry { original, .. }) = original {
+            // Prefer the topic record, which the cursor in the reply refers to.
+            if let (None, Some(_)) = (original.offset, offset) {
+                (original.offset, original.lsn) = (offset, lsn);
             }
             return;
         }
-        self.restore(Remembered {
+        self.restore(DedupEntry {
             key: dedup.key,
-            known: Known { content: dedup.content, lsn, offset },
+            original: OriginalPublish { content: dedup.content, lsn, offset },
             time_ms,
         });
     }
 
-    /// Puts one at the end, as it was remembered.
-    pub(super) fn restore(&mut self, remembered: Remembered) {
+    /// Appends an entry without evicting others.
+    pub(super) fn restore(&mut self, entry: DedupEntry) {
         let number = self.order.next();
-        self.at.insert(remembered.key, number);
-        self.order.put(number, remembered);
+        self.by_key.insert(entry.key, number);
+        self.order.put(number, entry);
     }
 
-    /// Publishes that are remembered.
     pub(crate) fn len(&self) -> usize {
-        self.at.len()
+        self.by_key.len()
     }
 
-    /// What is remembered, in order: page pointers, no copy.
-    pub(super) fn freeze(&self) -> Pages<Remembered> {
-        let Self { at: _, order } = self;
+    /// Shares the entries with a snapshot.
+    pub(super) fn freeze(&self) -> Pages<DedupEntry> {
+        let Self { by_key: _, order } = self;
         order.clone()
     }
 }
@@ -120,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_remembered_for_the_window_and_no_longer() {
+    fn key_expires_after_the_window() {
         let mut dedups = Dedups::default();
         dedups.put(&dedup(1), Lsn(1), None, 1000);
         dedups.put(&dedup(2), Lsn(2), None, 1001);
@@ -132,12 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn the_first_publish_of_a_key_stays_and_the_place_in_a_topic_is_added() {
+    fn first_publish_wins_but_gains_a_topic_offset() {
         let mut dedups = Dedups::default();
         dedups.put(&dedup(1), Lsn(1), None, 5);
         dedups.put(&dedup(1), Lsn(2), Some(Offset(7)), 5);
         dedups.put(&dedup(1), Lsn(3), Some(Offset(8)), 5);
-        let known = Known { content: 1, lsn: Lsn(2), offset: Some(Offset(7)) };
-        assert_eq!(dedups.get(&[1; 16], 5), Some(known));
+        let original = OriginalPublish { content: 1, lsn: Lsn(2), offset: Some(Offset(7)) };
+        assert_eq!(dedups.get(&[1; 16], 5), Some(original));
     }
 }

@@ -1,19 +1,19 @@
-//! A state as a snapshot: frozen without copying what is large, then written as the records of a compacted log.
+//! Exports the state as a snapshot, in the form of a compacted log.
 //!
-//! Freezing clones pointers of queues, topics and pages; whoever changes one of them afterwards copies that page. Both
-//! steps take their types apart field by field, so that a field that is forgotten here does not compile.
+//! Freezing shares queues, topics and pages by reference, and later changes copy on write. The code
+//! destructures these types exhaustively, so that omitting a new field is a compile error.
 //!
 //! ```text
 //! page = version u8 (1), records of `record/` to the end
 //! ```
-//! The first record of a snapshot is STANDING. Replaying all of them gives a state with an equal `content_hash`.
+//! A snapshot begins with `Record::Standing`. Replaying it yields a state with an equal `content_hash`.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use framegate_storage::{BodyRef, Lsn, Pos};
 
-use super::dedup::Remembered;
+use super::dedup::DedupEntry;
 use super::feed_history::FeedHistory;
 use super::jobs::FrozenJobs;
 use super::kv::{ValueId, ValuePages};
@@ -27,12 +27,12 @@ use crate::types::ids::{Offset, QueueId, Seq};
 use crate::types::message::Dedup;
 use crate::types::name::Name;
 
-/// Version of a page, its first byte.
+/// The first byte of every snapshot page.
 pub(crate) const PAGE_VERSION: u8 = 1;
 /// Record bytes after which a page ends.
 const PAGE_BYTES: usize = 256 * 1024;
 
-/// A state that does not change any more.
+/// An immutable view of the state that shares its pages.
 #[derive(Debug, Clone)]
 pub(crate) struct Frozen {
     pub(crate) queues: Table<QueueState>,
@@ -40,7 +40,7 @@ pub(crate) struct Frozen {
     groups: Table<GroupState>,
     exchanges: BTreeMap<(Name, Name), ExchangeSpec>,
     bindings: Vec<(Name, BindingSpec)>,
-    dedups: Pages<Remembered>,
+    dedups: Pages<DedupEntry>,
     feeds: FeedHistory,
     jobs: FrozenJobs,
     schedules: Schedules,
@@ -50,7 +50,7 @@ pub(crate) struct Frozen {
 impl State {
     /// Shares the state with a snapshot.
     pub(crate) fn freeze(&self) -> Frozen {
-        // what follows a snapshot speaks of nothing that it does not know
+        // Records after a snapshot never refer to undefined objects, so the repair flag is not needed.
         let Self {
             queues,
             topics,
@@ -62,7 +62,7 @@ impl State {
             jobs,
             schedules,
             kv,
-            holes: _,
+            has_lost_records: _,
         } = self;
         Frozen {
             jobs: jobs.freeze(),
@@ -80,64 +80,62 @@ impl State {
 }
 
 impl Frozen {
-    /// Every message and event whose body stands in the log.
-    pub(crate) fn bodies(&self, see: &mut dyn FnMut(Placed, BodyRef)) {
+    /// Visits every body that is stored in the log.
+    pub(crate) fn bodies(&self, visit: &mut dyn FnMut(Placed, BodyRef)) {
         for queue in self.queues.iter() {
             for (number, slot) in queue.slots.iter() {
                 if let Some(body) = slot.body() {
-                    see(Placed::Queue(queue.id, Seq(number)), body);
+                    visit(Placed::Queue(queue.id, Seq(number)), body);
                 }
             }
         }
         for (id, value) in self.values.iter_from(ValueId::default()) {
-            see(Placed::Value(*id), value.body);
+            visit(Placed::Value(*id), value.body);
         }
         for topic in self.topics.iter() {
             for (number, entry) in topic.entries.iter() {
-                see(Placed::Topic(topic.id, Offset(number)), entry.body());
+                visit(Placed::Topic(topic.id, Offset(number)), entry.body());
             }
         }
     }
 }
 
-/// What is written next.
+/// The export's position. Each variant holds the point at which to resume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Standing,
-    /// Definitions that need no page of their own.
+    /// Exchanges and feed history.
     Definitions,
-    /// The first queue at or after an index; 0: its definition, else messages from that number on.
+    /// A queue index and a sequence number, where 0 stands for the definition.
     Queue(u32, u64),
-    /// The first topic at or after an index; `None`: its definition, else events from that offset on.
+    /// A topic index and an offset, where `None` stands for the definition.
     Topic(u32, Option<u64>),
-    /// The first group at or after an index: what it is and what it remembers, at most a few MiB.
+    /// A group index. Each group is written whole and takes a few MiB at most.
     Group(u32),
-    /// Bindings from that one on, after the queues and topics that they lead to.
+    /// Bindings follow the queues and topics that they refer to.
     Bindings(usize),
     Dedups(u64),
-    /// Jobs from that place on.
     Jobs(QueueId, u64),
-    /// What ties jobs to each other, from that part of the table on.
+    /// A partition of the dependency table.
     Flows(usize),
-    /// Schedules from that one on.
     Schedules(usize),
     /// The key-value store, starting at this id.
     Values(ValueId),
     Done,
 }
 
-/// The pages of a snapshot, one after the other.
+/// An iterator over the pages of a snapshot.
 pub(crate) struct Export {
     state: Frozen,
     time_ms: u64,
     stage: Stage,
     encoder: Encoder,
-    /// Number that a reader expects next of the queue or topic that is being written.
+    /// The sequence number or offset that the decoder will expect next.
     next: u64,
 }
 
 impl Export {
-    /// `time_ms`: clock of the newest block.
+    /// Starts an export. `time_ms` is the time of the newest block.
     pub(crate) fn new(state: Frozen, time_ms: u64) -> Self {
         Self { state, time_ms, stage: Stage::Standing, encoder: Encoder::default(), next: 0 }
     }
@@ -146,12 +144,12 @@ impl Export {
         encoder.put(record, None, 0, "");
     }
 
-    /// Writes until the page is full or the stage is over; gives what comes next.
+    /// Writes until the page is full or the stage ends, and returns the next stage.
     fn step(&mut self) -> Stage {
         let encoder = &mut self.encoder;
         match self.stage {
             Stage::Standing => {
-                let (queues, topics) = (self.state.queues.given(), self.state.topics.given());
+                let (queues, topics) = (self.state.queues.allocated(), self.state.topics.allocated());
                 Self::put(encoder, &Record::Standing { queues, topics, time_ms: self.time_ms });
                 Stage::Definitions
             }
@@ -195,13 +193,13 @@ impl Export {
             }
             Stage::Dedups(from) => {
                 let mut at = from;
-                while let Some((number, remembered)) = self.state.dedups.at_or_after(at) {
+                while let Some((number, entry)) = self.state.dedups.at_or_after(at) {
                     if encoder.len() >= PAGE_BYTES {
                         return Stage::Dedups(number);
                     }
-                    let Remembered { key, known, time_ms } = *remembered;
-                    let dedup = Dedup { key, content: known.content };
-                    let (lsn, offset) = (known.lsn, known.offset);
+                    let DedupEntry { key, original, time_ms } = *entry;
+                    let dedup = Dedup { key, content: original.content };
+                    let (lsn, offset) = (original.lsn, original.offset);
                     Self::put(encoder, &Record::Remembered { dedup, lsn, offset, time_ms });
                     at = number + 1;
                 }
@@ -212,7 +210,7 @@ impl Export {
                     for (queue, rules) in &self.state.jobs.rules {
                         Self::put(encoder, &Record::JobRules { queue: *queue, rules: *rules });
                     }
-                    for (queue, care) in &self.state.jobs.cares {
+                    for (queue, care) in &self.state.jobs.policies {
                         Self::put(encoder, &Record::JobCare { queue: *queue, care: *care });
                     }
                     for ((queue, seq), lock) in &self.state.jobs.locks {
@@ -225,8 +223,8 @@ impl Export {
                             &Record::JobMinutes { queue, earlier: [0; 2], minutes: Vec::new() },
                         );
                     }
-                    for (queue, known) in &self.state.jobs.minutes {
-                        let (queue, (earlier, minutes)) = (*queue, known.content());
+                    for (queue, history) in &self.state.jobs.minutes {
+                        let (queue, (earlier, minutes)) = (*queue, history.content());
                         Self::put(encoder, &Record::JobMinutes { queue, earlier, minutes });
                     }
                     for queue in &self.state.jobs.paused {
@@ -298,9 +296,9 @@ impl Iterator for Export {
     }
 }
 
-/// Messages of a queue that the log knows, from a number on; gives the number to go on with, if there is more.
+/// Writes a queue's persistent messages from `from`. Returns where to resume if the page fills up.
 fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u64) -> Option<u64> {
-    // count and bytes follow from the slots, routes and what stands aside from the envelopes
+    // Replay rebuilds the ignored fields from the messages.
     let QueueState {
         id,
         vhost,
@@ -311,8 +309,8 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
         next_logged,
         delivered,
         routes: _,
-        route_of: _,
-        aside: _,
+        route_ids: _,
+        envelopes: _,
     } = state;
     let queue = *id;
     let mut at = from;
@@ -340,10 +338,20 @@ fn queue_page(encoder: &mut Encoder, state: &QueueState, from: u64, next: &mut u
     None
 }
 
-/// Events of a topic from an offset on; gives the offset to go on with, if there is more.
+/// Writes a topic's events from `from`. Returns where to resume if the page fills up.
 fn topic_page(encoder: &mut Encoder, state: &TopicState, from: Option<u64>, next: &mut u64) -> Option<u64> {
-    let TopicState { id, vhost, spec, declared, entries, count: _, bytes: _, gone_to, gone_at: _, aside: _ } =
-        state;
+    let TopicState {
+        id,
+        vhost,
+        spec,
+        declared,
+        entries,
+        count: _,
+        bytes: _,
+        gone_to,
+        gone_at: _,
+        envelopes: _,
+    } = state;
     let topic = *id;
     if from.is_none() {
         Export::put(encoder, &Record::DefineTopic { id: topic, vhost: vhost.clone(), spec: spec.clone() });

@@ -1,5 +1,4 @@
-//! A consumer group as the log knows it: what it is, its floor, what is settled above, which events failed. No members,
-//! no leases.
+//! The durable state of a consumer group. Members and leases are volatile and belong to the shard.
 
 use std::collections::BTreeMap;
 
@@ -9,29 +8,25 @@ use crate::types::group::{GroupCounts, GroupSpec};
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
 
-/// An event that failed and is not settled.
+/// The retry state of an unsettled event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Failed {
     /// Failed deliveries.
     pub(crate) attempts: u32,
-    /// Not delivered again before, in ms since the Unix epoch.
+    /// The earliest retry time, in Unix milliseconds.
     pub(crate) due_ms: u64,
 }
 
-/// See the module.
+/// A group's definition and progress.
 #[derive(Debug, Clone)]
 pub(crate) struct GroupState {
-    /// Its id, among those of queues.
+    /// Groups share the queue id space.
     pub(crate) id: QueueId,
-    /// Of which topic.
     pub(crate) topic: TopicId,
-    /// Where.
     pub(crate) vhost: Name,
-    /// What it is.
     pub(crate) spec: GroupSpec,
-    /// What became of events.
     pub(crate) counts: GroupCounts,
-    /// Every offset below it may have been seen.
+    /// Offsets below this one may have been delivered.
     pub(crate) seen: u64,
     floor: u64,
     settled: Runs,
@@ -39,50 +34,50 @@ pub(crate) struct GroupState {
 }
 
 impl GroupState {
-    /// Nothing is settled from `floor` on.
+    /// Creates a group that starts at `floor`.
     pub(crate) fn new(id: QueueId, topic: TopicId, vhost: Name, spec: GroupSpec, floor: u64) -> Self {
         let (settled, failed) = (Runs::default(), BTreeMap::new());
         Self { id, topic, vhost, spec, counts: GroupCounts::default(), seen: 0, floor, settled, failed }
     }
 
-    /// Everything below it is settled.
+    /// Returns the lowest unsettled offset.
     pub(crate) fn floor(&self) -> u64 {
         self.floor
     }
 
-    /// What is settled above the floor.
+    /// Returns the settled offsets above the floor.
     pub(crate) fn settled(&self) -> &Runs {
         &self.settled
     }
 
-    /// Not settled, whether the topic has it or not.
+    /// Returns whether an offset is unsettled. The topic need not contain it.
     pub(crate) fn is_open(&self, offset: u64) -> bool {
         offset >= self.floor && !self.settled.contains(offset)
     }
 
-    /// The first offset at or above one that is not settled.
+    /// Returns the first unsettled offset at or after `offset`.
     pub(crate) fn next_open(&self, offset: u64) -> u64 {
         self.settled.next_free(offset.max(self.floor))
     }
 
-    /// How often a delivery of an event failed.
+    /// Returns the number of failed deliveries of an event.
     pub(crate) fn attempts(&self, offset: u64) -> u32 {
         self.failed.get(&offset).map_or(0, |f| f.attempts)
     }
 
-    /// Events that failed and are not settled.
+    /// Iterates over the unsettled events that have failed.
     pub(crate) fn failed(&self) -> impl Iterator<Item = (u64, Failed)> + '_ {
         self.failed.iter().map(|(offset, failed)| (*offset, *failed))
     }
 
-    /// These are settled.
+    /// Settles `(first, length)` runs and advances the floor.
     pub(super) fn settle(&mut self, runs: &[(u64, u64)], how: Settled) {
         let mut added = 0;
         for (first, len) in runs {
             let (first, end) = ((*first).max(self.floor), first.saturating_add(*len));
             added += self.settled.insert(first, end);
-            let gone: Vec<u64> = self.failed.range(first.min(end)..end).map(|f| *f.0).collect();
-            for offset in gone {
+            let cleared: Vec<u64> = self.failed.range(first.min(end)..end).map(|f| *f.0).collect();
+            for offset in cleared {
                 self.failed.remove(&offset);
             }
         }
@@ -101,7 +96,7 @@ impl GroupState {
         }
     }
 
-    /// A delivery of this one failed.
+    /// Records a failed delivery.
     pub(super) fn fail(&mut self, offset: u64, due_ms: u64) {
         if self.is_open(offset) {
             let failed = self.failed.entry(offset).or_insert(Failed { attempts: 0, due_ms });
@@ -110,7 +105,7 @@ impl GroupState {
         }
     }
 
-    /// The records that say all of it: for a snapshot.
+    /// Returns the snapshot records that rebuild this group.
     pub(crate) fn records(&self) -> [Record; 2] {
         let Self { id, topic, vhost, spec, counts, seen, floor, settled, failed } = self;
         let mut runs = SeqSet::default();
@@ -125,7 +120,7 @@ impl GroupState {
         ]
     }
 
-    /// What a snapshot remembers.
+    /// Restores progress from a snapshot.
     pub(super) fn restore(
         &mut self,
         seen: u64,
@@ -141,14 +136,14 @@ impl GroupState {
             .collect();
     }
 
-    /// Everything is open from `floor` on.
+    /// Resets the group to start at `floor`.
     pub(super) fn seek(&mut self, floor: u64) {
         self.floor = floor;
         self.settled = Runs::default();
         self.failed.clear();
     }
 
-    /// The topic keeps nothing below `first` any more.
+    /// Skips the offsets that retention removed, counting unsettled ones as lost.
     pub(super) fn retain(&mut self, first: u64) {
         if first > self.floor {
             let settled = self.settled.remove_below(first);
@@ -184,37 +179,37 @@ mod tests {
     }
 
     #[test]
-    fn the_floor_moves_over_what_is_settled_and_failures_end_with_it() {
+    fn settling_advances_the_floor_and_clears_failures() {
         let (mut state, id) = group();
         apply(&mut state, Record::FailGroup { id, failed: vec![(9, 0), (10, 0), (12, 55)] });
         apply(&mut state, Record::FailGroup { id, failed: vec![(12, 77)] });
         let ack = |offsets: &[u64]| Record::SettleGroup { id, how: Settled::Acked, offsets: set(offsets) };
         apply(&mut state, ack(&[11, 13]));
-        let g = state.group(id).expect("there");
+        let g = state.group(id).expect("group exists");
         assert_eq!(
             (g.floor(), g.settled().len(), g.attempts(9), g.attempts(10), g.attempts(12)),
             (10, 2, 0, 1, 2)
         );
         assert_eq!((g.next_open(0), g.next_open(11), g.next_open(13)), (10, 12, 14));
         apply(&mut state, ack(&[10]));
-        let g = state.group(id).expect("there");
+        let g = state.group(id).expect("group exists");
         assert_eq!((g.floor(), g.settled().len(), g.failed().count()), (12, 1, 1));
         apply(&mut state, Record::SettleGroup { id, how: Settled::Expired, offsets: set(&[5, 12]) });
-        let g = state.group(id).expect("there");
+        let g = state.group(id).expect("group exists");
         assert_eq!((g.floor(), g.settled().len(), g.failed().count(), g.counts.expired), (14, 0, 0, 1));
     }
 
     #[test]
-    fn what_is_remembered_comes_back_from_its_records() {
+    fn snapshot_records_rebuild_the_group() {
         let (mut state, id) = group();
         apply(&mut state, Record::FailGroup { id, failed: vec![(10, 0), (12, 55)] });
         apply(&mut state, Record::SettleGroup { id, how: Settled::Skipped, offsets: set(&[11, 14, 15]) });
         apply(&mut state, Record::Delivered { queue: id, upto: Seq(20) });
-        let mut again = State::default();
-        for record in state.group(id).expect("there").records() {
-            apply(&mut again, record);
+        let mut restored = State::default();
+        for record in state.group(id).expect("group exists").records() {
+            apply(&mut restored, record);
         }
-        assert_eq!(state.content_hash(), again.content_hash());
-        assert_eq!(again.group(id).map(|g| (g.counts.skipped, g.seen, g.attempts(12))), Some((3, 21, 1)));
+        assert_eq!(state.content_hash(), restored.content_hash());
+        assert_eq!(restored.group(id).map(|g| (g.counts.skipped, g.seen, g.attempts(12))), Some((3, 21, 1)));
     }
 }

@@ -1,4 +1,4 @@
-//! A hash of everything that a log determines, whatever the layout in memory: the determinism tests compare it.
+//! A hash of the durable state that is independent of its memory layout, for determinism checks.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -7,15 +7,17 @@ use framegate_storage::{BodyRef, Pos};
 use super::State;
 
 impl State {
-    /// Equal for equal durable content. Messages and routes that are not in the log do not count.
+    /// Hashes the durable content. Transient messages are excluded.
     pub(crate) fn content_hash(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        let place = &mut |at: BodyRef, mut hasher: &mut dyn Hasher| (at.block.0, at.offset).hash(&mut hasher);
-        self.hash_content(&mut hasher, place);
+        let hash_location =
+            &mut |at: BodyRef, mut hasher: &mut dyn Hasher| (at.block.0, at.offset).hash(&mut hasher);
+        self.hash_content(&mut hasher, hash_location);
         hasher.finish()
     }
 
-    /// Gives all of that to a hasher. `body` gives it what is to be known of a body: where it stands, or what it is.
+    /// Feeds the durable content to `hasher`. The `body` callback hashes either a body's location or its
+    /// bytes.
     pub(crate) fn hash_content(
         &self,
         mut hasher: &mut impl Hasher,
@@ -48,7 +50,7 @@ impl State {
             (group.id, group.topic, &group.vhost, group.seen, group.floor(), group.settled())
                 .hash(&mut hasher);
             group.failed().for_each(|failed| failed.hash(&mut hasher));
-            // where it began stands in its floor
+            // The start position is stored only as the floor.
             let spec = crate::types::group::GroupSpec {
                 start: crate::types::group::GroupStart::Latest,
                 ..group.spec.clone()
@@ -62,7 +64,7 @@ impl State {
             (vhost, format!("{binding:?}")).hash(&mut hasher);
         }
         for (_, d) in self.dedups.freeze().iter() {
-            (d.key, d.known.content, d.known.lsn.0, d.known.offset, d.time_ms).hash(&mut hasher);
+            (d.key, d.original.content, d.original.lsn.0, d.original.offset, d.time_ms).hash(&mut hasher);
         }
         for value in self.kv.iter() {
             value.key.hash(&mut hasher);
@@ -70,7 +72,7 @@ impl State {
         }
         self.jobs.hash_content(&mut hasher);
         self.schedules.hash_content(&mut hasher);
-        (self.queues.given(), self.topics.given()).hash(&mut hasher);
+        (self.queues.allocated(), self.topics.allocated()).hash(&mut hasher);
     }
 }
 
@@ -103,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_content_has_an_equal_hash_and_other_content_another() {
+    fn hash_follows_the_content() {
         let state = queue_with(&[(1, true), (2, true)]);
         assert_eq!(state.content_hash(), queue_with(&[(1, true), (2, true)]).content_hash());
         assert_ne!(state.content_hash(), queue_with(&[(1, true)]).content_hash());
@@ -114,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_in_the_log_does_not_count() {
+    fn unlogged_messages_do_not_affect_the_hash() {
         let state = queue_with(&[(1, true), (2, true)]);
         assert_eq!(state.content_hash(), queue_with(&[(1, true), (2, true), (3, false)]).content_hash());
     }

@@ -1,13 +1,14 @@
-//! State: what the log says. A fold of records that never refuses and reads nothing but itself and the record, so that
-//! the same log gives the same state on any machine. Consumers, leases and clocks are elsewhere.
+//! The state that results from applying log records.
+//!
+//! Applying a record is infallible and deterministic, so the same log yields the same state on any machine.
+//! Consumers, leases and timers belong to the shard.
 
 mod apply;
-mod aside;
 mod bindings;
 mod dedup;
+mod envelopes;
 mod export;
 mod feed_history;
-mod found;
 mod group;
 mod hash;
 mod jobs;
@@ -15,6 +16,7 @@ mod kv;
 mod packed;
 mod pages;
 mod queue;
+mod recovered;
 mod runs;
 mod schedules;
 mod table;
@@ -23,14 +25,15 @@ mod topic;
 
 use std::collections::BTreeMap;
 
+pub(crate) use crate::record::{JobEntry, JobKey, Need, OPEN_BLOCK, Ties};
 pub(crate) use apply::At;
 pub(crate) use bindings::Bindings;
 pub(crate) use dedup::Dedups;
 pub(crate) use export::{Export, Frozen, PAGE_VERSION};
 pub(crate) use group::GroupState;
-pub(crate) use jobs::{JobEntry, JobKey, JobOrder, Jobs, Need, Ties};
+pub(crate) use jobs::{JobOrder, Jobs};
 pub(crate) use kv::{StoredValue, ValueId};
-pub(crate) use queue::{NO_BLOCK, OPEN_BLOCK, QueueState, Times, Weight};
+pub(crate) use queue::{NO_BLOCK, QueueState, Times, Weight};
 pub(crate) use schedules::{ScheduleKey, Schedules};
 use table::Table;
 #[cfg(test)]
@@ -49,86 +52,74 @@ pub(crate) const VOLATILE_BIT: u32 = 1 << 23;
 /// Bit of a queue id that marks consumer groups of topics.
 pub(crate) const GROUP_BIT: u32 = 1 << 22;
 
-/// The id is a group's.
+/// Returns whether the id belongs to a consumer group.
 pub(crate) fn is_group(id: QueueId) -> bool {
     id.0 & GROUP_BIT != 0
 }
 
-/// Durable definitions, messages and topics; or, in a second one, those of volatile queues.
+/// Definitions, messages and jobs. A shard has one durable instance and one for volatile queues.
 #[derive(Debug, Default)]
 pub(crate) struct State {
-    /// Shared with a snapshot that is being written; so are their pages.
+    /// The tables and their pages are copy-on-write, so that snapshots can share them.
     queues: Table<QueueState>,
     topics: Table<TopicState>,
     groups: Table<GroupState>,
     /// By vhost and name.
     pub(crate) exchanges: BTreeMap<(Name, Name), ExchangeSpec>,
-    /// In the order in which they were made.
     pub(crate) bindings: Bindings,
-    /// Publishes that are remembered.
     pub(crate) dedups: Dedups,
-    /// What cursors are checked against.
+    /// The history that cursors are validated against.
     pub(crate) feeds: feed_history::FeedHistory,
-    /// Jobs.
     pub(crate) jobs: Jobs,
-    /// What makes jobs by the clock.
     pub(crate) schedules: Schedules,
     /// The plugins' key-value store.
     pub(crate) kv: kv::KvIndex,
-    /// A part of the log was lost in a repair: what follows may speak of queues and topics that nobody knows. Only a
-    /// reader of the log asks.
-    holes: bool,
+    /// Whether a repair discarded records, so that replay may encounter undefined queues and topics.
+    has_lost_records: bool,
 }
 
 impl State {
-    /// A queue.
     pub(crate) fn queue(&self, id: QueueId) -> Option<&QueueState> {
         self.queues.get(index(id.0))
     }
 
-    /// A queue, to change.
     pub(crate) fn queue_mut(&mut self, id: QueueId) -> Option<&mut QueueState> {
         self.queues.get_mut(index(id.0))
     }
 
-    /// Every queue.
     pub(crate) fn queues(&self) -> impl Iterator<Item = &QueueState> {
         self.queues.iter()
     }
 
-    /// Id that the next queue gets; `None`: all are used.
+    /// Returns the next free queue id, if any.
     pub(crate) fn next_queue(&self) -> Option<QueueId> {
         self.queues.next().map(QueueId)
     }
 
-    /// A topic.
     pub(crate) fn topic(&self, id: TopicId) -> Option<&TopicState> {
         self.topics.get(index(id.0))
     }
 
-    /// A topic, to change.
     fn topic_mut(&mut self, id: TopicId) -> Option<&mut TopicState> {
         self.topics.get_mut(index(id.0))
     }
 
-    /// Every topic.
     pub(crate) fn topics(&self) -> impl Iterator<Item = &TopicState> {
         self.topics.iter()
     }
 
-    /// Memory that messages and events take without their bodies, in bytes.
+    /// Returns the memory used by the indexes, in bytes. Bodies are not included.
     pub(crate) fn index_bytes(&self) -> u64 {
-        let queues = self.queues().map(|q| q.slots.stored_bytes() + q.aside.stored_bytes());
-        let topics = self.topics().map(|t| t.entries.stored_bytes() + t.aside.stored_bytes());
+        let queues = self.queues().map(|q| q.slots.stored_bytes() + q.envelopes.stored_bytes());
+        let topics = self.topics().map(|t| t.entries.stored_bytes() + t.envelopes.stored_bytes());
         queues.chain(topics).sum::<u64>() + self.jobs.stored_bytes() + self.kv.memory_bytes()
     }
 
-    /// Id that the next topic gets; `None`: all are used.
+    /// Returns the next free topic id, if any.
     pub(crate) fn next_topic(&self) -> Option<TopicId> {
         self.topics.next().map(TopicId)
     }
 
-    /// A consumer group.
     pub(crate) fn group(&self, id: QueueId) -> Option<&GroupState> {
         self.groups.get(index(id.0 & !GROUP_BIT)).filter(|_| is_group(id))
     }
@@ -137,12 +128,11 @@ impl State {
         self.groups.get_mut(index(id.0 & !GROUP_BIT)).filter(|_| is_group(id))
     }
 
-    /// Every consumer group.
     pub(crate) fn groups(&self) -> impl Iterator<Item = &GroupState> {
         self.groups.iter()
     }
 
-    /// Id that the next group gets; `None`: all are used.
+    /// Returns the next free group id, if any.
     pub(crate) fn next_group(&self) -> Option<QueueId> {
         self.groups.next().map(|number| QueueId(number | GROUP_BIT))
     }
@@ -181,7 +171,7 @@ impl State {
     }
 }
 
-/// Something whose body stands in the open block.
+/// The owner of a stored body.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Placed {
     /// A message.
@@ -194,17 +184,17 @@ pub(crate) enum Placed {
 
 impl Expected for State {
     fn queue(&self, id: QueueId) -> Option<(u64, Name)> {
-        let known = State::queue(self, id).map(|q| (q.next_logged, q.spec.name.clone()));
-        known.or_else(|| self.holes.then(|| (0, found::queue_name(id))))
+        let defined = State::queue(self, id).map(|q| (q.next_logged, q.spec.name.clone()));
+        defined.or_else(|| self.has_lost_records.then(|| (0, recovered::queue_name(id))))
     }
 
     fn topic(&self, id: TopicId) -> Option<(u64, Name)> {
-        let known = State::topic(self, id).map(|t| (t.entries.next(), t.spec.name.clone()));
-        known.or_else(|| self.holes.then(|| (0, found::topic_name(id))))
+        let defined = State::topic(self, id).map(|t| (t.entries.next(), t.spec.name.clone()));
+        defined.or_else(|| self.has_lost_records.then(|| (0, recovered::topic_name(id))))
     }
 }
 
-/// Place of an id in its table: without shard and volatile bit.
+/// Returns an id's table index by masking out the shard and the volatile bit.
 pub(crate) fn index(id: u32) -> u32 {
     id & (VOLATILE_BIT - 1)
 }

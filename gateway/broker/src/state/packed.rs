@@ -1,8 +1,7 @@
-//! Short byte strings by number, side by side in `Arc` pages of 64: a few bytes of overhead each. A snapshot clones page
-//! pointers; a change copies a page that is shared. It never looks into the bytes.
+//! A compact map of short byte strings, stored contiguously in copy-on-write pages of 64 entries.
 //!
 //! ```text
-//! page = entry 0, entry 1, ... entry 63 without gaps; ends[n] is where entry n ends. Empty: nothing is there.
+//! page = entry 0, entry 1, ... entry 63 without gaps; ends[n] is where entry n ends. An empty entry is absent.
 //! ```
 
 use std::collections::BTreeMap;
@@ -10,18 +9,18 @@ use std::sync::Arc;
 
 const ENTRIES: usize = 64;
 const SIZE: u64 = ENTRIES as u64;
-/// Longer ones stand alone, so that they are not moved when a neighbour changes. 64 of this length have ends of 16 bits.
+/// Longer values are allocated separately, so that they are not moved when a neighbour changes. A full page
+/// of this length still has 16-bit offsets.
 const SHORT_MAX: usize = 1000;
 
-/// Room that is made at a time.
+/// The minimum growth of a page's buffer.
 const STEP: usize = 256;
 
-/// One page.
 #[derive(Debug, Clone)]
 struct Page {
     ends: [u16; ENTRIES],
     bytes: Vec<u8>,
-    /// Those that are long, by their place in the page.
+    /// Long values by their index in the page.
     long: BTreeMap<u8, Arc<[u8]>>,
 }
 
@@ -43,17 +42,17 @@ impl Page {
         let short = if is_long { &[] } else { bytes };
         let begin = at.checked_sub(1).map_or(0, |before| usize::from(self.ends[before]));
         let end = usize::from(self.ends[at]);
-        let (was, now, len) = (end - begin, short.len(), self.bytes.len());
-        if self.bytes.capacity() < len - was + now {
-            self.bytes.reserve_exact((now - was).max(STEP));
+        let (old_len, new_len, len) = (end - begin, short.len(), self.bytes.len());
+        if self.bytes.capacity() < len - old_len + new_len {
+            self.bytes.reserve_exact((new_len - old_len).max(STEP));
         }
-        self.bytes.resize(len.max(len - was + now), 0);
-        self.bytes.copy_within(end..len, begin + now);
-        self.bytes.truncate(len - was + now);
-        self.bytes[begin..begin + now].copy_from_slice(short);
-        // below 64 times the longest short one
-        let more = (now as u16).wrapping_sub(was as u16);
-        self.ends[at..].iter_mut().for_each(|end| *end = end.wrapping_add(more));
+        self.bytes.resize(len.max(len - old_len + new_len), 0);
+        self.bytes.copy_within(end..len, begin + new_len);
+        self.bytes.truncate(len - old_len + new_len);
+        self.bytes[begin..begin + new_len].copy_from_slice(short);
+        // The resulting offsets are at most `ENTRIES * SHORT_MAX`, so wrapping arithmetic is exact.
+        let delta = (new_len as u16).wrapping_sub(old_len as u16);
+        self.ends[at..].iter_mut().for_each(|end| *end = end.wrapping_add(delta));
     }
 
     fn is_empty(&self) -> bool {
@@ -65,80 +64,76 @@ impl Page {
     }
 }
 
-/// See the module. Pages of which nothing is left are not kept.
+/// A sparse map from numbers to non-empty byte strings. Empty pages are freed.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Packed {
     pages: BTreeMap<u64, Arc<Page>>,
 }
 
-fn place(number: u64) -> usize {
+fn slot(number: u64) -> usize {
     (number % SIZE) as usize
 }
 
 impl Packed {
-    /// Puts one in, which has to have a byte; replaces what is there.
+    /// Inserts or replaces a value, which must not be empty.
     pub(crate) fn put(&mut self, number: u64, bytes: &[u8]) {
-        debug_assert!(!bytes.is_empty(), "what is empty is not there");
+        debug_assert!(!bytes.is_empty(), "an empty value cannot be stored");
         let page = self.pages.entry(number / SIZE).or_insert_with(|| Arc::new(Page::EMPTY));
-        Arc::make_mut(page).set(place(number), bytes);
+        Arc::make_mut(page).set(slot(number), bytes);
     }
 
-    /// The one at a number.
     pub(crate) fn get(&self, number: u64) -> Option<&[u8]> {
-        self.pages.get(&(number / SIZE))?.get(place(number))
+        self.pages.get(&(number / SIZE))?.get(slot(number))
     }
 
-    /// Takes one out.
     pub(crate) fn remove(&mut self, number: u64) {
         if self.get(number).is_none() {
             return;
         }
         let at = number / SIZE;
         let Some(page) = self.pages.get_mut(&at) else { return };
-        let own = Arc::make_mut(page);
-        own.set(place(number), &[]);
-        if own.is_empty() {
+        let page = Arc::make_mut(page);
+        page.set(slot(number), &[]);
+        if page.is_empty() {
             self.pages.remove(&at);
         }
     }
 
-    /// Everything below a number goes.
-    pub(crate) fn keep_from(&mut self, first: u64) {
+    /// Removes all entries below `first`.
+    pub(crate) fn remove_below(&mut self, first: u64) {
         self.pages = self.pages.split_off(&(first / SIZE));
         for number in first / SIZE * SIZE..first {
             self.remove(number);
         }
     }
 
-    /// The first one at or above a number.
+    /// Returns the first entry at or after `number`.
     pub(crate) fn at_or_after(&self, number: u64) -> Option<(u64, &[u8])> {
         self.iter_from(number).next()
     }
 
-    /// Everything from a number on, ascending.
+    /// Iterates in ascending order from `first`.
     pub(crate) fn iter_from(&self, first: u64) -> impl Iterator<Item = (u64, &[u8])> {
         self.pages.range(first / SIZE..).flat_map(move |(at, page)| {
-            let own = if *at == first / SIZE { place(first) } else { 0 };
-            page.iter_from(own).map(move |(n, bytes)| (at * SIZE + n as u64, bytes))
+            let start = if *at == first / SIZE { slot(first) } else { 0 };
+            page.iter_from(start).map(move |(n, bytes)| (at * SIZE + n as u64, bytes))
         })
     }
 
-    /// Everything, ascending.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &[u8])> {
         self.iter_from(0)
     }
 
-    /// Nothing is there.
     pub(crate) fn is_empty(&self) -> bool {
         self.pages.is_empty()
     }
 
-    /// Memory that they take, in bytes.
+    /// Returns the memory used, in bytes.
     pub(crate) fn stored_bytes(&self) -> u64 {
-        // a page, its counts, and its share of the map
-        const EACH: usize = size_of::<Page>() + 40;
+        // The page itself, its reference counts and its share of the map.
+        const PAGE_OVERHEAD: usize = size_of::<Page>() + 40;
         let long = |page: &Page| page.long.values().map(|bytes| bytes.len() + 40).sum::<usize>();
-        self.pages.values().map(|page| (EACH + page.bytes.capacity() + long(page)) as u64).sum()
+        self.pages.values().map(|page| (PAGE_OVERHEAD + page.bytes.capacity() + long(page)) as u64).sum()
     }
 }
 
@@ -152,14 +147,14 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn it_behaves_like_a_sorted_map(
+        fn behaves_like_a_sorted_map(
             steps in proptest::collection::vec((0_u8..9, 0_u64..400, 1_usize..1200), 1..300)
         ) {
             let mut packed = Packed::default();
             let mut model = BTreeMap::new();
             let mut frozen = None;
-            for (what, number, len) in steps {
-                match what {
+            for (op, number, len) in steps {
+                match op {
                     0..=4 => {
                         packed.put(number, &content(number, len));
                         model.insert(number, content(number, len));
@@ -170,7 +165,7 @@ mod tests {
                     }
                     7 => frozen = Some((packed.clone(), model.clone())),
                     _ => {
-                        packed.keep_from(number / 4);
+                        packed.remove_below(number / 4);
                         model = model.split_off(&(number / 4));
                     }
                 }
@@ -180,14 +175,14 @@ mod tests {
                 assert_eq!(packed.is_empty(), model.is_empty());
             }
             for (packed, model) in frozen.into_iter().chain([(packed, model)]) {
-                let seen: Vec<_> = packed.iter().map(|(n, bytes)| (n, bytes.to_vec())).collect();
-                assert_eq!(seen, model.into_iter().collect::<Vec<_>>());
+                let actual: Vec<_> = packed.iter().map(|(n, bytes)| (n, bytes.to_vec())).collect();
+                assert_eq!(actual, model.into_iter().collect::<Vec<_>>());
             }
         }
     }
 
     #[test]
-    fn a_page_of_the_longest_short_ones_is_counted_right() {
+    fn full_page_of_maximum_inline_values_fits() {
         let mut packed = Packed::default();
         for number in 0..SIZE {
             packed.put(number, &content(number, SHORT_MAX));

@@ -1,6 +1,7 @@
-//! A ring of `Arc` pages of 1024 entries, indexed by a dense number. A snapshot clones page pointers; a change copies a
-//! page that is shared. The front advances over entries that are gone; a page behind it of which all are gone takes no
-//! memory, so that one entry that stays does not keep those that passed it.
+//! A densely numbered sequence stored in copy-on-write pages.
+//!
+//! The front advances past removed entries. Emptied pages in the middle release their memory, so one
+//! long-lived entry does not pin the space of later ones.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,19 +10,17 @@ use crate::limits::PAGE_ENTRIES;
 
 const SIZE: u64 = PAGE_ENTRIES as u64;
 
-/// An entry that can be gone.
-pub(crate) trait Gone: Clone {
-    /// The entry that holds a place open.
-    fn gone() -> Self;
-    /// Nothing is here (any more).
-    fn is_gone(&self) -> bool;
+/// An entry type with a built-in vacant value, which avoids the overhead of `Option`.
+pub(crate) trait Vacant: Clone {
+    fn vacant() -> Self;
+    fn is_vacant(&self) -> bool;
 }
 
-/// Entries, none of them stored when all are gone and others follow on a later page.
+/// A page of entries. Unless it is the last page, its buffer is freed when it becomes empty.
 #[derive(Debug, Clone)]
 struct Page<T> {
     entries: Vec<T>,
-    /// Entries that are there.
+    /// The number of occupied entries.
     live: usize,
 }
 
@@ -29,35 +28,35 @@ impl<T> Page<T> {
     const EMPTY: Self = Self { entries: Vec::new(), live: 0 };
 }
 
-/// See the module.
+/// An append-only sequence from which any entry can be removed.
 #[derive(Debug, Clone)]
 pub(crate) struct Pages<T> {
     pages: VecDeque<Arc<Page<T>>>,
     /// Number of the first entry of the first page; a multiple of the page size.
     base: u64,
-    /// No entry below it is there.
+    /// A lower bound on the occupied entries.
     first: u64,
     /// Number after the last entry.
     next: u64,
 }
 
-impl<T: Gone> Pages<T> {
-    /// Empty; the first entry gets this number.
+impl<T: Vacant> Pages<T> {
+    /// Creates an empty sequence whose first entry will have the number `first`.
     pub(crate) fn starting_at(first: u64) -> Self {
         Self { pages: VecDeque::new(), base: first / SIZE * SIZE, first, next: first }
     }
 
-    /// Number that the next entry gets.
+    /// Returns the number of the next entry.
     pub(crate) fn next(&self) -> u64 {
         self.next
     }
 
-    /// Lowest number that may be there.
+    /// Returns a lower bound on the occupied entries.
     pub(crate) fn first(&self) -> u64 {
         self.first
     }
 
-    /// Puts an entry at `number`; numbers that are passed over are gone. Below `next`, it replaces nothing: ignored.
+    /// Appends an entry at `number`, leaving skipped numbers vacant. A number below `next` is ignored.
     pub(crate) fn put(&mut self, number: u64, entry: T) {
         if number < self.next {
             return;
@@ -79,13 +78,13 @@ impl<T: Gone> Pages<T> {
             page.entries.reserve_exact(PAGE_ENTRIES);
         }
         let at = (number % SIZE) as usize;
-        page.entries.resize_with(at, T::gone);
-        page.live += usize::from(!entry.is_gone());
+        page.entries.resize_with(at, T::vacant);
+        page.live += usize::from(!entry.is_vacant());
         page.entries.push(entry);
         self.next = number + 1;
     }
 
-    /// Numbers below this are passed over.
+    /// Advances `next` to at least `number`.
     pub(crate) fn skip_to(&mut self, number: u64) {
         let is_empty = self.first == self.next;
         self.next = self.next.max(number);
@@ -97,63 +96,61 @@ impl<T: Gone> Pages<T> {
         }
     }
 
-    /// An entry that is there.
     pub(crate) fn get(&self, number: u64) -> Option<&T> {
         let offset = number.checked_sub(self.base)?;
         self.pages
             .get((offset / SIZE) as usize)?
             .entries
             .get((offset % SIZE) as usize)
-            .filter(|e| !e.is_gone())
+            .filter(|e| !e.is_vacant())
     }
 
-    /// An entry that is there, to change.
     pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut T> {
         let offset = number.checked_sub(self.base)?;
         let page = self.pages.get_mut((offset / SIZE) as usize)?;
-        Arc::make_mut(page).entries.get_mut((offset % SIZE) as usize).filter(|e| !e.is_gone())
+        Arc::make_mut(page).entries.get_mut((offset % SIZE) as usize).filter(|e| !e.is_vacant())
     }
 
-    /// Takes an entry out; the front advances when it was the first.
+    /// Removes an entry, advancing the front if it was the first.
     pub(crate) fn take(&mut self, number: u64) -> Option<T> {
-        let taken = std::mem::replace(self.get_mut(number)?, T::gone());
+        let removed = std::mem::replace(self.get_mut(number)?, T::vacant());
         let at = ((number - self.base) / SIZE) as usize;
         let is_last = at + 1 == self.pages.len();
         if let Some(page) = self.pages.get_mut(at) {
-            let own = Arc::make_mut(page);
-            own.live -= 1;
-            if own.live == 0 && !is_last {
-                *own = Page::EMPTY;
+            let page = Arc::make_mut(page);
+            page.live -= 1;
+            if page.live == 0 && !is_last {
+                *page = Page::EMPTY;
             }
         }
         if number == self.first {
             self.advance();
         }
-        Some(taken)
+        Some(removed)
     }
 
-    /// The first entry at or above a number.
+    /// Returns the first entry at or after `number`.
     pub(crate) fn at_or_after(&self, number: u64) -> Option<(u64, &T)> {
         let mut number = number.max(self.first);
         while number < self.next {
             let offset = number - self.base;
             let page = &self.pages.get((offset / SIZE) as usize)?.entries;
             let from = (offset % SIZE) as usize;
-            if let Some(found) = page.get(from..).and_then(|rest| rest.iter().position(|e| !e.is_gone())) {
-                return Some((number + found as u64, &page[from + found]));
+            if let Some(index) = page.get(from..).and_then(|rest| rest.iter().position(|e| !e.is_vacant())) {
+                return Some((number + index as u64, &page[from + index]));
             }
             number = (number / SIZE + 1) * SIZE;
         }
         None
     }
 
-    /// Memory that the entries take, in bytes.
+    /// Returns the memory used, in bytes.
     pub(crate) fn stored_bytes(&self) -> u64 {
         let entries: usize = self.pages.iter().map(|page| page.entries.capacity()).sum();
         (entries * size_of::<T>()) as u64
     }
 
-    /// Everything that is there, ascending.
+    /// Iterates over the occupied entries in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
         let mut at = self.first;
         std::iter::from_fn(move || {
@@ -171,7 +168,7 @@ impl<T: Gone> Pages<T> {
         if self.pages.is_empty() {
             self.base = self.first / SIZE * SIZE;
         }
-        // an emptied last page is filled on: its numbers go on
+        // Keep an empty last page while later entries can still be appended to it.
         if self.first == self.next && self.next.is_multiple_of(SIZE) {
             self.pages.clear();
             self.base = self.next;
@@ -185,17 +182,17 @@ mod tests {
 
     #[derive(Debug, Clone, PartialEq)]
     struct Cell(u64);
-    impl Gone for Cell {
-        fn gone() -> Self {
+    impl Vacant for Cell {
+        fn vacant() -> Self {
             Self(0)
         }
-        fn is_gone(&self) -> bool {
+        fn is_vacant(&self) -> bool {
             self.0 == 0
         }
     }
 
     #[test]
-    fn one_entry_that_stays_does_not_keep_the_pages_of_those_that_passed_it() {
+    fn long_lived_entry_does_not_pin_later_pages() {
         let mut pages = Pages::starting_at(1);
         pages.put(1, Cell(1));
         for number in 2..100 * SIZE {
@@ -217,12 +214,12 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn it_behaves_like_a_sorted_map(start in 1_u64..3000, steps in proptest::collection::vec((0_u8..10, 0_u64..1500), 1..400)) {
+        fn behaves_like_a_sorted_map(start in 1_u64..3000, steps in proptest::collection::vec((0_u8..10, 0_u64..1500), 1..400)) {
             let mut pages = Pages::starting_at(start);
             let mut model = std::collections::BTreeMap::new();
-            for (what, n) in steps {
+            for (op, n) in steps {
                 let next = pages.next();
-                match what {
+                match op {
                     0..=4 => {
                         pages.put(next, Cell(next));
                         model.insert(next, next);
@@ -241,8 +238,8 @@ mod tests {
                         assert_eq!(pages.take(pick).map(|c| c.0), model.remove(&pick));
                     }
                 }
-                let seen: Vec<u64> = pages.iter().map(|(n, _)| n).collect();
-                assert_eq!(seen, model.keys().copied().collect::<Vec<_>>());
+                let actual: Vec<u64> = pages.iter().map(|(n, _)| n).collect();
+                assert_eq!(actual, model.keys().copied().collect::<Vec<_>>());
                 assert!(pages.first() <= pages.next());
             }
         }

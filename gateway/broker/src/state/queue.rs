@@ -1,11 +1,11 @@
-//! A queue's messages as the log knows them: one slot each, no bodies, no consumers.
+//! The message index of a queue, with one fixed-size slot per message. Bodies stay in the log or the cache.
 
 use std::collections::HashMap;
 
 use framegate_storage::{BodyRef, Pos};
 
-use super::aside::Aside;
-use super::pages::{Gone, Pages};
+use super::envelopes::Envelopes;
+use super::pages::{Pages, Vacant};
 use crate::record::{Body, Extras};
 use crate::types::definition::{PriorityMode, QueueSpec};
 use crate::types::ids::{QueueId, Seq};
@@ -13,25 +13,24 @@ use crate::types::job_group::JobGroup;
 use crate::types::message::{Envelope, Keys};
 use crate::types::name::Name;
 
-/// Different (exchange, keys) that a queue remembers once for all its messages; more go beside their slot.
+/// The number of distinct routes that a queue interns. Messages with further routes store a full envelope.
 const ROUTES_MAX: usize = 4096;
-/// Block of a body that stands in the open block, whose position is not known yet.
-pub(crate) const OPEN_BLOCK: u64 = u64::MAX;
-/// Block of a body that is in memory only.
+
+/// The block position of a body that exists only in memory.
 pub(crate) const NO_BLOCK: u64 = u64::MAX - 1;
 
-/// One message. 32 bytes.
+/// The 32-byte index entry of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slot {
     /// Block that holds the body, `OPEN_BLOCK` or `NO_BLOCK`.
     pub(crate) block: u64,
-    /// When the broker took it.
+    /// When the broker accepted the message.
     pub(crate) time_ms: u64,
     /// Offset of the frame in the block.
     pub(crate) offset: u32,
-    /// Length of the frame; 0: the slot is empty.
+    /// The frame length, or 0 for a vacant slot.
     pub(crate) len: u32,
-    /// Which route of the queue, unless the envelope stands aside.
+    /// An index into the queue's routes, unless a full envelope is stored.
     route: u32,
     /// Failed deliveries that were recorded.
     pub(crate) attempts: u16,
@@ -40,32 +39,32 @@ pub(crate) struct Slot {
 
 const PERSISTENT: u8 = 1;
 const TRANSIENT: u8 = 2;
-const ASIDE: u8 = 4;
+const FULL_ENVELOPE: u8 = 4;
 
 impl Slot {
-    /// Not in the log: lost at a restart, and its ack is not logged either.
+    /// Returns whether the message is absent from the log, in which case its ack is not logged either.
     pub(crate) fn is_transient(&self) -> bool {
         self.flags & TRANSIENT != 0
     }
 
-    /// Where the frame can be read again.
+    /// Returns the location of the body if it can be read from the store.
     pub(crate) fn body(&self) -> Option<BodyRef> {
-        let known = self.block < NO_BLOCK;
-        known.then_some(BodyRef { block: Pos(self.block), offset: self.offset, len: self.len })
+        let is_stored = self.block < NO_BLOCK;
+        is_stored.then_some(BodyRef { block: Pos(self.block), offset: self.offset, len: self.len })
     }
 }
 
-impl Gone for Slot {
-    fn gone() -> Self {
+impl Vacant for Slot {
+    fn vacant() -> Self {
         Self { block: NO_BLOCK, time_ms: 0, offset: 0, len: 0, route: 0, attempts: 0, flags: 0 }
     }
 
-    fn is_gone(&self) -> bool {
+    fn is_vacant(&self) -> bool {
         self.len == 0
     }
 }
 
-/// When a message is ready and when it is no longer, in ms since the Unix epoch; 0: at once, and never.
+/// A message's delivery and expiry times in Unix milliseconds. Zero means unset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Times {
     pub(crate) deliver_at_ms: u64,
@@ -73,55 +72,48 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    /// As the envelope says.
     pub(crate) fn of(envelope: &Envelope) -> Self {
         Self { deliver_at_ms: envelope.deliver_at_ms, expires_at_ms: envelope.expires_at_ms }
     }
 
-    fn beside(extras: &Extras) -> Self {
+    fn from_extras(extras: &Extras) -> Self {
         Self { deliver_at_ms: extras.deliver_at_ms, expires_at_ms: extras.expires_at_ms }
     }
 }
 
-/// What the ready order has to know of a message: 0 and 0 in a plain queue.
+/// The message attributes that affect ordering and limits. All are zero in a plain queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Weight {
-    /// Its priority as the queue counts it.
+    /// The effective priority.
     pub(crate) rank: i32,
-    /// What it counts against the queue's byte limit.
+    /// The size counted against the queue's byte limit.
     pub(crate) bytes: u32,
-    /// Before others of its rank, and the newest of those that are so first.
+    /// Whether the message goes to the front of its priority level.
     pub(crate) newest_first: bool,
-    /// Groups take turns, after those that are in none.
+    /// The job group. Groups are served round-robin, after ungrouped messages.
     pub(crate) group: Option<JobGroup>,
 }
 
-/// See the module.
+/// A queue's definition and message index.
 #[derive(Debug, Clone)]
 pub(crate) struct QueueState {
-    /// Its id.
     pub(crate) id: QueueId,
-    /// Where.
     pub(crate) vhost: Name,
-    /// What it is.
     pub(crate) spec: QueueSpec,
-    /// Its messages.
     pub(crate) slots: Pages<Slot>,
-    /// Messages in it.
     pub(crate) count: u64,
-    /// Frame bytes in it.
+    /// The total frame size of the messages.
     pub(crate) bytes: u64,
-    /// Sequence number that a reader of the log expects next.
+    /// The sequence number that replay expects next.
     pub(crate) next_logged: u64,
-    /// Everything up to here may have been seen.
+    /// The highest sequence number that may have been delivered.
     pub(crate) delivered: u64,
     pub(super) routes: Vec<(Name, Keys)>,
-    pub(super) route_of: HashMap<(Name, Keys), u32>,
-    pub(super) aside: Aside,
+    pub(super) route_ids: HashMap<(Name, Keys), u32>,
+    pub(super) envelopes: Envelopes,
 }
 
 impl QueueState {
-    /// Empty.
     pub(crate) fn new(id: QueueId, vhost: Name, spec: QueueSpec) -> Self {
         Self {
             id,
@@ -133,18 +125,18 @@ impl QueueState {
             next_logged: 1,
             delivered: 0,
             routes: Vec::new(),
-            route_of: HashMap::new(),
-            aside: Aside::default(),
+            route_ids: HashMap::new(),
+            envelopes: Envelopes::default(),
         }
     }
 
-    /// Its first message gets a number above that one.
+    /// Starts numbering messages after `number`.
     pub(super) fn begin_after(&mut self, number: u64) {
         self.slots.skip_to(number + 1);
         self.next_logged = number + 1;
     }
 
-    /// A message comes in. `logged`: a reader of the log will see it too.
+    /// Adds a message. It is transient unless `logged` is set.
     pub(super) fn enqueue(&mut self, seq: Seq, envelope: Envelope, body: Body, block: u64, logged: bool) {
         let (block, offset) = match body {
             Body::Here { offset, .. } => (block, offset),
@@ -157,7 +149,7 @@ impl QueueState {
         }
         let attempts = u16::try_from(envelope.attempts).unwrap_or(u16::MAX);
         let (time_ms, len) = (envelope.time_ms, body.len());
-        let route = self.route(envelope, seq, &mut flags);
+        let route = self.store_envelope(envelope, seq, &mut flags);
         self.slots.put(seq.0, Slot { block, time_ms, offset, len, route, attempts, flags });
         self.count += 1;
         self.bytes += u64::from(len);
@@ -166,8 +158,8 @@ impl QueueState {
         }
     }
 
-    /// Remembers the envelope: by route when there is nothing else in it, else beside the slot.
-    fn route(&mut self, envelope: Envelope, seq: Seq, flags: &mut u8) -> u32 {
+    /// Interns the route of a plain envelope and returns its index. Other envelopes are stored in full.
+    fn store_envelope(&mut self, envelope: Envelope, seq: Seq, flags: &mut u8) -> u32 {
         let plain = envelope.priority.is_none()
             && !envelope.newest_first
             && envelope.job_group.is_none()
@@ -177,7 +169,7 @@ impl QueueState {
             && envelope.publisher.is_none()
             && envelope.data_bytes == 0
             && envelope.deaths.is_empty();
-        // the last route used is mostly the next one
+        // Try the newest route first, since consecutive messages usually share one.
         let last = self.routes.len().wrapping_sub(1);
         let same = |r: &(Name, Keys)| r.0 == envelope.exchange && r.1 == envelope.keys;
         if plain && self.routes.last().is_some_and(same) {
@@ -185,26 +177,26 @@ impl QueueState {
         }
         if plain {
             let key = (envelope.exchange.clone(), envelope.keys.clone());
-            if let Some(route) = self.route_of.get(&key) {
+            if let Some(route) = self.route_ids.get(&key) {
                 return *route;
             }
             if self.routes.len() < ROUTES_MAX {
                 let route = self.routes.len() as u32;
                 self.routes.push(key.clone());
-                self.route_of.insert(key, route);
+                self.route_ids.insert(key, route);
                 return route;
             }
         }
-        *flags |= ASIDE;
-        self.aside.insert(seq.0, &envelope, &self.spec.name);
+        *flags |= FULL_ENVELOPE;
+        self.envelopes.insert(seq.0, &envelope, &self.spec.name);
         0
     }
 
-    /// A message's envelope.
+    /// Rebuilds a message's envelope.
     pub(crate) fn envelope(&self, seq: Seq) -> Option<Envelope> {
         let slot = self.slots.get(seq.0)?;
-        if slot.flags & ASIDE != 0 {
-            let mut envelope = self.aside.get(seq.0, &self.spec.name)?;
+        if slot.flags & FULL_ENVELOPE != 0 {
+            let mut envelope = self.envelopes.get(seq.0, &self.spec.name)?;
             envelope.attempts = slot.attempts.into();
             return Some(envelope);
         }
@@ -219,47 +211,46 @@ impl QueueState {
         })
     }
 
-    /// It has a length or byte limit.
+    /// Returns whether the queue has a length or byte limit.
     pub(crate) fn is_limited(&self) -> bool {
         self.spec.properties.length_max.is_some() || self.spec.properties.bytes_max.is_some()
     }
 
-    /// Messages differ in more than their numbers: `weight` says how.
+    /// Returns whether messages can have a non-default [`Weight`].
     pub(crate) fn has_weights(&self) -> bool {
         self.spec.properties.priority != PriorityMode::None || self.spec.properties.bytes_max.is_some()
     }
 
-    /// What the ready order has to know of a message.
     pub(crate) fn weight(&self, seq: Seq) -> Weight {
         if !self.has_weights() {
             return Weight::default();
         }
         let slot = self.slots.get(seq.0);
-        let aside = slot.filter(|s| s.flags & ASIDE != 0).and_then(|_| self.aside.extras(seq.0));
-        let rank = self.spec.properties.priority.rank(aside.as_ref().and_then(|e| e.priority));
+        let extras = slot.filter(|s| s.flags & FULL_ENVELOPE != 0).and_then(|_| self.envelopes.extras(seq.0));
+        let rank = self.spec.properties.priority.rank(extras.as_ref().and_then(|e| e.priority));
         Weight {
             rank,
-            bytes: aside.as_ref().map_or(0, |e| e.data_bytes),
-            newest_first: aside.as_ref().is_some_and(|e| e.newest_first),
-            group: aside.and_then(|e| e.job_group),
+            bytes: extras.as_ref().map_or(0, |e| e.data_bytes),
+            newest_first: extras.as_ref().is_some_and(|e| e.newest_first),
+            group: extras.and_then(|e| e.job_group),
         }
     }
 
-    /// When a message is ready and when it is no longer.
     pub(crate) fn times(&self, seq: Seq) -> Times {
-        let slot = self.slots.get(seq.0).filter(|s| s.flags & ASIDE != 0);
-        slot.and_then(|_| self.aside.extras(seq.0)).map_or(Times::default(), |extras| Times::beside(&extras))
+        let slot = self.slots.get(seq.0).filter(|s| s.flags & FULL_ENVELOPE != 0);
+        slot.and_then(|_| self.envelopes.extras(seq.0))
+            .map_or(Times::default(), |extras| Times::from_extras(&extras))
     }
 
-    /// Every message that has a time.
+    /// Iterates over the messages that have a delay or an expiry time.
     pub(crate) fn timed(&self) -> impl Iterator<Item = (Seq, Times)> {
-        self.aside
+        self.envelopes
             .iter()
-            .map(|(seq, e)| (Seq(seq), Times::beside(&e)))
+            .map(|(seq, e)| (Seq(seq), Times::from_extras(&e)))
             .filter(|(_, t)| *t != Times::default())
     }
 
-    /// A message's body stands elsewhere from now on. It may be another one, of another length.
+    /// Points a message at a new body, which may differ in length.
     pub(super) fn move_body(&mut self, seq: Seq, block: u64, offset: u32, len: u32) {
         if let Some(slot) = self.slots.get_mut(seq.0) {
             self.bytes = self.bytes - u64::from(slot.len) + u64::from(len);
@@ -267,7 +258,7 @@ impl QueueState {
         }
     }
 
-    /// Messages are gone; numbers that are not there are passed over.
+    /// Removes a run of messages, ignoring missing ones.
     pub(super) fn remove_run(&mut self, first: u64, len: u64) {
         let end = first.saturating_add(len);
         let mut at = first;
@@ -277,13 +268,12 @@ impl QueueState {
         }
     }
 
-    /// A message is gone.
     fn remove(&mut self, seq: Seq) {
         if let Some(slot) = self.slots.take(seq.0) {
             self.count -= 1;
             self.bytes -= u64::from(slot.len);
-            if slot.flags & ASIDE != 0 {
-                self.aside.remove(seq.0);
+            if slot.flags & FULL_ENVELOPE != 0 {
+                self.envelopes.remove(seq.0);
             }
         }
     }

@@ -1,37 +1,37 @@
-//! A set of numbers as runs, that numbers are added to in any order: what is settled above a group's floor.
+//! An interval set, used for the settled offsets above a group's floor.
 
 use std::collections::BTreeMap;
 
-/// See the module.
+/// A set of numbers that supports insertion in any order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Runs {
-    /// First number of a run and the number behind its last; no two touch.
+    /// The start and exclusive end of each run. Runs are never adjacent.
     runs: BTreeMap<u64, u64>,
     count: u64,
 }
 
 impl Runs {
-    /// Adds `first..end`; gives how many were not in it.
+    /// Inserts `first..end` and returns how many numbers were new.
     pub(crate) fn insert(&mut self, first: u64, end: u64) -> u64 {
         if first >= end {
             return 0;
         }
-        let (mut low, mut high, mut known) = (first, end, 0);
+        let (mut low, mut high, mut overlap) = (first, end, 0);
         let before = self.runs.range(..=first).next_back().filter(|r| *r.1 >= first).map(|r| *r.0);
         let start = before.unwrap_or(first);
         let touched: Vec<(u64, u64)> = self.runs.range(start..=end).map(|r| (*r.0, *r.1)).collect();
         for (from, to) in touched {
-            known += to.min(end).saturating_sub(from.max(first));
+            overlap += to.min(end).saturating_sub(from.max(first));
             (low, high) = (low.min(from), high.max(to));
             self.runs.remove(&from);
         }
         self.runs.insert(low, high);
-        let added = end - first - known;
+        let added = end - first - overlap;
         self.count += added;
         added
     }
 
-    /// Removes everything below a number; gives how many.
+    /// Removes the numbers below `number` and returns how many there were.
     pub(crate) fn remove_below(&mut self, number: u64) -> u64 {
         let mut removed = 0;
         while let Some(mut run) = self.runs.first_entry().filter(|r| *r.key() < number) {
@@ -49,7 +49,7 @@ impl Runs {
         removed
     }
 
-    /// Takes the first run out when it begins at or below a number; gives the number behind it.
+    /// Removes the first run if it starts at or before `number`, and returns its end.
     pub(crate) fn take_from(&mut self, number: u64) -> Option<u64> {
         let run = self.runs.first_entry().filter(|r| *r.key() <= number)?;
         let (from, to) = run.remove_entry();
@@ -57,27 +57,25 @@ impl Runs {
         Some(to)
     }
 
-    /// Whether a number is in it.
     pub(crate) fn contains(&self, number: u64) -> bool {
         self.runs.range(..=number).next_back().is_some_and(|(_, end)| *end > number)
     }
 
-    /// The first number at or above one that is not in it.
+    /// Returns the first number at or after `number` that is not in the set.
     pub(crate) fn next_free(&self, number: u64) -> u64 {
         self.runs.range(..=number).next_back().map_or(number, |(_, end)| number.max(*end))
     }
 
-    /// How many numbers.
+    /// Returns the number of elements.
     pub(crate) fn len(&self) -> u64 {
         self.count
     }
 
-    /// How many runs.
     pub(crate) fn run_count(&self) -> usize {
         self.runs.len()
     }
 
-    /// (first, number behind the last) of each run, ascending.
+    /// Iterates over the start and exclusive end of each run, in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.runs.iter().map(|(from, to)| (*from, *to))
     }
@@ -91,10 +89,10 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn it_behaves_like_a_set(steps in proptest::collection::vec((0_u8..8, 0_u64..60, 0_u64..9), 1..200)) {
+        fn behaves_like_a_set(steps in proptest::collection::vec((0_u8..8, 0_u64..60, 0_u64..9), 1..200)) {
             let (mut runs, mut model) = (Runs::default(), BTreeSet::new());
-            for (what, number, len) in steps {
-                match what {
+            for (op, number, len) in steps {
+                match op {
                     0..=5 => {
                         let before = model.len();
                         model.extend(number..number + len);
@@ -116,7 +114,7 @@ mod tests {
                 let listed: BTreeSet<u64> = runs.iter().flat_map(|(a, b)| a..b).collect();
                 assert_eq!(listed, model);
                 let ends: Vec<_> = runs.iter().collect();
-                assert!(ends.windows(2).all(|w| w[0].1 < w[1].0), "no two touch: {ends:?}");
+                assert!(ends.windows(2).all(|w| w[0].1 < w[1].0), "adjacent runs: {ends:?}");
                 for n in 0..70 {
                     assert_eq!(runs.contains(n), model.contains(&n));
                     assert_eq!(Some(runs.next_free(n)), (n..).find(|m| !model.contains(m)));

@@ -1,4 +1,4 @@
-//! Schedules as the log knows them, by vhost and name.
+//! Durable job schedules.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -7,65 +7,63 @@ use std::sync::Arc;
 use crate::schedule::Schedule;
 use crate::types::name::Name;
 
-/// Of which vhost, and its name.
+/// A vhost and a schedule name.
 pub(crate) type ScheduleKey = (Name, Arc<str>);
 
-/// See the module; clones share the schedules.
+/// All schedules. Clones share the entries.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Schedules {
-    all: BTreeMap<ScheduleKey, Arc<Schedule>>,
-    /// Highest number so far.
-    newest: u64,
+    by_key: BTreeMap<ScheduleKey, Arc<Schedule>>,
+    /// The highest schedule number assigned.
+    last_number: u64,
 }
 
 impl Schedules {
-    /// One of them.
     pub(crate) fn get(&self, key: &ScheduleKey) -> Option<&Arc<Schedule>> {
-        self.all.get(key)
+        self.by_key.get(key)
     }
 
-    /// All, in the order of their names.
+    /// Iterates in key order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&ScheduleKey, &Arc<Schedule>)> {
-        self.all.iter()
+        self.by_key.iter()
     }
 
-    /// Those of a vhost, in the order in which they were made.
+    /// Returns a vhost's schedules in creation order.
     pub(crate) fn of(&self, vhost: &Name) -> Vec<Arc<Schedule>> {
-        let own = self.all.iter().filter(|((of, _), _)| of == vhost);
-        let mut own: Vec<_> = own.map(|(_, schedule)| Arc::clone(schedule)).collect();
-        own.sort_unstable_by_key(|schedule| schedule.number);
-        own
+        let schedules = self.by_key.iter().filter(|((owner, _), _)| owner == vhost);
+        let mut schedules: Vec<_> = schedules.map(|(_, schedule)| Arc::clone(schedule)).collect();
+        schedules.sort_unstable_by_key(|schedule| schedule.number);
+        schedules
     }
 
-    /// Number of the next new one.
     pub(crate) fn next_number(&self) -> u64 {
-        self.newest + 1
+        self.last_number + 1
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.all.len()
+        self.by_key.len()
     }
 
-    /// A schedule is this from now on.
+    /// Inserts or replaces a schedule.
     pub(super) fn put(&mut self, vhost: Name, schedule: Schedule) {
-        self.newest = self.newest.max(schedule.number);
-        self.all.insert((vhost, Arc::clone(&schedule.name)), Arc::new(schedule));
+        self.last_number = self.last_number.max(schedule.number);
+        self.by_key.insert((vhost, Arc::clone(&schedule.name)), Arc::new(schedule));
     }
 
-    /// A time of it has come, or was passed over.
-    pub(super) fn ran(&mut self, key: &ScheduleKey, next_ms: u64, runs: u64) {
-        if let Some(schedule) = self.all.get_mut(key) {
+    /// Advances a schedule after a run has fired or been skipped.
+    pub(super) fn advance(&mut self, key: &ScheduleKey, next_ms: u64, runs: u64) {
+        if let Some(schedule) = self.by_key.get_mut(key) {
             let schedule = Arc::make_mut(schedule);
             (schedule.next_ms, schedule.runs) = (next_ms, runs);
         }
     }
 
     pub(super) fn remove(&mut self, key: &ScheduleKey) {
-        self.all.remove(key);
+        self.by_key.remove(key);
     }
 
     pub(super) fn hash_content(&self, hasher: &mut impl Hasher) {
-        for ((vhost, _), schedule) in &self.all {
+        for ((vhost, _), schedule) in &self.by_key {
             (vhost, schedule.what.frame.as_bytes()).hash(hasher);
             format!("{schedule:?}").hash(hasher);
         }

@@ -1,35 +1,35 @@
-//! States by id, in pages that go when nothing is left in them, and the numbers that ids are made of.
+//! A paged table of objects by id, which also allocates the ids.
 //!
-//! Numbers are given in turn. When all have been given once, those that are free are given again in the same order, so that
-//! as long as possible lies between two lives of one id. What a life counts (messages, events) begins at a multiple of
-//! `LIFE_STEP` that says which life it is: nothing that speaks of an earlier one can be taken for something of the new one.
+//! Ids are allocated round-robin, which maximizes the time before one is reused. Each reuse is a new
+//! generation, whose sequence numbers start at the next multiple of `GENERATION_STEP`. A stale reference
+//! therefore never matches a message of the new object.
 
 use std::sync::Arc;
 
-/// Ids of one page.
+/// Ids per page.
 const PAGE: u32 = 1024;
-/// Ids there are.
+/// The size of the id space.
 const IDS: u32 = super::GROUP_BIT;
-/// What the first message or event of an id's next life is numbered above that of the life before.
-const LIFE_STEP: u64 = 1 << 40;
+/// The distance between the first sequence numbers of consecutive generations.
+const GENERATION_STEP: u64 = 1 << 40;
 
 #[cfg(test)]
 thread_local! {
-    static FEWER: std::cell::Cell<u32> = const { std::cell::Cell::new(IDS) };
+    static ID_LIMIT: std::cell::Cell<u32> = const { std::cell::Cell::new(IDS) };
 }
 
-/// As if there were only so many ids, for this thread and as long as this lives.
+/// Shrinks the id space on this thread until the guard is dropped.
 #[cfg(test)]
 #[must_use]
 pub(crate) fn have_ids(count: u32) -> impl Drop {
-    struct Fewer;
-    impl Drop for Fewer {
+    struct Guard;
+    impl Drop for Guard {
         fn drop(&mut self) {
-            FEWER.set(IDS);
+            ID_LIMIT.set(IDS);
         }
     }
-    FEWER.set(count);
-    Fewer
+    ID_LIMIT.set(count);
+    Guard
 }
 
 #[cfg(not(test))]
@@ -39,15 +39,15 @@ fn ids() -> u32 {
 
 #[cfg(test)]
 fn ids() -> u32 {
-    FEWER.get()
+    ID_LIMIT.get()
 }
 
-/// See the module.
+/// Copy-on-write objects by id. Empty pages are freed.
 #[derive(Debug, Clone)]
 pub(crate) struct Table<T> {
     pages: Vec<Option<Box<Page<T>>>>,
-    /// Numbers given so far, those that were passed over included.
-    given: u64,
+    /// The allocation counter, which also counts ids skipped because they were in use.
+    allocated: u64,
 }
 
 #[derive(Debug, Clone)]
@@ -58,24 +58,21 @@ struct Page<T> {
 
 impl<T> Default for Table<T> {
     fn default() -> Self {
-        Self { pages: Vec::new(), given: 0 }
+        Self { pages: Vec::new(), allocated: 0 }
     }
 }
 
 impl<T: Clone> Table<T> {
-    /// What is there under an id.
     pub(crate) fn get(&self, id: u32) -> Option<&T> {
         let page = self.pages.get((id / PAGE) as usize)?.as_ref()?;
         page.entries.get((id % PAGE) as usize)?.as_deref()
     }
 
-    /// The same, to change.
     pub(crate) fn get_mut(&mut self, id: u32) -> Option<&mut T> {
         let page = self.pages.get_mut((id / PAGE) as usize)?.as_mut()?;
         page.entries.get_mut((id % PAGE) as usize)?.as_mut().map(Arc::make_mut)
     }
 
-    /// Puts something there.
     pub(crate) fn put(&mut self, id: u32, value: T) {
         let at = (id / PAGE) as usize;
         if self.pages.len() <= at {
@@ -87,32 +84,30 @@ impl<T: Clone> Table<T> {
             page.entries.resize_with(at + 1, || None);
         }
         page.count += u32::from(page.entries[at].replace(Arc::new(value)).is_none());
-        self.given = self.given.max(u64::from(id) + 1);
+        self.allocated = self.allocated.max(u64::from(id) + 1);
     }
 
-    /// Takes something out.
     pub(crate) fn take(&mut self, id: u32) -> Option<Arc<T>> {
         let slot = self.pages.get_mut((id / PAGE) as usize)?;
         let page = slot.as_mut()?;
-        let taken = page.entries.get_mut((id % PAGE) as usize)?.take()?;
+        let removed = page.entries.get_mut((id % PAGE) as usize)?.take()?;
         page.count -= 1;
         if page.count == 0 {
             *slot = None;
         }
-        Some(taken)
+        Some(removed)
     }
 
-    /// Everything, by id.
+    /// Iterates in id order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.pages.iter().flatten().flat_map(|page| page.entries.iter().flatten()).map(|entry| &**entry)
     }
 
-    /// Everything, to change.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Arc<T>> {
         self.pages.iter_mut().flatten().flat_map(|page| page.entries.iter_mut().flatten())
     }
 
-    /// The first one at or after an id.
+    /// Returns the first entry at or after `id`.
     pub(crate) fn at_or_after(&self, id: u32) -> Option<(u32, &T)> {
         let mut from = id % PAGE;
         for at in id / PAGE..u32::try_from(self.pages.len()).unwrap_or(u32::MAX) {
@@ -127,33 +122,32 @@ impl<T: Clone> Table<T> {
         None
     }
 
-    /// The id that comes next; `None`: all are used.
+    /// Returns the next free id, if any.
     pub(crate) fn next(&self) -> Option<u32> {
         let count = u64::from(ids());
         let id = |number: u64| u32::try_from(number % count).unwrap_or(0);
-        (self.given..self.given + count).map(id).find(|id| self.get(*id).is_none())
+        (self.allocated..self.allocated + count).map(id).find(|id| self.get(*id).is_none())
     }
 
-    /// An id was given to something new; gives the number before the first of what it will count.
-    pub(crate) fn give(&mut self, id: u32) -> u64 {
+    /// Marks `id` as allocated and returns the base sequence number of its generation.
+    pub(crate) fn allocate(&mut self, id: u32) -> u64 {
         let count = u64::from(ids());
-        let ahead = (u64::from(id) + count - self.given % count) % count;
-        let number = self.given + ahead;
-        self.given = number + 1;
-        number / count * LIFE_STEP
+        let ahead = (u64::from(id) + count - self.allocated % count) % count;
+        let number = self.allocated + ahead;
+        self.allocated = number + 1;
+        number / count * GENERATION_STEP
     }
 
-    /// Numbers given so far.
-    pub(crate) fn given(&self) -> u64 {
-        self.given
+    /// Returns the allocation counter.
+    pub(crate) fn allocated(&self) -> u64 {
+        self.allocated
     }
 
-    /// So many numbers were given.
-    pub(crate) fn have_given(&mut self, given: u64) {
-        self.given = self.given.max(given);
+    /// Restores the allocation counter from a snapshot.
+    pub(crate) fn restore_allocated(&mut self, allocated: u64) {
+        self.allocated = self.allocated.max(allocated);
     }
 
-    /// Pages in memory.
     #[cfg(test)]
     fn pages(&self) -> usize {
         self.pages.iter().flatten().count()
@@ -165,11 +159,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_go_with_what_was_in_them_and_ids_are_given_in_turn() {
+    fn ids_are_sequential_and_empty_pages_are_freed() {
         let mut table = Table::default();
         for n in 0..10_000 {
             let id = table.next().expect("free");
-            assert_eq!((id, table.give(id)), (n, 0));
+            assert_eq!((id, table.allocate(id)), (n, 0));
             table.put(id, n);
             if n % 1000 != 999 {
                 table.take(id);
@@ -187,19 +181,19 @@ mod tests {
     }
 
     #[test]
-    fn ids_come_again_when_all_were_given_and_each_life_counts_from_another_number() {
-        let _few = have_ids(4);
+    fn reused_ids_start_a_new_generation() {
+        let _guard = have_ids(4);
         let mut table = Table::default();
         for id in 0..4 {
-            assert_eq!((table.next(), table.give(id)), (Some(id), 0));
+            assert_eq!((table.next(), table.allocate(id)), (Some(id), 0));
             table.put(id, ());
         }
         assert_eq!(table.next(), None);
         table.take(2);
-        assert_eq!((table.next(), table.give(2)), (Some(2), LIFE_STEP));
+        assert_eq!((table.next(), table.allocate(2)), (Some(2), GENERATION_STEP));
         table.put(2, ());
         table.take(1);
         table.take(2);
-        assert_eq!((table.next(), table.give(1)), (Some(1), 2 * LIFE_STEP));
+        assert_eq!((table.next(), table.allocate(1)), (Some(1), 2 * GENERATION_STEP));
     }
 }

@@ -1,22 +1,22 @@
-//! A topic's events as the log knows them: dense offsets, no bodies, no subscribers.
+//! The event index of a topic. Bodies stay in the log.
 
 use framegate_storage::{BodyRef, Lsn, Pos};
 
-use super::aside::Aside;
-use super::pages::{Gone, Pages};
+use super::envelopes::Envelopes;
+use super::pages::{Pages, Vacant};
 use crate::types::definition::TopicSpec;
 use crate::types::ids::{Offset, TopicId};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 
-/// One event. 32 bytes.
+/// The 32-byte index entry of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TopicEntry {
-    /// Its position in the log; 0: the entry is empty.
+    /// The event's LSN, or 0 for a vacant entry.
     pub(crate) lsn: u64,
     /// Block that holds the body.
     pub(crate) block: u64,
-    /// When the broker took it.
+    /// When the broker accepted the event.
     pub(crate) time_ms: u64,
     /// Offset of the frame in the block.
     pub(crate) offset: u32,
@@ -25,48 +25,43 @@ pub(crate) struct TopicEntry {
 }
 
 impl TopicEntry {
-    /// Where the frame can be read again.
     pub(crate) fn body(&self) -> BodyRef {
         BodyRef { block: Pos(self.block), offset: self.offset, len: self.len }
     }
 }
 
-impl Gone for TopicEntry {
-    fn gone() -> Self {
+impl Vacant for TopicEntry {
+    fn vacant() -> Self {
         Self { lsn: 0, block: 0, time_ms: 0, offset: 0, len: 0 }
     }
 
-    fn is_gone(&self) -> bool {
+    fn is_vacant(&self) -> bool {
         self.lsn == 0
     }
 }
 
-/// See the module.
+/// A topic's definition and event index.
 #[derive(Debug, Clone)]
 pub(crate) struct TopicState {
-    /// Its id.
     pub(crate) id: TopicId,
-    /// Where.
     pub(crate) vhost: Name,
-    /// What it is.
     pub(crate) spec: TopicSpec,
     /// A client declared the topic explicitly. Journal format 1 did not record this.
     pub(crate) declared: bool,
-    /// Its events by offset.
+    /// The retained events by offset.
     pub(crate) entries: Pages<TopicEntry>,
     /// Number of events kept.
     pub(crate) count: u64,
     /// Frame bytes kept.
     pub(crate) bytes: u64,
-    /// Position of the newest event that is not kept any more.
+    /// The LSN of the newest event removed by retention.
     pub(crate) gone_to: Lsn,
-    /// Position of the record by which it went; 0: before the snapshot that it was read from.
+    /// The LSN of the record that removed it, or 0 if that preceded the loaded snapshot.
     pub(crate) gone_at: Lsn,
-    pub(super) aside: Aside,
+    pub(super) envelopes: Envelopes,
 }
 
 impl TopicState {
-    /// Empty.
     pub(crate) fn new(id: TopicId, vhost: Name, spec: TopicSpec) -> Self {
         let entries = Pages::starting_at(0);
         Self {
@@ -79,7 +74,7 @@ impl TopicState {
             bytes: 0,
             gone_to: Lsn(0),
             gone_at: Lsn(0),
-            aside: Aside::default(),
+            envelopes: Envelopes::default(),
         }
     }
 
@@ -88,9 +83,9 @@ impl TopicState {
         !self.declared && self.spec.age_ms_max.is_none() && self.spec.bytes_max.is_none()
     }
 
-    /// An event comes in.
+    /// Appends an event. Its envelope is stored only if `envelope()` could not otherwise rebuild it.
     pub(super) fn append(&mut self, offset: Offset, entry: TopicEntry, envelope: Envelope) {
-        let own = envelope.keys.len() == 1 && envelope.keys[0] == self.spec.name;
+        let key_is_name = envelope.keys.len() == 1 && envelope.keys[0] == self.spec.name;
         let plain = Envelope {
             exchange: envelope.exchange.clone(),
             keys: envelope.keys.clone(),
@@ -98,15 +93,16 @@ impl TopicState {
             time_ms: envelope.time_ms,
             ..Envelope::default()
         };
-        if !own || envelope.exchange != crate::AMQ_TOPIC || !envelope.persistent || plain != envelope {
-            self.aside.insert(offset.0, &envelope, &self.spec.name);
+        if !key_is_name || envelope.exchange != crate::AMQ_TOPIC || !envelope.persistent || plain != envelope
+        {
+            self.envelopes.insert(offset.0, &envelope, &self.spec.name);
         }
         self.count += 1;
         self.bytes += u64::from(entry.len);
         self.entries.put(offset.0, entry);
     }
 
-    /// Events below `first` are no longer kept, says the record at `at`.
+    /// Removes the events below `first`. `at` is the LSN of the retention record.
     pub(super) fn retain(&mut self, first: Offset, at: Lsn) {
         while let Some((number, entry)) = self.entries.at_or_after(0).filter(|(n, _)| *n < first.0) {
             self.count -= 1;
@@ -114,12 +110,12 @@ impl TopicState {
             (self.gone_to, self.gone_at) = (Lsn(entry.lsn), at);
             self.entries.take(number);
         }
-        self.aside.keep_from(first.0);
+        self.envelopes.remove_below(first.0);
     }
 
-    /// An event's envelope.
+    /// Rebuilds an event's envelope.
     pub(crate) fn envelope(&self, offset: Offset) -> Envelope {
-        if let Some(envelope) = self.aside.get(offset.0, &self.spec.name) {
+        if let Some(envelope) = self.envelopes.get(offset.0, &self.spec.name) {
             return envelope;
         }
         Envelope {
@@ -131,27 +127,27 @@ impl TopicState {
         }
     }
 
-    /// When an event expires, in ms since the Unix epoch; 0: never.
+    /// Returns an event's expiry time in Unix milliseconds, or 0 if it has none.
     pub(crate) fn expires_at_ms(&self, offset: Offset) -> u64 {
-        self.aside.extras(offset.0).map_or(0, |e| e.expires_at_ms)
+        self.envelopes.extras(offset.0).map_or(0, |e| e.expires_at_ms)
     }
 
-    /// Offset of the first event above a position.
+    /// Returns the offset of the first event after a log position.
     pub(crate) fn after(&self, position: Lsn) -> u64 {
         self.search(|e| e.lsn > position.0)
     }
 
-    /// Offset of the first event at or after a time.
+    /// Returns the offset of the first event at or after a time.
     pub(crate) fn since(&self, time_ms: u64) -> u64 {
         self.search(|e| e.time_ms >= time_ms)
     }
 
-    /// Offset of the first event that is `beyond`; they are so from some offset on.
-    fn search(&self, beyond: impl Fn(&TopicEntry) -> bool) -> u64 {
+    /// Binary-searches for the first event that satisfies the monotonic predicate.
+    fn search(&self, predicate: impl Fn(&TopicEntry) -> bool) -> u64 {
         let (mut low, mut high) = (self.entries.first(), self.entries.next());
         while low < high {
             let middle = low + (high - low) / 2;
-            if self.entries.get(middle).is_some_and(&beyond) {
+            if self.entries.get(middle).is_some_and(&predicate) {
                 high = middle;
             } else {
                 low = middle + 1;

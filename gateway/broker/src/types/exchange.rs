@@ -182,10 +182,12 @@ fn hash_on(arguments: &Arguments) -> Result<HashOn, BrokerError> {
     match (string_argument(arguments, HASH_HEADER)?, string_argument(arguments, HASH_PROPERTY)?) {
         (None, None) => Ok(HashOn::Key),
         (Some(header), None) => Ok(HashOn::Header(Name::declared(header)?)),
-        (None, Some(keyword)) => HashProperty::parse(keyword)
-            .map(HashOn::Property)
-            .ok_or_else(|| invalid(HASH_PROPERTY, keyword, "must be one of message_id, correlation_id, timestamp")),
-        (Some(_), Some(keyword)) => Err(invalid(HASH_PROPERTY, keyword, "cannot be combined with hash-header")),
+        (None, Some(keyword)) => HashProperty::parse(keyword).map(HashOn::Property).ok_or_else(|| {
+            invalid(HASH_PROPERTY, keyword, "must be one of message_id, correlation_id, timestamp")
+        }),
+        (Some(_), Some(keyword)) => {
+            Err(invalid(HASH_PROPERTY, keyword, "cannot be combined with hash-header"))
+        }
     }
 }
 

@@ -92,7 +92,11 @@ pub(crate) struct Gate {
 
 impl Default for Gate {
     fn default() -> Self {
-        Self { reason: watch::channel(None).0, closed: AtomicBool::new(false), shut_down: AtomicBool::new(false) }
+        Self {
+            reason: watch::channel(None).0,
+            closed: AtomicBool::new(false),
+            shut_down: AtomicBool::new(false),
+        }
     }
 }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::types::schedule::Timing;
 use crate::types::ids::Token;
 use crate::types::name::Name;
+use crate::types::schedule::Timing;
 
 /// A job id, either supplied by the client or generated as a version 7 UUID.
 pub type JobId = Arc<str>;

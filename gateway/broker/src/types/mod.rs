@@ -1,9 +1,11 @@
 //! Plain data types of the broker API: identifiers, definitions, messages, requests and errors.
 
+pub(crate) mod cursor;
 pub(crate) mod definition;
 pub(crate) mod error;
 pub(crate) mod event;
 pub(crate) mod exchange;
+pub(crate) mod feed_event;
 pub(crate) mod flow;
 pub(crate) mod group;
 pub(crate) mod headers;
@@ -19,6 +21,4 @@ pub(crate) mod principal;
 pub(crate) mod properties;
 pub(crate) mod removal;
 pub(crate) mod request;
-pub(crate) mod cursor;
-pub(crate) mod feed_event;
 pub(crate) mod schedule;

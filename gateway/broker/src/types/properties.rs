@@ -247,11 +247,7 @@ mod tests {
         }
         let mut full = base.clone();
         full.properties.priority = PriorityMode::Full;
-        assert_eq!(
-            compare_specs(&full, &base),
-            Ok(()),
-            "full priorities are ignored on redeclaration"
-        );
+        assert_eq!(compare_specs(&full, &base), Ok(()), "full priorities are ignored on redeclaration");
     }
 
     #[test]

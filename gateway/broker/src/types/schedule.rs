@@ -84,4 +84,3 @@ pub enum PatternError {
     #[error("no time matches")]
     Never,
 }
-

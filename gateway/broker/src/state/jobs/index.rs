@@ -1,7 +1,7 @@
-//! Where jobs are found by what they say: places by hash, nothing of what was hashed. Whoever looks compares.
+//! A compact hash index from job ids or keys to message locations. It stores no keys, so callers verify matches.
 //!
-//! A table of small buckets that gets one more of them at a time (linear hashing): nothing is ever moved but one bucket's content, and a
-//! place takes little more than its 12 bytes.
+//! Linear hashing grows the table one bucket at a time, which avoids long rehashes. An entry takes little
+//! more than its 12 bytes.
 //!
 //! ```text
 //! entry = hash (24 bits), queue without its shard (24 bits), number (48 bits)
@@ -9,22 +9,22 @@
 
 use std::hash::{BuildHasher, Hash};
 
-use crate::routing::Seed;
+use foldhash::quality::SeedableRandomState;
+
 use crate::types::ids::{QueueId, Seq};
 
-/// Entries that a bucket has on average, at most.
+/// The average bucket size at which the table grows.
 const LOAD: usize = 8;
-/// Room that is made at a time.
+/// The increment by which a bucket's capacity grows.
 const STEP: usize = 4;
-/// Bits of a hash that are kept; those that choose the bucket are among them.
+/// The number of hash bits stored, including those that select the bucket.
 const HASH_BITS: u32 = 24;
 
-/// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Entry {
-    /// Hash, and the upper byte of the queue.
+    /// The hash, and the high byte of the queue id.
     hash: u32,
-    /// The rest of the queue, and the upper half of the number.
+    /// The low 16 bits of the queue id, and the high 16 bits of the sequence number.
     high: u32,
     low: u32,
 }
@@ -43,107 +43,107 @@ impl Entry {
         self.hash >> 8
     }
 
-    fn place(self) -> (QueueId, Seq) {
+    fn location(self) -> (QueueId, Seq) {
         let queue = (self.hash & 0xFF) << 16 | self.high >> 16;
         (QueueId(queue), Seq(u64::from(self.high & 0xFFFF) << 32 | u64::from(self.low)))
     }
 }
 
-/// See the module. All queues of a state are of one shard, the first.
+/// A multimap from hashes to message locations. Queue ids must belong to shard 0.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     buckets: Vec<Vec<Entry>>,
     len: usize,
-    seed: Seed,
+    hasher: SeedableRandomState,
 }
 
 impl Index {
-    /// By what the other functions find.
-    pub(super) fn hash(&self, what: impl Hash) -> u32 {
-        self.seed.hash_one(what) as u32 >> (32 - HASH_BITS)
+    /// Hashes a key for use with the other methods.
+    pub(super) fn hash(&self, key: impl Hash) -> u32 {
+        self.hasher.hash_one(key) as u32 >> (32 - HASH_BITS)
     }
 
-    /// The bucket of a hash. There are as many as the next power of two wants, less those that were not divided yet.
+    /// Returns the bucket for a hash, falling back to the parent of a bucket that has not been split off yet.
     fn bucket(&self, hash: u32) -> usize {
-        let all = self.buckets.len().next_power_of_two();
-        let at = hash as usize & (all - 1);
-        if at < self.buckets.len() { at } else { at - all / 2 }
+        let size = self.buckets.len().next_power_of_two();
+        let at = hash as usize & (size - 1);
+        if at < self.buckets.len() { at } else { at - size / 2 }
     }
 
-    /// The place with this hash that it is.
+    /// Returns the location with this hash that satisfies `is_match`.
     pub(super) fn find(
         &self,
         hash: u32,
-        mut is_it: impl FnMut((QueueId, Seq)) -> bool,
+        mut is_match: impl FnMut((QueueId, Seq)) -> bool,
     ) -> Option<(QueueId, Seq)> {
-        let same = self.buckets.get(self.bucket(hash))?.iter().filter(|entry| entry.hash() == hash);
-        same.map(|entry| entry.place()).find(|place| is_it(*place))
+        let candidates = self.buckets.get(self.bucket(hash))?.iter().filter(|entry| entry.hash() == hash);
+        candidates.map(|entry| entry.location()).find(|location| is_match(*location))
     }
 
-    /// Something stands there from now on, where it did not.
-    pub(super) fn insert(&mut self, hash: u32, place: (QueueId, Seq)) {
+    /// Inserts a location, which must not be present yet.
+    pub(super) fn insert(&mut self, hash: u32, location: (QueueId, Seq)) {
         if self.len >= self.buckets.len() * LOAD && self.buckets.len() < 1 << HASH_BITS {
-            self.divide();
+            self.split();
         }
         let at = self.bucket(hash);
         let Some(bucket) = self.buckets.get_mut(at) else { return };
         if bucket.len() == bucket.capacity() {
             bucket.reserve_exact(STEP);
         }
-        bucket.push(Entry::new(hash, place));
+        bucket.push(Entry::new(hash, location));
         self.len += 1;
     }
 
-    /// One more bucket, with what belongs into it.
-    fn divide(&mut self) {
+    /// Adds a bucket by splitting its parent.
+    fn split(&mut self) {
         let new = self.buckets.len();
         self.buckets.push(Vec::new());
-        // the bucket that had it so far differs in the highest bit
+        // The parent's index lacks the highest bit.
         let Some(old) = new.checked_ilog2().map(|bit| new - (1 << bit)) else { return };
-        let all = std::mem::take(&mut self.buckets[old]);
+        let entries = std::mem::take(&mut self.buckets[old]);
         let (to_new, to_old): (Vec<Entry>, Vec<Entry>) =
-            all.into_iter().partition(|entry| self.bucket(entry.hash()) == new);
+            entries.into_iter().partition(|entry| self.bucket(entry.hash()) == new);
         (self.buckets[new], self.buckets[old]) = (to_new, to_old);
         self.buckets[new].shrink_to_fit();
         self.buckets[old].shrink_to_fit();
     }
 
-    /// It stands there no more, if it did.
-    pub(super) fn remove(&mut self, hash: u32, place: (QueueId, Seq)) {
-        let entry = Entry::new(hash, place);
+    /// Removes a location if it is present.
+    pub(super) fn remove(&mut self, hash: u32, location: (QueueId, Seq)) {
+        let entry = Entry::new(hash, location);
         let at = self.bucket(hash);
         let Some(bucket) = self.buckets.get_mut(at) else { return };
-        let Some(found) = bucket.iter().position(|own| *own == entry) else { return };
-        bucket.swap_remove(found);
+        let Some(hit) = bucket.iter().position(|candidate| *candidate == entry) else { return };
+        bucket.swap_remove(hit);
         self.len -= 1;
         if bucket.capacity() > bucket.len() + LOAD {
             bucket.shrink_to(bucket.len() + STEP);
         }
-        // half of what would make one more, so that nobody who comes and goes has one made and taken away again
+        // Shrink at half the growth threshold, to avoid alternating splits and merges.
         if self.len < self.buckets.len() * LOAD / 2 && (self.buckets.len() > 1 || self.len == 0) {
-            self.unite();
+            self.merge();
         }
     }
 
-    /// One bucket less.
-    fn unite(&mut self) {
+    /// Merges the last bucket into its parent.
+    fn merge(&mut self) {
         let Some(last) = self.buckets.pop() else { return };
-        let heir = self.buckets.len().checked_ilog2().map(|bit| self.buckets.len() - (1 << bit));
-        if let Some(heir) = heir.and_then(|heir| self.buckets.get_mut(heir)) {
-            heir.extend_from_slice(&last);
+        let parent = self.buckets.len().checked_ilog2().map(|bit| self.buckets.len() - (1 << bit));
+        if let Some(parent) = parent.and_then(|parent| self.buckets.get_mut(parent)) {
+            parent.extend_from_slice(&last);
         }
         if self.buckets.capacity() > 4 * self.buckets.len() {
             self.buckets.shrink_to(2 * self.buckets.len());
         }
     }
 
-    /// Gives back room for more than there are.
+    /// Releases spare capacity.
     pub(super) fn shrink(&mut self) {
         self.buckets.iter_mut().for_each(Vec::shrink_to_fit);
         self.buckets.shrink_to_fit();
     }
 
-    /// Memory that it takes, in bytes.
+    /// Returns the memory used, in bytes.
     pub(super) fn stored_bytes(&self) -> u64 {
         let buckets = self.buckets.iter().map(|bucket| (bucket.capacity() * size_of::<Entry>()) as u64);
         buckets.sum::<u64>() + (self.buckets.capacity() * size_of::<Vec<Entry>>()) as u64
@@ -155,45 +155,45 @@ mod tests {
     use super::*;
     use std::collections::BTreeSet;
 
-    fn place(number: u64) -> (QueueId, Seq) {
+    fn location(number: u64) -> (QueueId, Seq) {
         (QueueId((number % 7) as u32 * 0x02_0301), Seq(number * 0x0000_0301_0203))
     }
 
     proptest::proptest! {
         #[test]
-        fn it_behaves_like_a_set_of_places(steps in proptest::collection::vec((0_u8..5, 0_u64..3000), 1..4000)) {
+        fn behaves_like_a_set(steps in proptest::collection::vec((0_u8..5, 0_u64..3000), 1..4000)) {
             let (mut index, mut model) = (Index::default(), BTreeSet::new());
-            // it grows first, and shrinks then
+            // Mostly insert in the first half and mostly remove in the second.
             let half = steps.len() / 2;
-            for (at, (what, number)) in steps.into_iter().enumerate() {
-                if (what < 4) == (at < half) {
+            for (at, (op, number)) in steps.into_iter().enumerate() {
+                if (op < 4) == (at < half) {
                     if model.insert(number) {
-                        index.insert(index.hash(number), place(number));
+                        index.insert(index.hash(number), location(number));
                     }
                 } else {
-                    index.remove(index.hash(number), place(number));
+                    index.remove(index.hash(number), location(number));
                     model.remove(&number);
                 }
-                let found = index.find(index.hash(number), |found| found == place(number));
-                assert_eq!(found.is_some(), model.contains(&number));
+                let hit = index.find(index.hash(number), |hit| hit == location(number));
+                assert_eq!(hit.is_some(), model.contains(&number));
                 assert_eq!(index.len, model.len());
             }
             for number in 0..3000 {
-                let found = index.find(index.hash(number), |found| found == place(number));
-                assert_eq!(found.is_some(), model.contains(&number));
+                let hit = index.find(index.hash(number), |hit| hit == location(number));
+                assert_eq!(hit.is_some(), model.contains(&number));
             }
         }
     }
 
     #[test]
-    fn a_place_takes_little_more_than_its_bytes_and_gives_them_back() {
-        let mut index = Index::default();
-        (0..100_000).for_each(|number| index.insert(index.hash(number), place(number)));
-        let each = index.stored_bytes() / 100_000;
-        assert!(each <= 18, "{each} bytes");
+    fn overhead_is_small_and_memory_is_released() {
+        let mut index = Index { hasher: SeedableRandomState::fixed(), ..Index::default() };
+        (0..100_000).for_each(|number| index.insert(index.hash(number), location(number)));
+        let per_entry = index.stored_bytes() / 100_000;
+        assert!(per_entry <= 18, "{per_entry} bytes");
         let fullest = index.buckets.iter().map(Vec::len).max().unwrap_or_default();
         assert!(fullest <= 4 * LOAD, "{fullest} in one bucket");
-        (0..100_000).for_each(|number| index.remove(index.hash(number), place(number)));
+        (0..100_000).for_each(|number| index.remove(index.hash(number), location(number)));
         assert!(index.stored_bytes() < 1000, "{} bytes are left", index.stored_bytes());
     }
 }

@@ -1,4 +1,4 @@
-//! How many jobs of a queue ended in which minute.
+//! Per-minute counts of a queue's completed and failed jobs.
 
 use std::collections::VecDeque;
 
@@ -6,51 +6,51 @@ use crate::limits::JOB_MINUTES_MAX;
 use crate::types::job::JobMinute;
 use crate::types::request::JobHistory;
 
-/// Minutes in which jobs ended, oldest first.
+/// The minutes in which jobs finished, oldest first.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub(crate) struct Minutes {
-    /// Jobs of minutes that are no longer kept.
+    /// The totals of minutes that are no longer retained.
     earlier: [u64; 2],
-    kept: VecDeque<JobMinute>,
+    recent: VecDeque<JobMinute>,
 }
 
 impl Minutes {
-    /// More of them: later ones, or the newest again.
+    /// Adds counts. A minute that is not newer than the last one is merged into it.
     pub(super) fn add(&mut self, earlier: [u64; 2], minutes: &[JobMinute]) {
-        (0..2).for_each(|how| self.earlier[how] += earlier[how]);
+        (0..2).for_each(|outcome| self.earlier[outcome] += earlier[outcome]);
         for minute in minutes {
-            match self.kept.back_mut().filter(|newest| newest.minute >= minute.minute) {
-                Some(newest) => (0..2).for_each(|how| newest.ended[how] += minute.ended[how]),
-                None => self.kept.push_back(*minute),
+            match self.recent.back_mut().filter(|newest| newest.minute >= minute.minute) {
+                Some(newest) => (0..2).for_each(|outcome| newest.ended[outcome] += minute.ended[outcome]),
+                None => self.recent.push_back(*minute),
             }
             let first = minute.minute.saturating_sub(JOB_MINUTES_MAX as u64 - 1);
-            while let Some(old) = self.kept.pop_front_if(|old| old.minute < first) {
-                (0..2).for_each(|how| self.earlier[how] += u64::from(old.ended[how]));
+            while let Some(old) = self.recent.pop_front_if(|old| old.minute < first) {
+                (0..2).for_each(|outcome| self.earlier[outcome] += u64::from(old.ended[outcome]));
             }
         }
     }
 
-    /// All of it, as a record says it.
+    /// Returns the contents for a snapshot record.
     pub(crate) fn content(&self) -> ([u64; 2], Vec<JobMinute>) {
-        (self.earlier, self.kept.iter().copied().collect())
+        (self.earlier, self.recent.iter().copied().collect())
     }
 
-    /// What ended one way, with a minute that is not over.
-    pub(super) fn history(&self, how: usize, open: Option<JobMinute>) -> JobHistory {
-        let minutes = self.kept.iter().chain(&open).filter(|minute| minute.ended[how] > 0);
-        let sum: u64 = minutes.clone().map(|minute| u64::from(minute.ended[how])).sum();
-        let total = self.earlier[how] + sum;
+    /// Returns the history of one outcome (0 for completed, 1 for failed), including the current minute.
+    pub(super) fn history(&self, outcome: usize, current: Option<JobMinute>) -> JobHistory {
+        let minutes = self.recent.iter().chain(&current).filter(|minute| minute.ended[outcome] > 0);
+        let sum: u64 = minutes.clone().map(|minute| u64::from(minute.ended[outcome])).sum();
+        let total = self.earlier[outcome] + sum;
         let newest = minutes.clone().map(|minute| minute.minute).max();
         let Some(newest) = newest else { return JobHistory { total, ..JobHistory::default() } };
         let oldest = minutes.clone().map(|minute| minute.minute).min().unwrap_or(newest);
         let length = (newest - oldest + 1).min(JOB_MINUTES_MAX as u64) as usize;
-        let mut shown = vec![0; length];
+        let mut counts = vec![0; length];
         for minute in minutes {
-            if let Some(place) = shown.get_mut((newest - minute.minute) as usize) {
-                *place += u64::from(minute.ended[how]);
+            if let Some(count) = counts.get_mut((newest - minute.minute) as usize) {
+                *count += u64::from(minute.ended[outcome]);
             }
         }
-        JobHistory { total, last_ms: newest * 60_000, minutes: shown }
+        JobHistory { total, last_ms: newest * 60_000, minutes: counts }
     }
 }
 
@@ -58,33 +58,33 @@ impl Minutes {
 mod tests {
     use super::*;
 
-    fn minute(minute: u64, completed: u32, died: u32) -> JobMinute {
-        JobMinute { minute, ended: [completed, died] }
+    fn minute(minute: u64, completed: u32, failed: u32) -> JobMinute {
+        JobMinute { minute, ended: [completed, failed] }
     }
 
     #[test]
-    fn minutes_without_jobs_are_zeros_between_the_others() {
+    fn idle_minutes_are_reported_as_zero() {
         let mut minutes = Minutes::default();
         minutes.add([0; 2], &[minute(100, 2, 0), minute(103, 1, 5)]);
         minutes.add([0; 2], &[minute(103, 1, 0)]);
         let history = minutes.history(0, Some(minute(105, 7, 0)));
         assert_eq!((history.total, history.minutes), (11, vec![7, 0, 2, 0, 0, 2]));
-        let died = minutes.history(1, Some(minute(105, 7, 0)));
-        assert_eq!((died.total, died.last_ms, died.minutes), (5, 103 * 60_000, vec![5]));
+        let failed = minutes.history(1, Some(minute(105, 7, 0)));
+        assert_eq!((failed.total, failed.last_ms, failed.minutes), (5, 103 * 60_000, vec![5]));
         assert_eq!(Minutes::default().history(0, None), JobHistory::default());
     }
 
     #[test]
-    fn old_minutes_go_and_their_jobs_count_still() {
+    fn expired_minutes_still_count_in_the_total() {
         let mut minutes = Minutes::default();
         minutes.add([0; 2], &[minute(1, 3, 1), minute(2, 1, 0)]);
         minutes.add([0; 2], &[minute(1 + JOB_MINUTES_MAX as u64, 1, 0)]);
         let history = minutes.history(0, None);
         assert_eq!((history.total, history.minutes.len()), (5, JOB_MINUTES_MAX));
-        let (earlier, kept) = minutes.content();
-        assert_eq!((earlier, kept.len()), ([3, 1], 2));
-        let mut again = Minutes::default();
-        again.add(earlier, &kept);
-        assert_eq!(again, minutes);
+        let (earlier, recent) = minutes.content();
+        assert_eq!((earlier, recent.len()), ([3, 1], 2));
+        let mut restored = Minutes::default();
+        restored.add(earlier, &recent);
+        assert_eq!(restored, minutes);
     }
 }

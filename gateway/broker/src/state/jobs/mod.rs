@@ -1,5 +1,7 @@
-//! Jobs as the log knows them: one entry for each, packed, at the place of its message, and found by its id and key. An entry goes
-//! when its message goes.
+//! Durable job state.
+//!
+//! Each job is stored in packed form under the location of its message, and is indexed by id and
+//! deduplication key. Removing the message removes the job.
 
 mod flows;
 mod index;
@@ -11,44 +13,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use self::flows::FlowMap;
 use self::flows::Flows;
-pub(crate) use self::flows::{FlowMap, JobKey, Need, Ties};
 use self::index::Index;
 use self::logs::{Log, Logs};
 use self::minutes::Minutes;
 use super::packed::Packed;
 use super::timed::Timed;
 use crate::record::{
-    JobHome, LogLines, PackedId, PackedJob, SeqSet, home_of_packed, listed_packed, unpack_job,
+    JobEntry, JobHome, LogLines, PackedId, PackedJob, SeqSet, home_of_packed, listed_packed, unpack_job,
 };
 use crate::types::ids::{QueueId, Seq};
-use crate::types::job::{Job, JobCare, JobLock, JobLogLine, JobMinute, JobPhase, JobRules};
+use crate::types::job::{JobCare, JobLock, JobLogLine, JobMinute, JobPhase, JobRules};
 use crate::types::job_group::{JobGroup, JobGroupRules};
 use crate::types::name::Name;
 use crate::types::request::JobHistory;
 
-/// A job and where it is.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct JobEntry {
-    pub(crate) vhost: Name,
-    /// The queue that it is a job of.
-    pub(crate) home: QueueId,
-    /// Where its message is: there, or among those that are kept.
-    pub(crate) place: (QueueId, Seq),
-    pub(crate) job: Job,
-}
-
-/// A job in a list of its queue: phase, when, and the number of its message there.
+/// A job's sort key in a listing: its phase, a timestamp and its sequence number.
 pub(crate) type JobOrder = (JobPhase, u64, u64);
 
-/// Queues that jobs are of.
 type Homes = BTreeMap<QueueId, JobHome>;
 
-/// Where a job is found beside its place.
+/// The keys under which a job is indexed.
 #[derive(Debug, Clone, Copy)]
-struct Found {
+struct IndexKeys {
     home: QueueId,
-    /// Hashes of its id, and of the key that it has.
+    /// The hash of the job id. `key` is the hash of its deduplication key.
     id: u32,
     key: Option<u32>,
     phase: JobPhase,
@@ -56,7 +46,7 @@ struct Found {
     finished_ms: Option<u64>,
 }
 
-impl Found {
+impl IndexKeys {
     fn is_completed(&self) -> bool {
         self.phase == JobPhase::Completed && self.finished_ms.is_some()
     }
@@ -70,7 +60,7 @@ struct Completed {
     bytes: u64,
 }
 
-/// Jobs as a snapshot shares them.
+/// The job state shared with a snapshot.
 #[derive(Debug, Clone)]
 pub(super) struct FrozenJobs {
     places: BTreeMap<QueueId, Arc<Packed>>,
@@ -79,57 +69,55 @@ pub(super) struct FrozenJobs {
     pub(super) obliterated: BTreeSet<QueueId>,
     pub(super) paused: BTreeSet<QueueId>,
     pub(super) rules: BTreeMap<QueueId, JobRules>,
-    pub(super) cares: BTreeMap<QueueId, JobCare>,
+    pub(super) policies: BTreeMap<QueueId, JobCare>,
     pub(super) locks: BTreeMap<(QueueId, u64), JobLock>,
     pub(super) groups: BTreeMap<(QueueId, JobGroup), JobGroupRules>,
     pub(super) flows: Vec<FlowMap>,
     pub(super) minutes: BTreeMap<QueueId, Arc<Minutes>>,
 }
 
-/// See the module.
+/// All jobs and per-queue job settings.
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
-    /// By the queue and number of their messages.
+    /// Packed jobs by the location of their messages.
     places: BTreeMap<QueueId, Arc<Packed>>,
     homes: Arc<Homes>,
     ids: Index,
-    /// Queued ones that hold a key.
+    /// Unfinished jobs that hold a deduplication key.
     keys: Index,
-    of_queue: BTreeMap<QueueId, OfQueue>,
-    /// Completed jobs by the queue that their messages are kept in, oldest first.
+    by_queue: BTreeMap<QueueId, QueueJobs>,
+    /// Completed jobs by hidden queue, oldest first.
     completed: BTreeMap<QueueId, Completed>,
     pub(crate) logs: Logs,
     obliterated: BTreeSet<QueueId>,
     paused: BTreeSet<QueueId>,
-    /// Of queues that have some.
+    /// Only non-default limits are stored.
     rules: BTreeMap<QueueId, JobRules>,
-    /// Of queues that have another than the usual one.
-    cares: BTreeMap<QueueId, JobCare>,
-    /// Jobs that somebody works on, by the place of their message.
+    /// Only non-default policies are stored.
+    policies: BTreeMap<QueueId, JobCare>,
+    /// Locks by message location.
     locks: BTreeMap<(QueueId, u64), JobLock>,
-    /// What holds groups of queues back, where something does.
+    /// Only non-default group limits are stored.
     groups: BTreeMap<(QueueId, JobGroup), JobGroupRules>,
-    /// What ties jobs to each other.
     pub(crate) flows: Flows,
-    /// When jobs ended.
     minutes: BTreeMap<QueueId, Arc<Minutes>>,
 }
 
 /// Jobs of one queue in one phase.
 #[derive(Debug, Default)]
-struct InPhase {
-    /// Where their messages are.
+struct PhaseIndex {
+    /// The queue that holds the messages.
     queue: QueueId,
-    /// By creation, then number.
+    /// Ordered by creation time.
     listed: Timed,
-    /// Those that have ended, by the time of it, then number.
+    /// Finished jobs, ordered by finish time.
     ended: Timed,
 }
 
 /// Jobs of one queue, by phase.
 #[derive(Debug, Default)]
-struct OfQueue {
-    phases: [InPhase; 4],
+struct QueueJobs {
+    phases: [PhaseIndex; 4],
     version: u64,
 }
 
@@ -142,20 +130,19 @@ fn slot(phase: JobPhase) -> usize {
     }
 }
 
-fn read(homes: &Homes, queue: QueueId, seq: u64, packed: &[u8]) -> Option<JobEntry> {
+fn decode(homes: &Homes, queue: QueueId, seq: u64, packed: &[u8]) -> Option<JobEntry> {
     let entry = unpack_job(packed, (queue, Seq(seq)), |home| homes.get(&home));
-    debug_assert!(entry.is_ok(), "{entry:?}: what was packed can be read");
+    debug_assert!(entry.is_ok(), "corrupt packed job: {entry:?}");
     entry.ok()
 }
 
 impl Jobs {
-    /// A job by id.
     pub(crate) fn get(&self, vhost: &Name, id: &str) -> Option<JobEntry> {
         let ((queue, seq), _) = self.find(vhost, id)?;
         self.at(queue, seq.0)
     }
 
-    /// Where the message of a job is, and the name of the queue that it is a job of.
+    /// Returns the location of a job's message and the name of the job's queue.
     pub(crate) fn find(&self, vhost: &Name, id: &str) -> Option<((QueueId, Seq), &Name)> {
         let id = PackedId::from(id);
         self.find_packed(vhost, id, self.ids.hash(id))
@@ -165,7 +152,7 @@ impl Jobs {
         let mut name = None;
         let place = self.ids.find(hash, |(queue, seq)| {
             let home = self.packed(queue, seq.0).and_then(home_of_packed);
-            let home = home.filter(|(_, own)| *own == id).and_then(|(home, _)| self.homes.get(&home));
+            let home = home.filter(|(_, stored)| *stored == id).and_then(|(home, _)| self.homes.get(&home));
             name = home.filter(|home| home.vhost == *vhost).map(|home| &home.queue);
             name.is_some()
         });
@@ -176,84 +163,84 @@ impl Jobs {
         self.places.get(&queue)?.get(seq)
     }
 
-    /// The job whose message stands there.
+    /// Decodes the job at a message location.
     pub(crate) fn at(&self, queue: QueueId, seq: u64) -> Option<JobEntry> {
-        let mut entry = read(&self.homes, queue, seq, self.packed(queue, seq)?)?;
+        let mut entry = decode(&self.homes, queue, seq, self.packed(queue, seq)?)?;
         entry.job.logs = self.logs.lines(entry.place).to_vec();
         Some(entry)
     }
 
-    /// The message that stands there is a job's.
     pub(crate) fn is_job(&self, queue: QueueId, seq: u64) -> bool {
         self.packed(queue, seq).is_some()
     }
 
-    /// The job whose message stands there has a time for each attempt; None: there is none.
+    /// Returns whether a job has an attempt timeout, or `None` if the message is not a job.
     pub(crate) fn has_timeout(&self, queue: QueueId, seq: u64) -> Option<bool> {
         self.packed(queue, seq).and_then(listed_packed).map(|(_, _, listed)| listed.has_timeout)
     }
 
-    /// The queue has jobs, or had some.
+    /// Returns whether the queue has been used for jobs.
     pub(crate) fn has(&self, queue: QueueId) -> bool {
-        self.of_queue.contains_key(&queue)
+        self.by_queue.contains_key(&queue)
     }
 
-    /// Queues that have jobs, or had some.
+    /// Iterates over the queues that have been used for jobs.
     pub(crate) fn queues(&self) -> impl Iterator<Item = QueueId> + '_ {
-        self.of_queue.keys().copied()
+        self.by_queue.keys().copied()
     }
 
-    /// Jobs of a queue in one phase.
     pub(crate) fn count(&self, queue: QueueId, phase: JobPhase) -> u64 {
-        self.in_phase(queue, phase).map_or(0, |of| of.listed.len() as u64)
+        self.phase_index(queue, phase).map_or(0, |jobs| jobs.listed.len() as u64)
     }
 
-    fn in_phase(&self, queue: QueueId, phase: JobPhase) -> Option<&InPhase> {
-        self.of_queue.get(&queue).map(|of| &of.phases[slot(phase)])
+    fn phase_index(&self, queue: QueueId, phase: JobPhase) -> Option<&PhaseIndex> {
+        self.by_queue.get(&queue).map(|jobs| &jobs.phases[slot(phase)])
     }
 
-    /// The log says something of the message that stands there: that it is a job's, or who has it.
+    /// Returns whether a message has a job entry or a lock.
     pub(crate) fn knows(&self, queue: QueueId, seq: u64) -> bool {
         self.is_job(queue, seq) || self.locks.contains_key(&(queue, seq))
     }
 
-    /// Places of jobs, and of locks, whose message is not there.
-    pub(crate) fn lost(&self, is_there: impl Fn(QueueId, u64) -> bool) -> Vec<(QueueId, Seq)> {
-        let all = self.places.iter().flat_map(|(queue, of)| of.iter().map(|(seq, _)| (*queue, seq)));
-        let all = all.chain(self.locks.keys().copied());
-        all.filter(|(queue, seq)| !is_there(*queue, *seq)).map(|(queue, seq)| (queue, Seq(seq))).collect()
+    /// Returns the locations of jobs and locks whose message is missing.
+    pub(crate) fn lost(&self, exists: impl Fn(QueueId, u64) -> bool) -> Vec<(QueueId, Seq)> {
+        let entries = self.places.iter().flat_map(|(queue, jobs)| jobs.iter().map(|(seq, _)| (*queue, seq)));
+        let entries = entries.chain(self.locks.keys().copied());
+        entries.filter(|(queue, seq)| !exists(*queue, *seq)).map(|(queue, seq)| (queue, Seq(seq))).collect()
     }
 
-    /// The job that holds a key of a queue.
+    /// Returns the job that holds a deduplication key.
     pub(crate) fn holder(&self, queue: QueueId, key: &str) -> Option<JobEntry> {
-        let (holder, seq) = self.holding(queue, key)?;
+        let (holder, seq) = self.key_location(queue, key)?;
         self.at(holder, seq.0)
     }
 
-    /// Where its message is.
-    fn holding(&self, queue: QueueId, key: &str) -> Option<(QueueId, Seq)> {
+    fn key_location(&self, queue: QueueId, key: &str) -> Option<(QueueId, Seq)> {
         self.keys.find(self.keys.hash((queue.0, key)), |(at, seq)| {
-            let found = self.packed(at, seq.0).and_then(listed_packed);
-            found.is_some_and(|(home, _, own)| home == queue && own.key.is_some_and(|(own, _)| own == key))
+            let indexed = self.packed(at, seq.0).and_then(listed_packed);
+            indexed.is_some_and(|(home, _, stored)| {
+                home == queue && stored.key.is_some_and(|(stored, _)| stored == key)
+            })
         })
     }
 
-    /// Returns the oldest completed jobs in `kept` that exceed a count of `max`.
-    pub(crate) fn surplus(&self, kept: QueueId, max: usize) -> SeqSet {
-        let completed = self.completed.get(&kept).map(|of| &of.by_end).filter(|all| all.len() > max);
-        let oldest = completed.into_iter().flat_map(|all| all.from((0, 0)).take(all.len() - max));
+    /// Returns the oldest completed jobs in `hidden` that exceed a count of `max`.
+    pub(crate) fn surplus(&self, hidden: QueueId, max: usize) -> SeqSet {
+        let completed =
+            self.completed.get(&hidden).map(|jobs| &jobs.by_end).filter(|entries| entries.len() > max);
+        let oldest = completed.into_iter().flat_map(|entries| entries.from((0, 0)).take(entries.len() - max));
         SeqSet::from_unsorted(oldest.map(|(_, seq)| Seq(seq)).collect())
     }
 
     /// Memory used by the records and logs of all completed jobs.
     pub(crate) fn completed_bytes(&self) -> u64 {
-        self.completed.values().map(|of| of.bytes).sum()
+        self.completed.values().map(|jobs| jobs.bytes).sum()
     }
 
     /// Returns the oldest completed job of the vhost whose completed jobs use the most memory, unless it is the only one.
     pub(crate) fn next_to_evict(&self) -> Option<(QueueId, Seq)> {
-        let (kept, of) = self.completed.iter().max_by_key(|(_, of)| of.bytes)?;
-        of.by_end.first().filter(|_| of.by_end.len() > 1).map(|(_, seq)| (*kept, Seq(seq)))
+        let (hidden, jobs) = self.completed.iter().max_by_key(|(_, jobs)| jobs.bytes)?;
+        jobs.by_end.first().filter(|_| jobs.by_end.len() > 1).map(|(_, seq)| (*hidden, Seq(seq)))
     }
 
     /// Size of a job's record, which includes its result and errors but not its log.
@@ -269,10 +256,10 @@ impl Jobs {
 
     /// Applies a `Record::JobLog`.
     pub(super) fn change_log(&mut self, place: (QueueId, Seq), keep: u32, line: Option<JobLogLine>) {
-        let Some(found) = self.found(place) else { return };
+        let Some(indexed) = self.index_keys(place) else { return };
         let before = self.logs.bytes();
         self.logs.change(place, keep, line);
-        if let Some(completed) = self.completed.get_mut(&place.0).filter(|_| found.is_completed()) {
+        if let Some(completed) = self.completed.get_mut(&place.0).filter(|_| indexed.is_completed()) {
             completed.bytes = completed.bytes + self.logs.bytes() - before;
         }
     }
@@ -291,54 +278,49 @@ impl Jobs {
         self.paused.contains(&queue)
     }
 
-    /// A queue is held back, or no longer.
     pub(super) fn pause(&mut self, queue: QueueId, paused: bool) {
-        self.of_queue.entry(queue).or_default();
+        self.by_queue.entry(queue).or_default();
         match paused {
             true => self.paused.insert(queue),
             false => self.paused.remove(&queue),
         };
     }
 
-    /// How fast jobs of a queue are handed out, when anything limits it.
+    /// Returns a queue's limits, if it has any.
     pub(crate) fn rules(&self, queue: QueueId) -> Option<&JobRules> {
         self.rules.get(&queue)
     }
 
-    /// How fast jobs of a queue are handed out from now on.
-    pub(super) fn rule(&mut self, queue: QueueId, rules: JobRules) {
-        self.of_queue.entry(queue).or_default();
+    pub(super) fn set_rules(&mut self, queue: QueueId, rules: JobRules) {
+        self.by_queue.entry(queue).or_default();
         match rules == JobRules::default() {
             true => self.rules.remove(&queue),
             false => self.rules.insert(queue, rules),
         };
     }
 
-    /// What becomes of jobs of a queue whose workers are silent, and of dead ones.
+    /// Returns a queue's stall and dead-letter policy.
     pub(crate) fn care(&self, queue: QueueId) -> JobCare {
-        self.cares.get(&queue).copied().unwrap_or_default()
+        self.policies.get(&queue).copied().unwrap_or_default()
     }
 
-    /// The same from now on.
-    pub(super) fn care_for(&mut self, queue: QueueId, care: JobCare) {
-        self.of_queue.entry(queue).or_default();
+    pub(super) fn set_policy(&mut self, queue: QueueId, care: JobCare) {
+        self.by_queue.entry(queue).or_default();
         match care == JobCare::default() {
-            true => self.cares.remove(&queue),
-            false => self.cares.insert(queue, care),
+            true => self.policies.remove(&queue),
+            false => self.policies.insert(queue, care),
         };
     }
 
-    /// Who works on the job whose message stands there.
     pub(crate) fn lock_of(&self, queue: QueueId, seq: u64) -> Option<&JobLock> {
         self.locks.get(&(queue, seq))
     }
 
-    /// Jobs that somebody works on.
     pub(crate) fn locks(&self) -> impl Iterator<Item = ((QueueId, u64), JobLock)> + '_ {
         self.locks.iter().map(|(place, lock)| (*place, *lock))
     }
 
-    /// Somebody works on a job, or nobody any more.
+    /// Sets or clears a job's lock.
     pub(super) fn lock(&mut self, queue: QueueId, seq: Seq, lock: Option<JobLock>) {
         match lock {
             Some(lock) => self.locks.insert((queue, seq.0), lock),
@@ -346,7 +328,7 @@ impl Jobs {
         };
     }
 
-    /// More minutes in which jobs of a queue ended; an empty record means that the queue was obliterated.
+    /// Adds per-minute counts. An empty record means that the queue was obliterated.
     pub(super) fn add_minutes(&mut self, queue: QueueId, earlier: [u64; 2], minutes: &[JobMinute]) {
         if earlier == [0; 2] && minutes.is_empty() {
             self.minutes.remove(&queue);
@@ -356,21 +338,21 @@ impl Jobs {
         Arc::make_mut(self.minutes.entry(queue).or_default()).add(earlier, minutes);
     }
 
-    /// How many jobs of a queue ended one way (0 completed, 1 dead), and when, with a minute that is not over.
-    pub(crate) fn history(&self, queue: QueueId, how: usize, open: Option<JobMinute>) -> JobHistory {
+    /// Returns the history of one outcome (0 for completed, 1 for failed), including the current minute.
+    pub(crate) fn history(&self, queue: QueueId, outcome: usize, current: Option<JobMinute>) -> JobHistory {
         match self.minutes.get(&queue) {
-            Some(minutes) => minutes.history(how, open),
-            None => Minutes::default().history(how, open),
+            Some(minutes) => minutes.history(outcome, current),
+            None => Minutes::default().history(outcome, current),
         }
     }
 
-    /// Gives back memory that more jobs took before.
+    /// Releases spare index capacity.
     pub(crate) fn compact(&mut self) {
         self.ids.shrink();
         self.keys.shrink();
     }
 
-    /// A job is this from now on.
+    /// Inserts or replaces a job.
     pub(super) fn put(&mut self, job: PackedJob) {
         self.put_with_log(job, None);
     }
@@ -384,11 +366,12 @@ impl Jobs {
             return self.put_with_log(PackedJob::from(&entry), Some(log));
         }
         let hash = self.ids.hash(id);
-        let was = self.find_packed(&names.vhost, id, hash).map(|(place, _)| place);
-        let old_log = was.and_then(|old| self.forget(old)).filter(|_| listed.log == LogLines::Unchanged);
-        if was != Some(place) {
+        let previous = self.find_packed(&names.vhost, id, hash).map(|(place, _)| place);
+        let old_log =
+            previous.and_then(|old| self.unindex(old)).filter(|_| listed.log == LogLines::Unchanged);
+        if previous != Some(place) {
             // After a repair, another job may occupy the position.
-            self.forget(place);
+            self.unindex(place);
         }
         if let Some(log) = new_log.or(old_log) {
             self.logs.insert(place, log);
@@ -396,20 +379,20 @@ impl Jobs {
         self.ids.insert(hash, place);
         if let Some((key, _)) = listed.key.filter(|(_, is_held)| *is_held && listed.phase.is_open()) {
             let hash = self.keys.hash((home.0, key));
-            // the newest one holds it
-            if let Some(holder) = self.holding(home, key) {
+            // The newest job takes over the key.
+            if let Some(holder) = self.key_location(home, key) {
                 self.keys.remove(hash, holder);
             }
             self.keys.insert(hash, place);
         }
-        let of_queue = self.of_queue.entry(home).or_default();
-        of_queue.version += 1;
-        let of = &mut of_queue.phases[slot(listed.phase)];
-        of.queue = place.0;
-        of.listed.insert((listed.created_ms, place.1.0));
+        let by_queue = self.by_queue.entry(home).or_default();
+        by_queue.version += 1;
+        let jobs = &mut by_queue.phases[slot(listed.phase)];
+        jobs.queue = place.0;
+        jobs.listed.insert((listed.created_ms, place.1.0));
         if !listed.phase.is_open() {
             if let Some(finished_ms) = listed.finished_ms {
-                of.ended.insert((finished_ms, place.1.0));
+                jobs.ended.insert((finished_ms, place.1.0));
             }
             if let (Some(finished_ms), JobPhase::Completed) = (listed.finished_ms, listed.phase) {
                 let completed = self.completed.entry(place.0).or_default();
@@ -417,7 +400,7 @@ impl Jobs {
                 completed.bytes += bytes.len() as u64 + self.logs.bytes_at(place);
             }
             if !self.flows.is_empty() {
-                self.flows.ended(&(names.vhost.clone(), id.into()));
+                self.flows.clear_outcomes(&(names.vhost.clone(), id.into()));
             }
         }
         if !self.homes.contains_key(&home) {
@@ -426,10 +409,9 @@ impl Jobs {
         Arc::make_mut(self.places.entry(place.0).or_default()).put(place.1.0, &bytes);
     }
 
-    /// Where the job whose message stands there is found.
-    fn found(&self, (queue, seq): (QueueId, Seq)) -> Option<Found> {
+    fn index_keys(&self, (queue, seq): (QueueId, Seq)) -> Option<IndexKeys> {
         let (home, id, listed) = listed_packed(self.packed(queue, seq.0)?)?;
-        Some(Found {
+        Some(IndexKeys {
             home,
             id: self.ids.hash(id),
             key: listed.key.map(|(key, _)| self.keys.hash((home.0, key))),
@@ -440,38 +422,38 @@ impl Jobs {
     }
 
     /// Removes the job at this position from all indexes and returns its log.
-    fn forget(&mut self, place: (QueueId, Seq)) -> Option<Log> {
-        let found = self.found(place)?;
-        if let (true, Some(finished_ms)) = (found.is_completed(), found.finished_ms) {
+    fn unindex(&mut self, place: (QueueId, Seq)) -> Option<Log> {
+        let indexed = self.index_keys(place)?;
+        if let (true, Some(finished_ms)) = (indexed.is_completed(), indexed.finished_ms) {
             let bytes = self.record_bytes(place) as u64 + self.logs.bytes_at(place);
             let completed = self.completed.entry(place.0).or_default();
             completed.by_end.remove((finished_ms, place.1.0));
             completed.bytes -= bytes;
         }
         if let Some(places) = self.places.get_mut(&place.0) {
-            let own = Arc::make_mut(places);
-            own.remove(place.1.0);
-            if own.is_empty() {
+            let stored = Arc::make_mut(places);
+            stored.remove(place.1.0);
+            if stored.is_empty() {
                 self.places.remove(&place.0);
             }
         }
-        self.ids.remove(found.id, place);
-        if let Some(key) = found.key {
+        self.ids.remove(indexed.id, place);
+        if let Some(key) = indexed.key {
             self.keys.remove(key, place);
         }
-        if let Some(of_queue) = self.of_queue.get_mut(&found.home) {
-            of_queue.version += 1;
-            let of = &mut of_queue.phases[slot(found.phase)];
-            of.listed.remove((found.created_ms, place.1.0));
-            if let Some(finished_ms) = found.finished_ms {
-                of.ended.remove((finished_ms, place.1.0));
+        if let Some(by_queue) = self.by_queue.get_mut(&indexed.home) {
+            by_queue.version += 1;
+            let jobs = &mut by_queue.phases[slot(indexed.phase)];
+            jobs.listed.remove((indexed.created_ms, place.1.0));
+            if let Some(finished_ms) = indexed.finished_ms {
+                jobs.ended.remove((finished_ms, place.1.0));
             }
         }
         self.logs.take(place)
     }
 
-    /// Messages are gone, and their jobs with them.
-    pub(super) fn gone(&mut self, queue: QueueId, first: u64, len: u64) {
+    /// Removes the jobs and locks of a range of messages.
+    pub(super) fn remove_range(&mut self, queue: QueueId, first: u64, len: u64) {
         let end = first.saturating_add(len);
         while let Some((place, _)) = self.locks.range((queue, first)..(queue, end)).next() {
             let place = *place;
@@ -488,41 +470,40 @@ impl Jobs {
             {
                 self.flows.remove(&(vhost, job.id));
             }
-            self.forget((queue, Seq(seq)));
+            self.unindex((queue, Seq(seq)));
             from = seq + 1;
         }
     }
 
-    /// A queue is gone, and all its jobs.
-    pub(super) fn queue_gone(&mut self, queue: QueueId) {
-        self.gone(queue, 0, u64::MAX);
-        for (of, seq) in self.places_of_kept(queue) {
-            self.gone(of, seq.0, 1);
+    /// Removes all jobs and settings of a deleted queue.
+    pub(super) fn remove_queue(&mut self, queue: QueueId) {
+        self.remove_range(queue, 0, u64::MAX);
+        for (hidden, seq) in self.places_of_kept(queue) {
+            self.remove_range(hidden, seq.0, 1);
         }
-        self.of_queue.remove(&queue);
+        self.by_queue.remove(&queue);
         if self.homes.contains_key(&queue) {
             Arc::make_mut(&mut self.homes).remove(&queue);
         }
         self.obliterated.remove(&queue);
         self.paused.remove(&queue);
         self.rules.remove(&queue);
-        self.cares.remove(&queue);
+        self.policies.remove(&queue);
         self.minutes.remove(&queue);
-        self.groups.retain(|(of, _), _| *of != queue);
+        self.groups.retain(|(owner, _), _| *owner != queue);
     }
 
-    /// What holds a group of a queue back.
+    /// Returns a job group's limits.
     pub(crate) fn group(&self, queue: QueueId, group: JobGroup) -> JobGroupRules {
         self.groups.get(&(queue, group)).copied().unwrap_or_default()
     }
 
-    /// Groups that something holds back.
+    /// Iterates over the groups that have non-default limits.
     pub(crate) fn ruled_groups(&self) -> impl ExactSizeIterator<Item = (QueueId, JobGroup)> + '_ {
         self.groups.keys().copied()
     }
 
-    /// The same from now on.
-    pub(super) fn rule_group(&mut self, queue: QueueId, group: JobGroup, rules: JobGroupRules) {
+    pub(super) fn set_group_rules(&mut self, queue: QueueId, group: JobGroup, rules: JobGroupRules) {
         match rules == JobGroupRules::default() {
             true => self.groups.remove(&(queue, group)),
             false => self.groups.insert((queue, group), rules),
@@ -531,8 +512,8 @@ impl Jobs {
 
     /// Hashes every entry, in the order of their ids.
     pub(super) fn hash_content(&self, hasher: &mut impl Hasher) {
-        let all = self.places.iter().flat_map(|(queue, of)| of.iter().map(|(seq, _)| (*queue, seq)));
-        let mut entries: Vec<_> = all.filter_map(|(queue, seq)| self.at(queue, seq)).collect();
+        let entries = self.places.iter().flat_map(|(queue, jobs)| jobs.iter().map(|(seq, _)| (*queue, seq)));
+        let mut entries: Vec<_> = entries.filter_map(|(queue, seq)| self.at(queue, seq)).collect();
         entries.sort_unstable_by(|a, b| (&a.vhost, &a.job.id).cmp(&(&b.vhost, &b.job.id)));
         for entry in entries {
             format!("{entry:?}").hash(hasher);
@@ -543,7 +524,7 @@ impl Jobs {
         for (queue, rules) in &self.rules {
             format!("{queue:?}{rules:?}").hash(hasher);
         }
-        for (queue, care) in &self.cares {
+        for (queue, care) in &self.policies {
             format!("{queue:?}{care:?}").hash(hasher);
         }
         for (place, lock) in &self.locks {
@@ -554,10 +535,10 @@ impl Jobs {
         self.minutes.hash(hasher);
     }
 
-    /// Memory that jobs take, in bytes.
+    /// Returns the memory used, in bytes.
     pub(super) fn stored_bytes(&self) -> u64 {
-        let lists = self.of_queue.values().flat_map(|of| &of.phases);
-        let lists: u64 = lists.map(|of| of.listed.stored_bytes() + of.ended.stored_bytes()).sum();
+        let lists = self.by_queue.values().flat_map(|jobs| &jobs.phases);
+        let lists: u64 = lists.map(|jobs| jobs.listed.stored_bytes() + jobs.ended.stored_bytes()).sum();
         let places: u64 = self.places.values().map(|places| places.stored_bytes()).sum();
         places
             + lists
@@ -576,7 +557,7 @@ impl Jobs {
             obliterated: self.obliterated.clone(),
             paused: self.paused.clone(),
             rules: self.rules.clone(),
-            cares: self.cares.clone(),
+            policies: self.policies.clone(),
             locks: self.locks.clone(),
             groups: self.groups.clone(),
             flows: self.flows.freeze(),
@@ -586,7 +567,7 @@ impl Jobs {
 }
 
 impl FrozenJobs {
-    /// The first job at or after a place.
+    /// Returns the first job at or after a location.
     pub(super) fn at_or_after(&self, (queue, seq): (QueueId, u64)) -> Option<PackedJob> {
         self.places.range(queue..).find_map(|(at, places)| {
             let (seq, packed) = places.at_or_after(if *at == queue { seq } else { 0 })?;

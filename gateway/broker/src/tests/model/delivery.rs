@@ -66,7 +66,9 @@ impl Model {
         let frame_at = |at: &usize| &queue.messages[*at].frame;
         let first = next.first().map(frame_at).ok_or("nothing is ready")?;
         let position = next.iter().find(|at| frame_at(at).as_bytes() == frame.as_bytes());
-        position.copied().ok_or_else(|| format!("delivered '{}', but the head is '{}'", text(frame), text(first)))
+        position
+            .copied()
+            .ok_or_else(|| format!("delivered '{}', but the head is '{}'", text(frame), text(first)))
     }
 
     /// Returns a checkpoint for `undo`: the state and the lengths of the pending completion and job event
@@ -115,7 +117,9 @@ impl Model {
         if delivery.token.is_some() != (terms.tokens && !terms.auto_ack) {
             return Err(format!("token {:?}", delivery.token));
         }
-        let Position::Queue(seq) = delivery.position else { return Err("expected a queue position".to_owned()) };
+        let Position::Queue(seq) = delivery.position else {
+            return Err("expected a queue position".to_owned());
+        };
         if delivery.origin.name != *name || delivery.origin.seq != seq.0 {
             return Err(format!("origin {:?}", delivery.origin));
         }
@@ -256,7 +260,8 @@ impl Model {
         messages: &[Delivery],
     ) -> Result<(), String> {
         let connection = self.connections.get_mut(&id).ok_or("unknown connection")?;
-        let (pass, positions) = connection.decided.get(&request).ok_or("reply to a pull that was not served")?;
+        let (pass, positions) =
+            connection.decided.get(&request).ok_or("reply to a pull that was not served")?;
         if let Some(front) = connection.expected.front().filter(|e| e.pass < *pass) {
             return Err(format!("the reply overtook {front:?}"));
         }

@@ -143,8 +143,10 @@ impl Model {
     fn confirm(&mut self, id: ConnectionId, effect: &Effect) -> Result<(), String> {
         let Effect::Confirmed { upto } = effect else { return Err("no confirm".to_owned()) };
         let connection = self.connections.get(&id).ok_or("unknown connection")?;
-        let covered =
-            connection.expected.iter().take_while(|e| matches!(e.effect_kind, What::Confirm(r) if r <= *upto));
+        let covered = connection
+            .expected
+            .iter()
+            .take_while(|e| matches!(e.effect_kind, What::Confirm(r) if r <= *upto));
         let covered: Vec<_> = covered.cloned().collect();
         if !matches!(covered.last().map(|e| &e.effect_kind), Some(What::Confirm(last)) if last == upto) {
             return Err(format!("{upto} is not the next to be confirmed"));
@@ -161,7 +163,9 @@ impl Model {
     fn check_effect(&self, expected: &Expected, effect: &Effect) -> Result<(), String> {
         let is_match = match (&expected.effect_kind, effect) {
             (What::Reply(want, answer, _), Effect::Reply(id, result)) if want == id => {
-                return reply_matches(answer, result).then_some(()).ok_or(format!("{result:?}, not {answer:?}"));
+                return reply_matches(answer, result)
+                    .then_some(())
+                    .ok_or(format!("{result:?}, not {answer:?}"));
             }
             (What::Confirm(want), Effect::Confirmed { upto }) => want <= upto,
             (What::Refused(want), Effect::Refused { id, .. }) => want == id,
@@ -180,9 +184,10 @@ impl Model {
             (What::Reply(_, Answered::Published(expected), _), Effect::Reply(_, Ok(Reply::Published(p)))) => {
                 vec![(expected, p)]
             }
-            (What::Reply(_, Answered::Atomic(expected_results), _), Effect::Reply(_, Ok(Reply::Atomic(results)))) => {
-                expected_results.iter().zip(results).collect()
-            }
+            (
+                What::Reply(_, Answered::Atomic(expected_results), _),
+                Effect::Reply(_, Ok(Reply::Atomic(results))),
+            ) => expected_results.iter().zip(results).collect(),
             _ => Vec::new(),
         };
         for (expected, published) in pairs {
@@ -224,7 +229,10 @@ impl Model {
                 && !waits
                 && self.hi(front.gate) <= self.durable
             {
-                return Err(format!("connection {id} did not receive {front:?}, durable is {}", self.durable));
+                return Err(format!(
+                    "connection {id} did not receive {front:?}, durable is {}",
+                    self.durable
+                ));
             }
         }
         Ok(())
@@ -253,7 +261,8 @@ fn reply_matches(want: &Answered, result: &Result<Reply, BrokerError>) -> bool {
         (Answered::Settled(want), Ok(Reply::Settled { count })) => want == count,
         (Answered::Published(expected), Ok(Reply::Published(p))) => same(expected, p),
         (Answered::Atomic(expected_results), Ok(Reply::Atomic(results))) => {
-            expected_results.len() == results.len() && expected_results.iter().zip(results).all(|(expected, p)| same(expected, p))
+            expected_results.len() == results.len()
+                && expected_results.iter().zip(results).all(|(expected, p)| same(expected, p))
         }
         _ => false,
     }

@@ -56,11 +56,11 @@ use crate::types::request::{JobReply, JobWorker};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Gate {
     /// Visible immediately.
-Free,
-/// Visible once the records of this pass are durable.
-Logged(usize),
-/// Waits for the records before this pass, and may also wait for those of the pass.
-Behind(usize),
+    Free,
+    /// Visible once the records of this pass are durable.
+    Logged(usize),
+    /// Waits for the records before this pass, and may also wait for those of the pass.
+    Behind(usize),
     /// Visible once this LSN is durable.
     At(u64),
     /// Requires no durability, but may wait for the records of this pass.
@@ -286,7 +286,11 @@ impl Model {
 
     /// Restarts from a log that ends at `last_lsn`.
     pub(crate) fn restart(&mut self, last_lsn: u64, clean: bool, now: Now) -> Result<(), String> {
-        let at = self.checkpoints.iter().rposition(|c| c.newest <= last_lsn).ok_or("no checkpoint is old enough")?;
+        let at = self
+            .checkpoints
+            .iter()
+            .rposition(|c| c.newest <= last_lsn)
+            .ok_or("no checkpoint is old enough")?;
         if self.checkpoints[at].newest != last_lsn {
             return Err(format!("the log ends at {last_lsn}, inside a pass"));
         }

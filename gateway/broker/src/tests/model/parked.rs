@@ -54,7 +54,8 @@ impl Model {
     pub(crate) fn adopt_parked(&mut self, remaining: usize) -> Result<(), String> {
         let due = self.parked_due().filter(|due| *due <= self.now.wall_ms).count();
         let held = self.parked_due().count();
-        self.leaving = held.checked_sub(remaining).ok_or(format!("{remaining} messages are held, not {held}"))?;
+        self.leaving =
+            held.checked_sub(remaining).ok_or(format!("{remaining} messages are held, not {held}"))?;
         if self.leaving > due {
             return Err(format!("{} held messages have left, {due} are due", self.leaving));
         }

@@ -8,7 +8,7 @@ use super::expect::PublishResult;
 use super::hashed::weight;
 use super::routing::{is_predeclared, same};
 use super::told::field;
-use super::{Answered, Gate, DedupEntry, Model, What};
+use super::{Answered, DedupEntry, Gate, Model, What};
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, Overflow, QueueSpec, TopicSpec,
 };
@@ -102,7 +102,13 @@ impl Model {
         }
     }
 
-    fn return_unrouted(&mut self, id: ConnectionId, request: RequestId, publish: &Publish, accepted: &Accepted) {
+    fn return_unrouted(
+        &mut self,
+        id: ConnectionId,
+        request: RequestId,
+        publish: &Publish,
+        accepted: &Accepted,
+    ) {
         if publish.mandatory && !accepted.result.routed {
             self.tell(EventKind::MessageReturned, "", &[field("exchange", publish.exchange.as_str())]);
             let effect = What::Returned(request, Box::new(accepted.envelope.clone()), publish.frame.clone());
@@ -525,7 +531,8 @@ impl Model {
         let Some(exchange) = routing.exchanges.get(&binding.exchange) else { return refused("not found") };
         let mode = binding.arguments.iter().find(|(name, _)| name.as_str() == "x-match");
         let modes = ["all", "any", "all-with-x", "any-with-x"];
-        let is_valid = |value: &HeaderValue<'_>| matches!(value, HeaderValue::Text(w) if modes.contains(&&**w));
+        let is_valid =
+            |value: &HeaderValue<'_>| matches!(value, HeaderValue::Text(w) if modes.contains(&&**w));
         if let ExchangeKind::ConsistentHash(_) = exchange.kind
             && weight(&binding.key).is_none()
         {

@@ -109,7 +109,8 @@ impl Routing {
 
     /// Returns the bindings of an exchange that match a message.
     fn matching_bindings(&self, spec: &ExchangeSpec, keys: &[Name], frame: &Frame) -> Vec<&BindingSpec> {
-        let mut bindings: Vec<&BindingSpec> = self.bindings.iter().filter(|b| b.exchange == spec.name).collect();
+        let mut bindings: Vec<&BindingSpec> =
+            self.bindings.iter().filter(|b| b.exchange == spec.name).collect();
         match spec.kind.routes_as() {
             ExchangeKind::ConsistentHash(on) => {
                 winner(on, &bindings, keys, frame).map(|at| bindings.swap_remove(at)).into_iter().collect()
@@ -127,7 +128,8 @@ impl Routing {
 
     /// Removes the selected bindings and, recursively, auto-delete exchanges that become unused.
     pub(super) fn unbind(&mut self, should_remove: impl Fn(&BindingSpec) -> bool) {
-        let sources: Vec<Name> = self.bindings.iter().filter(|b| should_remove(b)).map(|b| b.exchange.clone()).collect();
+        let sources: Vec<Name> =
+            self.bindings.iter().filter(|b| should_remove(b)).map(|b| b.exchange.clone()).collect();
         self.bindings.retain(|b| !should_remove(b));
         for exchange in sources {
             let is_used = self.bindings.iter().any(|b| b.exchange == exchange);

@@ -54,7 +54,8 @@ impl Model {
         let Some(name) = queue_name else { return Ok(0) };
         let count = uids.len() as u64;
         let queue = &self.world.queues[&name];
-        let (reported, lease) = (Self::told_of(queue, &uids), queue.messages.iter().find(|m| m.uid == uids[0]));
+        let (reported, lease) =
+            (Self::told_of(queue, &uids), queue.messages.iter().find(|m| m.uid == uids[0]));
         let kind = match settle.outcome {
             Outcome::Ack => Some(EventKind::MessageAcked),
             Outcome::Requeue { .. } | Outcome::Undeliverable => Some(EventKind::MessageNacked),

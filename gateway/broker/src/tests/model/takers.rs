@@ -33,7 +33,10 @@ impl Model {
         self.head(queue).is_some()
             && self.may_hand_out(queue)
             && (waits
-                || self.connections.iter().any(|(id, c)| c.consumers.iter().any(|entry| is_eligible(*id, entry))))
+                || self
+                    .connections
+                    .iter()
+                    .any(|(id, c)| c.consumers.iter().any(|entry| is_eligible(*id, entry))))
     }
 
     pub(super) fn can_take(&self, id: ConnectionId, consumer: ConsumerId, entry: &Consumer) -> bool {
@@ -67,7 +70,8 @@ impl Model {
     /// Checks that no eligible consumer is idle while a message is ready, and that no pull is overdue.
     pub(super) fn all_given(&mut self) -> Result<(), String> {
         for (name, queue) in &self.world.queues {
-            let is_starved = |w: &&Waiter| w.is_for(queue) && self.must_give(&self.seen_by_pull(queue, w), &w.choice());
+            let is_starved =
+                |w: &&Waiter| w.is_for(queue) && self.must_give(&self.seen_by_pull(queue, w), &w.choice());
             if let Some(waiter) = self.waiters.iter().find(is_starved) {
                 return Err(format!("{name} has ready messages and {waiter:?} waits"));
             }

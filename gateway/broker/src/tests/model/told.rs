@@ -123,8 +123,8 @@ impl Model {
     pub(super) fn all_told(&mut self) -> Result<(), String> {
         for expected in std::mem::take(&mut self.told) {
             let index = self.made.iter().position(|info| expected.matches(info));
-            let index =
-                index.ok_or_else(|| format!("expected {expected:?}, but the shard emitted {:?}", self.made))?;
+            let index = index
+                .ok_or_else(|| format!("expected {expected:?}, but the shard emitted {:?}", self.made))?;
             self.made.remove(index);
             self.met(expected.kind.name());
         }

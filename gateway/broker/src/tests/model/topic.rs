@@ -114,7 +114,10 @@ impl Model {
     pub(crate) fn wait_for_turn(&mut self, waiting: usize) {
         let turn = self.events.len().saturating_sub(waiting);
         while self.shown < turn
-            && self.events.get(self.shown).is_some_and(|e| e.retained.is_none() || self.lo(e.gate) <= self.synced)
+            && self
+                .events
+                .get(self.shown)
+                .is_some_and(|e| e.retained.is_none() || self.lo(e.gate) <= self.synced)
         {
             self.shown += 1;
         }
@@ -155,7 +158,9 @@ impl Model {
                 retained.retain(|at| self.events[*at].envelope.time_ms >= time);
             }
             From::Last(count) => drop(retained.drain(..retained.len().saturating_sub(*count as usize))),
-            From::Offset(offset) => retained.retain(|at| self.events[*at].retained.is_some_and(|k| k.1 >= offset.0)),
+            From::Offset(offset) => {
+                retained.retain(|at| self.events[*at].retained.is_some_and(|k| k.1 >= offset.0))
+            }
             From::After(text) => {
                 let index = self
                     .events
@@ -232,7 +237,9 @@ impl Model {
             Some(at) => *at,
             None => {
                 let matches_key = |at: &usize| reader.matches_key(&self.events[*at].key);
-                (reader.next..self.events.len()).find(matches_key).ok_or("received an event that was never published")?
+                (reader.next..self.events.len())
+                    .find(matches_key)
+                    .ok_or("received an event that was never published")?
             }
         };
         self.check_event(at, &event)?;
@@ -289,7 +296,9 @@ impl Model {
                 Ok(())
             }
             (None, None) => Ok(()),
-            (expected_position, actual) => Err(format!("'{body}' is kept as {actual:?}, not {expected_position:?}")),
+            (expected_position, actual) => {
+                Err(format!("'{body}' is kept as {actual:?}, not {expected_position:?}"))
+            }
         }
     }
 

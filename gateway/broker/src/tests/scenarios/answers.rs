@@ -67,7 +67,8 @@ fn first_publish_on_a_full_disk_gets_one_blocked_notice() {
     assert!(peer.effects().is_empty(), "only publishers are notified");
     rig.send(&mut peer, vec![Request::Publish(message("q", "a")), Request::Publish(message("q", "b"))]);
     rig.pass();
-    let blocked_notices = |effects: &[Effect]| effects.iter().filter(|e| matches!(e, Effect::Blocked(true))).count();
+    let blocked_notices =
+        |effects: &[Effect]| effects.iter().filter(|e| matches!(e, Effect::Blocked(true))).count();
     assert_eq!(blocked_notices(&peer.effects()), 1);
     rig.core.report(Report::Room);
     rig.pass();
@@ -144,7 +145,10 @@ fn atomic_request_is_all_or_nothing() {
     assert_eq!(effects.len(), 1, "the answer waits until it is durable: {effects:?}");
     rig.settle();
     effects.extend(peer.effects());
-    assert!(matches!(&effects[0], Effect::Returned { id: returned_id, .. } if *returned_id == id), "{effects:?}");
+    assert!(
+        matches!(&effects[0], Effect::Returned { id: returned_id, .. } if *returned_id == id),
+        "{effects:?}"
+    );
     let Effect::Reply(_, Ok(Reply::Atomic(published))) = &effects[1] else { panic!("{effects:?}") };
     assert_eq!(published.iter().map(|p| p.queues).collect::<Vec<_>>(), [1, 0]);
 }
@@ -159,7 +163,9 @@ fn duplicate_publish_returns_the_original_result() {
     };
     let Ok(Reply::Published(first)) = rig.call(&mut peer, publish(1, "a")) else { panic!("published") };
     for _ in 0..2 {
-        let Ok(Reply::Published(repeated)) = rig.call(&mut peer, publish(1, "a")) else { panic!("published") };
+        let Ok(Reply::Published(repeated)) = rig.call(&mut peer, publish(1, "a")) else {
+            panic!("published")
+        };
         assert!(repeated.duplicate);
         assert_eq!((repeated.offset, repeated.cursor), (first.offset, first.cursor));
         assert!(matches!(rig.call(&mut peer, publish(2, "b")), Err(BrokerError::Conflict)));

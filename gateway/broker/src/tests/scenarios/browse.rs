@@ -64,7 +64,11 @@ fn browse_pages_by_count_and_size() {
     assert_eq!(browse_page(&mut rig, &mut peer, Some(u64::MAX), 2, 1 << 20), (ready(&[]), false));
     let frame_len = frame("a").as_bytes().len() as u64;
     assert_eq!(browse_page(&mut rig, &mut peer, None, 9, 2 * frame_len), (ready(&["a", "b"]), true));
-    assert_eq!(browse_page(&mut rig, &mut peer, None, 9, 0), (ready(&["a"]), true), "the first message ignores the size limit");
+    assert_eq!(
+        browse_page(&mut rig, &mut peer, None, 9, 0),
+        (ready(&["a"]), true),
+        "the first message ignores the size limit"
+    );
 }
 
 #[test]
@@ -80,7 +84,8 @@ fn browse_reads_uncached_bodies() {
     let request = Browse { queue: name("q"), after: None, max: 10, bytes_max: 1 << 20 };
     rig.send(&mut peer, vec![Request::Browse(request)]);
     let browsed = rig.until_browsed(&mut peer);
-    let texts: Vec<_> = browsed.iter().map(|m| String::from_utf8_lossy(m.frame.data()).into_owned()).collect();
+    let texts: Vec<_> =
+        browsed.iter().map(|m| String::from_utf8_lossy(m.frame.data()).into_owned()).collect();
     assert_eq!(texts, ["a", "b", "c"]);
 }
 

@@ -61,7 +61,10 @@ fn cancelled_pull_leaves_the_group() {
     cancel_call(&mut rig, Vec::new());
     assert_eq!(members(&mut rig, &mut peer), 1);
     publish(&mut rig, &mut peer, &["a"]);
-    assert_eq!(fetched(&mut waiting).iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(), [("a".into(), 1)]);
+    assert_eq!(
+        fetched(&mut waiting).iter().map(|d| (text(d), d.attempt)).collect::<Vec<_>>(),
+        [("a".into(), 1)]
+    );
 }
 
 #[test]

@@ -146,7 +146,8 @@ fn retry_queue_returns_a_message_after_every_rejection() {
         if round > 0 {
             assert_eq!(counts, [(DeathReason::Expired, round), (DeathReason::Rejected, round)]);
         }
-        rig.call(&mut peer, Request::Settle(settlement(1, &[seq(&received)], Outcome::Reject))).expect("rejected");
+        rig.call(&mut peer, Request::Settle(settlement(1, &[seq(&received)], Outcome::Reject)))
+            .expect("rejected");
         rig.wait(99);
         rig.settle();
         assert!(peer.deliveries().is_empty(), "the deadline has not passed");
@@ -303,7 +304,11 @@ fn dead_letter_is_hashed_by_the_same_property_as_a_publish() {
         rig.wait(10);
         rig.settle();
         for (at, to) in targets.iter().enumerate() {
-            assert_eq!(info(&mut rig, &mut peer, to).ready, 2 * expected[at], "{to}, cache {cache_bytes_max}");
+            assert_eq!(
+                info(&mut rig, &mut peer, to).ready,
+                2 * expected[at],
+                "{to}, cache {cache_bytes_max}"
+            );
         }
     }
 }

@@ -168,7 +168,10 @@ fn uncached_message_is_routed_by_its_headers() {
             color.as_bytes(),
             &limits,
         );
-        rig.put(&mut peer, Publish { frame: frame.expect("a frame"), ..delayed_publish("later", "k", "", 100) });
+        rig.put(
+            &mut peer,
+            Publish { frame: frame.expect("a frame"), ..delayed_publish("later", "k", "", 100) },
+        );
     }
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();

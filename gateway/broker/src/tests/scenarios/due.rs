@@ -10,8 +10,6 @@ use crate::types::request::{Consume, JobRequest, NewJob, Outcome, Publish, Reque
 
 const MESSAGES: usize = 1500;
 
-
-
 /// Advances time by a random amount and returns the previous time.
 fn step(rig: &mut Rig, rng: &mut TestRng) -> u64 {
     let before = rig.now.wall_ms;

@@ -70,7 +70,8 @@ fn run_workload(rig: &mut Rig) {
     for (seq, outcome) in seqs.iter().zip([Outcome::Ack, Outcome::Reject, Outcome::Requeue { delay_ms: 0 }]) {
         rig.call(&mut peer, Request::Settle(settlement(1, &[*seq], outcome))).expect("settled");
     }
-    let unroutable = Publish { mandatory: true, ..Publish::new(name("amq.direct"), name("none"), frame("m")) };
+    let unroutable =
+        Publish { mandatory: true, ..Publish::new(name("amq.direct"), name("none"), frame("m")) };
     rig.put(&mut peer, unroutable);
     define(rig, &mut peer, Define::Purge(name("q")));
     define(rig, &mut peer, Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: false });
@@ -169,7 +170,8 @@ fn protocol_reports_and_settlement_details_appear_in_events() {
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();
     let details = Said { word: Word::Nack, channel: Some(3), tag: Some(77), multiple: true };
-    rig.call(&mut peer, Request::SettleAs(settlement(1, &[Seq(1)], Outcome::Reject), details)).expect("settled");
+    rig.call(&mut peer, Request::SettleAs(settlement(1, &[Seq(1)], Outcome::Reject), details))
+        .expect("settled");
     rig.disconnect(peer);
     let failing = rig.connect();
     rig.core.take(

@@ -49,7 +49,9 @@ fn redeclaration_reports_the_first_differing_property() {
     let hash = |header: &str| ExchangeKind::ConsistentHash(HashOn::Header(name(header)));
     let first = ExchangeSpec { alternate: Some(name("alt")), ..spec("x", hash("h")) };
     declare(&mut rig, &mut peer, first.clone()).expect("declared");
-    let Ok(Reply::Exchange(redeclared)) = declare(&mut rig, &mut peer, first.clone()) else { panic!("declared") };
+    let Ok(Reply::Exchange(redeclared)) = declare(&mut rig, &mut peer, first.clone()) else {
+        panic!("declared")
+    };
     assert_eq!((redeclared.kind.clone(), redeclared.alternate.as_deref()), (hash("h"), Some("alt")));
     let arguments: Vec<_> = redeclared.arguments().iter().map(|(n, v)| format!("{n}={v:?}")).collect();
     assert_eq!(arguments, ["hash-header=Text(\"h\")", "alternate-exchange=Text(\"alt\")"]);
@@ -121,7 +123,11 @@ fn auto_delete_exchange_is_deleted_with_its_last_binding() {
     }
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
     bind(&mut rig, &mut peer, binding("amq.direct", to_exchange("a"), "k"));
-    assert_eq!(exchanges(&mut rig, &mut peer), ["a", "b", "c"], "inbound bindings do not trigger auto-deletion");
+    assert_eq!(
+        exchanges(&mut rig, &mut peer),
+        ["a", "b", "c"],
+        "inbound bindings do not trigger auto-deletion"
+    );
     // With the chain a -> b -> q, deleting q deletes b and then a.
     bind(&mut rig, &mut peer, binding("a", to_exchange("b"), ""));
     bind(&mut rig, &mut peer, binding("b", to_queue("q"), ""));

@@ -92,7 +92,8 @@ impl Transcript {
         let same = self.0.iter().zip(&expected.0).position(differs);
         let at = same.unwrap_or_else(|| self.0.len().min(expected.0.len()));
         let excerpt = |transcript: &Self| {
-            String::from_utf8_lossy(&transcript.0[at.saturating_sub(150)..transcript.0.len().min(at + 150)]).into_owned()
+            String::from_utf8_lossy(&transcript.0[at.saturating_sub(150)..transcript.0.len().min(at + 150)])
+                .into_owned()
         };
         panic!("{context}, byte {at}:\n{}\nis now\n{}", excerpt(self), excerpt(expected));
     }

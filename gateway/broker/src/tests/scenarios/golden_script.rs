@@ -362,8 +362,10 @@ pub(super) fn first(s: &mut Script) {
     let body = s.log_with(Record::Move { queue: work, seq: second, body: in_memory(&relocated) }, &relocated);
     s.log(Record::Move { queue: dead, seq: letter, body: shared(body) });
     let relocated = frame("event 2");
-    let body =
-        s.log_with(Record::MoveEvent { topic: news, offset: Offset(2), body: in_memory(&relocated) }, &relocated);
+    let body = s.log_with(
+        Record::MoveEvent { topic: news, offset: Offset(2), body: in_memory(&relocated) },
+        &relocated,
+    );
     let body = shared(body);
     s.log(Record::MoveEvent { topic: news, offset: Offset(3), body });
     let spilled = frame("transient");

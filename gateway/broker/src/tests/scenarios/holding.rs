@@ -40,7 +40,10 @@ fn low_disk_space_blocks_publishers_with_hysteresis() {
     report_free_space(&mut rig, Some(1000));
     assert_eq!((blocked_notices(&mut peer), rig.shared().gate.closed_for()), (vec![], None));
     report_free_space(&mut rig, Some(999));
-    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.closed_for()), (vec![true], Some(Hold::DiskLow)));
+    assert_eq!(
+        (blocked_notices(&mut peer), rig.shared().gate.closed_for()),
+        (vec![true], Some(Hold::DiskLow))
+    );
     report_free_space(&mut rig, Some(1249));
     assert_eq!(blocked_notices(&mut peer), [], "still below the resume threshold");
     report_free_space(&mut rig, Some(1250));
@@ -62,7 +65,10 @@ fn full_index_blocks_publishers_until_consumers_drain_it() {
         report_free_space(&mut rig, None);
         assert!(n < 10_000, "the index has no limit");
     }
-    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.closed_for()), (vec![true], Some(Hold::IndexMemory)));
+    assert_eq!(
+        (blocked_notices(&mut peer), rig.shared().gate.closed_for()),
+        (vec![true], Some(Hold::IndexMemory))
+    );
     let index = rig.shared().metrics.index_bytes.load(Ordering::Relaxed);
     assert!((100_001..200_000).contains(&index), "{index} bytes for {n} messages");
     let mut worker = rig.connect();
@@ -83,7 +89,10 @@ fn write_backlog_blocks_publishers_until_it_halves() {
         rig.send(&mut peer, vec![Request::Publish(message("q", &body))]);
         rig.pass();
     }
-    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.closed_for()), (vec![true], Some(Hold::LogQueue)));
+    assert_eq!(
+        (blocked_notices(&mut peer), rig.shared().gate.closed_for()),
+        (vec![true], Some(Hold::LogQueue))
+    );
     rig.store.release(1);
     rig.pass();
     rig.pass();

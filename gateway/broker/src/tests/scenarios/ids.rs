@@ -60,7 +60,8 @@ fn reused_queue_ids_do_not_repeat_sequence_numbers() {
     for n in 0..3 {
         rig.call(&mut peer, queue(&n.to_string(), QueueProperties::default())).expect("declared");
     }
-    let error = rig.call(&mut peer, queue("more", QueueProperties::default())).expect_err("ids are exhausted");
+    let error =
+        rig.call(&mut peer, queue("more", QueueProperties::default())).expect_err("ids are exhausted");
     assert!(matches!(error, BrokerError::Limit { .. }), "{error}");
     assert!(seen.len() > 50);
 }

@@ -210,7 +210,11 @@ fn shorter_of_message_and_queue_ttl_applies() {
     }
     let deaths: Vec<_> = received.iter().map(|d| (text(d), d.envelope.deaths[0].ttl_ms)).collect();
     let expected = [("own", Some(400)), ("both", Some(9000)), ("queue's", None)];
-    assert_eq!(deaths, expected.map(|(body, ttl)| (body.to_owned(), ttl)), "the history records the publisher's TTL");
+    assert_eq!(
+        deaths,
+        expected.map(|(body, ttl)| (body.to_owned(), ttl)),
+        "the history records the publisher's TTL"
+    );
 }
 
 #[test]

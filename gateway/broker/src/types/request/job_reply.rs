@@ -7,12 +7,12 @@ use framegate_frame::Frame;
 
 use super::job_stats::{DeadFigures, JobFigures, JobHistory};
 use super::jobs::JobWorker;
-use crate::types::schedule::{PatternError, Schedule};
 use crate::types::flow::{ChildEnd, JobTies};
 use crate::types::ids::Token;
 use crate::types::job::{Job, JobCare, JobId, JobRate, JobReason, JobState};
 use crate::types::job_group::JobGroupInfo;
 use crate::types::name::Name;
+use crate::types::schedule::{PatternError, Schedule};
 
 /// The reply to a job request.
 #[derive(Debug, Clone)]

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::types::schedule::Schedule;
 use crate::types::job::JobReason;
 use crate::types::name::Name;
 use crate::types::request::{JobCounts, JobWorker};
+use crate::types::schedule::Schedule;
 
 /// Job statistics for the queues of a vhost that the user may read.
 #[derive(Debug, Clone, Default)]

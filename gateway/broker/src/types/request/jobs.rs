@@ -7,12 +7,12 @@ use framegate_frame::Frame;
 
 use super::job_stats::{DeadFilter, DeadList};
 use super::restored::RestoredJob;
-use crate::types::schedule::{NewSchedule, Schedule};
 use crate::types::flow::NewTies;
 use crate::types::ids::{ConsumerId, Token};
 use crate::types::job::{JobId, JobRate, JobState, JobTerms};
 use crate::types::job_group::{JobChoice, JobGroup, JobGroupChange, NewGroup};
 use crate::types::name::Name;
+use crate::types::schedule::{NewSchedule, Schedule};
 
 /// A job request. The requests of a batch are processed in order.
 #[derive(Debug, Clone)]

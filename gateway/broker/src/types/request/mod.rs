@@ -1,19 +1,17 @@
 //! Requests that sessions submit to the broker, and their replies.
 
-mod job_stats;
 mod job_reply;
+mod job_stats;
 mod jobs;
 mod reply;
 mod restored;
 
 use framegate_frame::Frame;
 
-pub use job_stats::{
-    DeadFigures, DeadFilter, DeadList, JobFigures, JobHistory, JobQueueFigures, JobTotals,
-};
 pub use job_reply::{
     JobAside, JobCounts, JobDue, JobError, JobEvent, JobEventKind, JobInfo, JobLimits, JobReply,
 };
+pub use job_stats::{DeadFigures, DeadFilter, DeadList, JobFigures, JobHistory, JobQueueFigures, JobTotals};
 pub use jobs::{
     JobAck, JobCareChange, JobChange, JobExtend, JobFail, JobList, JobPull, JobRequest, JobWatch, JobWorker,
     NewJob,

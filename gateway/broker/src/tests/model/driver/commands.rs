@@ -261,8 +261,6 @@ impl Random {
         Self { rng: TestRng::new(seed), queues, groups: seed % 3 == 1 && !jobs, jobs }
     }
 
-    
-
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.rng.below(bound)
     }
@@ -386,7 +384,9 @@ impl Random {
                 ModelCommand::DeleteQueue { peer, queue, if_unused, if_empty }
             }
             135..=137 => ModelCommand::Purge { peer, queue },
-            138..=140 => ModelCommand::DeclareExchange { peer, exchange: self.any(), mismatch: self.one_in(6) },
+            138..=140 => {
+                ModelCommand::DeclareExchange { peer, exchange: self.any(), mismatch: self.one_in(6) }
+            }
             141 => ModelCommand::DeleteExchange { peer, exchange: self.any(), if_unused: self.one_in(2) },
             142..=151 => {
                 let binding = Binding {

@@ -43,7 +43,9 @@ impl Life {
         for at in 0..self.peers.len() {
             let id = self.peers[at].id;
             let decided = self.served_pulls(id, streams.get(&(id, None)));
-            streams.extend(decided.into_iter().map(|(request, observed)| ((id, Some(request)), [observed].into())));
+            streams.extend(
+                decided.into_iter().map(|(request, observed)| ((id, Some(request)), [observed].into())),
+            );
         }
         while streams.values().any(|stream| !stream.is_empty()) {
             let mut errors = Vec::new();
@@ -70,7 +72,9 @@ impl Life {
         for (slot, subscription) in &mut self.subscriptions {
             for item in self.rig.read(subscription) {
                 let observed = self.model.hear(*slot, &item);
-                observed.map_err(|error| format!("subscription {slot}: {error}, received {}", describe_item(&item)))?;
+                observed.map_err(|error| {
+                    format!("subscription {slot}: {error}, received {}", describe_item(&item))
+                })?;
             }
         }
         if self.rig.load() {
@@ -81,7 +85,11 @@ impl Life {
     }
 
     /// Returns newly served pulls, including those whose replies are waiting for durability.
-    fn served_pulls(&self, id: ConnectionId, stream: Option<&VecDeque<Observed>>) -> Vec<(RequestId, Observed)> {
+    fn served_pulls(
+        &self,
+        id: ConnectionId,
+        stream: Option<&VecDeque<Observed>>,
+    ) -> Vec<(RequestId, Observed)> {
         let received = stream.into_iter().flatten();
         let received = received.filter_map(|h| if let Observed::Effect(e) = h { Some(e) } else { None });
         let waits = self.rig.core.connections.get(&id).map(|c| c.gated.iter().map(|g| &g.1));
@@ -231,7 +239,8 @@ impl Life {
             return Err("no list of exchanges".to_owned());
         };
         let is_declared = |n: &crate::types::name::Name| !n.is_empty() && !n.starts_with("amq.");
-        let actual: Vec<_> = exchanges.iter().filter(|e| is_declared(&e.name)).map(|e| (&e.name, &e.kind)).collect();
+        let actual: Vec<_> =
+            exchanges.iter().filter(|e| is_declared(&e.name)).map(|e| (&e.name, &e.kind)).collect();
         let routing = &self.model.world.routing;
         let expected: Vec<_> =
             routing.exchanges.values().filter(|e| is_declared(&e.name)).map(|e| (&e.name, &e.kind)).collect();

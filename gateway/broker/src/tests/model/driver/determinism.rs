@@ -48,7 +48,11 @@ fn replay_is_deterministic() {
                 while life.rig.store.waiting() > 0 {
                     life.step(&ModelCommand::Release(u64::MAX)).expect("written");
                 }
-                assert_eq!(replayed_hash(&life), life.rig.core.durable.content_hash(), "seed {seed}, command {at}");
+                assert_eq!(
+                    replayed_hash(&life),
+                    life.rig.core.durable.content_hash(),
+                    "seed {seed}, command {at}"
+                );
             }
         }
         life.step(&ModelCommand::Cut).expect("restarted");

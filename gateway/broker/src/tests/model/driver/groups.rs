@@ -88,7 +88,11 @@ impl GroupCommand {
     pub(super) fn requests(&self, model: &Model, id: ConnectionId) -> Vec<Request> {
         match self {
             Self::Declare { group, start, at, mismatch } => {
-                vec![Request::Define(Define::Group(spec(*group, start_position(model, *start, *at), *mismatch)))]
+                vec![Request::Define(Define::Group(spec(
+                    *group,
+                    start_position(model, *start, *at),
+                    *mismatch,
+                )))]
             }
             Self::Delete { group } => {
                 let (topic, group) = group_key(*group);
@@ -178,7 +182,7 @@ fn member(group: Name, filter: u64) -> Member {
     let filters: [(&str, &str); 3] = [("colour", "red"), ("size", "big"), ("size", "small")];
     let selected = filters.get((filter % 4) as usize);
     let filter = selected.map(|(attribute, value)| Arc::new(Attribute(attribute, value)) as Arc<dyn Filter>);
-    Member { filter, ..Member::groups(group) }
+    Member { filter, ..Member::of(group) }
 }
 
 /// A filter on the value of one attribute.
@@ -286,7 +290,8 @@ impl Life {
         }
         let topic_name = pick(&["t.a", "t.b"], self.model.now.wall_ms);
         if let Some(topic) = self.model.world.topics.get(&name(topic_name)) {
-            let Ok(Reply::Presence(presence)) = self.rig.core.query(&name("/"), Query::Presence(name(topic_name)))
+            let Ok(Reply::Presence(presence)) =
+                self.rig.core.query(&name("/"), Query::Presence(name(topic_name)))
             else {
                 return Err(format!("no presence of {topic_name}"));
             };
@@ -294,7 +299,9 @@ impl Life {
             let expected: usize = groups.map(|(_, g)| g.members.len()).sum();
             let subscribers = self.model.subscribers(topic_name);
             if (presence.members.len(), presence.subscribers) != (expected, subscribers) {
-                return Err(format!("presence of {topic_name} {presence:?}, not {expected} and {subscribers}"));
+                return Err(format!(
+                    "presence of {topic_name} {presence:?}, not {expected} and {subscribers}"
+                ));
             }
         }
         Ok(())

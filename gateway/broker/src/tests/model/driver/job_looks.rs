@@ -72,7 +72,8 @@ impl Life {
         }
         let jobs = &self.rig.core.durable.jobs;
         self.model.adopt_gone(|id| jobs.find(&name("/"), id).is_some())?;
-        let chosen = |(id, modelled): (&JobId, &std::rc::Rc<JobNow>)| modelled.chosen.map(|_| JobId::clone(id));
+        let chosen =
+            |(id, modelled): (&JobId, &std::rc::Rc<JobNow>)| modelled.chosen.map(|_| JobId::clone(id));
         let chosen: Vec<JobId> = self.model.world.jobs.all.iter().filter_map(chosen).collect();
         for id in chosen {
             // A job that was retried immediately may already have completed and been removed.
@@ -139,12 +140,14 @@ impl Life {
         let Ok(Reply::Job(JobReply::Jobs(jobs))) = reply else {
             return Err(format!("no jobs of {queue}: {reply:?}"));
         };
-        let expected_count = self.model.world.jobs.all.values().filter(|modelled| modelled.job.queue == *queue).count();
+        let expected_count =
+            self.model.world.jobs.all.values().filter(|modelled| modelled.job.queue == *queue).count();
         if jobs.len() != expected_count || !jobs.is_sorted_by_key(|info| info.job.created_ms) {
             return Err(format!("{queue} has {} jobs, not {expected_count}", jobs.len()));
         }
         for info in &jobs {
-            let modelled = self.model.world.jobs.all.get(&info.job.id).ok_or(format!("{info:?} is not known"))?;
+            let modelled =
+                self.model.world.jobs.all.get(&info.job.id).ok_or(format!("{info:?} is not known"))?;
             let JobInfo { job, state, frame, ties, .. } = info;
             let expected_relations = self.model.shown_ties(&job.id);
             if ties.as_deref() != expected_relations.as_ref() {

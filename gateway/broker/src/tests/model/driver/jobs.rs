@@ -262,8 +262,9 @@ impl JobCommand {
         let (queue, n) = (self.queue(), self.number);
         let (any, any_token) = self.pick(model, 0, |entry| entry.job.queue == queue || self.one_in(9, 2));
         let remove = [None, None, None, Some(true), Some(false)][(n / 3 % 5) as usize];
-        let change =
-            |change| JobRequest::Change(JobId::clone(&any), any_token.filter(|_| !self.one_in(11, 3)), change);
+        let change = |change| {
+            JobRequest::Change(JobId::clone(&any), any_token.filter(|_| !self.one_in(11, 3)), change)
+        };
         let id = self.one_in(2, 1).then(|| JobId::clone(&any));
         let max = 1 + (n % 5) as u32;
         let seconds = |all: &[u64]| all[(n % all.len() as u64) as usize];
@@ -274,7 +275,12 @@ impl JobCommand {
             JobOp::TakeKey => JobRequest::Push(vec![self.key_takeover(model, message)]),
             JobOp::Restore => {
                 let remaining = n % 4;
-                JobRequest::Restore((0..=remaining).rev().map(|remaining| self.restored_job(model, message, remaining)).collect())
+                JobRequest::Restore(
+                    (0..=remaining)
+                        .rev()
+                        .map(|remaining| self.restored_job(model, message, remaining))
+                        .collect(),
+                )
             }
             JobOp::RestoreSchedule => {
                 let what = self.schedule(message);
@@ -399,7 +405,9 @@ impl JobCommand {
             JobOp::Unschedule => JobRequest::Unschedule(Arc::from(pick(&SCHEDULES, self.job))),
             JobOp::Flow => JobRequest::PushFlow(self.flow(model, message)),
             JobOp::Adopt => JobRequest::Adopt { child: any, parent: self.pick(model, 1, |_| true).0 },
-            JobOp::Disown => JobRequest::Disown(self.pick(model, 0, |entry| model.has_parent(&entry.job.id)).0),
+            JobOp::Disown => {
+                JobRequest::Disown(self.pick(model, 0, |entry| model.has_parent(&entry.job.id)).0)
+            }
             JobOp::RemoveChildren => JobRequest::RemoveChildren(any),
             JobOp::AwaitChildren => {
                 let (id, token) = self.active(model, 0);
@@ -411,7 +419,9 @@ impl JobCommand {
                 16 | 17 => JobRequest::History(queue, self.one_in(2, 1)),
                 9 => JobRequest::Group(queue, self.pick_group()),
                 10 => JobRequest::CountGrouped(queue),
-                11..=13 => JobRequest::Children(self.pick(model, 0, |entry| model.has_needs(&entry.job.id)).0),
+                11..=13 => {
+                    JobRequest::Children(self.pick(model, 0, |entry| model.has_needs(&entry.job.id)).0)
+                }
                 0 => JobRequest::Counts(queue),
                 1 => JobRequest::Queues,
                 2 => JobRequest::Care(queue),

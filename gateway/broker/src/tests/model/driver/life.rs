@@ -239,7 +239,10 @@ impl Life {
                 };
                 (
                     *peer,
-                    vec![Request::Atomic(predictable_batch(&self.model, parts.iter().filter_map(part).collect()))],
+                    vec![Request::Atomic(predictable_batch(
+                        &self.model,
+                        parts.iter().filter_map(part).collect(),
+                    ))],
                 )
             }
             ModelCommand::Consume { peer, consumer, queue, prefetch, pool, terms, rank } => (
@@ -338,7 +341,9 @@ impl Life {
         let Ok(Reply::Queues(queues)) = self.rig.core.query(&name("/"), Query::Queues) else {
             return Err("no list of queues".to_owned());
         };
-        let is_new = |queue: &&Name| queue.starts_with(GENERATED_PREFIX) && !self.model.world.queues.contains_key(*queue);
+        let is_new = |queue: &&Name| {
+            queue.starts_with(GENERATED_PREFIX) && !self.model.world.queues.contains_key(*queue)
+        };
         let mut generated = queues.iter().map(|q| &q.name).filter(is_new);
         let (Some(generated), None) = (generated.next(), generated.next()) else {
             return Err("expected exactly one generated queue".to_owned());

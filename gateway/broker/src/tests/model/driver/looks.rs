@@ -50,7 +50,11 @@ impl Life {
         let answer = self.ask(|core, to| core.browse(to, id, &name("/"), &browse));
         let modelled = self.model.world.queues.get(&queue);
         let Some(modelled) = modelled.filter(|q| q.owner.is_none_or(|owner| owner == id)) else {
-            return if answer.is_err() { Ok(()) } else { Err(format!("{queue} should be inaccessible: {answer:?}")) };
+            return if answer.is_err() {
+                Ok(())
+            } else {
+                Err(format!("{queue} should be inaccessible: {answer:?}"))
+            };
         };
         let Ok(Reply::Browsed { messages, more }) = answer else {
             return Err(format!("browsing {queue} failed: {answer:?}"));
@@ -87,7 +91,9 @@ impl Life {
         let modelled = self.model.world.topics.get(&topic).map(|t| (t.first(), t.next));
         let from = match from % 4 {
             0 => GroupStart::Earliest,
-            1 => GroupStart::Offset(Offset(modelled.map_or(0, |(first, next)| first + at % (next - first + 1)))),
+            1 => GroupStart::Offset(Offset(
+                modelled.map_or(0, |(first, next)| first + at % (next - first + 1)),
+            )),
             2 => GroupStart::Time(self.model.now.wall_ms.saturating_sub(at % 4000)),
             _ => GroupStart::Latest,
         };
@@ -95,7 +101,11 @@ impl Life {
         let query = HistoryQuery { topic: topic.clone(), from, before: None, until_ms: None, max };
         let answer = self.ask(|core, to| core.history(to, &name("/"), query));
         let Some(modelled) = self.model.world.topics.get(&topic) else {
-            return if answer.is_err() { Ok(()) } else { Err(format!("{topic} should be inaccessible: {answer:?}")) };
+            return if answer.is_err() {
+                Ok(())
+            } else {
+                Err(format!("{topic} should be inaccessible: {answer:?}"))
+            };
         };
         let Ok(Reply::History(history)) = answer else {
             return Err(format!("no history of {topic}: {answer:?}"));

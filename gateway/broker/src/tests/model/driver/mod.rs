@@ -83,7 +83,7 @@ fn run_seed(seed: u64, count: usize, failed: &AtomicBool) -> Result<Counts, Stri
     let mut random = Random::new(seed);
     let room = ROOMS[random.below(ROOMS.len() as u64) as usize];
     let commands: Vec<ModelCommand> = (0..count).map(|_| random.command()).collect();
-    
+
     if failed.load(Ordering::Relaxed) {
         return Ok(Counts::new());
     }
@@ -291,8 +291,12 @@ fn shard_matches_the_model_for_random_commands() {
     let first = env_number("MODEL_SEED", 1);
     let seeds: Vec<u64> = (0..commands.div_ceil(COMMANDS_PER_RUN) as u64).map(|n| first + n).collect();
     let failed = AtomicBool::new(false);
-let run =
-        |seeds: Vec<u64>| seeds.into_iter().map(|seed| run_seed(seed, COMMANDS_PER_RUN.min(commands), &failed)).collect::<Vec<_>>();
+    let run = |seeds: Vec<u64>| {
+        seeds
+            .into_iter()
+            .map(|seed| run_seed(seed, COMMANDS_PER_RUN.min(commands), &failed))
+            .collect::<Vec<_>>()
+    };
     let results: Vec<_> = std::thread::scope(|scope| {
         let halves: Vec<Vec<u64>> =
             [0, 1].map(|half| seeds.iter().copied().filter(|s| s % 2 == half).collect()).into();
@@ -307,7 +311,8 @@ let run =
     }
     println!("{coverage:?}");
     if commands >= COMMANDS {
-        let missing: Vec<_> = REQUIRED_COVERAGE.iter().filter(|label| !coverage.contains_key(**label)).collect();
+        let missing: Vec<_> =
+            REQUIRED_COVERAGE.iter().filter(|label| !coverage.contains_key(**label)).collect();
         assert!(missing.is_empty(), "not covered: {missing:?}");
     }
 }

@@ -59,8 +59,13 @@ impl JobCommand {
 
     /// Generates dependencies: one that may exist, one that is resolved, and possibly a future one.
     fn needs(&self, model: &Model, job: &Job) -> Vec<RestoredNeed> {
-        let need =
-            |id, is_over| RestoredNeed { id, is_child: self.one_in(2, 4), is_awaited: true, is_over, end: None };
+        let need = |id, is_over| RestoredNeed {
+            id,
+            is_child: self.one_in(2, 4),
+            is_awaited: true,
+            is_over,
+            end: None,
+        };
         let end = Some((job.queue.clone(), ChildOutcome::Result("over".into())));
         let mut needs = vec![
             need(self.pick(model, 0, |_| true).0, false),

@@ -1,16 +1,16 @@
-//! Records of snapshots (what no single decision says) and of moves (a body that was written again elsewhere).
+//! Records written by snapshots, compaction and repair.
 //!
 //! ```text
-//! STANDING       queues, topics (numbers given so far), block time in ms: first record of a snapshot
-//! AT             LSN: where the record that follows stood in the log
+//! SNAPSHOT_START queue and topic id counters, block time in ms
+//! AT             the original LSN of the next record
 //! QUEUE_NUMBERS  queue, next sequence number, delivered up to
-//! TOPIC_NUMBERS  topic, next offset, LSN of the newest event that is no longer kept
-//! REMEMBERED     time ms, LSN, offset + 1 or 0, key 16 bytes, content u64
+//! TOPIC_NUMBERS  topic, next offset, LSN of the newest event removed by retention
+//! DEDUP          time ms, LSN, offset + 1 or 0, key 16 bytes, content u64
 //! MOVE           queue, seq, frame bytes to the end;   MOVE_REF        queue, seq, block, offset, length
 //! MOVE_EVENT     topic, offset, frame bytes to the end; MOVE_EVENT_REF topic, offset, block, offset, length
-//! LOST           any bytes: what stood here was damaged and is gone (written by a repair)
+//! LOST           padding in place of damaged data
 //! ```
-//! The content of a move stands in `encode.rs` and `decode.rs`, where bodies are handled.
+//! Move records are implemented in `encode.rs` and `decode.rs`, with the other records that carry bodies.
 
 use framegate_storage::{Lsn, put_varint};
 
@@ -19,39 +19,41 @@ use super::{Record, RecordKind};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::message::Dedup;
 
-/// Records that say that others are lost: exactly so many of exactly so many bytes. `None` when none fit.
+/// Builds `count` placeholder records that occupy exactly `bytes` bytes, for a repair to write over damaged
+/// data. Returns `None` if no such encoding exists.
 #[must_use]
 pub fn lost_records(count: u32, bytes: usize) -> Option<Vec<u8>> {
-    const LEAST: usize = 3;
+    const RECORD_BYTES_MIN: usize = 3;
     let kind = RecordKind::Lost;
-    let one = |out: &mut Vec<u8>, content: usize| {
+    let put_record = |out: &mut Vec<u8>, content: usize| {
         out.extend_from_slice(&[kind as u8, kind.flags()]);
         put_varint(out, content as u64);
         out.resize(out.len() + content, 0);
     };
     let others = (count as usize).checked_sub(1)?;
-    let last = bytes.checked_sub(others * LEAST)?;
-    // the last one is as long as it must be; where a length is not possible, the first one is a byte longer
+    let last = bytes.checked_sub(others * RECORD_BYTES_MIN)?;
+    // The last record takes up the remainder. If its size has no encoding, the first record takes one byte of
+    // it.
     let content = |last: usize| {
         (1..=5).find_map(|len| {
             let content = last.checked_sub(2 + len)?;
             (framegate_storage::varint_len(content as u64) == len).then_some(content)
         })
     };
-    let (longer, content) = match content(last) {
+    let (padding, content) = match content(last) {
         Some(content) => (0, content),
         None if others > 0 => (1, content(last.checked_sub(1)?)?),
         None => return None,
     };
     let mut out = Vec::with_capacity(bytes);
     for at in 0..others {
-        one(&mut out, if at == 0 { longer } else { 0 });
+        put_record(&mut out, if at == 0 { padding } else { 0 });
     }
-    one(&mut out, content);
+    put_record(&mut out, content);
     Some(out)
 }
 
-/// Appends the content of a record of a snapshot; false when it is another one.
+/// Encodes a snapshot record. Returns `false` for other records.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     match record {
         Record::Standing { queues, topics, time_ms } => {
@@ -82,7 +84,7 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     true
 }
 
-/// Reads one; `None` when it is another kind.
+/// Decodes a snapshot record. Returns `None` for other kinds.
 pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Option<Record>, DecodeError> {
     Ok(Some(match kind {
         RecordKind::Standing => Record::Standing {
@@ -99,7 +101,7 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Option<Record
         RecordKind::TopicNumbers => Record::TopicNumbers {
             topic: TopicId(f.number32("topic")?),
             next: Offset(f.number("next")?),
-            gone_to: Lsn(f.number("gone to")?),
+            gone_to: Lsn(f.number("trimmed LSN")?),
         },
         RecordKind::Remembered => {
             let (time_ms, lsn) = (f.number("time")?, Lsn(f.number("position")?));
@@ -119,10 +121,10 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Option<Record
 mod tests {
     use super::*;
     use crate::record::Reader;
-    use crate::state::State;
+    use crate::record::tests::FixedContext;
 
     #[test]
-    fn lost_records_have_exactly_the_length_and_the_number_asked_for() {
+    fn lost_records_have_the_requested_size_and_count() {
         for count in [1, 2, 7] {
             let mut missing = 0;
             for bytes in 0..20_000 {
@@ -132,15 +134,15 @@ mod tests {
                 };
                 assert_eq!(records.len(), bytes);
                 let mut reader = Reader::new(&records);
-                let state = State::default();
+
                 let mut read = 0;
-                while let Some(record) = reader.next(&state).expect("records") {
+                while let Some(record) = reader.next(&FixedContext).expect("records") {
                     assert_eq!(record, Some(Record::Lost));
                     read += 1;
                 }
                 assert_eq!(read, count);
             }
-            // a length byte more makes two lengths of a single record impossible
+            // Where the length varint grows, a single record skips a size. That happens twice in this range.
             assert_eq!(missing, if count == 1 { 2 } else { 0 });
         }
     }

@@ -1,19 +1,23 @@
-//! The life of a job as bytes, the same in the log and in memory. What is usual is not said, and what a job is listed by comes first.
+//! The encoding of job state, shared by the log and the in-memory index.
+//!
+//! Default values are omitted, and indexed fields come first.
 //!
 //! ```text
-//! life   bits u8 (0 and 1 phase, 2 the client gave the id, 3 it came as a message of another protocol, 4 its log is unchanged),
-//!        said varint, created ms, finished, terms, then what `said` has a bit for, in the order of `take_life`
+//! state  flags u8 (0-1 phase, 2 client-supplied id, 3 published as a plain message, 4 log unchanged),
+//!        presence mask varint, created ms, [finished], options, the other present fields
 //! ```
-//! Times are differences from the creation, zigzag; lists stand behind their length.
+//! Times are zigzag deltas from the creation time, and lists are length-prefixed. `take_job_state` defines the
+//! field order.
 
 use bytes::Bytes;
 use framegate_storage::put_varint;
 
 use super::decode::{DecodeError, Fields};
 use super::envelope::put_text;
-use super::job::{list, maybe, option, text};
-use super::terms::{
-    Key, bits, code, maybe_text, of, optional_text, put_terms, take_key, take_terms, unzigzag, zigzag,
+use super::job::{list, put_optional, take_optional, text};
+use super::job_options::{
+    Key, bits, code, from_code, put_optional_text, put_options, take_key, take_optional_text, take_options,
+    unzigzag, zigzag,
 };
 use crate::types::job::{Job, JobFailure, JobId, JobLogLine, JobPhase, JobReason, JobState, JobStep};
 use crate::types::name::Name;
@@ -31,12 +35,12 @@ const STATES: [JobState; 7] = [
 const REASONS: [JobReason; 5] =
     [JobReason::Explicit, JobReason::Attempts, JobReason::Timeout, JobReason::Stalled, JobReason::Discarded];
 
-/// Bits of the first byte beside the phase.
+/// Flags in the first byte, above the two phase bits.
 const NAMED: u8 = 1 << 2;
-const PASSING: u8 = 1 << 3;
+const FROM_MESSAGE: u8 = 1 << 3;
 const LOG_UNCHANGED: u8 = 1 << 4;
 
-/// What can be said of a job: those that most have have the lowest bits.
+/// Presence bits. Common fields have the lowest bits, to keep the varint short.
 const STEPS: u64 = 1;
 const FINISHED: u64 = 1 << 1;
 const STARTED: u64 = 1 << 2;
@@ -45,13 +49,13 @@ const RESULT: u64 = 1 << 4;
 const RUN: u64 = 1 << 5;
 const ATTEMPTS: u64 = 1 << 6;
 const STALLS: u64 = 1 << 7;
-const REVIVALS: u64 = 1 << 8;
+const DLQ_RETRIES: u64 = 1 << 8;
 const PROGRESS: u64 = 1 << 9;
 const STACK: u64 = 1 << 10;
 const FAILURES: u64 = 1 << 11;
 const LOGS: u64 = 1 << 12;
 
-/// What a job record says about the job's log.
+/// How a job record represents the job's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LogLines {
     Empty,
@@ -61,9 +65,9 @@ pub(crate) enum LogLines {
     Unchanged,
 }
 
-/// What a job is listed by, and whether its attempts have a time.
+/// The fields needed to index a job, which can be decoded without the rest.
 #[derive(Debug)]
-pub(crate) struct Listed<'a> {
+pub(crate) struct IndexFields<'a> {
     pub(crate) phase: JobPhase,
     pub(crate) created_ms: u64,
     pub(crate) finished_ms: Option<u64>,
@@ -72,13 +76,13 @@ pub(crate) struct Listed<'a> {
     pub(crate) log: LogLines,
 }
 
-/// Appends everything of a job but its id and where it is.
-pub(super) fn put_life(out: &mut Vec<u8>, job: &Job, log: LogLines) {
+/// Encodes everything about a job except its id and location.
+pub(super) fn put_job_state(out: &mut Vec<u8>, job: &Job, log: LogLines) {
     let log = if job.logs.is_empty() { LogLines::Empty } else { log };
     let time =
         |out: &mut Vec<u8>, at_ms: u64| put_varint(out, zigzag(at_ms.wrapping_sub(job.created_ms) as i64));
     let has_progress = job.progress.to_bits() != 0 || job.progress_message.is_some();
-    let said = bits(&[
+    let mask = bits(&[
         (STEPS, !job.steps.is_empty()),
         (FINISHED, job.finished_ms.is_some()),
         (STARTED, job.started_ms.is_some()),
@@ -87,48 +91,48 @@ pub(super) fn put_life(out: &mut Vec<u8>, job: &Job, log: LogLines) {
         (RUN, job.run_ms != job.created_ms),
         (ATTEMPTS, job.attempts != 0),
         (STALLS, job.stalls != 0),
-        (REVIVALS, job.revivals != 0 || job.revived_ms.is_some()),
+        (DLQ_RETRIES, job.revivals != 0 || job.revived_ms.is_some()),
         (PROGRESS, has_progress),
         (STACK, job.stack.is_some()),
         (FAILURES, !job.failures.is_empty()),
         (LOGS, log == LogLines::Inline),
     ]);
-    let first = code(&PHASES, &job.phase) | if log == LogLines::Unchanged { LOG_UNCHANGED } else { 0 };
-    out.push(first | if job.is_named { NAMED } else { 0 } | if job.is_passing { PASSING } else { 0 });
-    put_varint(out, said);
+    let flags = code(&PHASES, &job.phase) | if log == LogLines::Unchanged { LOG_UNCHANGED } else { 0 };
+    out.push(flags | if job.is_named { NAMED } else { 0 } | if job.is_passing { FROM_MESSAGE } else { 0 });
+    put_varint(out, mask);
     put_varint(out, job.created_ms);
     job.finished_ms.iter().for_each(|at_ms| time(out, *at_ms));
-    put_terms(out, &job.terms);
+    put_options(out, &job.terms);
     job.started_ms.iter().for_each(|at_ms| time(out, *at_ms));
-    if said & HEARTBEAT != 0 {
+    if mask & HEARTBEAT != 0 {
         time(out, job.heartbeat_ms);
     }
     if let Some(result) = &job.result {
         put_varint(out, result.len() as u64);
         out.extend_from_slice(result);
     }
-    if said & RUN != 0 {
+    if mask & RUN != 0 {
         time(out, job.run_ms);
     }
-    if said & ATTEMPTS != 0 {
+    if mask & ATTEMPTS != 0 {
         put_varint(out, job.attempts.into());
     }
-    if said & STALLS != 0 {
+    if mask & STALLS != 0 {
         put_varint(out, job.stalls.into());
     }
-    if said & REVIVALS != 0 {
+    if mask & DLQ_RETRIES != 0 {
         put_varint(out, job.revivals.into());
-        option(out, job.revived_ms);
+        put_optional(out, job.revived_ms);
     }
     if has_progress {
         out.extend_from_slice(&job.progress.to_bits().to_le_bytes());
-        optional_text(out, job.progress_message.as_deref());
+        put_optional_text(out, job.progress_message.as_deref());
     }
     if let Some(lines) = &job.stack {
         put_varint(out, lines.len() as u64);
         lines.iter().for_each(|line| put_text(out, line));
     }
-    if said & STEPS != 0 {
+    if mask & STEPS != 0 {
         put_varint(out, job.steps.len() as u64);
         for step in &job.steps {
             let (has_error, has_attempt) = (u8::from(step.error.is_some()), u8::from(step.attempt.is_some()));
@@ -138,17 +142,17 @@ pub(super) fn put_life(out: &mut Vec<u8>, job: &Job, log: LogLines) {
             step.attempt.iter().for_each(|attempt| put_varint(out, (*attempt).into()));
         }
     }
-    if said & FAILURES != 0 {
+    if mask & FAILURES != 0 {
         put_varint(out, job.failures.len() as u64);
         for failure in &job.failures {
             put_varint(out, failure.attempt.into());
             time(out, failure.started_ms);
             time(out, failure.failed_ms);
             out.push(code(&REASONS, &failure.reason));
-            optional_text(out, failure.error.as_deref());
+            put_optional_text(out, failure.error.as_deref());
         }
     }
-    if said & LOGS != 0 {
+    if mask & LOGS != 0 {
         put_varint(out, job.logs.len() as u64);
         for line in &job.logs {
             time(out, line.at_ms);
@@ -158,51 +162,51 @@ pub(super) fn put_life(out: &mut Vec<u8>, job: &Job, log: LogLines) {
     }
 }
 
-/// What a reader of a life has come by so far.
-struct Begun {
-    first: u8,
-    said: u64,
+/// The fixed fields at the start of an encoded job.
+struct Header {
+    flags: u8,
+    mask: u64,
     phase: JobPhase,
     created_ms: u64,
     finished_ms: Option<u64>,
 }
 
-fn take_time(f: &mut Fields<'_>, created_ms: u64, what: &str) -> Result<u64, DecodeError> {
-    Ok(created_ms.wrapping_add_signed(unzigzag(f.number(what)?)))
+fn take_time(f: &mut Fields<'_>, created_ms: u64, field: &str) -> Result<u64, DecodeError> {
+    Ok(created_ms.wrapping_add_signed(unzigzag(f.number(field)?)))
 }
 
-fn begin(f: &mut Fields<'_>) -> Result<Begun, DecodeError> {
-    let first = f.byte("bits")?;
-    let (said, created_ms) = (f.number("said")?, f.number("created")?);
-    let phase = of(&PHASES, first & 3, "phase")?;
-    let finished_ms = if said & FINISHED != 0 { Some(take_time(f, created_ms, "finished")?) } else { None };
-    Ok(Begun { first, said, phase, created_ms, finished_ms })
+fn take_header(f: &mut Fields<'_>) -> Result<Header, DecodeError> {
+    let flags = f.byte("bits")?;
+    let (mask, created_ms) = (f.number("presence mask")?, f.number("created")?);
+    let phase = from_code(&PHASES, flags & 3, "phase")?;
+    let finished_ms = if mask & FINISHED != 0 { Some(take_time(f, created_ms, "finished")?) } else { None };
+    Ok(Header { flags, mask, phase, created_ms, finished_ms })
 }
 
-/// Reads what a job is listed by, and no further.
-pub(super) fn take_listed<'a>(f: &mut Fields<'a>) -> Result<Listed<'a>, DecodeError> {
-    let Begun { first, said, phase, created_ms, finished_ms } = begin(f)?;
+/// Decodes only the indexed fields.
+pub(super) fn take_index_fields<'a>(f: &mut Fields<'a>) -> Result<IndexFields<'a>, DecodeError> {
+    let Header { flags, mask, phase, created_ms, finished_ms } = take_header(f)?;
     let (key, has_timeout) = take_key(f)?;
-    let log = match (said & LOGS != 0, first & LOG_UNCHANGED != 0) {
+    let log = match (mask & LOGS != 0, flags & LOG_UNCHANGED != 0) {
         (true, _) => LogLines::Inline,
         (false, true) => LogLines::Unchanged,
         (false, false) => LogLines::Empty,
     };
-    Ok(Listed { phase, created_ms, finished_ms, key, has_timeout, log })
+    Ok(IndexFields { phase, created_ms, finished_ms, key, has_timeout, log })
 }
 
 /// Reads a job's priority without decoding its history.
 pub(super) fn take_priority(f: &mut Fields<'_>) -> Result<i32, DecodeError> {
-    begin(f)?;
-    Ok(take_terms(f)?.priority)
+    take_header(f)?;
+    Ok(take_options(f)?.priority)
 }
 
-/// What `put_life` wrote.
-pub(super) fn take_life(f: &mut Fields<'_>, id: JobId, queue: Name) -> Result<Job, DecodeError> {
-    let Begun { first, said, phase, created_ms, finished_ms } = begin(f)?;
-    let terms = take_terms(f)?;
-    let has = |bit: u64| said & bit != 0;
-    let time = |f: &mut Fields<'_>, what| take_time(f, created_ms, what);
+/// Decodes a whole job.
+pub(super) fn take_job_state(f: &mut Fields<'_>, id: JobId, queue: Name) -> Result<Job, DecodeError> {
+    let Header { flags, mask, phase, created_ms, finished_ms } = take_header(f)?;
+    let terms = take_options(f)?;
+    let has = |bit: u64| mask & bit != 0;
+    let time = |f: &mut Fields<'_>, field| take_time(f, created_ms, field);
     let started_ms = if has(STARTED) { Some(time(f, "started")?) } else { None };
     let heartbeat_ms = if has(HEARTBEAT) { time(f, "heartbeat")? } else { created_ms };
     let result = match has(RESULT) {
@@ -216,9 +220,9 @@ pub(super) fn take_life(f: &mut Fields<'_>, id: JobId, queue: Name) -> Result<Jo
     let attempts = if has(ATTEMPTS) { f.number32("attempts")? } else { 0 };
     let stalls = if has(STALLS) { f.number32("stalls")? } else { 0 };
     let (revivals, revived_ms) =
-        if has(REVIVALS) { (f.number32("revivals")?, maybe(f, "revived")?) } else { (0, None) };
+        if has(DLQ_RETRIES) { (f.number32("revivals")?, take_optional(f, "revived")?) } else { (0, None) };
     let (progress, progress_message) = match has(PROGRESS) {
-        true => (take_float(f, "progress")?, maybe_text(f, "progress message")?),
+        true => (take_float(f, "progress")?, take_optional_text(f, "progress message")?),
         false => (0.0, None),
     };
     let stack = if has(STACK) { Some(list(f, "stack", |f| text(f, "line"))?) } else { None };
@@ -238,8 +242,8 @@ pub(super) fn take_life(f: &mut Fields<'_>, id: JobId, queue: Name) -> Result<Jo
         id,
         queue,
         phase,
-        is_named: first & NAMED != 0,
-        is_passing: first & PASSING != 0,
+        is_named: flags & NAMED != 0,
+        is_passing: flags & FROM_MESSAGE != 0,
         terms,
         created_ms,
         run_ms,
@@ -260,15 +264,15 @@ pub(super) fn take_life(f: &mut Fields<'_>, id: JobId, queue: Name) -> Result<Jo
     })
 }
 
-fn take_float(f: &mut Fields<'_>, what: &str) -> Result<f64, DecodeError> {
-    Ok(f.bytes(8, what)?.try_into().map_or(0.0, |bytes| f64::from_bits(u64::from_le_bytes(bytes))))
+fn take_float(f: &mut Fields<'_>, field: &str) -> Result<f64, DecodeError> {
+    Ok(f.bytes(8, field)?.try_into().map_or(0.0, |bytes| f64::from_bits(u64::from_le_bytes(bytes))))
 }
 
 fn take_step(f: &mut Fields<'_>, created_ms: u64) -> Result<JobStep, DecodeError> {
-    let first = f.byte("state")?;
-    let (state, at_ms) = (of(&STATES, first & 7, "state")?, take_time(f, created_ms, "at")?);
-    let error = if first & 1 << 3 != 0 { Some(text(f, "error")?) } else { None };
-    let attempt = if first & 1 << 4 != 0 { Some(f.number32("attempt")?) } else { None };
+    let flags = f.byte("state")?;
+    let (state, at_ms) = (from_code(&STATES, flags & 7, "state")?, take_time(f, created_ms, "at")?);
+    let error = if flags & 1 << 3 != 0 { Some(text(f, "error")?) } else { None };
+    let attempt = if flags & 1 << 4 != 0 { Some(f.number32("attempt")?) } else { None };
     Ok(JobStep { state, at_ms, error, attempt })
 }
 
@@ -277,7 +281,7 @@ fn take_failure(f: &mut Fields<'_>, created_ms: u64) -> Result<JobFailure, Decod
         attempt: f.number32("attempt")?,
         started_ms: take_time(f, created_ms, "started")?,
         failed_ms: take_time(f, created_ms, "failed")?,
-        reason: of(&REASONS, f.byte("reason")?, "reason")?,
-        error: maybe_text(f, "error")?,
+        reason: from_code(&REASONS, f.byte("reason")?, "reason")?,
+        error: take_optional_text(f, "error")?,
     })
 }
