@@ -137,7 +137,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             connections_max: 10_000,
-            consumers_per_connection_max: 1024,
+            consumers_per_connection_max: 16_384,
             queues_max: 10_000,
             topics_max: 10_000,
             bindings_max: 100_000,
