@@ -97,7 +97,7 @@ impl Model {
         let consumers: Vec<ConsumerId> =
             self.connections.get(&id).map(|c| c.consumers.keys().copied().collect()).unwrap_or_default();
         self.waiters.retain(|w| w.connection != id);
-        self.part_with_jobs(id);
+        self.disconnect_worker(id);
         self.workers.retain(|_, (owner, _)| *owner != id);
         // End consumers first, so that an auto-delete queue is deleted together with its leased messages.
         for consumer in consumers {
@@ -122,7 +122,7 @@ impl Model {
         self.tell(EventKind::ConnectionClose, &id.to_string(), &[field("connection", id.0)]);
         self.forget_recipient((id, None));
         self.connections.remove(&id);
-        self.forget_members();
+        self.remove_idle_members();
     }
 
     /// Requeues failed deliveries, or dead-letters them if they exceed the delivery limit.
@@ -202,7 +202,7 @@ impl Model {
         for (id, consumer) in idle {
             self.connections.get_mut(&id).map(|c| c.consumers.remove(&consumer));
         }
-        self.forget_members();
+        self.remove_idle_members();
     }
 
     pub(super) fn consume(&mut self, id: ConnectionId, consume: &Consume) -> Answered {

@@ -32,7 +32,7 @@ impl Model {
         }
         let (name, terms, priority) = (consumer.queue.clone(), consumer.terms, consumer.priority);
         if let Some(key) = self.group_of(consumer.incarnation) {
-            self.give_event(&key, (id, delivery.consumer), terms, delivery)?;
+            self.accept_group_delivery(&key, (id, delivery.consumer), terms, delivery)?;
             return Ok(());
         }
         if !self.is_tight {
@@ -93,7 +93,7 @@ impl Model {
         delivery: &Delivery,
     ) -> Result<(), String> {
         let queue = self.world.queues.get(name).ok_or("the queue was deleted")?;
-        if !self.may_hand_out(queue) {
+        if !self.limits_allow_delivery(queue) {
             return Err("the queue is paused or at a limit".to_owned());
         }
         let choice = JobChoice::default();
@@ -135,7 +135,7 @@ impl Model {
         let mut updated = (**queue).clone();
         updated.learn(at, seq)?;
         updated.id = Some(delivery.origin.id);
-        updated.turns = self.turns_after(&self.seen_by(queue, id, delivery.consumer), at, &choice)?;
+        updated.turns = self.usage_after(&self.seen_by(queue, id, delivery.consumer), at, &choice)?;
         let job = self.job_of(uid);
         let lease = Lease {
             connection: id,
@@ -153,13 +153,13 @@ impl Model {
         updated.used_ms = mono_ms;
         self.numbers.insert((delivery.origin.id, seq.0), uid);
         self.world.queues.insert(name.clone(), Rc::new(updated));
-        self.handed_out(name);
+        self.count_delivery(name);
         if !is_event(&delivery.envelope) {
             let fields =
                 [field("queue", name.as_str()), field("tag", seq.0), field("consumer", delivery.consumer.0)];
             self.tell(EventKind::MessageDelivered, "", &fields);
         }
-        self.job_taken(uid, &lease, terms.lease_ms);
+        self.start_attempt(uid, &lease, terms.lease_ms);
         if let Some(job) = job.filter(|_| terms.auto_ack) {
             self.complete_job(&job, None, None);
         }
@@ -219,7 +219,7 @@ impl Model {
                 if messages.len() < fetch.max as usize
                     && !timed_out
                     && self.seen_by(queue, id, fetch.consumer).ready_before(self.pass()) > 0
-                    && self.must_give(&self.seen_by(queue, id, fetch.consumer), &JobChoice::default())
+                    && self.must_deliver_for(&self.seen_by(queue, id, fetch.consumer), &JobChoice::default())
                     && (messages.is_empty() || !is_cold)
                 {
                     self.undo(before);

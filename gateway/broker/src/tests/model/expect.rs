@@ -77,14 +77,14 @@ pub(crate) fn cause(error: &BrokerError) -> &'static str {
         BrokerError::Job(JobError::WrongToken(_)) => "wrong token",
         BrokerError::Job(JobError::KeyHeld) => "key held",
         BrokerError::Job(JobError::Pattern(_)) => "pattern",
-        BrokerError::Job(JobError::Needed(_)) => "needed",
-        BrokerError::Job(JobError::NoNeed { .. }) => "no need",
+        BrokerError::Job(JobError::Needed(_)) => "job has dependents",
+        BrokerError::Job(JobError::NoNeed { .. }) => "unknown dependency",
         BrokerError::Job(JobError::Exists(_)) => "exists",
         BrokerError::Job(JobError::NoParent(_)) => "no parent",
         BrokerError::Job(JobError::NoChild(_)) => "no child",
         BrokerError::Job(JobError::NotLinkable(_)) => "not linkable",
-        BrokerError::Job(JobError::Elsewhere { .. }) => "elsewhere",
-        BrokerError::Job(JobError::Taken { .. }) => "taken",
+        BrokerError::Job(JobError::Elsewhere { .. }) => "parent in another queue",
+        BrokerError::Job(JobError::Taken { .. }) => "child has another parent",
         BrokerError::Job(JobError::Parentless(_)) => "parentless",
         BrokerError::Job(JobError::OwnParent) => "own parent",
         BrokerError::Job(JobError::GroupFull { .. }) => "group full",
@@ -94,7 +94,7 @@ pub(crate) fn cause(error: &BrokerError) -> &'static str {
 
 impl Model {
     pub(super) fn expect(&mut self, id: ConnectionId, gate: Gate, effect_kind: What) {
-        self.tell_waits();
+        self.resolve_job_waits();
         let group = self.uid();
         self.expect_in(id, gate, group, effect_kind);
     }

@@ -31,8 +31,8 @@ use std::sync::Arc;
 
 pub(crate) use consumer::{Connection, Waiter};
 pub(crate) use expect::{Answered, What};
-use group::place_of;
-pub(crate) use group::{Group, GroupKey, Shown};
+use group::start_offset;
+pub(crate) use group::{Group, GroupKey, StoredGroup};
 pub(crate) use jobs::{JobWait, Jobs, job_queue};
 pub(crate) use parked::Park;
 pub(crate) use queue::{Lease, Message, Place, Queue, Seen};
@@ -153,7 +153,7 @@ pub(crate) struct Model {
     /// written.
     completed: Vec<(JobId, Option<bytes::Bytes>, bool)>,
     /// Job events that the watcher has yet to receive.
-    news: Vec<jobs::News>,
+    news: Vec<jobs::ExpectedJobEvent>,
     /// Job activity since startup, for later queries.
     recent: jobs::Recent,
     /// The next consumer id for detached leases.
@@ -277,7 +277,7 @@ impl Model {
     pub(crate) fn end(&mut self, newest: u64) {
         let pass = self.pass();
         self.passes[pass].1 = newest;
-        self.settle_members();
+        self.end_group_pass();
         self.show();
         let keep = self.checkpoints.iter().rposition(|c| c.newest <= self.synced).unwrap_or(0);
         self.checkpoints.drain(..keep);
@@ -361,11 +361,11 @@ impl Model {
     /// Checks that no effect or delivery is outstanding.
     pub(crate) fn settled(&mut self) -> Result<(), String> {
         self.all_told()?;
-        self.all_news_heard()?;
+        self.check_job_events_received()?;
         self.all_answered()?;
         self.all_released()?;
         self.all_given()?;
-        self.all_events_given()?;
+        self.check_groups_drained()?;
         self.all_heard()
     }
 
@@ -398,7 +398,7 @@ impl Model {
     fn drop_queue(&mut self, name: &Name) {
         self.end_takers(name);
         let messages = self.world.queues.remove(name).map_or(0, |queue| queue.messages.len());
-        self.job_queue_gone(name);
+        self.on_job_queue_deleted(name);
         let (target, before) = (BindTarget::Queue(name.clone()), Rc::clone(&self.world.routing));
         Rc::make_mut(&mut self.world.routing).unbind(|b| b.target == target);
         self.tell_gone(&before);
@@ -531,7 +531,7 @@ impl Model {
             return true;
         }
         if !self.completed.is_empty() {
-            self.tell_waits();
+            self.resolve_job_waits();
             return true;
         }
         let mut changed = !self.letters.is_empty();

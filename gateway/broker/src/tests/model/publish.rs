@@ -407,7 +407,7 @@ impl Model {
                         queue.messages.iter().filter(|m| is_ready(m)).map(|m| m.uid).collect();
                     let fields = [field("queue", name.as_str()), field("count", ready)];
                     self.tell(EventKind::QueuePurged, name, &fields);
-                    self.jobs_gone(&purged);
+                    self.remove_jobs_of(&purged);
                     if let Some(queue) = self.queue_mut(name) {
                         queue.messages.retain(|m| !is_ready(m));
                     }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use framegate_frame::Frame;
 
 use super::Gate;
-use super::jobs::{Bucket, Turns};
+use super::jobs::{Bucket, GroupUsage};
 use crate::shard::skipped::Recipient;
 use crate::types::definition::{PriorityMode, QueueSpec};
 use crate::types::ids::{ConnectionId, ConsumerId, Seq, Token};
@@ -111,7 +111,7 @@ pub(crate) struct Queue {
     /// The token bucket of a rate-limited job queue.
     pub(super) bucket: Option<Bucket>,
     /// The round-robin state of job groups.
-    pub(super) turns: Turns,
+    pub(super) turns: GroupUsage,
 }
 
 type ConsumerKey = (ConnectionId, ConsumerId);
@@ -141,7 +141,7 @@ impl Queue {
             used_ms: at.1,
             given: (0, 0),
             bucket: None,
-            turns: Turns::default(),
+            turns: GroupUsage::default(),
         }
     }
 
@@ -306,7 +306,7 @@ impl Queue {
         self.next = 0;
         self.exclusive_consumer = None;
         (self.active, self.used_ms, self.bucket) = (None, mono_ms, None);
-        self.turns = Turns::default();
+        self.turns = GroupUsage::default();
         self.waiting.clear();
         let ranked = self.spec.properties.priority != PriorityMode::None;
         self.gate = Gate::Free;

@@ -144,7 +144,7 @@ impl Model {
         let (dead, remaining): (Vec<_>, Vec<_>) =
             std::mem::take(&mut queue.messages).into_iter().partition(|m| uids.contains(&m.uid));
         queue.messages = remaining;
-        self.jobs_gone(uids);
+        self.remove_jobs_of(uids);
         for message in dead {
             let Some(envelope) = buried(&message.envelope, &spec, reason, wall_ms) else { continue };
             if envelope.deaths[0].count > 1 {

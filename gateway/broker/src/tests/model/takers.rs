@@ -31,7 +31,7 @@ impl Model {
         let waits =
             self.waiters.iter().any(|w| w.is_for(queue) && self.head(&self.seen_by_pull(queue, w)).is_some());
         self.head(queue).is_some()
-            && self.may_hand_out(queue)
+            && self.limits_allow_delivery(queue)
             && (waits
                 || self
                     .connections
@@ -70,12 +70,13 @@ impl Model {
     /// Checks that no eligible consumer is idle while a message is ready, and that no pull is overdue.
     pub(super) fn all_given(&mut self) -> Result<(), String> {
         for (name, queue) in &self.world.queues {
-            let is_starved =
-                |w: &&Waiter| w.is_for(queue) && self.must_give(&self.seen_by_pull(queue, w), &w.choice());
+            let is_starved = |w: &&Waiter| {
+                w.is_for(queue) && self.must_deliver_for(&self.seen_by_pull(queue, w), &w.choice())
+            };
             if let Some(waiter) = self.waiters.iter().find(is_starved) {
                 return Err(format!("{name} has ready messages and {waiter:?} waits"));
             }
-            if !self.must_give(queue, &JobChoice::default()) {
+            if !self.must_deliver_for(queue, &JobChoice::default()) {
                 continue;
             }
             for (id, connection) in &self.connections {
@@ -86,7 +87,7 @@ impl Model {
                 let idle = |(c, entry): &(&ConsumerId, &Consumer)| {
                     entry.incarnation == queue.incarnation
                         && self.can_take(*id, **c, entry)
-                        && self.must_give(&self.seen_by(queue, *id, **c), &JobChoice::default())
+                        && self.must_deliver_for(&self.seen_by(queue, *id, **c), &JobChoice::default())
                 };
                 if let Some((consumer, _)) = connection.consumers.iter().find(idle) {
                     return Err(format!(

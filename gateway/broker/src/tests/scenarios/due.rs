@@ -1,6 +1,6 @@
 //! With many random deadlines, every message arrives exactly once, in the first pass after it is due.
 
-use super::jobs::new;
+use super::jobs::new_job;
 use super::rig::{Peer, Rig, consumer, dead_to, frame, info, message, name, queue, seq, settlement, text};
 use crate::schedule::{NewSchedule, Timing};
 use crate::tests::rng::TestRng;
@@ -76,7 +76,7 @@ fn delayed_jobs_and_schedules_fire_once_across_kills() {
     let (mut rig, mut rng) = (Rig::new(), TestRng::new(0x5eed_0007));
     let mut peer = rig.connect();
     let mut due: Vec<Option<u64>> = Vec::new();
-    let terms = || JobTerms { remove_on_complete: true, ..super::jobs::terms() };
+    let terms = || JobTerms { remove_on_complete: true, ..super::jobs::options() };
     for number in 0..MESSAGES {
         let due_in_ms = 2000 + rng.below(1000);
         due.push(Some(rig.now.wall_ms + due_in_ms));
@@ -96,7 +96,7 @@ fn delayed_jobs_and_schedules_fire_once_across_kills() {
             JobRequest::Schedule { name: number.to_string().into(), what: Box::new(what), at_once: false }
         } else {
             let id = number.to_string();
-            JobRequest::Push(vec![NewJob { delay_ms: due_in_ms, terms: terms(), frame, ..new(&id) }])
+            JobRequest::Push(vec![NewJob { delay_ms: due_in_ms, terms: terms(), frame, ..new_job(&id) }])
         };
         rig.send(&mut peer, vec![Request::Job(Box::new(request))]);
     }
@@ -117,7 +117,7 @@ fn delayed_jobs_and_schedules_fire_once_across_kills() {
         remaining -= arrived(&mut peer, &mut due, before, rig.now.wall_ms).len();
         assert!(rig.now.wall_ms < 1_000_000 + 4000, "{remaining} are missing");
     }
-    super::jobs::check(&mut rig);
+    super::jobs::assert_replay_matches(&mut rig);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Which member gets an event: sticky and filtered groups.
+//! Event distribution in sticky and filtered groups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ fn sticky() -> GroupSpec {
     GroupSpec { distribution: Distribution::Sticky(source), ..group("g") }
 }
 
-/// Whom each key went to; every key to one member only.
+/// Returns the member that received each key, and asserts that there is only one.
 fn owners(deliveries: &[Delivery]) -> BTreeMap<String, ConsumerId> {
     let mut owners = BTreeMap::new();
     for delivery in deliveries {
@@ -46,25 +46,25 @@ fn when_one_of_ten_sticky_members_leaves_only_its_keys_move() {
     let round = |rig: &mut Rig, peer: &mut Peer| {
         rig.send(peer, (0..KEYS).chain(0..KEYS).map(keyed).collect());
         rig.settle();
-        let got = peer.deliveries();
-        assert_eq!(got.len(), 2 * KEYS);
-        owners(&got)
+        let received = peer.deliveries();
+        assert_eq!(received.len(), 2 * KEYS);
+        owners(&received)
     };
     let before = round(&mut rig, &mut peer);
     rig.call(&mut peer, Request::Cancel(ConsumerId(4))).expect("cancelled");
     let after = round(&mut rig, &mut peer);
-    let its = before.values().filter(|c| **c == ConsumerId(4)).count();
+    let owned = before.values().filter(|c| **c == ConsumerId(4)).count();
     let moved = before.iter().filter(|(key, owner)| after[*key] != **owner).count();
-    assert!(its > 20, "it had {its} keys");
-    assert_eq!(moved, its, "its keys and no others");
-    // one that joins takes keys from all, and none moves between others
+    assert!(owned > 20, "it had {owned} keys");
+    assert_eq!(moved, owned, "only that member's keys move");
+    // A new member takes keys from the others, but no key moves between them.
     join(&mut rig, &mut peer, "g", member(11, None));
     let joined = round(&mut rig, &mut peer);
     assert!(after.iter().all(|(key, owner)| joined[key] == *owner || joined[key] == ConsumerId(11)));
 }
 
 #[test]
-fn a_sticky_member_that_comes_back_under_its_name_gets_its_keys_back() {
+fn named_sticky_member_regains_its_keys_after_reconnecting() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, sticky());
@@ -86,7 +86,7 @@ fn a_sticky_member_that_comes_back_under_its_name_gets_its_keys_back() {
 }
 
 #[test]
-fn a_sticky_member_without_credit_holds_up_its_keys_and_no_others() {
+fn sticky_member_without_credit_blocks_only_its_own_keys() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, sticky());
@@ -94,14 +94,14 @@ fn a_sticky_member_without_credit_holds_up_its_keys_and_no_others() {
     join(&mut rig, &mut peer, "g", member(2, None));
     rig.send(&mut peer, (0..40).chain(0..40).map(keyed).collect());
     rig.settle();
-    let got = peer.deliveries();
-    let slow = got.iter().filter(|d| d.consumer == ConsumerId(1)).count();
+    let received = peer.deliveries();
+    let slow = received.iter().filter(|delivery| delivery.consumer == ConsumerId(1)).count();
     assert_eq!(slow, 1);
-    let seen = info(&mut rig, &mut peer, "g");
-    let waiting: u64 = seen.members.iter().map(|m| m.assigned).sum();
-    assert_eq!(got.len() as u64 + waiting, 80);
+    let status = info(&mut rig, &mut peer, "g");
+    let waiting: u64 = status.members.iter().map(|m| m.assigned).sum();
+    assert_eq!(received.len() as u64 + waiting, 80);
     assert!(waiting > 20, "{waiting} wait for their member");
-    // when it leaves, the other gets them, in order
+    // When the blocked member leaves, the other receives its events in order.
     rig.call(&mut peer, Request::Cancel(ConsumerId(1))).expect("cancelled");
     let rest = peer.deliveries();
     assert_eq!(rest.len() as u64, waiting);
@@ -116,33 +116,33 @@ impl Filter for StartsWith {
     }
 }
 
-fn join_for(rig: &mut Rig, peer: &mut Peer, id: u32, prefix: &'static str) {
+fn join_with_prefix(rig: &mut Rig, peer: &mut Peer, id: u32, prefix: &'static str) {
     let filter: Arc<dyn Filter> = Arc::new(StartsWith(prefix));
-    let member_ = Member { filter: Some(filter), ..Member::of(name("g")) };
-    rig.call(peer, Request::ConsumeGroup(member(id, None), member_)).expect("joined");
+    let filtered = Member { filter: Some(filter), ..Member::of(name("g")) };
+    rig.call(peer, Request::ConsumeGroup(member(id, None), filtered)).expect("joined");
 }
 
 #[test]
-fn a_filtered_member_gets_what_matches_and_the_rest_is_skipped_for_good() {
+fn filtered_group_delivers_matches_and_permanently_skips_the_rest() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
     publish(&mut rig, &mut peer, &["a1", "c1"]);
     rig.settle();
-    assert_eq!(info(&mut rig, &mut peer, "g").lag, 2, "without members nothing is passed over");
-    join_for(&mut rig, &mut peer, 1, "a");
-    join_for(&mut rig, &mut peer, 2, "b");
+    assert_eq!(info(&mut rig, &mut peer, "g").lag, 2, "nothing is skipped without members");
+    join_with_prefix(&mut rig, &mut peer, 1, "a");
+    join_with_prefix(&mut rig, &mut peer, 2, "b");
     publish(&mut rig, &mut peer, &["b1", "a2", "x"]);
     rig.settle();
-    let got = peer.deliveries();
-    let mut pairs: Vec<_> = got.iter().map(|d| (d.consumer.0, text(d))).collect();
+    let received = peer.deliveries();
+    let mut pairs: Vec<_> = received.iter().map(|delivery| (delivery.consumer.0, text(delivery))).collect();
     pairs.sort();
     assert_eq!(pairs, [(1, "a1".into()), (1, "a2".into()), (2, "b1".into())]);
     settle(&mut rig, &mut peer, 1, &[0], Outcome::Ack);
-    let seen = info(&mut rig, &mut peer, "g");
-    assert_eq!((seen.counts.skipped, seen.lag, seen.floor.0), (2, 2, 2));
+    let status = info(&mut rig, &mut peer, "g");
+    assert_eq!((status.counts.skipped, status.lag, status.floor.0), (2, 2, 2));
     assert_eq!(rig.hashes().0, rig.hashes().1);
-    // what was skipped stays skipped, whoever joins after a restart
+    // Skipped events stay skipped after a restart, even for a member without a filter.
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
     join(&mut rig, &mut peer, "g", member(3, None));
@@ -152,15 +152,16 @@ fn a_filtered_member_gets_what_matches_and_the_rest_is_skipped_for_good() {
 }
 
 #[test]
-fn events_for_several_filters_go_to_the_member_that_holds_least() {
+fn event_matching_several_filters_goes_to_the_least_loaded_member() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, GroupSpec { distribution: Distribution::Filtered, ..group("g") });
-    join_for(&mut rig, &mut peer, 1, "a");
-    join_for(&mut rig, &mut peer, 2, "");
+    join_with_prefix(&mut rig, &mut peer, 1, "a");
+    join_with_prefix(&mut rig, &mut peer, 2, "");
     rig.send(&mut peer, (0..10).map(|_| event("b")).chain((0..20).map(|_| event("a"))).collect());
     rig.settle();
-    let got = peer.deliveries();
-    let of = |consumer| got.iter().filter(|d| d.consumer == ConsumerId(consumer)).count();
-    assert_eq!((of(1), of(2)), (15, 15));
+    let received = peer.deliveries();
+    let count_for =
+        |consumer| received.iter().filter(|delivery| delivery.consumer == ConsumerId(consumer)).count();
+    assert_eq!((count_for(1), count_for(2)), (15, 15));
 }

@@ -1,4 +1,4 @@
-//! Consumer groups: what is settled and what is not survives a restart, each group has its own rule.
+//! Consumer groups: settlement, retries, dead-lettering, membership and recovery.
 
 use super::rig::{Peer, Rig, frame, name, seq, settlement, text};
 use crate::feed::{FeedItem, From, Subscribe};
@@ -9,11 +9,11 @@ use crate::types::ids::{ConsumerId, Offset, Seq};
 use crate::types::message::{DeathReason, Delivery};
 use crate::types::request::{Consume, Define, Fetch, Lease, Outcome, Publish, Query, Reply, Request, Settle};
 
-pub(super) fn group(name_: &str) -> GroupSpec {
+pub(super) fn group(group_name: &str) -> GroupSpec {
     GroupSpec {
         start: GroupStart::Earliest,
         retry: Retry::AT_ONCE,
-        ..GroupSpec::new(name("orders"), name(name_))
+        ..GroupSpec::new(name("orders"), name(group_name))
     }
 }
 
@@ -53,7 +53,7 @@ pub(super) fn info(rig: &mut Rig, peer: &mut Peer, group: &str) -> GroupInfo {
     }
 }
 
-/// So many deliveries; bodies are read back first where they have to be.
+/// Waits for at least `n` deliveries, reading bodies from the log if necessary.
 pub(super) fn take(rig: &mut Rig, peer: &mut Peer, n: usize) -> Vec<Delivery> {
     rig.pass();
     let mut all = Vec::new();
@@ -74,25 +74,28 @@ fn an_older_unacked_event_behind_newer_acks_survives_a_restart() {
     declare(&mut rig, &mut peer, group("g"));
     join(&mut rig, &mut peer, "g", member(1, None));
     publish(&mut rig, &mut peer, &["a", "b", "c", "d"]);
-    let got = peer.deliveries();
-    assert_eq!(texts(&got), ["a", "b", "c", "d"]);
+    let received = peer.deliveries();
+    assert_eq!(texts(&received), ["a", "b", "c", "d"]);
     assert_eq!(
-        got.iter().map(|d| (seq(d).0, d.origin.seq)).collect::<Vec<_>>(),
+        received.iter().map(|delivery| (seq(delivery).0, delivery.origin.seq)).collect::<Vec<_>>(),
         [(0, 0), (1, 1), (2, 2), (3, 3)]
     );
     settle(&mut rig, &mut peer, 1, &[0, 2, 3], Outcome::Ack);
-    let seen = info(&mut rig, &mut peer, "g");
-    assert_eq!((seen.floor, seen.settled_above, seen.gaps, seen.lag, seen.unacked), (Offset(1), 2, 1, 1, 1));
+    let status = info(&mut rig, &mut peer, "g");
+    assert_eq!(
+        (status.floor, status.settled_above, status.gaps, status.lag, status.unacked),
+        (Offset(1), 2, 1, 1, 1)
+    );
     assert_eq!(rig.hashes().0, rig.hashes().1);
 
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
-    let seen = info(&mut rig, &mut peer, "g");
-    assert_eq!((seen.floor, seen.settled_above, seen.lag, seen.unacked), (Offset(1), 2, 1, 0));
+    let status = info(&mut rig, &mut peer, "g");
+    assert_eq!((status.floor, status.settled_above, status.lag, status.unacked), (Offset(1), 2, 1, 0));
     join(&mut rig, &mut peer, "g", member(1, None));
     publish(&mut rig, &mut peer, &["e"]);
-    let got = take(&mut rig, &mut peer, 2);
-    assert_eq!(texts(&got), ["b", "e"]);
+    let received = take(&mut rig, &mut peer, 2);
+    assert_eq!(texts(&received), ["b", "e"]);
     settle(&mut rig, &mut peer, 1, &[1], Outcome::Ack);
     assert_eq!(info(&mut rig, &mut peer, "g").floor, Offset(4), "the gap is closed");
 }
@@ -111,21 +114,24 @@ fn a_dead_lettered_event_is_not_repeated_after_a_restart() {
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
     join(&mut rig, &mut peer, "g", member(1, None));
-    let got = take(&mut rig, &mut peer, 2);
-    assert_eq!(texts(&got), ["a", "c"]);
+    let received = take(&mut rig, &mut peer, 2);
+    assert_eq!(texts(&received), ["a", "c"]);
     assert_eq!(info(&mut rig, &mut peer, "g").counts.dead_lettered, 1);
     let dead = GroupSpec { start: GroupStart::Earliest, ..GroupSpec::new(name("dead"), name("g")) };
     declare(&mut rig, &mut peer, dead);
     let consume = super::rig::consumer(2, "dead", None);
     rig.call(&mut peer, Request::ConsumeGroup(consume, Member::of(name("g")))).expect("joined");
-    let got = take(&mut rig, &mut peer, 1);
-    let death = &got[0].envelope.deaths[0];
-    assert_eq!((text(&got[0]).as_str(), death.reason, &*death.queue), ("bad", DeathReason::Rejected, "g"));
-    assert_eq!((&*death.keys[0], got[0].envelope.key()), ("orders", "dead"));
+    let received = take(&mut rig, &mut peer, 1);
+    let death = &received[0].envelope.deaths[0];
+    assert_eq!(
+        (text(&received[0]).as_str(), death.reason, &*death.queue),
+        ("bad", DeathReason::Rejected, "g")
+    );
+    assert_eq!((&*death.keys[0], received[0].envelope.key()), ("orders", "dead"));
 }
 
 #[test]
-fn two_groups_of_different_modes_on_one_topic_each_get_their_own_rule() {
+fn groups_of_one_topic_have_independent_distributions() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("balanced"));
@@ -144,23 +150,26 @@ fn two_groups_of_different_modes_on_one_topic_each_get_their_own_rule() {
         let publish = Publish::to_topic(name("orders"), frame.expect("a frame"));
         rig.call(&mut peer, Request::Publish(publish)).expect("published");
     }
-    let got = peer.deliveries();
-    let of = |consumer: u32| got.iter().filter(move |d| d.consumer == ConsumerId(consumer));
+    let received = peer.deliveries();
+    let delivered_to =
+        |consumer: u32| received.iter().filter(move |delivery| delivery.consumer == ConsumerId(consumer));
     for consumer in 1..=3 {
-        assert_eq!(of(consumer).count(), 20, "round robin");
+        assert_eq!(delivered_to(consumer).count(), 20, "round robin");
     }
     for key in 0..6 {
         let key = format!("k{key}");
-        let takers: std::collections::BTreeSet<_> = (11..=13)
-            .filter(|c| of(*c).any(|d| d.frame.attr("partitionkey") == Some(key.as_str())))
+        let recipients: std::collections::BTreeSet<_> = (11..=13)
+            .filter(|c| {
+                delivered_to(*c).any(|delivery| delivery.frame.attr("partitionkey") == Some(key.as_str()))
+            })
             .collect();
-        assert_eq!(takers.len(), 1, "all of {key} go to one member");
+        assert_eq!(recipients.len(), 1, "all of {key} go to one member");
     }
-    assert_eq!((11..=13).map(|c| of(c).count()).sum::<usize>(), 60, "each event once");
+    assert_eq!((11..=13).map(|c| delivered_to(c).count()).sum::<usize>(), 60, "each event once");
 }
 
 #[test]
-fn nothing_of_a_group_is_seen_before_it_is_durable() {
+fn event_is_not_delivered_before_it_is_durable() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
@@ -174,7 +183,7 @@ fn nothing_of_a_group_is_seen_before_it_is_durable() {
 }
 
 #[test]
-fn a_lease_that_ran_out_and_a_lost_member_give_events_to_others_with_one_more_attempt() {
+fn lease_expiry_and_disconnect_redeliver_and_count_an_attempt() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, GroupSpec { lease_ms: Some(1000), ..group("g") });
@@ -186,23 +195,26 @@ fn a_lease_that_ran_out_and_a_lost_member_give_events_to_others_with_one_more_at
     join(&mut rig, &mut peer, "g", member(2, None));
     rig.wait(999);
     rig.settle();
-    assert!(peer.deliveries().is_empty(), "the lease that the group gives has not run out");
+    assert!(peer.deliveries().is_empty(), "the group's default lease has not expired");
     rig.wait(1);
     rig.settle();
-    let again: Vec<_> = [first.deliveries(), peer.deliveries()].concat();
+    let retried: Vec<_> = [first.deliveries(), peer.deliveries()].concat();
     assert_eq!(
-        again.iter().map(|d| (text(d), d.attempt, d.redelivered)).collect::<Vec<_>>(),
+        retried
+            .iter()
+            .map(|delivery| (text(delivery), delivery.attempt, delivery.redelivered))
+            .collect::<Vec<_>>(),
         [("b".into(), 2, true)]
     );
     rig.disconnect(first);
-    let again = peer.deliveries();
-    assert!(texts(&again).contains(&"a".to_owned()));
-    assert!(again.iter().all(|d| d.attempt >= 2));
+    let retried = peer.deliveries();
+    assert!(texts(&retried).contains(&"a".to_owned()));
+    assert!(retried.iter().all(|delivery| delivery.attempt >= 2));
     assert_eq!(info(&mut rig, &mut peer, "g").members.len(), 1);
 }
 
 #[test]
-fn a_failed_event_is_tried_again_after_its_backoff_and_dead_lettered_after_the_last_attempt() {
+fn failed_event_backs_off_and_is_dead_lettered_after_its_last_attempt() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let retry = Retry { attempts_max: 3, base_ms: 1000, max_ms: 16_000, jitter_percent: 20 };
@@ -212,15 +224,18 @@ fn a_failed_event_is_tried_again_after_its_backoff_and_dead_lettered_after_the_l
     assert_eq!(peer.deliveries().len(), 2);
     let nack = |rig: &mut Rig, peer: &mut Peer| settle(rig, peer, 1, &[0], Outcome::Requeue { delay_ms: 0 });
     nack(&mut rig, &mut peer);
-    let seen = info(&mut rig, &mut peer, "g");
-    assert_eq!((seen.waiting, seen.unacked, seen.lag), (1, 1, 2));
+    let status = info(&mut rig, &mut peer, "g");
+    assert_eq!((status.waiting, status.unacked, status.lag), (1, 1, 2));
     rig.wait(799);
     rig.settle();
     assert!(peer.deliveries().is_empty(), "not early");
     rig.wait(401);
     rig.settle();
-    assert_eq!(peer.deliveries().iter().map(|d| (seq(d).0, d.attempt)).collect::<Vec<_>>(), [(0, 2)]);
-    // what waits, waits on after a restart
+    assert_eq!(
+        peer.deliveries().iter().map(|delivery| (seq(delivery).0, delivery.attempt)).collect::<Vec<_>>(),
+        [(0, 2)]
+    );
+    // The backoff continues across a restart.
     nack(&mut rig, &mut peer);
     assert_eq!(rig.hashes().0, rig.hashes().1);
     rig = Rig::on(&rig.store, rig.now);
@@ -232,15 +247,18 @@ fn a_failed_event_is_tried_again_after_its_backoff_and_dead_lettered_after_the_l
     assert!(peer.deliveries().is_empty());
     rig.wait(801);
     assert_eq!(
-        take(&mut rig, &mut peer, 1).iter().map(|d| (seq(d).0, d.attempt)).collect::<Vec<_>>(),
+        take(&mut rig, &mut peer, 1)
+            .iter()
+            .map(|delivery| (seq(delivery).0, delivery.attempt))
+            .collect::<Vec<_>>(),
         [(0, 3)]
     );
     nack(&mut rig, &mut peer);
     rig.wait(60_000);
     rig.settle();
     assert!(peer.deliveries().is_empty(), "three attempts and no more");
-    let seen = info(&mut rig, &mut peer, "g");
-    assert_eq!((seen.counts.dead_lettered, seen.waiting, seen.floor), (1, 0, Offset(1)));
+    let status = info(&mut rig, &mut peer, "g");
+    assert_eq!((status.counts.dead_lettered, status.waiting, status.floor), (1, 0, Offset(1)));
 }
 
 #[test]
@@ -248,12 +266,12 @@ fn a_dead_letter_of_a_dead_letter_topic_is_dropped_and_counted() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, GroupSpec { dead_letter_topic: Some(name("dead")), ..group("g") });
-    let further = GroupSpec {
+    let nested = GroupSpec {
         start: GroupStart::Earliest,
         dead_letter_topic: Some(name("dead.dead")),
         ..GroupSpec::new(name("dead"), name("h"))
     };
-    declare(&mut rig, &mut peer, further);
+    declare(&mut rig, &mut peer, nested);
     join(&mut rig, &mut peer, "g", member(1, None));
     let second = super::rig::consumer(2, "dead", None);
     rig.call(&mut peer, Request::ConsumeGroup(second, Member::of(name("h")))).expect("joined");
@@ -263,16 +281,16 @@ fn a_dead_letter_of_a_dead_letter_topic_is_dropped_and_counted() {
     assert_eq!(texts(&peer.deliveries()), ["bad"], "it is in the dead-letter topic");
     settle(&mut rig, &mut peer, 2, &[0], Outcome::Reject);
     let query = Query::Group { topic: name("dead"), group: name("h") };
-    let Ok(Reply::Group(seen)) = rig.call(&mut peer, Request::Query(query)) else { panic!("a group") };
-    assert_eq!((seen.counts.dropped_nested, seen.counts.dead_lettered, seen.lag), (1, 0, 0));
+    let Ok(Reply::Group(status)) = rig.call(&mut peer, Request::Query(query)) else { panic!("a group") };
+    assert_eq!((status.counts.dropped_nested, status.counts.dead_lettered, status.lag), (1, 0, 0));
     assert!(
         rig.call(&mut peer, Request::Query(Query::Topic(name("dead.dead")))).is_err(),
-        "nothing went there"
+        "the topic was never created"
     );
 }
 
 #[test]
-fn a_dead_letter_whose_body_is_not_in_memory_reaches_live_subscribers_too() {
+fn uncached_dead_letter_reaches_live_subscribers() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, GroupSpec { dead_letter_topic: Some(name("dead")), ..group("g") });
@@ -284,7 +302,7 @@ fn a_dead_letter_whose_body_is_not_in_memory_reaches_live_subscribers_too() {
     let what = Subscribe { patterns: vec![name("dead")], from: From::Latest };
     rig.core.take(crate::shard::command::Command::Subscribe { vhost: name("/"), what, reply }, rig.now);
     let mut live = crate::feed::Subscription::new(parts.try_recv().expect("answered").expect("subscribed"));
-    // the cache lets go of what is oldest
+    // Evict the first event from the cache.
     for _ in 0..60 {
         publish(&mut rig, &mut peer, &[&big]);
     }
@@ -312,14 +330,14 @@ fn a_group_pauses_when_too_many_offsets_above_its_floor_are_in_use() {
     rig.settle();
     peer.effects();
     join(&mut rig, &mut peer, "g", member(1, None));
-    let mut got = 0;
-    while got < max {
+    let mut received = 0;
+    while received < max {
         rig.pass();
         let n = peer.deliveries().len() as u64;
         if n == 0 {
             rig.settle();
         }
-        got += n;
+        received += n;
     }
     rig.settle();
     assert!(peer.deliveries().is_empty());
@@ -333,7 +351,7 @@ fn a_group_pauses_when_too_many_offsets_above_its_floor_are_in_use() {
 }
 
 #[test]
-fn a_pull_takes_what_is_there_and_settles_by_token() {
+fn pull_returns_ready_events_that_settle_by_token() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
@@ -368,7 +386,7 @@ fn a_pull_takes_what_is_there_and_settles_by_token() {
 }
 
 #[test]
-fn a_member_that_holds_all_that_it_may_for_long_is_slow() {
+fn member_without_credit_is_eventually_reported_as_slow() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
@@ -377,8 +395,8 @@ fn a_member_that_holds_all_that_it_may_for_long_is_slow() {
     rig.wait(10_000);
     assert_eq!(info(&mut rig, &mut peer, "g").members[0].state, MemberState::Healthy);
     rig.wait(1);
-    let seen = info(&mut rig, &mut peer, "g");
-    assert_eq!((seen.members[0].state, seen.members[0].unacked), (MemberState::Slow, 1));
+    let status = info(&mut rig, &mut peer, "g");
+    assert_eq!((status.members[0].state, status.members[0].unacked), (MemberState::Slow, 1));
     settle(&mut rig, &mut peer, 1, &[0], Outcome::Ack);
     assert_eq!(info(&mut rig, &mut peer, "g").members[0].state, MemberState::Healthy);
     let Ok(Reply::Presence(presence)) = rig.call(&mut peer, Request::Query(Query::Presence(name("orders"))))
@@ -418,14 +436,14 @@ fn a_deleted_group_or_topic_ends_its_members() {
 }
 
 #[test]
-fn a_topic_is_a_dead_letter_topic_as_long_as_a_group_says_so() {
+fn topic_is_a_dead_letter_topic_only_while_a_group_targets_it() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    let dead = |topic: &str, name_: &str, dead: &str| GroupSpec {
+    let dead = |topic: &str, group_name: &str, dead: &str| GroupSpec {
         start: GroupStart::Earliest,
         retry: Retry::AT_ONCE,
         dead_letter_topic: Some(name(dead)),
-        ..GroupSpec::new(name(topic), name(name_))
+        ..GroupSpec::new(name(topic), name(group_name))
     };
     declare(&mut rig, &mut peer, dead("orders", "g", "dead"));
     declare(&mut rig, &mut peer, dead("dead", "h", "deader"));
@@ -446,7 +464,7 @@ fn a_topic_is_a_dead_letter_topic_as_long_as_a_group_says_so() {
 }
 
 #[test]
-fn a_member_that_may_hold_more_again_is_not_called_slow() {
+fn slow_member_is_healthy_once_it_has_credit() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
@@ -456,12 +474,12 @@ fn a_member_that_may_hold_more_again_is_not_called_slow() {
     rig.settle();
     assert_eq!(info(&mut rig, &mut peer, "g").members[0].state, MemberState::Slow);
     rig.call(&mut peer, Request::Credit(crate::types::request::Credit::Consumer(ConsumerId(1), Some(9))))
-        .expect("more");
+        .expect("credit raised");
     assert_eq!(info(&mut rig, &mut peer, "g").members[0].state, MemberState::Healthy);
 }
 
 #[test]
-fn a_dead_letter_is_kept_by_the_time_at_which_it_came() {
+fn dead_letter_retention_starts_at_its_arrival() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let spec =
@@ -477,7 +495,7 @@ fn a_dead_letter_is_kept_by_the_time_at_which_it_came() {
         rig.wait(1000);
         rig.settle();
     }
-    let dead = rig.core.editor.current().topic("/", "dead").expect("there");
+    let dead = rig.core.editor.current().topic("/", "dead").expect("exists");
     assert_eq!(rig.core.durable.topic(dead).map(|t| t.entries.iter().count()), Some(1));
     rig.wait(2000);
     rig.settle();
@@ -485,7 +503,7 @@ fn a_dead_letter_is_kept_by_the_time_at_which_it_came() {
 }
 
 #[test]
-fn a_member_that_stops_consuming_while_its_pull_waits_stays_until_the_pull_is_over() {
+fn cancelled_member_remains_until_its_pull_ends() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let distribution = Distribution::Sticky(KeySource::RoutingKey);

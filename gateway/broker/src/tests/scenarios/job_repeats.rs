@@ -1,7 +1,7 @@
-//! Jobs that repeat.
+//! Repeating jobs and their successors.
 
 use super::job_keys::{holder, keyed};
-use super::jobs::{ack, ask, check, new, pull, push, started, terms};
+use super::jobs::{ack, assert_replay_matches, call, new_job, options, pull, push, setup};
 use super::rig::Rig;
 use crate::schedule::Timing;
 use crate::types::job::{JobRepeat, JobTerms, JobUnique};
@@ -21,13 +21,13 @@ fn every_second(max: Option<u64>) -> Option<Box<JobRepeat>> {
 }
 
 #[test]
-fn job_that_repeats_and_the_next_one_are_of_one_block() {
-    let (mut rig, mut peer) = started();
-    let brief = JobTerms { repeat: every_second(Some(1)), remove_on_complete: true, ..terms() };
-    push(&mut rig, &mut peer, vec![NewJob { terms: brief, ..new("a") }]);
+fn successor_is_stored_atomically_with_the_completion() {
+    let (mut rig, mut peer) = setup();
+    let options = JobTerms { repeat: every_second(Some(1)), remove_on_complete: true, ..options() };
+    push(&mut rig, &mut peer, vec![NewJob { terms: options, ..new_job("a") }]);
     let jobs = pull(&mut rig, &mut peer);
-    ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("completed");
-    check(&mut rig);
+    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("completed");
+    assert_replay_matches(&mut rig);
     let (store, mut now) = (rig.store.clone(), rig.now);
     drop(rig);
     now.wall_ms += 999;
@@ -40,19 +40,19 @@ fn job_that_repeats_and_the_next_one_are_of_one_block() {
     assert_eq!(
         (next.len(), &next[0].frame),
         (1, &jobs[0].frame),
-        "the same message, though the first one is gone"
+        "the successor keeps the removed job's data"
     );
     assert_ne!(next[0].job.id, jobs[0].job.id);
     let acks = vec![ack(&next[0].job.id, next[0].token)];
-    ask(&mut rig, &mut peer, JobRequest::Ack(acks)).expect("completed");
+    call(&mut rig, &mut peer, JobRequest::Ack(acks)).expect("completed");
     rig.wait(10_000);
     rig.settle();
-    assert!(pull(&mut rig, &mut peer).is_empty(), "one was to follow");
+    assert!(pull(&mut rig, &mut peer).is_empty(), "the series has ended");
 }
 
 #[test]
-fn key_that_another_job_took_over_does_not_come_back_with_the_next_one() {
-    let (mut rig, mut peer) = started();
+fn successor_does_not_regain_a_replaced_key() {
+    let (mut rig, mut peer) = setup();
     let mut repeating = keyed("a");
     repeating.terms.repeat = every_second(None);
     push(&mut rig, &mut peer, vec![repeating]);
@@ -60,23 +60,23 @@ fn key_that_another_job_took_over_does_not_come_back_with_the_next_one() {
     let mut replacing = keyed("b");
     replacing.terms.unique = replacing.terms.unique.map(|unique| JobUnique { replace: true, ..unique });
     push(&mut rig, &mut peer, vec![replacing]);
-    ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("completed");
+    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("completed");
     assert_eq!(holder(&mut rig, &mut peer).as_deref(), Some("b"));
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn job_that_follows_another_one_counts_as_made_in_its_queue_too() {
-    let (mut rig, mut peer) = started();
+fn successor_counts_as_pushed() {
+    let (mut rig, mut peer) = setup();
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobTerms { repeat: every_second(None), ..terms() }, ..new("a") }],
+        vec![NewJob { terms: JobTerms { repeat: every_second(None), ..options() }, ..new_job("a") }],
     );
     let token = pull(&mut rig, &mut peer)[0].token;
-    ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("completed");
-    let Ok(JobReply::Figures(figures)) = ask(&mut rig, &mut peer, JobRequest::Figures) else {
-        panic!("figures")
+    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("completed");
+    let Ok(JobReply::Figures(stats)) = call(&mut rig, &mut peer, JobRequest::Figures) else {
+        panic!("expected statistics")
     };
-    assert_eq!((figures.totals.pushed, figures.queues[0].pushed), (2, 2));
+    assert_eq!((stats.totals.pushed, stats.queues[0].pushed), (2, 2));
 }

@@ -1,8 +1,8 @@
-//! Bytes that job operations write, and stored jobs that exceed today's limits.
+//! Write amplification of job operations, and stored jobs that exceed the current limits.
 
 use framegate_storage::ShardId;
 
-use super::jobs::{ack, ask, check, counts, fail, get, new, pull, push, started};
+use super::jobs::{ack, assert_replay_matches, call, counts, fail, get, new_job, pull, push, setup};
 use super::rig::{Rig, name};
 use crate::limits::JOB_TEXT_BYTES_MAX;
 use crate::record::{PackedJob, Record};
@@ -16,26 +16,26 @@ fn written(rig: &Rig) -> u64 {
 
 #[test]
 fn each_log_line_is_written_once() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![new("a")]);
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("a")]);
     let token = pull(&mut rig, &mut peer)[0].token;
     for n in 0..100 {
         let line = JobRequest::Log { id: "a".into(), level: 0, text: format!("{n:01000}").into() };
-        ask(&mut rig, &mut peer, line).expect("logged");
+        call(&mut rig, &mut peer, line).expect("logged");
     }
-    ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("completed");
+    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("completed");
     assert!(written(&rig) < 110_000, "{} bytes", written(&rig));
     assert_eq!(get(&mut rig, &mut peer, "a").job.logs.len(), 100);
-    check(&mut rig);
-    ask(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("obliterated");
+    assert_replay_matches(&mut rig);
+    call(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("obliterated");
     let jobs = &rig.core.durable.jobs;
     assert_eq!((jobs.logs.bytes(), jobs.completed_bytes()), (0, 0));
 }
 
 #[test]
 fn an_oversize_format_1_log_survives_a_lock_expiry_without_being_rewritten() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![new("a")]);
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("a")]);
     let mut entry = rig.core.durable.jobs.get(&name("/"), "a").expect("pushed");
     entry.job.logs = vec![JobLogLine { at_ms: 1, level: 0, text: "x".repeat(2 * JOB_TEXT_BYTES_MAX).into() }];
     rig.core.log(Record::Job(PackedJob::from(&entry)), None, true);
@@ -59,18 +59,18 @@ fn an_oversize_format_1_log_survives_a_lock_expiry_without_being_rewritten() {
 #[test]
 fn a_failure_passed_up_a_deep_flow_stays_short_and_keeps_its_cause() {
     const DEPTH: u64 = 3000;
-    let (mut rig, mut peer) = started();
+    let (mut rig, mut peer) = setup();
     let link = |n: u64| {
-        let mut job = new(&n.to_string());
+        let mut job = new_job(&n.to_string());
         job.terms.max_attempts = 1;
         job.ties.on_death = ChildDeath::FailsParent;
         job.ties.parent = Some((n + 1).to_string().into());
         job.ties.needs.extend(n.checked_sub(1).map(|child| child.to_string().into()));
         job
     };
-    ask(&mut rig, &mut peer, JobRequest::PushFlow((0..DEPTH).map(link).collect())).expect("pushed");
+    call(&mut rig, &mut peer, JobRequest::PushFlow((0..DEPTH).map(link).collect())).expect("pushed");
     let token = pull(&mut rig, &mut peer)[0].token;
-    ask(&mut rig, &mut peer, fail("0", token)).expect("failed");
+    call(&mut rig, &mut peer, fail("0", token)).expect("failed");
     assert_eq!(counts(&mut rig, &mut peer).failed, DEPTH);
     let error = get(&mut rig, &mut peer, "2999").job.failures.remove(0).error.expect("an error");
     assert!(error.starts_with("Child job 2998 failed: ") && error.ends_with("Child job 0 failed: boom"));
@@ -79,23 +79,23 @@ fn a_failure_passed_up_a_deep_flow_stays_short_and_keeps_its_cause() {
 
 #[test]
 fn a_result_is_copied_to_parents_only_and_within_a_limit() {
-    let (mut rig, mut peer) = started();
+    let (mut rig, mut peer) = setup();
     let many = |prefix: &str, ties: NewTies| -> Vec<NewJob> {
-        (0..100).map(|n| NewJob { ties: ties.clone(), ..new(&format!("{prefix}{n}")) }).collect()
+        (0..100).map(|n| NewJob { ties: ties.clone(), ..new_job(&format!("{prefix}{n}")) }).collect()
     };
     let parents_of = |id: &str| many("parent", NewTies { children: vec![id.into()], ..NewTies::default() });
-    push(&mut rig, &mut peer, vec![new("a"), new("b")]);
+    push(&mut rig, &mut peer, vec![new_job("a"), new_job("b")]);
     let pulled = pull(&mut rig, &mut peer);
-    let complete = |at: usize| {
+    let complete = |index: usize| {
         let result = Some(vec![0; 1 << 20].into());
-        JobRequest::Ack(vec![JobAck { result, ..ack(&pulled[at].job.id, pulled[at].token) }])
+        JobRequest::Ack(vec![JobAck { result, ..ack(&pulled[index].job.id, pulled[index].token) }])
     };
     push(&mut rig, &mut peer, many("dependent", NewTies { needs: vec!["a".into()], ..NewTies::default() }));
-    ask(&mut rig, &mut peer, complete(0)).expect("completed");
+    call(&mut rig, &mut peer, complete(0)).expect("completed");
     assert!(written(&rig) < 2 << 20);
     push(&mut rig, &mut peer, parents_of("b"));
     for request in [complete(1), JobRequest::Push(parents_of("a"))] {
-        let error = ask(&mut rig, &mut peer, request).expect_err("too many copies").to_string();
+        let error = call(&mut rig, &mut peer, request).expect_err("too many copies").to_string();
         assert!(error.starts_with("child results copied to parents too large"), "{error}");
     }
 }

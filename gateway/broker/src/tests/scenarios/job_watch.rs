@@ -1,6 +1,6 @@
-//! Who hears of jobs, at which pace, and what figures say of them.
+//! Job event watchers, worker expiry and per-minute history.
 
-use super::jobs::{ack, ask, check, new, pull, push, started};
+use super::jobs::{ack, assert_replay_matches, call, new_job, pull, push, setup};
 use super::rig::{Peer, Rig, name};
 use crate::limits::{JOB_WATCH_AGAIN_MS, JOB_WORKER_MS};
 use crate::shard::delayed::KEPT;
@@ -10,13 +10,13 @@ use crate::types::request::{
 
 fn watch(rig: &mut Rig, peer: &mut Peer, after: Option<u64>) {
     let watch = JobWatch { queue: Some(name("q")), after };
-    // events come under the same id as the answer
+    // Events use the request id of the watch.
     rig.send(peer, vec![Request::Job(Box::new(JobRequest::Watch(Some(watch))))]);
     rig.settle();
 }
 
-/// Numbers and jobs of events that came.
-fn heard(peer: &mut Peer) -> Vec<(u64, String)> {
+/// Returns the number and job id of each received event.
+fn received_events(peer: &mut Peer) -> Vec<(u64, String)> {
     let event = |effect| match effect {
         Effect::Reply(_, Ok(Reply::Job(JobReply::Event(event)))) => {
             Some((event.number, event.id.as_deref().unwrap_or_default().to_owned()))
@@ -31,63 +31,67 @@ fn ids(events: &[(u64, String)]) -> Vec<&str> {
 }
 
 #[test]
-fn watcher_that_comes_again_hears_what_it_missed() {
-    let (mut rig, mut worker) = started();
+fn reconnecting_watcher_receives_missed_events() {
+    let (mut rig, mut worker) = setup();
     let mut watcher = rig.connect();
     watch(&mut rig, &mut watcher, None);
-    push(&mut rig, &mut worker, vec![new("a")]);
-    let first = heard(&mut watcher);
+    push(&mut rig, &mut worker, vec![new_job("a")]);
+    let first = received_events(&mut watcher);
     assert_eq!(ids(&first), ["a"]);
     rig.disconnect(watcher);
-    push(&mut rig, &mut worker, vec![new("b"), new("c")]);
-    let mut again = rig.connect();
-    watch(&mut rig, &mut again, Some(first[0].0));
-    let missed = heard(&mut again);
+    push(&mut rig, &mut worker, vec![new_job("b"), new_job("c")]);
+    let mut reconnected = rig.connect();
+    watch(&mut rig, &mut reconnected, Some(first[0].0));
+    let missed = received_events(&mut reconnected);
     assert_eq!(ids(&missed), ["b", "c"]);
-    assert!(missed[0].0 > first[0].0, "numbers grow");
-    rig.disconnect(again);
+    assert!(missed[0].0 > first[0].0, "event numbers increase");
+    rig.disconnect(reconnected);
     rig.wait(JOB_WATCH_AGAIN_MS);
-    push(&mut rig, &mut worker, vec![new("d")]);
+    push(&mut rig, &mut worker, vec![new_job("d")]);
     let mut late = rig.connect();
     watch(&mut rig, &mut late, Some(missed[1].0));
-    assert_eq!(ids(&heard(&mut late)), [""; 0], "nobody was there for too long: none was made");
+    assert_eq!(ids(&received_events(&mut late)), [""; 0], "recording stops after the grace period");
 }
 
 #[test]
-fn only_who_watches_all_queues_hears_what_is_told_beside() {
-    let (mut rig, mut worker) = started();
-    let (mut of_queue, mut of_all) = (rig.connect(), rig.connect());
-    watch(&mut rig, &mut of_queue, None);
-    ask(&mut rig, &mut of_all, JobRequest::Watch(Some(JobWatch::default()))).expect("watching");
-    push(&mut rig, &mut worker, vec![new("a")]);
+fn only_vhost_watchers_receive_notifications() {
+    let (mut rig, mut worker) = setup();
+    let (mut queue_watcher, mut vhost_watcher) = (rig.connect(), rig.connect());
+    watch(&mut rig, &mut queue_watcher, None);
+    call(&mut rig, &mut vhost_watcher, JobRequest::Watch(Some(JobWatch::default()))).expect("watching");
+    push(&mut rig, &mut worker, vec![new_job("a")]);
     let discard = JobRequest::Change("a".into(), None, JobChange::Discard);
-    ask(&mut rig, &mut worker, discard).expect("dead");
-    assert_eq!(ids(&heard(&mut of_queue)), ["a"], "that it was made");
-    assert_eq!(ids(&heard(&mut of_all)), ["a", "a"], "and that it is kept as dead");
+    call(&mut rig, &mut worker, discard).expect("dead");
+    assert_eq!(ids(&received_events(&mut queue_watcher)), ["a"], "only the push event");
+    assert_eq!(
+        ids(&received_events(&mut vhost_watcher)),
+        ["a", "a"],
+        "the push event and the DLQ notification"
+    );
 }
 
 #[test]
-fn slow_watcher_waits_for_room_and_keeps_the_order() {
-    let (mut rig, mut worker) = started();
+fn slow_watcher_waits_for_window_space_and_keeps_the_order() {
+    let (mut rig, mut worker) = setup();
     let mut watcher = rig.connect_with(300);
     watch(&mut rig, &mut watcher, None);
     let all: Vec<String> = (0..10).map(|number| format!("j{number}")).collect();
-    push(&mut rig, &mut worker, all.iter().map(|id| new(id)).collect());
-    let mut seen = heard(&mut watcher);
-    assert_eq!(seen.len(), 3, "128 bytes each, and the last one passes what is left");
-    while seen.len() < 10 {
-        let before = seen.len();
+    push(&mut rig, &mut worker, all.iter().map(|id| new_job(id)).collect());
+    let mut events = received_events(&mut watcher);
+    assert_eq!(events.len(), 3, "the third 128-byte event exhausts the window");
+    while events.len() < 10 {
+        let before = events.len();
         rig.give_back(&watcher, 3 * 128);
         rig.settle();
-        seen.extend(heard(&mut watcher));
-        assert!(seen.len() > before);
+        events.extend(received_events(&mut watcher));
+        assert!(events.len() > before);
     }
-    assert_eq!(ids(&seen), all);
+    assert_eq!(ids(&events), all);
 }
 
 #[test]
-fn worker_that_is_silent_for_90_seconds_is_forgotten() {
-    let (mut rig, mut peer) = started();
+fn worker_expires_after_90_seconds_without_a_heartbeat() {
+    let (mut rig, mut peer) = setup();
     let worker = JobWorker {
         id: "w".into(),
         name: "w".into(),
@@ -99,8 +103,8 @@ fn worker_that_is_silent_for_90_seconds_is_forgotten() {
         seen_ms: 0,
         counts: [0; 3],
     };
-    ask(&mut rig, &mut peer, JobRequest::Register(worker)).expect("registered");
-    let mut count = |rig: &mut Rig| match ask(rig, &mut peer, JobRequest::Workers) {
+    call(&mut rig, &mut peer, JobRequest::Register(worker)).expect("registered");
+    let mut count = |rig: &mut Rig| match call(rig, &mut peer, JobRequest::Workers) {
         Ok(JobReply::Workers(workers)) => workers.len(),
         other => panic!("{other:?}"),
     };
@@ -111,40 +115,45 @@ fn worker_that_is_silent_for_90_seconds_is_forgotten() {
 }
 
 fn history(rig: &mut Rig, peer: &mut Peer) -> JobHistory {
-    match ask(rig, peer, JobRequest::History(name("q"), true)) {
+    match call(rig, peer, JobRequest::History(name("q"), true)) {
         Ok(JobReply::History(history)) => history,
         other => panic!("{other:?}"),
     }
 }
 
 fn complete(rig: &mut Rig, peer: &mut Peer, id: &str) {
-    push(rig, peer, vec![new(id)]);
+    push(rig, peer, vec![new_job(id)]);
     let jobs = pull(rig, peer);
-    ask(rig, peer, JobRequest::Ack(vec![ack(id, jobs[0].token)])).expect("completed");
+    call(rig, peer, JobRequest::Ack(vec![ack(id, jobs[0].token)])).expect("completed");
 }
 
 #[test]
-fn minutes_are_written_when_they_are_over_and_survive_a_kill() {
-    let (mut rig, mut peer) = started();
+fn history_of_past_minutes_survives_a_kill() {
+    let (mut rig, mut peer) = setup();
     complete(&mut rig, &mut peer, "a");
     complete(&mut rig, &mut peer, "b");
     rig.wait(120_000);
     rig.settle();
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
     complete(&mut rig, &mut peer, "c");
     assert_eq!(history(&mut rig, &mut peer).minutes, [1, 0, 2]);
     let (store, now) = (rig.store.clone(), rig.now);
     drop(rig);
     let mut rig = Rig::on(&store, now);
     let mut peer = rig.connect();
-    let known = history(&mut rig, &mut peer);
-    assert_eq!((known.total, known.minutes), (2, vec![2]), "the minute that was not over is lost");
+    let recovered = history(&mut rig, &mut peer);
+    assert_eq!((recovered.total, recovered.minutes), (2, vec![2]), "the current minute is lost");
     let jobs = &rig.core.durable.jobs;
-    let kept =
-        rig.core.durable.queues().find(|queue| queue.spec.name == KEPT).map(|queue| queue.id).expect("made");
+    let archive = rig
+        .core
+        .durable
+        .queues()
+        .find(|queue| queue.spec.name == KEPT)
+        .map(|queue| queue.id)
+        .expect("created");
     let surplus = |max| {
-        let seqs = jobs.surplus(kept, max);
-        seqs.iter().filter_map(|seq| Some(jobs.at(kept, seq.0)?.job.id)).collect::<Vec<_>>()
+        let seqs = jobs.surplus(archive, max);
+        seqs.iter().filter_map(|seq| Some(jobs.at(archive, seq.0)?.job.id)).collect::<Vec<_>>()
     };
     assert_eq!((surplus(1), surplus(3)), (vec!["a".into(), "b".into()], vec![]));
 }

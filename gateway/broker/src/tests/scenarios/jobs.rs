@@ -1,4 +1,5 @@
-//! Jobs: nothing is seen before it is durable, locks, retries, what survives a restart, and other protocols' words for them.
+//! The job lifecycle: durability, locks, retries, restarts and settlement by other protocols. Also the
+//! helpers that the other job scenarios share.
 
 use bytes::Bytes;
 
@@ -12,24 +13,24 @@ use crate::types::request::{
     JobPull, JobReply, JobRequest, JobWatch, NewJob, Outcome, Reply, Request,
 };
 
-pub(super) fn terms() -> JobTerms {
+pub(super) fn options() -> JobTerms {
     JobTerms { backoff: JobBackoff { delay_ms: 1000, growth: JobGrowth::Fixed }, ..JobTerms::default() }
 }
 
-pub(super) fn new(id: &str) -> NewJob {
+pub(super) fn new_job(id: &str) -> NewJob {
     NewJob {
         queue: name("q"),
         id: Some(id.into()),
         frame: frame(id),
         delay_ms: 0,
         created_ms: None,
-        terms: terms(),
+        terms: options(),
         ties: Default::default(),
         group: None,
     }
 }
 
-pub(super) fn ask(rig: &mut Rig, peer: &mut Peer, request: JobRequest) -> Result<JobReply, BrokerError> {
+pub(super) fn call(rig: &mut Rig, peer: &mut Peer, request: JobRequest) -> Result<JobReply, BrokerError> {
     match rig.call(peer, Request::Job(Box::new(request))) {
         Ok(Reply::Job(reply)) => Ok(reply),
         Ok(other) => panic!("{other:?}"),
@@ -38,14 +39,14 @@ pub(super) fn ask(rig: &mut Rig, peer: &mut Peer, request: JobRequest) -> Result
 }
 
 pub(super) fn push(rig: &mut Rig, peer: &mut Peer, jobs: Vec<NewJob>) {
-    ask(rig, peer, JobRequest::Push(jobs)).expect("pushed");
+    call(rig, peer, JobRequest::Push(jobs)).expect("pushed");
 }
 
 pub(super) fn pull_with(rig: &mut Rig, peer: &mut Peer, holder: u32, lock_ms: Option<u64>) -> Vec<JobInfo> {
     let (consumer, queue) = (ConsumerId(holder), name("q"));
     let pull =
         JobPull { consumer, queue, max: 10, wait_ms: 0, lock_ms, detach: false, choice: Default::default() };
-    match ask(rig, peer, JobRequest::Pull(pull)) {
+    match call(rig, peer, JobRequest::Pull(pull)) {
         Ok(JobReply::Pulled(jobs)) => jobs,
         other => panic!("{other:?}"),
     }
@@ -60,7 +61,7 @@ pub(super) fn ids(jobs: &[JobInfo]) -> Vec<&str> {
 }
 
 pub(super) fn state(rig: &mut Rig, peer: &mut Peer, id: &str) -> Option<JobState> {
-    match ask(rig, peer, JobRequest::Peek(id.into())) {
+    match call(rig, peer, JobRequest::Peek(id.into())) {
         Ok(JobReply::Job(job)) => job.map(|job| job.1),
         other => panic!("{other:?}"),
     }
@@ -71,8 +72,8 @@ pub(super) fn get(rig: &mut Rig, peer: &mut Peer, id: &str) -> JobInfo {
     loop {
         rig.settle();
         for effect in peer.effects() {
-            if let Effect::Reply(of, Ok(Reply::Job(JobReply::Jobs(mut jobs)))) = effect
-                && of == id
+            if let Effect::Reply(request_id, Ok(Reply::Job(JobReply::Jobs(mut jobs)))) = effect
+                && request_id == id
             {
                 return jobs.pop().expect("one job");
             }
@@ -81,7 +82,7 @@ pub(super) fn get(rig: &mut Rig, peer: &mut Peer, id: &str) -> JobInfo {
 }
 
 pub(super) fn counts(rig: &mut Rig, peer: &mut Peer) -> JobCounts {
-    match ask(rig, peer, JobRequest::Counts(name("q"))) {
+    match call(rig, peer, JobRequest::Counts(name("q"))) {
         Ok(JobReply::Counts(counts)) => counts,
         other => panic!("{other:?}"),
     }
@@ -102,22 +103,22 @@ pub(super) fn fail(id: &str, token: Option<Token>) -> JobRequest {
     })
 }
 
-pub(super) fn started() -> (Rig, Peer) {
+pub(super) fn setup() -> (Rig, Peer) {
     let mut rig = Rig::new();
     let peer = rig.connect();
     (rig, peer)
 }
 
-/// What a reader of the log would know is what this core knows.
-pub(super) fn check(rig: &mut Rig) {
+/// Asserts that replaying the log gives the shard's current state.
+pub(super) fn assert_replay_matches(rig: &mut Rig) {
     rig.settle();
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
 #[test]
-fn job_is_seen_when_it_is_durable_and_kept_when_it_is_done() {
-    let (mut rig, mut peer) = started();
-    rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::Push(vec![new("a")])))]);
+fn job_is_delivered_once_durable_and_retained_once_completed() {
+    let (mut rig, mut peer) = setup();
+    rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::Push(vec![new_job("a")])))]);
     let pull_now = JobPull {
         consumer: ConsumerId(5),
         queue: name("q"),
@@ -143,78 +144,82 @@ fn job_is_seen_when_it_is_durable_and_kept_when_it_is_done() {
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
     let acks = vec![ack("a", jobs[0].token)];
     assert!(
-        matches!(ask(&mut rig, &mut peer, JobRequest::Ack(acks)), Ok(JobReply::Ignored(i)) if i.is_empty())
+        matches!(call(&mut rig, &mut peer, JobRequest::Ack(acks)), Ok(JobReply::Ignored(i)) if i.is_empty())
     );
     let done = get(&mut rig, &mut peer, "a");
     assert_eq!((done.state, done.job.result.as_deref()), (JobState::Completed, Some(&b"result"[..])));
     assert_eq!(done.frame, frame("a"));
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
 fn priorities_and_delays_decide_the_order() {
-    let (mut rig, mut peer) = started();
+    let (mut rig, mut peer) = setup();
     let with = |id: &str, priority, delay_ms| NewJob {
         delay_ms,
-        terms: JobTerms { priority, ..terms() },
-        ..new(id)
+        terms: JobTerms { priority, ..options() },
+        ..new_job(id)
     };
     push(
         &mut rig,
         &mut peer,
         vec![with("low", -1, 0), with("a", 0, 0), with("late", 9, 500), with("high", 9, 0), with("b", 0, 0)],
     );
-    let got = counts(&mut rig, &mut peer);
-    assert_eq!((got.waiting, got.prioritized, got.delayed), (3, 1, 1));
+    let actual = counts(&mut rig, &mut peer);
+    assert_eq!((actual.waiting, actual.prioritized, actual.delayed), (3, 1, 1));
     assert_eq!(ids(&pull(&mut rig, &mut peer)), ["high", "a", "b", "low"]);
     rig.wait(499);
     assert!(pull(&mut rig, &mut peer).is_empty());
     rig.wait(1);
     rig.settle();
     assert_eq!(ids(&pull(&mut rig, &mut peer)), ["late"]);
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn failed_attempt_waits_and_the_last_one_ends_in_death() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![NewJob { terms: JobTerms { max_attempts: 2, ..terms() }, ..new("a") }]);
+fn failed_job_backs_off_and_moves_to_the_dlq_after_its_last_attempt() {
+    let (mut rig, mut peer) = setup();
+    push(
+        &mut rig,
+        &mut peer,
+        vec![NewJob { terms: JobTerms { max_attempts: 2, ..options() }, ..new_job("a") }],
+    );
     let token = pull(&mut rig, &mut peer)[0].token;
-    assert!(ask(&mut rig, &mut peer, fail("a", token)).is_ok());
+    assert!(call(&mut rig, &mut peer, fail("a", token)).is_ok());
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Delayed));
     rig.wait(799);
     assert!(pull(&mut rig, &mut peer).is_empty(), "at least eight tenths of the backoff");
     rig.wait(401);
     rig.settle();
-    let again = pull(&mut rig, &mut peer);
-    assert_eq!((ids(&again), again[0].job.attempts), (vec!["a"], 1));
-    assert!(ask(&mut rig, &mut peer, fail("a", again[0].token)).is_ok());
+    let second = pull(&mut rig, &mut peer);
+    assert_eq!((ids(&second), second[0].job.attempts), (vec!["a"], 1));
+    assert!(call(&mut rig, &mut peer, fail("a", second[0].token)).is_ok());
     let dead = get(&mut rig, &mut peer, "a");
     assert_eq!((dead.state, dead.job.attempts), (JobState::Failed, 2));
     let reasons: Vec<_> = dead.job.failures.iter().map(|failure| failure.reason).collect();
     assert_eq!(reasons, [JobReason::Explicit, JobReason::Attempts]);
     assert_eq!(dead.job.stack.as_deref().map(<[_]>::len), Some(1), "blank lines are left out");
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
     let retry = JobRequest::RetryDead { queue: name("q"), id: None, filter: DeadFilter::default(), max: 10 };
-    assert!(matches!(ask(&mut rig, &mut peer, retry), Ok(JobReply::Count(1))));
+    assert!(matches!(call(&mut rig, &mut peer, retry), Ok(JobReply::Count(1))));
     let first = pull(&mut rig, &mut peer);
     assert_eq!((ids(&first), first[0].job.attempts), (vec!["a"], 0));
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn job_that_gets_another_message_keeps_its_place_and_its_worker() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![new("a"), new("b"), new("c")]);
+fn data_update_keeps_the_position_and_the_lock() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("a"), new_job("b"), new_job("c")]);
     let change = |id: &str| JobRequest::Change(id.into(), None, JobChange::Message(frame("another, longer")));
-    ask(&mut rig, &mut peer, change("a")).expect("while it waits");
-    check(&mut rig);
+    call(&mut rig, &mut peer, change("a")).expect("updated while waiting");
+    assert_replay_matches(&mut rig);
     let jobs = pull(&mut rig, &mut peer);
     assert_eq!((ids(&jobs), &jobs[0].frame), (vec!["a", "b", "c"], &frame("another, longer")));
-    ask(&mut rig, &mut peer, change("b")).expect("while somebody works on it");
+    call(&mut rig, &mut peer, change("b")).expect("updated while active");
     let acks = vec![ack("b", jobs[1].token)];
-    assert!(ask(&mut rig, &mut peer, JobRequest::Ack(acks)).is_ok(), "its worker has it still");
-    check(&mut rig);
+    assert!(call(&mut rig, &mut peer, JobRequest::Ack(acks)).is_ok(), "the lock is still valid");
+    assert_replay_matches(&mut rig);
     let (store, now) = (rig.store.clone(), rig.now);
     drop(rig);
     let mut rig = Rig::on(&store, now);
@@ -224,12 +229,12 @@ fn job_that_gets_another_message_keeps_its_place_and_its_worker() {
 }
 
 #[test]
-fn removal_that_was_answered_survives_a_power_cut() {
-    let (mut rig, mut peer) = started();
-    let brief = JobTerms { remove_on_complete: true, ..terms() };
-    push(&mut rig, &mut peer, vec![NewJob { terms: brief, ..new("a") }, new("b")]);
+fn confirmed_removal_survives_a_power_cut() {
+    let (mut rig, mut peer) = setup();
+    let options = JobTerms { remove_on_complete: true, ..options() };
+    push(&mut rig, &mut peer, vec![NewJob { terms: options, ..new_job("a") }, new_job("b")]);
     let jobs = pull(&mut rig, &mut peer);
-    ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("answered");
+    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("answered");
     let (store, now) = (rig.store.clone(), rig.now);
     store.cut_unsynced();
     drop(rig);
@@ -240,33 +245,37 @@ fn removal_that_was_answered_survives_a_power_cut() {
 }
 
 #[test]
-fn only_the_token_of_the_attempt_ends_it() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![new("a"), new("b")]);
+fn ack_requires_the_token_of_the_attempt() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("a"), new_job("b")]);
     let jobs = pull(&mut rig, &mut peer);
-    let wrong =
+    let is_wrong_token =
         |error: &BrokerError| matches!(error, BrokerError::Job(JobError::WrongToken(id)) if &**id == "b");
     let acks = vec![ack("a", jobs[0].token), ack("b", Some(Token(1)))];
-    assert!(ask(&mut rig, &mut peer, JobRequest::Ack(acks)).is_err_and(|e| wrong(&e)));
+    assert!(call(&mut rig, &mut peer, JobRequest::Ack(acks)).is_err_and(|e| is_wrong_token(&e)));
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active), "all or nothing");
-    let none = ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", None)]));
+    let none = call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", None)]));
     assert!(matches!(none, Err(BrokerError::Job(JobError::TokenRequired(_)))));
     let mut other = rig.connect();
     let acks = vec![ack("a", jobs[0].token), ack("b", jobs[1].token)];
-    assert!(ask(&mut rig, &mut other, JobRequest::Ack(acks)).is_ok(), "from any connection");
-    let again = ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)]));
-    assert!(matches!(again, Err(BrokerError::Job(JobError::Unknown(_)))));
-    check(&mut rig);
+    assert!(call(&mut rig, &mut other, JobRequest::Ack(acks)).is_ok(), "from any connection");
+    let second = call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)]));
+    assert!(matches!(second, Err(BrokerError::Job(JobError::Unknown(_)))));
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn lock_that_runs_out_is_an_attempt_and_the_last_one_is_death() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![NewJob { terms: JobTerms { max_attempts: 2, ..terms() }, ..new("a") }]);
+fn lock_expiry_counts_as_an_attempt() {
+    let (mut rig, mut peer) = setup();
+    push(
+        &mut rig,
+        &mut peer,
+        vec![NewJob { terms: JobTerms { max_attempts: 2, ..options() }, ..new_job("a") }],
+    );
     let first = pull_with(&mut rig, &mut peer, 1, Some(100));
     rig.wait(60);
     let extend = JobExtend { id: "a".into(), token: first[0].token, lock_ms: Some(100), needs_lock: true };
-    assert!(matches!(ask(&mut rig, &mut peer, JobRequest::Extend(vec![extend])), Ok(JobReply::Count(1))));
+    assert!(matches!(call(&mut rig, &mut peer, JobRequest::Extend(vec![extend])), Ok(JobReply::Count(1))));
     rig.wait(99);
     rig.settle();
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active), "it was renewed");
@@ -275,7 +284,7 @@ fn lock_that_runs_out_is_an_attempt_and_the_last_one_is_death() {
     let second = pull_with(&mut rig, &mut peer, 2, Some(100));
     assert_eq!((second[0].job.attempts, second[0].job.stalls), (1, 1));
     assert_ne!(first[0].token, second[0].token);
-    let late = ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", first[0].token)]));
+    let late = call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", first[0].token)]));
     assert!(
         matches!(late, Ok(JobReply::Ignored(indices)) if indices == [0]),
         "never two workers for one job"
@@ -284,79 +293,84 @@ fn lock_that_runs_out_is_an_attempt_and_the_last_one_is_death() {
     rig.wait(100);
     rig.settle();
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed));
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn attempt_that_takes_too_long_fails_and_its_worker_is_told() {
-    let (mut rig, mut peer) = started();
-    let timed = JobTerms { timeout_ms: Some(100), max_attempts: 1, ..terms() };
-    push(&mut rig, &mut peer, vec![NewJob { terms: timed, ..new("a") }]);
+fn timed_out_attempt_fails_and_its_late_ack_is_ignored() {
+    let (mut rig, mut peer) = setup();
+    let timed = JobTerms { timeout_ms: Some(100), max_attempts: 1, ..options() };
+    push(&mut rig, &mut peer, vec![NewJob { terms: timed, ..new_job("a") }]);
     let token = pull(&mut rig, &mut peer)[0].token;
     rig.wait(100);
     rig.settle();
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed));
-    let late = ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)]));
+    let late = call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)]));
     assert!(matches!(late, Ok(JobReply::Ignored(indices)) if indices == [0]));
 }
 
 #[test]
-fn lost_connection_gives_back_what_was_not_renewed() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![new("a"), new("b")]);
+fn disconnect_requeues_jobs_whose_lock_was_not_renewed() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("a"), new_job("b")]);
     let mut worker = rig.connect();
     let jobs = pull_with(&mut rig, &mut worker, 1, Some(1000));
     let extend = JobExtend { id: "b".into(), token: jobs[1].token, lock_ms: None, needs_lock: false };
-    ask(&mut rig, &mut worker, JobRequest::Extend(vec![extend])).expect("renewed");
+    call(&mut rig, &mut worker, JobRequest::Extend(vec![extend])).expect("renewed");
     rig.disconnect(worker);
-    let back = pull(&mut rig, &mut peer);
-    assert_eq!((ids(&back), back[0].job.attempts), (vec!["a"], 0), "no attempt is counted");
+    let requeued = pull(&mut rig, &mut peer);
+    assert_eq!((ids(&requeued), requeued[0].job.attempts), (vec!["a"], 0), "no attempt is counted");
     assert_eq!(state(&mut rig, &mut peer, "b"), Some(JobState::Active));
-    assert!(ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("b", jobs[1].token)])).is_ok());
-    check(&mut rig);
+    assert!(call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("b", jobs[1].token)])).is_ok());
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
 fn restart_keeps_jobs_their_attempts_and_their_messages() {
-    let (mut rig, mut peer) = started();
+    let (mut rig, mut peer) = setup();
     push(
         &mut rig,
         &mut peer,
-        vec![new("done"), new("failed"), new("held"), NewJob { delay_ms: 5000, ..new("later") }],
+        vec![
+            new_job("done"),
+            new_job("failed"),
+            new_job("held"),
+            NewJob { delay_ms: 5000, ..new_job("later") },
+        ],
     );
     let jobs = pull(&mut rig, &mut peer);
-    ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("done", jobs[0].token)])).expect("acked");
-    ask(&mut rig, &mut peer, fail("failed", jobs[1].token)).expect("failed");
-    ask(&mut rig, &mut peer, JobRequest::Pause(name("q"), true)).expect("paused");
+    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("done", jobs[0].token)])).expect("acked");
+    call(&mut rig, &mut peer, fail("failed", jobs[1].token)).expect("failed");
+    call(&mut rig, &mut peer, JobRequest::Pause(name("q"), true)).expect("paused");
     let (store, now) = (rig.store.clone(), rig.now);
     drop(rig);
     let mut rig = Rig::on(&store, now);
     let mut peer = rig.connect();
-    let got = counts(&mut rig, &mut peer);
-    assert_eq!((got.completed, got.active, got.delayed, got.is_paused), (1, 1, 2, true));
+    let actual = counts(&mut rig, &mut peer);
+    assert_eq!((actual.completed, actual.active, actual.delayed, actual.is_paused), (1, 1, 2, true));
     let done = get(&mut rig, &mut peer, "done");
     assert_eq!((done.job.result.as_deref(), &done.frame), (Some(&b"result"[..]), &frame("done")));
-    assert!(pull(&mut rig, &mut peer).is_empty(), "it is held back still");
-    ask(&mut rig, &mut peer, JobRequest::Pause(name("q"), false)).expect("goes on");
+    assert!(pull(&mut rig, &mut peer).is_empty(), "the queue is still paused");
+    call(&mut rig, &mut peer, JobRequest::Pause(name("q"), false)).expect("resumed");
     rig.wait(30_000);
     rig.settle();
-    let mut seen: Vec<String> = Vec::new();
-    while seen.len() < 3 {
-        seen.extend(pull(&mut rig, &mut peer).iter().map(|info| info.job.id.to_string()));
+    let mut pulled: Vec<String> = Vec::new();
+    while pulled.len() < 3 {
+        pulled.extend(pull(&mut rig, &mut peer).iter().map(|info| info.job.id.to_string()));
     }
-    seen.sort();
-    assert_eq!(seen, ["failed", "held", "later"]);
-    check(&mut rig);
+    pulled.sort();
+    assert_eq!(pulled, ["failed", "held", "later"]);
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn snapshot_of_jobs_is_the_same_state() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![new("a"), new("b"), new("c")]);
+fn snapshot_preserves_jobs() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("a"), new_job("b"), new_job("c")]);
     let jobs = pull(&mut rig, &mut peer);
-    ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("acked");
-    ask(&mut rig, &mut peer, fail("b", jobs[1].token)).expect("failed");
-    ask(&mut rig, &mut peer, JobRequest::Log { id: "c".into(), level: 1, text: "line".into() })
+    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("acked");
+    call(&mut rig, &mut peer, fail("b", jobs[1].token)).expect("failed");
+    call(&mut rig, &mut peer, JobRequest::Log { id: "c".into(), level: 1, text: "line".into() })
         .expect("logged");
     let state = &rig.core.durable;
     let loaded = crate::shard::load::of_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
@@ -364,76 +378,79 @@ fn snapshot_of_jobs_is_the_same_state() {
 }
 
 #[test]
-fn other_words_settle_jobs_too_and_messages_become_jobs() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![new("acked"), new("rejected")]);
+fn consumers_settle_jobs_and_pulled_messages_become_jobs() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("acked"), new_job("rejected")]);
     let mut reader = rig.connect();
     rig.send(&mut reader, vec![Request::Consume(consumer(3, "q", Some(5)))]);
     rig.settle();
     let deliveries = reader.deliveries();
     assert_eq!(deliveries.len(), 2);
     assert_eq!(state(&mut rig, &mut peer, "acked"), Some(JobState::Active));
-    let settle = |at: usize, outcome| Request::Settle(settlement(3, &[seq(&deliveries[at])], outcome));
+    let settle = |index: usize, outcome| Request::Settle(settlement(3, &[seq(&deliveries[index])], outcome));
     rig.call(&mut reader, settle(0, Outcome::Ack)).expect("acked");
     rig.call(&mut reader, settle(1, Outcome::Reject)).expect("rejected");
     assert_eq!(state(&mut rig, &mut peer, "acked"), Some(JobState::Completed));
-    assert_eq!(state(&mut rig, &mut peer, "rejected"), Some(JobState::Delayed), "its own retry policy");
+    assert_eq!(state(&mut rig, &mut peer, "rejected"), Some(JobState::Delayed), "the job's backoff applies");
     rig.disconnect(reader);
     rig.put(&mut peer, message("q", "plain"));
-    let got = pull(&mut rig, &mut peer);
-    assert_eq!((got.len(), &got[0].frame), (1, &frame("plain")));
-    let id = got[0].job.id.to_string();
-    assert!(ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack(&id, got[0].token)])).is_ok());
-    check(&mut rig);
+    let received = pull(&mut rig, &mut peer);
+    assert_eq!((received.len(), &received[0].frame), (1, &frame("plain")));
+    let id = received[0].job.id.to_string();
+    assert!(call(&mut rig, &mut peer, JobRequest::Ack(vec![ack(&id, received[0].token)])).is_ok());
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn message_that_was_pulled_as_a_job_is_forgotten_once_it_is_done() {
-    let (mut rig, mut peer) = started();
+fn message_pulled_as_a_job_is_removed_on_completion() {
+    let (mut rig, mut peer) = setup();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
     rig.put(&mut peer, message("q", "forgotten"));
     rig.put(&mut peer, message("q", "kept"));
     rig.put(&mut peer, message("q", "failed"));
     let pulled = pull(&mut rig, &mut peer);
-    let id = |at: usize| pulled[at].job.id.to_string();
+    let id = |index: usize| pulled[index].job.id.to_string();
     let keep = JobAck { remove: Some(false), ..ack(&id(1), pulled[1].token) };
     let acks = vec![ack(&id(0), pulled[0].token), keep];
-    ask(&mut rig, &mut peer, JobRequest::Ack(acks)).expect("acked");
-    ask(&mut rig, &mut peer, fail(&id(2), pulled[2].token)).expect("failed");
-    let states = [0, 1, 2].map(|at| state(&mut rig, &mut peer, &id(at)));
+    call(&mut rig, &mut peer, JobRequest::Ack(acks)).expect("acked");
+    call(&mut rig, &mut peer, fail(&id(2), pulled[2].token)).expect("failed");
+    let states = [0, 1, 2].map(|index| state(&mut rig, &mut peer, &id(index)));
     assert_eq!(states, [None, Some(JobState::Completed), Some(JobState::Delayed)]);
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn attempt_that_a_consumer_ends_began_when_it_got_the_job() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![new("acked"), new("rejected")]);
+fn attempt_of_a_consumer_starts_at_delivery() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![new_job("acked"), new_job("rejected")]);
     let mut reader = rig.connect();
     rig.send(&mut reader, vec![Request::Consume(consumer(3, "q", Some(5)))]);
     rig.settle();
-    let began_ms = rig.now.wall_ms;
+    let started_ms = rig.now.wall_ms;
     rig.wait(40);
     for (delivery, outcome) in reader.deliveries().iter().zip([Outcome::Ack, Outcome::Reject]) {
         rig.call(&mut reader, Request::Settle(settlement(3, &[seq(delivery)], outcome))).expect("settled");
     }
     let acked = get(&mut rig, &mut peer, "acked").job;
-    assert_eq!((acked.started_ms, acked.finished_ms), (Some(began_ms), Some(began_ms + 40)));
+    assert_eq!((acked.started_ms, acked.finished_ms), (Some(started_ms), Some(started_ms + 40)));
     let steps: Vec<_> = acked.steps.iter().map(|step| step.state).collect();
     assert_eq!(steps, [JobState::Waiting, JobState::Active, JobState::Completed]);
     let rejected = get(&mut rig, &mut peer, "rejected").job;
-    assert_eq!((rejected.failures[0].started_ms, rejected.failures[0].failed_ms), (began_ms, began_ms + 40));
-    check(&mut rig);
+    assert_eq!(
+        (rejected.failures[0].started_ms, rejected.failures[0].failed_ms),
+        (started_ms, started_ms + 40)
+    );
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn key_is_held_by_one_job_and_replaced_when_asked() {
-    let (mut rig, mut peer) = started();
+fn duplicate_key_returns_or_replaces_its_holder() {
+    let (mut rig, mut peer) = setup();
     let keyed = |id: &str, replace| {
         let unique = JobUnique { key: "k".into(), until_ms: None, ttl_ms: None, extend: false, replace };
-        NewJob { terms: JobTerms { unique: Some(unique), ..terms() }, ..new(id) }
+        NewJob { terms: JobTerms { unique: Some(unique), ..options() }, ..new_job(id) }
     };
-    let pushed = |rig: &mut Rig, peer: &mut Peer, job| match ask(rig, peer, JobRequest::Push(vec![job])) {
+    let pushed = |rig: &mut Rig, peer: &mut Peer, job| match call(rig, peer, JobRequest::Push(vec![job])) {
         Ok(JobReply::Pushed(ids)) => ids[0].to_string(),
         other => panic!("{other:?}"),
     };
@@ -442,19 +459,19 @@ fn key_is_held_by_one_job_and_replaced_when_asked() {
     assert_eq!(pushed(&mut rig, &mut peer, keyed("c", true)), "c");
     assert_eq!(state(&mut rig, &mut peer, "a"), None);
     let token = pull(&mut rig, &mut peer)[0].token;
-    ask(&mut rig, &mut peer, JobRequest::Ack(vec![ack("c", token)])).expect("acked");
+    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("c", token)])).expect("acked");
     assert_eq!(pushed(&mut rig, &mut peer, keyed("d", false)), "d", "the key is free again");
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn watcher_hears_in_order_and_before_the_answer() {
-    let (mut rig, mut peer) = started();
-    ask(&mut rig, &mut peer, JobRequest::Watch(Some(JobWatch { queue: Some(name("q")), after: None })))
+fn event_precedes_the_reply() {
+    let (mut rig, mut peer) = setup();
+    call(&mut rig, &mut peer, JobRequest::Watch(Some(JobWatch { queue: Some(name("q")), after: None })))
         .expect("watching");
-    rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::Push(vec![new("a")])))]);
+    rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::Push(vec![new_job("a")])))]);
     rig.settle();
-    let told: Vec<_> = peer
+    let order: Vec<_> = peer
         .effects()
         .into_iter()
         .map(|effect| match effect {
@@ -466,37 +483,38 @@ fn watcher_hears_in_order_and_before_the_answer() {
             other => panic!("{other:?}"),
         })
         .collect();
-    assert_eq!(told, ["event", "answer"]);
+    assert_eq!(order, ["event", "answer"]);
 }
 
 #[test]
-fn changes_of_one_job() {
-    let (mut rig, mut peer) = started();
-    push(&mut rig, &mut peer, vec![NewJob { delay_ms: 60_000, ..new("a") }, new("b"), new("c")]);
+fn job_can_be_promoted_cancelled_reprioritized_and_updated() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, vec![NewJob { delay_ms: 60_000, ..new_job("a") }, new_job("b"), new_job("c")]);
     let mut change =
-        |rig: &mut Rig, id: &str, change| ask(rig, &mut peer, JobRequest::Change(id.into(), None, change));
+        |rig: &mut Rig, id: &str, change| call(rig, &mut peer, JobRequest::Change(id.into(), None, change));
     assert!(change(&mut rig, "a", JobChange::Promote).is_ok());
     assert!(change(&mut rig, "a", JobChange::Promote).is_err(), "not delayed any more");
     assert!(change(&mut rig, "b", JobChange::Cancel).is_ok());
     assert!(change(&mut rig, "b", JobChange::Cancel).is_err());
     assert!(change(&mut rig, "c", JobChange::Priority { priority: 5, newest_first: None }).is_ok());
     assert!(change(&mut rig, "a", JobChange::Message(frame("other"))).is_ok());
-    let got = pull(&mut rig, &mut peer);
-    assert_eq!(ids(&got), ["c", "a"]);
-    assert_eq!(got[1].frame, frame("other"));
-    assert!(matches!(got[0].job.phase, JobPhase::Queued));
-    assert!(matches!(ask(&mut rig, &mut peer, JobRequest::Drain(name("q"))), Ok(JobReply::Count(0))));
-    ask(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("gone");
+    let received = pull(&mut rig, &mut peer);
+    assert_eq!(ids(&received), ["c", "a"]);
+    assert_eq!(received[1].frame, frame("other"));
+    assert!(matches!(received[0].job.phase, JobPhase::Queued));
+    assert!(matches!(call(&mut rig, &mut peer, JobRequest::Drain(name("q"))), Ok(JobReply::Count(0))));
+    call(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("removed");
     assert_eq!(counts(&mut rig, &mut peer), JobCounts::default());
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
 }
 
 #[test]
-fn what_was_removed_in_slices_does_not_come_back_after_a_power_cut() {
-    let (mut rig, mut peer) = started();
-    let all: Vec<NewJob> = (0..2 * crate::limits::SLICE_MESSAGES_MAX).map(|n| new(&n.to_string())).collect();
+fn obliterate_of_several_slices_survives_a_power_cut() {
+    let (mut rig, mut peer) = setup();
+    let all: Vec<NewJob> =
+        (0..2 * crate::limits::SLICE_MESSAGES_MAX).map(|n| new_job(&n.to_string())).collect();
     push(&mut rig, &mut peer, all);
-    ask(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("gone");
+    call(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("removed");
     let (store, now) = (rig.store.clone(), rig.now);
     drop(rig);
     store.cut_unsynced();

@@ -2,7 +2,7 @@
 
 use framegate_storage_memory::{MemoryOptions, MemoryStore};
 
-use super::jobs::{ack, ask, check, counts, get, new, pull, push};
+use super::jobs::{ack, assert_replay_matches, call, counts, get, new_job, pull, push};
 use super::rig::{Peer, Rig, corpses, dead_to, frame, message, queue};
 use crate::shard::Now;
 use crate::types::definition::QueueProperties;
@@ -32,7 +32,7 @@ fn crash(rig: Rig) -> (Rig, Peer) {
 fn a_split_block_is_confirmed_and_recovered_only_as_a_whole() {
     for written in 0.. {
         let (mut rig, mut peer) = start();
-        let jobs = (0..40).map(|n| new(&n.to_string())).collect();
+        let jobs = (0..40).map(|n| new_job(&n.to_string())).collect();
         rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::PushFlow(jobs)))]);
         rig.pass();
         let parts = rig.store.waiting();
@@ -45,8 +45,8 @@ fn a_split_block_is_confirmed_and_recovered_only_as_a_whole() {
 
         let (mut rig, mut peer) = crash(rig);
         assert_eq!(counts(&mut rig, &mut peer).waiting, if is_complete { 40 } else { 0 });
-        push(&mut rig, &mut peer, (40..60).map(|n| new(&n.to_string())).collect());
-        check(&mut rig);
+        push(&mut rig, &mut peer, (40..60).map(|n| new_job(&n.to_string())).collect());
+        assert_replay_matches(&mut rig);
         if is_complete {
             for id in (0..60).map(|n| n.to_string()) {
                 assert_eq!(get(&mut rig, &mut peer, &id).frame, frame(&id));
@@ -59,11 +59,11 @@ fn a_split_block_is_confirmed_and_recovered_only_as_a_whole() {
 #[test]
 fn a_record_larger_than_a_block_is_recovered() {
     let (mut rig, mut peer) = start();
-    push(&mut rig, &mut peer, vec![new("a")]);
+    push(&mut rig, &mut peer, vec![new_job("a")]);
     let token = pull(&mut rig, &mut peer)[0].token;
     let result = Some((0..=255).cycle().take(20_000).collect::<Vec<u8>>().into());
     let done = JobAck { result: result.clone(), ..ack("a", token) };
-    ask(&mut rig, &mut peer, JobRequest::Ack(vec![done])).expect("completed");
+    call(&mut rig, &mut peer, JobRequest::Ack(vec![done])).expect("completed");
     let (mut rig, mut peer) = crash(rig);
     assert_eq!(get(&mut rig, &mut peer, "a").job.result, result);
 }
@@ -77,7 +77,7 @@ fn a_record_can_refer_to_a_body_in_an_earlier_part() {
     let bodies: Vec<String> = (0..50).map(|n| format!("message {n}")).collect();
     let publishes = bodies.iter().map(|body| Request::Publish(message("q", body))).collect();
     rig.call(&mut peer, Request::Atomic(publishes)).expect("published");
-    check(&mut rig);
+    assert_replay_matches(&mut rig);
     let (mut rig, mut peer) = crash(rig);
     let dead: Vec<String> = corpses(&mut rig, &mut peer, "dead").into_iter().map(|(body, ..)| body).collect();
     assert_eq!(dead, bodies[..49]);

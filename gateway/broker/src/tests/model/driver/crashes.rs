@@ -50,7 +50,7 @@ fn shard_matches_the_model_after_journal_crashes() {
     println!("snapshots {snapshots}, extents released {released}, bodies relocated {moved}");
     assert!(snapshots > 30 && released > 0, "{snapshots} snapshots, {released} extents released");
     // Check only frequent outcomes. The main model test covers the rest.
-    for label in ["a flow was made", "a job waits for nobody any more", "a group had its turn"] {
+    for label in ["flow created", "job resumed", "grouped job delivered"] {
         assert!(coverage.contains_key(label), "not covered between crashes: {label}");
     }
 }

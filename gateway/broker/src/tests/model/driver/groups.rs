@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use framegate_frame::Frame;
 
-use super::super::{GroupKey, Model, Shown};
+use super::super::{GroupKey, Model, StoredGroup};
 use super::commands::{Random, Settlement, Terms};
 use super::life::Life;
 use super::requests::{consume, fetch, pick, settle_of};
@@ -195,18 +195,18 @@ impl Filter for Attribute {
 }
 
 impl Life {
-    fn observed_groups(&self) -> BTreeMap<GroupKey, Shown> {
+    fn observed_groups(&self) -> BTreeMap<GroupKey, StoredGroup> {
         let observe = |g: &crate::state::GroupState| {
             let settled = g.settled().iter().flat_map(|(first, end)| first..end).collect();
             let failed = g.failed().map(|(offset, f)| (offset, f.attempts, f.due_ms)).collect();
             let key = (g.spec.topic.clone(), g.spec.name.clone());
-            (key, Shown { floor: g.floor(), settled, failed, counts: g.counts })
+            (key, StoredGroup { floor: g.floor(), settled, failed, counts: g.counts })
         };
         self.rig.core.durable.groups().map(observe).collect()
     }
 
     /// Adopts the group dead letters written in this pass.
-    pub(super) fn adopt_dead(&mut self) -> Result<(), String> {
+    pub(super) fn reconcile_dead_letters(&mut self) -> Result<(), String> {
         let mut letters = Vec::new();
         for topic in DEAD.map(name) {
             let core = &self.rig.core;
@@ -226,13 +226,13 @@ impl Life {
         for (key, group) in &self.model.world.groups {
             let core = &self.rig.core;
             let topic = core.editor.current().topic("/", &key.0).and_then(|id| core.durable.topic(id));
-            for offset in group.dying.keys() {
+            for offset in group.dead_letters.keys() {
                 if let Some(entry) = topic.and_then(|t| t.entries.get(*offset)) {
                     bodies.insert((key.clone(), *offset), entry.body());
                 }
             }
         }
-        self.model.adopt_dead(letters, &observed, &bodies)
+        self.model.reconcile_dead_letters(letters, &observed, &bodies)
     }
 
     /// Adopts the shard's choices in this pass.
@@ -242,7 +242,7 @@ impl Life {
         if !keys.iter().eq(observed.keys()) {
             return Err(format!("groups {:?}, not {keys:?}", observed.keys()));
         }
-        observed.iter().try_for_each(|(key, observed)| self.model.adopt(key, observed))
+        observed.iter().try_for_each(|(key, observed)| self.model.reconcile_group(key, observed))
     }
 
     /// Compares the results of group and presence queries.

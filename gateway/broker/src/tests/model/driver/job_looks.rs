@@ -1,6 +1,6 @@
 //! Runs job commands, adopts the shard's generated values, and compares job state with the model.
 
-use super::super::jobs::JobNow;
+use super::super::jobs::ModelJob;
 use super::jobs::{JobCommand, JobOp};
 use super::life::Life;
 use crate::shard::DETACHED;
@@ -50,7 +50,7 @@ impl Life {
     pub(super) fn adopt_jobs(&mut self) -> Result<(), String> {
         let queues: Vec<Name> = self.model.world.jobs.queues.keys().cloned().collect();
         for queue in queues {
-            let unnamed = self.model.unnamed_of(&queue);
+            let unnamed = self.model.placeholders_of(&queue);
             if unnamed.is_empty() {
                 continue;
             }
@@ -67,19 +67,19 @@ impl Life {
                 return Err(format!("{queue} has {} new jobs, not {}", created.len(), unnamed.len()));
             }
             for (unnamed, entry) in unnamed.iter().zip(&created) {
-                self.model.name_job(unnamed, &entry.job.id);
+                self.model.resolve_placeholder(unnamed, &entry.job.id);
             }
         }
         let jobs = &self.rig.core.durable.jobs;
-        self.model.adopt_gone(|id| jobs.find(&name("/"), id).is_some())?;
+        self.model.reconcile_evictions(|id| jobs.find(&name("/"), id).is_some())?;
         let chosen =
-            |(id, modelled): (&JobId, &std::rc::Rc<JobNow>)| modelled.chosen.map(|_| JobId::clone(id));
+            |(id, modelled): (&JobId, &std::rc::Rc<ModelJob>)| modelled.retry_range.map(|_| JobId::clone(id));
         let chosen: Vec<JobId> = self.model.world.jobs.all.iter().filter_map(chosen).collect();
         for id in chosen {
             // A job that was retried immediately may already have completed and been removed.
             let entry = self.rig.core.durable.jobs.get(&name("/"), &id);
             let run_ms = entry.map_or(self.rig.now.wall_ms, |entry| entry.job.run_ms);
-            self.model.adopt_wait(&id, run_ms)?;
+            self.model.reconcile_retry_time(&id, run_ms)?;
         }
         Ok(())
     }
@@ -100,7 +100,7 @@ impl Life {
             if let Effect::Reply(_, Ok(Reply::Job(JobReply::Event(event)))) = effect
                 && !matches!(event.kind, JobEventKind::Aside(_))
             {
-                self.model.accept_news(&event)?;
+                self.model.accept_job_event(&event)?;
             }
         }
         Ok(())
@@ -149,7 +149,7 @@ impl Life {
             let modelled =
                 self.model.world.jobs.all.get(&info.job.id).ok_or(format!("{info:?} is not known"))?;
             let JobInfo { job, state, frame, ties, .. } = info;
-            let expected_relations = self.model.shown_ties(&job.id);
+            let expected_relations = self.model.describe_links(&job.id);
             if ties.as_deref() != expected_relations.as_ref() {
                 return Err(format!("{} has relations {ties:?}, not {expected_relations:?}", job.id));
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use framegate_frame::Frame;
 
 use super::super::Model;
-use super::super::jobs::JobNow;
+use super::super::jobs::ModelJob;
 use super::commands::Random;
 use super::requests::pick;
 use crate::schedule::{NewSchedule, Schedule, Timing};
@@ -171,7 +171,7 @@ impl JobCommand {
         &self,
         model: &Model,
         index: u64,
-        predicate: impl Fn(&JobNow) -> bool,
+        predicate: impl Fn(&ModelJob) -> bool,
     ) -> (JobId, Option<Token>) {
         let mut jobs: Vec<_> = model.world.jobs.all.iter().filter(|(_, entry)| predicate(entry)).collect();
         jobs.sort_by_key(|(_, entry)| entry.number());
@@ -420,7 +420,7 @@ impl JobCommand {
                 9 => JobRequest::Group(queue, self.pick_group()),
                 10 => JobRequest::CountGrouped(queue),
                 11..=13 => {
-                    JobRequest::Children(self.pick(model, 0, |entry| model.has_needs(&entry.job.id)).0)
+                    JobRequest::Children(self.pick(model, 0, |entry| model.has_dependencies(&entry.job.id)).0)
                 }
                 0 => JobRequest::Counts(queue),
                 1 => JobRequest::Queues,
@@ -446,7 +446,7 @@ impl JobCommand {
 
     /// Generates a job that takes over the key of an active repeating job, if there is one.
     fn key_takeover(&self, model: &Model, message: u64) -> NewJob {
-        let repeats = |entry: &JobNow| entry.attempt.is_some() && entry.job.terms.repeat.is_some();
+        let repeats = |entry: &ModelJob| entry.attempt.is_some() && entry.job.terms.repeat.is_some();
         let (id, _) = self.pick(model, 0, |entry| repeats(entry) && entry.job.terms.unique.is_some());
         let mut new = self.new_job(model, message, 0);
         if let Some(entry) = model.world.jobs.all.get(&id) {

@@ -156,7 +156,7 @@ impl Life {
         for _ in 0..PASSES_MAX {
             self.model.tick();
             self.rig.pass();
-            self.adopt_dead()?;
+            self.reconcile_dead_letters()?;
             self.adopt_events();
             self.model.adopt_parked(self.parked())?;
             self.adopt_jobs()?;

@@ -110,7 +110,7 @@ impl Life {
         let Ok(Reply::History(history)) = answer else {
             return Err(format!("no history of {topic}: {answer:?}"));
         };
-        let skipped = super::super::place_of(modelled, &self.model, from) - modelled.first();
+        let skipped = super::super::start_offset(modelled, &self.model, from) - modelled.first();
         let is_last = from == GroupStart::Latest;
         let durable = modelled.events.iter().filter(|at| self.model.is_shown(**at));
         let expected = durable.skip(if is_last { 0 } else { skipped as usize });

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::super::Model;
-use super::super::jobs::fresh;
+use super::super::jobs::initial_job;
 use super::jobs::JobCommand;
 use crate::types::flow::ChildOutcome;
 use crate::types::job::{Job, JobFailure, JobId, JobPhase, JobReason};
@@ -43,7 +43,7 @@ impl JobCommand {
             revivals: (n % 2) as u32,
             result: (phase == JobPhase::Completed && self.one_in(2, 2)).then(|| "there".into()),
             failures: vec![failure],
-            ..fresh(&id, &queue, &terms, now_ms - age_ms)
+            ..initial_job(&id, &queue, &terms, now_ms - age_ms)
         };
         let (parent, _) = self.pick(model, remaining, |entry| entry.job.phase.is_open());
         let parent_queue = model.world.jobs.all.get(&parent).map(|entry| entry.job.queue.clone());

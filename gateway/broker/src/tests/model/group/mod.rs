@@ -1,15 +1,15 @@
-//! A consumer group as the contract describes it: which offsets of its topic are settled, and where each other one is. What
-//! the broker may choose (when an event that is too old is passed over, how long a jittered wait is) is taken over from it
-//! and judged (`adopt.rs`).
+//! The reference model of consumer groups. It tracks which offsets are settled and the state of all others.
+//! The `reconcile` module checks what the broker is free to choose, such as retry jitter and when to drop an
+//! expired event.
 
-mod adopt;
+mod delivery;
+mod reconcile;
 mod settle;
-mod take;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-pub(crate) use adopt::Shown;
+pub(crate) use reconcile::StoredGroup;
 
 use super::topic::Topic;
 use super::{Answered, Gate, Lease, Model, Waiter};
@@ -19,67 +19,66 @@ use crate::types::message::DeathReason;
 use crate::types::name::Name;
 use crate::types::request::{Consume, Fetch};
 
-/// Topic and name.
+/// The topic name and the group name.
 pub(crate) type GroupKey = (Name, Name);
 
-/// A consumer, or somebody who pulls.
-pub(super) type Whom = (ConnectionId, ConsumerId);
+/// Identifies a consumer or a pull.
+pub(super) type MemberKey = (ConnectionId, ConsumerId);
 
-/// A member.
 #[derive(Clone)]
-pub(crate) struct MemberNow {
+pub(crate) struct ModelMember {
     pub(super) filter: Option<std::sync::Arc<dyn Filter>>,
-    /// Counts who came in the group.
-    pub(super) came: u64,
+    /// The member's position in join order.
+    pub(super) joins: u64,
 }
 
-impl std::fmt::Debug for MemberNow {
+impl std::fmt::Debug for ModelMember {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "member {}", self.came)
+        write!(f, "member {}", self.joins)
     }
 }
 
-/// How long a failed event may have to wait: until between these times.
+/// A failed event's attempt count, and the range in which its retry must fall.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Wait {
+pub(crate) struct RetryWindow {
     pub(super) attempts: u32,
-    /// Wall time in ms; 0: at once.
-    pub(super) least_ms: u64,
-    pub(super) most_ms: u64,
+    /// Wall time in ms, or 0 for an immediate retry.
+    pub(super) earliest_ms: u64,
+    pub(super) latest_ms: u64,
 }
 
-/// See the module.
+/// The expected state of one group.
 #[derive(Debug, Clone)]
 pub(crate) struct Group {
     pub(crate) spec: GroupSpec,
     pub(super) incarnation: u64,
-    /// When something of it may be seen.
+    /// When the group's definition becomes durable.
     pub(super) gate: Gate,
     pub(crate) floor: u64,
-    /// At or above the floor.
+    /// Settled offsets at or above the floor.
     pub(crate) settled: BTreeSet<u64>,
-    pub(crate) failed: BTreeMap<u64, Wait>,
+    pub(crate) failed: BTreeMap<u64, RetryWindow>,
     pub(crate) counts: GroupCounts,
-    /// Everything below it was passed at some time.
-    high: u64,
-    /// The same, in this life of the broker.
-    sure: u64,
+    /// No offset at or above this has ever been delivered, expired or skipped.
+    high_water: u64,
+    /// The end of the offsets delivered since the last restart.
+    delivered_below: u64,
 
-    // what a restart forgets
+    // The remaining fields are reset on restart.
     pub(crate) leases: BTreeMap<u64, Lease>,
-    /// They are dead-lettered, when the broker has their bodies.
-    pub(crate) dying: BTreeMap<u64, DeathReason>,
+    /// Events that are dead-lettered once the broker has read their bodies.
+    pub(crate) dead_letters: BTreeMap<u64, DeathReason>,
     undeliverable: BTreeMap<u64, u32>,
-    pub(crate) members: BTreeMap<Whom, MemberNow>,
-    /// Who was a member at some time of this pass.
-    lately: BTreeMap<Whom, MemberNow>,
-    came: u64,
-    /// How many had come before this pass.
-    came_before: u64,
-    /// Who has the events of a key, who had come until then, and the pass.
-    owners: BTreeMap<String, (Whom, u64, usize)>,
-    /// Below it, somebody saw everything that is delivered again.
-    seen: u64,
+    pub(crate) members: BTreeMap<MemberKey, ModelMember>,
+    /// Every consumer that was a member at some point in this pass.
+    pass_members: BTreeMap<MemberKey, ModelMember>,
+    joins: u64,
+    /// The number of joins before this pass.
+    joins_before_pass: u64,
+    /// For each sticky key: its owner, and the number of joins and the pass at its last delivery.
+    owners: BTreeMap<String, (MemberKey, u64, usize)>,
+    /// Deliveries below this offset must be flagged as redelivered.
+    redelivered_below: u64,
 }
 
 impl Group {
@@ -92,17 +91,17 @@ impl Group {
             settled: BTreeSet::new(),
             failed: BTreeMap::new(),
             counts: GroupCounts::default(),
-            high: floor,
-            sure: 0,
+            high_water: floor,
+            delivered_below: 0,
             leases: BTreeMap::new(),
-            dying: BTreeMap::new(),
+            dead_letters: BTreeMap::new(),
             undeliverable: BTreeMap::new(),
             members: BTreeMap::new(),
-            lately: BTreeMap::new(),
-            came: 0,
-            came_before: 0,
+            pass_members: BTreeMap::new(),
+            joins: 0,
+            joins_before_pass: 0,
             owners: BTreeMap::new(),
-            seen: 0,
+            redelivered_below: 0,
         }
     }
 
@@ -110,24 +109,24 @@ impl Group {
         offset >= self.floor && !self.settled.contains(&offset)
     }
 
-    /// It waits for nothing but a member.
+    /// Whether an event can be delivered as soon as a member is available.
     fn is_ready(&self, offset: u64, wall_ms: u64) -> bool {
         self.is_open(offset)
             && !self.leases.contains_key(&offset)
-            && !self.dying.contains_key(&offset)
-            && self.failed.get(&offset).is_none_or(|wait| wait.least_ms <= wall_ms)
+            && !self.dead_letters.contains_key(&offset)
+            && self.failed.get(&offset).is_none_or(|wait| wait.earliest_ms <= wall_ms)
     }
 
     fn attempts(&self, offset: u64) -> u32 {
         self.failed.get(&offset).map_or(0, |wait| wait.attempts)
     }
 
-    /// Failed ones that wait for their time.
+    /// Counts the failed events that wait for their retry.
     pub(crate) fn waiting(&self, wall_ms: u64) -> u64 {
-        self.failed.values().filter(|wait| wait.most_ms > wall_ms).count() as u64
+        self.failed.values().filter(|wait| wait.latest_ms > wall_ms).count() as u64
     }
 
-    /// These are settled, as far as they were not.
+    /// Settles offsets and returns how many were still open.
     fn settle(&mut self, offsets: &[u64]) -> u64 {
         let mut count = 0;
         for offset in offsets {
@@ -144,31 +143,31 @@ impl Group {
         count
     }
 
-    /// The topic keeps nothing below.
+    /// Applies the removal of all events below `first`.
     fn retain(&mut self, first: u64) {
         if first <= self.floor {
             return;
         }
-        let kept = self.settled.split_off(&first);
-        let settled = std::mem::replace(&mut self.settled, kept).len() as u64;
+        let retained = self.settled.split_off(&first);
+        let settled = std::mem::replace(&mut self.settled, retained).len() as u64;
         self.counts.lost += first - self.floor - settled;
         self.floor = first;
         while self.settled.remove(&self.floor) {
             self.floor += 1;
         }
         self.failed = self.failed.split_off(&self.floor);
-        self.dying = self.dying.split_off(&self.floor);
+        self.dead_letters = self.dead_letters.split_off(&self.floor);
     }
 
     pub(super) fn restart(&mut self, clean: bool) {
-        self.seen = if clean { self.seen.max(self.sure) } else { 0 };
-        self.sure = 0;
+        self.redelivered_below = if clean { self.redelivered_below.max(self.delivered_below) } else { 0 };
+        self.delivered_below = 0;
         self.gate = Gate::Free;
         self.leases.clear();
-        self.dying.clear();
+        self.dead_letters.clear();
         self.undeliverable.clear();
         self.members.clear();
-        self.lately.clear();
+        self.pass_members.clear();
         self.owners.clear();
     }
 
@@ -184,16 +183,16 @@ impl Group {
     }
 }
 
-/// The offset at which somebody who starts there begins.
-pub(super) fn place_of(topic: &Topic, model: &Model, start: GroupStart) -> u64 {
+/// Resolves a start position to an offset.
+pub(super) fn start_offset(topic: &Topic, model: &Model, start: GroupStart) -> u64 {
     let (first, next) = (topic.first(), topic.next);
     match start {
         GroupStart::Earliest => first,
         GroupStart::Latest => next,
         GroupStart::Offset(offset) => offset.0.clamp(first, next),
         GroupStart::Time(time_ms) => {
-            let later = |at: &usize| model.events[*at].envelope.time_ms >= time_ms;
-            topic.events.iter().position(later).map_or(next, |at| first + at as u64)
+            let later = |index: &usize| model.events[*index].envelope.time_ms >= time_ms;
+            topic.events.iter().position(later).map_or(next, |index| first + index as u64)
         }
     }
 }
@@ -207,9 +206,13 @@ impl Model {
         self.world.groups.keys().cloned().collect()
     }
 
-    /// The group of a consumer or of a pull.
+    /// Finds a group by the incarnation that a consumer or pull refers to.
     pub(super) fn group_of(&self, incarnation: u64) -> Option<GroupKey> {
-        self.world.groups.iter().find(|(_, g)| g.incarnation == incarnation).map(|(key, _)| key.clone())
+        self.world
+            .groups
+            .iter()
+            .find(|(_, group)| group.incarnation == incarnation)
+            .map(|(key, _)| key.clone())
     }
 
     pub(super) fn declare_group(&mut self, spec: &GroupSpec) -> (Gate, Answered) {
@@ -227,7 +230,8 @@ impl Model {
                 bytes_max: None,
             });
         }
-        let floor = self.world.topics.get(&spec.topic).map_or(0, |t| place_of(t, self, spec.start));
+        let floor =
+            self.world.topics.get(&spec.topic).map_or(0, |topic| start_offset(topic, self, spec.start));
         let group = Group::new(spec.clone(), self.uid(), floor, Gate::Logged(self.pass()));
         self.world.groups.insert(key, Rc::new(group));
         (Gate::Logged(self.pass()), Answered::Group)
@@ -235,7 +239,7 @@ impl Model {
 
     pub(super) fn delete_group(&mut self, topic: &Name, name: &Name) -> (Gate, Answered) {
         let key = (topic.clone(), name.clone());
-        let Some(lag) = self.world.groups.get(&key).map(|g| self.lag(g)) else {
+        let Some(lag) = self.world.groups.get(&key).map(|group| self.lag(group)) else {
             return (Gate::Free, Answered::Because("not found"));
         };
         let order = self.uid();
@@ -244,13 +248,13 @@ impl Model {
     }
 
     fn drop_group(&mut self, key: &GroupKey, order: u64) {
-        let Some(incarnation) = self.world.groups.get(key).map(|g| g.incarnation) else { return };
+        let Some(incarnation) = self.world.groups.get(key).map(|group| group.incarnation) else { return };
         self.end_takers_of(incarnation, order);
         self.world.groups.remove(key);
         self.forget_holders();
     }
 
-    /// Groups go with their topic.
+    /// Removes the groups of a deleted topic.
     pub(super) fn drop_groups_of(&mut self, topic: &Name) {
         let order = self.uid();
         for key in self.group_keys().into_iter().filter(|key| key.0 == *topic) {
@@ -260,34 +264,34 @@ impl Model {
 
     pub(super) fn seek_group(&mut self, topic: &Name, name: &Name, to: GroupStart) -> (Gate, Answered) {
         let key = (topic.clone(), name.clone());
-        let floor = self.world.topics.get(topic).map_or(0, |t| place_of(t, self, to));
+        let floor = self.world.topics.get(topic).map_or(0, |topic| start_offset(topic, self, to));
         let Some(group) = self.group_mut(&key) else { return (Gate::Free, Answered::Because("not found")) };
         group.floor = floor;
         group.settled.clear();
         group.failed.clear();
         group.leases.clear();
-        group.dying.clear();
+        group.dead_letters.clear();
         group.undeliverable.clear();
         group.owners.clear();
-        group.seen = group.seen.max(group.sure);
+        group.redelivered_below = group.redelivered_below.max(group.delivered_below);
         self.forget_holders();
         (Gate::Logged(self.pass()), Answered::Group)
     }
 
-    /// Events that a group has not settled.
+    /// Returns the number of events that a group has not settled.
     pub(crate) fn lag(&self, group: &Group) -> u64 {
-        let next = self.world.topics.get(&group.spec.topic).map_or(0, |t| t.next);
+        let next = self.world.topics.get(&group.spec.topic).map_or(0, |topic| topic.next);
         next.saturating_sub(group.floor).saturating_sub(group.settled.len() as u64)
     }
 
-    /// A topic keeps nothing below.
+    /// Updates a topic's groups after retention has removed the events below `first`.
     pub(super) fn retain_groups(&mut self, topic: &Name, first: u64) {
         for key in self.group_keys().into_iter().filter(|key| key.0 == *topic) {
             let Some(group) = self.group_mut(&key) else { continue };
             let lost = group.counts.lost;
             group.retain(first);
             if group.counts.lost > lost {
-                self.met("events lost to a group");
+                self.met("group lost events to retention");
             }
         }
     }
@@ -304,15 +308,15 @@ impl Model {
         answer
     }
 
-    fn join_group(&mut self, key: &GroupKey, whom: Whom, member: &Member) {
+    fn join_group(&mut self, key: &GroupKey, member_key: MemberKey, member: &Member) {
         let Some(group) = self.group_mut(key) else { return };
-        if group.members.contains_key(&whom) {
+        if group.members.contains_key(&member_key) {
             return;
         }
-        group.came += 1;
-        let now = MemberNow { filter: member.filter.clone(), came: group.came };
-        group.lately.insert(whom, now.clone());
-        group.members.insert(whom, now);
+        group.joins += 1;
+        let joined = ModelMember { filter: member.filter.clone(), joins: group.joins };
+        group.pass_members.insert(member_key, joined.clone());
+        group.members.insert(member_key, joined);
     }
 
     pub(super) fn fetch_group(
@@ -324,8 +328,8 @@ impl Model {
     ) {
         let key = (fetch.queue.clone(), member.group.clone());
         let Some(group) = self.world.groups.get(&key) else {
-            let what = super::What::Reply(request, Answered::Because("not found"), None);
-            return self.expect(id, Gate::Free, what);
+            let reply = super::What::Reply(request, Answered::Because("not found"), None);
+            return self.expect(id, Gate::Free, reply);
         };
         let (incarnation, lease_ms) = (group.incarnation, group.spec.lease_ms);
         let fetch = Fetch { lease_ms: fetch.lease_ms.or(lease_ms), ..fetch.clone() };
@@ -334,42 +338,43 @@ impl Model {
         }
     }
 
-    /// Whoever neither consumes nor waits is no member any more.
-    pub(super) fn forget_members(&mut self) {
-        let mut gone = Vec::new();
+    /// Removes the members that have neither an active consumer nor a waiting pull.
+    pub(super) fn remove_idle_members(&mut self) {
+        let mut departed = Vec::new();
         for (key, group) in &self.world.groups {
-            for whom in group.members.keys() {
-                let known = self.connections.get(&whom.0).and_then(|c| c.consumers.get(&whom.1));
-                let active = known.is_some_and(|c| c.active && c.incarnation == group.incarnation);
+            for member_key in group.members.keys() {
+                let consumer =
+                    self.connections.get(&member_key.0).and_then(|c| c.consumers.get(&member_key.1));
+                let active = consumer.is_some_and(|c| c.active && c.incarnation == group.incarnation);
                 let waits = |w: &&Waiter| {
-                    w.connection == whom.0
-                        && w.fetch.consumer == whom.1
+                    w.connection == member_key.0
+                        && w.fetch.consumer == member_key.1
                         && w.incarnation == group.incarnation
                         && !w.orphan
                 };
                 if !active && !self.waiters.iter().any(|w| waits(&w)) {
-                    gone.push((key.clone(), *whom));
+                    departed.push((key.clone(), *member_key));
                 }
             }
         }
-        for (key, whom) in gone {
+        for (key, member_key) in departed {
             if let Some(group) = self.group_mut(&key) {
-                group.members.remove(&whom);
+                group.members.remove(&member_key);
             }
         }
     }
 
-    /// A pass is over: only those who are members now are.
-    pub(super) fn settle_members(&mut self) {
+    /// Resets the per-pass membership history.
+    pub(super) fn end_group_pass(&mut self) {
         for key in self.group_keys() {
             if let Some(group) = self.group_mut(&key) {
-                group.lately = group.members.clone();
-                group.came_before = group.came;
+                group.pass_members = group.members.clone();
+                group.joins_before_pass = group.joins;
             }
         }
     }
 
-    /// Leases of groups that ran out, until a time.
+    /// Expires the leases that are due by `until_ms`.
     pub(super) fn tick_groups(&mut self, until_ms: u64) {
         let mono_ms = self.now.mono_ms.min(until_ms);
         for key in self.group_keys() {
@@ -380,25 +385,27 @@ impl Model {
                 .map(|(offset, _)| *offset)
                 .collect();
             if !due.is_empty() {
-                self.met("a lease of a group ran out");
+                self.met("group lease expired");
                 self.fail_group(&key, &due, Some(0));
             }
         }
     }
 
-    /// When something of a group is due next, by the monotonic clock.
+    /// Returns the monotonic times of all pending lease expiries, retries and TTLs.
     pub(super) fn groups_due(&self) -> impl Iterator<Item = u64> + '_ {
         let now = self.now;
         self.world.groups.values().flat_map(move |group| {
-            let retries = group.failed.values().map(|w| w.most_ms).filter(move |due| *due > now.wall_ms);
+            let retries = group.failed.values().map(|w| w.latest_ms).filter(move |due| *due > now.wall_ms);
             let retries = retries.map(move |due| now.mono_ms + due - now.wall_ms);
             let topic = self.world.topics.get(&group.spec.topic);
-            let events = topic.into_iter().flat_map(|t| &t.events).map(|at| &self.events[*at].envelope);
-            let ends = events
+            let events =
+                topic.into_iter().flat_map(|topic| &topic.events).map(|index| &self.events[*index].envelope);
+            let expiries = events
                 .flat_map(move |e| [e.expires_at_ms, group.spec.ttl_ms.map_or(0, |ttl| e.time_ms + ttl)]);
-            let ends =
-                ends.filter(move |end| *end > now.wall_ms).map(move |end| now.mono_ms + end - now.wall_ms);
-            group.leases.values().filter_map(|l| l.deadline_ms).chain(retries).chain(ends)
+            let expiries = expiries
+                .filter(move |end| *end > now.wall_ms)
+                .map(move |end| now.mono_ms + end - now.wall_ms);
+            group.leases.values().filter_map(|lease| lease.deadline_ms).chain(retries).chain(expiries)
         })
     }
 }

@@ -1,6 +1,6 @@
-//! What becomes of an event that a member had.
+//! Models the settlement, retry and dead-lettering of a group's events.
 
-use super::{Group, GroupKey, Wait};
+use super::{Group, GroupKey, RetryWindow};
 use crate::limits::UNDELIVERABLE_MAX;
 use crate::tests::model::Model;
 use crate::types::ids::{ConnectionId, ConsumerId, Seq};
@@ -8,16 +8,16 @@ use crate::types::message::DeathReason;
 use crate::types::request::{Lease, Outcome};
 
 impl Model {
-    /// Whose leases of a group are meant; None when it is no group's.
+    /// Resolves a lease to a group and offsets. Returns `None` if it does not belong to a group.
     pub(crate) fn group_leases(&self, id: ConnectionId, lease: &Lease) -> Option<(GroupKey, Vec<u64>)> {
         match lease {
             Lease::Token(token) => self.world.groups.iter().find_map(|(key, group)| {
-                let found = group.leases.iter().find(|(_, l)| l.token == Some(*token))?;
-                Some((key.clone(), vec![*found.0]))
+                let matching = group.leases.iter().find(|(_, lease)| lease.token == Some(*token))?;
+                Some((key.clone(), vec![*matching.0]))
             }),
             Lease::Positions(consumer, seqs) => {
-                let known = self.connections.get(&id)?.consumers.get(consumer)?;
-                let key = self.group_of(known.incarnation)?;
+                let holder = self.connections.get(&id)?.consumers.get(consumer)?;
+                let key = self.group_of(holder.incarnation)?;
                 let mut offsets: Vec<u64> = seqs.iter().map(|s| s.0).collect();
                 offsets.sort_unstable();
                 offsets.dedup();
@@ -26,7 +26,7 @@ impl Model {
         }
     }
 
-    /// Settles leases of a group, all of them or none.
+    /// Settles a group's leases atomically.
     pub(crate) fn settle_group(
         &mut self,
         id: ConnectionId,
@@ -38,10 +38,13 @@ impl Model {
         let mono_ms = self.now.mono_ms;
         let Some(group) = self.group_mut(key) else { return Err("unknown delivery") };
         if let Lease::Positions(consumer, _) = lease {
-            let is_its = |offset: &u64| {
-                group.leases.get(offset).is_some_and(|l| l.connection == id && l.consumer == *consumer)
+            let is_match = |offset: &u64| {
+                group
+                    .leases
+                    .get(offset)
+                    .is_some_and(|lease| lease.connection == id && lease.consumer == *consumer)
             };
-            if !offsets.iter().all(is_its) {
+            if !offsets.iter().all(is_match) {
                 return Err("unknown delivery");
             }
         }
@@ -64,37 +67,37 @@ impl Model {
                 self.met("acked in a group");
             }
             Outcome::Reject => {
-                self.kill(key, offsets, DeathReason::Rejected);
+                self.dead_letter_events(key, offsets, DeathReason::Rejected);
                 self.met("rejected in a group");
             }
             Outcome::Requeue { delay_ms: 0 } => self.fail_group(key, offsets, None),
             Outcome::Requeue { delay_ms } => self.fail_group(key, offsets, Some(delay_ms)),
             Outcome::Undeliverable => {
-                let (mut again, mut dead) = (Vec::new(), Vec::new());
+                let (mut retried, mut exhausted) = (Vec::new(), Vec::new());
                 for offset in offsets {
-                    let times = group.undeliverable.entry(*offset).or_default();
-                    *times += 1;
-                    if *times >= UNDELIVERABLE_MAX {
+                    let refusals = group.undeliverable.entry(*offset).or_default();
+                    *refusals += 1;
+                    if *refusals >= UNDELIVERABLE_MAX {
                         group.undeliverable.remove(offset);
-                        dead.push(*offset);
+                        exhausted.push(*offset);
                     } else {
-                        again.push(*offset);
+                        retried.push(*offset);
                     }
                 }
-                self.kill(key, &dead, DeathReason::Undeliverable);
-                self.fail_group(key, &again, Some(0));
+                self.dead_letter_events(key, &exhausted, DeathReason::Undeliverable);
+                self.fail_group(key, &retried, Some(0));
             }
             Outcome::Extend { .. } => {}
         }
         Ok(count)
     }
 
-    /// Deliveries of these failed. `wait_ms`: how long they wait; None: as the group's retry says.
+    /// Counts failed deliveries. The events wait for `wait_ms` or, if it is `None`, for the group's backoff.
     pub(crate) fn fail_group(&mut self, key: &GroupKey, offsets: &[u64], wait_ms: Option<u64>) {
         let wall_ms = self.now.wall_ms;
         let Some(group) = self.group_mut(key) else { return };
         let retry = group.spec.retry;
-        let mut dead = Vec::new();
+        let mut exhausted = Vec::new();
         for offset in offsets {
             group.leases.remove(offset);
             if !group.is_open(*offset) {
@@ -102,38 +105,42 @@ impl Model {
             }
             let attempts = group.attempts(*offset) + 1;
             if retry.attempts_max != 0 && attempts >= retry.attempts_max {
-                dead.push(*offset);
+                exhausted.push(*offset);
                 continue;
             }
-            let (least, most) = match wait_ms {
+            let (min, max) = match wait_ms {
                 Some(ms) => (ms, ms),
                 None => {
                     let doublings = attempts.saturating_sub(1).min(40);
                     let wait = (retry.base_ms << doublings).min(retry.max_ms);
-                    let part = wait * u64::from(retry.jitter_percent) / 100;
-                    // rounded down at either end
-                    ((wait - part).saturating_sub(1), wait + part)
+                    let jitter = wait * u64::from(retry.jitter_percent) / 100;
+                    // Both bounds are rounded down.
+                    ((wait - jitter).saturating_sub(1), wait + jitter)
                 }
             };
-            let at = |ms: u64| if ms == 0 { 0 } else { wall_ms + ms };
-            group.failed.insert(*offset, Wait { attempts, least_ms: at(least), most_ms: at(most) });
+            let deadline = |ms: u64| if ms == 0 { 0 } else { wall_ms + ms };
+            group.failed.insert(
+                *offset,
+                RetryWindow { attempts, earliest_ms: deadline(min), latest_ms: deadline(max) },
+            );
         }
         self.met("failed in a group");
-        self.kill(key, &dead, DeathReason::DeliveryLimit);
+        self.dead_letter_events(key, &exhausted, DeathReason::DeliveryLimit);
     }
 
-    /// These go to the group's dead-letter topic, if it has one and they have not been there before.
-    pub(crate) fn kill(&mut self, key: &GroupKey, offsets: &[u64], reason: DeathReason) {
+    /// Dead-letters events. They are dropped if the group has no dead-letter topic or they are dead letters
+    /// already.
+    pub(crate) fn dead_letter_events(&mut self, key: &GroupKey, offsets: &[u64], reason: DeathReason) {
         if offsets.is_empty() {
             return;
         }
         let is_dead_letter_topic =
-            self.world.groups.values().any(|g| g.spec.dead_letter_topic.as_ref() == Some(&key.0));
+            self.world.groups.values().any(|group| group.spec.dead_letter_topic.as_ref() == Some(&key.0));
         for offset in offsets {
             let nested = is_dead_letter_topic
                 && self
-                    .event_of(&key.0, *offset)
-                    .is_some_and(|at| !self.events[at].envelope.deaths.is_empty());
+                    .event_index(&key.0, *offset)
+                    .is_some_and(|index| !self.events[index].envelope.deaths.is_empty());
             let Some(group) = self.group_mut(key) else { return };
             group.leases.remove(offset);
             if !group.is_open(*offset) {
@@ -141,27 +148,27 @@ impl Model {
             }
             if nested {
                 group.counts.dropped_nested += group.settle(&[*offset]);
-                self.met("a dead letter that died again");
+                self.met("nested dead letter dropped");
             } else if group.spec.dead_letter_topic.is_none() {
                 group.counts.dropped += group.settle(&[*offset]);
-                self.met("a dead event without a dead-letter topic");
+                self.met("event dropped without a dead-letter topic");
             } else {
-                group.dying.insert(*offset, reason);
+                group.dead_letters.insert(*offset, reason);
             }
         }
     }
 
-    /// Leases of a connection, or of one of its consumers, return. Gives how many.
+    /// Returns the leases of a connection, or of one of its consumers, to their groups, and counts them.
     pub(crate) fn return_group_leases(&mut self, id: ConnectionId, consumer: Option<ConsumerId>) -> u64 {
         let mut count = 0;
         for key in self.group_keys() {
-            let meant = |group: &Group| -> Vec<u64> {
-                let of = |l: &crate::tests::model::Lease| {
-                    l.connection == id && consumer.is_none_or(|c| c == l.consumer)
+            let leased_offsets = |group: &Group| -> Vec<u64> {
+                let matches = |lease: &crate::tests::model::Lease| {
+                    lease.connection == id && consumer.is_none_or(|c| c == lease.consumer)
                 };
-                group.leases.iter().filter(|(_, l)| of(l)).map(|(offset, _)| *offset).collect()
+                group.leases.iter().filter(|(_, lease)| matches(lease)).map(|(offset, _)| *offset).collect()
             };
-            let offsets = meant(&self.world.groups[&key]);
+            let offsets = leased_offsets(&self.world.groups[&key]);
             if !offsets.is_empty() {
                 count += offsets.len() as u64;
                 self.met("leases of a group returned");
@@ -171,13 +178,13 @@ impl Model {
         count
     }
 
-    /// What a connection holds of groups.
+    /// Lists the group events that a connection has leased.
     pub(crate) fn group_held_by(
         &self,
         id: ConnectionId,
     ) -> Vec<(ConsumerId, Seq, Option<crate::types::ids::Token>)> {
-        let leases = self.world.groups.values().flat_map(|g| &g.leases);
-        let own = leases.filter(|(_, l)| l.connection == id);
-        own.map(|(offset, l)| (l.consumer, Seq(*offset), l.token)).collect()
+        let leases = self.world.groups.values().flat_map(|group| &group.leases);
+        let held = leases.filter(|(_, lease)| lease.connection == id);
+        held.map(|(offset, lease)| (lease.consumer, Seq(*offset), lease.token)).collect()
     }
 }

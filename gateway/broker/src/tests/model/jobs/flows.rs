@@ -1,318 +1,330 @@
-//! Jobs that need others: what each is tied to, who waits for whom, and what a parent hears of its children.
+//! Models dependencies between jobs, and the effect of a child's outcome on its parent.
 
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::end::{Failure, note_failure, set_place};
-use super::{Body, Done, JobNow, Model, note, ready};
+use super::outcomes::{Failure, record_failure, update_envelope};
+use super::{Body, JobResult, Model, ModelJob, ready_state, record_state};
 use crate::types::flow::{ChildDeath, ChildOutcome, JobTies, NewTies};
 use crate::types::ids::ConnectionId;
 use crate::types::job::{JobId, JobPhase, JobReason, JobState};
 use crate::types::name::Name;
 use crate::types::request::{JobEventKind, JobInfo, JobReply, NewJob};
 
-/// What a job is tied to.
+/// A job's parent, children and dependencies.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Ties {
-    /// Whose child it is, and the queue of that one when it is known.
+pub(crate) struct Links {
+    /// The parent's id, and its queue if the client named it.
     pub(super) parent: Option<(JobId, Option<Name>)>,
     /// The queue in which the parent was found when the client named none.
     pub(super) authorized_queue: Option<Name>,
     pub(super) on_death: ChildDeath,
     pub(super) is_changed: bool,
-    /// Children stand behind the others, in their order.
-    pub(super) needs: Vec<(JobId, Need)>,
+    /// Plain dependencies first, then the children in order.
+    pub(super) needs: Vec<(JobId, Link)>,
 }
 
-/// A job that another one needs.
+/// A link to one child or dependency.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Need {
+pub(super) struct Link {
     pub(super) is_child: bool,
     pub(super) is_awaited: bool,
     pub(super) is_over: bool,
     pub(super) end: Option<(Name, ChildOutcome)>,
 }
 
-impl Ties {
+impl Links {
     pub(super) fn waits(&self) -> bool {
-        self.needs.iter().any(|(_, need)| need.is_awaited && !need.is_over)
+        self.needs.iter().any(|(_, link)| link.is_awaited && !link.is_over)
     }
 
-    pub(super) fn need(&self, id: &JobId) -> Option<&Need> {
-        self.needs.iter().find(|(whom, _)| whom == id).map(|(_, need)| need)
+    pub(super) fn link_to(&self, id: &JobId) -> Option<&Link> {
+        self.needs.iter().find(|(target, _)| target == id).map(|(_, link)| link)
     }
 
-    pub(super) fn ids(&self, is_wanted: impl Fn(&Need) -> bool) -> Vec<JobId> {
-        self.needs.iter().filter(|(_, need)| is_wanted(need)).map(|(id, _)| JobId::clone(id)).collect()
+    pub(super) fn ids(&self, is_selected: impl Fn(&Link) -> bool) -> Vec<JobId> {
+        self.needs.iter().filter(|(_, link)| is_selected(link)).map(|(id, _)| JobId::clone(id)).collect()
     }
 }
 
-impl JobNow {
-    /// It has not ended, and nobody works on it.
-    pub(super) fn is_free(&self) -> bool {
+impl ModelJob {
+    /// Whether the job is neither finished nor active.
+    pub(super) fn is_pending(&self) -> bool {
         self.job.phase.is_open() && self.attempt.is_none()
     }
 }
 
 impl Model {
-    pub(super) fn ties_of(&self, id: &JobId) -> Ties {
-        self.world.jobs.ties.get(id).map(|ties| (**ties).clone()).unwrap_or_default()
+    pub(super) fn links_of(&self, id: &JobId) -> Links {
+        self.world.jobs.links.get(id).map(|links| (**links).clone()).unwrap_or_default()
     }
 
-    pub(super) fn ties_mut(&mut self, id: &JobId) -> &mut Ties {
-        self.job_written();
-        Rc::make_mut(self.jobs_mut().ties.entry(JobId::clone(id)).or_default())
+    pub(super) fn links_mut(&mut self, id: &JobId) -> &mut Links {
+        self.record_job_write();
+        Rc::make_mut(self.jobs_mut().links.entry(JobId::clone(id)).or_default())
     }
 
-    /// What clients see of it.
-    pub(crate) fn shown_ties(&self, id: &JobId) -> Option<JobTies> {
-        let ties = self.world.jobs.ties.get(id)?;
-        let (parent, parent_queue) = ties.parent.clone().unzip();
+    /// Returns a job's links as clients see them.
+    pub(crate) fn describe_links(&self, id: &JobId) -> Option<JobTies> {
+        let links = self.world.jobs.links.get(id)?;
+        let (parent, parent_queue) = links.parent.clone().unzip();
         Some(JobTies {
             parent,
             parent_queue: parent_queue.flatten(),
-            on_death: ties.on_death,
-            needs: ties.ids(|need| need.is_awaited),
-            children: ties.ids(|need| need.is_child),
-            is_changed: ties.is_changed,
+            on_death: links.on_death,
+            needs: links.ids(|link| link.is_awaited),
+            children: links.ids(|link| link.is_child),
+            is_changed: links.is_changed,
         })
     }
 
-    /// All of these jobs, or none.
-    pub(super) fn push_flow(&mut self, connection: ConnectionId, jobs: &[NewJob]) -> Done {
+    /// Creates the jobs of a flow atomically.
+    pub(super) fn push_flow(&mut self, connection: ConnectionId, jobs: &[NewJob]) -> JobResult {
         if jobs.iter().filter_map(|job| job.id.as_ref()).any(|id| self.world.jobs.all.contains_key(id)) {
             return Err("exists");
         }
-        self.check_ties(jobs, true)?;
-        let mut made = Vec::new();
+        self.check_links(jobs, true)?;
+        let mut created = Vec::new();
         for job in jobs {
             match self.push_job(connection, job, None, true) {
-                Ok(id) => made.push(id),
-                Err(why) => {
-                    made.iter().for_each(|id| self.remove_job(id));
+                Ok(id) => created.push(id),
+                Err(error) => {
+                    created.iter().for_each(|id| self.remove_job(id));
                     self.met("a flow was refused half-way");
-                    return Err(why);
+                    return Err(error);
                 }
             }
         }
-        self.met("a flow was made");
-        for (job, id) in jobs.iter().zip(&made) {
-            self.news(&job.queue, Some(id), &JobEventKind::Pushed);
+        self.met("flow created");
+        for (job, id) in jobs.iter().zip(&created) {
+            self.expect_job_event(&job.queue, Some(id), &JobEventKind::Pushed);
         }
-        let is_so = |info: &JobInfo, id: &JobId| {
-            let now = &self.world.jobs.all[id];
-            let frame = self.frame_of(now);
-            info.job == now.job
-                && info.state == self.job_state(now)
-                && info.ties.as_deref() == self.shown_ties(id).as_ref()
+        let matches = |info: &JobInfo, id: &JobId| {
+            let entry = &self.world.jobs.all[id];
+            let frame = self.frame_of(entry);
+            info.job == entry.job
+                && info.state == self.job_state(entry)
+                && info.ties.as_deref() == self.describe_links(id).as_ref()
                 && frame.is_some_and(|frame| frame.as_bytes() == info.frame.as_bytes())
         };
         match &self.said {
-            Some(JobReply::Jobs(said))
-                if said.len() == made.len() && said.iter().zip(&made).all(|(info, id)| is_so(info, id)) =>
+            Some(JobReply::Jobs(actual))
+                if actual.len() == created.len()
+                    && actual.iter().zip(&created).all(|(info, id)| matches(info, id)) =>
             {
-                Ok(JobReply::Jobs(said.clone()))
+                Ok(JobReply::Jobs(actual.clone()))
             }
-            _ => Err("other jobs"),
+            _ => Err("flow jobs differ"),
         }
     }
 
-    /// What new jobs are tied to is there, or among them.
-    pub(super) fn check_ties(&self, jobs: &[NewJob], in_flow: bool) -> Result<(), &'static str> {
+    /// Checks that every dependency exists or is in the batch, and that every named parent can accept a
+    /// child.
+    pub(super) fn check_links(&self, jobs: &[NewJob], in_flow: bool) -> Result<(), &'static str> {
         let is_known = |id: &JobId| {
-            let is_own = jobs.iter().any(|job| job.id.as_ref() == Some(id));
-            is_own || self.world.jobs.all.contains_key(id) || self.recent.gone.contains(id)
+            let in_batch = jobs.iter().any(|job| job.id.as_ref() == Some(id));
+            in_batch || self.world.jobs.all.contains_key(id) || self.recent.removed.contains(id)
         };
-        for ties in jobs.iter().map(|job| &job.ties) {
-            if !ties.needs.iter().all(is_known) {
-                return Err("no need");
+        for links in jobs.iter().map(|job| &job.ties) {
+            if !links.needs.iter().all(is_known) {
+                return Err("unknown dependency");
             }
-            if let (Some(parent), Some(queue), false) = (&ties.parent, &ties.parent_queue, in_flow)
+            if let (Some(parent), Some(queue), false) = (&links.parent, &links.parent_queue, in_flow)
                 && self.linkable(parent)?.job.queue != *queue
             {
-                return Err("elsewhere");
+                return Err("parent in another queue");
             }
         }
         Ok(())
     }
 
-    pub(super) fn linkable(&self, id: &JobId) -> Result<&JobNow, &'static str> {
+    pub(super) fn linkable(&self, id: &JobId) -> Result<&ModelJob, &'static str> {
         let parent = self.world.jobs.all.get(id).ok_or("no parent")?;
-        if parent.is_free() { Ok(parent) } else { Err("not linkable") }
+        if parent.is_pending() { Ok(parent) } else { Err("not linkable") }
     }
 
-    /// A job as a need: it may be done already.
-    pub(super) fn need_of(&self, id: &JobId) -> Need {
-        let now = self.world.jobs.all.get(id).filter(|now| now.job.phase == JobPhase::Completed);
-        let result = now.and_then(|now| Some((now.job.queue.clone(), now.job.result.clone()?)));
+    /// Creates a link to a job, which may already have completed.
+    pub(super) fn resolve_link(&self, id: &JobId) -> Link {
+        let entry = self.world.jobs.all.get(id).filter(|entry| entry.job.phase == JobPhase::Completed);
+        let result = entry.and_then(|entry| Some((entry.job.queue.clone(), entry.job.result.clone()?)));
         let end = result.map(|(queue, result)| (queue, ChildOutcome::Result(result)));
-        let is_gone = !self.world.jobs.all.contains_key(id) && self.recent.gone.contains(id);
-        Need { is_over: now.is_some() || is_gone, end, ..Need::default() }
+        let was_removed = !self.world.jobs.all.contains_key(id) && self.recent.removed.contains(id);
+        Link { is_over: entry.is_some() || was_removed, end, ..Link::default() }
     }
 
-    pub(super) fn ties_of_new(&self, new: &NewTies) -> Option<Ties> {
+    pub(super) fn resolve_links(&self, new: &NewTies) -> Option<Links> {
         if *new == NewTies::default() {
             return None;
         }
         let others = new.needs.iter().filter(|id| !new.children.contains(id));
-        let need = |id: &JobId| {
+        let link = |id: &JobId| {
             let (is_child, is_awaited) = (new.children.contains(id), new.needs.contains(id));
-            (JobId::clone(id), Need { is_child, is_awaited, ..self.need_of(id) })
+            (JobId::clone(id), Link { is_child, is_awaited, ..self.resolve_link(id) })
         };
-        let unnamed = new.parent.as_ref().filter(|_| new.parent_queue.is_none());
-        Some(Ties {
-            authorized_queue: unnamed
+        let placeholder = new.parent.as_ref().filter(|_| new.parent_queue.is_none());
+        Some(Links {
+            authorized_queue: placeholder
                 .and_then(|id| self.world.jobs.all.get(id))
-                .map(|now| now.job.queue.clone()),
+                .map(|entry| entry.job.queue.clone()),
             parent: new.parent.clone().map(|id| (id, new.parent_queue.clone())),
             on_death: new.on_death,
             is_changed: false,
-            needs: others.chain(&new.children).map(need).collect(),
+            needs: others.chain(&new.children).map(link).collect(),
         })
     }
 
-    /// A new job is tied to that, and its parent to it.
-    pub(super) fn tie(&mut self, id: &JobId, ties: Ties, in_flow: bool) {
-        let parent = ties.parent.clone();
-        *self.ties_mut(id) = ties;
+    /// Stores a new job's links and adds the job to its parent.
+    pub(super) fn store_links(&mut self, id: &JobId, links: Links, in_flow: bool) {
+        let parent = links.parent.clone();
+        *self.links_mut(id) = links;
         if let (Some((parent, Some(_))), false) = (parent, in_flow)
             && self.world.jobs.all.contains_key(&parent)
         {
             self.link(&parent, id);
-            self.met("a job got one more child");
+            self.met("child added");
         }
     }
 
     pub(super) fn link(&mut self, parent: &JobId, child: &JobId) {
-        let need = Need { is_child: true, is_awaited: true, ..self.need_of(child) };
-        let is_open = !need.is_over;
-        let ties = self.ties_mut(parent);
-        ties.is_changed |= ties.need(child).is_none();
-        ties.needs.retain(|(whom, _)| whom != child);
-        ties.needs.push((JobId::clone(child), need));
+        let link = Link { is_child: true, is_awaited: true, ..self.resolve_link(child) };
+        let is_open = !link.is_over;
+        let links = self.links_mut(parent);
+        links.is_changed |= links.link_to(child).is_none();
+        links.needs.retain(|(target, _)| target != child);
+        links.needs.push((JobId::clone(child), link));
         if is_open && self.world.jobs.all[parent].job.phase == JobPhase::Queued {
-            self.make_dependent(parent);
+            self.suspend_job(parent);
         }
     }
 
-    fn change_need(&mut self, who: &JobId, whom: &JobId, change: impl FnOnce(&mut Need)) {
-        let new = self.need_of(whom);
-        let ties = self.ties_mut(who);
-        if ties.need(whom).is_none() {
-            ties.is_changed = true;
-            ties.needs.push((JobId::clone(whom), new));
+    fn update_link(&mut self, dependent: &JobId, target: &JobId, change: impl FnOnce(&mut Link)) {
+        let new = self.resolve_link(target);
+        let links = self.links_mut(dependent);
+        if links.link_to(target).is_none() {
+            links.is_changed = true;
+            links.needs.push((JobId::clone(target), new));
         }
-        if let Some((_, need)) = ties.needs.iter_mut().find(|(id, _)| id == whom) {
-            change(need);
+        if let Some((_, link)) = links.needs.iter_mut().find(|(id, _)| id == target) {
+            change(link);
         }
     }
 
-    /// A job that nobody has waits for others from now on.
-    pub(super) fn make_dependent(&mut self, id: &JobId) {
+    /// Archives an unleased job until its dependencies complete.
+    pub(super) fn suspend_job(&mut self, id: &JobId) {
         let (now_ms, number) = (self.now.wall_ms, self.uid());
         let Some((mut envelope, frame)) = self.take_body(id) else { return };
-        let Some(now) = self.job_now(id) else { return };
-        now.job.phase = JobPhase::Dependent;
-        note(&mut now.job, JobState::Dependent, now_ms);
-        set_place(&mut envelope, &now.job, 0);
+        let Some(entry) = self.job_mut(id) else { return };
+        entry.job.phase = JobPhase::Dependent;
+        record_state(&mut entry.job, JobState::Dependent, now_ms);
+        update_envelope(&mut envelope, &entry.job, 0);
         (envelope.expires_at_ms, envelope.ttl_ms) = (0, None);
-        now.body = Body::Kept(Rc::new(envelope), frame, number);
-        self.job_written();
+        entry.body = Body::Archived(Rc::new(envelope), frame, number);
+        self.record_job_write();
     }
 
-    /// A job that waits for nobody any more is queued.
-    pub(super) fn release_dependent(&mut self, id: &JobId) {
-        if self.ties_of(id).waits() {
+    /// Queues a suspended job if it has no outstanding dependencies.
+    pub(super) fn resume_if_ready(&mut self, id: &JobId) {
+        if self.links_of(id).waits() {
             return;
         }
         let now_ms = self.now.wall_ms;
-        let Some(now) = self.job_now(id).filter(|now| now.job.phase == JobPhase::Dependent) else { return };
-        let run_ms = now.job.run_ms;
-        let state = if run_ms > now_ms { JobState::Delayed } else { ready(&now.job) };
-        note(&mut now.job, state, now_ms);
+        let Some(entry) = self.job_mut(id).filter(|entry| entry.job.phase == JobPhase::Dependent) else {
+            return;
+        };
+        let run_ms = entry.job.run_ms;
+        let state = if run_ms > now_ms { JobState::Delayed } else { ready_state(&entry.job) };
+        record_state(&mut entry.job, state, now_ms);
         self.queue_job(id, run_ms);
-        self.met("a job waits for nobody any more");
+        self.met("job resumed");
     }
 
-    /// A job was completed: those that need it hear of it.
-    pub(super) fn need_met(&mut self, id: &JobId, queue: &Name, result: Option<&Bytes>) {
-        let needs = |ties: &Ties| ties.need(id).is_some_and(|need| !need.is_over);
-        let needing = self.world.jobs.ties.iter().filter(|(_, ties)| needs(ties));
-        for who in needing.map(|(who, _)| JobId::clone(who)).collect::<Vec<_>>() {
+    /// Updates every job that depends on a completed job.
+    pub(super) fn resolve_dependents(&mut self, id: &JobId, queue: &Name, result: Option<&Bytes>) {
+        let needs = |links: &Links| links.link_to(id).is_some_and(|link| !link.is_over);
+        let dependents = self.world.jobs.links.iter().filter(|(_, links)| needs(links));
+        for dependent in dependents.map(|(dependent, _)| JobId::clone(dependent)).collect::<Vec<_>>() {
             let end = result.map(|result| (queue.clone(), ChildOutcome::Result(result.clone())));
-            self.change_need(&who, id, |need| (need.is_over, need.end) = (true, end));
-            self.release_dependent(&who);
+            self.update_link(&dependent, id, |link| (link.is_over, link.end) = (true, end));
+            self.resume_if_ready(&dependent);
         }
     }
 
-    /// Whoever its parent will be finds it done, though it is to be removed.
-    pub(super) fn is_early(&self, id: &JobId) -> bool {
-        let parent = self.ties_of(id).parent;
+    /// Whether the job's parent has not been pushed yet. Such a job is not removed on completion.
+    pub(super) fn awaits_parent(&self, id: &JobId) -> bool {
+        let parent = self.links_of(id).parent;
         parent.is_some_and(|(id, queue)| queue.is_none() && !self.world.jobs.all.contains_key(&id))
     }
 
-    /// Somebody waits for it, or did until another one had died.
-    pub(super) fn is_needed(&self, id: &JobId) -> bool {
-        self.world.jobs.ties.values().any(|ties| ties.need(id).is_some_and(|need| !need.is_over))
+    /// Whether another job has an unresolved link to this one, even if it no longer waits for it.
+    pub(super) fn has_dependents(&self, id: &JobId) -> bool {
+        self.world.jobs.links.values().any(|links| links.link_to(id).is_some_and(|link| !link.is_over))
     }
 
-    /// Nobody asks what the children of a job came to once it has ended.
-    pub(super) fn forget_ends(&mut self, id: &JobId) {
-        let has_ended = self.world.jobs.all.get(id).is_some_and(|now| !now.job.phase.is_open());
-        if let Some(ties) = self.jobs_mut().ties.get_mut(id).filter(|_| has_ended) {
-            Rc::make_mut(ties).needs.iter_mut().for_each(|(_, need)| need.end = None);
+    /// Drops the child outcomes that a job has stored, once it has finished.
+    pub(super) fn clear_child_outcomes(&mut self, id: &JobId) {
+        let has_ended = self.world.jobs.all.get(id).is_some_and(|entry| !entry.job.phase.is_open());
+        if let Some(links) = self.jobs_mut().links.get_mut(id).filter(|_| has_ended) {
+            Rc::make_mut(links).needs.iter_mut().for_each(|(_, link)| link.end = None);
         }
     }
 
-    /// A job is dead, and with it its parent and the parent of that one, if its terms say so.
-    pub(super) fn bury_job(&mut self, id: &JobId, began_ms: Option<u64>, remove: bool) {
-        let Some(now) = self.world.jobs.all.get(id) else { return };
-        let (queue, ties) = (now.job.queue.clone(), self.ties_of(id));
-        let error = now.job.failures.last().and_then(|failure| failure.error.clone());
-        self.bury_alone(id, began_ms, remove);
-        self.child_died(id, &queue, &ties, error);
+    /// Fails a job permanently, and its ancestors if their children's policies require it.
+    pub(super) fn fail_permanently(&mut self, id: &JobId, started_ms: Option<u64>, remove: bool) {
+        let Some(entry) = self.world.jobs.all.get(id) else { return };
+        let (queue, links) = (entry.job.queue.clone(), self.links_of(id));
+        let error = entry.job.failures.last().and_then(|failure| failure.error.clone());
+        self.finish_failed(id, started_ms, remove);
+        self.on_child_failed(id, &queue, &links, error);
     }
 
-    /// A parent hears of a dead child as the child's terms say.
-    pub(super) fn child_died(&mut self, id: &JobId, queue: &Name, ties: &Ties, error: Option<Arc<str>>) {
-        let Some((parent, named_queue)) = &ties.parent else { return };
-        let Some(now) = self.world.jobs.all.get(parent).filter(|parent| parent.is_free()) else { return };
-        let (remove, home) = (now.job.terms.remove_on_fail, now.job.queue.clone());
-        let authorized = [Some(queue), named_queue.as_ref(), ties.authorized_queue.as_ref()];
-        if self.ties_of(parent).need(id).is_none() && !authorized.contains(&Some(&home)) {
+    /// Applies a failed child's policy to its parent.
+    pub(super) fn on_child_failed(
+        &mut self,
+        id: &JobId,
+        queue: &Name,
+        links: &Links,
+        error: Option<Arc<str>>,
+    ) {
+        let Some((parent, named_queue)) = &links.parent else { return };
+        let Some(entry) = self.world.jobs.all.get(parent).filter(|parent| parent.is_pending()) else {
+            return;
+        };
+        let (remove, home) = (entry.job.terms.remove_on_fail, entry.job.queue.clone());
+        let authorized = [Some(queue), named_queue.as_ref(), links.authorized_queue.as_ref()];
+        if self.links_of(parent).link_to(id).is_none() && !authorized.contains(&Some(&home)) {
             return;
         }
         let error = error.unwrap_or_else(|| Arc::from("unknown error"));
-        match ties.on_death {
-            ChildDeath::Unheard => return self.met("a parent did not hear of a death"),
+        match links.on_death {
+            ChildDeath::Unheard => return self.met("child failure not propagated"),
             ChildDeath::FailsParent => {
-                let failure = Failure::of(JobReason::Discarded, &format!("Child job {id} failed: {error}"));
+                let failure = Failure::new(JobReason::Discarded, &format!("Child job {id} failed: {error}"));
                 let now_ms = self.now.wall_ms;
-                if let Some(parent) = self.job_now(parent) {
-                    note_failure(&mut parent.job, &failure, None, false, now_ms);
+                if let Some(parent) = self.job_mut(parent) {
+                    record_failure(&mut parent.job, &failure, None, false, now_ms);
                 }
-                self.met("a parent died of its child");
-                self.bury_job(parent, None, remove);
-                let died = JobEventKind::Failed { error: failure.error, is_final: true };
-                return self.news(&home, Some(parent), &died);
+                self.met("child failure propagated");
+                self.fail_permanently(parent, None, remove);
+                let event = JobEventKind::Failed { error: failure.error, is_final: true };
+                return self.expect_job_event(&home, Some(parent), &event);
             }
             ChildDeath::FreesParent => {
                 let end = Some((queue.clone(), ChildOutcome::Death(error)));
-                self.change_need(parent, id, |need| (need.is_over, need.end) = (true, end));
-                self.ties_mut(parent).needs.iter_mut().for_each(|(_, need)| need.is_awaited = false);
-                self.met("a parent went on without its children");
+                self.update_link(parent, id, |link| (link.is_over, link.end) = (true, end));
+                self.links_mut(parent).needs.iter_mut().for_each(|(_, link)| link.is_awaited = false);
+                self.met("parent continued after child failure");
             }
             ChildDeath::Excused | ChildDeath::Forgotten => {
-                let is_told = ties.on_death == ChildDeath::Excused;
-                let end = is_told.then(|| (queue.clone(), ChildOutcome::Excused(error)));
-                self.change_need(parent, id, |need| {
-                    (need.is_over, need.is_awaited, need.end) = (true, false, end);
+                let keeps_error = links.on_death == ChildDeath::Excused;
+                let end = keeps_error.then(|| (queue.clone(), ChildOutcome::Excused(error)));
+                self.update_link(parent, id, |link| {
+                    (link.is_over, link.is_awaited, link.end) = (true, false, end);
                 });
-                self.met(if is_told { "a child was excused" } else { "a child was forgotten" });
+                self.met(if keeps_error { "child failure ignored" } else { "failed dependency removed" });
             }
         }
-        self.release_dependent(parent);
+        self.resume_if_ready(parent);
     }
 }

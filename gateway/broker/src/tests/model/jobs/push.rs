@@ -1,10 +1,10 @@
-//! Making jobs, and where their messages go.
+//! Models job creation and deduplication.
 
 use std::rc::Rc;
 
 use framegate_frame::Frame;
 
-use super::{Body, Done, JobNow, Model, Ties, note};
+use super::{Body, JobResult, Links, Model, ModelJob, record_state};
 use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
 use crate::types::ids::ConnectionId;
 use crate::types::job::{Job, JobId, JobPhase, JobState, JobTerms, JobUnique};
@@ -13,15 +13,15 @@ use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::request::{JobEventKind, JobReply, NewJob};
 
-/// What a queue of jobs is.
+/// Returns the definition of a queue that a job request creates.
 pub(crate) fn job_queue(name: &Name) -> QueueSpec {
     let properties =
         QueueProperties { deliver_durable: true, priority: PriorityMode::Full, ..QueueProperties::default() };
     QueueSpec { name: name.clone(), durable: true, properties, ..QueueSpec::default() }
 }
 
-/// A job that was just made.
-pub(crate) fn fresh(id: &JobId, queue: &Name, terms: &JobTerms, created_ms: u64) -> Job {
+/// Creates a job in its initial state.
+pub(crate) fn initial_job(id: &JobId, queue: &Name, terms: &JobTerms, created_ms: u64) -> Job {
     Job {
         id: JobId::clone(id),
         queue: queue.clone(),
@@ -48,7 +48,7 @@ pub(crate) fn fresh(id: &JobId, queue: &Name, terms: &JobTerms, created_ms: u64)
     }
 }
 
-/// The envelope of a job that comes.
+/// Builds the envelope of a new job.
 pub(super) fn envelope_of(job: &Job, job_group: Option<JobGroup>, now_ms: u64) -> Envelope {
     let (is_queued, ttl_ms) = (job.phase == JobPhase::Queued, job.terms.ttl_ms);
     Envelope {
@@ -66,8 +66,8 @@ pub(super) fn envelope_of(job: &Job, job_group: Option<JobGroup>, now_ms: u64) -
 }
 
 impl Model {
-    /// A queue that may have jobs is there, made when it is missing.
-    pub(super) fn home_of(&mut self, id: ConnectionId, name: &Name) -> Result<(), &'static str> {
+    /// Checks that the connection may use a queue for jobs, creating it if necessary.
+    pub(super) fn ensure_job_queue(&mut self, id: ConnectionId, name: &Name) -> Result<(), &'static str> {
         match self.world.queues.get(name) {
             Some(queue) if !queue.is_stored() => Err("other"),
             Some(_) => self.usable(id, name).map(drop),
@@ -78,41 +78,42 @@ impl Model {
         }
     }
 
-    pub(super) fn push_jobs(&mut self, id: ConnectionId, jobs: &[NewJob]) -> Done {
-        let said = match &self.said {
+    pub(super) fn push_jobs(&mut self, id: ConnectionId, jobs: &[NewJob]) -> JobResult {
+        let actual = match &self.said {
             Some(JobReply::Pushed(ids)) => ids.clone(),
             _ => Vec::new(),
         };
-        self.check_ties(jobs, false)?;
+        self.check_links(jobs, false)?;
         let mut ids = Vec::new();
-        for (at, job) in jobs.iter().enumerate() {
-            ids.push(self.push_job(id, job, said.get(at), false)?);
+        for (index, job) in jobs.iter().enumerate() {
+            ids.push(self.push_job(id, job, actual.get(index), false)?);
         }
         Ok(JobReply::Pushed(ids))
     }
 
-    /// `said`: the id that the broker gave it, should it have none. In a flow its parent says itself that it is.
+    /// Creates one job. `actual` is the id that the broker generated, if known. In a flow, parents list their
+    /// own children.
     pub(super) fn push_job(
         &mut self,
         connection: ConnectionId,
         new: &NewJob,
-        said: Option<&JobId>,
+        actual: Option<&JobId>,
         in_flow: bool,
     ) -> Result<JobId, &'static str> {
         if let Some(id) = &new.id
-            && let Some(known) = self.world.jobs.all.get(id)
+            && let Some(existing) = self.world.jobs.all.get(id)
         {
-            if known.job.phase.is_open() {
-                self.met("a job that is there already");
+            if existing.job.phase.is_open() {
+                self.met("duplicate job id");
                 return Ok(JobId::clone(id));
             }
             self.remove_job(id);
         }
-        self.home_of(connection, &new.queue)?;
+        self.ensure_job_queue(connection, &new.queue)?;
         let now_ms = self.now.wall_ms;
         let mut terms = new.terms.clone();
         if let Some(unique) = &mut terms.unique {
-            if let Some(holder) = self.hold_key(&new.queue, unique, &new.ties.needs)? {
+            if let Some(holder) = self.deduplicate(&new.queue, unique, &new.ties.needs)? {
                 return Ok(holder);
             }
             unique.until_ms = unique.ttl_ms.map(|ttl| now_ms + ttl);
@@ -121,16 +122,16 @@ impl Model {
             self.met("a full group");
             return Err("group full");
         }
-        let ties = self.ties_of_new(&new.ties);
-        let waits = ties.as_ref().is_some_and(Ties::waits);
+        let links = self.resolve_links(&new.ties);
+        let waits = links.as_ref().is_some_and(Links::waits);
         let created_ms = new.created_ms.unwrap_or(now_ms);
         let run_ms = created_ms + new.delay_ms;
-        // one that was made before another one was refused is named later
-        let id = new.id.as_ref().or(said).cloned().unwrap_or_else(|| self.unnamed_id());
+        // If a later job in the batch is refused, the reply has no ids, so the model uses a placeholder.
+        let id = new.id.as_ref().or(actual).cloned().unwrap_or_else(|| self.placeholder_id());
         let mut job = Job {
             run_ms,
             is_named: new.id.is_some() && !in_flow,
-            ..fresh(&id, &new.queue, &terms, created_ms)
+            ..initial_job(&id, &new.queue, &terms, created_ms)
         };
         if waits {
             job.phase = JobPhase::Dependent;
@@ -140,47 +141,47 @@ impl Model {
         let state = match run_ms > now_ms {
             _ if waits => JobState::Dependent,
             true => JobState::Delayed,
-            false => super::ready(&job),
+            false => super::ready_state(&job),
         };
-        note(&mut job, state, now_ms);
+        record_state(&mut job, state, now_ms);
         self.put_job(job, envelope, &new.frame);
-        if let Some(ties) = ties {
-            self.tie(&id, ties, in_flow);
+        if let Some(links) = links {
+            self.store_links(&id, links, in_flow);
         }
         if !in_flow {
-            self.news(&new.queue, Some(&id), &JobEventKind::Pushed);
+            self.expect_job_event(&new.queue, Some(&id), &JobEventKind::Pushed);
         }
-        self.met("a job was made");
+        self.met("job created");
         Ok(id)
     }
 
-    /// A job's message goes into its queue.
+    /// Stores a job, with its message in its queue or the archive.
     pub(super) fn put_job(&mut self, job: Job, envelope: Envelope, frame: &Frame) {
-        self.job_written();
+        self.record_job_write();
         let body = match job.phase {
             JobPhase::Queued => self.enqueue(&job.queue, envelope, frame).map(Body::Queued),
-            _ => Some(Body::Kept(Rc::new(envelope), frame.clone(), self.uid())),
+            _ => Some(Body::Archived(Rc::new(envelope), frame.clone(), self.uid())),
         };
         let Some(body) = body else { return };
         let jobs = self.jobs_mut();
         jobs.queues.entry(job.queue.clone()).or_default();
         let id = JobId::clone(&job.id);
-        let now = JobNow { job, body, attempt: None, lock: None, chosen: None };
-        jobs.all.insert(id, Rc::new(now));
+        let entry = ModelJob { job, body, attempt: None, lock: None, retry_range: None };
+        jobs.all.insert(id, Rc::new(entry));
     }
 
-    /// The job that has a key of a queue and has not ended.
+    /// Returns the unfinished job that holds a deduplication key.
     pub(super) fn holder(&self, queue: &Name, key: &str) -> Option<JobId> {
-        let has = |job: &Job| {
+        let has_key = |job: &Job| {
             let unique = job.terms.unique.as_ref().filter(|unique| unique.until_ms != Some(0));
             unique.is_some_and(|unique| &*unique.key == key)
         };
-        let mut jobs = self.world.jobs.all.values().map(|now| &now.job);
-        let holder = jobs.find(|job| job.phase.is_open() && job.queue == *queue && has(job));
+        let mut jobs = self.world.jobs.all.values().map(|entry| &entry.job);
+        let holder = jobs.find(|job| job.phase.is_open() && job.queue == *queue && has_key(job));
         holder.map(|job| JobId::clone(&job.id))
     }
 
-    /// The same, if the key's time is not over.
+    /// Like `holder`, but ignores an expired key.
     pub(super) fn key_holder(&self, queue: &Name, key: &str) -> Option<JobId> {
         let holder = self.holder(queue, key)?;
         let unique = self.world.jobs.all[&holder].job.terms.unique.as_ref();
@@ -188,8 +189,8 @@ impl Model {
         until_ms.is_none_or(|until| until > self.now.wall_ms).then_some(holder)
     }
 
-    /// What becomes of a job whose key may be held: its holder, when that takes the new one's place.
-    fn hold_key(
+    /// Resolves a conflict over a deduplication key. Returns the holder's id if the new job is a duplicate.
+    fn deduplicate(
         &mut self,
         queue: &Name,
         new: &JobUnique,
@@ -200,47 +201,47 @@ impl Model {
         let holder = &self.world.jobs.all[&id];
         let until_ms = holder.job.terms.unique.as_ref().and_then(|unique| unique.until_ms);
         let is_active = holder.attempt.is_some();
-        let is_over = until_ms.is_some_and(|until| until <= now_ms);
-        if new.replace && !is_over && !is_active {
-            if needs.contains(&id) || self.is_needed(&id) {
-                return Err("needed");
+        let is_expired = until_ms.is_some_and(|until| until <= now_ms);
+        if new.replace && !is_expired && !is_active {
+            if needs.contains(&id) || self.has_dependents(&id) {
+                return Err("job has dependents");
             }
             self.remove_job(&id);
             self.met("a job was replaced");
             return Ok(None);
         }
-        if new.replace || is_over {
-            // a key has one holder
-            self.lose_key(&id);
+        if new.replace || is_expired {
+            // A key has at most one holder.
+            self.expire_key(&id);
             return Ok(None);
         }
         if let (true, Some(ttl_ms)) = (new.extend, new.ttl_ms) {
             if is_active {
                 return Err("key held");
             }
-            self.job_written();
-            if let Some(unique) = self.job_now(&id).and_then(|now| now.job.terms.unique.as_mut()) {
+            self.record_job_write();
+            if let Some(unique) = self.job_mut(&id).and_then(|entry| entry.job.terms.unique.as_mut()) {
                 (unique.until_ms, unique.ttl_ms) = (Some(now_ms + ttl_ms), Some(ttl_ms));
             }
         }
-        self.news(queue, Some(&id), &JobEventKind::Duplicated);
-        self.met("a job whose key is held");
+        self.expect_job_event(queue, Some(&id), &JobEventKind::Duplicated);
+        self.met("duplicate job key");
         Ok(Some(id))
     }
 
-    /// Another job has its key.
-    pub(super) fn lose_key(&mut self, id: &JobId) {
-        self.job_written();
-        if let Some(unique) = self.job_now(id).and_then(|now| now.job.terms.unique.as_mut()) {
+    /// Expires a job's key because another job has taken it.
+    pub(super) fn expire_key(&mut self, id: &JobId) {
+        self.record_job_write();
+        if let Some(unique) = self.job_mut(id).and_then(|entry| entry.job.terms.unique.as_mut()) {
             unique.until_ms = Some(0);
         }
     }
 
-    /// A job has its key no more.
+    /// Removes a job's key.
     pub(super) fn free_key(&mut self, id: &JobId) {
-        self.job_written();
-        if let Some(now) = self.job_now(id) {
-            now.job.terms.unique = None;
+        self.record_job_write();
+        if let Some(entry) = self.job_mut(id) {
+            entry.job.terms.unique = None;
         }
     }
 }

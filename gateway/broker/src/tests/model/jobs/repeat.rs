@@ -1,20 +1,20 @@
-//! Jobs that repeat: what follows one that is completed, and when.
+//! Models the successors of repeating jobs.
 
 use std::rc::Rc;
 
 use framegate_frame::Frame;
 
-use super::push::fresh;
-use super::{Body, Model, note};
+use super::push::initial_job;
+use super::{Body, Model, record_state};
 use crate::schedule::Timing;
 use crate::types::job::{Job, JobId, JobRepeat, JobState};
 use crate::types::message::Envelope;
 use crate::types::request::JobEventKind;
 
-/// A job that is to follow another one, with its message.
-pub(super) struct Next(Job, Envelope, Frame);
+/// The next job of a series, with its message.
+pub(super) struct Successor(Job, Envelope, Frame);
 
-/// Behind now, not before its first day, and in the steps of those before it.
+/// Returns the next run: after now, not before the start date, and aligned with the earlier runs.
 fn next_ms(repeat: &JobRepeat, now_ms: u64) -> Option<u64> {
     let from_ms = repeat.from_ms.filter(|from| *from > now_ms);
     let next_ms = match &repeat.timing {
@@ -27,8 +27,8 @@ fn next_ms(repeat: &JobRepeat, now_ms: u64) -> Option<u64> {
             next_ms
         }
         pattern => {
-            let behind_ms = now_ms.max(from_ms.map_or(0, |from| from - 1)).max(repeat.last_ms.unwrap_or(0));
-            pattern.clock().ok()?.first(behind_ms - repeat.offset_ms)? + repeat.offset_ms
+            let after_ms = now_ms.max(from_ms.map_or(0, |from| from - 1)).max(repeat.last_ms.unwrap_or(0));
+            pattern.clock().ok()?.first(after_ms - repeat.offset_ms)? + repeat.offset_ms
         }
     };
     let is_last = repeat.max.is_some_and(|max| repeat.count >= max);
@@ -36,15 +36,16 @@ fn next_ms(repeat: &JobRepeat, now_ms: u64) -> Option<u64> {
 }
 
 impl Model {
-    /// What follows a job that is about to be completed.
-    pub(super) fn next_of(&self, id: &JobId) -> Option<Next> {
+    /// Builds the successor of a job that is about to complete.
+    pub(super) fn successor_of(&self, id: &JobId) -> Option<Successor> {
         let now_ms = self.now.wall_ms;
-        let now = self.world.jobs.all.get(id)?;
-        let repeat = now.job.terms.repeat.as_deref()?;
+        let entry = self.world.jobs.all.get(id)?;
+        let repeat = entry.job.terms.repeat.as_deref()?;
         let run_ms = next_ms(repeat, now_ms)?;
-        let Body::Queued(uid) = now.body else { return None };
-        let message = self.world.queues.get(&now.job.queue)?.messages.iter().find(|m| m.uid == uid)?;
-        let mut terms = now.job.terms.clone();
+        let Body::Queued(uid) = entry.body else { return None };
+        let message =
+            self.world.queues.get(&entry.job.queue)?.messages.iter().find(|message| message.uid == uid)?;
+        let mut terms = entry.job.terms.clone();
         let repeat =
             JobRepeat { count: repeat.count + 1, last_ms: Some(run_ms), successor: None, ..repeat.clone() };
         terms.repeat = Some(Box::new(repeat));
@@ -54,45 +55,45 @@ impl Model {
             time_ms: now_ms,
             ..(*message.envelope).clone()
         };
-        let mut job = Job { run_ms, ..fresh(id, &now.job.queue, &terms, now_ms) };
-        note(&mut job, JobState::Delayed, now_ms);
-        Some(Next(job, envelope, message.frame.clone()))
+        let mut job = Job { run_ms, ..initial_job(id, &entry.job.queue, &terms, now_ms) };
+        record_state(&mut job, JobState::Delayed, now_ms);
+        Some(Successor(job, envelope, message.frame.clone()))
     }
 
-    /// A job was completed: the next one is there. A key that another job has by now stays with that one.
-    pub(super) fn follow(&mut self, id: &JobId, Next(mut job, envelope, frame): Next) {
+    /// Stores a completed job's successor. It does not take a key that another job now holds.
+    pub(super) fn push_successor(&mut self, id: &JobId, Successor(mut job, envelope, frame): Successor) {
         let now_ms = self.now.wall_ms;
-        job.id = self.unnamed_id();
+        job.id = self.placeholder_id();
         let key = job.terms.unique.as_ref().map(|unique| &unique.key);
         let is_held = key.is_some_and(|key| self.holder(&job.queue, key).is_some());
         if is_held {
-            self.met("a key stayed with whoever took it");
+            self.met("successor yielded its key");
         }
         if let Some(unique) = &mut job.terms.unique {
             unique.until_ms = if is_held { Some(0) } else { unique.ttl_ms.map(|ttl| now_ms + ttl) };
         }
-        if let Some(repeat) = self.job_now(id).and_then(|now| now.job.terms.repeat.as_mut()) {
+        if let Some(repeat) = self.job_mut(id).and_then(|entry| entry.job.terms.repeat.as_mut()) {
             repeat.successor = Some(JobId::clone(&job.id));
         }
-        self.news(&job.queue, Some(&job.id), &JobEventKind::Pushed);
+        self.expect_job_event(&job.queue, Some(&job.id), &JobEventKind::Pushed);
         self.put_job(job, envelope, &frame);
-        self.met("a job was followed by the next one");
+        self.met("successor created");
     }
 
-    /// The job that another message is for: of one that is completed, that which follows it.
-    pub(super) fn still_to_run(&self, id: &JobId) -> JobId {
+    /// Returns the job that a data update applies to: a finished job's successor, or else the job itself.
+    pub(super) fn update_target(&self, id: &JobId) -> JobId {
         let all = &self.world.jobs.all;
-        let done = all.get(id).filter(|now| !now.job.phase.is_open());
-        let next = done.and_then(|now| now.job.terms.repeat.as_ref()?.successor.clone());
+        let done = all.get(id).filter(|entry| !entry.job.phase.is_open());
+        let next = done.and_then(|entry| entry.job.terms.repeat.as_ref()?.successor.clone());
         next.filter(|next| all.contains_key(next)).unwrap_or_else(|| JobId::clone(id))
     }
 
-    /// A job that follows another one has got its name.
-    pub(super) fn name_next(&mut self, unnamed: &JobId, id: &JobId) {
-        for now in self.jobs_mut().all.values_mut() {
-            let repeat = now.job.terms.repeat.as_ref();
-            if repeat.is_some_and(|repeat| repeat.successor.as_ref() == Some(unnamed))
-                && let Some(repeat) = &mut Rc::make_mut(now).job.terms.repeat
+    /// Replaces a placeholder id in the reference to a successor.
+    pub(super) fn rename_successor(&mut self, placeholder: &JobId, id: &JobId) {
+        for entry in self.jobs_mut().all.values_mut() {
+            let repeat = entry.job.terms.repeat.as_ref();
+            if repeat.is_some_and(|repeat| repeat.successor.as_ref() == Some(placeholder))
+                && let Some(repeat) = &mut Rc::make_mut(entry).job.terms.repeat
             {
                 repeat.successor = Some(JobId::clone(id));
             }

@@ -1,50 +1,51 @@
-//! What makes jobs by the clock.
+//! Models schedules, and the placeholders for job ids that the broker generates.
 
 use std::sync::Arc;
 
-use super::take::DETACHED;
-use super::{Done, Model};
+use super::pull::DETACHED;
+use super::{JobResult, Model};
 use crate::schedule::{NewSchedule, Schedule};
 use crate::types::job::JobId;
 use crate::types::name::Name;
 use crate::types::request::{JobReply, NewJob};
 
 impl Model {
-    /// A schedule is this from now on; one that was there keeps its runs, and its next time while its clock is the same.
-    pub(super) fn schedule(&mut self, name: &Arc<str>, what: &NewSchedule, at_once: bool) -> Done {
+    /// Creates or replaces a schedule. A replaced one keeps its run count, and its next time if the timing is
+    /// unchanged.
+    pub(super) fn schedule(&mut self, name: &Arc<str>, spec: &NewSchedule, at_once: bool) -> JobResult {
         let now_ms = self.now.wall_ms;
-        let clock = what.timing.clock().map_err(|_| "pattern")?;
+        let clock = spec.timing.clock().map_err(|_| "pattern")?;
         self.learn_numbers();
-        let known = self.world.jobs.schedules.get(name).cloned();
-        let next_ms = match &known {
-            Some(known) if known.what.timing == what.timing => known.next_ms,
+        let existing = self.world.jobs.schedules.get(name).cloned();
+        let next_ms = match &existing {
+            Some(existing) if existing.what.timing == spec.timing => existing.next_ms,
             None if at_once => now_ms,
             _ => clock.first(now_ms).ok_or("pattern")?,
         };
-        self.job_written();
+        self.record_job_write();
         let newest = self.world.jobs.schedules.values().map(|schedule| schedule.number).max();
-        let said = match &self.said {
-            Some(JobReply::Schedules(said)) => said.first().map(|schedule| schedule.number),
+        let actual = match &self.said {
+            Some(JobReply::Schedules(actual)) => actual.first().map(|schedule| schedule.number),
             _ => None,
         };
-        // a new one has a higher number than those that are there
-        let number = said.filter(|said| Some(*said) > newest).ok_or("no new number");
-        let (number, runs) = match &known {
-            Some(known) => (known.number, known.runs),
+        // A new schedule has a higher number than all existing ones.
+        let number = actual.filter(|actual| Some(*actual) > newest).ok_or("schedule number did not increase");
+        let (number, runs) = match &existing {
+            Some(existing) => (existing.number, existing.runs),
             None => (number?, 0),
         };
         let jobs = self.jobs_mut();
-        let schedule = Schedule { name: Arc::clone(name), what: what.clone(), number, next_ms, runs };
+        let schedule = Schedule { name: Arc::clone(name), what: spec.clone(), number, next_ms, runs };
         jobs.schedules.insert(Arc::clone(name), schedule.clone());
         Ok(JobReply::Schedules(vec![Arc::new(schedule)]))
     }
 
-    /// When a schedule has its turn next, in wall ms.
+    /// Returns the wall time of the next run of any schedule.
     pub(crate) fn next_schedule(&self) -> Option<u64> {
         self.world.jobs.schedules.values().map(|schedule| schedule.next_ms).min()
     }
 
-    /// Schedules whose time has come, in the order of their times. `after_start`: what was missed may be passed over.
+    /// Runs the due schedules in order. With `after_start`, only skips missed runs.
     pub(crate) fn tick_schedules(&mut self, after_start: bool) {
         let now_ms = self.now.wall_ms;
         let all = self.world.jobs.schedules.values();
@@ -55,26 +56,26 @@ impl Model {
             let next_ms = clock.next(schedule.next_ms, now_ms);
             let is_missed = after_start && schedule.next_ms < now_ms && schedule.what.skips_missed;
             let (mut runs, mut is_last) = (schedule.runs, false);
-            let what = &schedule.what;
+            let spec = &schedule.what;
             if is_missed && clock.is_missed(schedule.next_ms, now_ms) {
-                self.met("a missed time was passed over");
+                self.met("missed run skipped");
             } else if after_start {
-                // it has its turn with the others
+                // The schedule runs on the next regular tick.
                 continue;
-            } else if !what.needs_worker || self.is_served(&what.queue) {
+            } else if !spec.needs_worker || self.has_live_worker(&spec.queue) {
                 let job = NewJob {
-                    queue: what.queue.clone(),
+                    queue: spec.queue.clone(),
                     id: None,
-                    frame: what.frame.clone(),
-                    delay_ms: what.delay_ms,
+                    frame: spec.frame.clone(),
+                    delay_ms: spec.delay_ms,
                     created_ms: None,
-                    terms: what.terms.clone(),
+                    terms: spec.terms.clone(),
                     ties: Default::default(),
                     group: None,
                 };
                 runs += u64::from(self.push_job(DETACHED, &job, None, false).is_ok());
-                is_last = what.runs_max.is_some_and(|max| runs >= max);
-                self.met("a schedule had its turn");
+                is_last = spec.runs_max.is_some_and(|max| runs >= max);
+                self.met("schedule ran");
             }
             let jobs = self.jobs_mut();
             match next_ms.filter(|_| !is_last) {
@@ -85,33 +86,33 @@ impl Model {
                 }
                 None => drop(jobs.schedules.remove(&schedule.name)),
             }
-            self.job_written();
+            self.record_job_write();
         }
     }
 
-    /// Stands for an id that the broker makes.
-    pub(super) fn unnamed_id(&mut self) -> JobId {
+    /// Returns a placeholder for an id that the broker generates.
+    pub(super) fn placeholder_id(&mut self) -> JobId {
         self.unnamed += 1;
         Arc::from(format!("unnamed {}", self.unnamed))
     }
 
-    /// Jobs of a queue that the broker has named and nobody knows yet, in the order in which they came.
-    pub(crate) fn unnamed_of(&self, queue: &Name) -> Vec<JobId> {
-        let mut found: Vec<_> = self.world.jobs.all.iter().collect();
-        found.retain(|(id, now)| id.starts_with("unnamed ") && now.job.queue == *queue);
+    /// Returns a queue's placeholder ids in order of creation.
+    pub(crate) fn placeholders_of(&self, queue: &Name) -> Vec<JobId> {
+        let mut matching: Vec<_> = self.world.jobs.all.iter().collect();
+        matching.retain(|(id, entry)| id.starts_with("unnamed ") && entry.job.queue == *queue);
         let number = |id: &JobId| id.trim_start_matches("unnamed ").parse::<u64>().unwrap_or_default();
-        found.sort_by_key(|(id, _)| number(id));
-        found.into_iter().map(|(id, _)| JobId::clone(id)).collect()
+        matching.sort_by_key(|(id, _)| number(id));
+        matching.into_iter().map(|(id, _)| JobId::clone(id)).collect()
     }
 
-    /// The broker has named a job.
-    pub(crate) fn name_job(&mut self, unnamed: &JobId, id: &JobId) {
+    /// Replaces a placeholder with the id that the broker generated.
+    pub(crate) fn resolve_placeholder(&mut self, placeholder: &JobId, id: &JobId) {
         let jobs = self.jobs_mut();
-        if let Some(mut now) = jobs.all.remove(unnamed) {
-            std::rc::Rc::make_mut(&mut now).job.id = JobId::clone(id);
-            jobs.all.insert(JobId::clone(id), now);
+        if let Some(mut entry) = jobs.all.remove(placeholder) {
+            std::rc::Rc::make_mut(&mut entry).job.id = JobId::clone(id);
+            jobs.all.insert(JobId::clone(id), entry);
         }
-        self.name_next(unnamed, id);
-        self.name_news(unnamed, id);
+        self.rename_successor(placeholder, id);
+        self.rename_in_events(placeholder, id);
     }
 }

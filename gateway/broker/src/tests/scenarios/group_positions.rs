@@ -1,4 +1,4 @@
-//! Where consumer groups are in their topic: set to a place, what is no longer kept, history.
+//! The position of a consumer group in its topic: seeks, TTLs, retention and history.
 
 use super::groups::{declare, event, group, info, join, member, publish, settle, take, texts};
 use super::rig::{Peer, Rig, frame, name, seq, text};
@@ -7,30 +7,30 @@ use crate::types::ids::{ConsumerId, Offset};
 use crate::types::request::{Consume, Define, Lease, Outcome, Publish, Query, Request, Settle};
 
 #[test]
-fn time_to_live_is_looked_at_before_each_attempt() {
+fn ttl_is_checked_before_each_attempt() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, GroupSpec { ttl_ms: Some(5000), ..group("g") });
     join(&mut rig, &mut peer, "g", member(1, Some(1)));
-    let own = Publish { ttl_ms: Some(100), ..Publish::to_topic(name("orders"), frame("own")) };
+    let expiring = Publish { ttl_ms: Some(100), ..Publish::to_topic(name("orders"), frame("own")) };
     publish(&mut rig, &mut peer, &["a"]);
-    rig.call(&mut peer, Request::Publish(own)).expect("published");
+    rig.call(&mut peer, Request::Publish(expiring)).expect("published");
     publish(&mut rig, &mut peer, &["c"]);
     assert_eq!(texts(&peer.deliveries()), ["a"]);
     rig.wait(100);
     settle(&mut rig, &mut peer, 1, &[0], Outcome::Requeue { delay_ms: 5000 });
-    assert_eq!(texts(&peer.deliveries()), ["c"], "the second has expired by its own time");
+    assert_eq!(texts(&peer.deliveries()), ["c"], "the second event's own TTL has passed");
     rig.wait(5000);
     settle(&mut rig, &mut peer, 1, &[2], Outcome::Ack);
     rig.settle();
     assert!(peer.deliveries().is_empty(), "the first is too old for another attempt");
-    let seen = info(&mut rig, &mut peer, "g");
-    assert_eq!((seen.counts.expired, seen.floor, seen.lag), (2, Offset(3), 0));
+    let status = info(&mut rig, &mut peer, "g");
+    assert_eq!((status.counts.expired, status.floor, status.lag), (2, Offset(3), 0));
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
 #[test]
-fn a_group_that_is_set_to_a_place_delivers_from_there_and_old_leases_are_void() {
+fn seek_restarts_delivery_and_revokes_leases() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
@@ -40,20 +40,23 @@ fn a_group_that_is_set_to_a_place_delivers_from_there_and_old_leases_are_void() 
         publish(&mut rig, &mut peer, &[body]);
         rig.wait(1000);
     }
-    let got = peer.deliveries();
-    assert_eq!(texts(&got), ["a", "b"]);
+    let received = peer.deliveries();
+    assert_eq!(texts(&received), ["a", "b"]);
     settle(&mut rig, &mut peer, 1, &[0], Outcome::Ack);
     assert_eq!(texts(&peer.deliveries()), ["c"]);
     let seek = |to| Request::Define(Define::SeekGroup { topic: name("orders"), group: name("g"), to });
     rig.call(&mut peer, seek(GroupStart::Earliest)).expect("set");
-    let again = peer.deliveries();
+    let replayed = peer.deliveries();
     assert_eq!(
-        again.iter().map(|d| (text(d), d.redelivered)).collect::<Vec<_>>(),
+        replayed.iter().map(|delivery| (text(delivery), delivery.redelivered)).collect::<Vec<_>>(),
         [("a".into(), true), ("b".into(), true)]
     );
-    let old =
-        Settle { lease: Lease::Token(got[1].token.expect("a token")), outcome: Outcome::Ack, answer: true };
-    assert!(rig.call(&mut peer, Request::Settle(old)).is_err(), "a lease from before");
+    let old = Settle {
+        lease: Lease::Token(received[1].token.expect("a token")),
+        outcome: Outcome::Ack,
+        answer: true,
+    };
+    assert!(rig.call(&mut peer, Request::Settle(old)).is_err(), "the old lease is revoked");
     rig.call(&mut peer, seek(GroupStart::Offset(Offset(3)))).expect("set");
     assert_eq!(texts(&peer.deliveries()), ["d"]);
     rig.call(&mut peer, seek(GroupStart::Time(started + 1500))).expect("set");
@@ -66,7 +69,7 @@ fn a_group_that_is_set_to_a_place_delivers_from_there_and_old_leases_are_void() 
 }
 
 #[test]
-fn what_a_topic_no_longer_keeps_is_a_counted_loss_and_the_group_goes_on() {
+fn group_counts_events_lost_to_retention_and_continues() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let spec = crate::types::definition::TopicSpec {
@@ -85,15 +88,15 @@ fn what_a_topic_no_longer_keeps_is_a_counted_loss_and_the_group_goes_on() {
     publish(&mut rig, &mut peer, &["d"]);
     rig.wait(2000);
     rig.settle();
-    let seen = info(&mut rig, &mut peer, "g");
-    assert_eq!((seen.floor, seen.counts.lost, seen.lag, seen.settled_above), (Offset(3), 2, 1, 0));
+    let status = info(&mut rig, &mut peer, "g");
+    assert_eq!((status.floor, status.counts.lost, status.lag, status.settled_above), (Offset(3), 2, 1, 0));
     settle(&mut rig, &mut peer, 1, &[0, 2], Outcome::Requeue { delay_ms: 0 });
-    assert_eq!(texts(&take(&mut rig, &mut peer, 1)), ["d"], "what is gone does not come back");
+    assert_eq!(texts(&take(&mut rig, &mut peer, 1)), ["d"], "removed events are not redelivered");
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
 #[test]
-fn history_gives_a_range_of_kept_events_and_where_to_go_on() {
+fn history_returns_a_range_and_the_next_offset() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let started = rig.now.wall_ms;
@@ -101,7 +104,7 @@ fn history_gives_a_range_of_kept_events_and_where_to_go_on() {
         publish(&mut rig, &mut peer, &[&n.to_string()]);
         rig.wait(1000);
     }
-    let mut ask = |from, before: Option<u64>, until_ms, max| {
+    let mut read_history = |from, before: Option<u64>, until_ms, max| {
         let query = HistoryQuery { topic: name("orders"), from, before: before.map(Offset), until_ms, max };
         let id = rig.send(&mut peer, vec![Request::Query(Query::History(query))])[0];
         let history = rig.until_history(&mut peer, id);
@@ -112,16 +115,19 @@ fn history_gives_a_range_of_kept_events_and_where_to_go_on() {
             .collect();
         (bodies.concat(), history.next.map(|n| n.0))
     };
-    assert_eq!(ask(GroupStart::Earliest, None, None, 4), ("0123".into(), Some(4)));
-    assert_eq!(ask(GroupStart::Offset(Offset(4)), None, None, 100), ("456789".into(), None));
-    assert_eq!(ask(GroupStart::Latest, None, None, 3), ("789".into(), None));
-    assert_eq!(ask(GroupStart::Latest, Some(5), None, 2), ("34".into(), None));
-    assert_eq!(ask(GroupStart::Time(started + 2500), None, Some(started + 5000), 100), ("345".into(), None));
-    assert_eq!(ask(GroupStart::Offset(Offset(99)), None, None, 1), (String::new(), None));
+    assert_eq!(read_history(GroupStart::Earliest, None, None, 4), ("0123".into(), Some(4)));
+    assert_eq!(read_history(GroupStart::Offset(Offset(4)), None, None, 100), ("456789".into(), None));
+    assert_eq!(read_history(GroupStart::Latest, None, None, 3), ("789".into(), None));
+    assert_eq!(read_history(GroupStart::Latest, Some(5), None, 2), ("34".into(), None));
+    assert_eq!(
+        read_history(GroupStart::Time(started + 2500), None, Some(started + 5000), 100),
+        ("345".into(), None)
+    );
+    assert_eq!(read_history(GroupStart::Offset(Offset(99)), None, None, 1), (String::new(), None));
 }
 
 #[test]
-fn leases_of_a_lost_member_that_are_still_on_their_way_back_end_when_the_group_is_set_to_a_place() {
+fn seek_revokes_leases_that_are_still_being_returned() {
     let mut rig = Rig::new();
     let (mut peer, mut lost) = (rig.connect(), rig.connect());
     declare(&mut rig, &mut peer, group("g"));
@@ -135,32 +141,31 @@ fn leases_of_a_lost_member_that_are_still_on_their_way_back_end_when_the_group_i
     let to = GroupStart::Offset(Offset(2000));
     let seek = Define::SeekGroup { topic: name("orders"), group: name("g"), to };
     rig.call(&mut peer, Request::Define(seek)).expect("set");
-    let seen = info(&mut rig, &mut peer, "g");
-    assert_eq!((seen.unacked, seen.lag), (0, 1000));
+    let status = info(&mut rig, &mut peer, "g");
+    assert_eq!((status.unacked, status.lag), (0, 1000));
     join(&mut rig, &mut peer, "g", member(1, None));
-    let got = take(&mut rig, &mut peer, 1000);
+    let received = take(&mut rig, &mut peer, 1000);
     rig.settle();
-    assert!(peer.deliveries().is_empty(), "each once");
-    let offsets: Vec<u64> = got.iter().map(|d| seq(d).0).collect();
+    assert!(peer.deliveries().is_empty(), "no duplicates");
+    let offsets: Vec<u64> = received.iter().map(|delivery| seq(delivery).0).collect();
     assert_eq!(offsets, (2000..3000).collect::<Vec<_>>());
     assert_eq!(info(&mut rig, &mut peer, "g").unacked, 1000);
 }
 
-/// Sets a group back to its first event.
 fn seek(rig: &mut Rig, peer: &mut Peer, to: GroupStart) {
     let seek = Define::SeekGroup { topic: name("orders"), group: name("g"), to };
     rig.call(peer, Request::Define(seek)).expect("set");
 }
 
 #[test]
-fn what_was_seen_before_a_seek_is_marked_so_after_a_restart_and_what_was_not_is_not() {
+fn redelivered_flag_survives_a_seek_and_a_restart() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
     join(&mut rig, &mut peer, "g", member(1, Some(2)));
     publish(&mut rig, &mut peer, &["a", "b", "c"]);
     assert_eq!(peer.texts(), ["a", "b"]);
-    // over c, which nobody saw, and back
+    // Seek past the undelivered event "c", then back to the start.
     seek(&mut rig, &mut peer, GroupStart::Latest);
     rig.call(&mut peer, Request::Cancel(ConsumerId(1))).expect("left");
     seek(&mut rig, &mut peer, GroupStart::Earliest);
@@ -169,12 +174,13 @@ fn what_was_seen_before_a_seek_is_marked_so_after_a_restart_and_what_was_not_is_
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
     join(&mut rig, &mut peer, "g", member(1, None));
-    let again: Vec<_> = take(&mut rig, &mut peer, 3).iter().map(|d| (text(d), d.redelivered)).collect();
-    assert_eq!(again, [("a".to_owned(), true), ("b".to_owned(), true), ("c".to_owned(), false)]);
+    let replayed: Vec<_> =
+        take(&mut rig, &mut peer, 3).iter().map(|delivery| (text(delivery), delivery.redelivered)).collect();
+    assert_eq!(replayed, [("a".to_owned(), true), ("b".to_owned(), true), ("c".to_owned(), false)]);
 }
 
 #[test]
-fn a_group_declared_while_events_are_on_their_way_to_the_disk_gets_them() {
+fn new_group_receives_events_that_were_not_yet_durable() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.send(&mut peer, vec![event("a")]);

@@ -1,0 +1,268 @@
+//! Checks a group's deliveries: recipient, order and attempt count, and that no available member is left
+//! idle.
+
+use std::rc::Rc;
+
+use super::{Group, GroupKey, MemberKey};
+use crate::limits::GROUP_GAP_MAX;
+use crate::tests::model::consumer::{Terms, terms_of};
+use crate::tests::model::driver::text;
+use crate::tests::model::{Lease, Model};
+use crate::types::group::Distribution;
+use crate::types::message::{Delivery, Envelope, Position};
+use crate::types::name::Name;
+
+impl Model {
+    /// Returns an event's index in `Model::events`.
+    pub(super) fn event_index(&self, topic: &Name, offset: u64) -> Option<usize> {
+        let topic = self.world.topics.get(topic)?;
+        topic.events.get(usize::try_from(offset.checked_sub(topic.first())?).ok()?).copied()
+    }
+
+    /// Whether an event has outlived its own TTL or the group's.
+    pub(super) fn is_event_expired(&self, group: &Group, offset: u64) -> bool {
+        let Some(index) = self.event_index(&group.spec.topic, offset) else { return false };
+        let (event, now) = (&self.events[index].envelope, self.now.wall_ms);
+        let old = group.spec.ttl_ms.is_some_and(|ttl| event.time_ms + ttl <= now);
+        old || (event.expires_at_ms != 0 && event.expires_at_ms <= now)
+    }
+
+    fn key_of(&self, group: &Group, offset: u64) -> Option<String> {
+        let index = self.event_index(&group.spec.topic, offset)?;
+        self.events[index].frame.attr(group.attribute()?).map(str::to_owned)
+    }
+
+    /// Whether the filter of any of these members matches an event.
+    pub(super) fn matches_any_filter<'member>(
+        &self,
+        group: &Group,
+        offset: u64,
+        members: impl Iterator<Item = &'member super::ModelMember>,
+    ) -> bool {
+        let Some(index) = self.event_index(&group.spec.topic, offset) else { return false };
+        let event = &self.events[index];
+        let mut members = members;
+        members.any(|member| member.filter.as_ref().is_none_or(|f| f.matches(&event.envelope, &event.frame)))
+    }
+
+    /// Checks the order and content of a delivery, then applies it.
+    pub(crate) fn accept_group_delivery(
+        &mut self,
+        key: &GroupKey,
+        member_key: MemberKey,
+        terms: Terms,
+        delivery: &Delivery,
+    ) -> Result<(), String> {
+        let now = self.now;
+        let group = Rc::clone(self.world.groups.get(key).ok_or("the group does not exist")?);
+        let Position::Queue(seq) = delivery.position else {
+            return Err("expected a queue position".to_owned());
+        };
+        let offset = seq.0;
+        let index = self.event_index(&key.0, offset).ok_or(format!("event {offset} is not retained"))?;
+        let event = &self.events[index];
+        if self.lo(event.gate) > self.synced || self.lo(group.gate) > self.synced {
+            return Err(format!("event {offset} is delivered before it is durable"));
+        }
+        if !group.is_ready(offset, now.wall_ms) {
+            return Err(format!("event {offset} is not ready: {group:?}"));
+        }
+        if self.is_event_expired(&group, offset) {
+            return Err(format!("event {offset} is too old"));
+        }
+        if offset >= group.floor + GROUP_GAP_MAX {
+            return Err("the gap is too long".to_owned());
+        }
+        if event.frame.as_bytes() != delivery.frame.as_bytes() {
+            return Err(format!("'{}', not '{}'", text(&delivery.frame), text(&event.frame)));
+        }
+        let attempts = group.attempts(offset);
+        let expected = Envelope { attempts, ..event.envelope.clone() };
+        if delivery.envelope != expected || delivery.attempt != attempts + 1 {
+            return Err(format!("{:?} attempt {}, not {expected:?}", delivery.envelope, delivery.attempt));
+        }
+        let must_flag = attempts > 0 || offset < group.redelivered_below;
+        let must_not_flag = group.is_balanced() && attempts == 0 && offset >= group.high_water;
+        if (must_flag && !delivery.redelivered) || (must_not_flag && delivery.redelivered) {
+            return Err(format!(
+                "redelivered {}, seen {} high {}",
+                delivery.redelivered, group.redelivered_below, group.high_water
+            ));
+        }
+        if delivery.token.is_some() != (terms.tokens && !terms.auto_ack) {
+            return Err(format!("token {:?}", delivery.token));
+        }
+        if delivery.origin.name != key.0 || delivery.origin.seq != offset {
+            return Err(format!("origin {:?}", delivery.origin));
+        }
+        if !group.pass_members.contains_key(&member_key) {
+            return Err("the recipient is not a member".to_owned());
+        }
+        self.check_distribution(&group, member_key, offset)?;
+        let (sticky, pass) = (self.key_of(&group, offset), self.pass());
+        let deadline_ms = terms.lease_ms.map(|lease| now.mono_ms + lease);
+        let lease =
+            Lease { connection: member_key.0, consumer: member_key.1, deadline_ms, token: delivery.token };
+        let redelivered = delivery.redelivered;
+        let Some(group) = self.group_mut(key) else { return Ok(()) };
+        if let Some(sticky) = sticky {
+            let joins = group.joins;
+            group.owners.insert(sticky, (member_key, joins, pass));
+        }
+        group.high_water = group.high_water.max(offset + 1);
+        group.delivered_below = group.delivered_below.max(offset + 1);
+        if terms.auto_ack {
+            group.settle(&[offset]);
+        } else {
+            group.leases.insert(offset, lease);
+        }
+        self.met(if redelivered { "group event redelivered" } else { "group event delivered" });
+        Ok(())
+    }
+
+    /// Checks and applies the events that the broker selected for a pull.
+    pub(crate) fn accept_events(
+        &mut self,
+        key: &GroupKey,
+        id: crate::types::ids::ConnectionId,
+        waiter: &crate::tests::model::Waiter,
+        messages: &[Delivery],
+        remaining: u64,
+        is_cold: bool,
+    ) -> Result<(), String> {
+        let fetch = &waiter.fetch;
+        let (before, terms) = (self.world.clone(), terms_of(fetch));
+        for delivery in messages {
+            if let Err(error) = self.accept_group_delivery(key, (id, fetch.consumer), terms, delivery) {
+                self.world = before;
+                return Err(error);
+            }
+        }
+        let group = &self.world.groups[key];
+        let timed_out = messages.is_empty() && waiter.deadline_ms < self.now.mono_ms;
+        let fewer = messages.len() < fetch.max as usize && group.is_balanced() && !timed_out;
+        let error = match self.deliverable_event(group) {
+            Some(offset) if fewer && self.is_open() && (messages.is_empty() || !is_cold) => {
+                Some(format!("the pull omitted ready event {offset}"))
+            }
+            _ if messages.len() > fetch.max as usize => Some("more events than requested".to_owned()),
+            _ if messages.is_empty() && waiter.deadline_ms > self.now.mono_ms => {
+                Some("empty reply before the deadline".to_owned())
+            }
+            // The count may predate a retention sweep, so only an upper bound is checked.
+            _ if remaining > self.world.topics[&key.0].next => Some(format!("{remaining} remaining")),
+            _ => None,
+        };
+        if let Some(error) = error {
+            self.world = before;
+            return Err(error);
+        }
+        self.met(if messages.is_empty() { "an empty pull of a group" } else { "pulled from a group" });
+        Ok(())
+    }
+
+    /// Checks that the group's distribution assigns the event to this member, and that no earlier event is
+    /// due first.
+    fn check_distribution(
+        &mut self,
+        group: &Group,
+        member_key: MemberKey,
+        offset: u64,
+    ) -> Result<(), String> {
+        let ready =
+            |other: &u64| group.is_ready(*other, self.now.wall_ms) && !self.is_event_expired(group, *other);
+        match &group.spec.distribution {
+            Distribution::LoadBalance => {
+                if let Some(first) = (group.floor..offset).find(ready) {
+                    return Err(format!("event {offset}, {first} is first"));
+                }
+            }
+            Distribution::Sticky(_) => {
+                let Some(key) = self.key_of(group, offset) else { return Ok(()) };
+                let same = |offset: &u64| self.key_of(group, *offset).as_deref() == Some(key.as_str());
+                if let Some(first) = (group.floor..offset)
+                    .filter(same)
+                    .find(|offset| group.attempts(*offset) == 0 && ready(offset))
+                {
+                    return Err(format!("event {offset} of key {key}, {first} is first"));
+                }
+                // A pull may have been served before the other deliveries observed in this pass.
+                let pulls = self.waiters.iter().any(|w| (w.connection, w.fetch.consumer) == member_key);
+                if let Some((owner, joins, pass)) = group.owners.get(&key)
+                    && !(pulls && *pass == self.pass())
+                    && let Some(current) = group.members.get(owner)
+                    && current.joins <= *joins
+                    && *owner != member_key
+                    && group.pass_members.get(&member_key).is_none_or(|member| member.joins <= *joins)
+                {
+                    return Err(format!(
+                        "event {offset} of key {key} went to {member_key:?}, {owner:?} has that key"
+                    ));
+                }
+                self.met("a sticky event");
+            }
+            Distribution::Filtered => {
+                if !self.matches_any_filter(group, offset, group.pass_members.get(&member_key).into_iter()) {
+                    return Err(format!("event {offset} does not match the member's filter"));
+                }
+                self.met("a filtered event");
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns an event that must be delivered now if every member has credit.
+    pub(crate) fn deliverable_event(&self, group: &Group) -> Option<u64> {
+        let topic =
+            self.world.topics.get(&group.spec.topic).filter(|_| self.hi(group.gate) <= self.durable)?;
+        let end = topic.next.min(group.floor + GROUP_GAP_MAX);
+        let durable = |offset: &u64| {
+            let index = self.event_index(&group.spec.topic, *offset);
+            index.is_some_and(|index| self.hi(self.events[index].gate) <= self.durable)
+        };
+        let has_recipient = |offset: &u64| match group.spec.distribution {
+            Distribution::Filtered => self.matches_any_filter(group, *offset, group.members.values()),
+            _ => true,
+        };
+        let ready = |offset: &u64| {
+            group.is_ready(*offset, self.now.wall_ms)
+                && group.failed.get(offset).is_none_or(|w| w.latest_ms <= self.now.wall_ms)
+                && !self.is_event_expired(group, *offset)
+        };
+        (group.floor..end).find(|offset| durable(offset) && ready(offset) && has_recipient(offset))
+    }
+
+    /// Checks that no event is left waiting while members can receive it.
+    pub(crate) fn check_groups_drained(&self) -> Result<(), String> {
+        if !self.is_open() {
+            return Ok(());
+        }
+        for (key, group) in &self.world.groups {
+            let waits = |member_key: &MemberKey| {
+                let pulls = |w: &&crate::tests::model::Waiter| {
+                    w.connection == member_key.0 && w.fetch.consumer == member_key.1
+                };
+                self.waiters.iter().any(|w| w.incarnation == group.incarnation && pulls(&w))
+            };
+            let is_available = |member_key: &MemberKey| {
+                let consumer = self
+                    .connections
+                    .get(&member_key.0)
+                    .and_then(|c| Some((c, c.consumers.get(&member_key.1)?)));
+                waits(member_key)
+                    || consumer.is_some_and(|(connection, consumer)| {
+                        self.can_take(member_key.0, member_key.1, consumer)
+                            && (!self.is_tight || !connection.awaits_pulls())
+                    })
+            };
+            let enough = match group.is_balanced() {
+                true => group.members.keys().any(is_available),
+                false => !group.members.is_empty() && group.members.keys().all(is_available),
+            };
+            if let Some(offset) = enough.then(|| self.deliverable_event(group)).flatten() {
+                return Err(format!("event {offset} of {key:?} is ready and members can take it: {group:?}"));
+            }
+        }
+        Ok(())
+    }
+}

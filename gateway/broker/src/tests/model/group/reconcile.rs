@@ -1,0 +1,177 @@
+//! Compares the broker's groups with the model after each pass. Choices that the broker is free to make are
+//! checked and then copied into the model.
+
+use std::collections::BTreeMap;
+
+use framegate_frame::Frame;
+use framegate_storage::BodyRef;
+
+use super::{GroupKey, ModelMember};
+use crate::tests::model::{Gate, Model};
+use crate::types::definition::TopicSpec;
+use crate::types::group::{Distribution, GroupCounts};
+use crate::types::message::{Death, Envelope};
+use crate::types::name::Name;
+
+/// A group's durable state in the broker.
+#[derive(Debug)]
+pub(crate) struct StoredGroup {
+    pub(crate) floor: u64,
+    pub(crate) settled: Vec<u64>,
+    /// The offset, attempt count and retry time (wall clock) of each failed event.
+    pub(crate) failed: Vec<(u64, u32, u64)>,
+    pub(crate) counts: GroupCounts,
+}
+
+impl StoredGroup {
+    fn is_settled(&self, offset: u64) -> bool {
+        offset < self.floor || self.settled.contains(&offset)
+    }
+}
+
+impl Model {
+    /// Checks new dead letters in log order. Each must be a pending dead letter whose original is now
+    /// settled.
+    pub(crate) fn reconcile_dead_letters(
+        &mut self,
+        arrived: Vec<(Name, Envelope, BodyRef)>,
+        actual: &BTreeMap<GroupKey, StoredGroup>,
+        bodies: &BTreeMap<(GroupKey, u64), BodyRef>,
+    ) -> Result<(), String> {
+        for (topic, envelope, body) in arrived {
+            let matching = self.group_keys().into_iter().find_map(|key| {
+                let group = &self.world.groups[&key];
+                let is_match = group.spec.dead_letter_topic.as_ref() == Some(&topic);
+                let is_settled =
+                    |offset: &u64| actual.get(&key).is_some_and(|actual| actual.is_settled(*offset));
+                let mut dead_letters =
+                    group.dead_letters.keys().filter(|offset| is_match && is_settled(offset));
+                dead_letters.find_map(|offset| {
+                    // A dead letter shares the original's body, which distinguishes otherwise identical
+                    // events.
+                    if bodies.get(&(key.clone(), *offset)).is_some_and(|expected| *expected != body) {
+                        return None;
+                    }
+                    let (expected, frame) = self.dead_letter_of(&key, *offset)?;
+                    // The timestamp is the time of arrival in the dead-letter topic.
+                    let stored = Envelope { time_ms: self.now.wall_ms, ..expected.clone() };
+                    (stored == envelope).then(|| (key.clone(), *offset, expected, frame))
+                })
+            });
+            let Some((key, offset, envelope, frame)) = matching else {
+                return Err(format!("unexpected dead letter in '{topic}': {envelope:?}"));
+            };
+            if !self.world.topics.contains_key(&topic) {
+                self.make_topic(TopicSpec { name: topic.clone(), age_ms_max: None, bytes_max: None });
+            }
+            for queue in self.queues_of(&envelope, &frame) {
+                self.offer(&queue, &envelope, &frame);
+            }
+            let mut topics = self.topics_of(&envelope, &frame);
+            if !topics.contains(&topic) {
+                topics.insert(0, topic);
+            }
+            for topic in topics {
+                self.append(Some(topic), envelope.clone(), frame.clone(), Gate::Logged(self.pass()));
+            }
+            if let Some(group) = self.group_mut(&key) {
+                group.dead_letters.remove(&offset);
+                group.counts.dead_lettered += group.settle(&[offset]);
+            }
+            self.met("an event was dead-lettered");
+        }
+        Ok(())
+    }
+
+    /// Returns the envelope and frame of the dead letter for an event.
+    fn dead_letter_of(&self, key: &GroupKey, offset: u64) -> Option<(Envelope, Frame)> {
+        let group = &self.world.groups[key];
+        let event = &self.events[self.event_index(&key.0, offset)?];
+        let (reason, target) = (*group.dead_letters.get(&offset)?, group.spec.dead_letter_topic.clone()?);
+        let mut envelope = event.envelope.clone();
+        let same = |death: &Death| death.queue == key.1 && death.reason == reason;
+        let mut death = envelope.deaths.iter().find(|death| same(death)).cloned().unwrap_or(Death {
+            queue: key.1.clone(),
+            reason,
+            exchange: envelope.exchange.clone(),
+            keys: envelope.keys.clone(),
+            count: 0,
+            time_ms: self.now.wall_ms,
+            ttl_ms: envelope.ttl_ms,
+        });
+        death.count += 1;
+        envelope.deaths.retain(|death| !same(death));
+        envelope.deaths.insert(0, death);
+        envelope.deaths.truncate(crate::limits::DEATHS_MAX);
+        (envelope.expires_at_ms, envelope.ttl_ms, envelope.deliver_at_ms, envelope.dedup) =
+            (0, None, 0, None);
+        envelope.exchange = Name::from_static(crate::AMQ_TOPIC);
+        envelope.keys = smallvec::smallvec![target];
+        envelope.attempts = group.attempts(offset) + 1;
+        Some((envelope, event.frame.clone()))
+    }
+
+    /// Checks the broker's state of a group, and copies its expiries, skips and retry times.
+    pub(crate) fn reconcile_group(&mut self, key: &GroupKey, actual: &StoredGroup) -> Result<(), String> {
+        let mismatch = |reason: String| Err(format!("group {key:?}: {reason}, {actual:?}"));
+        let Some(group) = self.world.groups.get(key) else { return mismatch("not in the model".to_owned()) };
+        let topic = self.world.topics.get(&key.0).ok_or("a group without a topic")?;
+        let (mut expired, mut skipped) = (Vec::new(), Vec::new());
+        for offset in group.floor..topic.next.max(actual.floor) {
+            match (group.is_open(offset), actual.is_settled(offset)) {
+                (true, true) => {
+                    if !group.is_ready(offset, self.now.wall_ms) {
+                        return mismatch(format!("{offset} was settled while not ready: {group:?}"));
+                    }
+                    // An event may be skipped if it matches no member that was present for the whole pass,
+                    // and at least one member of this pass rejects it.
+                    let present =
+                        group.members.values().filter(|member| member.joins <= group.joins_before_pass);
+                    let rejects = |member: &ModelMember| {
+                        !self.matches_any_filter(group, offset, std::iter::once(member))
+                    };
+                    let skips = !self.matches_any_filter(group, offset, present)
+                        && group.pass_members.values().any(rejects);
+                    if group.pass_members.is_empty() {
+                        return mismatch(format!("{offset} is settled without members"));
+                    } else if self.is_event_expired(group, offset) {
+                        expired.push(offset);
+                    } else if group.spec.distribution == Distribution::Filtered && skips {
+                        skipped.push(offset);
+                    } else {
+                        return mismatch(format!("{offset} was settled without cause: {group:?}"));
+                    }
+                }
+                (false, false) => return mismatch(format!("{offset} is not settled: {group:?}")),
+                _ => {}
+            }
+        }
+        if !expired.is_empty() {
+            self.met("events of a group expired");
+        }
+        if !skipped.is_empty() {
+            self.met("events matched no filter");
+        }
+        let last = expired.iter().chain(&skipped).max().copied();
+        let Some(group) = self.group_mut(key) else { return Ok(()) };
+        group.counts.expired += group.settle(&expired);
+        group.counts.skipped += group.settle(&skipped);
+        group.high_water = group.high_water.max(last.map_or(0, |last| last + 1));
+        let failed: Vec<u64> = group.failed.keys().copied().collect();
+        if !failed.iter().eq(actual.failed.iter().map(|(offset, ..)| offset)) {
+            return mismatch(format!("expected failed offsets {failed:?}"));
+        }
+        for (offset, attempts, due_ms) in &actual.failed {
+            let Some(wait) = group.failed.get_mut(offset) else { continue };
+            let in_range = (wait.earliest_ms..=wait.latest_ms).contains(due_ms);
+            if wait.attempts != *attempts || !in_range {
+                return mismatch(format!("expected {wait:?} for offset {offset}"));
+            }
+            (wait.earliest_ms, wait.latest_ms) = (*due_ms, *due_ms);
+        }
+        if group.floor != actual.floor || group.counts != actual.counts {
+            return mismatch(format!("floor {} and {:?}", group.floor, group.counts));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,104 @@
+//! Models requests that query, attach, detach or remove the children of a job.
+
+use super::flows::Link;
+use super::{JobResult, Model};
+use crate::types::flow::{ChildEnd, ChildOutcome};
+use crate::types::job::{JobId, JobPhase};
+use crate::types::request::{JobEventKind, JobReply};
+
+impl Model {
+    pub(crate) fn has_parent(&self, id: &JobId) -> bool {
+        self.links_of(id).parent.is_some()
+    }
+
+    pub(crate) fn has_dependencies(&self, id: &JobId) -> bool {
+        !self.links_of(id).needs.is_empty()
+    }
+
+    /// Checks the reported outcomes of a job's children, in any order.
+    pub(super) fn children(&self, id: &JobId) -> JobResult {
+        let end = |(child, link): &(JobId, Link)| {
+            let is_result = |outcome: &ChildOutcome| matches!(outcome, ChildOutcome::Result(_));
+            let stored = link.end.clone().filter(|(_, outcome)| link.is_child || !is_result(outcome));
+            let (queue, outcome) =
+                stored.or_else(|| self.resolve_link(child).end.filter(|_| link.is_child))?;
+            Some(ChildEnd { id: JobId::clone(child), queue, outcome })
+        };
+        let mut outcomes: Vec<ChildEnd> = self.links_of(id).needs.iter().filter_map(end).collect();
+        let Some(JobReply::Children(actual)) = &self.said else { return Err("expected a Children reply") };
+        let mut sorted = actual.clone();
+        sorted.sort_by(|a, b| a.id.cmp(&b.id));
+        outcomes.sort_by(|a, b| a.id.cmp(&b.id));
+        if sorted == outcomes { Ok(JobReply::Children(actual.clone())) } else { Err("child outcomes differ") }
+    }
+
+    /// Sets a job's parent.
+    pub(super) fn attach_child(&mut self, child: &JobId, parent: &JobId) -> JobResult {
+        if child == parent {
+            return Err("own parent");
+        }
+        let listed = self.links_of(parent).link_to(child).filter(|link| link.is_child).cloned();
+        let Some(entry) = self.world.jobs.all.get(child).cloned() else {
+            return if listed.is_some_and(|link| link.is_over) {
+                Ok(JobReply::Done)
+            } else {
+                Err("no child")
+            };
+        };
+        let queue = self.world.jobs.all.get(parent).ok_or("no parent")?.job.queue.clone();
+        let existing = self.links_of(child).parent;
+        if existing.is_some_and(|(owner, queue)| owner != *parent && queue.is_some()) {
+            return Err("child has another parent");
+        }
+        if listed.is_none() {
+            self.linkable(parent)?;
+        }
+        let links = self.links_mut(child);
+        (links.parent, links.is_changed) = (Some((JobId::clone(parent), Some(queue))), true);
+        let links = links.clone();
+        if listed.is_none() {
+            self.link(parent, child);
+        }
+        if entry.job.phase == JobPhase::Failed {
+            let error = entry.job.failures.last().and_then(|failure| failure.error.clone());
+            self.on_child_failed(child, &entry.job.queue, &links, error);
+        }
+        self.met("child attached");
+        Ok(JobReply::Done)
+    }
+
+    /// Detaches a child if its parent is waiting for it.
+    pub(super) fn detach_child(&mut self, child: &JobId) -> JobResult {
+        let is_open = self.world.jobs.all.get(child).ok_or("unknown job")?.job.phase.is_open();
+        let (parent, _) = self.links_of(child).parent.ok_or("parentless")?;
+        let is_suspended =
+            self.world.jobs.all.get(&parent).is_some_and(|p| p.job.phase == JobPhase::Dependent);
+        if !is_open
+            || !is_suspended
+            || !self.links_of(&parent).link_to(child).is_some_and(|link| link.is_awaited)
+        {
+            return Ok(JobReply::Count(0));
+        }
+        let links = self.links_mut(child);
+        (links.parent, links.is_changed) = (None, true);
+        let links = self.links_mut(&parent);
+        links.needs.retain(|(target, _)| target != child);
+        links.is_changed = true;
+        self.resume_if_ready(&parent);
+        self.met("child detached");
+        Ok(JobReply::Count(1))
+    }
+
+    /// Removes the children that are neither active nor finished.
+    pub(super) fn remove_children(&mut self, parent: &JobId) -> JobResult {
+        for id in self.links_of(parent).ids(|link| link.is_child) {
+            let pending = self.world.jobs.all.get(&id).filter(|entry| entry.is_pending());
+            if let Some(queue) = pending.map(|entry| entry.job.queue.clone()) {
+                self.remove_job(&id);
+                self.expect_job_event(&queue, Some(&id), &JobEventKind::Removed);
+                self.met("a child was removed");
+            }
+        }
+        Ok(JobReply::Done)
+    }
+}

@@ -1,0 +1,348 @@
+//! Models job timers: lock expiry, timeouts, missed heartbeats, and the expiry and retry of failed jobs.
+
+use std::rc::Rc;
+
+use super::outcomes::{Failure, backoff, record_failure};
+use super::pull::DETACHED;
+use super::{Attempt, Body, COMPLETED_MAX, JobResult, JobWait, Model, ModelJob, ready_state, record_state};
+use crate::tests::model::{Answered, Gate, Lease, Place, What};
+use crate::types::ids::{ConnectionId, ConsumerId};
+use crate::types::job::{JobCare, JobId, JobPhase, JobReason, JobState};
+use crate::types::name::Name;
+use crate::types::request::{JobCareChange, JobEventKind, JobReply};
+
+/// Kinds of timer, in the order in which they fire within one millisecond.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum TimerKind {
+    Lock,
+    Timeout,
+    Heartbeat,
+    Dlq,
+}
+
+/// A timer in sort order: wall time, kind, lease holder, failure time and message number, and job id.
+type JobTimer = (u64, TimerKind, (ConnectionId, ConsumerId), (Option<u64>, u64), JobId);
+
+impl Model {
+    /// Returns all pending job timers.
+    fn job_timers(&self) -> Vec<JobTimer> {
+        let now = self.now;
+        let mut all = Vec::new();
+        for (id, job) in &self.world.jobs.all {
+            let mut add = |at_ms: Option<u64>, due, holder, order| {
+                // A timer that is overdue at startup fires at the time of startup.
+                all.extend(at_ms.map(|at_ms| (at_ms.max(now.wall_ms), due, holder, order, JobId::clone(id))));
+            };
+            let policy = self.settings_of(&job.job.queue).policy;
+            match &job.body {
+                Body::Archived(_, _, number) => {
+                    let order = (job.job.finished_ms, *number);
+                    let is_dead = job.job.phase == JobPhase::Failed;
+                    let due = [dlq_expiry_ms(&policy, job), auto_retry_ms(&policy, job)]
+                        .into_iter()
+                        .flatten()
+                        .min();
+                    add(due.filter(|_| is_dead), TimerKind::Dlq, (DETACHED, ConsumerId(0)), order);
+                }
+                Body::Queued(uid) => {
+                    let Some(Place::Leased(lease)) = self.job_message_state(job) else { continue };
+                    let (holder, no_holder) = ((lease.connection, lease.consumer), (DETACHED, ConsumerId(0)));
+                    let order = (None, *uid);
+                    let lock =
+                        lease.deadline_ms.map(|at_ms| (at_ms + now.wall_ms).saturating_sub(now.mono_ms));
+                    add(lock, TimerKind::Lock, holder, order);
+                    let Some(attempt) = &job.attempt else { continue };
+                    let timeout = job.job.terms.timeout_ms.map(|ms| attempt.started_ms + ms);
+                    add(timeout, TimerKind::Timeout, no_holder, order);
+                    let silence_ms = job.job.terms.stall_ms.unwrap_or(policy.silence_ms);
+                    let stall_ms =
+                        (attempt.heartbeat_ms + silence_ms).max(attempt.started_ms + policy.grace_ms) + 1;
+                    let may_stall = attempt.may_stall && policy.watches_silence;
+                    add(may_stall.then_some(stall_ms), TimerKind::Heartbeat, no_holder, order);
+                }
+            }
+        }
+        all
+    }
+
+    /// Returns the monotonic time of the next job timer, schedule run or wait timeout.
+    pub(crate) fn next_job_due(&self) -> Option<u64> {
+        let now = self.now;
+        let later = self.job_timers().into_iter().map(|due| due.0).filter(|at_ms| *at_ms > now.wall_ms).min();
+        let waits = self.job_waits.iter().map(|wait| wait.deadline_ms).filter(|at_ms| *at_ms > now.mono_ms);
+        let later = later.into_iter().chain(self.next_schedule().filter(|at_ms| *at_ms > now.wall_ms));
+        later.map(|at_ms| now.mono_ms + at_ms - now.wall_ms).chain(waits).min()
+    }
+
+    /// Fires the due job timers in order, then times out waits.
+    pub(crate) fn tick_jobs(&mut self) {
+        while let Some((_, due, .., id)) =
+            self.job_timers().into_iter().filter(|due| due.0 <= self.now.wall_ms).min()
+        {
+            match due {
+                TimerKind::Lock => self.stall_job(&id),
+                TimerKind::Timeout => {
+                    self.recent.retired_tokens.extend(self.token_of(&id));
+                    self.fail_attempt(&id, Failure::new(JobReason::Timeout, "Job timeout exceeded"));
+                    self.met("job timed out");
+                }
+                TimerKind::Heartbeat => self.stall_unresponsive(&id),
+                TimerKind::Dlq => self.on_dlq_timer(&id),
+            }
+        }
+        let mono_ms = self.now.mono_ms;
+        let (expired, others): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.job_waits).into_iter().partition(|wait| wait.deadline_ms <= mono_ms);
+        self.job_waits = others;
+        for JobWait { connection, request, .. } in expired {
+            let answer = Answered::Job(format!("{:?}", JobReply::Waited(None)));
+            self.expect(connection, Gate::Free, What::Reply(request, answer, None));
+            self.met("job wait timed out");
+        }
+    }
+
+    /// Handles an expired lock. The job is requeued immediately or fails permanently.
+    fn stall_job(&mut self, id: &JobId) {
+        let now_ms = self.now.wall_ms;
+        self.recent.retired_tokens.extend(self.token_of(id));
+        let started_ms = self.release_job(id);
+        let stalls_max = self.policy_of(id).stalls_max;
+        let Some(entry) = self.job_mut(id) else { return };
+        entry.job.attempts += 1;
+        entry.job.stalls += 1;
+        if let Some(started_ms) = started_ms {
+            record_state(&mut entry.job, JobState::Active, started_ms);
+        }
+        entry.job.heartbeat_ms = now_ms;
+        let is_last = entry.job.attempts >= entry.job.terms.max_attempts;
+        let (queue, count, attempts) = (entry.job.queue.clone(), entry.job.stalls, entry.job.attempts);
+        let will_retry = !is_last && count < stalls_max;
+        self.expect_job_event(&queue, Some(id), &JobEventKind::Stalled { count, goes_on: will_retry });
+        if will_retry {
+            self.queue_job(id, now_ms);
+            return self.met("lock expired");
+        }
+        let failure = match is_last {
+            true => {
+                let error = format!("Lock expired at max attempts ({attempts})");
+                Failure::new(JobReason::Attempts, &error)
+            }
+            false => Failure::new(JobReason::Stalled, "Job stalled"),
+        };
+        let Some(entry) = self.job_mut(id) else { return };
+        record_failure(&mut entry.job, &failure, None, false, now_ms);
+        let remove = entry.job.terms.remove_on_fail;
+        self.fail_permanently(id, None, remove);
+        self.expect_job_event(
+            &queue,
+            Some(id),
+            &JobEventKind::Failed { error: failure.error, is_final: true },
+        );
+        self.met("lock expired on the last attempt");
+    }
+
+    /// Handles missed heartbeats. The job is requeued after a backoff or fails permanently.
+    fn stall_unresponsive(&mut self, id: &JobId) {
+        let now_ms = self.now.wall_ms;
+        let started_ms = self.release_job(id);
+        let stalls_max = self.policy_of(id).stalls_max;
+        let Some(entry) = self.job_mut(id) else { return };
+        entry.job.attempts += 1;
+        entry.job.stalls += 1;
+        entry.job.heartbeat_ms = now_ms;
+        let (queue, count) = (entry.job.queue.clone(), entry.job.stalls);
+        let will_retry = entry.job.attempts < entry.job.terms.max_attempts && count < stalls_max;
+        self.expect_job_event(&queue, Some(id), &JobEventKind::Stalled { count, goes_on: will_retry });
+        self.met("heartbeat missed");
+        let Some(entry) = self.job_mut(id) else { return };
+        if will_retry {
+            if let Some(started_ms) = started_ms {
+                record_state(&mut entry.job, JobState::Active, started_ms);
+            }
+            let (min, max) = backoff(&entry.job);
+            self.queue_job(id, now_ms);
+            return self.expect_retry_between(id, now_ms + min, now_ms + max);
+        }
+        let failure = Failure::new(JobReason::Stalled, &format!("Job stalled {count} times"));
+        record_failure(&mut entry.job, &failure, started_ms, false, now_ms);
+        let remove = entry.job.terms.remove_on_fail;
+        self.fail_permanently(id, None, remove);
+        self.expect_job_event(
+            &queue,
+            Some(id),
+            &JobEventKind::Failed { error: failure.error, is_final: true },
+        );
+    }
+
+    fn policy_of(&self, id: &JobId) -> JobCare {
+        self.world.jobs.all.get(id).map(|entry| self.settings_of(&entry.job.queue).policy).unwrap_or_default()
+    }
+
+    /// Removes or retries a failed job whose timer has fired.
+    fn on_dlq_timer(&mut self, id: &JobId) {
+        let (policy, now_ms) = (self.policy_of(id), self.now.wall_ms);
+        let job = Rc::clone(&self.world.jobs.all[id]);
+        if dlq_expiry_ms(&policy, &job).is_some_and(|at_ms| at_ms <= now_ms) {
+            self.remove_job(id);
+            self.met("DLQ job expired");
+        } else {
+            self.rerun_job(id, job.job.revivals + 1);
+            self.met("DLQ job retried");
+        }
+    }
+
+    /// Queues a finished job again. `revivals` counts automatic retries since the last manual one.
+    pub(super) fn rerun_job(&mut self, id: &JobId, revivals: u32) {
+        let now_ms = self.now.wall_ms;
+        let key = self.world.jobs.all.get(id).and_then(|entry| {
+            let unique = entry.job.terms.unique.as_ref()?;
+            self.holder(&entry.job.queue, &unique.key)
+        });
+        if key.is_some() {
+            self.expire_key(id);
+        }
+        let Some(entry) = self.job_mut(id) else { return };
+        let job = &mut entry.job;
+        (job.revivals, job.revived_ms) = (revivals, (revivals > 0).then_some(now_ms));
+        (job.attempts, job.stalls) = (0, 0);
+        job.failures.clear();
+        (job.started_ms, job.finished_ms, job.result) = (None, None, None);
+        job.heartbeat_ms = now_ms;
+        let state = ready_state(job);
+        record_state(job, state, now_ms);
+        self.queue_job(id, now_ms);
+    }
+
+    /// Evicts the oldest failed job if the dead-letter queue is too long.
+    pub(super) fn enforce_dlq_limit(&mut self, queue: &Name) {
+        let dead = self.dlq_jobs(queue);
+        if dead.len() > self.settings_of(queue).policy.dead_max as usize {
+            self.remove_job(&dead[0]);
+            self.met("DLQ overflowed");
+        }
+    }
+
+    /// Checks that the broker evicted the oldest completed jobs, and accepts its choice among equally old
+    /// ones.
+    pub(crate) fn reconcile_evictions(&mut self, exists: impl Fn(&JobId) -> bool) -> Result<(), String> {
+        let completed = self.world.jobs.all.values().filter(|entry| entry.job.phase == JobPhase::Completed);
+        let mut completed: Vec<_> =
+            completed.map(|entry| (entry.job.finished_ms, JobId::clone(&entry.job.id))).collect();
+        completed.sort();
+        for _ in COMPLETED_MAX..completed.len() {
+            let oldest = completed.iter().take_while(|job| job.0 == completed[0].0);
+            let evicted = oldest.enumerate().find(|(_, (_, id))| !exists(id)).map(|(index, _)| index);
+            let (_, id) = completed.remove(evicted.ok_or("the oldest completed job was not evicted")?);
+            self.remove_job(&id);
+            self.met("too many completed jobs");
+        }
+        Ok(())
+    }
+
+    /// Returns a queue's failed jobs, oldest failure first.
+    pub(super) fn dlq_jobs(&self, queue: &Name) -> Vec<JobId> {
+        self.finished_jobs(queue, JobPhase::Failed)
+    }
+
+    /// Returns a queue's finished jobs in `phase`, ordered by finish time.
+    pub(super) fn finished_jobs(&self, queue: &Name, phase: JobPhase) -> Vec<JobId> {
+        let matches = |entry: &&Rc<ModelJob>| entry.job.queue == *queue && entry.job.phase == phase;
+        let mut ended: Vec<_> = self.world.jobs.all.values().filter(matches).collect();
+        ended.sort_by_key(|entry| (entry.job.finished_ms, entry.number()));
+        ended.into_iter().map(|entry| JobId::clone(&entry.job.id)).collect()
+    }
+
+    pub(super) fn update_policy(
+        &mut self,
+        id: ConnectionId,
+        queue: &Name,
+        change: &JobCareChange,
+    ) -> JobResult {
+        self.ensure_job_queue(id, queue)?;
+        let old = self.settings_of(queue).policy;
+        let policy = JobCare {
+            watches_silence: change.watches_silence.unwrap_or(old.watches_silence),
+            silence_ms: change.silence_ms.unwrap_or(old.silence_ms),
+            grace_ms: change.grace_ms.unwrap_or(old.grace_ms),
+            stalls_max: change.stalls_max.unwrap_or(old.stalls_max).max(1),
+            revives: change.revives.unwrap_or(old.revives),
+            revive_ms: change.revive_ms.unwrap_or(old.revive_ms),
+            revivals_max: change.revivals_max.unwrap_or(old.revivals_max),
+            dead_ms: change.dead_ms.unwrap_or(old.dead_ms),
+            dead_max: change.dead_max.unwrap_or(old.dead_max).max(1),
+        };
+        if policy != old {
+            self.record_job_write();
+            self.jobs_mut().queues.entry(queue.clone()).or_default().policy = policy;
+            let dead = self.dlq_jobs(queue);
+            let surplus = dead.len().saturating_sub(policy.dead_max as usize);
+            dead[..surplus].iter().for_each(|id| self.remove_job(id));
+        }
+        Ok(JobReply::Done)
+    }
+
+    /// Applies a restart. Locked jobs stay active.
+    pub(crate) fn restart_jobs(&mut self, clean: bool) {
+        self.restart_stats(clean);
+        let now = self.now;
+        let queues = &self.world.queues;
+        let exists = |job: &ModelJob| match &job.body {
+            Body::Queued(uid) => queues
+                .get(&job.job.queue)
+                .is_some_and(|queue| queue.messages.iter().any(|message| message.uid == *uid)),
+            Body::Archived(..) => queues.contains_key(&job.job.queue),
+        };
+        let jobs = Rc::make_mut(&mut self.world.jobs);
+        jobs.all.retain(|_, job| exists(job) && Rc::make_mut(job).restart());
+        jobs.retain(|_| true);
+        let mut locked = Vec::new();
+        for (id, job) in &self.world.jobs.all {
+            if let (Some(lock), Body::Queued(uid)) = (job.lock, &job.body) {
+                let queue = &self.world.queues[&job.job.queue];
+                locked.push((queue.incarnation, *uid, JobId::clone(id), lock));
+            }
+        }
+        locked.sort_by_key(|(queue, uid, ..)| (*queue, *uid));
+        let mut last = None;
+        for (incarnation, uid, id, lock) in locked {
+            if last.replace(incarnation) != Some(incarnation) {
+                self.next_holder += 1;
+            }
+            let left_ms = (lock.heard_ms + lock.lock_ms).saturating_sub(now.wall_ms).min(lock.lock_ms);
+            let lease = Lease {
+                connection: DETACHED,
+                consumer: ConsumerId(self.next_holder),
+                deadline_ms: Some(now.mono_ms + left_ms),
+                token: Some(lock.token),
+            };
+            let Some(job) = self.job_mut(&id) else { continue };
+            job.attempt = Some(Attempt {
+                token: Some(lock.token),
+                lock_ms: Some(lock.lock_ms),
+                started_ms: lock.began_ms,
+                heartbeat_ms: lock.heard_ms,
+                outlives_connection: true,
+                may_stall: false,
+            });
+            let queue = job.job.queue.clone();
+            let message = self
+                .queue_mut(&queue)
+                .and_then(|queue| queue.messages.iter_mut().find(|message| message.uid == uid));
+            if let Some(message) = message {
+                message.place = Place::Leased(lease);
+            }
+            self.met("lock recovered");
+        }
+    }
+}
+
+/// Returns when a failed job is retried automatically.
+pub(super) fn auto_retry_ms(policy: &JobCare, entry: &ModelJob) -> Option<u64> {
+    let is_due = policy.revives && entry.job.revivals < policy.revivals_max;
+    entry.job.finished_ms.filter(|_| is_due).map(|at_ms| at_ms + (policy.revive_ms << entry.job.revivals))
+}
+
+/// Returns when a failed job expires.
+pub(super) fn dlq_expiry_ms(policy: &JobCare, entry: &ModelJob) -> Option<u64> {
+    Some(entry.job.finished_ms? + policy.dead_ms?)
+}

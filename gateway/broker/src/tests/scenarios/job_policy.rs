@@ -1,0 +1,187 @@
+//! Stall detection, and the limits and automatic retries of the dead-letter queue.
+
+use super::jobs::{
+    ack, assert_replay_matches, call, counts, fail, get, ids, new_job, pull, pull_with, push, setup, state,
+};
+use super::rig::{Peer, Rig, name};
+use crate::types::job::{JobCare, JobReason, JobState};
+use crate::types::request::{DeadFilter, JobCareChange, JobExtend, JobReply, JobRequest, NewJob};
+
+fn set_policy(rig: &mut Rig, peer: &mut Peer, change: JobCareChange) {
+    call(rig, peer, JobRequest::SetCare(name("q"), change)).expect("set");
+}
+
+fn policy(rig: &mut Rig, peer: &mut Peer) -> JobCare {
+    match call(rig, peer, JobRequest::Care(name("q"))) {
+        Ok(JobReply::Care(policy)) => policy,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn stall_policy(silence_ms: u64, stalls_max: u32) -> JobCareChange {
+    let (silence_ms, stalls_max) = (Some(silence_ms), Some(stalls_max));
+    JobCareChange { silence_ms, stalls_max, grace_ms: Some(0), ..JobCareChange::default() }
+}
+
+fn single_attempt(id: &str) -> NewJob {
+    let mut job = new_job(id);
+    job.terms.max_attempts = 1;
+    job
+}
+
+/// Pushes jobs and fails each one permanently, in order.
+fn fill_dlq(rig: &mut Rig, peer: &mut Peer, ids: &[&str]) {
+    for id in ids {
+        push(rig, peer, vec![single_attempt(id)]);
+        let pulled = pull(rig, peer);
+        call(rig, peer, fail(id, pulled[0].token)).expect("failed");
+        rig.wait(10);
+    }
+    rig.settle();
+}
+
+fn advance(rig: &mut Rig, ms: u64) {
+    rig.wait(ms);
+    rig.settle();
+}
+
+#[test]
+fn unlocked_job_stalls_after_missed_heartbeats() {
+    let (mut rig, mut peer) = setup();
+    set_policy(&mut rig, &mut peer, stall_policy(500, 2));
+    push(&mut rig, &mut peer, vec![new_job("a")]);
+    assert_eq!(pull_with(&mut rig, &mut peer, 1, None).len(), 1);
+    advance(&mut rig, 400);
+    let heartbeat = JobExtend { id: "a".into(), token: None, lock_ms: None, needs_lock: false };
+    call(&mut rig, &mut peer, JobRequest::Extend(vec![heartbeat])).expect("heartbeat accepted");
+    advance(&mut rig, 500);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active), "last heartbeat 500 ms ago");
+    advance(&mut rig, 1);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Delayed), "tried again after its backoff");
+    advance(&mut rig, 1200);
+    assert_eq!(pull_with(&mut rig, &mut peer, 1, None).len(), 1);
+    advance(&mut rig, 501);
+    let job = get(&mut rig, &mut peer, "a");
+    assert_eq!((job.state, job.job.stalls, job.job.attempts), (JobState::Failed, 2, 2));
+    assert_eq!(job.job.failures.last().map(|failure| failure.reason), Some(JobReason::Stalled));
+    assert_replay_matches(&mut rig);
+}
+
+#[test]
+fn locked_job_ignores_missed_heartbeats() {
+    let (mut rig, mut peer) = setup();
+    set_policy(&mut rig, &mut peer, stall_policy(100, 1));
+    push(&mut rig, &mut peer, vec![new_job("a")]);
+    let pulled = pull_with(&mut rig, &mut peer, 1, Some(1000));
+    advance(&mut rig, 900);
+    call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", pulled[0].token)])).expect("lock still valid");
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Completed));
+}
+
+#[test]
+fn stall_policy_changes_apply_to_active_jobs_and_respect_overrides() {
+    let (mut rig, mut peer) = setup();
+    let mut custom = new_job("own");
+    custom.terms.stall_ms = Some(5000);
+    push(&mut rig, &mut peer, vec![new_job("a"), custom]);
+    assert_eq!(pull_with(&mut rig, &mut peer, 1, None).len(), 2);
+    set_policy(&mut rig, &mut peer, JobCareChange { grace_ms: Some(300), ..stall_policy(100, 1) });
+    advance(&mut rig, 300);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
+    advance(&mut rig, 1);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed));
+    assert_eq!(state(&mut rig, &mut peer, "own"), Some(JobState::Active));
+    set_policy(
+        &mut rig,
+        &mut peer,
+        JobCareChange { watches_silence: Some(false), ..JobCareChange::default() },
+    );
+    advance(&mut rig, 10_000);
+    assert_eq!(state(&mut rig, &mut peer, "own"), Some(JobState::Active), "stall detection is off");
+    assert_replay_matches(&mut rig);
+}
+
+#[test]
+fn full_dlq_evicts_the_oldest_job() {
+    let (mut rig, mut peer) = setup();
+    fill_dlq(&mut rig, &mut peer, &["a", "b", "c"]);
+    set_policy(&mut rig, &mut peer, JobCareChange { dead_max: Some(2), ..JobCareChange::default() });
+    advance(&mut rig, 1);
+    assert_eq!(state(&mut rig, &mut peer, "a"), None);
+    assert_eq!(counts(&mut rig, &mut peer).failed, 2);
+    fill_dlq(&mut rig, &mut peer, &["d"]);
+    assert_eq!(state(&mut rig, &mut peer, "b"), None);
+    assert_eq!(counts(&mut rig, &mut peer).failed, 2);
+    assert_replay_matches(&mut rig);
+}
+
+#[test]
+fn dlq_jobs_expire_across_a_restart() {
+    let (mut rig, mut peer) = setup();
+    set_policy(&mut rig, &mut peer, JobCareChange { dead_ms: Some(Some(1000)), ..JobCareChange::default() });
+    fill_dlq(&mut rig, &mut peer, &["a"]);
+    advance(&mut rig, 500);
+    fill_dlq(&mut rig, &mut peer, &["b"]);
+    advance(&mut rig, 470);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed));
+    let (store, mut now) = (rig.store.clone(), rig.now);
+    drop(rig);
+    now.wall_ms += 20;
+    let mut rig = Rig::on(store, now);
+    let mut peer = rig.connect();
+    advance(&mut rig, 10);
+    assert_eq!(policy(&mut rig, &mut peer).dead_ms, Some(1000), "a setting survives a restart");
+    assert_eq!(state(&mut rig, &mut peer, "a"), None);
+    assert_eq!(state(&mut rig, &mut peer, "b"), Some(JobState::Failed));
+    advance(&mut rig, 1000);
+    assert_eq!(state(&mut rig, &mut peer, "b"), None);
+    let stored = &rig.core.durable;
+    let loaded = crate::shard::load::of_pages(crate::state::Export::new(stored.freeze(), 0)).expect("pages");
+    assert_eq!(loaded.state.content_hash(), stored.content_hash(), "the snapshot matches");
+    set_policy(&mut rig, &mut peer, JobCareChange { dead_ms: Some(None), ..JobCareChange::default() });
+    fill_dlq(&mut rig, &mut peer, &["c"]);
+    advance(&mut rig, 30 * 86_400_000);
+    assert_eq!(state(&mut rig, &mut peer, "c"), Some(JobState::Failed), "expiry is disabled");
+}
+
+#[test]
+fn dlq_auto_retry_backs_off_and_stops_at_its_limit() {
+    let (mut rig, mut peer) = setup();
+    let change = JobCareChange {
+        revives: Some(true),
+        revive_ms: Some(1000),
+        revivals_max: Some(2),
+        ..JobCareChange::default()
+    };
+    set_policy(&mut rig, &mut peer, change);
+    fill_dlq(&mut rig, &mut peer, &["a"]);
+    advance(&mut rig, 980);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed));
+    advance(&mut rig, 10);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Waiting));
+    let fail_now = |rig: &mut Rig, peer: &mut Peer| {
+        let pulled = pull(rig, peer);
+        assert_eq!(ids(&pulled), ["a"]);
+        call(rig, peer, fail("a", pulled[0].token)).expect("failed");
+        rig.settle();
+    };
+    fail_now(&mut rig, &mut peer);
+    assert_eq!(get(&mut rig, &mut peer, "a").job.revivals, 1);
+    advance(&mut rig, 1000);
+    advance(&mut rig, 999);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed), "twice as long");
+    advance(&mut rig, 1);
+    fail_now(&mut rig, &mut peer);
+    advance(&mut rig, 100_000);
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed), "no more than twice");
+    let retry = JobRequest::RetryDead {
+        queue: name("q"),
+        id: Some("a".into()),
+        filter: DeadFilter::default(),
+        max: 1,
+    };
+    call(&mut rig, &mut peer, retry).expect("retried");
+    fail_now(&mut rig, &mut peer);
+    assert_eq!(get(&mut rig, &mut peer, "a").job.revivals, 0, "a manual retry resets the count");
+    assert_replay_matches(&mut rig);
+}
