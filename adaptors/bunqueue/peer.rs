@@ -1,11 +1,12 @@
-//! The matrix's bunqueue worker: takes what a queue holds that is bound to the topic. There is no way in: jobs are pushed to
-//! queues, never to topics, and `tests/wire/bunqueue_crossing.rs` has them consumed by every protocol.
+//! The bunqueue worker of the protocol matrix, which consumes a queue bound to the topic.
+//!
+//! There is no publisher, because jobs cannot be pushed to topics. Separate wire tests cover that direction.
 
 use crate::Gateway;
 use crate::bunqueue::{Bunqueue, Value};
 use crate::peers::{Consumer, Keeps, Peer, Sample, bound_queue};
 
-/// Its way out.
+/// Returns this protocol's matrix peers.
 #[must_use]
 pub fn peers() -> Vec<Peer> {
     vec![Peer {

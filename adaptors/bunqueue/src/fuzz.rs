@@ -1,5 +1,4 @@
-//! The entry points of fuzzing: any input, all invariants of the codec. They panic only if an invariant is broken, so they must
-//! never be called on a peer's bytes in a running gateway.
+//! Fuzzing entry points. They panic if a codec invariant is violated, so the server must not call them.
 
 use bytes::{BufMut as _, BytesMut};
 
@@ -8,10 +7,10 @@ use crate::codec::{
     put_list_head, put_nil, put_number, put_text, whole,
 };
 
-/// Reads `input` as a connection's bytes: cuts packets and reads the values in them. How many packets it was.
+/// Splits `input` into packets, decodes each, and returns their number.
 ///
 /// # Panics
-/// If an invariant is broken.
+/// If an invariant is violated.
 #[doc(hidden)]
 #[must_use]
 pub fn fuzz_packets(input: &[u8]) -> usize {
@@ -20,12 +19,12 @@ pub fn fuzz_packets(input: &[u8]) -> usize {
         match next_packet(rest) {
             Cut::Whole { payload, bytes } => {
                 let (packet, behind) = rest.split_at(bytes);
-                assert_eq!(next_packet(packet), Cut::Whole { payload, bytes }, "nothing behind it counts");
+                assert_eq!(next_packet(packet), Cut::Whole { payload, bytes }, "trailing bytes changed the result");
                 drop(fuzz_value(payload));
                 (rest, packets) = (behind, packets + 1);
             }
             Cut::Partial { need } => {
-                assert!(need > rest.len(), "{need} bytes are there already");
+                assert!(need > rest.len(), "{need} bytes are already available");
                 return packets;
             }
             Cut::TooLong { bytes } => {
@@ -36,11 +35,10 @@ pub fn fuzz_packets(input: &[u8]) -> usize {
     }
 }
 
-/// Reads a value that takes all of `bytes`, and writes it again in the forms that clients know. None when it is none; extensions
-/// are left out of what is written.
+/// Decodes one value and re-encodes it, with nil in place of extensions. Returns `None` for invalid input.
 ///
 /// # Panics
-/// If an invariant is broken.
+/// If an invariant is violated.
 #[doc(hidden)]
 #[must_use]
 pub fn fuzz_value(bytes: &[u8]) -> Option<Vec<u8>> {
@@ -71,15 +69,15 @@ pub fn fuzz_value(bytes: &[u8]) -> Option<Vec<u8>> {
                 Item::Text(text) => put_text(&mut again, text),
                 Item::BadText(bytes) | Item::Bytes(bytes) => put_bytes(&mut again, bytes),
                 Item::Absent | Item::Time(..) | Item::Ext(..) => put_nil(&mut again),
-                Item::List(_) | Item::Map(_) => panic!("a container is no single value"),
+                Item::List(_) | Item::Map(_) => panic!("expected a scalar"),
             },
         }
     }
-    assert!(matches!(whole(&again), Some(Whole { rest: [], .. })), "what was written can be read");
+    assert!(matches!(whole(&again), Some(Whole { rest: [], .. })), "re-encoded value is invalid");
     Some(again.into())
 }
 
-/// Goes through containers by their iterators, which see as many values as were announced.
+/// Checks that each container's iterator yields the declared number of entries.
 fn walk(item: Item<'_>) {
     match item {
         Item::List(list) => {

@@ -1,5 +1,4 @@
-//! A job as clients see it: 47 fields, each written, nil where there is nothing; and the entry of a dead one. Never asks the
-//! broker.
+//! Encodes jobs and DLQ entries for replies. Clients expect every field, so unset fields are written as nil.
 
 use bytes::BytesMut;
 use framegate_broker::{
@@ -11,20 +10,19 @@ use crate::codec::{MapWriter, Whole, put_list_head, put_nil, put_texts, whole};
 use crate::commands::{Fields, with_name};
 use crate::links::with_ties;
 
-/// What a query adds to a job.
+/// Selects the optional fields of an encoded job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum With {
-    /// Nothing: PULL.
+    /// No optional fields, as in a reply to PULL.
     Nothing,
-    /// Result and error where there are some.
+    /// The result and the failure reason, if present.
     Outcome,
-    /// The same, and `state`.
+    /// `Outcome` plus the job's state.
     State,
-    /// The same, of a list of what is held back: ready is shown as "paused".
+    /// Like `State`, but a ready job is reported as "paused".
     Paused,
 }
 
-/// The word for a state.
 pub(crate) fn word(state: JobState) -> &'static str {
     match state {
         JobState::Waiting => "waiting",
@@ -37,7 +35,6 @@ pub(crate) fn word(state: JobState) -> &'static str {
     }
 }
 
-/// The state for a word; None: no job here is ever in it.
 pub(crate) fn state(word: &str) -> Option<JobState> {
     [
         JobState::Waiting,
@@ -62,12 +59,12 @@ pub(crate) fn reason(reason: JobReason) -> &'static str {
     }
 }
 
-/// Milliseconds as the wire's numbers.
+/// Converts a time or a count to the signed type used for encoding, saturating on overflow.
 pub(crate) fn ms(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }
 
-/// Writes a job as the value that follows. `is_legacy`: the client looks for the name in the data, when it came in there.
+/// Appends a job.
 pub(crate) fn put_job(buffer: &mut BytesMut, info: &JobInfo, with: With, is_legacy: bool) {
     let job = &info.job;
     let terms = &job.terms;
@@ -161,7 +158,7 @@ pub(crate) fn put_job(buffer: &mut BytesMut, info: &JobInfo, with: With, is_lega
     map.end();
 }
 
-/// `repeat` as it is now; what nobody acts on as it was given.
+/// Writes the current repeat settings. Options without effect are echoed from `options`.
 fn put_repeat(mut map: MapWriter<'_>, repeat: &JobRepeat, given: &Fields<'_>) {
     let given = given.map("repeat").ok().flatten().unwrap_or_default();
     match &repeat.timing {
@@ -193,7 +190,7 @@ fn put_repeat(mut map: MapWriter<'_>, repeat: &JobRepeat, given: &Fields<'_>) {
     map.end();
 }
 
-/// A dead job has no time of completion.
+/// Failed jobs have no completion time.
 fn completed_ms(info: &JobInfo) -> Option<u64> {
     info.job.finished_ms.filter(|_| info.state == JobState::Completed)
 }
@@ -230,7 +227,7 @@ fn put_timeline(map: &mut MapWriter<'_>, info: &JobInfo) {
     }
 }
 
-/// A field as it was given, else what `absent` writes.
+/// Echoes a stored option, or writes a default if the producer did not set it.
 fn put_given(map: &mut MapWriter<'_>, given: &Fields<'_>, name: &str, absent: impl FnOnce(&mut BytesMut)) {
     match given.raw(name) {
         Some(raw) => map.raw(name, raw.bytes()),
@@ -238,7 +235,7 @@ fn put_given(map: &mut MapWriter<'_>, given: &Fields<'_>, name: &str, absent: im
     }
 }
 
-/// Writes the entry of a dead job as the value that follows.
+/// Appends the DLQ entry of a failed job.
 pub(crate) fn put_dead(buffer: &mut BytesMut, info: &JobInfo, is_legacy: bool) {
     let job = &info.job;
     let mut map = MapWriter::begin(buffer);
@@ -271,7 +268,6 @@ pub(crate) fn put_dead(buffer: &mut BytesMut, info: &JobInfo, is_legacy: bool) {
     map.end();
 }
 
-/// Why a job is dead.
 pub(crate) fn dead_reason(info: &JobInfo) -> &'static str {
     info.job.failures.last().map_or("unknown", |failure| reason(failure.reason))
 }

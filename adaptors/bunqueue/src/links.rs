@@ -1,4 +1,4 @@
-//! What the data of a job in a flow says of its parent and its children: clients read it there. Never asks the broker.
+//! The reserved keys in job data from which clients read a job's parent and children.
 
 use bytes::{BufMut as _, BytesMut};
 use framegate_broker::JobTies;
@@ -9,10 +9,10 @@ use crate::commands::Refusal;
 const PARENT: &str = "__parentId";
 const PARENT_QUEUE: &str = "__parentQueue";
 const CHILDREN: &str = "__childrenIds";
-/// What clients cannot change.
+/// Keys that clients cannot update.
 const RESERVED: [&str; 5] = [PARENT, PARENT_QUEUE, CHILDREN, "__flowParentId", "__flowParentIds"];
 
-/// The parent's queue, when data names the parent with it: the job is to be linked to a parent that is there.
+/// Returns the parent's queue if `data` names both it and `parent`, which requests a link to an existing job.
 pub(crate) fn parent_queue<'a>(data: &'a [u8], parent: &str) -> Option<&'a str> {
     let map = map_of(data)?;
     let said = |name: &str| match map.get(name).map(Raw::item) {
@@ -22,7 +22,6 @@ pub(crate) fn parent_queue<'a>(data: &'a [u8], parent: &str) -> Option<&'a str> 
     said(PARENT_QUEUE).filter(|_| said(PARENT) == Some(parent))
 }
 
-/// A value that is a map.
 fn map_of(data: &[u8]) -> Option<Map<'_>> {
     match whole(data)?.raw.item() {
         Item::Map(map) => Some(map),
@@ -30,7 +29,7 @@ fn map_of(data: &[u8]) -> Option<Map<'_>> {
     }
 }
 
-/// Data as it is when parent or children are others than when the job was made; None: data is no map.
+/// Rewrites `data` with the job's current parent and children. Returns `None` if `data` is not a map.
 pub(crate) fn with_ties(data: &[u8], ties: &JobTies) -> Option<Vec<u8>> {
     let map = map_of(data)?;
     let mut buffer = BytesMut::with_capacity(data.len() + 128);
@@ -55,10 +54,10 @@ pub(crate) fn with_ties(data: &[u8], ties: &JobTies) -> Option<Vec<u8>> {
     Some(buffer.into())
 }
 
-/// Other data for a job, with what its old data says of its flow; None: that says nothing.
+/// Copies the reserved keys of `old` into `new`. Returns `None` if `old` has none.
 ///
 /// # Errors
-/// The text of the original when clients say what only the server may.
+/// If `new` is not a map or sets a reserved key.
 pub(crate) fn keep_links(old: &[u8], new: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
     let Some(old) = map_of(old) else { return Ok(None) };
     let kept = RESERVED.into_iter().filter_map(|name| Some((name, old.get(name)?))).collect::<Vec<_>>();
@@ -94,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn parent_counts_as_there_when_data_names_it_with_its_queue() {
+    fn parent_queue_requires_a_matching_parent_id() {
         let full = data(&[("__parentId", "p"), ("__parentQueue", "q")]);
         assert_eq!(parent_queue(&full, "p"), Some("q"));
         assert_eq!(parent_queue(&full, "other"), None);
@@ -103,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn ties_that_changed_replace_what_data_said() {
+    fn changed_dependencies_replace_the_reserved_keys() {
         let old = data(&[("__parentId", "pending"), ("n", "1")]);
         let ties = JobTies {
             parent: Some("p".into()),
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn other_data_keeps_what_the_old_said_of_its_flow() {
+    fn update_preserves_the_reserved_keys() {
         let old = data(&[("a", "1"), ("__parentId", "p")]);
         let kept = keep_links(&old, &data(&[("b", "2")]));
         assert_eq!(kept, Ok(Some(data(&[("b", "2"), ("__parentId", "p")]))));

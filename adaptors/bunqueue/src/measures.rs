@@ -1,31 +1,31 @@
-//! What this process measures of its bunqueue clients: how long commands take, and how many are connected. Plain atomics.
+//! Command latencies, connection counts and process statistics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::commands::Op;
 
-/// Upper bounds of the buckets in microseconds; one more is without a bound.
+/// Upper bounds of the buckets in microseconds. The last bucket is unbounded.
 const BOUNDS_US: [u64; 15] = [
     100, 500, 1000, 2500, 5000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
     5_000_000, 10_000_000,
 ];
 
-/// How long something took, by bucket.
+/// A lock-free latency histogram.
 pub(crate) struct Histogram {
     buckets: [AtomicU64; BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }
 
-/// The measures of this process.
+/// The bunqueue metrics of one server.
 pub(crate) struct Measures {
     /// PUSH and PUSHB.
     pub(crate) push: Histogram,
-    /// PULL and PULLB, waits included.
+    /// PULL and PULLB, including the time spent waiting for a job.
     pub(crate) pull: Histogram,
     /// ACK and ACKB.
     pub(crate) ack: Histogram,
-    /// By transport.
+    /// Open connections, indexed by transport.
     connections: [AtomicU64; 3],
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
-    /// Its name in figures and news.
+    /// Returns the name used in metric labels and events.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
@@ -70,7 +70,7 @@ impl Histogram {
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
 
-    /// Upper bound in seconds (None: without one) and how many took at most so long.
+    /// Returns each bucket's upper bound in seconds (`None` for infinity) and its cumulative count.
     pub(crate) fn upto(&self) -> impl Iterator<Item = (Option<f64>, u64)> {
         let bounds = BOUNDS_US.iter().map(|us| Some(*us as f64 / 1e6)).chain([None]);
         let counts = self.buckets.iter().scan(0, |sum, bucket| {
@@ -84,17 +84,16 @@ impl Histogram {
         self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum()
     }
 
-    /// All of them together, in seconds.
     pub(crate) fn sum_s(&self) -> f64 {
         self.sum_us.load(Ordering::Relaxed) as f64 / 1e6
     }
 
-    /// In ms; 0 when there is none.
+    /// Returns 0 if the histogram is empty.
     pub(crate) fn average_ms(&self) -> f64 {
         self.sum_s() * 1e3 / self.count().max(1) as f64
     }
 
-    /// The bound in ms that so many of a hundred stay below.
+    /// Returns the upper bound of the bucket that contains the percentile.
     pub(crate) fn percentile_ms(&self, percent: u64) -> f64 {
         let wanted = (self.count() * percent).div_ceil(100);
         let found = self.upto().find(|(_, count)| wanted > 0 && *count >= wanted);
@@ -103,7 +102,7 @@ impl Histogram {
 }
 
 impl Measures {
-    /// A command was answered.
+    /// Records the latency of a completed command.
     pub(crate) fn took(&self, op: Op, time: Duration) {
         match op {
             Op::Push | Op::PushBatch => self.push.took(time),
@@ -113,7 +112,6 @@ impl Measures {
         }
     }
 
-    /// Clients that are connected so.
     pub(crate) fn connections(&self, transport: Transport) -> u64 {
         self.of(transport).load(Ordering::Relaxed)
     }
@@ -128,7 +126,7 @@ impl Measures {
     }
 }
 
-/// Counts a client while it is there.
+/// Counts a connection until it is dropped.
 pub(crate) struct Connected(Transport);
 
 impl Connected {
@@ -144,7 +142,7 @@ impl Drop for Connected {
     }
 }
 
-/// What the system says of this process; zeros where it says nothing.
+/// Resource usage of this process. Unavailable values are zero.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Process {
     pub(crate) resident_bytes: u64,
@@ -152,13 +150,13 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Asks the kernel: two short reads of procfs, which touch no disk.
+    /// Reads procfs, which does not block on disk I/O.
     pub(crate) fn now() -> Self {
         let read = |name: &str| std::fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
         let (status, stat) = (read("status"), read("stat"));
         let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
         let resident = resident.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
-        // behind the name in parentheses: user and system time are fields 12 and 13, in hundredths of a second
+        // User and system time are the 12th and 13th fields after the command name, in units of 10 ms.
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_whitespace().skip(11).take(2);
         let ticks: f64 = fields.filter_map(|ticks| ticks.parse::<f64>().ok()).sum();
         Self { resident_bytes: resident.unwrap_or(0) * 1024, cpu_s: ticks / 100.0 }

@@ -1,4 +1,5 @@
-//! Replies as they are written: `{ok, …, reqId}`, and as JSON for those who speak that. Never decides what a command answers.
+//! Encodes reply packets of the form `{ok, ..., reqId}` and converts them to JSON for HTTP and WebSocket
+//! clients.
 
 use bytes::{BufMut as _, Bytes};
 use framegate_adaptor_api::{Chunk, Outbound};
@@ -8,7 +9,7 @@ use crate::adaptor::fields_of;
 use crate::codec::{Cut, MapWriter, Packet, Raw, json_text, next_packet, small_json, whole};
 use crate::limits::{ERROR_BYTES_MAX, JSON_BYTES_MAX};
 
-/// A request's `reqId` as it came, any value; nothing when it had none.
+/// A request's optional `reqId`. It can be any value and is echoed verbatim.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct ReqId(Option<Box<[u8]>>);
 
@@ -54,7 +55,7 @@ pub(crate) fn put_data(req_id: &ReqId, out: &mut Outbound, payload: impl FnOnce(
     });
 }
 
-/// Writes a failure.
+/// Writes an error reply.
 pub(crate) fn put_error(req_id: &ReqId, error: &str, out: &mut Outbound) {
     let buffer = out.buffer();
     let packet = Packet::begin(buffer);
@@ -82,7 +83,7 @@ pub(crate) fn put_event(out: &mut Outbound, event: impl FnOnce(&mut MapWriter<'_
     out.end_packet();
 }
 
-/// Takes the payloads of the packets that were written.
+/// Drains `out` and returns the payload of each packet.
 pub(crate) fn take_payloads(out: &mut Outbound) -> Vec<Bytes> {
     let mut all = Vec::new();
     for chunk in out.take_chunks() {

@@ -1,9 +1,7 @@
-//! A connection's protocol state: packets in, the login, the end. What goes on after the login is the conversation's. No I/O.
+//! The sans-I/O state machine of a TCP connection: framing, authentication and shutdown.
 //!
-//! ```text
-//! Waiting --any command where anonymous clients are let in, or Auth--> LoggingIn --ok--> Open --drain--> Draining
-//!    ^------------------------------ refused --------------------------|
-//! ```
+//! A session logs in on `Auth`, or on its first command if the listener allows anonymous clients. After that,
+//! it passes commands to the [`Handler`].
 
 use std::time::Duration;
 
@@ -25,52 +23,45 @@ use crate::news::{Hub, Presence};
 use crate::reply::{ReqId, put_done, put_error};
 use crate::settings::Settings;
 
-/// How long a quiet connection waits for its next tick.
+/// The tick interval when no deadline is pending.
 const TICK_MAX: Duration = Duration::from_secs(60);
 
-/// Where the connection stands.
 #[derive(Debug)]
 enum State {
-    /// Nobody is logged in.
     Waiting,
-    /// A login is under way.
     LoggingIn(Attempt),
-    /// Commands are taken.
     Open,
-    /// No command is taken any more; those in progress are answered, then the connection closes.
+    /// New commands are discarded. The connection closes when those in progress have been answered.
     Draining {
-        /// First tick that saw it.
+        /// The time of the first tick in this state.
         since: Option<Duration>,
     },
-    /// The close was asked for.
     Closed,
 }
 
-/// Whose login it is.
+/// The reason for the login in progress.
 #[derive(Debug)]
 enum Attempt {
-    /// Of the command that is read next.
+    /// A command arrived before any `Auth`.
     Anonymous,
-    /// Of an Auth.
+    /// The client sent `Auth`.
     Token(ReqId, Secret),
-    /// Of an Auth whose token is unknown, where clients without one are let in.
+    /// The token is unknown, but the listener allows anonymous clients.
     Needless(ReqId),
 }
 
-/// What became of a packet.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Taken {
-    /// It is done with.
     Yes,
-    /// It comes again: after a login, or when there is room for a command.
+    /// The packet stays in the input until a login or another command completes.
     Later,
 }
 
 pub(crate) struct BunqueueSession {
     state: State,
-    /// Clients without credentials are let in.
+    /// Whether clients may connect without credentials.
     anonymous: bool,
-    /// The token that let this client in.
+    /// The token that the client logged in with.
     token: Option<Secret>,
     auth_failures: u32,
     conversation: Conversation,
@@ -99,7 +90,7 @@ impl BunqueueSession {
                 Item::Map(map) => Some(map),
                 _ => None,
             },
-            // a value that cannot begin is no value, one that does not end is no packet
+            // bunqueue answers the reserved marker like a value that is not a map, not like malformed input.
             None if payload == [0xC1] => None,
             _ => {
                 put_error(&ReqId::default(), "Invalid command format", out);
@@ -151,7 +142,7 @@ impl BunqueueSession {
             let credentials = Credentials::Token(secret.clone());
             return self.log_in(credentials, Attempt::Token(req_id, secret), out);
         }
-        // Who was let in without a token has all rights, so that none that it may show changes anything.
+        // An anonymous client already has all permissions, so any token is accepted.
         let is_in = match &self.token {
             Some(own) => own.0.as_bytes().ct_eq(token.as_bytes()).into(),
             None => matches!(self.state, State::Open),
@@ -176,8 +167,8 @@ impl BunqueueSession {
 }
 
 impl Session for BunqueueSession {
-    /// Nothing is sent. An anonymous client is logged in with its first command, so that one that begins with Auth is logged in
-    /// once.
+    /// Anonymous login is deferred to the first command, so that a client that starts with `Auth` logs in
+    /// only once.
     fn open(&mut self, _out: &mut Outbound) {}
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
@@ -201,7 +192,7 @@ impl Session for BunqueueSession {
                 Cut::TooLong { bytes } => {
                     let error = format!("Frame too large: {bytes} bytes exceeds maximum {PAYLOAD_BYTES_MAX}");
                     put_error(&ReqId::default(), &error, out);
-                    return Err(SessionError::new(format!("packet of {bytes} bytes")));
+                    return Err(SessionError::new(format!("packet too large: {bytes} bytes")));
                 }
             }
         }
@@ -218,7 +209,7 @@ impl Session for BunqueueSession {
     ) -> Result<(), SessionError> {
         let attempt = match std::mem::replace(&mut self.state, State::Waiting) {
             State::LoggingIn(attempt) => attempt,
-            // The connection was told to drain meanwhile.
+            // Draining started during the login.
             other => {
                 self.state = other;
                 return Ok(());
@@ -246,13 +237,13 @@ impl Session for BunqueueSession {
                 };
                 match attempt {
                     Attempt::Token(req_id, _) | Attempt::Needless(req_id) => put_error(&req_id, &text, out),
-                    // The command that waits is answered when it comes again.
+                    // The deferred command is rejected when it is read again.
                     Attempt::Anonymous => self.anonymous = false,
                 }
                 self.auth_failures += 1;
                 self.presence.was_refused();
                 if self.auth_failures >= AUTH_FAILURES_MAX {
-                    return Err(SessionError::new(format!("{} logins were refused", self.auth_failures)));
+                    return Err(SessionError::new(format!("{} failed logins", self.auth_failures)));
                 }
             }
         }
@@ -269,14 +260,14 @@ impl Session for BunqueueSession {
         match &mut self.state {
             State::Waiting | State::LoggingIn(_) if !self.anonymous => {
                 if now >= AUTH_TIMEOUT {
-                    return Err(SessionError::new("no Auth in time"));
+                    return Err(SessionError::new("authentication timed out"));
                 }
                 Ok(AUTH_TIMEOUT - now)
             }
             State::Draining { since } => {
                 let since = *since.get_or_insert(now);
                 if now.saturating_sub(since) >= DRAIN_TIMEOUT {
-                    return Err(SessionError::new("commands in progress were not answered in time"));
+                    return Err(SessionError::new("timed out draining commands"));
                 }
                 Ok(DRAIN_TIMEOUT)
             }

@@ -1,33 +1,28 @@
-//! The section `protocols.bunqueue` of the configuration.
+//! The `protocols.bunqueue` configuration section.
 
 use framegate_adaptor_api::post::{Block, Guard};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// What the operator can set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
     webhooks: Webhooks,
-    /// Pages of other origins that may use the HTTP interface; `*`: any.
+    /// Origins that may use the HTTP API. `*` allows all.
     pub(crate) cors_origins: Vec<String>,
-    /// `/prometheus` needs a token as other routes do.
+    /// Whether `/prometheus` requires authentication.
     pub(crate) metrics_auth: bool,
 }
 
-/// Web hooks of jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Webhooks {
-    /// Addresses and blocks that web hooks may be sent to beside public ones.
+    /// Non-public addresses and CIDR blocks that webhooks may target.
     allow_addresses: Vec<String>,
 }
 
 impl Settings {
-    /// Reads the section; nothing: the defaults.
-    ///
-    /// # Errors
-    /// Key, value and what is allowed.
+    /// Parses and validates the section. A missing section yields the defaults.
     pub(crate) fn read(section: &Value) -> Result<Self, String> {
         if section.is_null() {
             return Ok(Self::default());
@@ -39,7 +34,7 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Decides where web hooks are sent to.
+    /// Builds the SSRF guard for webhook targets.
     pub(crate) fn guard(&self) -> Guard {
         Guard::new(self.webhooks.allow_addresses.iter().filter_map(|text| text.parse().ok()).collect())
     }
@@ -51,7 +46,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn errors_name_the_invalid_key() {
         assert_eq!(Settings::read(&Value::Null), Ok(Settings::default()));
         assert!(Settings::read(&json!({"webhooks": {"allow_addresses": ["127.0.0.1"]}})).is_ok());
         let wrong = Settings::read(&json!({"webhooks": {"allow_addresses": ["here"]}})).unwrap_err();

@@ -1,10 +1,10 @@
-//! Job data between bunqueue and others, by the adaptor alone: what survives, and the table of what does not.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Conversion of job data between bunqueue and other protocols.
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use bytes::Bytes;
 use framegate_adaptor_api::{Adaptors, Egress, Inbound, WireMessage};
 use framegate_broker::{Envelope, Name, Origin};
-// linked for its registration
+// Linking the crate registers its plugins.
 use framegate_bunqueue as _;
 use framegate_frame::{Frame, FrameKind, Limits};
 
@@ -31,7 +31,7 @@ fn foreign(content_type: Option<&str>, data: &[u8]) -> Bytes {
 }
 
 #[test]
-fn data_comes_back_byte_for_byte_with_what_nobody_acts_on() {
+fn data_and_stored_options_round_trip() {
     let values: [&[u8]; 8] = [
         b"\x01",
         b"\xC0",
@@ -47,15 +47,15 @@ fn data_comes_back_byte_for_byte_with_what_nobody_acts_on() {
         assert_eq!(inbound.frame.data(), value);
         assert_eq!(inbound.frame.attr("type"), Some("task"));
         assert_eq!(inbound.frame.attr("datacontenttype"), Some("application/msgpack"));
-        let back = outbound(&inbound.frame);
-        assert_eq!(&back.body[..], value);
-        let again = self::inbound(&back.head, &back.body);
-        assert_eq!(again.frame.as_bytes(), inbound.frame.as_bytes());
+        let encoded = outbound(&inbound.frame);
+        assert_eq!(&encoded.body[..], value);
+        let decoded = self::inbound(&encoded.head, &encoded.body);
+        assert_eq!(decoded.frame.as_bytes(), inbound.frame.as_bytes());
     }
 }
 
 #[test]
-fn data_that_is_undefined_is_no_data() {
+fn undefined_data_becomes_an_empty_body() {
     for body in [&b""[..], b"\xD4\0\0"] {
         let inbound = inbound(b"\x80", body);
         assert_eq!((inbound.frame.data(), inbound.frame.attrs().count()), (&b""[..], 0));
@@ -64,7 +64,7 @@ fn data_that_is_undefined_is_no_data() {
 }
 
 #[test]
-fn what_is_no_value_is_refused() {
+fn invalid_messagepack_is_rejected() {
     let adaptors = Adaptors::collect().unwrap();
     for body in [&b"\xC1"[..], b"\x01\x02", b"\x81\xA1a"] {
         let message = WireMessage { head: Bytes::new(), body: Bytes::copy_from_slice(body) };
@@ -72,9 +72,8 @@ fn what_is_no_value_is_refused() {
     }
 }
 
-/// The rows "others to bunqueue" of the table in `lib.rs`.
 #[test]
-fn data_of_others_becomes_a_value() {
+fn foreign_data_is_converted_by_content_type() {
     assert_eq!(&foreign(Some("application/json"), br#"{"a":1}"#)[..], b"\xDE\0\x01\xA1a\x01");
     assert_eq!(&foreign(Some("application/problem+json; charset=utf-8"), b"[true]")[..], b"\x91\xC3");
     assert_eq!(&foreign(Some("application/json"), b"{broken")[..], b"\xA7{broken");
@@ -85,12 +84,12 @@ fn data_of_others_becomes_a_value() {
     assert_eq!(&foreign(Some("application/octet-stream"), b"hi")[..], b"\xC4\x02hi");
     assert_eq!(&foreign(Some("application/msgpack"), b"\xA2hi")[..], b"\xA2hi");
     assert_eq!(&foreign(Some("application/msgpack"), b"\xC1")[..], b"\xC4\x01\xC1");
-    // digits beyond 53 bits are lost, as in JavaScript
+    // Integers beyond 53 bits lose precision, as in JavaScript.
     assert_eq!(foreign(Some("application/json"), b"12345678901234567890")[0], 0xCB);
 }
 
 #[test]
-fn type_of_an_event_is_the_name_of_the_job() {
+fn event_type_becomes_the_job_name() {
     let named = |attributes: &[(&str, &str)]| {
         let frame =
             Frame::build(FrameKind::Event, attributes.iter().copied(), b"", &Limits::GATEWAY).unwrap();

@@ -1,11 +1,11 @@
-//! The session without a broker: packets at every split, malformed input, logins, the end.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Tests the session without a broker: framing, malformed input, authentication and shutdown.
+#![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 use std::time::Duration;
 
 use framegate_adaptor_api::testing::{SessionScript, session_context};
 use framegate_adaptor_api::{Credentials, LoginError, Secret, Serve, protocols};
-// linked for its registration
+// Linking the crate registers its plugins.
 use framegate_bunqueue as _;
 use serde_json::Value;
 
@@ -33,7 +33,7 @@ fn welcome(user: &str) -> Result<framegate_adaptor_api::Welcome, LoginError> {
     })
 }
 
-/// Recorded packets by name: what was sent.
+/// Returns the recorded request called `name`.
 fn recorded(name: &str) -> Vec<u8> {
     let file: Value = serde_json::from_str(HANDSHAKE).unwrap();
     let entry = file.as_array().unwrap().iter().find(|entry| entry["name"] == name).unwrap();
@@ -41,12 +41,12 @@ fn recorded(name: &str) -> Vec<u8> {
     (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect()
 }
 
-fn has(output: &[u8], text: &str) -> bool {
+fn contains(output: &[u8], text: &str) -> bool {
     output.windows(text.len()).any(|window| window == text.as_bytes())
 }
 
 #[test]
-fn stream_split_anywhere_is_answered_the_same() {
+fn replies_do_not_depend_on_how_input_is_split() {
     let names = [
         "hello_v3",
         "hello_without_reqId",
@@ -62,9 +62,9 @@ fn stream_split_anywhere_is_answered_the_same() {
     let mut whole = script(true);
     whole.feed(&stream);
     let expected = whole.take_output();
-    assert!(has(&expected, "pipelining") && has(&expected, "Unknown command: NoSuchThing"));
-    assert!(has(&expected, "Invalid command format"));
-    assert!(whole.rest().is_empty() && !whole.has_ended(), "malformed packets end nothing");
+    assert!(contains(&expected, "pipelining") && contains(&expected, "Unknown command: NoSuchThing"));
+    assert!(contains(&expected, "Invalid command format"));
+    assert!(whole.rest().is_empty() && !whole.has_ended(), "malformed packets must not close the session");
     for at in 0..stream.len() {
         let mut split = script(true);
         split.feed(&stream[..at]);
@@ -77,46 +77,46 @@ fn stream_split_anywhere_is_answered_the_same() {
 }
 
 #[test]
-fn length_above_the_bound_is_answered_and_ends_the_connection() {
+fn oversize_length_is_reported_and_closes_the_connection() {
     let mut script = script(true);
     script.feed(&recorded("oversize_frame")[..4]);
-    assert!(has(&script.output, "Frame too large: 67108865 bytes exceeds maximum 67108864"));
+    assert!(contains(&script.output, "Frame too large: 67108865 bytes exceeds maximum 67108864"));
     assert!(script.failed.is_some());
-    let mut most = self::script(true);
-    most.feed(&67_108_864_u32.to_be_bytes());
-    assert!(!most.has_ended() && most.output.is_empty());
+    let mut at_limit = self::script(true);
+    at_limit.feed(&67_108_864_u32.to_be_bytes());
+    assert!(!at_limit.has_ended() && at_limit.output.is_empty());
 }
 
 #[test]
-fn nothing_but_auth_is_served_before_it_where_a_token_is_needed() {
+fn commands_require_authentication() {
     let mut script = script(false);
     for name in
         ["authserver_hello_before_auth", "authserver_ping_before_auth", "authserver_subscribe_before_auth"]
     {
         script.feed(&recorded(name));
-        assert!(has(&script.take_output(), "Not authenticated"), "{name}");
+        assert!(contains(&script.take_output(), "Not authenticated"), "{name}");
     }
     script.feed(&recorded("authserver_bad_token"));
-    assert!(has(&script.take_output(), "Invalid token"));
+    assert!(contains(&script.take_output(), "Invalid token"));
     script.feed(&recorded("authserver_ok"));
-    assert!(!has(&script.take_output(), "error"));
+    assert!(!contains(&script.take_output(), "error"));
     script.feed(&recorded("authserver_bad_token_after_ok"));
-    assert!(has(&script.take_output(), "Invalid token"));
+    assert!(contains(&script.take_output(), "Invalid token"));
     script.feed(&recorded("authserver_ping_after"));
-    assert!(has(&script.take_output(), "pong"), "a bad token revokes nothing");
+    assert!(contains(&script.take_output(), "pong"), "a bad token must not end the login");
     assert!(!script.asked_before_login);
 }
 
 #[test]
-fn token_that_nobody_needs_lets_in() {
+fn unknown_token_falls_back_to_anonymous() {
     let mut first = script(true);
     first.feed(&recorded("auth_when_no_tokens_configured"));
-    assert!(!has(&first.take_output(), "error"));
-    assert_eq!(first.logins.len(), 2, "the token, then nobody");
+    assert!(!contains(&first.take_output(), "error"));
+    assert_eq!(first.logins.len(), 2, "a token login, then an anonymous one");
     let mut second = script(true);
     second.feed(&recorded("ping"));
     second.feed(&recorded("auth_when_no_tokens_configured"));
-    assert!(!has(&second.take_output(), "error"));
+    assert!(!contains(&second.take_output(), "error"));
     assert_eq!(second.logins.len(), 1);
 }
 
@@ -132,7 +132,7 @@ fn guessing_tokens_ends_the_connection() {
 }
 
 #[test]
-fn who_never_logs_in_is_let_go_and_a_quiet_client_is_not() {
+fn only_unauthenticated_clients_time_out() {
     let mut strict = script(false);
     assert_eq!(strict.tick(Duration::ZERO), Some(Duration::from_secs(60)));
     assert_eq!(strict.tick(Duration::from_secs(60)), None);

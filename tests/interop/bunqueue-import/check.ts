@@ -88,7 +88,7 @@ await check("importing twice changes nothing", async () => {
   await server.stop("SIGTERM");
   const { code, lines } = bring(file, data);
   assert.equal(code, 0);
-  for (const line of lines) assert.match(line, /^[a-z -]+: 0 imported, \d+ passed over: known already$/);
+  for (const line of lines) assert.match(line, /^[a-z -]+: 0 imported, \d+ skipped: already present$/);
   server = await gateway(data);
   same(await everything(server.ask, queues), wanted);
 });
@@ -129,10 +129,10 @@ const change = (path: string, sql: string) => { const database = new Database(pa
 
 await refused("a truncated file", (path) => write(path, (opened) => ftruncateSync(opened, 3_000_000)), /is damaged: /);
 await refused("a damaged page", (path) => write(path, (opened) => writeSync(opened, new Uint8Array(4096).fill(7), 0, 4096, 40 * 4096)), /is damaged: /);
-await refused("a file of something else", (path) => writeFileSync(path, "no database ".repeat(1000)), /is no SQLite database/);
-await refused("a database of something else", (path) => { rmSync(path); change(path, "CREATE TABLE jobs (id)"); }, /is no database of bunqueue 2\.9\.5/);
-await refused("a newer version", (path) => change(path, "INSERT INTO migrations VALUES (99, 0)"), /is of a newer version: its tables have version 99/);
-await refused("a folder", (path) => { rmSync(path); mkdirSync(path); }, /is no file;/);
+await refused("a file of something else", (path) => writeFileSync(path, "no database ".repeat(1000)), /is not a SQLite database/);
+await refused("a database of something else", (path) => { rmSync(path); change(path, "CREATE TABLE jobs (id)"); }, /is not a database of bunqueue 2\.9\.5/);
+await refused("a newer version", (path) => change(path, "INSERT INTO migrations VALUES (99, 0)"), /has the newer schema version 99/);
+await refused("a folder", (path) => { rmSync(path); mkdirSync(path); }, /is not a file;/);
 await refused("no file at all", (path) => rmSync(path), /cannot be read: No such file/);
 
 await server.stop("SIGKILL");

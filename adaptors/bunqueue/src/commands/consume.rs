@@ -1,4 +1,4 @@
-//! What workers send: pulls, outcomes, heartbeats. Only what they mean; what is made of it is the conversation's.
+//! Parses worker commands: pulls, acknowledgements, failures and heartbeats.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use super::queue_name::checked_queue;
 use crate::codec::{Item, Raw};
 use crate::limits::{PULL_JOBS_MAX, PULL_WAIT_MS_MAX, SAFE_INTEGER_MAX, STACK_LINES_MAX};
 
-/// A lock's time when none is given, in ms.
+/// The default lock duration.
 const LOCK_MS: u64 = 30_000;
 
 /// PULL and PULLB.
@@ -19,35 +19,35 @@ pub(crate) struct Pull<'a> {
     pub(crate) queue: Name,
     pub(crate) count: u32,
     pub(crate) wait_ms: u64,
-    /// With an owner each job has a lock and a token.
+    /// If set, each job is locked and gets a token.
     pub(crate) owner: Option<&'a str>,
     pub(crate) lock_ms: u64,
-    /// The job stays with the puller when the connection ends.
+    /// Whether jobs stay active after the connection closes.
     pub(crate) detach: bool,
     pub(crate) group: GroupLimits<'a>,
 }
 
-/// Limits of groups that a pull brings along.
+/// The group limits specified by a pull.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct GroupLimits<'a> {
     pub(crate) concurrency: Option<i64>,
-    /// Jobs in so many ms.
+    /// The maximum number of jobs and the window in ms.
     pub(crate) rate: Option<(i64, i64)>,
     pub(crate) affinity: Affinity<'a>,
 }
 
-/// Which groups a pull takes jobs of.
+/// The groups that a pull takes jobs from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Affinity<'a> {
     #[default]
     Any,
-    /// None: jobs without a group.
+    /// Only jobs without a group.
     Ungrouped,
     Group(&'a str),
 }
 
 impl<'a> Pull<'a> {
-    /// Reads PULL (`many` false) or PULLB.
+    /// Parses a PULL, or a PULLB if `is_batch` is set.
     pub(crate) fn read(fields: &Fields<'a>, many: bool) -> Result<Self, Refusal> {
         let queue = checked_queue(fields)?;
         let count = match many {
@@ -60,7 +60,7 @@ impl<'a> Pull<'a> {
             queue,
             count: u32::try_from(count).unwrap_or(1),
             wait_ms: wait_ms.unsigned_abs(),
-            // a number names a worker too
+            // Any truthy value requests a lock, including a number.
             owner: fields.is_truthy("owner").then(|| fields.text("owner").unwrap_or_default()),
             lock_ms: lock_ms.unwrap_or(LOCK_MS),
             detach: fields.is_truthy("detach"),
@@ -92,7 +92,7 @@ fn group_limits<'a>(fields: &Fields<'a>) -> Result<GroupLimits<'a>, Refusal> {
     Ok(GroupLimits { concurrency: group.positive("concurrency", "group.concurrency")?, rate, affinity })
 }
 
-/// A job by id, with the token of its lock; empty: none.
+/// A job id and an optional lock token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Held<'a> {
     pub(crate) id: Cow<'a, str>,
@@ -110,13 +110,13 @@ impl<'a> Held<'a> {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Done<'a> {
     pub(crate) job: Held<'a>,
-    /// As it stands; nothing: `undefined`.
+    /// The encoded result, or `None` for `undefined`.
     pub(crate) result: Option<Raw<'a>>,
-    /// To be removed, whatever the job's own option says.
+    /// Forces the removal of the job, regardless of its options.
     pub(crate) remove: Option<bool>,
 }
 
-/// An outcome can have a job removed, and cannot have one kept that is to be removed.
+/// A worker can force removal but cannot prevent it, so `false` is ignored.
 fn removes(fields: &Fields<'_>, name: &str) -> Option<bool> {
     (fields.item(name) == Some(Item::Bool(true))).then_some(true)
 }
@@ -151,7 +151,7 @@ pub(crate) fn ack_all<'a>(fields: &Fields<'a>) -> Result<Vec<Done<'a>>, Refusal>
     Ok(done)
 }
 
-/// A list that must be as long as `ids`.
+/// Reads an optional list that must be as long as `ids`.
 fn column<'a>(fields: &Fields<'a>, name: &str, length: usize) -> Result<Option<Vec<Raw<'a>>>, Refusal> {
     let Some(list) = fields.list(name)? else { return Ok(None) };
     if list.count() != length {
@@ -190,7 +190,7 @@ impl<'a> Failed<'a> {
     }
 }
 
-/// Several jobs with tokens: JobHeartbeatB and ExtendLocks.
+/// Reads the ids and tokens of JobHeartbeatB or ExtendLocks.
 pub(crate) fn held_all<'a>(fields: &Fields<'a>) -> Result<Vec<Held<'a>>, Refusal> {
     let ids = fields.texts("ids")?.ok_or("ids is required")?;
     let tokens: Vec<_> = fields.list("tokens")?.into_iter().flatten().collect();
@@ -201,7 +201,7 @@ pub(crate) fn held_all<'a>(fields: &Fields<'a>) -> Result<Vec<Held<'a>>, Refusal
     Ok(ids.into_iter().enumerate().map(|(index, id)| Held { id: id.into(), token: token(index) }).collect())
 }
 
-/// A time in ms that a lock is held for from now on, if given.
+/// Reads an optional positive lock duration.
 pub(crate) fn lock_ms(raw: Option<Raw<'_>>) -> Option<u64> {
     let ms = match raw?.item() {
         Item::Int(ms) => ms as f64,
@@ -211,7 +211,7 @@ pub(crate) fn lock_ms(raw: Option<Raw<'_>>) -> Option<u64> {
     (ms > 0.0).then(|| ms.min(SAFE_INTEGER_MAX as f64) as u64)
 }
 
-/// Progress as a number: clamped to 0 to 100; what is no number is not one.
+/// Reads `progress`, clamped to 0..=100. A non-numeric value yields NaN.
 pub(crate) fn progress(fields: &Fields<'_>) -> f64 {
     match fields.item("progress") {
         Some(Item::Int(number)) => number.clamp(0, 100) as f64,

@@ -1,5 +1,4 @@
-//! Fields of a request and of the maps in it, with the error texts of the original, which is all that its clients get to see.
-//! Never knows what a command means.
+//! Typed access to request fields. The error messages match bunqueue's, because clients get no error codes.
 
 use std::borrow::Cow;
 
@@ -9,10 +8,10 @@ use framegate_broker::limits::{JOB_BATCH_MAX, JOB_TEXT_BYTES_MAX};
 use crate::codec::{Item, List, Map, Raw, json_text};
 use crate::limits::{FIELDS_MAX, SAFE_INTEGER_MAX};
 
-/// Room that is made for a list before its elements are read: most are shorter.
+/// The most elements that are preallocated for a list.
 pub(crate) const ITEMS_EXPECTED: usize = 1024;
 
-/// Why a command is refused: the text of `error`.
+/// The `error` message of a failed command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct Refusal(pub(crate) Cow<'static, str>);
@@ -29,7 +28,7 @@ impl From<String> for Refusal {
     }
 }
 
-/// The fields of one map, looked up by name. `undefined` is "not given" everywhere, as is nil where nothing else is said.
+/// The fields of a map. `undefined` counts as missing, and so does nil unless a method says otherwise.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Fields<'a> {
     entries: Vec<(&'a str, Raw<'a>)>,
@@ -46,12 +45,12 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    /// From zero on, fractions allowed.
+    /// Accepts any number from zero to `max`.
     pub(crate) const fn upto(max: i64) -> Self {
         Self { min: 0, max, is_whole: false }
     }
 
-    /// Whole numbers.
+    /// Accepts integers only.
     pub(crate) const fn whole(min: i64, max: i64) -> Self {
         Self { min, max, is_whole: true }
     }
@@ -60,7 +59,7 @@ impl Range {
 impl<'a> Fields<'a> {
     pub(crate) fn of(map: Map<'a>) -> Self {
         let mut entries = Vec::with_capacity(map.count().min(64));
-        // Of an oversize map keep both ends, which is where clients put `cmd` and `reqId`.
+        // Keep both ends of an oversize map, which is where clients put `cmd` and `reqId`.
         let count = map.count();
         let skipped = FIELDS_MAX / 2..count.saturating_sub(FIELDS_MAX / 2);
         for (_, (key, value)) in map.enumerate().filter(|(index, _)| !skipped.contains(index)) {
@@ -88,23 +87,23 @@ impl<'a> Fields<'a> {
         self.entries.iter().copied()
     }
 
-    /// Takes fields of another map, under names of their own.
+    /// Copies fields from another map. Each pair holds the new name and the source name.
     pub(crate) fn take(&mut self, from: &Self, names: &[(&'static str, &str)]) {
         let given = names.iter().filter_map(|(own, name)| Some((*own, from.raw(name)?)));
         self.entries.extend(given);
     }
 
-    /// The value as it stands, nil included. The last of a name counts.
+    /// Returns the encoded value, even if it is nil. The last duplicate wins.
     pub(crate) fn raw(&self, name: &str) -> Option<Raw<'a>> {
         self.entries.iter().rev().find(|(own, _)| *own == name).map(|(_, value)| *value)
     }
 
-    /// The value, unless it is nil.
+    /// Returns the decoded value.
     pub(crate) fn item(&self, name: &str) -> Option<Item<'a>> {
         self.raw(name).map(Raw::item).filter(|item| *item != Item::Nil)
     }
 
-    /// Text, or nothing when it is anything else.
+    /// Returns the value if it is a string.
     pub(crate) fn text(&self, name: &str) -> Option<&'a str> {
         match self.item(name) {
             Some(Item::Text(text)) => Some(text),
@@ -112,7 +111,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// Text that must be there.
+    /// Reads a required, non-empty string.
     pub(crate) fn need_text(&self, name: &str) -> Result<&'a str, Refusal> {
         match self.item(name) {
             Some(Item::Text(text)) if !text.is_empty() => Ok(text),
@@ -121,13 +120,13 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// An id or a key. Programs in JavaScript give numbers too, whose digits count; 0 is none, as empty text is.
+    /// Reads an id or a key. Integers are converted to strings. Zero and the empty string count as missing.
     pub(crate) fn key(&self, name: &str) -> Result<Option<Cow<'a, str>>, Refusal> {
         match self.item(name) {
             None | Some(Item::Text("") | Item::Int(0)) => Ok(None),
             Some(Item::Text(text)) => Ok(Some(Cow::Borrowed(text))),
             Some(Item::Int(number)) => Ok(Some(number.to_string().into())),
-            // a time in ms is too long for an integer of theirs
+            // JavaScript clients encode large integers, such as timestamps, as floats.
             Some(Item::Float(number)) if number.fract() == 0.0 && number.abs() <= SAFE_INTEGER_MAX as f64 => {
                 Ok(Some((number as i64).to_string().into()))
             }
@@ -135,12 +134,12 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// An id or a key that must be there.
+    /// Reads a required id or key.
     pub(crate) fn need_key(&self, name: &str) -> Result<Cow<'a, str>, Refusal> {
         self.key(name)?.ok_or_else(|| format!("{name} is required").into())
     }
 
-    /// What somebody is to read: text, or the JSON of anything else.
+    /// Reads a human-readable message. A value that is not a string is converted to JSON.
     pub(crate) fn words(&self, name: &str) -> Result<Option<Cow<'a, str>>, Refusal> {
         let Some(raw) = self.raw(name) else { return Ok(None) };
         match raw.item() {
@@ -155,7 +154,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A list that must be there.
+    /// Reads a required list.
     pub(crate) fn need_list(&self, name: &str) -> Result<List<'a>, Refusal> {
         match self.item(name) {
             Some(Item::List(list)) if list.count() > JOB_BATCH_MAX => {
@@ -167,12 +166,12 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A list, if given.
+    /// Reads an optional list.
     pub(crate) fn list(&self, name: &str) -> Result<Option<List<'a>>, Refusal> {
         if self.item(name).is_none() { Ok(None) } else { self.need_list(name).map(Some) }
     }
 
-    /// A list of texts, if given.
+    /// Reads an optional list of strings.
     pub(crate) fn texts(&self, name: &str) -> Result<Option<Vec<&'a str>>, Refusal> {
         let Some(list) = self.list(name)? else { return Ok(None) };
         let mut texts = Vec::with_capacity(list.count().min(ITEMS_EXPECTED));
@@ -185,7 +184,7 @@ impl<'a> Fields<'a> {
         Ok(Some(texts))
     }
 
-    /// The fields of a map, if given.
+    /// Reads an optional nested map.
     pub(crate) fn map(&self, name: &str) -> Result<Option<Fields<'a>>, Refusal> {
         match self.item(name) {
             Some(Item::Map(map)) => Self::checked(map).map(Some),
@@ -194,7 +193,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// What JavaScript takes for true.
+    /// Applies JavaScript's truthiness rules.
     pub(crate) fn is_truthy(&self, name: &str) -> bool {
         match self.item(name) {
             None | Some(Item::Absent | Item::Nil | Item::Bool(false) | Item::Int(0) | Item::Text("")) => {
@@ -205,7 +204,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A number within bounds, rounded where fractions are allowed. `shown` is its name in the error.
+    /// Like `number`, but error messages call the field `label`.
     pub(crate) fn number_as(&self, name: &str, shown: &str, range: Range) -> Result<Option<i64>, Refusal> {
         let Some(item) = self.item(name) else { return Ok(None) };
         let number = match item {
@@ -228,12 +227,12 @@ impl<'a> Fields<'a> {
         Ok(Some(number.round() as i64))
     }
 
-    /// A number within bounds.
+    /// Reads an optional number within `range`, rounded to an integer.
     pub(crate) fn number(&self, name: &str, range: Range) -> Result<Option<i64>, Refusal> {
         self.number_as(name, name, range)
     }
 
-    /// A number of ms or items that is only cut to what can be, never refused; None when it is no number.
+    /// Reads a number without validation, clamping it to the safe integer range. Other types yield `None`.
     pub(crate) fn lenient(&self, name: &str) -> Option<i64> {
         match self.item(name)? {
             Item::Int(number) => Some(number),
@@ -244,7 +243,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    /// A whole number from 1 to 2^53-1, if given.
+    /// Reads an optional integer from 1 to 2^53 - 1.
     pub(crate) fn positive(&self, name: &str, shown: &str) -> Result<Option<i64>, Refusal> {
         let Some(item) = self.item(name) else { return Ok(None) };
         let number = match item {
@@ -271,7 +270,7 @@ pub(crate) fn check_size(
     if size > max { Err(JobError::TooLarge { what, size, unit, max }.to_string().into()) } else { Ok(()) }
 }
 
-/// Length of text as JavaScript counts it.
+/// Returns the string's length as JavaScript counts it.
 pub(crate) fn units(text: &str) -> usize {
     text.encode_utf16().count()
 }
@@ -299,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_judged_in_the_words_of_the_original() {
+    fn invalid_numbers_get_bunqueue_error_messages() {
         let judge =
             |number: f64| fields(&with(number)).number("n", Range::whole(-5, 10)).map_err(|e| e.to_string());
         assert_eq!(judge(10.0), Ok(Some(10)));
@@ -312,7 +311,7 @@ mod tests {
         let text = fields(&bytes).number("t", Range::upto(10)).map_err(|e| e.to_string());
         assert_eq!(text, Err("t must be a number".to_owned()));
         assert_eq!(fields(&bytes).number("absent", Range::upto(10)), Ok(None));
-        // whole numbers may come as floats
+        // An integer may be encoded as a float.
         let float = b"\x81\xA1n\xCB\x40\x24\0\0\0\0\0\0";
         assert_eq!(fields(float).number("n", Range::whole(0, 10)), Ok(Some(10)));
     }

@@ -1,4 +1,4 @@
-//! PUSHF: jobs that need each other. All is checked before anything is asked of the broker, with the texts of the original.
+//! Parses and validates PUSHF. The whole flow is checked before it is submitted to the broker.
 
 use std::collections::{HashMap, HashSet};
 
@@ -22,7 +22,7 @@ pub(crate) struct FlowJob<'a> {
     pub(crate) fields: Fields<'a>,
 }
 
-/// Options that have to be true or false here.
+/// Options that must be booleans in a flow.
 const FLAGS: [&str; 8] = [
     "lifo",
     "removeOnComplete",
@@ -34,7 +34,8 @@ const FLAGS: [&str; 8] = [
     "ignoreDependencyOnFailure",
 ];
 
-/// Numbers with what they are called, their bounds, and whether they are whole. One of a group has its priority checked elsewhere.
+/// Numeric options: field, name in errors, minimum, maximum, and whether it must be an integer. The priority
+/// of a grouped job is checked by `JobInput`.
 const NUMBERS: [(&str, &str, i64, i64, bool); 10] = [
     ("priority", "priority", -PRIORITY_MAX, PRIORITY_MAX, true),
     ("delay", "delay", 0, YEAR_MS, false),
@@ -48,7 +49,7 @@ const NUMBERS: [(&str, &str, i64, i64, bool); 10] = [
     ("timestamp", "timestamp", 0, SAFE_INTEGER_MAX, false),
 ];
 
-/// Options that no job of a flow may have, and what they are called.
+/// Options that are not allowed in a flow, with their names in errors.
 const UNSUPPORTED: [(&str, &str); 5] = [
     ("repeat", "repeat"),
     ("uniqueKey", "deduplication"),
@@ -57,10 +58,7 @@ const UNSUPPORTED: [(&str, &str); 5] = [
     ("debounceTtl", "debounce"),
 ];
 
-/// Reads a flow.
-///
-/// # Errors
-/// The text of the original for what is wrong first.
+/// Parses a flow, failing with bunqueue's message for the first error.
 pub(crate) fn flow<'a>(fields: &Fields<'a>) -> Result<Vec<FlowJob<'a>>, Refusal> {
     let Some(Item::List(list)) = fields.item("jobs") else { return Err("flow jobs must be an array".into()) };
     if list.count() > FLOW_JOBS_MAX {
@@ -171,7 +169,6 @@ fn check_policies(input: &JobInput<'_>) -> Result<(), Refusal> {
     }
 }
 
-/// Data that is a map.
 fn data_map(data: &[u8]) -> Option<Map<'_>> {
     match whole(data)?.raw.item() {
         Item::Map(map) => Some(map),
@@ -179,7 +176,7 @@ fn data_map(data: &[u8]) -> Option<Map<'_>> {
     }
 }
 
-/// Everybody names only each other, parents and children agree, and nobody waits for themselves.
+/// Checks that all links stay within the flow, that parents and children agree, and that there is no cycle.
 fn check_topology(jobs: &[FlowJob<'_>]) -> Result<(), Refusal> {
     let by_id: HashMap<&str, &FlowJob<'_>> = jobs.iter().map(|job| (job.id, job)).collect();
     let is_unique = |ids: &[&str]| ids.iter().collect::<HashSet<_>>().len() == ids.len();
@@ -241,7 +238,7 @@ fn check_links(job: &FlowJob<'_>, by_id: &HashMap<&str, &FlowJob<'_>>) -> Result
     Ok(())
 }
 
-/// Takes out whoever waits for nobody until nobody is left.
+/// Detects dependency cycles with Kahn's algorithm.
 fn check_order(jobs: &[FlowJob<'_>]) -> Result<(), Refusal> {
     let mut waiting: HashMap<&str, usize> =
         jobs.iter().map(|job| (job.id, job.input.depends_on.len())).collect();

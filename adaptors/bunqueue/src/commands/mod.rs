@@ -1,4 +1,4 @@
-//! The commands: their names in one table, and what their fields mean. Never asks the broker.
+//! The command table, and the parsing and validation of command fields.
 
 mod consume;
 mod fields;

@@ -1,5 +1,4 @@
-//! A job as PUSH, PUSHB and PUSHF give it: options with their bounds, the name in either place, the data. The custom id is
-//! `jobId` in PUSH and `customId` elsewhere. Never decides what an option does.
+//! Parses the name, data and options of a job in PUSH, PUSHB or PUSHF.
 
 use std::borrow::Cow;
 
@@ -13,17 +12,17 @@ use crate::limits::{
     PRIORITY_MAX, YEAR_MS,
 };
 
-/// JSON text is at most so many units for each byte of MessagePack: no bytes at all take 2 and are `{"type":"Buffer","data":[]},`,
-/// while text takes 6 and numbers less.
+/// The worst-case growth from MessagePack to JSON: empty binary data takes 2 bytes, but 28 characters as
+/// `{"type":"Buffer","data":[]},`.
 const UNITS_PER_BYTE: u64 = 14;
 
-/// A job to make.
+/// A validated job submission.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct JobInput<'a> {
     pub(crate) name: Cow<'a, str>,
-    /// The name came inside the data, where clients of protocol version 2 look for it.
+    /// Whether the name was inside the data, as in protocol version 2.
     pub(crate) is_legacy: bool,
-    /// One MessagePack value; empty: `undefined`.
+    /// One MessagePack value, or empty for `undefined`.
     pub(crate) data: Cow<'a, [u8]>,
     pub(crate) custom_id: Option<Cow<'a, str>>,
     pub(crate) priority: i32,
@@ -48,11 +47,11 @@ pub(crate) struct JobInput<'a> {
     pub(crate) on_child_failure: Policies,
 }
 
-/// How long the next attempt waits.
+/// The delay between attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Backoff {
     pub(crate) delay_ms: u64,
-    /// A plain number grows like an exponential one.
+    /// `None` if `backoff` is a plain number, which grows exponentially.
     pub(crate) kind: Option<BackoffKind>,
 }
 
@@ -72,14 +71,13 @@ pub(crate) struct Unique<'a> {
     pub(crate) replace: bool,
 }
 
-/// The group that a job is in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Group<'a> {
     pub(crate) id: &'a str,
     pub(crate) max_size: Option<i64>,
 }
 
-/// What a final failure does to the parent.
+/// How a job's final failure affects its parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Policies {
     pub(crate) fail_parent: bool,
@@ -89,10 +87,7 @@ pub(crate) struct Policies {
 }
 
 impl<'a> JobInput<'a> {
-    /// Reads a job. `id_field` names the field of the custom id.
-    ///
-    /// # Errors
-    /// The text of the original for what is wrong first.
+    /// Parses a job. `id_field` holds the custom id: `jobId` in PUSH and `customId` elsewhere.
     pub(crate) fn read(fields: &Fields<'a>, id_field: &str) -> Result<Self, Refusal> {
         fields.check_count()?;
         let (name, data, is_legacy) = name_and_data(fields)?;
@@ -120,7 +115,7 @@ impl<'a> JobInput<'a> {
             max_attempts: u32::try_from(max_attempts).unwrap_or(3),
             backoff: backoff(fields)?,
             ttl_ms: ms("ttl", YEAR_MS)?,
-            // 0: it may take as long as it likes
+            // Zero disables the timeout.
             timeout_ms: ms("timeout", DAY_MS)?.filter(|ms| *ms > 0),
             unique: unique(fields)?,
             depends_on: fields.texts("dependsOn")?.unwrap_or_default(),
@@ -156,7 +151,6 @@ impl<'a> JobInput<'a> {
     }
 }
 
-/// A name, data, and whether the name came in the data.
 type Named<'a> = (Cow<'a, str>, Cow<'a, [u8]>, bool);
 
 /// The job's name, its data without the name, and whether the name was in the data.
@@ -183,7 +177,7 @@ fn bytes_of(data: Option<Raw<'_>>) -> Cow<'_, [u8]> {
     Cow::Borrowed(data.map_or(&[][..], Raw::bytes))
 }
 
-/// Data alone, within its bounds; empty: `undefined`.
+/// Reads and validates `data`. The result is empty for `undefined`.
 pub(crate) fn checked_data<'a>(fields: &Fields<'a>) -> Result<&'a [u8], Refusal> {
     let raw = fields.raw("data");
     let bytes = raw.map_or(&[][..], Raw::bytes);
@@ -191,11 +185,11 @@ pub(crate) fn checked_data<'a>(fields: &Fields<'a>) -> Result<&'a [u8], Refusal>
     Ok(bytes)
 }
 
-/// The size that data may have, and that JSON can say it.
+/// Checks that the data can be serialized as JSON within the size limit.
 fn check_data(bytes: &[u8], raw: Option<Raw<'_>>) -> Result<(), Refusal> {
     let Some(raw) = raw else { return Ok(()) };
     let may_be_large = bytes.len() as u64 > DATA_UNITS_MAX / UNITS_PER_BYTE;
-    // only a tag of a 64-bit integer can be what JSON cannot say, and most data hold no such byte at all
+    // Only 64-bit integers cannot be serialized, and most data does not contain their marker bytes.
     let may_be_big = bytes.iter().any(|byte| matches!(byte, 0xCF | 0xD3));
     if may_be_large || may_be_big {
         match json_units(raw) {
@@ -207,7 +201,7 @@ fn check_data(bytes: &[u8], raw: Option<Raw<'_>>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The entries of a map but those named `name`.
+/// Re-encodes a map without its `name` key.
 fn without_name(map: Map<'_>) -> Vec<u8> {
     let is_name = |key: Raw<'_>| matches!(key.item(), Item::Text("name"));
     let kept = map.filter(|(key, _)| !is_name(*key)).count();
@@ -220,7 +214,7 @@ fn without_name(map: Map<'_>) -> Vec<u8> {
     buffer.into()
 }
 
-/// The same with `name` put first again, for a client that looks for it there. Data that is no map is unchanged.
+/// Prepends a `name` key for legacy clients. Returns `None` if `data` is not a map.
 pub(crate) fn with_name(data: Raw<'_>, name: &str) -> Option<Vec<u8>> {
     let Item::Map(map) = data.item() else { return None };
     let mut buffer = BytesMut::new();
@@ -258,7 +252,7 @@ fn group<'a>(fields: &Fields<'a>) -> Result<Option<Group<'a>>, Refusal> {
     Ok(Some(Group { id, max_size }))
 }
 
-/// 1 to 256 characters without NUL.
+/// Checks that the id has 1 to 256 characters and no NUL.
 pub(crate) fn check_group_id(id: &str) -> Result<(), Refusal> {
     if id.is_empty() {
         return Err("groupId must be a non-empty string".into());

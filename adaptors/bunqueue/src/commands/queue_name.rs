@@ -1,4 +1,4 @@
-//! Names of queues, as PUSH, PULL and few others check them.
+//! Queue name validation. As in bunqueue, only PUSH, PULL and a few other commands are strict.
 
 use framegate_broker::Name;
 
@@ -6,10 +6,9 @@ use super::fields::{Fields, Refusal};
 use crate::codec::Item;
 use crate::limits::{NAME_BYTES_MAX, QUEUE_NAME_CHARS_MAX};
 
-/// The queue of a command that checks its name: letters, digits and `_-.:`.
+/// Reads `queue`, allowing only letters, digits and `_-.:`.
 ///
-/// # Errors
-/// The text of the original; a name of 256 characters, which it takes, is refused with the bound of names here.
+/// bunqueue accepts 256 characters, but the broker's limit is 255.
 pub(crate) fn checked_queue(fields: &Fields<'_>) -> Result<Name, Refusal> {
     let name = match fields.item("queue") {
         Some(Item::Text(name)) if !name.is_empty() => name,
@@ -27,10 +26,7 @@ pub(crate) fn checked_queue(fields: &Fields<'_>) -> Result<Name, Refusal> {
     Name::declared(name).map_err(|error| error.to_string().into())
 }
 
-/// The queue of a command that does not check its name; None: no queue can have it.
-///
-/// # Errors
-/// It is missing.
+/// Reads the required `queue` without the strict rules. Returns `None` if the broker cannot use the name.
 pub(crate) fn any_queue(fields: &Fields<'_>) -> Result<Option<Name>, Refusal> {
     Ok(Name::declared(fields.need_text("queue")?).ok())
 }

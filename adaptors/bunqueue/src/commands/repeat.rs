@@ -1,4 +1,4 @@
-//! `repeat` of a job: another one follows when it is completed.
+//! Parses the `repeat` option, which schedules a successor when a job completes.
 
 use std::sync::Arc;
 
@@ -9,10 +9,7 @@ use super::fields::{Fields, Refusal, check_size};
 use super::options::JobInput;
 use crate::codec::Item;
 
-/// Reads it, if given. `why_wrong` says what is wrong with a cron expression.
-///
-/// # Errors
-/// The text of the original for what is wrong first.
+/// Parses the option, if present. `describe_pattern_error` formats errors in a cron expression.
 pub(crate) fn repeat(
     job: &JobInput<'_>,
     why_wrong: fn(&framegate_broker::PatternError) -> String,

@@ -1,14 +1,13 @@
-//! Every command that is served, once. A name that is not here is answered as the original answers an unknown one.
+//! The table of supported commands.
 
-/// A command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Command {
-    /// `cmd`, exactly so.
+    /// The case-sensitive value of `cmd`.
     pub(crate) name: &'static str,
     pub(crate) op: Op,
 }
 
-/// What a command does.
+/// Identifies a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Op {
     Ack,
@@ -120,7 +119,7 @@ pub(crate) enum Op {
     WaitJob,
 }
 
-/// Sorted by name.
+/// Sorted by name for binary search.
 const COMMANDS: &[Command] = &[
     Command { name: "ACK", op: Op::Ack },
     Command { name: "ACKB", op: Op::AckBatch },
@@ -231,7 +230,7 @@ const COMMANDS: &[Command] = &[
     Command { name: "WaitJob", op: Op::WaitJob },
 ];
 
-/// A command by name.
+/// Looks up a command by name.
 pub(crate) fn command(name: &str) -> Option<&'static Command> {
     let at = COMMANDS.binary_search_by(|command| command.name.cmp(name)).ok()?;
     COMMANDS.get(at)

@@ -1,4 +1,4 @@
-//! Every bound of a field at the bound and one past it, with the text of the original.
+//! Boundary values of command fields, with bunqueue's error messages.
 
 use bytes::BytesMut;
 
@@ -7,7 +7,7 @@ use crate::codec::{
     Item, MapWriter, Whole, put_bytes, put_float, put_int, put_list_head, put_number, put_text, whole,
 };
 
-/// A value of a test's field.
+/// A field value to encode.
 #[derive(Debug, Clone)]
 enum Put {
     Number(f64),
@@ -52,7 +52,7 @@ fn encoded(entries: &[(&'static str, Put)]) -> Vec<u8> {
     buffer.to_vec()
 }
 
-/// Hands the fields of a map to `read`; the text of the refusal, or nothing.
+/// Parses `entries` with `read` and returns the error message, if any.
 fn refusal<T>(
     entries: &[(&'static str, Put)],
     read: impl FnOnce(&Fields<'_>) -> Result<T, Refusal>,
@@ -71,7 +71,7 @@ fn job(entries: &[(&'static str, Put)]) -> Option<String> {
     refusal(entries, |fields| JobInput::read(fields, "jobId").map(drop))
 }
 
-/// At the bound it is taken, one past it is refused in these words.
+/// Asserts that `valid` is accepted and that `invalid` fails with `text`.
 fn bound(entries: &[(&'static str, Put)], field: &'static str, at: Put, past: Put, text: &str) {
     let with = |value: Put| {
         let mut all = entries.to_vec();
@@ -84,7 +84,7 @@ fn bound(entries: &[(&'static str, Put)], field: &'static str, at: Put, past: Pu
 }
 
 #[test]
-fn options_are_taken_at_their_bounds_and_refused_one_past_them() {
+fn options_enforce_their_bounds() {
     let plain = [("name", t("n")), ("data", n(1))];
     let is = |field, at: f64, past: f64, text| bound(&plain, field, n(at), n(past), text);
     is("priority", 1_000_000.0, 1_000_001.0, "priority must be at most 1000000");
@@ -153,7 +153,7 @@ fn data_is_measured_as_json_text() {
     let limit = 10 * 1024 * 1024;
     let text = |units: usize| t(&"x".repeat(units - 2));
     bound(&plain, "data", text(limit), text(limit + 1), "Job data too large (max 10MB)");
-    // two units each, with the quotes around them
+    // Each escaped quote takes two characters, as do the enclosing quotes.
     let quotes = |count: usize| t(&"\"".repeat(count));
     bound(&plain, "data", quotes(limit / 2 - 1), quotes(limit / 2), "Job data too large (max 10MB)");
     // {"type":"Buffer","data":[1,1,...]}
@@ -164,7 +164,7 @@ fn data_is_measured_as_json_text() {
 }
 
 #[test]
-fn name_in_the_data_is_the_name_when_none_stands_beside_it() {
+fn job_name_falls_back_to_the_name_in_the_data() {
     let read = |entries: &[(&'static str, Put)]| {
         let bytes = encoded(entries);
         let Item::Map(map) = whole(&bytes).unwrap().raw.item() else { panic!("a map") };
@@ -189,7 +189,7 @@ fn queue_names_are_checked() {
     let queue = |name: &str| refusal(&[("queue", t(name))], |fields| checked_queue(fields).map(drop));
     assert_eq!(queue("a.b_c-d:9"), None);
     assert_eq!(queue(&"q".repeat(255)), None);
-    // the original takes one more
+    // bunqueue accepts 256 characters, but the broker does not.
     assert_eq!(queue(&"q".repeat(256)).as_deref(), Some("Queue name too long (max 255 characters)"));
     assert_eq!(queue(&"q".repeat(257)).as_deref(), Some("Queue name too long (max 256 characters)"));
     assert_eq!(queue("").as_deref(), Some("Queue name is required"));
@@ -218,7 +218,7 @@ fn pulls_are_bounded() {
 }
 
 #[test]
-fn lock_lasts_30_seconds_where_nothing_is_said() {
+fn lock_duration_defaults_to_30_seconds() {
     let lock_ms = |more: &[(&'static str, Put)]| {
         let bytes = encoded(&[&[("queue", t("q")), ("owner", t("w"))], more].concat());
         let Item::Map(map) = whole(&bytes).unwrap().raw.item() else { panic!("a map") };
@@ -228,7 +228,7 @@ fn lock_lasts_30_seconds_where_nothing_is_said() {
 }
 
 #[test]
-fn lists_of_a_batch_are_as_long_as_its_ids() {
+fn batch_lists_must_match_the_length_of_ids() {
     let texts = |count: usize| Put::List((0..count).map(|at| t(&at.to_string())).collect());
     for field in ["tokens", "results", "removeOnCompletes"] {
         let batch = |count| refusal(&[("ids", texts(2)), (field, texts(count))], |f| ack_all(f).map(drop));
@@ -239,7 +239,7 @@ fn lists_of_a_batch_are_as_long_as_its_ids() {
 }
 
 #[test]
-fn progress_is_clamped_and_what_is_no_number_is_not_one() {
+fn progress_is_clamped_and_non_numbers_are_nan() {
     let read = |value: Put| {
         let bytes = encoded(&[("progress", value)]);
         let Item::Map(map) = whole(&bytes).unwrap().raw.item() else { panic!("a map") };
@@ -263,7 +263,6 @@ fn integers_may_come_as_floats() {
     assert_eq!((job.max_attempts, job.priority), (5, 3));
 }
 
-/// A job of a flow, with these options and data.
 fn flow_job(id: &str, options: &[(&'static str, Put)], data: Put) -> Put {
     let mut input = vec![("name", t("n")), ("data", data)];
     input.extend_from_slice(options);
@@ -287,7 +286,7 @@ fn flows_have_10000_jobs_with_ids_of_1024_characters() {
 }
 
 #[test]
-fn data_of_a_flow_is_measured_together() {
+fn total_flow_data_is_limited() {
     const MIB: usize = 1024 * 1024;
     // {"x":"..."}
     let data = |units: usize| Put::Map(vec![("x", t(&"x".repeat(units - 8)))]);
@@ -301,7 +300,7 @@ fn data_of_a_flow_is_measured_together() {
 }
 
 #[test]
-fn options_in_flows_have_bounds_of_their_own() {
+fn flow_options_enforce_their_bounds() {
     let with = |field: &'static str, value: f64| {
         flow_of(vec![flow_job("j", &[(field, n(value))], Put::Map(Vec::new()))])
     };

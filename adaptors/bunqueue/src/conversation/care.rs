@@ -1,4 +1,4 @@
-//! Settings of a queue: when a silent worker's job counts as stalled, and what becomes of dead jobs.
+//! Commands for a queue's stall detection and DLQ settings.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{JobCare, JobCareChange, JobRequest};
@@ -25,7 +25,6 @@ impl Conversation {
         Ok(())
     }
 
-    /// The settings as they are.
     pub(super) fn cared(req_id: &ReqId, waiting: &Waiting, care: &JobCare, out: &mut Outbound) {
         put_ok(req_id, out, |map| {
             let mut map = map.map("config");
@@ -50,7 +49,7 @@ fn config<'a>(fields: &Fields<'a>) -> Result<Fields<'a>, Refusal> {
     fields.map("config")?.ok_or_else(|| "config is required".into())
 }
 
-/// A number of at least 0, if given.
+/// Reads an optional number, clamping negative values to zero.
 fn number(config: &Fields<'_>, name: &str) -> Result<Option<u64>, Refusal> {
     match config.item(name) {
         None | Some(Item::Absent) => Ok(None),
@@ -73,7 +72,7 @@ fn flag(config: &Fields<'_>, name: &str) -> Result<Option<bool>, Refusal> {
     }
 }
 
-/// What is changed of how silent workers count.
+/// Parses the `config` of SetStallConfig.
 pub(crate) fn stalls(config: &Fields<'_>) -> Result<JobCareChange, Refusal> {
     Ok(JobCareChange {
         watches_silence: flag(config, "enabled")?,
@@ -84,7 +83,7 @@ pub(crate) fn stalls(config: &Fields<'_>) -> Result<JobCareChange, Refusal> {
     })
 }
 
-/// What is changed of what becomes of dead jobs.
+/// Parses the `config` of SetDlqConfig.
 pub(crate) fn dead(config: &Fields<'_>) -> Result<JobCareChange, Refusal> {
     let is_for_ever = config.raw("maxAge").map(Raw::item) == Some(Item::Nil);
     Ok(JobCareChange {

@@ -1,4 +1,4 @@
-//! What workers send: pulls, outcomes, heartbeats, progress and logs.
+//! Worker commands: pull, acknowledge, fail, heartbeat, progress and logs.
 
 use std::sync::Arc;
 
@@ -19,15 +19,14 @@ use crate::job::{With, put_job};
 use crate::limits::{PAYLOAD_BYTES_MAX, REPLY_RESERVE_BYTES};
 use crate::reply::{ReqId, put_data, put_done, put_error, put_ok};
 
-/// Workers of the Python client name themselves so, and look for a job's name in its data.
+/// The owner prefix of the Python client, which expects a job's name inside its data.
 const LEGACY_OWNER: &str = "py-";
 
-/// A token as the broker knows it; text that is none is one that is never right.
+/// Parses a lock token. A malformed token becomes one that never matches.
 fn token(text: Option<&str>) -> Option<Token> {
     text.map(|text| Token(Uuid::parse_str(text).map_or(0, |uuid| uuid.as_u128())))
 }
 
-/// The text of a job's token, if it has one.
 fn put_token(buffer: &mut BytesMut, job: Option<&JobInfo>) {
     match job.and_then(|job| job.token) {
         Some(token) => {
@@ -117,7 +116,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// An outcome was taken, or came too late.
+    /// Replies to ACK, ACKB or FAIL. `indices` lists the jobs that had already been settled.
     pub(super) fn settled(req_id: &ReqId, waiting: &Waiting, indices: &[usize], out: &mut Outbound) {
         if indices.is_empty() {
             return put_done(req_id, out);
@@ -193,7 +192,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// A number of jobs.
+    /// Replies to a command for which the broker returns a count.
     pub(super) fn count(req_id: &ReqId, waiting: &Waiting, count: u64, out: &mut Outbound) {
         let number = i64::try_from(count).unwrap_or(i64::MAX);
         match waiting.op {
@@ -220,13 +219,12 @@ impl Conversation {
         }
     }
 
-    /// Jobs of a list that fit one packet.
+    /// Returns whether `bytes` of jobs fit in one packet.
     pub(super) fn fits(bytes: usize) -> bool {
         bytes < PAYLOAD_BYTES_MAX - REPLY_RESERVE_BYTES
     }
 }
 
-/// Of which groups, and how many of one.
 fn choice(group: &GroupLimits<'_>) -> JobChoice {
     JobChoice {
         from: match group.affinity {
@@ -248,7 +246,7 @@ fn job_ack(done: &Done<'_>) -> JobAck {
     }
 }
 
-/// The token of a command that changes a job.
+/// Reads the optional `token` field.
 pub(super) fn given_token(call: &Call<'_, '_>) -> Option<Token> {
     token(call.fields.text("token").filter(|token| !token.is_empty()))
 }

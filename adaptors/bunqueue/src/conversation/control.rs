@@ -36,10 +36,10 @@ impl Conversation {
                     }
                     Some(Item::Text("completed")) => (Some(JobState::Completed), u32::MAX),
                     Some(Item::Text("failed")) => (Some(JobState::Failed), u32::MAX),
-                    // whoever misspells a state, or gives several, loses nothing
+                    // An unknown state or a list of states must not remove anything.
                     _ => (None, 0),
                 };
-                // nor does who names no age
+                // The same applies if `grace` is missing.
                 let max = grace.map_or(0, |_| max.min(number("limit").unwrap_or(1000)));
                 let grace_ms = grace.map_or(0, |ms| u64::try_from(ms).unwrap_or(0));
                 JobRequest::Clean { queue, grace_ms, state, max }
@@ -103,7 +103,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// Keys of a queue.
+    /// Looks up or releases a deduplication key.
     pub(super) fn key(&mut self, call: &mut Call<'_, '_>) -> Result<(), Refusal> {
         let fields = call.fields;
         let shown = fields.need_text("queue")?;
@@ -119,14 +119,14 @@ impl Conversation {
         Ok(())
     }
 
-    /// The key of a job.
+    /// Releases the deduplication key that a job holds.
     pub(super) fn key_of(&mut self, call: &mut Call<'_, '_>) -> Result<(), Refusal> {
         let own = id(&call.fields.need_key("id")?);
         self.ask(call, Beside::Nothing, false, JobRequest::FreeKeyOf(own));
         Ok(())
     }
 
-    /// Other data for a job: its message is read first, since everything else of it stays.
+    /// Starts an Update by fetching the job, whose name and options must be preserved.
     pub(super) fn update(&mut self, call: &mut Call<'_, '_>) -> Result<(), Refusal> {
         let own = call.fields.need_key("id")?;
         let data = checked_data(call.fields)?;
@@ -134,7 +134,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// The message of a job that gets other data was read.
+    /// Continues an Update by submitting the rebuilt frame.
     pub(super) fn rewrite(
         &mut self,
         req_id: &ReqId,

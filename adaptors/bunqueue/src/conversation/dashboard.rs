@@ -1,4 +1,4 @@
-//! What dashboards ask for: everything at a glance, all queues, and one queue, which takes several questions to the broker.
+//! Dashboard commands. DashboardQueue combines the replies to several broker requests.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
@@ -17,7 +17,7 @@ use crate::limits::{DASHBOARD_DEAD_MAX, DASHBOARD_JOBS_MAX};
 use crate::measures::{Histogram, MEASURES, Process};
 use crate::reply::{ReqId, put_data, put_error};
 
-/// Lists of jobs that a queue's page can have, and which of them are held back with it.
+/// The job lists of a queue's page: name, state, and whether the list shows paused jobs.
 const LISTS: [(&str, JobState, bool); 4] = [
     ("waiting", JobState::Waiting, false),
     ("active", JobState::Active, false),
@@ -25,22 +25,22 @@ const LISTS: [(&str, JobState, bool); 4] = [
     ("paused", JobState::Waiting, true),
 ];
 
-/// What is known of a queue so far.
+/// The data collected so far for a DashboardQueue reply.
 #[derive(Debug)]
 pub(super) struct Page {
     shown: String,
     queue: Name,
-    /// Jobs of each list; None: no lists are wanted.
+    /// The length of each job list, or `None` if the client did not request lists.
     jobs_max: Option<u32>,
     queue_figures: Option<JobQueueFigures>,
     priorities: Vec<(i32, u64)>,
-    /// The first of the dead; None: not asked for yet.
+    /// The first DLQ entries, once they have been fetched.
     dead: Option<Vec<JobInfo>>,
     lists: Vec<Vec<JobInfo>>,
 }
 
 impl Page {
-    /// The next question; None: everything is known.
+    /// Returns the request for the next job list, or `None` if the page is complete.
     fn next(&self) -> Option<JobRequest> {
         let queue = self.queue.clone();
         Some(match (self.jobs_max, self.lists.len()) {
@@ -67,7 +67,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// Something more is known of a queue.
+    /// Adds a broker reply to the page, then requests the next part or sends the page.
     pub(super) fn next_part(
         &mut self,
         req_id: &ReqId,
@@ -103,7 +103,7 @@ impl Conversation {
         out.request(number, Request::Job(Box::new(request)));
     }
 
-    /// Everything at a glance, or all queues.
+    /// Replies to DashboardOverview or DashboardQueues.
     pub(super) fn overview(
         req_id: &ReqId,
         waiting: &Waiting,
@@ -191,7 +191,7 @@ fn put_latency(map: &mut MapWriter<'_>) {
     latency.end();
 }
 
-/// Sizes of what the original keeps in memory. What there is no such thing of here is 0.
+/// Returns the sizes of bunqueue's in-memory collections. Those without an equivalent are 0.
 pub(crate) fn collections(figures: &JobFigures, sums: &Sums) -> [(&'static str, u64); 15] {
     let queued = sums.waiting + sums.prioritized;
     [

@@ -1,4 +1,4 @@
-//! What happens to jobs, as event packets.
+//! Encodes job events for clients that sent SubscribeEvents.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{JobEvent, JobEventKind};
@@ -7,7 +7,6 @@ use crate::adaptor::data_of;
 use crate::job::ms;
 use crate::reply::put_event;
 
-/// Writes an event of the queue that the client watches.
 pub(crate) fn put(event: &JobEvent, out: &mut Outbound) {
     let word = match &event.kind {
         JobEventKind::Pushed => "pushed",

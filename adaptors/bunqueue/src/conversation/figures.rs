@@ -1,4 +1,4 @@
-//! Stats, Metrics, TrimEvents and the like: figures as replies. `prometheus` and `dashboard` write the longer ones.
+//! Statistics and maintenance commands, such as Stats, Metrics and TrimEvents.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{DeadFigures, JobFigures, JobHistory, JobReason, JobRequest};
@@ -11,11 +11,11 @@ use crate::limits::SAFE_INTEGER_MAX;
 use crate::measures::{MEASURES, Process, Transport};
 use crate::reply::{ReqId, put_data, put_ok};
 
-/// The reasons that a count of dead jobs names, in the order of the original.
+/// The keys of `byReason` in DLQ statistics, in bunqueue's order.
 pub(crate) const REASONS: [&str; 7] =
     ["explicit_fail", "max_attempts_exceeded", "timeout", "stalled", "ttl_expired", "worker_lost", "unknown"];
 
-/// Jobs of all queues.
+/// Job counts summed over all queues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Sums {
     pub(crate) waiting: u64,
@@ -43,12 +43,12 @@ impl Sums {
     }
 }
 
-/// Hundredths as a number.
+/// Converts a fixed-point value with two decimals to a float.
 pub(crate) fn hundredths(count: u64) -> f64 {
     count as f64 / 100.0
 }
 
-/// A whole number that is not negative, if given.
+/// Reads an optional non-negative integer.
 fn natural(fields: &Fields<'_>, name: &str) -> Result<Option<i64>, Refusal> {
     match fields.item(name) {
         None => Ok(None),
@@ -95,7 +95,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// Figures of all queues, as the command wants them.
+    /// Formats vhost statistics for the command that requested them.
     pub(super) fn figures(req_id: &ReqId, waiting: &Waiting, figures: &JobFigures, out: &mut Outbound) {
         let sums = Sums::of(figures);
         match waiting.op {
@@ -132,7 +132,7 @@ impl Conversation {
         }
     }
 
-    /// How many jobs of a queue ended in which minute.
+    /// Replies with a queue's finished jobs per minute.
     pub(super) fn history(req_id: &ReqId, waiting: &Waiting, history: &JobHistory, out: &mut Outbound) {
         let (start, end) = match waiting.with {
             Beside::Range(start, end) => (start, end),
@@ -153,7 +153,6 @@ impl Conversation {
         });
     }
 
-    /// Dead jobs of a queue in numbers.
     pub(super) fn dead_figures(req_id: &ReqId, waiting: &Waiting, dead: &DeadFigures, out: &mut Outbound) {
         let count = |of: &(JobReason, u64), wanted: &str| if reason(of.0) == wanted { of.1 } else { 0 };
         put_data(req_id, out, |map| {

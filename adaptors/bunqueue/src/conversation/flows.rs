@@ -1,4 +1,4 @@
-//! Jobs that need each other: PUSHF, parents and children, and what children came to.
+//! Flow commands: PUSHF, parent-child links and child results.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{ChildEnd, ChildOutcome, JobError, JobInfo, JobRequest};
@@ -24,7 +24,6 @@ impl Conversation {
         Ok(())
     }
 
-    /// The jobs of a flow, as they were made.
     pub(super) fn flow_pushed(&self, req_id: &ReqId, jobs: &[JobInfo], out: &mut Outbound) {
         put_data(req_id, out, |map| {
             let buffer = map.name("jobs");
@@ -48,7 +47,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// What children came to, by queue and id.
+    /// Replies with the results or errors of a job's children, keyed by `queue:id`.
     pub(super) fn children(req_id: &ReqId, waiting: &Waiting, ends: &[ChildEnd], out: &mut Outbound) {
         let put = |map: &mut crate::codec::MapWriter<'_>| {
             let mut values = map.map("values");
@@ -72,7 +71,7 @@ impl Conversation {
     }
 }
 
-/// What is wrong with a job's parent, children or group, in the words of the original; None: something else.
+/// Returns bunqueue's message for a dependency or group error, or `None` for other errors.
 pub(super) fn wrong_ties(error: &JobError, op: Op) -> Option<String> {
     Some(match error {
         JobError::NoNeed { at, id } if op == Op::PushBatch => {

@@ -1,4 +1,4 @@
-//! Groups of a queue's jobs.
+//! Commands for job groups.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{JobGroup, JobGroupChange, JobGroupInfo, JobRequest};
@@ -9,7 +9,7 @@ use crate::commands::{Fields, Op, Refusal, check_group_id, checked_queue};
 use crate::job::ms;
 use crate::reply::{ReqId, put_data, put_done};
 
-/// What the time left of a rate is when nothing counts.
+/// The TTL reported when no rate limit window is open.
 const NO_RATE: i64 = -2;
 
 impl Conversation {
@@ -46,7 +46,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// A group was changed, or was so before; or jobs in groups were counted.
+    /// Replies to a command for which `returns_count` is true.
     pub(super) fn group_changed(req_id: &ReqId, waiting: &Waiting, count: u64, out: &mut Outbound) {
         match waiting.op {
             Op::PauseGroup | Op::ResumeGroup => {
@@ -60,7 +60,6 @@ impl Conversation {
         }
     }
 
-    /// A group as it is.
     pub(super) fn group_shown(req_id: &ReqId, waiting: &Waiting, group: &JobGroupInfo, out: &mut Outbound) {
         let rules = &group.rules;
         put_data(req_id, out, |map| match waiting.op {
@@ -82,7 +81,7 @@ impl Conversation {
     }
 }
 
-/// The command is about groups, and answered by a number.
+/// Returns whether `op` is a group command that the broker answers with a count.
 pub(super) fn counts(op: Op) -> bool {
     matches!(
         op,
@@ -97,7 +96,7 @@ pub(super) fn counts(op: Op) -> bool {
     )
 }
 
-/// How long nothing of the group is handed out.
+/// Returns how long the group remains rate limited.
 fn rest_ms(group: &JobGroupInfo, waiting: &Waiting) -> i64 {
     if let Some(rest_ms) = group.rest_ms {
         return ms(rest_ms);
@@ -109,7 +108,7 @@ fn rest_ms(group: &JobGroupInfo, waiting: &Waiting) -> i64 {
     }
 }
 
-/// A number from 1 on.
+/// Reads a required positive integer.
 fn number(fields: &Fields<'_>, name: &str) -> Result<u64, Refusal> {
     match fields.positive(name, name)? {
         Some(number) => Ok(number.unsigned_abs()),

@@ -1,4 +1,4 @@
-//! How fast the jobs of a queue are handed out, and how many at once.
+//! Commands for a queue's rate and concurrency limits.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{JobLimits, JobRate, JobRequest};
@@ -9,7 +9,7 @@ use crate::commands::{Fields, Op, Refusal, any_queue};
 use crate::job::ms;
 use crate::reply::{ReqId, put_data};
 
-/// What the time left of a rate is when there is no rate, and when it has no end.
+/// Values of `rateLimitTtl` for a queue without a rate limit, and for a limit that never expires.
 const NO_RATE: i64 = -2;
 const NO_END: i64 = -1;
 
@@ -31,7 +31,6 @@ impl Conversation {
         Ok(())
     }
 
-    /// What limits a queue.
     pub(super) fn limits(req_id: &ReqId, limits: &JobLimits, out: &mut Outbound) {
         put_data(req_id, out, |map| {
             let mut map = map.map("limits");
@@ -53,7 +52,6 @@ impl Conversation {
     }
 }
 
-/// How many, at least 1.
 fn limit(fields: &Fields<'_>) -> Result<u32, Refusal> {
     let limit = fields.lenient("limit").ok_or("limit must be a finite number")?;
     u32::try_from(limit).ok().filter(|limit| *limit > 0).ok_or("limit must be at least 1".into())

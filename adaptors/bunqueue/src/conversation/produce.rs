@@ -19,7 +19,7 @@ use crate::commands::{
 use crate::links::parent_queue;
 use crate::reply::{ReqId, put_ok};
 
-/// The parent of a job that is linked to it later.
+/// The placeholder parent id of a child that the client links later with UpdateParent.
 const PENDING: &str = "pending";
 
 impl Conversation {
@@ -67,7 +67,6 @@ pub(crate) fn new_job(queue: &Name, job: &JobInput<'_>, fields: &Fields<'_>) -> 
         return Err(format!("Job cannot depend on itself: {id}").into());
     }
     let parent_queue = job.parent_id.and_then(|parent| parent_queue(&job.data, parent));
-    // clients that link parents later call them that until then
     let parent_queue = parent_queue.filter(|_| job.parent_id != Some(PENDING));
     if parent_queue.is_some() && own.is_some() && own == job.parent_id {
         return Err("A job cannot be its own parent".into());
@@ -115,7 +114,7 @@ pub(crate) fn new_job(queue: &Name, job: &JobInput<'_>, fields: &Fields<'_>) -> 
     Ok(NewJob { queue, id, frame, delay_ms, created_ms, terms, ties, group })
 }
 
-/// What the death of a job does to its parent. Of several the strongest counts.
+/// Selects how a job's failure affects its parent. The strictest policy wins.
 fn on_death(policies: Policies) -> ChildDeath {
     match policies {
         Policies { fail_parent: true, .. } => ChildDeath::FailsParent,

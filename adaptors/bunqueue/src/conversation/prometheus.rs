@@ -1,4 +1,4 @@
-//! Figures as Prometheus reads them, under the names of the original, so that its dashboards and alerts go on.
+//! The Prometheus exposition. It uses bunqueue's metric names, so that existing dashboards and alerts work.
 
 use std::fmt::{Display, Write as _};
 
@@ -12,7 +12,7 @@ use crate::hook;
 use crate::limits::PROMETHEUS_QUEUES_MAX;
 use crate::measures::{Histogram, MEASURES, Process, Transport};
 
-/// Names of what there is not here: scheduled backups. Always 0.
+/// Metrics of scheduled backups, which are not supported and always report 0.
 const NO_BACKUP: [(&str, &str, &str); 14] = [
     ("enabled", "gauge", "Whether scheduled backups are enabled"),
     ("scheduler_running", "gauge", "Whether the timer of backups runs"),
@@ -30,14 +30,14 @@ const NO_BACKUP: [(&str, &str, &str); 14] = [
     ("last_size_bytes", "gauge", "Size of the last backup"),
 ];
 
-/// Text in the exposition format that is being written.
+/// A writer for the text exposition format.
 #[derive(Default)]
 struct Page(String);
 
 impl Page {
     fn head(&mut self, name: &str, kind: &str, help: &str) {
         let gap = if self.0.is_empty() { "" } else { "\n" };
-        // writing to a string cannot fail
+        // Writing to a `String` cannot fail.
         let _ = writeln!(self.0, "{gap}# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
@@ -62,7 +62,7 @@ impl Page {
     }
 }
 
-/// All of it.
+/// Renders all metrics.
 pub(crate) fn text(figures: &JobFigures, sums: &Sums) -> String {
     let mut page = Page::default();
     for (what, help, count) in [
@@ -149,7 +149,7 @@ fn workers(page: &mut Page, figures: &JobFigures) {
     }
 }
 
-/// Gives how many queues are shown.
+/// Writes the per-queue series and returns the number of queues included.
 fn by_queue(page: &mut Page, figures: &JobFigures) -> usize {
     let shown = figures.queues.iter().take(PROMETHEUS_QUEUES_MAX);
     type Count = fn(&JobCounts) -> u64;

@@ -1,4 +1,4 @@
-//! Questions about one job or one queue.
+//! Read-only commands for jobs and queues.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
@@ -13,7 +13,7 @@ use crate::job::{With, ms, put_dead, put_job, reason, state, word};
 use crate::limits::{JOB_WAIT_MS_MAX, LIST_JOBS_MAX};
 use crate::reply::{ReqId, put_data, put_error, put_ok};
 
-/// A state that is only a view: ready jobs of a queue that is held back.
+/// The virtual state of ready jobs in a paused queue.
 const PAUSED: &str = "paused";
 
 impl Conversation {
@@ -42,7 +42,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// What is known of a job but its message.
+    /// Replies to a query that needs a job's metadata but not its data.
     pub(super) fn peeked(
         req_id: &ReqId,
         waiting: &Waiting,
@@ -105,7 +105,7 @@ impl Conversation {
         }
         let fields = call.fields;
         let shown = fields.need_text("queue")?;
-        // a name that no queue can have is that of an empty one
+        // An invalid name is treated as an empty queue.
         let queue = any_queue(fields)?.unwrap_or_else(|| Name::from_static("amq.no.such.queue"));
         let number = |name, absent| {
             fields.lenient(name).map_or(absent, |n| u32::try_from(n.max(0)).unwrap_or(u32::MAX))
@@ -116,7 +116,7 @@ impl Conversation {
                 let is_ascending = fields.item("asc").is_none() || fields.is_truthy("asc");
                 JobRequest::List(JobList {
                     queue,
-                    // none that is known: nothing is in it
+                    // A filter with only unknown states matches nothing.
                     max: match &states {
                         Some((states, false)) if states.is_empty() => 0,
                         _ => number("limit", 100),
@@ -147,7 +147,7 @@ impl Conversation {
             Op::GetCountsPerPriority => JobRequest::Priorities(queue),
             _ => JobRequest::Counts(queue),
         };
-        // asked for beside other states, each job says its own
+        // If "paused" is one of several states, each job reports its actual state.
         let with = match call.op == Op::GetJobs && fields.text("state") == Some(PAUSED) {
             true => Beside::HeldBack,
             false => Beside::Queue(shown.into()),
@@ -156,12 +156,12 @@ impl Conversation {
         Ok(())
     }
 
-    /// Jobs, with their messages.
+    /// Replies with one job or a list of jobs, including their data.
     pub(super) fn shown(&self, req_id: &ReqId, waiting: &Waiting, jobs: &[JobInfo], out: &mut Outbound) {
         let is_legacy = self.is_legacy;
         match waiting.op {
             Op::GetJob | Op::GetJobByCustomId => {
-                // an id that was given is free again when its job has ended
+                // A custom id is released when its job finishes.
                 let is_held = |job: &&JobInfo| {
                     job.job.is_named && !matches!(job.state, JobState::Completed | JobState::Failed)
                 };
@@ -201,7 +201,6 @@ impl Conversation {
         }
     }
 
-    /// Jobs of a queue by priority.
     pub(super) fn by_priority(req_id: &ReqId, waiting: &Waiting, counts: &[(i32, u64)], out: &mut Outbound) {
         put_ok(req_id, out, |map| {
             if let Beside::Queue(queue) = &waiting.with {
@@ -215,7 +214,6 @@ impl Conversation {
         });
     }
 
-    /// Jobs of a queue by state.
     pub(super) fn counted(req_id: &ReqId, waiting: &Waiting, counts: &JobCounts, out: &mut Outbound) {
         let number = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         match waiting.op {
@@ -244,7 +242,7 @@ impl Conversation {
     }
 }
 
-/// The states that a list is asked for, and whether "paused" is among them; None: any. Words that are no state are in none.
+/// Parses the state filter, ignoring unknown names. The flag is set if it includes "paused".
 fn states<'a>(fields: &Fields<'a>) -> Result<Option<(Vec<JobState>, bool)>, Refusal> {
     let words = match fields.item("state").unwrap_or(Item::Nil) {
         Item::Text(text) => vec![text],
@@ -260,7 +258,7 @@ fn states<'a>(fields: &Fields<'a>) -> Result<Option<(Vec<JobState>, bool)>, Refu
     Ok(Some((words.iter().filter_map(|word| state(word)).collect(), words.contains(&PAUSED))))
 }
 
-/// Which dead jobs a filter means; None: none, since no job here dies for such a reason.
+/// Parses a DLQ filter. Returns `None` if it names a reason that never occurs and so matches nothing.
 pub(super) fn dead_filter(filter: &Fields<'_>) -> Option<DeadFilter> {
     const REASONS: [JobReason; 5] = [
         JobReason::Explicit,

@@ -1,4 +1,4 @@
-//! Cron, CronGet, CronList and CronDelete: jobs by the clock.
+//! Schedule commands: Cron, CronGet, CronList and CronDelete.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::commands::{Fields, JobInput, Op, Refusal, checked_queue, warn_ignored
 use crate::job::ms;
 use crate::reply::{ReqId, put_done, put_error, put_ok};
 
-/// Fields of a schedule that are fields of its jobs, and what they are called there.
+/// Each job field and the schedule field that supplies it.
 const OF_JOB: [(&str, &str); 5] = [
     ("name", "jobName"),
     ("data", "data"),
@@ -21,7 +21,7 @@ const OF_JOB: [(&str, &str); 5] = [
     ("uniqueKey", "uniqueKey"),
     ("dedup", "dedup"),
 ];
-/// Those in `jobOptions`.
+/// The job fields that `jobOptions` can supply.
 const OPTIONS: [(&str, &str); 7] = [
     ("maxAttempts", "maxAttempts"),
     ("backoff", "backoff"),
@@ -53,7 +53,6 @@ impl Conversation {
         Ok(())
     }
 
-    /// Schedules as they are.
     pub(super) fn scheduled(req_id: &ReqId, waiting: &Waiting, found: &[Arc<Schedule>], out: &mut Outbound) {
         if waiting.op == Op::CronList {
             return put_ok(req_id, out, |map| {
@@ -74,7 +73,6 @@ impl Conversation {
         });
     }
 
-    /// One is gone, or was not there.
     pub(super) fn unscheduled(req_id: &ReqId, count: u64, out: &mut Outbound) {
         if count == 0 { put_error(req_id, NOT_FOUND, out) } else { put_done(req_id, out) }
     }
@@ -82,7 +80,7 @@ impl Conversation {
 
 const NOT_FOUND: &str = "Cron job not found";
 
-/// The name of a schedule, what it makes and when, and whether the name of its jobs came in their data.
+/// Parses a schedule. Returns its name, its definition, and whether the job name was inside the data.
 pub(crate) fn new_schedule(fields: &Fields<'_>) -> Result<(Arc<str>, NewSchedule, bool), Refusal> {
     let name = fields.need_text("name")?;
     let queue = checked_queue(fields)?;
@@ -98,7 +96,7 @@ pub(crate) fn new_schedule(fields: &Fields<'_>) -> Result<(Arc<str>, NewSchedule
     let mut job = new_job(&queue, &job, &of_job)?;
     let is_false = |name: &str| fields.item(name) == Some(Item::Bool(false));
     if job.terms.unique.is_none() && !is_false("preventOverlap") {
-        // held until the job has ended: no other one of this schedule is made before
+        // A job holds this key until it finishes, which prevents overlapping runs.
         let key = Arc::from(format!("cron:{name}"));
         let unique = JobUnique { key, until_ms: None, ttl_ms: None, extend: false, replace: false };
         job.terms.unique = Some(unique);
@@ -134,7 +132,7 @@ fn timing(fields: &Fields<'_>) -> Result<Timing, Refusal> {
     Ok(Timing::Every(every.ok_or(wrong)?))
 }
 
-/// What dashboards show of a schedule.
+/// Writes the fields that dashboards show.
 pub(super) fn put_times(map: &mut MapWriter<'_>, schedule: &Schedule) {
     map.text("name", &schedule.name);
     map.text("queue", &schedule.what.queue);
@@ -167,12 +165,12 @@ fn put_schedule(map: &mut MapWriter<'_>, schedule: &Schedule) {
     map.int("priority", i64::from(what.terms.priority));
 }
 
-/// What is wrong with an expression, in the words of the original.
+/// Returns bunqueue's message for an invalid cron expression.
 pub(super) fn wrong_pattern(error: &PatternError) -> String {
     format!("Invalid cron expression: {}", why_wrong(error))
 }
 
-/// The same without what it is of.
+/// Returns the part of the message that follows its prefix.
 pub(super) fn why_wrong(error: &PatternError) -> String {
     match error {
         PatternError::Fields(_) => {

@@ -7,11 +7,10 @@ use crate::commands::Refusal;
 use crate::job::ms;
 use crate::reply::{put_data, put_ok};
 
-/// Version of the protocol; a client that declares less looks for a job's name in its data.
+/// Clients that declare an older version expect a job's name inside its data.
 const PROTOCOL_VERSION: i64 = 3;
-/// What the original can do, and this too.
 const CAPABILITIES: [&str; 2] = ["pipelining", "separate-job-name"];
-/// Names that clients may look for.
+/// The server identity that clients may check.
 const SERVER: &str = "bunqueue";
 pub(crate) const VERSION: &str = "2.9.5";
 

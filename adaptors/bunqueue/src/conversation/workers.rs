@@ -1,4 +1,4 @@
-//! Workers that register.
+//! Worker registration, heartbeats and listing.
 
 use std::sync::Arc;
 
@@ -88,7 +88,7 @@ impl Conversation {
     }
 }
 
-/// A worker was heard a moment ago.
+/// Returns whether the worker has sent a recent heartbeat.
 pub(crate) fn is_active(worker: &JobWorker, now_ms: u64) -> bool {
     now_ms.saturating_sub(worker.seen_ms) < WORKER_ACTIVE_MS
 }

@@ -1,5 +1,4 @@
-//! What is wrong with a web hook's URL, in the words of the original. Judges text alone: which address a name leads to is judged when
-//! something is sent, by the guard.
+//! Validates webhook URLs at registration. The SSRF guard checks resolved addresses at delivery time.
 
 use std::net::IpAddr;
 
@@ -8,7 +7,7 @@ use framegate_adaptor_api::post::{Guard, Sink};
 use crate::commands::units;
 use crate::limits::HOOK_URL_UNITS_MAX;
 
-/// None: nothing is.
+/// Returns bunqueue's error message if `url` is not allowed.
 pub(crate) fn wrong_url(url: &str, guard: &Guard) -> Option<String> {
     if url.is_empty() {
         return Some("Webhook URL is required".to_owned());
@@ -53,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_are_judged_in_the_words_of_the_original() {
+    fn invalid_urls_get_bunqueue_error_messages() {
         let judge = |url: &str| wrong_url(url, &Guard::default());
         for url in ["https://93.184.216.34/hook", "http://a.example:8080/x?y=1", "https://[2606:4700::1111]/"]
         {
@@ -89,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_operator_lists_is_allowed() {
+    fn configured_addresses_are_allowed() {
         let guard = Guard::new(vec!["127.0.0.0/8".parse().unwrap()]);
         assert_eq!(wrong_url("http://127.0.0.1:9/x", &guard), None);
         assert_eq!(wrong_url("http://localhost:9/x", &guard), None);

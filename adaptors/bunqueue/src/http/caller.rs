@@ -1,4 +1,4 @@
-//! One HTTP client's way to the broker: runs commands in a conversation of their own, without a connection behind them.
+//! Runs commands for one HTTP request, without a persistent broker connection.
 
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::{Client, Outbound};
@@ -10,13 +10,12 @@ use crate::commands::{Fields, Op};
 use crate::conversation::Conversation;
 use crate::reply::{ReqId, take_payloads};
 
-/// See the top of the file.
 pub(crate) struct Caller {
     client: Client,
     conversation: Conversation,
 }
 
-/// A failure in the words of a reply.
+/// Builds the body of an error reply.
 pub(crate) fn failure(error: &str) -> Value {
     json!({"ok": false, "error": error})
 }
@@ -27,7 +26,7 @@ impl Caller {
         Self { client, conversation }
     }
 
-    /// Runs a command. `fields` is a map as TCP clients send it; so is the reply, without `reqId`.
+    /// Runs a command. `fields` and the reply are MessagePack maps, as over TCP.
     pub(crate) async fn run(&mut self, op: Op, fields: BytesMut) -> Bytes {
         let mut out = Outbound::joined();
         if let Some(Item::Map(map)) = whole(&fields).map(|found| found.raw.item()) {
@@ -41,17 +40,14 @@ impl Caller {
         take_payloads(&mut out).pop().unwrap_or_default()
     }
 
-    /// The same with fields as JSON.
+    /// Like `run`, with the fields given as JSON.
     pub(crate) async fn run_json(&mut self, op: Op, fields: &Value) -> Bytes {
         let mut buffer = BytesMut::new();
         put_json(&mut buffer, fields);
         self.run(op, buffer).await
     }
 
-    /// Figures of all queues.
-    ///
-    /// # Errors
-    /// What the broker answers.
+    /// Fetches the statistics of all queues.
     pub(crate) async fn figures(&self) -> Result<JobFigures, BrokerError> {
         match self.client.call(Request::Job(Box::new(JobRequest::Figures))).await? {
             Reply::Job(JobReply::Figures(figures)) => Ok(*figures),
@@ -66,7 +62,8 @@ impl Caller {
         }
     }
 
-    /// Pulls are made on a connection, which lasts as long as somebody waits for the answer. What was pulled stays held.
+    /// Pulls on a temporary connection, so that dropping the future cancels the wait. Pulled jobs stay
+    /// active.
     async fn pull(&self, request: Request) -> Result<Reply, BrokerError> {
         let (connection, mut outbox) = self.client.connect("bunqueue over HTTP")?;
         connection.submit(vec![(RequestId(1), request)]).await?;

@@ -1,4 +1,4 @@
-//! Fields that routes take beside the texts of their path: where they stand, what they hold, and what they are for. Reads and judges none.
+//! Declares the query and body fields of the HTTP routes.
 
 use crate::limits::{
     ATTEMPTS_MAX, DAY_MS, JOB_WAIT_MS_MAX, PRIORITY_MAX, PULL_JOBS_MAX, PULL_WAIT_MS_MAX, YEAR_MS,
@@ -8,17 +8,16 @@ use crate::limits::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Field {
     pub(crate) name: &'static str,
-    /// Its name in the command. Of several fields for one, the last that is given counts.
+    /// The command field that receives the value. If several fields map to it, the last one present wins.
     pub(crate) of: &'static str,
     pub(crate) place: Place,
     pub(crate) kind: Kind,
-    /// What it is for, in a few words.
+    /// The OpenAPI description.
     pub(crate) about: &'static str,
-    /// The command is refused without it.
     pub(crate) is_needed: bool,
 }
 
-/// Where a field stands.
+/// Where a field appears in the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     Query,
@@ -28,36 +27,36 @@ pub(crate) enum Place {
     WholeBody,
 }
 
-/// What a field holds. In a body null is the same as nothing, unless any JSON will do.
+/// A field's type. In a body, null counts as missing for every type except `Any`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Text, which says something where it is needed.
+    /// A string, which must not be empty if the field is required.
     Text,
-    /// Text that may be empty even so.
+    /// A string that may always be empty.
     Line,
-    /// Text of a format (JSON Schema).
+    /// A string with a JSON Schema format.
     Format(&'static str),
     Number,
-    /// A number between two bounds; the command judges it.
+    /// A number in an inclusive range, validated by the command.
     Between(i64, i64),
-    /// The same without fractions.
+    /// An integer in an inclusive range, validated by the command.
     Whole(i64, i64),
-    /// Whatever JavaScript takes for true; in a query only `true`.
+    /// A truthy or falsy value. In a query, only `true` is true.
     Flag,
     /// Any JSON.
     Any,
     Texts,
     /// A list of anything.
     List,
-    /// An object; its shape has this name (`shapes`).
+    /// An object with the named schema.
     Object(&'static str),
-    /// What a shape of this name says; the command judges it.
+    /// A value with the named schema, validated by the command.
     Of(&'static str),
-    /// Texts with commas between them, as often as they come.
+    /// Comma-separated strings. The parameter may be repeated.
     Words,
-    /// A job's name; what is no text is the usual one.
+    /// A job name. Any value other than a string selects the default name.
     JobName,
-    /// Jobs as in PUSHB, each with its name beside its data.
+    /// The jobs of a PUSHB.
     Jobs,
 }
 
@@ -70,7 +69,7 @@ pub(super) const fn body(name: &'static str, kind: Kind, about: &'static str) ->
 }
 
 impl Field {
-    /// Another name for a field of the command.
+    /// Makes this field an alias of the command field `name`.
     pub(super) const fn of(self, name: &'static str) -> Self {
         Self { of: name, ..self }
     }
@@ -81,25 +80,24 @@ impl Field {
 }
 
 const fn config(shape: &'static str) -> Field {
-    Field { place: Place::WholeBody, ..body("config", Kind::Object(shape), "What is to be other").needed() }
+    Field { place: Place::WholeBody, ..body("config", Kind::Object(shape), "The settings to change").needed() }
 }
 
-/// A time in ms.
+/// A duration in ms.
 const fn ms(max: i64) -> Kind {
     Kind::Between(0, max)
 }
 
-/// How many of something, at least one.
 const SOME: Kind = Kind::Between(1, u32::MAX as i64);
 
 pub(super) const TOKEN: Field = body("token", Kind::Text, "The token of the job's lock, if it has one");
-pub(super) const DELAY: Field = body("delay", ms(YEAR_MS), "How long the job waits, in ms");
-pub(super) const IDS: Field = body("ids", Kind::Texts, "The jobs").needed();
-pub(super) const TOKENS: Field = body("tokens", Kind::List, "Tokens of their locks, in the same order");
-pub(super) const LOCK: Field = body("duration", Kind::Number, "How long the lock holds from now on, in ms");
-pub(super) const MESSAGE: Field = body("message", Kind::Line, "A text");
-const LIMIT: Field = query("limit", Kind::Number, "How many at most");
-const OFFSET: Field = query("offset", Kind::Number, "How many to pass over");
+pub(super) const DELAY: Field = body("delay", ms(YEAR_MS), "The delay in ms");
+pub(super) const IDS: Field = body("ids", Kind::Texts, "The job ids").needed();
+pub(super) const TOKENS: Field = body("tokens", Kind::List, "The lock tokens, in the order of `ids`");
+pub(super) const LOCK: Field = body("duration", Kind::Number, "The new lock duration in ms");
+pub(super) const MESSAGE: Field = body("message", Kind::Line, "The message");
+const LIMIT: Field = query("limit", Kind::Number, "The maximum number of items");
+const OFFSET: Field = query("offset", Kind::Number, "The number of items to skip");
 
 pub(super) const STALLS: &[Field] = &[config("StallConfig")];
 pub(super) const DEATHS: &[Field] = &[config("DlqConfig")];
@@ -115,105 +113,105 @@ pub(super) const STATES: &[Field] = &[
 pub(super) const PULL: &[Field] =
     &[query("timeout", ms(PULL_WAIT_MS_MAX), "How long to wait for a job, in ms")];
 pub(super) const PULLS: &[Field] = &[
-    body("count", Kind::Whole(1, PULL_JOBS_MAX), "How many at most"),
-    body("timeout", ms(PULL_WAIT_MS_MAX), "How long to wait for the first one, in ms"),
-    body("owner", Kind::Text, "Who takes them; each has a lock then"),
-    body("lockTtl", Kind::Number, "How long the locks hold, in ms"),
+    body("count", Kind::Whole(1, PULL_JOBS_MAX), "The maximum number of items"),
+    body("timeout", ms(PULL_WAIT_MS_MAX), "How long to wait for the first job, in ms"),
+    body("owner", Kind::Text, "The worker name; if set, each job is locked"),
+    body("lockTtl", Kind::Number, "The lock duration in ms"),
 ];
 pub(super) const WAIT: &[Field] = &[body("timeout", ms(JOB_WAIT_MS_MAX), "How long to wait, in ms")];
 
-/// Of a job; in a batch `jobId` is called `customId`.
+/// The fields of a job. In a batch, `jobId` is called `customId`.
 pub(super) const JOB: &[Field] = &[
-    body("name", Kind::JobName, "What kind of job it is"),
-    body("data", Kind::Any, "What the worker gets"),
-    body("priority", Kind::Whole(-PRIORITY_MAX, PRIORITY_MAX), "Higher ones first; in a group lower ones"),
+    body("name", Kind::JobName, "The job name"),
+    body("data", Kind::Any, "The job payload"),
+    body("priority", Kind::Whole(-PRIORITY_MAX, PRIORITY_MAX), "Higher runs first; in a group, lower runs first"),
     DELAY,
     body("attempts", Kind::Whole(1, ATTEMPTS_MAX), "").of("maxAttempts"),
-    body("maxAttempts", Kind::Whole(1, ATTEMPTS_MAX), "How often it is tried"),
-    body("backoff", Kind::Of("Backoff"), "How long the next attempt waits"),
+    body("maxAttempts", Kind::Whole(1, ATTEMPTS_MAX), "The maximum number of attempts"),
+    body("backoff", Kind::Of("Backoff"), "The delay between attempts"),
     body("timeout", ms(DAY_MS), "How long an attempt may take, in ms"),
-    body("jobId", Kind::Of("JobId"), "Its id; a live job that has it is answered instead"),
-    body("removeOnComplete", Kind::Flag, "Nothing is kept of it once it is completed"),
-    body("removeOnFail", Kind::Flag, "Nothing is kept of it once it is dead"),
-    body("durable", Kind::Flag, "Shown again; every job is durable"),
-    body("ttl", ms(YEAR_MS), "How long it is good for, in ms"),
-    body("uniqueKey", Kind::Text, "While a job of the queue has it there is no other one"),
-    body("groupId", Kind::Of("GroupId"), "Its group; groups take turns"),
+    body("jobId", Kind::Of("JobId"), "A custom id; an unfinished job with this id is returned instead"),
+    body("removeOnComplete", Kind::Flag, "Removes the job when it completes"),
+    body("removeOnFail", Kind::Flag, "Removes the job after its final failure"),
+    body("durable", Kind::Flag, "Stored only; every job is durable"),
+    body("ttl", ms(YEAR_MS), "The time to live in ms"),
+    body("uniqueKey", Kind::Text, "The deduplication key within the queue"),
+    body("groupId", Kind::Of("GroupId"), "The job's group; groups are served round-robin"),
     body("dependsOn", Kind::Texts, "Jobs that must be completed first"),
-    body("tags", Kind::Texts, "Shown again"),
-    body("lifo", Kind::Flag, "Before older ones of its priority"),
-    body("repeat", Kind::Object("Repeat"), "Another one follows when it is completed"),
+    body("tags", Kind::Texts, "Labels stored with the job"),
+    body("lifo", Kind::Flag, "Runs before older jobs of the same priority"),
+    body("repeat", Kind::Object("Repeat"), "Schedules a successor when the job completes"),
 ];
 
 pub(super) const CRON: &[Field] = &[
-    body("name", Kind::Text, "Its name; the schedule that has it is changed").needed(),
-    body("jobName", Kind::JobName, "Name of its jobs"),
-    body("queue", Kind::Of("QueueName"), "Where they go").needed(),
-    body("data", Kind::Any, "Their data"),
+    body("name", Kind::Text, "The schedule name; an existing schedule is updated").needed(),
+    body("jobName", Kind::JobName, "The job name"),
+    body("queue", Kind::Of("QueueName"), "The target queue").needed(),
+    body("data", Kind::Any, "The job payload"),
     body(
         "schedule",
         Kind::Format("cron"),
         "A cron expression of five or six fields, or @hourly and the like",
     ),
-    body("repeatEvery", Kind::Number, "Instead: ms between two jobs"),
-    body("priority", Kind::Whole(-PRIORITY_MAX, PRIORITY_MAX), "Their priority"),
-    body("maxLimit", Kind::Number, "How many times it has"),
-    body("timezone", Kind::Format("timezone"), "IANA name of the zone that the expression is meant in"),
-    body("uniqueKey", Kind::Text, "Their key"),
-    body("dedup", Kind::Object("Dedup"), "What becomes of a job whose key is held"),
-    body("skipMissedOnRestart", Kind::Flag, "False: one job for all times that were missed"),
-    body("immediately", Kind::Flag, "The first time is now"),
-    body("skipIfNoWorker", Kind::Flag, "Only while somebody serves the queue"),
-    body("preventOverlap", Kind::Flag, "False: also while the last job is not done"),
-    body("jobOptions", Kind::Object("CronJobOptions"), "More about the jobs"),
+    body("repeatEvery", Kind::Number, "An interval in ms, as an alternative to `schedule`"),
+    body("priority", Kind::Whole(-PRIORITY_MAX, PRIORITY_MAX), "The job priority"),
+    body("maxLimit", Kind::Number, "The maximum number of runs"),
+    body("timezone", Kind::Format("timezone"), "The IANA time zone of the expression"),
+    body("uniqueKey", Kind::Text, "The deduplication key"),
+    body("dedup", Kind::Object("Dedup"), "How duplicates are handled"),
+    body("skipMissedOnRestart", Kind::Flag, "If false, missed runs produce one job"),
+    body("immediately", Kind::Flag, "Starts the first run immediately"),
+    body("skipIfNoWorker", Kind::Flag, "Skips runs while the queue has no worker"),
+    body("preventOverlap", Kind::Flag, "If false, runs even if the previous job is unfinished"),
+    body("jobOptions", Kind::Object("CronJobOptions"), "Additional job options"),
 ];
 
 pub(super) const WORKER: &[Field] = &[
-    body("name", Kind::Text, "Its name").needed(),
-    body("queues", Kind::Texts, "Queues that it serves").needed(),
-    body("concurrency", Kind::Number, "How many jobs it works on at once"),
-    body("workerId", Kind::Text, "Its id; without one it gets one"),
-    body("hostname", Kind::Text, "Where it runs"),
-    body("pid", Kind::Number, "Its process"),
-    body("startedAt", Kind::Number, "Since when, in ms"),
+    body("name", Kind::Text, "The worker name").needed(),
+    body("queues", Kind::Texts, "The queues that the worker consumes").needed(),
+    body("concurrency", Kind::Number, "The number of concurrent jobs"),
+    body("workerId", Kind::Text, "The worker id; generated if omitted"),
+    body("hostname", Kind::Text, "The host name"),
+    body("pid", Kind::Number, "The process id"),
+    body("startedAt", Kind::Number, "The start time in Unix ms"),
 ];
 pub(super) const BEAT: &[Field] = &[
-    body("activeJobs", Kind::Number, "Jobs that it works on"),
-    body("processed", Kind::Number, "Jobs that it has completed"),
-    body("failed", Kind::Number, "Jobs that it has failed"),
+    body("activeJobs", Kind::Number, "The number of active jobs"),
+    body("processed", Kind::Number, "The number of completed jobs"),
+    body("failed", Kind::Number, "The number of failed jobs"),
 ];
 
 pub(super) const WEB_HOOK: &[Field] = &[
-    body("url", Kind::Format("uri"), "Where events are sent").needed(),
-    body("events", Kind::Of("WebhookEvents"), "Which ones").needed(),
-    body("queue", Kind::Text, "Only those of this queue"),
-    body("secret", Kind::Text, "Signs them"),
+    body("url", Kind::Format("uri"), "The target URL").needed(),
+    body("events", Kind::Of("WebhookEvents"), "The events to deliver").needed(),
+    body("queue", Kind::Text, "Restricts events to this queue"),
+    body("secret", Kind::Text, "The HMAC signing secret"),
 ];
 
 pub(super) const CLEAN: &[Field] = &[
-    body("grace", Kind::Number, "Only jobs that are older, in ms"),
-    body("state", Kind::Text, "Only jobs in this state; without it those that wait"),
-    body("limit", Kind::Number, "How many at most"),
+    body("grace", Kind::Number, "The minimum job age in ms"),
+    body("state", Kind::Text, "The state to clean; defaults to waiting jobs"),
+    body("limit", Kind::Number, "The maximum number of items"),
 ];
 pub(super) const RATE: &[Field] = &[
-    body("limit", SOME, "So many jobs").needed(),
-    body("duration", Kind::Number, "In so many ms"),
-    body("ttl", Kind::Number, "How long that holds, in ms"),
+    body("limit", SOME, "The maximum number of jobs").needed(),
+    body("duration", Kind::Number, "The window in ms"),
+    body("ttl", Kind::Number, "The lifetime of the limit in ms"),
 ];
 pub(super) const CONCURRENCY: &[Field] =
-    &[body("limit", SOME, "So many jobs").needed(), body("concurrency", SOME, "").of("limit")];
+    &[body("limit", SOME, "The maximum number of jobs").needed(), body("concurrency", SOME, "").of("limit")];
 
 pub(super) const RESULTS: &[Field] =
-    &[IDS, body("results", Kind::List, "Their results, in the same order"), TOKENS];
+    &[IDS, body("results", Kind::List, "The results, in the order of `ids`"), TOKENS];
 pub(super) const LOCKS: &[Field] =
-    &[IDS, TOKENS, body("durations", Kind::List, "How long each holds from now on, in ms").needed()];
+    &[IDS, TOKENS, body("durations", Kind::List, "The new lock durations in ms").needed()];
 pub(super) const FAILURE: &[Field] = &[
-    body("error", Kind::Text, "What went wrong"),
+    body("error", Kind::Text, "The error message"),
     TOKEN,
-    body("unrecoverable", Kind::Flag, "It is not tried again"),
+    body("unrecoverable", Kind::Flag, "Prevents further attempts"),
     body("stack", Kind::Texts, "Lines of the stack trace"),
 ];
 pub(super) const PRIORITY: &[Field] = &[
-    body("priority", Kind::Whole(-PRIORITY_MAX, PRIORITY_MAX), "The new one").needed(),
-    body("lifo", Kind::Flag, "Before older ones of its priority"),
+    body("priority", Kind::Whole(-PRIORITY_MAX, PRIORITY_MAX), "The new priority").needed(),
+    body("lifo", Kind::Flag, "Runs before older jobs of the same priority"),
 ];

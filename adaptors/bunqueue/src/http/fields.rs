@@ -1,5 +1,4 @@
-//! Fields of a command from the path, the query and the JSON body of a request. Refuses in a body what the command would pass over; the
-//! rest is the command's to judge.
+//! Builds a command's fields from the path, query and body of an HTTP request.
 
 use bytes::{BufMut as _, BytesMut};
 
@@ -10,10 +9,10 @@ use crate::adaptor::fields_of;
 use crate::codec::{Item, MapWriter, Raw, put_bool, put_list_head, put_number, put_text};
 use crate::commands::{Fields, Op, Refusal, warn_unused_options};
 
-/// The usual name of a job.
 const JOB_NAME: &str = "default";
 
-/// A map as TCP clients send it, without `cmd` and `reqId`. Of several values of one name the last counts.
+/// Builds the map that a TCP client would send, without `cmd` and `reqId`. The last duplicate key wins.
+///
 /// `body` is the JSON body converted to MessagePack, or empty.
 pub(crate) fn fields(found: &Found, query: &[(String, String)], body: &[u8]) -> Result<BytesMut, Refusal> {
     let members = fields_of(body);
@@ -37,7 +36,7 @@ pub(crate) fn fields(found: &Found, query: &[(String, String)], body: &[u8]) -> 
             Place::Body | Place::WholeBody => put_member(&mut map, field, &members),
         }
     }
-    // Jobs are not released when the request ends: it has no connection to end with.
+    // Pulled jobs must stay active after the request ends.
     map.bool("detach", true);
     map.end();
     Ok(buffer)
@@ -63,7 +62,7 @@ fn put_query(map: &mut MapWriter<'_>, field: &Field, query: &[(String, String)])
     }
 }
 
-/// The whole number that a text begins with, as JavaScript reads it; not a number when there is none.
+/// Parses a leading integer like JavaScript's `parseInt`, returning NaN if there is none.
 pub(crate) fn leading_number(text: &str) -> f64 {
     let text = text.trim_start();
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
@@ -154,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_come_from_their_places_under_the_names_of_the_command() {
+    fn request_fields_map_to_command_fields() {
         let body = json!({"data": {"name": "inner"}, "attempts": 2, "color": 1, "lifo": null});
         let push = read("POST", "/queues/q/jobs", &[("delay", "5")], body);
         assert_eq!(
@@ -175,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_is_the_body_or_in_it() {
+    fn config_is_the_body_or_its_config_member() {
         let config = json!({"maxStalls": 5});
         for body in [config.clone(), json!({"config": config})] {
             assert_eq!(read("PUT", "/queues/q/stall-config", &[], body)["config"], config);
@@ -183,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn jobs_of_a_batch_are_named_beside_their_data() {
+    fn batch_jobs_get_an_explicit_name() {
         let jobs = json!({"jobs": [{"data": {"name": "inner"}}, {"name": "own", "customId": "1"}, 5]});
         assert_eq!(
             read("POST", "/queues/q/jobs/bulk", &[], jobs)["jobs"],

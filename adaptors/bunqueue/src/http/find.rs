@@ -1,10 +1,10 @@
-//! Finds the route of a request. Knows nothing of what it does.
+//! Matches a request against the route table.
 
 use percent_encoding::percent_decode_str;
 
 use super::table::{Does, ROUTES, Route};
 
-/// A route and the texts of its path under their names.
+/// A matched route and its decoded path parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Found {
     pub(crate) route: &'static Route,
@@ -12,13 +12,13 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// A text of the path; empty: it has none of that name.
+    /// Returns a path parameter, or an empty string if the route does not have it.
     pub(crate) fn text(&self, name: &str) -> &str {
         self.texts.iter().find(|(own, _)| *own == name).map_or("", |(_, text)| text)
     }
 }
 
-/// The first route that fits. Probes may ask by HEAD too.
+/// Returns the first matching route. Probes also accept HEAD.
 pub(crate) fn find(method: &str, path: &str) -> Option<Found> {
     let takes = |route: &Route| {
         let is_probe = matches!(route.does, Does::Page(page) if page.is_open());
@@ -30,7 +30,7 @@ pub(crate) fn find(method: &str, path: &str) -> Option<Found> {
         .find_map(|route| Some(Found { route, texts: texts(route.path, path)? }))
 }
 
-/// The texts of a path that fits; None: it does not.
+/// Extracts the parameters of `path` if it matches `pattern`.
 fn texts(pattern: &'static str, path: &str) -> Option<Vec<(&'static str, String)>> {
     let mut texts = Vec::new();
     let mut parts = path.split('/');
@@ -59,7 +59,7 @@ mod tests {
         }
     }
 
-    /// Requests that the wire tests send: those of the recording, and pairs of method and path in their source.
+    /// Collects the method and path of each request in the HTTP recording and in the wire tests' source.
     fn sent() -> Vec<(String, String)> {
         let read = |name: &str| {
             let path = format!("{}/../../tests/{name}", env!("CARGO_MANIFEST_DIR"));
@@ -69,7 +69,7 @@ mod tests {
             serde_json::from_str(&read("vectors/bunqueue/20-http.json")).expect("JSON");
         let mut all: Vec<(String, String)> = Vec::new();
         for entry in recorded.as_array().expect("a list") {
-            let text = |name: &str| entry["request"][name].as_str().expect("a text").to_owned();
+            let text = |name: &str| entry["request"][name].as_str().expect("a string").to_owned();
             all.push((text("method"), text("path")));
         }
         for source in
@@ -77,7 +77,7 @@ mod tests {
         {
             let texts: Vec<&str> = source.split('"').skip(1).step_by(2).collect();
             all.extend(texts.windows(2).map(|pair| (pair[0].to_owned(), pair[1].to_owned())));
-            // streams are always opened by GET
+            // Streams are always opened with GET.
             let streams = texts.iter().filter(|path| path.starts_with("/events") || path.starts_with("/ws"));
             all.extend(streams.map(|path| ("GET".to_owned(), (*path).to_owned())));
         }
@@ -85,18 +85,18 @@ mod tests {
     }
 
     #[test]
-    fn every_route_is_asked_for_by_a_wire_test() {
+    fn every_route_is_covered_by_a_wire_test() {
         let found: Vec<Found> = sent()
             .iter()
             .filter_map(|(method, path)| find(method, path.split('?').next().unwrap_or_default()))
             .collect();
         let is_asked_for = |route: &&Route| found.iter().any(|found| found.route == *route);
         let missing: Vec<_> = ROUTES.iter().filter(|route| !is_asked_for(route)).collect();
-        assert!(missing.is_empty(), "no wire test asks for {missing:?}");
+        assert!(missing.is_empty(), "no wire test requests {missing:?}");
     }
 
     #[test]
-    fn texts_are_decoded_and_must_be_there() {
+    fn path_parameters_are_decoded_and_required() {
         let found = find("GET", "/queues/a%20b%2Fc/jobs").expect("a route");
         assert_eq!((found.route.path, found.text("queue")), ("/queues/{queue}/jobs", "a b/c"));
         assert_eq!(found.text("id"), "");

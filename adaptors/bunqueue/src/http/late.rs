@@ -1,5 +1,4 @@
-//! A body that is made while the client waits for it: the head has left already, so that the time in which a request must be
-//! answered does not cut a long wait short. Whoever goes ends the wait.
+//! A response body for long polls. The headers are sent first, so the request timeout does not end the wait.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -8,9 +7,9 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use http_body::{Body, Frame};
 
-/// See the top of the file.
+/// A body produced by a future, which is dropped if the client disconnects.
 pub(crate) struct Late {
-    /// None: the body has been given.
+    /// `None` after the body has been yielded.
     answer: Option<Pin<Box<dyn Future<Output = Bytes> + Send>>>,
 }
 

@@ -1,4 +1,4 @@
-//! Answers that are made of figures, in the shapes of the original. Asks nobody.
+//! Formats job statistics as the JSON responses of bunqueue's monitoring routes.
 
 use framegate_broker::{JobFigures, JobQueueFigures};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use crate::conversation::{Sums, VERSION, collections, hundredths, is_active};
 use crate::limits::DASHBOARD_ENTRIES_MAX;
 use crate::measures::{MEASURES, Process, Transport};
 
-/// Memory of the process in MB, under these names: there is no heap of a runtime.
+/// Reports resident memory in MiB under each of `names`, as there is no JavaScript heap.
 fn memory(names: &[&str]) -> Value {
     let resident_mb = Process::now().resident_bytes / 1_048_576;
     names.iter().map(|name| ((*name).to_owned(), Value::from(resident_mb))).collect()
@@ -91,7 +91,7 @@ pub(crate) fn metrics(figures: &JobFigures) -> Value {
     }})
 }
 
-/// `GET /heapstats`; what only a JavaScript runtime counts is 0.
+/// `GET /heapstats`. Values that only a JavaScript runtime has are 0.
 pub(crate) fn heap(figures: &JobFigures) -> Value {
     json!({
         "ok": true,
@@ -102,7 +102,7 @@ pub(crate) fn heap(figures: &JobFigures) -> Value {
     })
 }
 
-/// Half of `POST /gc`.
+/// The `before` or `after` value of `POST /gc`.
 pub(crate) fn heap_now() -> Value {
     memory(&MEMORY)
 }
@@ -122,7 +122,7 @@ pub(crate) fn summary(figures: &JobFigures) -> Value {
         .collect()
 }
 
-/// `GET /dashboard/queues`: so many behind an offset.
+/// `GET /dashboard/queues`.
 pub(crate) fn some_queues(figures: &JobFigures, limit: usize, offset: usize) -> Value {
     let shown = |queue: &JobQueueFigures| {
         let counts = queue.counts;
@@ -141,7 +141,7 @@ pub(crate) fn some_queues(figures: &JobFigures, limit: usize, offset: usize) -> 
     })
 }
 
-/// `GET /dashboard`: the reply of `DashboardOverview` in the shape that HTTP has, where long lists are cut.
+/// `GET /dashboard`: the DashboardOverview reply with long lists truncated.
 pub(crate) fn overview(mut page: Value) -> Value {
     let cut = |list: &mut Value| {
         let entries = list.as_array_mut().map(std::mem::take).unwrap_or_default();
@@ -157,7 +157,7 @@ pub(crate) fn overview(mut page: Value) -> Value {
     page
 }
 
-/// `GET /queues/{queue}/workers`: those that were heard of late, of all that there are.
+/// `GET /queues/{queue}/workers`: the queue's active workers.
 pub(crate) fn workers(figures: &JobFigures, queue: &str) -> Value {
     let now_ms = now_ms();
     let own = figures

@@ -1,4 +1,4 @@
-//! Answers one request: who asks, which route, what it says, and the answer in the shape that the route has.
+//! Authenticates, routes and answers HTTP requests.
 
 use std::sync::Arc;
 
@@ -34,34 +34,34 @@ use crate::news::{Hub, Presence};
 use crate::reply::reply_json;
 use crate::settings::Settings;
 
-/// Who asks for what is open to everybody.
+/// The principal for routes that need no authentication.
 const NOBODY: &str = "bunqueue-http";
 
-/// What all requests to the listener share.
+/// State shared by all requests to a listener.
 pub(crate) struct Site {
     context: HttpContext,
     pub(crate) settings: Settings,
     guard: Guard,
     hub: Arc<Hub>,
-    /// What is served here, as OpenAPI.
+    /// The serialized OpenAPI document.
     document: Bytes,
 }
 
 impl Site {
     pub(crate) fn new(context: &HttpContext) -> Self {
-        // the server has checked them at its start
+        // The settings were validated at startup.
         let settings = Settings::read(&context.settings).unwrap_or_default();
         let hub = Hub::of(&context.vhost);
         let document = document(context.anonymous).json().to_string().into();
         Self { context: context.clone(), guard: settings.guard(), settings, hub, document }
     }
 
-    /// Whether a browser may ask this for the page that it shows.
+    /// Returns whether the request's origin is allowed.
     pub(crate) fn may_ask(&self, request: &Request) -> bool {
         origin_may_ask(request.uri(), request.headers(), &self.context.settings)
     }
 
-    /// Answers a request of any method but OPTIONS.
+    /// Handles any request other than a CORS preflight.
     pub(crate) async fn answer(&self, request: Request) -> Response {
         let (mut parts, body) = request.into_parts();
         let query = query(&parts.uri);
@@ -111,7 +111,7 @@ impl Site {
         Conversation::new(self.guard.clone(), Arc::clone(&self.hub))
     }
 
-    /// Opens a WebSocket, which has a connection of its own.
+    /// Upgrades to a WebSocket with a dedicated broker connection.
     async fn socket(&self, parts: &mut Parts, client: Client, queue: Option<String>) -> Response {
         if MEASURES.connections(Transport::WebSocket) >= LISTENERS_MAX {
             return json(&failure("Too many WebSocket connections"), 503);
@@ -159,7 +159,7 @@ impl Site {
         Client { broker: self.context.broker.clone(), principal, vhost: self.context.vhost.clone() }
     }
 
-    /// Who needs no token is let in with one that nobody knows.
+    /// Authenticates a request. If anonymous access is allowed, an unknown token falls back to it.
     async fn log_in(&self, headers: &HeaderMap, query: &[(String, String)]) -> Result<Client, LoginError> {
         let token = query.iter().find(|(name, _)| name == "access_token").map(|(_, token)| token.as_str());
         match self.context.client(headers, token).await {
@@ -170,7 +170,8 @@ impl Site {
         }
     }
 
-    /// The body of a request whose route takes one, converted to MessagePack; empty where none is needed and none has come.
+    /// Reads the JSON body and converts it to MessagePack. The result is empty if an optional body is
+    /// missing.
     async fn body(&self, found: &Found, headers: &HeaderMap, body: Body) -> Result<BytesMut, (u16, String)> {
         let route = found.route;
         if !route.takes_body() {
@@ -280,7 +281,7 @@ fn respond(reply: &[u8], refused: u16) -> Response {
     text(status, "application/json", body)
 }
 
-/// It may wait for longer than a request may take.
+/// Returns whether the command may outlast the request timeout.
 fn is_long(op: Op, fields: &[u8]) -> bool {
     let Some(Item::Map(map)) = whole(fields).map(|found| found.raw.item()) else { return false };
     match op {
@@ -290,7 +291,7 @@ fn is_long(op: Op, fields: &[u8]) -> bool {
     }
 }
 
-/// The fields of `data` beside `ok`.
+/// Moves the fields of `data` to the top level of a reply.
 fn flat(reply: &[u8]) -> BytesMut {
     let fields = fields_of(reply);
     let data = fields.map("data").ok().flatten().unwrap_or_default();
@@ -303,7 +304,7 @@ fn flat(reply: &[u8]) -> BytesMut {
     buffer
 }
 
-/// Dead jobs of a queue: some of them, and how many there are.
+/// Fetches a page of DLQ entries and their total count.
 async fn dead(mut caller: Caller, queue: &str, limit: Option<usize>, offset: Option<usize>) -> Bytes {
     let mut asked = json!({"queue": queue});
     if limit.is_some() || offset.is_some() {

@@ -1,4 +1,5 @@
-//! Jobs that are on their way into the store: many at once, all or none of them. One that the broker refuses keeps no others back.
+//! Imports jobs in atomic batches. A rejected batch is retried job by job, so only the invalid jobs are
+//! skipped.
 
 use framegate_adaptor_api::AskBroker;
 use framegate_broker::{BrokerError, JobReply, JobRequest, Reply, Request, RestoredJob};
@@ -9,9 +10,8 @@ use super::tally::Tally;
 use crate::commands::Refusal;
 use crate::limits::{IMPORT_BATCH_BYTES, IMPORT_BATCH_JOBS};
 
-/// See the module.
 pub(super) struct Batch {
-    /// In which state the original shows them.
+    /// The bunqueue state of these jobs.
     pub(super) state: &'static str,
     jobs: Vec<RestoredJob>,
     bytes: usize,
@@ -22,7 +22,7 @@ impl Batch {
         Self { state, jobs: Vec::new(), bytes: 0 }
     }
 
-    /// Adds a job, unless it cannot be one here.
+    /// Adds a parsed job, or records why it is skipped. Flushes the batch when it is full.
     pub(super) fn add(
         &mut self,
         database: &Database,
@@ -45,7 +45,7 @@ impl Batch {
         if is_full { self.end(ask, tally) } else { Ok(()) }
     }
 
-    /// Sends what is left.
+    /// Submits the buffered jobs.
     pub(super) fn end(&mut self, ask: &mut AskBroker<'_>, tally: &mut Tally) -> Result<(), String> {
         self.bytes = 0;
         let jobs = std::mem::take(&mut self.jobs);
@@ -61,7 +61,7 @@ impl Batch {
         Ok(())
     }
 
-    /// Asks for them; gives the reason when they are refused.
+    /// Submits `jobs` and returns the broker's error if it rejects them.
     fn restore(
         &self,
         jobs: Vec<RestoredJob>,
@@ -74,13 +74,13 @@ impl Batch {
                 tally.add(self.state, count - known.len(), known.len());
                 Ok(None)
             }
-            Ok(other) => Err(format!("unexpected answer of the broker: {other:?}")),
+            Ok(other) => Err(format!("unexpected broker reply: {other:?}")),
             Err(error) => passing(error).map(Some),
         }
     }
 }
 
-/// A refusal of what was asked for; an error when nothing else will be taken either.
+/// Returns `Ok` for an error that affects only one request, and `Err` for one that aborts the import.
 pub(super) fn passing(error: BrokerError) -> Result<BrokerError, String> {
     match error {
         BrokerError::StorageFailed | BrokerError::Stopping | BrokerError::Held { .. } => {

@@ -1,4 +1,4 @@
-//! The database file: opened without changing it or what stands beside it, and found fit or refused.
+//! Opens and validates a bunqueue database without modifying it or its journal files.
 
 use std::fs::{self, DirBuilder, Metadata};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -8,27 +8,26 @@ use rusqlite::{Connection, Error, OpenFlags, Row, ToSql};
 
 use super::{ORIGINAL, rows};
 
-/// Version of the tables that the original writes.
+/// The supported schema version.
 const SCHEMA: i64 = 37;
-/// Files beside the database that hold changes which are not in it yet.
+/// Suffixes of the files that can hold changes not yet applied to the database.
 const BESIDE: [&str; 2] = ["-wal", "-journal"];
 
-/// See the module.
 pub(super) struct Database {
     connection: Connection,
-    /// Removed when the connection is closed.
+    /// Declared last, so that the copy is removed after the connection is closed.
     _copy: Option<Copied>,
 }
 
 impl Database {
-    /// Opens a database, the changes in its log included.
+    /// Opens a database, including the changes in its journal.
     pub(super) fn open(file: &Path) -> Result<Self, String> {
         let file = file.canonicalize().map_err(|error| format!("cannot be read: {error}"))?;
         if !file.is_file() {
-            return Err("is no file".to_owned());
+            return Err("is not a file".to_owned());
         }
         let has_changes = BESIDE.iter().any(|ending| length(&beside(&file, ending)) > 0);
-        // changes are read by a database that can write, so it gets files of its own
+        // SQLite needs write access to recover a journal, so work on a copy.
         let copy = if has_changes { Some(Copied::make(&file)?) } else { None };
         let connection = match &copy {
             Some(copy) => Connection::open_with_flags(copy.file(), OpenFlags::SQLITE_OPEN_READ_WRITE),
@@ -42,7 +41,7 @@ impl Database {
         Ok(database)
     }
 
-    /// It is whole, the original's, and of the version that is known.
+    /// Checks the integrity, the schema version and the tables.
     fn check(&self) -> Result<(), String> {
         let mut found = String::new();
         self.each("PRAGMA quick_check(1)", &[], |row| {
@@ -61,26 +60,26 @@ impl Database {
             (Ok(()), Some(SCHEMA)) => {}
             (Ok(()), Some(version)) if version > SCHEMA => {
                 return Err(format!(
-                    "is of a newer version: its tables have version {version}, those of {ORIGINAL} {SCHEMA}"
+                    "has the newer schema version {version}, expected {SCHEMA} ({ORIGINAL})"
                 ));
             }
             (Ok(()), Some(version)) => {
                 return Err(format!(
-                    "is of an older version: its tables have version {version}; start {ORIGINAL} with it once, which \
-                     brings them to {SCHEMA}"
+                    "has the older schema version {version}; open it once with {ORIGINAL}, which \
+                     upgrades it to version {SCHEMA}"
                 ));
             }
-            _ => return Err(format!("is no database of {ORIGINAL}")),
+            _ => return Err(format!("is not a database of {ORIGINAL}")),
         }
         for (table, columns) in rows::TABLES {
             let sql = format!("SELECT {} FROM {table}", rows::columns(columns));
             let fits = self.connection.prepare(&sql).map(drop);
-            fits.map_err(|error| format!("is no database of {ORIGINAL}: {error}"))?;
+            fits.map_err(|error| format!("is not a database of {ORIGINAL}: {error}"))?;
         }
         Ok(())
     }
 
-    /// Hands over each row of an answer.
+    /// Runs a query and calls `visit` for each row.
     pub(super) fn each(
         &self,
         sql: &str,
@@ -98,12 +97,12 @@ impl Database {
 
 fn damaged(error: &Error) -> String {
     match error.sqlite_error_code() {
-        Some(rusqlite::ErrorCode::NotADatabase) => "is no SQLite database".to_owned(),
+        Some(rusqlite::ErrorCode::NotADatabase) => "is not a SQLite database".to_owned(),
         _ => format!("is damaged: {error}"),
     }
 }
 
-/// The address of a file that nobody writes to: nothing is locked, and no file is made beside it.
+/// Returns a URI that makes SQLite take no locks and create no files.
 fn address(file: &Path) -> Result<String, String> {
     let path = file.to_str().ok_or("has a path that is not UTF-8")?;
     let path = path.replace('%', "%25").replace('?', "%3f").replace('#', "%23");
@@ -120,7 +119,7 @@ fn length(file: &Path) -> u64 {
     file.metadata().map_or(0, |metadata| metadata.len())
 }
 
-/// A copy of a database with what stands beside it, in a folder that only this user can read.
+/// A temporary copy of a database and its journal files, in a private directory.
 struct Copied(PathBuf);
 
 impl Copied {
@@ -128,7 +127,7 @@ impl Copied {
         let folder = std::env::temp_dir().join(format!("framegate-import-{}", uuid::Uuid::new_v4()));
         let failed = |error: std::io::Error| {
             let folder = folder.display();
-            format!("cannot be copied to {folder}: {error}; TMPDIR names a directory with more room")
+            format!("cannot be copied to {folder}: {error}; set TMPDIR to a directory with more space")
         };
         DirBuilder::new().mode(0o700).create(&folder).map_err(failed)?;
         let copy = Self(folder.clone());
@@ -158,7 +157,7 @@ fn stamp(metadata: Metadata) -> (u64, Option<std::time::SystemTime>) {
 
 impl Drop for Copied {
     fn drop(&mut self) {
-        // what cannot be removed is left to whoever cleans the folder of such files
+        // Cleanup of the temporary directory is best effort.
         let _ = fs::remove_dir_all(&self.0);
     }
 }

@@ -1,7 +1,7 @@
-//! `framegate import bunqueue FILE`: what the original server keeps in its database comes here as it stands there. Never writes to the
-//! database, and to the store by requests only.
+//! `framegate import bunqueue FILE`: copies jobs, schedules and settings from a bunqueue SQLite database.
 //!
-//! Each row becomes the map of fields that the original shows of it, and is read by the code that reads those of its clients.
+//! Each row is converted to the field map that bunqueue would return for it, parsed like a client's command,
+//! and submitted to the broker. The database is never modified.
 
 mod batch;
 mod database;
@@ -27,24 +27,21 @@ use self::restored::{Stood, restored};
 use self::tally::Tally;
 use crate::adaptor::fields_of;
 
-/// What writes databases that are read here.
+/// The server whose databases are supported.
 const ORIGINAL: &str = "bunqueue 2.9.5";
 
-/// Finds a database fit.
-///
-/// # Errors
-/// What is wrong with it.
+/// Validates a database and returns the function that imports it.
 pub(crate) fn open(file: &Path) -> Result<Import, String> {
     let database = Database::open(file)?;
     Ok(Box::new(move |ask| {
         let mut tally = Tally::default();
         settings::restore(&database, ask, &mut tally)?;
         dead(&database, ask, &mut tally)?;
-        // one moment for all: a job that becomes ready meanwhile is in one list, not in none
+        // All queries use the same time, so that a job that becomes due during the import is not missed.
         let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
         for (state, which, order, max) in [
             ("completed", "state = 'completed'", "completed_at DESC, id DESC", JOBS_COMPLETED_MAX as i64),
-            // those that somebody had go first again
+            // Interrupted jobs go to the front of their queue.
             ("active", "state = 'active'", "started_at, rowid", -1),
             ("waiting", "state IN (OPEN) AND run_at <= ?1 AND priority <= 0", "run_at, rowid", -1),
             ("prioritized", "state IN (OPEN) AND run_at <= ?1 AND priority > 0", "run_at, rowid", -1),
@@ -64,7 +61,7 @@ pub(crate) fn open(file: &Path) -> Result<Import, String> {
     }))
 }
 
-/// Dead jobs. One of them is dead, whatever else the database says of it.
+/// Imports the DLQ. A DLQ entry takes precedence over any other row for the same job.
 fn dead(database: &Database, ask: &mut AskBroker<'_>, tally: &mut Tally) -> Result<(), String> {
     let mut batch = Batch::new("failed");
     database.each("SELECT job_id, entry FROM dlq ORDER BY entered_at, rowid", &[], |row| {
@@ -76,7 +73,7 @@ fn dead(database: &Database, ask: &mut AskBroker<'_>, tally: &mut Tally) -> Resu
     batch.end(ask, tally)
 }
 
-/// Jobs in one of the other states, in the order in which they are handed out.
+/// Imports the jobs that `sql` selects, in delivery order.
 fn jobs(
     database: &Database,
     sql: &str,

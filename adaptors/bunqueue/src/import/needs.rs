@@ -1,4 +1,4 @@
-//! What became of jobs that another one needs, as far as the database knows.
+//! Restores a job's dependencies and their outcomes.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use framegate_broker::{ChildOutcome, JobPhase, Name, NewTies, RestoredJob, Resto
 use super::database::Database;
 use super::rows;
 
-/// Of a job (?1) that another one (?2) needs: its queue, what became of it, and its result or error.
+/// Selects the queue, outcome, and result or error of dependency ?1 of job ?2.
 const ENDS: &str = "SELECT queue, 'completed', (SELECT result FROM job_results WHERE job_id = ?1) FROM jobs \
                     WHERE id = ?1 AND state = 'completed' \
                     UNION ALL SELECT queue, 'completed', NULL FROM dependency_completions WHERE job_id = ?1 \
                     UNION ALL SELECT child_queue, mode, error FROM flow_failures WHERE child_id = ?1 AND parent_id = ?2";
 
-/// Jobs that one is tied to, as if none of them had ended: those that are no children first, as everywhere.
+/// Lists a job's dependencies as unfinished. Children come last, as in the broker.
 pub(super) fn needs_of(ties: &NewTies) -> Vec<RestoredNeed> {
     let others = ties.needs.iter().filter(|id| !ties.children.contains(id));
     let all = others.map(|id| (id, false)).chain(ties.children.iter().map(|id| (id, true)));
@@ -28,7 +28,7 @@ pub(super) fn needs_of(ties: &NewTies) -> Vec<RestoredNeed> {
     .collect()
 }
 
-/// Looks up what became of them. A job that waited for them alone is ready when all have ended.
+/// Fills in the outcomes. A job whose dependencies have all finished becomes ready.
 pub(super) fn look_up(database: &Database, job: &mut RestoredJob) -> Result<(), String> {
     for need in &mut job.needs {
         database.each(ENDS, &[&&*need.id, &&*job.job.id], |row| {

@@ -1,4 +1,4 @@
-//! A job as the original shows it, read as one that stood somewhere before. Its options are read as those of a new job.
+//! Converts a stored bunqueue job to a `RestoredJob`. Its options are parsed like those of a new job.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::commands::{Fields, JobInput, Refusal, checked_queue};
 use crate::conversation::new_job;
 use crate::job::{reason, state};
 
-/// Fields of a job that are options of a new one, and what they are called there.
+/// Each PUSH option and the stored field that supplies it.
 const OPTIONS: [(&str, &str); 27] = [
     ("name", "name"),
     ("data", "data"),
@@ -42,24 +42,21 @@ const OPTIONS: [(&str, &str); 27] = [
     ("ignoreDependencyOnFailure", "ignoreDependencyOnFailure"),
 ];
 
-/// What became of a job.
+/// A job's state in the database.
 pub(super) enum Stood<'a> {
-    /// Nothing yet: it is ready at its time.
+    /// Waiting or delayed.
     Queued,
-    /// Somebody had it, and nobody has it any more.
+    /// Active when the server stopped.
     Taken,
-    /// It waited for others.
+    /// Waiting for dependencies.
     Dependent,
-    /// It was completed, with this result.
+    /// Completed, with its result.
     Completed(Option<&'a [u8]>),
-    /// It was dead; the fields of its entry.
+    /// Failed, with its DLQ entry.
     Dead(&'a Fields<'a>),
 }
 
-/// Reads it.
-///
-/// # Errors
-/// Why there can be no such job here.
+/// Parses a job, failing if it violates this server's limits.
 pub(super) fn restored(fields: &Fields<'_>, stood: &Stood<'_>) -> Result<RestoredJob, Refusal> {
     let id = fields.need_text("id")?;
     let queue = checked_queue(fields)?;
@@ -68,7 +65,7 @@ pub(super) fn restored(fields: &Fields<'_>, stood: &Stood<'_>) -> Result<Restore
     if let Some(Item::Map(_)) = fields.item("backoffConfig") {
         options.take(fields, &[("backoff", "backoffConfig")]);
     }
-    // what nobody has set is not kept as if somebody had
+    // Do not store default values as if the producer had set them.
     if fields.is_truthy("durable") {
         options.take(fields, &[("durable", "durable")]);
     }
@@ -88,7 +85,7 @@ pub(super) fn restored(fields: &Fields<'_>, stood: &Stood<'_>) -> Result<Restore
             replace: fields.is_truthy("deduplicationReplace"),
         };
     }
-    // of a dead one its entry knows, of another one what it brought from its last death
+    // The failure history is in the DLQ entry, or in the retry state of a job that has left the DLQ.
     let earlier = fields.map("earlier")?.unwrap_or_default();
     let history = if let Stood::Dead(entry) = stood { entry } else { &earlier };
     let (phase, finished_ms) = match stood {
@@ -136,12 +133,12 @@ pub(super) fn restored(fields: &Fields<'_>, stood: &Stood<'_>) -> Result<Restore
     Ok(RestoredJob { job, frame, group, parent, on_death: ties.on_death, needs: needs_of(&ties) })
 }
 
-/// A time or count, if there is one.
+/// Reads an optional time or count.
 fn ms(fields: &Fields<'_>, name: &str) -> Option<u64> {
     fields.lenient(name).map(|number| u64::try_from(number).unwrap_or(0))
 }
 
-/// The maps of a list, if there is one.
+/// Iterates over the maps in an optional list.
 fn maps<'a>(fields: &Fields<'a>, name: &str) -> impl Iterator<Item = Map<'a>> + use<'a> {
     let list = fields.list(name).ok().flatten();
     list.into_iter().flatten().filter_map(|raw: Raw<'a>| match raw.item() {
@@ -188,7 +185,7 @@ mod tests {
     use crate::adaptor::{data_of, fields_of, name_of};
     use crate::codec::{MapWriter, put_int, put_list_head};
 
-    /// A job with something in most fields.
+    /// Encodes a job with most fields set.
     fn shown() -> BytesMut {
         let mut buffer = BytesMut::new();
         let mut map = MapWriter::begin(&mut buffer);
@@ -224,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_a_job_find_their_places() {
+    fn stored_fields_are_restored() {
         let buffer = shown();
         let found = restored(&fields_of(&buffer), &Stood::Queued).expect("read");
         let job = &found.job;
@@ -242,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn job_that_cannot_be_is_refused_with_the_reason() {
+    fn invalid_job_is_rejected_with_a_reason() {
         let mut buffer = BytesMut::new();
         let mut map = MapWriter::begin(&mut buffer);
         map.text("id", "j1");

@@ -1,4 +1,4 @@
-//! Rows of the database as MessagePack maps: each column under the name that the original's clients know. Never judges a value.
+//! Converts database rows to MessagePack maps with the field names that bunqueue clients use.
 
 use bytes::{BufMut as _, BytesMut};
 use rusqlite::Row;
@@ -7,25 +7,25 @@ use rusqlite::types::ValueRef;
 use crate::codec::{Item, MapWriter, Whole, whole};
 use crate::commands::Refusal;
 
-/// How a column holds its value.
+/// A column's encoding.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Form {
-    /// As it is.
+    /// A number or a string.
     Plain,
     /// 0 or 1.
     Flag,
     /// One MessagePack value.
     Packed,
-    /// A MessagePack map whose entries stand beside the columns.
+    /// A MessagePack map whose entries are merged into the row.
     Spread,
 }
 
 use Form::{Flag, Packed, Plain, Spread};
 
-/// A column, the name of its value, and how it holds it.
+/// The column name, the field name and the encoding.
 type Column = (&'static str, &'static str, Form);
 
-/// Jobs that are not dead.
+/// The columns of `jobs`.
 pub(super) const JOB: [Column; 37] = [
     ("id", "id", Plain),
     ("queue", "queue", Plain),
@@ -62,12 +62,12 @@ pub(super) const JOB: [Column; 37] = [
     ("stall_count", "stallCount", Plain),
     ("timeline", "timeline", Packed),
     ("stacktrace", "stacktrace", Packed),
-    // what is known of earlier deaths and failures
+    // The history of a job that was retried from the DLQ.
     ("dlq_retry_state", "earlier", Packed),
     ("extended_options", "", Spread),
 ];
 
-/// Schedules.
+/// The columns of `cron_jobs`.
 pub(super) const SCHEDULE: [Column; 17] = [
     ("name", "name", Plain),
     ("queue", "queue", Plain),
@@ -88,7 +88,7 @@ pub(super) const SCHEDULE: [Column; 17] = [
     ("job_options", "jobOptions", Packed),
 ];
 
-/// Settings of queues.
+/// The columns of `queue_state`.
 pub(super) const QUEUE: [Column; 11] = [
     ("name", "queue", Plain),
     ("paused", "paused", Flag),
@@ -103,7 +103,7 @@ pub(super) const QUEUE: [Column; 11] = [
     ("dlq_config", "dead", Packed),
 ];
 
-/// Settings of groups.
+/// The columns of `group_state`.
 pub(super) const GROUP: [Column; 6] = [
     ("queue", "queue", Plain),
     ("group_id", "groupId", Plain),
@@ -113,7 +113,7 @@ pub(super) const GROUP: [Column; 6] = [
     ("paused", "paused", Flag),
 ];
 
-/// Every table that is read, with the columns that it needs.
+/// The required tables and columns.
 pub(super) const TABLES: [(&str, &[Column]); 8] = [
     ("jobs", &JOB),
     ("cron_jobs", &SCHEDULE),
@@ -134,15 +134,12 @@ pub(super) const TABLES: [(&str, &[Column]); 8] = [
     ),
 ];
 
-/// Columns as they are asked for.
+/// Formats the column list of a SELECT.
 pub(super) fn columns(columns: &[Column]) -> String {
     columns.iter().map(|(name, ..)| *name).collect::<Vec<_>>().join(", ")
 }
 
-/// Appends a row that was asked for by these columns. What is NULL is left out.
-///
-/// # Errors
-/// A value is not what its column holds.
+/// Appends a row as a map, omitting NULL values. Fails if a value does not match its column's encoding.
 pub(super) fn put(row: &Row<'_>, columns: &[Column], buffer: &mut BytesMut) -> Result<(), Refusal> {
     let mut map = MapWriter::begin(buffer);
     for (at, (column, field, form)) in columns.iter().enumerate() {
@@ -173,7 +170,7 @@ fn is_value(bytes: &[u8]) -> bool {
     matches!(whole(bytes), Some(Whole { rest: [], .. }))
 }
 
-/// Text of a column, as far as it is some.
+/// Reads a text column. Other types yield an empty string.
 pub(super) fn text(row: &Row<'_>, at: usize) -> String {
     match row.get_ref(at) {
         Ok(ValueRef::Text(text)) => String::from_utf8_lossy(text).into_owned(),
@@ -181,7 +178,7 @@ pub(super) fn text(row: &Row<'_>, at: usize) -> String {
     }
 }
 
-/// Bytes of a column; None when it has none.
+/// Reads a blob column.
 pub(super) fn blob<'r>(row: &'r Row<'_>, at: usize) -> Option<&'r [u8]> {
     match row.get_ref(at) {
         Ok(ValueRef::Blob(bytes)) => Some(bytes),

@@ -1,4 +1,4 @@
-//! Settings of queues and their groups, and schedules. What somebody has set here stays.
+//! Imports queue settings, group settings and schedules, without overwriting existing ones.
 
 use bytes::BytesMut;
 use framegate_adaptor_api::AskBroker;
@@ -19,7 +19,7 @@ const QUEUES: &str = "queue settings";
 const GROUPS: &str = "group settings";
 const SCHEDULES: &str = "schedules";
 
-/// Brings settings over.
+/// Imports queue and group settings.
 pub(super) fn restore(database: &Database, ask: &mut AskBroker<'_>, tally: &mut Tally) -> Result<(), String> {
     each(database, "queue_state", &rows::QUEUE, QUEUES, tally, |fields| {
         let queue = checked_queue(fields)?;
@@ -46,7 +46,6 @@ pub(super) fn restore(database: &Database, ask: &mut AskBroker<'_>, tally: &mut 
     })
 }
 
-/// Brings schedules over.
 pub(super) fn restore_schedules(
     database: &Database,
     ask: &mut AskBroker<'_>,
@@ -64,17 +63,16 @@ pub(super) fn restore_schedules(
     })
 }
 
-/// Why one of them does not come.
 enum Stop {
-    /// It alone.
+    /// Skips the row.
     This(Refusal),
-    /// Nothing else will.
+    /// Aborts the import.
     All(String),
 }
 
 impl Stop {
     fn unexpected() -> Self {
-        Self::All("unexpected answer of the broker".to_owned())
+        Self::All("unexpected broker reply".to_owned())
     }
 }
 
@@ -84,7 +82,7 @@ impl From<Refusal> for Stop {
     }
 }
 
-/// Does something with each row of a table, which says whether anything came of it.
+/// Calls `import_row` for each row of a table. It returns whether it imported anything.
 fn each(
     database: &Database,
     table: &str,
@@ -121,14 +119,14 @@ fn question(request: JobRequest, ask: &mut AskBroker<'_>) -> Result<JobReply, St
     }
 }
 
-/// Asks for changes; false when there are none.
+/// Applies `changes` and returns whether there were any.
 fn tell(changes: Vec<JobRequest>, ask: &mut AskBroker<'_>) -> Result<bool, Stop> {
     let came = !changes.is_empty();
     changes.into_iter().try_for_each(|change| question(change, ask).map(drop))?;
     Ok(came)
 }
 
-/// What is set there and not here.
+/// Returns requests for the queue settings that are in the database but not yet in the broker.
 fn missing_of(fields: &Fields<'_>, queue: &Name, ask: &mut AskBroker<'_>) -> Result<Vec<JobRequest>, Stop> {
     let JobReply::Limits(limits) = question(JobRequest::Limits(queue.clone()), ask)? else {
         return Err(Stop::unexpected());
@@ -159,7 +157,7 @@ fn missing_of(fields: &Fields<'_>, queue: &Name, ask: &mut AskBroker<'_>) -> Res
     Ok(missing)
 }
 
-/// It says nothing, or what holds where nobody has set anything.
+/// Returns whether `change` sets only default values.
 fn is_usual(change: &JobCareChange) -> bool {
     let usual = JobCare::default();
     let same = JobCareChange {

@@ -1,10 +1,9 @@
-//! What came over, what was passed over and why: a line for each kind of thing.
+//! The import report: how many items of each kind were imported or skipped, and why.
 
 use std::fmt::Write as _;
 
 use crate::limits::IMPORT_REASONS_MAX;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Tally(Vec<(&'static str, Count)>);
 
@@ -12,7 +11,7 @@ pub(super) struct Tally(Vec<(&'static str, Count)>);
 struct Count {
     came: usize,
     known: usize,
-    /// Why some were passed over, how many, and the first of them.
+    /// Each skip reason, with its count and the first affected id.
     refused: Vec<(String, usize, String)>,
 }
 
@@ -25,13 +24,13 @@ impl Tally {
         &mut self.0[at].1
     }
 
-    /// So many came, and so many were here before.
+    /// Counts items that were imported, and items that already existed.
     pub(super) fn add(&mut self, what: &'static str, came: usize, known: usize) {
         let count = self.of(what);
         (count.came, count.known) = (count.came + came, count.known + known);
     }
 
-    /// One was passed over.
+    /// Counts a skipped item.
     pub(super) fn refuse(&mut self, what: &'static str, id: &str, reason: &str) {
         let refused = &mut self.of(what).refused;
         let is_new = refused.iter().all(|(own, ..)| own != reason);
@@ -42,7 +41,7 @@ impl Tally {
         }
     }
 
-    /// The lines.
+    /// Formats one line per kind.
     pub(super) fn lines(&self) -> Vec<String> {
         if self.0.is_empty() {
             return vec!["there is nothing to import".to_owned()];
@@ -50,10 +49,10 @@ impl Tally {
         let line = |(what, count): &(&str, Count)| {
             let mut line = format!("{what}: {} imported", count.came);
             if count.known > 0 {
-                let _ = write!(line, ", {} passed over: known already", count.known);
+                let _ = write!(line, ", {} skipped: already present", count.known);
             }
             for (reason, count, first) in &count.refused {
-                let _ = write!(line, ", {count} passed over: {reason} (first: '{first}')");
+                let _ = write!(line, ", {count} skipped: {reason} (first: '{first}')");
             }
             line
         };
@@ -77,8 +76,8 @@ mod tests {
         assert_eq!(
             tally.lines(),
             [
-                "waiting: 4 imported, 2 passed over: too large (first: 'a')",
-                "delayed: 0 imported, 2 passed over: known already"
+                "waiting: 4 imported, 2 skipped: too large (first: 'a')",
+                "delayed: 0 imported, 2 skipped: already present"
             ]
         );
     }

@@ -1,4 +1,4 @@
-//! What is asked of the broker for the rows of a small database, and what becomes of those that are refused.
+//! Imports small databases into a mock broker.
 
 use std::path::PathBuf;
 
@@ -7,11 +7,11 @@ use rusqlite::{Connection, params};
 
 use super::{open, rows};
 
-/// A database file that goes with the test.
+/// A temporary database file.
 struct Kept(PathBuf);
 
 impl Kept {
-    /// The tables that are read, and jobs: id, queue, state, and what it needs.
+    /// Creates the tables and inserts jobs, each given as id, queue, state and encoded dependencies.
     fn with(jobs: &[(&str, &str, &str, Option<&[u8]>)]) -> Self {
         let file = std::env::temp_dir().join(format!("framegate-test-{}.db", uuid::Uuid::new_v4()));
         let database = Connection::open(&file).expect("a database");
@@ -23,7 +23,7 @@ impl Kept {
             .execute_batch(
                 "ALTER TABLE jobs ADD COLUMN state; CREATE TABLE migrations (version); INSERT INTO migrations VALUES (37)",
             )
-            .expect("done");
+            .expect("schema created");
         for (id, queue, state, needs) in jobs {
             let sql = "INSERT INTO jobs (id, queue, name, data, priority, created_at, run_at, depends_on, state) \
                        VALUES (?1, ?2, 'n', x'05', 0, 1000, 2000, ?3, ?4)";
@@ -39,10 +39,11 @@ impl Drop for Kept {
     }
 }
 
-/// Imports, with a broker that refuses any batch with a job called "bad". Gives the lines, and what it took: id, phase and time.
+/// Imports into a broker that rejects any batch containing the job "bad". Returns the report, and the id,
+/// phase and run time of each accepted job.
 fn import(kept: &Kept) -> (Vec<String>, Vec<(String, JobPhase, u64)>) {
     let mut taken = Vec::new();
-    let import = open(&kept.0).expect("fit");
+    let import = open(&kept.0).expect("a valid database");
     let lines = import(&mut |request| {
         let Request::Job(request) = request else { panic!("{request:?}") };
         let JobRequest::Restore(jobs) = *request else { panic!("{request:?}") };
@@ -57,7 +58,7 @@ fn import(kept: &Kept) -> (Vec<String>, Vec<(String, JobPhase, u64)>) {
 }
 
 #[test]
-fn one_job_that_is_refused_keeps_no_others_back() {
+fn rejected_job_does_not_block_its_batch() {
     let kept = Kept::with(&[
         ("a", "q", "waiting", None),
         ("bad", "q", "waiting", None),
@@ -68,13 +69,13 @@ fn one_job_that_is_refused_keeps_no_others_back() {
     assert_eq!(taken.iter().map(|(id, ..)| &**id).collect::<Vec<_>>(), ["a", "c"]);
     let [line] = &lines[..] else { panic!("{lines:?}") };
     assert!(line.starts_with(
-        "waiting: 2 imported, 1 passed over: Queue name contains invalid characters (first: 'b')"
+        "waiting: 2 imported, 1 skipped: Queue name contains invalid characters (first: 'b')"
     ));
     assert!(line.contains("badness") && line.ends_with("(first: 'bad')"), "{line}");
 }
 
 #[test]
-fn job_waits_for_others_as_long_as_they_have_not_ended() {
+fn job_waits_only_for_unfinished_dependencies() {
     let (done, open) = (&b"\x91\xA4done"[..], &b"\x92\xA4done\xA4open"[..]);
     let kept = Kept::with(&[
         ("done", "q", "completed", None),

@@ -1,4 +1,4 @@
-//! What commands that were done are as news, where no event of a job tells of them.
+//! Builds dashboard events for commands that emit no job event.
 
 use framegate_broker::{JobReply, Schedule, Timing};
 use serde_json::{Map, Value, json};
@@ -8,14 +8,14 @@ use super::hub::Hub;
 use crate::codec::small_json;
 use crate::commands::{Fields, Op};
 
-/// What a command says of its news, before it is done.
+/// Event data captured from a command, to be published if the command succeeds.
 #[derive(Debug, Clone)]
 pub(crate) struct Told {
     op: Op,
     data: Map<String, Value>,
 }
 
-/// Fields of commands that are in their news, each with its name there. A command that is not here makes none.
+/// The commands that emit an event. Each pair holds a command field and its name in the event.
 #[rustfmt::skip]
 const FIELDS: &[(Op, &[(&str, &str)])] = &[
     (Op::Drain, &[("queue", "queue")]),
@@ -48,7 +48,7 @@ const FIELDS: &[(Op, &[(&str, &str)])] = &[
     (Op::PushBatch, &[("queue", "queue")]),
 ];
 
-/// Notes what a command says. None: it makes no news.
+/// Captures the event data of a command, or returns `None` if it emits no event.
 pub(crate) fn begun(op: Op, fields: &Fields<'_>) -> Option<Box<Told>> {
     let (_, wanted) = FIELDS.iter().find(|(own, _)| *own == op)?;
     let given =
@@ -56,7 +56,7 @@ pub(crate) fn begun(op: Op, fields: &Fields<'_>) -> Option<Box<Told>> {
     Some(Box::new(Told { op, data: given.collect() }))
 }
 
-/// The broker has said yes: tells of it.
+/// Publishes the event of a successful command.
 pub(crate) fn done(hub: &Hub, audience: Audience, told: &Told, reply: &JobReply) {
     let mut data = told.data.clone();
     let mut put = |name: &str, value: Value| drop(data.insert(name.to_owned(), value));

@@ -1,5 +1,4 @@
-//! The task that makes news while somebody listens: watches all jobs of the vhost, looks at queues that changed, and at everything
-//! every few seconds. A client of the broker like others.
+//! Background task that turns a vhost's job events and periodic statistics into dashboard events.
 
 use std::collections::HashSet;
 use std::sync::{Arc, PoisonError};
@@ -20,13 +19,13 @@ use super::job;
 use crate::clock::{now_ms, stopped};
 use crate::limits::{COUNTS_PAUSE, HOOK_AGAIN, NEWS_LINGER, SNAPSHOT_PAUSE, SNAPSHOTS_A_STATUS};
 
-/// Who watches.
+/// The task's principal and connection name.
 const NAME: &str = "bunqueue-news";
 
 struct Engine<'a> {
     hub: &'a Hub,
     client: Client,
-    /// Queues that have changed, and those of which a pull got nothing.
+    /// Queues whose counts may have changed.
     changed: HashSet<Name>,
     refused: HashSet<Name>,
     idle: Idle,
@@ -34,7 +33,7 @@ struct Engine<'a> {
     deserted: Option<Instant>,
 }
 
-/// Makes news until nobody has listened for a while, or the server stops.
+/// Runs until the hub has had no subscribers for `EVENTS_LINGER`, or until shutdown.
 pub(super) async fn run(hub: Arc<Hub>, context: HttpContext) {
     let mut seen = None;
     loop {
@@ -49,7 +48,7 @@ pub(super) async fn run(hub: Arc<Hub>, context: HttpContext) {
             () = stopped(context.stopping.clone()) => return,
             ended = engine.serve(&mut seen) => match ended {
                 Ok(()) => return,
-                Err(error) => tracing::warn!(%error, "news of jobs: the broker is asked again"),
+                Err(error) => tracing::warn!(%error, "job event watcher failed; reconnecting"),
             }
         }
         sleep(HOOK_AGAIN).await;
@@ -57,7 +56,7 @@ pub(super) async fn run(hub: Arc<Hub>, context: HttpContext) {
 }
 
 impl Engine<'_> {
-    /// Until nobody listens. `seen` is the last event that was told, from which it goes on.
+    /// Watches jobs on one connection. `last_event` is the position from which a reconnect resumes.
     async fn serve(&mut self, seen: &mut Option<u64>) -> Result<(), BrokerError> {
         let (connection, mut outbox) = self.client.connect(NAME)?;
         let watch = JobRequest::Watch(Some(JobWatch { queue: None, after: *seen }));
@@ -102,7 +101,7 @@ impl Engine<'_> {
                 }
             }
             if !looks {
-                // the next change is looked at a moment after it came
+                // The debounce interval starts with the next change.
                 look_at = None;
             }
         }
@@ -117,7 +116,7 @@ impl Engine<'_> {
         self.changed.extend(job::changed(event).cloned());
     }
 
-    /// Nobody has listened for a while, and no more news are to be made.
+    /// Deactivates the hub and returns `true` if it has been without subscribers for long enough.
     fn is_deserted(&mut self) -> bool {
         if self.hub.listeners() > 0 {
             self.deserted = None;
@@ -134,7 +133,7 @@ impl Engine<'_> {
         }
     }
 
-    /// Counts queues that have changed, and finds out why pulls got nothing.
+    /// Publishes the counts of changed queues, and reports empty pulls that were caused by a limit.
     async fn look(&mut self) -> Result<(), BrokerError> {
         let changed = std::mem::take(&mut self.changed);
         let refused = std::mem::take(&mut self.refused);

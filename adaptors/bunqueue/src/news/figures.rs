@@ -1,4 +1,4 @@
-//! News that come by themselves: snapshots of everything, and queues that nobody needs. Asks nobody.
+//! Payloads of the statistics events, and idle queue detection.
 
 use std::collections::HashMap;
 
@@ -59,12 +59,12 @@ pub(super) fn counts(queue: &Name, counts: &JobCounts) -> Value {
     })
 }
 
-/// Since when queues have no job that is ready or active, ms since 1970.
+/// Tracks since when (Unix ms) each queue has had no ready or active job.
 #[derive(Debug, Default)]
 pub(super) struct Idle(HashMap<Name, u64>);
 
 impl Idle {
-    /// Those that were idle for long enough, each once, and begin anew: `queue:idle`.
+    /// Returns a `queue:idle` payload for each queue that reached the threshold, and restarts its timer.
     pub(super) fn look(&mut self, figures: &JobFigures, now_ms: u64) -> Vec<Value> {
         let is_idle = |counts: JobCounts| counts.waiting + counts.prioritized + counts.active == 0;
         let idle: Vec<&Name> =
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queue_is_idle_when_it_had_nothing_to_do_for_a_while() {
+    fn queue_is_reported_after_the_idle_threshold() {
         let figures = |waiting| {
             let counts = JobCounts { waiting, ..JobCounts::default() };
             let queue = JobQueueFigures { name: Name::from_static("q"), counts, pushed: 0, ended: [0; 2] };

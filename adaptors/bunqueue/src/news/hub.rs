@@ -1,4 +1,4 @@
-//! Where news of one vhost come together and go out. Never waits for those who listen: whoever is too slow misses some.
+//! Broadcasts the dashboard events of one vhost. Publishing never blocks, so slow subscribers miss events.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,21 +18,20 @@ use crate::limits::{NEWS_KEPT_MAX, NEWS_WAITING_MAX};
 /// Job data and results that are held for slow WebSocket listeners.
 const RAW_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// See the top of the file.
 pub(crate) struct Hub {
     vhost: Name,
     out: broadcast::Sender<Arc<News>>,
     kept: Mutex<Kept>,
-    /// News are made.
+    /// Whether the watcher task is running.
     is_on: AtomicBool,
-    /// The engine hears of everything; false while there is none.
+    /// Whether the watcher task has subscribed to the broker's events.
     pub(super) hears: watch::Sender<bool>,
-    /// Queues of which a pull got nothing: the engine looks why.
+    /// Queues with an empty pull that the watcher has yet to examine.
     pub(super) refused: Mutex<HashSet<Name>>,
     pub(super) look: Notify,
 }
 
-/// What is remembered.
+/// Recent job events, and the known queues and schedules.
 #[derive(Default)]
 struct Kept {
     jobs: VecDeque<Arc<News>>,
@@ -56,15 +55,14 @@ impl Kept {
     }
 }
 
-/// Somebody who listens.
+/// A subscription to the hub.
 pub(crate) struct Listener {
     pub(crate) news: broadcast::Receiver<Arc<News>>,
-    /// News of jobs that came behind the number which they named.
+    /// Retained job events that follow the subscriber's last event id.
     pub(crate) missed: Vec<Arc<News>>,
 }
 
 impl Hub {
-    /// That of a vhost.
     pub(crate) fn of(vhost: &Name) -> Arc<Self> {
         static ALL: LazyLock<Mutex<HashMap<Name, Arc<Hub>>>> = LazyLock::new(Mutex::default);
         let mut all = ALL.lock().unwrap_or_else(PoisonError::into_inner);
@@ -83,10 +81,10 @@ impl Hub {
         }
     }
 
-    /// Listens from now on. Waits until nothing is missed any more.
+    /// Subscribes, starting the watcher task if necessary and waiting until it is ready.
     ///
     /// # Errors
-    /// When the server stops meanwhile.
+    /// If the server shuts down first.
     pub(crate) async fn listen(
         self: &Arc<Self>,
         context: &HttpContext,
@@ -105,20 +103,19 @@ impl Hub {
     }
 
     fn join(&self, after: Option<u64>) -> Listener {
-        // under the lock no news go out: none comes twice, and none is missed
+        // Publishing takes the same lock, so no event is duplicated or lost.
         let kept = self.lock();
         let missed = kept.jobs.iter().filter(|news| after.is_some_and(|after| news.number > after));
         Listener { missed: missed.cloned().collect(), news: self.out.subscribe() }
     }
 
-    /// News are made.
     pub(crate) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    /// Nobody has listened for a while: no more are made, unless somebody comes in this moment. Gives whether that is so.
+    /// Deactivates the hub unless it has a subscriber. Returns whether it did.
     pub(super) fn turn_off(&self) -> bool {
-        // under the lock that a new listener takes first
+        // New subscribers take the same lock.
         let kept = self.lock();
         let is_deserted = self.out.receiver_count() == 0;
         if is_deserted {
@@ -129,12 +126,11 @@ impl Hub {
         is_deserted
     }
 
-    /// How many listen.
     pub(super) fn listeners(&self) -> usize {
         self.out.receiver_count()
     }
 
-    /// Something happened that no event of a job tells of.
+    /// Publishes an event with the audience `Everyone`.
     pub(crate) fn tell(&self, name: &'static str, data: Value) {
         self.tell_to(Audience::Everyone, name, data);
     }
@@ -151,7 +147,7 @@ impl Hub {
 
     pub(super) fn put(&self, mut news: News) {
         let mut kept = self.lock();
-        // microseconds, so that numbers go on behind those of before a restart
+        // Ids are based on the time in microseconds, so that they keep increasing after a restart.
         kept.last = (kept.last + 1).max(now_ms().saturating_mul(1000));
         news.number = kept.last;
         let news = Arc::new(news);
@@ -162,11 +158,11 @@ impl Hub {
             kept.hold_raw(&news);
             kept.jobs.push_back(Arc::clone(&news));
         }
-        // an error says that nobody listens
+        // Sending fails only if there are no subscribers.
         let _ = self.out.send(news);
     }
 
-    /// A pull of jobs got nothing.
+    /// Asks the watcher to check whether a limit caused an empty pull.
     pub(crate) fn came_back_empty(&self, queue: &str) {
         if let (true, Ok(queue)) = (self.is_on(), Name::new(queue)) {
             self.refused.lock().unwrap_or_else(PoisonError::into_inner).insert(queue);
@@ -174,29 +170,27 @@ impl Hub {
         }
     }
 
-    /// These queues and schedules are there.
+    /// Sets the queues and schedules that already exist.
     pub(super) fn found(&self, queues: HashSet<Name>, schedules: HashSet<Arc<str>>) {
         let mut kept = self.lock();
         (kept.queues, kept.schedules) = (queues, schedules);
     }
 
-    /// A queue is there; whether it was not before.
+    /// Records a queue and returns whether it is new.
     pub(super) fn is_new_queue(&self, queue: &Name) -> bool {
         let mut kept = self.lock();
         !kept.queues.contains(queue) && kept.queues.insert(queue.clone())
     }
 
-    /// A queue is gone.
     pub(super) fn forget_queue(&self, queue: &str) {
         self.lock().queues.retain(|own| own.as_str() != queue);
     }
 
-    /// A schedule is there; whether it was not before.
+    /// Records a schedule and returns whether it is new.
     pub(super) fn is_new_schedule(&self, name: &Arc<str>) -> bool {
         self.lock().schedules.insert(Arc::clone(name))
     }
 
-    /// A schedule is gone.
     pub(super) fn forget_schedule(&self, name: &str) {
         self.lock().schedules.remove(name);
     }

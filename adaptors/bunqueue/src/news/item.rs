@@ -1,4 +1,4 @@
-//! One piece of news, and the texts that are sent of it, each made once however many listen.
+//! A dashboard event. Each wire format is encoded once and shared by all subscribers.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -9,18 +9,17 @@ use serde_json::{Value, json};
 use super::audience::{Audience, readable_figures};
 use super::figures::snapshot;
 
-/// See the top of the file.
 #[derive(Debug)]
 pub(crate) struct News {
-    /// Later ones have higher numbers, over restarts too; at most 2^53.
+    /// The event id. It increases across restarts and stays below 2^53.
     pub(crate) number: u64,
     pub(crate) name: &'static str,
-    /// When, ms since 1970.
+    /// Unix time in ms.
     pub(crate) at_ms: u64,
-    /// The queue that it is of; None: of none, or of several.
+    /// The queue, if the event concerns exactly one.
     pub(crate) queue: Option<Name>,
     pub(crate) data: Value,
-    /// The event as those hear of it who have asked for no names; None: they do not.
+    /// The TCP form as JSON, for WebSocket clients that have not sent Subscribe.
     raw: Mutex<Option<String>>,
     is_job_event: bool,
     pub(super) audience: Audience,
@@ -45,7 +44,7 @@ impl News {
         }
     }
 
-    /// The same with the event as it is over TCP: it tells what happened to a job.
+    /// Attaches the TCP form, which marks this as a job event.
     pub(crate) fn with_raw(self, raw: Option<String>) -> Self {
         Self { is_job_event: raw.is_some(), raw: Mutex::new(raw), ..self }
     }
@@ -55,7 +54,6 @@ impl News {
         self.raw.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// It tells what happened to a job, or to the jobs of a queue.
     pub(crate) fn is_of_jobs(&self) -> bool {
         self.is_job_event
     }
@@ -84,12 +82,12 @@ impl News {
         }
     }
 
-    /// As a Server-Sent Event.
+    /// Encodes the event for SSE.
     pub(crate) fn event(&self) -> Bytes {
         let made = || {
             let mut data = self.data.clone();
             if let (true, Some(data)) = (self.is_of_jobs(), data.as_object_mut()) {
-                // behind the queue and the job, where the original has it
+                // bunqueue puts the timestamp after `queue` and `jobId`.
                 data.shift_insert(2.min(data.len()), "timestamp".to_owned(), self.at_ms.into());
             }
             Bytes::from(format!("id: {}\nevent: {}\ndata: {data}\n\n", self.number, self.name))
@@ -97,7 +95,7 @@ impl News {
         self.event.get_or_init(made).clone()
     }
 
-    /// As a WebSocket message.
+    /// Encodes the event for a WebSocket.
     pub(crate) fn message(&self) -> Bytes {
         let made = || json!({"event": self.name, "ts": self.at_ms, "data": self.data}).to_string().into();
         self.message.get_or_init(made).clone()

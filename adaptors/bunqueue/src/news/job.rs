@@ -1,4 +1,4 @@
-//! What events of jobs are as news, in the order in which the original tells them.
+//! Converts the broker's job events to dashboard events.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{JobAside, JobDue, JobEvent, JobEventKind, Name};
@@ -12,10 +12,10 @@ use crate::job::reason;
 use crate::limits::JSON_BYTES_MAX;
 use crate::reply::take_payloads;
 
-/// Why an attempt ended that took too long.
+/// The error of an attempt that timed out.
 const TIMEOUT: &str = "Job timeout exceeded";
 
-/// All that an event tells.
+/// Returns the dashboard events for a job event, in bunqueue's order.
 pub(super) fn news(event: &JobEvent) -> Vec<News> {
     let id = event.id.as_deref().unwrap_or_default();
     let queue = event.queue.as_str();
@@ -111,14 +111,14 @@ fn aside(queue: &str, id: &str, what: &JobAside) -> (&'static str, Value) {
     }
 }
 
-/// The event as clients over TCP get it.
+/// Encodes the TCP form of the event as JSON.
 fn raw(event: &JobEvent) -> Option<String> {
     let mut out = Outbound::joined();
     put_job_event(event, &mut out);
     json_text(fields_of(&take_payloads(&mut out).pop()?).raw("event")?, JSON_BYTES_MAX)
 }
 
-/// The queue of an event whose counts may be others now.
+/// Returns the event's queue if its counts may have changed.
 pub(super) fn changed(event: &JobEvent) -> Option<&Name> {
     match event.kind {
         JobEventKind::Aside(JobAside::Expired(..) | JobAside::Revived) => Some(&event.queue),

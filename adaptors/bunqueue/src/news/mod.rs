@@ -1,10 +1,8 @@
-//! News for dashboards: what happens to jobs, queues, schedules, workers and clients of one vhost, numbered, each under a name as
-//! `job:completed`. Made only while somebody listens, and for a minute longer; the newest news of jobs are kept for those who come again.
+//! Dashboard events, such as `job:completed`, for SSE and WebSocket clients.
 //!
-//! ```text
-//! broker --job events--> engine --+--> hub --> Server-Sent Events, WebSockets
-//! sessions, web hooks ------------+
-//! ```
+//! A watcher task, the command handlers and the webhook workers publish to the vhost's [`Hub`]. Events are
+//! produced only while there are subscribers, and for one more minute. Recent job events are retained for
+//! clients that reconnect.
 
 mod audience;
 mod command;

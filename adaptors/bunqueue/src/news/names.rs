@@ -1,6 +1,6 @@
-//! The names of news, and the patterns that stand for several: `*`, or `queue:*` for all that begin so.
+//! Event names and subscription patterns (`*`, or a prefix such as `queue:*`).
 
-/// Every name that a client may ask for. Those that are not in `docs/bunqueue.md` never come: what they tell of does not happen here.
+/// The names that clients may subscribe to. Those missing from `docs/bunqueue.md` are never emitted.
 #[rustfmt::skip]
 const NAMES: &[(&str, &[&str])] = &[
     ("job", &[
@@ -28,14 +28,13 @@ const NAMES: &[(&str, &[&str])] = &[
     ("config", &["stall-changed", "dlq-changed"]),
 ];
 
-/// A client may ask for it.
+/// Returns whether `pattern` is a valid subscription.
 pub(crate) fn is_known(pattern: &str) -> bool {
     let Some((group, own)) = pattern.split_once(':') else { return pattern == "*" };
     let names = NAMES.iter().find(|(known, _)| *known == group).map(|(_, names)| *names);
     names.is_some_and(|names| own == "*" || names.contains(&own))
 }
 
-/// A pattern stands for a name.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     let group = pattern.strip_suffix('*');
     group.map_or(pattern == name, |group| name.starts_with(group))
@@ -46,13 +45,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_and_patterns_of_the_list_are_known() {
+    fn only_listed_names_and_patterns_are_valid() {
         assert!(["*", "job:*", "job:pushed", "queue:counts"].into_iter().all(is_known));
         assert!(["", "job", "job:", "nope", "job:nope", "nope:*", ":*"].into_iter().all(|p| !is_known(p)));
     }
 
     #[test]
-    fn patterns_stand_for_what_begins_so() {
+    fn wildcards_match_by_prefix() {
         assert!(
             matches("*", "job:pushed")
                 && matches("job:*", "job:pushed")

@@ -1,4 +1,4 @@
-//! A client that is connected: counted, and told of, while it is there.
+//! Connection tracking for metrics and `client:*` events.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::hub::Hub;
 use crate::measures::{Connected, Transport};
 
-/// See the top of the file.
+/// Reports a client as connected until it is dropped.
 pub(crate) struct Presence {
     hub: Arc<Hub>,
     id: Uuid,
@@ -17,7 +17,6 @@ pub(crate) struct Presence {
 }
 
 impl Presence {
-    /// A client has come.
     pub(crate) fn new(transport: Transport, hub: &Arc<Hub>) -> Self {
         let (id, hub) = (Uuid::now_v7(), Arc::clone(hub));
         let presence = Self { hub, id, transport, _connected: Connected::new(transport) };
@@ -25,7 +24,6 @@ impl Presence {
         presence
     }
 
-    /// It could not say who it is.
     pub(crate) fn was_refused(&self) {
         self.tell("auth:failed");
     }

@@ -1,5 +1,4 @@
-//! What the routes of the table are, for people and their tools: an OpenAPI document. What stands in the table is in it, and nothing else.
-//! Serves nothing.
+//! Generates the OpenAPI document from the route table.
 
 mod object;
 mod page;
@@ -14,22 +13,22 @@ use super::field::Place;
 use super::table::{Does, Page, ROUTES, Route};
 use crate::commands::Op;
 
-const ABOUT: &str = "Jobs over HTTP, as bunqueue serves them. Nearly every answer has `ok`; where it is false, `error` says why. Many routes \
-    answer that with the status 200, as the original does.";
+const ABOUT: &str = "The bunqueue HTTP API. Most responses have an `ok` field, and an `error` if it is false. Many routes \
+    report errors with status 200, as bunqueue does.";
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain";
 const REFUSED: &str = "Refused";
-/// Refusals that any operation may meet: a body that is none, credentials, pages of other origins, limits, and a server that stops.
+/// Errors common to all operations: invalid body, authentication, origin, and overload or shutdown.
 const ANY: &[u16] = &[400, 401, 403, 503];
 
-/// The document. `anonymous`: requests without credentials are served.
+/// Builds the document. If `anonymous` is set, credentials are optional.
 pub(super) fn document(anonymous: bool) -> Document {
     let token = json!({"type": "apiKey", "in": "query", "name": "access_token"});
     let mut document = Document::new("framegate: jobs", ABOUT)
         .security([("bearer", json!({"type": "http", "scheme": "bearer"})), ("query", token)], anonymous)
         .schemas(request::named())
         .schemas(resource::named())
-        .refusal(REFUSED, "Refused", JSON, schema("Refusal"));
+        .refusal(REFUSED, "The request failed", JSON, schema("Refusal"));
     for route in ROUTES {
         document.add(route.method, route.path, operation(route));
     }
@@ -75,13 +74,13 @@ fn about(name: &str) -> &'static str {
     match name {
         "queue" => "The queue",
         "name" => "The schedule",
-        "customId" => "The id that the job's producer gave",
+        "customId" => "The id assigned by the producer",
         _ => "The id",
     }
 }
 
-/// Producers and workers have strict rules for the name of a queue. What changes one takes any name that a queue can have, and who asks
-/// about one that cannot be is told of an empty one.
+/// Pushes and pulls validate queue names strictly, and updates accept any valid broker name. Queries accept
+/// anything and treat an invalid name as an empty queue.
 fn path_text(name: &str, does: Does) -> Value {
     let is_asked = matches!(
         does,
@@ -109,22 +108,22 @@ fn answers(route: &Route, operation: Operation) -> Operation {
         },
         Does::Events => {
             return operation
-                .header("Last-Event-ID", "Events of jobs behind this one come first", text())
-                .answer(200, "Events without an end", [("text/event-stream", json!({}))]);
+                .header("Last-Event-ID", "Replays the job events after this id", text())
+                .answer(200, "An event stream", [("text/event-stream", json!({}))]);
         }
-        Does::Socket => return operation.answer(101, "The connection is a WebSocket now", []),
+        Does::Socket => return operation.answer(101, "Upgraded to a WebSocket", []),
         Does::Describe => json!({"type": "object", "required": ["openapi", "paths"]}),
     };
     match (route.does, route.refused) {
-        // what is wrong is on the same page
+        // Probes use the same schema for success and failure.
         (Does::Page(Page::Health | Page::Ready), refused) => operation
-            .answer(200, "All is well", [(JSON, page.clone())])
-            .answer(refused, "Jobs are not taken now", [(JSON, page)]),
+            .answer(200, "The server is healthy", [(JSON, page.clone())])
+            .answer(refused, "The server is not accepting jobs", [(JSON, page)]),
         (Does::Describe, _) => operation.answer(200, route.summary, [(JSON, page)]),
         (_, 200) => {
             let either = json!({"anyOf": [page, schema("Refusal")]});
-            operation.answer(200, "Done, or refused", [(JSON, either)])
+            operation.answer(200, "The result or an error", [(JSON, either)])
         }
-        (_, refused) => operation.answer(200, "Done", [(JSON, page)]).refusals(REFUSED, &[refused]),
+        (_, refused) => operation.answer(200, "Success", [(JSON, page)]).refusals(REFUSED, &[refused]),
     }
 }

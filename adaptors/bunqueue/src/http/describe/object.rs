@@ -1,9 +1,9 @@
-//! Objects of answers as JSON Schema, briefly. Knows no member of any.
+//! Helpers for building the JSON Schemas of responses.
 
 use framegate_adaptor_api::openapi::{closed, list, text};
 use serde_json::{Map, Value, json};
 
-/// An object that has these members and no others; one whose name ends in `?` may be missing.
+/// Builds a closed object schema. A property whose name ends in `?` is optional.
 pub(super) fn all(members: Value) -> Value {
     let Value::Object(members) = members else { return members };
     let needed: Vec<&str> = members.keys().map(String::as_str).filter(|name| !name.ends_with('?')).collect();
@@ -11,7 +11,7 @@ pub(super) fn all(members: Value) -> Value {
     closed(&needed, own.collect::<Map<_, _>>().into())
 }
 
-/// An object with the members of two.
+/// Merges the properties of two object schemas.
 pub(super) fn with(mut own: Value, mut more: Value) -> Value {
     for part in ["properties", "required"] {
         match (&mut own[part], more[part].take()) {
@@ -23,17 +23,17 @@ pub(super) fn with(mut own: Value, mut more: Value) -> Value {
     own
 }
 
-/// An answer to what was done.
+/// Builds the schema of a successful reply.
 pub(super) fn ok(members: Value) -> Value {
     with(all(json!({"ok": {"const": true}})), all(members))
 }
 
-/// Members of the same shape.
+/// Builds an object whose properties all have the same schema.
 pub(super) fn each(names: &[&str], schema: &Value) -> Value {
     all(names.iter().map(|name| ((*name).to_owned(), schema.clone())).collect::<Map<_, _>>().into())
 }
 
-/// Numbers of things, or times in ms.
+/// Builds an object of non-negative integers.
 pub(super) fn counts(names: &[&str]) -> Value {
     each(names, &count())
 }
@@ -50,7 +50,7 @@ pub(super) fn texts() -> Value {
     list(text())
 }
 
-/// Values under names that are no part of the shape.
+/// Builds an object with arbitrary keys.
 pub(super) fn table(value: Value) -> Value {
     json!({"type": "object", "additionalProperties": value})
 }
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_needed_unless_their_names_say_otherwise() {
+    fn properties_are_required_unless_marked_optional() {
         let object = with(all(json!({"a": flag(), "b?": {}})), counts(&["c"]));
         assert_eq!(object["required"], json!(["a", "c"]));
         assert_eq!(object["properties"], json!({"a": flag(), "b": {}, "c": count()}));

@@ -1,4 +1,4 @@
-//! Pages that are no command's reply, as JSON Schema.
+//! Response schemas of the routes that do not map to a command.
 
 use framegate_adaptor_api::openapi::{list, one_of, schema, text};
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use crate::conversation::{Sums, collections};
 
 const TOTALS: [&str; 4] = ["totalPushed", "totalPulled", "totalCompleted", "totalFailed"];
 
-/// What a page holds; None: it is text.
+/// Returns the page's schema, or `None` for a plain text page.
 pub(super) fn page(page: Page) -> Option<Value> {
     Some(match page {
         Page::Alive | Page::Prometheus => return None,
@@ -85,7 +85,7 @@ fn rates() -> Value {
     each(&["pushPerSec", "pullPerSec", "completePerSec", "failPerSec"], &number())
 }
 
-/// In MB.
+/// Memory usage in MiB.
 fn memory() -> Value {
     counts(&["heapUsed", "heapTotal", "rss"])
 }

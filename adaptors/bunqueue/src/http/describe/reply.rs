@@ -1,4 +1,4 @@
-//! Replies of the commands that routes run, as JSON Schema. Random requests hold the server against them (`tests/interop/openapi`).
+//! Response schemas of commands. `tests/interop/openapi` checks the server against them.
 
 use framegate_adaptor_api::openapi::{list, one_of, or_null, schema, text};
 use serde_json::{Value, json};
@@ -8,11 +8,10 @@ use super::resource::{hook, progress, storage, worker};
 use crate::commands::Op;
 use crate::conversation::REASONS;
 
-/// States by which jobs are counted.
 const STATES: [&str; 8] =
     ["waiting", "prioritized", "delayed", "active", "completed", "failed", "waiting-children", "paused"];
 
-/// The reply of a command that was done.
+/// Returns the schema of a successful reply.
 pub(super) fn reply(op: Op) -> Value {
     let removed = || data(json!({"removed": {"const": true}}));
     ok(match op {
@@ -44,7 +43,7 @@ pub(super) fn reply(op: Op) -> Value {
             let counts = counts(&["autoRetryInterval", "maxAutoRetries", "maxEntries"]);
             json!({"config": with(all(json!({"autoRetry": flag(), "maxAge": or_null(count())})), counts)})
         }
-        // it came too late
+        // `data` is present only if the job had already been settled.
         Op::Ack | Op::Fail => json!({"data?": all(json!({"applied": {"const": false}, "reason": text()}))}),
         Op::AckBatch => {
             json!({"data?": all(json!({"ignoredIds": texts(), "ignoredIndices": list(count())}))})
@@ -77,7 +76,7 @@ pub(super) fn reply(op: Op) -> Value {
         }
         Op::GetDlqStats => json!({"stats": dead()}),
         Op::DashboardQueue => queue(),
-        // the others say that it is done
+        // All other replies contain only `ok`.
         _ => json!({}),
     })
 }
@@ -86,7 +85,7 @@ fn data(members: Value) -> Value {
     json!({"data": all(members)})
 }
 
-/// Dead jobs of a queue in numbers.
+/// The schema of DLQ statistics.
 fn dead() -> Value {
     let reasons = counts(&REASONS);
     let more = json!({"byReason": reasons, "byQueue": table(count())});
@@ -94,7 +93,7 @@ fn dead() -> Value {
     with(with(counts(&["total", "pendingRetry", "expired"]), all(more)), times)
 }
 
-/// The page of one queue.
+/// The schema of a queue's dashboard.
 fn queue() -> Value {
     let by_state = counts(&[&STATES[..], &["totalCompleted", "totalFailed"]].concat());
     let dead = with(all(json!({"id": text(), "data?": {}})), counts(&["attempts", "createdAt"]));

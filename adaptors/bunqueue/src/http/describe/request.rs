@@ -1,5 +1,5 @@
-//! What requests may hold, as JSON Schema: fields of the table by their kind, and the shapes that they name. They say what the commands
-//! take, and are held against them by random requests (`tests/interop/openapi`). Never judges a request.
+//! Request schemas. They are not used for validation, so `tests/interop/openapi` checks the server against
+//! them.
 
 use framegate_adaptor_api::openapi::{list, nullable, one_of, or_null, schema, text};
 use serde_json::{Map, Value, json};
@@ -11,9 +11,9 @@ use crate::limits::{
     SAFE_INTEGER_MAX, YEAR_MS,
 };
 
-/// A parameter of the query. What is none of its kind counts as nothing there.
+/// Returns the schema of a query parameter. The server ignores values of the wrong type.
 pub(super) fn parameter(field: &Field) -> Value {
-    let loose = |kind: &str| json!({"anyOf": [{"type": kind}, {"type": "string", "description": "The same as nothing."}]});
+    let loose = |kind: &str| json!({"anyOf": [{"type": kind}, {"type": "string", "description": "Ignored."}]});
     match field.kind {
         Kind::Number => loose("integer"),
         Kind::Flag => loose("boolean"),
@@ -22,7 +22,7 @@ pub(super) fn parameter(field: &Field) -> Value {
     }
 }
 
-/// The body of a route that takes these fields.
+/// Returns the schema of a request body.
 pub(super) fn body(fields: &[Field]) -> Value {
     match fields {
         [whole] if whole.place == Place::WholeBody => {
@@ -33,7 +33,7 @@ pub(super) fn body(fields: &[Field]) -> Value {
     }
 }
 
-/// Another name of a field that is there too.
+/// Returns whether `field` is an alias of another field in the list.
 pub(super) fn is_alias(field: &Field, all: &[Field]) -> bool {
     field.of != field.name && all.iter().any(|other| other.name == field.of)
 }
@@ -50,7 +50,7 @@ fn member(field: &Field, all: &[Field]) -> Value {
     let takes_null = field.is_needed || matches!(field.kind, Kind::Any | Kind::Flag | Kind::JobName);
     let mut schema = if takes_null { value(field) } else { or_null(value(field)) };
     let alias = all.iter().find(|other| other.of == field.name && other.name != field.name);
-    let alias = alias.map(|alias| format!("; `{}` is the same", alias.name)).unwrap_or_default();
+    let alias = alias.map(|alias| format!("; `{}` is an alias", alias.name)).unwrap_or_default();
     schema["description"] = format!("{}{alias}.", field.about).into();
     schema
 }
@@ -68,13 +68,13 @@ fn value(field: &Field) -> Value {
         Kind::Texts | Kind::Words => list(text()),
         Kind::List => json!({"type": "array"}),
         Kind::Object(name) | Kind::Of(name) => schema(name),
-        // what is no text is the usual name
+        // A name that is not a string is replaced by the default.
         Kind::JobName => json!({"minLength": 1, "maxLength": JOB_NAME_UNITS_MAX}),
         Kind::Jobs => list(schema("BatchJob")),
     }
 }
 
-/// The shapes that fields name.
+/// Returns the named schemas that fields refer to.
 pub(super) fn named() -> [(&'static str, Value); 13] {
     let batch: Vec<Field> = JOB
         .iter()
@@ -89,7 +89,7 @@ pub(super) fn named() -> [(&'static str, Value); 13] {
     [
         (
             "Flag",
-            json!({"description": "True or false; anything else counts as JavaScript takes it.", "examples": [true]}),
+            json!({"description": "A boolean. Other values follow JavaScript truthiness.", "examples": [true]}),
         ),
         (
             "QueueName",
@@ -99,7 +99,7 @@ pub(super) fn named() -> [(&'static str, Value); 13] {
             "AnyQueueName",
             json!({"type": "string", "maxLength": NAME_BYTES_MAX, "pattern": "^[^\\u0000-\\u001f\\u007f-\\u009f]+$"}),
         ),
-        // the digits of a number count
+        // An integer id is converted to a string.
         (
             "JobId",
             json!({"anyOf": [text(), {"type": "integer", "minimum": -SAFE_INTEGER_MAX, "maximum": SAFE_INTEGER_MAX}]}),
@@ -153,7 +153,7 @@ fn options(members: Value) -> Value {
     json!({"type": "object", "properties": nullable(members)})
 }
 
-/// A job to make, and what does not go together in one.
+/// Returns the schema of a new job, including the constraints between its options.
 pub(super) fn job(fields: &[Field]) -> Value {
     let mut job = object(fields);
     let with = |name: &str, kind: &str| json!({"required": [name], "properties": {name: {"type": kind}}});
@@ -174,7 +174,7 @@ pub(super) fn job(fields: &[Field]) -> Value {
     job
 }
 
-/// A schedule, which has an expression or an interval.
+/// Returns the schema of a schedule, which requires a cron expression or an interval.
 pub(super) fn schedule(fields: &[Field]) -> Value {
     let mut schedule = object(fields);
     let every = json!({"type": "integer", "minimum": 1, "maximum": SAFE_INTEGER_MAX});
@@ -193,10 +193,10 @@ fn repeat() -> Value {
     json!({
         "type": "object",
         "properties": {
-            "every": {"description": "Ms between two jobs."},
-            "pattern": {"description": "Instead: a cron expression."},
-            "tz": {"description": "The zone that the expression is meant in."},
-            "limit": {"description": "How many follow at most."},
+            "every": {"description": "The interval in ms."},
+            "pattern": {"description": "A cron expression, as an alternative to `every`."},
+            "tz": {"description": "The time zone of the expression."},
+            "limit": {"description": "The maximum number of repetitions."},
             "startDate": time(), "endDate": time(), "prevMillis": time(), "offset": time(),
         },
         "oneOf": [
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shapes_that_fields_name_are_there() {
+    fn referenced_schemas_are_defined() {
         let named = named().map(|(name, _)| name);
         for field in ROUTES.iter().flat_map(|route| route.fields) {
             if let Kind::Object(name) | Kind::Of(name) = field.kind {
@@ -221,9 +221,9 @@ mod tests {
         }
     }
 
-    /// Beside an interval it is not read, so that whatever stands there is taken.
+    /// With an interval, `tz` is ignored and may have any value.
     #[test]
-    fn a_zone_is_one_only_beside_an_expression() {
+    fn time_zone_is_validated_only_with_a_pattern() {
         let shape = repeat();
         let format_of = |place: &str| shape.pointer(place).and_then(|zone| zone.get("format")).cloned();
         assert_eq!(format_of("/oneOf/1/properties/tz"), Some(json!("timezone")));

@@ -1,11 +1,11 @@
-//! What is shown of jobs, schedules, workers and web hooks, as JSON Schema.
+//! Schemas of jobs, schedules, workers and webhooks.
 
 use framegate_adaptor_api::openapi::{list, one_of, or_null, schema, text};
 use serde_json::{Value, json};
 
 use super::object::{all, count, counts, each, flag, table, texts, with};
 
-/// The shapes to which answers refer by name.
+/// Returns the named schemas that responses refer to.
 pub(super) fn named() -> [(&'static str, Value); 6] {
     let terms = json!({"jobName": text(), "maxLimit": or_null(count()), "timezone": or_null(text()), "priority": whole()});
     let fate = json!({"lastTriggered": or_null(count()), "enabled": flag()});
@@ -19,12 +19,12 @@ pub(super) fn named() -> [(&'static str, Value); 6] {
     ]
 }
 
-/// A web hook; its id has this name.
+/// The schema of a webhook whose id property is called `id`.
 pub(super) fn hook(id: &str) -> Value {
     all(json!({id: text(), "url": text(), "events": texts(), "queue": or_null(text()), "createdAt": count()}))
 }
 
-/// A worker; its id has this name.
+/// The schema of a worker whose id property is called `id`.
 pub(super) fn worker(id: &str) -> Value {
     let texts = json!({
         id: text(), "name": text(), "queues": texts(), "hostname": text(), "status": {"const": "active"},
@@ -35,7 +35,7 @@ pub(super) fn worker(id: &str) -> Value {
     with(all(texts), counts(&figures))
 }
 
-/// When a schedule makes jobs.
+/// The schema of a schedule summary.
 pub(super) fn times() -> Value {
     all(json!({
         "name": text(), "queue": text(), "schedule": or_null(text()), "repeatEvery": or_null(count()), "nextRun": count(),
@@ -43,12 +43,11 @@ pub(super) fn times() -> Value {
     }))
 }
 
-/// Whether the disk is full.
 pub(super) fn storage() -> Value {
     all(json!({"diskFull": flag(), "error": or_null(text()), "since": or_null(count())}))
 }
 
-/// Percent; what was no number is null.
+/// A percentage, or null if the worker reported a non-numeric value.
 pub(super) fn progress() -> Value {
     json!({"type": ["number", "null"], "minimum": 0, "maximum": 100})
 }
@@ -101,7 +100,7 @@ fn job() -> Value {
         each(&maybe_numbers, &or_null(count())),
         each(&maybe_texts, &or_null(text())),
         each(&flags, &flag()),
-        each(&as_given, &json!({"description": "As it was given."})),
+        each(&as_given, &json!({"description": "Returned as submitted."})),
     ]
     .into_iter()
     .fold(own, with)
