@@ -1,36 +1,35 @@
-//! A job's data to a frame and back. Pure: ids, times and states are the broker's. The border: on one side name and data, on
-//! the other attributes and frame data.
+//! Converts between job payloads and frames. Ids, times and states belong to the broker.
 //!
-//! | bunqueue | frame and envelope |
+//! | bunqueue | frame |
 //! |---|---|
-//! | `data` | data: the MessagePack value, byte for byte; `datacontenttype` application/msgpack; `undefined`: no data |
-//! | `name` | `type`; "default" is left out |
-//! | `priority`, `delay`, `ttl` | envelope |
-//! | `tags`, `keepLogs`, `sizeLimit`, `debounceId`, `debounceTtl`, `durable`, `groupId`, `repeat`, that the name came in the data | `~bunqueue`: a MessagePack map of what was given |
+//! | `data` | The data, byte for byte, as `application/msgpack`. Empty for `undefined`. |
+//! | `name` | The `type` attribute, omitted for "default". |
+//! | options that are echoed to clients | A MessagePack map in the private attribute `~bunqueue`. |
 //!
-//! Data of other protocols becomes a MessagePack value: JSON its value, text a string, everything else bytes.
+//! Data from other protocols is converted by content type: JSON to the equivalent value, text to a string,
+//! and anything else to binary.
 
+use std::any::Any;
 use std::borrow::Cow;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
-use framegate_broker::Keys;
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireField, WireMessage, WireRef};
 use framegate_frame::{Frame, FrameBuilder, FrameHead, FrameKind, Limits, Private, names, unescape_bytes};
 
-use crate::codec::{Item, MapWriter, Raw, Whole, from_json, put_bytes, put_text, whole};
-use crate::commands::{Fields, units};
+use crate::codec::{Item, MapWriter, Raw, from_json, put_bytes_head, put_text_head};
+use crate::commands::{Fields, utf16_len};
 use crate::limits::JOB_NAME_UNITS_MAX;
 
 /// Registry name; the private attribute is `~bunqueue`.
 pub(crate) const ADAPTOR: &str = "bunqueue";
 /// Media type of a job's data.
 pub(crate) const MSGPACK: &str = "application/msgpack";
-/// Name of a job that gives none.
+/// The name of a job that was pushed without one.
 pub(crate) const DEFAULT_NAME: &str = "default";
-/// In the private attribute: the name came inside the data.
+/// The stored flag for a job whose name was submitted inside the data.
 pub(crate) const LEGACY: &str = "legacy";
-/// Fields of a job that nobody acts on: kept as given, shown again.
-const KEPT: [&str; 10] = [
+/// Options that are stored verbatim and echoed to clients.
+const STORED_OPTIONS: [&str; 10] = [
     "tags",
     "keepLogs",
     "sizeLimit",
@@ -43,32 +42,26 @@ const KEPT: [&str; 10] = [
     LEGACY,
 ];
 
-/// The frame of a job. `given` are the fields of the job, of which those that the broker does not know are kept.
-///
-/// # Errors
-/// `Frame` when a limit of frames is passed.
-pub(crate) fn job_frame(
-    name: &str,
-    data: &[u8],
-    given: &Fields<'_>,
-    is_legacy: bool,
-) -> Result<Frame, AdaptError> {
-    let mut private = BytesMut::new();
-    let mut map = MapWriter::begin(&mut private);
-    let mut is_empty = true;
-    for field in KEPT {
-        let raw = given.raw(field).filter(|raw| *raw != Raw::NIL && field != LEGACY);
-        if let Some(raw) = raw {
-            map.raw(field, raw.bytes());
-            is_empty = false;
-        }
+/// An `encode_data` format that receives the string or binary header, so that the data is not copied.
+#[derive(Default)]
+pub(crate) struct SeparateHeader(pub(crate) BytesMut);
+
+/// Collects the parsed fields that [`Bunqueue::decode`] expects: the name, then the stored options.
+pub(crate) fn wire_fields<'a>(
+    name: &'a str,
+    options: &Fields<'a>,
+    name_in_data: bool,
+) -> [(&'static str, WireField<'a>); STORED_OPTIONS.len() + 1] {
+    let mut fields = [("name", WireField::Text(name)); STORED_OPTIONS.len() + 1];
+    for (field, option) in fields[1..].iter_mut().zip(STORED_OPTIONS) {
+        let value = match options.raw(option) {
+            _ if option == LEGACY => WireField::Flag(name_in_data),
+            Some(raw) if raw != Raw::NIL => WireField::Bytes(raw.bytes()),
+            _ => WireField::Absent,
+        };
+        *field = (option, value);
     }
-    if is_legacy {
-        map.bool(LEGACY, true);
-        is_empty = false;
-    }
-    map.end();
-    build(name, data, (!is_empty).then_some(&private))
+    fields
 }
 
 fn build(name: &str, data: &[u8], private: Option<&[u8]>) -> Result<Frame, AdaptError> {
@@ -83,59 +76,63 @@ fn build(name: &str, data: &[u8], private: Option<&[u8]>) -> Result<Frame, Adapt
     Ok(builder.finish()?)
 }
 
-/// The bytes of a frame's own private attribute: a map, or nothing.
-pub(crate) fn private_of(frame: &Frame) -> Cow<'_, [u8]> {
-    let own = frame.private().filter(|(adaptor, _)| *adaptor == ADAPTOR);
-    own.and_then(|(_, escaped)| unescape_bytes(escaped).ok()).unwrap_or_default()
+/// Returns the encoded map of a job's stored options, or no bytes if it has none.
+pub(crate) fn stored_options(frame: &Frame) -> Cow<'_, [u8]> {
+    let attribute = frame.private().filter(|(adaptor, _)| *adaptor == ADAPTOR);
+    attribute.and_then(|(_, escaped)| unescape_bytes(escaped).ok()).unwrap_or_default()
 }
 
-/// The fields of a map that stands alone; none when it is anything else.
-pub(crate) fn fields_of(bytes: &[u8]) -> Fields<'_> {
-    match whole(bytes) {
-        Some(Whole { raw, rest: [] }) => match raw.item() {
-            Item::Map(map) => Fields::of(map),
+/// Parses an encoded map. Any other input yields no fields.
+pub(crate) fn parse_fields(bytes: &[u8]) -> Fields<'_> {
+    match Raw::parse(bytes) {
+        Some(raw) => match raw.item() {
+            Item::Map(map) => Fields::new(map),
             _ => Fields::default(),
         },
         _ => Fields::default(),
     }
 }
 
-/// The name that a worker sees: the job's, or the type of an event.
-pub(crate) fn name_of(frame: &Frame) -> &str {
+/// Returns the job name, which for a message from another protocol is its event type.
+pub(crate) fn job_name(frame: &Frame) -> &str {
     frame
         .attr(names::TYPE)
-        .filter(|name| !name.is_empty() && units(name) <= JOB_NAME_UNITS_MAX)
+        .filter(|name| !name.is_empty() && utf16_len(name) <= JOB_NAME_UNITS_MAX)
         .unwrap_or(DEFAULT_NAME)
 }
 
-/// The data that a worker sees: one MessagePack value, or nothing.
-pub(crate) fn data_of(frame: &Frame) -> Bytes {
+/// Converts a frame's data to a MessagePack value, which consists of `header` followed by the result.
+fn convert_data(frame: &Frame, header: &mut BytesMut, header_capacity: usize) -> Bytes {
     let data = frame.data();
     let media_type = frame.attr(names::DATACONTENTTYPE).unwrap_or_default();
     let essence = media_type.split(';').next().unwrap_or_default().trim();
-    let is = |other: &str| essence.eq_ignore_ascii_case(other);
-    if is(MSGPACK) && (data.is_empty() || matches!(whole(data), Some(Whole { rest: [], .. }))) {
+    let has_type = |other: &str| essence.eq_ignore_ascii_case(other);
+    if has_type(MSGPACK) && (data.is_empty() || Raw::parse(data).is_some()) {
         return frame.data_bytes();
     }
     if data.is_empty() && essence.is_empty() {
         return Bytes::new();
     }
-    let mut buffer = BytesMut::with_capacity(data.len() + 5);
     let suffix = essence.get(essence.len().saturating_sub(5)..).unwrap_or_default();
-    let is_json = is("application/json") || is("text/json") || suffix.eq_ignore_ascii_case("+json");
-    if is_json && from_json(data, &mut buffer) {
-        return buffer.freeze();
-    }
-    match std::str::from_utf8(data) {
-        Ok(text) if essence.is_empty() || is_json || essence.to_ascii_lowercase().starts_with("text/") => {
-            put_text(&mut buffer, text);
+    let is_json =
+        has_type("application/json") || has_type("text/json") || suffix.eq_ignore_ascii_case("+json");
+    if is_json {
+        let mut buffer = BytesMut::with_capacity(data.len() + 5);
+        if from_json(data, &mut buffer) {
+            return buffer.freeze();
         }
-        _ => put_bytes(&mut buffer, data),
     }
-    buffer.freeze()
+    let is_text = essence.is_empty() || is_json || essence.to_ascii_lowercase().starts_with("text/");
+    header.reserve(header_capacity);
+    if is_text && std::str::from_utf8(data).is_ok() {
+        put_text_head(header, data.len());
+    } else {
+        put_bytes_head(header, data.len());
+    }
+    frame.data_bytes()
 }
 
-/// The adaptor `bunqueue`. `head` is a MessagePack map with `name` and what is kept; `body` is the data.
+/// The `bunqueue` adaptor. A message's head is a map of `name` and the stored options, and its body is the data.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Bunqueue;
 
@@ -145,35 +142,62 @@ impl FrameAdaptor for Bunqueue {
     }
 
     fn to_frame(&self, message: WireMessage) -> Result<Inbound, AdaptError> {
-        let invalid = |what: &str, reason: &str| {
-            Err(AdaptError::Invalid { what: what.to_owned(), reason: reason.to_owned() })
-        };
-        if !message.body.is_empty() && !matches!(whole(&message.body), Some(Whole { rest: [], .. })) {
+        let invalid = |field, reason| Err(AdaptError::invalid(field, reason));
+        if !message.body.is_empty() && Raw::parse(&message.body).is_none() {
             return invalid("data", "must be one MessagePack value");
         }
-        let head = fields_of(&message.head);
+        let head = parse_fields(&message.head);
         let name = head.text("name").unwrap_or(DEFAULT_NAME);
-        if name.is_empty() || units(name) > JOB_NAME_UNITS_MAX {
+        if name.is_empty() || utf16_len(name) > JOB_NAME_UNITS_MAX {
             return invalid("name", "must be 1 to 256 characters");
         }
-        let is_absent = whole(&message.body).is_some_and(|found| found.raw.is_absent());
-        let data = if is_absent { &[][..] } else { &message.body[..] };
-        let frame = job_frame(name, data, &head, head.is_truthy(LEGACY))?;
-        Ok(Inbound { frame, persistent: true, priority: None, ttl_ms: None, delay_ms: 0, keys: Keys::new() })
+        let is_undefined = Raw::parse(&message.body).is_some_and(|raw| raw.is_undefined());
+        let data = if is_undefined { &[][..] } else { &message.body[..] };
+        self.decode(WireRef::new(&[], data).with_fields(&wire_fields(name, &head, head.is_truthy(LEGACY))))
+    }
+
+    fn decode(&self, message: WireRef<'_>) -> Result<Inbound, AdaptError> {
+        let Some(name) = message.text("name") else { return self.to_frame(message.to_message()?) };
+        let mut private = BytesMut::new();
+        let mut map = MapWriter::begin(&mut private);
+        let mut has_options = false;
+        for (option, value) in message.fields {
+            match value {
+                WireField::Bytes(bytes) => map.raw(option, bytes),
+                WireField::Flag(true) => map.bool(option, true),
+                _ => continue,
+            }
+            has_options = true;
+        }
+        map.end();
+        build(name, message.body, has_options.then_some(&private)).map(Inbound::new)
+    }
+
+    fn encode_data(&self, frame: &Frame, format: &mut dyn Any) -> Result<Bytes, AdaptError> {
+        if let Some(SeparateHeader(header)) = format.downcast_mut() {
+            return Ok(convert_data(frame, header, 0));
+        }
+        let mut value = BytesMut::new();
+        let body = convert_data(frame, &mut value, frame.data().len() + 5);
+        if value.is_empty() {
+            return Ok(body);
+        }
+        value.put_slice(&body);
+        Ok(value.freeze())
     }
 
     fn to_wire(&self, message: Egress<'_>) -> Result<WireMessage, AdaptError> {
-        let private = private_of(message.frame);
-        let kept = fields_of(&private);
+        let private = stored_options(message.frame);
+        let options = parse_fields(&private);
         let mut head = BytesMut::new();
         let mut map = MapWriter::begin(&mut head);
-        map.text("name", name_of(message.frame));
-        for field in KEPT {
-            if let Some(raw) = kept.raw(field) {
+        map.text("name", job_name(message.frame));
+        for field in STORED_OPTIONS {
+            if let Some(raw) = options.raw(field) {
                 map.name(field).put_slice(raw.bytes());
             }
         }
         map.end();
-        Ok(WireMessage { head: head.freeze(), body: data_of(message.frame) })
+        Ok(WireMessage { head: head.freeze(), body: self.encode_data(message.frame, &mut ())? })
     }
 }

@@ -1,38 +1,43 @@
-//! bunqueue: jobs for its producers and workers, MessagePack over TCP and JSON over HTTP.
+//! The bunqueue job protocol: MessagePack over TCP, and JSON over HTTP and WebSocket.
 //!
-//! Supported: the commands of `commands/table.rs` and the routes of `http/table.rs`, which are the one list of each; `docs/bunqueue.md`
-//! says what they do, and where this server is better than the original.
+//! Linking this crate registers its listeners and its adaptor. `commands/table.rs` lists the commands and
+//! `http/table.rs` the routes. `docs/bunqueue.md` describes how they differ from the bunqueue server.
 //!
-//! What does not survive a crossing:
+//! ```
+//! use framegate_adaptor_api::{Adaptors, WireRef};
+//! use framegate_bunqueue as _;
 //!
-//! | from | to | lost |
-//! |---|---|---|
-//! | bunqueue | bunqueue | nothing; a `name` that came in the data stands beside it |
-//! | bunqueue | others | that data is `undefined` (it is empty), the name "default"; MessagePack that JSON cannot say (bytes, dates, NaN) stays MessagePack, `tags`, `keepLogs`, `sizeLimit` and `debounce*` are not shown |
-//! | others | bunqueue | every attribute and header but `type`, which is the job's name when it has at most 256 characters; the content type; digits of JSON numbers beyond 53 bits, names that come twice; whether text was JSON that could not be read |
+//! let adaptor = Adaptors::collect().unwrap().resolve("bunqueue");
+//! let job = adaptor.decode(WireRef::new(b"\x81\xA4name\xA4mail", b"\x07")).unwrap();
+//! assert_eq!(job.frame.attr("type"), Some("mail"));
+//! ```
 //!
-//! `tests/crossing.rs` asserts the table.
+//! # Conversion between protocols
+//!
+//! - Between bunqueue clients, nothing is lost. A `name` inside the data becomes the job's name.
+//! - Other protocols receive `undefined` data as an empty body, and do not see the name "default", `tags`,
+//!   `keepLogs`, `sizeLimit` or `debounce*`. Data with binary values, dates or NaN stays MessagePack.
+//! - bunqueue workers receive only the data and the `type` attribute, which becomes the job name if it has at
+//!   most 256 characters. JSON loses duplicate keys and precision beyond 53 bits. Invalid JSON becomes a string.
 
 mod adaptor;
-mod clock;
 mod codec;
 mod commands;
-mod conversation;
+mod events;
 mod fuzz;
-mod hook;
+mod handlers;
 mod http;
 #[cfg(feature = "import")]
 mod import;
-mod job;
 mod limits;
-mod links;
-mod measures;
-mod news;
-mod pending;
+mod metrics;
 mod plugin;
 mod reply;
+mod services;
 mod session;
 mod settings;
+mod shutdown;
+mod webhook;
 
 #[doc(hidden)]
 pub use fuzz::{fuzz_packets, fuzz_value};

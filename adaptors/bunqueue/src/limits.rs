@@ -6,8 +6,6 @@ use std::time::Duration;
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Space reserved in a list reply for the fields that follow the jobs.
 pub(crate) const REPLY_RESERVE_BYTES: usize = 64 * 1024;
-/// Deepest nesting of a MessagePack value; deeper is no value.
-pub(crate) const DEPTH_MAX: usize = 512;
 /// Fields of a command or of an options object. Job data and results are not limited by this.
 pub(crate) const FIELDS_MAX: usize = 256;
 /// Bytes of a reply or event as JSON text.
@@ -20,8 +18,12 @@ pub(crate) const ERROR_BYTES_MAX: usize = 16 * 1024;
 pub(crate) const DATA_UNITS_MAX: u64 = 10 * 1024 * 1024;
 /// Commands in progress per connection, excluding long polls. Reading pauses at the limit.
 pub(crate) const COMMANDS_IN_PROGRESS_MAX: usize = 50;
-/// `GetJobs` and `Dlq` commands of one connection in progress. Each may load a full packet of job data.
-pub(crate) const LISTS_IN_PROGRESS_MAX: usize = 2;
+/// Bytes that a connection's commands may reserve for their replies. Reading pauses at the limit.
+pub(crate) const REPLY_BUDGET_BYTES: usize = 2 * PAYLOAD_BYTES_MAX;
+/// The reservation for a reply with one job's data, result or log. A list reserves a full packet.
+pub(crate) const JOB_REPLY_BYTES: usize = 16 * 1024 * 1024;
+/// Buffered output above which WaitJob results are held back until it has been written.
+pub(crate) const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
 /// Long polls (PULL or PULLB with a timeout, and WaitJob) in progress per connection.
 pub(crate) const WAITS_IN_PROGRESS_MAX: usize = 1024;
 /// Maximum length of a queue name in bunqueue.
@@ -77,53 +79,51 @@ pub(crate) const PROMETHEUS_QUEUES_MAX: usize = 100;
 /// Jobs per state on a queue's dashboard.
 pub(crate) const DASHBOARD_JOBS_MAX: u32 = 50;
 /// DLQ entries on a queue's dashboard.
-pub(crate) const DASHBOARD_DEAD_MAX: u32 = 10;
+pub(crate) const DASHBOARD_DLQ_MAX: u32 = 10;
 /// Maximum length of a webhook URL, in UTF-16 code units.
-pub(crate) const HOOK_URL_UNITS_MAX: usize = 2048;
+pub(crate) const WEBHOOK_URL_UNITS_MAX: usize = 2048;
 /// Webhooks per vhost.
-pub(crate) const HOOKS_MAX: u32 = 1000;
+pub(crate) const WEBHOOKS_MAX: u32 = 1000;
 /// Events queued per webhook. Further events are dropped.
-pub(crate) const HOOK_EVENTS_WAITING_MAX: usize = 1000;
+pub(crate) const WEBHOOK_BACKLOG_MAX: usize = 1000;
 /// Concurrent requests per webhook.
-pub(crate) const HOOK_REQUESTS_MAX: usize = 8;
+pub(crate) const WEBHOOK_REQUESTS_MAX: usize = 8;
 /// Delivery attempts per event.
-pub(crate) const HOOK_ATTEMPTS_MAX: u32 = 3;
+pub(crate) const WEBHOOK_ATTEMPTS_MAX: u32 = 3;
 /// Delay before the first retry. The second retry waits twice as long.
-pub(crate) const HOOK_PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const WEBHOOK_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Timeout of a webhook request.
-pub(crate) const HOOK_TIME: Duration = Duration::from_secs(10);
+pub(crate) const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before a background task reconnects to the broker.
-pub(crate) const HOOK_AGAIN: Duration = Duration::from_secs(1);
+pub(crate) const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// Workers and schedules listed by `GET /dashboard`.
 pub(crate) const DASHBOARD_ENTRIES_MAX: usize = 100;
 /// Default and maximum page size of `GET /dashboard/queues`.
 pub(crate) const DASHBOARD_QUEUES: (usize, usize) = (100, 500);
 /// Job events retained for clients that reconnect.
-pub(crate) const NEWS_KEPT_MAX: usize = 1000;
+pub(crate) const EVENTS_RETAINED_MAX: usize = 1000;
 /// Events buffered per subscriber. A slower subscriber misses the oldest.
-pub(crate) const NEWS_WAITING_MAX: usize = 4096;
+pub(crate) const EVENTS_BUFFERED_MAX: usize = 4096;
 /// How long events are still produced after the last subscriber disconnects.
-pub(crate) const NEWS_LINGER: Duration = Duration::from_secs(60);
+pub(crate) const EVENTS_LINGER: Duration = Duration::from_secs(60);
 /// Debounce interval of `queue:counts`.
-pub(crate) const COUNTS_PAUSE: Duration = Duration::from_millis(10);
+pub(crate) const COUNTS_DEBOUNCE: Duration = Duration::from_millis(10);
 /// Interval of `stats:snapshot`.
-pub(crate) const SNAPSHOT_PAUSE: Duration = Duration::from_secs(5);
+pub(crate) const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(5);
 /// Snapshots per `health:status` and per `storage:status`.
-pub(crate) const SNAPSHOTS_A_STATUS: (u32, u32) = (2, 6);
+pub(crate) const SNAPSHOTS_PER_STATUS: (u32, u32) = (2, 6);
 /// Time without jobs after which a queue is reported as idle.
 pub(crate) const QUEUE_IDLE_MS: u64 = 30_000;
 /// Maximum number of SSE clients, and of WebSocket clients.
-pub(crate) const LISTENERS_MAX: u64 = 1000;
+pub(crate) const SUBSCRIBERS_MAX: u64 = 1000;
 /// Interval of SSE keep-alive comments.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(30);
-/// Encoded events buffered per SSE response.
-pub(crate) const EVENTS_HELD_MAX: usize = 64;
 /// Maximum size of a client's WebSocket message.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
 /// Time allowed for sending one WebSocket message.
-pub(crate) const MESSAGE_TIME: Duration = Duration::from_secs(30);
+pub(crate) const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval of WebSocket pings. A client that is silent for two intervals is disconnected.
-pub(crate) const SILENCE: Duration = Duration::from_secs(60);
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(60);
 /// Jobs per import batch.
 #[cfg(feature = "import")]
 pub(crate) const IMPORT_BATCH_JOBS: usize = 500;

@@ -1,4 +1,4 @@
-//! What is registered: the adaptor, the listeners, and the import of what the original server kept.
+//! Registers the adaptor, the listeners, the webhook task and the importer.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use framegate_adaptor_api::{
 };
 
 use crate::adaptor::{ADAPTOR, Bunqueue, MSGPACK};
-use crate::codec::{Whole, small_json, whole};
-use crate::hook;
+use crate::codec::{Raw, to_bounded_json};
 use crate::http;
+use crate::services::Services;
 use crate::session::BunqueueSession;
 use crate::settings::Settings;
 
-/// Ports of the original server.
+/// bunqueue's default ports.
 const PORT: u16 = 6789;
 const HTTP_PORT: u16 = 6790;
 
@@ -44,10 +44,7 @@ inventory::submit! {
 inventory::submit! {
     ReadablePlugin {
         media_type: MSGPACK,
-        read: |data| match whole(data) {
-            Some(Whole { raw, rest: [] }) => small_json(raw),
-            _ => None,
-        },
+        read: |data| Raw::parse(data).and_then(to_bounded_json),
     }
 }
 
@@ -61,5 +58,5 @@ inventory::submit! {
 }
 
 inventory::submit! {
-    TaskPlugin { protocol: ADAPTOR, start: hook::start }
+    TaskPlugin { protocol: ADAPTOR, start: |context| drop(Services::start(context)) }
 }

@@ -1,6 +1,6 @@
 //! The `protocols.bunqueue` configuration section.
 
-use framegate_adaptor_api::post::{Block, Guard};
+use framegate_adaptor_api::webhook::{AddressFilter, IpNetwork};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -29,14 +29,16 @@ impl Settings {
         }
         let settings = Self::deserialize(section).map_err(|error| error.to_string())?;
         for text in &settings.webhooks.allow_addresses {
-            text.parse::<Block>().map_err(|error| format!("webhooks.allow_addresses: {error}"))?;
+            text.parse::<IpNetwork>().map_err(|error| format!("webhooks.allow_addresses: {error}"))?;
         }
         Ok(settings)
     }
 
     /// Builds the SSRF guard for webhook targets.
-    pub(crate) fn guard(&self) -> Guard {
-        Guard::new(self.webhooks.allow_addresses.iter().filter_map(|text| text.parse().ok()).collect())
+    pub(crate) fn address_filter(&self) -> AddressFilter {
+        AddressFilter::new(
+            self.webhooks.allow_addresses.iter().filter_map(|text| text.parse().ok()).collect(),
+        )
     }
 }
 
@@ -49,8 +51,8 @@ mod tests {
     fn errors_name_the_invalid_key() {
         assert_eq!(Settings::read(&Value::Null), Ok(Settings::default()));
         assert!(Settings::read(&json!({"webhooks": {"allow_addresses": ["127.0.0.1"]}})).is_ok());
-        let wrong = Settings::read(&json!({"webhooks": {"allow_addresses": ["here"]}})).unwrap_err();
-        assert!(wrong.starts_with("webhooks.allow_addresses: \"here\""), "{wrong}");
+        let error = Settings::read(&json!({"webhooks": {"allow_addresses": ["here"]}})).unwrap_err();
+        assert!(error.starts_with("webhooks.allow_addresses: \"here\""), "{error}");
         assert!(Settings::read(&json!({"color": 1})).is_err());
     }
 }

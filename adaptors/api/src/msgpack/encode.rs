@@ -82,6 +82,21 @@ pub fn put_bytes(buffer: &mut BytesMut, bytes: &[u8]) {
     let _ = serializer(buffer).serialize_bytes(bytes);
 }
 
+/// Appends a string header. The caller must append `len` bytes of UTF-8.
+pub fn put_text_head(buffer: &mut BytesMut, len: usize) {
+    let _ = rmp::encode::write_str_len(&mut Sink(buffer), len as u32);
+}
+
+/// Appends a binary header. The caller must append `len` bytes.
+pub fn put_bytes_head(buffer: &mut BytesMut, len: usize) {
+    let _ = rmp::encode::write_bin_len(&mut Sink(buffer), len as u32);
+}
+
+/// Appends a map header. The caller must append `count` entries.
+pub fn put_map_head(buffer: &mut BytesMut, count: usize) {
+    MapWriter { count: count as u32, ..MapWriter::begin(buffer) }.end();
+}
+
 /// Appends an array header. The caller must append `count` elements.
 pub fn put_list_head(buffer: &mut BytesMut, count: usize) {
     let _ = rmp::encode::write_array_len(&mut Sink(buffer), count as u32);

@@ -20,8 +20,8 @@ mod to_json;
 
 pub use decode::{Item, List, Map, Raw, Token, Tokens};
 pub use encode::{
-    MapWriter, put_bool, put_bytes, put_float, put_int, put_list_head, put_nil, put_number, put_text,
-    put_texts,
+    MapWriter, put_bool, put_bytes, put_bytes_head, put_float, put_int, put_list_head, put_map_head, put_nil,
+    put_number, put_text, put_text_head, put_texts,
 };
 pub use from_json::{from_json, put_json, replace_lone_surrogates};
 pub use to_json::{to_json, to_json_lossy, to_json_value};

@@ -1,18 +1,10 @@
-//! Bytes of the wire: packets, and the MessagePack values in them. Never looks at commands.
+//! The wire format: length-prefixed packets, MessagePack values, and job payloads.
 
-mod from_json;
-mod item;
+mod job;
 mod json;
-mod json_text;
 mod packet;
-mod write;
 
-pub(crate) use from_json::{from_json, put_json, replace_lone_surrogates};
-pub(crate) use item::{Item, List, Map, Raw, Token, Tokens, Whole, whole};
-pub(crate) use json::{json_units, small_json, to_json};
-pub(crate) use json_text::json_text;
-pub(crate) use packet::{Cut, Packet, next_packet};
-pub(crate) use write::{
-    MapWriter, put_bool, put_bytes, put_float, put_int, put_list_head, put_nil, put_number, put_text,
-    put_texts,
-};
+pub(crate) use framegate_adaptor_api::msgpack::*;
+pub(crate) use job::JobCodec;
+pub(crate) use json::{json_units, to_bounded_json};
+pub(crate) use packet::{Framing, Packet, next_packet};

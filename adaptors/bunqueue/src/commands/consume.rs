@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use framegate_broker::Name;
 
-use super::fields::{Fields, Range, Refusal};
+use super::fields::{CommandError, Fields, Range};
 use super::options::check_group_id;
 use super::queue_name::checked_queue;
 use crate::codec::{Item, Raw};
@@ -48,14 +48,15 @@ pub(crate) enum Affinity<'a> {
 
 impl<'a> Pull<'a> {
     /// Parses a PULL, or a PULLB if `is_batch` is set.
-    pub(crate) fn read(fields: &Fields<'a>, many: bool) -> Result<Self, Refusal> {
+    pub(crate) fn read(fields: &Fields<'a>, is_batch: bool) -> Result<Self, CommandError> {
         let queue = checked_queue(fields)?;
-        let count = match many {
-            true => fields.number("count", Range::whole(1, PULL_JOBS_MAX))?.unwrap_or(1),
+        let count = match is_batch {
+            true => fields.number("count", Range::integers(1, PULL_JOBS_MAX))?.unwrap_or(1),
             false => 1,
         };
-        let wait_ms = fields.number("timeout", Range::upto(PULL_WAIT_MS_MAX))?.unwrap_or(0);
-        let lock_ms = fields.lenient("lockTtl").and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms > 0);
+        let wait_ms = fields.number("timeout", Range::up_to(PULL_WAIT_MS_MAX))?.unwrap_or(0);
+        let lock_ms =
+            fields.lenient_int("lockTtl").and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms > 0);
         Ok(Self {
             queue,
             count: u32::try_from(count).unwrap_or(1),
@@ -69,7 +70,7 @@ impl<'a> Pull<'a> {
     }
 }
 
-fn group_limits<'a>(fields: &Fields<'a>) -> Result<GroupLimits<'a>, Refusal> {
+fn group_limits<'a>(fields: &Fields<'a>) -> Result<GroupLimits<'a>, CommandError> {
     let Some(group) = fields.map("group")? else { return Ok(GroupLimits::default()) };
     let rate = match group.map("limit")? {
         None => None,
@@ -94,22 +95,22 @@ fn group_limits<'a>(fields: &Fields<'a>) -> Result<GroupLimits<'a>, Refusal> {
 
 /// A job id and an optional lock token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Held<'a> {
+pub(crate) struct LockRef<'a> {
     pub(crate) id: Cow<'a, str>,
     pub(crate) token: Option<&'a str>,
 }
 
-impl<'a> Held<'a> {
-    pub(crate) fn read(fields: &Fields<'a>) -> Result<Self, Refusal> {
+impl<'a> LockRef<'a> {
+    pub(crate) fn read(fields: &Fields<'a>) -> Result<Self, CommandError> {
         let token = fields.text("token").filter(|token| !token.is_empty());
-        Ok(Self { id: fields.need_key("id")?, token })
+        Ok(Self { id: fields.required_key("id")?, token })
     }
 }
 
 /// One job of ACK or ACKB.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Done<'a> {
-    pub(crate) job: Held<'a>,
+pub(crate) struct Ack<'a> {
+    pub(crate) job: LockRef<'a>,
     /// The encoded result, or `None` for `undefined`.
     pub(crate) result: Option<Raw<'a>>,
     /// Forces the removal of the job, regardless of its options.
@@ -117,23 +118,23 @@ pub(crate) struct Done<'a> {
 }
 
 /// A worker can force removal but cannot prevent it, so `false` is ignored.
-fn removes(fields: &Fields<'_>, name: &str) -> Option<bool> {
+fn force_remove(fields: &Fields<'_>, name: &str) -> Option<bool> {
     (fields.item(name) == Some(Item::Bool(true))).then_some(true)
 }
 
 /// Reads ACK.
-pub(crate) fn ack<'a>(fields: &Fields<'a>) -> Result<Done<'a>, Refusal> {
-    let remove = removes(fields, "removeOnComplete");
-    Ok(Done { job: Held::read(fields)?, result: fields.raw("result"), remove })
+pub(crate) fn parse_ack<'a>(fields: &Fields<'a>) -> Result<Ack<'a>, CommandError> {
+    let remove = force_remove(fields, "removeOnComplete");
+    Ok(Ack { job: LockRef::read(fields)?, result: fields.raw("result"), remove })
 }
 
 /// Reads ACKB.
-pub(crate) fn ack_all<'a>(fields: &Fields<'a>) -> Result<Vec<Done<'a>>, Refusal> {
+pub(crate) fn parse_ack_batch<'a>(fields: &Fields<'a>) -> Result<Vec<Ack<'a>>, CommandError> {
     let ids = fields.texts("ids")?.ok_or("ids is required")?;
     let tokens = column(fields, "tokens", ids.len())?;
     let results = column(fields, "results", ids.len())?;
-    let removes = column(fields, "removeOnCompletes", ids.len())?;
-    let mut done = Vec::with_capacity(ids.len());
+    let force_remove = column(fields, "removeOnCompletes", ids.len())?;
+    let mut acks = Vec::with_capacity(ids.len());
     for (index, id) in ids.into_iter().enumerate() {
         let cell =
             |column: &Option<Vec<Raw<'a>>>| column.as_ref().and_then(|cells| cells.get(index)).copied();
@@ -141,18 +142,18 @@ pub(crate) fn ack_all<'a>(fields: &Fields<'a>) -> Result<Vec<Done<'a>>, Refusal>
             Some(Item::Text(token)) if !token.is_empty() => Some(token),
             _ => None,
         };
-        let remove = match cell(&removes).map(Raw::item) {
+        let remove = match cell(&force_remove).map(Raw::item) {
             Some(Item::Bool(true)) => Some(true),
             _ => None,
         };
-        let result = cell(&results).filter(|raw| !raw.is_absent());
-        done.push(Done { job: Held { id: id.into(), token }, result, remove });
+        let result = cell(&results).filter(|raw| !raw.is_undefined());
+        acks.push(Ack { job: LockRef { id: id.into(), token }, result, remove });
     }
-    Ok(done)
+    Ok(acks)
 }
 
 /// Reads an optional list that must be as long as `ids`.
-fn column<'a>(fields: &Fields<'a>, name: &str, length: usize) -> Result<Option<Vec<Raw<'a>>>, Refusal> {
+fn column<'a>(fields: &Fields<'a>, name: &str, length: usize) -> Result<Option<Vec<Raw<'a>>>, CommandError> {
     let Some(list) = fields.list(name)? else { return Ok(None) };
     if list.count() != length {
         return Err(format!("ACKB {name} length must match ids length").into());
@@ -162,16 +163,16 @@ fn column<'a>(fields: &Fields<'a>, name: &str, length: usize) -> Result<Option<V
 
 /// FAIL.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Failed<'a> {
-    pub(crate) job: Held<'a>,
+pub(crate) struct Fail<'a> {
+    pub(crate) job: LockRef<'a>,
     pub(crate) error: Option<Cow<'a, str>>,
     pub(crate) stack: Vec<&'a str>,
     pub(crate) unrecoverable: bool,
     pub(crate) remove: Option<bool>,
 }
 
-impl<'a> Failed<'a> {
-    pub(crate) fn read(fields: &Fields<'a>) -> Result<Self, Refusal> {
+impl<'a> Fail<'a> {
+    pub(crate) fn read(fields: &Fields<'a>) -> Result<Self, CommandError> {
         let text = |raw: Raw<'a>| match raw.item() {
             Item::Text(text) => Some(text),
             _ => None,
@@ -181,24 +182,28 @@ impl<'a> Failed<'a> {
             _ => Vec::new(),
         };
         Ok(Self {
-            job: Held::read(fields)?,
-            error: fields.words("error")?,
+            job: LockRef::read(fields)?,
+            error: fields.message("error")?,
             stack,
             unrecoverable: fields.is_truthy("unrecoverable"),
-            remove: removes(fields, "removeOnFail"),
+            remove: force_remove(fields, "removeOnFail"),
         })
     }
 }
 
 /// Reads the ids and tokens of JobHeartbeatB or ExtendLocks.
-pub(crate) fn held_all<'a>(fields: &Fields<'a>) -> Result<Vec<Held<'a>>, Refusal> {
+pub(crate) fn parse_locks<'a>(fields: &Fields<'a>) -> Result<Vec<LockRef<'a>>, CommandError> {
     let ids = fields.texts("ids")?.ok_or("ids is required")?;
     let tokens: Vec<_> = fields.list("tokens")?.into_iter().flatten().collect();
-    let token = |index: usize| match tokens.get(index).map(|raw| raw.item()) {
+    let token = |index: usize| match tokens.get(index).copied().map(Raw::item) {
         Some(Item::Text(token)) if !token.is_empty() => Some(token),
         _ => None,
     };
-    Ok(ids.into_iter().enumerate().map(|(index, id)| Held { id: id.into(), token: token(index) }).collect())
+    Ok(ids
+        .into_iter()
+        .enumerate()
+        .map(|(index, id)| LockRef { id: id.into(), token: token(index) })
+        .collect())
 }
 
 /// Reads an optional positive lock duration.

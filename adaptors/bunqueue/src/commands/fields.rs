@@ -2,27 +2,33 @@
 
 use std::borrow::Cow;
 
-use framegate_broker::JobError;
 use framegate_broker::limits::{JOB_BATCH_MAX, JOB_TEXT_BYTES_MAX};
+use framegate_broker::{BrokerError, JobError};
 
-use crate::codec::{Item, List, Map, Raw, json_text};
+use crate::codec::{Item, List, Map, Raw, to_json_lossy};
 use crate::limits::{FIELDS_MAX, SAFE_INTEGER_MAX};
 
 /// The most elements that are preallocated for a list.
-pub(crate) const ITEMS_EXPECTED: usize = 1024;
+pub(crate) const PREALLOCATED_ITEMS_MAX: usize = 1024;
 
 /// The `error` message of a failed command.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Refusal(pub(crate) Cow<'static, str>);
+pub(crate) struct CommandError(pub(crate) Cow<'static, str>);
 
-impl From<&'static str> for Refusal {
+impl From<&'static str> for CommandError {
     fn from(text: &'static str) -> Self {
         Self(Cow::Borrowed(text))
     }
 }
 
-impl From<String> for Refusal {
+impl From<BrokerError> for CommandError {
+    fn from(error: BrokerError) -> Self {
+        error.to_string().into()
+    }
+}
+
+impl From<String> for CommandError {
     fn from(text: String) -> Self {
         Self(Cow::Owned(text))
     }
@@ -41,30 +47,30 @@ pub(crate) struct Fields<'a> {
 pub(crate) struct Range {
     pub(crate) min: i64,
     pub(crate) max: i64,
-    pub(crate) is_whole: bool,
+    pub(crate) is_integer: bool,
 }
 
 impl Range {
     /// Accepts any number from zero to `max`.
-    pub(crate) const fn upto(max: i64) -> Self {
-        Self { min: 0, max, is_whole: false }
+    pub(crate) const fn up_to(max: i64) -> Self {
+        Self { min: 0, max, is_integer: false }
     }
 
     /// Accepts integers only.
-    pub(crate) const fn whole(min: i64, max: i64) -> Self {
-        Self { min, max, is_whole: true }
+    pub(crate) const fn integers(min: i64, max: i64) -> Self {
+        Self { min, max, is_integer: true }
     }
 }
 
 impl<'a> Fields<'a> {
-    pub(crate) fn of(map: Map<'a>) -> Self {
+    pub(crate) fn new(map: Map<'a>) -> Self {
         let mut entries = Vec::with_capacity(map.count().min(64));
         // Keep both ends of an oversize map, which is where clients put `cmd` and `reqId`.
         let count = map.count();
         let skipped = FIELDS_MAX / 2..count.saturating_sub(FIELDS_MAX / 2);
         for (_, (key, value)) in map.enumerate().filter(|(index, _)| !skipped.contains(index)) {
             if let Item::Text(name) = key.item()
-                && !value.is_absent()
+                && !value.is_undefined()
             {
                 entries.push((name, value));
             }
@@ -72,14 +78,14 @@ impl<'a> Fields<'a> {
         Self { entries, count }
     }
 
-    /// Refuses a map with more fields than `of` indexes.
-    pub(crate) fn check_count(&self) -> Result<(), Refusal> {
+    /// Refuses a map with more fields than `new` indexes.
+    pub(crate) fn check_count(&self) -> Result<(), CommandError> {
         check_size("object", self.count, "fields", FIELDS_MAX)
     }
 
-    /// Combines `of` and `check_count`.
-    pub(crate) fn checked(map: Map<'a>) -> Result<Self, Refusal> {
-        check_size("object", map.count(), "fields", FIELDS_MAX).map(|()| Self::of(map))
+    /// Combines `new` and `check_count`.
+    pub(crate) fn checked(map: Map<'a>) -> Result<Self, CommandError> {
+        check_size("object", map.count(), "fields", FIELDS_MAX).map(|()| Self::new(map))
     }
 
     /// All fields, in order.
@@ -88,14 +94,14 @@ impl<'a> Fields<'a> {
     }
 
     /// Copies fields from another map. Each pair holds the new name and the source name.
-    pub(crate) fn take(&mut self, from: &Self, names: &[(&'static str, &str)]) {
-        let given = names.iter().filter_map(|(own, name)| Some((*own, from.raw(name)?)));
-        self.entries.extend(given);
+    pub(crate) fn copy_from(&mut self, from: &Self, names: &[(&'static str, &str)]) {
+        let copied = names.iter().filter_map(|(target, name)| Some((*target, from.raw(name)?)));
+        self.entries.extend(copied);
     }
 
     /// Returns the encoded value, even if it is nil. The last duplicate wins.
     pub(crate) fn raw(&self, name: &str) -> Option<Raw<'a>> {
-        self.entries.iter().rev().find(|(own, _)| *own == name).map(|(_, value)| *value)
+        self.entries.iter().rev().find(|(key, _)| *key == name).map(|(_, value)| *value)
     }
 
     /// Returns the decoded value.
@@ -112,7 +118,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a required, non-empty string.
-    pub(crate) fn need_text(&self, name: &str) -> Result<&'a str, Refusal> {
+    pub(crate) fn required_text(&self, name: &str) -> Result<&'a str, CommandError> {
         match self.item(name) {
             Some(Item::Text(text)) if !text.is_empty() => Ok(text),
             Some(Item::Text(_)) | None => Err(format!("{name} is required").into()),
@@ -121,7 +127,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads an id or a key. Integers are converted to strings. Zero and the empty string count as missing.
-    pub(crate) fn key(&self, name: &str) -> Result<Option<Cow<'a, str>>, Refusal> {
+    pub(crate) fn key(&self, name: &str) -> Result<Option<Cow<'a, str>>, CommandError> {
         match self.item(name) {
             None | Some(Item::Text("") | Item::Int(0)) => Ok(None),
             Some(Item::Text(text)) => Ok(Some(Cow::Borrowed(text))),
@@ -135,17 +141,17 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a required id or key.
-    pub(crate) fn need_key(&self, name: &str) -> Result<Cow<'a, str>, Refusal> {
+    pub(crate) fn required_key(&self, name: &str) -> Result<Cow<'a, str>, CommandError> {
         self.key(name)?.ok_or_else(|| format!("{name} is required").into())
     }
 
     /// Reads a human-readable message. A value that is not a string is converted to JSON.
-    pub(crate) fn words(&self, name: &str) -> Result<Option<Cow<'a, str>>, Refusal> {
+    pub(crate) fn message(&self, name: &str) -> Result<Option<Cow<'a, str>>, CommandError> {
         let Some(raw) = self.raw(name) else { return Ok(None) };
         match raw.item() {
             Item::Nil => Ok(None),
             Item::Text(text) => Ok(Some(Cow::Borrowed(text))),
-            _ => match json_text(raw, JOB_TEXT_BYTES_MAX) {
+            _ => match to_json_lossy(raw, JOB_TEXT_BYTES_MAX) {
                 Some(text) => Ok(Some(text.into())),
                 None => {
                     Err(format!("{name} too large: maximum is {JOB_TEXT_BYTES_MAX} bytes of JSON").into())
@@ -155,7 +161,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads a required list.
-    pub(crate) fn need_list(&self, name: &str) -> Result<List<'a>, Refusal> {
+    pub(crate) fn required_list(&self, name: &str) -> Result<List<'a>, CommandError> {
         match self.item(name) {
             Some(Item::List(list)) if list.count() > JOB_BATCH_MAX => {
                 Err(format!("{name} too large: {} items, maximum is {JOB_BATCH_MAX}", list.count()).into())
@@ -167,14 +173,14 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads an optional list.
-    pub(crate) fn list(&self, name: &str) -> Result<Option<List<'a>>, Refusal> {
-        if self.item(name).is_none() { Ok(None) } else { self.need_list(name).map(Some) }
+    pub(crate) fn list(&self, name: &str) -> Result<Option<List<'a>>, CommandError> {
+        if self.item(name).is_none() { Ok(None) } else { self.required_list(name).map(Some) }
     }
 
     /// Reads an optional list of strings.
-    pub(crate) fn texts(&self, name: &str) -> Result<Option<Vec<&'a str>>, Refusal> {
+    pub(crate) fn texts(&self, name: &str) -> Result<Option<Vec<&'a str>>, CommandError> {
         let Some(list) = self.list(name)? else { return Ok(None) };
-        let mut texts = Vec::with_capacity(list.count().min(ITEMS_EXPECTED));
+        let mut texts = Vec::with_capacity(list.count().min(PREALLOCATED_ITEMS_MAX));
         for raw in list {
             match raw.item() {
                 Item::Text(text) => texts.push(text),
@@ -185,7 +191,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads an optional nested map.
-    pub(crate) fn map(&self, name: &str) -> Result<Option<Fields<'a>>, Refusal> {
+    pub(crate) fn map(&self, name: &str) -> Result<Option<Fields<'a>>, CommandError> {
         match self.item(name) {
             Some(Item::Map(map)) => Self::checked(map).map(Some),
             Some(_) => Err(format!("{name} must be an object").into()),
@@ -196,47 +202,52 @@ impl<'a> Fields<'a> {
     /// Applies JavaScript's truthiness rules.
     pub(crate) fn is_truthy(&self, name: &str) -> bool {
         match self.item(name) {
-            None | Some(Item::Absent | Item::Nil | Item::Bool(false) | Item::Int(0) | Item::Text("")) => {
+            None | Some(Item::Undefined | Item::Nil | Item::Bool(false) | Item::Int(0) | Item::Text("")) => {
                 false
             }
-            Some(Item::Float(number) | Item::Big(number)) => number != 0.0 && !number.is_nan(),
+            Some(Item::Float(number) | Item::BigInt(number)) => number != 0.0 && !number.is_nan(),
             Some(_) => true,
         }
     }
 
     /// Like `number`, but error messages call the field `label`.
-    pub(crate) fn number_as(&self, name: &str, shown: &str, range: Range) -> Result<Option<i64>, Refusal> {
+    pub(crate) fn number_as(
+        &self,
+        name: &str,
+        label: &str,
+        range: Range,
+    ) -> Result<Option<i64>, CommandError> {
         let Some(item) = self.item(name) else { return Ok(None) };
         let number = match item {
             Item::Int(number) => number as f64,
             Item::Float(number) => number,
-            _ => return Err(format!("{shown} must be a number").into()),
+            _ => return Err(format!("{label} must be a number").into()),
         };
         if !number.is_finite() {
-            return Err(format!("{shown} must be a finite number").into());
+            return Err(format!("{label} must be a finite number").into());
         }
-        if range.is_whole && number.fract() != 0.0 {
-            return Err(format!("{shown} must be an integer").into());
+        if range.is_integer && number.fract() != 0.0 {
+            return Err(format!("{label} must be an integer").into());
         }
         if number < range.min as f64 {
-            return Err(format!("{shown} must be at least {}", range.min).into());
+            return Err(format!("{label} must be at least {}", range.min).into());
         }
         if number > range.max as f64 {
-            return Err(format!("{shown} must be at most {}", range.max).into());
+            return Err(format!("{label} must be at most {}", range.max).into());
         }
         Ok(Some(number.round() as i64))
     }
 
     /// Reads an optional number within `range`, rounded to an integer.
-    pub(crate) fn number(&self, name: &str, range: Range) -> Result<Option<i64>, Refusal> {
+    pub(crate) fn number(&self, name: &str, range: Range) -> Result<Option<i64>, CommandError> {
         self.number_as(name, name, range)
     }
 
     /// Reads a number without validation, clamping it to the safe integer range. Other types yield `None`.
-    pub(crate) fn lenient(&self, name: &str) -> Option<i64> {
+    pub(crate) fn lenient_int(&self, name: &str) -> Option<i64> {
         match self.item(name)? {
             Item::Int(number) => Some(number),
-            Item::Float(number) | Item::Big(number) if !number.is_nan() => {
+            Item::Float(number) | Item::BigInt(number) if !number.is_nan() => {
                 Some(number.clamp(-(SAFE_INTEGER_MAX as f64), SAFE_INTEGER_MAX as f64) as i64)
             }
             _ => None,
@@ -244,7 +255,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Reads an optional integer from 1 to 2^53 - 1.
-    pub(crate) fn positive(&self, name: &str, shown: &str) -> Result<Option<i64>, Refusal> {
+    pub(crate) fn positive(&self, name: &str, label: &str) -> Result<Option<i64>, CommandError> {
         let Some(item) = self.item(name) else { return Ok(None) };
         let number = match item {
             Item::Int(number) => number,
@@ -254,7 +265,7 @@ impl<'a> Fields<'a> {
             _ => 0,
         };
         if number < 1 {
-            return Err(format!("{shown} must be a positive safe integer").into());
+            return Err(format!("{label} must be a positive safe integer").into());
         }
         Ok(Some(number))
     }
@@ -266,22 +277,22 @@ pub(crate) fn check_size(
     size: usize,
     unit: &'static str,
     max: usize,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     if size > max { Err(JobError::TooLarge { what, size, unit, max }.to_string().into()) } else { Ok(()) }
 }
 
 /// Returns the string's length as JavaScript counts it.
-pub(crate) fn units(text: &str) -> usize {
+pub(crate) fn utf16_len(text: &str) -> usize {
     text.encode_utf16().count()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::{MapWriter, put_number, put_text, whole};
+    use crate::codec::{MapWriter, Raw, put_number, put_text};
     use bytes::BytesMut;
 
-    fn with(number: f64) -> Vec<u8> {
+    fn encode(number: f64) -> Vec<u8> {
         let mut buffer = BytesMut::new();
         let mut map = MapWriter::begin(&mut buffer);
         put_number(map.name("n"), number);
@@ -291,28 +302,29 @@ mod tests {
     }
 
     fn fields(bytes: &[u8]) -> Fields<'_> {
-        match whole(bytes).unwrap().raw.item() {
-            Item::Map(map) => Fields::of(map),
+        match Raw::parse(bytes).unwrap().item() {
+            Item::Map(map) => Fields::new(map),
             other => panic!("{other:?}"),
         }
     }
 
     #[test]
     fn invalid_numbers_get_bunqueue_error_messages() {
-        let judge =
-            |number: f64| fields(&with(number)).number("n", Range::whole(-5, 10)).map_err(|e| e.to_string());
-        assert_eq!(judge(10.0), Ok(Some(10)));
-        assert_eq!(judge(-5.0), Ok(Some(-5)));
-        assert_eq!(judge(11.0), Err("n must be at most 10".to_owned()));
-        assert_eq!(judge(-6.0), Err("n must be at least -5".to_owned()));
-        assert_eq!(judge(1.5), Err("n must be an integer".to_owned()));
-        assert_eq!(judge(f64::NAN), Err("n must be a finite number".to_owned()));
-        let bytes = with(0.0);
-        let text = fields(&bytes).number("t", Range::upto(10)).map_err(|e| e.to_string());
+        let parse = |number: f64| {
+            fields(&encode(number)).number("n", Range::integers(-5, 10)).map_err(|e| e.to_string())
+        };
+        assert_eq!(parse(10.0), Ok(Some(10)));
+        assert_eq!(parse(-5.0), Ok(Some(-5)));
+        assert_eq!(parse(11.0), Err("n must be at most 10".to_owned()));
+        assert_eq!(parse(-6.0), Err("n must be at least -5".to_owned()));
+        assert_eq!(parse(1.5), Err("n must be an integer".to_owned()));
+        assert_eq!(parse(f64::NAN), Err("n must be a finite number".to_owned()));
+        let bytes = encode(0.0);
+        let text = fields(&bytes).number("t", Range::up_to(10)).map_err(|e| e.to_string());
         assert_eq!(text, Err("t must be a number".to_owned()));
-        assert_eq!(fields(&bytes).number("absent", Range::upto(10)), Ok(None));
+        assert_eq!(fields(&bytes).number("absent", Range::up_to(10)), Ok(None));
         // An integer may be encoded as a float.
         let float = b"\x81\xA1n\xCB\x40\x24\0\0\0\0\0\0";
-        assert_eq!(fields(float).number("n", Range::whole(0, 10)), Ok(Some(10)));
+        assert_eq!(fields(float).number("n", Range::integers(0, 10)), Ok(Some(10)));
     }
 }

@@ -4,10 +4,10 @@ use std::collections::{HashMap, HashSet};
 
 use framegate_broker::Name;
 
-use super::fields::{Fields, Refusal, units};
+use super::fields::{CommandError, Fields, utf16_len};
 use super::options::{JobInput, Policies};
 use super::queue_name::checked_queue;
-use crate::codec::{Item, Map, Raw, json_units, whole};
+use crate::codec::{Item, Map, Raw, json_units};
 use crate::limits::{
     DATA_UNITS_MAX, DAY_MS, FLOW_DATA_UNITS_MAX, FLOW_ID_UNITS_MAX, FLOW_JOBS_MAX, PRIORITY_MAX,
     SAFE_INTEGER_MAX, YEAR_MS,
@@ -59,7 +59,7 @@ const UNSUPPORTED: [(&str, &str); 5] = [
 ];
 
 /// Parses a flow, failing with bunqueue's message for the first error.
-pub(crate) fn flow<'a>(fields: &Fields<'a>) -> Result<Vec<FlowJob<'a>>, Refusal> {
+pub(crate) fn flow<'a>(fields: &Fields<'a>) -> Result<Vec<FlowJob<'a>>, CommandError> {
     let Some(Item::List(list)) = fields.item("jobs") else { return Err("flow jobs must be an array".into()) };
     if list.count() > FLOW_JOBS_MAX {
         return Err(format!("flow exceeds the {FLOW_JOBS_MAX} job limit").into());
@@ -73,7 +73,7 @@ pub(crate) fn flow<'a>(fields: &Fields<'a>) -> Result<Vec<FlowJob<'a>>, Refusal>
         };
         let job = flow_job(&Fields::checked(map)?, &mut ids)?;
         job.input.count_links(&mut links)?;
-        data_units += whole(&job.input.data).and_then(|data| json_units(data.raw)).unwrap_or(0);
+        data_units += Raw::parse(&job.input.data).and_then(json_units).unwrap_or(0);
         if data_units > FLOW_DATA_UNITS_MAX {
             return Err("flow data is too large (max 64MB per atomic batch)".into());
         }
@@ -83,9 +83,9 @@ pub(crate) fn flow<'a>(fields: &Fields<'a>) -> Result<Vec<FlowJob<'a>>, Refusal>
     Ok(jobs)
 }
 
-fn flow_job<'a>(job: &Fields<'a>, ids: &mut HashSet<&'a str>) -> Result<FlowJob<'a>, Refusal> {
+fn flow_job<'a>(job: &Fields<'a>, ids: &mut HashSet<&'a str>) -> Result<FlowJob<'a>, CommandError> {
     let Some(Item::Text(id)) = job.item("id") else { return Err("flow job id must be a string".into()) };
-    if id.is_empty() || units(id) > FLOW_ID_UNITS_MAX {
+    if id.is_empty() || utf16_len(id) > FLOW_ID_UNITS_MAX {
         return Err("flow job id is invalid or is not well-formed Unicode".into());
     }
     if id.contains(':') {
@@ -95,13 +95,13 @@ fn flow_job<'a>(job: &Fields<'a>, ids: &mut HashSet<&'a str>) -> Result<FlowJob<
         return Err(format!("duplicate flow job id: {id}").into());
     }
     let queue = checked_queue(job).map_err(|_| {
-        Refusal::from(format!("invalid flow queue: {}", job.text("queue").unwrap_or("undefined")))
+        CommandError::from(format!("invalid flow queue: {}", job.text("queue").unwrap_or("undefined")))
     })?;
     let Some(Item::Map(input)) = job.item("input") else {
         return Err(format!("flow job input is invalid: {id}").into());
     };
     let fields = Fields::checked(input)?;
-    if fields.item("customId").is_some_and(|own| own != Item::Text(id)) {
+    if fields.item("customId").is_some_and(|custom_id| custom_id != Item::Text(id)) {
         return Err(format!("custom id does not match planned id: {id}").into());
     }
     if fields
@@ -111,18 +111,19 @@ fn flow_job<'a>(job: &Fields<'a>, ids: &mut HashSet<&'a str>) -> Result<FlowJob<
         return Err(format!("flow parent id is invalid: {id}").into());
     }
     for name in ["dependsOn", "childrenIds"] {
-        let is_id = |id: &str| !id.is_empty() && units(id) <= FLOW_ID_UNITS_MAX;
+        let is_id = |id: &str| !id.is_empty() && utf16_len(id) <= FLOW_ID_UNITS_MAX;
         let ids = fields.texts(name).ok().map(Option::unwrap_or_default);
         if !ids.is_some_and(|ids| ids.into_iter().all(is_id)) {
             return Err(format!("{name} must be an array of valid string job ids").into());
         }
     }
     check_options(&fields)?;
-    let input =
-        JobInput::read(&fields, "customId").map_err(|Refusal(text)| match text.strip_prefix("Job name") {
-            Some(rest) => Refusal::from(format!("flow job name{rest}")),
-            None => Refusal(text),
-        })?;
+    let input = JobInput::read(&fields, "customId").map_err(|CommandError(text)| {
+        match text.strip_prefix("Job name") {
+            Some(rest) => CommandError::from(format!("flow job name{rest}")),
+            None => CommandError(text),
+        }
+    })?;
     if data_map(&input.data).is_none() {
         return Err("flow job data must be an object".into());
     }
@@ -130,20 +131,20 @@ fn flow_job<'a>(job: &Fields<'a>, ids: &mut HashSet<&'a str>) -> Result<FlowJob<
     Ok(FlowJob { id, queue, input, fields })
 }
 
-fn check_options(fields: &Fields<'_>) -> Result<(), Refusal> {
+fn check_options(fields: &Fields<'_>) -> Result<(), CommandError> {
     let in_group = fields.item("groupId").is_some();
-    for (name, shown, min, max, is_whole) in NUMBERS {
+    for (name, label, min, max, is_integer) in NUMBERS {
         let Some(item) = fields.item(name).filter(|_| !(in_group && name == "priority")) else { continue };
         let number = match item {
             Item::Int(number) => number as f64,
             Item::Float(number) if number.is_finite() => number,
-            _ => return Err(format!("{shown} must be a finite number").into()),
+            _ => return Err(format!("{label} must be a finite number").into()),
         };
-        if is_whole && number.fract() != 0.0 {
-            return Err(format!("{shown} must be an integer").into());
+        if is_integer && number.fract() != 0.0 {
+            return Err(format!("{label} must be an integer").into());
         }
         if number < min as f64 || number > max as f64 {
-            return Err(format!("{shown} must be between {min} and {max}").into());
+            return Err(format!("{label} must be between {min} and {max}").into());
         }
     }
     if let Some(name) =
@@ -152,16 +153,16 @@ fn check_options(fields: &Fields<'_>) -> Result<(), Refusal> {
         return Err(format!("{name} must be a boolean").into());
     }
     match UNSUPPORTED.into_iter().find(|(name, _)| fields.item(name).is_some()) {
-        Some((_, what)) => Err(format!("{what} is not supported inside an atomic flow").into()),
+        Some((_, feature)) => Err(format!("{feature} is not supported inside an atomic flow").into()),
         None => Ok(()),
     }
 }
 
-fn check_policies(input: &JobInput<'_>) -> Result<(), Refusal> {
+fn check_policies(input: &JobInput<'_>) -> Result<(), CommandError> {
     let Policies { fail_parent, remove_dependency, ignore_dependency, continue_parent } =
         input.on_child_failure;
-    let given = [fail_parent, remove_dependency, ignore_dependency, continue_parent];
-    match given.into_iter().filter(|is_given| *is_given).count() {
+    let policies = [fail_parent, remove_dependency, ignore_dependency, continue_parent];
+    match policies.into_iter().filter(|is_set| *is_set).count() {
         0 => Ok(()),
         1 if input.parent_id.is_some() => Ok(()),
         1 => Err("a flow failure policy requires a parent".into()),
@@ -170,14 +171,14 @@ fn check_policies(input: &JobInput<'_>) -> Result<(), Refusal> {
 }
 
 fn data_map(data: &[u8]) -> Option<Map<'_>> {
-    match whole(data)?.raw.item() {
+    match Raw::parse(data)?.item() {
         Item::Map(map) => Some(map),
         _ => None,
     }
 }
 
 /// Checks that all links stay within the flow, that parents and children agree, and that there is no cycle.
-fn check_topology(jobs: &[FlowJob<'_>]) -> Result<(), Refusal> {
+fn check_topology(jobs: &[FlowJob<'_>]) -> Result<(), CommandError> {
     let by_id: HashMap<&str, &FlowJob<'_>> = jobs.iter().map(|job| (job.id, job)).collect();
     let is_unique = |ids: &[&str]| ids.iter().collect::<HashSet<_>>().len() == ids.len();
     for job in jobs {
@@ -191,22 +192,22 @@ fn check_topology(jobs: &[FlowJob<'_>]) -> Result<(), Refusal> {
     for job in jobs {
         check_links(job, &by_id)?;
     }
-    check_order(jobs)
+    check_acyclic(jobs)
 }
 
-fn check_links(job: &FlowJob<'_>, by_id: &HashMap<&str, &FlowJob<'_>>) -> Result<(), Refusal> {
+fn check_links(job: &FlowJob<'_>, by_id: &HashMap<&str, &FlowJob<'_>>) -> Result<(), CommandError> {
     let (id, input) = (job.id, &job.input);
-    for need in &input.depends_on {
-        if !by_id.contains_key(need) {
-            return Err(format!("flow dependency not found: {need}").into());
+    for dependency in &input.depends_on {
+        if !by_id.contains_key(dependency) {
+            return Err(format!("flow dependency not found: {dependency}").into());
         }
-        if *need == id {
+        if *dependency == id {
             return Err(format!("flow job cannot depend on itself: {id}").into());
         }
     }
-    let needs: HashSet<&str> = input.depends_on.iter().copied().collect();
+    let dependencies: HashSet<&str> = input.depends_on.iter().copied().collect();
     for child in &input.children_ids {
-        if !needs.contains(child) {
+        if !dependencies.contains(child) {
             return Err(format!("flow child is missing from dependencies: {child}").into());
         }
         if by_id.get(child).is_none_or(|child| child.input.parent_id != Some(id)) {
@@ -214,7 +215,7 @@ fn check_links(job: &FlowJob<'_>, by_id: &HashMap<&str, &FlowJob<'_>>) -> Result
         }
     }
     let data = data_map(&input.data);
-    let said = |name: &str| data.and_then(|data| data.get(name)).map(Raw::item);
+    let data_field = |name: &str| data.and_then(|data| data.get(name)).map(Raw::item);
     if let Some(parent) = input.parent_id {
         let Some(owner) = by_id.get(parent) else {
             return Err(format!("flow parent not found: {parent}").into());
@@ -222,13 +223,13 @@ fn check_links(job: &FlowJob<'_>, by_id: &HashMap<&str, &FlowJob<'_>>) -> Result
         if !owner.input.children_ids.contains(&id) {
             return Err(format!("flow parent {parent} does not own child {id}").into());
         }
-        let agrees = said("__parentId") == Some(Item::Text(parent))
-            && said("__parentQueue") == Some(Item::Text(owner.queue.as_str()));
+        let agrees = data_field("__parentId") == Some(Item::Text(parent))
+            && data_field("__parentQueue") == Some(Item::Text(owner.queue.as_str()));
         if !agrees {
             return Err(format!("flow child {id} metadata does not match parent {parent}").into());
         }
     }
-    let names_children = match said("__childrenIds") {
+    let names_children = match data_field("__childrenIds") {
         Some(Item::List(list)) => list.map(Raw::item).eq(input.children_ids.iter().map(|id| Item::Text(id))),
         _ => false,
     };
@@ -239,23 +240,26 @@ fn check_links(job: &FlowJob<'_>, by_id: &HashMap<&str, &FlowJob<'_>>) -> Result
 }
 
 /// Detects dependency cycles with Kahn's algorithm.
-fn check_order(jobs: &[FlowJob<'_>]) -> Result<(), Refusal> {
+fn check_acyclic(jobs: &[FlowJob<'_>]) -> Result<(), CommandError> {
     let mut waiting: HashMap<&str, usize> =
         jobs.iter().map(|job| (job.id, job.input.depends_on.len())).collect();
-    let mut needed_by: HashMap<&str, Vec<&str>> = HashMap::new();
+    let mut dependents: HashMap<&str, Vec<&str>> = HashMap::new();
     for job in jobs {
-        job.input.depends_on.iter().for_each(|need| needed_by.entry(need).or_default().push(job.id));
+        job.input
+            .depends_on
+            .iter()
+            .for_each(|dependency| dependents.entry(dependency).or_default().push(job.id));
     }
-    let mut free: Vec<&str> =
+    let mut ready: Vec<&str> =
         jobs.iter().filter(|job| job.input.depends_on.is_empty()).map(|job| job.id).collect();
     let mut count = 0;
-    while let Some(id) = free.pop() {
+    while let Some(id) = ready.pop() {
         count += 1;
-        for who in needed_by.get(id).into_iter().flatten() {
-            let left = waiting.entry(who).or_default();
-            *left = left.saturating_sub(1);
-            if *left == 0 {
-                free.push(who);
+        for dependent in dependents.get(id).into_iter().flatten() {
+            let remaining = waiting.entry(dependent).or_default();
+            *remaining = remaining.saturating_sub(1);
+            if *remaining == 0 {
+                ready.push(dependent);
             }
         }
     }

@@ -4,6 +4,7 @@ mod consume;
 mod fields;
 mod flow;
 mod ignored;
+pub(crate) mod links;
 mod options;
 mod queue_name;
 mod repeat;
@@ -12,12 +13,13 @@ mod table;
 mod tests;
 
 pub(crate) use consume::{
-    Affinity, Done, Failed, GroupLimits, Held, Pull, ack, ack_all, held_all, lock_ms, progress,
+    Ack, Affinity, Fail, GroupLimits, LockRef, Pull, lock_ms, parse_ack, parse_ack_batch, parse_locks,
+    progress,
 };
-pub(crate) use fields::{Fields, ITEMS_EXPECTED, Range, Refusal, units};
+pub(crate) use fields::{CommandError, Fields, PREALLOCATED_ITEMS_MAX, Range, utf16_len};
 pub(crate) use flow::flow;
 pub(crate) use ignored::{warn_ignored, warn_ignored_options, warn_unused_options};
 pub(crate) use options::{BackoffKind, JobInput, Policies, check_group_id, checked_data, with_name};
-pub(crate) use queue_name::{any_queue, checked_queue};
+pub(crate) use queue_name::{checked_queue, lenient_queue};
 pub(crate) use repeat::repeat;
 pub(crate) use table::{Command, Op, command};

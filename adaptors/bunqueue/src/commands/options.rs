@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use bytes::{BufMut as _, BytesMut};
 use framegate_broker::limits::JOB_BATCH_LINKS_MAX;
 
-use super::fields::{Fields, Range, Refusal, check_size, units};
-use crate::codec::{Item, Map, Raw, json_units, put_text};
+use super::fields::{CommandError, Fields, Range, check_size, utf16_len};
+use crate::codec::{Item, Map, Raw, json_units, put_map_head, put_text};
 use crate::limits::{
     ATTEMPTS_MAX, DATA_UNITS_MAX, DAY_MS, GROUP_ID_UNITS_MAX, GROUP_PRIORITY_MAX, JOB_NAME_UNITS_MAX,
     PRIORITY_MAX, YEAR_MS,
@@ -88,23 +88,23 @@ pub(crate) struct Policies {
 
 impl<'a> JobInput<'a> {
     /// Parses a job. `id_field` holds the custom id: `jobId` in PUSH and `customId` elsewhere.
-    pub(crate) fn read(fields: &Fields<'a>, id_field: &str) -> Result<Self, Refusal> {
+    pub(crate) fn read(fields: &Fields<'a>, id_field: &str) -> Result<Self, CommandError> {
         fields.check_count()?;
         let (name, data, is_legacy) = name_and_data(fields)?;
         let group = group(fields)?;
         let priority = match group {
-            Some(_) => match fields.number("priority", Range::whole(0, GROUP_PRIORITY_MAX)) {
+            Some(_) => match fields.number("priority", Range::integers(0, GROUP_PRIORITY_MAX)) {
                 Ok(priority) => priority,
                 Err(_) => {
                     return Err(format!("group.priority must be between 0 and {GROUP_PRIORITY_MAX}").into());
                 }
             },
-            None => fields.number("priority", Range::whole(-PRIORITY_MAX, PRIORITY_MAX))?,
+            None => fields.number("priority", Range::integers(-PRIORITY_MAX, PRIORITY_MAX))?,
         };
         let ms = |name: &str, max: i64| {
-            Ok::<_, Refusal>(fields.number(name, Range::upto(max))?.map(i64::unsigned_abs))
+            Ok::<_, CommandError>(fields.number(name, Range::up_to(max))?.map(i64::unsigned_abs))
         };
-        let max_attempts = fields.number("maxAttempts", Range::whole(1, ATTEMPTS_MAX))?.unwrap_or(3);
+        let max_attempts = fields.number("maxAttempts", Range::integers(1, ATTEMPTS_MAX))?.unwrap_or(3);
         let job = Self {
             name,
             is_legacy,
@@ -126,11 +126,11 @@ impl<'a> JobInput<'a> {
             remove_on_complete: fields.is_truthy("removeOnComplete"),
             remove_on_fail: fields.is_truthy("removeOnFail"),
             durable: fields.is_truthy("durable"),
-            stall_timeout_ms: fields.lenient("stallTimeout"),
+            stall_timeout_ms: fields.lenient_int("stallTimeout"),
             stack_trace_limit: fields
-                .lenient("stackTraceLimit")
+                .lenient_int("stackTraceLimit")
                 .map_or(10, |lines| u32::try_from(lines.max(0)).unwrap_or(u32::MAX)),
-            timestamp_ms: fields.lenient("timestamp").map(|ms| u64::try_from(ms).unwrap_or(0)),
+            timestamp_ms: fields.lenient_int("timestamp").map(|ms| u64::try_from(ms).unwrap_or(0)),
             repeat: fields.raw("repeat").filter(|raw| raw.item() != Item::Nil),
             on_child_failure: Policies {
                 fail_parent: fields.is_truthy("failParentOnFailure"),
@@ -145,19 +145,19 @@ impl<'a> JobInput<'a> {
     }
 
     /// Adds this job's dependencies and children to the running total of its batch.
-    pub(crate) fn count_links(&self, total: &mut usize) -> Result<(), Refusal> {
+    pub(crate) fn count_links(&self, total: &mut usize) -> Result<(), CommandError> {
         *total += self.depends_on.len() + self.children_ids.len();
         check_size("batch", *total, "dependencies and children", JOB_BATCH_LINKS_MAX)
     }
 }
 
-type Named<'a> = (Cow<'a, str>, Cow<'a, [u8]>, bool);
+type NameAndData<'a> = (Cow<'a, str>, Cow<'a, [u8]>, bool);
 
 /// The job's name, its data without the name, and whether the name was in the data.
-fn name_and_data<'a>(fields: &Fields<'a>) -> Result<Named<'a>, Refusal> {
+fn name_and_data<'a>(fields: &Fields<'a>) -> Result<NameAndData<'a>, CommandError> {
     let data = fields.raw("data");
-    let own = fields.raw("name").map(Raw::item);
-    let (name, data, is_legacy) = match (own, data.map(Raw::item)) {
+    let explicit_name = fields.raw("name").map(Raw::item);
+    let (name, data, is_legacy) = match (explicit_name, data.map(Raw::item)) {
         (None, Some(Item::Map(map))) => match map.get("name").map(Raw::item) {
             Some(Item::Text(name)) => (name, Cow::Owned(without_name(map)), true),
             _ => ("default", bytes_of(data), false),
@@ -166,7 +166,7 @@ fn name_and_data<'a>(fields: &Fields<'a>) -> Result<Named<'a>, Refusal> {
         (Some(Item::Text(name)), _) => (name, bytes_of(data), false),
         (Some(_), _) => ("", Cow::Borrowed(&[][..]), false),
     };
-    if name.is_empty() || units(name) > JOB_NAME_UNITS_MAX {
+    if name.is_empty() || utf16_len(name) > JOB_NAME_UNITS_MAX {
         return Err("Job name must be a non-empty string of at most 256 characters".into());
     }
     check_data(data.as_ref(), fields.raw("data"))?;
@@ -178,7 +178,7 @@ fn bytes_of(data: Option<Raw<'_>>) -> Cow<'_, [u8]> {
 }
 
 /// Reads and validates `data`. The result is empty for `undefined`.
-pub(crate) fn checked_data<'a>(fields: &Fields<'a>) -> Result<&'a [u8], Refusal> {
+pub(crate) fn checked_data<'a>(fields: &Fields<'a>) -> Result<&'a [u8], CommandError> {
     let raw = fields.raw("data");
     let bytes = raw.map_or(&[][..], Raw::bytes);
     check_data(bytes, raw)?;
@@ -186,12 +186,12 @@ pub(crate) fn checked_data<'a>(fields: &Fields<'a>) -> Result<&'a [u8], Refusal>
 }
 
 /// Checks that the data can be serialized as JSON within the size limit.
-fn check_data(bytes: &[u8], raw: Option<Raw<'_>>) -> Result<(), Refusal> {
+fn check_data(bytes: &[u8], raw: Option<Raw<'_>>) -> Result<(), CommandError> {
     let Some(raw) = raw else { return Ok(()) };
     let may_be_large = bytes.len() as u64 > DATA_UNITS_MAX / UNITS_PER_BYTE;
     // Only 64-bit integers cannot be serialized, and most data does not contain their marker bytes.
-    let may_be_big = bytes.iter().any(|byte| matches!(byte, 0xCF | 0xD3));
-    if may_be_large || may_be_big {
+    let may_have_bigint = bytes.iter().any(|byte| matches!(byte, 0xCF | 0xD3));
+    if may_be_large || may_have_bigint {
         match json_units(raw) {
             None => return Err("Job data must be JSON serializable".into()),
             Some(units) if units > DATA_UNITS_MAX => return Err("Job data too large (max 10MB)".into()),
@@ -204,9 +204,9 @@ fn check_data(bytes: &[u8], raw: Option<Raw<'_>>) -> Result<(), Refusal> {
 /// Re-encodes a map without its `name` key.
 fn without_name(map: Map<'_>) -> Vec<u8> {
     let is_name = |key: Raw<'_>| matches!(key.item(), Item::Text("name"));
-    let kept = map.filter(|(key, _)| !is_name(*key)).count();
+    let count = map.filter(|(key, _)| !is_name(*key)).count();
     let mut buffer = BytesMut::new();
-    put_map_head(&mut buffer, kept);
+    put_map_head(&mut buffer, count);
     for (key, value) in map.filter(|(key, _)| !is_name(*key)) {
         buffer.put_slice(key.bytes());
         buffer.put_slice(value.bytes());
@@ -228,20 +228,7 @@ pub(crate) fn with_name(data: Raw<'_>, name: &str) -> Option<Vec<u8>> {
     Some(buffer.into())
 }
 
-fn put_map_head(buffer: &mut BytesMut, count: usize) {
-    match u16::try_from(count) {
-        Ok(count) => {
-            buffer.put_u8(0xDE);
-            buffer.put_u16(count);
-        }
-        Err(_) => {
-            buffer.put_u8(0xDF);
-            buffer.put_u32(u32::try_from(count).unwrap_or(u32::MAX));
-        }
-    }
-}
-
-fn group<'a>(fields: &Fields<'a>) -> Result<Option<Group<'a>>, Refusal> {
+fn group<'a>(fields: &Fields<'a>) -> Result<Option<Group<'a>>, CommandError> {
     let max_size = fields.positive("groupMaxSize", "group.maxSize")?;
     let id = match fields.item("groupId") {
         None => return Ok(None),
@@ -253,11 +240,11 @@ fn group<'a>(fields: &Fields<'a>) -> Result<Option<Group<'a>>, Refusal> {
 }
 
 /// Checks that the id has 1 to 256 characters and no NUL.
-pub(crate) fn check_group_id(id: &str) -> Result<(), Refusal> {
+pub(crate) fn check_group_id(id: &str) -> Result<(), CommandError> {
     if id.is_empty() {
         return Err("groupId must be a non-empty string".into());
     }
-    if units(id) > GROUP_ID_UNITS_MAX {
+    if utf16_len(id) > GROUP_ID_UNITS_MAX {
         return Err(format!("groupId must be at most {GROUP_ID_UNITS_MAX} characters").into());
     }
     if id.contains('\0') {
@@ -266,8 +253,8 @@ pub(crate) fn check_group_id(id: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn backoff(fields: &Fields<'_>) -> Result<Backoff, Refusal> {
-    let range = Range::upto(DAY_MS);
+fn backoff(fields: &Fields<'_>) -> Result<Backoff, CommandError> {
+    let range = Range::up_to(DAY_MS);
     let Some(Item::Map(map)) = fields.item("backoff") else {
         let delay_ms = fields.number("backoff", range)?.unwrap_or(1000).unsigned_abs();
         return Ok(Backoff { delay_ms, kind: None });
@@ -284,14 +271,14 @@ fn backoff(fields: &Fields<'_>) -> Result<Backoff, Refusal> {
     }
 }
 
-fn unique<'a>(fields: &Fields<'a>) -> Result<Option<Unique<'a>>, Refusal> {
+fn unique<'a>(fields: &Fields<'a>) -> Result<Option<Unique<'a>>, CommandError> {
     let Some(key) = fields.key("uniqueKey")? else { return Ok(None) };
     let Some(dedup) = fields.map("dedup")? else {
         return Ok(Some(Unique { key, ttl_ms: None, extend: false, replace: false }));
     };
     Ok(Some(Unique {
         key,
-        ttl_ms: dedup.lenient("ttl").filter(|ttl| *ttl > 0),
+        ttl_ms: dedup.lenient_int("ttl").filter(|ttl| *ttl > 0),
         extend: dedup.is_truthy("extend"),
         replace: dedup.is_truthy("replace"),
     }))

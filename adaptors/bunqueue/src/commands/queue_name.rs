@@ -2,14 +2,14 @@
 
 use framegate_broker::Name;
 
-use super::fields::{Fields, Refusal};
+use super::fields::{CommandError, Fields};
 use crate::codec::Item;
 use crate::limits::{NAME_BYTES_MAX, QUEUE_NAME_CHARS_MAX};
 
 /// Reads `queue`, allowing only letters, digits and `_-.:`.
 ///
 /// bunqueue accepts 256 characters, but the broker's limit is 255.
-pub(crate) fn checked_queue(fields: &Fields<'_>) -> Result<Name, Refusal> {
+pub(crate) fn checked_queue(fields: &Fields<'_>) -> Result<Name, CommandError> {
     let name = match fields.item("queue") {
         Some(Item::Text(name)) if !name.is_empty() => name,
         _ => return Err("Queue name is required".into()),
@@ -27,6 +27,6 @@ pub(crate) fn checked_queue(fields: &Fields<'_>) -> Result<Name, Refusal> {
 }
 
 /// Reads the required `queue` without the strict rules. Returns `None` if the broker cannot use the name.
-pub(crate) fn any_queue(fields: &Fields<'_>) -> Result<Option<Name>, Refusal> {
-    Ok(Name::declared(fields.need_text("queue")?).ok())
+pub(crate) fn lenient_queue(fields: &Fields<'_>) -> Result<Option<Name>, CommandError> {
+    Ok(Name::declared(fields.required_text("queue")?).ok())
 }

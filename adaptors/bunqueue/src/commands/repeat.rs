@@ -5,16 +5,16 @@ use std::sync::Arc;
 use framegate_broker::limits::JOB_ID_BYTES_MAX;
 use framegate_broker::{JobRepeat, Timing};
 
-use super::fields::{Fields, Refusal, check_size};
+use super::fields::{CommandError, Fields, check_size};
 use super::options::JobInput;
-use crate::codec::Item;
+use crate::codec::{Item, Raw};
 
 /// Parses the option, if present. `describe_pattern_error` formats errors in a cron expression.
 pub(crate) fn repeat(
     job: &JobInput<'_>,
-    why_wrong: fn(&framegate_broker::PatternError) -> String,
-) -> Result<Option<JobRepeat>, Refusal> {
-    let Some(Item::Map(map)) = job.repeat.map(|raw| raw.item()) else { return Ok(None) };
+    describe_pattern_error: fn(&framegate_broker::PatternError) -> String,
+) -> Result<Option<JobRepeat>, CommandError> {
+    let Some(Item::Map(map)) = job.repeat.map(Raw::item) else { return Ok(None) };
     let fields = Fields::checked(map)?;
     let pattern = match fields.item("pattern") {
         Some(Item::Text(pattern)) => Some(pattern).filter(|pattern| !pattern.trim().is_empty()),
@@ -34,7 +34,9 @@ pub(crate) fn repeat(
             check_size("cron expression", pattern.len(), "bytes", JOB_ID_BYTES_MAX)?;
             let zone = fields.text("tz").filter(|zone| !zone.is_empty()).map(Arc::from);
             let timing = Timing::Pattern { text: Arc::from(pattern), zone };
-            timing.check().map_err(|error| format!("Invalid repeat pattern: {}", why_wrong(&error)))?;
+            timing
+                .check()
+                .map_err(|error| format!("Invalid repeat pattern: {}", describe_pattern_error(&error)))?;
             timing
         }
     };
@@ -42,7 +44,7 @@ pub(crate) fn repeat(
         None => Ok(None),
         Some(Item::Int(ms)) => Ok(Some(u64::try_from(ms).unwrap_or(0))),
         Some(Item::Float(ms)) if ms.is_finite() => Ok(Some(ms.max(0.0) as u64)),
-        Some(_) => Err(Refusal::from(format!("repeat.{name} must be a finite timestamp"))),
+        Some(_) => Err(CommandError::from(format!("repeat.{name} must be a finite timestamp"))),
     };
     let [from_ms, until_ms] = [time("startDate")?, time("endDate")?];
     let [last_ms, offset_ms] = [time("prevMillis")?, time("offset")?];
@@ -52,7 +54,7 @@ pub(crate) fn repeat(
     if job.parent_id.is_some() || !job.depends_on.is_empty() || !job.children_ids.is_empty() {
         return Err("repeat jobs cannot participate in parent or dependency relationships".into());
     }
-    let number = |name: &str| fields.lenient(name).map(|number| u64::try_from(number).unwrap_or(0));
+    let number = |name: &str| fields.lenient_int(name).map(|number| u64::try_from(number).unwrap_or(0));
     Ok(Some(JobRepeat {
         timing,
         count: number("count").unwrap_or(0),

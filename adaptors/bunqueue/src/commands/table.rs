@@ -232,8 +232,8 @@ const COMMANDS: &[Command] = &[
 
 /// Looks up a command by name.
 pub(crate) fn command(name: &str) -> Option<&'static Command> {
-    let at = COMMANDS.binary_search_by(|command| command.name.cmp(name)).ok()?;
-    COMMANDS.get(at)
+    let index = COMMANDS.binary_search_by(|command| command.name.cmp(name)).ok()?;
+    COMMANDS.get(index)
 }
 
 #[cfg(test)]

@@ -4,147 +4,154 @@ use bytes::BytesMut;
 
 use super::*;
 use crate::codec::{
-    Item, MapWriter, Whole, put_bytes, put_float, put_int, put_list_head, put_number, put_text, whole,
+    Item, MapWriter, Raw, put_bytes, put_float, put_int, put_list_head, put_number, put_text,
 };
 
 /// A field value to encode.
 #[derive(Debug, Clone)]
-enum Put {
+enum Input {
     Number(f64),
     Text(String),
     Bytes(usize),
-    Map(Vec<(&'static str, Put)>),
-    List(Vec<Put>),
+    Map(Vec<(&'static str, Input)>),
+    List(Vec<Input>),
     Big,
 }
 
-fn n(number: impl Into<f64>) -> Put {
-    Put::Number(number.into())
+fn n(number: impl Into<f64>) -> Input {
+    Input::Number(number.into())
 }
 
-fn t(text: &str) -> Put {
-    Put::Text(text.to_owned())
+fn t(text: &str) -> Input {
+    Input::Text(text.to_owned())
 }
 
-fn put(buffer: &mut BytesMut, value: &Put) {
+fn put(buffer: &mut BytesMut, value: &Input) {
     match value {
-        Put::Number(number) => put_number(buffer, *number),
-        Put::Text(text) => put_text(buffer, text),
-        Put::Bytes(length) => put_bytes(buffer, &vec![1; *length]),
-        Put::Map(entries) => {
+        Input::Number(number) => put_number(buffer, *number),
+        Input::Text(text) => put_text(buffer, text),
+        Input::Bytes(length) => put_bytes(buffer, &vec![1; *length]),
+        Input::Map(entries) => {
             let mut map = MapWriter::begin(buffer);
             for (name, value) in entries {
                 put(map.name(name), value);
             }
             map.end();
         }
-        Put::List(values) => {
+        Input::List(values) => {
             put_list_head(buffer, values.len());
             values.iter().for_each(|value| put(buffer, value));
         }
-        Put::Big => buffer.extend_from_slice(&[0xCF, 0, 0, 0, 0, 0, 0, 0, 1]),
+        Input::Big => buffer.extend_from_slice(&[0xCF, 0, 0, 0, 0, 0, 0, 0, 1]),
     }
 }
 
-fn encoded(entries: &[(&'static str, Put)]) -> Vec<u8> {
+fn encoded(entries: &[(&'static str, Input)]) -> Vec<u8> {
     let mut buffer = BytesMut::new();
-    put(&mut buffer, &Put::Map(entries.to_vec()));
+    put(&mut buffer, &Input::Map(entries.to_vec()));
     buffer.to_vec()
 }
 
 /// Parses `entries` with `read` and returns the error message, if any.
-fn refusal<T>(
-    entries: &[(&'static str, Put)],
-    read: impl FnOnce(&Fields<'_>) -> Result<T, Refusal>,
+fn parse_error<T>(
+    entries: &[(&'static str, Input)],
+    read: impl FnOnce(&Fields<'_>) -> Result<T, CommandError>,
 ) -> Option<String> {
     let bytes = encoded(entries);
-    match whole(&bytes) {
-        Some(Whole { raw, rest: [] }) => match raw.item() {
-            Item::Map(map) => read(&Fields::of(map)).err().map(|refusal| refusal.to_string()),
+    match Raw::parse(&bytes) {
+        Some(raw) => match raw.item() {
+            Item::Map(map) => read(&Fields::new(map)).err().map(|parse_error| parse_error.to_string()),
             other => panic!("{other:?}"),
         },
         other => panic!("{other:?}"),
     }
 }
 
-fn job(entries: &[(&'static str, Put)]) -> Option<String> {
-    refusal(entries, |fields| JobInput::read(fields, "jobId").map(drop))
+fn job(entries: &[(&'static str, Input)]) -> Option<String> {
+    parse_error(entries, |fields| JobInput::read(fields, "jobId").map(drop))
 }
 
 /// Asserts that `valid` is accepted and that `invalid` fails with `text`.
-fn bound(entries: &[(&'static str, Put)], field: &'static str, at: Put, past: Put, text: &str) {
-    let with = |value: Put| {
+fn assert_boundary(
+    entries: &[(&'static str, Input)],
+    field: &'static str,
+    valid: Input,
+    invalid: Input,
+    text: &str,
+) {
+    let with = |value: Input| {
         let mut all = entries.to_vec();
         all.retain(|(name, _)| *name != field);
         all.push((field, value));
         all
     };
-    assert_eq!(job(&with(at.clone())), None, "{field} {at:?}");
-    assert_eq!(job(&with(past.clone())).as_deref(), Some(text), "{field} {past:?}");
+    assert_eq!(job(&with(valid.clone())), None, "{field} {valid:?}");
+    assert_eq!(job(&with(invalid.clone())).as_deref(), Some(text), "{field} {invalid:?}");
 }
 
 #[test]
 fn options_enforce_their_bounds() {
     let plain = [("name", t("n")), ("data", n(1))];
-    let is = |field, at: f64, past: f64, text| bound(&plain, field, n(at), n(past), text);
-    is("priority", 1_000_000.0, 1_000_001.0, "priority must be at most 1000000");
-    is("priority", -1_000_000.0, -1_000_001.0, "priority must be at least -1000000");
-    is("delay", 31_536_000_000.0, 31_536_000_001.0, "delay must be at most 31536000000");
-    is("delay", 0.0, -1.0, "delay must be at least 0");
-    is("ttl", 31_536_000_000.0, 31_536_000_001.0, "ttl must be at most 31536000000");
-    is("ttl", 0.0, -1.0, "ttl must be at least 0");
-    is("timeout", 86_400_000.0, 86_400_001.0, "timeout must be at most 86400000");
-    is("timeout", 0.0, -1.0, "timeout must be at least 0");
-    is("backoff", 86_400_000.0, 86_400_001.0, "backoff must be at most 86400000");
-    is("backoff", 0.0, -1.0, "backoff must be at least 0");
-    is("maxAttempts", 1000.0, 1001.0, "maxAttempts must be at most 1000");
-    is("maxAttempts", 1.0, 0.0, "maxAttempts must be at least 1");
-    is("maxAttempts", 2.0, 1.5, "maxAttempts must be an integer");
-    is("priority", 1.0, 1.5, "priority must be an integer");
-    is("delay", 1.0, f64::NAN, "delay must be a finite number");
-    is("delay", 1.0, f64::INFINITY, "delay must be a finite number");
-    bound(&plain, "priority", n(5), t("5"), "priority must be a number");
-    let backoff = |delay: f64| Put::Map(vec![("type", t("fixed")), ("delay", n(delay))]);
-    bound(
+    let check =
+        |field, valid: f64, invalid: f64, text| assert_boundary(&plain, field, n(valid), n(invalid), text);
+    check("priority", 1_000_000.0, 1_000_001.0, "priority must be at most 1000000");
+    check("priority", -1_000_000.0, -1_000_001.0, "priority must be at least -1000000");
+    check("delay", 31_536_000_000.0, 31_536_000_001.0, "delay must be at most 31536000000");
+    check("delay", 0.0, -1.0, "delay must be at least 0");
+    check("ttl", 31_536_000_000.0, 31_536_000_001.0, "ttl must be at most 31536000000");
+    check("ttl", 0.0, -1.0, "ttl must be at least 0");
+    check("timeout", 86_400_000.0, 86_400_001.0, "timeout must be at most 86400000");
+    check("timeout", 0.0, -1.0, "timeout must be at least 0");
+    check("backoff", 86_400_000.0, 86_400_001.0, "backoff must be at most 86400000");
+    check("backoff", 0.0, -1.0, "backoff must be at least 0");
+    check("maxAttempts", 1000.0, 1001.0, "maxAttempts must be at most 1000");
+    check("maxAttempts", 1.0, 0.0, "maxAttempts must be at least 1");
+    check("maxAttempts", 2.0, 1.5, "maxAttempts must be an integer");
+    check("priority", 1.0, 1.5, "priority must be an integer");
+    check("delay", 1.0, f64::NAN, "delay must be a finite number");
+    check("delay", 1.0, f64::INFINITY, "delay must be a finite number");
+    assert_boundary(&plain, "priority", n(5), t("5"), "priority must be a number");
+    let backoff = |delay: f64| Input::Map(vec![("type", t("fixed")), ("delay", n(delay))]);
+    assert_boundary(
         &plain,
         "backoff",
         backoff(86_400_000.0),
         backoff(86_400_001.0),
         "backoff.delay must be at most 86400000",
     );
-    let linear = Put::Map(vec![("type", t("linear")), ("delay", n(1))]);
-    bound(&plain, "backoff", backoff(1.0), linear, "backoff.type must be 'fixed' or 'exponential'");
-    let no_delay = Put::Map(vec![("type", t("exponential"))]);
-    bound(&plain, "backoff", backoff(1.0), no_delay, "backoff.delay is required");
+    let linear = Input::Map(vec![("type", t("linear")), ("delay", n(1))]);
+    assert_boundary(&plain, "backoff", backoff(1.0), linear, "backoff.type must be 'fixed' or 'exponential'");
+    let no_delay = Input::Map(vec![("type", t("exponential"))]);
+    assert_boundary(&plain, "backoff", backoff(1.0), no_delay, "backoff.delay is required");
 }
 
 #[test]
 fn groups_are_bounded() {
     let grouped = [("name", t("n")), ("data", n(1)), ("groupId", t("g"))];
     let priority = "group.priority must be between 0 and 2097151";
-    bound(&grouped, "priority", n(2_097_151), n(2_097_152), priority);
-    bound(&grouped, "priority", n(0), n(-1), priority);
-    bound(&grouped, "groupMaxSize", n(1), n(0), "group.maxSize must be a positive safe integer");
-    bound(
+    assert_boundary(&grouped, "priority", n(2_097_151), n(2_097_152), priority);
+    assert_boundary(&grouped, "priority", n(0), n(-1), priority);
+    assert_boundary(&grouped, "groupMaxSize", n(1), n(0), "group.maxSize must be a positive safe integer");
+    assert_boundary(
         &grouped,
         "groupId",
         t(&"g".repeat(256)),
         t(&"g".repeat(257)),
         "groupId must be at most 256 characters",
     );
-    bound(&grouped, "groupId", t("g"), t(""), "groupId must be a non-empty string");
-    bound(&grouped, "groupId", t("g"), t("a\0b"), "groupId must not contain NUL characters");
-    bound(&grouped, "groupId", t("g"), n(5), "groupId must be a string");
+    assert_boundary(&grouped, "groupId", t("g"), t(""), "groupId must be a non-empty string");
+    assert_boundary(&grouped, "groupId", t("g"), t("a\0b"), "groupId must not contain NUL characters");
+    assert_boundary(&grouped, "groupId", t("g"), n(5), "groupId must be a string");
 }
 
 #[test]
 fn names_have_1_to_256_characters_as_javascript_counts_them() {
     let text = "Job name must be a non-empty string of at most 256 characters";
     let plain = [("data", n(1))];
-    bound(&plain, "name", t(&"n".repeat(256)), t(&"n".repeat(257)), text);
-    bound(&plain, "name", t(&"😀".repeat(128)), t(&"😀".repeat(129)), text);
-    bound(&plain, "name", t("n"), t(""), text);
-    bound(&plain, "name", t("n"), n(5), text);
+    assert_boundary(&plain, "name", t(&"n".repeat(256)), t(&"n".repeat(257)), text);
+    assert_boundary(&plain, "name", t(&"😀".repeat(128)), t(&"😀".repeat(129)), text);
+    assert_boundary(&plain, "name", t("n"), t(""), text);
+    assert_boundary(&plain, "name", t("n"), n(5), text);
 }
 
 #[test]
@@ -152,26 +159,38 @@ fn data_is_measured_as_json_text() {
     let plain = [("name", t("n"))];
     let limit = 10 * 1024 * 1024;
     let text = |units: usize| t(&"x".repeat(units - 2));
-    bound(&plain, "data", text(limit), text(limit + 1), "Job data too large (max 10MB)");
+    assert_boundary(&plain, "data", text(limit), text(limit + 1), "Job data too large (max 10MB)");
     // Each escaped quote takes two characters, as do the enclosing quotes.
     let quotes = |count: usize| t(&"\"".repeat(count));
-    bound(&plain, "data", quotes(limit / 2 - 1), quotes(limit / 2), "Job data too large (max 10MB)");
+    assert_boundary(
+        &plain,
+        "data",
+        quotes(limit / 2 - 1),
+        quotes(limit / 2),
+        "Job data too large (max 10MB)",
+    );
     // {"type":"Buffer","data":[1,1,...]}
     let bytes = (limit - 27).div_ceil(2);
-    bound(&plain, "data", Put::Bytes(bytes), Put::Bytes(bytes + 1), "Job data too large (max 10MB)");
-    let big = Put::Map(vec![("b", Put::Big)]);
-    bound(&plain, "data", n(1), big, "Job data must be JSON serializable");
+    assert_boundary(
+        &plain,
+        "data",
+        Input::Bytes(bytes),
+        Input::Bytes(bytes + 1),
+        "Job data too large (max 10MB)",
+    );
+    let big = Input::Map(vec![("b", Input::Big)]);
+    assert_boundary(&plain, "data", n(1), big, "Job data must be JSON serializable");
 }
 
 #[test]
 fn job_name_falls_back_to_the_name_in_the_data() {
-    let read = |entries: &[(&'static str, Put)]| {
+    let read = |entries: &[(&'static str, Input)]| {
         let bytes = encoded(entries);
-        let Item::Map(map) = whole(&bytes).unwrap().raw.item() else { panic!("a map") };
-        let job = JobInput::read(&Fields::of(map), "jobId").unwrap();
+        let Item::Map(map) = Raw::parse(&bytes).unwrap().item() else { panic!("a map") };
+        let job = JobInput::read(&Fields::new(map), "jobId").unwrap();
         (job.name.into_owned(), job.data.into_owned(), job.is_legacy)
     };
-    let old = Put::Map(vec![("name", t("old")), ("v", n(1))]);
+    let old = Input::Map(vec![("name", t("old")), ("v", n(1))]);
     assert_eq!(read(&[("data", old.clone())]), ("old".to_owned(), b"\xDE\0\x01\xA1v\x01".to_vec(), true));
     let both = read(&[("name", t("new")), ("data", old)]);
     assert_eq!(
@@ -180,13 +199,13 @@ fn job_name_falls_back_to_the_name_in_the_data() {
     );
     assert_eq!(read(&[("data", t("text"))]), ("default".to_owned(), b"\xA4text".to_vec(), false));
     assert_eq!(read(&[]), ("default".to_owned(), Vec::new(), false));
-    let back = with_name(whole(b"\xDE\0\x01\xA1v\x01").unwrap().raw, "old").unwrap();
-    assert_eq!(back, encoded(&[("name", t("old")), ("v", n(1))]));
+    let restored = with_name(Raw::parse(b"\xDE\0\x01\xA1v\x01").unwrap(), "old").unwrap();
+    assert_eq!(restored, encoded(&[("name", t("old")), ("v", n(1))]));
 }
 
 #[test]
 fn queue_names_are_checked() {
-    let queue = |name: &str| refusal(&[("queue", t(name))], |fields| checked_queue(fields).map(drop));
+    let queue = |name: &str| parse_error(&[("queue", t(name))], |fields| checked_queue(fields).map(drop));
     assert_eq!(queue("a.b_c-d:9"), None);
     assert_eq!(queue(&"q".repeat(255)), None);
     // bunqueue accepts 256 characters, but the broker does not.
@@ -195,14 +214,14 @@ fn queue_names_are_checked() {
     assert_eq!(queue("").as_deref(), Some("Queue name is required"));
     assert_eq!(queue("a b").as_deref(), Some("Queue name contains invalid characters"));
     assert_eq!(queue("a/b").as_deref(), Some("Queue name contains invalid characters"));
-    let missing = refusal(&[], |fields| checked_queue(fields).map(drop));
+    let missing = parse_error(&[], |fields| checked_queue(fields).map(drop));
     assert_eq!(missing.as_deref(), Some("Queue name is required"));
 }
 
 #[test]
 fn pulls_are_bounded() {
-    let pull = |field: &'static str, value: Put, many: bool| {
-        refusal(&[("queue", t("q")), (field, value)], |fields| Pull::read(fields, many).map(drop))
+    let pull = |field: &'static str, value: Input, is_batch: bool| {
+        parse_error(&[("queue", t("q")), (field, value)], |fields| Pull::read(fields, is_batch).map(drop))
     };
     assert_eq!(pull("timeout", n(60_000), false), None);
     assert_eq!(pull("timeout", n(60_001), false).as_deref(), Some("timeout must be at most 60000"));
@@ -210,7 +229,7 @@ fn pulls_are_bounded() {
     assert_eq!(pull("count", n(1000), true), None);
     assert_eq!(pull("count", n(1001), true).as_deref(), Some("count must be at most 1000"));
     assert_eq!(pull("count", n(0), true).as_deref(), Some("count must be at least 1"));
-    let group = |name: &'static str, value: f64| Put::Map(vec![(name, n(value))]);
+    let group = |name: &'static str, value: f64| Input::Map(vec![(name, n(value))]);
     assert_eq!(pull("group", group("concurrency", 1.0), false), None);
     let text = "group.concurrency must be a positive safe integer";
     assert_eq!(pull("group", group("concurrency", 0.0), false).as_deref(), Some(text));
@@ -219,19 +238,21 @@ fn pulls_are_bounded() {
 
 #[test]
 fn lock_duration_defaults_to_30_seconds() {
-    let lock_ms = |more: &[(&'static str, Put)]| {
-        let bytes = encoded(&[&[("queue", t("q")), ("owner", t("w"))], more].concat());
-        let Item::Map(map) = whole(&bytes).unwrap().raw.item() else { panic!("a map") };
-        Pull::read(&Fields::of(map), false).unwrap().lock_ms
+    let lock_ms = |options: &[(&'static str, Input)]| {
+        let bytes = encoded(&[&[("queue", t("q")), ("owner", t("w"))], options].concat());
+        let Item::Map(map) = Raw::parse(&bytes).unwrap().item() else { panic!("a map") };
+        Pull::read(&Fields::new(map), false).unwrap().lock_ms
     };
     assert_eq!([lock_ms(&[]), lock_ms(&[("lockTtl", n(500))])], [30_000, 500]);
 }
 
 #[test]
 fn batch_lists_must_match_the_length_of_ids() {
-    let texts = |count: usize| Put::List((0..count).map(|at| t(&at.to_string())).collect());
+    let texts = |count: usize| Input::List((0..count).map(|index| t(&index.to_string())).collect());
     for field in ["tokens", "results", "removeOnCompletes"] {
-        let batch = |count| refusal(&[("ids", texts(2)), (field, texts(count))], |f| ack_all(f).map(drop));
+        let batch = |count| {
+            parse_error(&[("ids", texts(2)), (field, texts(count))], |f| parse_ack_batch(f).map(drop))
+        };
         assert_eq!(batch(2), None);
         assert_eq!(batch(1), Some(format!("ACKB {field} length must match ids length")));
         assert_eq!(batch(3), Some(format!("ACKB {field} length must match ids length")));
@@ -240,15 +261,15 @@ fn batch_lists_must_match_the_length_of_ids() {
 
 #[test]
 fn progress_is_clamped_and_non_numbers_are_nan() {
-    let read = |value: Put| {
+    let read = |value: Input| {
         let bytes = encoded(&[("progress", value)]);
-        let Item::Map(map) = whole(&bytes).unwrap().raw.item() else { panic!("a map") };
-        progress(&Fields::of(map))
+        let Item::Map(map) = Raw::parse(&bytes).unwrap().item() else { panic!("a map") };
+        progress(&Fields::new(map))
     };
     assert_eq!(read(n(40)), 40.0);
     assert_eq!(read(n(400)), 100.0);
     assert_eq!(read(n(-1)), 0.0);
-    assert!(read(Put::Map(Vec::new())).is_nan());
+    assert!(read(Input::Map(Vec::new())).is_nan());
 }
 
 #[test]
@@ -258,28 +279,29 @@ fn integers_may_come_as_floats() {
     put_float(map.name("maxAttempts"), 5.0);
     put_int(map.name("priority"), 3);
     map.end();
-    let Item::Map(map) = whole(&buffer).unwrap().raw.item() else { panic!("a map") };
-    let job = JobInput::read(&Fields::of(map), "jobId").unwrap();
+    let Item::Map(map) = Raw::parse(&buffer).unwrap().item() else { panic!("a map") };
+    let job = JobInput::read(&Fields::new(map), "jobId").unwrap();
     assert_eq!((job.max_attempts, job.priority), (5, 3));
 }
 
-fn flow_job(id: &str, options: &[(&'static str, Put)], data: Put) -> Put {
+fn flow_job(id: &str, options: &[(&'static str, Input)], data: Input) -> Input {
     let mut input = vec![("name", t("n")), ("data", data)];
     input.extend_from_slice(options);
-    Put::Map(vec![("id", t(id)), ("queue", t("q")), ("input", Put::Map(input))])
+    Input::Map(vec![("id", t(id)), ("queue", t("q")), ("input", Input::Map(input))])
 }
 
-fn flow_of(jobs: Vec<Put>) -> Option<String> {
-    refusal(&[("jobs", Put::List(jobs))], |fields| flow(fields).map(drop))
+fn flow_error(jobs: Vec<Input>) -> Option<String> {
+    parse_error(&[("jobs", Input::List(jobs))], |fields| flow(fields).map(drop))
 }
 
 #[test]
 fn flows_have_10000_jobs_with_ids_of_1024_characters() {
-    let empty = || Put::Map(Vec::new());
-    let jobs = |count: usize| flow_of((0..count).map(|n| flow_job(&n.to_string(), &[], empty())).collect());
+    let empty = || Input::Map(Vec::new());
+    let jobs =
+        |count: usize| flow_error((0..count).map(|n| flow_job(&n.to_string(), &[], empty())).collect());
     assert_eq!(jobs(10_000), None);
     assert_eq!(jobs(10_001).as_deref(), Some("flow exceeds the 10000 job limit"));
-    let id = |length: usize| flow_of(vec![flow_job(&"i".repeat(length), &[], empty())]);
+    let id = |length: usize| flow_error(vec![flow_job(&"i".repeat(length), &[], empty())]);
     assert_eq!(id(1024), None);
     assert_eq!(id(1025).as_deref(), Some("flow job id is invalid or is not well-formed Unicode"));
     assert_eq!(id(0).as_deref(), Some("flow job id is invalid or is not well-formed Unicode"));
@@ -289,11 +311,11 @@ fn flows_have_10000_jobs_with_ids_of_1024_characters() {
 fn total_flow_data_is_limited() {
     const MIB: usize = 1024 * 1024;
     // {"x":"..."}
-    let data = |units: usize| Put::Map(vec![("x", t(&"x".repeat(units - 8)))]);
+    let data = |units: usize| Input::Map(vec![("x", t(&"x".repeat(units - 8)))]);
     let jobs = |last: usize| {
         let sizes = [10 * MIB, 10 * MIB, 10 * MIB, 10 * MIB, 10 * MIB, 10 * MIB, last];
         let jobs = sizes.iter().enumerate().map(|(n, units)| flow_job(&n.to_string(), &[], data(*units)));
-        flow_of(jobs.collect())
+        flow_error(jobs.collect())
     };
     assert_eq!(jobs(4 * MIB), None);
     assert_eq!(jobs(4 * MIB + 1).as_deref(), Some("flow data is too large (max 64MB per atomic batch)"));
@@ -302,9 +324,9 @@ fn total_flow_data_is_limited() {
 #[test]
 fn flow_options_enforce_their_bounds() {
     let with = |field: &'static str, value: f64| {
-        flow_of(vec![flow_job("j", &[(field, n(value))], Put::Map(Vec::new()))])
+        flow_error(vec![flow_job("j", &[(field, n(value))], Input::Map(Vec::new()))])
     };
-    for (field, shown, min, max) in [
+    for (field, label, min, max) in [
         ("priority", "priority", -1_000_000.0, 1_000_000.0),
         ("delay", "delay", 0.0, 31_536_000_000.0),
         ("timeout", "timeout", 0.0, 86_400_000.0),
@@ -316,7 +338,7 @@ fn flow_options_enforce_their_bounds() {
         ("sizeLimit", "sizeLimit", 0.0, 10_485_760.0),
     ] {
         assert_eq!([with(field, min), with(field, max)], [None, None], "{field}");
-        let text = Some(format!("{shown} must be between {min} and {max}"));
+        let text = Some(format!("{label} must be between {min} and {max}"));
         assert_eq!([with(field, min - 1.0), with(field, max + 1.0)], [text.clone(), text], "{field}");
     }
 }

@@ -9,17 +9,17 @@ use crate::limits::{
 pub(crate) struct Field {
     pub(crate) name: &'static str,
     /// The command field that receives the value. If several fields map to it, the last one present wins.
-    pub(crate) of: &'static str,
-    pub(crate) place: Place,
+    pub(crate) maps_to: &'static str,
+    pub(crate) location: Location,
     pub(crate) kind: Kind,
     /// The OpenAPI description.
-    pub(crate) about: &'static str,
-    pub(crate) is_needed: bool,
+    pub(crate) description: &'static str,
+    pub(crate) is_required: bool,
 }
 
 /// Where a field appears in the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     Query,
     /// A member of the body.
     Body,
@@ -40,7 +40,7 @@ pub(crate) enum Kind {
     /// A number in an inclusive range, validated by the command.
     Between(i64, i64),
     /// An integer in an inclusive range, validated by the command.
-    Whole(i64, i64),
+    Integer(i64, i64),
     /// A truthy or falsy value. In a query, only `true` is true.
     Flag,
     /// Any JSON.
@@ -51,36 +51,39 @@ pub(crate) enum Kind {
     /// An object with the named schema.
     Object(&'static str),
     /// A value with the named schema, validated by the command.
-    Of(&'static str),
+    Schema(&'static str),
     /// Comma-separated strings. The parameter may be repeated.
-    Words,
+    CommaSeparated,
     /// A job name. Any value other than a string selects the default name.
     JobName,
     /// The jobs of a PUSHB.
     Jobs,
 }
 
-pub(super) const fn query(name: &'static str, kind: Kind, about: &'static str) -> Field {
-    Field { name, of: name, place: Place::Query, kind, about, is_needed: false }
+pub(super) const fn query(name: &'static str, kind: Kind, description: &'static str) -> Field {
+    Field { name, maps_to: name, location: Location::Query, kind, description, is_required: false }
 }
 
-pub(super) const fn body(name: &'static str, kind: Kind, about: &'static str) -> Field {
-    Field { name, of: name, place: Place::Body, kind, about, is_needed: false }
+pub(super) const fn body(name: &'static str, kind: Kind, description: &'static str) -> Field {
+    Field { name, maps_to: name, location: Location::Body, kind, description, is_required: false }
 }
 
 impl Field {
     /// Makes this field an alias of the command field `name`.
-    pub(super) const fn of(self, name: &'static str) -> Self {
-        Self { of: name, ..self }
+    pub(super) const fn maps_to(self, name: &'static str) -> Self {
+        Self { maps_to: name, ..self }
     }
 
-    pub(super) const fn needed(self) -> Self {
-        Self { is_needed: true, ..self }
+    pub(super) const fn required(self) -> Self {
+        Self { is_required: true, ..self }
     }
 }
 
 const fn config(shape: &'static str) -> Field {
-    Field { place: Place::WholeBody, ..body("config", Kind::Object(shape), "The settings to change").needed() }
+    Field {
+        location: Location::WholeBody,
+        ..body("config", Kind::Object(shape), "The settings to change").required()
+    }
 }
 
 /// A duration in ms.
@@ -88,24 +91,24 @@ const fn ms(max: i64) -> Kind {
     Kind::Between(0, max)
 }
 
-const SOME: Kind = Kind::Between(1, u32::MAX as i64);
+const POSITIVE: Kind = Kind::Between(1, u32::MAX as i64);
 
 pub(super) const TOKEN: Field = body("token", Kind::Text, "The token of the job's lock, if it has one");
 pub(super) const DELAY: Field = body("delay", ms(YEAR_MS), "The delay in ms");
-pub(super) const IDS: Field = body("ids", Kind::Texts, "The job ids").needed();
+pub(super) const IDS: Field = body("ids", Kind::Texts, "The job ids").required();
 pub(super) const TOKENS: Field = body("tokens", Kind::List, "The lock tokens, in the order of `ids`");
 pub(super) const LOCK: Field = body("duration", Kind::Number, "The new lock duration in ms");
 pub(super) const MESSAGE: Field = body("message", Kind::Line, "The message");
 const LIMIT: Field = query("limit", Kind::Number, "The maximum number of items");
 const OFFSET: Field = query("offset", Kind::Number, "The number of items to skip");
 
-pub(super) const STALLS: &[Field] = &[config("StallConfig")];
-pub(super) const DEATHS: &[Field] = &[config("DlqConfig")];
+pub(super) const STALL_CONFIG: &[Field] = &[config("StallConfig")];
+pub(super) const DLQ_CONFIG: &[Field] = &[config("DlqConfig")];
 pub(super) const PAGE: &[Field] = &[LIMIT, OFFSET];
 pub(super) const STATES: &[Field] = &[
-    query("state", Kind::Words, "Only jobs in these states"),
-    query("status", Kind::Words, "").of("state"),
-    query("states", Kind::Words, "").of("state"),
+    query("state", Kind::CommaSeparated, "Only jobs in these states"),
+    query("status", Kind::CommaSeparated, "").maps_to("state"),
+    query("states", Kind::CommaSeparated, "").maps_to("state"),
     LIMIT,
     OFFSET,
 ];
@@ -113,7 +116,7 @@ pub(super) const STATES: &[Field] = &[
 pub(super) const PULL: &[Field] =
     &[query("timeout", ms(PULL_WAIT_MS_MAX), "How long to wait for a job, in ms")];
 pub(super) const PULLS: &[Field] = &[
-    body("count", Kind::Whole(1, PULL_JOBS_MAX), "The maximum number of items"),
+    body("count", Kind::Integer(1, PULL_JOBS_MAX), "The maximum number of items"),
     body("timeout", ms(PULL_WAIT_MS_MAX), "How long to wait for the first job, in ms"),
     body("owner", Kind::Text, "The worker name; if set, each job is locked"),
     body("lockTtl", Kind::Number, "The lock duration in ms"),
@@ -124,19 +127,23 @@ pub(super) const WAIT: &[Field] = &[body("timeout", ms(JOB_WAIT_MS_MAX), "How lo
 pub(super) const JOB: &[Field] = &[
     body("name", Kind::JobName, "The job name"),
     body("data", Kind::Any, "The job payload"),
-    body("priority", Kind::Whole(-PRIORITY_MAX, PRIORITY_MAX), "Higher runs first; in a group, lower runs first"),
+    body(
+        "priority",
+        Kind::Integer(-PRIORITY_MAX, PRIORITY_MAX),
+        "Higher runs first; in a group, lower runs first",
+    ),
     DELAY,
-    body("attempts", Kind::Whole(1, ATTEMPTS_MAX), "").of("maxAttempts"),
-    body("maxAttempts", Kind::Whole(1, ATTEMPTS_MAX), "The maximum number of attempts"),
-    body("backoff", Kind::Of("Backoff"), "The delay between attempts"),
+    body("attempts", Kind::Integer(1, ATTEMPTS_MAX), "").maps_to("maxAttempts"),
+    body("maxAttempts", Kind::Integer(1, ATTEMPTS_MAX), "The maximum number of attempts"),
+    body("backoff", Kind::Schema("Backoff"), "The delay between attempts"),
     body("timeout", ms(DAY_MS), "How long an attempt may take, in ms"),
-    body("jobId", Kind::Of("JobId"), "A custom id; an unfinished job with this id is returned instead"),
+    body("jobId", Kind::Schema("JobId"), "A custom id; an unfinished job with this id is returned instead"),
     body("removeOnComplete", Kind::Flag, "Removes the job when it completes"),
     body("removeOnFail", Kind::Flag, "Removes the job after its final failure"),
     body("durable", Kind::Flag, "Stored only; every job is durable"),
     body("ttl", ms(YEAR_MS), "The time to live in ms"),
     body("uniqueKey", Kind::Text, "The deduplication key within the queue"),
-    body("groupId", Kind::Of("GroupId"), "The job's group; groups are served round-robin"),
+    body("groupId", Kind::Schema("GroupId"), "The job's group; groups are served round-robin"),
     body("dependsOn", Kind::Texts, "Jobs that must be completed first"),
     body("tags", Kind::Texts, "Labels stored with the job"),
     body("lifo", Kind::Flag, "Runs before older jobs of the same priority"),
@@ -144,9 +151,9 @@ pub(super) const JOB: &[Field] = &[
 ];
 
 pub(super) const CRON: &[Field] = &[
-    body("name", Kind::Text, "The schedule name; an existing schedule is updated").needed(),
+    body("name", Kind::Text, "The schedule name; an existing schedule is updated").required(),
     body("jobName", Kind::JobName, "The job name"),
-    body("queue", Kind::Of("QueueName"), "The target queue").needed(),
+    body("queue", Kind::Schema("QueueName"), "The target queue").required(),
     body("data", Kind::Any, "The job payload"),
     body(
         "schedule",
@@ -154,7 +161,7 @@ pub(super) const CRON: &[Field] = &[
         "A cron expression of five or six fields, or @hourly and the like",
     ),
     body("repeatEvery", Kind::Number, "An interval in ms, as an alternative to `schedule`"),
-    body("priority", Kind::Whole(-PRIORITY_MAX, PRIORITY_MAX), "The job priority"),
+    body("priority", Kind::Integer(-PRIORITY_MAX, PRIORITY_MAX), "The job priority"),
     body("maxLimit", Kind::Number, "The maximum number of runs"),
     body("timezone", Kind::Format("timezone"), "The IANA time zone of the expression"),
     body("uniqueKey", Kind::Text, "The deduplication key"),
@@ -167,23 +174,23 @@ pub(super) const CRON: &[Field] = &[
 ];
 
 pub(super) const WORKER: &[Field] = &[
-    body("name", Kind::Text, "The worker name").needed(),
-    body("queues", Kind::Texts, "The queues that the worker consumes").needed(),
+    body("name", Kind::Text, "The worker name").required(),
+    body("queues", Kind::Texts, "The queues that the worker consumes").required(),
     body("concurrency", Kind::Number, "The number of concurrent jobs"),
     body("workerId", Kind::Text, "The worker id; generated if omitted"),
     body("hostname", Kind::Text, "The host name"),
     body("pid", Kind::Number, "The process id"),
     body("startedAt", Kind::Number, "The start time in Unix ms"),
 ];
-pub(super) const BEAT: &[Field] = &[
+pub(super) const WORKER_HEARTBEAT: &[Field] = &[
     body("activeJobs", Kind::Number, "The number of active jobs"),
     body("processed", Kind::Number, "The number of completed jobs"),
     body("failed", Kind::Number, "The number of failed jobs"),
 ];
 
-pub(super) const WEB_HOOK: &[Field] = &[
-    body("url", Kind::Format("uri"), "The target URL").needed(),
-    body("events", Kind::Of("WebhookEvents"), "The events to deliver").needed(),
+pub(super) const WEBHOOK: &[Field] = &[
+    body("url", Kind::Format("uri"), "The target URL").required(),
+    body("events", Kind::Schema("WebhookEvents"), "The events to deliver").required(),
     body("queue", Kind::Text, "Restricts events to this queue"),
     body("secret", Kind::Text, "The HMAC signing secret"),
 ];
@@ -194,17 +201,19 @@ pub(super) const CLEAN: &[Field] = &[
     body("limit", Kind::Number, "The maximum number of items"),
 ];
 pub(super) const RATE: &[Field] = &[
-    body("limit", SOME, "The maximum number of jobs").needed(),
+    body("limit", POSITIVE, "The maximum number of jobs").required(),
     body("duration", Kind::Number, "The window in ms"),
     body("ttl", Kind::Number, "The lifetime of the limit in ms"),
 ];
-pub(super) const CONCURRENCY: &[Field] =
-    &[body("limit", SOME, "The maximum number of jobs").needed(), body("concurrency", SOME, "").of("limit")];
+pub(super) const CONCURRENCY: &[Field] = &[
+    body("limit", POSITIVE, "The maximum number of jobs").required(),
+    body("concurrency", POSITIVE, "").maps_to("limit"),
+];
 
 pub(super) const RESULTS: &[Field] =
     &[IDS, body("results", Kind::List, "The results, in the order of `ids`"), TOKENS];
 pub(super) const LOCKS: &[Field] =
-    &[IDS, TOKENS, body("durations", Kind::List, "The new lock durations in ms").needed()];
+    &[IDS, TOKENS, body("durations", Kind::List, "The new lock durations in ms").required()];
 pub(super) const FAILURE: &[Field] = &[
     body("error", Kind::Text, "The error message"),
     TOKEN,
@@ -212,6 +221,6 @@ pub(super) const FAILURE: &[Field] = &[
     body("stack", Kind::Texts, "Lines of the stack trace"),
 ];
 pub(super) const PRIORITY: &[Field] = &[
-    body("priority", Kind::Whole(-PRIORITY_MAX, PRIORITY_MAX), "The new priority").needed(),
+    body("priority", Kind::Integer(-PRIORITY_MAX, PRIORITY_MAX), "The new priority").required(),
     body("lifo", Kind::Flag, "Runs before older jobs of the same priority"),
 ];

@@ -1,16 +1,15 @@
-//! The HTTP interface: the routes of `table`, for whoever the listener lets in. Every path of the listener is answered here.
+//! The HTTP API. It serves every path of its listener, using the routes in `table`.
 
-mod answer;
-mod caller;
-mod describe;
-mod events;
+mod deferred;
+mod extract;
 mod field;
-mod fields;
-mod find;
-mod late;
+mod openapi;
 mod pages;
-mod site;
-mod socket;
+mod response;
+mod routing;
+mod runner;
+mod service;
+mod sse;
 mod table;
 
 use std::sync::Arc;
@@ -22,9 +21,9 @@ use axum::response::Response;
 use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::http::KnownParameters;
 
-use answer::{allow_origin, json, preflight};
-use caller::failure;
-use site::Site;
+use response::{allow_origin, json, preflight};
+use runner::failure;
+use service::HttpService;
 
 /// The query parameters of all routes.
 static PARAMETERS: KnownParameters = KnownParameters::new(
@@ -34,17 +33,17 @@ static PARAMETERS: KnownParameters = KnownParameters::new(
 
 /// The routes of the listener `bunqueue-http`.
 pub(crate) fn router(context: &HttpContext) -> Router {
-    Router::new().fallback(serve).with_state(Arc::new(Site::new(context)))
+    Router::new().fallback(serve).with_state(Arc::new(HttpService::new(context)))
 }
 
-async fn serve(State(site): State<Arc<Site>>, request: Request) -> Response {
-    PARAMETERS.warn_about_query(request.uri().query());
+async fn serve(State(service): State<Arc<HttpService>>, request: Request) -> Response {
+    PARAMETERS.check_query(service.context.state(), request.uri().query());
     let origin = request.headers().get(axum::http::header::ORIGIN).cloned();
     let response = match *request.method() {
         Method::OPTIONS => preflight(),
-        // a page that somebody visits commands no server on their machine
-        _ if !site.may_ask(&request) => json(&failure("Origin not allowed"), 403),
-        _ => site.answer(request).await,
+        // Prevents a web page from sending commands to a server on its visitor's machine.
+        _ if !service.allows_origin(&request) => json(&failure("Origin not allowed"), 403),
+        _ => service.handle(request).await,
     };
-    allow_origin(response, origin.as_ref(), &site.settings.cors_origins)
+    allow_origin(response, origin.as_ref(), &service.settings.cors_origins)
 }

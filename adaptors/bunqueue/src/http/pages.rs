@@ -3,10 +3,10 @@
 use framegate_broker::{JobFigures, JobQueueFigures};
 use serde_json::{Value, json};
 
-use crate::clock::now_ms;
-use crate::conversation::{Sums, VERSION, collections, hundredths, is_active};
+use crate::handlers::{JobSums, VERSION, collections, hundredths, is_active};
 use crate::limits::DASHBOARD_ENTRIES_MAX;
-use crate::measures::{MEASURES, Process, Transport};
+use crate::metrics::{Metrics, Process, Transport};
+use framegate_adaptor_api::now_ms;
 
 /// Reports resident memory in MiB under each of `names`, as there is no JavaScript heap.
 fn memory(names: &[&str]) -> Value {
@@ -16,55 +16,52 @@ fn memory(names: &[&str]) -> Value {
 
 const MEMORY: [&str; 3] = ["heapUsed", "heapTotal", "rss"];
 
-fn sizes(figures: &JobFigures, sums: &Sums) -> Value {
-    collections(figures, sums)
-        .into_iter()
-        .map(|(name, count)| (name.to_owned(), Value::from(count)))
-        .collect()
+fn sizes(stats: &JobFigures, sums: &JobSums) -> Value {
+    collections(stats, sums).into_iter().map(|(name, count)| (name.to_owned(), Value::from(count))).collect()
 }
 
 /// `GET /health`.
-pub(crate) fn health(figures: &JobFigures) -> Value {
-    let sums = Sums::of(figures);
-    let ok = figures.full_since_ms.is_none();
+pub(crate) fn health(metrics: &Metrics, stats: &JobFigures) -> Value {
+    let sums = JobSums::new(stats);
+    let ok = stats.full_since_ms.is_none();
     let mut page = json!({
         "ok": ok,
         "status": if ok { "healthy" } else { "degraded" },
-        "uptime": figures.uptime_ms / 1000,
+        "uptime": stats.uptime_ms / 1000,
         "version": VERSION,
         "queues": {
             "waiting": sums.waiting, "active": sums.active, "delayed": sums.delayed,
             "completed": sums.completed, "dlq": sums.dead,
         },
         "connections": {
-            "tcp": MEASURES.connections(Transport::Tcp),
-            "ws": MEASURES.connections(Transport::WebSocket),
-            "sse": MEASURES.connections(Transport::Events),
+            "tcp": metrics.connections(Transport::Tcp),
+            "ws": metrics.connections(Transport::WebSocket),
+            "sse": metrics.connections(Transport::Events),
         },
         "memory": memory(&MEMORY),
     });
-    put_trouble(&mut page, figures);
+    put_storage_error(&mut page, stats);
     page
 }
 
 /// `GET /ready`.
-pub(crate) fn ready(figures: &JobFigures) -> Value {
-    let ok = figures.full_since_ms.is_none();
+pub(crate) fn ready(stats: &JobFigures) -> Value {
+    let ok = stats.full_since_ms.is_none();
     let mut page = json!({"ok": ok, "ready": ok});
-    put_trouble(&mut page, figures);
+    put_storage_error(&mut page, stats);
     page
 }
 
-fn put_trouble(page: &mut Value, figures: &JobFigures) {
-    if let Some(since_ms) = figures.full_since_ms {
+fn put_storage_error(page: &mut Value, stats: &JobFigures) {
+    if let Some(since_ms) = stats.full_since_ms {
         page["storage"] = json!({"diskFull": true, "error": "no space left on the disk", "since": since_ms});
     }
 }
 
 /// `GET /stats`.
-pub(crate) fn stats(figures: &JobFigures) -> Value {
-    let (sums, totals, rates) = (Sums::of(figures), figures.totals, figures.per_second);
-    let due = figures.schedules.iter().filter(|schedule| schedule.next_ms <= now_ms()).count();
+pub(crate) fn stats(stats: &JobFigures) -> Value {
+    let (sums, totals, rates) = (JobSums::new(stats), stats.totals, stats.per_second);
+    let due = stats.schedules.iter().filter(|schedule| schedule.next_ms <= now_ms()).count();
     json!({
         "ok": true,
         "stats": {
@@ -73,18 +70,18 @@ pub(crate) fn stats(figures: &JobFigures) -> Value {
             "waiting-children": sums.dependent,
             "totalPushed": totals.pushed, "totalPulled": totals.pulled,
             "totalCompleted": totals.completed, "totalFailed": totals.failed,
-            "uptime": figures.uptime_ms, "cronJobs": figures.schedules.len(), "cronPending": due,
+            "uptime": stats.uptime_ms, "cronJobs": stats.schedules.len(), "cronPending": due,
             "pushPerSec": hundredths(rates.pushed), "pullPerSec": hundredths(rates.pulled),
             "completePerSec": hundredths(rates.completed), "failPerSec": hundredths(rates.failed),
         },
         "memory": memory(&["heapUsed", "heapTotal", "rss", "external", "arrayBuffers"]),
-        "collections": sizes(figures, &sums),
+        "collections": sizes(stats, &sums),
     })
 }
 
 /// `GET /metrics`.
-pub(crate) fn metrics(figures: &JobFigures) -> Value {
-    let totals = figures.totals;
+pub(crate) fn metrics(stats: &JobFigures) -> Value {
+    let totals = stats.totals;
     json!({"ok": true, "metrics": {
         "totalPushed": totals.pushed, "totalPulled": totals.pulled,
         "totalCompleted": totals.completed, "totalFailed": totals.failed,
@@ -92,24 +89,24 @@ pub(crate) fn metrics(figures: &JobFigures) -> Value {
 }
 
 /// `GET /heapstats`. Values that only a JavaScript runtime has are 0.
-pub(crate) fn heap(figures: &JobFigures) -> Value {
+pub(crate) fn heap(stats: &JobFigures) -> Value {
     json!({
         "ok": true,
         "memory": memory(&MEMORY),
         "heap": {"objectCount": 0, "protectedCount": 0, "globalCount": 0},
-        "collections": sizes(figures, &Sums::of(figures)),
+        "collections": sizes(stats, &JobSums::new(stats)),
         "topObjectTypes": [],
     })
 }
 
 /// The `before` or `after` value of `POST /gc`.
-pub(crate) fn heap_now() -> Value {
+pub(crate) fn memory_snapshot() -> Value {
     memory(&MEMORY)
 }
 
 /// `GET /queues/summary`.
-pub(crate) fn summary(figures: &JobFigures) -> Value {
-    figures
+pub(crate) fn summary(stats: &JobFigures) -> Value {
+    stats
         .queues
         .iter()
         .map(|queue| {
@@ -123,8 +120,8 @@ pub(crate) fn summary(figures: &JobFigures) -> Value {
 }
 
 /// `GET /dashboard/queues`.
-pub(crate) fn some_queues(figures: &JobFigures, limit: usize, offset: usize) -> Value {
-    let shown = |queue: &JobQueueFigures| {
+pub(crate) fn queue_page(stats: &JobFigures, limit: usize, offset: usize) -> Value {
+    let to_entry = |queue: &JobQueueFigures| {
         let counts = queue.counts;
         json!({
             "name": &*queue.name, "waiting": counts.waiting, "delayed": counts.delayed,
@@ -133,8 +130,8 @@ pub(crate) fn some_queues(figures: &JobFigures, limit: usize, offset: usize) -> 
     };
     json!({
         "ok": true,
-        "queues": figures.queues.iter().skip(offset).take(limit).map(shown).collect::<Value>(),
-        "total": figures.queues.len(),
+        "queues": stats.queues.iter().skip(offset).take(limit).map(to_entry).collect::<Value>(),
+        "total": stats.queues.len(),
         "limit": limit,
         "offset": offset,
         "timestamp": now_ms(),
@@ -143,28 +140,28 @@ pub(crate) fn some_queues(figures: &JobFigures, limit: usize, offset: usize) -> 
 
 /// `GET /dashboard`: the DashboardOverview reply with long lists truncated.
 pub(crate) fn overview(mut page: Value) -> Value {
-    let cut = |list: &mut Value| {
+    let truncate = |list: &mut Value| {
         let entries = list.as_array_mut().map(std::mem::take).unwrap_or_default();
         let total = entries.len();
         let list: Value = entries.into_iter().take(DASHBOARD_ENTRIES_MAX).collect();
         (total, list, total > DASHBOARD_ENTRIES_MAX)
     };
-    let (_, list, truncated) = cut(&mut page["workers"]["list"]);
+    let (_, list, truncated) = truncate(&mut page["workers"]["list"]);
     page["workers"]["list"] = list;
     page["workers"]["truncated"] = truncated.into();
-    let (total, list, truncated) = cut(&mut page["crons"]);
+    let (total, list, truncated) = truncate(&mut page["crons"]);
     page["crons"] = json!({"total": total, "list": list, "truncated": truncated});
     page
 }
 
 /// `GET /queues/{queue}/workers`: the queue's active workers.
-pub(crate) fn workers(figures: &JobFigures, queue: &str) -> Value {
+pub(crate) fn workers(stats: &JobFigures, queue: &str) -> Value {
     let now_ms = now_ms();
-    let own = figures
+    let active = stats
         .workers
         .iter()
-        .filter(|worker| worker.queues.iter().any(|own| &**own == queue) && is_active(worker, now_ms));
-    let list: Value = own
+        .filter(|worker| worker.queues.iter().any(|name| &**name == queue) && is_active(worker, now_ms));
+    let list: Value = active
         .map(|worker| {
             json!({
                 "id": &*worker.id, "name": &*worker.name,

@@ -5,9 +5,9 @@ use framegate_adaptor_api::AskBroker;
 use framegate_broker::{BrokerError, JobReply, JobRequest, Reply, Request, RestoredJob};
 
 use super::database::Database;
-use super::needs;
-use super::tally::Tally;
-use crate::commands::Refusal;
+use super::dependencies;
+use super::report::Report;
+use crate::commands::CommandError;
 use crate::limits::{IMPORT_BATCH_BYTES, IMPORT_BATCH_JOBS};
 
 pub(super) struct Batch {
@@ -27,35 +27,35 @@ impl Batch {
         &mut self,
         database: &Database,
         id: &str,
-        found: Result<RestoredJob, Refusal>,
-        ask: &mut AskBroker<'_>,
-        tally: &mut Tally,
+        parsed: Result<RestoredJob, CommandError>,
+        broker: &mut AskBroker<'_>,
+        report: &mut Report,
     ) -> Result<(), String> {
-        let mut job = match found {
+        let mut job = match parsed {
             Ok(job) => job,
-            Err(Refusal(reason)) => {
-                tally.refuse(self.state, id, &reason);
+            Err(CommandError(reason)) => {
+                report.skip(self.state, id, &reason);
                 return Ok(());
             }
         };
-        needs::look_up(database, &mut job)?;
+        dependencies::load_outcomes(database, &mut job)?;
         self.bytes += job.frame.as_bytes().len();
         self.jobs.push(job);
         let is_full = self.jobs.len() >= IMPORT_BATCH_JOBS || self.bytes >= IMPORT_BATCH_BYTES;
-        if is_full { self.end(ask, tally) } else { Ok(()) }
+        if is_full { self.flush(broker, report) } else { Ok(()) }
     }
 
     /// Submits the buffered jobs.
-    pub(super) fn end(&mut self, ask: &mut AskBroker<'_>, tally: &mut Tally) -> Result<(), String> {
+    pub(super) fn flush(&mut self, broker: &mut AskBroker<'_>, report: &mut Report) -> Result<(), String> {
         self.bytes = 0;
         let jobs = std::mem::take(&mut self.jobs);
-        if jobs.is_empty() || self.restore(jobs.clone(), ask, tally)?.is_none() {
+        if jobs.is_empty() || self.restore(jobs.clone(), broker, report)?.is_none() {
             return Ok(());
         }
         for job in jobs {
             let id = job.job.id.clone();
-            if let Some(reason) = self.restore(vec![job], ask, tally)? {
-                tally.refuse(self.state, &id, &reason.to_string());
+            if let Some(reason) = self.restore(vec![job], broker, report)? {
+                report.skip(self.state, &id, &reason.to_string());
             }
         }
         Ok(())
@@ -65,23 +65,23 @@ impl Batch {
     fn restore(
         &self,
         jobs: Vec<RestoredJob>,
-        ask: &mut AskBroker<'_>,
-        tally: &mut Tally,
+        broker: &mut AskBroker<'_>,
+        report: &mut Report,
     ) -> Result<Option<BrokerError>, String> {
         let count = jobs.len();
-        match ask(Request::Job(Box::new(JobRequest::Restore(jobs)))) {
-            Ok(Reply::Job(JobReply::Ignored(known))) => {
-                tally.add(self.state, count - known.len(), known.len());
+        match broker(Request::Job(Box::new(JobRequest::Restore(jobs)))) {
+            Ok(Reply::Job(JobReply::Ignored(existing))) => {
+                report.add(self.state, count - existing.len(), existing.len());
                 Ok(None)
             }
             Ok(other) => Err(format!("unexpected broker reply: {other:?}")),
-            Err(error) => passing(error).map(Some),
+            Err(error) => check_recoverable(error).map(Some),
         }
     }
 }
 
 /// Returns `Ok` for an error that affects only one request, and `Err` for one that aborts the import.
-pub(super) fn passing(error: BrokerError) -> Result<BrokerError, String> {
+pub(super) fn check_recoverable(error: BrokerError) -> Result<BrokerError, String> {
     match error {
         BrokerError::StorageFailed | BrokerError::Stopping | BrokerError::Held { .. } => {
             Err(error.to_string())

@@ -6,17 +6,17 @@ use std::path::{Path, PathBuf};
 
 use rusqlite::{Connection, Error, OpenFlags, Row, ToSql};
 
-use super::{ORIGINAL, rows};
+use super::{SOURCE_SERVER, rows};
 
 /// The supported schema version.
 const SCHEMA: i64 = 37;
 /// Suffixes of the files that can hold changes not yet applied to the database.
-const BESIDE: [&str; 2] = ["-wal", "-journal"];
+const JOURNAL_SUFFIXES: [&str; 2] = ["-wal", "-journal"];
 
 pub(super) struct Database {
     connection: Connection,
     /// Declared last, so that the copy is removed after the connection is closed.
-    _copy: Option<Copied>,
+    _copy: Option<TempCopy>,
 }
 
 impl Database {
@@ -26,33 +26,33 @@ impl Database {
         if !file.is_file() {
             return Err("is not a file".to_owned());
         }
-        let has_changes = BESIDE.iter().any(|ending| length(&beside(&file, ending)) > 0);
+        let has_changes = JOURNAL_SUFFIXES.iter().any(|suffix| length(&with_suffix(&file, suffix)) > 0);
         // SQLite needs write access to recover a journal, so work on a copy.
-        let copy = if has_changes { Some(Copied::make(&file)?) } else { None };
+        let copy = if has_changes { Some(TempCopy::create(&file)?) } else { None };
         let connection = match &copy {
             Some(copy) => Connection::open_with_flags(copy.file(), OpenFlags::SQLITE_OPEN_READ_WRITE),
             None => {
                 let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_URI;
-                Connection::open_with_flags(address(&file)?, flags)
+                Connection::open_with_flags(immutable_uri(&file)?, flags)
             }
         };
-        let database = Self { connection: connection.map_err(|error| damaged(&error))?, _copy: copy };
+        let database = Self { connection: connection.map_err(|error| describe_error(&error))?, _copy: copy };
         database.check()?;
         Ok(database)
     }
 
     /// Checks the integrity, the schema version and the tables.
     fn check(&self) -> Result<(), String> {
-        let mut found = String::new();
-        self.each("PRAGMA quick_check(1)", &[], |row| {
-            found = rows::text(row, 0);
+        let mut integrity = String::new();
+        self.for_each_row("PRAGMA quick_check(1)", &[], |row| {
+            integrity = rows::text(row, 0);
             Ok(())
         })?;
-        if found != "ok" {
-            return Err(format!("is damaged: {found}"));
+        if integrity != "ok" {
+            return Err(format!("is damaged: {integrity}"));
         }
         let mut version = None;
-        let read = self.each("SELECT max(version) FROM migrations", &[], |row| {
+        let read = self.for_each_row("SELECT max(version) FROM migrations", &[], |row| {
             version = row.get(0).ok();
             Ok(())
         });
@@ -60,42 +60,42 @@ impl Database {
             (Ok(()), Some(SCHEMA)) => {}
             (Ok(()), Some(version)) if version > SCHEMA => {
                 return Err(format!(
-                    "has the newer schema version {version}, expected {SCHEMA} ({ORIGINAL})"
+                    "has the newer schema version {version}, expected {SCHEMA} ({SOURCE_SERVER})"
                 ));
             }
             (Ok(()), Some(version)) => {
                 return Err(format!(
-                    "has the older schema version {version}; open it once with {ORIGINAL}, which \
+                    "has the older schema version {version}; open it once with {SOURCE_SERVER}, which \
                      upgrades it to version {SCHEMA}"
                 ));
             }
-            _ => return Err(format!("is not a database of {ORIGINAL}")),
+            _ => return Err(format!("is not a database of {SOURCE_SERVER}")),
         }
         for (table, columns) in rows::TABLES {
             let sql = format!("SELECT {} FROM {table}", rows::columns(columns));
-            let fits = self.connection.prepare(&sql).map(drop);
-            fits.map_err(|error| format!("is not a database of {ORIGINAL}: {error}"))?;
+            let prepared = self.connection.prepare(&sql).map(drop);
+            prepared.map_err(|error| format!("is not a database of {SOURCE_SERVER}: {error}"))?;
         }
         Ok(())
     }
 
     /// Runs a query and calls `visit` for each row.
-    pub(super) fn each(
+    pub(super) fn for_each_row(
         &self,
         sql: &str,
         parameters: &[&dyn ToSql],
-        mut take: impl FnMut(&Row<'_>) -> Result<(), String>,
+        mut visit: impl FnMut(&Row<'_>) -> Result<(), String>,
     ) -> Result<(), String> {
-        let mut statement = self.connection.prepare(sql).map_err(|error| damaged(&error))?;
-        let mut rows = statement.query(parameters).map_err(|error| damaged(&error))?;
-        while let Some(row) = rows.next().map_err(|error| damaged(&error))? {
-            take(row)?;
+        let mut statement = self.connection.prepare(sql).map_err(|error| describe_error(&error))?;
+        let mut rows = statement.query(parameters).map_err(|error| describe_error(&error))?;
+        while let Some(row) = rows.next().map_err(|error| describe_error(&error))? {
+            visit(row)?;
         }
         Ok(())
     }
 }
 
-fn damaged(error: &Error) -> String {
+fn describe_error(error: &Error) -> String {
     match error.sqlite_error_code() {
         Some(rusqlite::ErrorCode::NotADatabase) => "is not a SQLite database".to_owned(),
         _ => format!("is damaged: {error}"),
@@ -103,15 +103,15 @@ fn damaged(error: &Error) -> String {
 }
 
 /// Returns a URI that makes SQLite take no locks and create no files.
-fn address(file: &Path) -> Result<String, String> {
+fn immutable_uri(file: &Path) -> Result<String, String> {
     let path = file.to_str().ok_or("has a path that is not UTF-8")?;
     let path = path.replace('%', "%25").replace('?', "%3f").replace('#', "%23");
     Ok(format!("file:{path}?immutable=1"))
 }
 
-fn beside(file: &Path, ending: &str) -> PathBuf {
+fn with_suffix(file: &Path, suffix: &str) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
-    name.push(ending);
+    name.push(suffix);
     name.into()
 }
 
@@ -120,10 +120,10 @@ fn length(file: &Path) -> u64 {
 }
 
 /// A temporary copy of a database and its journal files, in a private directory.
-struct Copied(PathBuf);
+struct TempCopy(PathBuf);
 
-impl Copied {
-    fn make(file: &Path) -> Result<Self, String> {
+impl TempCopy {
+    fn create(file: &Path) -> Result<Self, String> {
         let folder = std::env::temp_dir().join(format!("framegate-import-{}", uuid::Uuid::new_v4()));
         let failed = |error: std::io::Error| {
             let folder = folder.display();
@@ -131,13 +131,15 @@ impl Copied {
         };
         DirBuilder::new().mode(0o700).create(&folder).map_err(failed)?;
         let copy = Self(folder.clone());
-        let state =
-            || ["", BESIDE[0], BESIDE[1]].map(|ending| beside(file, ending).metadata().map(stamp).ok());
+        let state = || {
+            ["", JOURNAL_SUFFIXES[0], JOURNAL_SUFFIXES[1]]
+                .map(|suffix| with_suffix(file, suffix).metadata().map(stamp).ok())
+        };
         let before = state();
-        for ending in ["", BESIDE[0], BESIDE[1]] {
-            let from = beside(file, ending);
+        for suffix in ["", JOURNAL_SUFFIXES[0], JOURNAL_SUFFIXES[1]] {
+            let from = with_suffix(file, suffix);
             if from.exists() {
-                fs::copy(from, beside(&copy.file(), ending)).map_err(failed)?;
+                fs::copy(from, with_suffix(&copy.file(), suffix)).map_err(failed)?;
             }
         }
         match state() == before {
@@ -155,7 +157,7 @@ fn stamp(metadata: Metadata) -> (u64, Option<std::time::SystemTime>) {
     (metadata.len(), metadata.modified().ok())
 }
 
-impl Drop for Copied {
+impl Drop for TempCopy {
     fn drop(&mut self) {
         // Cleanup of the temporary directory is best effort.
         let _ = fs::remove_dir_all(&self.0);

@@ -5,41 +5,42 @@
 
 mod batch;
 mod database;
-mod needs;
-mod restored;
+mod dependencies;
+mod job;
+mod report;
 mod rows;
 mod settings;
-mod tally;
 #[cfg(test)]
 mod tests;
 
+use crate::codec::JobCodec;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
-use framegate_adaptor_api::{AskBroker, Import};
+use framegate_adaptor_api::{Adaptors, AskBroker, Import, now_ms};
 use framegate_broker::limits::JOBS_COMPLETED_MAX;
 use rusqlite::ToSql;
 
 use self::batch::Batch;
 use self::database::Database;
-use self::restored::{Stood, restored};
-use self::tally::Tally;
-use crate::adaptor::fields_of;
+use self::job::{StoredState, parse_job};
+use self::report::Report;
+use crate::adaptor::parse_fields;
 
 /// The server whose databases are supported.
-const ORIGINAL: &str = "bunqueue 2.9.5";
+const SOURCE_SERVER: &str = "bunqueue 2.9.5";
 
 /// Validates a database and returns the function that imports it.
 pub(crate) fn open(file: &Path) -> Result<Import, String> {
     let database = Database::open(file)?;
-    Ok(Box::new(move |ask| {
-        let mut tally = Tally::default();
-        settings::restore(&database, ask, &mut tally)?;
-        dead(&database, ask, &mut tally)?;
+    let codec = JobCodec::new(&Adaptors::collect().map_err(|error| error.to_string())?);
+    Ok(Box::new(move |broker| {
+        let mut report = Report::default();
+        settings::restore(&database, broker, &mut report)?;
+        import_dlq(&codec, &database, broker, &mut report)?;
         // All queries use the same time, so that a job that becomes due during the import is not missed.
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
-        for (state, which, order, max) in [
+        let now_ms = now_ms() as i64;
+        for (state, condition, order, max) in [
             ("completed", "state = 'completed'", "completed_at DESC, id DESC", JOBS_COMPLETED_MAX as i64),
             // Interrupted jobs go to the front of their queue.
             ("active", "state = 'active'", "started_at, rowid", -1),
@@ -52,47 +53,68 @@ pub(crate) fn open(file: &Path) -> Result<Import, String> {
                 "SELECT {}, (SELECT result FROM job_results WHERE job_id = jobs.id) FROM jobs \
                  WHERE {} AND id NOT IN (SELECT job_id FROM dlq) ORDER BY {order} LIMIT ?2",
                 rows::columns(&rows::JOB),
-                which.replace("OPEN", "'waiting', 'prioritized', 'delayed'")
+                condition.replace("OPEN", "'waiting', 'prioritized', 'delayed'")
             );
-            jobs(&database, &sql, &[&now_ms, &max], &mut Batch::new(state), ask, &mut tally)?;
+            import_jobs(
+                &codec,
+                &database,
+                &sql,
+                &[&now_ms, &max],
+                &mut Batch::new(state),
+                broker,
+                &mut report,
+            )?;
         }
-        settings::restore_schedules(&database, ask, &mut tally)?;
-        Ok(tally.lines())
+        settings::restore_schedules(&codec, &database, broker, &mut report)?;
+        Ok(report.lines())
     }))
 }
 
 /// Imports the DLQ. A DLQ entry takes precedence over any other row for the same job.
-fn dead(database: &Database, ask: &mut AskBroker<'_>, tally: &mut Tally) -> Result<(), String> {
+fn import_dlq(
+    codec: &JobCodec,
+    database: &Database,
+    broker: &mut AskBroker<'_>,
+    report: &mut Report,
+) -> Result<(), String> {
     let mut batch = Batch::new("failed");
-    database.each("SELECT job_id, entry FROM dlq ORDER BY entered_at, rowid", &[], |row| {
+    database.for_each_row("SELECT job_id, entry FROM dlq ORDER BY entered_at, rowid", &[], |row| {
         let entry = rows::blob(row, 1).unwrap_or_default();
-        let entry = fields_of(entry);
+        let entry = parse_fields(entry);
         let job = entry.map("job").ok().flatten().unwrap_or_default();
-        batch.add(database, &rows::text(row, 0), restored(&job, &Stood::Dead(&entry)), ask, tally)
+        batch.add(
+            database,
+            &rows::text(row, 0),
+            parse_job(codec, &job, &StoredState::Dead(&entry)),
+            broker,
+            report,
+        )
     })?;
-    batch.end(ask, tally)
+    batch.flush(broker, report)
 }
 
 /// Imports the jobs that `sql` selects, in delivery order.
-fn jobs(
+fn import_jobs(
+    codec: &JobCodec,
     database: &Database,
     sql: &str,
     parameters: &[&dyn ToSql],
     batch: &mut Batch,
-    ask: &mut AskBroker<'_>,
-    tally: &mut Tally,
+    broker: &mut AskBroker<'_>,
+    report: &mut Report,
 ) -> Result<(), String> {
     let (state, mut map) = (batch.state, BytesMut::new());
-    database.each(sql, parameters, |row| {
+    database.for_each_row(sql, parameters, |row| {
         map.clear();
-        let stood = match state {
-            "completed" => Stood::Completed(rows::blob(row, rows::JOB.len())),
-            "waiting-children" => Stood::Dependent,
-            "active" => Stood::Taken,
-            _ => Stood::Queued,
+        let stored_state = match state {
+            "completed" => StoredState::Completed(rows::blob(row, rows::JOB.len())),
+            "waiting-children" => StoredState::Dependent,
+            "active" => StoredState::Active,
+            _ => StoredState::Queued,
         };
-        let found = rows::put(row, &rows::JOB, &mut map).and_then(|()| restored(&fields_of(&map), &stood));
-        batch.add(database, &rows::text(row, 0), found, ask, tally)
+        let parsed = rows::put(row, &rows::JOB, &mut map)
+            .and_then(|()| parse_job(codec, &parse_fields(&map), &stored_state));
+        batch.add(database, &rows::text(row, 0), parsed, broker, report)
     })?;
-    batch.end(ask, tally)
+    batch.flush(broker, report)
 }

@@ -4,8 +4,8 @@ use bytes::{BufMut as _, BytesMut};
 use rusqlite::Row;
 use rusqlite::types::ValueRef;
 
-use crate::codec::{Item, MapWriter, Whole, whole};
-use crate::commands::Refusal;
+use crate::codec::{Item, MapWriter, Raw};
+use crate::commands::CommandError;
 
 /// A column's encoding.
 #[derive(Debug, Clone, Copy)]
@@ -140,26 +140,26 @@ pub(super) fn columns(columns: &[Column]) -> String {
 }
 
 /// Appends a row as a map, omitting NULL values. Fails if a value does not match its column's encoding.
-pub(super) fn put(row: &Row<'_>, columns: &[Column], buffer: &mut BytesMut) -> Result<(), Refusal> {
+pub(super) fn put(row: &Row<'_>, columns: &[Column], buffer: &mut BytesMut) -> Result<(), CommandError> {
     let mut map = MapWriter::begin(buffer);
-    for (at, (column, field, form)) in columns.iter().enumerate() {
-        let wrong = || Refusal::from(format!("column '{column}' is damaged"));
-        match (form, row.get_ref(at).map_err(|_| wrong())?) {
+    for (index, (column, field, form)) in columns.iter().enumerate() {
+        let damaged = || CommandError::from(format!("column '{column}' is damaged"));
+        match (form, row.get_ref(index).map_err(|_| damaged())?) {
             (_, ValueRef::Null) => {}
             (Flag, ValueRef::Integer(number)) => map.bool(field, number != 0),
             (Plain, ValueRef::Integer(number)) => map.int(field, number),
             (Plain, ValueRef::Real(number)) => map.number(field, number),
             (Plain, ValueRef::Text(text)) => {
-                map.text(field, std::str::from_utf8(text).map_err(|_| wrong())?);
+                map.text(field, std::str::from_utf8(text).map_err(|_| damaged())?);
             }
             (Packed, ValueRef::Blob(bytes)) if is_value(bytes) => map.raw(field, bytes),
             (Spread, ValueRef::Blob(bytes)) => {
-                let Some(Item::Map(entries)) = whole(bytes).map(|found| found.raw.item()) else {
-                    return Err(wrong());
+                let Some(Item::Map(entries)) = Raw::parse(bytes).map(Raw::item) else {
+                    return Err(damaged());
                 };
                 entries.for_each(|(name, value)| map.entry(name.bytes()).put_slice(value.bytes()));
             }
-            _ => return Err(wrong()),
+            _ => return Err(damaged()),
         }
     }
     map.end();
@@ -167,20 +167,20 @@ pub(super) fn put(row: &Row<'_>, columns: &[Column], buffer: &mut BytesMut) -> R
 }
 
 fn is_value(bytes: &[u8]) -> bool {
-    matches!(whole(bytes), Some(Whole { rest: [], .. }))
+    Raw::parse(bytes).is_some()
 }
 
 /// Reads a text column. Other types yield an empty string.
-pub(super) fn text(row: &Row<'_>, at: usize) -> String {
-    match row.get_ref(at) {
+pub(super) fn text(row: &Row<'_>, index: usize) -> String {
+    match row.get_ref(index) {
         Ok(ValueRef::Text(text)) => String::from_utf8_lossy(text).into_owned(),
         _ => String::new(),
     }
 }
 
 /// Reads a blob column.
-pub(super) fn blob<'r>(row: &'r Row<'_>, at: usize) -> Option<&'r [u8]> {
-    match row.get_ref(at) {
+pub(super) fn blob<'r>(row: &'r Row<'_>, index: usize) -> Option<&'r [u8]> {
+    match row.get_ref(index) {
         Ok(ValueRef::Blob(bytes)) => Some(bytes),
         _ => None,
     }

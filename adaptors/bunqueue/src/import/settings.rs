@@ -1,5 +1,6 @@
 //! Imports queue settings, group settings and schedules, without overwriting existing ones.
 
+use crate::codec::JobCodec;
 use bytes::BytesMut;
 use framegate_adaptor_api::AskBroker;
 use framegate_broker::{
@@ -7,148 +8,160 @@ use framegate_broker::{
     Schedule,
 };
 
-use super::batch::passing;
+use super::batch::check_recoverable;
 use super::database::Database;
+use super::report::Report;
 use super::rows;
-use super::tally::Tally;
-use crate::adaptor::fields_of;
-use crate::commands::{Fields, Refusal, checked_queue};
-use crate::conversation::{dead, new_schedule, stalls};
+use crate::adaptor::parse_fields;
+use crate::commands::{CommandError, Fields, checked_queue};
+use crate::handlers::{new_schedule, parse_dlq_config, parse_stall_config};
 
 const QUEUES: &str = "queue settings";
 const GROUPS: &str = "group settings";
 const SCHEDULES: &str = "schedules";
 
 /// Imports queue and group settings.
-pub(super) fn restore(database: &Database, ask: &mut AskBroker<'_>, tally: &mut Tally) -> Result<(), String> {
-    each(database, "queue_state", &rows::QUEUE, QUEUES, tally, |fields| {
+pub(super) fn restore(
+    database: &Database,
+    broker: &mut AskBroker<'_>,
+    report: &mut Report,
+) -> Result<(), String> {
+    for_each_row(database, "queue_state", &rows::QUEUE, QUEUES, report, |fields| {
         let queue = checked_queue(fields)?;
-        let missing = missing_of(fields, &queue, ask)?;
-        tell(missing, ask)
+        let missing = missing_settings(fields, &queue, broker)?;
+        apply(missing, broker)
     })?;
-    each(database, "group_state", &rows::GROUP, GROUPS, tally, |fields| {
+    for_each_row(database, "group_state", &rows::GROUP, GROUPS, report, |fields| {
         let queue = checked_queue(fields)?;
-        let group = JobGroup::named(fields.need_text("groupId")?);
-        let known = match question(JobRequest::Group(queue.clone(), group), ask)? {
+        let group = JobGroup::named(fields.required_text("groupId")?);
+        let existing = match call_broker(JobRequest::Group(queue.clone(), group), broker)? {
             JobReply::Group(info) => info.rules,
-            _ => return Err(Stop::unexpected()),
+            _ => return Err(ImportError::unexpected()),
         };
         let number = |name: &str| positive(fields, name);
-        let rate = number("limit").zip(number("duration")).filter(|_| known.rate.is_none());
-        let concurrency = number("concurrency").filter(|_| known.concurrency.is_none());
+        let rate = number("limit").zip(number("duration")).filter(|_| existing.rate.is_none());
+        let concurrency = number("concurrency").filter(|_| existing.concurrency.is_none());
         let changes = [
-            (fields.is_truthy("paused") && !known.is_paused).then_some(JobGroupChange::Pause(true)),
+            (fields.is_truthy("paused") && !existing.is_paused).then_some(JobGroupChange::Pause(true)),
             rate.map(|rate| JobGroupChange::Rate(Some(rate))),
             concurrency.map(|max| JobGroupChange::Concurrency(Some(max))),
         ];
         let changes = changes.into_iter().flatten();
-        tell(changes.map(|change| JobRequest::ChangeGroup(queue.clone(), group, change)).collect(), ask)
+        apply(changes.map(|change| JobRequest::ChangeGroup(queue.clone(), group, change)).collect(), broker)
     })
 }
 
 pub(super) fn restore_schedules(
+    codec: &JobCodec,
     database: &Database,
-    ask: &mut AskBroker<'_>,
-    tally: &mut Tally,
+    broker: &mut AskBroker<'_>,
+    report: &mut Report,
 ) -> Result<(), String> {
-    each(database, "cron_jobs", &rows::SCHEDULE, SCHEDULES, tally, |fields| {
-        let (name, what, _) = new_schedule(fields)?;
+    for_each_row(database, "cron_jobs", &rows::SCHEDULE, SCHEDULES, report, |fields| {
+        let (name, spec, _) = new_schedule(codec, fields)?;
         let next_ms = positive(fields, "nextRun").unwrap_or(0);
         let runs = positive(fields, "executions").unwrap_or(0);
-        let schedule = Schedule { name, what, number: 0, next_ms, runs };
-        match question(JobRequest::RestoreSchedule(Box::new(schedule)), ask)? {
-            JobReply::Ignored(known) => Ok(known.is_empty()),
-            _ => Err(Stop::unexpected()),
+        let schedule = Schedule { name, what: spec, number: 0, next_ms, runs };
+        match call_broker(JobRequest::RestoreSchedule(Box::new(schedule)), broker)? {
+            JobReply::Ignored(existing) => Ok(existing.is_empty()),
+            _ => Err(ImportError::unexpected()),
         }
     })
 }
 
-enum Stop {
+enum ImportError {
     /// Skips the row.
-    This(Refusal),
+    Skip(CommandError),
     /// Aborts the import.
-    All(String),
+    Abort(String),
 }
 
-impl Stop {
+impl ImportError {
     fn unexpected() -> Self {
-        Self::All("unexpected broker reply".to_owned())
+        Self::Abort("unexpected broker reply".to_owned())
     }
 }
 
-impl From<Refusal> for Stop {
-    fn from(refusal: Refusal) -> Self {
-        Self::This(refusal)
+impl From<CommandError> for ImportError {
+    fn from(error: CommandError) -> Self {
+        Self::Skip(error)
     }
 }
 
 /// Calls `import_row` for each row of a table. It returns whether it imported anything.
-fn each(
+fn for_each_row(
     database: &Database,
     table: &str,
     columns: &[(&'static str, &'static str, rows::Form)],
-    what: &'static str,
-    tally: &mut Tally,
-    mut act: impl FnMut(&Fields<'_>) -> Result<bool, Stop>,
+    kind: &'static str,
+    report: &mut Report,
+    mut import_row: impl FnMut(&Fields<'_>) -> Result<bool, ImportError>,
 ) -> Result<(), String> {
     let mut map = BytesMut::new();
     let sql = format!("SELECT {} FROM {table} ORDER BY rowid", rows::columns(columns));
-    database.each(&sql, &[], |row| {
+    database.for_each_row(&sql, &[], |row| {
         map.clear();
         let outcome = match rows::put(row, columns, &mut map) {
-            Ok(()) => act(&fields_of(&map)),
-            Err(refusal) => Err(Stop::This(refusal)),
+            Ok(()) => import_row(&parse_fields(&map)),
+            Err(error) => Err(ImportError::Skip(error)),
         };
         match outcome {
-            Ok(came) => tally.add(what, usize::from(came), usize::from(!came)),
-            Err(Stop::This(Refusal(reason))) => tally.refuse(what, &rows::text(row, 0), &reason),
-            Err(Stop::All(reason)) => return Err(reason),
+            Ok(imported) => report.add(kind, usize::from(imported), usize::from(!imported)),
+            Err(ImportError::Skip(CommandError(reason))) => report.skip(kind, &rows::text(row, 0), &reason),
+            Err(ImportError::Abort(reason)) => return Err(reason),
         }
         Ok(())
     })
 }
 
-fn question(request: JobRequest, ask: &mut AskBroker<'_>) -> Result<JobReply, Stop> {
-    match ask(Request::Job(Box::new(request))) {
+fn call_broker(request: JobRequest, broker: &mut AskBroker<'_>) -> Result<JobReply, ImportError> {
+    match broker(Request::Job(Box::new(request))) {
         Ok(Reply::Job(reply)) => Ok(reply),
-        Ok(_) => Err(Stop::unexpected()),
-        Err(error) => match passing(error) {
-            Ok(error) => Err(Stop::This(error.to_string().into())),
-            Err(reason) => Err(Stop::All(reason)),
+        Ok(_) => Err(ImportError::unexpected()),
+        Err(error) => match check_recoverable(error) {
+            Ok(error) => Err(ImportError::Skip(error.to_string().into())),
+            Err(reason) => Err(ImportError::Abort(reason)),
         },
     }
 }
 
 /// Applies `changes` and returns whether there were any.
-fn tell(changes: Vec<JobRequest>, ask: &mut AskBroker<'_>) -> Result<bool, Stop> {
-    let came = !changes.is_empty();
-    changes.into_iter().try_for_each(|change| question(change, ask).map(drop))?;
-    Ok(came)
+fn apply(changes: Vec<JobRequest>, broker: &mut AskBroker<'_>) -> Result<bool, ImportError> {
+    let imported = !changes.is_empty();
+    changes.into_iter().try_for_each(|change| call_broker(change, broker).map(drop))?;
+    Ok(imported)
 }
 
 /// Returns requests for the queue settings that are in the database but not yet in the broker.
-fn missing_of(fields: &Fields<'_>, queue: &Name, ask: &mut AskBroker<'_>) -> Result<Vec<JobRequest>, Stop> {
-    let JobReply::Limits(limits) = question(JobRequest::Limits(queue.clone()), ask)? else {
-        return Err(Stop::unexpected());
+fn missing_settings(
+    fields: &Fields<'_>,
+    queue: &Name,
+    broker: &mut AskBroker<'_>,
+) -> Result<Vec<JobRequest>, ImportError> {
+    let JobReply::Limits(limits) = call_broker(JobRequest::Limits(queue.clone()), broker)? else {
+        return Err(ImportError::unexpected());
     };
-    let JobReply::Counts(counts) = question(JobRequest::Counts(queue.clone()), ask)? else {
-        return Err(Stop::unexpected());
+    let JobReply::Counts(counts) = call_broker(JobRequest::Counts(queue.clone()), broker)? else {
+        return Err(ImportError::unexpected());
     };
-    let JobReply::Care(care) = question(JobRequest::Care(queue.clone()), ask)? else {
-        return Err(Stop::unexpected());
+    let JobReply::Care(policy) = call_broker(JobRequest::Care(queue.clone()), broker)? else {
+        return Err(ImportError::unexpected());
     };
-    let small = |name: &str| positive(fields, name).map(|max| u32::try_from(max).unwrap_or(u32::MAX));
+    let positive_u32 = |name: &str| positive(fields, name).map(|max| u32::try_from(max).unwrap_or(u32::MAX));
     let mut missing = Vec::new();
-    if care == JobCare::default() {
-        let changes = [Some(stalls(fields)?), fields.map("dead")?.as_ref().map(dead).transpose()?];
-        let changes = changes.into_iter().flatten().filter(|change| !is_usual(change));
+    if policy == JobCare::default() {
+        let changes = [
+            Some(parse_stall_config(fields)?),
+            fields.map("dead")?.as_ref().map(parse_dlq_config).transpose()?,
+        ];
+        let changes = changes.into_iter().flatten().filter(|change| !is_default(change));
         missing.extend(changes.map(|change| JobRequest::SetCare(queue.clone(), change)));
     }
-    if let Some(max) = small("limit").filter(|_| limits.rate.is_none()) {
+    if let Some(max) = positive_u32("limit").filter(|_| limits.rate.is_none()) {
         let (per_ms, until_ms) = (positive(fields, "duration").unwrap_or(1000), positive(fields, "until"));
         missing.push(JobRequest::SetRate(queue.clone(), Some(JobRate { max, per_ms, until_ms })));
     }
-    if let Some(max) = small("concurrency").filter(|_| limits.concurrency.is_none()) {
+    if let Some(max) = positive_u32("concurrency").filter(|_| limits.concurrency.is_none()) {
         missing.push(JobRequest::SetConcurrency(queue.clone(), Some(max)));
     }
     if fields.is_truthy("paused") && !counts.is_paused {
@@ -158,22 +171,22 @@ fn missing_of(fields: &Fields<'_>, queue: &Name, ask: &mut AskBroker<'_>) -> Res
 }
 
 /// Returns whether `change` sets only default values.
-fn is_usual(change: &JobCareChange) -> bool {
-    let usual = JobCare::default();
+fn is_default(change: &JobCareChange) -> bool {
+    let default = JobCare::default();
     let same = JobCareChange {
-        watches_silence: change.watches_silence.map(|_| usual.watches_silence),
-        silence_ms: change.silence_ms.map(|_| usual.silence_ms),
-        grace_ms: change.grace_ms.map(|_| usual.grace_ms),
-        stalls_max: change.stalls_max.map(|_| usual.stalls_max),
-        revives: change.revives.map(|_| usual.revives),
-        revive_ms: change.revive_ms.map(|_| usual.revive_ms),
-        revivals_max: change.revivals_max.map(|_| usual.revivals_max),
-        dead_ms: change.dead_ms.map(|_| usual.dead_ms),
-        dead_max: change.dead_max.map(|_| usual.dead_max),
+        watches_silence: change.watches_silence.map(|_| default.watches_silence),
+        silence_ms: change.silence_ms.map(|_| default.silence_ms),
+        grace_ms: change.grace_ms.map(|_| default.grace_ms),
+        stalls_max: change.stalls_max.map(|_| default.stalls_max),
+        revives: change.revives.map(|_| default.revives),
+        revive_ms: change.revive_ms.map(|_| default.revive_ms),
+        revivals_max: change.revivals_max.map(|_| default.revivals_max),
+        dead_ms: change.dead_ms.map(|_| default.dead_ms),
+        dead_max: change.dead_max.map(|_| default.dead_max),
     };
     same == *change
 }
 
 fn positive(fields: &Fields<'_>, name: &str) -> Option<u64> {
-    fields.lenient(name).and_then(|number| u64::try_from(number).ok()).filter(|number| *number > 0)
+    fields.lenient_int(name).and_then(|number| u64::try_from(number).ok()).filter(|number| *number > 0)
 }

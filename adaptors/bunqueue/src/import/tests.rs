@@ -8,9 +8,9 @@ use rusqlite::{Connection, params};
 use super::{open, rows};
 
 /// A temporary database file.
-struct Kept(PathBuf);
+struct TempDatabase(PathBuf);
 
-impl Kept {
+impl TempDatabase {
     /// Creates the tables and inserts jobs, each given as id, queue, state and encoded dependencies.
     fn with(jobs: &[(&str, &str, &str, Option<&[u8]>)]) -> Self {
         let file = std::env::temp_dir().join(format!("framegate-test-{}.db", uuid::Uuid::new_v4()));
@@ -33,7 +33,7 @@ impl Kept {
     }
 }
 
-impl Drop for Kept {
+impl Drop for TempDatabase {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.0);
     }
@@ -41,52 +41,54 @@ impl Drop for Kept {
 
 /// Imports into a broker that rejects any batch containing the job "bad". Returns the report, and the id,
 /// phase and run time of each accepted job.
-fn import(kept: &Kept) -> (Vec<String>, Vec<(String, JobPhase, u64)>) {
-    let mut taken = Vec::new();
-    let import = open(&kept.0).expect("a valid database");
+fn import(database: &TempDatabase) -> (Vec<String>, Vec<(String, JobPhase, u64)>) {
+    let mut accepted = Vec::new();
+    let import = open(&database.0).expect("a valid database");
     let lines = import(&mut |request| {
         let Request::Job(request) = request else { panic!("{request:?}") };
         let JobRequest::Restore(jobs) = *request else { panic!("{request:?}") };
         if jobs.iter().any(|restored| &*restored.job.id == "bad") {
             return Err(BrokerError::Limit { what: "badness", max: 0 });
         }
-        let of = |job: framegate_broker::Job| (job.id.to_string(), job.phase, job.run_ms);
-        taken.extend(jobs.into_iter().map(|restored| of(restored.job)));
+        let summarize = |job: framegate_broker::Job| (job.id.to_string(), job.phase, job.run_ms);
+        accepted.extend(jobs.into_iter().map(|restored| summarize(restored.job)));
         Ok(Reply::Job(JobReply::Ignored(Vec::new())))
     });
-    (lines.expect("imported"), taken)
+    (lines.expect("imported"), accepted)
 }
 
 #[test]
 fn rejected_job_does_not_block_its_batch() {
-    let kept = Kept::with(&[
+    let database = TempDatabase::with(&[
         ("a", "q", "waiting", None),
         ("bad", "q", "waiting", None),
         ("b", "no such name", "waiting", None),
         ("c", "q", "waiting", None),
     ]);
-    let (lines, taken) = import(&kept);
-    assert_eq!(taken.iter().map(|(id, ..)| &**id).collect::<Vec<_>>(), ["a", "c"]);
+    let (lines, accepted) = import(&database);
+    assert_eq!(accepted.iter().map(|(id, ..)| &**id).collect::<Vec<_>>(), ["a", "c"]);
     let [line] = &lines[..] else { panic!("{lines:?}") };
-    assert!(line.starts_with(
-        "waiting: 2 imported, 1 skipped: Queue name contains invalid characters (first: 'b')"
-    ));
+    assert!(
+        line.starts_with(
+            "waiting: 2 imported, 1 skipped: Queue name contains invalid characters (first: 'b')"
+        )
+    );
     assert!(line.contains("badness") && line.ends_with("(first: 'bad')"), "{line}");
 }
 
 #[test]
 fn job_waits_only_for_unfinished_dependencies() {
     let (done, open) = (&b"\x91\xA4done"[..], &b"\x92\xA4done\xA4open"[..]);
-    let kept = Kept::with(&[
+    let database = TempDatabase::with(&[
         ("done", "q", "completed", None),
         ("open", "q", "waiting", None),
         ("ready", "q", "waiting-children", Some(done)),
         ("waits", "q", "waiting-children", Some(open)),
     ]);
-    let (_, taken) = import(&kept);
-    let phase = |id: &str| taken.iter().find(|(own, ..)| own == id).map(|(_, phase, _)| *phase);
+    let (_, accepted) = import(&database);
+    let phase = |id: &str| accepted.iter().find(|(job_id, ..)| job_id == id).map(|(_, phase, _)| *phase);
     assert_eq!(phase("done"), Some(JobPhase::Completed));
     assert_eq!(phase("ready"), Some(JobPhase::Queued));
     assert_eq!(phase("waits"), Some(JobPhase::Dependent));
-    assert!(taken.iter().all(|(_, _, run_ms)| *run_ms == 2000));
+    assert!(accepted.iter().all(|(_, _, run_ms)| *run_ms == 2000));
 }

@@ -1,0 +1,165 @@
+//! Commands that change a queue or one job.
+
+use crate::codec::JobCodec;
+use framegate_adaptor_api::Outbound;
+use framegate_broker::{DeadFilter, JobChange, JobInfo, JobRequest, JobState, JobWatch, Name};
+
+use super::consume::{id, optional_token};
+use super::query::dlq_filter;
+use super::{Call, InProgress, Pending, ReplyContext};
+use crate::adaptor::{LEGACY, job_name, parse_fields, stored_options};
+use crate::codec::Item;
+use crate::commands::links::preserve_links;
+use crate::commands::{CommandError, Op, Range, checked_data, lenient_queue};
+use crate::limits::{PRIORITY_MAX, YEAR_MS};
+use crate::reply::{ReqId, put_error};
+
+pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
+    let fields = call.fields;
+    let queue_name = fields.required_text("queue")?;
+    let Some(queue) = lenient_queue(fields)? else {
+        return Err(format!("queue '{queue_name}' cannot exist").into());
+    };
+    let number = |name: &str| fields.lenient_int(name).map(|n| u32::try_from(n.max(0)).unwrap_or(u32::MAX));
+    let job = |name: &str| Ok::<_, CommandError>(fields.key(name)?.map(|job_id| id(&job_id)));
+    let request = match call.op {
+        Op::Pause => JobRequest::Pause(queue, true),
+        Op::Resume => JobRequest::Pause(queue, false),
+        Op::Drain => JobRequest::Drain(queue),
+        Op::Obliterate => JobRequest::Obliterate(queue),
+        Op::Clean => {
+            let grace = fields.lenient_int("grace");
+            let (state, max) = match fields.item("state") {
+                None | Some(Item::Text("" | "wait" | "waiting" | "delayed" | "prioritized" | "paused")) => {
+                    (None, u32::MAX)
+                }
+                Some(Item::Text("completed")) => (Some(JobState::Completed), u32::MAX),
+                Some(Item::Text("failed")) => (Some(JobState::Failed), u32::MAX),
+                // An unknown state or a list of states must not remove anything.
+                _ => (None, 0),
+            };
+            // The same applies if `grace` is missing.
+            let max = grace.map_or(0, |_| max.min(number("limit").unwrap_or(1000)));
+            let grace_ms = grace.map_or(0, |ms| u64::try_from(ms).unwrap_or(0));
+            JobRequest::Clean { queue, grace_ms, state, max }
+        }
+        Op::RetryDlq => {
+            let options = fields.map("filter")?.unwrap_or_default();
+            let max =
+                options.lenient_int("limit").filter(|max| *max > 0).and_then(|max| u32::try_from(max).ok());
+            let max = number("count").or(max).unwrap_or(u32::MAX);
+            let (filter, max) =
+                dlq_filter(&options).map_or((DeadFilter::default(), 0), |filter| (filter, max));
+            JobRequest::RetryDead { queue, id: job("jobId")?, filter, max }
+        }
+        Op::RetryCompleted => JobRequest::RetryCompleted {
+            queue,
+            id: job("id")?,
+            until_ms: fields.lenient_int("timestamp").map(|ms| u64::try_from(ms).unwrap_or(0)),
+            max: number("count").unwrap_or(u32::MAX),
+        },
+        Op::PromoteJobs => JobRequest::PromoteAll(queue, number("count").unwrap_or(u32::MAX)),
+        Op::RemoveDlqJob => JobRequest::PurgeDead { queue, id: Some(id(&fields.required_key("jobId")?)) },
+        _ => JobRequest::PurgeDead { queue, id: None },
+    };
+    call.submit_with(ReplyContext::Queue(queue_name.into()), request);
+    Ok(())
+}
+
+pub(super) fn change_job(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
+    let fields = call.fields;
+    let job_id = fields.required_key("id")?;
+    let delay =
+        || Ok::<_, CommandError>(fields.number("delay", Range::up_to(YEAR_MS))?.unwrap_or(0).unsigned_abs());
+    let change = match call.op {
+        Op::Cancel => JobChange::Cancel,
+        Op::Promote => JobChange::Promote,
+        Op::MoveToWait => JobChange::Requeue,
+        Op::Discard => JobChange::Discard,
+        Op::MoveToWaitingChildren => JobChange::AwaitChildren,
+        Op::ChangePriority => {
+            let priority = fields.number("priority", Range::integers(-PRIORITY_MAX, PRIORITY_MAX))?;
+            let priority = priority.ok_or("priority is required")?;
+            JobChange::Priority {
+                priority: i32::try_from(priority).unwrap_or(0),
+                newest_first: fields.raw("lifo").map(|_| fields.is_truthy("lifo")),
+            }
+        }
+        _ => JobChange::Delay(delay()?),
+    };
+    let request = JobRequest::Change(id(&job_id), optional_token(call), change);
+    call.submit_with(ReplyContext::Id(job_id.into()), request);
+    Ok(())
+}
+
+pub(super) fn watch(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
+    let queue: Option<Name> = match call.op {
+        Op::SubscribeEvents => Some(crate::commands::checked_queue(call.fields)?),
+        _ => None,
+    };
+    let watch = queue.map(|queue| JobWatch { queue: Some(queue), after: None });
+    call.submit(JobRequest::Watch(watch));
+    Ok(())
+}
+
+/// Looks up or releases a deduplication key.
+pub(super) fn deduplication_key(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
+    let fields = call.fields;
+    let queue_name = fields.required_text("queue")?;
+    let key = std::sync::Arc::from(fields.required_key("deduplicationId")?);
+    let Some(queue) = lenient_queue(fields)? else {
+        return Err(format!("queue '{queue_name}' cannot exist").into());
+    };
+    let request = match call.op {
+        Op::RemoveDeduplicationKey => JobRequest::FreeKey(queue, key),
+        _ => JobRequest::KeyHolder(queue, key),
+    };
+    call.submit(request);
+    Ok(())
+}
+
+/// Releases the deduplication key that a job holds.
+pub(super) fn release_job_key(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
+    let job_id = id(&call.fields.required_key("id")?);
+    call.submit(JobRequest::FreeKeyOf(job_id));
+    Ok(())
+}
+
+/// Starts an Update by fetching the job, whose name and options must be preserved.
+pub(super) fn update(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
+    let job_id = call.fields.required_key("id")?;
+    let data = checked_data(call.fields)?;
+    call.submit_with(ReplyContext::Data(data.into()), JobRequest::Get(id(&job_id)));
+    Ok(())
+}
+
+/// Continues an Update by submitting the rebuilt frame.
+pub(super) fn continue_update(
+    in_progress: &mut InProgress,
+    codec: &JobCodec,
+    req_id: &ReqId,
+    pending: &Pending,
+    jobs: &[JobInfo],
+    out: &mut Outbound,
+) {
+    let (Some(job), ReplyContext::Data(data)) = (jobs.first(), &pending.context) else {
+        return put_error(req_id, "Job not found or cannot be updated", out);
+    };
+    let private = stored_options(&job.frame);
+    let options = parse_fields(&private);
+    let merged = match preserve_links(&codec.data(&job.frame), data) {
+        Ok(merged) => merged,
+        Err(error) => return put_error(req_id, &error.to_string(), out),
+    };
+    let data = merged.as_deref().unwrap_or(data);
+    match codec.frame(job_name(&job.frame), data, &options, options.is_truthy(LEGACY)) {
+        Ok(frame) => {
+            let job_id = std::sync::Arc::clone(&job.job.id);
+            let context = ReplyContext::Id((&*job_id).into());
+            let next = Pending { op: Op::Update, context, event: pending.event.clone() };
+            let request = JobRequest::Change(job_id, None, JobChange::Message(frame));
+            in_progress.submit(req_id, next, request, out);
+        }
+        Err(error) => put_error(req_id, &error.to_string(), out),
+    }
+}

@@ -1,0 +1,35 @@
+//! Hello and Ping.
+
+use super::Call;
+use crate::codec::put_texts;
+use crate::commands::CommandError;
+use crate::reply::job::to_i64;
+use crate::reply::{put_data, put_ok};
+use framegate_adaptor_api::now_ms;
+
+/// Clients that declare an older version expect a job's name inside its data.
+const PROTOCOL_VERSION: i64 = 3;
+const CAPABILITIES: [&str; 2] = ["pipelining", "separate-job-name"];
+/// The server identity that clients may check.
+const SERVER: &str = "bunqueue";
+pub(crate) const VERSION: &str = "2.9.5";
+
+pub(super) fn hello(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
+    let version = call.fields.lenient_int("protocolVersion");
+    call.codec.is_legacy |= version.is_some_and(|version| version < PROTOCOL_VERSION);
+    put_ok(call.req_id, call.out, |map| {
+        map.int("protocolVersion", PROTOCOL_VERSION);
+        put_texts(map.name("capabilities"), CAPABILITIES.into_iter());
+        map.text("server", SERVER);
+        map.text("version", VERSION);
+    });
+    Ok(())
+}
+
+pub(super) fn ping(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
+    put_data(call.req_id, call.out, |map| {
+        map.bool("pong", true);
+        map.int("time", to_i64(now_ms()));
+    });
+    Ok(())
+}

@@ -1,0 +1,200 @@
+//! Tracks the commands that await a broker reply, and limits their number and the size of their replies.
+
+use std::collections::HashMap;
+use std::time::Instant;
+
+use framegate_adaptor_api::Outbound;
+use framegate_broker::{ConsumerId, JobId, JobRequest, Request, RequestId};
+
+use super::dashboard::Page;
+use crate::commands::Op;
+use crate::events::CommandEvent;
+use crate::limits::{
+    COMMANDS_IN_PROGRESS_MAX, JOB_REPLY_BYTES, PAYLOAD_BYTES_MAX, REPLY_BUDGET_BYTES, WAITS_IN_PROGRESS_MAX,
+};
+use crate::reply::ReqId;
+
+/// A command that awaits a broker reply.
+pub(super) struct Pending {
+    pub(super) op: Op,
+    pub(super) context: ReplyContext,
+    /// The dashboard event to publish on success.
+    pub(super) event: Option<Box<CommandEvent>>,
+}
+
+/// The parts of a command that are needed to write its reply.
+pub(super) enum ReplyContext {
+    None,
+    Id(Box<str>),
+    Queue(Box<str>),
+    /// The job ids of a batch, in request order.
+    Ids(Vec<JobId>),
+    /// The pull has an owner, so the reply includes lock tokens.
+    Locked,
+    /// The first and last index to return.
+    Range(usize, usize),
+    /// Ready jobs are reported as paused.
+    Paused,
+    /// The new data of an Update.
+    Data(Box<[u8]>),
+    Page(Box<Page>),
+}
+
+pub(super) struct Entry {
+    pub(super) req_id: ReqId,
+    pub(super) pending: Pending,
+    pub(super) started: Instant,
+    is_long_poll: bool,
+}
+
+/// One connection's commands. Long polls have a separate limit, so that they cannot block other commands.
+#[derive(Default)]
+pub(super) struct InProgress {
+    entries: HashMap<RequestId, Entry>,
+    long_polls: usize,
+    reserved_bytes: usize,
+    /// Reply bytes for the WaitJob commands submitted since the last barrier.
+    wait_bytes: usize,
+    barrier: Option<RequestId>,
+    last_request: u64,
+    last_consumer: u32,
+}
+
+impl InProgress {
+    pub(super) fn has_capacity(&self) -> bool {
+        self.entries.len() - self.long_polls < COMMANDS_IN_PROGRESS_MAX
+            && self.long_polls < WAITS_IN_PROGRESS_MAX
+            && self.reserved_bytes < REPLY_BUDGET_BYTES
+            && self.barrier.is_none()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Allocates the consumer id for a pull.
+    pub(super) fn next_consumer(&mut self) -> ConsumerId {
+        self.last_consumer = self.last_consumer.wrapping_add(1);
+        ConsumerId(self.last_consumer)
+    }
+
+    /// Sends `request` to the broker and tracks the command until `remove` is called for the reply.
+    pub(super) fn submit(
+        &mut self,
+        req_id: &ReqId,
+        pending: Pending,
+        request: JobRequest,
+        out: &mut Outbound,
+    ) {
+        let is_wait_job = pending.op == Op::WaitJob;
+        let is_long_poll = is_wait_job || matches!(&request, JobRequest::Pull(pull) if pull.wait_ms > 0);
+        self.long_polls += usize::from(is_long_poll);
+        self.reserved_bytes += reply_reservation(pending.op);
+        let id = self.send(request, out);
+        self.entries
+            .insert(id, Entry { req_id: req_id.clone(), pending, started: Instant::now(), is_long_poll });
+        if is_wait_job {
+            self.pace_waits(out);
+        }
+    }
+
+    /// A WaitJob for a completed job copies its result at once, but a long poll cannot hold a reservation.
+    /// After a budget's worth of waits, a cheap query therefore pauses reading until the broker has handled them.
+    fn pace_waits(&mut self, out: &mut Outbound) {
+        self.wait_bytes += JOB_REPLY_BYTES;
+        if self.wait_bytes >= REPLY_BUDGET_BYTES {
+            self.wait_bytes = 0;
+            self.barrier = Some(self.send(JobRequest::Peek(JobId::default()), out));
+        }
+    }
+
+    fn send(&mut self, request: JobRequest, out: &mut Outbound) -> RequestId {
+        self.last_request += 1;
+        let id = RequestId(self.last_request);
+        out.request(id, Request::Job(Box::new(request)));
+        id
+    }
+
+    /// Removes the command that the reply `id` belongs to, if any.
+    pub(super) fn remove(&mut self, id: RequestId) -> Option<Entry> {
+        self.barrier.take_if(|barrier| *barrier == id);
+        let entry = self.entries.remove(&id)?;
+        self.long_polls -= usize::from(entry.is_long_poll);
+        self.reserved_bytes -= reply_reservation(entry.pending.op);
+        Some(entry)
+    }
+}
+
+/// The size of a reply is unknown until the broker has loaded it, so commands reserve a pessimistic estimate.
+/// Pulls need none, because the broker's flow-control window covers them.
+fn reply_reservation(op: Op) -> usize {
+    match op {
+        Op::GetJobs
+        | Op::Dlq
+        | Op::DashboardQueue
+        | Op::DashboardOverview
+        | Op::ListWorkers
+        | Op::CronList
+        | Op::GetChildrenValues
+        | Op::GetFailedChildrenValues
+        | Op::GetIgnoredChildrenFailures => PAYLOAD_BYTES_MAX,
+        // The broker answers GetState and GetProgress with the whole job record, including its result.
+        Op::GetJob
+        | Op::GetJobByCustomId
+        | Op::GetResult
+        | Op::GetLogs
+        | Op::GetState
+        | Op::GetProgress
+        | Op::Update => JOB_REPLY_BYTES,
+        _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Submits `op` until a limit is reached, and returns how many commands were accepted.
+    fn fill(commands: &mut InProgress, op: Op) -> usize {
+        let before = commands.entries.len();
+        while commands.has_capacity() {
+            let pending = Pending { op, context: ReplyContext::None, event: None };
+            commands.submit(&ReqId::default(), pending, JobRequest::Queues, &mut Outbound::joined());
+        }
+        commands.entries.len() - before
+    }
+
+    fn add_waits(commands: &mut InProgress, count: usize) {
+        while commands.long_polls < count {
+            assert_eq!(fill(commands, Op::WaitJob), 8);
+            assert!(commands.remove(commands.barrier.unwrap()).is_none());
+        }
+    }
+
+    #[test]
+    fn large_replies_share_a_byte_budget() {
+        for (op, limit) in [(Op::GetJob, 8), (Op::GetResult, 8), (Op::GetJobs, 2), (Op::Push, 50)] {
+            let mut commands = InProgress::default();
+            assert_eq!(fill(&mut commands, op), limit, "{op:?}");
+            assert!(commands.remove(RequestId(1)).is_some());
+            assert!(commands.remove(RequestId(1)).is_none());
+            assert_eq!(fill(&mut commands, op), 1, "{op:?}");
+        }
+    }
+
+    #[test]
+    fn long_polls_do_not_use_command_slots() {
+        let mut commands = InProgress::default();
+        add_waits(&mut commands, 200);
+        assert_eq!(fill(&mut commands, Op::Push), COMMANDS_IN_PROGRESS_MAX);
+        assert!(commands.remove(RequestId(1)).is_some());
+        assert!(!commands.has_capacity());
+    }
+
+    #[test]
+    fn long_polls_are_limited() {
+        let mut commands = InProgress::default();
+        add_waits(&mut commands, WAITS_IN_PROGRESS_MAX);
+        assert!(!commands.has_capacity());
+    }
+}

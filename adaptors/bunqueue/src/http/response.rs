@@ -1,0 +1,78 @@
+//! Builds JSON, text and CORS responses.
+
+use axum::body::Body;
+use axum::http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_TYPE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::Response;
+use framegate_adaptor_api::http::cors::{self, Cors};
+use serde_json::Value;
+
+const JSON: HeaderValue = HeaderValue::from_static("application/json");
+
+fn response(status: StatusCode, media_type: HeaderValue, body: Body) -> Response {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, media_type);
+    response
+}
+
+/// Builds a JSON response. If `ok` is false, the status is `error_status`.
+pub(crate) fn json(value: &Value, error_status: u16) -> Response {
+    let is_error = value.get("ok") == Some(&Value::Bool(false));
+    let status = StatusCode::from_u16(error_status).ok().filter(|_| is_error).unwrap_or(StatusCode::OK);
+    response(status, JSON, Body::from(value.to_string()))
+}
+
+/// Builds a JSON response whose body is not known yet, so the status is always 200.
+pub(crate) fn json_streamed(body: Body) -> Response {
+    response(StatusCode::OK, JSON, body)
+}
+
+pub(crate) fn text(status: StatusCode, media_type: &'static str, text: impl Into<Body>) -> Response {
+    response(status, HeaderValue::from_static(media_type), text.into())
+}
+
+pub(crate) fn preflight() -> Response {
+    cors::preflight("GET, POST, PUT, DELETE, OPTIONS", "Content-Type, Authorization", 86_400)
+}
+
+/// Adds the CORS headers. As in bunqueue, an origin that is not allowed gets an empty value.
+pub(crate) fn allow_origin(
+    mut response: Response,
+    origin: Option<&HeaderValue>,
+    allowed: &[String],
+) -> Response {
+    if !Cors::new(allowed).apply(origin, response.headers_mut()) {
+        response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static(""));
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_listed_origins_are_allowed() {
+        let allowed = |origin: &'static str, listed: &[&str]| {
+            let listed: Vec<String> = listed.iter().map(|entry| (*entry).to_owned()).collect();
+            let response = allow_origin(preflight(), Some(&HeaderValue::from_static(origin)), &listed);
+            response.headers()[ACCESS_CONTROL_ALLOW_ORIGIN].to_str().expect("text").to_owned()
+        };
+        assert_eq!(allowed("https://a.example", &[]), "");
+        assert_eq!(allowed("https://a.example", &["https://b.example"]), "");
+        assert_eq!(
+            allowed("https://a.example", &["https://b.example", "https://A.example/"]),
+            "https://a.example"
+        );
+        assert_eq!(allowed("https://a.example", &["*"]), "*");
+    }
+
+    #[test]
+    fn error_status_applies_only_to_failures() {
+        let status = |text: &str| json(&serde_json::from_str(text).expect("JSON"), 404).status().as_u16();
+        assert_eq!(status(r#"{"ok":false}"#), 404);
+        assert_eq!(status(r#"{"ok":true}"#), 200);
+        assert_eq!(status("[]"), 200);
+    }
+}

@@ -1,0 +1,333 @@
+//! Authenticates, routes and answers HTTP requests.
+
+use crate::codec::JobCodec;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{FromRequestParts as _, Request, WebSocketUpgrade};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::http::Query;
+use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, origin_may_ask, read_body};
+use framegate_broker::{BrokerError, Name, Principal};
+use serde_json::json;
+
+use super::deferred::DeferredBody;
+use super::extract::{command_fields, leading_number};
+use super::openapi::document;
+use super::pages;
+use super::response::{json, json_streamed, text};
+use super::routing::{RouteMatch, find};
+use super::runner::{CommandRunner, failure};
+use super::sse;
+use super::table::{Action, Page};
+use crate::adaptor::parse_fields;
+use crate::codec::{Item, MapWriter, Raw, from_json, to_json_value};
+use crate::commands::{Fields, Op};
+use crate::handlers::{Handler, JobSums, render_prometheus};
+use crate::limits::{DASHBOARD_QUEUES, MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX, SUBSCRIBERS_MAX};
+use crate::metrics::Transport;
+use crate::reply::reply_json;
+use crate::services::Services;
+use crate::session::WsSession;
+use crate::settings::Settings;
+use crate::shutdown::stopped;
+
+/// The principal for routes that need no authentication.
+const PUBLIC_PRINCIPAL: &str = "bunqueue-http";
+
+/// State shared by all requests to a listener.
+pub(crate) struct HttpService {
+    pub(super) context: HttpContext,
+    pub(crate) settings: Settings,
+    services: Arc<Services>,
+    codec: JobCodec,
+    /// The serialized OpenAPI document.
+    document: Bytes,
+}
+
+impl HttpService {
+    pub(crate) fn new(context: &HttpContext) -> Self {
+        // The settings were validated at startup.
+        let settings = Settings::read(&context.settings).unwrap_or_default();
+        let services = Services::start(context);
+        let document = document(context.anonymous).json().to_string().into();
+        Self {
+            context: context.clone(),
+            settings,
+            services,
+            codec: JobCodec::new(&context.adaptors),
+            document,
+        }
+    }
+
+    /// Returns whether the request's origin is allowed.
+    pub(crate) fn allows_origin(&self, request: &Request) -> bool {
+        origin_may_ask(request.uri(), request.headers(), &self.context.settings)
+    }
+
+    /// Handles any request other than a CORS preflight.
+    pub(crate) async fn handle(&self, request: Request) -> Response {
+        let (mut parts, body) = request.into_parts();
+        let query = Query::parse(parts.uri.query());
+        let matched = find(parts.method.as_str(), parts.uri.path());
+        let client = match &matched {
+            Some(RouteMatch { route, .. }) if self.is_public(route.action) => self.public_client(),
+            _ => match self.log_in(&parts.headers, &query).await {
+                Ok(client) => client,
+                Err(LoginError::Broker(error)) => return json(&failure(&error.to_string()), 503),
+                Err(_) => {
+                    self.services.hub.emit("auth:failed", json!({"transport": "http"}));
+                    return json(&failure("Unauthorized"), 401);
+                }
+            },
+        };
+        if let Err(error) = client.check_vhost() {
+            return json(&failure(&error.to_string()), 403);
+        }
+        let Some(matched) = matched else { return json(&failure("Not found"), 404) };
+        let body = self.body(&matched, &parts.headers, body).await;
+        let fields = match body.map(|body| command_fields(self.context.state(), &matched, &query, &body)) {
+            Ok(Ok(fields)) => fields,
+            Ok(Err(error)) => return json(&failure(&error.0), matched.route.error_status),
+            Err((status, error)) => return json(&failure(&error), status),
+        };
+        let queue = || Some(matched.text("queue")).filter(|queue| !queue.is_empty()).map(str::to_owned);
+        let error_status = matched.route.error_status;
+        match matched.route.action {
+            Action::Command(op) => self.command(self.runner(client), op, fields, error_status).await,
+            Action::Flat(op) => {
+                respond(&flatten_data(&self.runner(client).run(op, fields).await), error_status)
+            }
+            Action::Page(page) => self.page(self.runner(client), page, &matched, &query).await,
+            Action::Events => {
+                let header = parts.headers.get("last-event-id").and_then(|id| id.to_str().ok());
+                let after = header.map(leading_number).filter(|id| *id > 0.0).map(|id| id as u64);
+                sse::open(&self.context, &self.services, client, queue(), after).await
+            }
+            Action::Socket => self.websocket(&mut parts, client, queue()).await,
+            Action::Describe => text(StatusCode::OK, "application/json", self.document.clone()),
+        }
+    }
+
+    fn runner(&self, client: Client) -> CommandRunner {
+        CommandRunner::new(client, Handler::new(Arc::clone(&self.services), self.codec.clone()))
+    }
+
+    /// Upgrades to a WebSocket with a dedicated broker connection.
+    async fn websocket(&self, parts: &mut Parts, client: Client, queue: Option<String>) -> Response {
+        if self.services.metrics.connections(Transport::WebSocket) >= SUBSCRIBERS_MAX {
+            return json(&failure("Too many WebSocket connections"), 503);
+        }
+        let Ok(upgrade) = WebSocketUpgrade::from_request_parts(parts, &()).await else {
+            return text(StatusCode::BAD_REQUEST, "text/plain;charset=utf-8", "WebSocket upgrade failed");
+        };
+        let session =
+            match WsSession::open(self.context.clone(), Arc::clone(&self.services), client, queue).await {
+                Ok(session) => session,
+                Err(error) => return json(&failure(&error.to_string()), 503),
+            };
+        upgrade
+            .max_message_size(MESSAGE_BYTES_MAX)
+            .max_frame_size(MESSAGE_BYTES_MAX)
+            .on_upgrade(|websocket| session.serve(websocket))
+    }
+
+    fn is_public(&self, action: Action) -> bool {
+        match action {
+            Action::Page(Page::Prometheus) => !self.settings.metrics_auth,
+            Action::Page(page) => page.is_public(),
+            _ => false,
+        }
+    }
+
+    fn public_client(&self) -> Client {
+        let principal = Principal::unrestricted(Name::from_static(PUBLIC_PRINCIPAL));
+        Client { broker: self.context.broker.clone(), principal, vhost: self.context.vhost.clone() }
+    }
+
+    /// Authenticates a request. If anonymous access is allowed, an unknown token falls back to it.
+    async fn log_in(&self, headers: &HeaderMap, query: &Query) -> Result<Client, LoginError> {
+        let token = query.get("access_token");
+        match self.context.client(headers, token).await {
+            Err(LoginError::Refused) if self.context.anonymous => {
+                self.context.client(&HeaderMap::new(), None).await
+            }
+            result => result,
+        }
+    }
+
+    /// Reads the JSON body and converts it to MessagePack. The result is empty if an optional body is
+    /// missing.
+    async fn body(
+        &self,
+        matched: &RouteMatch,
+        headers: &HeaderMap,
+        body: Body,
+    ) -> Result<BytesMut, (u16, String)> {
+        let route = matched.route;
+        if !route.takes_body() {
+            return Ok(BytesMut::new());
+        }
+        let read = read_body(headers, body, PAYLOAD_BYTES_MAX, &self.context.budget).await;
+        let bytes = read.map_err(|error| {
+            let status = match error {
+                BodyError::TooLarge { .. } => 413,
+                BodyError::Stalled => 408,
+                BodyError::Broken => 400,
+            };
+            (status, error.to_string())
+        })?;
+        if !route.needs_body && bytes.trim_ascii().is_empty() {
+            return Ok(BytesMut::new());
+        }
+        let mut packed = BytesMut::with_capacity(bytes.len());
+        if !bytes.trim_ascii_start().starts_with(b"{") || !from_json(&bytes, &mut packed) {
+            return Err((400, "Invalid JSON body".to_owned()));
+        }
+        Ok(packed)
+    }
+
+    async fn command(
+        &self,
+        mut runner: CommandRunner,
+        op: Op,
+        fields: BytesMut,
+        error_status: u16,
+    ) -> Response {
+        if !is_long_poll(op, &fields) {
+            return respond(&runner.run(op, fields).await, error_status);
+        }
+        let stopping = self.context.stopping.clone();
+        json_streamed(Body::new(DeferredBody::new(async move {
+            Bytes::from(tokio::select! {
+                reply = runner.run(op, fields) => reply_json(&reply).unwrap_or_else(|failure| failure),
+                () = stopped(stopping) => failure(&BrokerError::Stopping.to_string()).to_string(),
+            })
+        })))
+    }
+
+    async fn page(
+        &self,
+        mut runner: CommandRunner,
+        page: Page,
+        matched: &RouteMatch,
+        query: &Query,
+    ) -> Response {
+        let number = |name: &str| {
+            let text = query.get(name).map(leading_number);
+            text.filter(|number| !number.is_nan()).map(|number| number.max(0.0) as usize)
+        };
+        let error_status = matched.route.error_status;
+        let value = match page {
+            Page::Alive => return self.alive(),
+            Page::Overview => {
+                let reply = flatten_data(&runner.run_json(Op::DashboardOverview, &json!({})).await);
+                pages::overview(Raw::parse(&reply).map(to_json_value).unwrap_or_default())
+            }
+            Page::Compact => {
+                let before = pages::memory_snapshot();
+                runner.run_json(Op::CompactMemory, &json!({})).await;
+                json!({"ok": true, "before": before, "after": pages::memory_snapshot()})
+            }
+            Page::Dead => {
+                return respond(
+                    &dlq_page(runner, matched.text("queue"), number("limit"), number("offset")).await,
+                    error_status,
+                );
+            }
+            _ => match runner.stats().await {
+                Err(error) => json!({"ok": false, "status": "degraded", "error": error.to_string()}),
+                Ok(stats) => match page {
+                    Page::Health => pages::health(&self.services.metrics, &stats),
+                    Page::Ready => pages::ready(&stats),
+                    Page::Stats => pages::stats(&stats),
+                    Page::Metrics => pages::metrics(&stats),
+                    Page::Summary => pages::summary(&stats),
+                    Page::Workers => pages::workers(&stats, matched.text("queue")),
+                    Page::Queues => {
+                        let (default, max) = DASHBOARD_QUEUES;
+                        let limit = number("limit").filter(|limit| *limit > 0).unwrap_or(default).min(max);
+                        pages::queue_page(&stats, limit, number("offset").unwrap_or(0))
+                    }
+                    Page::Prometheus => {
+                        let body = render_prometheus(&self.services.metrics, &stats, &JobSums::new(&stats));
+                        return text(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", body);
+                    }
+                    _ => pages::heap(&stats),
+                },
+            },
+        };
+        json(&value, error_status)
+    }
+
+    fn alive(&self) -> Response {
+        let (status, body) = match *self.context.broker.failure().borrow() {
+            Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "storage has failed"),
+            None => (StatusCode::OK, "OK"),
+        };
+        text(status, "text/plain;charset=utf-8", body)
+    }
+}
+
+/// Converts a MessagePack reply to a JSON response. A failure gets the status `error_status`.
+fn respond(reply: &[u8], error_status: u16) -> Response {
+    let (status, body) = match reply_json(reply) {
+        Ok(body) if parse_fields(reply).is_truthy("ok") => (StatusCode::OK, body),
+        Ok(body) | Err(body) => (StatusCode::from_u16(error_status).unwrap_or(StatusCode::OK), body),
+    };
+    text(status, "application/json", body)
+}
+
+/// Returns whether the command may outlast the request timeout.
+fn is_long_poll(op: Op, fields: &[u8]) -> bool {
+    let Some(Item::Map(map)) = Raw::parse(fields).map(Raw::item) else { return false };
+    match op {
+        Op::WaitJob => true,
+        Op::Pull | Op::PullBatch => {
+            Fields::new(map).lenient_int("timeout").is_some_and(|timeout| timeout > 0)
+        }
+        _ => false,
+    }
+}
+
+/// Moves the fields of `data` to the top level of a reply.
+fn flatten_data(reply: &[u8]) -> BytesMut {
+    let fields = parse_fields(reply);
+    let data = fields.map("data").ok().flatten().unwrap_or_default();
+    let mut buffer = BytesMut::with_capacity(reply.len());
+    let mut map = MapWriter::begin(&mut buffer);
+    for (name, value) in fields.iter().filter(|(name, _)| *name != "data").chain(data.iter()) {
+        map.raw(name, value.bytes());
+    }
+    map.end();
+    buffer
+}
+
+/// Fetches a page of DLQ entries and their total count.
+async fn dlq_page(
+    mut runner: CommandRunner,
+    queue: &str,
+    limit: Option<usize>,
+    offset: Option<usize>,
+) -> Bytes {
+    let mut request = json!({"queue": queue});
+    if limit.is_some() || offset.is_some() {
+        request["filter"] = json!({"limit": limit, "offset": offset.unwrap_or(0)});
+    }
+    let list = runner.run_json(Op::Dlq, &request).await;
+    let Some(entries) = parse_fields(&list).raw("entries") else { return list };
+    let stats = flatten_data(&runner.run_json(Op::GetDlqStats, &json!({"queue": queue})).await);
+    let mut buffer = BytesMut::new();
+    let mut map = MapWriter::begin(&mut buffer);
+    map.bool("ok", true);
+    map.raw("entries", entries.bytes());
+    map.int_or_nil(
+        "total",
+        parse_fields(&stats).map("stats").ok().flatten().and_then(|stats| stats.lenient_int("total")),
+    );
+    map.end();
+    buffer.freeze()
+}

@@ -1,0 +1,316 @@
+//! Encodes jobs and DLQ entries for replies. Clients expect every field, so unset fields are written as nil.
+
+use super::Splice;
+use crate::codec::JobCodec;
+use bytes::BytesMut;
+use framegate_broker::{
+    ChildDeath, JobGrowth, JobId, JobInfo, JobReason, JobRepeat, JobState, JobStep, JobTies, Timing,
+};
+
+use crate::adaptor::{LEGACY, job_name, parse_fields, stored_options};
+use crate::codec::{MapWriter, Raw, put_list_head, put_nil, put_texts};
+use crate::commands::links::with_dependencies;
+use crate::commands::{Fields, with_name};
+
+const SPLICE_BYTES_MIN: usize = 64 * 1024;
+
+/// Selects the optional fields of an encoded job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JobDetail {
+    /// No optional fields, as in a reply to PULL.
+    Basic,
+    /// The result and the failure reason, if present.
+    Outcome,
+    /// `Outcome` plus the job's state.
+    State,
+    /// Like `State`, but a ready job is reported as "paused".
+    Paused,
+}
+
+pub(crate) fn state_name(state: JobState) -> &'static str {
+    match state {
+        JobState::Waiting => "waiting",
+        JobState::Prioritized => "prioritized",
+        JobState::Delayed => "delayed",
+        JobState::Active => "active",
+        JobState::Completed => "completed",
+        JobState::Failed => "failed",
+        JobState::Dependent => "waiting-children",
+    }
+}
+
+pub(crate) fn parse_state(name: &str) -> Option<JobState> {
+    [
+        JobState::Waiting,
+        JobState::Prioritized,
+        JobState::Delayed,
+        JobState::Active,
+        JobState::Completed,
+        JobState::Failed,
+        JobState::Dependent,
+    ]
+    .into_iter()
+    .find(|state| state_name(*state) == name)
+}
+
+pub(crate) fn reason(reason: JobReason) -> &'static str {
+    match reason {
+        JobReason::Explicit => "explicit_fail",
+        JobReason::Attempts => "max_attempts_exceeded",
+        JobReason::Timeout => "timeout",
+        JobReason::Stalled => "stalled",
+        JobReason::Discarded => "unknown",
+    }
+}
+
+/// Converts a time or a count to the signed type used for encoding, saturating on overflow.
+pub(crate) fn to_i64(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
+}
+
+/// Appends a job.
+pub(crate) fn put_job(buffer: &mut BytesMut, info: &JobInfo, detail: JobDetail, codec: &JobCodec) {
+    encode_job(buffer, info, detail, codec, None);
+}
+
+/// Appends a pulled job. Large data is spliced in, so that the workers of a fanned-out message share one copy.
+pub(crate) fn put_pulled_job(
+    buffer: &mut BytesMut,
+    info: &JobInfo,
+    codec: &JobCodec,
+    splices: &mut Vec<Splice>,
+) {
+    let is_large = info.frame.data().len() >= SPLICE_BYTES_MIN;
+    encode_job(buffer, info, JobDetail::Basic, codec, is_large.then_some(splices));
+}
+
+fn encode_job(
+    buffer: &mut BytesMut,
+    info: &JobInfo,
+    detail: JobDetail,
+    codec: &JobCodec,
+    splices: Option<&mut Vec<Splice>>,
+) {
+    let job = &info.job;
+    let terms = &job.terms;
+    let private = stored_options(&info.frame);
+    let options = parse_fields(&private);
+    let mut map = MapWriter::begin(buffer);
+    map.text("id", &job.id);
+    map.text("queue", &job.queue);
+    map.text("name", job_name(&info.frame));
+    put_data(&mut map, info, &options, codec, splices);
+    map.int("createdAt", to_i64(job.created_ms));
+    map.int("runAt", to_i64(job.run_ms));
+    map.int_or_nil("startedAt", info.active_ms.or(job.started_ms).map(to_i64));
+    map.int_or_nil("completedAt", completed_ms(info).map(to_i64));
+    map.int("attempts", i64::from(job.attempts));
+    map.int("backoff", to_i64(terms.backoff.delay_ms));
+    match terms.backoff.growth {
+        JobGrowth::Plain => map.nil("backoffConfig"),
+        growth => {
+            let mut config = map.map("backoffConfig");
+            config.text("type", if growth == JobGrowth::Fixed { "fixed" } else { "exponential" });
+            config.int("delay", to_i64(terms.backoff.delay_ms));
+            config.end();
+        }
+    }
+    let ties = info.ties.as_deref();
+    let ids =
+        |ids: fn(&JobTies) -> &Vec<JobId>| ties.into_iter().flat_map(ids).map(|id| &**id).collect::<Vec<_>>();
+    put_texts(map.name("dependsOn"), ids(|ties| &ties.needs).into_iter());
+    put_texts(map.name("childrenIds"), ids(|ties| &ties.children).into_iter());
+    map.int("childrenCompleted", 0);
+    put_stored_option(&mut map, &options, "tags", |buffer| put_list_head(buffer, 0));
+    map.number("progress", job.progress);
+    map.text_or_nil("progressMessage", job.progress_message.as_deref());
+    match &job.stack {
+        Some(lines) => put_texts(map.name("stacktrace"), lines.iter().map(|line| &**line)),
+        None => map.nil("stacktrace"),
+    }
+    match &terms.repeat {
+        Some(repeat) => put_repeat(map.map("repeat"), repeat, &options),
+        None => map.nil("repeat"),
+    }
+    map.bool("durable", options.is_truthy("durable"));
+    map.int("lastHeartbeat", to_i64(info.heartbeat_ms.unwrap_or(job.heartbeat_ms)));
+    map.int("stallCount", i64::from(job.stalls));
+    map.int("priority", i64::from(terms.priority));
+    map.bool("lifo", terms.newest_first);
+    map.int("maxAttempts", i64::from(terms.max_attempts));
+    map.bool("removeOnComplete", terms.remove_on_complete);
+    map.bool("removeOnFail", terms.remove_on_fail);
+    map.int_or_nil("ttl", terms.ttl_ms.map(to_i64));
+    map.int_or_nil("timeout", terms.timeout_ms.map(to_i64));
+    let unique = terms.unique.as_ref();
+    map.text_or_nil("uniqueKey", unique.map(|unique| &*unique.key));
+    map.text_or_nil("customId", job.is_named.then_some(&*job.id));
+    map.text_or_nil("parentId", ties.and_then(|ties| ties.parent.as_deref()));
+    put_stored_option(&mut map, &options, "groupId", put_nil);
+    put_stored_option(&mut map, &options, "stallTimeout", put_nil);
+    map.int("stackTraceLimit", i64::from(terms.stack_lines_max));
+    put_stored_option(&mut map, &options, "keepLogs", put_nil);
+    put_stored_option(&mut map, &options, "sizeLimit", put_nil);
+    for (name, policy) in [
+        ("failParentOnFailure", ChildDeath::FailsParent),
+        ("removeDependencyOnFailure", ChildDeath::Forgotten),
+        ("continueParentOnFailure", ChildDeath::FreesParent),
+        ("ignoreDependencyOnFailure", ChildDeath::Excused),
+    ] {
+        map.bool(name, ties.is_some_and(|ties| ties.on_death == policy));
+    }
+    map.int_or_nil("deduplicationTtl", unique.and_then(|unique| unique.ttl_ms).map(to_i64));
+    map.bool("deduplicationExtend", unique.is_some_and(|unique| unique.extend));
+    map.bool("deduplicationReplace", unique.is_some_and(|unique| unique.replace));
+    put_stored_option(&mut map, &options, "debounceId", put_nil);
+    put_stored_option(&mut map, &options, "debounceTtl", put_nil);
+    put_timeline(&mut map, info);
+    if detail != JobDetail::Basic {
+        let is_ready = matches!(info.state, JobState::Waiting | JobState::Prioritized);
+        match detail {
+            JobDetail::Paused if is_ready => map.text("state", "paused"),
+            JobDetail::Paused | JobDetail::State => map.text("state", state_name(info.state)),
+            JobDetail::Outcome | JobDetail::Basic => {}
+        }
+        if let Some(result) = &job.result {
+            map.raw("returnvalue", result);
+        }
+        let failed = job.steps.iter().rev().find(|step| step.state == JobState::Failed);
+        if let Some(error) = failed.and_then(|step| step.error.as_deref()).filter(|error| !error.is_empty()) {
+            map.text("failedReason", error);
+        }
+    }
+    map.end();
+}
+
+/// Writes the current repeat settings. Options without effect are echoed from `options`.
+fn put_repeat(mut map: MapWriter<'_>, repeat: &JobRepeat, options: &Fields<'_>) {
+    let options = options.map("repeat").ok().flatten().unwrap_or_default();
+    match &repeat.timing {
+        Timing::Every(every_ms) => map.int("every", to_i64(*every_ms)),
+        timing @ Timing::Pattern { zone, .. } => {
+            map.text_or_nil("pattern", timing.expression());
+            if let Some(zone) = zone {
+                map.text("tz", zone);
+            }
+        }
+    }
+    map.int("count", to_i64(repeat.count));
+    for (name, number) in [
+        ("limit", repeat.max),
+        ("startDate", repeat.from_ms),
+        ("endDate", repeat.until_ms),
+        ("prevMillis", repeat.last_ms),
+        ("offset", Some(repeat.offset_ms).filter(|offset_ms| *offset_ms > 0)),
+    ] {
+        if let Some(number) = number {
+            map.int(name, to_i64(number));
+        }
+    }
+    for name in ["immediately", "jobId"] {
+        if let Some(raw) = options.raw(name) {
+            map.raw(name, raw.bytes());
+        }
+    }
+    map.end();
+}
+
+/// Failed jobs have no completion time.
+fn completed_ms(info: &JobInfo) -> Option<u64> {
+    info.job.finished_ms.filter(|_| info.state == JobState::Completed)
+}
+
+fn put_data(
+    map: &mut MapWriter<'_>,
+    info: &JobInfo,
+    options: &Fields<'_>,
+    codec: &JobCodec,
+    splices: Option<&mut Vec<Splice>>,
+) {
+    let name_in_data = codec.is_legacy && options.is_truthy(LEGACY);
+    let changed = info.ties.as_deref().filter(|ties| ties.is_changed);
+    if let Some(splices) = splices.filter(|_| !name_in_data && changed.is_none()) {
+        let (header, bytes) = codec.data_parts(&info.frame);
+        let buffer = map.name("data");
+        buffer.extend_from_slice(&header);
+        return splices.push(Splice { offset: buffer.len(), bytes });
+    }
+    let mut data = codec.data(&info.frame);
+    if let Some(changed) = changed.and_then(|ties| with_dependencies(&data, ties)) {
+        data = changed.into();
+    }
+    let Some(raw) = Raw::parse(&data) else { return };
+    match name_in_data.then(|| with_name(raw, job_name(&info.frame))).flatten() {
+        Some(named) => map.raw("data", &named),
+        None => map.raw("data", &data),
+    }
+}
+
+fn put_timeline(map: &mut MapWriter<'_>, info: &JobInfo) {
+    let active =
+        info.active_ms.map(|at_ms| JobStep { state: JobState::Active, at_ms, error: None, attempt: None });
+    let buffer = map.name("timeline");
+    put_list_head(buffer, info.job.steps.len() + usize::from(active.is_some()));
+    for step in info.job.steps.iter().chain(&active) {
+        let mut entry = MapWriter::begin(buffer);
+        entry.text("state", state_name(step.state));
+        entry.int("timestamp", to_i64(step.at_ms));
+        if let Some(error) = &step.error {
+            entry.text("error", error);
+        }
+        if let Some(attempt) = step.attempt {
+            entry.int("attempt", i64::from(attempt));
+        }
+        entry.end();
+    }
+}
+
+/// Echoes a stored option, or writes a default if the producer did not set it.
+fn put_stored_option(
+    map: &mut MapWriter<'_>,
+    options: &Fields<'_>,
+    name: &str,
+    put_default: impl FnOnce(&mut BytesMut),
+) {
+    match options.raw(name) {
+        Some(raw) => map.raw(name, raw.bytes()),
+        None => put_default(map.name(name)),
+    }
+}
+
+/// Appends the DLQ entry of a failed job.
+pub(crate) fn put_dlq_entry(buffer: &mut BytesMut, info: &JobInfo, codec: &JobCodec) {
+    let job = &info.job;
+    let mut map = MapWriter::begin(buffer);
+    put_job(map.name("job"), info, JobDetail::Basic, codec);
+    let entered_ms = job.finished_ms.unwrap_or(job.created_ms);
+    map.int("enteredAt", to_i64(entered_ms));
+    let last = job.failures.last();
+    map.text("reason", failure_reason(info));
+    map.text_or_nil("error", last.and_then(|failure| failure.error.as_deref()));
+    let buffer = map.name("attempts");
+    put_list_head(buffer, job.failures.len());
+    for failure in &job.failures {
+        let mut entry = MapWriter::begin(buffer);
+        entry.int("attempt", i64::from(failure.attempt));
+        entry.int("startedAt", to_i64(failure.started_ms));
+        entry.int("failedAt", to_i64(failure.failed_ms));
+        entry.text("reason", reason(failure.reason));
+        entry.text_or_nil("error", failure.error.as_deref());
+        let duration_ms = match failure.reason {
+            JobReason::Discarded => 0,
+            _ => failure.failed_ms.saturating_sub(failure.started_ms),
+        };
+        entry.int("duration", to_i64(duration_ms));
+        entry.end();
+    }
+    map.int("retryCount", i64::from(job.revivals));
+    map.int_or_nil("lastRetryAt", job.revived_ms.map(to_i64));
+    map.int_or_nil("nextRetryAt", info.care.revival_ms(job).map(to_i64));
+    map.int_or_nil("expiresAt", info.care.removal_ms(job).map(to_i64));
+    map.end();
+}
+
+pub(crate) fn failure_reason(info: &JobInfo) -> &'static str {
+    info.job.failures.last().map_or("unknown", |failure| reason(failure.reason))
+}

@@ -1,0 +1,100 @@
+//! Job webhooks, which post job events to URLs that clients register.
+//!
+//! One task per vhost owns the webhooks. It executes their commands, persists them in the key-value store, and
+//! watches jobs while any of them is enabled. Delivery counters and undelivered events are not persisted.
+
+mod backlog;
+mod command;
+mod delivery;
+mod service;
+mod store;
+mod url;
+
+use framegate_broker::{Access, InternalQueue, Kind, Name, Principal};
+use serde::{Deserialize, Serialize};
+
+pub(crate) use command::{WebhookCommand, WebhookResult};
+pub(crate) use service::Webhooks;
+
+/// The queue in which 0.1.0 stored webhooks. Permissions on its name still govern the webhook commands.
+const LEGACY_QUEUE: &str = "framegate/webhooks/jobs";
+/// The events that a webhook can subscribe to.
+pub(crate) const EVENTS: [&str; 5] =
+    ["job.pushed", "job.started", "job.completed", "job.failed", "job.progress"];
+
+framegate_adaptor_api::inventory::submit! { InternalQueue::private(LEGACY_QUEUE) }
+
+/// A webhook. The field names are part of the storage format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Webhook {
+    pub(crate) id: String,
+    pub(crate) url: String,
+    pub(crate) events: Vec<String>,
+    /// Restricts events to one queue.
+    pub(crate) queue: Option<String>,
+    /// The HMAC signing key.
+    pub(crate) secret: Option<String>,
+    pub(crate) created_ms: u64,
+    pub(crate) enabled: bool,
+    /// `None` in records written by 0.1.0.
+    #[serde(default)]
+    pub(crate) owner: Option<Owner>,
+}
+
+/// The user who added a webhook.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Owner {
+    pub(crate) user: String,
+    /// The user's read permission at that time, which limits the queues whose events are sent.
+    pub(crate) read_pattern: String,
+}
+
+impl Webhook {
+    /// Whether the user may list, change and remove this webhook.
+    pub(crate) fn is_managed_by(&self, principal: &Principal, vhost: &Name) -> bool {
+        match (&self.owner, &self.queue) {
+            (Some(owner), _) => principal.may_manage(&owner.user),
+            // Without a recorded owner it belongs to the users who can read everything that it sends.
+            _ if principal.has_tag("administrator") || principal.read_pattern(vhost) == Some("") => true,
+            (None, Some(queue)) => Name::new(queue)
+                .is_ok_and(|queue| principal.check(Access::Read, Kind::Queue, &queue, vhost).is_ok()),
+            (None, None) => false,
+        }
+    }
+
+    /// The principal that events are checked against before they are sent.
+    fn reader(&self, vhost: &Name) -> Principal {
+        let pattern = self.owner.as_ref().map_or("", |owner| &owner.read_pattern);
+        Principal::reader(Name::from_static(LEGACY_QUEUE), vhost.clone(), pattern)
+    }
+
+    fn accepts(&self, event: &str, queue: &str) -> bool {
+        self.enabled
+            && self.events.iter().any(|filter| filter == event)
+            && self.queue.as_deref().is_none_or(|filter| filter == queue)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_webhook_without_an_owner_belongs_to_the_readers_of_its_queue() {
+        let stored =
+            r#"{"id":"1","url":"u","events":[],"queue":"a.q","secret":null,"created_ms":0,"enabled":true}"#;
+        let webhook: Webhook = serde_json::from_str(stored).unwrap();
+        let vhost = Name::from_static("/");
+        let managers = |webhook: &Webhook| {
+            ["", "^a", "^b"].map(|pattern| {
+                webhook.is_managed_by(
+                    &Principal::reader(Name::from_static("user"), vhost.clone(), pattern),
+                    &vhost,
+                )
+            })
+        };
+        assert_eq!(managers(&webhook), [true, true, false]);
+        assert_eq!(webhook.reader(&vhost).read_pattern("/"), Some(""));
+        assert_eq!(managers(&Webhook { queue: None, ..webhook }), [true, false, false]);
+    }
+}

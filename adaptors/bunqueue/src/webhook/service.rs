@@ -1,0 +1,322 @@
+//! The task that owns a vhost's webhooks: it executes their commands and fans out job events.
+//!
+//! Commands run in this task so that a client that disconnects cannot interrupt one between the store write and
+//! the update in memory.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use framegate_adaptor_api::webhook::{AddressFilter, Endpoint, HttpClient, Sink, owner_is_authorized};
+use framegate_adaptor_api::{Client, HttpContext};
+use framegate_broker::{
+    Access, BrokerError, Connection, Effect, JobEvent, JobReply, JobRequest, JobWatch, Kind, Name, Principal,
+    Reply, Request, RequestId,
+};
+use serde_json::{Value, json};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
+
+use super::backlog::{Backlog, VHOST_BYTES_MAX};
+use super::command::{WebhookCommand, WebhookReply, WebhookResult};
+use super::delivery::{DeliveryQueue, Notification};
+use super::store::WebhookStore;
+use super::url::url_error;
+use super::{LEGACY_QUEUE, Owner, Webhook};
+use crate::codec::JobCodec;
+use crate::commands::CommandError;
+use crate::events::{Audience, Hub};
+use crate::limits::{RECONNECT_DELAY, WEBHOOK_TIMEOUT, WEBHOOKS_MAX};
+use crate::metrics::Metrics;
+use crate::settings::Settings;
+use crate::shutdown::stopped;
+
+const CALLS_QUEUED_MAX: usize = 64;
+const NOT_FOUND: &str = "Webhook not found";
+
+struct Call {
+    principal: Principal,
+    command: WebhookCommand,
+    reply: oneshot::Sender<WebhookResult>,
+}
+
+/// A handle to the webhook task of a vhost.
+#[derive(Default)]
+pub(crate) struct Webhooks(OnceLock<mpsc::Sender<Call>>);
+
+impl Webhooks {
+    /// Spawns the task on the first call.
+    pub(crate) fn start(&self, context: &HttpContext, hub: &Arc<Hub>, metrics: &Arc<Metrics>) {
+        self.0.get_or_init(|| {
+            let (sender, calls) = mpsc::channel(CALLS_QUEUED_MAX);
+            tokio::spawn(Service::new(context.clone(), Arc::clone(hub), Arc::clone(metrics)).run(calls));
+            sender
+        });
+    }
+
+    /// Executes a command. When the future completes, the change is durable and applies to all later job events.
+    pub(crate) fn call(
+        &self,
+        principal: Principal,
+        command: WebhookCommand,
+    ) -> impl Future<Output = WebhookResult> + use<> {
+        let sender = self.0.get().cloned();
+        async move {
+            let sender = sender.ok_or("The webhook service is not running")?;
+            let (reply, result) = oneshot::channel();
+            sender.send(Call { principal, command, reply }).await.map_err(|_| BrokerError::Stopping)?;
+            result.await.map_err(|_| BrokerError::Stopping)?
+        }
+    }
+}
+
+struct Registration {
+    webhook: Webhook,
+    /// The owner's permissions at registration and at startup. An event must pass all of them.
+    readers: Vec<Principal>,
+    /// `None` while the webhook is suspended, because its owner has lost access or its URL is invalid.
+    deliveries: Option<DeliveryQueue>,
+}
+
+struct Service {
+    context: HttpContext,
+    client: Client,
+    store: WebhookStore,
+    codec: JobCodec,
+    address_filter: AddressFilter,
+    http: HttpClient,
+    hub: Arc<Hub>,
+    metrics: Arc<Metrics>,
+    backlog: Backlog,
+    /// Keyed by UUIDv7, and therefore in creation order.
+    webhooks: BTreeMap<String, Registration>,
+    is_watching: bool,
+}
+
+impl Service {
+    fn new(context: HttpContext, hub: Arc<Hub>, metrics: Arc<Metrics>) -> Self {
+        let address_filter = Settings::read(&context.settings).unwrap_or_default().address_filter();
+        let principal = Principal::internal(Name::from_static(LEGACY_QUEUE));
+        let client = Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() };
+        Self {
+            store: WebhookStore::new(client.clone()),
+            codec: JobCodec::new(&context.adaptors),
+            http: HttpClient::for_server(&context, address_filter.clone(), WEBHOOK_TIMEOUT),
+            context,
+            client,
+            address_filter,
+            hub,
+            metrics,
+            backlog: Backlog::new(VHOST_BYTES_MAX),
+            webhooks: BTreeMap::new(),
+            is_watching: false,
+        }
+    }
+
+    async fn run(mut self, mut calls: mpsc::Receiver<Call>) {
+        loop {
+            let result = tokio::select! {
+                () = stopped(self.context.stopping.clone()) => return,
+                result = self.serve(&mut calls) => result,
+            };
+            if let Err(error) = result {
+                tracing::warn!(%error, "job webhook service failed; retrying");
+                while let Ok(call) = calls.try_recv() {
+                    let _ = call.reply.send(Err(error.clone().into()));
+                }
+            }
+            sleep(RECONNECT_DELAY).await;
+        }
+    }
+
+    /// Loads the webhooks and serves them until the broker closes the connection.
+    async fn serve(&mut self, calls: &mut mpsc::Receiver<Call>) -> Result<(), BrokerError> {
+        let (connection, mut outbox) = self.client.connect("job webhooks")?;
+        for webhook in self.store.load().await? {
+            if !self.webhooks.contains_key(&webhook.id) {
+                self.restore(webhook);
+            }
+        }
+        self.is_watching = false;
+        self.update_watch(&connection).await?;
+        loop {
+            tokio::select! {
+                Some(call) = calls.recv() => {
+                    let result = self.execute(&call.principal, call.command).await;
+                    let watch_result = self.update_watch(&connection).await;
+                    let _ = call.reply.send(result);
+                    watch_result?;
+                }
+                effects = outbox.recv() => {
+                    let Some(effects) = effects else { return Ok(()) };
+                    self.on_effects(&connection, effects)?;
+                }
+            }
+        }
+    }
+
+    /// Watches jobs only while a webhook is enabled, because producing job events costs the broker CPU time.
+    async fn update_watch(&mut self, connection: &Connection) -> Result<(), BrokerError> {
+        let enabled = self.webhooks.values().filter(|entry| entry.webhook.enabled).count();
+        if self.is_watching != (enabled > 0) {
+            self.is_watching = enabled > 0;
+            let watch = JobRequest::Watch(self.is_watching.then(JobWatch::default));
+            connection.submit(vec![(RequestId(1), Request::Job(Box::new(watch)))]).await?;
+        }
+        self.metrics.set_webhook_counts(&self.client.vhost, self.webhooks.len(), enabled);
+        Ok(())
+    }
+
+    fn on_effects(&self, connection: &Connection, effects: Vec<Effect>) -> Result<(), BrokerError> {
+        let mut bytes = 0;
+        for effect in effects {
+            if let Effect::Reply(_, result) = effect
+                && let Reply::Job(JobReply::Event(event)) = result?
+            {
+                self.fan_out(&event);
+                bytes += event.window_bytes();
+            }
+        }
+        if bytes > 0 {
+            connection.written(bytes);
+        }
+        Ok(())
+    }
+
+    fn fan_out(&self, event: &JobEvent) {
+        let Some(notification) = Notification::new(&self.codec, &self.backlog, event).map(Arc::new) else {
+            return;
+        };
+        let may_read = |reader: &Principal| {
+            reader.check(Access::Read, Kind::Queue, &event.queue, &self.client.vhost).is_ok()
+        };
+        for Registration { webhook, readers, deliveries } in self.webhooks.values() {
+            if let Some(deliveries) = deliveries
+                && webhook.accepts(notification.event, &event.queue)
+                && readers.iter().all(may_read)
+            {
+                deliveries.push(&notification);
+            }
+        }
+    }
+
+    async fn execute(&mut self, principal: &Principal, command: WebhookCommand) -> WebhookResult {
+        match command {
+            WebhookCommand::Add { url, webhook } => match url_error(&url, &self.address_filter) {
+                Some(error) => Err(error.into()),
+                None => self.add(principal, *webhook?).await,
+            },
+            WebhookCommand::List => {
+                self.authorize(principal, Access::Read)?;
+                let visible = self
+                    .webhooks
+                    .values()
+                    .filter(|entry| entry.webhook.is_managed_by(principal, &self.client.vhost));
+                let stats = |entry: &Registration| {
+                    entry.deliveries.as_ref().map(DeliveryQueue::stats).unwrap_or_default()
+                };
+                Ok(WebhookReply::List(visible.map(|entry| (entry.webhook.clone(), stats(entry))).collect()))
+            }
+            WebhookCommand::Remove { id } => {
+                let webhook = self.find_for_update(principal, &id)?;
+                self.store.delete(&id).await?;
+                self.webhooks.remove(&id);
+                self.emit(&webhook, "webhook:removed", json!({"id": id}));
+                Ok(WebhookReply::Removed)
+            }
+            WebhookCommand::SetEnabled { id, enabled } => {
+                let webhook = Webhook { enabled, ..self.find_for_update(principal, &id)? };
+                self.store.put(&webhook).await?;
+                let event = if enabled { "webhook:enabled" } else { "webhook:disabled" };
+                self.emit(&webhook, event, json!({"webhookId": id}));
+                self.webhooks.entry(id).and_modify(|entry| entry.webhook = webhook);
+                Ok(WebhookReply::Updated)
+            }
+        }
+    }
+
+    async fn add(&mut self, principal: &Principal, mut webhook: Webhook) -> WebhookResult {
+        webhook.owner = Some(self.authorize_owner(principal, &webhook)?);
+        self.authorize(principal, Access::Read)?;
+        self.authorize(principal, Access::Write)?;
+        if self.webhooks.len() >= WEBHOOKS_MAX as usize {
+            return Err(format!("Too many webhooks (max {WEBHOOKS_MAX})").into());
+        }
+        self.store.put(&webhook).await?;
+        self.register(webhook.clone(), None, self.spawn_delivery(&webhook));
+        self.emit(
+            &webhook,
+            "webhook:added",
+            json!({"url": webhook.url, "events": webhook.events, "id": webhook.id}),
+        );
+        Ok(WebhookReply::Added(Box::new(webhook)))
+    }
+
+    fn register(
+        &mut self,
+        webhook: Webhook,
+        current_owner: Option<Principal>,
+        deliveries: Option<DeliveryQueue>,
+    ) {
+        let readers = current_owner.into_iter().chain([webhook.reader(&self.client.vhost)]).collect();
+        self.webhooks.insert(webhook.id.clone(), Registration { webhook, readers, deliveries });
+    }
+
+    fn spawn_delivery(&self, webhook: &Webhook) -> Option<DeliveryQueue> {
+        let endpoint = Endpoint::new(self.http.clone(), Sink::parse(&webhook.url, true).ok()?);
+        Some(DeliveryQueue::spawn(webhook.clone(), endpoint, Arc::clone(&self.hub)))
+    }
+
+    fn emit(&self, webhook: &Webhook, name: &'static str, data: Value) {
+        self.hub.emit_to(Audience::Webhook(Box::new(webhook.clone())), name, data);
+    }
+
+    fn find_for_update(&self, principal: &Principal, id: &str) -> Result<Webhook, CommandError> {
+        let webhook = &self.webhooks.get(id).ok_or(NOT_FOUND)?.webhook;
+        self.authorize(principal, Access::Read)?;
+        if !webhook.is_managed_by(principal, &self.client.vhost) {
+            return Err(NOT_FOUND.into());
+        }
+        self.authorize(principal, Access::Write)?;
+        Ok(webhook.clone())
+    }
+
+    /// Checks the user's permission patterns against the name that governs webhooks.
+    fn authorize(&self, principal: &Principal, access: Access) -> Result<(), BrokerError> {
+        // The same patterns apply to topics and queues, but a queue check always denies an internal name.
+        let mut result =
+            principal.check(access, Kind::Topic, &Name::from_static(LEGACY_QUEUE), &self.client.vhost);
+        if let Err(BrokerError::Forbidden { kind, .. }) = &mut result {
+            *kind = Kind::Queue;
+        }
+        result
+    }
+
+    /// Checks that the user may read the webhook's queue, and returns the owner record for that user.
+    fn authorize_owner(&self, principal: &Principal, webhook: &Webhook) -> Result<Owner, CommandError> {
+        let vhost = &self.client.vhost;
+        if let Some(queue) = &webhook.queue {
+            principal.check(Access::Read, Kind::Queue, &Name::new(queue)?, vhost)?;
+        }
+        let read_pattern = principal.read_pattern(vhost).ok_or("A webhook requires read permission")?;
+        Ok(Owner { user: principal.name().to_string(), read_pattern: read_pattern.to_owned() })
+    }
+
+    /// Registers a stored webhook, suspending it if its owner has been removed or has lost access.
+    fn restore(&mut self, webhook: Webhook) {
+        let current_owner = OnceLock::new();
+        let is_authorized = webhook.owner.as_ref().is_none_or(|owner| {
+            owner_is_authorized(&self.context, &owner.user, |principal| {
+                let has_access = self.authorize_owner(principal, &webhook).is_ok();
+                if has_access {
+                    current_owner.get_or_init(|| principal.clone());
+                }
+                has_access
+            })
+        });
+        if !is_authorized {
+            tracing::warn!(id = webhook.id, "suspending job webhook: its owner no longer has access");
+        }
+        let deliveries = if is_authorized { self.spawn_delivery(&webhook) } else { None };
+        self.register(webhook, current_owner.into_inner(), deliveries);
+    }
+}
