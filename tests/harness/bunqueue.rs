@@ -1,17 +1,18 @@
-//! A bunqueue client written from the description of its wire: MessagePack over TCP, blocking, one command after the other or
-//! pipelined. Shares no code with the server.
+//! A blocking bunqueue TCP client with optional pipelining. It does not use the server's codec.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use rmp::Marker;
+
 /// A MessagePack value as a client reads it.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     /// JavaScript's `undefined`: extension 0 with one zero byte.
     Absent,
-    /// nil
+    /// The nil value.
     Nil,
     /// A boolean.
     Bool(bool),
@@ -25,9 +26,9 @@ pub enum Value {
     Bytes(Vec<u8>),
     /// A list.
     List(Vec<Value>),
-    /// A map with text keys, in order.
+    /// A map with string keys, in wire order.
     Map(Vec<(String, Value)>),
-    /// Another extension.
+    /// Any other extension.
     Ext(i8, Vec<u8>),
 }
 
@@ -74,7 +75,7 @@ impl<T: Into<Value>> From<Vec<T>> for Value {
 }
 
 impl Value {
-    /// The value under a key; `Absent` when there is none.
+    /// Returns the value of a key, or `Absent`.
     #[must_use]
     pub fn get(&self, name: &str) -> &Self {
         match self {
@@ -85,7 +86,7 @@ impl Value {
         }
     }
 
-    /// An element of a list; `Absent` when there is none.
+    /// Returns an element of a list, or `Absent`.
     #[must_use]
     pub fn at(&self, index: usize) -> &Self {
         match self {
@@ -94,39 +95,39 @@ impl Value {
         }
     }
 
-    /// Its text.
+    /// Returns the string.
     ///
     /// # Panics
-    /// When it is none.
+    /// If the value is not a string.
     #[must_use]
     pub fn text(&self) -> &str {
         match self {
             Self::Text(text) => text,
-            other => panic!("text, not {other:?}"),
+            other => panic!("expected a string, got {other:?}"),
         }
     }
 
-    /// Its number.
+    /// Returns the number.
     ///
     /// # Panics
-    /// When it is none.
+    /// If the value is not a number.
     #[must_use]
     pub fn number(&self) -> f64 {
         match self {
             Self::Number(number) => *number,
-            other => panic!("a number, not {other:?}"),
+            other => panic!("expected a number, got {other:?}"),
         }
     }
 
-    /// Its elements.
+    /// Returns the elements.
     ///
     /// # Panics
-    /// When it is no list.
+    /// If the value is not a list.
     #[must_use]
     pub fn list(&self) -> &[Self] {
         match self {
             Self::List(values) => values,
-            other => panic!("a list, not {other:?}"),
+            other => panic!("expected a list, got {other:?}"),
         }
     }
 
@@ -134,114 +135,52 @@ impl Value {
     pub fn set(&mut self, name: &str, value: Value) {
         if let Self::Map(entries) = self {
             match entries.iter_mut().find(|(key, _)| key == name) {
-                Some((_, own)) => *own = value,
+                Some((_, existing)) => *existing = value,
                 None => entries.push((name.to_owned(), value)),
             }
         }
     }
 }
 
-/// Reads one value that takes all of `bytes`.
+/// Decodes exactly one value.
 ///
 /// # Errors
-/// What is wrong.
-pub fn decode(bytes: &[u8]) -> Result<Value, String> {
-    let mut reader = Reader(bytes);
-    let value = reader.value()?;
-    match reader.0 {
-        [] => Ok(value),
-        rest => Err(format!("{} bytes behind the value", rest.len())),
-    }
+/// If the input is malformed or has trailing bytes.
+pub fn decode(mut bytes: &[u8]) -> Result<Value, String> {
+    let value = read_value(&mut bytes).map_err(|error| error.to_string())?;
+    if bytes.is_empty() { Ok(value) } else { Err(format!("{} trailing bytes", bytes.len())) }
 }
 
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn take(&mut self, length: usize) -> Result<&'a [u8], String> {
-        let (head, tail) = self.0.split_at_checked(length).ok_or("the value is cut off")?;
-        self.0 = tail;
-        Ok(head)
-    }
-
-    fn number(&mut self, length: usize) -> Result<u64, String> {
-        Ok(self.take(length)?.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte)))
-    }
-
-    fn value(&mut self) -> Result<Value, String> {
-        let tag = self.take(1)?[0];
-        let small = usize::from(tag & 0x0F);
-        Ok(match tag {
-            0x00..=0x7F => Value::Number(f64::from(tag)),
-            0xE0..=0xFF => Value::Number(f64::from(tag as i8)),
-            0xC0 => Value::Nil,
-            0xC2 => Value::Bool(false),
-            0xC3 => Value::Bool(true),
-            0xCA => Value::Number(f64::from(f32::from_bits(self.number(4)? as u32))),
-            0xCB => Value::Number(f64::from_bits(self.number(8)?)),
-            0xCC => Value::Number(self.number(1)? as f64),
-            0xCD => Value::Number(self.number(2)? as f64),
-            0xCE => Value::Number(self.number(4)? as f64),
-            0xCF => Value::Big(i128::from(self.number(8)?)),
-            0xD0 => Value::Number(f64::from(self.number(1)? as i8)),
-            0xD1 => Value::Number(f64::from(self.number(2)? as i16)),
-            0xD2 => Value::Number(f64::from(self.number(4)? as i32)),
-            0xD3 => Value::Big(i128::from(self.number(8)? as i64)),
-            0xA0..=0xBF => self.text(usize::from(tag & 0x1F))?,
-            0xD9..=0xDB => {
-                let length = self.number(1 << (tag - 0xD9))? as usize;
-                self.text(length)?
-            }
-            0xC4..=0xC6 => {
-                let length = self.number(1 << (tag - 0xC4))? as usize;
-                Value::Bytes(self.take(length)?.to_vec())
-            }
-            0x90..=0x9F => self.list(small)?,
-            0xDC | 0xDD => {
-                let count = self.number(2 << (tag - 0xDC))? as usize;
-                self.list(count)?
-            }
-            0x80..=0x8F => self.map(small)?,
-            0xDE | 0xDF => {
-                let count = self.number(2 << (tag - 0xDE))? as usize;
-                self.map(count)?
-            }
-            0xD4..=0xD8 => self.ext(1 << (tag - 0xD4))?,
-            0xC7..=0xC9 => {
-                let length = self.number(1 << (tag - 0xC7))? as usize;
-                self.ext(length)?
-            }
-            0xC1 => return Err("0xC1 begins no value".to_owned()),
-        })
-    }
-
-    fn text(&mut self, length: usize) -> Result<Value, String> {
-        let bytes = self.take(length)?;
-        String::from_utf8(bytes.to_vec()).map(Value::Text).map_err(|error| error.to_string())
-    }
-
-    fn list(&mut self, count: usize) -> Result<Value, String> {
-        (0..count).map(|_| self.value()).collect::<Result<_, _>>().map(Value::List)
-    }
-
-    fn map(&mut self, count: usize) -> Result<Value, String> {
-        let mut entries = Vec::new();
-        for _ in 0..count {
-            match self.value()? {
-                Value::Text(key) => entries.push((key, self.value()?)),
-                other => return Err(format!("a key is {other:?}")),
-            }
+/// Walks containers itself, because an `rmpv` tree does not show whether an integer was encoded in 64 bits.
+fn read_value(input: &mut &[u8]) -> Result<Value, Box<dyn std::error::Error>> {
+    Ok(match Marker::from_u8(*input.first().ok_or("truncated value")?) {
+        Marker::Reserved => return Err("reserved marker 0xC1".into()),
+        Marker::U64 | Marker::I64 => Value::Big(rmp::decode::read_int(input)?),
+        Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
+            let count = rmp::decode::read_array_len(input)?;
+            Value::List((0..count).map(|_| read_value(input)).collect::<Result<_, _>>()?)
         }
-        Ok(Value::Map(entries))
-    }
-
-    fn ext(&mut self, length: usize) -> Result<Value, String> {
-        let kind = self.take(1)?[0] as i8;
-        let bytes = self.take(length)?;
-        Ok(if kind == 0 && bytes == [0] { Value::Absent } else { Value::Ext(kind, bytes.to_vec()) })
-    }
+        Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
+            let mut entries = Vec::new();
+            for _ in 0..rmp::decode::read_map_len(input)? {
+                let Value::Text(key) = read_value(input)? else { return Err("key is not a string".into()) };
+                entries.push((key, read_value(input)?));
+            }
+            Value::Map(entries)
+        }
+        _ => match rmpv::decode::read_value(input)? {
+            rmpv::Value::Nil => Value::Nil,
+            rmpv::Value::Boolean(flag) => Value::Bool(flag),
+            rmpv::Value::String(text) => Value::Text(text.into_str().ok_or("invalid UTF-8")?),
+            rmpv::Value::Binary(bytes) => Value::Bytes(bytes),
+            rmpv::Value::Ext(0, bytes) if bytes == [0] => Value::Absent,
+            rmpv::Value::Ext(kind, bytes) => Value::Ext(kind, bytes),
+            number => Value::Number(number.as_f64().ok_or("expected a number")?),
+        },
+    })
 }
 
-/// The bytes of a value, in long forms: a server must take any.
+/// Encodes a value. Lengths deliberately use the 32-bit formats, because a server must accept any encoding.
 #[must_use]
 pub fn encode(value: &Value) -> Vec<u8> {
     let mut out = Vec::new();
@@ -250,53 +189,48 @@ pub fn encode(value: &Value) -> Vec<u8> {
 }
 
 fn put(value: &Value, out: &mut Vec<u8>) {
-    let sized = |tag: u8, length: usize, out: &mut Vec<u8>| {
-        out.push(tag);
+    let sized = |marker: Marker, length: usize, out: &mut Vec<u8>| {
+        out.push(marker.to_u8());
         out.extend_from_slice(&u32::try_from(length).expect("length fits").to_be_bytes());
     };
+    let scalar = |value, out: &mut Vec<u8>| rmpv::encode::write_value(out, &value).expect("write to a Vec");
     match value {
-        Value::Absent => out.extend_from_slice(&[0xD4, 0, 0]),
-        Value::Nil => out.push(0xC0),
-        Value::Bool(flag) => out.push(if *flag { 0xC3 } else { 0xC2 }),
+        Value::Absent => scalar(rmpv::Value::Ext(0, vec![0]), out),
+        Value::Nil => scalar(rmpv::Value::Nil, out),
+        Value::Bool(flag) => scalar((*flag).into(), out),
         Value::Number(number) if number.fract() == 0.0 && (0.0..128.0).contains(number) => {
-            out.push(*number as u8);
+            scalar((*number as u8).into(), out);
         }
-        Value::Number(number) => {
-            out.push(0xCB);
-            out.extend_from_slice(&number.to_be_bytes());
-        }
-        Value::Big(number) => {
-            out.push(0xD3);
-            out.extend_from_slice(&(*number as i64).to_be_bytes());
-        }
+        Value::Number(number) => scalar((*number).into(), out),
+        Value::Big(number) => rmp::encode::write_i64(out, *number as i64).expect("write to a Vec"),
         Value::Text(text) => {
-            sized(0xDB, text.len(), out);
+            sized(Marker::Str32, text.len(), out);
             out.extend_from_slice(text.as_bytes());
         }
         Value::Bytes(bytes) => {
-            sized(0xC6, bytes.len(), out);
+            sized(Marker::Bin32, bytes.len(), out);
             out.extend_from_slice(bytes);
         }
         Value::List(values) => {
-            sized(0xDD, values.len(), out);
+            sized(Marker::Array32, values.len(), out);
             values.iter().for_each(|value| put(value, out));
         }
         Value::Map(entries) => {
-            sized(0xDF, entries.len(), out);
+            sized(Marker::Map32, entries.len(), out);
             for (key, value) in entries {
                 put(&Value::Text(key.clone()), out);
                 put(value, out);
             }
         }
         Value::Ext(kind, bytes) => {
-            sized(0xC9, bytes.len(), out);
+            sized(Marker::Ext32, bytes.len(), out);
             out.push(*kind as u8);
             out.extend_from_slice(bytes);
         }
     }
 }
 
-/// One connection.
+/// A client connection.
 pub struct Bunqueue {
     socket: TcpStream,
     next_request: u64,
@@ -305,19 +239,19 @@ pub struct Bunqueue {
 }
 
 impl Bunqueue {
-    /// Connects.
+    /// Connects to `address`.
     ///
     /// # Panics
-    /// When it cannot.
+    /// If the connection fails.
     #[must_use]
     pub fn connect(address: &str) -> Self {
         Self::try_connect(address).expect("bunqueue connects")
     }
 
-    /// Connects.
+    /// Connects to `address`.
     ///
     /// # Errors
-    /// When it cannot.
+    /// If the connection fails.
     pub fn try_connect(address: &str) -> io::Result<Self> {
         let socket = TcpStream::connect(address)?;
         socket.set_read_timeout(Some(Duration::from_secs(30)))?;
@@ -325,10 +259,10 @@ impl Bunqueue {
         Ok(Self { socket, next_request: 0, events: VecDeque::new(), replies: VecDeque::new() })
     }
 
-    /// One command and its reply; nothing else may be under way.
+    /// Sends a command and returns its reply. No other command may be in flight.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn try_call(&mut self, cmd: &str, fields: Value) -> io::Result<Value> {
         self.try_send(cmd, fields)?;
         self.try_next_reply()
@@ -339,18 +273,18 @@ impl Bunqueue {
         &mut self.socket
     }
 
-    /// Sends a command and gives its `reqId`.
+    /// Sends a command and returns its `reqId`.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn send(&mut self, cmd: &str, fields: Value) -> String {
         self.try_send(cmd, fields).expect("command sent")
     }
 
-    /// The same.
+    /// Sends a command and returns its `reqId`.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn try_send(&mut self, cmd: &str, fields: Value) -> io::Result<String> {
         self.next_request += 1;
         let id = self.next_request.to_string();
@@ -365,17 +299,17 @@ impl Bunqueue {
     /// Writes one length-prefixed payload.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn write_packet(&mut self, payload: &[u8]) -> io::Result<()> {
         let mut bytes = u32::try_from(payload.len()).expect("length fits").to_be_bytes().to_vec();
         bytes.extend_from_slice(payload);
         self.socket.write_all(&bytes)
     }
 
-    /// Reads one packet: its payload.
+    /// Reads one packet and returns its payload.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn read_packet(&mut self) -> io::Result<Vec<u8>> {
         let mut length = [0; 4];
         self.socket.read_exact(&mut length)?;
@@ -389,18 +323,18 @@ impl Bunqueue {
         decode(&payload).map_err(io::Error::other)
     }
 
-    /// The next reply, whosever it is.
+    /// Returns the next reply to any command.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn next_reply(&mut self) -> Value {
         self.try_next_reply().expect("a reply")
     }
 
-    /// The next reply, whosever it is.
+    /// Returns the next reply to any command.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn try_next_reply(&mut self) -> io::Result<Value> {
         if let Some(reply) = self.replies.pop_front() {
             return Ok(reply);
@@ -414,19 +348,19 @@ impl Bunqueue {
         }
     }
 
-    /// The reply to one command; others are kept.
+    /// Returns the reply to request `id`, buffering other replies.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn reply(&mut self, id: &str) -> Value {
-        let is_own = |reply: &Value| *reply.get("reqId") == Value::from(id);
-        if let Some(at) = self.replies.iter().position(is_own) {
+        let is_match = |reply: &Value| *reply.get("reqId") == Value::from(id);
+        if let Some(at) = self.replies.iter().position(is_match) {
             return self.replies.remove(at).expect("found");
         }
         let mut others = std::mem::take(&mut self.replies);
         loop {
             let reply = self.next_reply();
-            if is_own(&reply) {
+            if is_match(&reply) {
                 self.replies = others;
                 return reply;
             }
@@ -434,36 +368,36 @@ impl Bunqueue {
         }
     }
 
-    /// One command and its reply.
+    /// Sends a command and returns its reply.
     pub fn call<const N: usize>(&mut self, cmd: &str, fields: [(&str, Value); N]) -> Value {
         let id = self.send(cmd, map(fields));
         self.reply(&id)
     }
 
-    /// One command that must succeed.
+    /// Sends a command and returns its reply.
     ///
     /// # Panics
-    /// When it does not.
+    /// If the command fails.
     pub fn ok<const N: usize>(&mut self, cmd: &str, fields: [(&str, Value); N]) -> Value {
         let reply = self.call(cmd, fields);
         assert_eq!(*reply.get("ok"), Value::Bool(true), "{cmd}: {reply:?}");
         reply
     }
 
-    /// One command that must fail; gives the error.
+    /// Sends a command and returns its error message.
     ///
     /// # Panics
-    /// When it succeeds.
+    /// If the command succeeds.
     pub fn fails<const N: usize>(&mut self, cmd: &str, fields: [(&str, Value); N]) -> String {
         let reply = self.call(cmd, fields);
         assert_eq!(*reply.get("ok"), Value::Bool(false), "{cmd}: {reply:?}");
         reply.get("error").text().to_owned()
     }
 
-    /// The next event.
+    /// Returns the next event, buffering replies.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn event(&mut self) -> Value {
         loop {
             if let Some(event) = self.events.pop_front() {

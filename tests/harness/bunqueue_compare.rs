@@ -1,20 +1,21 @@
-//! Compares a server's replies with recorded ones. What may differ is what must differ: each generated id and token is a symbol,
-//! whose value is free once and fixed from then on, both ways; each time lies in the interval in which it can have been taken,
-//! and stays what it was while the recorded one does. Everything else is equal, where a field that is `undefined` equals one
-//! that is not there.
+//! Compares a server's replies with replies recorded from bunqueue.
+//!
+//! Generated ids and tokens may differ, but must map one-to-one to the recorded ones. A timestamp must lie in
+//! the interval in which the server could have produced it, and must not change unless the recorded one does.
+//! Everything else must be equal. An `undefined` field equals a missing one.
 
 use std::collections::HashMap;
 
 use crate::bunqueue::Value;
 
-/// Times of the recording; smaller ones were given by a request.
+/// The range of timestamps generated during the recording. Smaller values came from a request.
 const RECORDED_MS: std::ops::Range<f64> = 1_790_000_000_000.0..1_900_000_000_000.0;
-/// Fields that lie ahead.
-const AHEAD: [&str; 4] = ["runAt", "nextRun", "nextRetryAt", "expiresAt"];
-/// Slack of a time ahead, in ms, beside half of how far it is ahead (retries are jittered by as much).
-const AHEAD_SLACK_MS: f64 = 1500.0;
-/// Numbers that no two runs share: only that they are numbers, and not negative.
-const NOISE: [&str; 8] = [
+/// Fields that hold a future time.
+const FUTURE_TIMES: [&str; 4] = ["runAt", "nextRun", "nextRetryAt", "expiresAt"];
+/// Tolerance for a future time, in addition to the retry jitter of 50 %.
+const FUTURE_SLACK_MS: f64 = 1500.0;
+/// Measurements that differ between runs and only need to be non-negative.
+const MEASUREMENTS: [&str; 8] = [
     "uptime",
     "pushPerSec",
     "pullPerSec",
@@ -24,38 +25,38 @@ const NOISE: [&str; 8] = [
     "sqliteSizeMb",
     "activeConnections",
 ];
-/// Times that are left, in ms: at most what was recorded and a second more, and not less than by that much.
-const LEFT: [&str; 2] = ["rateLimitTtl", "ttl"];
-/// Slack of those.
-const LEFT_SLACK_MS: f64 = 5000.0;
-/// Slack of how long an attempt took.
-const DURATION_SLACK_MS: f64 = 50.0;
-/// Bytes of an id: `01234567-89ab-7cde-8f01-23456789abcd`.
+/// Fields that hold a remaining time in ms.
+const REMAINING_TIMES: [&str; 2] = ["rateLimitTtl", "ttl"];
+/// How much of a remaining time may have elapsed during the recording.
+const RECORDED_ELAPSED_MS: f64 = 5000.0;
+/// How much of a recorded attempt's duration may be latency, which a faster replay does not have.
+const RECORDED_LATENCY_MS: f64 = 50.0;
+/// The length of a hyphenated UUID.
 const ID_BYTES: usize = 36;
 
-/// When a request was sent and its reply read, in ms since 1970.
+/// The time span of an exchange, in Unix ms.
 #[derive(Debug, Clone, Copy)]
 pub struct Interval {
-    /// Before it was sent.
+    /// The time before the request was sent.
     pub sent_ms: f64,
-    /// After the reply was read.
+    /// The time after the reply was read.
     pub received_ms: f64,
 }
 
-/// What is known from the replies so far.
+/// Tracks ids and timestamps across the replies of one replay.
 #[derive(Debug, Default, Clone)]
 pub struct Comparer {
-    /// Recorded id to the server's.
-    there: HashMap<String, String>,
-    /// And back.
-    back: HashMap<String, String>,
-    /// Recorded and own time of a field of an object.
+    /// Maps recorded ids to the server's ids.
+    to_actual: HashMap<String, String>,
+    /// Maps the server's ids to recorded ids.
+    to_recorded: HashMap<String, String>,
+    /// The recorded and the actual timestamp, by object and field.
     times: HashMap<String, (f64, f64)>,
-    /// When an id was first in a request or reply.
+    /// When each id first appeared in a request or reply.
     first_seen: HashMap<String, f64>,
-    /// The job that the request named.
-    asked: Option<String>,
-    /// The latest past time that was recorded.
+    /// The job id in the current request.
+    requested_job: Option<String>,
+    /// The latest recorded timestamp that is not a future time.
     recorded_now: f64,
 }
 
@@ -75,14 +76,14 @@ impl Comparer {
 
     /// Notes the ids of a request that is about to be sent.
     pub fn sending(&mut self, request: &Value, sent_ms: f64) {
-        self.note_ids(request, sent_ms);
-        self.asked = match request.get("id") {
+        self.track_ids(request, sent_ms);
+        self.requested_job = match request.get("id") {
             Value::Text(id) => Some(id.clone()),
             _ => None,
         };
     }
 
-    /// When the recording began, where its first replies say nothing of the past; ms since 1970.
+    /// Sets the start time of a recording whose first replies contain only future times.
     pub fn began(&mut self, recorded_ms: f64) {
         self.recorded_now = recorded_ms;
     }
@@ -91,30 +92,30 @@ impl Comparer {
     ///
     /// # Errors
     /// The first difference, with its path.
-    pub fn reply(&mut self, recorded: &Value, own: &Value, interval: Interval) -> Result<(), String> {
-        self.note_ids(own, interval.sent_ms);
+    pub fn reply(&mut self, recorded: &Value, actual: &Value, interval: Interval) -> Result<(), String> {
+        self.track_ids(actual, interval.sent_ms);
         self.recorded_now = latest(recorded, "", self.recorded_now);
-        self.value("reply", "", "", recorded, own, interval)
+        self.value("reply", "", "", recorded, actual, interval)
     }
 
     fn translate(&self, text: &str) -> String {
         let mut out = String::new();
         for part in parts(text) {
             out.push_str(match part {
-                Part::Id(id) => self.there.get(id).map_or(id, String::as_str),
+                Part::Id(id) => self.to_actual.get(id).map_or(id, String::as_str),
                 Part::Text(text) => text,
             });
         }
         out
     }
 
-    fn note_ids(&mut self, value: &Value, at_ms: f64) {
+    fn track_ids(&mut self, value: &Value, at_ms: f64) {
         match value {
             Value::Text(text) if text.len() <= 64 => {
                 self.first_seen.entry(text.clone()).or_insert(at_ms);
             }
-            Value::List(values) => values.iter().for_each(|value| self.note_ids(value, at_ms)),
-            Value::Map(entries) => entries.iter().for_each(|(_, value)| self.note_ids(value, at_ms)),
+            Value::List(values) => values.iter().for_each(|value| self.track_ids(value, at_ms)),
+            Value::Map(entries) => entries.iter().for_each(|(_, value)| self.track_ids(value, at_ms)),
             _ => {}
         }
     }
@@ -125,11 +126,11 @@ impl Comparer {
         name: &str,
         owner: &str,
         recorded: &Value,
-        own: &Value,
+        actual: &Value,
         interval: Interval,
     ) -> Result<(), String> {
-        let differ = || Err(format!("{path}: {own:?} where {recorded:?} was recorded"));
-        match (recorded, own) {
+        let mismatch = || Err(format!("{path}: {actual:?} where {recorded:?} was recorded"));
+        match (recorded, actual) {
             (_, Value::Big(_)) => Err(format!("{path}: a 64-bit integer, which clients cannot read")),
             (Value::Text(a), Value::Text(b)) => self.text(path, a, b),
             (Value::Number(a), Value::Number(b)) => self.number(path, name, owner, *a, *b, interval),
@@ -150,15 +151,16 @@ impl Comparer {
                 Ok(())
             }
             (Value::Map(a), Value::Map(b)) => {
-                let own_id = ["id", "jobId", "name"].map(|key| recorded.get(key));
-                let id = own_id.into_iter().chain([recorded.get("job").get("id")]).find_map(|id| match id {
-                    Value::Text(id) => Some(id.clone()),
-                    _ => None,
-                });
+                let object_id = ["id", "jobId", "name"].map(|key| recorded.get(key));
+                let id =
+                    object_id.into_iter().chain([recorded.get("job").get("id")]).find_map(|id| match id {
+                        Value::Text(id) => Some(id.clone()),
+                        _ => None,
+                    });
                 let owner = id.unwrap_or_else(|| format!("{owner}\n{name}"));
                 for (key, a) in a.iter().filter(|(key, value)| *value != Value::Absent && key != "_state") {
-                    let own_key = self.key(path, key)?;
-                    let b = own.get(&own_key);
+                    let actual_key = self.key(path, key)?;
+                    let b = actual.get(&actual_key);
                     self.value(&format!("{path}.{key}"), key, &owner, a, b, interval)?;
                 }
                 let expected =
@@ -169,15 +171,15 @@ impl Comparer {
                 }
             }
             (a, b) if a == b => Ok(()),
-            _ => differ(),
+            _ => mismatch(),
         }
     }
 
-    /// The server's spelling of a recorded key, which may hold an id that was seen before.
+    /// Translates a recorded key. Any id in it must have appeared before.
     fn key(&self, path: &str, key: &str) -> Result<String, String> {
         for part in parts(key) {
             if let Part::Id(id) = part
-                && !self.there.contains_key(id)
+                && !self.to_actual.contains_key(id)
             {
                 return Err(format!("{path}.{key}: {id} was not seen before"));
             }
@@ -185,31 +187,34 @@ impl Comparer {
         Ok(self.translate(key))
     }
 
-    fn text(&mut self, path: &str, recorded: &str, own: &str) -> Result<(), String> {
-        let (a, b) = (parts(recorded), parts(own));
-        let differ = || Err(format!("{path}: '{own}' where '{recorded}' was recorded"));
+    fn text(&mut self, path: &str, recorded: &str, actual: &str) -> Result<(), String> {
+        let (a, b) = (parts(recorded), parts(actual));
+        let mismatch = || Err(format!("{path}: '{actual}' where '{recorded}' was recorded"));
         if a.len() != b.len() {
-            return differ();
+            return mismatch();
         }
         for (a, b) in a.into_iter().zip(b) {
             match (a, b) {
                 (Part::Text(a), Part::Text(b)) if a == b => {}
                 (Part::Id(a), Part::Id(b)) => {
-                    let known = (self.there.get(a).map(String::as_str), self.back.get(b).map(String::as_str));
+                    let known = (
+                        self.to_actual.get(a).map(String::as_str),
+                        self.to_recorded.get(b).map(String::as_str),
+                    );
                     match known {
                         (None, None) => {
-                            self.there.insert(a.to_owned(), b.to_owned());
-                            self.back.insert(b.to_owned(), a.to_owned());
+                            self.to_actual.insert(a.to_owned(), b.to_owned());
+                            self.to_recorded.insert(b.to_owned(), a.to_owned());
                         }
-                        (Some(there), Some(back)) if there == b && back == a => {}
-                        (there, back) => {
+                        (Some(to_actual), Some(to_recorded)) if to_actual == b && to_recorded == a => {}
+                        (to_actual, to_recorded) => {
                             return Err(format!(
-                                "{path}: {a} is {there:?} elsewhere, {b} is {back:?}, here they meet"
+                                "{path}: {a} cannot map to {b}: they already map to {to_actual:?} and {to_recorded:?}"
                             ));
                         }
                     }
                 }
-                _ => return differ(),
+                _ => return mismatch(),
             }
         }
         Ok(())
@@ -221,59 +226,72 @@ impl Comparer {
         name: &str,
         owner: &str,
         recorded: f64,
-        own: f64,
+        actual: f64,
         interval: Interval,
     ) -> Result<(), String> {
-        let differ = |why: &str| Err(format!("{path}: {own} where {recorded} was recorded{why}"));
-        if own == recorded && !RECORDED_MS.contains(&recorded) || recorded.is_nan() && own.is_nan() {
+        let mismatch = |detail: &str| Err(format!("{path}: {actual} where {recorded} was recorded{detail}"));
+        if actual == recorded && !RECORDED_MS.contains(&recorded) || recorded.is_nan() && actual.is_nan() {
             return Ok(());
         }
-        if NOISE.contains(&name) {
-            return if own >= 0.0 { Ok(()) } else { differ("") };
-        }
-        if name == "duration" && (own - recorded).abs() <= DURATION_SLACK_MS && own >= 0.0 {
-            return Ok(());
-        }
-        if LEFT.contains(&name) && recorded > LEFT_SLACK_MS && own > 0.0 {
-            return if (own - recorded).abs() <= LEFT_SLACK_MS { Ok(()) } else { differ(" as time left") };
-        }
-        if !RECORDED_MS.contains(&recorded) {
-            return differ("");
-        }
-        if own.fract() != 0.0 {
-            return differ(", a time in whole ms");
-        }
-        let fact = format!("{owner}/{name}");
-        if let Some((then, own_then)) = self.times.get(&fact)
-            && *then == recorded
-            // lines and steps written in one ms there may have been written in two here
-            && (*own_then == own || name != "timestamp")
-        {
-            return if *own_then == own { Ok(()) } else { differ(&format!(", which was {own_then} before")) };
+        if MEASUREMENTS.contains(&name) {
+            return if actual >= 0.0 { Ok(()) } else { mismatch("") };
         }
         let id = owner.split('\n').next().unwrap_or_default();
-        let own_id = self.translate(id);
-        let asked = self.asked.as_ref().and_then(|id| self.first_seen.get(id));
-        let from_ms = self.first_seen.get(&own_id).or(asked).copied().unwrap_or(interval.sent_ms);
-        let ahead_ms = if AHEAD.contains(&name) { (recorded - self.recorded_now).max(0.0) } else { 0.0 };
+        let object_id = self.translate(id);
+        let requested_job = self.requested_job.as_ref().and_then(|id| self.first_seen.get(id));
+        let from_ms = self.first_seen.get(&object_id).or(requested_job).copied().unwrap_or(interval.sent_ms);
+        let within = |low: f64, high: f64| {
+            if (low..=high).contains(&actual) {
+                Ok(())
+            } else {
+                mismatch(&format!(", outside {low} to {high}"))
+            }
+        };
+        // The extra millisecond allows for the rounding of both clocks.
+        let elapsed_since = |start_ms: f64| interval.received_ms - start_ms + 1.0;
+        if name == "duration" && path.contains(".attempts[") {
+            return within((recorded - RECORDED_LATENCY_MS).max(0.0), elapsed_since(from_ms));
+        }
+        if REMAINING_TIMES.contains(&name) && recorded > RECORDED_ELAPSED_MS && actual > 0.0 {
+            let replay_start_ms = self.first_seen.values().copied().fold(interval.sent_ms, f64::min);
+            return within(recorded - elapsed_since(replay_start_ms), recorded + RECORDED_ELAPSED_MS);
+        }
+        if !RECORDED_MS.contains(&recorded) {
+            return mismatch("");
+        }
+        if actual.fract() != 0.0 {
+            return mismatch(", expected an integer timestamp");
+        }
+        let field_key = format!("{owner}/{name}");
+        if let Some((previous_recorded, previous_actual)) = self.times.get(&field_key)
+            && *previous_recorded == recorded
+            // Entries recorded within one millisecond may span two in the replay.
+            && (*previous_actual == actual || name != "timestamp")
+        {
+            return if *previous_actual == actual {
+                Ok(())
+            } else {
+                mismatch(&format!(", which was {previous_actual} before"))
+            };
+        }
+        let ahead_ms =
+            if FUTURE_TIMES.contains(&name) { (recorded - self.recorded_now).max(0.0) } else { 0.0 };
         let (low, high) = if ahead_ms > 0.0 {
-            let slack = ahead_ms.min(4000.0) * 0.5 + AHEAD_SLACK_MS;
-            (interval.sent_ms + ahead_ms - slack, interval.received_ms + ahead_ms + slack)
+            let slack = ahead_ms.min(4000.0) * 0.5 + FUTURE_SLACK_MS;
+            (from_ms + ahead_ms - slack, interval.received_ms + ahead_ms + slack)
         } else {
             (from_ms, interval.received_ms)
         };
-        if own < low.floor() || own > high.ceil() {
-            return differ(&format!(", outside {low} to {high}"));
-        }
-        self.times.insert(fact, (recorded, own));
+        within(low.floor(), high.ceil())?;
+        self.times.insert(field_key, (recorded, actual));
         Ok(())
     }
 }
 
-/// The latest time in a value that is not one ahead.
+/// Returns the latest timestamp in `value`, ignoring future times.
 fn latest(value: &Value, name: &str, so_far: f64) -> f64 {
     match value {
-        Value::Number(number) if RECORDED_MS.contains(number) && !AHEAD.contains(&name) => {
+        Value::Number(number) if RECORDED_MS.contains(number) && !FUTURE_TIMES.contains(&name) => {
             so_far.max(*number)
         }
         Value::List(values) => values.iter().fold(so_far, |so_far, value| latest(value, name, so_far)),
@@ -288,7 +306,7 @@ enum Part<'a> {
     Text(&'a str),
 }
 
-/// Text cut at the ids in it.
+/// Splits a string into ids and the text between them.
 fn parts(text: &str) -> Vec<Part<'_>> {
     let mut parts = Vec::new();
     let (mut from, mut at) = (0, 0);
@@ -311,7 +329,7 @@ fn parts(text: &str) -> Vec<Part<'_>> {
     parts
 }
 
-/// A UUID of version 7 as text.
+/// Returns whether `text` is a version 7 UUID.
 fn is_id(text: &str) -> bool {
     text.bytes().enumerate().all(|(at, byte)| match at {
         8 | 13 | 18 | 23 => byte == b'-',

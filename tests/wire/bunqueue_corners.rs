@@ -1,10 +1,10 @@
-//! Corners of bunqueue's commands in which programs depend on the original, found by sending random commands to both servers.
+//! Edge cases of bunqueue commands, found by differential testing against bunqueue.
 
 use harness::bunqueue::{Bunqueue, Value, map};
 
 use crate::bunqueue_limits::{push, started};
 
-/// Takes the next job under a lock; gives its token.
+/// Pulls the next job with a lock and returns its token.
 fn pull(client: &mut Bunqueue) -> Value {
     client.ok("PULL", [("queue", "q".into()), ("owner", "w".into())]).get("token").clone()
 }
@@ -14,19 +14,21 @@ fn state(client: &mut Bunqueue, id: &str) -> String {
 }
 
 #[test]
-fn job_with_a_timeout_of_nothing_may_take_as_long_as_it_likes() {
+fn zero_timeout_means_no_timeout() {
     let (_gateway, mut client) = started();
     push(&mut client, "long", [("timeout", 0.into())]);
     push(&mut client, "short", [("timeout", 1.into()), ("maxAttempts", 1.into())]);
     let token = pull(&mut client);
     pull(&mut client);
-    harness::wait_until("the other one's end", || (state(&mut client, "short") == "failed").then_some(()));
+    harness::wait_until("the short job times out", || {
+        (state(&mut client, "short") == "failed").then_some(())
+    });
     assert_eq!(state(&mut client, "long"), "active");
     client.ok("ACK", [("id", "long".into()), ("token", token)]);
 }
 
 #[test]
-fn job_that_is_gone_does_not_cost_the_others_of_a_batch_their_completion() {
+fn batch_ack_skips_finished_jobs() {
     let (_gateway, mut client) = started();
     push(&mut client, "a", []);
     push(&mut client, "b", []);
@@ -40,20 +42,20 @@ fn job_that_is_gone_does_not_cost_the_others_of_a_batch_their_completion() {
 }
 
 #[test]
-fn second_word_on_a_failed_attempt_is_ignored() {
+fn settling_a_failed_attempt_again_is_ignored() {
     let (_gateway, mut client) = started();
-    push(&mut client, "a", []);
-    let held = [("id", "a".into()), ("token", pull(&mut client))];
-    client.ok("FAIL", held.clone());
+    push(&mut client, "a", [("backoff", 3_600_000.into())]);
+    let lock = [("id", "a".into()), ("token", pull(&mut client))];
+    client.ok("FAIL", lock.clone());
     for command in ["FAIL", "ACK"] {
-        let reply = client.ok(command, held.clone());
+        let reply = client.ok(command, lock.clone());
         assert_eq!(reply.get("data").get("reason").text(), "already-finalized");
     }
     assert_eq!(state(&mut client, "a"), "delayed");
 }
 
 #[test]
-fn lock_is_extended_for_whoever_knows_the_job() {
+fn lock_can_be_extended_without_a_token() {
     let (_gateway, mut client) = started();
     push(&mut client, "a", []);
     let extend = [("id", "a".into()), ("duration", 60_000.into())];
@@ -63,26 +65,26 @@ fn lock_is_extended_for_whoever_knows_the_job() {
 }
 
 #[test]
-fn clean_of_a_state_that_there_is_not_removes_nothing() {
+fn clean_with_an_unknown_state_removes_nothing() {
     let (_gateway, mut client) = started();
     push(&mut client, "a", []);
-    for (word, count) in [("wating", 0), ("waiting-children", 0), ("active", 0), ("wait", 1)] {
-        let clean = [("queue", "q".into()), ("grace", 0.into()), ("state", word.into())];
-        assert_eq!(client.ok("Clean", clean).get("count").number(), f64::from(count), "{word}");
+    for (state_name, count) in [("wating", 0), ("waiting-children", 0), ("active", 0), ("wait", 1)] {
+        let clean = [("queue", "q".into()), ("grace", 0.into()), ("state", state_name.into())];
+        assert_eq!(client.ok("Clean", clean).get("count").number(), f64::from(count), "{state_name}");
     }
     push(&mut client, "b", []);
     let states = vec!["completed", "failed"].into();
     let clean = [("queue", "q".into()), ("grace", 0.into()), ("state", states)];
-    assert_eq!(client.ok("Clean", clean).get("count").number(), 0.0, "several");
-    assert_eq!(client.ok("Clean", [("queue", "q".into())]).get("count").number(), 0.0, "of no age");
+    assert_eq!(client.ok("Clean", clean).get("count").number(), 0.0, "a list of states");
+    assert_eq!(client.ok("Clean", [("queue", "q".into())]).get("count").number(), 0.0, "no grace period");
 }
 
 #[test]
-fn job_may_depend_on_one_that_was_removed_when_it_was_done() {
+fn job_can_depend_on_a_job_removed_on_completion() {
     let (_gateway, mut client) = started();
     push(&mut client, "first", [("removeOnComplete", true.into())]);
     let token = pull(&mut client);
-    // what an outcome says cannot have it kept
+    // An ACK cannot override the job's `removeOnComplete`.
     client.ok("ACK", [("id", "first".into()), ("token", token), ("removeOnComplete", false.into())]);
     assert_eq!(state(&mut client, "first"), "unknown");
     push(&mut client, "second", [("dependsOn", vec!["first"].into())]);
@@ -90,7 +92,7 @@ fn job_may_depend_on_one_that_was_removed_when_it_was_done() {
 }
 
 #[test]
-fn given_id_is_free_again_when_its_job_has_ended() {
+fn custom_id_is_released_when_the_job_finishes() {
     let (_gateway, mut client) = started();
     push(&mut client, "a", []);
     let by_id = [("customId", "a".into())];
@@ -102,7 +104,7 @@ fn given_id_is_free_again_when_its_job_has_ended() {
 }
 
 #[test]
-fn job_does_not_replace_the_one_that_it_depends_on() {
+fn job_cannot_replace_its_dependency() {
     let (_gateway, mut client) = started();
     push(&mut client, "first", [("uniqueKey", "k".into())]);
     let replacing = [
@@ -118,7 +120,7 @@ fn job_does_not_replace_the_one_that_it_depends_on() {
 }
 
 #[test]
-fn job_of_a_queue_that_goes_on_is_not_listed_as_paused() {
+fn jobs_are_listed_as_paused_only_in_a_paused_queue() {
     let (_gateway, mut client) = started();
     push(&mut client, "a", []);
     let listed = |client: &mut Bunqueue, states: Value| {
@@ -131,30 +133,30 @@ fn job_of_a_queue_that_goes_on_is_not_listed_as_paused() {
 }
 
 #[test]
-fn numbers_are_taken_for_ids_keys_and_owners() {
+fn numeric_ids_keys_and_owners_are_accepted() {
     let (_gateway, mut client) = started();
     let job = [("queue", "q".into()), ("jobId", 123.into()), ("uniqueKey", 7.into())];
     assert_eq!(client.ok("PUSH", job).get("id").text(), "123");
     assert_eq!(client.ok("GetJob", [("id", 123.into())]).get("job").get("uniqueKey").text(), "7");
-    let again = [("queue", "q".into()), ("uniqueKey", 7.into())];
-    assert_eq!(client.ok("PUSH", again).get("id").text(), "123", "the key is held");
+    let duplicate = [("queue", "q".into()), ("uniqueKey", 7.into())];
+    assert_eq!(client.ok("PUSH", duplicate).get("id").text(), "123", "the key is held");
     let pulled = client.ok("PULL", [("queue", "q".into()), ("owner", 1.into())]);
     client.ok("ACK", [("id", 123.into()), ("token", pulled.get("token").clone())]);
     assert_eq!(state(&mut client, "123"), "completed");
 }
 
 #[test]
-fn job_that_is_found_by_its_given_id_says_why_it_failed() {
+fn lookup_by_custom_id_includes_the_failure_reason() {
     let (_gateway, mut client) = started();
     push(&mut client, "a", []);
     let token = pull(&mut client);
     client.ok("FAIL", [("id", "a".into()), ("token", token), ("error", "boom".into())]);
-    let found = client.ok("GetJobByCustomId", [("customId", "a".into())]);
-    assert_eq!(found.get("job").get("failedReason").text(), "boom");
+    let reply = client.ok("GetJobByCustomId", [("customId", "a".into())]);
+    assert_eq!(reply.get("job").get("failedReason").text(), "boom");
 }
 
 #[test]
-fn errors_and_lines_of_a_log_that_are_no_text_are_kept_as_json() {
+fn non_string_errors_and_logs_are_stored_as_json() {
     let (_gateway, mut client) = started();
     push(&mut client, "a", []);
     let token = pull(&mut client);
@@ -166,21 +168,21 @@ fn errors_and_lines_of_a_log_that_are_no_text_are_kept_as_json() {
 }
 
 #[test]
-fn only_jobs_that_were_completed_by_then_run_again() {
+fn retry_completed_honours_the_timestamp() {
     let (_gateway, mut client) = started();
     push(&mut client, "a", []);
     let token = pull(&mut client);
     client.ok("ACK", [("id", "a".into()), ("token", token)]);
-    let ended = client.ok("GetJob", [("id", "a".into())]).get("job").get("completedAt").number();
-    let mut again = |until: f64| {
+    let completed_at = client.ok("GetJob", [("id", "a".into())]).get("job").get("completedAt").number();
+    let mut retry_until = |until: f64| {
         let retry = [("queue", "q".into()), ("timestamp", Value::Number(until))];
         client.ok("RetryCompleted", retry).get("count").number()
     };
-    assert_eq!([again(ended - 1.0), again(ended)], [0.0, 1.0]);
+    assert_eq!([retry_until(completed_at - 1.0), retry_until(completed_at)], [0.0, 1.0]);
 }
 
 #[test]
-fn list_of_dead_jobs_is_as_short_as_was_asked_beside_a_filter_too() {
+fn dlq_count_applies_together_with_a_filter() {
     let (_gateway, mut client) = started();
     for id in ["a", "b"] {
         push(&mut client, id, []);
@@ -192,7 +194,7 @@ fn list_of_dead_jobs_is_as_short_as_was_asked_beside_a_filter_too() {
 }
 
 #[test]
-fn queue_that_was_obliterated_has_no_limits() {
+fn obliterate_clears_queue_limits() {
     let (_gateway, mut client) = started();
     let queue = ("queue", Value::from("q"));
     client.ok("SetConcurrency", [queue.clone(), ("limit", 1.into())]);

@@ -1,5 +1,4 @@
-//! What bunqueue's clients are told of all jobs: figures that add up, history that survives, events kept for who comes again, dead jobs by
-//! filter, and jobs that repeat.
+//! Job statistics and history, event retention, DLQ filters and repeating jobs.
 
 use harness::Gateway;
 use harness::bunqueue::{Bunqueue, Value, map};
@@ -21,7 +20,7 @@ fn complete(client: &mut Bunqueue, id: &str) {
     client.ok("ACK", [("id", id.into())]);
 }
 
-fn die(client: &mut Bunqueue, id: &str) {
+fn fail(client: &mut Bunqueue, id: &str) {
     push(client, id);
     client.ok("PULL", [("queue", "q".into())]);
     client.ok("FAIL", [("id", id.into()), ("error", "no".into())]);
@@ -32,22 +31,22 @@ fn numbers(value: &Value, names: &[&str]) -> Vec<f64> {
 }
 
 #[test]
-fn figures_add_up_and_history_survives_a_restart() {
+fn stats_are_consistent_and_history_survives_a_restart() {
     let mut gateway = Gateway::start();
     let mut jobs = client(&gateway);
     ["a", "b", "c"].into_iter().for_each(|id| complete(&mut jobs, id));
-    die(&mut jobs, "d");
+    fail(&mut jobs, "d");
     ["e", "f"].into_iter().for_each(|id| push(&mut jobs, id));
-    // a web hook is kept as a job, and is none
+    // Webhooks must not be counted as jobs.
     jobs.ok("AddWebhook", [("url", "https://example.com/".into()), ("events", vec!["job.progress"].into())]);
     let stats = jobs.ok("Stats", []);
-    let shown = numbers(stats.get("stats"), &["waiting", "active", "delayed", "dlq", "completed", "failed"]);
-    assert_eq!(shown, [2.0, 0.0, 0.0, 1.0, 3.0, 1.0]);
+    let values = numbers(stats.get("stats"), &["waiting", "active", "delayed", "dlq", "completed", "failed"]);
+    assert_eq!(values, [2.0, 0.0, 0.0, 1.0, 3.0, 1.0]);
     assert!(stats.get("stats").get("pushPerSec").number() > 0.0);
     let metrics = jobs.ok("Metrics", []);
-    let shown =
+    let values =
         numbers(metrics.get("metrics"), &["totalPushed", "totalPulled", "totalCompleted", "totalFailed"]);
-    assert_eq!(shown, [6.0, 4.0, 3.0, 1.0]);
+    assert_eq!(values, [6.0, 4.0, 3.0, 1.0]);
     assert!(metrics.get("metrics").get("memoryUsageMb").number() > 1.0);
     let text = jobs.ok("Prometheus", []).get("data").get("metrics").text().to_owned();
     for line in [
@@ -55,7 +54,7 @@ fn figures_add_up_and_history_survives_a_restart() {
         "bunqueue_jobs_completed_total 3",
         "bunqueue_queue_jobs_dlq{queue=\"q\"} 1",
     ] {
-        assert!(text.lines().any(|own| own == line), "{line} is in {text}");
+        assert!(text.lines().any(|actual| actual == line), "{line} is missing from {text}");
     }
     gateway.terminate();
     assert!(gateway.wait().success());
@@ -106,7 +105,7 @@ fn trimmed_events_are_counted_once() {
 fn dead_jobs_are_filtered() {
     let gateway = Gateway::start();
     let mut jobs = client(&gateway);
-    ["a", "b", "c", "d"].into_iter().for_each(|id| die(&mut jobs, id));
+    ["a", "b", "c", "d"].into_iter().for_each(|id| fail(&mut jobs, id));
     push(&mut jobs, "e");
     jobs.ok("Discard", [("id", "e".into())]);
     let mut listed = |filter: Value| {
@@ -131,7 +130,7 @@ fn dead_jobs_are_filtered() {
 }
 
 #[test]
-fn job_that_repeats_is_followed_by_the_next_until_its_limit() {
+fn repeating_job_runs_until_its_limit() {
     let gateway = Gateway::start();
     let mut jobs = client(&gateway);
     let repeat = map([("every", 50.into()), ("limit", 2.into()), ("jobId", "own".into())]);
@@ -143,7 +142,7 @@ fn job_that_repeats_is_followed_by_the_next_until_its_limit() {
         let job = reply.get("job");
         assert_eq!(job.get("repeat").get("count").number() as usize, round);
         assert_eq!(job.get("repeat").get("jobId").text(), "own");
-        assert_eq!(job.get("data").number() as usize, round.min(1) + 1, "data of the next one");
+        assert_eq!(job.get("data").number() as usize, round.min(1) + 1, "Update applies to the successor");
         seen.push(job.get("id").text().to_owned());
         jobs.ok("ACK", [("id", job.get("id").clone())]);
         if round == 0 {
@@ -151,13 +150,13 @@ fn job_that_repeats_is_followed_by_the_next_until_its_limit() {
         }
     }
     seen.dedup();
-    assert_eq!((seen.len(), &seen[0]), (3, &first), "each is a job of its own");
+    assert_eq!((seen.len(), &seen[0]), (3, &first), "each run has a new id");
     let counts = jobs.ok("GetJobCounts", [("queue", "q".into())]);
     assert_eq!(numbers(counts.get("counts"), &["completed", "delayed", "waiting"]), [3.0, 0.0, 0.0]);
 }
 
 #[test]
-fn slow_watcher_hears_everything_in_order() {
+fn slow_subscriber_receives_all_events_in_order() {
     let gateway = Gateway::start();
     let (mut watcher, mut jobs) = (client(&gateway), client(&gateway));
     watcher.ok("SubscribeEvents", [("queue", "q".into())]);

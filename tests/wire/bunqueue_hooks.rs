@@ -1,11 +1,13 @@
-//! Web hooks of jobs: what a receiver gets, when it is tried again, and that nothing inside is reached.
+//! Job webhooks: payloads, signatures, retries and SSRF protection.
 
 use harness::bunqueue::{Bunqueue, Value, map};
 use harness::receiver::{Reaction, Receiver};
 use harness::{Gateway, Options, wait_until};
 
-/// Web hooks may be sent to this machine.
-const HERE: &str = "[protocols.bunqueue.webhooks]\nallow_addresses = [\"127.0.0.0/8\"]\n";
+use crate::bunqueue_replay::TOKENS;
+
+/// Allows webhooks to loopback addresses.
+const ALLOW_LOOPBACK: &str = "[protocols.bunqueue.webhooks]\nallow_addresses = [\"127.0.0.0/8\"]\n";
 
 fn client(gateway: &Gateway) -> Bunqueue {
     Bunqueue::connect(&gateway.address("bunqueue"))
@@ -20,58 +22,57 @@ fn add(client: &mut Bunqueue, receiver: &Receiver, events: &[&str]) -> String {
         ("secret", "s3cr3t".into()),
     ];
     let id = client.ok("AddWebhook", fields).get("data").get("webhookId").text().to_owned();
-    // the task that posts hears of it a moment later
-    wait_until("the web hook counts", || {
+    wait_until("the webhook is enabled", || {
         let text = client.ok("Prometheus", []).get("data").get("metrics").text().to_owned();
         text.contains("\nbunqueue_webhooks_enabled 1\n").then_some(())
     });
     id
 }
 
-fn work(client: &mut Bunqueue, queue: &str, id: &str) {
+fn complete_job(client: &mut Bunqueue, queue: &str, id: &str) {
     client.ok("PUSH", [("queue", queue.into()), ("jobId", id.into()), ("data", map([("n", 7.into())]))]);
     client.ok("PULL", [("queue", queue.into())]);
     client.ok("ACK", [("id", id.into()), ("result", map([("ok", true.into())]))]);
 }
 
-fn shown(client: &mut Bunqueue, id: &str) -> Value {
+fn find_webhook(client: &mut Bunqueue, id: &str) -> Value {
     let reply = client.ok("ListWebhooks", []);
-    let all = reply.get("data").get("webhooks").list();
-    all.iter().find(|hook| hook.get("id").text() == id).cloned().unwrap_or(Value::Nil)
+    let webhooks = reply.get("data").get("webhooks").list();
+    webhooks.iter().find(|hook| hook.get("id").text() == id).cloned().unwrap_or(Value::Nil)
 }
 
 #[test]
-fn receiver_gets_signed_events_of_its_queue_and_its_kinds() {
-    let gateway = Gateway::start_with(Options::default().config(HERE));
+fn receiver_gets_signed_events_matching_its_filter() {
+    let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
     let (mut jobs, receiver) = (client(&gateway), Receiver::start());
     let id = add(&mut jobs, &receiver, &["job.completed", "job.failed"]);
-    work(&mut jobs, "other", "not this one");
-    work(&mut jobs, "q", "j1");
-    let asked = receiver.post();
-    let body = asked.json();
+    complete_job(&mut jobs, "other", "not this one");
+    complete_job(&mut jobs, "q", "j1");
+    let request = receiver.post();
+    let body = request.json();
     assert_eq!((body["event"].as_str(), body["jobId"].as_str()), (Some("job.completed"), Some("j1")));
     assert_eq!((&body["queue"], &body["data"]["ok"]), (&"q".into(), &true.into()));
-    assert_eq!(asked.header("x-webhook-event"), "job.completed");
-    assert_eq!(asked.header("x-webhook-timestamp"), body["timestamp"].to_string());
-    assert_eq!(asked.header("x-webhook-signature"), hmac(b"s3cr3t", &asked.body));
+    assert_eq!(request.header("x-webhook-event"), "job.completed");
+    assert_eq!(request.header("x-webhook-timestamp"), body["timestamp"].to_string());
+    assert_eq!(request.header("x-webhook-signature"), hmac(b"s3cr3t", &request.body));
     wait_until("the success is counted", || {
-        (shown(&mut jobs, &id).get("successCount").number() == 1.0).then_some(())
+        (find_webhook(&mut jobs, &id).get("successCount").number() == 1.0).then_some(())
     });
-    assert!(shown(&mut jobs, &id).get("lastTriggered").number() > 1e12);
-    // kept over a restart, and nothing is sent while it is disabled
+    assert!(find_webhook(&mut jobs, &id).get("lastTriggered").number() > 1e12);
+    // The webhook survives a restart and can still be disabled and removed.
     let gateway = gateway.kill_and_restart();
     let mut jobs = client(&gateway);
     jobs.ok("SetWebhookEnabled", [("id", id.as_str().into()), ("enabled", false.into())]);
-    assert_eq!(*shown(&mut jobs, &id).get("enabled"), false.into());
+    assert_eq!(*find_webhook(&mut jobs, &id).get("enabled"), false.into());
     jobs.ok("RemoveWebhook", [("webhookId", id.as_str().into())]);
-    assert_eq!(shown(&mut jobs, &id), Value::Nil);
+    assert_eq!(find_webhook(&mut jobs, &id), Value::Nil);
     let queues = jobs.ok("ListQueues", []);
     assert!(queues.get("queues").list().iter().all(|name| !name.text().contains("webhook")), "{queues:?}");
 }
 
 #[test]
-fn what_fails_is_sent_again_and_given_up_after_three_attempts() {
-    let gateway = Gateway::start_with(Options::default().config(HERE));
+fn failed_delivery_is_attempted_three_times() {
+    let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
     let receiver = Receiver::with(|_| Reaction::status(500));
     let mut jobs = client(&gateway);
     let id = add(&mut jobs, &receiver, &["job.pushed"]);
@@ -79,13 +80,13 @@ fn what_fails_is_sent_again_and_given_up_after_three_attempts() {
     let bodies: Vec<Vec<u8>> = (0..3).map(|_| receiver.post().body).collect();
     assert!(bodies.iter().all(|body| *body == bodies[0]), "the same event");
     wait_until("the failure is counted", || {
-        (shown(&mut jobs, &id).get("failureCount").number() == 1.0).then_some(())
+        (find_webhook(&mut jobs, &id).get("failureCount").number() == 1.0).then_some(())
     });
     assert_eq!(receiver.asked().len(), 3);
 }
 
 #[test]
-fn nothing_inside_is_reached_when_nothing_is_allowed() {
+fn non_public_addresses_are_rejected_by_default() {
     let gateway = Gateway::start();
     let mut jobs = client(&gateway);
     let mut refused = |url: &str| {
@@ -96,7 +97,51 @@ fn nothing_inside_is_reached_when_nothing_is_allowed() {
     assert_eq!(refused(""), "Webhook URL is required");
 }
 
-/// HMAC-SHA256 in hexadecimal digits, from its definition.
+#[test]
+fn pipelined_changes_apply_in_order_and_survive_a_kill() {
+    let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
+    let (mut jobs, receiver) = (client(&gateway), Receiver::start());
+    let removed = add(&mut jobs, &receiver, &["job.failed"]);
+    jobs.send("RemoveWebhook", map([("webhookId", removed.as_str().into())]));
+    let request =
+        jobs.send("AddWebhook", map([("url", receiver.url().into()), ("events", vec!["job.pushed"].into())]));
+    jobs.send("PUSH", map([("queue", "q".into()), ("jobId", "j".into())]));
+    assert_eq!(receiver.post().json()["jobId"], "j");
+    let id = jobs.reply(&request).get("data").get("webhookId").clone();
+    jobs.ok("SetWebhookEnabled", [("id", id.clone()), ("enabled", false.into())]);
+
+    let gateway = gateway.kill_and_restart();
+    let mut jobs = client(&gateway);
+    assert_eq!(find_webhook(&mut jobs, &removed), Value::Nil);
+    assert_eq!(*find_webhook(&mut jobs, id.text()).get("enabled"), false.into());
+}
+
+#[test]
+fn webhook_is_suspended_while_its_owner_cannot_read_the_queue() {
+    let options = |read: &str| {
+        let token = TOKENS.replace(r#"read = ".*""#, &format!("read = '{read}'"));
+        Options::default().config(&format!("{ALLOW_LOOPBACK}{token}"))
+    };
+    let log_in = |gateway: &Gateway| {
+        let mut jobs = client(gateway);
+        jobs.ok("Auth", [("token", "secret-two".into())]);
+        // The reply shows that the stored webhooks have been loaded.
+        jobs.ok("ListWebhooks", []);
+        jobs
+    };
+    let (gateway, receiver) = (Gateway::start_with(options(".*")), Receiver::start());
+    add(&mut log_in(&gateway), &receiver, &["job.pushed"]);
+
+    let gateway = gateway.kill_and_restart_with(options("framegate/webhooks/jobs"));
+    log_in(&gateway).ok("PUSH", [("queue", "q".into()), ("jobId", "hidden".into())]);
+    wait_until("the warning", || gateway.log().contains("suspending job webhook").then_some(()));
+
+    let gateway = gateway.kill_and_restart_with(options(".*"));
+    log_in(&gateway).ok("PUSH", [("queue", "q".into()), ("jobId", "visible".into())]);
+    assert_eq!(receiver.post().json()["jobId"], "visible");
+}
+
+/// Computes a hex HMAC-SHA256 independently of the server's library.
 fn hmac(key: &[u8], text: &[u8]) -> String {
     use sha2::{Digest, Sha256};
     let pad = |with: u8| (0..64).map(|at| key.get(at).copied().unwrap_or(0) ^ with).collect::<Vec<u8>>();

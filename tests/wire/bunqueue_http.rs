@@ -1,4 +1,4 @@
-//! bunqueue over HTTP: what was recorded at the real server, sent to this one in the same order, and what hostile clients send.
+//! The bunqueue HTTP API: recorded exchanges, invalid requests and long polls.
 
 use harness::bunqueue::Value;
 use harness::bunqueue_compare::{Comparer, Interval};
@@ -6,14 +6,14 @@ use harness::http::{Response, request};
 use harness::{Gateway, Options, http};
 use serde_json::json;
 
-use crate::bunqueue_replay::{Better, TOKENS, now_ms, same_shape, series, without};
+use crate::bunqueue_replay::{Deviation, TOKENS, now_ms, same_shape, series, without};
 
 const RECORDED: &str = include_str!("../vectors/bunqueue/20-http.json");
 
-/// The token of the recording.
+/// The token used in the HTTP recording.
 const OTHER_TOKEN: &str = "secret-one";
 
-/// JSON as the comparer knows values.
+/// Converts JSON to the comparer's value type.
 pub(crate) fn value(json: &serde_json::Value) -> Value {
     match json {
         serde_json::Value::Null => Value::Nil,
@@ -27,7 +27,7 @@ pub(crate) fn value(json: &serde_json::Value) -> Value {
     }
 }
 
-/// And back.
+/// The inverse of `value`.
 fn json_of(value: &Value) -> serde_json::Value {
     match value {
         Value::Bool(flag) => json!(flag),
@@ -40,10 +40,10 @@ fn json_of(value: &Value) -> serde_json::Value {
     }
 }
 
-/// Where this server answers something else, and why.
-fn better(name: &str) -> Option<Better> {
+/// Lists the deliberate differences from the recording.
+fn deviation(name: &str) -> Option<Deviation> {
     match name {
-        // the recording's server had queues and jobs of other recordings
+        // The recorded server also held queues and jobs from other recordings.
         "health"
         | "list_queues"
         | "queues_summary"
@@ -55,15 +55,15 @@ fn better(name: &str) -> Option<Better> {
         | "gc"
         | "auth_health_open"
         | "auth_stats_ok"
-        | "auth_prometheus_open" => Some(Better::Shape),
-        // its figures were left out of the recording
-        "heapstats" => Some(Better::Skip),
-        // what failed before the job was retried is listed too
-        "dlq" | "dlq_page" => Some(Better::Success),
-        // a moment that was not told of before
-        "dlq_stats" => Some(Better::But(&["oldestEntry", "newestEntry"])),
-        // counts of workers that are gone go with them
-        "worker_list" => Some(Better::But(&["totalProcessed", "totalFailed", "uptime"])),
+        | "auth_prometheus_open" => Some(Deviation::Shape),
+        // The recording omits the values.
+        "heapstats" => Some(Deviation::Skip),
+        // Failures from before the retry are listed too.
+        "dlq" | "dlq_page" => Some(Deviation::Success),
+        // The comparer has no earlier reply to bound these timestamps with.
+        "dlq_stats" => Some(Deviation::Except(&["oldestEntry", "newestEntry"])),
+        // Totals exclude unregistered workers.
+        "worker_list" => Some(Deviation::Except(&["totalProcessed", "totalFailed", "uptime"])),
         _ => None,
     }
 }
@@ -71,52 +71,61 @@ fn better(name: &str) -> Option<Better> {
 fn compare(
     comparer: &mut Comparer,
     entry: &serde_json::Value,
-    own: &Response,
+    actual: &Response,
     interval: Interval,
 ) -> Result<(), String> {
-    if own.status != entry["status"] {
-        return Err(format!("status {} where {} was recorded: {}", own.status, entry["status"], own.text()));
+    if actual.status != entry["status"] {
+        return Err(format!(
+            "status {} where {} was recorded: {}",
+            actual.status,
+            entry["status"],
+            actual.text()
+        ));
     }
     for (name, recorded) in entry["response_headers"].as_object().expect("headers") {
-        let (own, recorded) = (own.header(name), recorded.as_str());
-        if own != recorded {
-            return Err(format!("{name}: {own:?} where {recorded:?} was recorded"));
+        let (actual, recorded) = (actual.header(name), recorded.as_str());
+        if actual != recorded {
+            return Err(format!("{name}: {actual:?} where {recorded:?} was recorded"));
         }
     }
-    let better = better(entry["name"].as_str().expect("a name"));
+    let deviation = deviation(entry["name"].as_str().expect("a name"));
     let recorded = &entry["response_json"];
     if recorded.is_null() {
-        let recorded = entry["response_text"].as_str().expect("a text");
-        return match better {
-            // the recording is cut somewhere
-            Some(Better::Shape) => {
+        let recorded = entry["response_text"].as_str().expect("a string");
+        return match deviation {
+            // The recorded text is truncated.
+            Some(Deviation::Shape) => {
                 let recorded = series(recorded);
-                let (_, whole) = recorded.split_last().expect("series");
-                let own = own.text();
-                if series(&own).starts_with(whole) { Ok(()) } else { Err(format!("{:?}", series(&own))) }
+                let (_, complete) = recorded.split_last().expect("series");
+                let actual = actual.text();
+                if series(&actual).starts_with(complete) {
+                    Ok(())
+                } else {
+                    Err(format!("{:?}", series(&actual)))
+                }
             }
-            _ if own.text() == recorded => Ok(()),
-            _ => Err(format!("{:?} where {recorded:?} was recorded", own.text())),
+            _ if actual.text() == recorded => Ok(()),
+            _ => Err(format!("{:?} where {recorded:?} was recorded", actual.text())),
         };
     }
-    let (recorded, own) = (value(recorded), value(&own.json()));
-    match better {
-        None => comparer.reply(&recorded, &own, interval),
-        Some(Better::But(names)) => {
-            comparer.reply(&without(&recorded, names), &without(&own, names), interval)
+    let (recorded, actual) = (value(recorded), value(&actual.json()));
+    match deviation {
+        None => comparer.reply(&recorded, &actual, interval),
+        Some(Deviation::Except(names)) => {
+            comparer.reply(&without(&recorded, names), &without(&actual, names), interval)
         }
-        Some(Better::Shape) => same_shape("reply", &recorded, &own),
-        Some(Better::Success) if *own.get("ok") != Value::Bool(true) => Err(format!("{own:?}")),
+        Some(Deviation::Shape) => same_shape("reply", &recorded, &actual),
+        Some(Deviation::Success) if *actual.get("ok") != Value::Bool(true) => Err(format!("{actual:?}")),
         Some(_) => Ok(()),
     }
 }
 
 #[test]
-fn recorded_requests_are_answered_as_by_the_real_server() {
+fn responses_match_the_recording() {
     let open = Gateway::start();
     let closed = Gateway::start_with(Options::default().config(&TOKENS.replace("secret-two", OTHER_TOKEN)));
     let mut comparer = Comparer::default();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let entries: serde_json::Value = serde_json::from_str(RECORDED).expect("JSON");
     let entries = entries.as_array().expect("a list");
     for entry in entries {
@@ -133,26 +142,32 @@ fn recorded_requests_are_answered_as_by_the_real_server() {
         let headers: Vec<(&str, &str)> =
             headers.map(|(name, value)| (name.as_str(), value.as_str().expect("text"))).collect();
         let sent_ms = now_ms();
-        // as over TCP, where the job is a field
+        // The comparer expects the job id in a field, as in TCP requests.
         let job = path.split('/').skip_while(|part| *part != "jobs").nth(1).unwrap_or_default();
         comparer.sending(&value(&json!({"id": job})), sent_ms);
         let method = recorded["method"].as_str().expect("a method");
-        let own = request(&gateway.address("bunqueue-http"), method, &path, &headers, body.as_bytes());
+        let actual = request(&gateway.address("bunqueue-http"), method, &path, &headers, body.as_bytes());
         let interval = Interval { sent_ms, received_ms: now_ms() };
-        if let Err(why) = compare(&mut comparer, entry, &own, interval) {
-            wrong.push(format!("{name}: {why}"));
+        if let Err(mismatch) = compare(&mut comparer, entry, &actual, interval) {
+            mismatches.push(format!("{name}: {mismatch}"));
         }
     }
-    assert!(wrong.is_empty(), "{} of {} differ:\n{}", wrong.len(), entries.len(), wrong.join("\n"));
+    assert!(
+        mismatches.is_empty(),
+        "{} of {} differ:\n{}",
+        mismatches.len(),
+        entries.len(),
+        mismatches.join("\n")
+    );
     assert!(entries.len() > 100);
 }
 
 #[test]
-fn what_is_wrong_is_answered_and_harms_nobody() {
+fn invalid_requests_are_rejected() {
     let gateway = Gateway::start_with(Options::default().config("[http]\nbody_bytes_max = 2000\n"));
     let address = gateway.address("bunqueue-http");
     let deep = format!("{}{}", "[".repeat(900), "]".repeat(900));
-    let many = format!("/queues/{}/jobs", "a".repeat(300));
+    let long_path = format!("/queues/{}/jobs", "a".repeat(300));
     let cases: [(&str, &str, &str, u16, &str); 19] = [
         ("POST", "/queues/q/jobs", "", 400, "Invalid JSON body"),
         ("POST", "/queues/q/jobs", "{\"data\":", 400, "Invalid JSON body"),
@@ -166,7 +181,7 @@ fn what_is_wrong_is_answered_and_harms_nobody() {
             400,
             "Job name must be a non-empty string of at most 256 characters",
         ),
-        ("POST", &many, "{}", 400, "Queue name too long (max 256 characters)"),
+        ("POST", &long_path, "{}", 400, "Queue name too long (max 256 characters)"),
         ("POST", "/queues/%FF%00/jobs", "{}", 400, "Queue name contains invalid characters"),
         ("POST", "/queues/q/jobs/bulk", "{\"jobs\":5}", 400, "jobs must be an array"),
         ("POST", "/jobs/ack-batch", "[]", 400, "Invalid JSON body"),
@@ -181,23 +196,26 @@ fn what_is_wrong_is_answered_and_harms_nobody() {
         ("TRACE", "/queues", "", 404, "Not found"),
     ];
     for (method, path, body, status, error) in cases {
-        let answer = request(&address, method, path, &[], body.as_bytes());
+        let response = request(&address, method, path, &[], body.as_bytes());
         assert_eq!(
-            (answer.status, answer.json()),
+            (response.status, response.json()),
             (status, json!({"ok": false, "error": error})),
             "{method} {path}"
         );
     }
     let long = format!("{{\"data\":\"{}\"}}", "x".repeat(2000));
     assert_eq!(request(&address, "POST", "/queues/q/jobs", &[], long.as_bytes()).status, 413);
-    let page =
+    let status_for_origin =
         |origin: &str| request(&address, "POST", "/queues/q/jobs", &[("Origin", origin)], b"{}").status;
-    assert_eq!((page("https://page.example"), page(&format!("http://{address}"))), (403, 200));
+    assert_eq!(
+        (status_for_origin("https://page.example"), status_for_origin(&format!("http://{address}"))),
+        (403, 200)
+    );
     assert_eq!(request(&address, "GET", "/ping", &[], b"").status, 200);
 }
 
 #[test]
-fn members_of_a_wrong_kind_are_refused_and_not_passed_over() {
+fn fields_of_the_wrong_type_are_rejected() {
     let gateway = Gateway::start();
     let address = gateway.address("bunqueue-http");
     for (path, body, status, error) in [
@@ -217,34 +235,39 @@ fn members_of_a_wrong_kind_are_refused_and_not_passed_over() {
         ),
         ("/jobs/1/fail", json!({"stack": "at f"}), 400, "stack must be an array"),
         ("/jobs/1/fail", json!({"stack": [1]}), 400, "stack must be an array of strings"),
-        // more jobs than were meant would be removed
+        // Ignoring this field could remove more jobs than intended.
         ("/queues/q/clean", json!({"grace": "5000"}), 200, "grace must be a number"),
     ] {
-        let answer = request(&address, "POST", path, &[], body.to_string().as_bytes());
-        assert_eq!((answer.status, answer.json()), (status, json!({"ok": false, "error": error})), "{body}");
+        let response = request(&address, "POST", path, &[], body.to_string().as_bytes());
+        assert_eq!(
+            (response.status, response.json()),
+            (status, json!({"ok": false, "error": error})),
+            "{body}"
+        );
     }
     let empty = json!({"uniqueKey": null, "repeat": null, "lifo": {"count": 5}}).to_string();
     assert_eq!(request(&address, "POST", "/queues/q/jobs", &[], empty.as_bytes()).status, 200);
 }
 
 #[test]
-fn a_pull_waits_for_a_job_and_ends_with_its_client() {
+fn long_poll_waits_for_a_job_and_ends_on_disconnect() {
     let gateway = Gateway::start();
     let address = gateway.address("bunqueue-http");
-    // its head is there at once; whoever goes takes nothing with them
-    drop(http::open(&address, "GET", "/queues/q/jobs?timeout=60000", &[], b"").expect("an answer"));
-    let waiting = http::open(&address, "GET", "/queues/q/jobs?timeout=60000", &[], b"").expect("an answer");
+    // Headers are sent immediately. A client that disconnects must not be given the job.
+    drop(http::open(&address, "GET", "/queues/q/jobs?timeout=60000", &[], b"").expect("response headers"));
+    let waiting =
+        http::open(&address, "GET", "/queues/q/jobs?timeout=60000", &[], b"").expect("response headers");
     let push = request(&address, "POST", "/queues/q/jobs", &[], br#"{"data":{"n":1},"jobId":"own id"}"#);
     assert_eq!(push.json(), json!({"ok": true, "id": "own id"}));
     let pulled = waiting.finish().expect("a body").json();
     assert_eq!((&pulled["job"]["id"], &pulled["job"]["data"]), (&json!("own id"), &json!({"n": 1})));
-    // nobody has a connection that could end, and the job is not given back
+    // The job is not tied to a connection, so it stays active.
     let state = request(&address, "GET", "/jobs/own%20id/state", &[], b"").json();
     assert_eq!(state["state"], "active");
-    let later = request(&address, "POST", "/jobs/own%20id/move-to-delayed", &[], br#"{"delay":3600000}"#);
-    assert_eq!(later.json(), json!({"ok": true}));
+    let delayed = request(&address, "POST", "/jobs/own%20id/move-to-delayed", &[], br#"{"delay":3600000}"#);
+    assert_eq!(delayed.json(), json!({"ok": true}));
     assert_eq!(request(&address, "POST", "/jobs/own%20id/promote", &[], b"").json(), json!({"ok": true}));
-    let again = request(&address, "GET", "/queues/q/jobs", &[], b"").json();
-    assert_eq!(again["job"]["id"], "own id");
+    let redelivered = request(&address, "GET", "/queues/q/jobs", &[], b"").json();
+    assert_eq!(redelivered["job"]["id"], "own id");
     assert_eq!(request(&address, "POST", "/jobs/own%20id/ack", &[], b"").json(), json!({"ok": true}));
 }

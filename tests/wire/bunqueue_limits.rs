@@ -1,5 +1,4 @@
-//! Bounds of bunqueue's commands that show on the wire: at the bound and one past it, in the words of the original. Those of a job's options
-//! are tested where they are read (`adaptors/bunqueue/src/commands/tests.rs`).
+//! Boundary values of bunqueue commands. Job options are covered by the adaptor's unit tests.
 
 use harness::Gateway;
 use harness::bunqueue::{Bunqueue, Value, map};
@@ -10,21 +9,21 @@ pub(crate) fn started() -> (Gateway, Bunqueue) {
     (gateway, client)
 }
 
-pub(crate) fn push<const N: usize>(client: &mut Bunqueue, id: &str, more: [(&str, Value); N]) {
+pub(crate) fn push<const N: usize>(client: &mut Bunqueue, id: &str, options: [(&str, Value); N]) {
     let mut job = map([("queue", "q".into()), ("jobId", id.into()), ("data", 1.into())]);
-    more.into_iter().for_each(|(name, value)| job.set(name, value));
+    options.into_iter().for_each(|(name, value)| job.set(name, value));
     let request = client.send("PUSH", job);
     assert_eq!(client.reply(&request).get("id").text(), id);
 }
 
 #[test]
-fn numbers_of_commands_are_taken_at_their_bounds_and_refused_one_past_them() {
+fn numeric_fields_enforce_their_bounds() {
     let (_gateway, mut client) = started();
     push(&mut client, "done", []);
     client.ok("PULL", [("queue", "q".into())]);
     client.ok("ACK", [("id", "done".into())]);
     push(&mut client, "j", []);
-    for (command, id, field, at, past, text) in [
+    for (command, id, field, valid, invalid, text) in [
         ("WaitJob", "done", "timeout", 600_000.0, 600_001.0, "timeout must be at most 600000"),
         ("WaitJob", "done", "timeout", 0.0, -1.0, "timeout must be at least 0"),
         ("ChangePriority", "j", "priority", 1_000_000.0, 1_000_001.0, "priority must be at most 1000000"),
@@ -48,32 +47,32 @@ fn numbers_of_commands_are_taken_at_their_bounds_and_refused_one_past_them() {
         ),
         ("ChangeDelay", "j", "delay", 0.0, -1.0, "delay must be at least 0"),
     ] {
-        client.ok(command, [("id", id.into()), (field, at.into())]);
+        client.ok(command, [("id", id.into()), (field, valid.into())]);
         assert_eq!(
-            client.fails(command, [("id", id.into()), (field, past.into())]),
+            client.fails(command, [("id", id.into()), (field, invalid.into())]),
             text,
-            "{command} {past}"
+            "{command} {invalid}"
         );
     }
-    for (field, at, past, text) in [
+    for (field, valid, invalid, text) in [
         ("timeout", 0.0, 60_001.0, "timeout must be at most 60000"),
         ("count", 1000.0, 1001.0, "count must be at most 1000"),
         ("count", 1.0, 0.0, "count must be at least 1"),
     ] {
-        client.ok("PULLB", [("queue", "empty".into()), (field, at.into())]);
-        assert_eq!(client.fails("PULLB", [("queue", "empty".into()), (field, past.into())]), text);
+        client.ok("PULLB", [("queue", "empty".into()), (field, valid.into())]);
+        assert_eq!(client.fails("PULLB", [("queue", "empty".into()), (field, invalid.into())]), text);
     }
-    let bad =
+    let error =
         client.fails("Metrics", [("queue", "q".into()), ("type", "failed".into()), ("start", (-1).into())]);
-    assert_eq!(bad, "start must be a non-negative safe integer");
+    assert_eq!(error, "start must be a non-negative safe integer");
     let safe = 9_007_199_254_740_991.0;
     client.ok("TrimEvents", [("queue", "q".into()), ("maxLength", safe.into())]);
-    let bad = client.fails("TrimEvents", [("queue", "q".into()), ("maxLength", (safe + 1.0).into())]);
-    assert_eq!(bad, "maxLength must be a non-negative safe integer");
+    let error = client.fails("TrimEvents", [("queue", "q".into()), ("maxLength", (safe + 1.0).into())]);
+    assert_eq!(error, "maxLength must be a non-negative safe integer");
 }
 
 #[test]
-fn of_100_lines_and_20_steps_the_newest_are_kept() {
+fn jobs_keep_the_newest_100_log_lines_and_20_timeline_entries() {
     let (_gateway, mut client) = started();
     push(
         &mut client,
@@ -105,7 +104,7 @@ fn of_100_lines_and_20_steps_the_newest_are_kept() {
 }
 
 #[test]
-fn stack_of_a_job_that_says_nothing_has_10_lines() {
+fn stack_trace_limit_defaults_to_10_lines() {
     let (_gateway, mut client) = started();
     push(&mut client, "j", [("maxAttempts", 1.into())]);
     client.ok("PULL", [("queue", "q".into())]);

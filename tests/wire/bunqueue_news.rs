@@ -1,5 +1,4 @@
-//! What bunqueue tells dashboards: recorded streams of Server-Sent Events and WebSockets, heard again while the same is done here, and
-//! every name that was in none of them.
+//! Dashboard events over SSE and WebSocket: the recorded streams, and every event that they do not cover.
 
 use std::io;
 
@@ -13,15 +12,14 @@ use serde_json::json;
 use crate::bunqueue_http::value;
 use crate::bunqueue_replay::{TOKENS, now_ms};
 
-/// News as a client hears them: name and data.
-type Heard = (String, serde_json::Value);
+/// An event's name and data.
+type Event = (String, serde_json::Value);
 
-/// News that come whenever their time has come.
-const BY_THE_CLOCK: [&str; 4] = ["stats:snapshot", "health:status", "storage:status", "queue:idle"];
+/// Events that are emitted by a timer.
+const PERIODIC: [&str; 4] = ["stats:snapshot", "health:status", "storage:status", "queue:idle"];
 
-/// What was done while the streams were recorded. The counts of the jobs that ended are told a moment later: they are `counted` before those
-/// jobs are purged.
-fn do_as_recorded(gateway: &Gateway, counted: impl FnOnce()) {
+/// Runs the recorded commands. `queue:counts` is debounced, so `await_counts` runs before jobs are purged.
+fn run_recorded_commands(gateway: &Gateway, await_counts: impl FnOnce()) {
     let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
     let queue = || ("queue", Value::from("s.q"));
     let id = |id: &str| ("id", Value::from(id));
@@ -40,7 +38,7 @@ fn do_as_recorded(gateway: &Gateway, counted: impl FnOnce()) {
     client.ok("FAIL", [id("s1"), ("error", "e1".into())]);
     client.ok("PULL", [queue()]);
     client.ok("ACK", [id("ws1"), ("result", 5.into())]);
-    counted();
+    await_counts();
     client.ok("Pause", [queue()]);
     client.ok("Resume", [queue()]);
     client.ok("PurgeDlq", [queue()]);
@@ -63,68 +61,69 @@ fn do_as_recorded(gateway: &Gateway, counted: impl FnOnce()) {
     );
 }
 
-/// The last of it, when counts were told.
-fn end_as_recorded(gateway: &Gateway) {
+/// Runs the last recorded commands. Call this after the counts have arrived.
+fn run_recorded_cleanup(gateway: &Gateway) {
     let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
     client.ok("Drain", [("queue", "s.q".into())]);
     client.ok("Obliterate", [("queue", "s.q".into())]);
 }
 
-/// Hears everything that was recorded, in whatever order news of different names come, and nothing else.
-struct Ear {
+/// Checks that a stream has exactly the recorded events. Events with different names may arrive in any order.
+struct StreamMatcher {
     comparer: Comparer,
     began_ms: f64,
-    heard: Vec<Heard>,
+    received: Vec<Event>,
 }
 
-impl Ear {
+impl StreamMatcher {
     fn new() -> Self {
-        Self { comparer: Comparer::default(), began_ms: now_ms(), heard: Vec::new() }
+        Self { comparer: Comparer::default(), began_ms: now_ms(), received: Vec::new() }
     }
 
-    fn hear(&mut self, (name, recorded): &Heard, mut next: impl FnMut() -> Heard) {
+    fn expect_event(&mut self, (name, recorded): &Event, mut next: impl FnMut() -> Event) {
         let mut snapshots = 0;
         loop {
-            while let Some(at) = self.heard.iter().position(|(own, _)| own == name) {
-                let (_, own) = self.heard.remove(at);
-                if BY_THE_CLOCK.contains(&name.as_str()) {
+            while let Some(at) = self.received.iter().position(|(event, _)| event == name) {
+                let (_, event) = self.received.remove(at);
+                if PERIODIC.contains(&name.as_str()) {
                     let names = |data: &serde_json::Value| -> Vec<String> {
                         data.as_object().expect("an object").keys().cloned().collect()
                     };
-                    assert_eq!(names(&own), names(recorded), "{name}");
+                    assert_eq!(names(&event), names(recorded), "{name}");
                     return;
                 }
                 let interval = Interval { sent_ms: self.began_ms, received_ms: now_ms() };
                 let mut comparer = self.comparer.clone();
-                match comparer.reply(&value(recorded), &value(&own), interval) {
+                match comparer.reply(&value(recorded), &value(&event), interval) {
                     Ok(()) => {
                         self.comparer = comparer;
                         return;
                     }
-                    // counts are told of as many moments as there were
+                    // The number of intermediate counts depends on timing.
                     Err(_) if name == "queue:counts" => {}
-                    Err(why) => panic!("{name}: {why}"),
+                    Err(error) => panic!("{name}: {error}"),
                 }
             }
-            self.heard.push(next());
-            // these come for ever
-            snapshots += usize::from(self.heard.last().is_some_and(|(own, _)| own == "stats:snapshot"));
-            assert!(snapshots < 8, "no {name} like {recorded} among {:?}", self.heard);
+            self.received.push(next());
+            // Snapshots prevent a read timeout, so their number bounds the wait.
+            snapshots +=
+                usize::from(self.received.last().is_some_and(|(event, _)| event == "stats:snapshot"));
+            assert!(snapshots < 8, "no {name} like {recorded} among {:?}", self.received);
         }
     }
 
     fn finish(self) {
         let others = ["queue:counts", "client:connected", "client:disconnected"];
         let surplus = self
-            .heard
+            .received
             .iter()
-            .filter(|(name, _)| !BY_THE_CLOCK.contains(&name.as_str()) && !others.contains(&name.as_str()));
-        assert_eq!(surplus.collect::<Vec<_>>(), Vec::<&Heard>::new(), "nothing more was recorded");
+            .filter(|(name, _)| !PERIODIC.contains(&name.as_str()) && !others.contains(&name.as_str()));
+        assert_eq!(surplus.collect::<Vec<_>>(), Vec::<&Event>::new(), "unexpected events");
     }
 }
 
-/// A recorded stream, but for its first words.
-fn recorded_events(text: &str) -> Vec<Heard> {
+/// Parses a recorded SSE stream, skipping the greeting.
+fn recorded_events(text: &str) -> Vec<Event> {
     let blocks = text.split("\n\n").filter(|block| block.starts_with("id: "));
     blocks
         .map(|block| {
@@ -136,7 +135,7 @@ fn recorded_events(text: &str) -> Vec<Heard> {
             };
             (field("event: ").to_owned(), serde_json::from_str(field("data: ")).expect("JSON"))
         })
-        // idle queues of other recordings
+        // These events concern queues from other recordings.
         .filter(|(name, _)| name != "queue:idle")
         .collect()
 }
@@ -152,13 +151,13 @@ fn open(address: &str, path: &str, after: &str) -> Sse {
     stream
 }
 
-fn next(stream: &mut Sse) -> Heard {
+fn next(stream: &mut Sse) -> Event {
     let event = stream.next_event();
     (event.name.clone(), event.json())
 }
 
 #[test]
-fn streams_tell_what_was_recorded() {
+fn streams_match_the_recording() {
     let gateway = Gateway::start();
     let address = gateway.address("bunqueue-http");
     let recorded: serde_json::Value =
@@ -167,9 +166,10 @@ fn streams_tell_what_was_recorded() {
     let transcript: serde_json::Value =
         serde_json::from_str(include_str!("../vectors/bunqueue/22-ws.json")).expect("JSON");
     let transcript = transcript.as_array().expect("a list");
-    let said = |conn: &str, dir: &str| -> Vec<serde_json::Value> {
-        let own = transcript.iter().filter(|entry| entry["conn"] == conn && entry["dir"] == dir);
-        own.map(|entry| entry["text"].as_str().expect("a text"))
+    let recorded_messages = |conn: &str, dir: &str| -> Vec<serde_json::Value> {
+        let entries = transcript.iter().filter(|entry| entry["conn"] == conn && entry["dir"] == dir);
+        entries
+            .map(|entry| entry["text"].as_str().expect("a string"))
             .map(|text| serde_json::from_str(text).unwrap_or_else(|_| json!(text)))
             .collect()
     };
@@ -178,78 +178,81 @@ fn streams_tell_what_was_recorded() {
     let mut filtered = open(&address, "/events/queues/s.q", "");
     let mut other = open(&address, "/events/queues/other", "");
     let mut plain = Ws::try_open(&address, "/ws", "").expect("a socket");
-    let mut elsewhere = Ws::try_open(&address, "/ws/queues/other", "").expect("a socket");
+    let mut other_socket = Ws::try_open(&address, "/ws/queues/other", "").expect("a socket");
     let mut subscribed = Ws::try_open(&address, "/ws", "").expect("a socket");
-    let mut ears = [Ear::new(), Ear::new(), Ear::new(), Ear::new()];
+    let mut matchers =
+        [StreamMatcher::new(), StreamMatcher::new(), StreamMatcher::new(), StreamMatcher::new()];
 
-    // the subscriber's own words, the last of which is its farewell
-    let words = said("subscribed", "client");
-    let (farewell, words) = words.split_last().expect("words");
-    for word in words {
-        subscribed.send_text(&word.as_str().map_or_else(|| word.to_string(), str::to_owned));
+    // The subscriber's last recorded command is Unsubscribe.
+    let commands = recorded_messages("subscribed", "client");
+    let (unsubscribe, commands) = commands.split_last().expect("recorded commands");
+    for command in commands {
+        subscribed.send_text(&command.as_str().map_or_else(|| command.to_string(), str::to_owned));
     }
-    let (first, rest): (Vec<_>, Vec<_>) = said("subscribed", "server").into_iter().partition(|own| {
-        own.get("ok").is_some()
-            || own["event"] == "job:pushed" && own["data"]["jobId"] == "ws1"
-            || own["event"] == "queue:counts" && own["data"]["waiting"] == 1
-    });
-    let (goodbye, first) = first.split_last().expect("answers");
-    let by_name = |own: &serde_json::Value| -> Heard {
-        let name = ["event", "eventType", "reqId", "error"].into_iter().find_map(|name| own[name].as_str());
-        (name.expect("a name").to_owned(), own.clone())
+    let (first, rest): (Vec<_>, Vec<_>) =
+        recorded_messages("subscribed", "server").into_iter().partition(|event| {
+            event.get("ok").is_some()
+                || event["event"] == "job:pushed" && event["data"]["jobId"] == "ws1"
+                || event["event"] == "queue:counts" && event["data"]["waiting"] == 1
+        });
+    let (unsubscribed, first) = first.split_last().expect("recorded replies");
+    let by_name = |event: &serde_json::Value| -> Event {
+        let name = ["event", "eventType", "reqId", "error"].into_iter().find_map(|name| event[name].as_str());
+        (name.expect("a name").to_owned(), event.clone())
     };
-    for own in first {
-        ears[3].hear(&by_name(own), || by_name(&subscribed.message()));
+    for event in first {
+        matchers[3].expect_event(&by_name(event), || by_name(&subscribed.message()));
     }
     let events = recorded_events(&text("events_all"));
     let last = events.iter().position(|(name, _)| name == "queue:drained").expect("recorded");
     let counts = |waiting: i64| {
-        let is_it = move |(name, data): &&Heard| name == "queue:counts" && data["waiting"] == waiting;
-        events.iter().find(is_it).expect("recorded").clone()
+        let is_match = move |(name, data): &&Event| name == "queue:counts" && data["waiting"] == waiting;
+        events.iter().find(is_match).expect("recorded").clone()
     };
-    ears[0].hear(&counts(1), || next(&mut all));
-    do_as_recorded(&gateway, || ears[0].hear(&counts(0), || next(&mut all)));
-    for (ear, stream) in [(0, &mut all), (1, &mut filtered)] {
-        let is_heard = |(name, data): &&Heard| ear == 0 && name == "queue:counts" && data["waiting"] != 2;
-        for own in events[..last].iter().filter(|own| !is_heard(own)) {
-            ears[ear].hear(own, || next(stream));
+    matchers[0].expect_event(&counts(1), || next(&mut all));
+    run_recorded_commands(&gateway, || matchers[0].expect_event(&counts(0), || next(&mut all)));
+    for (matcher, stream) in [(0, &mut all), (1, &mut filtered)] {
+        let is_checked =
+            |(name, data): &&Event| matcher == 0 && name == "queue:counts" && data["waiting"] != 2;
+        for event in events[..last].iter().filter(|event| !is_checked(event)) {
+            matchers[matcher].expect_event(event, || next(stream));
         }
     }
-    for own in rest {
-        // what was told between two commands that follow each other at once here
-        if own["event"] != "queue:counts" || own["data"]["waiting"] != 0 {
-            ears[3].hear(&by_name(&own), || by_name(&subscribed.message()));
+    for event in rest {
+        // Skip an intermediate count that the faster replay may not produce.
+        if event["event"] != "queue:counts" || event["data"]["waiting"] != 0 {
+            matchers[3].expect_event(&by_name(&event), || by_name(&subscribed.message()));
         }
     }
-    subscribed.send_text(&farewell.to_string());
-    ears[3].hear(&by_name(goodbye), || by_name(&subscribed.message()));
-    for own in said("legacy-unsubscribed", "server") {
-        ears[2].hear(&by_name(&own), || by_name(&plain.message()));
+    subscribed.send_text(&unsubscribe.to_string());
+    matchers[3].expect_event(&by_name(unsubscribed), || by_name(&subscribed.message()));
+    for event in recorded_messages("legacy-unsubscribed", "server") {
+        matchers[2].expect_event(&by_name(&event), || by_name(&plain.message()));
     }
-    end_as_recorded(&gateway);
-    for (ear, stream) in [(0, &mut all), (1, &mut filtered)] {
-        for own in &events[last..] {
-            ears[ear].hear(own, || next(stream));
+    run_recorded_cleanup(&gateway);
+    for (matcher, stream) in [(0, &mut all), (1, &mut filtered)] {
+        for event in &events[last..] {
+            matchers[matcher].expect_event(event, || next(stream));
         }
     }
-    ears.into_iter().for_each(Ear::finish);
+    matchers.into_iter().for_each(StreamMatcher::finish);
 
-    // who listens to another queue hears of no job
-    let heard_elsewhere = loop {
+    // A subscriber to another queue receives none of the job events.
+    let last_event = loop {
         let (name, data) = next(&mut other);
         assert!(!name.starts_with("job:") || data["queue"] == "other", "{name}: {data}");
         if name == "queue:removed" {
             break name;
         }
     };
-    assert_eq!(heard_elsewhere, "queue:removed");
+    assert_eq!(last_event, "queue:removed");
     let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
     client.ok("PUSH", [("queue", "other".into()), ("data", 1.into()), ("jobId", "o1".into())]);
-    assert_eq!(elsewhere.message()["jobId"], "o1");
+    assert_eq!(other_socket.message()["jobId"], "o1");
 }
 
 #[test]
-fn who_comes_again_hears_what_it_missed_of_jobs() {
+fn reconnecting_client_receives_missed_job_events() {
     let gateway = Gateway::start();
     let address = gateway.address("bunqueue-http");
     let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
@@ -257,27 +260,30 @@ fn who_comes_again_hears_what_it_missed_of_jobs() {
         |id: &str| drop(client.ok("PUSH", [("queue", "q".into()), ("data", 1.into()), ("jobId", id.into())]));
     let mut stream = open(&address, "/events", "");
     push("1");
-    let seen = loop {
+    let last_id = loop {
         let event = stream.next_event();
         if event.name == "job:pushed" {
             break event.id;
         }
     };
     drop(stream);
+    let mut observer = open(&address, "/events", "");
     push("2");
     push("3");
-    let mut again = open(&address, "/events/queues/q", &seen);
-    let missed: Vec<Heard> = (0..2).map(|_| next(&mut again)).collect();
+    while until(&mut observer, "job:pushed")["jobId"] != "3" {}
+    let mut resumed = open(&address, "/events/queues/q", &last_id);
+    let missed: Vec<Event> = (0..2).map(|_| next(&mut resumed)).collect();
     assert!(missed.iter().all(|(name, _)| name == "job:pushed"), "{missed:?}");
     assert_eq!((&missed[0].1["jobId"], &missed[1].1["jobId"]), (&json!("2"), &json!("3")));
 }
 
-/// Reads until news of this name come; gives their data. Snapshots come for ever, so that their number ends the wait.
+/// Returns the data of the next event called `name`. The number of periodic snapshots bounds the wait.
 fn until(stream: &mut Sse, name: &str) -> serde_json::Value {
     until_one_of(stream, &[name]).1
 }
 
-/// The same for two names, whichever comes first: what a command did and what happened to its job are told on two ways.
+/// Waits for two events in either order. Command events and job events are not ordered relative to each
+/// other.
 fn until_both(stream: &mut Sse, names: [&str; 2]) -> [serde_json::Value; 2] {
     let (first, data) = until_one_of(stream, &names);
     match first == names[0] {
@@ -286,21 +292,21 @@ fn until_both(stream: &mut Sse, names: [&str; 2]) -> [serde_json::Value; 2] {
     }
 }
 
-fn until_one_of(stream: &mut Sse, names: &[&str]) -> Heard {
-    let mut heard = Vec::new();
+fn until_one_of(stream: &mut Sse, names: &[&str]) -> Event {
+    let mut received = Vec::new();
     loop {
-        let (own, data) = next(stream);
-        if names.contains(&own.as_str()) {
-            return (own, data);
+        let (event, data) = next(stream);
+        if names.contains(&event.as_str()) {
+            return (event, data);
         }
-        heard.push(own);
-        let snapshots = heard.iter().filter(|own| *own == "stats:snapshot").count();
-        assert!(snapshots < 5, "none of {names:?} among {heard:?}");
+        received.push(event);
+        let snapshots = received.iter().filter(|event| *event == "stats:snapshot").count();
+        assert!(snapshots < 5, "none of {names:?} among {received:?}");
     }
 }
 
 #[test]
-fn everything_else_that_is_told() {
+fn job_and_queue_events_are_emitted() {
     let gateway = Gateway::start();
     let mut stream = open(&gateway.address("bunqueue-http"), "/events", "");
     assert_eq!(until(&mut stream, "storage:status")["diskFull"], false);
@@ -308,9 +314,9 @@ fn everything_else_that_is_told() {
     let queue = || ("queue", Value::from("q"));
     let id = |id: &str| ("id", Value::from(id));
     assert_eq!(until(&mut stream, "client:connected")["transport"], "tcp");
-    let push = |client: &mut Bunqueue, id: &str, more: Vec<(&str, Value)>| {
+    let push = |client: &mut Bunqueue, id: &str, options: Vec<(&str, Value)>| {
         let mut fields = map([queue(), ("data", 1.into()), ("jobId", id.into())]);
-        more.into_iter().for_each(|(name, value)| fields.set(name, value));
+        options.into_iter().for_each(|(name, value)| fields.set(name, value));
         let sent = client.send("PUSH", fields);
         assert_eq!(*client.reply(&sent).get("ok"), Value::Bool(true));
     };
@@ -331,8 +337,8 @@ fn everything_else_that_is_told() {
     client.ok("Cancel", [id("a")]);
     assert_eq!(until(&mut stream, "job:removed")["prev"], "waiting");
 
-    for own in 0..2 {
-        push(&mut client, &format!("u{own}"), vec![("uniqueKey", "key".into())]);
+    for index in 0..2 {
+        push(&mut client, &format!("u{index}"), vec![("uniqueKey", "key".into())]);
     }
     assert_eq!(until(&mut stream, "job:duplicated")["jobId"], "u0");
     assert_eq!(until(&mut stream, "job:deduplicated")["strategy"], "default");
@@ -344,7 +350,7 @@ fn everything_else_that_is_told() {
     client.ok("RetryDlq", [queue()]);
     assert_eq!(until(&mut stream, "dlq:retry-all"), json!({"queue": "q", "count": 1}));
 
-    // of two jobs one may be worked on; and one a minute
+    // Pulls are rejected by the concurrency limit, then by the rate limit.
     push(&mut client, "c1", vec![]);
     client.ok("SetConcurrency", [queue(), ("limit", 1.into())]);
     client.ok("PULL", [queue()]);
@@ -352,8 +358,8 @@ fn everything_else_that_is_told() {
     assert_eq!(until(&mut stream, "concurrency:rejected"), json!({"queue": "q"}));
     client.ok("ClearConcurrency", [queue()]);
     client.ok("RateLimit", [("queue", "slow".into()), ("limit", 1.into()), ("duration", 3_600_000.into())]);
-    for own in ["s1", "s2"] {
-        push(&mut client, own, vec![("queue", "slow".into())]);
+    for job_id in ["s1", "s2"] {
+        push(&mut client, job_id, vec![("queue", "slow".into())]);
     }
     client.ok("PULL", [("queue", "slow".into())]);
     client.ok("PULL", [("queue", "slow".into())]);
@@ -368,7 +374,7 @@ fn everything_else_that_is_told() {
     client.ok("Clean", [queue(), ("grace", 0.into()), ("state", "completed".into())]);
     assert_eq!(until(&mut stream, "queue:cleaned"), json!({"queue": "q", "state": "completed", "count": 2}));
 
-    // ends of attempts that no worker told of
+    // Attempts that end without a reply from the worker.
     let once = || ("maxAttempts", Value::from(1));
     push(&mut client, "t1", vec![once(), ("timeout", 1.into())]);
     client.ok("PULL", [queue()]);
@@ -385,17 +391,17 @@ fn everything_else_that_is_told() {
     client.ok("PULL", [queue()]);
     client.ok("MoveToWaitingChildren", [id("w1")]);
     assert_eq!(until(&mut stream, "job:waiting-children")["prev"], "active");
-    push(&mut client, "r1", vec![("maxAttempts", 2.into())]);
+    push(&mut client, "r1", vec![("maxAttempts", 2.into()), ("backoff", 3_600_000.into())]);
     client.ok("PULL", [queue()]);
     client.ok("FAIL", [id("r1")]);
     assert_eq!(until(&mut stream, "job:retried")["prev"], "failed");
 
-    // settings
+    // Configuration changes.
     let config = |name: &str, value: Value| ("config", map([(name, value)]));
     client.ok("SetStallConfig", [queue(), config("maxStalls", 2.into())]);
     assert_eq!(until(&mut stream, "config:stall-changed"), json!({"queue": "q", "config": {"maxStalls": 2}}));
-    let revive = map([("autoRetry", true.into()), ("autoRetryInterval", 1.into())]);
-    client.ok("SetDlqConfig", [queue(), ("config", revive)]);
+    let auto_retry = map([("autoRetry", true.into()), ("autoRetryInterval", 1.into())]);
+    client.ok("SetDlqConfig", [queue(), ("config", auto_retry)]);
     assert_eq!(until(&mut stream, "config:dlq-changed")["config"]["autoRetry"], true);
     push(&mut client, "d1", vec![once()]);
     client.ok("PULL", [queue()]);
@@ -404,7 +410,7 @@ fn everything_else_that_is_told() {
 }
 
 #[test]
-fn a_queue_without_work_is_called_idle() {
+fn idle_queue_is_reported() {
     let gateway = Gateway::start();
     let mut stream = open(&gateway.address("bunqueue-http"), "/events", "");
     let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
@@ -413,12 +419,12 @@ fn a_queue_without_work_is_called_idle() {
     let (_, idle) = std::iter::repeat_with(|| next(&mut stream))
         .take(40)
         .find(|(name, _)| name == "queue:idle")
-        .expect("it is told within 40 events");
+        .expect("queue:idle within 40 events");
     assert_eq!((&idle["queue"], idle["idleSeconds"].as_u64() >= Some(30)), (&json!("q"), true));
 }
 
 #[test]
-fn families_schedules_and_web_hooks_are_told_of() {
+fn flow_schedule_and_webhook_events_are_emitted() {
     let config = "[protocols.bunqueue.webhooks]\nallow_addresses = [\"127.0.0.1\"]\n";
     let gateway = Gateway::start_with(Options::default().config(config));
     let mut stream = open(&gateway.address("bunqueue-http"), "/events", "");
@@ -433,37 +439,41 @@ fn families_schedules_and_web_hooks_are_told_of() {
         let data = map([("__childrenIds", children())]);
         map([("data", data), ("childrenIds", children()), ("dependsOn", children())])
     };
-    for (own, of) in [("c1", "p1"), ("c2", "p2")] {
-        client.ok("PUSHF", [("jobs", Value::List(vec![job(own, child(of)), job(of, parent(own))]))]);
+    for (child_id, parent_id) in [("c1", "p1"), ("c2", "p2")] {
+        client.ok(
+            "PUSHF",
+            [("jobs", Value::List(vec![job(child_id, child(parent_id)), job(parent_id, parent(child_id))]))],
+        );
         client.ok("PULL", [("queue", "f".into())]);
-        if own == "c1" {
-            client.ok("ACK", [("id", own.into())]);
+        if child_id == "c1" {
+            client.ok("ACK", [("id", child_id.into())]);
             let done = until(&mut stream, "flow:completed");
             assert_eq!(done, json!({"parentJobId": "p1", "queue": "f", "childrenCount": 1}));
             client.ok("PULL", [("queue", "f".into())]);
         } else {
-            client.ok("FAIL", [("id", own.into()), ("error", "no".into())]);
+            client.ok("FAIL", [("id", child_id.into()), ("error", "no".into())]);
             let failed = json!({"parentJobId": "p2", "failedChildId": "c2", "queue": "f", "error": "no"});
             assert_eq!(until(&mut stream, "flow:failed"), failed);
         }
     }
 
-    let cron = |more: (&str, Value)| {
-        map([("name", "n".into()), ("queue", "c".into()), ("repeatEvery", 100.into()), more])
+    let cron = |options: (&str, Value)| {
+        map([("name", "n".into()), ("queue", "c".into()), ("repeatEvery", 100.into()), options])
     };
-    let mut schedule = |more| {
-        let sent = client.send("Cron", cron(more));
+    let mut schedule = |options| {
+        let sent = client.send("Cron", cron(options));
         assert_eq!(*client.reply(&sent).get("ok"), Value::Bool(true));
     };
     schedule(("immediately", true.into()));
-    assert_eq!(until(&mut stream, "cron:created")["every"], 100);
-    assert_eq!(until(&mut stream, "cron:fired"), json!({"name": "n", "queue": "c"}));
+    let [created, fired] = until_both(&mut stream, ["cron:created", "cron:fired"]);
+    assert_eq!(created["every"], 100);
+    assert_eq!(fired, json!({"name": "n", "queue": "c"}));
     schedule(("skipIfNoWorker", true.into()));
     until(&mut stream, "cron:updated");
     assert_eq!(until(&mut stream, "cron:skipped")["reason"], "no-worker");
     let volatile = br#"{"name": "v", "durable": false}"#;
-    let made = http::request(&gateway.address("http"), "POST", "/admin/v1/queues", &[], volatile);
-    assert_eq!(made.status, 201, "{}", made.text());
+    let response = http::request(&gateway.address("http"), "POST", "/admin/v1/queues", &[], volatile);
+    assert_eq!(response.status, 201, "{}", response.text());
     client.ok("Cron", [("name", "m".into()), ("queue", "v".into()), ("repeatEvery", 100.into())]);
     let missed = until(&mut stream, "cron:missed");
     assert_eq!((&missed["name"], &missed["queue"]), (&json!("m"), &json!("v")));
@@ -477,18 +487,18 @@ fn families_schedules_and_web_hooks_are_told_of() {
     assert_eq!(until(&mut stream, "webhook:disabled")["webhookId"], hook.text());
     client.ok("SetWebhookEnabled", [("id", hook.clone()), ("enabled", true.into())]);
     until(&mut stream, "webhook:enabled");
-    wait_until("the web hook counts", || {
+    wait_until("the webhook is enabled", || {
         let text = client.ok("Prometheus", []).get("data").get("metrics").text().to_owned();
         text.contains("bunqueue_webhooks_enabled 1").then_some(())
     });
-    let answer = |status: &'static str| {
+    let respond = |status: &'static str| {
         let receiver = receiver.try_clone().expect("a listener");
-        std::thread::spawn(move || answer_one(&receiver, status).expect("a web hook"))
+        std::thread::spawn(move || respond_once(&receiver, status).expect("a webhook request"))
     };
-    let taken = answer("204 No Content");
+    let responder = respond("204 No Content");
     client.ok("PUSH", [("queue", "w".into()), ("data", 1.into())]);
     assert_eq!(until(&mut stream, "webhook:fired")["event"], "job.pushed");
-    taken.join().expect("answered");
+    responder.join().expect("answered");
     drop(receiver);
     client.ok("PUSH", [("queue", "w".into()), ("data", 1.into())]);
     assert_eq!(until(&mut stream, "webhook:failed")["url"], url);
@@ -496,8 +506,8 @@ fn families_schedules_and_web_hooks_are_told_of() {
     until(&mut stream, "webhook:removed");
 }
 
-/// Takes one request and answers it.
-fn answer_one(receiver: &std::net::TcpListener, status: &str) -> io::Result<()> {
+/// Accepts one HTTP request and responds with `status`.
+fn respond_once(receiver: &std::net::TcpListener, status: &str) -> io::Result<()> {
     use io::{BufRead as _, Read as _, Write as _};
     let (socket, _) = receiver.accept()?;
     let mut reader = io::BufReader::new(socket);
@@ -513,7 +523,7 @@ fn answer_one(receiver: &std::net::TcpListener, status: &str) -> io::Result<()> 
 }
 
 #[test]
-fn a_socket_is_a_connection_whose_jobs_are_given_back() {
+fn closing_a_websocket_requeues_its_jobs() {
     let gateway = Gateway::start_with(Options::default().config(TOKENS));
     let address = gateway.address("bunqueue-http");
     let refused = http::request(&address, "GET", "/ws", &[], b"");
@@ -539,9 +549,9 @@ fn a_socket_is_a_connection_whose_jobs_are_given_back() {
     assert_eq!(call(&mut socket, json!({"cmd": "PUSH", "queue": "q", "data": 1, "jobId": "j"}))["id"], "j");
     assert_eq!(call(&mut socket, json!({"cmd": "PULL", "queue": "q"}))["job"]["id"], "j");
     drop(socket);
-    let own = [("Authorization", "Bearer secret-two")];
-    wait_until("the job is given back", || {
-        let state = http::request(&address, "GET", "/jobs/j/state", &own, b"").json();
+    let headers = [("Authorization", "Bearer secret-two")];
+    wait_until("the job is requeued", || {
+        let state = http::request(&address, "GET", "/jobs/j/state", &headers, b"").json();
         (state["state"] == "waiting").then_some(())
     });
 }

@@ -1,26 +1,25 @@
-//! What was recorded at the real bunqueue server, sent to this one in the same order: every reply is the recorded one, by the
-//! rules of the comparer, or the better one that is listed here with its reason.
+//! Replays TCP sessions recorded from bunqueue. Each deviation is listed with its reason.
 
 use harness::bunqueue::{Bunqueue, Value, map};
 use harness::{Options, wait_until};
 
-use crate::bunqueue_replay::{Better, Entry, Replay, TOKENS, entries, now_ms};
+use crate::bunqueue_replay::{Deviation, Entry, Replay, TOKENS, entries, now_ms};
 
 #[test]
 fn handshake() {
     let mut open = Replay::start(Options::default());
     let mut closed = Replay::start(Options::default().config(TOKENS));
     for entry in entries(include_str!("../vectors/bunqueue/01-handshake.json")) {
-        let better = match entry.name.as_str() {
-            // who needs no token is let in with one, so that clients do not loop
-            "auth_when_no_tokens_configured" => Some(Better::Success),
-            "authserver_missing_token" => Some(Better::Error("Invalid token")),
+        let deviation = match entry.name.as_str() {
+            // An unnecessary token is accepted, so that clients do not reconnect forever.
+            "auth_when_no_tokens_configured" => Some(Deviation::Success),
+            "authserver_missing_token" => Some(Deviation::Error("Invalid token")),
             _ => None,
         };
         let replay = if entry.name.starts_with("authserver_") { &mut closed } else { &mut open };
         let placeholder = replay.connect();
         let mut main = std::mem::replace(&mut replay.main, placeholder);
-        replay.exchange(&mut main, &entry, better.as_ref());
+        replay.exchange(&mut main, &entry, deviation.as_ref());
         if entry.name != "oversize_frame" {
             replay.main = main;
         } else {
@@ -32,14 +31,14 @@ fn handshake() {
 }
 
 /// Replays a recording on one connection.
-fn replay(text: &str, before: impl Fn(&str, &mut Replay), better: impl Fn(&str) -> Option<Better>) {
-    replay_all(entries(text), before, better);
+fn replay(text: &str, before: impl Fn(&str, &mut Replay), deviation: impl Fn(&str) -> Option<Deviation>) {
+    replay_all(entries(text), before, deviation);
 }
 
 fn replay_all(
     entries: Vec<Entry>,
     before: impl Fn(&str, &mut Replay),
-    better: impl Fn(&str) -> Option<Better>,
+    deviation: impl Fn(&str) -> Option<Deviation>,
 ) {
     let mut replay = Replay::start(Options::default());
     let mut other = None;
@@ -47,7 +46,7 @@ fn replay_all(
         before(&entry.name, &mut replay);
         if entry.name == "other_conn_pull" {
             let mut client = replay.connect();
-            replay.exchange(&mut client, &entry, better(&entry.name).as_ref());
+            replay.exchange(&mut client, &entry, deviation(&entry.name).as_ref());
             other = Some(client);
             continue;
         }
@@ -57,7 +56,7 @@ fn replay_all(
         }
         let placeholder = replay.connect();
         let mut main = std::mem::replace(&mut replay.main, placeholder);
-        replay.exchange(&mut main, &entry, better(&entry.name).as_ref());
+        replay.exchange(&mut main, &entry, deviation(&entry.name).as_ref());
         replay.main = main;
     }
     replay.finish();
@@ -71,14 +70,11 @@ fn until_state(replay: &mut Replay, id: &str, state: &str) {
     });
 }
 
-/// What PUSH does not take yet.
-const UNSERVED_OPTIONS: &[(&str, &str)] = &[
-    // no exception of a runtime leaks
-    ("pushb_no_jobs", "jobs is required"),
-];
+/// Errors that replace a JavaScript exception message in the recording.
+const REPLACED_ERRORS: &[(&str, &str)] = &[("pushb_no_jobs", "jobs is required")];
 
-fn unserved(name: &str) -> Option<Better> {
-    UNSERVED_OPTIONS.iter().find(|(own, _)| *own == name).map(|(_, text)| Better::Error(text))
+fn replaced_error(name: &str) -> Option<Deviation> {
+    REPLACED_ERRORS.iter().find(|(entry, _)| *entry == name).map(|(_, text)| Deviation::Error(text))
 }
 
 #[test]
@@ -87,18 +83,18 @@ fn push() {
         include_str!("../vectors/bunqueue/02-push.json"),
         |_, _| (),
         |name| match name {
-            // the same connection looks for the name in the data, and finds it
-            "push_legacy_pull" => Some(Better::Success),
-            // created long ago with an hour to live: what has expired goes at once, not when somebody pulls
-            "getjob_after_push_all_options" => Some(Better::Error("Job not found")),
-            name => unserved(name),
+            // A legacy client gets the job name back inside the data.
+            "push_legacy_pull" => Some(Deviation::Success),
+            // The job's TTL has already elapsed. It expires immediately rather than at the next pull.
+            "getjob_after_push_all_options" => Some(Deviation::Error("Job not found")),
+            name => replaced_error(name),
         },
     );
 }
 
 #[test]
 fn flows() {
-    // the recording goes on with a flow that an earlier one made
+    // This recording continues with a flow created by the previous one.
     let mut all = entries(include_str!("../vectors/bunqueue/02-push.json"));
     all.retain(|entry| entry.name == "pushf_tree");
     all.extend(entries(include_str!("../vectors/bunqueue/03-flow.json")));
@@ -106,8 +102,8 @@ fn flows() {
         all,
         |_, _| (),
         |name| match name {
-            // why it is dead is a step too, so that clients see it
-            "parent_job_after_child_failure" => Some(Better::Success),
+            // The timeline also shows why the parent failed.
+            "parent_job_after_child_failure" => Some(Deviation::Success),
             _ => None,
         },
     );
@@ -119,8 +115,8 @@ fn flows_of_older_clients() {
         include_str!("../vectors/bunqueue/12-legacy-python-flow.json"),
         |_, _| (),
         |name| match name {
-            // the parent follows, and says then whose children they are
-            "child_push_pending_parent" => Some(Better::Success),
+            // The child is accepted and linked when its parent is pushed.
+            "child_push_pending_parent" => Some(Deviation::Success),
             _ => None,
         },
     );
@@ -133,7 +129,7 @@ fn pull_ack_fail() {
         "pull_expired_ttl" => until_state(replay, "ttl1", "unknown"),
         _ => {}
     };
-    replay(include_str!("../vectors/bunqueue/04-pull-ack-fail.json"), before, unserved);
+    replay(include_str!("../vectors/bunqueue/04-pull-ack-fail.json"), before, replaced_error);
 }
 
 #[test]
@@ -142,8 +138,8 @@ fn queries() {
         include_str!("../vectors/bunqueue/05-queries.json"),
         |_, _| (),
         |name| match name {
-            // the recording's server had queues of other recordings
-            "listqueues" | "clean_completed" => Some(Better::Skip),
+            // The recorded server also held queues from other recordings.
+            "listqueues" | "clean_completed" => Some(Deviation::Skip),
             _ => None,
         },
     );
@@ -155,9 +151,9 @@ fn limits() {
         include_str!("../vectors/bunqueue/08-limits-config-groups.json"),
         |_, _| (),
         |name| match name {
-            // jobs that are being worked on when the limit is set count: one of two is handed out, and no third one can be
-            "pullb_concurrency" | "get_queue_limits_conc" => Some(Better::Success),
-            name => unserved(name),
+            // Jobs that are already active count towards a new concurrency limit.
+            "pullb_concurrency" | "get_queue_limits_conc" => Some(Deviation::Success),
+            name => replaced_error(name),
         },
     );
 }
@@ -175,15 +171,15 @@ fn locks_and_stalls() {
         _ => {}
     };
     replay(include_str!("../vectors/bunqueue/11-locks-stalls.json"), before, |name| match name {
-        // a job that comes back is ready from then on
-        "job_after_lock_expiry" => Some(Better::Success),
-        // whoever comes late has lost the job: another attempt may have begun
-        "late_ack_after_requeue" => Some(Better::Success),
-        "state_after_late_ack" => Some(Better::Success),
-        // a lock runs out at its time, not at the next look; it may not have yet
-        "heartbeat_after_expiry_before_sweep" | "ack_lockless_after_that" => Some(Better::Skip),
-        // the failure is a step too, so that clients see why
-        "dlq_stalled" => Some(Better::Success),
+        // A requeued job's `runAt` is the time at which it was requeued.
+        "job_after_lock_expiry" => Some(Deviation::Success),
+        // A late acknowledgement is ignored, because another attempt may have started.
+        "late_ack_after_requeue" => Some(Deviation::Success),
+        "state_after_late_ack" => Some(Deviation::Success),
+        // Locks expire exactly rather than in a periodic sweep, so this one may not have expired yet.
+        "heartbeat_after_expiry_before_sweep" | "ack_lockless_after_that" => Some(Deviation::Skip),
+        // The timeline also shows the final stall.
+        "dlq_stalled" => Some(Deviation::Success),
         _ => None,
     });
 }
@@ -192,33 +188,37 @@ fn locks_and_stalls() {
 fn schedules() {
     let before = |name: &str, replay: &mut Replay| {
         let mut client = replay.connect();
-        let mut until = |cmd: &str, is_there: fn(&Value) -> bool| {
+        let mut until = |cmd: &str, condition: fn(&Value) -> bool| {
             wait_until("a schedule's state", || {
-                is_there(&client.call("CronGet", [("name", cmd.into())])).then_some(())
+                condition(&client.call("CronGet", [("name", cmd.into())])).then_some(())
             });
         };
         match name {
             "cron_every" => replay.comparer.began(1_796_078_614_640.0),
             "cron_list" => until("now", |reply| *reply.get("cron").get("executions") == 1.into()),
-            // its second time counts, though its job is still worked on
+            // The second run counts towards the limit although the first job is still active.
             "cron_get_fast_while_first_active" => until("fast", |reply| *reply.get("ok") == false.into()),
             _ => {}
         }
     };
     replay(include_str!("../vectors/bunqueue/06-cron.json"), before, |name| match name {
-        // how far the next time is depends on the time of the day
+        // The next run depends on the time of day.
         "cron_pattern_tz" | "cron_six_fields" | "cron_alias" | "cron_get" | "cron_list" => {
-            Some(Better::But(&["nextRun"]))
+            Some(Deviation::Except(&["nextRun"]))
         }
-        // its job was made before anybody asked for it
-        "pull_immediate_cron_job" => Some(Better::But(&["createdAt", "runAt", "lastHeartbeat", "timestamp"])),
-        "cron_bad_timezone" => Some(Better::Error("Invalid cron expression: unknown time zone 'Mars/Base'")),
+        // The job was created before any request mentioned it.
+        "pull_immediate_cron_job" => {
+            Some(Deviation::Except(&["createdAt", "runAt", "lastHeartbeat", "timestamp"]))
+        }
+        "cron_bad_timezone" => {
+            Some(Deviation::Error("Invalid cron expression: unknown time zone 'Mars/Base'"))
+        }
         _ => None,
     });
 }
 
 #[test]
-fn web_hooks_and_figures() {
+fn webhooks_and_stats() {
     let before = |name: &str, replay: &mut Replay| {
         if name == "metrics_queue" {
             let mut client = replay.connect();
@@ -228,20 +228,22 @@ fn web_hooks_and_figures() {
         }
     };
     replay(include_str!("../vectors/bunqueue/09-webhooks-stats.json"), before, |name| match name {
-        "stats" | "metrics" | "prometheus" | "dashboard_overview" | "dashboard_queues" => Some(Better::Shape),
-        "dashboard_queue" => Some(Better::But(&["totalFailed"])),
-        // of a job that was completed before the question
-        "metrics_queue" => Some(Better::But(&["prevTS"])),
+        "stats" | "metrics" | "prometheus" | "dashboard_overview" | "dashboard_queues" => {
+            Some(Deviation::Shape)
+        }
+        "dashboard_queue" => Some(Deviation::Except(&["totalFailed"])),
+        // The timestamp belongs to a job that completed before this request.
+        "metrics_queue" => Some(Deviation::Except(&["prevTS"])),
         _ => None,
     });
 }
 
-/// What was done at the recording's server before an event came.
-fn cause(name: &str, replay: &mut Replay) {
+/// Runs the commands that caused the recorded event `name`.
+fn trigger_event(name: &str, replay: &mut Replay) {
     let mut client = replay.connect();
     let queue = || ("queue", Value::from("ev.q"));
-    let push = |client: &mut Bunqueue, id: &str, data: Value, more: (&str, Value)| {
-        client.ok("PUSH", [queue(), ("jobId", id.into()), ("data", data), more]);
+    let push = |client: &mut Bunqueue, id: &str, data: Value, option: (&str, Value)| {
+        client.ok("PUSH", [queue(), ("jobId", id.into()), ("data", data), option]);
     };
     let unique = |client: &mut Bunqueue| {
         client
@@ -274,7 +276,7 @@ fn cause(name: &str, replay: &mut Replay) {
             let job = client.ok("PULL", [queue(), ("detach", true.into())]);
             let id = job.get("job").get("id").clone();
             client.ok("MoveToDelayed", [("id", id.clone()), ("delay", 1000.into())]);
-            // which is not told; it is not to be pulled below, however slow this machine is
+            // Keep the job from being pulled below on a slow machine. This emits no event.
             client.ok("ChangeDelay", [("id", id), ("delay", 3_600_000.into())]);
         }
         "event_terminal_fail_1" => {
@@ -301,9 +303,9 @@ fn cause(name: &str, replay: &mut Replay) {
 fn events() {
     let mut replay = Replay::start(Options::default());
     for entry in entries(include_str!("../vectors/bunqueue/10-events.json")) {
-        // an event may come a moment before its cause is answered
+        // An event can arrive before the reply to the command that caused it.
         let caused_ms = now_ms();
-        cause(&entry.name, &mut replay);
+        trigger_event(&entry.name, &mut replay);
         replay.caused_ms =
             Some(replay.caused_ms.filter(|_| !entry.name.ends_with("_1")).unwrap_or(caused_ms));
         let placeholder = replay.connect();

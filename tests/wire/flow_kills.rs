@@ -1,5 +1,5 @@
-//! Kills of the server while flows are made and worked on: each flow is there as a whole or not at all, and a parent runs when its
-//! children are done, knowing what they came to.
+//! Kills the server while flows are created and processed. Each flow must be stored atomically, and each
+//! parent must see the results of all its children.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,19 +10,19 @@ use harness::{Gateway, wait_until};
 const ROUNDS: usize = 6;
 const QUEUE: &str = "flows";
 
-/// A parent and two children, one of which is removed when it is done.
+/// Builds a parent with two children, one of which is removed on completion.
 fn flow(id: &str) -> Value {
     let children = [format!("{id}-a"), format!("{id}-b")];
-    let child = |at: usize| {
+    let child = |index: usize| {
         let data = map([("__parentId", id.into()), ("__parentQueue", QUEUE.into())]);
         let options = [
             ("name", "child".into()),
             ("data", data),
             ("parentId", id.into()),
             ("maxAttempts", 1000.into()),
-            ("removeOnComplete", (at == 0).into()),
+            ("removeOnComplete", (index == 0).into()),
         ];
-        map([("id", children[at].as_str().into()), ("queue", QUEUE.into()), ("input", map(options))])
+        map([("id", children[index].as_str().into()), ("queue", QUEUE.into()), ("input", map(options))])
     };
     let ids: Value = children.iter().map(|id| Value::from(id.as_str())).collect::<Vec<_>>().into();
     let options = [
@@ -36,23 +36,23 @@ fn flow(id: &str) -> Value {
         .into()
 }
 
-/// Makes flows until the server is gone; gives those that it has answered and the one that it has not.
-fn make(address: &str, round: usize, made: &AtomicUsize) -> (Vec<String>, String) {
+/// Pushes flows until the server dies. Returns the confirmed ids and the one unconfirmed id.
+fn produce(address: &str, round: usize, pushed: &AtomicUsize) -> (Vec<String>, String) {
     let mut client = Bunqueue::connect(address);
-    let mut answered = Vec::new();
+    let mut confirmed = Vec::new();
     for number in 0.. {
         let id = format!("f{round}-{number}");
         match client.try_call("PUSHF", map([("jobs", flow(&id))])) {
             Ok(reply) => assert_eq!(*reply.get("ok"), true.into(), "{reply:?}"),
-            Err(_) => return (answered, id),
+            Err(_) => return (confirmed, id),
         }
-        answered.push(id);
-        made.fetch_add(1, Ordering::SeqCst);
+        confirmed.push(id);
+        pushed.fetch_add(1, Ordering::SeqCst);
     }
-    unreachable!("numbers do not end")
+    unreachable!("the range is unbounded")
 }
 
-/// Works until the server is gone, or says that there is nothing to do. Every parent has to know both results.
+/// Processes jobs until the server dies or, with `until_idle`, the queue is empty.
 fn work(address: &str, until_idle: bool) -> std::io::Result<()> {
     let mut client = Bunqueue::try_connect(address)?;
     loop {
@@ -62,9 +62,9 @@ fn work(address: &str, until_idle: bool) -> std::io::Result<()> {
         let (job, token) = (pulled.get("job"), pulled.get("token").clone());
         if *job == Value::Nil {
             let counts = client.try_call("GetJobCounts", map([("queue", QUEUE.into())]))?;
-            let left = ["waiting", "active", "delayed", "waiting-children"]
+            let remaining = ["waiting", "active", "delayed", "waiting-children"]
                 .map(|state| counts.get("counts").get(state).number());
-            if until_idle && left == [0.0; 4] {
+            if until_idle && remaining == [0.0; 4] {
                 return Ok(());
             }
             continue;
@@ -74,8 +74,8 @@ fn work(address: &str, until_idle: bool) -> std::io::Result<()> {
             let reply = client.try_call("GetChildrenValues", map([("id", id.as_str().into())]))?;
             let values = reply.get("data").get("values").clone();
             for child in ["a", "b"] {
-                let of = format!("{id}-{child}");
-                assert_eq!(values.get(&format!("{QUEUE}:{of}")).text(), of, "{values:?}");
+                let child_id = format!("{id}-{child}");
+                assert_eq!(values.get(&format!("{QUEUE}:{child_id}")).text(), child_id, "{values:?}");
             }
         }
         client.try_call(
@@ -86,33 +86,36 @@ fn work(address: &str, until_idle: bool) -> std::io::Result<()> {
 }
 
 #[test]
-fn kills_of_the_server_leave_each_flow_whole() {
+fn flows_are_atomic_across_server_kills() {
     let mut gateway = Gateway::start();
     let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
     client.ok("SetStallConfig", [("queue", QUEUE.into()), ("config", map([("maxStalls", 1000.into())]))]);
-    let (mut answered, mut unanswered) = (Vec::new(), Vec::new());
+    let (mut confirmed, mut unconfirmed) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let address = gateway.address("bunqueue");
-        let made = Arc::new(AtomicUsize::new(0));
-        let maker = {
-            let (address, made) = (address.clone(), Arc::clone(&made));
-            std::thread::spawn(move || make(&address, round, &made))
+        let pushed = Arc::new(AtomicUsize::new(0));
+        let producer = {
+            let (address, pushed) = (address.clone(), Arc::clone(&pushed));
+            std::thread::spawn(move || produce(&address, round, &pushed))
         };
         let worker = std::thread::spawn(move || work(&address, false));
-        wait_until("some flows", || (made.load(Ordering::SeqCst) >= 5 + round * 7).then_some(()));
+        wait_until("some flows", || (pushed.load(Ordering::SeqCst) >= 5 + round * 7).then_some(()));
         gateway = gateway.kill_and_restart();
-        let (done, last) = maker.join().expect("every answer was right");
-        answered.extend(done);
-        unanswered.push(last);
-        assert!(worker.join().expect("every parent was right").is_err(), "the server was gone");
+        let (done, last) = producer.join().expect("the producer panicked");
+        confirmed.extend(done);
+        unconfirmed.push(last);
+        assert!(
+            worker.join().expect("the worker panicked").is_err(),
+            "the kill should disconnect the worker"
+        );
     }
-    work(&gateway.address("bunqueue"), true).expect("the server stays");
+    work(&gateway.address("bunqueue"), true).expect("the server should stay up");
     let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
     let mut state = |id: &str| client.ok("GetState", [("id", id.into())]).get("state").text().to_owned();
-    for id in &answered {
+    for id in &confirmed {
         assert_eq!([state(id), state(&format!("{id}-b"))], ["completed", "completed"], "{id}");
     }
-    for id in &unanswered {
+    for id in &unconfirmed {
         let states = [state(id), state(&format!("{id}-b"))];
         assert!(states == ["completed", "completed"] || states == ["unknown", "unknown"], "{id}: {states:?}");
     }

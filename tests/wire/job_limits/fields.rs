@@ -8,7 +8,7 @@ use crate::bunqueue_limits::{push, started};
 #[test]
 fn fields_are_accepted_at_their_limit_and_refused_above_it() {
     let (_gateway, mut client) = started();
-    for (command, field, what, max) in [
+    for (command, field, subject, max) in [
         ("AddLog", "message", "log line", 256 << 10),
         ("Progress", "message", "progress message", 256 << 10),
         ("FAIL", "error", "error", 256 << 10),
@@ -43,7 +43,7 @@ fn fields_are_accepted_at_their_limit_and_refused_above_it() {
                 (field, value),
             ]
         };
-        let expected = format!("{what} too large: {} bytes, maximum is {max}", max + 1);
+        let expected = format!("{subject} too large: {} bytes, maximum is {max}", max + 1);
         assert_eq!(client.fails(command, fields(max + 1)), expected);
         client.ok(command, fields(max));
     }

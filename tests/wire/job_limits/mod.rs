@@ -3,6 +3,7 @@
 mod fields;
 mod growth;
 mod json;
+mod memory;
 mod users;
 
 use harness::bunqueue::{Bunqueue, Value};
