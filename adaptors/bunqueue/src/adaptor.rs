@@ -132,7 +132,8 @@ fn convert_data(frame: &Frame, header: &mut BytesMut, header_capacity: usize) ->
     frame.data_bytes()
 }
 
-/// The `bunqueue` adaptor. A message's head is a map of `name` and the stored options, and its body is the data.
+/// The `bunqueue` adaptor. A message's head is a map of `name` and the stored options, and its body is the
+/// data.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Bunqueue;
 

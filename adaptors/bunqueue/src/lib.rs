@@ -18,7 +18,8 @@
 //! - Other protocols receive `undefined` data as an empty body, and do not see the name "default", `tags`,
 //!   `keepLogs`, `sizeLimit` or `debounce*`. Data with binary values, dates or NaN stays MessagePack.
 //! - bunqueue workers receive only the data and the `type` attribute, which becomes the job name if it has at
-//!   most 256 characters. JSON loses duplicate keys and precision beyond 53 bits. Invalid JSON becomes a string.
+//!   most 256 characters. JSON loses duplicate keys and precision beyond 53 bits. Invalid JSON becomes a
+//!   string.
 
 mod adaptor;
 mod codec;

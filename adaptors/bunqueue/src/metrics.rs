@@ -1,10 +1,11 @@
 //! Command latencies, connection counts and process statistics.
 
-use framegate_broker::Name;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+use framegate_broker::Name;
 
 use crate::commands::Op;
 

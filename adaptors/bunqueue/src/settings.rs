@@ -44,8 +44,9 @@ impl Settings {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn errors_name_the_invalid_key() {

@@ -57,11 +57,7 @@ impl<'a> Raw<'a> {
     #[inline]
     #[must_use]
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
-        Self::parse_with_depth(bytes, DEPTH_MAX)
-    }
-
-    pub(super) fn parse_with_depth(bytes: &'a [u8], depth_max: usize) -> Option<Self> {
-        skip(bytes, depth_max)?.is_empty().then_some(Self(bytes))
+        skip(bytes, DEPTH_MAX)?.is_empty().then_some(Self(bytes))
     }
 
     /// Like [`Raw::parse`], but also returns the bytes that follow the first value.
@@ -79,12 +75,14 @@ impl<'a> Raw<'a> {
     }
 
     /// Decodes the outermost level of the value.
+    #[inline]
     #[must_use]
     pub fn item(self) -> Item<'a> {
         let Some((kind, count, rest)) = read_header(self.0) else { return Item::Nil };
         match kind {
             Kind::Primitive => rmp_serde::from_slice(self.0).map_or(Item::Nil, |Primitive(item)| item),
-            // `rmp-serde` reports a string with invalid UTF-8 as binary data, but the two convert differently.
+            // `rmp-serde` reports a string with invalid UTF-8 as binary data, but the two convert
+            // differently.
             Kind::Text => std::str::from_utf8(rest).map_or(Item::InvalidText(rest), Item::Text),
             Kind::Bytes => Item::Bytes(rest),
             Kind::Ext => decode_extension(rest).unwrap_or(Item::Nil),
@@ -116,7 +114,8 @@ enum Kind {
     Map,
 }
 
-/// Returns the kind of the first value, its length in entries or bytes, and the input that follows its header.
+/// Returns the kind of the first value, its length in entries or bytes, and the input that follows its
+/// header.
 #[inline(always)]
 fn read_header(bytes: &[u8]) -> Option<(Kind, usize, &[u8])> {
     let (marker, rest) = bytes.split_first()?;
@@ -294,7 +293,7 @@ impl<'a> Map<'a> {
 
 /// The iterator returned by [`Raw::tokens`].
 #[derive(Debug, Clone)]
-pub struct Tokens<'a>(&'a [u8]);
+pub struct Tokens<'a>(pub(super) &'a [u8]);
 
 /// A scalar, or the header of a container.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -317,7 +316,8 @@ impl<'a> Iterator for Tokens<'a> {
             (Kind::List, count, rest) => (Token::List(count), rest),
             (Kind::Map, count, rest) => (Token::Map(count), rest),
             (_, length, rest) => {
-                let (scalar, rest) = self.0.split_at_checked(self.0.len() - rest.len() + length)?;
+                let (scalar, rest) =
+                    self.0.split_at_checked(length.checked_add(self.0.len() - rest.len())?)?;
                 (Token::Scalar(Raw(scalar)), rest)
             }
         };

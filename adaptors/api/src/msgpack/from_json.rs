@@ -10,10 +10,12 @@ use serde_json::Value;
 
 use super::encode::{MapWriter, put_bool, put_list_head, put_nil, put_number, put_text, replace_header};
 
-/// Repeated keys are merged in objects of up to this many members. In larger ones readers take the last value.
+/// Repeated keys are merged in objects of up to this many members. In larger ones readers take the last
+/// value.
 const MERGED_MEMBERS_MAX: usize = 0xFFFF;
 
-/// Appends the value of a JSON text. Returns false, with nothing appended, if it is invalid or nested too deeply.
+/// Appends the value of a JSON text. Returns false, with nothing appended, if it is invalid or nested too
+/// deeply.
 pub fn from_json(json: &[u8], buffer: &mut BytesMut) -> bool {
     let start = buffer.len();
     let json = replace_lone_surrogates(json);
@@ -141,7 +143,8 @@ fn span(start: u32, end: u32) -> Range<usize> {
     start as usize..end as usize
 }
 
-/// Rewrites the map at `start` so that a repeated key has its first position and its last value, as in JavaScript.
+/// Rewrites the map at `start` so that a repeated key has its first position and its last value, as in
+/// JavaScript.
 fn merge_repeated_keys(buffer: &mut BytesMut, start: usize, mut members: Vec<Member>) {
     let key = |member: &Member| &buffer[span(member[0], member[1])];
     members.sort_by_key(key);

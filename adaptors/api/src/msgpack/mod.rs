@@ -1,8 +1,8 @@
 //! MessagePack values and their conversion to and from JSON.
 //!
-//! `rmp-serde` and `rmp` encode and decode the values. This module adds what they lack: borrowing a nested value
-//! without decoding it ([`Raw`]), and the conventions of JavaScript clients (`undefined`, map16 headers, and
-//! float64 for large integers).
+//! `rmp-serde` and `rmp` encode and decode the values. This module adds what they lack: borrowing a nested
+//! value without decoding it ([`Raw`]), and the conventions of JavaScript clients (`undefined`, map16
+//! headers, and float64 for large integers).
 //!
 //! ```
 //! use bytes::BytesMut;

@@ -17,22 +17,24 @@ const SAFE_INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
 /// numbers, and keys that are duplicated or are not strings.
 #[must_use]
 pub fn to_json(bytes: &[u8]) -> Option<Vec<u8>> {
-    let raw = Raw::parse_with_depth(bytes, LOSSLESS_DEPTH_MAX)?;
     let text = Vec::with_capacity(bytes.len() + bytes.len() / 2);
-    Transcoder { text, mode: Mode::Lossless, bytes_max: usize::MAX, in_key: false }.run(raw)
+    Transcoder { text, mode: Mode::Lossless, bytes_max: usize::MAX, in_key: false }.run(bytes)
 }
 
-/// Converts a value to JSON text like JavaScript's `JSON.stringify`, or returns `None` if it exceeds `bytes_max`.
+/// Converts a value to JSON text like JavaScript's `JSON.stringify`, or returns `None` if it exceeds
+/// `bytes_max`.
 ///
 /// Binary data becomes a `Buffer` object, a timestamp a string, and a non-finite number `null`. Entries whose
 /// value is `undefined` are omitted, and integers that exceed 53 bits lose precision.
 #[must_use]
 pub fn to_json_lossy(raw: Raw<'_>, bytes_max: usize) -> Option<String> {
-    let text = Transcoder { text: Vec::new(), mode: Mode::JavaScript, bytes_max, in_key: false }.run(raw)?;
+    let text =
+        Transcoder { text: Vec::new(), mode: Mode::JavaScript, bytes_max, in_key: false }.run(raw.bytes())?;
     String::from_utf8(text).ok()
 }
 
-/// Like [`to_json_lossy`], but builds a tree. Each node takes about 100 bytes, so bound untrusted input first.
+/// Like [`to_json_lossy`], but builds a tree. Each node takes about 100 bytes, so bound untrusted input
+/// first.
 #[must_use]
 pub fn to_json_value(raw: Raw<'_>) -> Value {
     match raw.item() {
@@ -84,10 +86,15 @@ struct Transcoder {
 
 impl Write for Transcoder {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.text.len() + bytes.len() > self.bytes_max {
             return Err(ErrorKind::FileTooLarge.into());
         }
-        self.text.write(bytes)
+        self.text.write_all(bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -100,30 +107,34 @@ fn next_token<'a>(tokens: &mut Tokens<'a>) -> io::Result<Token<'a>> {
 }
 
 impl Transcoder {
-    fn run(mut self, raw: Raw<'_>) -> Option<Vec<u8>> {
-        let mut tokens = raw.tokens();
-        self.write_value(tokens.next()?, &mut tokens).ok()?;
-        Some(self.text)
+    fn run(mut self, bytes: &[u8]) -> Option<Vec<u8>> {
+        let mut tokens = Tokens(bytes);
+        self.write_value(tokens.next()?, &mut tokens, 0).ok()?;
+        tokens.0.is_empty().then_some(self.text)
     }
 
-    fn write_value(&mut self, token: Token<'_>, tokens: &mut Tokens<'_>) -> io::Result<()> {
+    fn write_value(&mut self, token: Token<'_>, tokens: &mut Tokens<'_>, depth: usize) -> io::Result<()> {
+        // The other mode takes a `Raw`, whose depth has already been checked.
+        if self.mode == Mode::Lossless && depth > LOSSLESS_DEPTH_MAX {
+            return Err(ErrorKind::InvalidData.into());
+        }
         match token {
             Token::Scalar(raw) => self.write_scalar(raw),
-            Token::Map(count) => self.write_map(count, tokens),
+            Token::Map(count) => self.write_map(count, tokens, depth),
             Token::List(count) => {
                 self.write_all(b"[")?;
                 for index in 0..count {
                     if index > 0 {
                         self.write_all(b",")?;
                     }
-                    self.write_value(next_token(tokens)?, tokens)?;
+                    self.write_value(next_token(tokens)?, tokens, depth + 1)?;
                 }
                 self.write_all(b"]")
             }
         }
     }
 
-    fn write_map(&mut self, count: usize, tokens: &mut Tokens<'_>) -> io::Result<()> {
+    fn write_map(&mut self, count: usize, tokens: &mut Tokens<'_>, depth: usize) -> io::Result<()> {
         self.write_all(b"{")?;
         let first_entry = self.text.len();
         let mut keys = Vec::new();
@@ -137,13 +148,16 @@ impl Transcoder {
                 let Token::Scalar(key) = key else { return Err(ErrorKind::InvalidData.into()) };
                 let Item::Text(key) = key.item() else { return Err(ErrorKind::InvalidData.into()) };
                 keys.push(key);
+                serde_json::to_writer(&mut *self, key)?;
+            } else {
+                self.write_key(key, tokens, depth)?;
             }
-            self.write_key(key, tokens)?;
+            self.write_all(b":")?;
             match next_token(tokens)? {
                 Token::Scalar(raw) if self.mode == Mode::JavaScript && raw.is_undefined() => {
                     self.text.truncate(start)
                 }
-                value => self.write_value(value, tokens)?,
+                value => self.write_value(value, tokens, depth + 1)?,
             }
         }
         keys.sort_unstable();
@@ -153,16 +167,16 @@ impl Transcoder {
         self.write_all(b"}")
     }
 
-    /// Writes a key and its colon. Keys within a key are not quoted, as each level would double the escapes.
-    fn write_key(&mut self, key: Token<'_>, tokens: &mut Tokens<'_>) -> io::Result<()> {
+    /// Writes a key of any type. Keys within a key are not quoted, as each level would double the escapes.
+    fn write_key(&mut self, key: Token<'_>, tokens: &mut Tokens<'_>, depth: usize) -> io::Result<()> {
         let (start, in_key) = (self.text.len(), std::mem::replace(&mut self.in_key, true));
-        self.write_value(key, tokens)?;
+        self.write_value(key, tokens, depth + 1)?;
         self.in_key = in_key;
         if !in_key && self.text.get(start) != Some(&b'"') {
             let key = self.text.split_off(start);
             serde_json::to_writer(&mut *self, &String::from_utf8_lossy(&key))?;
         }
-        self.write_all(b":")
+        Ok(())
     }
 
     fn write_scalar(&mut self, raw: Raw<'_>) -> io::Result<()> {

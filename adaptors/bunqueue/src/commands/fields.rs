@@ -288,9 +288,10 @@ pub(crate) fn utf16_len(text: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+
     use super::*;
     use crate::codec::{MapWriter, Raw, put_number, put_text};
-    use bytes::BytesMut;
 
     fn encode(number: f64) -> Vec<u8> {
         let mut buffer = BytesMut::new();

@@ -1,4 +1,5 @@
-//! Warnings about job options that are accepted for compatibility but have no effect. bunqueue ignores them too.
+//! Warnings about job options that are accepted for compatibility but have no effect. bunqueue ignores them
+//! too.
 
 use framegate_adaptor_api::ServerState;
 

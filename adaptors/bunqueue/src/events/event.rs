@@ -1,9 +1,9 @@
 //! A dashboard event. Each wire format is encoded once and shared by all subscribers.
 
-use framegate_adaptor_api::http::sse;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
+use framegate_adaptor_api::http::sse;
 use framegate_broker::{Access, Kind, Name, Principal};
 use serde_json::{Value, json};
 
@@ -59,7 +59,8 @@ impl DashboardEvent {
         self.is_job_event
     }
 
-    /// The event as a listener to `queue` (`None`: all queues) receives it, or `None` if it is not for that listener.
+    /// The event as a listener to `queue` (`None`: all queues) receives it, or `None` if it is not for that
+    /// listener.
     pub(crate) fn view(
         self: Arc<Self>,
         queue: Option<&str>,

@@ -4,7 +4,7 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::{HttpContext, now_ms};
 use framegate_broker::{BrokerError, Name};
 use serde_json::Value;
 use tokio::sync::{Notify, broadcast, watch};
@@ -14,7 +14,6 @@ use super::event::DashboardEvent;
 use super::watcher;
 use crate::limits::{EVENTS_BUFFERED_MAX, EVENTS_RETAINED_MAX};
 use crate::shutdown::stopped;
-use framegate_adaptor_api::now_ms;
 
 /// Job data and results that are held for slow WebSocket listeners.
 const RAW_BYTES_MAX: usize = 64 * 1024 * 1024;

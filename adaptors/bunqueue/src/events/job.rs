@@ -1,17 +1,15 @@
 //! Converts the broker's job events to dashboard events.
 
-use crate::codec::JobCodec;
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{JobAside, JobDue, JobEvent, JobEventKind, Name};
 use serde_json::{Map, Value, json};
 
 use super::event::DashboardEvent;
 use crate::adaptor::parse_fields;
-use crate::codec::to_json_lossy;
+use crate::codec::{JobCodec, to_json_lossy};
 use crate::limits::JSON_BYTES_MAX;
 use crate::reply::job::reason;
-use crate::reply::put_job_event;
-use crate::reply::take_payloads;
+use crate::reply::{put_job_event, take_payloads};
 
 /// The error of an attempt that timed out.
 const TIMEOUT: &str = "Job timeout exceeded";

@@ -1,6 +1,5 @@
 //! Connection tracking for metrics and `client:*` events.
 
-use crate::services::Services;
 use std::sync::Arc;
 
 use serde_json::json;
@@ -8,6 +7,7 @@ use uuid::Uuid;
 
 use super::hub::Hub;
 use crate::metrics::{Connected, Transport};
+use crate::services::Services;
 
 /// Reports a client as connected until it is dropped.
 pub(crate) struct Presence {

@@ -1,10 +1,9 @@
 //! Background task that turns a vhost's job events and periodic statistics into dashboard events.
 
-use crate::codec::JobCodec;
 use std::collections::HashSet;
 use std::sync::{Arc, PoisonError};
 
-use framegate_adaptor_api::{Client, HttpContext};
+use framegate_adaptor_api::{Client, HttpContext, now_ms};
 use framegate_broker::{
     BrokerError, Effect, JobEvent, JobEventKind, JobReply, JobRequest, JobWatch, Name, Principal, Reply,
     Request, RequestId,
@@ -17,11 +16,11 @@ use super::event::DashboardEvent;
 use super::hub::Hub;
 use super::job;
 use super::stats::{IdleTracker, counts, health, snapshot, storage};
+use crate::codec::JobCodec;
 use crate::limits::{
     COUNTS_DEBOUNCE, EVENTS_LINGER, RECONNECT_DELAY, SNAPSHOT_INTERVAL, SNAPSHOTS_PER_STATUS,
 };
 use crate::shutdown::stopped;
-use framegate_adaptor_api::now_ms;
 
 /// The task's principal and connection name.
 const NAME: &str = "bunqueue-news";

@@ -1,6 +1,5 @@
 //! Worker commands: pull, acknowledge, fail, heartbeat, progress and logs.
 
-use crate::codec::JobCodec;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -11,7 +10,7 @@ use framegate_broker::{
 use uuid::Uuid;
 
 use super::{Call, Pending, ReplyContext};
-use crate::codec::{put_int, put_list_head, put_nil, put_text, put_texts};
+use crate::codec::{JobCodec, put_int, put_list_head, put_nil, put_text, put_texts};
 use crate::commands::{
     Ack, Affinity, CommandError, Fail, GroupLimits, LockRef, Op, Pull, lock_ms, parse_ack, parse_ack_batch,
     parse_locks, progress,

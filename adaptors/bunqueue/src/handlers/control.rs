@@ -1,6 +1,5 @@
 //! Commands that change a queue or one job.
 
-use crate::codec::JobCodec;
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{DeadFilter, JobChange, JobInfo, JobRequest, JobState, JobWatch, Name};
 
@@ -8,7 +7,7 @@ use super::consume::{id, optional_token};
 use super::query::dlq_filter;
 use super::{Call, InProgress, Pending, ReplyContext};
 use crate::adaptor::{LEGACY, job_name, parse_fields, stored_options};
-use crate::codec::Item;
+use crate::codec::{Item, JobCodec};
 use crate::commands::links::preserve_links;
 use crate::commands::{CommandError, Op, Range, checked_data, lenient_queue};
 use crate::limits::{PRIORITY_MAX, YEAR_MS};

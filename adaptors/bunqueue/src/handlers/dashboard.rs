@@ -1,6 +1,6 @@
 //! Dashboard commands. DashboardQueue combines the replies to several broker requests.
 
-use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::{Outbound, now_ms};
 use framegate_broker::{
     DeadFilter, DeadList, JobCounts, JobFigures, JobInfo, JobList, JobQueueFigures, JobReply, JobRequest,
     JobState, Name,
@@ -8,14 +8,12 @@ use framegate_broker::{
 
 use super::stats::{JobSums, hundredths, put_storage, put_totals};
 use super::{Call, InProgress, Pending, ReplyContext, is_active};
-use crate::codec::JobCodec;
-use crate::codec::{MapWriter, put_list_head, put_texts};
+use crate::codec::{JobCodec, MapWriter, put_list_head, put_texts};
 use crate::commands::{CommandError, Op, lenient_queue};
 use crate::limits::{DASHBOARD_DLQ_MAX, DASHBOARD_JOBS_MAX};
 use crate::metrics::{Histogram, Metrics, Process};
 use crate::reply::job::to_i64;
 use crate::reply::{ReqId, put_data, put_error};
-use framegate_adaptor_api::now_ms;
 
 /// The job lists of a queue's page: name, state, and whether the list shows paused jobs.
 const LISTS: [(&str, JobState, bool); 4] = [

@@ -1,13 +1,12 @@
 //! Flow commands: PUSHF, parent-child links and child results.
 
-use crate::codec::JobCodec;
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{ChildEnd, ChildOutcome, JobError, JobInfo, JobRequest};
 
 use super::consume::id;
 use super::produce::new_job;
 use super::{Call, Pending};
-use crate::codec::put_list_head;
+use crate::codec::{JobCodec, put_list_head};
 use crate::commands::{CommandError, Op, flow};
 use crate::reply::job::{JobDetail, put_job};
 use crate::reply::{ReqId, put_data, put_ok};

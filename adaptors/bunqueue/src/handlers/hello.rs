@@ -1,11 +1,12 @@
 //! Hello and Ping.
 
+use framegate_adaptor_api::now_ms;
+
 use super::Call;
 use crate::codec::put_texts;
 use crate::commands::CommandError;
 use crate::reply::job::to_i64;
 use crate::reply::{put_data, put_ok};
-use framegate_adaptor_api::now_ms;
 
 /// Clients that declare an older version expect a job's name inside its data.
 const PROTOCOL_VERSION: i64 = 3;

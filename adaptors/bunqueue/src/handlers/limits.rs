@@ -1,13 +1,12 @@
 //! Commands for a queue's rate and concurrency limits.
 
-use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::{Outbound, now_ms};
 use framegate_broker::{JobLimits, JobRate, JobRequest};
 
 use super::Call;
 use crate::commands::{CommandError, Fields, Op, lenient_queue};
 use crate::reply::job::to_i64;
 use crate::reply::{ReqId, put_data};
-use framegate_adaptor_api::now_ms;
 
 /// Values of `rateLimitTtl` for a queue without a rate limit, and for a limit that never expires.
 const NO_RATE: i64 = -2;

@@ -18,28 +18,27 @@ mod schedules;
 mod stats;
 mod workers;
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+pub(crate) use dashboard::collections;
+use framegate_adaptor_api::Outbound;
+use framegate_broker::{BrokerError, Effect, JobReply, JobRequest, Principal, Reply};
+use futures_util::future::{BoxFuture, FutureExt as _};
+pub(crate) use hello::VERSION;
+pub(crate) use prometheus::text as render_prometheus;
+pub(crate) use stats::{JobSums, REASONS, hundredths};
+pub(crate) use workers::is_active;
+
+use self::pending::{Entry, InProgress, Pending, ReplyContext};
 #[cfg(feature = "import")]
 pub(crate) use self::{
     policy::{parse_dlq_config, parse_stall_config},
     produce::new_job,
     schedules::new_schedule,
 };
-pub(crate) use dashboard::collections;
-pub(crate) use hello::VERSION;
-pub(crate) use prometheus::text as render_prometheus;
-pub(crate) use stats::{JobSums, REASONS, hundredths};
-pub(crate) use workers::is_active;
-
-use std::collections::VecDeque;
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-
-use bytes::Bytes;
-use framegate_adaptor_api::Outbound;
-use framegate_broker::{BrokerError, Effect, JobReply, JobRequest, Principal, Reply};
-use futures_util::future::{BoxFuture, FutureExt as _};
-
-use self::pending::{Entry, InProgress, Pending, ReplyContext};
 use crate::codec::JobCodec;
 use crate::commands::{CommandError, Fields, Op};
 use crate::events::{self, Audience, Hub};

@@ -99,7 +99,8 @@ impl InProgress {
     }
 
     /// A WaitJob for a completed job copies its result at once, but a long poll cannot hold a reservation.
-    /// After a budget's worth of waits, a cheap query therefore pauses reading until the broker has handled them.
+    /// After a budget's worth of waits, a cheap query therefore pauses reading until the broker has handled
+    /// them.
     fn pace_waits(&mut self, out: &mut Outbound) {
         self.wait_bytes += JOB_REPLY_BYTES;
         if self.wait_bytes >= REPLY_BUDGET_BYTES {

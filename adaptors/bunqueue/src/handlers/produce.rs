@@ -10,8 +10,7 @@ use framegate_broker::{
 
 use super::schedules::describe_pattern_error;
 use super::{Call, Pending};
-use crate::codec::JobCodec;
-use crate::codec::{Item, put_texts};
+use crate::codec::{Item, JobCodec, put_texts};
 use crate::commands::links::parent_queue;
 use crate::commands::{
     BackoffKind, CommandError, Fields, JobInput, Op, PREALLOCATED_ITEMS_MAX, Policies, checked_queue, repeat,

@@ -2,13 +2,12 @@
 
 use std::fmt::{Display, Write as _};
 
+use framegate_adaptor_api::now_ms;
 use framegate_broker::{JobCounts, JobFigures};
 
 use super::hello::VERSION;
 use super::is_active;
 use super::stats::JobSums;
-use framegate_adaptor_api::now_ms;
-
 use crate::limits::PROMETHEUS_QUEUES_MAX;
 use crate::metrics::{Histogram, Metrics, Process, Transport};
 

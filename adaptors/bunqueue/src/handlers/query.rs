@@ -1,6 +1,5 @@
 //! Read-only commands for jobs and queues.
 
-use crate::codec::JobCodec;
 use bytes::Bytes;
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
@@ -9,7 +8,7 @@ use framegate_broker::{
 
 use super::consume::{fits_packet, id};
 use super::{Call, Pending, ReplyContext};
-use crate::codec::{Item, Raw, put_list_head};
+use crate::codec::{Item, JobCodec, Raw, put_list_head};
 use crate::commands::{CommandError, Fields, Op, Range, lenient_queue};
 use crate::limits::{JOB_WAIT_MS_MAX, LIST_JOBS_MAX};
 use crate::reply::job::{JobDetail, parse_state, put_dlq_entry, put_job, reason, state_name, to_i64};

@@ -1,6 +1,5 @@
 //! Schedule commands: Cron, CronGet, CronList and CronDelete.
 
-use crate::codec::JobCodec;
 use std::sync::Arc;
 
 use framegate_adaptor_api::Outbound;
@@ -9,7 +8,7 @@ use framegate_broker::{JobRequest, JobUnique, NewSchedule, PatternError, Schedul
 use super::produce::new_job;
 use super::{Call, Pending};
 use crate::adaptor::job_name;
-use crate::codec::{Item, MapWriter, put_list_head};
+use crate::codec::{Item, JobCodec, MapWriter, put_list_head};
 use crate::commands::{CommandError, Fields, JobInput, Op, checked_queue, warn_ignored, warn_unused_options};
 use crate::reply::job::to_i64;
 use crate::reply::{ReqId, put_done, put_error, put_ok};

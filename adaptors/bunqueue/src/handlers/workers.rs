@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::Outbound;
+use framegate_adaptor_api::{Outbound, now_ms};
 use framegate_broker::{JobRequest, JobWorker};
 use uuid::Uuid;
 
@@ -12,7 +12,6 @@ use crate::commands::{CommandError, Fields, Op};
 use crate::limits::WORKER_ACTIVE_MS;
 use crate::reply::job::to_i64;
 use crate::reply::{ReqId, put_data};
-use framegate_adaptor_api::now_ms;
 
 fn count(fields: &Fields<'_>, name: &str) -> Option<u64> {
     fields.lenient_int(name).map(|count| u64::try_from(count).unwrap_or(0))

@@ -20,7 +20,6 @@ use axum::http::Method;
 use axum::response::Response;
 use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::http::KnownParameters;
-
 use response::{allow_origin, json, preflight};
 use runner::failure;
 use service::HttpService;

@@ -1,12 +1,12 @@
 //! Formats job statistics as the JSON responses of bunqueue's monitoring routes.
 
+use framegate_adaptor_api::now_ms;
 use framegate_broker::{JobFigures, JobQueueFigures};
 use serde_json::{Value, json};
 
 use crate::handlers::{JobSums, VERSION, collections, hundredths, is_active};
 use crate::limits::DASHBOARD_ENTRIES_MAX;
 use crate::metrics::{Metrics, Process, Transport};
-use framegate_adaptor_api::now_ms;
 
 /// Reports resident memory in MiB under each of `names`, as there is no JavaScript heap.
 fn memory(names: &[&str]) -> Value {

@@ -1,6 +1,5 @@
 //! Authenticates, routes and answers HTTP requests.
 
-use crate::codec::JobCodec;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -17,14 +16,13 @@ use serde_json::json;
 use super::deferred::DeferredBody;
 use super::extract::{command_fields, leading_number};
 use super::openapi::document;
-use super::pages;
 use super::response::{json, json_streamed, text};
 use super::routing::{RouteMatch, find};
 use super::runner::{CommandRunner, failure};
-use super::sse;
 use super::table::{Action, Page};
+use super::{pages, sse};
 use crate::adaptor::parse_fields;
-use crate::codec::{Item, MapWriter, Raw, from_json, to_json_value};
+use crate::codec::{Item, JobCodec, MapWriter, Raw, from_json, to_json_value};
 use crate::commands::{Fields, Op};
 use crate::handlers::{Handler, JobSums, render_prometheus};
 use crate::limits::{DASHBOARD_QUEUES, MESSAGE_BYTES_MAX, PAYLOAD_BYTES_MAX, SUBSCRIBERS_MAX};

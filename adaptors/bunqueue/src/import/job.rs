@@ -1,13 +1,12 @@
 //! Converts a stored bunqueue job to a `RestoredJob`. Its options are parsed like those of a new job.
 
-use crate::codec::JobCodec;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use framegate_broker::{Job, JobFailure, JobPhase, JobReason, JobStep, JobUnique, NewJob, RestoredJob};
 
 use super::dependencies::list_dependencies;
-use crate::codec::{Item, Map, Raw};
+use crate::codec::{Item, JobCodec, Map, Raw};
 use crate::commands::{CommandError, Fields, JobInput, checked_queue};
 use crate::handlers::new_job;
 use crate::reply::job::{parse_state, reason};

@@ -13,7 +13,6 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
-use crate::codec::JobCodec;
 use std::path::Path;
 
 use bytes::BytesMut;
@@ -26,6 +25,7 @@ use self::database::Database;
 use self::job::{StoredState, parse_job};
 use self::report::Report;
 use crate::adaptor::parse_fields;
+use crate::codec::JobCodec;
 
 /// The server whose databases are supported.
 const SOURCE_SERVER: &str = "bunqueue 2.9.5";

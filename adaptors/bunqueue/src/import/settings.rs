@@ -1,6 +1,5 @@
 //! Imports queue settings, group settings and schedules, without overwriting existing ones.
 
-use crate::codec::JobCodec;
 use bytes::BytesMut;
 use framegate_adaptor_api::AskBroker;
 use framegate_broker::{
@@ -13,6 +12,7 @@ use super::database::Database;
 use super::report::Report;
 use super::rows;
 use crate::adaptor::parse_fields;
+use crate::codec::JobCodec;
 use crate::commands::{CommandError, Fields, checked_queue};
 use crate::handlers::{new_schedule, parse_dlq_config, parse_stall_config};
 

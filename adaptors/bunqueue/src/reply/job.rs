@@ -1,14 +1,13 @@
 //! Encodes jobs and DLQ entries for replies. Clients expect every field, so unset fields are written as nil.
 
-use super::Splice;
-use crate::codec::JobCodec;
 use bytes::BytesMut;
 use framegate_broker::{
     ChildDeath, JobGrowth, JobId, JobInfo, JobReason, JobRepeat, JobState, JobStep, JobTies, Timing,
 };
 
+use super::Splice;
 use crate::adaptor::{LEGACY, job_name, parse_fields, stored_options};
-use crate::codec::{MapWriter, Raw, put_list_head, put_nil, put_texts};
+use crate::codec::{JobCodec, MapWriter, Raw, put_list_head, put_nil, put_texts};
 use crate::commands::links::with_dependencies;
 use crate::commands::{Fields, with_name};
 
@@ -73,7 +72,8 @@ pub(crate) fn put_job(buffer: &mut BytesMut, info: &JobInfo, detail: JobDetail, 
     encode_job(buffer, info, detail, codec, None);
 }
 
-/// Appends a pulled job. Large data is spliced in, so that the workers of a fanned-out message share one copy.
+/// Appends a pulled job. Large data is spliced in, so that the workers of a fanned-out message share one
+/// copy.
 pub(crate) fn put_pulled_job(
     buffer: &mut BytesMut,
     info: &JobInfo,

@@ -5,14 +5,13 @@ mod event;
 pub(crate) mod job;
 
 use bytes::{BufMut as _, Bytes};
+pub(crate) use event::put_job_event;
 use framegate_adaptor_api::{Chunk, Outbound};
 use serde_json::json;
 
 use crate::adaptor::parse_fields;
 use crate::codec::{Framing, MapWriter, Packet, Raw, next_packet, to_bounded_json, to_json_lossy};
 use crate::limits::{ERROR_BYTES_MAX, JSON_BYTES_MAX, REQ_ID_BYTES_MAX};
-
-pub(crate) use event::put_job_event;
 
 /// A request's optional `reqId`. It can be any value and is echoed verbatim.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -3,7 +3,6 @@
 //! A session logs in on `Auth`, or on its first command if the listener allows anonymous clients. After that,
 //! it passes commands to the [`Handler`].
 
-use crate::codec::JobCodec;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use framegate_adaptor_api::{
 use framegate_broker::{Effect, Principal};
 use subtle::ConstantTimeEq as _;
 
-use crate::codec::{Framing, Item, Raw, next_packet};
+use crate::codec::{Framing, Item, JobCodec, Raw, next_packet};
 use crate::commands::{Command, Fields, Op, command};
 use crate::events::Presence;
 use crate::handlers::Handler;

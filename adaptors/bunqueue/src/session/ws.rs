@@ -6,8 +6,8 @@
 //! {"cmd":"Unsubscribe","events":[..]}          Removes the given patterns, or all of them.
 //! ```
 //!
-//! Until its first Subscribe, a client receives job events in their TCP form. As with TCP, its active jobs are
-//! requeued when the connection closes.
+//! Until its first Subscribe, a client receives job events in their TCP form. As with TCP, its active jobs
+//! are requeued when the connection closes.
 
 use std::borrow::Cow;
 use std::future::poll_fn;

@@ -162,8 +162,9 @@ impl Target {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use framegate_broker::Name;
+
+    use super::*;
 
     fn event(kind: JobEventKind) -> JobEvent {
         let (queue, id) = (Name::from_static("mails"), Some(Arc::from("j1")));

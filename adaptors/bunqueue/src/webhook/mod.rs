@@ -1,7 +1,7 @@
 //! Job webhooks, which post job events to URLs that clients register.
 //!
-//! One task per vhost owns the webhooks. It executes their commands, persists them in the key-value store, and
-//! watches jobs while any of them is enabled. Delivery counters and undelivered events are not persisted.
+//! One task per vhost owns the webhooks. It executes their commands, persists them in the key-value store,
+//! and watches jobs while any of them is enabled. Delivery counters and undelivered events are not persisted.
 
 mod backlog;
 mod command;
@@ -10,10 +10,9 @@ mod service;
 mod store;
 mod url;
 
+pub(crate) use command::{WebhookCommand, WebhookResult};
 use framegate_broker::{Access, InternalQueue, Kind, Name, Principal};
 use serde::{Deserialize, Serialize};
-
-pub(crate) use command::{WebhookCommand, WebhookResult};
 pub(crate) use service::Webhooks;
 
 /// The queue in which 0.1.0 stored webhooks. Permissions on its name still govern the webhook commands.

@@ -1,7 +1,7 @@
 //! The task that owns a vhost's webhooks: it executes their commands and fans out job events.
 //!
-//! Commands run in this task so that a client that disconnects cannot interrupt one between the store write and
-//! the update in memory.
+//! Commands run in this task so that a client that disconnects cannot interrupt one between the store write
+//! and the update in memory.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -53,7 +53,8 @@ impl Webhooks {
         });
     }
 
-    /// Executes a command. When the future completes, the change is durable and applies to all later job events.
+    /// Executes a command. When the future completes, the change is durable and applies to all later job
+    /// events.
     pub(crate) fn call(
         &self,
         principal: Principal,
