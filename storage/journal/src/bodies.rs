@@ -74,6 +74,10 @@ impl Bodies {
         lock(&self.table).values().map(|body| body.bytes).sum()
     }
 
+    pub(crate) fn contains(&self, pos: Pos) -> bool {
+        lock(&self.table).contains_key(&pos.0)
+    }
+
     /// Their files.
     pub(crate) fn files(&self) -> Vec<StoredFile> {
         let file = |(pos, body): (&u64, &Body)| StoredFile {

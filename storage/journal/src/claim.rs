@@ -52,6 +52,9 @@ impl Owner {
             manifest.segments.remove(&number);
         }
         recovered.trim_tail(shared)?;
+        if stored.format == 1 {
+            shared.discarded.store(&*shared.files, dir)?;
+        }
         manifest.store(&*shared.files, dir)?;
         recovered.remove_empty_segment(shared)?;
         *stored = manifest;

@@ -57,7 +57,15 @@ pub(crate) fn check_ends(shared: &Shared, manifest: &Manifest) -> Result<(), Sto
 }
 
 pub(crate) fn body_status(shared: &Shared, at: BodyRef) -> BodyStatus {
-    if shared.discarded.contains(at.block) {
+    // A body file that was put back is no longer discarded.
+    if shared.discarded.contains(at.block) && !shared.bodies.contains(at.block) {
+        if bodies::stands_apart(at.block) {
+            let file = names::body(at.block.0 & !bodies::APART);
+            tracing::warn!(
+                file,
+                "body file was lost before a repair or upgrade; its message will be removed unless it is restored"
+            );
+        }
         return BodyStatus::Discarded;
     }
     let end = u64::from(at.offset) + u64::from(at.len);

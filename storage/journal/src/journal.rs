@@ -19,6 +19,7 @@ use crate::integrity;
 use crate::maintenance::Maintenance;
 use crate::manifest::{Manifest, io_error};
 use crate::metrics::JournalMetrics;
+use crate::migration;
 use crate::names;
 use crate::options::Options;
 use crate::read::{next_pos, read};
@@ -128,7 +129,10 @@ impl Journal {
         let segments = Arc::new(Segments::new(Arc::clone(&files)));
         segments.load(&options.dir, SHARD)?;
         let bodies = Bodies::load(&*files, &options.dir)?;
-        let discarded = Discarded::load(&*files, &options.dir)?;
+        let discarded = match manifest.format {
+            1 => migration::infer_discarded(&segments, &bodies, manifest.epoch)?,
+            _ => Discarded::load(&*files, &options.dir)?,
+        };
         let (generation, manifest) = (manifest.generation, Arc::new(Mutex::new(manifest)));
         let metrics = Arc::new(JournalMetrics::default());
         let (for_upkeep, dir) = (Arc::clone(&files), options.dir.clone());

@@ -23,6 +23,7 @@ mod journal;
 mod maintenance;
 mod manifest;
 mod metrics;
+mod migration;
 mod names;
 mod options;
 mod pending;
