@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use framegate_storage::{BodyRef, Claim, Extent, Lsn, Pos, Resource, StoreError, StoredBody};
@@ -39,6 +39,7 @@ pub(crate) fn stands_apart(pos: Pos) -> bool {
     pos.0 & APART != 0
 }
 
+#[derive(Default)]
 struct Body {
     /// Bytes of its file.
     bytes: u64,
@@ -46,6 +47,17 @@ struct Body {
     pin: Arc<()>,
     /// Nothing referred to it once.
     dead: AtomicBool,
+    /// The content, for as long as any reader holds it. The lock is held while the file is read.
+    loaded: Arc<Mutex<Weak<Bytes>>>,
+}
+
+/// Owner of a returned buffer; keeps `Body::loaded` alive.
+struct SharedContent(Arc<Bytes>);
+
+impl AsRef<[u8]> for SharedContent {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 /// The bodies that exist, by position.
@@ -64,7 +76,7 @@ impl Bodies {
             let path = dir.join(names::body(number));
             let size = files.open(&path, false).and_then(|file| file.size());
             let bytes = size.map_err(|error| io_error("open", &path, &error))?;
-            table.insert(number | APART, Body { bytes, pin: Arc::default(), dead: AtomicBool::new(false) });
+            table.insert(number | APART, Body { bytes, ..Body::default() });
         }
         Ok(Self { table: Mutex::new(table), given: AtomicU32::new(0) })
     }
@@ -129,7 +141,7 @@ pub(crate) fn put(shared: &Shared, claim: &Claim, body: &Bytes) -> Result<Stored
     }
     JournalMetrics::add(&shared.metrics.body_bytes_written, body.len() as u64);
     let (pin, bytes) = (Arc::new(()), HEAD_BYTES + body.len() as u64);
-    let entry = Body { bytes, pin: Arc::clone(&pin), dead: AtomicBool::new(false) };
+    let entry = Body { bytes, pin: Arc::clone(&pin), ..Body::default() };
     lock(&shared.bodies.table).insert(number | APART, entry);
     let at = BodyRef { block: Pos(number | APART), offset: 0, len: body.len() as u32 };
     Ok(StoredBody { at, pin })
@@ -166,6 +178,18 @@ pub(crate) fn check_length(shared: &Shared, pos: Pos, len: u64) -> Result<(), St
 
 /// Reads a body; `NotFound` when it was given back.
 pub(crate) fn read(shared: &Shared, pos: Pos) -> Result<Bytes, StoreError> {
+    let slot =
+        lock(&shared.bodies.table).get(&pos.0).map(|body| Arc::clone(&body.loaded)).unwrap_or_default();
+    let mut loaded = lock(&slot);
+    let content = match loaded.upgrade() {
+        Some(content) => content,
+        None => Arc::new(read_from_disk(shared, pos)?),
+    };
+    *loaded = Arc::downgrade(&content);
+    Ok(Bytes::from_owner(SharedContent(content)))
+}
+
+fn read_from_disk(shared: &Shared, pos: Pos) -> Result<Bytes, StoreError> {
     let path = shared.options.dir.join(names::body(pos.0 & !APART));
     let file = match shared.files.open(&path, false) {
         Ok(file) => file,

@@ -335,3 +335,17 @@ fn options_out_of_bounds_are_refused_with_the_value() {
     let error = Journal::open_with(Arc::new(SimFiles::new()), options).err().expect("refused");
     assert!(error.to_string().contains("segment_bytes is 100"), "{error}");
 }
+
+#[test]
+fn readers_of_a_large_body_share_one_buffer_until_the_last_drops_it() {
+    let store = Journal::open_with(Arc::new(SimFiles::new()), options("/sim")).expect("opens");
+    let claim = store.claim(SHARD, Box::new(drop)).expect("claims");
+    let stored = store.put_body(&claim, &Bytes::from_static(b"body")).expect("store body");
+    let fetch = || store.fetch(SHARD, &[stored.at]).remove(0).expect("fetch body");
+    let (first, second) = (fetch(), fetch());
+    assert_eq!(first.as_ptr(), second.as_ptr());
+    let bytes_read = store.usage(SHARD).bytes_read;
+    drop((first, second));
+    assert_eq!(fetch(), "body");
+    assert_eq!(store.usage(SHARD).bytes_read, 2 * bytes_read);
+}
