@@ -2,6 +2,7 @@
 
 mod cursors;
 mod files;
+mod migration;
 mod unreadable;
 
 use std::fs;
