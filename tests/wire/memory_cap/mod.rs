@@ -1,0 +1,82 @@
+//! Under a 1 GiB memory cap, large inputs leave the server running and answering other clients.
+//!
+//! The cap is `RLIMIT_DATA`, which on Linux covers all private writable mappings. An allocation beyond it
+//! fails and aborts the server.
+
+mod amplification;
+mod size_limits;
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
+use harness::bunqueue::{self, Bunqueue};
+use harness::messagex::MessageX;
+use harness::peers::amqp::{Amqp, args};
+use harness::wait::WAIT_MAX;
+use harness::{Gateway, Options};
+use serde_json::json;
+
+const MIB: usize = 1 << 20;
+const JSON: &str = "application/json";
+const EVENT_BATCH: &str = "application/cloudevents-batch+json";
+
+/// Runs `scenario` against a capped server, then checks that an unrelated client is still served.
+fn with_capped_server(scenario: impl FnOnce(&Gateway)) {
+    // Thread stacks count against the cap, so their number must not depend on the machine.
+    let gateway =
+        Gateway::start_with(Options::default().ulimit("-d 1048576").env("TOKIO_WORKER_THREADS", "2"));
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", gateway.pid())).expect("read limits");
+    assert!(limits.lines().any(|line| line.starts_with("Max data size") && line.contains("1073741824")));
+    let mut bystander = MessageX::connect(&gateway.address("messagex"));
+    bystander.declare("bystander");
+
+    scenario(&gateway);
+
+    bystander.publish("bystander", &json!(1));
+    assert!(bystander.get("bystander").is_some());
+    assert!(!gateway.log().contains("panicked"));
+}
+
+/// Publishes a persistent AMQP message with routing key `q` and waits for its confirm.
+fn publish(gateway: &Gateway, exchange: &str, content_type: &str, body: &[u8]) {
+    let mut client = amqp(gateway);
+    client.send(1, 85, 10, args().octet(0));
+    client.expect(85, 11);
+    client.publish(1, exchange, "q", 0, &args().short(0x9000).text(content_type).octet(2).0, body);
+    client.expect(60, 80);
+}
+
+fn amqp(gateway: &Gateway) -> Amqp {
+    Amqp::connect(&gateway.address("amqp"))
+}
+
+fn send_job_packet(gateway: &Gateway, packet: &[u8]) -> std::io::Result<bunqueue::Value> {
+    let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
+    client.write_packet(packet)?;
+    client.try_next_reply()
+}
+
+/// Returns the status of a POST, even if the server responds before it has read the body.
+fn post(address: &str, path: &str, content_type: &str, body: &str) -> u16 {
+    let mut socket = TcpStream::connect(address).expect("connect");
+    socket.set_read_timeout(Some(WAIT_MAX)).expect("set timeout");
+    let headers =
+        format!("Host: {address}\r\nContent-Type: {content_type}\r\nContent-Length: {}", body.len());
+    let _ = socket.write_all(format!("POST {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes());
+    let mut line = String::new();
+    BufReader::new(socket).read_line(&mut line).expect("read status line");
+    line.split(' ').nth(1).and_then(|status| status.parse().ok()).expect("parse status line")
+}
+
+/// Expands the `@` in `template` to a JSON string, so that the result has exactly `len` bytes.
+fn with_string(template: &str, len: usize) -> String {
+    template.replace('@', &format!("\"{}\"", "x".repeat(len - template.len() - 1)))
+}
+
+/// Like `with_string`, but expands to nested arrays, which take over 100 times their size as a JSON tree.
+fn with_tiny_values(template: &str, len: usize) -> String {
+    const ITEM: &str = "[[[[0]]]],";
+    let space = len - template.len() - 2;
+    template
+        .replace('@', &format!("[{}0{}]", ITEM.repeat(space / ITEM.len()), " ".repeat(space % ITEM.len())))
+}
