@@ -77,13 +77,13 @@ fn check_frame(frame: &Frame, input: &[u8]) {
     let data_start = input.len() - frame.data().len();
     assert_eq!(frame.data(), input.get(data_start..).unwrap_or_default());
     assert_eq!(frame.data_bytes(), frame.data());
-    assert_eq!(frame.attr("\u{0}no such name"), None);
+    assert_eq!(frame.attr("absent").is_some(), frame.attrs().any(|(name, _)| name == "absent"));
     for (name, _) in frame.attrs() {
         let last = frame.attrs().filter(|pair| pair.0 == name).last().map(|pair| pair.1);
         assert_eq!(frame.attr(name), last, "the last duplicate counts");
     }
     let first = frame.attrs().next().filter(|pair| pair.0.starts_with('~'));
-    assert_eq!(frame.private(), first.map(|(name, value)| (name.trim_start_matches('~'), value)));
+    assert_eq!(frame.private(), first.map(|(name, value)| (&name[1..], value)));
 }
 
 fn check_rebuild(frame: &Frame) {

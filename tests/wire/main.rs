@@ -42,6 +42,7 @@ mod eventmesh_sessions;
 mod events;
 mod exchanges;
 mod flow_kills;
+mod fuzz_corpus;
 mod group_commit;
 mod groups;
 mod holding;
@@ -52,6 +53,8 @@ mod job_kills;
 mod job_limits;
 mod large;
 mod matrix;
+#[cfg(target_os = "linux")]
+mod memory_cap;
 mod message_loss;
 mod messagex;
 mod messagex_streams;
