@@ -1,4 +1,4 @@
-//! Measures the frame alone: parse, build, lookups and what a delivery does, for an event of ten attributes and 256
+//! Benchmarks parsing, building, lookups and cloning for an event of ten attributes and 256
 //! bytes of data. Prints one JSON object per path; the time is the median of the batches.
 //!
 //! ```text
@@ -6,8 +6,7 @@
 //! valgrind --tool=callgrind target/release/examples/frame_bench --iterations 100000 --path parse
 //! ```
 //!
-//! With `--iterations N` each path (or the one named) runs N times in one batch, for instruction counts. Never a
-//! test: it asserts nothing about time.
+//! With `--iterations N` each path (or the one named) runs N times in one batch, for instruction counts.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -31,34 +30,34 @@ const ATTRS: [(&str, &str); 10] = [
     ("partitionkey", "cust-7"),
 ];
 
-struct Path<'a> {
+struct Benchmark<'a> {
     name: &'static str,
     run: Box<dyn FnMut() + 'a>,
 }
 
 fn main() {
     let mut arguments = std::env::args().skip(1);
-    let (mut iterations, mut only) = (None, None);
+    let (mut iterations, mut selected) = (None, None);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
             "--iterations" => iterations = arguments.next().and_then(|count| count.parse::<u64>().ok()),
-            "--path" => only = arguments.next(),
+            "--path" => selected = arguments.next(),
             other => return eprintln!("unknown argument {other}"),
         }
     }
     let data = [b'd'; 256];
     let limits = Limits::GATEWAY;
-    let frame = Frame::build(FrameKind::Event, ATTRS, &data, &limits).expect("the event is legal");
+    let frame = Frame::build(FrameKind::Event, ATTRS, &data, &limits).expect("the event is valid");
     let shared = frame.clone();
-    let mut foreign = ATTRS;
-    foreign[9].1 = "kunde-\u{fc}";
-    let foreign = Frame::build(FrameKind::Event, foreign, &data, &limits).expect("the event is legal");
-    let mut twice = ATTRS;
-    twice[0].0 = "id";
-    let twice = Frame::build(FrameKind::Event, twice, &data, &limits).expect("the event is legal");
-    let _shared = (foreign.clone(), twice.clone());
-    for mut path in paths(&frame, &foreign, &twice, &data, limits) {
-        if only.as_ref().is_some_and(|only| only != path.name) {
+    let mut non_ascii = ATTRS;
+    non_ascii[9].1 = "kunde-\u{fc}";
+    let non_ascii = Frame::build(FrameKind::Event, non_ascii, &data, &limits).expect("the event is valid");
+    let mut duplicates = ATTRS;
+    duplicates[0].0 = "id";
+    let duplicates = Frame::build(FrameKind::Event, duplicates, &data, &limits).expect("the event is valid");
+    let _shared = (non_ascii.clone(), duplicates.clone());
+    for mut path in paths(&frame, &non_ascii, &duplicates, &data, limits) {
+        if selected.as_ref().is_some_and(|selected| selected != path.name) {
             continue;
         }
         match iterations {
@@ -71,13 +70,13 @@ fn main() {
 
 fn paths<'a>(
     frame: &'a Frame,
-    foreign: &'a Frame,
-    twice: &'a Frame,
+    non_ascii: &'a Frame,
+    duplicates: &'a Frame,
     data: &'a [u8],
     limits: Limits,
-) -> Vec<Path<'a>> {
-    fn path<'a, T>(name: &'static str, mut run: impl FnMut() -> T + 'a) -> Path<'a> {
-        Path { name, run: Box::new(move || drop(black_box(run()))) }
+) -> Vec<Benchmark<'a>> {
+    fn path<'a, T>(name: &'static str, mut run: impl FnMut() -> T + 'a) -> Benchmark<'a> {
+        Benchmark { name, run: Box::new(move || drop(black_box(run()))) }
     }
     let parse = |frame: &Frame, limits: Limits| {
         let bytes: Bytes = frame.as_bytes().clone();
@@ -90,7 +89,7 @@ fn paths<'a>(
         path("clone_bytes", move || black_box(&bytes).clone()),
         path("parse", parse(frame, limits)),
         path("parse_public", parse(frame, limits.public())),
-        path("parse_non_ascii", parse(foreign, limits)),
+        path("parse_non_ascii", parse(non_ascii, limits)),
         path("build", move || Frame::build(FrameKind::Event, black_box(ATTRS), data, &limits)),
         path("build_public", move || {
             Frame::build(FrameKind::Event, black_box(ATTRS), data, &limits.public())
@@ -104,7 +103,9 @@ fn paths<'a>(
         path("attr_middle", move || black_box(frame).attr(black_box("datacontenttype")).map(str::len)),
         path("attr_last", move || black_box(frame).attr(black_box("partitionkey")).map(str::len)),
         path("attr_absent", move || black_box(frame).attr(black_box("replyto")).map(str::len)),
-        path("attr_of_duplicates", move || black_box(twice).attr(black_box("partitionkey")).map(str::len)),
+        path("attr_of_duplicates", move || {
+            black_box(duplicates).attr(black_box("partitionkey")).map(str::len)
+        }),
         path("attrs_walk", move || {
             black_box(frame).attrs().map(|(name, value)| name.len() + value.len()).sum::<usize>()
         }),

@@ -1,34 +1,33 @@
-//! The attributes of a frame in wire order, as text. Never looks for a name: lookups are the frame's.
+//! Iteration over a frame's attributes.
 
 use crate::layout::RawAttribute;
 
-/// Attribute areas up to this size are checked for being text as a whole.
-const WHOLE_BYTES_MAX: usize = 4096;
+/// Attribute areas up to this size are converted to `str` in one step.
+const BULK_UTF8_BYTES_MAX: usize = 4096;
 
 /// Iterator over the attributes of a [`Frame`](crate::Frame) in wire order, duplicates included, as
 /// `(name, value)`. Borrows from the frame; does not allocate.
 #[derive(Debug, Clone)]
 pub struct Attrs<'a> {
     area: &'a [u8],
-    whole: Option<&'a str>,
-    left: u16,
+    area_str: Option<&'a str>,
+    remaining: u16,
 }
 
 impl<'a> Attrs<'a> {
-    /// Over the attribute bytes of a checked frame, which hold `count` attributes.
+    /// Iterates over the `count` attributes of a validated area.
     ///
-    /// An area without a length byte above 127 is UTF-8 as a whole, and then names and values are cut out of one
-    /// text instead of being converted one by one.
+    /// If no length byte exceeds 127, the entire area is valid UTF-8. Names and values can then be sliced
+    /// from one string instead of being converted individually.
     #[inline]
     pub(crate) fn new(area: &'a [u8], count: u16) -> Self {
-        let small = area.len() <= WHOLE_BYTES_MAX;
-        let whole = if small { std::str::from_utf8(area).ok() } else { None };
-        Self { area, whole, left: count }
+        let small = area.len() <= BULK_UTF8_BYTES_MAX;
+        let area_str = if small { std::str::from_utf8(area).ok() } else { None };
+        Self { area, area_str, remaining: count }
     }
 
-    /// Over no attributes.
     pub(crate) fn empty() -> Self {
-        Self { area: &[], whole: None, left: 0 }
+        Self { area: &[], area_str: None, remaining: 0 }
     }
 }
 
@@ -39,13 +38,13 @@ impl<'a> Iterator for Attrs<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let RawAttribute { name, value, rest } = RawAttribute::split(self.area)?;
         self.area = rest;
-        self.left = self.left.saturating_sub(1);
-        if let Some(whole) = self.whole {
-            let end = whole.len() - rest.len();
+        self.remaining = self.remaining.saturating_sub(1);
+        if let Some(area_str) = self.area_str {
+            let end = area_str.len() - rest.len();
             let start = end - value.len();
             let name_end = start - 4;
-            let name = whole.get(name_end - name.len()..name_end);
-            if let (Some(name), Some(value)) = (name, whole.get(start..end)) {
+            let name = area_str.get(name_end - name.len()..name_end);
+            if let (Some(name), Some(value)) = (name, area_str.get(start..end)) {
                 return Some((name, value));
             }
         }
@@ -53,14 +52,14 @@ impl<'a> Iterator for Attrs<'a> {
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left.into(), Some(self.left.into()))
+        (self.remaining.into(), Some(self.remaining.into()))
     }
 }
 
 impl ExactSizeIterator for Attrs<'_> {}
 
-/// Text of bytes that parse or build has checked.
+/// Converts bytes that the parser or builder has already validated.
 #[inline]
 pub(crate) fn text(bytes: &[u8]) -> &str {
-    std::str::from_utf8(bytes).expect("names and values are checked when a frame is made")
+    std::str::from_utf8(bytes).expect("names and values are validated on construction")
 }

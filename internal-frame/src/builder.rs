@@ -1,5 +1,4 @@
-//! Builds a frame into one buffer: attributes at once, data in fragments. The only copy of a message on its way
-//! in. Never reserves what a peer merely announced.
+//! Builds a frame in a single buffer. This is the only copy of an inbound message.
 
 use bytes::Bytes;
 
@@ -9,20 +8,33 @@ use crate::head::FrameHead;
 use crate::kind::FrameKind;
 use crate::layout::{HEADER_BYTES, Header};
 use crate::limits::{Limits, NameRule};
+use crate::name_index::{NameIndex, NameIndexBuilder};
 use crate::names::PRIVATE_PREFIX;
 use crate::plan::Plan;
 use crate::private::Private;
-use crate::unique::{NameIndex, NameScan};
 
-/// Bytes reserved ahead of the data received, at first.
-const AHEAD_BYTES: usize = 64 << 10;
+/// Initial capacity reserved for data.
+const INITIAL_DATA_CAPACITY: usize = 64 << 10;
 
-/// An unfinished frame: header and attributes are written, data is still coming.
+/// Builds a [`Frame`] whose data arrives in fragments.
 ///
-/// The exact size is known from the start, so a frame whose data is at most 64 KiB takes one allocation. For
-/// larger ones the buffer is never further ahead of the bytes received than 64 KiB or as much as has been received,
-/// whichever is more, and never beyond the announced size: an announcement costs at most 64 KiB, and each data byte
-/// is moved about once more on average.
+/// A frame with at most 64 KiB of data takes one allocation. Beyond that, the buffer doubles as data arrives,
+/// up to the announced size. A peer that announces a large message without sending it therefore costs at most
+/// 64 KiB.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_frame::{FrameBuilder, FrameHead, FrameKind, Limits};
+///
+/// let head = FrameHead::new(FrameKind::Event);
+/// let mut builder = FrameBuilder::new(head, [("id", "1")], 5, &Limits::GATEWAY)?;
+/// builder.push(b"hel")?;
+/// assert_eq!(builder.remaining(), 2);
+/// builder.push(b"lo")?;
+/// assert_eq!(builder.finish()?.data(), b"hello");
+/// # Ok::<(), framegate_frame::FrameError>(())
+/// ```
 #[derive(Debug)]
 pub struct FrameBuilder {
     buffer: Vec<u8>,
@@ -32,13 +44,14 @@ pub struct FrameBuilder {
 }
 
 impl FrameBuilder {
-    /// Starts a frame: writes header and attributes, and makes room for `data_bytes` bytes of data (at most 64 KiB
-    /// for now). The attributes are walked twice, first to measure and check them; they keep their order, and the
-    /// head's private attribute goes before them. For a slice pass `slice.iter().copied()`.
+    /// Writes the header and attributes of a frame that will have `data_bytes` bytes of data.
+    ///
+    /// `attrs` is iterated twice: to validate and measure, then to write. The attributes keep their order and
+    /// follow the private attribute of `head`. For a slice, pass `slice.iter().copied()`.
     ///
     /// # Errors
-    /// The limit that the frame would break; [`FrameError::EmptyName`] or [`FrameError::DuplicateName`] under
-    /// [`NameRule::Public`]; [`FrameError::UnstableAttributes`] if the second walk has another size than the first.
+    /// Fails if the frame would exceed `limits`, if a name is empty or duplicated under [`NameRule::Public`],
+    /// or if the two iterations differ in size.
     pub fn new<'a, I>(
         head: FrameHead<'_>,
         attrs: I,
@@ -51,12 +64,12 @@ impl FrameBuilder {
     {
         let attrs = attrs.into_iter();
         let plan = Plan::measure(&head, attrs.clone(), data_bytes, limits)?;
-        let mut buffer = Vec::with_capacity(plan.data_start + data_bytes.min(AHEAD_BYTES));
+        let mut buffer = Vec::with_capacity(plan.data_start + data_bytes.min(INITIAL_DATA_CAPACITY));
         buffer.extend_from_slice(&plan.header.to_bytes());
-        let mut scan = NameScan::new();
+        let mut scan = NameIndexBuilder::new();
         if let Some(private) = &head.private {
             let start = buffer.len();
-            put_name(&mut buffer, private.adaptor().len() + 1);
+            put_name_len(&mut buffer, private.adaptor().len() + 1);
             buffer.push(PRIVATE_PREFIX as u8);
             buffer.extend_from_slice(private.adaptor().as_bytes());
             let name_end = buffer.len();
@@ -66,7 +79,7 @@ impl FrameBuilder {
         }
         for (name, value) in attrs {
             scan.add(buffer.get(HEADER_BYTES..).unwrap_or_default(), name.as_bytes());
-            put_name(&mut buffer, name.len());
+            put_name_len(&mut buffer, name.len());
             buffer.extend_from_slice(name.as_bytes());
             buffer.extend_from_slice(&(value.len() as u32).to_be_bytes());
             buffer.extend_from_slice(value.as_bytes());
@@ -99,19 +112,19 @@ impl FrameBuilder {
         Ok(())
     }
 
-    /// Bytes of data still to come.
+    /// Returns the number of data bytes still expected.
     #[inline]
     pub fn remaining(&self) -> usize {
         self.announced() - self.received()
     }
 
-    /// Bytes of memory that this unfinished frame holds, for the budget that all of them share.
+    /// Returns the allocated capacity, for memory accounting.
     #[inline]
     pub fn reserved_bytes(&self) -> usize {
         self.buffer.capacity()
     }
 
-    /// The frame.
+    /// Completes the frame.
     ///
     /// # Errors
     /// [`FrameError::DataMismatch`] if data is missing.
@@ -119,7 +132,7 @@ impl FrameBuilder {
         if self.remaining() != 0 {
             return Err(FrameError::DataMismatch { need: self.announced(), have: self.received() });
         }
-        Ok(Frame::over(Bytes::from(self.buffer), self.header, self.names))
+        Ok(Frame::from_parts(Bytes::from(self.buffer), self.header, self.names))
     }
 
     fn announced(&self) -> usize {
@@ -133,17 +146,17 @@ impl FrameBuilder {
     #[cold]
     fn grow(&mut self, fragment_bytes: usize) {
         let received = self.received() + fragment_bytes;
-        let ahead = received.max(AHEAD_BYTES).min(self.announced() - received);
-        self.buffer.reserve_exact(fragment_bytes + ahead);
+        let headroom = received.max(INITIAL_DATA_CAPACITY).min(self.announced() - received);
+        self.buffer.reserve_exact(fragment_bytes + headroom);
     }
 }
 
 impl Frame {
-    /// Builds a frame whose data is at hand, in one allocation if data is at most 64 KiB and two otherwise.
-    /// Flags are derived as [`FrameHead`] says; the sequence number is 0.
+    /// Builds a frame from complete data, with derived flags (see [`FrameHead`]) and sequence number 0.
+    /// Allocates once for up to 64 KiB of data, and twice otherwise.
     ///
     /// # Errors
-    /// As [`FrameBuilder::new`].
+    /// See [`FrameBuilder::new`].
     pub fn build<'a, I>(kind: FrameKind, attrs: I, data: &[u8], limits: &Limits) -> Result<Frame, FrameError>
     where
         I: IntoIterator<Item = (&'a str, &'a str)>,
@@ -154,29 +167,30 @@ impl Frame {
         builder.finish()
     }
 
-    /// A copy with other values of some attributes, which then come last; `None`: without that one. Kind, data and what only
-    /// adaptors read stay.
+    /// Returns a copy with attributes set, or removed where the value is `None`. Changed attributes move to
+    /// the end. The kind, data and private attribute are preserved.
     ///
     /// # Errors
-    /// As [`FrameBuilder::new`].
+    /// See [`FrameBuilder::new`].
     pub fn with_attributes(
         &self,
         changes: &[(&str, Option<&str>)],
         limits: &Limits,
     ) -> Result<Frame, FrameError> {
         let is_changed = |name: &str| changes.iter().any(|(changed, _)| *changed == name);
-        let kept = self.attrs().filter(|(name, _)| !name.starts_with(PRIVATE_PREFIX) && !is_changed(name));
-        let set = changes.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
+        let unchanged =
+            self.attrs().filter(|(name, _)| !name.starts_with(PRIVATE_PREFIX) && !is_changed(name));
+        let updated = changes.iter().filter_map(|(name, value)| Some((*name, (*value)?)));
         let private = self.private().map(|(adaptor, text)| Private::escaped(adaptor, text));
         let head = FrameHead::new(self.kind()).private(private);
-        let mut builder = FrameBuilder::new(head, kept.chain(set), self.data().len(), limits)?;
+        let mut builder = FrameBuilder::new(head, unchanged.chain(updated), self.data().len(), limits)?;
         builder.push(self.data())?;
         builder.finish()
     }
 }
 
 #[inline]
-fn put_name(buffer: &mut Vec<u8>, name_bytes: usize) {
+fn put_name_len(buffer: &mut Vec<u8>, name_bytes: usize) {
     buffer.extend_from_slice(&(name_bytes as u16).to_be_bytes());
 }
 
@@ -192,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn copy_has_other_values_and_keeps_the_rest() {
+    fn with_attributes_changes_only_the_named_attributes() {
         let attributes = [("id", "1"), ("replyto", "old"), ("type", "t")];
         let head = EVENT.private(Some(Private::bytes("a", b"\0\x01")));
         let mut builder = FrameBuilder::new(head, attributes, 2, &Limits::GATEWAY).unwrap();
@@ -204,44 +218,44 @@ mod tests {
                 &Limits::GATEWAY,
             )
             .unwrap();
-        let shown: Vec<_> = copy.attrs().filter(|(name, _)| !name.starts_with('~')).collect();
-        assert_eq!(shown, [("id", "1"), ("replyto", "new"), ("more", "m")]);
+        let public: Vec<_> = copy.attrs().filter(|(name, _)| !name.starts_with('~')).collect();
+        assert_eq!(public, [("id", "1"), ("replyto", "new"), ("more", "m")]);
         assert_eq!((copy.kind(), copy.data(), copy.private()), (frame.kind(), frame.data(), frame.private()));
     }
 
     #[test]
     fn announcement_alone_reserves_no_more_than_64_kib() {
-        for data_bytes in [0, 1, AHEAD_BYTES, AHEAD_BYTES + 1, 64 << 20] {
+        for data_bytes in [0, 1, INITIAL_DATA_CAPACITY, INITIAL_DATA_CAPACITY + 1, 64 << 20] {
             let builder = event(data_bytes);
-            assert_eq!(builder.reserved_bytes(), 23 + data_bytes.min(AHEAD_BYTES));
+            assert_eq!(builder.reserved_bytes(), 23 + data_bytes.min(INITIAL_DATA_CAPACITY));
             assert_eq!(builder.remaining(), data_bytes);
         }
-        let refused = FrameBuilder::new(EVENT, [], (64 << 20) + 1, &Limits::GATEWAY).unwrap_err();
-        assert_eq!(refused, FrameError::DataLength { have: (64 << 20) + 1, max: 64 << 20 });
+        let rejected = FrameBuilder::new(EVENT, [], (64 << 20) + 1, &Limits::GATEWAY).unwrap_err();
+        assert_eq!(rejected, FrameError::DataLength { have: (64 << 20) + 1, max: 64 << 20 });
     }
 
     #[test]
-    fn buffer_grows_with_what_was_received_and_ends_exact() {
+    fn buffer_grows_with_received_data_up_to_the_exact_size() {
         let (data_bytes, fragment) = (5_000_001, vec![7; 4096]);
         let mut builder = event(data_bytes);
-        let (mut moves, mut reserved) = (0, builder.reserved_bytes());
+        let (mut reallocations, mut reserved) = (0, builder.reserved_bytes());
         while builder.remaining() > 0 {
             let length = fragment.len().min(builder.remaining());
             builder.push(&fragment[..length]).unwrap();
             let received = data_bytes - builder.remaining();
-            assert!(builder.reserved_bytes() <= 23 + received + received.max(AHEAD_BYTES));
-            moves += usize::from(builder.reserved_bytes() != reserved);
+            assert!(builder.reserved_bytes() <= 23 + received + received.max(INITIAL_DATA_CAPACITY));
+            reallocations += usize::from(builder.reserved_bytes() != reserved);
             reserved = builder.reserved_bytes();
         }
         assert_eq!(reserved, 23 + data_bytes);
-        assert!(moves <= 7, "{moves} moves");
+        assert!(reallocations <= 7, "{reallocations} moves");
         let frame = builder.finish().unwrap();
         assert_eq!(Frame::parse(frame.as_bytes().clone(), &Limits::GATEWAY).unwrap(), frame);
         assert!(frame.data().iter().all(|&byte| byte == 7));
     }
 
     #[test]
-    fn data_of_another_length_than_announced_is_refused() {
+    fn data_length_mismatch_is_rejected() {
         let mut builder = event(3);
         assert_eq!(builder.push(b"1234"), Err(FrameError::DataMismatch { need: 3, have: 4 }));
         builder.push(b"12").unwrap();
@@ -250,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold_for_builds_and_a_value_equal_to_the_limit_is_legal() {
+    fn build_limits_are_inclusive() {
         let limits = &Limits::EVENTMESH;
         let build = |attrs: &[(&str, &str)]| {
             Frame::build(FrameKind::Event, attrs.iter().copied(), b"", limits).map(|frame| frame.attr_count())
@@ -260,11 +274,11 @@ mod tests {
         let (name, value) = ("n".repeat(257), "v".repeat(4097));
         assert_eq!(build(&[(&name[1..], &value[1..])]), Ok(1));
         assert_eq!(build(&[(&name, "")]), Err(FrameError::NameLength { offset: 14, have: 257, max: 256 }));
-        let refused = FrameError::ValueLength { offset: 21, have: 4097, max: 4096 };
-        assert_eq!(build(&[("k", ""), ("k", &value)]), Err(refused));
+        let rejected = FrameError::ValueLength { offset: 21, have: 4097, max: 4096 };
+        assert_eq!(build(&[("k", ""), ("k", &value)]), Err(rejected));
         let small = Limits { frame_bytes_max: 22, ..Limits::EVENTMESH };
-        let refused = Frame::build(FrameKind::Event, [("k", "v")], b"d", &small).map(|_| ());
-        assert_eq!(refused, Err(FrameError::TooLong { have: 23, max: 22 }));
+        let rejected = Frame::build(FrameKind::Event, [("k", "v")], b"d", &small).map(|_| ());
+        assert_eq!(rejected, Err(FrameError::TooLong { have: 23, max: 22 }));
     }
 
     #[test]
@@ -274,15 +288,15 @@ mod tests {
         };
         let public = &Limits::GATEWAY.public();
         assert_eq!(build(&[("", "")], public), Err(FrameError::EmptyName { offset: 14 }));
-        let twice = [("id", "1"), ("id", "2")];
-        assert_eq!(build(&twice, public), Err(FrameError::DuplicateName { offset: 23 }));
-        let trusted = build(&twice, &Limits::GATEWAY).unwrap();
+        let duplicated = [("id", "1"), ("id", "2")];
+        assert_eq!(build(&duplicated, public), Err(FrameError::DuplicateName { offset: 23 }));
+        let trusted = build(&duplicated, &Limits::GATEWAY).unwrap();
         assert_eq!(trusted.attr("id"), Some("2"));
-        assert!(build(&twice[..1], public).is_ok());
+        assert!(build(&duplicated[..1], public).is_ok());
     }
 
     #[test]
-    fn private_attribute_goes_first_and_comes_back() {
+    fn private_attribute_is_first_and_round_trips() {
         let all: Vec<u8> = (0..=255).collect();
         let head = EVENT.private(Some(Private::bytes("amqp", &all)));
         let builder = FrameBuilder::new(head, [("id", "1")], 0, &Limits::GATEWAY.public()).unwrap();
@@ -311,13 +325,13 @@ mod tests {
     }
 
     #[test]
-    fn attributes_that_change_between_the_walks_are_refused() {
-        let walks = std::cell::Cell::new(0);
+    fn unstable_attribute_iterator_is_rejected() {
+        let passes = std::cell::Cell::new(0);
         let attrs = std::iter::once(()).map(|()| {
-            walks.set(walks.get() + 1);
-            ("id", if walks.get() == 1 { "1" } else { "22" })
+            passes.set(passes.get() + 1);
+            ("id", if passes.get() == 1 { "1" } else { "22" })
         });
-        let refused = FrameBuilder::new(EVENT, attrs, 0, &Limits::GATEWAY).map(|_| ());
-        assert_eq!(refused, Err(FrameError::UnstableAttributes));
+        let rejected = FrameBuilder::new(EVENT, attrs, 0, &Limits::GATEWAY).map(|_| ());
+        assert_eq!(rejected, Err(FrameError::UnstableAttributes));
     }
 }

@@ -1,4 +1,4 @@
-//! The view of a stream chunk: one piece of an answer, its place, and how the stream ends. Never orders chunks.
+//! The typed view of a stream chunk.
 
 use crate::builder::FrameBuilder;
 use crate::error::FrameError;
@@ -7,26 +7,28 @@ use crate::head::FrameHead;
 use crate::kind::FrameKind;
 use crate::limits::Limits;
 use crate::names::{ERR, ETYPE, META, SID};
-use crate::stream::{filled, filled_attr, sid_and_text};
+use crate::stream::{non_empty, non_empty_attr, sid_and_text};
 
-/// A stream chunk as text fields. Optional fields that are empty in a frame read as `None`, and empty ones are not
-/// written; attributes without a field here are dropped by [`StreamChunk::to_frame`].
+/// One chunk of a streamed response.
+///
+/// Empty optional values are read as `None` and are not written. [`StreamChunk::to_frame`] drops attributes
+/// that have no field here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct StreamChunk<'a> {
     /// Stream session id; required, may be empty.
     pub sid: &'a str,
-    /// Place in the stream.
+    /// Sequence number within the stream.
     pub seq: i32,
     /// Whether this is the last chunk.
     pub done: bool,
-    /// Error text. Read from attribute `err`, whatever the flag says.
+    /// Error message, read from the `err` attribute regardless of the flags.
     pub error: Option<&'a str>,
-    /// `text`, `thought`, `tool`, `structured` or another word; see [`StreamChunk::etype_or_text`].
+    /// Chunk type, such as `text`, `thought`, `tool` or `structured`. See [`StreamChunk::etype_or_text`].
     pub etype: Option<&'a str>,
-    /// Flat JSON object, as text that is neither checked nor changed. Writers should keep to strict JSON with
-    /// strings, numbers, booleans and null; upstream readers know no arrays and no `\uXXXX`.
+    /// A flat JSON object, passed through without validation. Use only strings, numbers, booleans and null:
+    /// EventMesh readers do not support arrays or `\uXXXX` escapes.
     pub meta: Option<&'a str>,
-    /// The piece itself; the frame's data. Empty on the last chunk by custom.
+    /// The frame's data. By convention, it is empty in the last chunk.
     pub text: &'a str,
 }
 
@@ -41,14 +43,14 @@ impl<'a> StreamChunk<'a> {
             sid,
             seq: frame.seq(),
             done: frame.flags().done(),
-            error: filled_attr(frame, ERR),
-            etype: filled_attr(frame, ETYPE),
-            meta: filled_attr(frame, META),
+            error: non_empty_attr(frame, ERR),
+            etype: non_empty_attr(frame, ETYPE),
+            meta: non_empty_attr(frame, META),
             text,
         })
     }
 
-    /// What the chunk is; `text` if it does not say.
+    /// Returns the chunk type, which defaults to `text`.
     pub fn etype_or_text(&self) -> &'a str {
         self.etype.unwrap_or("text")
     }
@@ -56,13 +58,13 @@ impl<'a> StreamChunk<'a> {
     /// Builds the frame; attribute order `sid, err, etype, meta`, flags from `done`, `error` and `meta`.
     ///
     /// # Errors
-    /// As [`FrameBuilder::new`].
+    /// See [`FrameBuilder::new`].
     pub fn to_frame(&self, limits: &Limits) -> Result<Frame, FrameError> {
         let attrs = [
             Some((SID, self.sid)),
-            filled(ERR, self.error),
-            filled(ETYPE, self.etype),
-            filled(META, self.meta),
+            non_empty(ERR, self.error),
+            non_empty(ETYPE, self.etype),
+            non_empty(META, self.meta),
         ];
         let head = FrameHead::new(FrameKind::StreamChunk).seq(self.seq).done(self.done);
         let attrs = attrs.into_iter().flatten();
@@ -88,10 +90,10 @@ mod tests {
     }
 
     #[test]
-    fn chunk_needs_a_session_and_text() {
+    fn chunk_requires_a_session_id_and_utf8_data() {
         let limits = &Limits::EVENTMESH;
-        let nobody = Frame::build(FrameKind::StreamChunk, [("err", "x")], b"", limits).unwrap();
-        assert_eq!(StreamChunk::from_frame(&nobody), Err(FrameError::MissingAttribute { name: "sid" }));
+        let without_sid = Frame::build(FrameKind::StreamChunk, [("err", "x")], b"", limits).unwrap();
+        assert_eq!(StreamChunk::from_frame(&without_sid), Err(FrameError::MissingAttribute { name: "sid" }));
         let binary = Frame::build(FrameKind::StreamChunk, [("sid", "s")], b"ab\xFF", limits).unwrap();
         assert_eq!(StreamChunk::from_frame(&binary), Err(FrameError::DataNotText { offset: 2 }));
     }

@@ -1,5 +1,4 @@
-//! The replaceable byte codec: views to bytes and bytes to frames, for each of the three kinds.
-//! Never picks itself: which codec a peer speaks is configuration.
+//! The pluggable encoding of frames that are exchanged with a peer.
 
 use bytes::Bytes;
 
@@ -10,55 +9,57 @@ use crate::frame::Frame;
 use crate::limits::Limits;
 use crate::request::StreamRequest;
 
-/// Bytes that a peer exchanges instead of frames; one unit of six conversions, pure and total. Decoding gives a
-/// frame whose view of that kind can be read without an error.
+/// Encodes and decodes the three frame kinds.
+///
+/// Implementations must be pure and must not panic. A decoded frame must be readable through the view of its
+/// kind.
 pub trait WireCodec: Send + Sync + 'static {
-    /// The bytes of a stream request.
+    /// Encodes a stream request.
     ///
     /// # Errors
-    /// A limit that they would break.
+    /// Fails if the result would exceed a limit.
     fn encode_request(&self, request: &StreamRequest<'_>) -> Result<Bytes, FrameError>;
 
-    /// The stream request in bytes from a peer; [`StreamRequest::from_frame`] reads it.
+    /// Decodes a frame for [`StreamRequest::from_frame`].
     ///
     /// # Errors
-    /// Why the bytes are no stream request.
+    /// Fails if `bytes` is not a valid stream request.
     fn decode_request(&self, bytes: Bytes) -> Result<Frame, FrameError>;
 
-    /// The bytes of a stream chunk.
+    /// Encodes a stream chunk.
     ///
     /// # Errors
-    /// A limit that they would break.
+    /// Fails if the result would exceed a limit.
     fn encode_chunk(&self, chunk: &StreamChunk<'_>) -> Result<Bytes, FrameError>;
 
-    /// The stream chunk in bytes from a peer; [`StreamChunk::from_frame`] reads it.
+    /// Decodes a frame for [`StreamChunk::from_frame`].
     ///
     /// # Errors
-    /// Why the bytes are no stream chunk.
+    /// Fails if `bytes` is not a valid stream chunk.
     fn decode_chunk(&self, bytes: Bytes) -> Result<Frame, FrameError>;
 
-    /// The bytes of an event.
+    /// Encodes an event.
     ///
     /// # Errors
-    /// A limit that they would break.
+    /// Fails if the result would exceed a limit.
     fn encode_event(&self, event: &Event<'_>) -> Result<Bytes, FrameError>;
 
-    /// The event in bytes from a peer; [`Event::from_frame`] reads it.
+    /// Decodes a frame for [`Event::from_frame`].
     ///
     /// # Errors
-    /// Why the bytes are no event.
+    /// Fails if `bytes` is not a valid event.
     fn decode_event(&self, bytes: Bytes) -> Result<Frame, FrameError>;
 }
 
-/// The codec whose bytes are frames; the default.
+/// The default codec, which uses the frame format itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameCodec {
-    /// Bounds of both directions.
+    /// Limits for encoding and decoding.
     pub limits: Limits,
 }
 
 impl Default for FrameCodec {
-    /// With [`Limits::EVENTMESH`], names trusted.
+    /// Uses [`Limits::EVENTMESH`].
     fn default() -> Self {
         Self { limits: Limits::EVENTMESH }
     }

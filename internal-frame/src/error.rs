@@ -1,32 +1,31 @@
-//! Why bytes are not a frame, or a frame is not what was asked for. One enum, by cause.
-//! Never carries a peer's bytes or text: an error is a few numbers, cheap to make and safe to log.
+//! Frame errors. They never contain a peer's data, so they are cheap to create and safe to log.
 
 use std::error::Error;
 use std::fmt;
 
 use crate::kind::FrameKind;
 
-/// Why a frame was refused. Offsets and lengths count bytes; offsets start at the first byte of the frame, or of
+/// An invalid frame. Offsets and lengths count bytes; offsets start at the first byte of the frame, or of
 /// the text for [`FrameError::Escape`].
 ///
-/// Messages contain the words that EventMesh clients look for: `frame too short`, `bad frame magic`,
+/// Messages contain the phrases that EventMesh clients match on: `frame too short`, `bad frame magic`,
 /// `unsupported frame version`, `attribute count`, `data length`, `attribute name length`,
 /// `attribute value length`, `buffer`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// Fewer bytes than a header has.
+    /// The input is shorter than a header.
     TooShort {
-        /// Bytes of a header.
+        /// Header length.
         need: usize,
-        /// Bytes present.
+        /// Input length.
         have: usize,
     },
-    /// More bytes than a whole frame may have.
+    /// The frame exceeds the size limit.
     TooLong {
-        /// Bytes of the frame.
+        /// Frame length.
         have: usize,
-        /// Allowed bytes.
+        /// Maximum length.
         max: usize,
     },
     /// The first byte is not 0xEF.
@@ -39,84 +38,84 @@ pub enum FrameError {
         /// The byte found.
         found: u8,
     },
-    /// The third byte is no message type.
+    /// The third byte is not a known message type.
     Kind {
         /// The byte found.
         found: u8,
     },
     /// Too many attributes.
     AttributeCount {
-        /// Attributes announced.
+        /// Declared count.
         have: usize,
-        /// Allowed attributes.
+        /// Maximum count.
         max: usize,
     },
-    /// Too much data; lengths above 2,147,483,647 are negative numbers to other implementations.
+    /// The data exceeds the size limit.
     DataLength {
-        /// Bytes announced.
+        /// Declared length.
         have: usize,
-        /// Allowed bytes.
+        /// Maximum length.
         max: usize,
     },
     /// An attribute's name is too long.
     NameLength {
-        /// Where the attribute starts.
+        /// Offset of the attribute.
         offset: usize,
-        /// Bytes announced.
+        /// Declared length.
         have: usize,
-        /// Allowed bytes.
+        /// Maximum length.
         max: usize,
     },
     /// An attribute's value is too long.
     ValueLength {
-        /// Where the attribute starts.
+        /// Offset of the attribute.
         offset: usize,
-        /// Bytes announced.
+        /// Declared length.
         have: usize,
-        /// Allowed bytes.
+        /// Maximum length.
         max: usize,
     },
-    /// The frame ends before a field does. Bytes that the header announces as data are not counted as present.
+    /// A field extends past the end of the frame or into its declared data.
     Truncated {
-        /// Where the field starts.
+        /// Offset of the field.
         offset: usize,
-        /// Bytes of the field.
+        /// Length of the field.
         need: usize,
-        /// Bytes left for it.
+        /// Bytes available.
         have: usize,
     },
-    /// Bytes are left over between the last attribute and the data, that is, the frame is longer than it says.
+    /// There are extra bytes between the last attribute and the data.
     Trailing {
-        /// Where the surplus starts.
+        /// Offset of the extra bytes.
         offset: usize,
-        /// Surplus bytes.
+        /// Number of extra bytes.
         have: usize,
     },
     /// A name or value is not UTF-8.
     Utf8 {
-        /// Where the name or value starts.
+        /// Offset of the name or value.
         offset: usize,
     },
     /// Two attributes have the same name (public ingest only).
     DuplicateName {
-        /// Where one of them starts.
+        /// Offset of one of the attributes.
         offset: usize,
     },
     /// An attribute has no name (public ingest only).
     EmptyName {
-        /// Where the attribute starts.
+        /// Offset of the attribute.
         offset: usize,
     },
     /// A builder got more or fewer data bytes than were announced.
     DataMismatch {
-        /// Bytes announced.
+        /// Declared length.
         need: usize,
-        /// Bytes pushed, the refused ones included.
+        /// Bytes pushed, including the rejected fragment.
         have: usize,
     },
     /// The attributes given to a builder changed between its two passes over them.
     UnstableAttributes,
-    /// A view was asked of a frame of another kind.
+    /// The frame's kind does not match the requested view.
     WrongKind {
         /// The view's kind.
         expected: FrameKind,
@@ -125,7 +124,7 @@ pub enum FrameError {
     },
     /// A view's required attribute is missing.
     MissingAttribute {
-        /// Its name.
+        /// The attribute name.
         name: &'static str,
     },
     /// The data of a stream frame is not UTF-8.
@@ -133,7 +132,7 @@ pub enum FrameError {
         /// Offset of the first bad byte within the data.
         offset: usize,
     },
-    /// A private attribute's text holds a character above U+00FF, so it is no escaped byte string.
+    /// An escaped byte string contains a character above U+00FF.
     Escape {
         /// Offset of the character within the text.
         offset: usize,
@@ -141,7 +140,7 @@ pub enum FrameError {
 }
 
 impl FrameError {
-    /// Where the trouble starts, if it has a place.
+    /// Returns the byte offset of the error, if it has one.
     pub const fn offset(&self) -> Option<usize> {
         match *self {
             Self::NameLength { offset, .. }

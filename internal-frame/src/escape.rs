@@ -1,6 +1,5 @@
-//! Byte strings as attribute text: each byte is the code point of the same number (0 to 255), in UTF-8.
-//! ASCII bytes stay as they are, others take two bytes, and any bytes come back identical.
-//! Never knows what the bytes mean.
+//! Lossless escaping of binary data for attribute values. Each byte maps to the code point of the same
+//! value, so ASCII is unchanged and other bytes take two bytes of UTF-8.
 //!
 //! ```text
 //! byte 0x00..=0x7F   0xxxxxxx
@@ -16,7 +15,7 @@ use crate::error::FrameError;
 /// Lead byte of the highest code points up to U+00FF.
 const LEAD_MAX: u8 = 0xC3;
 
-/// Any bytes as text. ASCII bytes are borrowed, others are copied into one allocation of the exact size.
+/// Escapes arbitrary bytes as a string. Borrows ASCII input and allocates once otherwise.
 pub fn escape_bytes(bytes: &[u8]) -> Cow<'_, str> {
     if bytes.is_ascii()
         && let Ok(text) = std::str::from_utf8(bytes)
@@ -28,7 +27,7 @@ pub fn escape_bytes(bytes: &[u8]) -> Cow<'_, str> {
     Cow::Owned(text)
 }
 
-/// The bytes of an escaped text. ASCII text is borrowed, other text is copied into one allocation.
+/// Reverses [`escape_bytes`]. Borrows ASCII input and allocates once otherwise.
 ///
 /// # Errors
 /// [`FrameError::Escape`] if a character is above U+00FF.
@@ -41,11 +40,10 @@ pub fn unescape_bytes(text: &str) -> Result<Cow<'_, [u8]>, FrameError> {
     Ok(Cow::Owned(bytes))
 }
 
-/// Appends the bytes of an escaped text to a buffer, for an adaptor that copies them to its wire. At most
-/// `text.len()` bytes; a buffer of fixed size must have room for them.
+/// Unescapes `text` into `out`, which must have space for `text.len()` bytes.
 ///
 /// # Errors
-/// [`FrameError::Escape`] if a character is above U+00FF; then nothing was appended.
+/// [`FrameError::Escape`] if a character is above U+00FF. Nothing is written in that case.
 pub fn unescape_into(text: &str, out: &mut impl BufMut) -> Result<(), FrameError> {
     if text.is_ascii() {
         out.put_slice(text.as_bytes());
@@ -60,7 +58,6 @@ pub fn unescape_into(text: &str, out: &mut impl BufMut) -> Result<(), FrameError
     Ok(())
 }
 
-/// Bytes that `bytes` take once escaped.
 pub(crate) fn escaped_len(bytes: &[u8]) -> usize {
     bytes.len() + bytes.iter().filter(|byte| !byte.is_ascii()).count()
 }
@@ -84,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_byte_comes_back() {
+    fn every_byte_round_trips() {
         let all: Vec<u8> = (0..=255).collect();
         let text = escape_bytes(&all);
         assert_eq!(text.len(), 384);
@@ -103,11 +100,11 @@ mod tests {
     }
 
     #[test]
-    fn character_above_ff_is_refused_with_its_place_and_nothing_is_written() {
+    fn character_above_ff_is_rejected_before_writing() {
         let mut out = Vec::new();
-        let refused = Err(FrameError::Escape { offset: 3 });
-        assert_eq!(unescape_into("a\u{ff}\u{100}b", &mut out), refused);
+        let rejected = Err(FrameError::Escape { offset: 3 });
+        assert_eq!(unescape_into("a\u{ff}\u{100}b", &mut out), rejected);
         assert!(out.is_empty());
-        assert_eq!(unescape_bytes("a\u{ff}\u{100}b").map(|_| ()), refused);
+        assert_eq!(unescape_bytes("a\u{ff}\u{100}b").map(|_| ()), rejected);
     }
 }

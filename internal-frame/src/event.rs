@@ -1,5 +1,4 @@
-//! The view of an event: CloudEvents context, extensions and data. Never converts values: `time` is not parsed,
-//! `source` is not a URI, names are not checked. That is the work of the adaptors.
+//! The typed view of an event. Values such as `time` and `source` are validated by adaptors, not here.
 
 use crate::builder::FrameBuilder;
 use crate::error::FrameError;
@@ -13,11 +12,13 @@ use crate::names::{
 };
 use crate::private::Private;
 
-/// An event as fields. All context attributes are optional: a frame holds what its origin said, and the egress
-/// adaptor makes up what its protocol needs. An empty value is not an absent one.
+/// An event's CloudEvents context, extensions and data.
+///
+/// All context attributes are optional: a frame holds only what the publisher sent, and the egress adaptor
+/// generates any that its protocol requires. An empty value is distinct from an absent one.
 #[derive(Debug, Clone, Default)]
 pub struct Event<'a> {
-    /// What only the origin's adaptor understands.
+    /// Protocol-specific data of the ingress adaptor.
     pub private: Option<Private<'a>>,
     /// CloudEvents version, normally `1.0`.
     pub specversion: Option<&'a str>,
@@ -33,7 +34,7 @@ pub struct Event<'a> {
     pub dataschema: Option<&'a str>,
     /// Subject; the topic of an EventMesh message.
     pub subject: Option<&'a str>,
-    /// Time of the event, RFC 3339 text as the origin wrote it.
+    /// Event time in RFC 3339 format, as sent by the publisher.
     pub time: Option<&'a str>,
     /// All other attributes, framework attributes included.
     pub extensions: Extensions<'a>,
@@ -42,17 +43,18 @@ pub struct Event<'a> {
 }
 
 impl<'a> Event<'a> {
-    /// Reads a frame of kind [`FrameKind::Event`] in one walk. Of duplicate context attributes the last one counts.
+    /// Reads a frame of kind [`FrameKind::Event`] in one pass. For duplicate context attributes, the last
+    /// wins.
     ///
     /// # Errors
-    /// [`FrameError::WrongKind`].
+    /// [`FrameError::WrongKind`] for other kinds.
     pub fn from_frame(frame: &'a Frame) -> Result<Self, FrameError> {
         if frame.kind() != FrameKind::Event {
             return Err(FrameError::WrongKind { expected: FrameKind::Event, actual: frame.kind() });
         }
         let mut event = Self {
             private: frame.private().map(|(adaptor, text)| Private::escaped(adaptor, text)),
-            extensions: Extensions::of_frame(frame.attrs()),
+            extensions: Extensions::from_attrs(frame.attrs()),
             data: frame.data(),
             ..Self::default()
         };
@@ -68,17 +70,18 @@ impl<'a> Event<'a> {
     /// extensions in their order. Flags and sequence number are 0.
     ///
     /// # Errors
-    /// As [`FrameBuilder::new`].
+    /// See [`FrameBuilder::new`].
     pub fn to_frame(&self, limits: &Limits) -> Result<Frame, FrameError> {
         let mut builder = self.to_builder(self.data.len(), limits)?;
         builder.push(self.data)?;
         builder.finish()
     }
 
-    /// As [`Event::to_frame`], for data of `data_bytes` bytes that comes in fragments; `data` is not used.
+    /// Like [`Event::to_frame`], but ignores `self.data` and returns a builder that expects `data_bytes`
+    /// bytes.
     ///
     /// # Errors
-    /// As [`FrameBuilder::new`].
+    /// See [`FrameBuilder::new`].
     pub fn to_builder(&self, data_bytes: usize, limits: &Limits) -> Result<FrameBuilder, FrameError> {
         let context = [
             (SPECVERSION, self.specversion),
@@ -158,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn last_duplicate_of_a_context_attribute_counts() {
+    fn last_duplicate_context_attribute_wins() {
         let attrs = [("id", "first"), ("x", "1"), ("id", "second"), ("x", "2")];
         let frame = Frame::build(FrameKind::Event, attrs, b"", &Limits::GATEWAY).unwrap();
         let event = Event::from_frame(&frame).unwrap();
@@ -167,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn stream_frame_is_no_event() {
+    fn stream_frame_is_rejected() {
         let frame = Frame::build(FrameKind::StreamChunk, [("sid", "s")], b"", &Limits::GATEWAY).unwrap();
         let expected = FrameError::WrongKind { expected: FrameKind::Event, actual: FrameKind::StreamChunk };
         assert_eq!(Event::from_frame(&frame).map(|_| ()), Err(expected));

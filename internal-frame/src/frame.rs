@@ -1,4 +1,4 @@
-//! The frame: one validated buffer and a few numbers read from it. Never changes, never copies its bytes.
+//! The immutable, validated frame.
 
 use std::fmt;
 
@@ -7,13 +7,25 @@ use bytes::Bytes;
 use crate::attrs::{Attrs, text};
 use crate::kind::{Flags, FrameKind};
 use crate::layout::{HEADER_BYTES, Header, RawAttribute};
+use crate::name_index::NameIndex;
 use crate::names::PRIVATE_PREFIX;
-use crate::unique::NameIndex;
 
-/// A message inside framegate: an immutable buffer of bytes that were checked once, read through views.
+/// A message in framegate's protocol-independent format: an immutable buffer that is validated once.
 ///
-/// A clone shares the buffer (the first clone of a freshly built frame makes a counter of 24 bytes, later ones
-/// cost one increment). Equality compares the bytes.
+/// Clones share the buffer. The first clone of a newly built frame allocates a 24-byte reference count.
+/// Equality compares the encoded bytes.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_frame::{Frame, FrameKind, Limits};
+///
+/// let frame = Frame::build(FrameKind::Event, [("id", "1")], b"hello", &Limits::GATEWAY)?;
+/// let parsed = Frame::parse(frame.into_bytes(), &Limits::GATEWAY)?;
+/// assert_eq!(parsed.attr("id"), Some("1"));
+/// assert_eq!(parsed.data(), b"hello");
+/// # Ok::<(), framegate_frame::FrameError>(())
+/// ```
 #[derive(Clone)]
 pub struct Frame {
     bytes: Bytes,
@@ -26,57 +38,55 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Over bytes that parse has checked or a builder has written; the header is theirs.
+    /// Wraps validated bytes with their header and name index.
     #[inline]
-    pub(crate) fn over(bytes: Bytes, header: Header, names: NameIndex) -> Self {
+    pub(crate) fn from_parts(bytes: Bytes, header: Header, names: NameIndex) -> Self {
         let Header { kind, flags, seq, count, data_bytes } = header;
         let data_start = bytes.len() as u32 - data_bytes;
         Self { bytes, names, data_start, seq, count, kind, flags }
     }
 
-    /// What the frame is.
+    /// Returns the message type.
     #[inline]
     pub fn kind(&self) -> FrameKind {
         self.kind
     }
 
-    /// The header's flags, reserved bits included.
+    /// Returns the header flags, including reserved bits.
     #[inline]
     pub fn flags(&self) -> Flags {
         self.flags
     }
 
-    /// The place of a chunk in its stream; 0 for other kinds unless the origin wrote something else.
+    /// Returns a chunk's sequence number. It is normally 0 for other kinds.
     #[inline]
     pub fn seq(&self) -> i32 {
         self.seq
     }
 
-    /// The value of an attribute, or `None` if there is none of this name. Of duplicates the last one counts. An
-    /// empty value is not an absent one.
+    /// Returns the value of an attribute. If the name is duplicated, the last value wins.
     ///
-    /// Parse leaves a filter and hints, so that most lookups of absent names look at nothing and most others at one
-    /// attribute. If parse has seen that no name stands twice, the first match is the answer, else the search goes
-    /// on to the end. It does not rely on the canonical order: frames of other implementations have other orders.
+    /// A small index lets most lookups inspect at most one attribute. It does not depend on canonical order,
+    /// which other implementations may not use.
     #[inline]
     pub fn attr(&self, name: &str) -> Option<&str> {
         self.names.find(self.area(), name.as_bytes()).map(text)
     }
 
-    /// All attributes in wire order, duplicates and the private one included.
+    /// Iterates over all attributes in wire order, including duplicates and the private attribute.
     #[inline]
     pub fn attrs(&self) -> Attrs<'_> {
         Attrs::new(self.area(), self.count)
     }
 
-    /// Number of attributes, at most 1024.
+    /// Returns the number of attributes, which is at most 1024.
     #[inline]
     pub fn attr_count(&self) -> usize {
         self.count.into()
     }
 
-    /// The private attribute as `(adaptor, escaped)`: the first attribute, if its name starts with `~`. The adaptor
-    /// is the name without `~`; the text is a byte string for [`unescape_bytes`](crate::unescape_bytes).
+    /// Returns the private attribute as `(adaptor, escaped)`, if the first attribute is named `~<adaptor>`.
+    /// Decode the value with [`unescape_bytes`](crate::unescape_bytes).
     #[inline]
     pub fn private(&self) -> Option<(&str, &str)> {
         let first = RawAttribute::split(self.area())?;
@@ -87,25 +97,25 @@ impl Frame {
         Some((adaptor, text(first.value)))
     }
 
-    /// The data, as it was received.
+    /// Returns the payload.
     #[inline]
     pub fn data(&self) -> &[u8] {
         self.bytes.get(self.data_start as usize..).unwrap_or_default()
     }
 
-    /// The data as a slice that shares the frame's buffer.
+    /// Returns the payload as `Bytes` that share the frame's buffer.
     #[inline]
     pub fn data_bytes(&self) -> Bytes {
         self.bytes.slice(self.data_start as usize..)
     }
 
-    /// The whole frame; exactly what storage appends and a peer gets.
+    /// Returns the encoded frame, as it is stored and sent to peers.
     #[inline]
     pub fn as_bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The whole frame, without the view.
+    /// Converts the frame into its encoded bytes.
     #[inline]
     pub fn into_bytes(self) -> Bytes {
         self.bytes
@@ -125,7 +135,7 @@ impl PartialEq for Frame {
 
 impl Eq for Frame {}
 
-/// Numbers and attribute names only: values and data are the users' and may be secret or large.
+/// Omits attribute values and data, which may be large or confidential.
 impl fmt::Debug for Frame {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Frame")

@@ -1,5 +1,4 @@
-//! What a frame to be built says before its attributes, and how its flags come about.
-//! Never writes bytes: the builder does.
+//! Header parameters for building a frame.
 
 use crate::kind::{Flags, FrameKind};
 use crate::names::{ERR, META};
@@ -19,54 +18,55 @@ pub struct FrameHead<'a> {
 }
 
 impl<'a> FrameHead<'a> {
-    /// A head with derived flags, sequence number 0 and no private attribute.
+    /// Creates a head with derived flags, sequence number 0 and no private attribute.
     pub const fn new(kind: FrameKind) -> Self {
         Self { kind, flags: None, done: false, seq: 0, private: None }
     }
 
-    /// Exactly these flags, whatever the attributes and [`FrameHead::done`] say; for building a parsed frame again.
+    /// Sets the flags explicitly, overriding derived flags and [`FrameHead::done`]. Used to rebuild a parsed
+    /// frame.
     #[must_use]
     pub const fn flags(mut self, flags: Flags) -> Self {
         self.flags = Some(flags);
         self
     }
 
-    /// Whether this is the last chunk, beside the derived flags.
+    /// Marks the frame as the last chunk of its stream.
     #[must_use]
     pub const fn done(mut self, done: bool) -> Self {
         self.done = done;
         self
     }
 
-    /// The place of a chunk in its stream.
+    /// Sets the chunk's sequence number.
     #[must_use]
     pub const fn seq(mut self, seq: i32) -> Self {
         self.seq = seq;
         self
     }
 
-    /// The private attribute; it is written before all others.
+    /// Sets the private attribute, which is written first.
     #[must_use]
     pub const fn private(mut self, private: Option<Private<'a>>) -> Self {
         self.private = private;
         self
     }
 
-    /// The flags to start with; [`note`] adds to them.
+    /// Returns the flags before any are derived from attributes.
     #[inline]
-    pub(crate) fn first_flags(&self) -> Flags {
+    pub(crate) fn initial_flags(&self) -> Flags {
         self.flags.unwrap_or(Flags::NONE.with(Flags::DONE, self.done))
     }
 
-    /// Whether [`note`] has to see the attributes.
+    /// Whether each attribute must be passed to [`update_flags`].
     #[inline]
     pub(crate) fn derives_flags(&self) -> bool {
         self.flags.is_none() && self.kind == FrameKind::StreamChunk
     }
 }
 
-/// The flags after one more attribute. Of duplicates the last one counts.
-pub(crate) fn note(flags: Flags, name: &str, value: &str) -> Flags {
+/// Updates the derived flags for one attribute. For duplicates, the last wins.
+pub(crate) fn update_flags(flags: Flags, name: &str, value: &str) -> Flags {
     match name {
         ERR => flags.with(Flags::HAS_ERROR, !value.is_empty()),
         META => flags.with(Flags::HAS_META, true),

@@ -1,5 +1,4 @@
-//! What a frame is: the message type and the flags of the header's third and fourth byte.
-//! Never reads attributes: what `err` and `meta` say is the business of the chunk view.
+//! The message type and flags in a frame's header.
 
 use std::fmt;
 use std::ops::BitOr;
@@ -9,16 +8,16 @@ use crate::error::FrameError;
 /// Message type of a frame, byte 2 of the header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum FrameKind {
-    /// Asks a worker for a stream (wire value 1).
+    /// A request for a streamed response (wire value 1).
     StreamRequest,
-    /// One piece of a stream (wire value 2).
+    /// One chunk of a streamed response (wire value 2).
     StreamChunk,
-    /// A message: an event, a job, a publish (wire value 3).
+    /// An ordinary message, event or job (wire value 3).
     Event,
 }
 
 impl FrameKind {
-    /// The wire value, 1 to 3.
+    /// Returns the wire value.
     #[inline]
     pub const fn code(self) -> u8 {
         match self {
@@ -28,7 +27,7 @@ impl FrameKind {
         }
     }
 
-    /// The kind of a wire value.
+    /// Parses a wire value.
     ///
     /// # Errors
     /// [`FrameError::Kind`] for anything but 1, 2 and 3.
@@ -53,11 +52,11 @@ impl fmt::Display for FrameKind {
     }
 }
 
-/// Flags of a frame, byte 3 of the header. Bits 3 to 7 are reserved: zero when written, ignored when read,
-/// kept when a parsed frame is built again.
+/// The flags in byte 3 of the header. Bits 3 to 7 are reserved: they are written as zero, ignored on reading
+/// and preserved when a frame is rebuilt.
 ///
-/// Only [`Flags::DONE`] is ever read back. Whether a chunk has an error or metadata is told by its attributes,
-/// because upstream encoders forget the other two bits.
+/// Only [`Flags::DONE`] is interpreted. Errors and metadata are detected from the attributes, because
+/// EventMesh encoders do not always set their flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Flags(u8);
 
@@ -71,13 +70,13 @@ impl Flags {
     /// Bit 2: attribute `meta` is present.
     pub const HAS_META: Self = Self(0x04);
 
-    /// Flags of a header byte; any value is legal.
+    /// Wraps a header byte. Every value is valid.
     #[inline]
     pub const fn from_bits(bits: u8) -> Self {
         Self(bits)
     }
 
-    /// The header byte.
+    /// Returns the header byte.
     #[inline]
     pub const fn bits(self) -> u8 {
         self.0
@@ -95,7 +94,7 @@ impl Flags {
         self.contains(Self::DONE)
     }
 
-    /// These flags with all bits of `other` set or cleared.
+    /// Returns a copy with the bits of `other` set or cleared.
     #[inline]
     #[must_use]
     pub const fn with(self, other: Self, set: bool) -> Self {

@@ -1,4 +1,4 @@
-//! The byte layout of a frame, and nothing above single fields: no limits on attributes, no text.
+//! The byte layout of a frame.
 //!
 //! ```text
 //! offset  size  field        all integers big-endian; no checksum, no outer length
@@ -6,7 +6,7 @@
 //! 1       1     version      1
 //! 2       1     kind         1 stream request, 2 stream chunk, 3 event
 //! 3       1     flags        1 done, 2 has error, 4 has meta, others reserved
-//! 4       4     seq          signed; place in the stream for a chunk, else 0
+//! 4       4     seq          signed; sequence number of a chunk, else 0
 //! 8       2     count        number of attributes
 //! 10      4     data length  bytes
 //! 14      ..    attributes   count times: name length u16, name, value length u32, value; both UTF-8
@@ -17,15 +17,15 @@ use crate::error::FrameError;
 use crate::kind::{Flags, FrameKind};
 use crate::limits::Limits;
 
-/// Bytes before the first attribute.
+/// Length of the fixed header.
 pub(crate) const HEADER_BYTES: usize = 14;
-/// Bytes of an attribute's two length fields.
+/// Combined size of an attribute's two length fields.
 pub(crate) const ATTRIBUTE_BYTES: usize = 6;
 
 const MAGIC: u8 = 0xEF;
 const VERSION: u8 = 1;
 
-/// The first 14 bytes, checked.
+/// The validated fixed header.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Header {
     pub(crate) kind: FrameKind,
@@ -36,7 +36,7 @@ pub(crate) struct Header {
 }
 
 impl Header {
-    /// Reads the header and checks count and data length against the limits, before anything else is looked at.
+    /// Parses the header and checks the attribute count and data length against `limits`.
     #[inline]
     pub(crate) fn read(bytes: &[u8], limits: &Limits) -> Result<Self, FrameError> {
         let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else {
@@ -62,7 +62,6 @@ impl Header {
         Ok(Self { kind, flags: Flags::from_bits(flags), seq, count, data_bytes })
     }
 
-    /// The 14 bytes.
     #[inline]
     pub(crate) fn to_bytes(self) -> [u8; HEADER_BYTES] {
         let [s0, s1, s2, s3] = self.seq.to_be_bytes();
@@ -73,7 +72,7 @@ impl Header {
     }
 }
 
-/// One attribute as bytes, and what follows it.
+/// An unvalidated attribute and the bytes after it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RawAttribute<'a> {
     pub(crate) name: &'a [u8],
@@ -82,7 +81,7 @@ pub(crate) struct RawAttribute<'a> {
 }
 
 impl<'a> RawAttribute<'a> {
-    /// The attribute at the start of `area`; `None` if `area` ends within it.
+    /// Splits off the first attribute of `area`. Returns `None` if it is truncated.
     #[inline(always)]
     pub(crate) fn split(area: &'a [u8]) -> Option<Self> {
         let (length, rest) = area.split_first_chunk::<2>()?;
@@ -92,32 +91,32 @@ impl<'a> RawAttribute<'a> {
         Some(Self { name, value, rest })
     }
 
-    /// Why [`RawAttribute::split`] found none in `area`, which starts at `offset` of the frame. A length over its
-    /// limit is named before the end of the frame is.
+    /// Builds the error for a failed [`RawAttribute::split`] at frame offset `offset`. An exceeded limit
+    /// takes precedence over truncation.
     #[cold]
-    pub(crate) fn explain(area: &[u8], offset: usize, limits: &Limits) -> FrameError {
-        let cut = |at: usize, need: usize, rest: &[u8]| FrameError::Truncated {
+    pub(crate) fn split_error(area: &[u8], offset: usize, limits: &Limits) -> FrameError {
+        let truncated = |at: usize, need: usize, rest: &[u8]| FrameError::Truncated {
             offset: offset + at,
             need,
             have: rest.len(),
         };
         let Some((length, rest)) = area.split_first_chunk::<2>() else {
-            return cut(0, 2, area);
+            return truncated(0, 2, area);
         };
         let name_bytes = usize::from(u16::from_be_bytes(*length));
         if name_bytes > limits.name_bytes() {
             return FrameError::NameLength { offset, have: name_bytes, max: limits.name_bytes() };
         }
         let Some((_, rest)) = rest.split_at_checked(name_bytes) else {
-            return cut(2, name_bytes, rest);
+            return truncated(2, name_bytes, rest);
         };
         let Some((length, rest)) = rest.split_first_chunk::<4>() else {
-            return cut(2 + name_bytes, 4, rest);
+            return truncated(2 + name_bytes, 4, rest);
         };
         let value_bytes = u32::from_be_bytes(*length) as usize;
         if value_bytes > limits.value_bytes() {
             return FrameError::ValueLength { offset, have: value_bytes, max: limits.value_bytes() };
         }
-        cut(ATTRIBUTE_BYTES + name_bytes, value_bytes, rest)
+        truncated(ATTRIBUTE_BYTES + name_bytes, value_bytes, rest)
     }
 }

@@ -1,17 +1,16 @@
-//! The internal frame: bytes in, views out. Every message in framegate is one [`Frame`], a buffer that was checked
-//! once and is stored and shared as it is. The layout is drawn in `layout.rs`.
+//! The internal message format of framegate. Every message is a [`Frame`]: a buffer that is validated once,
+//! then stored and shared unchanged.
 //!
-//! - [`Frame`] is read, [`FrameBuilder`] writes it, [`Limits`] bound both, [`FrameError`] says what is wrong.
-//! - [`StreamRequest`], [`StreamChunk`] and [`Event`] are typed views; [`WireCodec`] turns them into a peer's bytes.
-//! - [`Private`], [`escape_bytes`] and [`unescape_bytes`] carry what only one adaptor understands; [`names`] lists
-//!   the attribute names that mean something here.
+//! - [`FrameBuilder`] creates frames, and [`Limits`] bounds their size.
+//! - [`Event`], [`StreamRequest`] and [`StreamChunk`] are typed views, which a [`WireCodec`] encodes for a
+//!   peer.
+//! - [`Private`] carries protocol-specific data, and [`names`] lists the well-known attributes.
 //!
-//! Invariants: parsing is total and allocates nothing; bytes that were parsed are never re-encoded; a length is
-//! compared with its limit before anything is reserved for it.
+//! Parsing never panics or allocates, and every length is checked before memory is reserved for it.
 //!
-//! What upstream does and this crate does not: bytes after a frame, unknown message types and text that is not
-//! UTF-8 are errors here. `meta` is text, its JSON is left to the adaptors. Views drop attributes they have no
-//! field for (stream views) and private attributes that are not the first (event view); the frame keeps them.
+//! The format is that of Apache EventMesh, but this crate rejects trailing bytes, unknown message types and
+//! invalid UTF-8. Views are lossy: stream views omit unknown attributes, and the event view omits private
+//! attributes that are not first. See `docs/frame.md` for the byte layout.
 
 mod attrs;
 mod builder;
@@ -27,6 +26,7 @@ mod head;
 mod kind;
 mod layout;
 mod limits;
+mod name_index;
 pub mod names;
 mod parse;
 mod plan;
@@ -34,7 +34,6 @@ mod private;
 mod request;
 mod stream;
 mod strip;
-mod unique;
 
 pub use attrs::Attrs;
 pub use builder::FrameBuilder;

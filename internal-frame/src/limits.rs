@@ -1,42 +1,40 @@
-//! Bounds on frames, and the rule for doubtful names. One value for both ways: what a build refuses, a parse
-//! refuses. Never grows at run time.
+//! Size limits and name validation, applied equally to parsing and building.
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// Hard ceiling of [`Limits::attributes_max`]: the search for duplicate names works in a table of this size.
+/// Upper bound of [`Limits::attributes_max`]. Duplicate detection uses a table of this size.
 pub const ATTRIBUTES_CEILING: usize = 1024;
 
-/// Hard ceiling of every length field: larger ones are negative numbers to implementations that read them signed.
+/// Upper bound of every length field, because other implementations read lengths as signed integers.
 pub(crate) const LENGTH_CEILING: usize = i32::MAX as usize;
 
-/// Which attribute names are taken.
+/// How attribute names are validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameRule {
-    /// Empty and duplicate names are taken, the last duplicate counts. For bytes that framegate or a peer store
-    /// wrote, where a refusal would lose a message that was accepted before.
+    /// Accepts empty and duplicate names; the last duplicate wins. Used for stored frames, where a rejection
+    /// would lose an accepted message.
     Trusted,
-    /// Empty and duplicate names are refused. For bytes from clients.
+    /// Rejects empty and duplicate names. Used for client input.
     Public,
 }
 
-/// Bounds of a frame, inclusive: a value equal to the bound is legal. Lengths count bytes.
+/// Inclusive size limits for a frame, in bytes.
 ///
-/// Two ceilings hold whatever the fields say: 1024 attributes ([`ATTRIBUTES_CEILING`]) and 2,147,483,647 bytes for
-/// any length.
+/// Larger settings are clamped to [`ATTRIBUTES_CEILING`] attributes and to lengths of `i32::MAX`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of a whole frame.
+    /// Maximum length of the encoded frame.
     pub frame_bytes_max: usize,
-    /// Bytes of the data.
+    /// Maximum length of the data.
     pub data_bytes_max: usize,
-    /// Number of attributes.
+    /// Maximum number of attributes.
     pub attributes_max: usize,
-    /// Bytes of one attribute name.
+    /// Maximum length of an attribute name.
     pub name_bytes_max: usize,
-    /// Bytes of one attribute value.
+    /// Maximum length of an attribute value.
     pub value_bytes_max: usize,
-    /// Which names are taken.
+    /// How names are validated.
     pub names: NameRule,
 }
 
@@ -59,7 +57,7 @@ impl Limits {
     /// The upper bound of [`Limits::gateway`]'s parameter, 128 MiB.
     pub const GATEWAY_DATA_BYTES_CEILING: usize = 128 * MIB;
 
-    /// [`Limits::GATEWAY`] with another bound on data in bytes; more than 128 MiB counts as 128 MiB.
+    /// Returns [`Limits::GATEWAY`] with a custom data limit, clamped to 128 MiB.
     pub const fn gateway(data_bytes_max: usize) -> Self {
         let ceiling = Self::GATEWAY_DATA_BYTES_CEILING;
         let data_bytes_max = if data_bytes_max > ceiling { ceiling } else { data_bytes_max };
@@ -73,34 +71,34 @@ impl Limits {
         }
     }
 
-    /// The same bounds with [`NameRule::Public`].
+    /// Returns the same limits with [`NameRule::Public`].
     #[must_use]
     pub const fn public(self) -> Self {
         Self { names: NameRule::Public, ..self }
     }
 
     pub(crate) const fn frame_bytes(&self) -> usize {
-        smaller(self.frame_bytes_max, LENGTH_CEILING)
+        min(self.frame_bytes_max, LENGTH_CEILING)
     }
 
     pub(crate) const fn data_bytes(&self) -> usize {
-        smaller(self.data_bytes_max, LENGTH_CEILING)
+        min(self.data_bytes_max, LENGTH_CEILING)
     }
 
     pub(crate) const fn attributes(&self) -> usize {
-        smaller(self.attributes_max, ATTRIBUTES_CEILING)
+        min(self.attributes_max, ATTRIBUTES_CEILING)
     }
 
     pub(crate) const fn name_bytes(&self) -> usize {
-        smaller(self.name_bytes_max, u16::MAX as usize)
+        min(self.name_bytes_max, u16::MAX as usize)
     }
 
     pub(crate) const fn value_bytes(&self) -> usize {
-        smaller(self.value_bytes_max, LENGTH_CEILING)
+        min(self.value_bytes_max, LENGTH_CEILING)
     }
 }
 
-const fn smaller(a: usize, b: usize) -> usize {
+const fn min(a: usize, b: usize) -> usize {
     if a < b { a } else { b }
 }
 
@@ -109,8 +107,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ceilings_hold_whatever_the_fields_say() {
-        let wild = Limits {
+    fn limits_are_clamped_to_their_ceilings() {
+        let unbounded = Limits {
             frame_bytes_max: usize::MAX,
             data_bytes_max: usize::MAX,
             attributes_max: usize::MAX,
@@ -118,18 +116,18 @@ mod tests {
             value_bytes_max: usize::MAX,
             names: NameRule::Trusted,
         };
-        assert_eq!(wild.frame_bytes(), 0x7FFF_FFFF);
-        assert_eq!(wild.data_bytes(), 0x7FFF_FFFF);
-        assert_eq!(wild.value_bytes(), 0x7FFF_FFFF);
-        assert_eq!(wild.attributes(), 1024);
-        assert_eq!(wild.name_bytes(), 0xFFFF);
+        assert_eq!(unbounded.frame_bytes(), 0x7FFF_FFFF);
+        assert_eq!(unbounded.data_bytes(), 0x7FFF_FFFF);
+        assert_eq!(unbounded.value_bytes(), 0x7FFF_FFFF);
+        assert_eq!(unbounded.attributes(), 1024);
+        assert_eq!(unbounded.name_bytes(), 0xFFFF);
     }
 
     #[test]
     fn gateway_data_is_capped_and_the_frame_bound_follows() {
-        let most = Limits::gateway(usize::MAX);
-        assert_eq!(most.data_bytes_max, 128 * MIB);
-        assert_eq!(most.frame_bytes_max, 144 * MIB);
+        let largest = Limits::gateway(usize::MAX);
+        assert_eq!(largest.data_bytes_max, 128 * MIB);
+        assert_eq!(largest.frame_bytes_max, 144 * MIB);
         assert_eq!(Limits::gateway(0).frame_bytes_max, 16 * MIB);
         assert_eq!(Limits::GATEWAY.public().names, NameRule::Public);
     }

@@ -1,5 +1,4 @@
-//! Attribute names with a meaning: CloudEvents context, framework, stream, trusted ones, and their order.
-//! Never gives them behaviour: time to live, correlation and the rest belong to the gateway and the adaptors.
+//! Well-known attribute names and their canonical order. The broker and adaptors implement their semantics.
 
 /// First character of a private attribute's name; see [`Private`](crate::Private).
 pub const PRIVATE_PREFIX: char = '~';
@@ -25,11 +24,11 @@ pub const TIME: &str = "time";
 pub const EMTTL: &str = "emttl";
 /// Links a reply to its request.
 pub const EMCORRELATIONID: &str = "emcorrelationid";
-/// Where a reply goes.
+/// Reply address.
 pub const REPLYTO: &str = "replyto";
-/// Key of sticky distribution.
+/// Partition key for sticky distribution.
 pub const PARTITIONKEY: &str = "partitionkey";
-/// Tenant, principal of permissions and quotas.
+/// Tenant id, used for permissions and quotas.
 pub const EMTENANTID: &str = "emtenantid";
 /// Lower-case hex HMAC-SHA256 over `id|source|type`.
 pub const EMSIGNATURE: &str = "emsignature";
@@ -44,9 +43,9 @@ pub const MODEL: &str = "model";
 pub const CONV: &str = "conv";
 /// Error text of a chunk.
 pub const ERR: &str = "err";
-/// What a chunk is: `text`, `thought`, `tool`, `structured`.
+/// Chunk type: `text`, `thought`, `tool` or `structured`.
 pub const ETYPE: &str = "etype";
-/// Flat JSON object beside a chunk.
+/// Chunk metadata, as a flat JSON object.
 pub const META: &str = "meta";
 
 /// Offset of the record a message was read from, decimal text. Reserved.
@@ -55,7 +54,7 @@ pub const EMMQOFFSET: &str = "emmqoffset";
 pub const EMMQPARTITION: &str = "emmqpartition";
 /// Ack key of a storage backend. Reserved.
 pub const EMPOPCK: &str = "empopck";
-/// Format a message came in, `meshmessage`. Reserved.
+/// The message's original format, such as `meshmessage`. Reserved.
 pub const EMORIGIN: &str = "emorigin";
 
 /// CloudEvents context attributes in canonical order; they come first (after a private attribute).
@@ -65,10 +64,10 @@ pub const CONTEXT: [&str; 8] = [SPECVERSION, ID, SOURCE, TYPE, DATACONTENTTYPE, 
 /// order in which they arrived.
 pub const FRAMEWORK: [&str; 6] = [EMTTL, EMCORRELATIONID, REPLYTO, PARTITIONKEY, EMTENANTID, EMSIGNATURE];
 
-/// Names that steer acks and cursors inside, so that no client may send them.
+/// Internal attributes that control acknowledgements and cursors. Clients may not set them.
 pub const RESERVED: [&str; 4] = [EMMQOFFSET, EMMQPARTITION, EMPOPCK, EMORIGIN];
 
-/// Whether an attribute of this name is removed from everything a client sends: it starts with `~` or is one of
+/// Returns true if the attribute is stripped from client input: its name starts with `~` or is in
 /// [`RESERVED`].
 #[inline]
 pub fn is_reserved_from_clients(name: &str) -> bool {
@@ -81,7 +80,7 @@ pub(crate) fn is_context(name: &str) -> bool {
     matches!(name, SPECVERSION | ID | SOURCE | TYPE | DATACONTENTTYPE | DATASCHEMA | SUBJECT | TIME)
 }
 
-/// The place of the name in [`FRAMEWORK`]; the number of its names for all others.
+/// Returns the index of `name` in [`FRAMEWORK`], or the length of that list if it is absent.
 #[inline]
 pub(crate) fn framework_rank(name: &str) -> usize {
     match name {
@@ -100,19 +99,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_may_use_every_name_but_the_private_and_the_steering_ones() {
+    fn only_private_and_internal_names_are_reserved() {
         for name in ["~", "~amqp", "emmqoffset", "emmqpartition", "empopck", "emorigin"] {
             assert!(is_reserved_from_clients(name), "{name}");
         }
-        let open =
+        let allowed =
             CONTEXT.iter().chain(&FRAMEWORK).copied().chain(["", "a~", "EMORIGIN", "emoriginx", "sid"]);
-        for name in open {
+        for name in allowed {
             assert!(!is_reserved_from_clients(name), "{name}");
         }
     }
 
     #[test]
-    fn canonical_lists_and_their_tests_agree() {
+    fn lookup_functions_match_the_canonical_lists() {
         assert!(CONTEXT.iter().all(|name| is_context(name) && framework_rank(name) == FRAMEWORK.len()));
         for (rank, name) in FRAMEWORK.iter().enumerate() {
             assert!(!is_context(name));

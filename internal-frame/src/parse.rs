@@ -1,5 +1,4 @@
-//! From bytes to a frame: one pass, no allocation, total. Never copies, and never trusts a length before it has
-//! been compared with its limit and with the bytes at hand.
+//! Single-pass frame validation, without allocation or copying.
 
 use bytes::Bytes;
 
@@ -7,28 +6,26 @@ use crate::error::FrameError;
 use crate::frame::Frame;
 use crate::layout::{HEADER_BYTES, Header, RawAttribute};
 use crate::limits::{Limits, NameRule};
-use crate::unique::{NameIndex, NameScan};
+use crate::name_index::{NameIndex, NameIndexBuilder};
 
 impl Frame {
-    /// Checks bytes that must be exactly one frame, and keeps them as they are.
+    /// Validates that `bytes` is exactly one frame and wraps it without copying.
     ///
-    /// Checked in this order: at least 14 bytes, magic, version, kind, attribute count, data length, length of the
-    /// whole; then each attribute's lengths, UTF-8 and, under [`NameRule::Public`], its name; then that nothing is
-    /// left over. Under [`NameRule::Trusted`] duplicate names are kept and the last one counts. Public ingest of
-    /// many attributes stays below about 10,000 name comparisons (sorting, not all pairs).
+    /// The header and total length are checked first, then each attribute, then that no bytes are left over.
+    /// Under [`NameRule::Public`], duplicate detection takes at most about 10,000 name comparisons.
     ///
     /// # Errors
-    /// Any [`FrameError`] up to [`FrameError::EmptyName`].
+    /// Fails if the frame is malformed or violates `limits`.
     #[inline]
     pub fn parse(bytes: Bytes, limits: &Limits) -> Result<Frame, FrameError> {
         let (header, names) = check(&bytes, limits)?;
-        Ok(Frame::over(bytes, header, names))
+        Ok(Frame::from_parts(bytes, header, names))
     }
 
-    /// Whether this frame, as it is, would also parse under other limits.
+    /// Checks the frame against a different set of limits.
     ///
     /// # Errors
-    /// The limit that it breaks, or the name that public ingest refuses.
+    /// Returns the error that [`Frame::parse`] would return.
     pub fn fits(&self, limits: &Limits) -> Result<(), FrameError> {
         check(self.as_bytes(), limits).map(|_| ())
     }
@@ -48,22 +45,23 @@ fn check(bytes: &[u8], limits: &Limits) -> Result<(Header, NameIndex), FrameErro
     Ok((header, names))
 }
 
-/// Checks that `area` is exactly `count` attributes. If all of it is ASCII, length fields included, so are the
-/// names and values, and one vectorised test has validated them all; if it is UTF-8, they must start and end between
-/// characters; otherwise (a length byte above 127) each is validated on its own.
+/// Checks that `area` contains exactly `count` attributes.
+///
+/// UTF-8 validation has two fast paths: an ASCII area needs no further checks, and a valid UTF-8 area needs
+/// only boundary checks. Otherwise, each name and value is validated separately.
 #[inline]
 fn check_attributes(area: &[u8], count: u16, limits: &Limits) -> Result<NameIndex, FrameError> {
     let (name_bytes_max, value_bytes_max) = (limits.name_bytes(), limits.value_bytes());
     let public = matches!(limits.names, NameRule::Public);
     let ascii = area.is_ascii();
-    let whole = if ascii { None } else { std::str::from_utf8(area).ok() };
-    let mut scan = NameScan::new();
+    let area_str = if ascii { None } else { std::str::from_utf8(area).ok() };
+    let mut scan = NameIndexBuilder::new();
     let mut rest = area;
     for _ in 0..count {
         let start = area.len() - rest.len();
         let offset = HEADER_BYTES + start;
-        let Some(RawAttribute { name, value, rest: behind }) = RawAttribute::split(rest) else {
-            return Err(RawAttribute::explain(rest, offset, limits));
+        let Some(RawAttribute { name, value, rest: remainder }) = RawAttribute::split(rest) else {
+            return Err(RawAttribute::split_error(rest, offset, limits));
         };
         if name.len() > name_bytes_max {
             return Err(FrameError::NameLength { offset, have: name.len(), max: name_bytes_max });
@@ -72,17 +70,17 @@ fn check_attributes(area: &[u8], count: u16, limits: &Limits) -> Result<NameInde
             return Err(FrameError::ValueLength { offset, have: value.len(), max: value_bytes_max });
         }
         if !ascii {
-            check_text(whole, area, start + 2, name.len())?;
-            check_text(whole, area, start + 6 + name.len(), value.len())?;
+            check_utf8(area_str, area, start + 2, name.len())?;
+            check_utf8(area_str, area, start + 6 + name.len(), value.len())?;
         }
-        let fresh = scan.add(area.get(..start).unwrap_or_default(), name);
+        let is_new = scan.add(area.get(..start).unwrap_or_default(), name);
         if public && name.is_empty() {
             return Err(FrameError::EmptyName { offset });
         }
-        if public && !fresh {
+        if public && !is_new {
             return Err(FrameError::DuplicateName { offset });
         }
-        rest = behind;
+        rest = remainder;
     }
     if !rest.is_empty() {
         let offset = HEADER_BYTES + area.len() - rest.len();
@@ -97,13 +95,13 @@ fn check_attributes(area: &[u8], count: u16, limits: &Limits) -> Result<NameInde
 }
 
 #[inline]
-fn check_text(whole: Option<&str>, area: &[u8], start: usize, bytes: usize) -> Result<(), FrameError> {
-    let piece = start..start + bytes;
-    let is_text = match whole {
-        Some(whole) => whole.get(piece).is_some(),
-        None => area.get(piece).is_some_and(|bytes| std::str::from_utf8(bytes).is_ok()),
+fn check_utf8(area_str: Option<&str>, area: &[u8], start: usize, bytes: usize) -> Result<(), FrameError> {
+    let range = start..start + bytes;
+    let is_valid = match area_str {
+        Some(area_str) => area_str.get(range).is_some(),
+        None => area.get(range).is_some_and(|bytes| std::str::from_utf8(bytes).is_ok()),
     };
-    if is_text { Ok(()) } else { Err(FrameError::Utf8 { offset: HEADER_BYTES + start }) }
+    if is_valid { Ok(()) } else { Err(FrameError::Utf8 { offset: HEADER_BYTES + start }) }
 }
 
 #[cfg(test)]
@@ -118,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_place_and_the_numbers() {
+    fn errors_report_offsets_and_lengths() {
         let attribute = b"\x00\x02id\x00\x00\x00\x01x";
         assert!(parse(attribute, b"{}").is_ok());
         assert_eq!(parse(attribute, b"{}!").unwrap_err(), FrameError::Trailing { offset: 23, have: 1 });
@@ -142,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn text_beside_a_length_byte_above_127_is_still_checked() {
+    fn utf8_is_validated_when_a_length_byte_exceeds_127() {
         let mut attribute = b"\x00\x01k\x00\x00\x00\xC3".to_vec();
         attribute.extend([b'v'; 0xC3]);
         assert!(parse(&attribute, b"{}").is_ok());
@@ -151,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_frame_is_bounded_too() {
+    fn total_length_is_limited() {
         let limits = Limits { frame_bytes_max: 16, ..Limits::EVENTMESH };
         let mut bytes = HEADER.to_vec();
         bytes[9] = 0;

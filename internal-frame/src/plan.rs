@@ -1,23 +1,22 @@
-//! The sizes of a frame to be built, checked against the limits before anything is allocated.
-//! Never writes: the builder does.
+//! Measures a frame and checks its limits before the builder allocates.
 
 use crate::error::FrameError;
-use crate::head::{FrameHead, note};
+use crate::head::{FrameHead, update_flags};
 use crate::layout::{ATTRIBUTE_BYTES, HEADER_BYTES, Header};
 use crate::limits::{Limits, NameRule};
 
-/// Sizes of a frame to be built, all within their limits.
+/// The validated sizes of a frame to be built.
 pub(crate) struct Plan {
     pub(crate) header: Header,
-    /// Bytes before the data.
+    /// Offset of the data.
     pub(crate) data_start: usize,
 }
 
 impl Plan {
-    /// Walks the attributes once, counting.
+    /// Measures the attributes in one pass.
     ///
     /// # Errors
-    /// The first limit that the frame would break, or an empty name under [`NameRule::Public`].
+    /// Fails at the first exceeded limit, or at an empty name under [`NameRule::Public`].
     #[inline]
     pub(crate) fn measure<'a>(
         head: &FrameHead<'_>,
@@ -28,19 +27,19 @@ impl Plan {
         if data_bytes > limits.data_bytes() {
             return Err(FrameError::DataLength { have: data_bytes, max: limits.data_bytes() });
         }
-        let mut plan = Measure { offset: HEADER_BYTES, count: 0, limits };
+        let mut counter = SizeCounter { offset: HEADER_BYTES, count: 0, limits };
         if let Some(private) = &head.private {
-            plan.add(private.adaptor().len() + 1, private.value_len())?;
+            counter.add(private.adaptor().len() + 1, private.value_len())?;
         }
-        let mut flags = head.first_flags();
+        let mut flags = head.initial_flags();
         let derives_flags = head.derives_flags();
         for (name, value) in attrs {
-            plan.add(name.len(), value.len())?;
+            counter.add(name.len(), value.len())?;
             if derives_flags {
-                flags = note(flags, name, value);
+                flags = update_flags(flags, name, value);
             }
         }
-        let (data_start, count) = (plan.offset, plan.count);
+        let (data_start, count) = (counter.offset, counter.count);
         let frame_bytes = data_start.saturating_add(data_bytes);
         if frame_bytes > limits.frame_bytes() {
             return Err(FrameError::TooLong { have: frame_bytes, max: limits.frame_bytes() });
@@ -52,13 +51,13 @@ impl Plan {
 }
 
 /// Offset and number of the attributes counted so far.
-struct Measure<'l> {
+struct SizeCounter<'l> {
     offset: usize,
     count: usize,
     limits: &'l Limits,
 }
 
-impl Measure<'_> {
+impl SizeCounter<'_> {
     #[inline]
     fn add(&mut self, name_bytes: usize, value_bytes: usize) -> Result<(), FrameError> {
         let Self { offset, count, limits } = *self;

@@ -1,12 +1,11 @@
-//! The private attribute: what only the adaptor of a message's origin understands. At most one a frame, always
-//! the first, named `~<adaptor>`. Never looks into its content.
+//! The private attribute, which carries protocol-specific data for the adaptor that created the frame.
 
 use std::borrow::Cow;
 
 use crate::error::FrameError;
 use crate::escape::{escape_into, escaped_len, unescape_bytes};
 
-/// A private attribute to be written, or one taken from a frame to be written again.
+/// A frame's private attribute. It is named `~<adaptor>` and is always the first attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Private<'a> {
     adaptor: &'a str,
@@ -20,26 +19,25 @@ enum Content<'a> {
 }
 
 impl<'a> Private<'a> {
-    /// Bytes that the builder escapes while it writes, without a buffer in between. `adaptor` is the name without
-    /// `~`.
+    /// Wraps raw bytes, which the builder escapes directly into the frame. `adaptor` excludes the `~`.
     pub fn bytes(adaptor: &'a str, bytes: &'a [u8]) -> Self {
         Self { adaptor, content: Content::Bytes(bytes) }
     }
 
-    /// Text that is already escaped, as [`Frame::private`](crate::Frame::private) gives it; it is written as it is.
+    /// Wraps an already escaped value, as returned by [`Frame::private`](crate::Frame::private).
     pub fn escaped(adaptor: &'a str, text: &'a str) -> Self {
         Self { adaptor, content: Content::Escaped(text) }
     }
 
-    /// The adaptor's name, without `~`.
+    /// Returns the adaptor's name, without `~`.
     pub fn adaptor(&self) -> &'a str {
         self.adaptor
     }
 
-    /// The content as bytes; borrowed unless it is escaped text with characters above U+007F.
+    /// Returns the unescaped content. Allocates only for an escaped value that is not ASCII.
     ///
     /// # Errors
-    /// [`FrameError::Escape`] if it is text that is no escaped byte string.
+    /// [`FrameError::Escape`] if the value is not a valid escaped byte string.
     pub fn to_bytes(&self) -> Result<Cow<'a, [u8]>, FrameError> {
         match self.content {
             Content::Bytes(bytes) => Ok(Cow::Borrowed(bytes)),
@@ -47,7 +45,7 @@ impl<'a> Private<'a> {
         }
     }
 
-    /// Bytes of the value in a frame.
+    /// Returns the escaped length.
     pub(crate) fn value_len(&self) -> usize {
         match self.content {
             Content::Bytes(bytes) => escaped_len(bytes),

@@ -1,4 +1,4 @@
-//! The view of a stream request: who is asked, for what, and where the answer goes. Never starts a stream.
+//! The typed view of a stream request.
 
 use crate::builder::FrameBuilder;
 use crate::error::FrameError;
@@ -7,10 +7,12 @@ use crate::head::FrameHead;
 use crate::kind::FrameKind;
 use crate::limits::Limits;
 use crate::names::{CONV, MODEL, SID, STREAM_REPLY_TO};
-use crate::stream::{filled, filled_attr, sid_and_text};
+use crate::stream::{non_empty, non_empty_attr, sid_and_text};
 
-/// A stream request as text fields. Optional fields that are empty in a frame read as `None`, and empty ones are
-/// not written; attributes without a field here are dropped by [`StreamRequest::to_frame`].
+/// A request for a streamed response.
+///
+/// Empty optional values are read as `None` and are not written. [`StreamRequest::to_frame`] drops attributes
+/// that have no field here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct StreamRequest<'a> {
     /// Stream session id, `<workerId>:<32 hex>`; required, may be empty.
@@ -34,9 +36,9 @@ impl<'a> StreamRequest<'a> {
         let (sid, prompt) = sid_and_text(frame, FrameKind::StreamRequest)?;
         Ok(Self {
             sid,
-            reply_to: filled_attr(frame, STREAM_REPLY_TO),
-            model: filled_attr(frame, MODEL),
-            conversation: filled_attr(frame, CONV),
+            reply_to: non_empty_attr(frame, STREAM_REPLY_TO),
+            model: non_empty_attr(frame, MODEL),
+            conversation: non_empty_attr(frame, CONV),
             prompt,
         })
     }
@@ -44,13 +46,13 @@ impl<'a> StreamRequest<'a> {
     /// Builds the frame; attribute order `sid, replyTo, model, conv`, flags and sequence number 0.
     ///
     /// # Errors
-    /// As [`FrameBuilder::new`].
+    /// See [`FrameBuilder::new`].
     pub fn to_frame(&self, limits: &Limits) -> Result<Frame, FrameError> {
         let attrs = [
             Some((SID, self.sid)),
-            filled(STREAM_REPLY_TO, self.reply_to),
-            filled(MODEL, self.model),
-            filled(CONV, self.conversation),
+            non_empty(STREAM_REPLY_TO, self.reply_to),
+            non_empty(MODEL, self.model),
+            non_empty(CONV, self.conversation),
         ];
         let head = FrameHead::new(FrameKind::StreamRequest);
         let attrs = attrs.into_iter().flatten();

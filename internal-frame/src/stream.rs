@@ -1,12 +1,11 @@
-//! What the two stream views share: the required session id, text as data, and optional values that are left out
-//! when empty. Never used for events, where an empty value differs from an absent one.
+//! Helpers for the stream views, which unlike events treat empty values as absent.
 
 use crate::error::FrameError;
 use crate::frame::Frame;
 use crate::kind::FrameKind;
 use crate::names::SID;
 
-/// The session id and the data of a stream frame of the expected kind.
+/// Checks the frame's kind and returns its session id and UTF-8 data.
 pub(crate) fn sid_and_text(frame: &Frame, expected: FrameKind) -> Result<(&str, &str), FrameError> {
     if frame.kind() != expected {
         return Err(FrameError::WrongKind { expected, actual: frame.kind() });
@@ -17,12 +16,11 @@ pub(crate) fn sid_and_text(frame: &Frame, expected: FrameKind) -> Result<(&str, 
     Ok((sid, text))
 }
 
-/// The value of an attribute that is there and not empty.
-pub(crate) fn filled_attr<'a>(frame: &'a Frame, name: &str) -> Option<&'a str> {
+pub(crate) fn non_empty_attr<'a>(frame: &'a Frame, name: &str) -> Option<&'a str> {
     frame.attr(name).filter(|value| !value.is_empty())
 }
 
-/// The attribute to write for an optional value, if it is there and not empty.
-pub(crate) fn filled<'a>(name: &'a str, value: Option<&'a str>) -> Option<(&'a str, &'a str)> {
+/// Returns the attribute to write, unless the value is absent or empty.
+pub(crate) fn non_empty<'a>(name: &'a str, value: Option<&'a str>) -> Option<(&'a str, &'a str)> {
     value.filter(|value| !value.is_empty()).map(|value| (name, value))
 }

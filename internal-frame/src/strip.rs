@@ -1,5 +1,4 @@
-//! Frames without some of their attributes: what clients must not send, and what other gateways must not see.
-//! Never changes order, flags, sequence number or data.
+//! Attribute filtering. Order, flags, sequence number and data are preserved.
 
 use crate::builder::FrameBuilder;
 use crate::error::FrameError;
@@ -9,29 +8,27 @@ use crate::limits::Limits;
 use crate::names::{PRIVATE_PREFIX, is_reserved_from_clients};
 
 impl Frame {
-    /// This frame without the names that no client may send; see
-    /// [`is_reserved_from_clients`]. For raw frames from clients.
+    /// Removes the attributes that clients may not set; see [`is_reserved_from_clients`].
     ///
     /// # Errors
-    /// As [`Frame::retain`].
+    /// See [`Frame::retain`].
     pub fn strip_reserved(&self, limits: &Limits) -> Result<Frame, FrameError> {
         self.retain(limits, |name| !is_reserved_from_clients(name))
     }
 
-    /// This frame without private attributes (`~`). For raw frames to other gateways.
+    /// Removes private attributes, for sending a frame to another gateway.
     ///
     /// # Errors
-    /// As [`Frame::retain`].
+    /// See [`Frame::retain`].
     pub fn strip_private(&self, limits: &Limits) -> Result<Frame, FrameError> {
         self.retain(limits, |name| !name.starts_with(PRIVATE_PREFIX))
     }
 
-    /// This frame with only the attributes whose name `keep` takes: a clone if it takes all of them, else a copy.
-    /// `keep` is asked several times for each name.
+    /// Returns a frame with only the attributes for which `keep` returns true. Copies only if one is removed.
+    /// `keep` may be called more than once per name.
     ///
     /// # Errors
-    /// The limit that the result breaks, in either case, so that a frame made for the gateway's limits is checked
-    /// for a narrower peer.
+    /// Fails if the result exceeds `limits`, even if nothing was removed.
     pub fn retain(&self, limits: &Limits, keep: impl Fn(&str) -> bool) -> Result<Frame, FrameError> {
         if self.attrs().all(|(name, _)| keep(name)) {
             self.fits(limits)?;
@@ -59,8 +56,8 @@ mod tests {
     }
 
     #[test]
-    fn reserved_names_go_and_everything_else_stays() {
-        let whole = frame(&[
+    fn only_reserved_attributes_are_removed() {
+        let original = frame(&[
             ("~amqp", "x"),
             ("id", "1"),
             ("emmqoffset", "7"),
@@ -68,10 +65,10 @@ mod tests {
             ("b", ""),
             ("empopck", "k"),
         ]);
-        let public = whole.strip_reserved(&Limits::EVENTMESH).unwrap();
+        let public = original.strip_reserved(&Limits::EVENTMESH).unwrap();
         assert_eq!(public.attrs().collect::<Vec<_>>(), [("id", "1"), ("b", "")]);
         assert_eq!((public.flags().bits(), public.seq(), public.data()), (0xF8, -3, &b"data"[..]));
-        let plain = whole.strip_private(&Limits::EVENTMESH).unwrap();
+        let plain = original.strip_private(&Limits::EVENTMESH).unwrap();
         assert_eq!(
             plain.attrs().map(|pair| pair.0).collect::<Vec<_>>(),
             ["id", "emmqoffset", "b", "empopck"]
@@ -79,18 +76,18 @@ mod tests {
     }
 
     #[test]
-    fn frame_without_such_names_is_shared_not_copied() {
-        let whole = frame(&[("id", "1")]);
-        let stripped = whole.strip_reserved(&Limits::EVENTMESH).unwrap();
-        assert_eq!(stripped.as_bytes().as_ptr(), whole.as_bytes().as_ptr());
+    fn unchanged_frame_is_not_copied() {
+        let original = frame(&[("id", "1")]);
+        let stripped = original.strip_reserved(&Limits::EVENTMESH).unwrap();
+        assert_eq!(stripped.as_bytes().as_ptr(), original.as_bytes().as_ptr());
     }
 
     #[test]
     fn narrower_limits_are_checked_whether_or_not_something_was_removed() {
         let value = "v".repeat(5000);
         for attrs in [&[("k", value.as_str())][..], &[("~a", ""), ("k", &value)]] {
-            let refused = frame(attrs).strip_private(&Limits::EVENTMESH).unwrap_err();
-            assert!(refused.is_limit(), "{refused}");
+            let rejected = frame(attrs).strip_private(&Limits::EVENTMESH).unwrap_err();
+            assert!(rejected.is_limit(), "{rejected}");
         }
         assert!(frame(&[("~a", &value), ("k", "")]).strip_private(&Limits::EVENTMESH).is_ok());
     }

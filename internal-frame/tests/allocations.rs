@@ -1,5 +1,4 @@
-//! How often frames allocate: never to be parsed and read, once to be built. Counted by a global allocator, per
-//! thread, so this file is a binary of its own.
+//! Allocation counts: none to parse or read a frame, and one to build it. The allocator counts per thread.
 
 use allocation_counter::measure;
 use bytes::Bytes;
@@ -21,12 +20,12 @@ const ATTRS: [(&str, &str); 10] = [
     ("partitionkey", "kunde-\u{fc}"),
 ];
 
-fn wire(attrs: usize) -> Bytes {
+fn encoded_frame(attrs: usize) -> Bytes {
     let names: Vec<String> = (0..attrs).map(|index| format!("name{index}")).collect();
     let attrs = ATTRS.into_iter().take(attrs).chain(names.iter().skip(10).map(|name| (&name[..], "v")));
     Frame::build(FrameKind::Event, attrs, &[b'd'; 256], &Limits::GATEWAY)
         .map(Frame::into_bytes)
-        .expect("legal")
+        .expect("valid frame")
 }
 
 #[track_caller]
@@ -38,26 +37,27 @@ fn assert_allocations(expected: u64, run: impl FnOnce()) {
 fn parsing_allocates_nothing() {
     for attrs in [0, 10, 64, 1024] {
         for limits in [Limits::GATEWAY, Limits::GATEWAY.public()] {
-            let bytes = wire(attrs);
+            let bytes = encoded_frame(attrs);
             assert_allocations(0, || drop(Frame::parse(bytes, &limits).unwrap()));
         }
     }
 }
 
 #[test]
-fn refusing_allocates_nothing() {
-    let whole = wire(10);
-    for end in [0, 13, 14, 40, whole.len() - 1] {
-        let cut = whole.slice(..end);
-        assert_allocations(0, || assert!(Frame::parse(cut, &Limits::GATEWAY).is_err()));
+fn parse_errors_allocate_nothing() {
+    let encoded = encoded_frame(10);
+    for end in [0, 13, 14, 40, encoded.len() - 1] {
+        let truncated = encoded.slice(..end);
+        assert_allocations(0, || assert!(Frame::parse(truncated, &Limits::GATEWAY).is_err()));
     }
-    let lying = Bytes::from_static(b"\xEF\x01\x03\0\0\0\0\0\0\x01\x03\xFF\xFF\xFF\0\x01k\x7F\xFF\xFF\xFF");
-    assert_allocations(0, || assert!(Frame::parse(lying, &Limits::GATEWAY).is_err()));
+    let oversized =
+        Bytes::from_static(b"\xEF\x01\x03\0\0\0\0\0\0\x01\x03\xFF\xFF\xFF\0\x01k\x7F\xFF\xFF\xFF");
+    assert_allocations(0, || assert!(Frame::parse(oversized, &Limits::GATEWAY).is_err()));
 }
 
 #[test]
 fn reading_allocates_nothing() {
-    let frame = Frame::parse(wire(10), &Limits::GATEWAY).unwrap();
+    let frame = Frame::parse(encoded_frame(10), &Limits::GATEWAY).unwrap();
     let first = frame.clone();
     assert_allocations(0, || {
         assert_eq!(frame.attr("partitionkey"), Some("kunde-\u{fc}"));

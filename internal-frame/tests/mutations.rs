@@ -1,5 +1,4 @@
-//! Damaged frames: a parse gives a frame or an error, never a panic, and every frame keeps all invariants.
-//! The corpus is the golden vectors, legal and malformed.
+//! Mutates the golden vectors and checks that parsing never panics and that accepted frames are consistent.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -10,10 +9,10 @@ use framegate_frame::{Frame, Limits, fuzz_parse};
 const MUTATIONS: u32 = 20_000;
 
 fn corpus() -> Vec<Vec<u8>> {
-    [legal(), bytes("frames-invalid.json")].concat()
+    [valid(), bytes("frames-invalid.json")].concat()
 }
 
-fn legal() -> Vec<Vec<u8>> {
+fn valid() -> Vec<Vec<u8>> {
     bytes("frames.json")
 }
 
@@ -23,21 +22,21 @@ fn bytes(file: &str) -> Vec<Vec<u8>> {
 
 #[test]
 fn every_truncation_of_a_frame_is_an_error() {
-    let mut cuts = 0;
-    for bytes in legal() {
-        let whole = Bytes::from(bytes);
-        for end in 0..whole.len() {
+    let mut truncations = 0;
+    for bytes in valid() {
+        let encoded = Bytes::from(bytes);
+        for end in 0..encoded.len() {
             for limits in [Limits::EVENTMESH, Limits::GATEWAY.public()] {
-                assert!(Frame::parse(whole.slice(..end), &limits).is_err(), "{end} of {}", whole.len());
+                assert!(Frame::parse(encoded.slice(..end), &limits).is_err(), "{end} of {}", encoded.len());
             }
-            cuts += 1;
+            truncations += 1;
         }
     }
-    println!("{cuts} truncations refused");
+    println!("{truncations} truncations refused");
 }
 
-/// All 255 other values of every byte. Within long runs of the same attribute value only the first and last 64
-/// bytes of a vector are replaced by all values, and the rest by the bytes that matter to UTF-8.
+/// Tries every value at every offset. In vectors over 1 KiB, all but the first and last 64 bytes get only the
+/// values that are significant in UTF-8.
 #[test]
 fn every_single_byte_mutation_gives_a_frame_or_an_error() {
     const UTF8: [u8; 6] = [0x00, 0x7F, 0x80, 0xC3, 0xED, 0xFF];
@@ -75,16 +74,15 @@ fn corpus_keeps_all_invariants() {
     println!("{frames} frames under the gateway's limits");
 }
 
-/// One to three random edits of a random vector, three times in four a legal one. Set `FUZZ_SEED` to repeat a failure
-/// or to look elsewhere.
+/// Applies one to three random edits to a vector, usually a valid one. Set `FUZZ_SEED` to choose the seed.
 #[test]
 fn random_mutations_keep_all_invariants() {
     let seed = std::env::var("FUZZ_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(0x00EF_0103);
-    let (legal, corpus) = (legal(), corpus());
+    let (valid, corpus) = (valid(), corpus());
     let mut random = XorShift(seed);
     let mut frames = 0;
     for round in 0..MUTATIONS {
-        let from = if random.below(4) > 0 { &legal } else { &corpus };
+        let from = if random.below(4) > 0 { &valid } else { &corpus };
         let mut bytes = from[random.below(from.len())].clone();
         for _ in 0..=random.below(3) {
             mutate(&mut bytes, &corpus, &mut random);
@@ -98,7 +96,7 @@ fn random_mutations_keep_all_invariants() {
         }
     }
     println!("seed {seed}: {frames} frames in {MUTATIONS} mutations");
-    assert!(frames > MUTATIONS / 5, "mutations no longer reach frames: {frames}");
+    assert!(frames > MUTATIONS / 5, "too few mutations were valid: {frames}");
 }
 
 fn mutate(bytes: &mut Vec<u8>, corpus: &[Vec<u8>], random: &mut XorShift) {
@@ -124,7 +122,7 @@ fn mutate(bytes: &mut Vec<u8>, corpus: &[Vec<u8>], random: &mut XorShift) {
     }
 }
 
-/// Makes legal frames with duplicate names: the first attribute once more, and the count raised.
+/// Duplicates the first attribute, keeping the frame valid.
 fn repeat_first_attribute(bytes: &mut Vec<u8>) {
     let Ok(frame) = Frame::parse(Bytes::copy_from_slice(bytes), &Limits::GATEWAY) else { return };
     let Some((name, value)) = frame.attrs().next() else { return };

@@ -1,4 +1,4 @@
-//! Properties of frames made from arbitrary fields.
+//! Property tests for frames built from arbitrary fields.
 
 use bytes::Bytes;
 use framegate_frame::{
@@ -35,13 +35,13 @@ proptest! {
     #![proptest_config(config())]
 
     #[test]
-    fn fields_come_back_in_order_however_the_data_is_cut(
+    fn fields_round_trip_for_any_fragment_size(
         kind in kinds(), flags: u8, seq: i32, attrs in attributes(64), data in vec(any::<u8>(), 0..2000),
-        cut in 1usize..700,
+        fragment_len in 1usize..700,
     ) {
         let head = FrameHead::new(kind).flags(Flags::from_bits(flags)).seq(seq);
         let mut builder = FrameBuilder::new(head, pairs(&attrs), data.len(), &Limits::EVENTMESH).unwrap();
-        for fragment in data.chunks(cut) {
+        for fragment in data.chunks(fragment_len) {
             builder.push(fragment).unwrap();
         }
         let built = builder.finish().unwrap();
@@ -62,20 +62,20 @@ proptest! {
     fn public_ingest_refuses_exactly_empty_and_duplicate_names(attrs in attributes(200)) {
         let mut names: Vec<&str> = pairs(&attrs).map(|pair| pair.0).collect();
         names.sort_unstable();
-        let sound = names.windows(2).all(|pair| pair[0] != pair[1]) && names.first() != Some(&"");
+        let valid = names.windows(2).all(|pair| pair[0] != pair[1]) && names.first() != Some(&"");
         let built = Frame::build(FrameKind::Event, pairs(&attrs), b"", &Limits::GATEWAY).unwrap();
         let parsed = Frame::parse(built.into_bytes(), &Limits::GATEWAY.public());
         let public = Frame::build(FrameKind::Event, pairs(&attrs), b"", &Limits::GATEWAY.public());
-        prop_assert_eq!(parsed.is_ok(), sound);
-        prop_assert_eq!(public.is_ok(), sound);
+        prop_assert_eq!(parsed.is_ok(), valid);
+        prop_assert_eq!(public.is_ok(), valid);
         if let Err(error) = parsed {
-            let named = matches!(error, FrameError::EmptyName { .. } | FrameError::DuplicateName { .. });
-            prop_assert!(named, "{}", error);
+            let is_name_error = matches!(error, FrameError::EmptyName { .. } | FrameError::DuplicateName { .. });
+            prop_assert!(is_name_error, "{}", error);
         }
     }
 
     #[test]
-    fn any_bytes_survive_the_escape(bytes in vec(any::<u8>(), 0..500)) {
+    fn escaping_round_trips(bytes in vec(any::<u8>(), 0..500)) {
         let text = escape_bytes(&bytes);
         prop_assert_eq!(text.chars().count(), bytes.len());
         prop_assert_eq!(unescape_bytes(&text).unwrap(), bytes.as_slice());
@@ -94,12 +94,12 @@ proptest! {
     }
 
     #[test]
-    fn stream_views_come_back(sid in "\\PC{0,20}", word in "\\PC{1,20}", text in "\\PC{0,99}", seq: i32, done: bool) {
-        let word = Some(word.as_str());
-        let request = StreamRequest { sid: &sid, reply_to: word, model: None, conversation: word, prompt: &text };
+    fn stream_views_round_trip(sid in "\\PC{0,20}", value in "\\PC{1,20}", text in "\\PC{0,99}", seq: i32, done: bool) {
+        let value = Some(value.as_str());
+        let request = StreamRequest { sid: &sid, reply_to: value, model: None, conversation: value, prompt: &text };
         let frame = request.to_frame(&Limits::EVENTMESH).unwrap();
         prop_assert_eq!(StreamRequest::from_frame(&frame).unwrap(), request);
-        let chunk = StreamChunk { sid: &sid, seq, done, error: word, etype: None, meta: word, text: &text };
+        let chunk = StreamChunk { sid: &sid, seq, done, error: value, etype: None, meta: value, text: &text };
         let frame = chunk.to_frame(&Limits::EVENTMESH).unwrap();
         prop_assert_eq!(frame.flags().bits(), 6 + u8::from(done));
         prop_assert_eq!(StreamChunk::from_frame(&frame).unwrap(), chunk);
@@ -118,7 +118,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_is_never_a_panic(bytes in vec(any::<u8>(), 0..200), kind in 0u8..5, count in 0u16..9, data in 0u32..50) {
+    fn random_input_never_panics(bytes in vec(any::<u8>(), 0..200), kind in 0u8..5, count in 0u16..9, data in 0u32..50) {
         let header = [&[0xEF, 1, kind, 0, 0, 0, 0, 0][..], &count.to_be_bytes(), &data.to_be_bytes()].concat();
         framegate_frame::fuzz_parse(&bytes);
         framegate_frame::fuzz_parse(&[header, bytes.clone()].concat());

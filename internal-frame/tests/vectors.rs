@@ -9,7 +9,7 @@ use framegate_frame::{
 use serde_json::Value;
 
 #[test]
-fn legal_frames_decode_to_their_fields_and_encode_to_their_bytes() {
+fn valid_frames_round_trip() {
     let vectors = vectors("frames.json");
     for vector in &vectors {
         let (name, fields, bytes) = (vector["name"].as_str().unwrap(), &vector["frame"], bytes_of(vector));
@@ -42,12 +42,12 @@ fn legal_frames_decode_to_their_fields_and_encode_to_their_bytes() {
     println!("frames.json: {} of {}", vectors.len(), vectors.len());
 }
 
-/// Views write canonical frames. Two vectors are not: an encoder forgot `hasError`, another set reserved bits.
-/// Events written by other adaptors have their attributes in another order.
+/// Views write canonical frames, so some vectors change: one lacks `hasError`, one sets reserved bits, and
+/// two order their attributes differently.
 #[test]
-fn codec_gives_the_bytes_of_canonical_frames_back() {
+fn codec_round_trips_canonical_frames() {
     let codec: Box<dyn WireCodec> = Box::new(FrameCodec::default());
-    let (mut same, mut reordered) = (0, 0);
+    let (mut identical, mut reordered) = (0, 0);
     let vectors = vectors("frames.json");
     for vector in &vectors {
         let (name, bytes) = (vector["name"].as_str().unwrap(), Bytes::from(bytes_of(vector)));
@@ -75,23 +75,27 @@ fn codec_gives_the_bytes_of_canonical_frames_back() {
             _ => frame.flags().bits(),
         };
         if encoded[4..] == bytes[4..] {
-            same += 1;
+            identical += 1;
         } else {
             assert_eq!(frame.kind(), FrameKind::Event, "{name}");
-            let again = Frame::parse(encoded.clone(), &Limits::EVENTMESH).unwrap();
-            assert!(again.attrs().all(|(attr, value)| frame.attr(attr) == Some(value)), "{name}");
-            assert_eq!((again.attr_count(), again.data()), (frame.attr_count(), frame.data()), "{name}");
+            let reparsed = Frame::parse(encoded.clone(), &Limits::EVENTMESH).unwrap();
+            assert!(reparsed.attrs().all(|(attr, value)| frame.attr(attr) == Some(value)), "{name}");
+            assert_eq!(
+                (reparsed.attr_count(), reparsed.data()),
+                (frame.attr_count(), frame.data()),
+                "{name}"
+            );
             reordered += 1;
         }
         assert_eq!((&encoded[..3], encoded[3]), (&bytes[..3], flags), "{name}");
     }
-    println!("frames.json through views: {same} identical, {reordered} in canonical order");
-    assert_eq!(same + reordered, vectors.len());
+    println!("frames.json through views: {identical} identical, {reordered} in canonical order");
+    assert_eq!(identical + reordered, vectors.len());
     assert_eq!(reordered, 2, "the MeshMessage and the A2A vector");
 }
 
 #[test]
-fn malformed_frames_are_refused_with_upstream_words() {
+fn malformed_frames_are_rejected_with_eventmesh_messages() {
     let vectors = vectors("frames-invalid.json");
     for vector in &vectors {
         let (name, bytes) = (vector["name"].as_str().unwrap(), Bytes::from(bytes_of(vector)));
@@ -104,7 +108,7 @@ fn malformed_frames_are_refused_with_upstream_words() {
         }
         assert_eq!(vector["expect"], "reject", "{name}");
         assert_eq!(trusted.unwrap_err(), public, "{name}");
-        let words = match name {
+        let message = match name {
             "empty" | "short_13" => "frame too short",
             "bad_magic_00" => "bad frame magic",
             "bad_version_2" | "bad_version_0" => "unsupported frame version",
@@ -116,13 +120,13 @@ fn malformed_frames_are_refused_with_upstream_words() {
             "name_invalid_utf8" | "value_invalid_utf8" => "utf-8",
             _ => "buffer",
         };
-        assert!(public.to_string().contains(words), "{name}: {public}");
+        assert!(public.to_string().contains(message), "{name}: {public}");
     }
     println!("frames-invalid.json: {} of {}", vectors.len(), vectors.len());
 }
 
 fn number<T: TryFrom<i64, Error: std::fmt::Debug>>(value: &Value) -> T {
-    T::try_from(value.as_i64().expect("a whole number")).expect("a number of the field's range")
+    T::try_from(value.as_i64().expect("an integer")).expect("a number of the field's range")
 }
 
 fn base64(text: &str) -> Vec<u8> {

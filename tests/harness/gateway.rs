@@ -1,4 +1,4 @@
-//! One running server: started on free ports, ready when `start` returns, killed with its process group on drop.
+//! Runs the server as a child process on free ports. Dropping it kills its process group.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,14 +15,14 @@ use tempfile::TempDir;
 use crate::http;
 use crate::wait::{WAIT_MAX, wait_until};
 
-/// How to start a server.
+/// Options for starting a server.
 #[derive(Default, Clone)]
 pub struct Options {
     /// Configuration file text.
     pub config: String,
-    /// More command line arguments.
+    /// Additional command-line arguments.
     pub args: Vec<String>,
-    /// Environment.
+    /// Environment variables.
     pub env: Vec<(String, String)>,
     /// Arguments of the shell's `ulimit`.
     pub ulimit: Option<String>,
@@ -59,7 +59,7 @@ pub struct Gateway {
     listeners: BTreeMap<String, String>,
 }
 
-/// The server binary that cargo built beside the tests.
+/// Returns the path of the server binary that cargo built for the tests.
 #[must_use]
 pub fn binary() -> PathBuf {
     let exe = std::env::current_exe().expect("the test has a path");
@@ -74,7 +74,7 @@ impl Gateway {
         Self::start_with(Options::default())
     }
 
-    /// Starts in a new data directory.
+    /// Starts in a new data directory and waits until the server is ready.
     #[must_use]
     pub fn start_with(options: Options) -> Self {
         let home = Arc::new(tempfile::tempdir().expect("temporary folder"));
@@ -104,7 +104,7 @@ impl Gateway {
         let listeners: BTreeMap<String, String> = wait_until("the ports file", || {
             if let Ok(Some(status)) = child.try_wait() {
                 panic!(
-                    "server ended with {status}: {}",
+                    "server exited with {status}: {}",
                     fs::read_to_string(home.path().join("log")).unwrap_or_default()
                 );
             }
@@ -119,10 +119,10 @@ impl Gateway {
         gateway
     }
 
-    /// Address of a listener.
+    /// Returns the address of a listener.
     ///
     /// # Panics
-    /// When it is not started.
+    /// Panics if the listener is not running.
     #[must_use]
     pub fn address(&self, listener: &str) -> String {
         self.listeners
@@ -131,38 +131,38 @@ impl Gateway {
             .clone()
     }
 
-    /// All listeners.
+    /// Returns the listener addresses by name.
     #[must_use]
     pub fn listeners(&self) -> &BTreeMap<String, String> {
         &self.listeners
     }
 
-    /// Process id.
+    /// Returns the process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Folder with `data`, `log` and the configuration.
+    /// Returns the directory that contains `data`, `log` and the configuration.
     #[must_use]
     pub fn home(&self) -> &Path {
         self.home.path()
     }
 
-    /// Everything that it has printed.
+    /// Returns the server's combined stdout and stderr.
     #[must_use]
     pub fn log(&self) -> String {
         fs::read_to_string(self.home.path().join("log")).unwrap_or_default()
     }
 
-    /// `kill -9`, then a new process on the same data.
+    /// Kills the server and restarts it on the same data.
     #[must_use]
     pub fn kill_and_restart(self) -> Self {
         let options = self.options.clone();
         self.kill_and_restart_with(options)
     }
 
-    /// `kill -9`, then a new process on the same data with other options.
+    /// Kills the server and restarts it on the same data with new options.
     #[must_use]
     pub fn kill_and_restart_with(mut self, options: Options) -> Self {
         self.kill();
@@ -171,13 +171,13 @@ impl Gateway {
         Self::start_in(home, options)
     }
 
-    /// `kill -9`.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) {
         self.signal(Signal::SIGKILL);
         let _ = self.child.wait();
     }
 
-    /// SIGTERM.
+    /// Sends SIGTERM.
     pub fn terminate(&self) {
         self.signal(Signal::SIGTERM);
     }
@@ -187,12 +187,12 @@ impl Gateway {
         let _ = killpg(group, signal);
     }
 
-    /// Waits for the end.
+    /// Waits for the process to exit.
     pub fn wait(&mut self) -> ExitStatus {
-        wait_until("the server's end", || self.child.try_wait().expect("child can be waited for"))
+        wait_until("the server to exit", || self.child.try_wait().expect("child can be waited for"))
     }
 
-    /// SIGTERM, the end, then a new process on the same data.
+    /// Stops the server gracefully and restarts it on the same data.
     #[must_use]
     pub fn restart(mut self) -> Self {
         self.terminate();
@@ -203,7 +203,7 @@ impl Gateway {
         Self::start_in(home, options)
     }
 
-    /// A counter or gauge of `/metrics`: the sum over its labels, 0 when it is not there.
+    /// Returns a counter or gauge summed over its labels, or 0 if it is absent.
     #[must_use]
     pub fn metric(&self, name: &str) -> f64 {
         let text = http::request(&self.address("http"), "GET", "/metrics", &[], b"").text();
@@ -244,10 +244,10 @@ fn listener_names() -> Vec<&'static str> {
     names
 }
 
-/// Runs the binary to its end and gives exit code, stdout and stderr.
+/// Runs the binary to completion and returns its exit code, stdout and stderr.
 ///
 /// # Panics
-/// When it does not end.
+/// Panics on timeout.
 #[must_use]
 pub fn run(args: &[&str], env: &[(&str, &str)], dir: &Path) -> (Option<i32>, String, String) {
     let mut child = Command::new(binary())
@@ -262,7 +262,7 @@ pub fn run(args: &[&str], env: &[(&str, &str)], dir: &Path) -> (Option<i32>, Str
         .spawn()
         .expect("binary starts");
     let deadline = Instant::now() + WAIT_MAX;
-    let status = wait_until("the command's end", || {
+    let status = wait_until("the command to exit", || {
         if Instant::now() > deadline {
             let _ = child.kill();
         }

@@ -1,4 +1,4 @@
-//! Reads the EventMesh vectors. Never checks anything: the tests do.
+//! Loads the EventMesh test vectors.
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ pub(crate) fn vectors(file: &str) -> Vec<Value> {
     let mut file: Value = serde_json::from_str(&text).expect("vector files are JSON");
     match file["vectors"].take() {
         Value::Array(vectors) => vectors,
-        other => panic!("no vectors but {other}"),
+        other => panic!("expected an array of vectors, found {other}"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! A block: what one pass of the fold appends, and the unit of atomicity in the log.
+//! Blocks, the atomic unit of the log, and references to the bodies stored in them.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::error::StoreError;
 use crate::ids::{Epoch, Lsn, Pos};
 
-/// One append. Either all of its records are in the log after a crash, or none.
+/// A group of records that is appended atomically: a crash preserves all of them or none.
 #[derive(Debug, Clone)]
 pub struct Block {
     /// LSN of the first record: the previous block's `first` + `count`.
@@ -16,12 +16,11 @@ pub struct Block {
     pub count: u32,
     /// Broker clock in ms since the Unix epoch; never decreasing over the log.
     pub time_ms: u64,
-    /// Chunks whose concatenation is the records' bytes. A large body is a chunk of its own, written
-    /// from where it is; small ones share a chunk.
+    /// The encoded records, in chunks. A large body has its own chunk, so that it is not copied.
     pub records: Vec<Bytes>,
-    /// Whether somebody waits for this block to be on stable storage.
+    /// Whether the block must be synced before it is reported as durable.
     pub sync: bool,
-    /// What the block says about itself.
+    /// Flags stored with the block.
     pub flags: BlockFlags,
 }
 
@@ -52,10 +51,10 @@ pub struct BlockFlags {
     pub clean_shutdown: bool,
 }
 
-/// A block as read back.
+/// A block that was read from the log.
 #[derive(Debug, Clone)]
 pub struct StoredBlock {
-    /// Where it starts.
+    /// Position in the log.
     pub pos: Pos,
     /// Epoch of the owner that wrote it.
     pub epoch: Epoch,
@@ -63,18 +62,18 @@ pub struct StoredBlock {
     pub first: Lsn,
     /// Number of records.
     pub count: u32,
-    /// Broker clock when it was made, ms since the Unix epoch.
+    /// Broker time at creation, in ms since the Unix epoch.
     pub time_ms: u64,
-    /// What the block says about itself.
+    /// Flags stored with the block.
     pub flags: BlockFlags,
-    /// The records' bytes, in one piece.
+    /// The encoded records.
     pub records: Bytes,
 }
 
-/// Some bytes inside a block's records, or of a body that stands apart: how a body is found again.
+/// The location of a message body within a block or a separately stored body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct BodyRef {
-    /// The block.
+    /// Position of the block or the separately stored body.
     pub block: Pos,
     /// Offset of the first byte within the block's record bytes.
     pub offset: u32,
@@ -82,13 +81,13 @@ pub struct BodyRef {
     pub len: u32,
 }
 
-/// A durable body that stands apart from the blocks. The store keeps it as long as this or a clone lives, whether a record
-/// refers to it or not.
+/// A durable body stored outside the log. The store retains it while this value or a clone exists, even if no
+/// record refers to it.
 #[derive(Debug, Clone)]
 pub struct StoredBody {
-    /// Where. Records appended from now on may refer to it.
+    /// The location that later records can refer to.
     pub at: BodyRef,
-    /// The store has one too: it is alone with it when nobody else keeps the body.
+    /// A reference count shared with the store, which uses it to detect that the body is unpinned.
     pub pin: Arc<()>,
 }
 
@@ -98,7 +97,7 @@ pub struct StoredBody {
 pub enum BodyStatus {
     /// No problem is known. The content was not checked.
     Stored,
-    /// A repair gave the body up, so its message may be removed.
+    /// A repair discarded the body, so its message may be removed.
     Discarded,
     /// The body should exist but does not. The error names the file.
     Missing(StoreError),

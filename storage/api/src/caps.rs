@@ -1,35 +1,35 @@
-//! What a backend can do and how full it is.
+//! Backend capabilities and space usage.
 
 use crate::ids::Pos;
 
 /// Fixed properties of a backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Caps {
-    /// Largest block in record bytes; the caller never hands over more.
+    /// Maximum size of a block's records, in bytes.
     pub block_bytes_max: usize,
-    /// Bodies of this size and more are stored apart by `put_body`, so that no block behind them waits for theirs to be
-    /// written; `usize::MAX`: none are.
+    /// Bodies of at least this size are stored with `put_body`, so that they do not delay later blocks.
+    /// `usize::MAX` disables this.
     pub body_bytes_min: usize,
-    /// Blocks that may be in flight before the fold lets its open block grow.
+    /// Number of in-flight blocks at which the broker batches further records instead of appending.
     pub pipelining: usize,
-    /// Whether several processes can own shards of this store: nothing is delivered before it is durable.
+    /// Whether several processes can own shards of this store. If so, only durable messages are delivered.
     pub shared: bool,
     /// Whether a synced block survives a process kill.
     pub durable: bool,
 }
 
-/// A piece of a log whose space is given back as a whole: the blocks whose position lies in `first..end`.
+/// A range of the log that is reclaimed as a unit, such as a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
-    /// Position at which it begins.
+    /// Start position, inclusive.
     pub first: Pos,
-    /// Position at which the next one may begin.
+    /// End position, exclusive.
     pub end: Pos,
-    /// Bytes that come back when it goes.
+    /// Bytes freed by reclaiming the extent.
     pub bytes: u64,
 }
 
-/// Space a shard takes.
+/// Space usage and I/O counters of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
     /// Bytes on disk, preallocated space included.
@@ -40,14 +40,14 @@ pub struct Usage {
     pub segments: u64,
     /// Free bytes on the file system, if known.
     pub free_bytes: Option<u64>,
-    /// Appends handed over that are not yet reported.
+    /// Blocks that are appended but not yet reported as durable.
     pub blocks_in_flight: u64,
     /// Syncs since the claim.
     pub syncs: u64,
     /// Group writes since the claim.
     pub writes: u64,
-    /// Bytes written for blocks and bodies since the store was opened; 0 where there are no files.
+    /// Bytes of blocks and bodies written to files since the store was opened.
     pub bytes_written: u64,
-    /// Bytes read from files for bodies since the store was opened; 0 where there are none.
+    /// Bytes read from files to fetch bodies since the store was opened.
     pub bytes_read: u64,
 }

@@ -1,56 +1,56 @@
-//! Storage errors by cause.
+//! Storage errors.
 
 use std::path::PathBuf;
 
 use crate::ids::{Epoch, Pos};
 
-/// What ran out.
+/// A resource that can be exhausted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource {
     /// Disk space or quota.
     Disk,
-    /// Memory set aside for blocks that are not yet written.
+    /// Memory reserved for unwritten blocks.
     Memory,
 }
 
-/// Why a storage call failed. Cloneable, because one failure ends many waiters.
+/// A storage error. It is `Clone` because one failure is delivered to many waiters.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
     /// Another owner has claimed the shard: drop all state, never retry.
     #[error("shard was claimed by another owner with epoch {current}")]
     Fenced {
-        /// The epoch in force.
+        /// The current epoch.
         current: Epoch,
     },
-    /// No room; a back-pressure signal, not a failure.
-    #[error("no room for more data: {what:?}")]
+    /// The store is out of space. This is temporary and should cause backpressure.
+    #[error("storage is full: {what:?}")]
     Full {
-        /// What ran out.
+        /// The exhausted resource.
         what: Resource,
     },
     /// The block is larger than `Caps::block_bytes_max`.
     #[error("block of {len} bytes is larger than {max}")]
     TooLarge {
-        /// Bytes of the block.
+        /// Size of the block in bytes.
         len: usize,
-        /// Allowed bytes.
+        /// Maximum size in bytes.
         max: usize,
     },
-    /// Nothing is stored there (never written, released or trimmed).
+    /// The position was never written, or was released or trimmed.
     #[error("nothing is stored at position {pos}")]
     NotFound {
-        /// The position asked for.
+        /// The requested position.
         pos: Pos,
     },
-    /// Stored data does not match its checksum although it had been durable.
+    /// Durable data is damaged or missing.
     #[error("corrupt data in {} at byte {offset}: {detail}", file.display())]
     Corrupt {
-        /// File.
+        /// The affected file.
         file: PathBuf,
-        /// Byte offset in it.
+        /// Byte offset of the damage.
         offset: u64,
-        /// What is wrong and what is lost.
+        /// A description of the damage.
         detail: String,
     },
     /// The directory is used by another process.
@@ -62,7 +62,7 @@ pub enum StoreError {
     /// The files were written by a newer version.
     #[error("{} has format version {found}, this version reads up to {supported}", path.display())]
     Version {
-        /// File.
+        /// The affected file.
         path: PathBuf,
         /// Version found.
         found: u16,
@@ -72,21 +72,21 @@ pub enum StoreError {
     /// Reading or preparing files failed.
     #[error("{action} {}: {detail}", path.display())]
     Io {
-        /// What was tried, as a verb phrase.
+        /// The failed operation, as a verb phrase.
         action: &'static str,
         /// File or directory.
         path: PathBuf,
-        /// The system's words.
+        /// The underlying error message.
         detail: String,
     },
     /// A sync or write failed in a way that must not be retried: stop the shard.
     #[error("fatal storage failure, {action} {}: {detail}", path.display())]
     Fatal {
-        /// What was tried, as a verb phrase.
+        /// The failed operation, as a verb phrase.
         action: &'static str,
-        /// File.
+        /// The affected file.
         path: PathBuf,
-        /// The system's words, errno included.
+        /// The underlying error message, including errno.
         detail: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Identities of the storage interface: shard, epoch, log position, block position, store generation.
+//! Identifier types of the storage interface.
 
 use std::fmt;
 
@@ -28,12 +28,10 @@ id!(
     Lsn(u64)
 );
 id!(
-    /// Where a block starts in its shard's log: strictly increasing, opaque to everybody but the
-    /// backend (the journal packs segment number and byte offset).
+    /// The position of a block in its shard's log. Positions strictly increase and are otherwise opaque.
     Pos(u64)
 );
 id!(
-    /// Names a store: a random number made when the store is created and never changed, so that a
-    /// cursor into another (or recreated) store is noticed.
+    /// A random identifier assigned when a store is created. It detects cursors that belong to another store.
     Generation(u64)
 );

@@ -1,25 +1,28 @@
-//! The storage interface: one fenced, single-owner log per shard.
+//! The storage interface: one fenced, single-writer log per shard.
 //!
-//! A backend stores blocks of opaque records and gives them back in order. It knows no queues, no
-//! topics and no protocols: the state machine above it is a fold over this log, so every backend
-//! behaves alike. Calls that return data block the calling thread (never call them from the fold or
-//! from an async task); `append` never blocks on the disk.
+//! A backend implements [`ShardStore`] to store blocks of opaque records and return them in order. The broker
+//! derives queues and topics by replaying this log, so they behave the same on every backend.
+//!
+//! Methods that return data block the calling thread and must not be called from the shard thread or an async
+//! task. `append` never waits for the disk.
 
 mod block;
 mod caps;
+mod compat;
 mod error;
-mod front;
 mod ids;
+mod proxy;
 mod store;
-mod wire;
+mod varint;
 
 #[cfg(feature = "conformance")]
 pub mod conformance;
 
 pub use block::{Block, BlockFlags, BodyRef, BodyStatus, StoredBlock, StoredBody};
 pub use caps::{Caps, Extent, Usage};
+pub use compat::Front;
 pub use error::{Resource, StoreError};
-pub use front::Front;
 pub use ids::{Epoch, Generation, Lsn, Pos, ShardId};
+pub use proxy::StoreProxy;
 pub use store::{Claim, Report, ReportFn, ShardStore, Snapshot};
-pub use wire::{VARINT_BYTES_MAX, put_varint, take_varint, varint_len};
+pub use varint::{VARINT_BYTES_MAX, put_varint, take_varint, varint_len};

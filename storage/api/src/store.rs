@@ -7,19 +7,19 @@ use crate::caps::{Caps, Extent, Usage};
 use crate::error::{Resource, StoreError};
 use crate::ids::{Epoch, Generation, Lsn, Pos, ShardId};
 
-/// What a backend tells the owner of a shard, in log order, from a thread of its own.
+/// A notification from the backend to the owner of a shard. Reports arrive in log order.
 #[derive(Debug, Clone)]
 pub enum Report {
-    /// Every block whose last record is at or below `upto` is as durable as it asked to be.
+    /// All blocks up to `upto` are written, and synced if they requested it.
     Durable {
         /// Last record of the newest such block.
         upto: Lsn,
     },
-    /// A write found no room; the block stays queued and is written when room returns.
+    /// The disk is full. The block stays queued and is written when space is available.
     Full(StoreError),
-    /// Room returned after `Full`.
+    /// Space is available again after `Full`.
     Room,
-    /// The shard is over: no block above the last `Durable` report is promised. Reported once.
+    /// The shard has failed, and blocks after the last `Durable` report may be lost. Reported once.
     Failed(StoreError),
 }
 
@@ -33,7 +33,7 @@ pub struct Claim {
     pub shard: ShardId,
     /// Fencing token of this ownership.
     pub epoch: Epoch,
-    /// Names the store; stable over restarts.
+    /// The store's identifier, which is stable across restarts.
     pub generation: Generation,
     /// LSN that the first appended block must start with.
     pub next: Lsn,
@@ -45,39 +45,60 @@ pub struct Claim {
 pub struct Snapshot {
     /// First LSN that is not covered.
     pub upto: Lsn,
-    /// Position to read the log from, to go on after the snapshot.
+    /// The position at which replay continues after the snapshot.
     pub replay_from: Pos,
-    /// Its parts, in order, checked before the first is handed out.
+    /// The content, in order. All parts are verified before the first is returned.
     pub parts: Box<dyn Iterator<Item = Result<Bytes, StoreError>> + Send>,
 }
 
-/// One log per shard. Object-safe; shared by the fold, the reader pool and tools.
+/// A storage backend with one log per shard, shared by the broker, its reader pool and offline tools.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_storage::{Block, BlockFlags, Report, ShardId, ShardStore};
+///
+/// let store = framegate_storage_memory::MemoryStore::new();
+/// let (sender, reports) = std::sync::mpsc::channel();
+/// let claim = store.claim(ShardId(0), Box::new(move |report| drop(sender.send(report))))?;
+///
+/// let (records, flags) = (vec!["record".into()], BlockFlags::default());
+/// let block = Block { first: claim.next, count: 1, time_ms: 1, records, sync: true, flags };
+/// let pos = store.append(&claim, block)?;
+///
+/// assert!(matches!(reports.recv()?, Report::Durable { .. }));
+/// assert_eq!(store.read(claim.shard, pos, 1024)?[0].records, "record");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub trait ShardStore: Send + Sync + 'static {
-    /// Name for log lines and metrics.
+    /// Returns the backend's name for logs and metrics.
     fn name(&self) -> &'static str;
 
-    /// Fixed properties.
+    /// Returns the backend's capabilities.
     fn caps(&self) -> Caps;
 
-    /// Becomes the only writer of `shard`. Recovers the log first (torn tail cut, corruption refused).
-    /// When it returns, no append of an older epoch can succeed. `report` hears of every append of
-    /// this claim, in order. Blocks.
+    /// Recovers the log and becomes the only writer of `shard`. Blocks the calling thread.
+    ///
+    /// Recovery truncates a torn tail and fails on corruption. Afterwards, no append of an older epoch can
+    /// succeed. `report` receives the progress of this claim's appends.
     fn claim(&self, shard: ShardId, report: ReportFn) -> Result<Claim, StoreError>;
 
-    /// Queues a block and returns where it will be. Order of calls is order in the log; if a block
-    /// fails, all later ones of the claim fail too. Never waits for the disk. `block.first` must be
-    /// the LSN after the previous block's last.
+    /// Queues a block and returns its position, without waiting for the disk.
+    ///
+    /// Blocks are stored in call order, and `block.first` must follow the previous block's last LSN. If a
+    /// block fails, so do all later blocks of the claim.
     fn append(&self, claim: &Claim, block: Block) -> Result<Pos, StoreError>;
 
-    /// Blocks from position `from` (`Pos(0)`: the oldest), in order, until `bytes_max` record bytes are
-    /// passed (at least one block if there is one); empty at the end of what is written. Blocks the thread.
+    /// Reads written blocks starting at `from` until `bytes_max` is reached. Blocks the calling thread.
+    ///
+    /// `Pos(0)` selects the oldest block. The result is empty only at the end of the log.
     fn read(&self, shard: ShardId, from: Pos, bytes_max: usize) -> Result<Vec<StoredBlock>, StoreError>;
 
-    /// Position right after block `pos`, to continue a `read`.
+    /// Returns the position after the block at `pos`, for continuing a `read`.
     fn next_pos(&self, shard: ShardId, pos: Pos) -> Result<Pos, StoreError>;
 
-    /// Bodies by reference; each succeeds or fails alone. Serves blocks that are appended but not yet
-    /// written, too. Blocks the thread.
+    /// Reads bodies, including those in unwritten blocks, and returns one result per reference. Blocks the
+    /// calling thread.
     fn fetch(&self, shard: ShardId, at: &[BodyRef]) -> Vec<Result<Bytes, StoreError>>;
 
     /// Checks that a body exists, without reading it. The broker calls this for every message at startup, and
@@ -86,41 +107,41 @@ pub trait ShardStore: Send + Sync + 'static {
         BodyStatus::Stored
     }
 
-    /// Stores a body apart from the blocks and waits until it is durable. Appends go on meanwhile. Blocks the thread.
+    /// Stores a body outside the log and blocks until it is durable. Concurrent appends are not delayed.
     ///
     /// # Errors
-    /// `Full` when there is no room: nothing of it is left. Every other error is the end of the shard.
+    /// `Full` if there is no space, in which case nothing is stored. Any other error is fatal for the shard.
     fn put_body(&self, _claim: &Claim, _body: &Bytes) -> Result<StoredBody, StoreError> {
         Err(StoreError::Full { what: Resource::Disk })
     }
 
-    /// Bodies that stand apart and that nobody keeps by a `StoredBody`, each as an extent, by position. Those that no record
-    /// refers to are given back by `release_extent`. Does not wait for the disk.
+    /// Lists the separately stored bodies that no [`StoredBody`] pins, in position order. Pass unreferenced
+    /// ones to `release_extent`. Does not block.
     fn bodies(&self, _shard: ShardId) -> Vec<Extent> {
         Vec::new()
     }
 
-    /// Hint that these blocks hold nothing live and lie below the older snapshot. Lazy, idempotent.
+    /// Marks blocks below the older snapshot as dead. Idempotent; space may be reclaimed later.
     fn release(&self, claim: &Claim, dead: &[Pos]) -> Result<(), StoreError>;
 
-    /// Pieces of the log whose space comes back as a whole, oldest first; the one that is being written is not among
-    /// them. A backend that has none gives space back block by block only. Does not wait for the disk.
+    /// Lists the closed extents of the log, oldest first. A backend without extents reclaims individual
+    /// blocks. Does not block.
     fn extents(&self, _shard: ShardId) -> Vec<Extent> {
         Vec::new()
     }
 
-    /// Hint that no block of `extent` holds anything live. It goes once it lies below the older snapshot. Lazy,
-    /// idempotent.
+    /// Marks all of `extent` as dead. Idempotent; space is reclaimed once it lies below the older snapshot.
     fn release_extent(&self, _claim: &Claim, _extent: &Extent) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// Promise that nothing below `before` will be read again. Monotonic, idempotent.
+    /// Declares that nothing below `before` will be read again. Monotonic and idempotent.
     fn trim(&self, claim: &Claim, before: Pos) -> Result<(), StoreError>;
 
-    /// Publishes a snapshot of every record below `upto`, atomically; `replay_from` is the position of the
-    /// block that starts at `upto`, or of the end of the log. Waits until every record below `upto` is on stable
-    /// storage, asking for a sync if none is due. The previous snapshot stays until the new one is durable, and is kept as fallback. Blocks.
+    /// Atomically stores a snapshot of all records below `upto`. Blocks until the snapshot and those records
+    /// are synced. The previous snapshot is retained as a fallback.
+    ///
+    /// `replay_from` is the position of the block that starts at `upto`, or the end of the log.
     fn put_snapshot(
         &self,
         claim: &Claim,
@@ -129,12 +150,12 @@ pub trait ShardStore: Send + Sync + 'static {
         parts: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<(), StoreError>;
 
-    /// The newest snapshot that is intact, if any. Blocks.
+    /// Returns the newest intact snapshot, if any. Blocks the calling thread.
     fn snapshot(&self, shard: ShardId) -> Result<Option<Snapshot>, StoreError>;
 
-    /// Space and counters.
+    /// Returns space usage and I/O counters.
     fn usage(&self, shard: ShardId) -> Usage;
 
-    /// Writes and syncs what is queued, then stops the backend's threads. Blocks. Appends after it fail.
+    /// Flushes queued blocks and waits for the backend's threads to stop. Later appends fail.
     fn shutdown(&self) -> Result<(), StoreError>;
 }

@@ -1,8 +1,8 @@
-//! Appends N messages of 256 B in synced groups and prints one line of JSON: rate, CPU a message, syncs.
+//! Appends 256-byte messages in synced blocks and prints throughput, CPU time and sync counts as JSON.
 //!
-//! `cargo run --release -p framegate-storage-journal --example journal_bench -- [messages] [group] [dir] [in flight]`
-//! A group is one block of `group` messages; at most `in flight` blocks wait (default 2: one is written while
-//! the next is made). CPU is user and system time of the whole process, preallocation included.
+//! Arguments: `[messages] [group] [dir] [in flight]`. Each block holds `group` messages. The default of two
+//! blocks in flight lets one be written while the next is built. CPU time covers the whole process, including
+//! preallocation.
 
 use std::sync::mpsc;
 use std::time::Instant;
@@ -12,7 +12,7 @@ use framegate_storage::{Block, BlockFlags, Lsn, Report, ShardId, ShardStore, Sto
 use framegate_storage_journal::{Journal, Options};
 
 const MESSAGE_BYTES: usize = 256;
-/// Clock ticks a second in /proc/self/stat, on every Linux.
+/// Clock ticks per second in `/proc/self/stat`.
 const TICKS: u64 = 100;
 
 fn main() -> Result<(), StoreError> {
@@ -47,15 +47,15 @@ fn main() -> Result<(), StoreError> {
             Ok(Report::Full(_) | Report::Room) => {}
             Err(_) => break,
         }
-        while let Some((last, sent)) = sent_at.front().filter(|(last, _)| *last <= durable) {
-            let _ = last;
+        while let Some((_, sent)) = sent_at.front().filter(|(last, _)| *last <= durable) {
             latencies_us.push(sent.elapsed().as_micros() as u64);
             sent_at.pop_front();
         }
     }
     let (seconds, ticks) = (start.elapsed().as_secs_f64(), cpu_ticks() - cpu_start);
     latencies_us.sort_unstable();
-    let percentile = |of: usize| latencies_us.get(latencies_us.len() * of / 100).copied().unwrap_or(0);
+    let percentile =
+        |percent: usize| latencies_us.get(latencies_us.len() * percent / 100).copied().unwrap_or(0);
     let usage = store.usage(ShardId(0));
     let cpu_us = ticks as f64 * 1e6 / TICKS as f64 / messages as f64;
     let copied = store.metrics().bytes_copied.load(std::sync::atomic::Ordering::Relaxed);

@@ -12,9 +12,9 @@
 //! 48  flags       u16  bit 2 clean shutdown, bit 3 mark; bits 8 to 15 may be skipped when unknown
 //! 50  version     u16
 //! ```
-//! The header has a checksum of its own, so that a search for batches costs 52 bytes a try, a reader knows
-//! a real position from a wrong one without the records, and `synced LSN` counts even if the records are
-//! damaged. A mark holds no records: it only says that everything before it had been synced.
+//! The separate header checksum makes searching for batches cheap, validates a position without reading the
+//! records, and keeps `synced LSN` usable when the records are damaged. A *sync mark* is an empty batch that
+//! is written only to record `synced LSN`.
 
 use framegate_storage::{BlockFlags, Epoch, Lsn};
 
@@ -26,13 +26,13 @@ const VERSION: u16 = 1;
 
 pub(crate) const CLEAN: u16 = 1 << 2;
 pub(crate) const MARK: u16 = 1 << 3;
-/// Bits that must be understood: the low byte.
-const KNOWN: u16 = CLEAN | MARK;
+/// The flags that this version implements. An unknown flag in the low byte is an error.
+const KNOWN_FLAGS: u16 = CLEAN | MARK;
 const MUST_UNDERSTAND: u16 = 0x00ff;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BatchHeader {
-    /// Bytes of the records.
+    /// Length of the records in bytes.
     pub(crate) len: u32,
     pub(crate) body_crc: u32,
     pub(crate) base: Lsn,
@@ -45,7 +45,7 @@ pub(crate) struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// A header of this version; `body_crc` covers the records.
+    /// Appends the header for a batch stored at `offset`.
     pub(crate) fn encode(&self, seed: u32, offset: u64, out: &mut Vec<u8>) {
         let start = out.len();
         out.extend_from_slice(&(self.len + BATCH_BYTES as u32 - 4).to_le_bytes());
@@ -62,7 +62,7 @@ impl BatchHeader {
         out[start + 4..start + 8].copy_from_slice(&crc.to_le_bytes());
     }
 
-    /// The header in `bytes`, which were read at `offset`; `None` when they are none.
+    /// Decodes bytes that were read at `offset`. Returns `None` if they are not a valid header.
     pub(crate) fn decode(bytes: &[u8], seed: u32, offset: u64) -> Option<Self> {
         let bytes = bytes.get(..BATCH_LEN)?;
         let length = u32_at(bytes, 0);
@@ -86,7 +86,7 @@ impl BatchHeader {
         Self { len, body_crc, base, epoch, synced, time_ms: 0, count: 0, flags: 0, version: VERSION }
     }
 
-    /// Bytes of header and records.
+    /// Length of the header and the records.
     pub(crate) fn stored_bytes(&self) -> u64 {
         BATCH_BYTES + u64::from(self.len)
     }
@@ -104,9 +104,9 @@ impl BatchHeader {
         BlockFlags { clean_shutdown: self.flags & CLEAN != 0 }
     }
 
-    /// Flag bits that this version does not know and must not skip.
+    /// Returns the mandatory flags that this version does not implement.
     pub(crate) fn unknown_flags(&self) -> u16 {
-        self.flags & MUST_UNDERSTAND & !KNOWN
+        self.flags & MUST_UNDERSTAND & !KNOWN_FLAGS
     }
 
     pub(crate) fn newer_version(&self) -> Option<u16> {
@@ -114,13 +114,13 @@ impl BatchHeader {
     }
 }
 
-/// Newest batch version that is read.
+/// The newest batch version that can be read.
 pub(crate) const fn supported_version() -> u16 {
     VERSION
 }
 
-/// Whether a header could start here at all: cheap, so that a search skips most offsets.
-pub(crate) fn plausible(bytes: &[u8]) -> bool {
+/// A cheap filter that lets a search skip most offsets without computing a checksum.
+pub(crate) fn may_be_header(bytes: &[u8]) -> bool {
     bytes.len() >= BATCH_LEN && bytes[51] == 0 && bytes[50] != 0 && u32_at(bytes, 0) >= BATCH_BYTES as u32 - 4
 }
 
@@ -138,7 +138,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_header_is_valid_only_unchanged_in_its_place_and_segment(
+        fn header_checksum_covers_content_offset_and_seed(
             len in 0u32..1 << 30, body_crc: u32, base: u64, epoch: u64, synced: u64, time_ms: u64,
             count: u32, flags: u16, seed: u32, offset in 0u64..1 << 31, bit in 0usize..BATCH_LEN * 8,
         ) {
@@ -147,7 +147,7 @@ mod tests {
             let mut bytes = Vec::new();
             header.encode(seed, offset, &mut bytes);
             prop_assert_eq!(bytes.len(), BATCH_LEN);
-            prop_assert!(plausible(&bytes));
+            prop_assert!(may_be_header(&bytes));
             prop_assert_eq!(BatchHeader::decode(&bytes, seed, offset), Some(header));
             prop_assert_eq!(BatchHeader::decode(&bytes, seed, offset + 1), None);
             prop_assert_eq!(BatchHeader::decode(&bytes, !seed, offset), None);

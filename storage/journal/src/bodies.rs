@@ -1,11 +1,11 @@
-//! Large bodies, each in a file of its own, so that no block of the log waits for one to be written.
+//! Body files. Each large body is stored in its own file, so that writing it does not delay the log.
 //!
 //! ```text
 //! body-<number>.log = segment header, one batch whose records are the body
 //! ```
-//! The position of such a body has its top bit set; the rest is its number: the epoch of the owner that wrote it and a count, so
-//! that none is used twice. A file has its name when it is durable as a whole. Owns these files, not the question whether
-//! a record refers to them.
+//! A body's position is its number with the top bit set. The number combines the writer's epoch with a
+//! counter, so it is never reused. A file is renamed into place once it is durable. The broker decides when
+//! a body is no longer referenced.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -27,25 +27,24 @@ use crate::names;
 use crate::segments::{corrupt, lock};
 use crate::shared::Shared;
 
-/// Set in the position of a body that has its own file.
-pub(crate) const APART: u64 = 1 << 63;
-/// Written and synced at once: a sync of the log has no more than this beside it on its way to the disk.
-const PIECE_BYTES: usize = 1 << 20;
-/// Bytes of a file before the body.
+/// Marks the position of a body file.
+pub(crate) const BODY_FILE_BIT: u64 = 1 << 63;
+/// Bytes written per sync. Bounds the body data that a concurrent log sync has to wait for.
+const SYNC_BYTES: usize = 1 << 20;
+/// Length of the headers before the body.
 const HEAD_BYTES: u64 = HEADER_BYTES + BATCH_BYTES;
 
-/// Whether what stands there has a file of its own.
-pub(crate) fn stands_apart(pos: Pos) -> bool {
-    pos.0 & APART != 0
+pub(crate) fn is_body_file(pos: Pos) -> bool {
+    pos.0 & BODY_FILE_BIT != 0
 }
 
 #[derive(Default)]
 struct Body {
-    /// Bytes of its file.
+    /// File size.
     bytes: u64,
-    /// Shared with whoever keeps the body.
+    /// Shared with every `StoredBody` for this file.
     pin: Arc<()>,
-    /// Nothing referred to it once.
+    /// Set by the first `release`.
     dead: AtomicBool,
     /// The content, for as long as any reader holds it. The lock is held while the file is read.
     loaded: Arc<Mutex<Weak<Bytes>>>,
@@ -60,15 +59,14 @@ impl AsRef<[u8]> for SharedContent {
     }
 }
 
-/// The bodies that exist, by position.
+/// The body files, by position.
 #[derive(Default)]
 pub(crate) struct Bodies {
     table: Mutex<BTreeMap<u64, Body>>,
-    given: AtomicU32,
+    next_number: AtomicU32,
 }
 
 impl Bodies {
-    /// Looks at what is in the directory.
     pub(crate) fn load(files: &dyn Files, dir: &Path) -> Result<Self, StoreError> {
         let listed = files.list(dir).map_err(|error| io_error("list", dir, &error))?;
         let mut table = BTreeMap::new();
@@ -76,12 +74,12 @@ impl Bodies {
             let path = dir.join(names::body(number));
             let size = files.open(&path, false).and_then(|file| file.size());
             let bytes = size.map_err(|error| io_error("open", &path, &error))?;
-            table.insert(number | APART, Body { bytes, ..Body::default() });
+            table.insert(number | BODY_FILE_BIT, Body { bytes, ..Body::default() });
         }
-        Ok(Self { table: Mutex::new(table), given: AtomicU32::new(0) })
+        Ok(Self { table: Mutex::new(table), next_number: AtomicU32::new(0) })
     }
 
-    /// Bytes that they take.
+    /// Total size on disk.
     pub(crate) fn bytes(&self) -> u64 {
         lock(&self.table).values().map(|body| body.bytes).sum()
     }
@@ -90,41 +88,40 @@ impl Bodies {
         lock(&self.table).contains_key(&pos.0)
     }
 
-    /// Their files.
     pub(crate) fn files(&self) -> Vec<StoredFile> {
         let file = |(pos, body): (&u64, &Body)| StoredFile {
-            name: names::body(pos & !APART),
+            name: names::body(pos & !BODY_FILE_BIT),
             first: Pos(*pos),
             bytes: body.bytes,
         };
         lock(&self.table).iter().map(file).collect()
     }
 
-    /// Those that nobody keeps.
+    /// Returns the bodies that no `StoredBody` refers to.
     pub(crate) fn unpinned(&self) -> Vec<Extent> {
         let table = lock(&self.table);
         let free = table.iter().filter(|(_, body)| Arc::strong_count(&body.pin) == 1);
         free.map(|(pos, body)| Extent { first: Pos(*pos), end: Pos(pos + 1), bytes: body.bytes }).collect()
     }
 
-    /// Nothing refers to the body as of the newest snapshot. It goes when that is said again: then the older one does not
-    /// know it either.
+    /// Notes that the newest snapshot does not refer to the body. The second call deletes the file, because
+    /// by then the older snapshot does not refer to it either.
     pub(crate) fn release(&self, shared: &Shared, pos: Pos) -> Result<(), StoreError> {
         let was_dead = |body: &Body| body.dead.swap(true, Ordering::AcqRel);
         if lock(&self.table).get(&pos.0).is_none_or(|body| !was_dead(body)) {
             return Ok(());
         }
-        let path = shared.options.dir.join(names::body(pos.0 & !APART));
+        let path = shared.options.dir.join(names::body(pos.0 & !BODY_FILE_BIT));
         shared.files.remove(&path).map_err(|error| io_error("remove", &path, &error))?;
         lock(&self.table).remove(&pos.0);
         Ok(())
     }
 }
 
-/// Writes a body. The files of one that does not fit are gone again.
+/// Writes a body file durably. On failure, the temporary file is removed.
 pub(crate) fn put(shared: &Shared, claim: &Claim, body: &Bytes) -> Result<StoredBody, StoreError> {
-    let count = shared.bodies.given.fetch_add(1, Ordering::Relaxed);
-    let number = (claim.epoch.0 << 32 | u64::from(count)) & !APART;
+    let count = shared.bodies.next_number.fetch_add(1, Ordering::Relaxed);
+    let number = (claim.epoch.0 << 32 | u64::from(count)) & !BODY_FILE_BIT;
     let path = shared.options.dir.join(names::body(number));
     let temporary = shared.options.dir.join(names::temporary(&names::body(number)));
     let written = write(&*shared.files, &temporary, claim, number, body)
@@ -133,7 +130,7 @@ pub(crate) fn put(shared: &Shared, claim: &Claim, body: &Bytes) -> Result<Stored
     if let Err(error) = written {
         let _ = shared.files.remove(&temporary);
         if is_full(&error) {
-            shared.maintenance.give_back();
+            shared.maintenance.free_space();
             return Err(StoreError::Full { what: Resource::Disk });
         }
         let errno = error.raw_os_error().map_or(String::new(), |errno| format!(" (errno {errno})"));
@@ -142,8 +139,8 @@ pub(crate) fn put(shared: &Shared, claim: &Claim, body: &Bytes) -> Result<Stored
     JournalMetrics::add(&shared.metrics.body_bytes_written, body.len() as u64);
     let (pin, bytes) = (Arc::new(()), HEAD_BYTES + body.len() as u64);
     let entry = Body { bytes, pin: Arc::clone(&pin), ..Body::default() };
-    lock(&shared.bodies.table).insert(number | APART, entry);
-    let at = BodyRef { block: Pos(number | APART), offset: 0, len: body.len() as u32 };
+    lock(&shared.bodies.table).insert(number | BODY_FILE_BIT, entry);
+    let at = BodyRef { block: Pos(number | BODY_FILE_BIT), offset: 0, len: body.len() as u32 };
     Ok(StoredBody { at, pin })
 }
 
@@ -157,10 +154,10 @@ fn write(files: &dyn Files, path: &Path, claim: &Claim, number: u64, body: &Byte
     batch.encode(seed(salt), HEADER_BYTES, &mut head);
     let file = files.create(path)?;
     let mut offset = 0;
-    for piece in body.chunks(PIECE_BYTES) {
-        write_all(&*file, offset, &mut [IoSlice::new(&head), IoSlice::new(piece)])?;
+    for chunk in body.chunks(SYNC_BYTES) {
+        write_all(&*file, offset, &mut [IoSlice::new(&head), IoSlice::new(chunk)])?;
         file.sync()?;
-        offset += (head.len() + piece.len()) as u64;
+        offset += (head.len() + chunk.len()) as u64;
         head.clear();
     }
     Ok(())
@@ -168,7 +165,7 @@ fn write(files: &dyn Files, path: &Path, claim: &Claim, number: u64, body: &Byte
 
 /// Checks that a body's file exists and holds `len` body bytes.
 pub(crate) fn check_length(shared: &Shared, pos: Pos, len: u64) -> Result<(), StoreError> {
-    let path = shared.options.dir.join(names::body(pos.0 & !APART));
+    let path = shared.options.dir.join(names::body(pos.0 & !BODY_FILE_BIT));
     match shared.files.open(&path, false).and_then(|file| file.size()) {
         Ok(size) => check_size(&path, size, HEAD_BYTES + len),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(missing_file(&path)),
@@ -176,7 +173,8 @@ pub(crate) fn check_length(shared: &Shared, pos: Pos, len: u64) -> Result<(), St
     }
 }
 
-/// Reads a body; `NotFound` when it was given back.
+/// Reads a body, or returns `NotFound` if it was deleted. Readers share one buffer, so a message that was
+/// routed to many queues is loaded once.
 pub(crate) fn read(shared: &Shared, pos: Pos) -> Result<Bytes, StoreError> {
     let slot =
         lock(&shared.bodies.table).get(&pos.0).map(|body| Arc::clone(&body.loaded)).unwrap_or_default();
@@ -190,19 +188,19 @@ pub(crate) fn read(shared: &Shared, pos: Pos) -> Result<Bytes, StoreError> {
 }
 
 fn read_from_disk(shared: &Shared, pos: Pos) -> Result<Bytes, StoreError> {
-    let path = shared.options.dir.join(names::body(pos.0 & !APART));
+    let path = shared.options.dir.join(names::body(pos.0 & !BODY_FILE_BIT));
     let file = match shared.files.open(&path, false) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(StoreError::NotFound { pos }),
         Err(error) => return Err(io_error("open", &path, &error)),
     };
-    let all = read_file(&*file).map_err(|error| io_error("read", &path, &error))?;
-    JournalMetrics::add(&shared.metrics.bytes_read, all.len() as u64);
-    check(&all).map_err(|(offset, detail)| corrupt(&path, offset, detail))?;
-    Ok(all.slice(HEAD_BYTES as usize..))
+    let content = read_file(&*file).map_err(|error| io_error("read", &path, &error))?;
+    JournalMetrics::add(&shared.metrics.bytes_read, content.len() as u64);
+    check(&content).map_err(|(offset, detail)| corrupt(&path, offset, detail))?;
+    Ok(content.slice(HEAD_BYTES as usize..))
 }
 
-/// All of a file, in one buffer.
+/// Reads a whole file.
 pub(crate) fn read_file(file: &dyn FileHandle) -> io::Result<Bytes> {
     let mut bytes = vec![0; file.size()? as usize];
     let read = read_full(file, 0, &mut bytes)?;
@@ -210,14 +208,14 @@ pub(crate) fn read_file(file: &dyn FileHandle) -> io::Result<Bytes> {
     Ok(Bytes::from(bytes))
 }
 
-/// Whether these bytes are the file of a body; else where they are not, and why.
-pub(crate) fn check(all: &[u8]) -> Result<(), (u64, &'static str)> {
-    let head = all.first_chunk::<{ HEADER_BYTES as usize }>().ok_or((0, "the file is cut off"))?;
+/// Validates the content of a body file. The error is the offset and description of the damage.
+pub(crate) fn check(content: &[u8]) -> Result<(), (u64, &'static str)> {
+    let head = content.first_chunk::<{ HEADER_BYTES as usize }>().ok_or((0, "the file is truncated"))?;
     let header = SegmentHeader::decode(head).map_err(|_| (0, "the header is damaged"))?;
     let seed = seed(header.salt);
-    let batch = BatchHeader::decode(&all[HEADER_BYTES as usize..], seed, HEADER_BYTES);
+    let batch = BatchHeader::decode(&content[HEADER_BYTES as usize..], seed, HEADER_BYTES);
     let batch = batch.ok_or((HEADER_BYTES, "the batch header does not match its checksum"))?;
-    let body = &all[HEAD_BYTES as usize..];
+    let body = &content[HEAD_BYTES as usize..];
     if body.len() != batch.len as usize || crc32c::crc32c_append(seed, body) != batch.body_crc {
         return Err((HEAD_BYTES, "the body does not match its checksum"));
     }

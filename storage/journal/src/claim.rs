@@ -1,4 +1,4 @@
-//! The life of an ownership: claim (fence the old owner, recover, start the committer) and the end of it.
+//! Claiming and releasing the journal: fencing, recovery, and the lifetime of the committer thread.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -14,7 +14,7 @@ use crate::shared::Shared;
 use crate::state::{Phase, Stop};
 use crate::writer::Writer;
 
-/// The committer of the live claim.
+/// Holds the committer thread of the current claim.
 #[derive(Default)]
 pub(crate) struct Owner {
     committer: Option<JoinHandle<Result<(), StoreError>>>,
@@ -29,13 +29,13 @@ impl Owner {
         report: ReportFn,
     ) -> Result<Claim, StoreError> {
         let dir = &shared.options.dir;
-        let refused =
+        let claim_error =
             |detail: &str| StoreError::Io { action: "claim", path: dir.clone(), detail: detail.into() };
         if shard.0 != 0 {
-            return Err(refused("only shard 0 exists"));
+            return Err(claim_error("only shard 0 exists"));
         }
         if shared.read_only {
-            return Err(refused("it was opened for reading only"));
+            return Err(claim_error("the journal is read-only"));
         }
         let epoch = Epoch(lock(&shared.manifest).epoch.0 + 1);
         // From here on the old owner is fenced.
@@ -77,8 +77,8 @@ impl Owner {
         Ok(Claim { shard, epoch, generation: shared.generation, next: recovered.next, clean })
     }
 
-    /// Ends the claim: everything is written and synced, and the stop is noted as clean if the last block
-    /// says so.
+    /// Flushes the log and ends the claim. The manifest records a clean stop if the last block has the
+    /// clean-shutdown flag.
     pub(crate) fn shut_down(&mut self, shared: &Shared) -> Result<(), StoreError> {
         if self.committer.is_none() {
             return Ok(());
@@ -96,9 +96,9 @@ impl Owner {
     }
 
     /// Stops the committer and closes the claim.
-    pub(crate) fn stop(&mut self, shared: &Shared, how: Stop) -> Result<(), StoreError> {
+    pub(crate) fn stop(&mut self, shared: &Shared, mode: Stop) -> Result<(), StoreError> {
         let Some(thread) = self.committer.take() else { return Ok(()) };
-        lock(&shared.state).stop = how;
+        lock(&shared.state).stop = mode;
         shared.wake.notify_all();
         let outcome = thread.join().unwrap_or_else(|_| {
             let detail = "the committer thread panicked".to_owned();
@@ -109,7 +109,7 @@ impl Owner {
             state.phase = Phase::Closed;
         }
         state.pending.clear();
-        shared.settled.notify_all();
+        shared.sync_done.notify_all();
         outcome
     }
 }

@@ -1,7 +1,6 @@
-//! Turns a run of blocks of one segment into one vectored write.
+//! Encodes consecutive blocks of one segment as a single vectored write.
 //!
-//! Headers and chunks below 4 KiB are gathered in a buffer that is kept; larger chunks are written from
-//! where they are. Owns that layout in memory and the count of copied bytes, not the file.
+//! Headers and small chunks are copied into a reusable buffer. Larger chunks are written in place.
 
 use std::io::{self, IoSlice};
 use std::ops::Range;
@@ -10,17 +9,17 @@ use std::sync::Arc;
 use framegate_storage::{Epoch, Lsn};
 
 use crate::batch::{BATCH_BYTES, BatchHeader, CLEAN, MARK};
-use crate::files::{FileHandle, end_mark, write_all};
+use crate::files::{FileHandle, end_marker, write_all};
 use crate::pending::Pending;
 
-/// Chunks of this size and more are not copied.
+/// Chunks of at least this size are not copied.
 pub(crate) const COPY_BELOW: usize = 4096;
-/// A gather buffer that grew beyond this is given back.
-const GATHER_KEEP: usize = 4 << 20;
+/// Capacity that the gather buffer retains between commits.
+const GATHER_CAPACITY: usize = 4 << 20;
 
 enum Piece {
     Gathered(Range<usize>),
-    /// Chunk of a block, both by index.
+    /// Block index and chunk index.
     Chunk(usize, usize),
 }
 
@@ -30,20 +29,26 @@ pub(crate) struct Commit {
     pieces: Vec<Piece>,
 }
 
-/// What one write did.
+/// Byte counts of one write.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Written {
+pub(crate) struct WriteStats {
     pub(crate) bytes: u64,
     pub(crate) copied: u64,
 }
 
 impl Commit {
-    /// Lays out `run`. `synced` is the highest LSN known durable now.
-    pub(crate) fn encode(&mut self, seed: u32, epoch: Epoch, synced: Lsn, run: &[Arc<Pending>]) -> Written {
+    /// Encodes `run`. `synced` is the highest LSN known to be durable.
+    pub(crate) fn encode(
+        &mut self,
+        seed: u32,
+        epoch: Epoch,
+        synced: Lsn,
+        run: &[Arc<Pending>],
+    ) -> WriteStats {
         self.gather.clear();
-        self.gather.shrink_to(GATHER_KEEP);
+        self.gather.shrink_to(GATHER_CAPACITY);
         self.pieces.clear();
-        let mut written = Written::default();
+        let mut stats = WriteStats::default();
         for (index, pending) in run.iter().enumerate() {
             let block = &pending.block;
             let body_crc = block.records.iter().fold(seed, |crc, chunk| crc32c::crc32c_append(crc, chunk));
@@ -58,24 +63,24 @@ impl Commit {
             };
             let start = self.gather.len();
             header.encode(seed, pending.offset, &mut self.gather);
-            self.gathered(start);
-            for (at, chunk) in block.records.iter().enumerate() {
+            self.push_gathered(start);
+            for (position, chunk) in block.records.iter().enumerate() {
                 if chunk.len() >= COPY_BELOW {
-                    self.pieces.push(Piece::Chunk(index, at));
+                    self.pieces.push(Piece::Chunk(index, position));
                 } else {
                     let start = self.gather.len();
                     self.gather.extend_from_slice(chunk);
-                    self.gathered(start);
-                    written.copied += chunk.len() as u64;
+                    self.push_gathered(start);
+                    stats.copied += chunk.len() as u64;
                 }
             }
-            written.bytes += BATCH_BYTES + u64::from(len);
+            stats.bytes += BATCH_BYTES + u64::from(len);
         }
-        written
+        stats
     }
 
-    /// The bytes of the gather buffer from `start` on come next.
-    fn gathered(&mut self, start: usize) {
+    /// Adds `gather[start..]` to the output, extending the previous piece if possible.
+    fn push_gathered(&mut self, start: usize) {
         let end = self.gather.len();
         match self.pieces.last_mut() {
             Some(Piece::Gathered(range)) if range.end == start => range.end = end,
@@ -83,15 +88,15 @@ impl Commit {
         }
     }
 
-    /// Writes what was laid out, `run` being the same blocks. May be called again after an error.
+    /// Writes the blocks that were last passed to `encode`. May be retried after an error.
     pub(crate) fn write(&self, file: &dyn FileHandle, run: &[Arc<Pending>]) -> io::Result<()> {
         let Some(first) = run.first() else { return Ok(()) };
         let slice = |piece: &Piece| match piece {
             Piece::Gathered(range) => IoSlice::new(&self.gather[range.clone()]),
-            Piece::Chunk(index, at) => IoSlice::new(&run[*index].block.records[*at]),
+            Piece::Chunk(index, position) => IoSlice::new(&run[*index].block.records[*position]),
         };
         let end = first.offset + run.iter().map(|pending| pending.next().0 - pending.pos.0).sum::<u64>();
-        let mark = IoSlice::new(end_mark(end, first.capacity));
+        let mark = IoSlice::new(end_marker(end, first.capacity));
         let mut parts: Vec<IoSlice<'_>> = self.pieces.iter().map(slice).chain([mark]).collect();
         write_all(file, first.offset, &mut parts)
     }
@@ -108,7 +113,7 @@ mod tests {
     use crate::scan::{Scan, Step};
 
     #[test]
-    fn large_chunks_are_not_copied_and_what_is_written_is_read() {
+    fn blocks_round_trip_without_copying_large_chunks() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let file = DiskFiles.create(&dir.path().join("file")).expect("a new file");
         let small = Bytes::from(vec![1; COPY_BELOW - 1]);
@@ -131,19 +136,22 @@ mod tests {
             offset += stored;
         }
         let mut commit = Commit::default();
-        let written = commit.encode(7, Epoch(5), Lsn(0), &run);
-        assert_eq!(written.copied, 3 * 2 * (COPY_BELOW as u64 - 1));
-        assert_eq!(written.bytes, offset - 64);
+        let stats = commit.encode(7, Epoch(5), Lsn(0), &run);
+        assert_eq!(stats.copied, 3 * 2 * (COPY_BELOW as u64 - 1));
+        assert_eq!(stats.bytes, offset - 64);
         // header + small | large | small + header + small | ...
         assert_eq!(commit.pieces.len(), 7);
-        commit.write(&*file, &run).expect("writes");
+        commit.write(&*file, &run).expect("write");
         let mut scan = Scan::new(&*file, 7, 64, u64::MAX, 100);
         for (index, pending) in run.iter().enumerate() {
-            let Step::Batch(header, at) = scan.step().expect("reads") else { panic!("batch {index}") };
-            assert_eq!((at, header.base, header.epoch), (pending.offset, pending.block.first, Epoch(5)));
+            let Step::Batch(header, position) = scan.step().expect("read") else { panic!("batch {index}") };
+            assert_eq!(
+                (position, header.base, header.epoch),
+                (pending.offset, pending.block.first, Epoch(5))
+            );
             assert_eq!(header.block_flags().clean_shutdown, index == 2);
             assert_eq!(scan.body(), pending.block.records.concat());
         }
-        assert_eq!(scan.step().expect("reads"), Step::End(offset));
+        assert_eq!(scan.step().expect("read"), Step::End(offset));
     }
 }

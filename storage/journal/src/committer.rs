@@ -1,7 +1,6 @@
-//! The committer thread of one claim: takes every block that waits, has it written, syncs once, reports.
+//! The group commit thread: writes all pending blocks, syncs once and reports them as durable.
 //!
-//! Owns when: the order write, sync, report, when a sync or a mark is due, and how the thread ends. It is
-//! the only thread that calls the report.
+//! It also schedules interval syncs and sync marks. No other thread invokes the report callback.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, PoisonError};
@@ -16,7 +15,7 @@ use crate::shared::Shared;
 use crate::state::{Phase, Stop};
 use crate::writer::{Halt, Writer};
 
-/// Bytes of blocks that one group takes, if there is more than one block.
+/// Maximum size of a group. A larger block is committed alone.
 const GROUP_BYTES_MAX: usize = 32 << 20;
 
 pub(crate) struct Committer {
@@ -53,7 +52,7 @@ impl Committer {
                     state.phase = Phase::Failed(error.clone());
                     state.pending.clear();
                 }
-                self.shared.settled.notify_all();
+                self.shared.sync_done.notify_all();
                 (self.writer.report)(Report::Failed(error.clone()));
                 Err(error)
             }
@@ -71,7 +70,7 @@ impl Committer {
     fn work(&mut self) -> Result<(), Halt> {
         loop {
             match self.next_work() {
-                Work::Group(group) => self.group(&group)?,
+                Work::Group(group) => self.commit_group(&group)?,
                 Work::Sync => self.writer.sync()?,
                 Work::Finish => return self.finish(),
                 Work::Abandon => return Err(Halt::Abandoned),
@@ -79,7 +78,7 @@ impl Committer {
         }
     }
 
-    /// Waits for something to do.
+    /// Blocks until there is work.
     fn next_work(&mut self) -> Work {
         let mut state = lock(&self.shared.state);
         let idle_since = Instant::now();
@@ -96,14 +95,14 @@ impl Committer {
                 let count = state.pending.iter().take_while(fits).count().max(1);
                 return Work::Group(state.pending.range(..count).cloned().collect());
             }
-            if state.sync_wanted.min(self.writer.written) > self.writer.synced {
+            if state.sync_requested.min(self.writer.written) > self.writer.synced {
                 return Work::Sync;
             }
             if state.stop == Stop::Drain {
                 return Work::Finish;
             }
             let sync_every = self.interval().filter(|_| self.writer.is_dirty());
-            let sync_in = sync_every.map(|every| every.saturating_sub(self.writer.last_sync.elapsed()));
+            let sync_in = sync_every.map(|interval| interval.saturating_sub(self.writer.last_sync.elapsed()));
             let mark_after = self.shared.options.idle_mark.filter(|_| self.writer.needs_mark());
             let mark_in = mark_after.map(|after| after.saturating_sub(idle_since.elapsed()));
             if sync_in == Some(Duration::ZERO) {
@@ -126,33 +125,33 @@ impl Committer {
     fn interval(&self) -> Option<Duration> {
         match self.shared.options.sync {
             SyncMode::Group => None,
-            SyncMode::Interval(every) => Some(every),
+            SyncMode::Interval(interval) => Some(interval),
         }
     }
 
-    fn group(&mut self, group: &[Arc<Pending>]) -> Result<(), Halt> {
+    fn commit_group(&mut self, group: &[Arc<Pending>]) -> Result<(), Halt> {
         for run in group.chunk_by(|a, b| a.segment == b.segment) {
-            self.writer.enter(&run[0])?;
+            self.writer.activate_segment(&run[0])?;
             self.writer.write(run)?;
         }
-        self.writer.report_room();
-        let asked = group.iter().any(|pending| pending.block.sync);
+        self.writer.report_space();
+        let sync_requested = group.iter().any(|pending| pending.block.sync);
         let (sync_first, sync_after) = match self.interval() {
             None => {
-                let late = asked && self.shared.options.confirms_before_sync();
-                (asked && !late, late)
+                let late = sync_requested && self.shared.options.confirms_before_sync();
+                (sync_requested && !late, late)
             }
-            Some(every) => (false, self.writer.last_sync.elapsed() >= every),
+            Some(interval) => (false, self.writer.last_sync.elapsed() >= interval),
         };
         if sync_first {
             self.writer.sync()?;
         }
-        self.settle(group);
+        self.complete(group);
         if sync_after { self.writer.sync() } else { Ok(()) }
     }
 
-    /// Takes the group off the queue and reports it, unless it is only a mark.
-    fn settle(&mut self, group: &[Arc<Pending>]) {
+    /// Dequeues the group and reports it as durable, unless it contains only a sync mark.
+    fn complete(&mut self, group: &[Arc<Pending>]) {
         lock(&self.shared.state).pending.drain(..group.len());
         if group.iter().any(|pending| !pending.is_mark()) {
             self.shared.metrics.group(group.len());
@@ -161,7 +160,7 @@ impl Committer {
         }
     }
 
-    /// Orderly end: syncs everything, covers it with a mark, and gives unused space back.
+    /// Syncs the log, writes a final sync mark and seals the segment.
     fn finish(&mut self) -> Result<(), Halt> {
         if self.writer.is_dirty() {
             self.writer.sync()?;
@@ -172,10 +171,10 @@ impl Committer {
                 state.push_mark(self.writer.time_ms);
                 state.pending.iter().cloned().collect()
             };
-            self.group(&group)?;
+            self.commit_group(&group)?;
             self.writer.sync()?;
         }
-        self.writer.leave();
+        self.writer.seal_segment();
         Ok(())
     }
 }

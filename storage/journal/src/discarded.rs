@@ -1,4 +1,4 @@
-//! `DISCARDED`: the positions that a repair did not copy. It tells a loss that the operator accepted from a
+//! `DISCARDED`: the positions that a repair did not copy. It distinguishes an accepted loss from a
 //! file that went missing later.
 //!
 //! ```text

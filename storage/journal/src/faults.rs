@@ -1,7 +1,7 @@
-//! Faults of real files, for tests that run the whole binary. Never compiled into a release.
+//! Fault injection on real files, for tests of the whole binary. Not compiled into release builds.
 //!
-//! Owns a wrapper around another file layer. Faults touch segment files only (`full_when` every write), so
-//! that a store can still be opened and claimed while they are on.
+//! I/O errors and blocked syncs affect only segment files, so a store can still be opened and claimed. The
+//! space limits affect every file.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -13,16 +13,15 @@ use std::time::Duration;
 use crate::files::{FileHandle, Files, write_all};
 use crate::segments::lock;
 
-/// How often a condition file is looked for.
-const POLL: Duration = Duration::from_millis(5);
+/// Polling interval for trigger files.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Which faults are on. The files named here are conditions: they are only looked for, never read.
+/// The faults to inject. Each path names a trigger file: the fault is active while that file exists.
 #[derive(Debug, Clone, Default)]
 pub struct Faults {
-    /// Report a group durable before it is synced (a broken server, to show that a test notices).
+    /// Reports a group as durable before it is synced, to verify that tests detect the loss.
     pub confirm_before_sync: bool,
-    /// Keep written bytes in the process until the sync, so that `kill -9` loses exactly what a power cut
-    /// would: everything that is not synced.
+    /// Buffers writes in the process until they are synced, so that `kill -9` behaves like a power failure.
     pub hold_unsynced: bool,
     /// A sync waits while this file exists.
     pub block_sync_while: Option<PathBuf>,
@@ -32,10 +31,10 @@ pub struct Faults {
     pub full_when: Option<PathBuf>,
     /// A write to the log fails with EIO when this file exists.
     pub fail_write_when: Option<PathBuf>,
-    /// There is no free space to be seen while this file exists; writes succeed.
+    /// Free space is reported as zero while this file exists, but writes succeed.
     pub low_when: Option<PathBuf>,
-    /// Bytes that all files of the store may take together. A write beyond it is short, and then fails with ENOSPC; what is
-    /// free is what is left of it.
+    /// Maximum total size of all files. A write that crosses it is short, and the next fails with ENOSPC. The
+    /// remainder is reported as free space.
     pub quota: Option<u64>,
 }
 
@@ -51,90 +50,92 @@ impl Faults {
     }
 }
 
-fn exists(condition: Option<&PathBuf>) -> bool {
-    condition.is_some_and(|path| path.exists())
+fn exists(trigger: Option<&PathBuf>) -> bool {
+    trigger.is_some_and(|path| path.exists())
 }
 
-/// Bytes that were written and not yet synced, in order.
-type Held = Arc<Mutex<Vec<(u64, Vec<u8>)>>>;
+/// Unsynced writes as `(offset, bytes)`, oldest first.
+type UnsyncedWrites = Arc<Mutex<Vec<(u64, Vec<u8>)>>>;
 
-/// What files take, and may take.
 #[derive(Default)]
 struct Quota {
-    most: Option<u64>,
-    /// Bytes with room of their own, by file.
-    taken: Mutex<HashMap<u64, u64>>,
+    limit: Option<u64>,
+    /// Allocated bytes by file number.
+    allocated: Mutex<HashMap<u64, u64>>,
 }
 
 impl Quota {
     fn free(&self) -> Option<u64> {
-        let taken: u64 = lock(&self.taken).values().sum();
-        self.most.map(|most| most.saturating_sub(taken))
+        let allocated: u64 = lock(&self.allocated).values().sum();
+        self.limit.map(|limit| limit.saturating_sub(allocated))
     }
 
-    /// Makes room up to `end`; gives the byte up to which there is room.
+    /// Allocates up to `end` as far as the quota allows, and returns the file's allocated size.
     fn grow(&self, file: u64, end: u64) -> u64 {
-        let Some(most) = self.most else { return end };
-        let mut taken = lock(&self.taken);
-        let all: u64 = taken.values().sum();
-        let own = taken.entry(file).or_default();
-        let end = end.min(*own + most.saturating_sub(all));
-        *own = end.max(*own);
-        *own
+        let Some(limit) = self.limit else { return end };
+        let mut allocated = lock(&self.allocated);
+        let total: u64 = allocated.values().sum();
+        let file_bytes = allocated.entry(file).or_default();
+        let end = end.min(*file_bytes + limit.saturating_sub(total));
+        *file_bytes = end.max(*file_bytes);
+        *file_bytes
     }
 
-    fn cut(&self, file: u64, len: u64) {
-        if let Some(own) = lock(&self.taken).get_mut(&file) {
-            *own = len.min(*own);
+    fn truncate(&self, file: u64, len: u64) {
+        if let Some(file_bytes) = lock(&self.allocated).get_mut(&file) {
+            *file_bytes = len.min(*file_bytes);
         }
     }
 
     fn free_file(&self, file: u64) {
-        lock(&self.taken).remove(&file);
+        lock(&self.allocated).remove(&file);
     }
 }
 
-/// What is known of a file, whatever its name is by now.
+/// Per-file state that survives a rename.
 #[derive(Clone, Default)]
-struct Known {
-    /// For the quota.
+struct FileState {
+    /// Key into `Quota::allocated`.
     number: u64,
-    held: Held,
+    unsynced: UnsyncedWrites,
 }
 
 pub(crate) struct FaultyFiles {
     inner: Arc<dyn Files>,
     faults: Arc<Faults>,
-    known: Mutex<HashMap<PathBuf, Known>>,
+    state: Mutex<HashMap<PathBuf, FileState>>,
     numbers: AtomicU64,
     quota: Arc<Quota>,
 }
 
 impl FaultyFiles {
     pub(crate) fn new(inner: Arc<dyn Files>, faults: Faults) -> Self {
-        let quota = Arc::new(Quota { most: faults.quota, taken: Mutex::default() });
-        Self { inner, faults: Arc::new(faults), known: Mutex::default(), numbers: AtomicU64::new(0), quota }
+        let quota = Arc::new(Quota { limit: faults.quota, allocated: Mutex::default() });
+        Self { inner, faults: Arc::new(faults), state: Mutex::default(), numbers: AtomicU64::new(0), quota }
     }
 
     fn wrap(&self, path: &Path, inner: Arc<dyn FileHandle>) -> Arc<dyn FileHandle> {
-        let known = lock(&self.known).entry(path.to_owned()).or_insert_with(|| self.fresh()).clone();
+        let state = lock(&self.state).entry(path.to_owned()).or_insert_with(|| self.new_state()).clone();
         if let Ok(size) = inner.size() {
-            lock(&self.quota.taken).entry(known.number).or_insert(size);
+            lock(&self.quota.allocated).entry(state.number).or_insert(size);
         }
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         // A spare becomes a segment by a rename, under the same handle.
-        let log = name.starts_with("seg-") || name.starts_with("spare-");
+        let is_log = name.starts_with("seg-") || name.starts_with("spare-");
         let (faults, quota) = (Arc::clone(&self.faults), Arc::clone(&self.quota));
-        Arc::new(FaultyFile { inner, faults, known, quota, log })
+        Arc::new(FaultyFile { inner, faults, state, quota, is_log })
     }
 
-    fn fresh(&self) -> Known {
-        Known { number: self.numbers.fetch_add(1, Ordering::Relaxed), held: Held::default() }
+    fn new_state(&self) -> FileState {
+        FileState {
+            number: self.numbers.fetch_add(1, Ordering::Relaxed),
+            unsynced: UnsyncedWrites::default(),
+        }
     }
 
     fn forget(&self, path: &Path) {
-        if let Some(known) = lock(&self.known).remove(path) {
-            self.quota.free_file(known.number);
+        if let Some(state) = lock(&self.state).remove(path) {
+            self.quota.free_file(state.number);
         }
     }
 }
@@ -155,9 +156,9 @@ impl Files for FaultyFiles {
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let names = self.inner.list(dir)?;
-        if self.quota.most.is_some() {
+        if self.quota.limit.is_some() {
             for name in &names {
-                // what was there before counts
+                // Opening an existing file charges it to the quota.
                 drop(self.open(&dir.join(name), false));
             }
         }
@@ -166,9 +167,9 @@ impl Files for FaultyFiles {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.inner.rename(from, to)?;
-        let mut known = lock(&self.known);
-        let moved = known.remove(from);
-        let replaced = moved.and_then(|moved| known.insert(to.to_owned(), moved));
+        let mut state = lock(&self.state);
+        let moved = state.remove(from);
+        let replaced = moved.and_then(|moved| state.insert(to.to_owned(), moved));
         if let Some(replaced) = replaced {
             self.quota.free_file(replaced.number);
         }
@@ -189,8 +190,8 @@ impl Files for FaultyFiles {
     }
 
     fn free_bytes(&self, dir: &Path) -> Option<u64> {
-        let none = exists(self.faults.full_when.as_ref()) || exists(self.faults.low_when.as_ref());
-        if none { Some(0) } else { self.quota.free().or_else(|| self.inner.free_bytes(dir)) }
+        let is_exhausted = exists(self.faults.full_when.as_ref()) || exists(self.faults.low_when.as_ref());
+        if is_exhausted { Some(0) } else { self.quota.free().or_else(|| self.inner.free_bytes(dir)) }
     }
 
     fn random(&self) -> io::Result<u64> {
@@ -201,10 +202,10 @@ impl Files for FaultyFiles {
 struct FaultyFile {
     inner: Arc<dyn FileHandle>,
     faults: Arc<Faults>,
-    known: Known,
+    state: FileState,
     quota: Arc<Quota>,
-    /// Whether it is a file of the log.
-    log: bool,
+    /// Whether this is a segment or a spare.
+    is_log: bool,
 }
 
 impl FileHandle for FaultyFile {
@@ -212,77 +213,81 @@ impl FileHandle for FaultyFile {
         if exists(self.faults.full_when.as_ref()) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        if self.log && exists(self.faults.fail_write_when.as_ref()) {
+        if self.is_log && exists(self.faults.fail_write_when.as_ref()) {
             return Err(io::Error::from_raw_os_error(5));
         }
-        let wanted: usize = parts.iter().map(|part| part.len()).sum();
-        let room = self.quota.grow(self.known.number, offset + wanted as u64).saturating_sub(offset) as usize;
-        if room == 0 && wanted > 0 {
+        let requested: usize = parts.iter().map(|part| part.len()).sum();
+        let available =
+            self.quota.grow(self.state.number, offset + requested as u64).saturating_sub(offset) as usize;
+        if available == 0 && requested > 0 {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        if !self.faults.hold_unsynced && room >= wanted {
+        if !self.faults.hold_unsynced && available >= requested {
             return self.inner.write_at(offset, parts);
         }
-        let bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).take(room).collect();
+        let bytes: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).take(available).collect();
         if !self.faults.hold_unsynced {
             return self.inner.write_at(offset, &[IoSlice::new(&bytes)]);
         }
         let len = bytes.len();
-        lock(&self.known.held).push((offset, bytes));
+        lock(&self.state.unsynced).push((offset, bytes));
         Ok(len)
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let held = lock(&self.known.held);
+        let unsynced = lock(&self.state.unsynced);
         let mut read = self.inner.read_at(offset, buffer)?;
-        let end = held.iter().map(|(at, bytes)| at + bytes.len() as u64).max().unwrap_or(0);
+        let end = unsynced.iter().map(|(start, bytes)| start + bytes.len() as u64).max().unwrap_or(0);
         if end > offset + read as u64 {
-            let want = ((end - offset) as usize).min(buffer.len());
-            buffer[read..want].fill(0);
-            read = read.max(want);
+            let len = ((end - offset) as usize).min(buffer.len());
+            buffer[read..len].fill(0);
+            read = read.max(len);
         }
-        for (at, bytes) in held.iter() {
-            let (from, to) = (offset.max(*at), (offset + read as u64).min(at + bytes.len() as u64));
+        for (start, bytes) in unsynced.iter() {
+            let (from, to) = (offset.max(*start), (offset + read as u64).min(start + bytes.len() as u64));
             if from < to {
                 buffer[(from - offset) as usize..(to - offset) as usize]
-                    .copy_from_slice(&bytes[(from - at) as usize..(to - at) as usize]);
+                    .copy_from_slice(&bytes[(from - start) as usize..(to - start) as usize]);
             }
         }
         Ok(read)
     }
 
     fn size(&self) -> io::Result<u64> {
-        let held =
-            lock(&self.known.held).iter().map(|(at, bytes)| at + bytes.len() as u64).max().unwrap_or(0);
-        Ok(self.inner.size()?.max(held))
+        let unsynced = lock(&self.state.unsynced)
+            .iter()
+            .map(|(start, bytes)| start + bytes.len() as u64)
+            .max()
+            .unwrap_or(0);
+        Ok(self.inner.size()?.max(unsynced))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.quota.cut(self.known.number, len);
-        let mut held = lock(&self.known.held);
-        held.retain(|(at, _)| *at < len);
-        for (at, bytes) in held.iter_mut() {
-            bytes.truncate((len - *at) as usize);
+        self.quota.truncate(self.state.number, len);
+        let mut unsynced = lock(&self.state.unsynced);
+        unsynced.retain(|(start, _)| *start < len);
+        for (start, bytes) in unsynced.iter_mut() {
+            bytes.truncate((len - *start) as usize);
         }
         self.inner.set_len(len)
     }
 
     fn sync(&self) -> io::Result<()> {
-        if self.log {
-            let never = Mutex::new(());
-            let bell = std::sync::Condvar::new();
+        if self.is_log {
+            let mutex = Mutex::new(());
+            let timer = std::sync::Condvar::new();
             while exists(self.faults.block_sync_while.as_ref()) {
-                drop(bell.wait_timeout(lock(&never), POLL));
+                drop(timer.wait_timeout(lock(&mutex), POLL_INTERVAL));
             }
             if exists(self.faults.fail_sync_when.as_ref()) {
                 return Err(io::Error::from_raw_os_error(5));
             }
         }
-        let mut held = lock(&self.known.held);
-        for (at, bytes) in held.drain(..) {
-            write_all(&*self.inner, at, &mut [IoSlice::new(&bytes)])?;
+        let mut unsynced = lock(&self.state.unsynced);
+        for (start, bytes) in unsynced.drain(..) {
+            write_all(&*self.inner, start, &mut [IoSlice::new(&bytes)])?;
         }
-        drop(held);
+        drop(unsynced);
         self.inner.sync()
     }
 }
@@ -294,43 +299,43 @@ mod tests {
     use crate::names;
 
     #[test]
-    fn held_bytes_are_read_back_and_reach_the_file_with_the_sync() {
+    fn unsynced_writes_are_readable_and_flushed_by_sync() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join(names::spare(1));
         let renamed = dir.path().join("seg-00000000000000000001.log");
         let faults = Faults { hold_unsynced: true, ..Faults::default() };
         let files = FaultyFiles::new(Arc::new(DiskFiles), faults);
-        let file = files.create(&path).expect("creates");
-        write_all(&*file, 10, &mut [IoSlice::new(b"abc"), IoSlice::new(b"def")]).expect("writes");
-        files.rename(&path, &renamed).expect("renames");
-        let other = files.open(&renamed, false).expect("opens");
+        let file = files.create(&path).expect("create");
+        write_all(&*file, 10, &mut [IoSlice::new(b"abc"), IoSlice::new(b"def")]).expect("write");
+        files.rename(&path, &renamed).expect("rename");
+        let other = files.open(&renamed, false).expect("open");
         let mut buffer = [9; 8];
-        assert_eq!(other.read_at(8, &mut buffer).expect("reads"), 8);
+        assert_eq!(other.read_at(8, &mut buffer).expect("read"), 8);
         assert_eq!(&buffer, b"\0\0abcdef");
-        assert_eq!(std::fs::read(&renamed).expect("reads"), b"");
-        file.sync().expect("syncs");
-        assert_eq!(std::fs::read(&renamed).expect("reads"), b"\0\0\0\0\0\0\0\0\0\0abcdef");
+        assert_eq!(std::fs::read(&renamed).expect("read"), b"");
+        file.sync().expect("sync");
+        assert_eq!(std::fs::read(&renamed).expect("read"), b"\0\0\0\0\0\0\0\0\0\0abcdef");
     }
 
     #[test]
-    fn a_quota_makes_a_write_short_and_then_fails_it_until_a_file_goes() {
+    fn quota_limits_writes_until_a_file_is_removed() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let old = dir.path().join("old");
         std::fs::write(&old, [0; 40]).expect("written");
         let files = FaultyFiles::new(Arc::new(DiskFiles), Faults { quota: Some(100), ..Faults::default() });
-        files.list(dir.path()).expect("listed");
+        files.list(dir.path()).expect("file exists");
         assert_eq!(files.free_bytes(dir.path()), Some(60));
         let path = dir.path().join("new.tmp");
-        let file = files.create(&path).expect("creates");
-        file.set_len(1000).expect("no room is set aside");
+        let file = files.create(&path).expect("create");
+        file.set_len(1000).expect("extend without allocating");
         assert_eq!(file.write_at(0, &[IoSlice::new(&[1; 50])]).expect("fits"), 50);
-        assert_eq!(file.write_at(0, &[IoSlice::new(&[2; 50])]).expect("the same room"), 50);
+        assert_eq!(file.write_at(0, &[IoSlice::new(&[2; 50])]).expect("overwrite"), 50);
         assert_eq!(file.write_at(50, &[IoSlice::new(&[3; 6]), IoSlice::new(&[4; 44])]).expect("short"), 10);
         let full = file.write_at(60, &[IoSlice::new(&[4; 40])]).expect_err("full");
         assert!(crate::files::is_full(&full), "{full}");
-        files.rename(&path, &dir.path().join("new")).expect("renames");
-        files.remove(&old).expect("removes");
-        assert_eq!(file.write_at(60, &[IoSlice::new(&[4; 40])]).expect("there is room again"), 40);
+        files.rename(&path, &dir.path().join("new")).expect("rename");
+        files.remove(&old).expect("remove");
+        assert_eq!(file.write_at(60, &[IoSlice::new(&[4; 40])]).expect("write into freed space"), 40);
         file.set_len(10).expect("cut");
         assert_eq!(files.free_bytes(dir.path()), Some(90));
     }

@@ -1,6 +1,6 @@
-//! The file layer: everything the journal asks of a file system, as two traits, and the real one.
+//! The journal's file system abstraction and its implementation on real files.
 //!
-//! Errors are the system's own, unchanged and never retried here, except that an interrupted call goes on.
+//! System errors are returned unchanged. Only interrupted calls are retried.
 
 use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice, Read};
@@ -8,20 +8,20 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-/// A directory tree. All calls block.
+/// A file system. All methods block.
 pub trait Files: Send + Sync + 'static {
     /// Creates `dir` and its missing parents, durably.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Makes an empty file, or empties the one that is there; for reading and writing.
+    /// Creates or truncates a file and opens it for reading and writing.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn FileHandle>>;
-    /// Opens an existing file; for reading, and for writing when `write` is set.
+    /// Opens an existing file for reading, and also for writing if `write` is set.
     fn open(&self, path: &Path, write: bool) -> io::Result<Arc<dyn FileHandle>>;
-    /// Opens an existing file that is written from aligned buffers in multiples of `PAGE_BYTES`, and not read soon: what is
-    /// written need not be kept in memory.
+    /// Opens an existing file for writes that may bypass the page cache. Buffers, offsets and lengths must be
+    /// page-aligned.
     fn open_unread(&self, path: &Path) -> io::Result<Arc<dyn FileHandle>> {
         self.open(path, true)
     }
-    /// File names in `dir`, in no order.
+    /// Lists the file names in `dir`, in unspecified order.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Renames a file, replacing `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
@@ -29,37 +29,38 @@ pub trait Files: Send + Sync + 'static {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Makes creations, renames and removals in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
-    /// Takes an exclusive lock, held until the guard is dropped; `None` when another has it.
+    /// Takes an exclusive lock until the guard is dropped. Returns `None` if the file is already locked.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn Send + Sync>>>;
-    /// Free bytes on the file system of `dir`.
+    /// Returns the free space of the file system that contains `dir`.
     fn free_bytes(&self, dir: &Path) -> Option<u64>;
-    /// 64 unpredictable bits.
+    /// Returns 64 unpredictable bits.
     fn random(&self) -> io::Result<u64>;
 }
 
-/// An open file. Positional: calls of several threads do not disturb each other.
+/// An open file. I/O is positional, so threads can share a handle.
 pub trait FileHandle: Send + Sync {
-    /// Writes from `parts`, in order, at `offset`; returns how many bytes, which may be fewer.
+    /// Writes `parts` at `offset` and returns the number of bytes written. The write may be short.
     fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<usize>;
-    /// Reads into `buffer` from `offset`; returns how many bytes, 0 at the end.
+    /// Reads from `offset` and returns the number of bytes read, which is 0 at the end of the file.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
-    /// Length in bytes.
+    /// Returns the file size.
     fn size(&self) -> io::Result<u64>;
-    /// Cuts or extends (with zeros, without room being set aside).
+    /// Truncates the file, or extends it with zeros without allocating space.
     fn set_len(&self, len: u64) -> io::Result<()>;
     /// Waits until data and length are on stable storage. Never call it again after an error.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// What a file system keeps in memory, and writes, as a whole.
+/// Assumed page size of the file system cache.
 pub(crate) const PAGE_BYTES: usize = 4096;
-/// Zeros that say that the data ends: as many as the length of a batch has bytes.
+/// Size of the zero length field that terminates a segment's data.
 const END_BYTES: u64 = 4;
 static ZEROS: [u8; PAGE_BYTES + END_BYTES as usize] = [0; PAGE_BYTES + END_BYTES as usize];
 
-/// The end mark of data that ends at `end`: zeros to the end of the page, of the next one when there is no room, or of the file.
-/// Behind it may stand what the file held before. Whole pages save the kernel from reading them first.
-pub(crate) fn end_mark(end: u64, file_bytes: u64) -> &'static [u8] {
+/// Returns the zeros that terminate data ending at `end`. Stale data of a recycled segment may follow them.
+///
+/// The zeros extend to a page boundary or the end of the file, so the kernel need not read the page first.
+pub(crate) fn end_marker(end: u64, file_bytes: u64) -> &'static [u8] {
     let mark_end = (end + END_BYTES).next_multiple_of(PAGE_BYTES as u64).min(file_bytes);
     &ZEROS[..mark_end.saturating_sub(end) as usize]
 }
@@ -79,19 +80,19 @@ pub(crate) fn write_all(file: &dyn FileHandle, mut offset: u64, parts: &mut [IoS
     Ok(())
 }
 
-/// Reads until `buffer` is full or the file ends; returns how many bytes.
+/// Reads until `buffer` is full or the file ends, and returns the number of bytes read.
 pub(crate) fn read_full(file: &dyn FileHandle, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
     let mut filled = 0;
     while filled < buffer.len() {
         match file.read_at(offset + filled as u64, &mut buffer[filled..])? {
             0 => break,
-            more => filled += more,
+            read => filled += read,
         }
     }
     Ok(filled)
 }
 
-/// Whether an error means that there is no room.
+/// Returns true if the disk is full or a quota is exceeded.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -100,7 +101,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
-/// The real files.
+/// The operating system's file system.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct DiskFiles;
 
@@ -135,12 +136,12 @@ impl Files for DiskFiles {
 
         let direct = i32::try_from(rustix::fs::OFlags::DIRECT.bits()).unwrap_or(0);
         let file = OpenOptions::new().read(true).write(true).custom_flags(direct).open(path);
-        // not every file system has it
+        // Not every file system supports O_DIRECT.
         file.map_or_else(|_| self.open(path, true), |file| Ok(Arc::new(DiskFile(file)) as Arc<_>))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
-        // A name that is not UTF-8 is none of ours.
+        // Journal file names are always UTF-8.
         let names =
             std::fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.file_name().into_string().ok()));
         names.filter_map(Result::transpose).collect()
@@ -185,7 +186,7 @@ impl Files for DiskFiles {
     }
 }
 
-/// Most parts that one system call takes (IOV_MAX).
+/// Maximum number of buffers per system call (IOV_MAX).
 const PARTS_MAX: usize = 1024;
 
 struct DiskFile(File);

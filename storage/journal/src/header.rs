@@ -1,4 +1,4 @@
-//! The header of a segment file: 64 bytes, little-endian, written and synced before the file gets its name.
+//! The header of a segment file: 64 bytes, little-endian, synced before the file is renamed into place.
 //!
 //! ```text
 //!  0  magic "FGSEG01\0"  8     24  base LSN  u64     48  created, ms  u64
@@ -8,12 +8,12 @@
 //! 16  segment number   u64
 //! ```
 //! The salt is random and seeds every checksum of the segment, so that neither bytes left over from
-//! another file nor bytes a client sends can pass for a batch.
+//! another file nor bytes a client sends can be mistaken for a batch.
 
 use framegate_storage::{Epoch, Lsn};
 
 pub(crate) const HEADER_BYTES: u64 = 64;
-/// Newest format that is read; the one that is written.
+/// The format that is written, and the newest that can be read.
 pub(crate) const FORMAT: u16 = 2;
 const MAGIC: &[u8; 8] = b"FGSEG01\0";
 
@@ -27,9 +27,8 @@ pub(crate) struct SegmentHeader {
     pub(crate) created_ms: u64,
 }
 
-/// Why 64 bytes are no header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BadHeader {
+pub(crate) enum HeaderError {
     NotASegment,
     Version(u16),
     Checksum,
@@ -51,16 +50,16 @@ impl SegmentHeader {
         out
     }
 
-    pub(crate) fn decode(bytes: &[u8; HEADER_BYTES as usize]) -> Result<Self, BadHeader> {
+    pub(crate) fn decode(bytes: &[u8; HEADER_BYTES as usize]) -> Result<Self, HeaderError> {
         if &bytes[0..8] != MAGIC {
-            return Err(BadHeader::NotASegment);
+            return Err(HeaderError::NotASegment);
         }
         if crc32c::crc32c(&bytes[..60]) != u32_at(bytes, 60) {
-            return Err(BadHeader::Checksum);
+            return Err(HeaderError::Checksum);
         }
         let version = u16_at(bytes, 8);
         if version > FORMAT {
-            return Err(BadHeader::Version(version));
+            return Err(HeaderError::Version(version));
         }
         Ok(Self {
             shard: u32_at(bytes, 12),
@@ -78,20 +77,20 @@ pub(crate) fn seed(salt: u64) -> u32 {
     crc32c::crc32c(&salt.to_le_bytes())
 }
 
-pub(crate) fn u16_at(bytes: &[u8], at: usize) -> u16 {
-    u16::from_le_bytes(array(bytes, at))
+pub(crate) fn u16_at(bytes: &[u8], offset: usize) -> u16 {
+    u16::from_le_bytes(array(bytes, offset))
 }
 
-pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(array(bytes, at))
+pub(crate) fn u32_at(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(array(bytes, offset))
 }
 
-pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(array(bytes, at))
+pub(crate) fn u64_at(bytes: &[u8], offset: usize) -> u64 {
+    u64::from_le_bytes(array(bytes, offset))
 }
 
-fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
-    bytes[at..at + N].try_into().expect("the slice has the length of the array")
+fn array<const N: usize>(bytes: &[u8], offset: usize) -> [u8; N] {
+    bytes[offset..offset + N].try_into().expect("the slice has the length of the array")
 }
 
 #[cfg(test)]
@@ -102,7 +101,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_header_survives_a_round_trip_and_no_flipped_bit(
+        fn header_round_trips_and_detects_bit_flips(
             shard: u32, number: u64, base: u64, epoch: u64, salt: u64, created_ms: u64, bit in 0usize..512,
         ) {
             let header =

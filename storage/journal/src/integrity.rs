@@ -42,7 +42,7 @@ pub(crate) fn check_listed(shared: &Shared, manifest: &Manifest) -> Result<(), S
 /// Checks for the oldest segment, and for the newest one of format 1, whose manifest has no segment list.
 pub(crate) fn check_ends(shared: &Shared, manifest: &Manifest) -> Result<(), StoreError> {
     let all = shared.segments.all();
-    if shared.snapshots.known().start.is_none() && all.first().is_some_and(|oldest| oldest.base > Lsn(1)) {
+    if shared.snapshots.bounds().start.is_none() && all.first().is_some_and(|oldest| oldest.base > Lsn(1)) {
         let path = shared.options.dir.join(names::segment(Lsn(1)));
         return Err(corrupt(
             &path,
@@ -59,8 +59,8 @@ pub(crate) fn check_ends(shared: &Shared, manifest: &Manifest) -> Result<(), Sto
 pub(crate) fn body_status(shared: &Shared, at: BodyRef) -> BodyStatus {
     // A body file that was put back is no longer discarded.
     if shared.discarded.contains(at.block) && !shared.bodies.contains(at.block) {
-        if bodies::stands_apart(at.block) {
-            let file = names::body(at.block.0 & !bodies::APART);
+        if bodies::is_body_file(at.block) {
+            let file = names::body(at.block.0 & !bodies::BODY_FILE_BIT);
             tracing::warn!(
                 file,
                 "body file was lost before a repair or upgrade; its message will be removed unless it is restored"
@@ -70,7 +70,7 @@ pub(crate) fn body_status(shared: &Shared, at: BodyRef) -> BodyStatus {
     }
     let end = u64::from(at.offset) + u64::from(at.len);
     let (number, offset) = names::unpack(at.block);
-    let checked = if bodies::stands_apart(at.block) {
+    let checked = if bodies::is_body_file(at.block) {
         bodies::check_length(shared, at.block, end)
     } else if let Some(segment) = shared.segments.get(number) {
         check_size(&segment.path, segment.size.load(Ordering::Acquire), offset + BATCH_BYTES + end)

@@ -1,4 +1,4 @@
-//! The journal as a backend: opens a directory and delegates each call to the part that owns it.
+//! `Journal`, the durable implementation of `ShardStore`.
 
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -31,33 +31,50 @@ use crate::state::{State, Stop};
 
 const SHARD: ShardId = ShardId(0);
 
-/// An open journal: one directory, one shard. The directory is locked until it is dropped. Dropping it
-/// without `shutdown` stops its threads at once, as a kill would; nothing reported durable is lost.
+/// A durable log for one shard, stored in one directory.
+///
+/// The directory is locked until the journal is dropped. Dropping it without `shutdown` discards unwritten
+/// blocks, but never a block that was reported as durable.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_storage::{Lsn, ShardId, ShardStore};
+/// use framegate_storage_journal::{Journal, Options};
+///
+/// let dir = tempfile::tempdir()?;
+/// let journal = Journal::open(Options::new(dir.path()))?;
+/// let claim = journal.claim(ShardId(0), Box::new(|report| println!("{report:?}")))?;
+/// assert_eq!(claim.next, Lsn(1));
+/// journal.shutdown()?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct Journal {
     shared: Arc<Shared>,
     owner: Mutex<Owner>,
-    /// Dropped last: the lock of the directory.
+    /// The directory lock. Declared last, so that it is dropped last.
     _lock: Option<Box<dyn Send + Sync>>,
 }
 
-/// A file that holds blocks, or one large body.
+/// A segment or body file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredFile {
-    /// Its name in the directory.
+    /// File name within the data directory.
     pub name: String,
-    /// The position at which it begins.
+    /// The first position in the file.
     pub first: Pos,
-    /// Its length.
+    /// File size.
     pub bytes: u64,
 }
 
 impl Journal {
-    /// Opens the journal in `options.dir`, making it if there is none. Blocks.
+    /// Opens or creates the journal in `options.dir`. Blocks the calling thread.
     ///
     /// # Errors
-    /// `InUse` when another process has it, `Version` when a newer version wrote it, `Corrupt` with file
-    /// and offset when manifest or segment headers are damaged, `Io` for everything the system refuses and
-    /// for options out of bounds.
+    /// - `InUse` if another process has locked the directory.
+    /// - `Version` if the directory has a newer format.
+    /// - `Corrupt` if the manifest or a segment header is damaged.
+    /// - `Io` for system errors and invalid options.
     pub fn open(options: Options) -> Result<Self, StoreError> {
         #[cfg(feature = "faults")]
         if options.faults.any() {
@@ -67,28 +84,29 @@ impl Journal {
         Self::open_with(Arc::new(DiskFiles), options)
     }
 
-    /// As `open`, on another file layer.
+    /// Opens the journal on a custom file system.
     ///
     /// # Errors
-    /// As `open`.
+    /// See [`Journal::open`].
     pub fn open_with(files: Arc<dyn Files>, options: Options) -> Result<Self, StoreError> {
         options.check()?;
         let dir = options.dir.clone();
-        files.create_dir(&dir).map_err(|error| io_error("make", &dir, &error))?;
+        files.create_dir(&dir).map_err(|error| io_error("create", &dir, &error))?;
         let lock_path = dir.join(names::LOCK);
         let guard = files.lock(&lock_path).map_err(|error| io_error("lock", &lock_path, &error))?;
         let guard = guard.ok_or(StoreError::InUse { path: dir.clone() })?;
         let listed = files.list(&dir).map_err(|error| io_error("list", &dir, &error))?;
-        let found = Manifest::load(&*files, &dir)?;
+        let existing = Manifest::load(&*files, &dir)?;
         for name in listed.iter().filter(|name| names::is_leftover(name)) {
             let path = dir.join(name);
             files.remove(&path).map_err(|error| io_error("remove", &path, &error))?;
         }
-        let manifest = match found {
+        let manifest = match existing {
             Some(manifest) => manifest,
             None => {
                 integrity::check_unused(&dir, &listed)?;
-                let generation = files.random().map_err(|error| io_error("name", &dir, &error))?;
+                let generation =
+                    files.random().map_err(|error| io_error("generate an id for", &dir, &error))?;
                 let manifest = Manifest::new(Generation(generation), Epoch(0), true);
                 manifest.store(&*files, &dir)?;
                 manifest
@@ -97,19 +115,19 @@ impl Journal {
         Self::assemble(files, options, manifest, false, Some(guard))
     }
 
-    /// Opens an existing journal for `read`, `fetch` and `snapshot` only, as tools do. Takes no lock and
-    /// changes nothing; sees what was written when it was opened.
+    /// Opens an existing journal for `read`, `fetch` and `snapshot`, without locking or modifying it. Later
+    /// writes by the owner may not be visible.
     ///
     /// # Errors
-    /// As `open`; `Io` when there is no journal.
+    /// See [`Journal::open`]. Returns `Io` if the directory contains no journal.
     pub fn open_read_only(dir: impl Into<PathBuf>) -> Result<Self, StoreError> {
         Self::open_read_only_with(Arc::new(DiskFiles), Options::new(dir))
     }
 
-    /// As `open_read_only`, on another file layer.
+    /// Opens the journal read-only on a custom file system.
     ///
     /// # Errors
-    /// As `open_read_only`.
+    /// See [`Journal::open_read_only`].
     pub fn open_read_only_with(files: Arc<dyn Files>, options: Options) -> Result<Self, StoreError> {
         let Some(manifest) = Manifest::load(&*files, &options.dir)? else {
             integrity::check_unused(&options.dir, &files.list(&options.dir).unwrap_or_default())?;
@@ -135,10 +153,10 @@ impl Journal {
         };
         let (generation, manifest) = (manifest.generation, Arc::new(Mutex::new(manifest)));
         let metrics = Arc::new(JournalMetrics::default());
-        let (for_upkeep, dir) = (Arc::clone(&files), options.dir.clone());
+
         let maintenance = Maintenance::start(
-            for_upkeep,
-            dir,
+            Arc::clone(&files),
+            options.dir.clone(),
             Arc::clone(&segments),
             Arc::clone(&manifest),
             Arc::clone(&metrics),
@@ -156,10 +174,10 @@ impl Journal {
             metrics,
             manifest,
             discarded,
-            checked: Mutex::default(),
+            verified: Mutex::default(),
             state: Mutex::new(State::new()),
             wake: Condvar::new(),
-            settled: Condvar::new(),
+            sync_done: Condvar::new(),
         });
         shared.snapshots.load(&shared)?;
         Ok(Self { shared, owner: Mutex::default(), _lock: guard })
@@ -180,7 +198,7 @@ impl Journal {
         Ok(())
     }
 
-    /// The segments that exist, oldest first.
+    /// Lists the segments, oldest first.
     #[must_use]
     pub fn segment_files(&self) -> Vec<StoredFile> {
         let file = |segment: &Arc<Segment>| StoredFile {
@@ -191,13 +209,13 @@ impl Journal {
         self.shared.segments.all().iter().map(file).collect()
     }
 
-    /// The files of large bodies, by position.
+    /// Lists the body files in position order.
     #[must_use]
     pub fn body_files(&self) -> Vec<StoredFile> {
         self.shared.bodies.files()
     }
 
-    /// Counters, alive for as long as the caller keeps them.
+    /// Returns the journal's counters.
     #[must_use]
     pub fn metrics(&self) -> Arc<JournalMetrics> {
         Arc::clone(&self.shared.metrics)
@@ -285,7 +303,7 @@ impl ShardStore for Journal {
 
     fn release_extent(&self, claim: &Claim, extent: &Extent) -> Result<(), StoreError> {
         lock(&self.shared.state).check(claim, &self.shared.options)?;
-        if bodies::stands_apart(extent.first) {
+        if bodies::is_body_file(extent.first) {
             return self.shared.bodies.release(&self.shared, extent.first);
         }
         if let Some(segment) = self.shared.segments.get(names::unpack(extent.first).0) {

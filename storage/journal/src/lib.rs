@@ -1,15 +1,19 @@
-//! Embedded durable storage: one segmented log per shard, committed in groups.
+//! Embedded durable storage: a segmented log with group commit.
 //!
-//! A directory holds `LOCK`, `MANIFEST`, `seg-<first LSN>.log`, `body-<number>.log`, `snap-<LSN>.fgs` and spare segments. One
-//! committer thread writes all blocks that wait with one vectored write and one sync; a maintenance
-//! thread prepares and deletes segments; readers use positional reads and never touch the committer.
-//! Unix only (positional reads and writes). What is stored is opaque: no record is ever looked into.
+//! A data directory contains `LOCK`, `MANIFEST`, `seg-<first LSN>.log`, `body-<number>.log`, `snap-<LSN>.fgs`
+//! and spare segments. The committer thread writes all pending blocks with one vectored write and one sync.
+//! The maintenance thread preallocates and deletes segments. Readers use positional I/O and do not wait for
+//! the committer.
+//!
+//! Records are opaque to the journal. The crate supports Unix only.
 
 mod batch;
 mod bodies;
 mod claim;
 mod commit;
 mod committer;
+#[cfg(feature = "faults")]
+mod compat;
 #[cfg(feature = "faults")]
 pub mod damage;
 mod discarded;
@@ -27,7 +31,6 @@ mod migration;
 mod names;
 mod options;
 mod pending;
-mod proof;
 mod read;
 mod recovery;
 mod repair;
@@ -40,6 +43,7 @@ mod snapshot_file;
 mod snapshots;
 mod spare;
 mod state;
+mod torn_tail;
 mod writer;
 
 #[cfg(feature = "faults")]

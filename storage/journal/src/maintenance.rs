@@ -1,8 +1,7 @@
-//! Everything about segments that can wait: preparing spares, sealing, and what becomes of dead ones, which are kept to be
-//! written over or else deleted. One background thread.
+//! The maintenance thread: preallocates, seals, recycles and deletes segments off the commit path.
 //!
-//! Two bounds hold for that: never the newest segment, and never one that the older snapshot would be
-//! replayed over. The log does not depend on this thread: what it fails to do is logged and left.
+//! It never reclaims the newest segment, or one that is needed to replay from the older snapshot. Appends do
+//! not depend on this thread, so its failures are only logged.
 
 use std::io;
 use std::path::PathBuf;
@@ -20,22 +19,22 @@ use crate::metrics::JournalMetrics;
 use crate::names;
 use crate::scan::{Scan, Step};
 use crate::segments::{Segment, Segments, lock};
-use crate::spare::{Old, Spare, Spares, Wanted};
+use crate::spare::{RecyclableFile, Spare, SpareRequest, Spares};
 
-/// Bytes read at once when blocks are counted.
-const STEP_BYTES: usize = 1 << 20;
+/// Read size when counting a segment's blocks.
+const READ_BYTES: usize = 1 << 20;
 
 enum Task {
     Prepare,
     UpdateManifest,
     Seal(Arc<Segment>),
     Release(Vec<Pos>),
-    Turn,
+    SnapshotWritten,
     Reclaim,
 }
 
-/// What the thread and its clients share.
-pub(crate) struct Upkeep {
+/// State shared between the maintenance thread and its handle.
+pub(crate) struct Worker {
     files: Arc<dyn Files>,
     dir: PathBuf,
     segments: Arc<Segments>,
@@ -47,9 +46,9 @@ pub(crate) struct Upkeep {
     pub(crate) floor: AtomicU64,
 }
 
-/// Sends work to the thread; stops and joins it when dropped.
+/// Handle to the maintenance thread. Dropping it stops and joins the thread.
 pub(crate) struct Maintenance {
-    pub(crate) upkeep: Arc<Upkeep>,
+    pub(crate) worker: Arc<Worker>,
     tasks: Mutex<Option<Sender<Task>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -62,7 +61,7 @@ impl Maintenance {
         manifest: Arc<Mutex<Manifest>>,
         metrics: Arc<JournalMetrics>,
     ) -> io::Result<Self> {
-        let upkeep = Arc::new(Upkeep {
+        let worker = Arc::new(Worker {
             files,
             dir,
             segments,
@@ -72,18 +71,18 @@ impl Maintenance {
             stop: AtomicBool::new(false),
             floor: AtomicU64::new(u64::MAX),
         });
-        let (tasks, inbox) = mpsc::channel();
-        let for_thread = Arc::clone(&upkeep);
+        let (tasks, receiver) = mpsc::channel();
+        let thread_worker = Arc::clone(&worker);
         let thread = std::thread::Builder::new()
-            .name("journal-upkeep".to_owned())
-            .spawn(move || for_thread.run(&inbox))?;
-        Ok(Self { upkeep, tasks: Mutex::new(Some(tasks)), thread: Mutex::new(Some(thread)) })
+            .name("journal-maint".to_owned())
+            .spawn(move || thread_worker.run(&receiver))?;
+        Ok(Self { worker, tasks: Mutex::new(Some(tasks)), thread: Mutex::new(Some(thread)) })
     }
 
-    /// Prepares a spare of this size, replacing one of another size; without `zeros` only if there is a file to make it of.
-    pub(crate) fn prepare(&self, capacity: u64, zeros: bool) {
+    /// Requests a spare of `capacity` bytes. Without `zero_fill`, only an existing file is reused.
+    pub(crate) fn prepare(&self, capacity: u64, zero_fill: bool) {
         if lock(&self.tasks).is_some() {
-            self.upkeep.spares.begin(Wanted { capacity, zeros });
+            self.worker.spares.request(SpareRequest { capacity, zero_fill });
             self.send(Task::Prepare);
         }
     }
@@ -93,7 +92,7 @@ impl Maintenance {
         self.send(Task::UpdateManifest);
     }
 
-    /// Gives the unused space of a finished segment back.
+    /// Truncates a finished segment to the length of its data.
     pub(crate) fn seal(&self, segment: Arc<Segment>) {
         self.send(Task::Seal(segment));
     }
@@ -102,59 +101,59 @@ impl Maintenance {
         self.send(Task::Release(dead.to_vec()));
     }
 
-    /// A snapshot was written: what it made dead may go.
-    pub(crate) fn turn(&self) {
-        // counted now: the thread may be segments behind
-        self.upkeep.spares.turn();
-        self.send(Task::Turn);
+    /// Schedules reclamation of the segments that a new snapshot made obsolete.
+    pub(crate) fn on_snapshot(&self) {
+        // Sample the segment count now, because the thread may lag behind.
+        self.worker.spares.on_snapshot();
+        self.send(Task::SnapshotWritten);
     }
 
-    /// There is no room: gives back at once what only saves time.
-    pub(crate) fn give_back(&self) {
-        self.upkeep.spares.give_back(&*self.upkeep.files);
+    /// Immediately deletes the files kept for recycling. Called when the disk is full.
+    pub(crate) fn free_space(&self) {
+        self.worker.spares.free_space(&*self.worker.files);
     }
 
-    /// Takes what may go now from the log.
+    /// Schedules removal of dead segments.
     pub(crate) fn reclaim(&self) {
         self.send(Task::Reclaim);
     }
 
-    /// The spare, if it has this size and is ready.
+    /// Takes the spare if it is ready and has this size.
     pub(crate) fn take_spare(&self, capacity: u64) -> Option<Spare> {
-        self.upkeep.spares.take(capacity)
+        self.worker.spares.take(capacity)
     }
 
-    /// Takes back a spare that could not be used.
+    /// Returns a spare that could not be used.
     pub(crate) fn put_back(&self, spare: Spare) {
-        self.upkeep.spares.put_back(spare);
+        self.worker.spares.put_back(spare);
     }
 
     /// Waits until no spare is being prepared.
     pub(crate) fn wait_ready(&self) {
-        self.upkeep.spares.wait();
+        self.worker.spares.wait();
     }
 
-    /// Bytes of the spare and of dead segments that are kept.
+    /// Total size of the spare and the files kept for recycling.
     pub(crate) fn spare_bytes(&self) -> u64 {
-        self.upkeep.spares.bytes()
+        self.worker.spares.bytes()
     }
 
     fn send(&self, task: Task) {
         if let Some(tasks) = lock(&self.tasks).as_ref() {
-            // The thread lives until the sender is gone.
+            // The thread runs until the sender is dropped.
             let _ = tasks.send(task);
         }
     }
 
-    /// Ends the thread. With `finish` all tasks are done first and the spare is removed.
+    /// Stops the thread. With `finish`, queued tasks run first and spare files are deleted.
     pub(crate) fn stop(&self, finish: bool) {
-        self.upkeep.stop.store(!finish, Ordering::Relaxed);
+        self.worker.stop.store(!finish, Ordering::Relaxed);
         drop(lock(&self.tasks).take());
         if let Some(thread) = lock(&self.thread).take() {
             let _ = thread.join();
         }
         if finish {
-            self.upkeep.spares.clear(&*self.upkeep.files);
+            self.worker.spares.clear(&*self.worker.files);
         }
     }
 }
@@ -165,9 +164,9 @@ impl Drop for Maintenance {
     }
 }
 
-impl Upkeep {
-    fn run(&self, inbox: &Receiver<Task>) {
-        for task in inbox {
+impl Worker {
+    fn run(&self, receiver: &Receiver<Task>) {
+        for task in receiver {
             if self.stop.load(Ordering::Relaxed) {
                 break;
             }
@@ -180,7 +179,7 @@ impl Upkeep {
                 Task::UpdateManifest => self.update_manifest(),
                 Task::Seal(segment) => self.seal(&segment),
                 Task::Release(dead) => self.release(&dead),
-                Task::Turn => {
+                Task::SnapshotWritten => {
                     self.spares.trim(&*self.files);
                     self.reclaim()
                 }
@@ -233,26 +232,30 @@ impl Upkeep {
         let (floor, _) = names::unpack(Pos(self.floor.load(Ordering::Acquire)));
         let (trimmed, _) = names::unpack(self.segments.trimmed());
         let has_snapshot = self.floor.load(Ordering::Acquire) != u64::MAX;
-        let (mut gone, mut kept) = (0, Vec::new());
+        let (mut removed, mut recyclable) = (0, Vec::new());
         for segment in all.iter().take(all.len().saturating_sub(1)).filter(|segment| segment.number < floor) {
             if segment.number < trimmed || (has_snapshot && self.is_dead(segment)?) {
                 self.segments.remove(segment.number);
-                if let Some(path) = self.spares.place(&self.dir, kept.len()) {
+                if let Some(path) = self.spares.recycle_path(&self.dir, recyclable.len()) {
                     self.files.rename(&segment.path, &path)?;
-                    kept.push(Old { path, bytes: segment.size.load(Ordering::Acquire), used: true });
+                    recyclable.push(RecyclableFile {
+                        path,
+                        bytes: segment.size.load(Ordering::Acquire),
+                        recycled: true,
+                    });
                 } else {
                     self.files.remove(&segment.path)?;
                 }
-                gone += 1;
+                removed += 1;
             }
         }
-        if gone == 0 {
+        if removed == 0 {
             return Ok(());
         }
-        JournalMetrics::add(&self.metrics.segments_deleted, gone);
+        JournalMetrics::add(&self.metrics.segments_deleted, removed);
         self.files.sync_dir(&self.dir)?;
-        if !kept.is_empty() {
-            self.spares.keep(kept);
+        if !recyclable.is_empty() {
+            self.spares.add_recyclable(recyclable);
             self.prepare()?;
         }
         self.update_manifest()
@@ -272,7 +275,7 @@ impl Upkeep {
         }
         let file = self.segments.file(segment).map_err(|error| io::Error::other(error.to_string()))?;
         let limit = file.size()?;
-        let mut scan = Scan::new(&*file, segment.seed, HEADER_BYTES, limit, STEP_BYTES);
+        let mut scan = Scan::new(&*file, segment.seed, HEADER_BYTES, limit, READ_BYTES);
         let mut blocks = 0u32;
         loop {
             match scan.step()? {
@@ -281,8 +284,8 @@ impl Upkeep {
                     segment.set_written(end, blocks);
                     return Ok(dead >= u64::from(blocks));
                 }
-                // Keep what cannot be counted.
-                Step::Bad(..) => return Ok(false),
+                // A damaged segment cannot be counted, so it is never considered dead.
+                Step::Invalid(..) => return Ok(false),
             }
         }
     }

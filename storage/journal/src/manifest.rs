@@ -1,8 +1,8 @@
-//! `MANIFEST`: what the store is and who owned it last. Replaced whole, by temporary file and rename.
+//! `MANIFEST`: the store's identity, epoch and segment list. Replaced atomically by a rename.
 //!
 //! ```text
 //! framegate-journal 2          format version
-//! generation 4f0c1d2e3a4b5c6d  random, made once
+//! generation 4f0c1d2e3a4b5c6d  random, fixed at creation
 //! epoch 12                     of the newest claim
 //! clean 0                      1 after an orderly stop of that claim
 //! segment 7 5120 4194240       number, first LSN, durable bytes (0: unknown); one line each, since format 2
@@ -87,11 +87,12 @@ impl Manifest {
             detail: format!("{detail}; the store cannot be opened without it"),
         };
         let version = text.lines().next().and_then(|line| line.strip_prefix("framegate-journal "));
-        let found: u16 = version.and_then(|text| text.parse().ok()).ok_or(corrupt("no journal manifest"))?;
+        let found: u16 =
+            version.and_then(|text| text.parse().ok()).ok_or(corrupt("invalid manifest header"))?;
         if found > FORMAT {
             return Err(StoreError::Version { path: path.to_owned(), found, supported: FORMAT });
         }
-        let crc_at = text.rfind("crc ").ok_or(corrupt("no checksum"))?;
+        let crc_at = text.rfind("crc ").ok_or(corrupt("missing checksum"))?;
         let crc = u32::from_str_radix(text[crc_at + 4..].trim_end(), 16).ok();
         if crc != Some(crc32c::crc32c(&text.as_bytes()[..crc_at])) {
             return Err(corrupt("the checksum does not match"));
@@ -103,13 +104,13 @@ impl Manifest {
         Ok(Self {
             format: found,
             segments: segments.collect::<Option<_>>().ok_or(corrupt("invalid segment line"))?,
-            generation: Generation(generation.ok_or(corrupt("no generation"))?),
-            epoch: Epoch(epoch.ok_or(corrupt("no epoch"))?),
+            generation: Generation(generation.ok_or(corrupt("missing generation"))?),
+            epoch: Epoch(epoch.ok_or(corrupt("missing epoch"))?),
             clean: field("clean") == Some("1"),
         })
     }
 
-    /// The manifest of `dir`; `None` when there is none.
+    /// Loads the manifest of `dir`, if it exists.
     pub(crate) fn load(files: &dyn Files, dir: &Path) -> Result<Option<Self>, StoreError> {
         let path = dir.join(names::MANIFEST);
         let file = match files.open(&path, false) {
@@ -121,7 +122,7 @@ impl Manifest {
         Self::decode(&String::from_utf8_lossy(&bytes), &path).map(Some)
     }
 
-    /// Replaces the manifest of `dir`; durable when it returns.
+    /// Atomically and durably replaces the manifest of `dir`.
     pub(crate) fn store(&self, files: &dyn Files, dir: &Path) -> Result<(), StoreError> {
         let path = dir.join(names::MANIFEST);
         let temporary = dir.join(names::temporary(names::MANIFEST));
@@ -152,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_manifest_survives_a_round_trip_and_no_changed_byte() {
+    fn manifest_round_trips_and_detects_changed_bytes() {
         let mut manifest = Manifest::new(Generation(0xfeed), Epoch(7), true);
         manifest.segments.insert(3, ListedSegment { base: Lsn(40), durable_bytes: 512 });
         let text = manifest.encode();
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_named() {
+    fn newer_format_is_reported() {
         let text = "framegate-journal 9\nsomething else\n";
         let error = Manifest::decode(text, Path::new("MANIFEST")).expect_err("newer");
         assert!(matches!(error, StoreError::Version { found: 9, supported: FORMAT, .. }), "{error}");

@@ -1,8 +1,8 @@
-//! Counters of a journal, for `/metrics` and benches. Only counts; nothing decides by them.
+//! Journal counters for `/metrics` and benchmarks.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Buckets of the group sizes: bucket n counts groups of 2^n to 2^(n+1) - 1 blocks.
+/// Number of group size buckets. Bucket n counts groups of 2^n to 2^(n+1) - 1 blocks.
 pub const GROUP_BUCKETS: usize = 16;
 
 /// Counters since the journal was opened. Read with `Ordering::Relaxed`.
@@ -10,11 +10,11 @@ pub const GROUP_BUCKETS: usize = 16;
 pub struct JournalMetrics {
     /// Bytes written to segments, headers included, preallocation excluded.
     pub bytes_written: AtomicU64,
-    /// Record bytes copied on the way (chunks below 4 KiB); the rest is written from where it was.
+    /// Record bytes copied before writing. Only chunks below 4 KiB are copied.
     pub bytes_copied: AtomicU64,
-    /// Bytes of bodies that were given a file of their own.
+    /// Bytes written to body files.
     pub body_bytes_written: AtomicU64,
-    /// Bytes read for bodies, with the headers of their blocks.
+    /// Bytes read to fetch bodies, including headers.
     pub bytes_read: AtomicU64,
     /// Vectored writes to segments.
     pub writes: AtomicU64,
@@ -24,19 +24,19 @@ pub struct JournalMetrics {
     pub sync_us: AtomicU64,
     /// Blocks written.
     pub blocks: AtomicU64,
-    /// Marks written by the journal itself.
+    /// Sync marks written.
     pub marks: AtomicU64,
-    /// Groups by number of blocks.
+    /// Histogram of blocks per group commit.
     pub groups: [AtomicU64; GROUP_BUCKETS],
-    /// Times a write found no room.
+    /// Times the disk became full.
     pub full: AtomicU64,
-    /// Segments begun.
+    /// Segments created.
     pub segments: AtomicU64,
-    /// Segments begun without a spare being ready: their syncs are slower.
+    /// Segments created without a preallocated spare. Their syncs are slower.
     pub segments_unprepared: AtomicU64,
-    /// Segments begun over a dead one: nothing was written beforehand.
+    /// Segments created by recycling a dead segment's file.
     pub segments_recycled: AtomicU64,
-    /// Segments taken from the log: deleted, or kept to be written over.
+    /// Segments removed from the log, whether deleted or kept for recycling.
     pub segments_deleted: AtomicU64,
 }
 

@@ -6,7 +6,7 @@
 
 use framegate_storage::{Epoch, StoreError};
 
-use crate::bodies::{APART, Bodies};
+use crate::bodies::{BODY_FILE_BIT, Bodies};
 use crate::discarded::Discarded;
 use crate::header::HEADER_BYTES;
 use crate::manifest::io_error;
@@ -25,13 +25,13 @@ pub(crate) fn infer_discarded(
     let mut discarded = Discarded::default();
     add_filler(segments, &mut discarded)?;
     // The repair omitted damaged body files without a trace, so every absent one counts as discarded.
-    let mut gap_start = APART;
+    let mut gap_start = BODY_FILE_BIT;
     for file in bodies.files() {
         discarded.insert(gap_start..file.first.0);
         gap_start = file.first.0.saturating_add(1);
     }
     // Bodies written after the migration have a later epoch in their number.
-    discarded.insert(gap_start..APART | (epoch.0 + 1) << 32);
+    discarded.insert(gap_start..BODY_FILE_BIT | (epoch.0 + 1) << 32);
     Ok(discarded)
 }
 

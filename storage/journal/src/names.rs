@@ -1,4 +1,4 @@
-//! File names of a data directory, made and parsed in one place.
+//! File names in the data directory, and the encoding of positions.
 
 use framegate_storage::{Lsn, Pos};
 
@@ -39,7 +39,7 @@ pub(crate) fn parse_body(name: &str) -> Option<u64> {
     parse(name, "body-", ".log").map(|number| number.0)
 }
 
-/// Left behind by a crash and of no use.
+/// Returns true for temporary and spare files, which are deleted at startup.
 pub(crate) fn is_leftover(name: &str) -> bool {
     name.ends_with(".tmp") || (name.starts_with("spare-") && name.ends_with(".log"))
 }

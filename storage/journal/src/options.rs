@@ -1,57 +1,57 @@
-//! Settings of a journal. Plain data with its bounds; reads no configuration.
+//! Journal configuration.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use framegate_storage::StoreError;
 
-/// Smallest segment a journal accepts. Only tests go that low; a server should not go below 16 MiB.
+/// Minimum segment size, intended for tests. Servers should use at least 16 MiB.
 pub(crate) const SEGMENT_BYTES_MIN: u64 = 4096;
-/// A segment is at most this part of the log, unless it is one of the smallest.
-const SEGMENT_PART: u64 = 32;
+/// A new segment's size is the log size divided by this, within the configured bounds.
+const SEGMENT_DIVISOR: u64 = 32;
 /// Positions hold 32 bits of offset.
 const SEGMENT_BYTES_MAX: u64 = 1 << 31;
 
-/// When a block counts as durable.
+/// Determines when a block is reported as durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SyncMode {
-    /// After the sync of its group, when it asks for one; else after the write.
+    /// After its group is synced, or after the write if no sync was requested.
     Group,
-    /// After the write. A sync follows at most this much later, so a power cut loses up to that.
+    /// After the write. A sync follows within the interval, which bounds the loss on power failure.
     Interval(Duration),
 }
 
-/// How a journal behaves. `Options::new(dir)` gives the defaults.
+/// Journal configuration. [`Options::new`] returns the defaults.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// Data directory; made if missing.
+    /// The data directory. Created if missing.
     pub dir: PathBuf,
-    /// Largest usual segment in bytes (default 64 MiB; 4 KiB to 2 GiB, use 16 MiB and more). Only a block that is larger gets a
-    /// larger one.
+    /// Maximum segment size, from 4 KiB to 2 GiB (default 64 MiB; at least 16 MiB is recommended). A larger
+    /// block gets a segment sized to fit.
     pub segment_bytes: u64,
-    /// Size of the first segment after a start, and the smallest (default 4 MiB). Later ones grow with the log, up to
-    /// `segment_bytes`: the end of the newest one and the one after it are set aside, and that is to be little of the whole.
+    /// Size of the first segment after startup (default 4 MiB). Later segments grow with the log up to
+    /// `segment_bytes`, so that preallocated space stays a small fraction of the total.
     pub first_segment_bytes: u64,
-    /// When a block counts as durable (default `Group`).
+    /// When a block is reported as durable (default `Group`).
     pub sync: SyncMode,
-    /// Blocks in flight before the caller lets its open block grow (default 64).
+    /// Number of in-flight blocks at which the caller should batch instead of appending (default 64).
     pub pipelining: usize,
     /// Largest block in record bytes (default 160 MiB, so that a frame of 128 MiB fits; at most 1 GiB).
     pub block_bytes_max: usize,
-    /// Bodies of this size and more have a file of their own (default 1 MiB).
+    /// Bodies of at least this size are stored in separate files (default 1 MiB).
     pub body_bytes_min: usize,
-    /// Idle time after which the last group is covered by a mark that says it was synced (default
-    /// 200 ms); `None`: only an orderly stop writes one.
+    /// Idle time after which a sync mark records that the last group was synced (default 200 ms). With
+    /// `None`, a mark is written only at shutdown.
     pub idle_mark: Option<Duration>,
-    /// How often a write that found no room is tried again (default 100 ms).
+    /// Retry interval for writes while the disk is full (default 100 ms).
     pub full_retry: Duration,
-    /// Faults of the real files, for tests of the whole binary.
+    /// Faults to inject in tests.
     #[cfg(feature = "faults")]
     pub faults: crate::faults::Faults,
 }
 
 impl Options {
-    /// The defaults, in `dir`.
+    /// Returns the default options for `dir`.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),
@@ -68,26 +68,25 @@ impl Options {
         }
     }
 
-    /// Checks the bounds.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
-        let refused = |detail: String| StoreError::Io { action: "open", path: self.dir.clone(), detail };
+        let invalid = |detail: String| StoreError::Io { action: "open", path: self.dir.clone(), detail };
         if !(SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&self.segment_bytes) {
             let allowed = format!("{SEGMENT_BYTES_MIN} to {SEGMENT_BYTES_MAX}");
-            return Err(refused(format!("segment_bytes is {}, allowed are {allowed}", self.segment_bytes)));
+            return Err(invalid(format!("invalid segment_bytes {}: expected {allowed}", self.segment_bytes)));
         }
         if !(1..=1 << 30).contains(&self.block_bytes_max) {
-            return Err(refused(format!(
-                "block_bytes_max is {}, allowed are 1 to 1 GiB",
+            return Err(invalid(format!(
+                "invalid block_bytes_max {}: expected 1 to 1 GiB",
                 self.block_bytes_max
             )));
         }
         if self.pipelining == 0 {
-            return Err(refused("pipelining is 0, at least 1 block must be in flight".to_owned()));
+            return Err(invalid("invalid pipelining 0: expected at least 1".to_owned()));
         }
         Ok(())
     }
 
-    /// Fault: report a group before it is synced.
+    /// Whether the `confirm_before_sync` fault is injected.
     pub(crate) fn confirms_before_sync(&self) -> bool {
         #[cfg(feature = "faults")]
         return self.faults.confirm_before_sync;
@@ -95,10 +94,10 @@ impl Options {
         false
     }
 
-    /// Size of the next segment when the log takes so many bytes: a power of two, unless it is at a bound.
+    /// Returns the size of the next segment: a power of two, clamped to the configured bounds.
     pub(crate) fn capacity(&self, log_bytes: u64) -> u64 {
         let first = self.first_segment_bytes.clamp(SEGMENT_BYTES_MIN, self.segment_bytes);
-        let part = (log_bytes / SEGMENT_PART).max(1);
-        (1 << part.ilog2()).clamp(first, self.segment_bytes)
+        let target = (log_bytes / SEGMENT_DIVISOR).max(1);
+        (1 << target.ilog2()).clamp(first, self.segment_bytes)
     }
 }

@@ -1,4 +1,4 @@
-//! A block between `append` and the end of its group. Serves its bodies from memory.
+//! A block that was appended but is not yet committed.
 
 use bytes::{Bytes, BytesMut};
 use framegate_storage::{Block, Lsn, Pos};
@@ -7,13 +7,13 @@ use crate::batch::BATCH_BYTES;
 
 pub(crate) struct Pending {
     pub(crate) pos: Pos,
-    /// Number of its segment.
+    /// Segment number.
     pub(crate) segment: u32,
-    /// Offset of its batch in the segment.
+    /// Byte offset in the segment.
     pub(crate) offset: u64,
-    /// Size of its segment, should the block be its first.
+    /// Segment size, used to create the file if this is its first block.
     pub(crate) capacity: u64,
-    /// `count` 0: a mark.
+    /// A block without records is a sync mark.
     pub(crate) block: Block,
 }
 
@@ -22,17 +22,18 @@ impl Pending {
         self.block.count == 0
     }
 
-    /// LSN of its last record; of the one before it for a mark.
+    /// LSN of the last record, or of the preceding record for a sync mark.
     pub(crate) fn last(&self) -> Lsn {
         Lsn(self.block.first.0 + u64::from(self.block.count) - 1)
     }
 
-    /// Position right after it.
+    /// The position after this block.
     pub(crate) fn next(&self) -> Pos {
         Pos(self.pos.0 + BATCH_BYTES + self.block.len() as u64)
     }
 
-    /// `len` record bytes from `offset`; `None` when it has not as many. Copies only across chunks.
+    /// Returns a range of the records, or `None` if it is out of bounds. Copies only if the range spans
+    /// chunks.
     pub(crate) fn body(&self, offset: usize, len: usize) -> Option<Bytes> {
         let total = self.block.len();
         let end = offset.checked_add(len).filter(|end| *end <= total)?;

@@ -1,4 +1,4 @@
-//! Sequential reading: blocks in log order from a position on. Never looks at what is not yet written.
+//! Sequential reads of written blocks.
 
 use std::sync::Arc;
 
@@ -15,11 +15,12 @@ use crate::scan::{Scan, Step};
 use crate::segments::{Segment, corrupt, lock};
 use crate::shared::Shared;
 
-/// Bounds of one read from a file.
+/// Bounds on the size of one file read.
 const STEP_BYTES_MIN: usize = 4 << 10;
 const STEP_BYTES_MAX: usize = 1 << 20;
 
-/// Blocks from `from` on until `bytes_max` record bytes are passed; at least one if there is one.
+/// Reads blocks starting at `from` until `bytes_max` is reached. Returns at least one unless the log has
+/// ended.
 pub(crate) fn read(shared: &Shared, from: Pos, bytes_max: usize) -> Result<Vec<StoredBlock>, StoreError> {
     let segments = &shared.segments;
     let trimmed = segments.trimmed();
@@ -33,10 +34,10 @@ pub(crate) fn read(shared: &Shared, from: Pos, bytes_max: usize) -> Result<Vec<S
         if from.0 != 0 && from != trimmed {
             return Err(StoreError::NotFound { pos: from });
         }
-        tracing::trace!(segment = first.number, "the log begins here");
+        tracing::trace!(segment = first.number, "reading from the oldest segment");
         offset = HEADER_BYTES;
     }
-    let mut out = Collected { blocks: Vec::new(), bytes: 0, bytes_max };
+    let mut out = ReadBuffer { blocks: Vec::new(), bytes: 0, bytes_max };
     while let Some(segment) = next {
         next = segments.at_or_after(segment.number + 1);
         if read_segment(shared, &segment, offset, next.is_none(), &mut out)? {
@@ -47,19 +48,19 @@ pub(crate) fn read(shared: &Shared, from: Pos, bytes_max: usize) -> Result<Vec<S
     Ok(out.blocks)
 }
 
-struct Collected {
+struct ReadBuffer {
     blocks: Vec<StoredBlock>,
     bytes: usize,
     bytes_max: usize,
 }
 
-/// Reads from one segment; true when enough was read.
+/// Reads from one segment. Returns true if the caller should stop.
 fn read_segment(
     shared: &Shared,
     segment: &Segment,
     offset: u64,
     newest: bool,
-    out: &mut Collected,
+    out: &mut ReadBuffer,
 ) -> Result<bool, StoreError> {
     let file = shared.segments.file(segment)?;
     let step_bytes = out.bytes_max.saturating_sub(out.bytes).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
@@ -68,35 +69,35 @@ fn read_segment(
     loop {
         match scan.step().map_err(|error| io_error("read", &segment.path, &error))? {
             Step::Batch(header, _) if header.is_mark() => {}
-            Step::Batch(header, at) => {
+            Step::Batch(header, batch_offset) => {
                 let records = Bytes::copy_from_slice(scan.body());
                 out.bytes += records.len();
-                out.blocks.push(stored(&header, pack(segment.number, at), records));
+                out.blocks.push(to_stored_block(&header, pack(segment.number, batch_offset), records));
                 if out.bytes >= out.bytes_max {
                     return Ok(true);
                 }
             }
-            Step::End(at) if at == readable => return Ok(false),
-            Step::End(at) => {
-                shared.segments.check_named(segment, pack(segment.number, at))?;
+            Step::End(batch_offset) if batch_offset == readable => return Ok(false),
+            Step::End(batch_offset) => {
+                shared.segments.check_exists(segment, pack(segment.number, batch_offset))?;
                 return Ok(false);
             }
-            Step::Bad(at, detail) => {
-                shared.segments.check_named(segment, pack(segment.number, at))?;
+            Step::Invalid(batch_offset, detail) => {
+                shared.segments.check_exists(segment, pack(segment.number, batch_offset))?;
                 if newest && segment.end().is_none() {
-                    // Not recovered yet: whether this is a torn tail is for `claim` to say.
+                    // Recovery has not run yet; `claim` decides whether this is a torn tail.
                     return Ok(true);
                 }
-                if at == offset && offset != HEADER_BYTES {
-                    return Err(StoreError::NotFound { pos: pack(segment.number, at) });
+                if batch_offset == offset && offset != HEADER_BYTES {
+                    return Err(StoreError::NotFound { pos: pack(segment.number, batch_offset) });
                 }
-                return Err(corrupt(&segment.path, at, detail));
+                return Err(corrupt(&segment.path, batch_offset, detail));
             }
         }
     }
 }
 
-fn stored(header: &BatchHeader, pos: Pos, records: Bytes) -> StoredBlock {
+fn to_stored_block(header: &BatchHeader, pos: Pos, records: Bytes) -> StoredBlock {
     StoredBlock {
         pos,
         epoch: header.epoch,
@@ -108,7 +109,7 @@ fn stored(header: &BatchHeader, pos: Pos, records: Bytes) -> StoredBlock {
     }
 }
 
-/// Position right after the block at `pos`.
+/// Returns the position after the block at `pos`.
 pub(crate) fn next_pos(shared: &Shared, pos: Pos) -> Result<Pos, StoreError> {
     if let Some(pending) = lock(&shared.state).find(pos) {
         return Ok(pending.next());
@@ -117,11 +118,11 @@ pub(crate) fn next_pos(shared: &Shared, pos: Pos) -> Result<Pos, StoreError> {
     Ok(Pos(pos.0 + header.stored_bytes()))
 }
 
-/// A block on disk: its segment, an open file of it, and its header.
-pub(crate) type Found = (Arc<Segment>, Arc<dyn FileHandle>, BatchHeader);
+/// A written block's segment, open file and header.
+pub(crate) type LocatedBlock = (Arc<Segment>, Arc<dyn FileHandle>, BatchHeader);
 
-/// A written block's header, with its segment and an open file; `NotFound` when no block starts at `pos`.
-pub(crate) fn header_at(shared: &Shared, pos: Pos) -> Result<Found, StoreError> {
+/// Reads a written block's header. Returns `NotFound` if no block starts at `pos`.
+pub(crate) fn header_at(shared: &Shared, pos: Pos) -> Result<LocatedBlock, StoreError> {
     let missing = StoreError::NotFound { pos };
     let (number, offset) = unpack(pos);
     if pos < shared.segments.trimmed() || offset < HEADER_BYTES {
@@ -132,7 +133,7 @@ pub(crate) fn header_at(shared: &Shared, pos: Pos) -> Result<Found, StoreError> 
     if offset + BATCH_BYTES > readable {
         return Err(missing);
     }
-    let file = shared.segments.file(&segment).map_err(|error| at(error, pos))?;
+    let file = shared.segments.file(&segment).map_err(|error| with_pos(error, pos))?;
     let mut bytes = [0; BATCH_BYTES as usize];
     read_full(&*file, offset, &mut bytes).map_err(|error| io_error("read", &segment.path, &error))?;
     JournalMetrics::add(&shared.metrics.bytes_read, BATCH_BYTES);
@@ -144,8 +145,8 @@ pub(crate) fn header_at(shared: &Shared, pos: Pos) -> Result<Found, StoreError> 
     }
 }
 
-/// The same error; a deleted file is a missing position.
-fn at(error: StoreError, pos: Pos) -> StoreError {
+/// Replaces the position in a `NotFound` error.
+fn with_pos(error: StoreError, pos: Pos) -> StoreError {
     match error {
         StoreError::NotFound { .. } => StoreError::NotFound { pos },
         other => other,

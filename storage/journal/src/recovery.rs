@@ -1,10 +1,9 @@
-//! Finds the end of the log after a start: the torn tail is cut, everything else that is bad is refused.
+//! Crash recovery: finds the end of the log, truncates a torn tail and reports any other damage.
 //!
-//! The scan starts where the older intact snapshot would be replayed from. Only the newest segment can have
-//! a torn tail: a segment is begun after the one before it was synced, so damage in an earlier one is
-//! corruption. In the newest, a bad batch at LSN b is corruption if a batch behind it, the manifest or a snapshot says
-//! that b had been durable; else it is the unsynced tail. Nothing is ever appended behind a cut: the owner
-//! begins a new segment.
+//! The scan starts at the older snapshot's replay position. Only the newest segment can have a torn tail,
+//! because a segment is synced before its successor is created. An invalid batch there is corruption if a
+//! later batch, the manifest or a snapshot shows that it was durable. A truncated segment is never appended
+//! to, since each claim starts a new one.
 
 use std::sync::Arc;
 
@@ -15,17 +14,17 @@ use crate::header::HEADER_BYTES;
 use crate::integrity::{check_listed, missing_segment};
 use crate::manifest::{Manifest, io_error};
 use crate::names;
-use crate::proof::search;
-use crate::scan::{CUT_OFF, Scan, Step};
+use crate::scan::{Scan, Step, TRUNCATED};
 use crate::segments::{Segment, Segments, corrupt};
 use crate::shared::Shared;
+use crate::torn_tail::search;
 
-const STEP_BYTES: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 
-/// What the snapshots say about the log.
+/// Bounds on the log, derived from the snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Known {
-    /// Where the scan starts, and the LSN that stands there.
+pub(crate) struct SnapshotBounds {
+    /// The position at which the scan starts, and the LSN expected there.
     pub(crate) start: Option<(Pos, Lsn)>,
     /// Records up to this one were durable, because a snapshot covers them.
     pub(crate) durable: Lsn,
@@ -35,7 +34,7 @@ pub(crate) struct Known {
 pub(crate) struct Recovered {
     /// LSN after the last record.
     pub(crate) next: Lsn,
-    /// Whether nothing was cut and the last block, if the scan saw one, has the clean-shutdown flag.
+    /// True if there is no torn tail and the last scanned block, if any, has the clean-shutdown flag.
     pub(crate) clean: bool,
     newest: Option<Arc<Segment>>,
     /// Whether unsynced bytes follow the last intact batch.
@@ -53,7 +52,7 @@ impl Recovered {
         let Some(segment) = &self.newest else { return Ok(()) };
         let end = segment.readable();
         if self.torn {
-            tracing::warn!(file = %segment.path.display(), offset = end, lsn = self.next.0, "cut an unsynced tail");
+            tracing::warn!(file = %segment.path.display(), offset = end, lsn = self.next.0, "truncating unsynced tail");
         }
         let trim = || {
             let file = shared.files.open(&segment.path, true)?;
@@ -62,7 +61,7 @@ impl Recovered {
             }
             file.sync()
         };
-        trim().map_err(|error| io_error("cut and sync", &segment.path, &error))?;
+        trim().map_err(|error| io_error("truncate and sync", &segment.path, &error))?;
         segment.size.store(end, std::sync::atomic::Ordering::Release);
         Ok(())
     }
@@ -84,66 +83,75 @@ impl Recovered {
 pub(crate) fn scan(shared: &Shared, manifest: &Manifest) -> Result<Recovered, StoreError> {
     let Shared { options, segments, .. } = shared;
     check_listed(shared, manifest)?;
-    let known = shared.snapshots.known();
-    if let Some((number, offset)) = known.start.map(|(pos, _)| names::unpack(pos))
+    let bounds = shared.snapshots.bounds();
+    if let Some((number, offset)) = bounds.start.map(|(pos, _)| names::unpack(pos))
         && offset > HEADER_BYTES
         && segments.get(number).is_none()
     {
         return Err(missing_segment(shared, manifest, number));
     }
-    let mut walk = Walk { next: Lsn(1), clean: true };
+    let mut cursor = LogCursor { next: Lsn(1), clean: true };
     let mut torn = false;
     let all = segments.all();
-    let (skip, mut offset) = start(&all, known, &mut walk)?;
+    let (skip, mut offset) = start(&all, bounds, &mut cursor)?;
     let tail = &all[skip..];
     for (index, segment) in tail.iter().enumerate() {
-        if offset == HEADER_BYTES && segment.base != walk.next {
+        if offset == HEADER_BYTES && segment.base != cursor.next {
             let cause = match segments.get(segment.number - 1) {
                 Some(previous) => format!("{} is truncated", names::segment(previous.base)),
-                None => format!("{} is missing", names::segment(walk.next)),
+                None => format!("{} is missing", names::segment(cursor.next)),
             };
-            let detail = format!("it begins with LSN {}, expected {}: {cause}", segment.base, walk.next);
+            let detail =
+                format!("the segment starts at LSN {}, expected {}: {cause}", segment.base, cursor.next);
             return Err(corrupt(&segment.path, 24, detail));
         }
         let newest = index + 1 == tail.len();
-        let mut seen = walk.segment(segments, segment, offset)?;
-        if seen.end <= offset && offset != HEADER_BYTES {
-            // The block to replay from was lost, perhaps with a mark before it: look for the end of the data
-            // from the beginning. The records below the snapshot must be there.
-            walk = Walk { next: segment.base, clean: true };
+        let mut scanned = cursor.scan_segment(segments, segment, offset)?;
+        if scanned.end <= offset && offset != HEADER_BYTES {
+            // The block at the replay position was lost, possibly with a preceding sync mark. Rescan the
+            // segment to verify that the records covered by the snapshot exist.
+            cursor = LogCursor { next: segment.base, clean: true };
             offset = HEADER_BYTES;
-            seen = walk.segment(segments, segment, offset)?;
+            scanned = cursor.scan_segment(segments, segment, offset)?;
         }
-        let Seen { end, blocks, bad } = seen;
-        if let Some(detail) = bad
+        let SegmentScan { end, blocks, damage } = scanned;
+        if let Some(detail) = damage
             && !newest
         {
-            return Err(corrupt(&segment.path, end, lost(detail, walk.next, "a later segment exists")));
+            return Err(corrupt(
+                &segment.path,
+                end,
+                describe_loss(detail, cursor.next, "a later segment exists"),
+            ));
         }
         // Blocks below the start of the scan are not counted.
         segment.set_written(end, if offset == HEADER_BYTES { blocks } else { u32::MAX });
         if newest {
-            torn = check_tail(shared, manifest, segment, &walk, bad)?;
-            walk.clean &= !torn && segment.blocks() != Some(0);
+            torn = check_tail(shared, manifest, segment, &cursor, damage)?;
+            cursor.clean &= !torn && segment.blocks() != Some(0);
         }
         offset = HEADER_BYTES;
     }
-    if known.durable >= walk.next {
+    if bounds.durable >= cursor.next {
         let detail =
-            format!("the log ends before LSN {}, a snapshot covers up to {}", walk.next, known.durable);
+            format!("the log ends before LSN {}, a snapshot covers up to {}", cursor.next, bounds.durable);
         return Err(corrupt(&options.dir, 0, detail));
     }
-    Ok(Recovered { next: walk.next, clean: walk.clean, newest: tail.last().cloned(), torn })
+    Ok(Recovered { next: cursor.next, clean: cursor.clean, newest: tail.last().cloned(), torn })
 }
 
 /// Index of the first segment to scan and the offset in it.
-fn start(all: &[Arc<Segment>], known: Known, walk: &mut Walk) -> Result<(usize, u64), StoreError> {
-    let Some((pos, lsn)) = known.start else {
-        walk.next = all.first().map_or(Lsn(1), |segment| segment.base);
+fn start(
+    all: &[Arc<Segment>],
+    bounds: SnapshotBounds,
+    cursor: &mut LogCursor,
+) -> Result<(usize, u64), StoreError> {
+    let Some((pos, lsn)) = bounds.start else {
+        cursor.next = all.first().map_or(Lsn(1), |segment| segment.base);
         return Ok((0, HEADER_BYTES));
     };
     let (number, offset) = names::unpack(pos);
-    walk.next = lsn;
+    cursor.next = lsn;
     let skip = all.partition_point(|segment| segment.number < number);
     match all.get(skip) {
         Some(segment) if segment.number == number => Ok((skip, offset.max(HEADER_BYTES))),
@@ -151,59 +159,67 @@ fn start(all: &[Arc<Segment>], known: Known, walk: &mut Walk) -> Result<(usize, 
     }
 }
 
-struct Walk {
+struct LogCursor {
     next: Lsn,
     clean: bool,
 }
 
-/// What a walk through one segment came to.
-struct Seen {
-    /// Byte after the last good batch.
+/// The result of scanning one segment.
+struct SegmentScan {
+    /// Offset after the last valid batch.
     end: u64,
     blocks: u32,
-    /// What is wrong at `end`, if anything is.
-    bad: Option<&'static str>,
+    /// Describes the invalid batch at `end`, if there is one.
+    damage: Option<&'static str>,
 }
 
-impl Walk {
-    /// Goes through one segment.
-    fn segment(&mut self, segments: &Segments, segment: &Segment, offset: u64) -> Result<Seen, StoreError> {
-        let failed = |error| io_error("read", &segment.path, &error);
+impl LogCursor {
+    fn scan_segment(
+        &mut self,
+        segments: &Segments,
+        segment: &Segment,
+        offset: u64,
+    ) -> Result<SegmentScan, StoreError> {
+        let read_error = |error| io_error("read", &segment.path, &error);
         let file = segments.file(segment)?;
-        let limit = file.size().map_err(failed)?;
-        let mut scan = Scan::new(&*file, segment.seed, offset, limit, STEP_BYTES);
+        let limit = file.size().map_err(read_error)?;
+        let mut scan = Scan::new(&*file, segment.seed, offset, limit, READ_BYTES);
         let mut blocks = 0;
         loop {
-            match scan.step().map_err(failed)? {
-                Step::Batch(header, at) => {
-                    understood(&header, segment, at)?;
-                    if let Some(detail) = self.misplaced(&header, segment) {
-                        return Ok(Seen { end: at, blocks, bad: Some(detail) });
+            match scan.step().map_err(read_error)? {
+                Step::Batch(header, batch_offset) => {
+                    check_supported(&header, segment, batch_offset)?;
+                    if let Some(detail) = self.sequence_error(&header, segment) {
+                        return Ok(SegmentScan { end: batch_offset, blocks, damage: Some(detail) });
                     }
                     if !header.is_mark() {
                         blocks += 1;
                         self.clean = header.block_flags().clean_shutdown;
                     }
-                    self.next = header.next().expect("misplaced refuses an overflow");
+                    self.next = header.next().expect("sequence_error rejects overflow");
                 }
-                Step::End(at) => return Ok(Seen { end: at, blocks, bad: None }),
-                Step::Bad(at, detail) => return Ok(Seen { end: at, blocks, bad: Some(detail) }),
+                Step::End(batch_offset) => {
+                    return Ok(SegmentScan { end: batch_offset, blocks, damage: None });
+                }
+                Step::Invalid(batch_offset, detail) => {
+                    return Ok(SegmentScan { end: batch_offset, blocks, damage: Some(detail) });
+                }
             }
         }
     }
 
-    fn misplaced(&self, header: &BatchHeader, segment: &Segment) -> Option<&'static str> {
+    fn sequence_error(&self, header: &BatchHeader, segment: &Segment) -> Option<&'static str> {
         if header.base != self.next || header.next().is_none() {
-            return Some("the batch does not continue the LSNs");
+            return Some("the batch has an unexpected LSN");
         }
         if header.epoch != segment.epoch {
-            return Some("the batch is of another epoch than its segment");
+            return Some("the batch epoch differs from the segment epoch");
         }
         (header.is_mark() != (header.count == 0)).then_some("the batch has no records")
     }
 }
 
-fn understood(header: &BatchHeader, segment: &Segment, at: u64) -> Result<(), StoreError> {
+fn check_supported(header: &BatchHeader, segment: &Segment, batch_offset: u64) -> Result<(), StoreError> {
     if let Some(found) = header.newer_version() {
         return Err(StoreError::Version {
             path: segment.path.clone(),
@@ -213,7 +229,7 @@ fn understood(header: &BatchHeader, segment: &Segment, at: u64) -> Result<(), St
     }
     match header.unknown_flags() {
         0 => Ok(()),
-        flags => Err(corrupt(&segment.path, at, format!("this version does not know the flags {flags:#x}"))),
+        flags => Err(corrupt(&segment.path, batch_offset, format!("unsupported batch flags {flags:#x}"))),
     }
 }
 
@@ -222,39 +238,44 @@ fn check_tail(
     shared: &Shared,
     manifest: &Manifest,
     segment: &Segment,
-    walk: &Walk,
-    bad: Option<&'static str>,
+    cursor: &LogCursor,
+    damage: Option<&'static str>,
 ) -> Result<bool, StoreError> {
     let end = segment.readable();
-    let failed = |error| io_error("read", &segment.path, &error);
+    let read_error = |error| io_error("read", &segment.path, &error);
     let file = shared.segments.file(segment)?;
-    let len = file.size().map_err(failed)?;
-    let remains = search(&*file, segment.seed, end, len).map_err(failed)?;
+    let len = file.size().map_err(read_error)?;
+    let tail = search(&*file, segment.seed, end, len).map_err(read_error)?;
     if shared.read_only
-        && let Step::Batch(header, _) = Scan::new(&*file, segment.seed, end, len, 0).step().map_err(failed)?
-        && walk.misplaced(&header, segment).is_none()
+        && let Step::Batch(header, _) =
+            Scan::new(&*file, segment.seed, end, len, 0).step().map_err(read_error)?
+        && cursor.sequence_error(&header, segment).is_none()
     {
         // A running broker has appended since the scan.
         return Ok(false);
     }
-    let covered = shared.snapshots.known().durable;
-    let lacks_stop = !walk.clean || segment.blocks() == Some(0);
-    let proof = if remains.synced >= walk.next {
-        format!("a later batch says that LSN {} was synced", remains.synced)
-    } else if covered >= walk.next {
+    let covered = shared.snapshots.bounds().durable;
+    let lacks_stop = !cursor.clean || segment.blocks() == Some(0);
+    let evidence = if tail.synced >= cursor.next {
+        format!("a later batch records that LSN {} was synced", tail.synced)
+    } else if covered >= cursor.next {
         format!("a snapshot covers LSN {covered}")
     } else if end < manifest.durable_bytes(segment.number) || (manifest.clean && lacks_stop) {
         "the manifest records a longer log".to_owned()
-    } else if bad == Some(CUT_OFF) || (remains.garbage && len < end + BATCH_BYTES) {
+    } else if damage == Some(TRUNCATED) || (tail.has_data && len < end + BATCH_BYTES) {
         // Segments get their full size before the first write, so a crash cannot shorten one.
         let detail = "the file is truncated inside a batch; durable records may be lost";
         return Err(corrupt(&segment.path, end, detail));
     } else {
-        return Ok(remains.garbage);
+        return Ok(tail.has_data);
     };
-    Err(corrupt(&segment.path, end, lost(bad.unwrap_or("the data ends early"), walk.next, &proof)))
+    Err(corrupt(
+        &segment.path,
+        end,
+        describe_loss(damage.unwrap_or("the data ends early"), cursor.next, &evidence),
+    ))
 }
 
-fn lost(detail: &str, lsn: Lsn, proof: &str) -> String {
-    format!("{detail}; LSN {lsn} had been durable ({proof}), records from there on are lost")
+fn describe_loss(detail: &str, lsn: Lsn, evidence: &str) -> String {
+    format!("{detail}; LSN {lsn} had been durable ({evidence}), records from there on are lost")
 }

@@ -1,6 +1,7 @@
-//! Copies the valid remainder of a damaged journal into a new directory. Positions and LSNs stay what they were, so that
-//! everything outside the damage is found again: a damaged range is replaced by one batch of the same length and the same
-//! number of records, whose content the caller provides. The damaged directory is only read.
+//! Offline repair: copies the intact parts of a journal into a new directory, leaving the source unchanged.
+//!
+//! Each damaged range is replaced by filler with the same length and record count. This preserves positions
+//! and LSNs, so references to intact data stay valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::IoSlice;
@@ -9,65 +10,66 @@ use std::sync::Arc;
 
 use framegate_storage::{Epoch, Generation, Lsn, Pos, StoreError};
 
-use crate::batch::{BATCH_BYTES, BatchHeader, MARK, plausible};
+use crate::batch::{BATCH_BYTES, BatchHeader, MARK, may_be_header};
 use crate::bodies;
 use crate::discarded::Discarded;
 use crate::files::{DiskFiles, FileHandle, Files, read_full, write_all};
 use crate::header::{HEADER_BYTES, SegmentHeader, seed};
 use crate::manifest::{Manifest, io_error};
 use crate::names;
-use crate::proof::search;
 use crate::scan::{Scan, Step};
 use crate::segments::corrupt;
 use crate::snapshot_file::Parts;
+use crate::torn_tail::search;
 
-const STEP_BYTES: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 
-/// Gives so many records of so many bytes altogether that say that something is lost; `None` when none fit exactly.
+/// Builds placeholder records, given their count and total length. Returns `None` if no encoding fits
+/// exactly.
 pub type Filler<'f> = &'f dyn Fn(u32, usize) -> Option<Vec<u8>>;
 
-/// A range of the log that could not be kept.
+/// A range of the log that could not be recovered.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LostRange {
     /// File in the damaged directory.
     pub file: PathBuf,
-    /// First byte that is lost.
+    /// Start offset, inclusive.
     pub from: u64,
-    /// Byte after the last one that is lost.
+    /// End offset, exclusive.
     pub to: u64,
-    /// First record that is lost.
+    /// LSN of the first lost record.
     pub first: Lsn,
-    /// Records that are lost; 0: only what says that others were synced, or a body.
+    /// Number of lost records. Zero if only sync marks or a body file were lost.
     pub records: u64,
-    /// It is the large body of a message whose record is there: that one is taken out when it is read.
+    /// Whether this is a body file. Its message is removed when a consumer reaches it.
     pub is_body: bool,
 }
 
-/// What a repair did.
+/// The result of a repair.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Repaired {
-    /// What is lost, in log order.
+    /// The lost ranges, in log order.
     pub lost: Vec<LostRange>,
-    /// Segments of the new directory.
+    /// Number of segments in the new directory.
     pub segments: u64,
-    /// Snapshots that were kept.
+    /// Number of snapshots copied.
     pub snapshots: u64,
     /// Snapshots that were damaged.
     pub snapshots_lost: Vec<PathBuf>,
 }
 
-/// Copies what is valid in `from` to `to`, which must be empty or missing. Blocks.
+/// Copies the intact data in `from` to `to`, which must be empty or missing. Blocks the calling thread.
 ///
 /// # Errors
-/// `InUse` while a process has `from`, `Io` for everything the system refuses, `Corrupt` when a range cannot be replaced.
+/// `InUse` if `from` is locked, `Io` for system errors, and `Corrupt` if a damaged range cannot be replaced.
 pub fn repair(from: &Path, to: &Path, filler: Filler<'_>) -> Result<Repaired, StoreError> {
     repair_with(&DiskFiles, from, to, filler)
 }
 
-/// As `repair`, on another file layer.
+/// Repairs a journal on a custom file system.
 ///
 /// # Errors
-/// As `repair`.
+/// See [`repair`].
 pub fn repair_with(
     files: &dyn Files,
     from: &Path,
@@ -82,13 +84,13 @@ pub fn repair_with(
     let lock_path = from.join(names::LOCK);
     let guard = files.lock(&lock_path).map_err(|error| io_error("lock", &lock_path, &error))?;
     let _guard = guard.ok_or(StoreError::InUse { path: from.to_owned() })?;
-    files.create_dir(to).map_err(|error| io_error("make", to, &error))?;
+    files.create_dir(to).map_err(|error| io_error("create", to, &error))?;
     if !files.list(to).map_err(|error| io_error("list", to, &error))?.is_empty() {
         let detail = "the directory is not empty; name a new one".to_owned();
         return Err(StoreError::Io { action: "repair into", path: to.to_owned(), detail });
     }
     let manifest = unless_corrupt(Manifest::load(files, from))?;
-    let mut job = Job {
+    let mut repairer = Repairer {
         files,
         from,
         to,
@@ -96,21 +98,21 @@ pub fn repair_with(
         manifest: manifest.as_ref(),
         replay_points: BTreeMap::new(),
         discarded: unless_corrupt(Discarded::load(files, from))?,
-        done: Repaired::default(),
+        report: Repaired::default(),
         newest_epoch: manifest.as_ref().map_or(Epoch(0), |manifest| manifest.epoch),
     };
     // Snapshots hold the generation too, in case the manifest is lost.
-    let of_snapshots = job.snapshots(&listed)?;
-    job.segments(&listed)?;
-    job.bodies(&listed)?;
-    job.discarded.store(files, to)?;
-    let generation = match job.manifest.map(|manifest| manifest.generation).or(of_snapshots) {
+    let snapshot_generation = repairer.copy_snapshots(&listed)?;
+    repairer.copy_segments(&listed)?;
+    repairer.copy_bodies(&listed)?;
+    repairer.discarded.store(files, to)?;
+    let generation = match repairer.manifest.map(|manifest| manifest.generation).or(snapshot_generation) {
         Some(generation) => generation,
-        None => Generation(files.random().map_err(|error| io_error("name", to, &error))?),
+        None => Generation(files.random().map_err(|error| io_error("generate an id for", to, &error))?),
     };
-    Manifest::new(generation, job.newest_epoch, false).store(files, to)?;
-    job.done.lost.sort_by_key(|lost| (lost.is_body, lost.first));
-    Ok(job.done)
+    Manifest::new(generation, repairer.newest_epoch, false).store(files, to)?;
+    repairer.report.lost.sort_by_key(|lost| (lost.is_body, lost.first));
+    Ok(repairer.report)
 }
 
 /// Treats a damaged file as absent.
@@ -121,7 +123,7 @@ fn unless_corrupt<T: Default>(loaded: Result<T, StoreError>) -> Result<T, StoreE
     }
 }
 
-struct Job<'j> {
+struct Repairer<'j> {
     files: &'j dyn Files,
     from: &'j Path,
     to: &'j Path,
@@ -130,11 +132,11 @@ struct Job<'j> {
     /// Where replay starts after each intact snapshot, and the LSN that it expects there.
     replay_points: BTreeMap<Pos, Lsn>,
     discarded: Discarded,
-    done: Repaired,
+    report: Repaired,
     newest_epoch: Epoch,
 }
 
-/// A segment on its way.
+/// A segment being written to the new directory.
 struct Target {
     number: u32,
     path: PathBuf,
@@ -143,9 +145,9 @@ struct Target {
     epoch: Epoch,
 }
 
-impl Job<'_> {
-    /// Copies the snapshots that are intact; gives the store's name.
-    fn snapshots(&mut self, listed: &[String]) -> Result<Option<Generation>, StoreError> {
+impl Repairer<'_> {
+    /// Copies the intact snapshots and returns their generation.
+    fn copy_snapshots(&mut self, listed: &[String]) -> Result<Option<Generation>, StoreError> {
         let mut generation = None;
         for name in listed.iter().filter(|name| names::parse_snapshot(name).is_some()) {
             let path = self.from.join(name);
@@ -154,14 +156,14 @@ impl Job<'_> {
                 Ok(parts.header)
             });
             match checked {
-                Ok(found) => {
-                    generation = Some(found.generation);
-                    self.newest_epoch = self.newest_epoch.max(found.epoch);
-                    self.replay_points.insert(found.replay_from, found.upto);
+                Ok(header) => {
+                    generation = Some(header.generation);
+                    self.newest_epoch = self.newest_epoch.max(header.epoch);
+                    self.replay_points.insert(header.replay_from, header.upto);
                     self.copy(&path, &self.to.join(name), u64::MAX)?;
-                    self.done.snapshots += 1;
+                    self.report.snapshots += 1;
                 }
-                Err(StoreError::Corrupt { .. }) => self.done.snapshots_lost.push(path),
+                Err(StoreError::Corrupt { .. }) => self.report.snapshots_lost.push(path),
                 Err(error) => return Err(error),
             }
         }
@@ -173,16 +175,16 @@ impl Job<'_> {
         let copied = || {
             let source = self.files.open(from, false)?;
             let target = self.files.create(to)?;
-            let mut buffer = vec![0; STEP_BYTES];
-            let mut at = 0;
-            while at < limit {
-                let want = STEP_BYTES.min((limit - at) as usize);
-                let read = read_full(&*source, at, &mut buffer[..want])?;
+            let mut buffer = vec![0; READ_BYTES];
+            let mut offset = 0;
+            while offset < limit {
+                let len = READ_BYTES.min((limit - offset) as usize);
+                let read = read_full(&*source, offset, &mut buffer[..len])?;
                 if read == 0 {
                     break;
                 }
-                write_all(&*target, at, &mut [IoSlice::new(&buffer[..read])])?;
-                at += read as u64;
+                write_all(&*target, offset, &mut [IoSlice::new(&buffer[..read])])?;
+                offset += read as u64;
             }
             target.sync()?;
             Ok(target)
@@ -190,10 +192,10 @@ impl Job<'_> {
         copied().map_err(|error: std::io::Error| io_error("copy", from, &error))
     }
 
-    /// Copies the bodies that have a file of their own. A damaged one is left out: its message is taken out when it is read.
-    fn bodies(&mut self, listed: &[String]) -> Result<(), StoreError> {
+    /// Copies the intact body files and marks all others as discarded.
+    fn copy_bodies(&mut self, listed: &[String]) -> Result<(), StoreError> {
         let numbers: BTreeSet<u64> = listed.iter().filter_map(|name| names::parse_body(name)).collect();
-        let mut gap_start = bodies::APART;
+        let mut gap_start = bodies::BODY_FILE_BIT;
         for number in numbers {
             let name = names::body(number);
             let path = self.from.join(&name);
@@ -201,19 +203,19 @@ impl Job<'_> {
             let bytes = bytes.map_err(|error| io_error("read", &path, &error))?;
             if let Err((from, _)) = bodies::check(&bytes) {
                 let (to, first) = (bytes.len() as u64, Lsn(0));
-                self.done.lost.push(LostRange { file: path, from, to, first, records: 0, is_body: true });
+                self.report.lost.push(LostRange { file: path, from, to, first, records: 0, is_body: true });
             } else {
                 self.copy(&path, &self.to.join(name), u64::MAX)?;
-                self.discarded.insert(gap_start..bodies::APART | number);
-                gap_start = (bodies::APART | number).saturating_add(1);
+                self.discarded.insert(gap_start..bodies::BODY_FILE_BIT | number);
+                gap_start = (bodies::BODY_FILE_BIT | number).saturating_add(1);
             }
         }
         // Bodies written after the repair have a later epoch in their number.
-        self.discarded.insert(gap_start..bodies::APART | (self.newest_epoch.0 + 1) << 32);
+        self.discarded.insert(gap_start..bodies::BODY_FILE_BIT | (self.newest_epoch.0 + 1) << 32);
         self.files.sync_dir(self.to).map_err(|error| io_error("sync", self.to, &error))
     }
 
-    fn segments(&mut self, listed: &[String]) -> Result<(), StoreError> {
+    fn copy_segments(&mut self, listed: &[String]) -> Result<(), StoreError> {
         let headers = self.headers(listed)?;
         let mut bases: BTreeMap<u32, Lsn> =
             headers.iter().map(|(number, header)| (*number, header.base)).collect();
@@ -231,11 +233,11 @@ impl Job<'_> {
         for (&number, &base) in &bases {
             let successor = bases.range(number..).nth(1).map(|(number, base)| (*number, *base));
             let (target, end, next) = match headers.get(&number) {
-                Some(header) => self.segment(header)?,
+                Some(header) => self.copy_segment(header)?,
                 None => (self.empty_segment(number, base)?, HEADER_BYTES, base),
             };
-            self.tail(&target, end, next, successor)?;
-            self.done.segments += 1;
+            self.finish_segment(&target, end, next, successor)?;
+            self.report.segments += 1;
             // An empty last segment is removed at the next start, and its number is used again.
             let is_empty = target.file.size().is_ok_and(|size| size == HEADER_BYTES);
             if !is_empty {
@@ -266,7 +268,7 @@ impl Job<'_> {
         for (&first, &to) in sizes.iter().filter(|(base, _)| !intact.contains(*base)) {
             let records = sizes.range(first..).nth(1).map_or(0, |(next, _)| next.0 - first.0);
             let file = self.from.join(names::segment(first));
-            self.done.lost.push(LostRange { file, from: 0, to, first, records, is_body: false });
+            self.report.lost.push(LostRange { file, from: 0, to, first, records, is_body: false });
         }
         Ok(headers)
     }
@@ -279,11 +281,11 @@ impl Job<'_> {
     }
 
     /// Copies a segment and replaces damage inside it. Returns the offset and LSN after its last intact batch.
-    fn segment(&mut self, header: &SegmentHeader) -> Result<(Target, u64, Lsn), StoreError> {
+    fn copy_segment(&mut self, header: &SegmentHeader) -> Result<(Target, u64, Lsn), StoreError> {
         let path = &self.from.join(names::segment(header.base));
-        let failed = |error: std::io::Error| io_error("read", path, &error);
-        let source = self.files.open(path, false).map_err(failed)?;
-        let limit = source.size().map_err(failed)?;
+        let to_error = |error: std::io::Error| io_error("read", path, &error);
+        let source = self.files.open(path, false).map_err(to_error)?;
+        let limit = source.size().map_err(to_error)?;
         let file = self.copy(path, &self.to.join(names::segment(header.base)), limit)?;
         let target = Target {
             number: header.number as u32,
@@ -292,12 +294,12 @@ impl Job<'_> {
             seed: seed(header.salt),
             epoch: header.epoch,
         };
-        let (mut at, mut next) = (HEADER_BYTES, header.base);
+        let (mut offset, mut next) = (HEADER_BYTES, header.base);
         loop {
-            // good batches
-            let mut scan = Scan::new(&*source, target.seed, at, limit, STEP_BYTES);
-            at = loop {
-                match scan.step().map_err(failed)? {
+            // Skip over intact batches.
+            let mut scan = Scan::new(&*source, target.seed, offset, limit, READ_BYTES);
+            offset = loop {
+                match scan.step().map_err(to_error)? {
                     Step::Batch(batch, start) if batch.base == next && batch.next().is_some() => {
                         // A format 1 repair wrote filler without recording it in DISCARDED.
                         let filler = || (self.filler)(batch.count, batch.len as usize);
@@ -308,112 +310,120 @@ impl Job<'_> {
                         }
                         next = batch.next().expect("checked");
                     }
-                    Step::Batch(_, at) | Step::End(at) | Step::Bad(at, _) => break at,
+                    Step::Batch(_, offset) | Step::End(offset) | Step::Invalid(offset, _) => break offset,
                 }
             };
-            match find(&*source, target.seed, at, limit, next).map_err(failed)? {
+            match find_next_batch(&*source, target.seed, offset, limit, next).map_err(to_error)? {
                 Some((to, batch)) => {
-                    self.replace(&target, at, to, next, batch.base)?;
-                    (at, next) = (to, batch.base);
+                    self.replace(&target, offset, to, next, batch.base)?;
+                    (offset, next) = (to, batch.base);
                 }
-                None => return Ok((target, at, next)),
+                None => return Ok((target, offset, next)),
             }
         }
     }
 
-    /// Replaces the bytes from `at` to `to`, which held the records from `first` to before `next`.
+    /// Replaces the bytes `offset..to`, which held the records `first..next`.
     fn replace(
         &mut self,
         target: &Target,
-        at: u64,
+        offset: u64,
         to: u64,
         first: Lsn,
         next: Lsn,
     ) -> Result<(), StoreError> {
         let records = next.0 - first.0;
         let file = target.path.clone();
-        self.done.lost.push(LostRange { file, from: at, to, first, records, is_body: false });
-        self.discarded.insert(names::pack(target.number, at).0..names::pack(target.number, to).0);
-        self.fill(target, at, Some(to), first, next)
+        self.report.lost.push(LostRange { file, from: offset, to, first, records, is_body: false });
+        self.discarded.insert(names::pack(target.number, offset).0..names::pack(target.number, to).0);
+        self.fill(target, offset, Some(to), first, next)
     }
 
-    /// Writes filler for the records `first..next` from `at` up to `to`, or as compactly as possible. A batch
+    /// Writes filler for the records `first..next` from `offset` up to `to`, or as compactly as possible. A batch
     /// boundary is kept wherever a snapshot resumes.
     fn fill(
         &self,
         target: &Target,
-        mut at: u64,
+        mut offset: u64,
         to: Option<u64>,
         mut first: Lsn,
         next: Lsn,
     ) -> Result<(), StoreError> {
-        let inside = at + 1..to.unwrap_or(u64::MAX);
+        let inside = offset + 1..to.unwrap_or(u64::MAX);
         let boundaries = self.replay_points.iter().filter_map(|(pos, lsn)| {
-            let (number, offset) = names::unpack(*pos);
-            (number == target.number && inside.contains(&offset)).then_some((Some(offset), *lsn))
+            let (number, boundary) = names::unpack(*pos);
+            (number == target.number && inside.contains(&boundary)).then_some((Some(boundary), *lsn))
         });
         for (to, next) in boundaries.chain([(to, next)]) {
             let records = next.0.saturating_sub(first.0);
             let bytes = match to {
-                Some(to) => self.batches(target, at, to - at, first, records),
+                Some(to) => self.filler_batches(target, offset, to - offset, first, records),
                 None if records == 0 => break,
-                None => (0..8).find_map(|more| {
-                    self.batches(target, at, BATCH_BYTES + 3 * records + more, first, records)
+                None => (0..8).find_map(|padding| {
+                    self.filler_batches(target, offset, BATCH_BYTES + 3 * records + padding, first, records)
                 }),
             };
             let bytes = bytes.ok_or_else(|| {
-                corrupt(&target.path, at, format!("{records} lost records do not fit the damaged range"))
+                corrupt(&target.path, offset, format!("{records} lost records do not fit the damaged range"))
             })?;
-            write_all(&*target.file, at, &mut [IoSlice::new(&bytes)])
+            write_all(&*target.file, offset, &mut [IoSlice::new(&bytes)])
                 .map_err(|error| io_error("repair", &target.path, &error))?;
-            (at, first) = (at + bytes.len() as u64, next);
+            (offset, first) = (offset + bytes.len() as u64, next);
         }
         Ok(())
     }
 
-    /// Batches of exactly `len` bytes with `records` records.
-    fn batches(&self, target: &Target, at: u64, len: u64, first: Lsn, records: u64) -> Option<Vec<u8>> {
+    /// Builds filler batches of exactly `len` bytes that contain `records` records.
+    fn filler_batches(
+        &self,
+        target: &Target,
+        offset: u64,
+        len: u64,
+        first: Lsn,
+        records: u64,
+    ) -> Option<Vec<u8>> {
         let mut out = Vec::new();
-        let mut left = len;
-        while records > 0 && left >= BATCH_BYTES {
+        let mut remaining = len;
+        while records > 0 && remaining >= BATCH_BYTES {
             let count = u32::try_from(records).ok()?;
-            if let Some(content) = (self.filler)(count, (left - BATCH_BYTES) as usize) {
+            if let Some(content) = (self.filler)(count, (remaining - BATCH_BYTES) as usize) {
                 let crc = crc32c::crc32c_append(target.seed, &content);
                 let len = u32::try_from(content.len()).ok()?;
                 let header = BatchHeader { count, ..BatchHeader::new(len, crc, first, target.epoch, Lsn(0)) };
-                header.encode(target.seed, at + out.len() as u64, &mut out);
+                header.encode(target.seed, offset + out.len() as u64, &mut out);
                 out.extend_from_slice(&content);
                 return Some(out);
             }
-            // no records of that length: a mark makes it another one
-            self.mark(target, at, first, &mut out);
-            left -= BATCH_BYTES;
+            // No filler has this length, so pad with a sync mark and try a shorter one.
+            self.push_mark(target, offset, first, &mut out);
+            remaining -= BATCH_BYTES;
         }
-        while records == 0 && left >= BATCH_BYTES {
-            self.mark(target, at, first, &mut out);
-            left -= BATCH_BYTES;
+        while records == 0 && remaining >= BATCH_BYTES {
+            self.push_mark(target, offset, first, &mut out);
+            remaining -= BATCH_BYTES;
         }
-        (left == 0 && records == 0).then_some(out)
+        (remaining == 0 && records == 0).then_some(out)
     }
 
-    fn mark(&self, target: &Target, at: u64, first: Lsn, out: &mut Vec<u8>) {
+    fn push_mark(&self, target: &Target, offset: u64, first: Lsn, out: &mut Vec<u8>) {
         let empty = crc32c::crc32c_append(target.seed, &[]);
         let header = BatchHeader { flags: MARK, ..BatchHeader::new(0, empty, first, target.epoch, Lsn(0)) };
-        header.encode(target.seed, at + out.len() as u64, out);
+        header.encode(target.seed, offset + out.len() as u64, out);
     }
 
-    /// Ends a segment at `at` and fills the gap to its successor (number and first LSN), if replay crosses it.
-    fn tail(
+    /// Ends a segment at `offset` and fills the gap to its successor (number and first LSN), if replay crosses it.
+    fn finish_segment(
         &mut self,
         target: &Target,
-        at: u64,
+        offset: u64,
         next: Lsn,
         successor: Option<(u32, Lsn)>,
     ) -> Result<(), StoreError> {
-        let failed = |error: std::io::Error| io_error("repair", &target.path, &error);
-        let size = target.file.size().map_err(failed)?;
+        let to_error = |error: std::io::Error| io_error("repair", &target.path, &error);
+        let size = target.file.size().map_err(to_error)?;
         let recorded = self.manifest.map_or(0, |manifest| manifest.durable_bytes(target.number));
-        let damaged = search(&*target.file, target.seed, at, size).map_err(failed)?.garbage || at < recorded;
+        let damaged =
+            search(&*target.file, target.seed, offset, size).map_err(to_error)?.has_data || offset < recorded;
         // Before the older snapshot, gaps are reclaimed segments.
         let replayed =
             self.replay_points.keys().next().is_none_or(|pos| names::unpack(*pos).0 <= target.number);
@@ -421,66 +431,66 @@ impl Job<'_> {
             successor.filter(|_| replayed || damaged).map_or(0, |(_, base)| base.0.saturating_sub(next.0));
         let end_is_missing = successor.is_none()
             && self.manifest.is_some_and(|manifest| {
-                let epoch = if at > HEADER_BYTES { target.epoch } else { Epoch(0) };
+                let epoch = if offset > HEADER_BYTES { target.epoch } else { Epoch(0) };
                 manifest.stopped_after(epoch)
                     || manifest.segments.keys().any(|number| *number > target.number)
             });
         let listed = self.manifest.and_then(|manifest| manifest.segments.get(&target.number));
         let is_reported = listed.is_some_and(|listed| {
-            self.done.lost.iter().any(|lost| lost.from == 0 && lost.first == listed.base)
+            self.report.lost.iter().any(|lost| lost.from == 0 && lost.first == listed.base)
         });
         if (damaged || records > 0 || end_is_missing) && !is_reported {
             let (file, from, to) =
                 if damaged || successor.is_some_and(|(number, _)| number - 1 == target.number) {
-                    (target.path.clone(), at, size.max(recorded))
+                    (target.path.clone(), offset, size.max(recorded))
                 } else {
                     (self.from.join(names::segment(next)), 0, 0)
                 };
-            if !self.done.lost.iter().any(|lost| lost.file == file && lost.from == 0) {
-                self.done.lost.push(LostRange { file, from, to, first: next, records, is_body: false });
+            if !self.report.lost.iter().any(|lost| lost.file == file && lost.from == 0) {
+                self.report.lost.push(LostRange { file, from, to, first: next, records, is_body: false });
             }
         }
-        target.file.set_len(at).map_err(failed)?;
+        target.file.set_len(offset).map_err(to_error)?;
         if replayed {
             // The length of a lost end is unknown; one filler record marks the gap for resuming subscribers.
-            let marker = successor.is_none() && (end_is_missing || at < recorded);
-            self.fill(target, at, None, next, Lsn(next.0 + records + u64::from(marker)))?;
+            let marker = successor.is_none() && (end_is_missing || offset < recorded);
+            self.fill(target, offset, None, next, Lsn(next.0 + records + u64::from(marker)))?;
         }
-        target.file.sync().map_err(failed)
+        target.file.sync().map_err(to_error)
     }
 
     /// Creates a placeholder for a segment that is lost.
     fn empty_segment(&self, number: u32, base: Lsn) -> Result<Target, StoreError> {
         let path = self.to.join(names::segment(base));
-        let failed = |error: std::io::Error| io_error("write", &path, &error);
-        let salt = self.files.random().map_err(failed)?;
+        let to_error = |error: std::io::Error| io_error("write", &path, &error);
+        let salt = self.files.random().map_err(to_error)?;
         let epoch = self.newest_epoch;
         let header = SegmentHeader { shard: 0, number: number.into(), base, epoch, salt, created_ms: 0 };
-        let file = self.files.create(&path).map_err(failed)?;
-        write_all(&*file, 0, &mut [IoSlice::new(&header.encode())]).map_err(failed)?;
+        let file = self.files.create(&path).map_err(to_error)?;
+        write_all(&*file, 0, &mut [IoSlice::new(&header.encode())]).map_err(to_error)?;
         Ok(Target { number, path: self.from.join(names::segment(base)), file, seed: seed(salt), epoch })
     }
 }
 
-/// The first intact batch at or behind `from` whose records come at or after `next`.
-fn find(
+/// Finds the first intact batch at or after `from` whose base LSN is at least `next`.
+fn find_next_batch(
     file: &dyn FileHandle,
     seed: u32,
     from: u64,
     limit: u64,
     next: Lsn,
 ) -> std::io::Result<Option<(u64, BatchHeader)>> {
-    let mut buffer = vec![0; STEP_BYTES];
+    let mut buffer = vec![0; READ_BYTES];
     let mut start = from;
     while start < limit {
-        let want = STEP_BYTES.min((limit - start) as usize);
-        let read = read_full(file, start, &mut buffer[..want])?;
-        for at in 0..read.saturating_sub(BATCH_BYTES as usize - 1) {
-            let offset = start + at as u64;
-            if !plausible(&buffer[at..read]) {
+        let len = READ_BYTES.min((limit - start) as usize);
+        let read = read_full(file, start, &mut buffer[..len])?;
+        for index in 0..read.saturating_sub(BATCH_BYTES as usize - 1) {
+            let offset = start + index as u64;
+            if !may_be_header(&buffer[index..read]) {
                 continue;
             }
-            let Some(header) = BatchHeader::decode(&buffer[at..read], seed, offset) else { continue };
+            let Some(header) = BatchHeader::decode(&buffer[index..read], seed, offset) else { continue };
             if header.base < next || offset + header.stored_bytes() > limit {
                 continue;
             }
@@ -489,10 +499,10 @@ fn find(
                 return Ok(Some((offset, header)));
             }
         }
-        if read < want || start + read as u64 >= limit {
+        if read < len || start + read as u64 >= limit {
             break;
         }
-        // windows overlap, so that a header across the border is seen
+        // Overlap the windows to find headers that span a boundary.
         start += read as u64 - (BATCH_BYTES - 1);
     }
     Ok(None)

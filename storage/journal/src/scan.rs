@@ -1,4 +1,4 @@
-//! Walks the batches of one segment in order. Reads in large steps; decides nothing about what is bad.
+//! A buffered reader over the batches of one segment.
 
 use std::io;
 
@@ -7,20 +7,20 @@ use crate::files::{FileHandle, read_full};
 use crate::header::u32_at;
 
 /// The reason given for a batch that extends past the end of the file.
-pub(crate) const CUT_OFF: &str = "the batch is cut off";
+pub(crate) const TRUNCATED: &str = "the batch is truncated";
 
-/// What stands at an offset.
+/// The result of `Scan::step`, with its file offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     /// An intact batch.
     Batch(BatchHeader, u64),
-    /// Length 0, or no more bytes.
+    /// The end marker or the end of the file.
     End(u64),
-    /// Something that is no intact batch, and what is wrong with it.
-    Bad(u64, &'static str),
+    /// An invalid batch and a description of the damage.
+    Invalid(u64, &'static str),
 }
 
-/// A walk over `file` from an offset up to a limit.
+/// Reads batches from an offset up to a limit.
 pub(crate) struct Scan<'a> {
     file: &'a dyn FileHandle,
     seed: u32,
@@ -34,7 +34,7 @@ pub(crate) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    /// Reads nothing at or above `limit`, and at least `step_bytes` at a time below it.
+    /// Creates a scan that reads at least `step_bytes` at a time and stops at `limit`.
     pub(crate) fn new(
         file: &'a dyn FileHandle,
         seed: u32,
@@ -50,44 +50,44 @@ impl<'a> Scan<'a> {
         &self.buffer[self.body.clone()]
     }
 
-    /// Goes to the next batch. After `End` or `Bad` it stays there.
+    /// Reads the next batch. Does not advance past `End` or `Invalid`.
     pub(crate) fn step(&mut self) -> io::Result<Step> {
-        let at = self.offset;
-        let head = self.bytes(at, BATCH_BYTES)?;
+        let offset = self.offset;
+        let head = self.bytes(offset, BATCH_BYTES)?;
         if head.len() < 4 || u32_at(head, 0) == 0 {
-            return Ok(Step::End(at));
+            return Ok(Step::End(offset));
         }
         let seed = self.seed;
-        let head = self.bytes(at, BATCH_BYTES)?;
-        let Some(header) = BatchHeader::decode(head, seed, at) else {
-            return Ok(Step::Bad(at, "the batch header does not match its checksum"));
+        let head = self.bytes(offset, BATCH_BYTES)?;
+        let Some(header) = BatchHeader::decode(head, seed, offset) else {
+            return Ok(Step::Invalid(offset, "the batch header does not match its checksum"));
         };
         let stored = header.stored_bytes();
-        let whole = self.bytes(at, stored)?;
-        if (whole.len() as u64) < stored {
-            return Ok(Step::Bad(at, CUT_OFF));
+        let batch = self.bytes(offset, stored)?;
+        if (batch.len() as u64) < stored {
+            return Ok(Step::Invalid(offset, TRUNCATED));
         }
-        if crc32c::crc32c_append(seed, &whole[BATCH_BYTES as usize..]) != header.body_crc {
-            return Ok(Step::Bad(at, "the records do not match their checksum"));
+        if crc32c::crc32c_append(seed, &batch[BATCH_BYTES as usize..]) != header.body_crc {
+            return Ok(Step::Invalid(offset, "the records do not match their checksum"));
         }
-        let from = (at - self.start) as usize;
+        let from = (offset - self.start) as usize;
         self.body = from + BATCH_BYTES as usize..from + stored as usize;
-        self.offset = at + stored;
-        Ok(Step::Batch(header, at))
+        self.offset = offset + stored;
+        Ok(Step::Batch(header, offset))
     }
 
-    /// Up to `need` bytes at `at`; fewer only at the limit or the end of the file.
-    fn bytes(&mut self, at: u64, need: u64) -> io::Result<&[u8]> {
-        let need = need.min(self.limit.saturating_sub(at)) as usize;
-        let have = self.start + self.buffer.len() as u64;
-        if at < self.start || at + need as u64 > have {
-            let len = (need.max(self.step_bytes) as u64).min(self.limit.saturating_sub(at)) as usize;
+    /// Returns `needed` bytes at `offset`, or fewer at the limit or the end of the file.
+    fn bytes(&mut self, offset: u64, needed: u64) -> io::Result<&[u8]> {
+        let needed = needed.min(self.limit.saturating_sub(offset)) as usize;
+        let buffer_end = self.start + self.buffer.len() as u64;
+        if offset < self.start || offset + needed as u64 > buffer_end {
+            let len = (needed.max(self.step_bytes) as u64).min(self.limit.saturating_sub(offset)) as usize;
             self.buffer.resize(len, 0);
-            let read = read_full(self.file, at, &mut self.buffer)?;
+            let read = read_full(self.file, offset, &mut self.buffer)?;
             self.buffer.truncate(read);
-            self.start = at;
+            self.start = offset;
         }
-        let from = (at - self.start) as usize;
-        Ok(&self.buffer[from..self.buffer.len().min(from + need)])
+        let from = (offset - self.start) as usize;
+        Ok(&self.buffer[from..self.buffer.len().min(from + needed)])
     }
 }

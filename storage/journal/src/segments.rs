@@ -1,6 +1,4 @@
-//! The segments that exist, and a bounded set of open files for readers.
-//!
-//! Owns the table of segments and what is known of each. It creates and deletes nothing.
+//! The segment table and a bounded cache of open files. This module does not create or delete files.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::io;
@@ -11,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use framegate_storage::{Epoch, Lsn, Pos, ShardId, StoreError};
 
 use crate::files::{FileHandle, Files, read_full};
-use crate::header::{BadHeader, FORMAT, HEADER_BYTES, SegmentHeader, seed};
+use crate::header::{FORMAT, HEADER_BYTES, HeaderError, SegmentHeader, seed};
 use crate::manifest::io_error;
 use crate::names;
 
@@ -28,16 +26,16 @@ pub(crate) struct Segment {
     pub(crate) number: u32,
     pub(crate) base: Lsn,
     pub(crate) epoch: Epoch,
-    /// Seed of its checksums.
+    /// Checksum seed.
     pub(crate) seed: u32,
     pub(crate) path: PathBuf,
-    /// Bytes of the file.
+    /// File size.
     pub(crate) size: AtomicU64,
     end: AtomicU64,
     blocks: AtomicU32,
     /// Offsets of blocks that were released.
     pub(crate) dead: Mutex<HashSet<u32>>,
-    /// Nothing in it lives.
+    /// Set when the whole segment was released.
     pub(crate) empty: AtomicBool,
 }
 
@@ -57,7 +55,7 @@ impl Segment {
         }
     }
 
-    /// Byte after the last written batch, if known.
+    /// Offset after the last written batch, if known.
     pub(crate) fn end(&self) -> Option<u64> {
         Some(self.end.load(Ordering::Acquire)).filter(|end| *end != UNKNOWN)
     }
@@ -99,10 +97,10 @@ impl Segments {
         let mut table: BTreeMap<u32, Arc<Segment>> = BTreeMap::new();
         for base in bases {
             let path = dir.join(names::segment(base));
-            // a running owner may have given it away meanwhile
-            let or_gone =
+            // A running broker may have recycled the segment since it was listed.
+            let prefer_open_error =
                 |error| self.files.open(&path, false).err().map_or(error, |e| io_error("open", &path, &e));
-            let segment = self.load_one(path.clone(), base, shard).map_err(or_gone)?;
+            let segment = self.load_segment(path.clone(), base, shard).map_err(prefer_open_error)?;
             if table.last_key_value().is_some_and(|(last, _)| *last >= segment.number) {
                 return Err(corrupt(&segment.path, 16, "segment numbers do not follow the LSNs"));
             }
@@ -113,7 +111,7 @@ impl Segments {
         Ok(())
     }
 
-    fn load_one(&self, path: PathBuf, base: Lsn, shard: ShardId) -> Result<Segment, StoreError> {
+    fn load_segment(&self, path: PathBuf, base: Lsn, shard: ShardId) -> Result<Segment, StoreError> {
         let mut bytes = [0; HEADER_BYTES as usize];
         let mut read = || -> io::Result<u64> {
             let file = self.files.open(&path, false)?;
@@ -123,14 +121,14 @@ impl Segments {
         let size = read().map_err(|error| io_error("read the header of", &path, &error))?;
         match SegmentHeader::decode(&bytes) {
             Ok(header) if header.base != base || header.shard != u32::from(shard.0) => {
-                Err(corrupt(&path, 24, "the header is that of another segment"))
+                Err(corrupt(&path, 24, "the header belongs to another segment"))
             }
             Ok(header) if header.number == 0 || header.number > u64::from(u32::MAX) => {
                 Err(corrupt(&path, 16, "the segment number is out of range"))
             }
             Ok(header) => Ok(Segment::new(&header, path, size)),
-            Err(BadHeader::Version(found)) => Err(StoreError::Version { path, found, supported: FORMAT }),
-            Err(BadHeader::NotASegment | BadHeader::Checksum) => {
+            Err(HeaderError::Version(found)) => Err(StoreError::Version { path, found, supported: FORMAT }),
+            Err(HeaderError::NotASegment | HeaderError::Checksum) => {
                 Err(corrupt(&path, 0, "the segment header is damaged, so no batch in it can be checked"))
             }
         }
@@ -156,7 +154,7 @@ impl Segments {
     pub(crate) fn insert(&self, segment: Arc<Segment>, file: Arc<dyn FileHandle>) {
         let number = segment.number;
         lock(&self.table).insert(number, segment);
-        self.remember(number, file);
+        self.cache_file(number, file);
     }
 
     pub(crate) fn remove(&self, number: u32) {
@@ -164,7 +162,7 @@ impl Segments {
         lock(&self.open).retain(|(open, _)| *open != number);
     }
 
-    /// An open file of the segment; `NotFound` when it was deleted meanwhile.
+    /// Returns an open file for the segment, or `NotFound` if it was deleted.
     pub(crate) fn file(&self, segment: &Segment) -> Result<Arc<dyn FileHandle>, StoreError> {
         if let Some((_, file)) = lock(&self.open).iter().find(|(number, _)| *number == segment.number) {
             return Ok(Arc::clone(file));
@@ -176,20 +174,20 @@ impl Segments {
             }
             Err(error) => return Err(io_error("open", &segment.path, &error)),
         };
-        self.remember(segment.number, Arc::clone(&file));
+        self.cache_file(segment.number, Arc::clone(&file));
         Ok(file)
     }
 
-    /// `NotFound` for `pos` when the segment's file has lost its name. It does before other bytes are written over it: what was
-    /// read before this says yes is the segment's.
-    pub(crate) fn check_named(&self, segment: &Segment, pos: Pos) -> Result<(), StoreError> {
+    /// Returns `NotFound` if the segment's path no longer exists. A file is renamed before it is recycled, so
+    /// success proves that earlier reads returned this segment's data.
+    pub(crate) fn check_exists(&self, segment: &Segment, pos: Pos) -> Result<(), StoreError> {
         match self.files.open(&segment.path, false) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(StoreError::NotFound { pos }),
             _ => Ok(()),
         }
     }
 
-    fn remember(&self, number: u32, file: Arc<dyn FileHandle>) {
+    fn cache_file(&self, number: u32, file: Arc<dyn FileHandle>) {
         let mut open = lock(&self.open);
         open.retain(|(other, _)| *other != number);
         open.push_back((number, file));

@@ -1,4 +1,4 @@
-//! What the threads of one journal share. Owns no behaviour but waiting for a sync.
+//! State shared by the threads of a journal.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
@@ -6,7 +6,7 @@ use framegate_storage::{Claim, Generation, Lsn, StoreError};
 
 use crate::bodies::Bodies;
 use crate::discarded::Discarded;
-use crate::fetch::Checked;
+use crate::fetch::VerifiedBlocks;
 use crate::files::Files;
 use crate::maintenance::Maintenance;
 use crate::manifest::Manifest;
@@ -16,8 +16,7 @@ use crate::segments::{Segments, lock};
 use crate::snapshots::Snapshots;
 use crate::state::State;
 
-/// Files, tables and the lock around the queue. Lock order: no two of its locks are held together, except
-/// that the manifest is locked first.
+/// Lock order: `manifest` may be held while taking another lock. No other two are held together.
 pub(crate) struct Shared {
     pub(crate) files: Arc<dyn Files>,
     pub(crate) options: Options,
@@ -30,16 +29,16 @@ pub(crate) struct Shared {
     pub(crate) metrics: Arc<JournalMetrics>,
     pub(crate) manifest: Arc<Mutex<Manifest>>,
     pub(crate) discarded: Discarded,
-    pub(crate) checked: Mutex<Checked>,
+    pub(crate) verified: Mutex<VerifiedBlocks>,
     pub(crate) state: Mutex<State>,
-    /// Wakes the committer: appends while it is idle, wishes for a sync, the end.
+    /// Wakes the committer for an append, a sync request or a stop.
     pub(crate) wake: Condvar,
-    /// Wakes who waits for a sync: a sync, a failure, the end.
-    pub(crate) settled: Condvar,
+    /// Wakes `wait_synced` after a sync, a failure or a stop.
+    pub(crate) sync_done: Condvar,
 }
 
 impl Shared {
-    /// Waits until everything up to `upto` is on stable storage, asking for a sync.
+    /// Requests a sync and blocks until all records up to `upto` are on stable storage.
     pub(crate) fn wait_synced(&self, claim: &Claim, upto: Lsn) -> Result<(), StoreError> {
         let mut state = lock(&self.state);
         loop {
@@ -47,9 +46,9 @@ impl Shared {
             if state.synced >= upto {
                 return Ok(());
             }
-            state.sync_wanted = state.sync_wanted.max(upto);
+            state.sync_requested = state.sync_requested.max(upto);
             self.wake.notify_all();
-            state = self.settled.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.sync_done.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
     }
 }

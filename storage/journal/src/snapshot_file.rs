@@ -1,4 +1,4 @@
-//! The snapshot file: written whole under a temporary name, checked whole before a part is handed out.
+//! The snapshot file format. A file is written under a temporary name and fully verified before use.
 //!
 //! ```text
 //! header, 64 bytes, little-endian
@@ -68,7 +68,7 @@ impl SnapshotHeader {
     }
 }
 
-/// Writes a whole snapshot and syncs it; returns its size.
+/// Writes and syncs a snapshot, and returns its size.
 pub(crate) fn write(
     file: &dyn FileHandle,
     header: &SnapshotHeader,
@@ -99,7 +99,7 @@ pub(crate) fn write(
     Ok(offset + 16)
 }
 
-/// Reads the parts of a snapshot file one after the other; ends after the first error.
+/// An iterator over the parts of a snapshot file. Stops after the first error.
 pub(crate) struct Parts {
     file: Arc<dyn FileHandle>,
     path: Arc<Path>,
@@ -108,7 +108,7 @@ pub(crate) struct Parts {
     seed: u32,
     offset: u64,
     count: u64,
-    over: bool,
+    finished: bool,
 }
 
 impl Parts {
@@ -125,7 +125,7 @@ impl Parts {
         let header = SnapshotHeader::decode(&bytes, path)?;
         let seed = u32_at(&bytes, 60);
         let offset = HEADER_BYTES as u64;
-        Ok(Self { file, path: path.into(), header, len, seed, offset, count: 0, over: false })
+        Ok(Self { file, path: path.into(), header, len, seed, offset, count: 0, finished: false })
     }
 
     /// Size of the file in bytes.
@@ -133,14 +133,14 @@ impl Parts {
         self.len
     }
 
-    /// Reads everything once; afterwards the parts come from the beginning again.
+    /// Verifies every part, then rewinds.
     pub(crate) fn check(&mut self) -> Result<(), StoreError> {
         for part in &mut *self {
             part?;
         }
         self.offset = HEADER_BYTES as u64;
         self.count = 0;
-        self.over = false;
+        self.finished = false;
         Ok(())
     }
 
@@ -151,7 +151,7 @@ impl Parts {
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<(), StoreError> {
         match read_full(&*self.file, offset, buffer) {
             Ok(read) if read == buffer.len() => Ok(()),
-            Ok(_) => Err(self.damaged("the snapshot is cut off")),
+            Ok(_) => Err(self.damaged("the snapshot is truncated")),
             Err(error) => Err(io_error("read", &self.path, &error)),
         }
     }
@@ -187,11 +187,11 @@ impl Iterator for Parts {
     type Item = Result<Bytes, StoreError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.over {
+        if self.finished {
             return None;
         }
         let part = self.part().transpose();
-        self.over = !matches!(part, Some(Ok(_)));
+        self.finished = !matches!(part, Some(Ok(_)));
         part
     }
 }

@@ -1,4 +1,4 @@
-//! The two snapshots that are kept: which exist, which is served, what recovery may conclude from them.
+//! Snapshot retention. The two newest snapshots are kept, and the older one is the fallback.
 
 use std::io;
 use std::sync::Mutex;
@@ -9,12 +9,12 @@ use framegate_storage::{Claim, Lsn, Pos, Resource, Snapshot, StoreError};
 use crate::files::is_full;
 use crate::manifest::io_error;
 use crate::names;
-use crate::recovery::Known;
+use crate::recovery::SnapshotBounds;
 use crate::segments::{corrupt, lock};
 use crate::shared::Shared;
 use crate::snapshot_file::{Parts, SnapshotHeader, write};
 
-const KEPT: usize = 2;
+const RETAINED: usize = 2;
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
@@ -32,10 +32,10 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Looks at what is in the directory. A damaged file is left alone until the next snapshot is out.
+    /// Reads the snapshot headers. Damaged files are ignored, and deleted after the next snapshot.
     pub(crate) fn load(&self, shared: &Shared) -> Result<(), StoreError> {
         let mut entries = Vec::new();
-        for upto in listed(shared)? {
+        for upto in list_snapshots(shared)? {
             let path = shared.options.dir.join(names::snapshot(upto));
             match Parts::open(&*shared.files, &path) {
                 Ok(parts) if parts.header.upto == upto && parts.header.generation == shared.generation => {
@@ -51,20 +51,20 @@ impl Snapshots {
         Ok(())
     }
 
-    /// What recovery may start from and rely on.
-    pub(crate) fn known(&self) -> Known {
+    /// Returns the bounds that recovery can rely on.
+    pub(crate) fn bounds(&self) -> SnapshotBounds {
         let entries = lock(&self.entries);
         let start =
-            entries.get(entries.len().saturating_sub(KEPT)).map(|entry| (entry.replay_from, entry.upto));
+            entries.get(entries.len().saturating_sub(RETAINED)).map(|entry| (entry.replay_from, entry.upto));
         let durable = entries.last().map_or(Lsn(0), |entry| Lsn(entry.upto.0.saturating_sub(1)));
-        Known { start: start.filter(|(pos, _)| pos.0 != 0), durable }
+        SnapshotBounds { start: start.filter(|(pos, _)| pos.0 != 0), durable }
     }
 
     pub(crate) fn bytes(&self) -> u64 {
         lock(&self.entries).iter().map(|entry| entry.bytes).sum()
     }
 
-    /// Writes a snapshot, waits until everything it covers is durable, then gives it its name.
+    /// Writes a snapshot and renames it into place once all records that it covers are durable.
     pub(crate) fn put(
         &self,
         shared: &Shared,
@@ -77,10 +77,10 @@ impl Snapshots {
         let dir = &shared.options.dir;
         let path = dir.join(names::snapshot(upto));
         let temporary = dir.join(names::temporary(&names::snapshot(upto)));
-        let failed = |action, error: &io::Error| {
+        let abort = |action, error: &io::Error| {
             let _ = shared.files.remove(&temporary);
             if is_full(error) {
-                shared.maintenance.give_back();
+                shared.maintenance.free_space();
                 StoreError::Full { what: Resource::Disk }
             } else {
                 io_error(action, &path, error)
@@ -94,27 +94,27 @@ impl Snapshots {
             generation: shared.generation,
         };
         let written = shared.files.create(&temporary).and_then(|file| write(&*file, &header, parts));
-        let bytes = written.map_err(|error| failed("write", &error))?;
+        let bytes = written.map_err(|error| abort("write", &error))?;
         if let Err(error) = shared.wait_synced(claim, Lsn(upto.0.saturating_sub(1))) {
             let _ = shared.files.remove(&temporary);
             return Err(error);
         }
-        shared.files.rename(&temporary, &path).map_err(|error| failed("rename into place", &error))?;
-        shared.files.sync_dir(dir).map_err(|error| failed("sync the directory of", &error))?;
+        shared.files.rename(&temporary, &path).map_err(|error| abort("rename into place", &error))?;
+        shared.files.sync_dir(dir).map_err(|error| abort("sync the directory of", &error))?;
         {
             let mut entries = lock(&self.entries);
             entries.retain(|entry| entry.upto < upto);
             entries.push(Entry { upto, replay_from, bytes });
-            let surplus = entries.len().saturating_sub(KEPT);
+            let surplus = entries.len().saturating_sub(RETAINED);
             entries.drain(..surplus);
         }
         self.set_floor(shared);
-        self.remove_others(shared)?;
-        shared.maintenance.turn();
+        self.remove_obsolete(shared)?;
+        shared.maintenance.on_snapshot();
         Ok(())
     }
 
-    /// The newest snapshot that is intact in every part.
+    /// Returns the newest snapshot that passes verification.
     pub(crate) fn newest(&self, shared: &Shared) -> Result<Option<Snapshot>, StoreError> {
         let entries = lock(&self.entries).clone();
         for entry in entries.iter().rev() {
@@ -132,15 +132,15 @@ impl Snapshots {
                     }));
                 }
                 Err(error @ StoreError::Corrupt { .. }) => {
-                    tracing::warn!(%error, "a snapshot is damaged, the one before it is used");
+                    tracing::warn!(%error, "snapshot is damaged; falling back to the previous one");
                     lock(&self.entries).retain(|other| other.upto != entry.upto);
                 }
                 Err(error) => return Err(error),
             }
         }
-        let begins = shared.segments.at_or_after(0).map_or(Lsn(1), |segment| segment.base);
-        if begins > Lsn(1) && !listed(shared)?.is_empty() {
-            let detail = format!("no snapshot is intact and the log begins with LSN {begins}");
+        let first_lsn = shared.segments.at_or_after(0).map_or(Lsn(1), |segment| segment.base);
+        if first_lsn > Lsn(1) && !list_snapshots(shared)?.is_empty() {
+            let detail = format!("no snapshot is intact and the log begins with LSN {first_lsn}");
             return Err(corrupt(&shared.options.dir, 0, detail));
         }
         Ok(None)
@@ -148,12 +148,12 @@ impl Snapshots {
 
     fn set_floor(&self, shared: &Shared) {
         let floor = lock(&self.entries).first().map_or(u64::MAX, |entry| entry.replay_from.0);
-        shared.maintenance.upkeep.floor.store(floor, std::sync::atomic::Ordering::Release);
+        shared.maintenance.worker.floor.store(floor, std::sync::atomic::Ordering::Release);
     }
 
-    fn remove_others(&self, shared: &Shared) -> Result<(), StoreError> {
-        let kept: Vec<Lsn> = lock(&self.entries).iter().map(|entry| entry.upto).collect();
-        for upto in listed(shared)?.into_iter().filter(|upto| !kept.contains(upto)) {
+    fn remove_obsolete(&self, shared: &Shared) -> Result<(), StoreError> {
+        let retained: Vec<Lsn> = lock(&self.entries).iter().map(|entry| entry.upto).collect();
+        for upto in list_snapshots(shared)?.into_iter().filter(|upto| !retained.contains(upto)) {
             let path = shared.options.dir.join(names::snapshot(upto));
             shared.files.remove(&path).map_err(|error| io_error("remove", &path, &error))?;
         }
@@ -162,10 +162,10 @@ impl Snapshots {
 }
 
 /// LSNs of the snapshot files, oldest first.
-fn listed(shared: &Shared) -> Result<Vec<Lsn>, StoreError> {
+fn list_snapshots(shared: &Shared) -> Result<Vec<Lsn>, StoreError> {
     let dir = &shared.options.dir;
     let names = shared.files.list(dir).map_err(|error| io_error("list", dir, &error))?;
-    let mut found: Vec<Lsn> = names.iter().filter_map(|name| names::parse_snapshot(name)).collect();
-    found.sort_unstable();
-    Ok(found)
+    let mut lsns: Vec<Lsn> = names.iter().filter_map(|name| names::parse_snapshot(name)).collect();
+    lsns.sort_unstable();
+    Ok(lsns)
 }

@@ -1,9 +1,11 @@
-//! The next segment, made ready beforehand: a file whose room was really written, so that syncs of the log change no
-//! file-system metadata. It is a dead segment that is written over, or else a new file of zeros.
+//! Segment preallocation and recycling.
 //!
-//! Owns these files from the moment at which a dead segment has lost its name for good. Dead ones come with a snapshot, many at
-//! once: beside the spare as many are kept as segments were begun between the last two. So a log that rests keeps none. Without
-//! a spare the writer makes a file of its own.
+//! The next segment is prepared as a *spare*: a file whose blocks are already written, so that log syncs do
+//! not update file system metadata. It is either a recycled dead segment or a new zero-filled file. If no
+//! spare is ready, the writer creates a sparse file.
+//!
+//! Segments die in bursts, after a snapshot. The pool keeps as many as were created between the last two
+//! snapshots, so an idle log keeps none.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -15,183 +17,189 @@ use crate::files::{FileHandle, Files, PAGE_BYTES, write_all};
 use crate::names;
 use crate::segments::lock;
 
-/// Zeros written at once, and between two syncs of a spare.
+/// Write size and sync interval for zero-filling.
 const ZERO_BYTES: usize = 1 << 20;
 const SYNC_EVERY_BYTES: u64 = 8 << 20;
 
-/// A prepared file without a segment's name.
+/// A preallocated file that is ready to become a segment.
 pub(crate) struct Spare {
     pub(crate) path: PathBuf,
     pub(crate) file: Arc<dyn FileHandle>,
     pub(crate) capacity: u64,
-    /// It was a segment before.
-    pub(crate) used: bool,
+    /// Whether the file was a segment before.
+    pub(crate) recycled: bool,
 }
 
-/// A file to make a spare of.
-pub(crate) struct Old {
+/// A file that can be turned into a spare.
+pub(crate) struct RecyclableFile {
     pub(crate) path: PathBuf,
-    /// Its length. So much of it was really written.
+    /// File size. All of it is allocated.
     pub(crate) bytes: u64,
-    pub(crate) used: bool,
+    pub(crate) recycled: bool,
 }
 
-impl From<Spare> for Old {
+impl From<Spare> for RecyclableFile {
     fn from(spare: Spare) -> Self {
-        Self { path: spare.path, bytes: spare.capacity, used: spare.used }
+        Self { path: spare.path, bytes: spare.capacity, recycled: spare.recycled }
     }
 }
 
-/// What the next spare is to be.
+/// Parameters of the next spare.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct SpareRequest {
     pub(crate) capacity: u64,
-    /// Whether zeros are worth writing where nothing was written before.
-    pub(crate) zeros: bool,
+    /// Whether to allocate unwritten space by writing zeros.
+    pub(crate) zero_fill: bool,
 }
 
 #[derive(Default)]
-struct Shelf {
+struct Pool {
     spare: Option<Spare>,
     /// Oldest first.
-    dead: VecDeque<Old>,
-    wanted: Wanted,
-    /// Segments begun since the newest snapshot, and between it and the one before.
-    begun: usize,
-    begun_before: usize,
+    dead: VecDeque<RecyclableFile>,
+    request: SpareRequest,
+    /// Segments created in the current and the previous snapshot interval.
+    created: usize,
+    created_previously: usize,
     preparing: bool,
-    made: u64,
+    last_number: u64,
 }
 
-impl Shelf {
-    /// How many dead segments are kept: those that are needed until the next snapshot, and one to be the spare.
+impl Pool {
+    /// The number of dead segments to keep: the expected demand until the next snapshot, plus the spare.
     fn dead_max(&self) -> usize {
-        self.begun_before + usize::from(self.spare.is_none())
+        self.created_previously + usize::from(self.spare.is_none())
     }
 
-    /// One is the spare; another one is kept as the dead are.
+    /// Installs the spare. A previous one is kept for recycling.
     fn put(&mut self, spare: Spare) {
         let other = self.spare.replace(spare);
-        self.dead.extend(other.map(Old::from));
+        self.dead.extend(other.map(RecyclableFile::from));
     }
 
-    fn name(&mut self, dir: &Path) -> PathBuf {
-        self.made += 1;
-        dir.join(names::spare(self.made))
+    fn next_path(&mut self, dir: &Path) -> PathBuf {
+        self.last_number += 1;
+        dir.join(names::spare(self.last_number))
     }
 }
 
 #[derive(Default)]
 pub(crate) struct Spares {
-    shelf: Mutex<Shelf>,
+    pool: Mutex<Pool>,
     ready: Condvar,
 }
 
 impl Spares {
-    /// A spare is about to be prepared.
-    pub(crate) fn begin(&self, wanted: Wanted) {
-        let mut shelf = lock(&self.shelf);
-        (shelf.preparing, shelf.wanted) = (true, wanted);
+    /// Records a request. `wait` blocks until `finish` is called.
+    pub(crate) fn request(&self, request: SpareRequest) {
+        let mut pool = lock(&self.pool);
+        (pool.preparing, pool.request) = (true, request);
     }
 
-    /// No spare is being prepared any more.
+    /// Marks the request as handled.
     pub(crate) fn finish(&self) {
-        lock(&self.shelf).preparing = false;
+        lock(&self.pool).preparing = false;
         self.ready.notify_all();
     }
 
-    /// Waits until none is being prepared.
+    /// Blocks while a request is outstanding.
     pub(crate) fn wait(&self) {
-        let shelf = lock(&self.shelf);
-        drop(self.ready.wait_while(shelf, |shelf| shelf.preparing).unwrap_or_else(PoisonError::into_inner));
+        let pool = lock(&self.pool);
+        drop(self.ready.wait_while(pool, |pool| pool.preparing).unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// For a segment that begins: the spare, if it has this size.
+    /// Counts a new segment and takes the spare if it has this size.
     pub(crate) fn take(&self, capacity: u64) -> Option<Spare> {
-        let mut shelf = lock(&self.shelf);
-        shelf.begun += 1;
-        shelf.spare.take_if(|spare| spare.capacity == capacity)
+        let mut pool = lock(&self.pool);
+        pool.created += 1;
+        pool.spare.take_if(|spare| spare.capacity == capacity)
     }
 
-    /// Takes back one that could not be used.
+    /// Returns a spare that could not be used.
     pub(crate) fn put_back(&self, spare: Spare) {
-        lock(&self.shelf).put(spare);
+        lock(&self.pool).put(spare);
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        let shelf = lock(&self.shelf);
-        let dead: u64 = shelf.dead.iter().map(|dead| dead.bytes).sum();
-        dead + shelf.spare.as_ref().map_or(0, |spare| spare.capacity)
+        let pool = lock(&self.pool);
+        let dead: u64 = pool.dead.iter().map(|dead| dead.bytes).sum();
+        dead + pool.spare.as_ref().map_or(0, |spare| spare.capacity)
     }
 
-    /// A new name for one more dead segment beside `coming` others; `None` when it is not needed.
-    pub(crate) fn place(&self, dir: &Path, coming: usize) -> Option<PathBuf> {
-        let mut shelf = lock(&self.shelf);
-        (shelf.dead.len() + coming < shelf.dead_max()).then(|| shelf.name(dir))
+    /// Returns a new path for a dead segment, or `None` if the pool is full once `pending` others are added.
+    pub(crate) fn recycle_path(&self, dir: &Path, pending: usize) -> Option<PathBuf> {
+        let mut pool = lock(&self.pool);
+        (pool.dead.len() + pending < pool.dead_max()).then(|| pool.next_path(dir))
     }
 
-    /// Takes dead segments in. Their new names must be durable: a crash that brought an old name back would bring it back over
-    /// bytes of another segment.
-    pub(crate) fn keep(&self, dead: Vec<Old>) {
-        lock(&self.shelf).dead.extend(dead);
+    /// Adds dead segments to the pool. Their renames must be durable, or a crash could restore an old name to
+    /// a file that holds another segment's data.
+    pub(crate) fn add_recyclable(&self, dead: Vec<RecyclableFile>) {
+        lock(&self.pool).dead.extend(dead);
     }
 
-    /// A snapshot was written.
-    pub(crate) fn turn(&self) {
-        let mut shelf = lock(&self.shelf);
-        shelf.begun_before = std::mem::take(&mut shelf.begun);
+    /// Starts a new snapshot interval.
+    pub(crate) fn on_snapshot(&self) {
+        let mut pool = lock(&self.pool);
+        pool.created_previously = std::mem::take(&mut pool.created);
     }
 
-    /// Gives back what will not be needed until the next snapshot.
+    /// Deletes the dead segments that exceed the expected demand.
     pub(crate) fn trim(&self, files: &dyn Files) {
         let surplus = {
-            let mut shelf = lock(&self.shelf);
-            let kept = shelf.dead_max().min(shelf.dead.len());
-            shelf.dead.split_off(kept)
+            let mut pool = lock(&self.pool);
+            let retained = pool.dead_max().min(pool.dead.len());
+            pool.dead.split_off(retained)
         };
         remove(files, surplus);
     }
 
-    /// Gives the dead segments back: there is no room for something else.
-    pub(crate) fn give_back(&self, files: &dyn Files) {
+    /// Deletes all dead segments to free disk space.
+    pub(crate) fn free_space(&self, files: &dyn Files) {
         let dead = {
-            let mut shelf = lock(&self.shelf);
-            (shelf.begun, shelf.begun_before) = (0, 0);
-            std::mem::take(&mut shelf.dead)
+            let mut pool = lock(&self.pool);
+            (pool.created, pool.created_previously) = (0, 0);
+            std::mem::take(&mut pool.dead)
         };
         remove(files, dead);
     }
 
-    /// Removes everything, if it can.
+    /// Deletes all files, ignoring errors.
     pub(crate) fn clear(&self, files: &dyn Files) {
-        self.give_back(files);
-        if let Some(spare) = lock(&self.shelf).spare.take() {
+        self.free_space(files);
+        if let Some(spare) = lock(&self.pool).spare.take() {
             let _ = files.remove(&spare.path);
         }
     }
 
-    /// Makes the spare that is wanted, of one of another size if there is one. Ends early when `stop` is set.
+    /// Prepares the requested spare, reusing an existing file if possible. Returns early if `stop` is set.
     pub(crate) fn prepare(&self, files: &dyn Files, dir: &Path, stop: &AtomicBool) -> io::Result<()> {
-        let (old, wanted) = {
-            let mut shelf = lock(&self.shelf);
-            let wanted = shelf.wanted;
-            if shelf.spare.as_ref().is_some_and(|spare| spare.capacity == wanted.capacity) {
+        let (candidate, request) = {
+            let mut pool = lock(&self.pool);
+            let request = pool.request;
+            if pool.spare.as_ref().is_some_and(|spare| spare.capacity == request.capacity) {
                 return Ok(());
             }
-            let other = shelf.spare.take().map(Old::from);
-            let old = other.or_else(|| shelf.dead.pop_front());
-            let new = || wanted.zeros.then(|| Old { path: shelf.name(dir), bytes: 0, used: false });
-            (old.or_else(new), wanted)
+            let other = pool.spare.take().map(RecyclableFile::from);
+            let candidate = other.or_else(|| pool.dead.pop_front());
+            let new = || {
+                request.zero_fill.then(|| RecyclableFile {
+                    path: pool.next_path(dir),
+                    bytes: 0,
+                    recycled: false,
+                })
+            };
+            (candidate.or_else(new), request)
         };
-        let Some(old) = old else { return Ok(()) };
-        match fill(files, &old, wanted, stop) {
+        let Some(candidate) = candidate else { return Ok(()) };
+        match fill(files, &candidate, request, stop) {
             Ok(Some(file)) => {
-                let (path, capacity, used) = (old.path, wanted.capacity, old.used);
-                lock(&self.shelf).put(Spare { path, file, capacity, used });
+                let (path, capacity, recycled) = (candidate.path, request.capacity, candidate.recycled);
+                lock(&self.pool).put(Spare { path, file, capacity, recycled });
             }
             Ok(None) => {}
             Err(error) => {
-                let _ = files.remove(&old.path);
+                let _ = files.remove(&candidate.path);
                 return Err(error);
             }
         }
@@ -199,41 +207,46 @@ impl Spares {
     }
 }
 
-fn remove(files: &dyn Files, old: VecDeque<Old>) {
-    for old in old {
-        // what stays is removed at the next start
-        let _ = files.remove(&old.path);
+fn remove(files: &dyn Files, candidates: VecDeque<RecyclableFile>) {
+    for candidate in candidates {
+        // Leftover files are removed at the next start.
+        let _ = files.remove(&candidate.path);
     }
 }
 
-/// Gives a file its size, with zeros where nothing was written; `None` when told to stop.
+/// Resizes a file and zero-fills it if requested. Returns `None` if interrupted by `stop`.
 fn fill(
     files: &dyn Files,
-    old: &Old,
-    wanted: Wanted,
+    candidate: &RecyclableFile,
+    request: SpareRequest,
     stop: &AtomicBool,
 ) -> io::Result<Option<Arc<dyn FileHandle>>> {
-    let Wanted { capacity, zeros } = wanted;
-    // the log's own writes are kept in memory, these are not
-    let file = if old.bytes == 0 { files.create(&old.path)? } else { files.open(&old.path, true)? };
-    if !zeros || old.bytes >= capacity {
+    let SpareRequest { capacity, zero_fill } = request;
+    // The log uses this buffered handle; only the zeros bypass the page cache.
+    let file = if candidate.bytes == 0 {
+        files.create(&candidate.path)?
+    } else {
+        files.open(&candidate.path, true)?
+    };
+    if !zero_fill || candidate.bytes >= capacity {
         file.set_len(capacity)?;
         return Ok(Some(file));
     }
-    let is_whole = capacity.is_multiple_of(PAGE_BYTES as u64);
-    let unread = if is_whole { files.open_unread(&old.path)? } else { Arc::clone(&file) };
+    let is_aligned = capacity.is_multiple_of(PAGE_BYTES as u64);
+    let direct = if is_aligned { files.open_unread(&candidate.path)? } else { Arc::clone(&file) };
     let buffer = vec![0; ZERO_BYTES + PAGE_BYTES];
-    let zeros = &buffer[buffer.as_ptr().align_offset(PAGE_BYTES)..][..ZERO_BYTES];
-    let mut offset = if is_whole { old.bytes.next_multiple_of(PAGE_BYTES as u64) } else { old.bytes };
+    let aligned = &buffer[buffer.as_ptr().align_offset(PAGE_BYTES)..][..ZERO_BYTES];
+    let mut offset =
+        if is_aligned { candidate.bytes.next_multiple_of(PAGE_BYTES as u64) } else { candidate.bytes };
     while offset < capacity {
         if stop.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let len = (capacity - offset).min(zeros.len() as u64);
-        write_all(&*unread, offset, &mut [IoSlice::new(&zeros[..len as usize])])?;
+        let len = (capacity - offset).min(aligned.len() as u64);
+        write_all(&*direct, offset, &mut [IoSlice::new(&aligned[..len as usize])])?;
         offset += len;
         if offset % SYNC_EVERY_BYTES == 0 || offset == capacity {
-            unread.sync()?;
+            direct.sync()?;
         }
     }
     Ok(Some(file))
@@ -245,22 +258,26 @@ mod tests {
     use crate::files::DiskFiles;
 
     #[test]
-    fn a_file_of_any_size_becomes_a_spare_of_the_size_that_is_wanted() {
+    fn recycled_file_is_resized_to_the_requested_capacity() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join(names::spare(1));
         for (bytes, capacity) in [(5000, 5000), (5000, 16_384), (5000, 4096), (4096, 16_384), (5000, 16_000)]
         {
-            for zeros in [true, false] {
+            for zero_fill in [true, false] {
                 let spares = Spares::default();
-                std::fs::write(&path, vec![7; bytes]).expect("writes");
-                spares.keep(vec![Old { path: path.clone(), bytes: bytes as u64, used: true }]);
-                spares.begin(Wanted { capacity, zeros });
-                spares.prepare(&DiskFiles, dir.path(), &AtomicBool::new(false)).expect("prepares");
+                std::fs::write(&path, vec![7; bytes]).expect("write");
+                spares.add_recyclable(vec![RecyclableFile {
+                    path: path.clone(),
+                    bytes: bytes as u64,
+                    recycled: true,
+                }]);
+                spares.request(SpareRequest { capacity, zero_fill });
+                spares.prepare(&DiskFiles, dir.path(), &AtomicBool::new(false)).expect("prepare spare");
                 let spare = spares.take(capacity).expect("a spare");
-                assert!(spare.used && spare.path == path);
+                assert!(spare.recycled && spare.path == path);
                 let mut expected = vec![7; bytes];
                 expected.resize(capacity as usize, 0);
-                assert_eq!(std::fs::read(&path).expect("reads"), expected, "{bytes} to {capacity}");
+                assert_eq!(std::fs::read(&path).expect("read"), expected, "{bytes} to {capacity}");
             }
         }
     }

@@ -1,6 +1,4 @@
-//! What append and committer share under one lock: the queue of blocks and where the next one goes.
-//!
-//! Owns the rule that a block's position is fixed when it is appended. It touches no file.
+//! The queue between `append` and the committer. Blocks get their position here, before any I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,7 +11,7 @@ use crate::names::pack;
 use crate::options::Options;
 use crate::pending::Pending;
 
-/// Behind every block there is room for a mark and for the zero length that ends the data.
+/// Space reserved after each block for a sync mark and the end marker.
 const TAIL_BYTES: u64 = BATCH_BYTES + 4;
 
 #[derive(Debug, Clone)]
@@ -22,25 +20,25 @@ pub(crate) enum Phase {
     Closed,
     /// Claimed by the owner of `State::epoch`.
     Open,
-    /// A write or sync failed for good.
+    /// A write or sync failed permanently.
     Failed(StoreError),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stop {
-    No,
+    Running,
     /// Write and sync everything first.
     Drain,
-    /// At once, as a kill does.
+    /// Stop immediately and drop pending blocks.
     Abandon,
 }
 
-/// Where the next block goes.
+/// The location of the next block.
 #[derive(Debug, Clone, Copy, Default)]
-struct Place {
+struct WritePosition {
     segment: u32,
     offset: u64,
-    /// 0: no segment was begun by this claim.
+    /// Zero until this claim starts its first segment.
     capacity: u64,
 }
 
@@ -52,12 +50,12 @@ pub(crate) struct State {
     pub(crate) idle: bool,
     /// Blocks that are not yet reported, oldest first.
     pub(crate) pending: VecDeque<Arc<Pending>>,
-    /// Somebody waits for a sync up to here.
-    pub(crate) sync_wanted: Lsn,
-    /// Everything up to here is on stable storage.
+    /// The highest LSN for which a sync was requested.
+    pub(crate) sync_requested: Lsn,
+    /// The highest LSN on stable storage.
     pub(crate) synced: Lsn,
     next: Lsn,
-    place: Place,
+    tail: WritePosition,
     /// Size of the next segment.
     pub(crate) next_capacity: u64,
     /// Flags of the last block appended.
@@ -69,19 +67,19 @@ impl State {
         Self {
             phase: Phase::Closed,
             epoch: Epoch(0),
-            stop: Stop::No,
+            stop: Stop::Running,
             idle: false,
             pending: VecDeque::new(),
-            sync_wanted: Lsn(0),
+            sync_requested: Lsn(0),
             synced: Lsn(0),
             next: Lsn(1),
-            place: Place::default(),
+            tail: WritePosition::default(),
             next_capacity: 0,
             last_flags: BlockFlags::default(),
         }
     }
 
-    /// Begins a claim after recovery; the first block begins segment `last_segment` + 1.
+    /// Resets the state for a new claim, whose first block starts segment `last_segment + 1`.
     pub(crate) fn open(
         &mut self,
         options: &Options,
@@ -95,14 +93,14 @@ impl State {
             epoch,
             synced: Lsn(next.0 - 1),
             next,
-            place: Place { segment: last_segment, ..Place::default() },
+            tail: WritePosition { segment: last_segment, ..WritePosition::default() },
             next_capacity: options.capacity(0),
             last_flags: BlockFlags { clean_shutdown: clean },
             ..Self::new()
         };
     }
 
-    /// Whether `claim` may still change the shard.
+    /// Checks that `claim` may still modify the shard.
     pub(crate) fn check(&self, claim: &Claim, options: &Options) -> Result<(), StoreError> {
         if claim.epoch != self.epoch {
             return Err(StoreError::Fenced { current: self.epoch });
@@ -110,7 +108,7 @@ impl State {
         match &self.phase {
             Phase::Open => Ok(()),
             Phase::Failed(error) => Err(error.clone()),
-            Phase::Closed => Err(refused(options, "it was shut down".to_owned())),
+            Phase::Closed => Err(append_error(options, "the journal is shut down".to_owned())),
         }
     }
 
@@ -121,8 +119,8 @@ impl State {
         block: Block,
     ) -> Result<Pos, StoreError> {
         self.check(claim, options)?;
-        if self.stop != Stop::No {
-            return Err(refused(options, "it is being shut down".to_owned()));
+        if self.stop != Stop::Running {
+            return Err(append_error(options, "the journal is shutting down".to_owned()));
         }
         let len = block.len();
         if len > options.block_bytes_max {
@@ -130,12 +128,11 @@ impl State {
         }
         if block.count == 0 || block.first != self.next {
             let Block { first, count, .. } = block;
-            let detail =
-                format!("block of {count} records starts at LSN {first}, the log goes on at {}", self.next);
-            return Err(refused(options, detail));
+            let detail = format!("block of {count} records starts at LSN {first}, expected {}", self.next);
+            return Err(append_error(options, detail));
         }
         let stored = BATCH_BYTES + len as u64;
-        if self.place.offset + stored + TAIL_BYTES > self.place.capacity {
+        if self.tail.offset + stored + TAIL_BYTES > self.tail.capacity {
             self.roll(stored);
         }
         self.next = Lsn(block.last().0 + 1);
@@ -143,11 +140,11 @@ impl State {
         Ok(self.push(block, stored))
     }
 
-    /// Queues a mark behind the last block. `append` left room for it.
+    /// Queues a sync mark in the space that `append` reserved.
     pub(crate) fn push_mark(&mut self, time_ms: u64) {
         debug_assert!(
-            self.place.offset + BATCH_BYTES + 4 <= self.place.capacity,
-            "append leaves room for a mark"
+            self.tail.offset + BATCH_BYTES + 4 <= self.tail.capacity,
+            "append reserves space for a mark"
         );
         let block = Block {
             first: self.next,
@@ -161,28 +158,28 @@ impl State {
     }
 
     fn push(&mut self, block: Block, stored: u64) -> Pos {
-        let Place { segment, offset, capacity, .. } = self.place;
+        let WritePosition { segment, offset, capacity, .. } = self.tail;
         let pos = pack(segment, offset);
-        self.place.offset += stored;
+        self.tail.offset += stored;
         self.pending.push_back(Arc::new(Pending { pos, segment, offset, capacity, block }));
         pos
     }
 
-    /// Goes to the next segment. A block larger than that gets a segment of its own.
+    /// Starts the next segment, enlarging it if the block would not fit.
     fn roll(&mut self, stored: u64) {
-        let need = HEADER_BYTES + stored + TAIL_BYTES;
-        self.place.segment += 1;
-        self.place.offset = HEADER_BYTES;
-        self.place.capacity = need.max(self.next_capacity);
+        let needed = HEADER_BYTES + stored + TAIL_BYTES;
+        self.tail.segment += 1;
+        self.tail.offset = HEADER_BYTES;
+        self.tail.capacity = needed.max(self.next_capacity);
     }
 
-    /// The unreported block at `pos`.
+    /// Returns the pending block at `pos`.
     pub(crate) fn find(&self, pos: Pos) -> Option<Arc<Pending>> {
         let index = self.pending.binary_search_by_key(&pos, |pending| pending.pos).ok()?;
         self.pending.get(index).filter(|pending| !pending.is_mark()).cloned()
     }
 }
 
-pub(crate) fn refused(options: &Options, detail: String) -> StoreError {
+pub(crate) fn append_error(options: &Options, detail: String) -> StoreError {
     StoreError::Io { action: "append to", path: options.dir.clone(), detail }
 }

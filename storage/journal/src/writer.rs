@@ -1,7 +1,7 @@
-//! The open segment of one claim: begins, fills, syncs and leaves segment files.
+//! File I/O of the committer: creates, writes, syncs and seals segments.
 //!
-//! Owns what is written and what is synced. A failed sync or write is fatal and never repeated; only a write
-//! that found no room is, at the same place. It decides neither what is written nor when a sync is due.
+//! A write that fails because the disk is full is retried at the same offset. Any other write error, and
+//! every sync error, is fatal.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -11,7 +11,7 @@ use std::time::Instant;
 use framegate_storage::{Epoch, Lsn, Report, ReportFn, Resource, ShardId, StoreError};
 
 use crate::commit::Commit;
-use crate::files::{FileHandle, end_mark, is_full, write_all};
+use crate::files::{FileHandle, end_marker, is_full, write_all};
 use crate::header::{HEADER_BYTES, SegmentHeader};
 use crate::metrics::JournalMetrics;
 use crate::names;
@@ -20,30 +20,34 @@ use crate::segments::{Segment, lock};
 use crate::shared::Shared;
 use crate::state::Stop;
 
-/// Why the thread ends before its time.
+/// The reason why the committer exits early.
 pub(crate) enum Halt {
     Fatal(StoreError),
-    /// Told to stop while there is no room.
+    /// Shutdown was requested while the disk was full.
     Full,
     Abandoned,
 }
 
-/// From so many bytes a sync on, zeros written beforehand cost more than the syncs they make cheaper: the disk writes everything
-/// twice.
+/// Average group size above which zero-filling is skipped: writing everything twice would cost more than it
+/// saves on syncs.
 const LARGE_GROUP_BYTES: u64 = 512 << 10;
 
-/// What failed, why, and whether to try again when there was no room.
-type Failed = (&'static str, io::Error, bool);
+/// A failed step of creating a segment.
+enum CreateError {
+    /// May be retried if the cause is a full disk.
+    Retryable(&'static str, io::Error),
+    Fatal(&'static str, io::Error),
+}
 
 /// The segment that is being written.
-struct Live {
+struct ActiveSegment {
     segment: Arc<Segment>,
     file: Arc<dyn FileHandle>,
     dirty: bool,
     syncs: u64,
 }
 
-impl Live {
+impl ActiveSegment {
     fn has_large_groups(&self) -> bool {
         self.segment.readable() / self.syncs.max(1) >= LARGE_GROUP_BYTES
     }
@@ -51,20 +55,20 @@ impl Live {
 
 pub(crate) struct Writer {
     pub(crate) shared: Arc<Shared>,
-    /// Hears of room from here, of everything else from the committer.
+    /// The writer reports `Full` and `Room`; the committer reports everything else.
     pub(crate) report: ReportFn,
     shard: ShardId,
     pub(crate) epoch: Epoch,
-    live: Option<Live>,
+    active: Option<ActiveSegment>,
     commit: Commit,
     pub(crate) written: Lsn,
     pub(crate) synced: Lsn,
-    /// What the newest batch says was synced.
+    /// The synced LSN recorded in the newest batch.
     covered: Lsn,
-    /// Clock of the newest block.
+    /// Timestamp of the newest block.
     pub(crate) time_ms: u64,
     pub(crate) last_sync: Instant,
-    /// Whether `Report::Full` is out.
+    /// Whether `Report::Full` was sent without a later `Report::Room`.
     full: bool,
 }
 
@@ -82,7 +86,7 @@ impl Writer {
             report,
             shard,
             epoch,
-            live: None,
+            active: None,
             commit: Commit::default(),
             written: recovered,
             synced: recovered,
@@ -94,41 +98,41 @@ impl Writer {
     }
 
     pub(crate) fn is_dirty(&self) -> bool {
-        self.live.as_ref().is_some_and(|live| live.dirty)
+        self.active.as_ref().is_some_and(|active| active.dirty)
     }
 
     /// Whether the last synced group is not yet covered by a later batch.
     pub(crate) fn needs_mark(&self) -> bool {
-        self.live.is_some() && self.synced > self.covered
+        self.active.is_some() && self.synced > self.covered
     }
 
-    /// Tells of room if there was none before.
-    pub(crate) fn report_room(&mut self) {
+    /// Reports that space is available, if the disk was full.
+    pub(crate) fn report_space(&mut self) {
         if std::mem::take(&mut self.full) {
             (self.report)(Report::Room);
         }
     }
 
-    /// Leaves the open segment; its unused space is given back later.
-    pub(crate) fn leave(&mut self) {
-        if let Some(old) = self.live.take() {
+    /// Closes the active segment. The maintenance thread truncates it later.
+    pub(crate) fn seal_segment(&mut self) {
+        if let Some(old) = self.active.take() {
             self.shared.maintenance.seal(old.segment);
         }
     }
 
-    /// Writes blocks of the open segment at their places; waits while there is no room.
+    /// Writes blocks to the active segment, waiting while the disk is full.
     pub(crate) fn write(&mut self, run: &[Arc<Pending>]) -> Result<(), Halt> {
-        let Some(live) = self.live.as_mut() else { return Ok(()) };
-        let done = self.commit.encode(live.segment.seed, self.epoch, self.synced, run);
-        live.dirty = true;
-        let (file, path) = (Arc::clone(&live.file), live.segment.path.clone());
+        let Some(active) = self.active.as_mut() else { return Ok(()) };
+        let stats = self.commit.encode(active.segment.seed, self.epoch, self.synced, run);
+        active.dirty = true;
+        let (file, path) = (Arc::clone(&active.file), active.segment.path.clone());
         while let Err(error) = self.commit.write(&*file, run) {
-            self.no_room("write to", &path, &error)?;
+            self.wait_for_space("write to", &path, &error)?;
         }
-        let Some((live, last)) = self.live.as_ref().zip(run.last()) else { return Ok(()) };
+        let Some((active, last)) = self.active.as_ref().zip(run.last()) else { return Ok(()) };
         let blocks = run.iter().filter(|pending| !pending.is_mark()).count() as u32;
         let end = last.offset + (last.next().0 - last.pos.0);
-        live.segment.set_written(end, live.segment.blocks().unwrap_or(0) + blocks);
+        active.segment.set_written(end, active.segment.blocks().unwrap_or(0) + blocks);
         self.written = last.last();
         self.covered = self.synced;
         self.time_ms = last.block.time_ms;
@@ -136,48 +140,48 @@ impl Writer {
         JournalMetrics::add(&metrics.writes, 1);
         JournalMetrics::add(&metrics.blocks, u64::from(blocks));
         JournalMetrics::add(&metrics.marks, run.len() as u64 - u64::from(blocks));
-        JournalMetrics::add(&metrics.bytes_written, done.bytes);
-        JournalMetrics::add(&metrics.bytes_copied, done.copied);
+        JournalMetrics::add(&metrics.bytes_written, stats.bytes);
+        JournalMetrics::add(&metrics.bytes_copied, stats.copied);
         Ok(())
     }
 
     /// Syncs the open segment. Never retried.
     pub(crate) fn sync(&mut self) -> Result<(), Halt> {
         let start = Instant::now();
-        if let Some(live) = self.live.as_mut().filter(|live| live.dirty) {
-            live.file.sync().map_err(|error| fatal("sync", &live.segment.path, &error))?;
-            live.dirty = false;
-            live.syncs += 1;
+        if let Some(active) = self.active.as_mut().filter(|active| active.dirty) {
+            active.file.sync().map_err(|error| fatal("sync", &active.segment.path, &error))?;
+            active.dirty = false;
+            active.syncs += 1;
             JournalMetrics::add(&self.shared.metrics.syncs, 1);
         }
         self.last_sync = Instant::now();
         JournalMetrics::add(&self.shared.metrics.sync_us, (self.last_sync - start).as_micros() as u64);
         self.synced = self.written;
         lock(&self.shared.state).synced = self.synced;
-        self.shared.settled.notify_all();
+        self.shared.sync_done.notify_all();
         Ok(())
     }
 
-    /// Makes the segment of `first` the open one: syncs the one before it, then begins the new file.
-    pub(crate) fn enter(&mut self, first: &Pending) -> Result<(), Halt> {
-        if self.live.as_ref().is_some_and(|live| live.segment.number == first.segment) {
+    /// Activates the segment of `first`, syncing and sealing the previous one.
+    pub(crate) fn activate_segment(&mut self, first: &Pending) -> Result<(), Halt> {
+        if self.active.as_ref().is_some_and(|active| active.segment.number == first.segment) {
             return Ok(());
         }
         if self.is_dirty() {
             self.sync()?;
         }
-        let has_large_groups = self.live.as_ref().is_some_and(Live::has_large_groups);
-        self.leave();
+        let has_large_groups = self.active.as_ref().is_some_and(ActiveSegment::has_large_groups);
+        self.seal_segment();
         let path = self.shared.options.dir.join(names::segment(first.block.first));
-        let live = loop {
-            match self.begin(first, &path) {
-                Ok(live) => break live,
-                Err((action, error, true)) => self.no_room(action, &path, &error)?,
-                Err((action, error, false)) => return Err(fatal(action, &path, &error)),
+        let active = loop {
+            match self.create_segment(first, &path) {
+                Ok(active) => break active,
+                Err(CreateError::Retryable(action, error)) => self.wait_for_space(action, &path, &error)?,
+                Err(CreateError::Fatal(action, error)) => return Err(fatal(action, &path, &error)),
             }
         };
-        self.shared.segments.insert(Arc::clone(&live.segment), Arc::clone(&live.file));
-        self.live = Some(live);
+        self.shared.segments.insert(Arc::clone(&active.segment), Arc::clone(&active.file));
+        self.active = Some(active);
         self.shared.maintenance.update_manifest();
         let log_bytes = self.shared.segments.all().iter().map(|segment| segment.readable()).sum();
         let capacity = self.shared.options.capacity(log_bytes);
@@ -187,11 +191,11 @@ impl Writer {
         Ok(())
     }
 
-    /// Begins a segment in the spare, or in a file of its own. What there was no room for is tried again with the same spare.
-    fn begin(&self, first: &Pending, path: &Path) -> Result<Live, Failed> {
+    /// Creates a segment from the spare or as a new file. On failure, the spare is returned for the retry.
+    fn create_segment(&self, first: &Pending, path: &Path) -> Result<ActiveSegment, CreateError> {
         let shared = &*self.shared;
         let files = &shared.files;
-        let salt = files.random().map_err(|error| ("choose a salt for", error, false))?;
+        let salt = files.random().map_err(|error| CreateError::Fatal("choose a salt for", error))?;
         let header = SegmentHeader {
             shard: u32::from(self.shard.0),
             number: u64::from(first.segment),
@@ -206,51 +210,53 @@ impl Writer {
             None => {
                 JournalMetrics::add(&shared.metrics.segments_unprepared, 1);
                 let temporary = path.with_extension("log.tmp");
-                let file = files.create(&temporary).map_err(|error| ("create", error, true))?;
-                file.set_len(first.capacity).map_err(|error| ("extend", error, true))?;
+                let file =
+                    files.create(&temporary).map_err(|error| CreateError::Retryable("create", error))?;
+                file.set_len(first.capacity).map_err(|error| CreateError::Retryable("extend", error))?;
                 (file, temporary)
             }
         };
-        let named = self.name(&*file, &header, first.capacity, &temporary, path);
-        let used = spare.as_ref().is_some_and(|spare| spare.used);
-        if let (Err(_), Some(spare)) = (&named, spare) {
+        let installed = self.install(&*file, &header, first.capacity, &temporary, path);
+        let recycled = spare.as_ref().is_some_and(|spare| spare.recycled);
+        if let (Err(_), Some(spare)) = (&installed, spare) {
             shared.maintenance.put_back(spare);
         }
-        named?;
-        JournalMetrics::add(&shared.metrics.segments_recycled, u64::from(used));
+        installed?;
+        JournalMetrics::add(&shared.metrics.segments_recycled, u64::from(recycled));
         let segment = Segment::new(&header, path.to_owned(), first.capacity);
         segment.set_written(HEADER_BYTES, 0);
-        Ok(Live { segment: Arc::new(segment), file, dirty: false, syncs: 0 })
+        Ok(ActiveSegment { segment: Arc::new(segment), file, dirty: false, syncs: 0 })
     }
 
-    /// Writes and syncs the header before the file gets its name.
-    fn name(
+    /// Writes and syncs the header, then renames the file into place.
+    fn install(
         &self,
         file: &dyn FileHandle,
         header: &SegmentHeader,
         capacity: u64,
         temporary: &Path,
         path: &Path,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), CreateError> {
         let Shared { files, options, .. } = &*self.shared;
         let header = header.encode();
-        let mut parts = [IoSlice::new(&header), IoSlice::new(end_mark(HEADER_BYTES, capacity))];
-        write_all(file, 0, &mut parts).map_err(|error| ("write the header of", error, true))?;
-        file.sync().map_err(|error| ("sync", error, false))?;
-        files.rename(temporary, path).map_err(|error| ("rename into place", error, true))?;
-        files.sync_dir(&options.dir).map_err(|error| ("sync the directory of", error, false))
+        let mut parts = [IoSlice::new(&header), IoSlice::new(end_marker(HEADER_BYTES, capacity))];
+        write_all(file, 0, &mut parts)
+            .map_err(|error| CreateError::Retryable("write the header of", error))?;
+        file.sync().map_err(|error| CreateError::Fatal("sync", error))?;
+        files.rename(temporary, path).map_err(|error| CreateError::Retryable("rename into place", error))?;
+        files.sync_dir(&options.dir).map_err(|error| CreateError::Fatal("sync the directory of", error))
     }
 
-    /// Returns when it is time to try again after an error of room; every other error is fatal.
-    fn no_room(&mut self, action: &'static str, path: &Path, error: &io::Error) -> Result<(), Halt> {
+    /// Waits for the retry interval if the disk is full. Any other error is fatal.
+    fn wait_for_space(&mut self, action: &'static str, path: &Path, error: &io::Error) -> Result<(), Halt> {
         if !is_full(error) {
             return Err(fatal(action, path, error));
         }
         let shared = Arc::clone(&self.shared);
-        // before each try: more segments may have died since the last one
-        shared.maintenance.give_back();
+        // More segments may have died since the previous attempt.
+        shared.maintenance.free_space();
         if !std::mem::replace(&mut self.full, true) {
-            tracing::warn!(file = %path.display(), %error, "no room for the journal, trying again until there is");
+            tracing::warn!(file = %path.display(), %error, "disk is full; retrying the journal write");
             JournalMetrics::add(&shared.metrics.full, 1);
             (self.report)(Report::Full(StoreError::Full { what: Resource::Disk }));
         }
@@ -260,13 +266,13 @@ impl Writer {
             match state.stop {
                 Stop::Abandon => return Err(Halt::Abandoned),
                 Stop::Drain => return Err(Halt::Full),
-                Stop::No => {}
+                Stop::Running => {}
             }
-            let left = shared.options.full_retry.saturating_sub(start.elapsed());
-            if left.is_zero() {
+            let remaining = shared.options.full_retry.saturating_sub(start.elapsed());
+            if remaining.is_zero() {
                 return Ok(());
             }
-            state = shared.wake.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            state = shared.wake.wait_timeout(state, remaining).unwrap_or_else(PoisonError::into_inner).0;
         }
     }
 }

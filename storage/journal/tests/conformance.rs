@@ -1,11 +1,11 @@
-//! Runs the conformance suite on the journal: simulated files, simulated files with marks, real files.
+//! Runs the storage conformance suite on the journal.
 
 use std::time::Duration;
 
 use crate::factory::{Real, Simulated};
 use framegate_storage::conformance::{Factory, IDS, failures, run, table};
 
-fn passes(factory: &mut dyn Factory) {
+fn assert_conforms(factory: &mut dyn Factory) {
     let rows = run(factory);
     println!("{}", table(&rows));
     let failed = failures(IDS, &factory.backend(), &rows);
@@ -14,7 +14,7 @@ fn passes(factory: &mut dyn Factory) {
 
 #[test]
 fn the_journal_passes_on_simulated_files() {
-    passes(&mut Simulated::new("journal-sim", |_| {}));
+    assert_conforms(&mut Simulated::new("journal-sim", |_| {}));
 }
 
 #[test]
@@ -25,10 +25,10 @@ fn the_journal_passes_with_short_writes_and_eager_marks() {
         options.idle_mark = Some(Duration::ZERO);
     });
     factory.write_bytes_max = Some(700);
-    passes(&mut factory);
+    assert_conforms(&mut factory);
 }
 
-/// The suite would notice: a journal that confirms before the sync does not pass.
+/// Verifies that the suite detects a broken backend.
 #[test]
 fn a_journal_that_confirms_before_the_sync_fails_the_suite() {
     let mut factory = Simulated::new("broken", |options| options.faults.confirm_before_sync = true);
@@ -39,10 +39,10 @@ fn a_journal_that_confirms_before_the_sync_fails_the_suite() {
 
 #[test]
 fn the_journal_passes_on_real_files() {
-    passes(&mut Real::new(false, |_| {}));
+    assert_conforms(&mut Real::new(false, |_| {}));
 }
 
 #[test]
-fn the_journal_passes_on_real_files_that_lose_what_is_not_synced() {
-    passes(&mut Real::new(true, |_| {}));
+fn the_journal_passes_on_real_files_that_drop_unsynced_writes() {
+    assert_conforms(&mut Real::new(true, |_| {}));
 }

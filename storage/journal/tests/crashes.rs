@@ -1,8 +1,8 @@
-//! Random scripts on simulated files, crashed at a random change, compared with a model after each restart.
+//! Randomised crash tests on simulated files.
 //!
-//! The model is the list of appended blocks. After a crash the log must be a prefix of it that holds at
-//! least what was promised: everything up to the newest synced block that was reported (power cut), or
-//! everything reported (process kill). Seeds are printed with each failure; `CRASH_SEEDS` sets how many run.
+//! After each crash, the log must be a prefix of the appended blocks. It must contain every reported block
+//! after a process kill, and every reported synced block after a power failure. Failures print their seed,
+//! and `CRASH_SEEDS` sets the number of seeds.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,23 +21,23 @@ struct Script {
     files: SimFiles,
     rng: SampleRng,
     sample: Sample,
-    /// Promised if the next crash is a power cut: a process kill leaves unsynced bytes behind, which
-    /// recovery makes durable, but not before it has come to its end.
+    /// The highest LSN that must survive a power failure. Unsynced data left by a process kill counts only
+    /// after recovery has completed.
     synced: Lsn,
     /// Index of the first block that was not trimmed.
     trimmed: usize,
-    /// LSNs that a snapshot was put for: certainly, and perhaps.
+    /// LSNs of completed snapshots.
     snapshots: Vec<Lsn>,
-    perhaps: Option<Lsn>,
-    /// Requests of one life, at most: in a long one many segments die and are written over.
+    pending_snapshot: Option<Lsn>,
+    /// Maximum number of requests per run. Long runs exercise segment recycling.
     requests_max: u64,
-    /// Segments written over dead ones.
+    /// Number of recycled segments.
     recycled: u64,
     options: Options,
 }
 
-fn failed(why: String) -> Stop {
-    Stop::Failed(why)
+fn failed(reason: String) -> Stop {
+    Stop::Failed(reason)
 }
 
 impl Script {
@@ -57,7 +57,7 @@ impl Script {
             synced: Lsn(0),
             trimmed: 0,
             snapshots: Vec::new(),
-            perhaps: None,
+            pending_snapshot: None,
             requests_max: if seed.is_multiple_of(8) { 600 } else { 60 },
             recycled: 0,
             options,
@@ -68,42 +68,42 @@ impl Script {
         Journal::open_with(Arc::new(self.files.clone()), self.options.clone())
     }
 
-    /// One life: claim, check what was recovered, work, then crash or stop. Returns the least LSN that the
-    /// next life must find.
-    fn life(&mut self, promised: Lsn) -> Result<Lsn, Stop> {
+    /// Recovers, verifies, runs requests, then crashes or stops. Returns the LSN that the next run must
+    /// recover.
+    fn run(&mut self, required: Lsn) -> Result<Lsn, Stop> {
         let crash_after = self.rng.below(2 * self.requests_max);
         let crashing = self.rng.below(5) != 0;
         if crashing {
             self.files.faults(|faults| faults.crash_after = Some(crash_after + 1));
         }
         if self.rng.below(3) == 0 {
-            let most = 1 + self.rng.below(3000) as usize;
-            self.files.faults(|faults| faults.write_bytes_max = Some(most));
+            let bytes_max = 1 + self.rng.below(3000) as usize;
+            self.files.faults(|faults| faults.write_bytes_max = Some(bytes_max));
         }
         let crash = if self.rng.below(4) == 0 { Crash::Process } else { Crash::Power(self.rng.bits()) };
         let reports = Reports::new();
         let store = match self.open() {
             Ok(store) => store,
             Err(error @ StoreError::Corrupt { .. }) => return Err(error.into()),
-            Err(_) if crashing => return self.crash(None, crash, promised),
+            Err(_) if crashing => return self.crash(None, crash, required),
             Err(error) => return Err(error.into()),
         };
         let claim = match store.claim(SHARD, reports.sink()) {
             Ok(claim) => claim,
             Err(error @ StoreError::Corrupt { .. }) => return Err(error.into()),
-            Err(_) if crashing => return self.crash(Some(store), crash, promised),
+            Err(_) if crashing => return self.crash(Some(store), crash, required),
             Err(error) => return Err(error.into()),
         };
         self.synced = Lsn(claim.next.0 - 1);
-        match self.check(&store, &claim, promised) {
-            // The crash may come while it reads.
+        match self.check(&store, &claim, required) {
+            // The crash may interrupt the verification.
             Err(_) if crashing && store.read(SHARD, Pos(0), 1).is_err() => {
-                return self.crash(Some(store), crash, promised);
+                return self.crash(Some(store), crash, required);
             }
             outcome => outcome?,
         }
         let mut synced = vec![Lsn(claim.next.0 - 1)];
-        let stopped = self.work(&store, &claim, &reports, &mut synced);
+        let stopped = self.run_requests(&store, &claim, &reports, &mut synced);
         self.recycled += store.metrics().segments_recycled.load(Relaxed);
         if crashing {
             let durable = reports.durable();
@@ -122,8 +122,8 @@ impl Script {
         Ok(self.synced)
     }
 
-    /// A few random requests; ends early when one is refused.
-    fn work(
+    /// Runs random requests until one fails.
+    fn run_requests(
         &mut self,
         store: &Journal,
         claim: &Claim,
@@ -134,8 +134,8 @@ impl Script {
             match self.rng.below(20) {
                 0..12 => {
                     let sync = self.rng.below(2) == 0;
-                    let most = if self.rng.below(10) == 0 { 30_000 } else { 600 };
-                    let block = self.sample.block(most, sync);
+                    let bytes_max = if self.rng.below(10) == 0 { 30_000 } else { 600 };
+                    let block = self.sample.block(bytes_max, sync);
                     self.sample.append(store, claim, block)?;
                     if sync {
                         synced.push(self.sample.last());
@@ -145,7 +145,7 @@ impl Script {
                 12..17 => {}
                 17 | 18 => self.snapshot(store, claim)?,
                 _ => {
-                    // Below the older snapshot, as the contract says.
+                    // The contract allows releasing only blocks below the older snapshot.
                     if let [.., older, _] = self.snapshots[..] {
                         let index = self.sample.blocks.iter().position(|(_, block)| block.first == older);
                         if let Some(index) = index.filter(|index| *index > self.trimmed) {
@@ -173,10 +173,10 @@ impl Script {
         if self.snapshots.last().is_some_and(|last| *last >= block.first) {
             return Ok(());
         }
-        self.perhaps = Some(block.first);
+        self.pending_snapshot = Some(block.first);
         let parts: Vec<Bytes> = (0..3).map(|part| snapshot_part(block.first, part)).collect();
         store.put_snapshot(claim, block.first, pos, &mut parts.into_iter())?;
-        self.perhaps = None;
+        self.pending_snapshot = None;
         self.snapshots.push(block.first);
         Ok(())
     }
@@ -187,26 +187,26 @@ impl Script {
         Ok(if crash == Crash::Process { written } else { self.synced })
     }
 
-    /// Compares what was recovered with the model and cuts the model to it.
-    fn check(&mut self, store: &Journal, claim: &Claim, promised: Lsn) -> Result<(), Stop> {
+    /// Compares the recovered log with the model and truncates the model to match.
+    fn check(&mut self, store: &Journal, claim: &Claim, required: Lsn) -> Result<(), Stop> {
         let last = Lsn(claim.next.0 - 1);
-        if last < promised || last > self.sample.last() {
+        if last < required || last > self.sample.last() {
             return Err(failed(format!(
-                "recovered up to {last}, promised {promised}, appended {}",
+                "recovered up to {last}, required {required}, appended {}",
                 self.sample.last()
             )));
         }
-        let kept = self.sample.blocks.iter().take_while(|(_, block)| block.first <= last).count();
+        let recovered = self.sample.blocks.iter().take_while(|(_, block)| block.first <= last).count();
         let snapshot = store.snapshot(SHARD)?;
-        if let Some(perhaps) = self.perhaps.take()
-            && snapshot.as_ref().is_some_and(|snapshot| snapshot.upto == perhaps)
+        if let Some(pending_snapshot) = self.pending_snapshot.take()
+            && snapshot.as_ref().is_some_and(|snapshot| snapshot.upto == pending_snapshot)
         {
-            self.snapshots.push(perhaps);
+            self.snapshots.push(pending_snapshot);
         }
         let expected = self.snapshots.last().copied();
         if snapshot.as_ref().map(|snapshot| snapshot.upto) != expected {
-            let found = snapshot.map(|snapshot| snapshot.upto);
-            return Err(failed(format!("snapshot {found:?}, expected {expected:?}")));
+            let actual = snapshot.map(|snapshot| snapshot.upto);
+            return Err(failed(format!("snapshot {actual:?}, expected {expected:?}")));
         }
         let mut from = self.trimmed;
         let mut start = Pos(0);
@@ -221,7 +221,7 @@ impl Script {
         } else if from > 0 {
             return Err(failed("trimmed without a snapshot".to_owned()));
         }
-        self.sample.forget_after(kept);
+        self.sample.forget_after(recovered);
         self.sample.check(store, start, from, 5000)
     }
 }
@@ -231,39 +231,39 @@ fn snapshot_part(upto: Lsn, part: usize) -> Bytes {
 }
 
 #[test]
-fn random_scripts_crash_anywhere_and_lose_nothing_that_was_promised() {
+fn random_crashes_lose_no_durable_block() {
     let seeds = std::env::var("CRASH_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(300);
     let mut recycled = 0;
     for seed in 0..seeds {
         let mut script = Script::new(seed);
-        let mut promised = Lsn(0);
-        for life in 0..8 {
-            promised = script.life(promised).unwrap_or_else(|stop| {
-                panic!("seed {seed}, life {life}: {stop:?}\n{:?}", script.files.paths())
+        let mut required = Lsn(0);
+        for run in 0..8 {
+            required = script.run(required).unwrap_or_else(|stop| {
+                panic!("seed {seed}, run {run}: {stop:?}\n{:?}", script.files.paths())
             });
         }
         recycled += script.recycled;
     }
-    println!("{recycled} segments were written over dead ones");
-    assert!(recycled >= seeds, "{recycled} segments were written over dead ones");
+    println!("{recycled} segments were recycled");
+    assert!(recycled >= seeds, "{recycled} segments were recycled");
 }
 
 #[test]
-fn thousands_of_blocks_come_back_after_a_power_cut() {
+fn many_blocks_survive_a_power_failure() {
     let files = SimFiles::new();
     let mut options = Options::new(Path::new("/sim"));
     options.segment_bytes = 1 << 20;
     options.first_segment_bytes = 256 << 10;
-    let store = Journal::open_with(Arc::new(files.clone()), options.clone()).expect("opens");
+    let store = Journal::open_with(Arc::new(files.clone()), options.clone()).expect("open");
     let reports = Reports::new();
-    let claim = store.claim(SHARD, reports.sink()).expect("claims");
+    let claim = store.claim(SHARD, reports.sink()).expect("claim journal");
     let mut sample = Sample::new(1, claim.next);
-    sample.append_many(&store, &claim, 20_000, 400, true).expect("appends");
-    reports.wait_durable(sample.last()).expect("durable");
+    sample.append_many(&store, &claim, 20_000, 400, true).expect("append");
+    reports.wait_durable(sample.last()).expect("wait for durability");
     let files = files.crash(Crash::Power(3));
     drop(store);
-    let store = Journal::open_with(Arc::new(files), options).expect("opens");
-    let claim = store.claim(SHARD, Box::new(|_| {})).expect("claims");
+    let store = Journal::open_with(Arc::new(files), options).expect("open");
+    let claim = store.claim(SHARD, Box::new(|_| {})).expect("claim journal");
     assert_eq!(claim.next, Lsn(sample.last().0 + 1));
-    sample.check(&store, Pos(0), 0, 1 << 20).expect("identical");
+    sample.check(&store, Pos(0), 0, 1 << 20).expect("log matches the model");
 }

@@ -1,10 +1,8 @@
-//! Volatile storage: the whole log in memory, gone with the process.
+//! A storage backend that keeps the log in memory.
 //!
-//! It serves installations that want no disk, and it is the oracle of the conformance suite and of the
-//! broker's model tests: same contract as the journal, with durability steered by hand when a test asks
-//! for it (`MemoryStore::paused`). It touches no file and keeps every block until it is trimmed.
+//! It serves deployments without a disk and is the reference backend for the conformance suite and the
+//! broker's model tests. [`MemoryStore::paused`] lets a test control when blocks become durable.
 
-mod lookup;
 mod options;
 mod reporter;
 mod snapshots;

@@ -1,13 +1,13 @@
-//! Settings of a volatile store. Plain data; it decides nothing.
+//! Configuration of the memory store.
 
-/// How a `MemoryStore` behaves.
+/// Options for a [`MemoryStore`](crate::MemoryStore).
 #[derive(Debug, Clone)]
 pub struct MemoryOptions {
-    /// Largest block in record bytes (default 160 MiB, as the journal).
+    /// Maximum size of a block's records (default 160 MiB, like the journal).
     pub block_bytes_max: usize,
-    /// Blocks in flight before the caller lets its open block grow (default 64).
+    /// Number of in-flight blocks at which the caller should batch instead of appending (default 64).
     pub pipelining: usize,
-    /// When set, nothing becomes durable until `MemoryStore::release` says so (default false).
+    /// If set, blocks become durable only through `MemoryStore::release` (default false).
     pub paused: bool,
 }
 

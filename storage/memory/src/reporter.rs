@@ -1,7 +1,6 @@
-//! Who calls the report: one group at a time, never from inside `append`.
+//! Commits pending blocks and invokes the report callback, which `append` never does itself.
 //!
-//! Owns the report of the live claim and the thread that settles blocks when the store is not paused.
-//! Lock order: report first, then state; the state is never locked while a report runs.
+//! Lock order: `report`, then `state`. The state lock is not held while the callback runs.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -10,16 +9,16 @@ use framegate_storage::{Report, ReportFn};
 
 use crate::state::State;
 
-/// Blocks that become durable at once when the store is not paused.
+/// Maximum number of blocks that the background thread commits at once.
 const GROUP_BLOCKS_MAX: usize = 64;
 
 pub(crate) struct Shared {
     pub(crate) state: Mutex<State>,
     pub(crate) report: Mutex<Option<ReportFn>>,
-    /// Wakes the settling thread: appends, room, the end.
+    /// Wakes the background thread for an append, freed space or a stop.
     pub(crate) wake: Condvar,
-    /// Wakes who waits for blocks to be written: a settled group, the end of the claim.
-    pub(crate) settled: Condvar,
+    /// Notified when a group is committed or the claim ends.
+    pub(crate) committed: Condvar,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -27,25 +26,25 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shared {
-    /// Settles up to `blocks` blocks as one group and reports it on this thread. Returns how many.
-    pub(crate) fn settle(&self, blocks: usize) -> usize {
+    /// Commits up to `blocks` blocks, reports them on the calling thread and returns their number.
+    pub(crate) fn commit(&self, blocks: usize) -> usize {
         let mut report = lock(&self.report);
-        let (count, reports) = lock(&self.state).settle(blocks);
+        let (count, reports) = lock(&self.state).commit(blocks);
         for event in reports {
-            tell(&mut report, event);
+            send_report(&mut report, event);
         }
-        self.settled.notify_all();
+        self.committed.notify_all();
         count
     }
 }
 
-pub(crate) fn tell(report: &mut Option<ReportFn>, event: Report) {
+pub(crate) fn send_report(report: &mut Option<ReportFn>, event: Report) {
     if let Some(report) = report.as_mut() {
         report(event);
     }
 }
 
-/// The settling thread; stopped and joined when dropped.
+/// The background thread. Dropping this stops and joins it.
 pub(crate) struct Reporter {
     shared: Arc<Shared>,
     stop: Arc<Mutex<bool>>,
@@ -55,10 +54,10 @@ pub(crate) struct Reporter {
 impl Reporter {
     pub(crate) fn start(shared: &Arc<Shared>) -> std::io::Result<Self> {
         let stop = Arc::new(Mutex::new(false));
-        let (for_thread, stop_seen) = (Arc::clone(shared), Arc::clone(&stop));
+        let (thread_shared, thread_stop) = (Arc::clone(shared), Arc::clone(&stop));
         let thread = std::thread::Builder::new()
             .name("memory-store".to_owned())
-            .spawn(move || run(&for_thread, &stop_seen))?;
+            .spawn(move || run(&thread_shared, &thread_stop))?;
         Ok(Self { shared: Arc::clone(shared), stop, thread: Some(thread) })
     }
 }
@@ -71,7 +70,7 @@ impl Drop for Reporter {
         }
         self.shared.wake.notify_all();
         let Some(thread) = self.thread.take() else { return };
-        // The last handle may be dropped by a report, that is on this very thread.
+        // The callback may drop the last handle, and a thread cannot join itself.
         if thread.thread().id() != std::thread::current().id() {
             let _ = thread.join();
         }
@@ -95,6 +94,6 @@ fn run(shared: &Shared, stop: &Mutex<bool>) {
                 state.idle = false;
             }
         }
-        shared.settle(GROUP_BLOCKS_MAX);
+        shared.commit(GROUP_BLOCKS_MAX);
     }
 }

@@ -1,9 +1,9 @@
-//! The two newest snapshots of a volatile store. Owns which one is handed out; never looks inside a part.
+//! The two most recent snapshots of a memory store.
 
 use bytes::Bytes;
 use framegate_storage::{Lsn, Pos, Snapshot};
 
-struct Kept {
+struct Entry {
     upto: Lsn,
     replay_from: Pos,
     parts: Vec<Bytes>,
@@ -13,36 +13,36 @@ struct Kept {
 /// At most two snapshots, oldest first.
 #[derive(Default)]
 pub(crate) struct Snapshots {
-    kept: Vec<Kept>,
+    entries: Vec<Entry>,
 }
 
 impl Snapshots {
     pub(crate) fn put(&mut self, upto: Lsn, replay_from: Pos, parts: Vec<Bytes>) {
-        self.kept.retain(|kept| kept.upto < upto);
-        self.kept.push(Kept { upto, replay_from, parts, intact: true });
-        if self.kept.len() > 2 {
-            self.kept.remove(0);
+        self.entries.retain(|entry| entry.upto < upto);
+        self.entries.push(Entry { upto, replay_from, parts, intact: true });
+        if self.entries.len() > 2 {
+            self.entries.remove(0);
         }
     }
 
-    /// The newest intact one.
+    /// Returns the newest intact snapshot.
     pub(crate) fn newest(&self) -> Option<Snapshot> {
-        let kept = self.kept.iter().rev().find(|kept| kept.intact)?;
-        let parts = kept.parts.clone();
+        let entry = self.entries.iter().rev().find(|entry| entry.intact)?;
+        let parts = entry.parts.clone();
         Some(Snapshot {
-            upto: kept.upto,
-            replay_from: kept.replay_from,
+            upto: entry.upto,
+            replay_from: entry.replay_from,
             parts: Box::new(parts.into_iter().map(Ok)),
         })
     }
 
-    /// Where replay would start from the older of the two; blocks below it may be released.
+    /// Returns the older snapshot's replay position. Blocks below it may be released.
     pub(crate) fn older_replay_from(&self) -> Option<Pos> {
-        self.kept.first().map(|kept| kept.replay_from)
+        self.entries.first().map(|entry| entry.replay_from)
     }
 
-    /// Damages the newest one; false when there is none.
+    /// Marks the newest snapshot as corrupt. Returns false if it is missing or already corrupt.
     pub(crate) fn corrupt_newest(&mut self) -> bool {
-        self.kept.last_mut().is_some_and(|kept| std::mem::replace(&mut kept.intact, false))
+        self.entries.last_mut().is_some_and(|entry| std::mem::replace(&mut entry.intact, false))
     }
 }

@@ -1,24 +1,24 @@
-//! The log of a volatile store: which blocks exist, and how far they are written and synced.
+//! The in-memory log and its written and synced positions.
 //!
-//! Owns every transition (append, settle, cut, trim) as plain functions under the store's lock. It never
-//! calls a report itself: `settle` returns what is to be reported.
+//! All methods run under the store's lock, so they return reports instead of invoking the callback.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
 use bytes::{Bytes, BytesMut};
 use framegate_storage::{
-    Block, BlockFlags, Claim, Epoch, Extent, Generation, Lsn, Pos, Report, Resource, ShardId, StoreError,
+    Block, BlockFlags, BodyRef, Claim, Epoch, Extent, Generation, Lsn, Pos, Report, Resource, ShardId,
+    StoreError, StoredBlock,
 };
 
 use crate::options::MemoryOptions;
 use crate::snapshots::Snapshots;
 
-/// Positions advance by the record bytes plus this, so that nobody can take them for a block count.
-pub(crate) const HEADER: u64 = 52;
+/// Simulated block overhead, which keeps callers from treating positions as block indexes.
+pub(crate) const HEADER_BYTES: u64 = 52;
 const FIRST_POS: u64 = 64;
-/// Positions of one extent.
-const EXTENT: u64 = 1 << 20;
+/// Size of an extent.
+const EXTENT_BYTES: u64 = 1 << 20;
 
 pub(crate) struct Entry {
     pub(crate) epoch: Epoch,
@@ -34,7 +34,7 @@ pub(crate) struct State {
     pub(crate) options: MemoryOptions,
     pub(crate) generation: Generation,
     pub(crate) epoch: Epoch,
-    /// Whether the settling thread waits for work.
+    /// Whether the background thread is waiting for work.
     pub(crate) idle: bool,
     /// Whether the newest claim may still append.
     pub(crate) open: bool,
@@ -85,10 +85,10 @@ impl State {
         }
     }
 
-    /// Ends the previous claim (its unwritten blocks are gone) and starts the next one.
+    /// Starts a new claim, dropping the previous one's unwritten blocks.
     pub(crate) fn claim(&mut self, shard: ShardId) -> Claim {
-        self.cut(self.written);
-        // What recovery hands out is durable from then on, as in the journal.
+        self.truncate(self.written);
+        // As in the journal, recovery syncs all surviving blocks.
         self.synced = self.next_pos;
         self.epoch.0 += 1;
         self.open = true;
@@ -112,7 +112,7 @@ impl State {
         match &self.failed {
             Some(error) => Err(error.clone()),
             None if self.open => Ok(()),
-            None => Err(refused("use", "the store is shut down".to_owned())),
+            None => Err(io_error("use", "the store is shut down".to_owned())),
         }
     }
 
@@ -124,10 +124,10 @@ impl State {
         }
         if block.count == 0 || block.first.0 != self.next_lsn {
             let detail = format!(
-                "block of {} records starts at LSN {}, the log goes on at {}",
+                "block of {} records starts at LSN {}, expected {}",
                 block.count, block.first, self.next_lsn
             );
-            return Err(refused("append to", detail));
+            return Err(io_error("append to", detail));
         }
         let records = match block.records.as_slice() {
             [whole] => whole.clone(),
@@ -138,7 +138,7 @@ impl State {
             }
         };
         let pos = self.next_pos;
-        self.next_pos += HEADER + len as u64;
+        self.next_pos += HEADER_BYTES + len as u64;
         self.next_lsn += u64::from(block.count);
         self.waiting.push_back(pos);
         let entry = Entry {
@@ -154,9 +154,9 @@ impl State {
         Ok(Pos(pos))
     }
 
-    /// Writes (and syncs, when one of them asks) up to `blocks` waiting blocks as one group. Returns the
-    /// number of blocks and what is to be reported, in order.
-    pub(crate) fn settle(&mut self, blocks: usize) -> (usize, Vec<Report>) {
+    /// Commits up to `blocks` pending blocks, syncing if any requests it. Returns their number and the
+    /// reports to deliver.
+    pub(crate) fn commit(&mut self, blocks: usize) -> (usize, Vec<Report>) {
         let mut reports = Vec::new();
         if self.failed.is_some() || self.waiting.is_empty() || blocks == 0 {
             return (0, reports);
@@ -200,17 +200,17 @@ impl State {
     /// Ends the claim and drops every block that is not synced, as a power cut does.
     pub(crate) fn cut_unsynced(&mut self) {
         self.open = false;
-        self.cut(self.synced);
+        self.truncate(self.synced);
     }
 
     /// Ends the claim and drops every block that is not written, as a process kill does.
     pub(crate) fn cut_unwritten(&mut self) {
         self.open = false;
-        self.cut(self.written);
+        self.truncate(self.written);
     }
 
-    /// Drops the blocks from position `end` on. Their positions are never given out again.
-    fn cut(&mut self, end: u64) {
+    /// Drops all blocks at or after `end`. Their positions are not reused.
+    fn truncate(&mut self, end: u64) {
         let lost = self.entries.split_off(&end);
         self.waiting.clear();
         if let Some(entry) = lost.values().next() {
@@ -223,6 +223,46 @@ impl State {
         }
     }
 
+    pub(crate) fn read(&self, from: Pos, bytes_max: usize) -> Result<Vec<StoredBlock>, StoreError> {
+        if from.0 != 0 && from.0 < self.trimmed {
+            return Err(StoreError::NotFound { pos: from });
+        }
+        let start = from.0.max(self.trimmed);
+        let mut blocks = Vec::new();
+        let mut bytes = 0usize;
+        for (&pos, entry) in self.entries.range(start..).take_while(|(pos, _)| **pos < self.written) {
+            bytes += entry.records.len();
+            blocks.push(StoredBlock {
+                pos: Pos(pos),
+                epoch: entry.epoch,
+                first: entry.first,
+                count: entry.count,
+                time_ms: entry.time_ms,
+                flags: entry.flags,
+                records: entry.records.clone(),
+            });
+            if bytes >= bytes_max {
+                break;
+            }
+        }
+        Ok(blocks)
+    }
+
+    pub(crate) fn next_pos(&self, pos: Pos) -> Result<Pos, StoreError> {
+        let entry = self.entries.get(&pos.0).ok_or(StoreError::NotFound { pos })?;
+        Ok(Pos(pos.0 + HEADER_BYTES + entry.records.len() as u64))
+    }
+
+    pub(crate) fn fetch(&self, at: BodyRef) -> Result<Bytes, StoreError> {
+        let missing = StoreError::NotFound { pos: at.block };
+        let entry = self.entries.get(&at.block.0).ok_or(missing.clone())?;
+        let (start, end) = (at.offset as usize, at.offset as usize + at.len as usize);
+        if at.block.0 < self.trimmed || end > entry.records.len() {
+            return Err(missing);
+        }
+        Ok(entry.records.slice(start..end))
+    }
+
     pub(crate) fn release(&mut self, dead: &[Pos]) {
         let Some(limit) = self.snapshots.older_replay_from() else { return };
         for pos in dead.iter().filter(|pos| **pos < limit && pos.0 < self.written) {
@@ -230,17 +270,18 @@ impl State {
         }
     }
 
-    /// Closed ranges of positions that hold something.
+    /// Returns the fully written extents that contain blocks.
     pub(crate) fn extents(&self) -> Vec<Extent> {
         let mut extents = Vec::new();
         let mut at = 0;
         while let Some((pos, _)) = self.entries.range(at..).next() {
-            let first = pos / EXTENT * EXTENT;
-            let end = first + EXTENT;
+            let first = pos / EXTENT_BYTES * EXTENT_BYTES;
+            let end = first + EXTENT_BYTES;
             if end > self.written {
                 break;
             }
-            let bytes = self.entries.range(first..end).map(|(_, entry)| HEADER + entry.records.len() as u64);
+            let bytes =
+                self.entries.range(first..end).map(|(_, entry)| HEADER_BYTES + entry.records.len() as u64);
             extents.push(Extent { first: Pos(first), end: Pos(end), bytes: bytes.sum() });
             at = end;
         }
@@ -274,10 +315,10 @@ impl State {
     }
 
     pub(crate) fn log_bytes(&self) -> u64 {
-        self.entries.values().map(|entry| HEADER + entry.records.len() as u64).sum()
+        self.entries.values().map(|entry| HEADER_BYTES + entry.records.len() as u64).sum()
     }
 }
 
-pub(crate) fn refused(action: &'static str, detail: String) -> StoreError {
+pub(crate) fn io_error(action: &'static str, detail: String) -> StoreError {
     StoreError::Io { action, path: PathBuf::from("memory"), detail }
 }

@@ -1,7 +1,4 @@
-//! The handle of a volatile store and its face as a backend.
-//!
-//! Owns the claim's life and the test controls (release, cut, fail, full). What happens to blocks is in
-//! `state`, who reports is in `reporter`.
+//! `MemoryStore`: the `ShardStore` implementation and its fault injection methods.
 
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
@@ -14,11 +11,10 @@ use framegate_storage::{
 };
 
 use crate::options::MemoryOptions;
-use crate::reporter::{Reporter, Shared, lock, tell};
-use crate::state::{State, refused};
+use crate::reporter::{Reporter, Shared, lock, send_report};
+use crate::state::{State, io_error};
 
-/// A volatile store. Clones are handles of the same log, which lives as long as one of them; claiming
-/// again through any handle plays the part of a restart.
+/// An in-memory store. Clones share the same log, and claiming it again simulates a restart.
 #[derive(Clone)]
 pub struct MemoryStore {
     shared: Arc<Shared>,
@@ -32,20 +28,20 @@ impl Default for MemoryStore {
 }
 
 impl MemoryStore {
-    /// A store whose own thread reports each block soon after it was appended.
+    /// Creates a store whose background thread reports each block soon after it is appended.
     #[must_use]
     pub fn new() -> Self {
         Self::with_options(MemoryOptions::default())
     }
 
-    /// A store in which nothing becomes durable before `release` says so. It has no thread: reports are
-    /// called on the thread that calls `release`, `shutdown` or `claim`.
+    /// Creates a store in which blocks become durable only through [`MemoryStore::release`]. Reports run on
+    /// the thread that calls `release`, `shutdown` or `claim`.
     #[must_use]
     pub fn paused() -> Self {
         Self::with_options(MemoryOptions { paused: true, ..MemoryOptions::default() })
     }
 
-    /// A store with these settings.
+    /// Creates a store with the given options.
     #[must_use]
     pub fn with_options(options: MemoryOptions) -> Self {
         let generation = Generation(RandomState::new().build_hasher().finish());
@@ -53,30 +49,30 @@ impl MemoryStore {
             state: Mutex::new(State::new(options, generation)),
             report: Mutex::new(None),
             wake: Condvar::new(),
-            settled: Condvar::new(),
+            committed: Condvar::new(),
         });
         Self { shared, reporter: Arc::new(Mutex::new(None)) }
     }
 
-    /// Writes up to `blocks` waiting blocks as one group, syncs if one of them asks, reports, and returns
-    /// how many there were: 0 when none waits, when the store is full or when it failed. The report has
-    /// been called when this returns.
+    /// Commits up to `blocks` pending blocks as one group and reports them before returning.
+    ///
+    /// Returns the number committed, which is 0 if none is pending or the store is full or has failed.
     pub fn release(&self, blocks: usize) -> usize {
-        self.shared.settle(blocks)
+        self.shared.commit(blocks)
     }
 
-    /// Blocks that are appended and not yet written.
+    /// Returns the number of blocks that are appended but not yet written.
     #[must_use]
     pub fn waiting(&self) -> usize {
         lock(&self.shared.state).waiting()
     }
 
-    /// The next group with a block that asks for a sync fails: `Report::Failed`, and nothing after it.
+    /// Makes the next sync fail with a final `Report::Failed`.
     pub fn fail_next_sync(&self) {
         lock(&self.shared.state).fail_next_sync = true;
     }
 
-    /// Takes the room away or gives it back; reported when the next group is tried.
+    /// Simulates a full disk. The change is reported at the next commit.
     pub fn set_full(&self, full: bool) {
         lock(&self.shared.state).full = full;
         self.shared.wake.notify_all();
@@ -85,25 +81,25 @@ impl MemoryStore {
     /// Power cut: ends the claim without a report and drops every block that is not synced, those
     /// reported as written included. `claim` again to restart.
     pub fn cut_unsynced(&self) {
-        self.cut(State::cut_unsynced);
+        self.truncate(State::cut_unsynced);
     }
 
     /// Process kill: ends the claim without a report and drops every block that is not written.
     pub fn cut_unwritten(&self) {
-        self.cut(State::cut_unwritten);
+        self.truncate(State::cut_unwritten);
     }
 
-    /// Damages the newest snapshot, so that the older one is served; false when there is none.
+    /// Corrupts the newest snapshot, so that the older one is used. Returns false if there is none.
     #[must_use]
     pub fn corrupt_snapshot(&self) -> bool {
         lock(&self.shared.state).snapshots.corrupt_newest()
     }
 
-    fn cut(&self, how: fn(&mut State)) {
+    fn truncate(&self, discard: fn(&mut State)) {
         let mut report = lock(&self.shared.report);
         *report = None;
-        how(&mut lock(&self.shared.state));
-        self.shared.settled.notify_all();
+        discard(&mut lock(&self.shared.state));
+        self.shared.committed.notify_all();
     }
 }
 
@@ -125,21 +121,21 @@ impl ShardStore for MemoryStore {
 
     fn claim(&self, shard: ShardId, report: ReportFn) -> Result<Claim, StoreError> {
         let mut slot = lock(&self.shared.report);
-        let (claim, paused, old_lives) = {
+        let (claim, paused, was_claimed) = {
             let mut state = lock(&self.shared.state);
-            let old_lives = state.open && state.failed.is_none();
-            (state.claim(shard), state.options.paused, old_lives)
+            let was_claimed = state.open && state.failed.is_none();
+            (state.claim(shard), state.options.paused, was_claimed)
         };
-        if old_lives {
-            tell(&mut slot, Report::Failed(StoreError::Fenced { current: claim.epoch }));
+        if was_claimed {
+            send_report(&mut slot, Report::Failed(StoreError::Fenced { current: claim.epoch }));
         }
         *slot = Some(report);
         drop(slot);
-        self.shared.settled.notify_all();
+        self.shared.committed.notify_all();
         let mut reporter = lock(&self.reporter);
         if !paused && reporter.is_none() {
             let started = Reporter::start(&self.shared);
-            *reporter = Some(started.map_err(|error| refused("start a thread for", error.to_string()))?);
+            *reporter = Some(started.map_err(|error| io_error("start a thread for", error.to_string()))?);
         }
         Ok(claim)
     }
@@ -209,10 +205,13 @@ impl ShardStore for MemoryStore {
                 break;
             }
             if state.options.paused {
-                let detail = format!("it covers LSNs below {upto}, written is {}", state.written_lsn());
-                return Err(refused("put a snapshot into", detail));
+                let detail = format!(
+                    "the snapshot covers LSNs below {upto}, but the log ends at {}",
+                    state.written_lsn()
+                );
+                return Err(io_error("put a snapshot into", detail));
             }
-            state = self.shared.settled.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = self.shared.committed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
         state.snapshots.put(upto, replay_from, parts);
         Ok(())
@@ -238,7 +237,7 @@ impl ShardStore for MemoryStore {
     }
 
     fn shutdown(&self) -> Result<(), StoreError> {
-        while self.shared.settle(usize::MAX) > 0 {}
+        while self.shared.commit(usize::MAX) > 0 {}
         let outcome = {
             let mut report = lock(&self.shared.report);
             let mut state = lock(&self.shared.state);
@@ -250,7 +249,7 @@ impl ShardStore for MemoryStore {
                 None => Ok(()),
             }
         };
-        self.shared.settled.notify_all();
+        self.shared.committed.notify_all();
         let thread = lock(&self.reporter).take();
         drop(thread);
         outcome

@@ -1,4 +1,4 @@
-//! Runs the conformance suite on the volatile backend, through one handle that outlives its claims.
+//! Runs the storage conformance suite on the memory store.
 
 use crate::factory::Memory;
 use framegate_storage::conformance::{IDS, failures, run, table};

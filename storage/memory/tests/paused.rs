@@ -1,4 +1,4 @@
-//! Durability by hand, as the broker's model tests use it.
+//! Tests of manual commits with `MemoryStore::paused`.
 
 use std::sync::{Arc, Mutex};
 
@@ -9,8 +9,8 @@ use framegate_storage_memory::MemoryStore;
 const SHARD: ShardId = ShardId(0);
 
 fn claim(store: &MemoryStore) -> (Claim, Arc<Mutex<Vec<String>>>) {
-    let heard = Arc::new(Mutex::new(Vec::new()));
-    let sink = Arc::clone(&heard);
+    let reports = Arc::new(Mutex::new(Vec::new()));
+    let sink = Arc::clone(&reports);
     let report = move |report: Report| {
         let text = match report {
             Report::Durable { upto } => format!("durable {upto}"),
@@ -21,7 +21,7 @@ fn claim(store: &MemoryStore) -> (Claim, Arc<Mutex<Vec<String>>>) {
         };
         sink.lock().expect("no report panics").push(text);
     };
-    (store.claim(SHARD, Box::new(report)).expect("a memory store can always be claimed"), heard)
+    (store.claim(SHARD, Box::new(report)).expect("a memory store can always be claimed"), reports)
 }
 
 fn append(store: &MemoryStore, claim: &Claim, first: u64, sync: bool) -> Result<Pos, StoreError> {
@@ -30,7 +30,7 @@ fn append(store: &MemoryStore, claim: &Claim, first: u64, sync: bool) -> Result<
     store.append(claim, Block { first: Lsn(first), count: 1, time_ms: 0, records, sync, flags })
 }
 
-fn heard(reports: &Mutex<Vec<String>>) -> Vec<String> {
+fn take_reports(reports: &Mutex<Vec<String>>) -> Vec<String> {
     std::mem::take(&mut *reports.lock().expect("no report panics"))
 }
 
@@ -43,34 +43,34 @@ fn nothing_is_reported_before_it_is_released() {
     let store = MemoryStore::paused();
     let (owner, reports) = claim(&store);
     for first in 1..=5 {
-        append(&store, &owner, first, true).expect("appends");
+        append(&store, &owner, first, true).expect("append");
     }
-    assert!(heard(&reports).is_empty());
+    assert!(take_reports(&reports).is_empty());
     assert_eq!((store.waiting(), blocks(&store)), (5, 0));
     assert_eq!(store.release(2), 2);
-    assert_eq!(heard(&reports), ["durable 2"]);
+    assert_eq!(take_reports(&reports), ["durable 2"]);
     assert_eq!(store.release(100), 3);
     assert_eq!(store.release(1), 0);
-    assert_eq!(heard(&reports), ["durable 5"]);
+    assert_eq!(take_reports(&reports), ["durable 5"]);
     assert_eq!(blocks(&store), 5);
 }
 
 #[test]
-fn a_power_cut_takes_what_no_sync_followed() {
+fn power_failure_drops_unsynced_blocks() {
     let store = MemoryStore::paused();
     let (owner, reports) = claim(&store);
-    let before = append(&store, &owner, 1, true).expect("appends");
-    append(&store, &owner, 2, false).expect("appends");
+    let before = append(&store, &owner, 1, true).expect("append");
+    append(&store, &owner, 2, false).expect("append");
     assert_eq!((store.release(1), store.release(1)), (1, 1));
-    append(&store, &owner, 3, true).expect("appends");
-    assert_eq!(heard(&reports), ["durable 1", "durable 2"]);
+    append(&store, &owner, 3, true).expect("append");
+    assert_eq!(take_reports(&reports), ["durable 1", "durable 2"]);
     store.cut_unsynced();
     assert!(append(&store, &owner, 4, true).is_err());
     let (owner, _) = claim(&store);
     assert_eq!(owner.next, Lsn(2));
-    assert!(heard(&reports).is_empty(), "a dead owner hears nothing");
-    let again = append(&store, &owner, 2, true).expect("appends");
-    assert!(again > before);
+    assert!(take_reports(&reports).is_empty(), "a crashed owner should receive no reports");
+    let after = append(&store, &owner, 2, true).expect("append");
+    assert!(after > before);
     store.release(1);
     store.cut_unwritten();
     assert_eq!(claim(&store).0.next, Lsn(3));
@@ -80,40 +80,40 @@ fn a_power_cut_takes_what_no_sync_followed() {
 fn a_failed_sync_ends_the_claim() {
     let store = MemoryStore::paused();
     let (owner, reports) = claim(&store);
-    append(&store, &owner, 1, false).expect("appends");
+    append(&store, &owner, 1, false).expect("append");
     store.fail_next_sync();
     assert_eq!(store.release(1), 1);
-    append(&store, &owner, 2, true).expect("appends");
+    append(&store, &owner, 2, true).expect("append");
     assert_eq!(store.release(1), 0);
-    assert_eq!(heard(&reports), ["durable 1", "failed"]);
+    assert_eq!(take_reports(&reports), ["durable 1", "failed"]);
     assert!(matches!(append(&store, &owner, 3, true), Err(StoreError::Fatal { .. })));
 }
 
 #[test]
-fn full_is_told_once_and_room_before_the_next_watermark() {
+fn full_is_reported_once_and_cleared_before_the_next_commit() {
     let store = MemoryStore::paused();
     let (owner, reports) = claim(&store);
     store.set_full(true);
-    append(&store, &owner, 1, true).expect("appends");
+    append(&store, &owner, 1, true).expect("append");
     assert_eq!((store.release(1), store.release(1)), (0, 0));
     store.set_full(false);
     assert_eq!(store.release(1), 1);
-    assert_eq!(heard(&reports), ["full", "room", "durable 1"]);
+    assert_eq!(take_reports(&reports), ["full", "room", "durable 1"]);
 }
 
 #[test]
 fn a_second_claim_fences_the_first_and_drops_its_unwritten_blocks() {
     let store = MemoryStore::paused();
     let (old, reports) = claim(&store);
-    append(&store, &old, 1, true).expect("appends");
+    append(&store, &old, 1, true).expect("append");
     store.release(1);
-    append(&store, &old, 2, true).expect("appends");
+    append(&store, &old, 2, true).expect("append");
     let (new, _) = claim(&store);
-    assert_eq!(heard(&reports), ["durable 1", "fenced by 2"]);
+    assert_eq!(take_reports(&reports), ["durable 1", "fenced by 2"]);
     assert!(
         matches!(append(&store, &old, 3, true), Err(StoreError::Fenced { current }) if current == new.epoch)
     );
     assert_eq!(new.next, Lsn(2));
-    append(&store, &new, 2, true).expect("appends");
+    append(&store, &new, 2, true).expect("append");
     assert_eq!((store.release(9), blocks(&store)), (1, 2));
 }

@@ -1,4 +1,4 @@
-//! The shape of a case: a function that returns early with a failure or with "not applicable".
+//! The signature of a test case, and assertion helpers.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -6,19 +6,19 @@ use std::time::{Duration, Instant};
 use super::factory::{Factory, Unsupported};
 use crate::StoreError;
 
-/// How long a case waits for something that must happen.
+/// Timeout for every wait in a case.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Why a case ended before its end.
+/// The reason why a case did not pass.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Stop {
-    /// The guarantee is broken.
+    /// The backend violated the guarantee.
     Failed(String),
-    /// The backend cannot have the fault.
+    /// The backend does not support the required fault.
     NotApplicable(String),
 }
 
-/// A case: passes when it returns `Ok`.
+/// A test case, which passes by returning `Ok`.
 pub type Case = fn(&mut dyn Factory) -> Result<(), Stop>;
 
 impl From<StoreError> for Stop {
@@ -43,14 +43,14 @@ macro_rules! ensure {
 }
 pub(crate) use ensure;
 
-/// Waits until `state` holds, for things that the interface reports only when asked. Looks every 2 ms.
-pub fn wait_until(what: &str, mut state: impl FnMut() -> bool) -> Result<(), Stop> {
-    let (never, bell) = (Mutex::new(()), Condvar::new());
+/// Polls `condition` every 2 ms until it holds. Use it for state changes that produce no report.
+pub fn wait_until(description: &str, mut condition: impl FnMut() -> bool) -> Result<(), Stop> {
+    let (mutex, timer) = (Mutex::new(()), Condvar::new());
     let start = Instant::now();
-    while !state() {
-        ensure!(start.elapsed() < DEADLINE, "gave up waiting until {what}");
-        let guard = never.lock().unwrap_or_else(PoisonError::into_inner);
-        drop(bell.wait_timeout(guard, Duration::from_millis(2)));
+    while !condition() {
+        ensure!(start.elapsed() < DEADLINE, "timed out waiting until {description}");
+        let guard = mutex.lock().unwrap_or_else(PoisonError::into_inner);
+        drop(timer.wait_timeout(guard, Duration::from_millis(2)));
     }
     Ok(())
 }

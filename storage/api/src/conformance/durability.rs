@@ -1,4 +1,4 @@
-//! Cases L8, L9 and F3: what was reported is there after a crash; no room is no failure.
+//! Cases L8, L9 and F3: reported blocks survive crashes, and a full disk is recoverable.
 
 use std::sync::Arc;
 
@@ -10,26 +10,26 @@ use crate::{Lsn, Pos, Report, ShardId, ShardStore};
 
 const SHARD: ShardId = ShardId(0);
 
-/// Claims the recovered store and cuts the model to what came back, which must be a prefix with at least
-/// `promised`.
-fn recovered(
+/// Claims the store, checks that its log is a prefix of the model up to at least `required`, and truncates
+/// the model to match.
+fn recover(
     store: &Arc<dyn ShardStore>,
     sample: &mut Sample,
-    promised: Lsn,
+    required: Lsn,
     reports: &Reports,
 ) -> Result<crate::Claim, Stop> {
     let claim = store.claim(SHARD, reports.sink())?;
     let last = Lsn(claim.next.0 - 1);
-    ensure!(last >= promised, "recovered up to {last}, but {promised} had been reported");
+    ensure!(last >= required, "recovered up to {last}, but {required} had been reported");
     ensure!(last <= sample.last(), "recovered up to {last}, but only {} was appended", sample.last());
-    let found = read_all(&**store, Pos(0), 100_000)?.len();
-    sample.forget_after(found);
-    ensure!(sample.last() == last, "blocks end at {}, the claim says {last}", sample.last());
+    let actual = read_all(&**store, Pos(0), 100_000)?.len();
+    sample.forget_after(actual);
+    ensure!(sample.last() == last, "blocks end at {}, but the claim reports {last}", sample.last());
     sample.check(&**store, Pos(0), 0, 100_000)?;
     Ok(claim)
 }
 
-pub(super) fn l8_classes(factory: &mut dyn Factory) -> Result<(), Stop> {
+pub(super) fn l8_durability_levels(factory: &mut dyn Factory) -> Result<(), Stop> {
     let store = factory.create()?;
     let reports = Reports::new();
     let claim = store.claim(SHARD, reports.sink())?;
@@ -41,8 +41,8 @@ pub(super) fn l8_classes(factory: &mut dyn Factory) -> Result<(), Stop> {
     factory.kill(store, Loss::Process)?;
     let store = factory.open()?;
     let reports = Reports::new();
-    let claim = recovered(&store, &mut sample, written, &reports)?;
-    ensure!(!claim.clean, "a killed store says it was stopped cleanly");
+    let claim = recover(&store, &mut sample, written, &reports)?;
+    ensure!(!claim.clean, "a killed store reports a clean shutdown");
 
     sample.append_many(&*store, &claim, 20, 3000, true)?;
     let synced = sample.last();
@@ -51,7 +51,7 @@ pub(super) fn l8_classes(factory: &mut dyn Factory) -> Result<(), Stop> {
     reports.wait_durable(sample.last())?;
     factory.kill(store, Loss::Power { seed: 18 })?;
     let store = factory.open()?;
-    recovered(&store, &mut sample, synced, &Reports::new())?;
+    recover(&store, &mut sample, synced, &Reports::new())?;
     Ok(())
 }
 
@@ -70,26 +70,27 @@ pub(super) fn f3_unsynced_dropped(factory: &mut dyn Factory) -> Result<(), Stop>
                 synced.push(sample.last());
             }
         }
-        // Kill in the middle of the work, after a random part of it was reported.
-        let at = synced[sample.rng.below(synced.len() as u64) as usize];
-        if at >= claim.next {
-            reports.wait_durable(at)?;
+        // Crash after a random prefix of the blocks has been reported.
+        let crash_lsn = synced[sample.rng.below(synced.len() as u64) as usize];
+        if crash_lsn >= claim.next {
+            reports.wait_durable(crash_lsn)?;
         }
         let reported = reports.durable();
-        let promised = synced.into_iter().filter(|lsn| *lsn <= reported).max().unwrap_or(at).max(at);
+        let required =
+            synced.into_iter().filter(|lsn| *lsn <= reported).max().unwrap_or(crash_lsn).max(crash_lsn);
         factory.kill(store, Loss::Power { seed })?;
         reports.check_order()?;
         store = factory.open()?;
         reports = Reports::new();
-        claim = recovered(&store, &mut sample, promised, &reports).map_err(|stop| match stop {
-            Stop::Failed(why) => Stop::Failed(format!("power cut {seed}: {why}")),
+        claim = recover(&store, &mut sample, required, &reports).map_err(|stop| match stop {
+            Stop::Failed(reason) => Stop::Failed(format!("power cut {seed}: {reason}")),
             other => other,
         })?;
     }
     Ok(())
 }
 
-pub(super) fn l9_no_room(factory: &mut dyn Factory) -> Result<(), Stop> {
+pub(super) fn l9_full_disk(factory: &mut dyn Factory) -> Result<(), Stop> {
     let store = factory.create()?;
     let reports = Reports::new();
     let claim = store.claim(SHARD, reports.sink())?;
@@ -100,8 +101,8 @@ pub(super) fn l9_no_room(factory: &mut dyn Factory) -> Result<(), Stop> {
     let is_full = |reports: &[Report]| reports.iter().any(|report| matches!(report, Report::Full(_)));
     let written = sample.blocks.len();
     while !is_full(&reports.all()) {
-        // Prepared space may take some blocks more.
-        ensure!(sample.blocks.len() < written + 10_000, "blocks are taken although there is no room");
+        // Preallocated space may absorb several more blocks.
+        ensure!(sample.blocks.len() < written + 10_000, "the full disk was never reported");
         let count = sample.blocks.len();
         sample.append_many(&*store, &claim, 1, 3000, true)?;
         let (_, block) = &sample.blocks[count];
@@ -118,23 +119,23 @@ pub(super) fn l9_no_room(factory: &mut dyn Factory) -> Result<(), Stop> {
     factory.inject(Fault::Room)?;
     reports.wait_durable(sample.last())?;
     reports.check_order()?;
-    let rooms = reports.all().iter().filter(|report| matches!(report, Report::Room)).count();
-    let fulls = reports.all().iter().filter(|report| matches!(report, Report::Full(_))).count();
-    ensure!(rooms == fulls, "{fulls} reports of full, {rooms} of room");
+    let space_reports = reports.all().iter().filter(|report| matches!(report, Report::Room)).count();
+    let full_reports = reports.all().iter().filter(|report| matches!(report, Report::Full(_))).count();
+    ensure!(space_reports == full_reports, "{full_reports} Full reports, but {space_reports} Room reports");
     sample.check(&*store, Pos(0), 0, 100_000)?;
 
     factory.inject(Fault::NoRoom)?;
     sample.append_many(&*store, &claim, 300, 3000, true)?;
     reports.wait("full or durable", |all| {
-        all.iter().filter(|report| matches!(report, Report::Full(_))).count() > fulls
+        all.iter().filter(|report| matches!(report, Report::Full(_))).count() > full_reports
             || all.iter().any(|r| matches!(r, Report::Durable { upto } if *upto >= sample.last()))
     })?;
-    let promised = reports.durable();
+    let required = reports.durable();
     factory.kill(store, Loss::Process)?;
     factory.inject(Fault::Room)?;
     let store = factory.open()?;
     let reports = Reports::new();
-    let claim = recovered(&store, &mut sample, promised, &reports)?;
+    let claim = recover(&store, &mut sample, required, &reports)?;
     sample.append_many(&*store, &claim, 10, 3000, true)?;
     reports.wait_durable(sample.last())?;
     sample.check(&*store, Pos(0), 0, 100_000)

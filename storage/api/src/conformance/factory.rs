@@ -1,86 +1,86 @@
-//! What a backend's test supplies: stores to open, ways to kill them, faults to inject.
+//! The interface through which the suite opens, crashes and damages a backend.
 
 use std::sync::Arc;
 
 use crate::{Pos, ShardStore, StoreError};
 
-/// What a kill takes away.
+/// The kind of crash to simulate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
-    /// The process dies: what it had not written is gone.
+    /// The process dies, losing unwritten data.
     Process,
-    /// The power goes: what was not synced may be gone, in any combination.
+    /// Power fails, losing an arbitrary subset of the unsynced data.
     Power {
-        /// Chooses the combination.
+        /// Selects the subset.
         seed: u64,
     },
 }
 
-/// A fault to inject. Faults at rest are applied while no store is open, each to the state that the last
-/// `kill` left behind (not to the result of an earlier fault).
+/// A fault to inject. At-rest faults are applied while no store is open. They do not accumulate: each starts
+/// from the state after the last `kill`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
     /// Live: the next sync fails with an input/output error.
     FailNextSync,
-    /// Live: writes find no room.
+    /// Live: the disk is full.
     NoRoom,
-    /// Live: room is back.
+    /// Live: disk space is available again.
     Room,
-    /// At rest: of the stored form of the block at `pos` only the first `keep` bytes were written.
+    /// At rest: only the first `keep` bytes of a block were written.
     TearBlock {
         /// The newest block.
         pos: Pos,
-        /// Bytes of it that are there.
+        /// Number of stored bytes to keep.
         keep: u64,
     },
-    /// At rest: one bit of byte `byte` of the stored form of the block at `pos` is flipped.
+    /// At rest: one bit of a block is flipped.
     FlipBit {
         /// Any block.
         pos: Pos,
-        /// Byte within its stored form.
+        /// Byte offset within the stored block.
         byte: u64,
     },
     /// At rest: the newest snapshot does not match its checksum.
     CorruptSnapshot,
-    /// At rest: the store says it was written by a newer version.
+    /// At rest: the store has a newer format version.
     NewerFormat,
     /// At rest: the block at `pos` has a flag that this version does not know.
     UnknownFlag {
         /// Any block.
         pos: Pos,
-        /// Whether the flag is one of those that may be skipped.
+        /// Whether readers may ignore the flag.
         may_skip: bool,
     },
 }
 
-/// What an injection did.
+/// The result of injecting a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Injected {
-    /// The fault is in place.
+    /// The fault was applied.
     Done,
     /// The byte lies beyond the block.
     OutOfRange,
 }
 
-/// The backend cannot have this fault, with the reason.
+/// The reason why a backend cannot simulate a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unsupported(pub &'static str);
 
 /// Opens, kills and damages stores of one backend. Choose small limits (blocks of at most 1 MiB, small
 /// segments), so that the suite is quick.
 pub trait Factory {
-    /// Name for the table.
+    /// Returns the backend's name for the results table.
     fn backend(&self) -> String;
 
-    /// A new, empty store; the previous one is forgotten.
+    /// Creates an empty store, discarding the previous one.
     fn create(&mut self) -> Result<Arc<dyn ShardStore>, StoreError>;
 
-    /// Opens what the last store left behind. Every handle of it was dropped before.
+    /// Reopens the previous store. All of its handles must have been dropped.
     fn open(&mut self) -> Result<Arc<dyn ShardStore>, StoreError>;
 
-    /// Ends `store`, the last handle, without a shutdown.
+    /// Drops the last handle of `store` without a shutdown.
     fn kill(&mut self, store: Arc<dyn ShardStore>, loss: Loss) -> Result<(), Unsupported>;
 
-    /// Puts a fault in place.
+    /// Injects a fault.
     fn inject(&mut self, fault: Fault) -> Result<Injected, Unsupported>;
 }

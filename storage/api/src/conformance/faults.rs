@@ -1,4 +1,4 @@
-//! Cases F2, F4 and F6: damage at rest, a failing disk, files of another version.
+//! Cases F2, F4 and F6: damaged files, failed syncs and newer formats.
 
 use super::case::{Stop, ensure};
 use super::factory::{Factory, Fault, Injected, Loss};
@@ -8,7 +8,7 @@ use crate::{Pos, Report, ShardId, StoreError};
 
 const SHARD: ShardId = ShardId(0);
 
-/// Three groups and a last block, each reported before the next was appended, then killed.
+/// Commits three groups and a final block in sequence, then kills the store.
 fn killed_store(factory: &mut dyn Factory, seed: u64) -> Result<Sample, Stop> {
     let store = factory.create()?;
     let reports = Reports::new();
@@ -36,19 +36,19 @@ pub(super) fn f2_torn_and_flipped(factory: &mut dyn Factory) -> Result<(), Stop>
         let store = factory.open()?;
         let reports = Reports::new();
         let claim = store.claim(SHARD, reports.sink())?;
-        ensure!(claim.next == lost.first, "torn at {keep}: log goes on at {}", claim.next);
+        ensure!(claim.next == lost.first, "torn at {keep}: log continues at {}", claim.next);
         ensure!(!claim.clean, "torn at {keep}: claimed as clean");
         sample.check(&*store, Pos(0), 0, 10_000)?;
-        // The log goes on in its place, and the torn bytes are no trouble for the next start.
-        let again = store.append(&claim, lost.clone())?;
+        // Appending must resume at the lost LSN, and the torn bytes must not affect the next start.
+        let new_pos = store.append(&claim, lost.clone())?;
         reports.wait_durable(lost.last())?;
         store.shutdown()?;
         drop(store);
         let store = factory.open()?;
         store.claim(SHARD, Reports::new().sink())?;
-        let found = store.read(SHARD, again, 1)?;
+        let blocks = store.read(SHARD, new_pos, 1)?;
         ensure!(
-            found.len() == 1 && found[0].records == lost.records.concat(),
+            blocks.len() == 1 && blocks[0].records == lost.records.concat(),
             "torn at {keep}: not repaired"
         );
         keep += 1;
@@ -61,7 +61,10 @@ pub(super) fn f2_torn_and_flipped(factory: &mut dyn Factory) -> Result<(), Stop>
             let claimed = factory.open().and_then(|store| store.claim(SHARD, Reports::new().sink()));
             match claimed {
                 Err(StoreError::Corrupt { file, offset, .. }) => {
-                    ensure!(!file.as_os_str().is_empty() && offset > 0, "no place named: {file:?} {offset}");
+                    ensure!(
+                        !file.as_os_str().is_empty() && offset > 0,
+                        "missing error location: {file:?} {offset}"
+                    );
                 }
                 other => {
                     return Err(Stop::Failed(format!("bit flipped in block {index} byte {byte}: {other:?}")));
@@ -80,8 +83,8 @@ pub(super) fn f4_failed_sync(factory: &mut dyn Factory) -> Result<(), Stop> {
     let claim = store.claim(SHARD, reports.sink())?;
     let mut sample = Sample::new(24, claim.next);
     sample.append_many(&*store, &claim, 20, 3000, true)?;
-    let good = sample.last();
-    reports.wait_durable(good)?;
+    let durable = sample.last();
+    reports.wait_durable(durable)?;
     factory.inject(Fault::FailNextSync)?;
     let mut refused = None;
     for _ in 0..50 {
@@ -96,21 +99,28 @@ pub(super) fn f4_failed_sync(factory: &mut dyn Factory) -> Result<(), Stop> {
     }
     reports.wait("failed", |all| matches!(all.last(), Some(Report::Failed(_))))?;
     let block = refused.unwrap_or_else(|| sample.block(10, true));
-    let after = store.append(&claim, block);
-    ensure!(matches!(after, Err(StoreError::Fatal { .. })), "append after a failed sync gives {after:?}");
+    let result = store.append(&claim, block);
+    ensure!(
+        matches!(result, Err(StoreError::Fatal { .. })),
+        "append after a failed sync returned {result:?}"
+    );
     ensure!(store.shutdown().is_err(), "shutdown after a failed sync succeeds");
     reports.check_order()?;
     let failed = reports.all().iter().filter(|report| matches!(report, Report::Failed(_))).count();
     ensure!(failed == 1, "{failed} reports of failure");
-    ensure!(reports.durable() == good, "{} was reported, the sync failed after {good}", reports.durable());
+    ensure!(
+        reports.durable() == durable,
+        "{} was reported, the sync failed after {durable}",
+        reports.durable()
+    );
     factory.kill(store, Loss::Power { seed: 24 })?;
 
     let store = factory.open()?;
     let reports = Reports::new();
     let claim = store.claim(SHARD, reports.sink())?;
-    ensure!(claim.next > good, "recovered up to {}, {good} had been reported", claim.next);
-    let kept = sample.blocks.iter().take_while(|(_, block)| block.first < claim.next).count();
-    sample.forget_after(kept);
+    ensure!(claim.next > durable, "recovered up to {}, {durable} had been reported", claim.next);
+    let recovered = sample.blocks.iter().take_while(|(_, block)| block.first < claim.next).count();
+    sample.forget_after(recovered);
     sample.check(&*store, Pos(0), 0, 10_000)?;
     sample.append_many(&*store, &claim, 5, 3000, true)?;
     reports.wait_durable(sample.last())
@@ -124,12 +134,12 @@ pub(super) fn f6_formats(factory: &mut dyn Factory) -> Result<(), Stop> {
         Err(StoreError::Version { found, supported, .. }) => {
             ensure!(found > supported, "version {found} refused, {supported} is supported");
         }
-        other => return Err(Stop::Failed(format!("a newer format gives {other:?}"))),
+        other => return Err(Stop::Failed(format!("a newer format returned {other:?}"))),
     }
     let pos = sample.blocks[2].0;
     factory.inject(Fault::UnknownFlag { pos, may_skip: false })?;
     let claimed = factory.open().and_then(|store| store.claim(SHARD, Reports::new().sink()));
-    ensure!(claimed.is_err(), "a flag that must be understood is skipped");
+    ensure!(claimed.is_err(), "an unknown mandatory flag was ignored");
     factory.inject(Fault::UnknownFlag { pos, may_skip: true })?;
     let store = factory.open()?;
     store.claim(SHARD, Reports::new().sink())?;

@@ -1,4 +1,4 @@
-//! Cases L1 to L4: what is appended is what is read.
+//! Cases L1 to L4: appended blocks are read back unchanged and in order.
 
 use std::sync::Arc;
 
@@ -37,14 +37,14 @@ pub(super) fn l1_read_back(factory: &mut dyn Factory) -> Result<(), Stop> {
 
     let store = factory.open()?;
     sample.check(&*store, Pos(0), 0, 100_000)?;
-    let again = store.claim(SHARD, Reports::new().sink())?;
-    ensure!(again.epoch > claim.epoch, "epoch {} after {}", again.epoch, claim.epoch);
-    ensure!(again.generation == claim.generation, "the generation changed");
-    ensure!(again.clean, "the clean-shutdown flag was lost");
+    let new_claim = store.claim(SHARD, Reports::new().sink())?;
+    ensure!(new_claim.epoch > claim.epoch, "epoch {} after {}", new_claim.epoch, claim.epoch);
+    ensure!(new_claim.generation == claim.generation, "the generation changed");
+    ensure!(new_claim.clean, "the clean-shutdown flag was lost");
     ensure!(
-        again.next.0 == sample.last().0 + 1,
-        "log goes on at {}, expected after {}",
-        again.next,
+        new_claim.next.0 == sample.last().0 + 1,
+        "log continues at {}, expected after {}",
+        new_claim.next,
         sample.last()
     );
     sample.check(&*store, Pos(0), 0, 100_000)?;
@@ -87,11 +87,11 @@ pub(super) fn l3_size_limits(factory: &mut dyn Factory) -> Result<(), Stop> {
     let mut too_large = sample.block_of(vec![large, Bytes::from_static(b"x")], true);
     match store.append(&claim, too_large.clone()) {
         Err(StoreError::TooLarge { len, max: allowed }) => {
-            ensure!(len == max + 1 && allowed == max, "too large says {len} of {allowed}");
+            ensure!(len == max + 1 && allowed == max, "TooLarge reports {len} of {allowed}");
         }
-        other => return Err(Stop::Failed(format!("one byte too many gives {other:?}"))),
+        other => return Err(Stop::Failed(format!("one byte too many returned {other:?}"))),
     }
-    too_large.records = vec![Bytes::from_static(b"after a refusal the log goes on")];
+    too_large.records = vec![Bytes::from_static(b"appended after a rejected block")];
     sample.append(&*store, &claim, too_large)?;
     reports.wait_durable(sample.last())?;
     sample.check(&*store, Pos(0), 0, 1)?;
@@ -101,7 +101,7 @@ pub(super) fn l3_size_limits(factory: &mut dyn Factory) -> Result<(), Stop> {
     sample.check(&*store, Pos(0), 0, usize::MAX)
 }
 
-pub(super) fn l4_caller_goes_away(factory: &mut dyn Factory) -> Result<(), Stop> {
+pub(super) fn l4_caller_exits(factory: &mut dyn Factory) -> Result<(), Stop> {
     let store = factory.create()?;
     let claim = store.claim(SHARD, Box::new(|_| {}))?;
     let mut sample = Sample::new(14, claim.next);

@@ -1,8 +1,8 @@
-//! The suite that every backend passes, at the level of the log (groups L and F).
+//! The conformance suite for storage backends (case groups L and F).
 //!
-//! A backend's test implements `Factory`, calls `run` and asserts that `failures` is empty. Cases that go
-//! through the core (groups Q and T) are added by the broker with the same `Row`. A case never waits on
-//! time alone: it waits for a report, and gives up after a generous deadline.
+//! A backend's test implements [`Factory`], calls [`run`] and asserts that [`failures`] is empty.
+//! Broker-level cases (groups Q and T) use the same [`Row`] type. Cases wait for reports with a timeout
+//! instead of sleeping.
 
 mod case;
 mod durability;

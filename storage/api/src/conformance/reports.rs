@@ -1,4 +1,4 @@
-//! Collects what a backend reports and waits for it. Checks the order of reports as they come.
+//! Collects a backend's reports, so that tests can wait for them and check their order.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Instant;
@@ -13,13 +13,13 @@ pub struct Reports {
 }
 
 impl Reports {
-    /// An empty collector.
+    /// Creates an empty collector.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The callback to hand to `claim`.
+    /// Returns the callback to pass to `claim`.
     #[must_use]
     pub fn sink(&self) -> ReportFn {
         let shared = Arc::clone(&self.shared);
@@ -29,7 +29,7 @@ impl Reports {
         })
     }
 
-    /// Everything so far.
+    /// Returns all reports received so far.
     #[must_use]
     pub fn all(&self) -> Vec<Report> {
         self.shared.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -41,19 +41,24 @@ impl Reports {
         highest(&self.all())
     }
 
-    /// Waits until a report makes `wanted` true of all reports so far.
-    pub fn wait(&self, what: &str, mut wanted: impl FnMut(&[Report]) -> bool) -> Result<(), Stop> {
+    /// Blocks until `condition` holds for the reports received so far.
+    pub fn wait(&self, description: &str, mut condition: impl FnMut(&[Report]) -> bool) -> Result<(), Stop> {
         let start = Instant::now();
         let mut reports = self.shared.0.lock().unwrap_or_else(PoisonError::into_inner);
-        while !wanted(&reports) {
-            let left = DEADLINE.saturating_sub(start.elapsed());
-            ensure!(!left.is_zero(), "no report says {what}; last is {:?}", reports.last());
-            reports = self.shared.1.wait_timeout(reports, left).unwrap_or_else(PoisonError::into_inner).0;
+        while !condition(&reports) {
+            let remaining = DEADLINE.saturating_sub(start.elapsed());
+            ensure!(
+                !remaining.is_zero(),
+                "timed out waiting for {description}; last report: {:?}",
+                reports.last()
+            );
+            reports =
+                self.shared.1.wait_timeout(reports, remaining).unwrap_or_else(PoisonError::into_inner).0;
         }
         Ok(())
     }
 
-    /// Waits until every record up to `upto` is reported durable; fails at once when the shard failed.
+    /// Blocks until all records up to `upto` are durable. Returns an error as soon as the shard fails.
     pub fn wait_durable(&self, upto: Lsn) -> Result<(), Stop> {
         self.wait(&format!("durable up to {upto}"), |reports| {
             highest(reports) >= upto || matches!(reports.last(), Some(Report::Failed(_)))
@@ -65,15 +70,15 @@ impl Reports {
     /// Fails unless watermarks strictly increase and nothing follows a failure.
     pub fn check_order(&self) -> Result<(), Stop> {
         let mut last = Lsn(0);
-        let mut over = false;
+        let mut failed = false;
         for report in self.all() {
-            ensure!(!over, "{report:?} after the failure");
+            ensure!(!failed, "{report:?} after the failure");
             match report {
                 Report::Durable { upto } => {
                     ensure!(upto > last, "durable {upto} after durable {last}");
                     last = upto;
                 }
-                Report::Failed(_) => over = true,
+                Report::Failed(_) => failed = true,
                 Report::Full(_) | Report::Room => {}
             }
         }

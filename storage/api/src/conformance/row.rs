@@ -1,15 +1,15 @@
-//! One line of the result: case, backend, outcome. Prints the table; runs nothing.
+//! Case results and their formatting.
 
 use std::fmt::Write as _;
 
-/// How a case ended on a backend.
+/// The outcome of a case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The guarantee holds.
     Passed,
-    /// The backend cannot have the fault, with the reason.
+    /// The backend does not support the required fault, for the given reason.
     NotApplicable(String),
-    /// The guarantee is broken, with what was seen.
+    /// The backend violated the guarantee, as described.
     Failed(String),
 }
 
@@ -20,11 +20,11 @@ pub struct Row {
     pub id: &'static str,
     /// Name of the backend or configuration.
     pub backend: String,
-    /// How it ended.
+    /// The outcome.
     pub outcome: Outcome,
 }
 
-/// The rows that failed, and one made-up failed row for each listed id that `backend` has no row for.
+/// Returns the failed rows, plus a failure for each id that did not run on `backend`.
 #[must_use]
 pub fn failures(ids: &[(&'static str, &str)], backend: &str, rows: &[Row]) -> Vec<Row> {
     let failed = rows.iter().filter(|row| matches!(row.outcome, Outcome::Failed(_))).cloned();
@@ -39,17 +39,17 @@ pub fn failures(ids: &[(&'static str, &str)], backend: &str, rows: &[Row]) -> Ve
     failed.chain(missing).collect()
 }
 
-/// The rows as text, one a line.
+/// Formats the rows as a table.
 #[must_use]
 pub fn table(rows: &[Row]) -> String {
     let mut out = String::new();
     for row in rows {
-        let (word, detail) = match &row.outcome {
+        let (status, detail) = match &row.outcome {
             Outcome::Passed => ("passed", ""),
             Outcome::NotApplicable(reason) => ("n/a", reason.as_str()),
             Outcome::Failed(reason) => ("FAILED", reason.as_str()),
         };
-        let line = format!("{:<4} {:<16} {word:<7} {detail}", row.id, row.backend);
+        let line = format!("{:<4} {:<16} {status:<7} {detail}", row.id, row.backend);
         let _ = writeln!(out, "{}", line.trim_end());
     }
     out

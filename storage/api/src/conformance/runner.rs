@@ -1,4 +1,4 @@
-//! Runs the listed cases on one backend, each in a store of its own; a panic is a failed row.
+//! Runs each case on a new store. A panic counts as a failure.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -13,12 +13,12 @@ fn case(id: &str) -> Option<Case> {
         "L1" => log::l1_read_back,
         "L2" => log::l2_order,
         "L3" => log::l3_size_limits,
-        "L4" => log::l4_caller_goes_away,
+        "L4" => log::l4_caller_exits,
         "L5" => retention::l5_fetch,
         "L6" => retention::l6_trim,
         "L7" => retention::l7_snapshots,
-        "L8" => durability::l8_classes,
-        "L9" => durability::l9_no_room,
+        "L8" => durability::l8_durability_levels,
+        "L9" => durability::l9_full_disk,
         "F2" => faults::f2_torn_and_flipped,
         "F3" => durability::f3_unsynced_dropped,
         "F4" => faults::f4_failed_sync,
@@ -27,12 +27,12 @@ fn case(id: &str) -> Option<Case> {
     })
 }
 
-/// One row for each listed id.
+/// Runs all cases and returns one row per case.
 pub fn run(factory: &mut dyn Factory) -> Vec<Row> {
     let mut rows = Vec::with_capacity(IDS.len());
     for (id, _) in IDS {
         let outcome = match case(id) {
-            Some(case) => attempt(case, factory),
+            Some(case) => run_case(case, factory),
             None => Outcome::Failed("no case has this id".to_owned()),
         };
         rows.push(Row { id, backend: factory.backend(), outcome });
@@ -40,7 +40,7 @@ pub fn run(factory: &mut dyn Factory) -> Vec<Row> {
     rows
 }
 
-fn attempt(case: Case, factory: &mut dyn Factory) -> Outcome {
+fn run_case(case: Case, factory: &mut dyn Factory) -> Outcome {
     match catch_unwind(AssertUnwindSafe(|| case(factory))) {
         Ok(Ok(())) => Outcome::Passed,
         Ok(Err(Stop::NotApplicable(reason))) => Outcome::NotApplicable(reason),

@@ -1,4 +1,4 @@
-//! Seeded random blocks, and the model they are compared with: the list of what was appended.
+//! Generates random blocks and records them as the model that a store is compared with.
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ use crate::{Block, BlockFlags, Claim, Lsn, Pos, ShardId, ShardStore, StoredBlock
 pub struct SampleRng(pub u64);
 
 impl SampleRng {
-    /// Next 64 random bits.
+    /// Returns 64 random bits.
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -19,12 +19,12 @@ impl SampleRng {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, which is not 0.
+    /// Returns a number below `bound`, which must not be 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.bits() % bound
     }
 
-    /// `len` random bytes.
+    /// Returns `len` random bytes.
     pub fn bytes(&mut self, len: usize) -> Bytes {
         let mut out = Vec::with_capacity(len + 8);
         while out.len() < len {
@@ -35,44 +35,45 @@ impl SampleRng {
     }
 }
 
-/// Appends blocks under one claim and remembers them.
+/// Appends blocks to a store and records them.
 pub struct Sample {
     /// Source of sizes and bytes.
     pub rng: SampleRng,
-    /// What was appended: position and block, in order.
+    /// The appended blocks with their positions, in order.
     pub blocks: Vec<(Pos, Block)>,
     next: Lsn,
     time_ms: u64,
 }
 
 impl Sample {
-    /// Nothing appended yet; the first block starts at `next`.
+    /// Creates an empty model whose first block starts at `next`.
     #[must_use]
     pub fn new(seed: u64, next: Lsn) -> Self {
         Self { rng: SampleRng(seed), blocks: Vec::new(), next, time_ms: 1_700_000_000_000 }
     }
 
-    /// A block with up to `bytes_max` random bytes in up to four chunks.
+    /// Generates a block of up to `bytes_max` bytes in up to four chunks.
     pub fn block(&mut self, bytes_max: usize, sync: bool) -> Block {
         let len = self.rng.below(bytes_max as u64 + 1) as usize;
         let mut chunks = Vec::new();
-        let mut left = len;
-        while left > 0 {
-            let chunk = if chunks.len() == 3 { left } else { 1 + self.rng.below(left as u64) as usize };
+        let mut remaining = len;
+        while remaining > 0 {
+            let chunk =
+                if chunks.len() == 3 { remaining } else { 1 + self.rng.below(remaining as u64) as usize };
             chunks.push(self.rng.bytes(chunk));
-            left -= chunk;
+            remaining -= chunk;
         }
         self.block_of(chunks, sync)
     }
 
-    /// A block with these chunks. It starts at the next LSN; only `append` moves that on.
+    /// Builds a block at the next LSN. Only `append` advances the LSN.
     pub fn block_of(&mut self, records: Vec<Bytes>, sync: bool) -> Block {
         let count = 1 + self.rng.below(4) as u32;
         self.time_ms += self.rng.below(3);
         Block { first: self.next, count, time_ms: self.time_ms, records, sync, flags: BlockFlags::default() }
     }
 
-    /// Appends `block` and remembers it.
+    /// Appends and records `block`.
     pub fn append(&mut self, store: &dyn ShardStore, claim: &Claim, block: Block) -> Result<Pos, Stop> {
         let pos = store.append(claim, block.clone())?;
         if let Some((last, _)) = self.blocks.last() {
@@ -105,7 +106,7 @@ impl Sample {
         Lsn(self.next.0 - 1)
     }
 
-    /// Forgets the blocks above the first `count`, as a crash does.
+    /// Truncates the model to `count` blocks.
     pub fn forget_after(&mut self, count: usize) {
         if let Some((_, lost)) = self.blocks.get(count) {
             self.next = lost.first;
@@ -113,8 +114,7 @@ impl Sample {
         self.blocks.truncate(count);
     }
 
-    /// Reads the log from `from` on in steps of `bytes_max` and fails unless it is exactly the remembered
-    /// blocks from index `skip` on.
+    /// Checks that the log starting at `from` equals `self.blocks[skip..]`, reading `bytes_max` at a time.
     pub fn check(
         &self,
         store: &dyn ShardStore,
@@ -122,34 +122,35 @@ impl Sample {
         skip: usize,
         bytes_max: usize,
     ) -> Result<(), Stop> {
-        let found = read_all(store, from, bytes_max)?;
+        let actual = read_all(store, from, bytes_max)?;
         let expected = &self.blocks[skip..];
-        for (index, (stored, (pos, block))) in found.iter().zip(expected).enumerate() {
-            same(stored, *pos, block).map_err(|why| Stop::Failed(format!("block {index}: {why}")))?;
+        for (index, (stored, (pos, block))) in actual.iter().zip(expected).enumerate() {
+            compare_block(stored, *pos, block)
+                .map_err(|reason| Stop::Failed(format!("block {index}: {reason}")))?;
         }
-        ensure!(found.len() == expected.len(), "{} blocks read, expected {}", found.len(), expected.len());
+        ensure!(actual.len() == expected.len(), "{} blocks read, expected {}", actual.len(), expected.len());
         Ok(())
     }
 }
 
-/// The whole log from `from` on.
+/// Reads from `from` to the end of the log.
 pub(crate) fn read_all(
     store: &dyn ShardStore,
     mut from: Pos,
     bytes_max: usize,
 ) -> Result<Vec<StoredBlock>, Stop> {
-    let mut all: Vec<StoredBlock> = Vec::new();
+    let mut blocks: Vec<StoredBlock> = Vec::new();
     loop {
-        let some = store.read(ShardId(0), from, bytes_max)?;
-        let Some(last) = some.last() else { return Ok(all) };
+        let page = store.read(ShardId(0), from, bytes_max)?;
+        let Some(last) = page.last() else { return Ok(blocks) };
         let next = store.next_pos(ShardId(0), last.pos)?;
         ensure!(next > last.pos, "next_pos of {} is {next}", last.pos);
         from = next;
-        all.extend(some);
+        blocks.extend(page);
     }
 }
 
-fn same(stored: &StoredBlock, pos: Pos, block: &Block) -> Result<(), String> {
+fn compare_block(stored: &StoredBlock, pos: Pos, block: &Block) -> Result<(), String> {
     if stored.pos != pos {
         return Err(format!("is at {}, expected {pos}", stored.pos));
     }

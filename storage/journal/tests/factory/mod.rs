@@ -1,5 +1,4 @@
-//! How the conformance suite opens, kills and damages a journal, on simulated and on real files. Shared with the suite
-//! of the whole tree.
+//! Conformance factories for the journal on simulated and real files. Also used by `tests/conformance`.
 
 #![allow(dead_code, unreachable_pub, missing_docs)]
 
@@ -13,8 +12,8 @@ use framegate_storage::{Pos, ShardStore, StoreError};
 use framegate_storage_journal::sim::{Crash, SimFiles};
 use framegate_storage_journal::{Faults, Journal, Options, damage};
 
-/// Files of a store at rest.
-type AtRest = BTreeMap<PathBuf, Vec<u8>>;
+/// The files of a closed store.
+type FileContents = BTreeMap<PathBuf, Vec<u8>>;
 
 fn options(dir: &Path) -> Options {
     let mut options = Options::new(dir);
@@ -26,32 +25,33 @@ fn options(dir: &Path) -> Options {
     options
 }
 
-/// Applies a fault at rest to the files that hold it.
-fn damage_files(files: &mut AtRest, fault: Fault) -> Injected {
-    let find = |files: &AtRest, pos: Pos| {
-        let found = files.iter().find_map(|(path, bytes)| Some((path.clone(), damage::locate(bytes, pos)?)));
-        found.expect("the block is stored")
+/// Applies an at-rest fault to the affected file.
+fn damage_files(files: &mut FileContents, fault: Fault) -> Injected {
+    let find = |files: &FileContents, pos: Pos| {
+        let located =
+            files.iter().find_map(|(path, bytes)| Some((path.clone(), damage::locate(bytes, pos)?)));
+        located.expect("the block is stored")
     };
     match fault {
         Fault::TearBlock { pos, keep } => {
-            let (path, place) = find(files, pos);
-            if keep as usize >= place.len {
+            let (path, location) = find(files, pos);
+            if keep as usize >= location.len {
                 return Injected::OutOfRange;
             }
-            let bytes = files.get_mut(&path).expect("just found");
-            bytes[place.offset + keep as usize..].fill(0);
+            let bytes = files.get_mut(&path).expect("file exists");
+            bytes[location.offset + keep as usize..].fill(0);
         }
         Fault::FlipBit { pos, byte } => {
-            let (path, place) = find(files, pos);
-            if byte as usize >= place.len {
+            let (path, location) = find(files, pos);
+            if byte as usize >= location.len {
                 return Injected::OutOfRange;
             }
-            files.get_mut(&path).expect("just found")[place.offset + byte as usize] ^= 1 << (byte % 8);
+            files.get_mut(&path).expect("file exists")[location.offset + byte as usize] ^= 1 << (byte % 8);
         }
         Fault::UnknownFlag { pos, may_skip } => {
-            let (path, place) = find(files, pos);
-            let bytes = files.get_mut(&path).expect("just found");
-            assert!(damage::set_flags(bytes, place, if may_skip { 1 << 15 } else { 1 << 7 }));
+            let (path, location) = find(files, pos);
+            let bytes = files.get_mut(&path).expect("file exists");
+            assert!(damage::set_flags(bytes, location, if may_skip { 1 << 15 } else { 1 << 7 }));
         }
         Fault::CorruptSnapshot => {
             let newest = files.iter_mut().rfind(|(path, _)| path.extension().is_some_and(|ext| ext == "fgs"));
@@ -79,13 +79,13 @@ pub struct Simulated {
 }
 
 impl Simulated {
-    pub fn new(name: &'static str, change: impl FnOnce(&mut Options)) -> Self {
+    pub fn new(name: &'static str, configure: impl FnOnce(&mut Options)) -> Self {
         let mut options = options(Path::new("/sim"));
-        change(&mut options);
+        configure(&mut options);
         Self { name, options, write_bytes_max: None, files: SimFiles::new(), killed: SimFiles::new() }
     }
 
-    /// The store that is open dies at this many more changes, the last write being torn. At least 1.
+    /// Crashes the open store after `changes` more changes (at least 1), tearing the last write.
     pub fn crash_after(&self, changes: u64) {
         self.files.faults(|faults| faults.crash_after = Some(changes));
     }
@@ -124,49 +124,49 @@ impl Factory for Simulated {
             at_rest => {
                 self.files = self.killed.copy();
                 let read = |path: PathBuf| self.files.bytes(&path).map(|bytes| (path, bytes));
-                let mut files: AtRest = self.files.paths().into_iter().filter_map(read).collect();
-                let done = damage_files(&mut files, at_rest);
+                let mut files: FileContents = self.files.paths().into_iter().filter_map(read).collect();
+                let injected = damage_files(&mut files, at_rest);
                 files.into_iter().for_each(|(path, bytes)| self.files.set_bytes(&path, bytes));
-                return Ok(done);
+                return Ok(injected);
             }
         }
         Ok(Injected::Done)
     }
 }
 
-/// Real files. With `held`, what is not synced stays in the process, so that a kill is a power cut.
+/// Real files. With `hold_unsynced`, a kill behaves like a power failure.
 pub struct Real {
-    held: bool,
-    change: fn(&mut Options),
+    hold_unsynced: bool,
+    configure: fn(&mut Options),
     dir: tempfile::TempDir,
     number: u32,
-    killed: AtRest,
+    killed: FileContents,
 }
 
 impl Real {
-    pub fn new(held: bool, change: fn(&mut Options)) -> Self {
+    pub fn new(hold_unsynced: bool, configure: fn(&mut Options)) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        Self { held, change, dir, number: 0, killed: AtRest::new() }
+        Self { hold_unsynced, configure, dir, number: 0, killed: FileContents::new() }
     }
 
     fn data(&self) -> PathBuf {
         self.dir.path().join(format!("data-{}", self.number))
     }
 
-    fn condition(&self, name: &str) -> PathBuf {
+    fn trigger(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 }
 
 impl Factory for Real {
     fn backend(&self) -> String {
-        if self.held { "journal-held" } else { "journal-files" }.to_owned()
+        if self.hold_unsynced { "journal-held" } else { "journal-files" }.to_owned()
     }
 
     fn create(&mut self) -> Result<Arc<dyn ShardStore>, StoreError> {
         let _ = std::fs::remove_dir_all(self.data());
-        for condition in ["full", "fail-sync"] {
-            let _ = std::fs::remove_file(self.condition(condition));
+        for trigger in ["full", "fail-sync"] {
+            let _ = std::fs::remove_file(self.trigger(trigger));
         }
         self.number += 1;
         self.open()
@@ -174,11 +174,11 @@ impl Factory for Real {
 
     fn open(&mut self) -> Result<Arc<dyn ShardStore>, StoreError> {
         let mut options = options(&self.data());
-        (self.change)(&mut options);
+        (self.configure)(&mut options);
         options.faults = Faults {
-            hold_unsynced: self.held,
-            full_when: Some(self.condition("full")),
-            fail_sync_when: Some(self.condition("fail-sync")),
+            hold_unsynced: self.hold_unsynced,
+            full_when: Some(self.trigger("full")),
+            fail_sync_when: Some(self.trigger("fail-sync")),
             ..Faults::default()
         };
         Ok(Arc::new(Journal::open(options)?))
@@ -186,13 +186,15 @@ impl Factory for Real {
 
     fn kill(&mut self, store: Arc<dyn ShardStore>, loss: Loss) -> Result<(), Unsupported> {
         drop(store);
-        let _ = std::fs::remove_file(self.condition("fail-sync"));
+        let _ = std::fs::remove_file(self.trigger("fail-sync"));
         let entries = std::fs::read_dir(self.data()).expect("the data directory");
         let paths = entries.map(|entry| entry.expect("an entry").path());
         self.killed = paths.map(|path| (path.clone(), std::fs::read(&path).expect("a file"))).collect();
         match loss {
-            Loss::Power { .. } if !self.held => Err(Unsupported("the power of real files cannot be cut")),
-            Loss::Process if self.held => {
+            Loss::Power { .. } if !self.hold_unsynced => {
+                Err(Unsupported("the power of real files cannot be cut"))
+            }
+            Loss::Process if self.hold_unsynced => {
                 Err(Unsupported("unsynced bytes are held back, each kill is a power cut"))
             }
             _ => Ok(()),
@@ -201,18 +203,18 @@ impl Factory for Real {
 
     fn inject(&mut self, fault: Fault) -> Result<Injected, Unsupported> {
         match fault {
-            Fault::FailNextSync => std::fs::write(self.condition("fail-sync"), b"").expect("writes"),
-            Fault::NoRoom => std::fs::write(self.condition("full"), b"").expect("writes"),
-            Fault::Room => drop(std::fs::remove_file(self.condition("full"))),
+            Fault::FailNextSync => std::fs::write(self.trigger("fail-sync"), b"").expect("write"),
+            Fault::NoRoom => std::fs::write(self.trigger("full"), b"").expect("write"),
+            Fault::Room => drop(std::fs::remove_file(self.trigger("full"))),
             at_rest => {
-                std::fs::remove_dir_all(self.data()).expect("removes");
-                std::fs::create_dir(self.data()).expect("makes");
+                std::fs::remove_dir_all(self.data()).expect("remove");
+                std::fs::create_dir(self.data()).expect("create");
                 let mut files = self.killed.clone();
-                let done = damage_files(&mut files, at_rest);
+                let injected = damage_files(&mut files, at_rest);
                 for (path, bytes) in files {
-                    std::fs::write(path, bytes).expect("writes");
+                    std::fs::write(path, bytes).expect("write");
                 }
-                return Ok(done);
+                return Ok(injected);
             }
         }
         Ok(Injected::Done)

@@ -1,4 +1,4 @@
-//! Simulated files on which much happens in the middle of one read.
+//! A file system wrapper that runs a callback in the middle of a read.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::thread::{self, ThreadId};
 use framegate_storage_journal::sim::SimFiles;
 use framegate_storage_journal::{FileHandle, Files};
 
-/// What happens, again and again, until other bytes stand there.
+/// Runs `step` repeatedly until the range being read no longer contains `bytes`.
 struct Interruption {
     reader: ThreadId,
     bytes: Vec<u8>,
@@ -26,14 +26,14 @@ impl Interrupted {
         Self { files, next: Arc::default() }
     }
 
-    /// The next read of these bytes by this thread is interrupted.
-    pub(crate) fn at_read_of(&self, bytes: Vec<u8>, step: impl Fn() + Send + 'static) {
+    /// Interrupts this thread's next read that returns `bytes`.
+    pub(crate) fn on_read_of(&self, bytes: Vec<u8>, step: impl Fn() + Send + 'static) {
         let reader = thread::current().id();
-        *self.next.lock().expect("unpoisoned") = Some(Interruption { reader, bytes, step: Box::new(step) });
+        *self.next.lock().expect("lock") = Some(Interruption { reader, bytes, step: Box::new(step) });
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.next.lock().expect("unpoisoned").is_none()
+        self.next.lock().expect("lock").is_none()
     }
 
     fn wrap(&self, file: Arc<dyn FileHandle>) -> Arc<dyn FileHandle> {
@@ -95,20 +95,21 @@ impl FileHandle for InterruptedFile {
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.file.read_at(offset, buffer)?;
-        let holds = |buffer: &[u8], bytes: &[u8]| buffer.windows(bytes.len()).any(|window| window == bytes);
-        let is_now = |next: &mut Interruption| {
-            next.reader == thread::current().id() && holds(&buffer[..read], &next.bytes)
+        let contains =
+            |buffer: &[u8], bytes: &[u8]| buffer.windows(bytes.len()).any(|window| window == bytes);
+        let is_triggered = |next: &mut Interruption| {
+            next.reader == thread::current().id() && contains(&buffer[..read], &next.bytes)
         };
-        let now = self.next.lock().expect("unpoisoned").take_if(is_now);
-        let Some(Interruption { bytes, step, .. }) = now else { return Ok(read) };
+        let triggered = self.next.lock().expect("lock").take_if(is_triggered);
+        let Some(Interruption { bytes, step, .. }) = triggered else { return Ok(read) };
         for _ in 0..1000 {
             let read = self.file.read_at(offset, buffer)?;
-            if !holds(&buffer[..read], &bytes) {
+            if !contains(&buffer[..read], &bytes) {
                 return Ok(read);
             }
             step();
         }
-        panic!("the same bytes stand there for good");
+        panic!("the range was never overwritten");
     }
 
     fn size(&self) -> io::Result<u64> {

@@ -1,4 +1,4 @@
-//! How the conformance suite opens, kills and damages the volatile backend. Shared with the suite of the whole tree.
+//! The conformance factory for the memory store. Also used by `tests/conformance`.
 
 #![allow(dead_code, unreachable_pub, missing_docs)]
 
@@ -8,19 +8,18 @@ use framegate_storage::conformance::{Factory, Fault, Injected, Loss, Unsupported
 use framegate_storage::{ShardStore, StoreError};
 use framegate_storage_memory::{MemoryOptions, MemoryStore};
 
-/// One handle that outlives its claims.
+/// Holds a handle, so that the log survives simulated crashes.
 pub struct Memory {
     store: MemoryStore,
     options: MemoryOptions,
 }
 
 impl Memory {
-    /// A store with these settings.
     pub fn new(options: MemoryOptions) -> Self {
         Self { store: MemoryStore::with_options(options.clone()), options }
     }
 
-    /// A store with small blocks.
+    /// Limits blocks to 1 MiB.
     pub fn small() -> Self {
         Self::new(MemoryOptions { block_bytes_max: 1 << 20, ..MemoryOptions::default() })
     }
@@ -56,10 +55,12 @@ impl Factory for Memory {
             Fault::Room => self.store.set_full(false),
             Fault::CorruptSnapshot => assert!(self.store.corrupt_snapshot(), "there is a snapshot"),
             Fault::TearBlock { .. } => {
-                return Err(Unsupported("a block in memory is there or not, never torn"));
+                return Err(Unsupported("blocks in memory cannot be torn"));
             }
             Fault::FlipBit { .. } => return Err(Unsupported("blocks in memory have no checksum")),
-            Fault::NewerFormat | Fault::UnknownFlag { .. } => return Err(Unsupported("it writes no files")),
+            Fault::NewerFormat | Fault::UnknownFlag { .. } => {
+                return Err(Unsupported("the memory store has no file format"));
+            }
         }
         Ok(Injected::Done)
     }

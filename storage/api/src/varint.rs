@@ -1,9 +1,8 @@
-//! Variable-length integers as records and snapshots store them.
+//! LEB128 variable-length integers, as used in records and snapshots.
 //!
-//! Owns one layout, LEB128: seven bits a byte, least significant group first, the top bit set on every
-//! byte but the last; a `u64` takes 1 to 10 bytes. It never reads past its input and never allocates.
+//! Each byte holds seven bits, least significant first. The top bit is set on all bytes but the last.
 
-/// Bytes of the longest encoding.
+/// Maximum length of an encoded `u64`.
 pub const VARINT_BYTES_MAX: usize = 10;
 
 /// Appends `value` to `out`.
@@ -15,17 +14,17 @@ pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Bytes that `put_varint` appends for `value`: 1 to 10.
+/// Returns the encoded length of `value`.
 #[must_use]
 pub const fn varint_len(value: u64) -> usize {
     let bits = 64 - (value | 1).leading_zeros() as usize;
     bits.div_ceil(7)
 }
 
-/// Takes one integer off the front of `input`. `None`, with `input` unchanged, when it ends too early,
-/// does not fit 64 bits or is not the shortest form.
+/// Decodes an integer and advances `input`. Returns `None` without advancing if the encoding is truncated,
+/// exceeds 64 bits or is not minimal.
 pub fn take_varint(input: &mut &[u8]) -> Option<u64> {
-    // most numbers are small
+    // Fast path for single-byte values.
     if let [byte @ 0..=0x7F, rest @ ..] = input {
         *input = rest;
         return Some(u64::from(*byte));
@@ -53,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_length_survives_a_round_trip_and_nothing_follows() {
+    fn every_length_round_trips() {
         let edges = (0..64).flat_map(|bit| [(1u64 << bit) - 1, 1 << bit, (1 << bit) + 1]).chain([u64::MAX]);
         for value in edges {
             let mut out = Vec::new();

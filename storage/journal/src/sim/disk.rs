@@ -1,10 +1,10 @@
-//! The state behind all simulated handles: file contents, what of them is synced, and the faults.
+//! The simulated disk: current and durable file contents, directory entries and faults.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;
 use std::path::PathBuf;
 
-/// EIO, as Linux numbers it.
+/// The Linux error number for EIO.
 const EIO: i32 = 5;
 
 /// A change that is not yet on stable storage.
@@ -30,56 +30,56 @@ impl Change {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Node {
+pub(super) struct Inode {
     pub(super) data: Vec<u8>,
     pub(super) durable: Vec<u8>,
     pub(super) unsynced: Vec<Change>,
-    /// Bytes that have room of their own.
+    /// Bytes that can be overwritten without allocating space.
     pub(super) allocated: usize,
 }
 
 #[derive(Default)]
-pub(super) struct World {
+pub(super) struct Disk {
     pub(super) boot: u64,
     pub(super) random: u64,
-    pub(super) nodes: Vec<Node>,
+    pub(super) nodes: Vec<Inode>,
     pub(super) names: BTreeMap<PathBuf, usize>,
     pub(super) durable_names: BTreeMap<PathBuf, usize>,
     pub(super) locks: HashSet<PathBuf>,
     pub(super) faults: SimFaults,
 }
 
-/// Faults of the simulated files, set while they are in use.
+/// Faults that can be toggled while the simulated files are in use.
 #[derive(Debug, Clone, Default)]
 pub struct SimFaults {
-    /// The next sync of a file of the log fails with EIO, and so does every later one.
+    /// Syncs of segment files fail with EIO.
     pub fail_sync: bool,
-    /// The next write to a file of the log fails with EIO, and so does every later one.
+    /// Writes to segment files fail with EIO.
     pub fail_write: bool,
-    /// Writes that need new room fail with ENOSPC; so do writes to the log when `full_log` is set.
+    /// Writes that need to allocate space fail with ENOSPC.
     pub full: bool,
-    /// With `full`: room that was set aside is gone too.
+    /// Together with `full`, writes to preallocated segment space fail too.
     pub full_log: bool,
-    /// A write takes at most this many bytes.
+    /// Longer writes are shortened to this many bytes.
     pub write_bytes_max: Option<usize>,
     /// Renames fail with EIO.
     pub fail_rename: bool,
     /// Directory syncs fail with EIO.
     pub fail_sync_dir: bool,
-    /// After this many more changes everything fails, the last write being torn.
+    /// All operations fail after this many changes. The last write is torn.
     pub crash_after: Option<u64>,
 }
 
-/// What a crash takes away.
+/// The kind of crash to simulate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash {
-    /// The process: everything written stays.
+    /// The process dies. All written data survives.
     Process,
-    /// The power: every unsynced change may be there, be missing or be torn, by this seed.
+    /// Power fails. The seed decides whether each unsynced change survives, is lost or is torn.
     Power(u64),
 }
 
-impl World {
+impl Disk {
     pub(super) fn random(&mut self) -> u64 {
         // splitmix64
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -89,11 +89,11 @@ impl World {
         z ^ (z >> 31)
     }
 
-    /// A copy; files without a name, which nobody can open in it, are empty there.
-    pub(super) fn without_lost_files(&self) -> Self {
+    /// Clones the disk, omitting the content of unlinked files.
+    pub(super) fn clone_linked(&self) -> Self {
         let named: HashSet<usize> = self.names.values().chain(self.durable_names.values()).copied().collect();
-        let node = |(index, node): (usize, &Node)| {
-            if named.contains(&index) { node.clone() } else { Node::default() }
+        let node = |(index, node): (usize, &Inode)| {
+            if named.contains(&index) { node.clone() } else { Inode::default() }
         };
         let nodes = self.nodes.iter().enumerate().map(node).collect();
         Self {
@@ -107,13 +107,13 @@ impl World {
         }
     }
 
-    /// Counts a change; false when the crash comes before it.
-    pub(super) fn change(&mut self) -> bool {
+    /// Counts a change. Returns false if it triggers the crash.
+    pub(super) fn count_change(&mut self) -> bool {
         match &mut self.faults.crash_after {
             None => true,
-            Some(left) => {
-                *left -= 1;
-                *left > 0
+            Some(remaining) => {
+                *remaining -= 1;
+                *remaining > 0
             }
         }
     }
@@ -126,12 +126,12 @@ impl World {
             let mut data = self.nodes[index].durable.clone();
             let prefix = self.random() as usize % (unsynced.len() + 1);
             for (at, change) in unsynced.into_iter().enumerate() {
-                let fate = match mode {
+                let outcome = match mode {
                     0 => 0,
                     1 => u64::from(at < prefix),
                     _ => self.random() % 3,
                 };
-                match (fate, change) {
+                match (outcome, change) {
                     (0, _) => {}
                     (2, Change::Write(from, mut bytes)) => {
                         bytes.truncate(self.random() as usize % (bytes.len() + 1));
@@ -157,6 +157,6 @@ pub(super) fn eio() -> io::Error {
     io::Error::from_raw_os_error(EIO)
 }
 
-pub(super) fn missing() -> io::Error {
+pub(super) fn not_found() -> io::Error {
     io::ErrorKind::NotFound.into()
 }

@@ -1,5 +1,4 @@
-//! A store in front of another one: passes every call on, save those that it handles itself. Tests stand between the broker
-//! and a backend with it. Owns nothing.
+//! A helper for wrapping a store, used by tests to intercept selected calls.
 
 use std::sync::Arc;
 
@@ -10,15 +9,15 @@ use crate::{
     StoreError, StoredBlock, StoredBody, Usage,
 };
 
-/// Implement it, overriding what is of interest, and the type is a `ShardStore`. Each method is that of `ShardStore` of
-/// the same name.
+/// A [`ShardStore`] that forwards to another store. Override the methods to intercept; each corresponds to
+/// the `ShardStore` method of the same name.
 #[expect(missing_docs, reason = "each is documented in `ShardStore`")]
 #[expect(clippy::missing_errors_doc, reason = "each is documented in `ShardStore`")]
-pub trait Front: Send + Sync + 'static {
-    /// The store behind; an error when there is none any more.
+pub trait StoreProxy: Send + Sync + 'static {
+    /// Returns the wrapped store, or an error if it is no longer available.
     fn behind(&self) -> Result<Arc<dyn ShardStore>, StoreError>;
 
-    /// What the store behind can do.
+    /// Returns the capabilities of the wrapped store.
     fn caps(&self) -> Caps;
 
     fn name(&self) -> &'static str {
@@ -95,33 +94,33 @@ pub trait Front: Send + Sync + 'static {
     }
 }
 
-impl<T: Front> ShardStore for T {
+impl<T: StoreProxy> ShardStore for T {
     fn name(&self) -> &'static str {
-        Front::name(self)
+        StoreProxy::name(self)
     }
 
     fn caps(&self) -> Caps {
-        Front::caps(self)
+        StoreProxy::caps(self)
     }
 
     fn claim(&self, shard: ShardId, report: ReportFn) -> Result<Claim, StoreError> {
-        Front::claim(self, shard, report)
+        StoreProxy::claim(self, shard, report)
     }
 
     fn append(&self, claim: &Claim, block: Block) -> Result<Pos, StoreError> {
-        Front::append(self, claim, block)
+        StoreProxy::append(self, claim, block)
     }
 
     fn read(&self, shard: ShardId, from: Pos, bytes_max: usize) -> Result<Vec<StoredBlock>, StoreError> {
-        Front::read(self, shard, from, bytes_max)
+        StoreProxy::read(self, shard, from, bytes_max)
     }
 
     fn next_pos(&self, shard: ShardId, pos: Pos) -> Result<Pos, StoreError> {
-        Front::next_pos(self, shard, pos)
+        StoreProxy::next_pos(self, shard, pos)
     }
 
     fn fetch(&self, shard: ShardId, at: &[BodyRef]) -> Vec<Result<Bytes, StoreError>> {
-        Front::fetch(self, shard, at)
+        StoreProxy::fetch(self, shard, at)
     }
 
     fn body_status(&self, shard: ShardId, at: BodyRef) -> BodyStatus {
@@ -129,27 +128,27 @@ impl<T: Front> ShardStore for T {
     }
 
     fn put_body(&self, claim: &Claim, body: &Bytes) -> Result<StoredBody, StoreError> {
-        Front::put_body(self, claim, body)
+        StoreProxy::put_body(self, claim, body)
     }
 
     fn bodies(&self, shard: ShardId) -> Vec<Extent> {
-        Front::bodies(self, shard)
+        StoreProxy::bodies(self, shard)
     }
 
     fn release(&self, claim: &Claim, dead: &[Pos]) -> Result<(), StoreError> {
-        Front::release(self, claim, dead)
+        StoreProxy::release(self, claim, dead)
     }
 
     fn extents(&self, shard: ShardId) -> Vec<Extent> {
-        Front::extents(self, shard)
+        StoreProxy::extents(self, shard)
     }
 
     fn release_extent(&self, claim: &Claim, extent: &Extent) -> Result<(), StoreError> {
-        Front::release_extent(self, claim, extent)
+        StoreProxy::release_extent(self, claim, extent)
     }
 
     fn trim(&self, claim: &Claim, before: Pos) -> Result<(), StoreError> {
-        Front::trim(self, claim, before)
+        StoreProxy::trim(self, claim, before)
     }
 
     fn put_snapshot(
@@ -159,18 +158,18 @@ impl<T: Front> ShardStore for T {
         replay_from: Pos,
         parts: &mut dyn Iterator<Item = Bytes>,
     ) -> Result<(), StoreError> {
-        Front::put_snapshot(self, claim, upto, replay_from, parts)
+        StoreProxy::put_snapshot(self, claim, upto, replay_from, parts)
     }
 
     fn snapshot(&self, shard: ShardId) -> Result<Option<Snapshot>, StoreError> {
-        Front::snapshot(self, shard)
+        StoreProxy::snapshot(self, shard)
     }
 
     fn usage(&self, shard: ShardId) -> Usage {
-        Front::usage(self, shard)
+        StoreProxy::usage(self, shard)
     }
 
     fn shutdown(&self) -> Result<(), StoreError> {
-        Front::shutdown(self)
+        StoreProxy::shutdown(self)
     }
 }
