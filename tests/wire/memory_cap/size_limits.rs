@@ -137,13 +137,14 @@ fn a2a_request() {
         "configuration":{"returnImmediately":true,"historyLength":0}}"#;
     with_capped_server(|gateway| {
         let address = gateway.address("http");
-        http::request(
+        let card = http::request(
             &address,
             "PUT",
             "/a2a/agents/a/card?via=queue",
             &[],
             br#"{"name":"a","description":"d"}"#,
         );
+        assert!(card.status < 300, "{}", card.text());
         let send = |body: String| post(&address, "/a2a/agents/a/message:send", JSON, &body);
         assert_eq!(send(with_string(template, 16 * MIB)), 200);
         assert_eq!(send(with_string(template, 16 * MIB + 1)), 413);
