@@ -1,4 +1,4 @@
-//! The matrix's AMQP client, and the one of the tests: blocking, written from the specification and not from the codec.
+//! A blocking AMQP client for the wire tests and the matrix, independent of the server's codec.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::Gateway;
 use crate::peers::{Consumer, Keeps, Peer, Publish, Sample, Subscribe};
 
-/// Its ways in and out.
+/// Returns the matrix's AMQP publishers and consumers.
 #[must_use]
 pub fn peers() -> Vec<Peer> {
     let peer = |way, publish: Option<Publish>, subscribe: Subscribe| Peer {
@@ -20,46 +20,46 @@ pub fn peers() -> Vec<Peer> {
     vec![peer("queue", Some(amqp_publish), amqp_subscribe), peer("stream", None, amqp_stream)]
 }
 
-/// Arguments of a method, written field by field.
+/// A builder for method arguments.
 #[derive(Debug, Clone, Default)]
 pub struct Args(pub Vec<u8>);
 
-/// No arguments yet.
+/// Creates an empty argument list.
 #[must_use]
 pub fn args() -> Args {
     Args::default()
 }
 
 impl Args {
-    /// One byte; also bits that stand together.
+    /// Appends an octet or a group of packed bits.
     #[must_use]
     pub fn octet(mut self, value: u8) -> Self {
         self.0.push(value);
         self
     }
 
-    /// Two bytes.
+    /// Appends a 16-bit integer.
     #[must_use]
     pub fn short(mut self, value: u16) -> Self {
         self.0.extend(value.to_be_bytes());
         self
     }
 
-    /// Four bytes.
+    /// Appends a 32-bit integer.
     #[must_use]
     pub fn long(mut self, value: u32) -> Self {
         self.0.extend(value.to_be_bytes());
         self
     }
 
-    /// Eight bytes.
+    /// Appends a 64-bit integer.
     #[must_use]
     pub fn longlong(mut self, value: u64) -> Self {
         self.0.extend(value.to_be_bytes());
         self
     }
 
-    /// A short string.
+    /// Appends a short string.
     #[must_use]
     pub fn text(mut self, value: &str) -> Self {
         self.0.push(u8::try_from(value.len()).expect("short"));
@@ -67,7 +67,7 @@ impl Args {
         self
     }
 
-    /// A long string.
+    /// Appends a long string.
     #[must_use]
     pub fn long_text(mut self, value: &[u8]) -> Self {
         self.0.extend(u32::try_from(value.len()).expect("fits").to_be_bytes());
@@ -75,7 +75,7 @@ impl Args {
         self
     }
 
-    /// A table.
+    /// Appends a field table.
     #[must_use]
     pub fn table(self, entries: &[(&str, Field)]) -> Self {
         let mut bytes = Vec::new();
@@ -88,22 +88,22 @@ impl Args {
     }
 }
 
-/// A value of a table.
+/// A field table value.
 #[derive(Debug, Clone)]
 pub enum Field {
-    /// Letter `t`.
+    /// Type `t`.
     Bool(bool),
-    /// Letter `I`.
+    /// Type `I`.
     Int(i32),
-    /// Letter `l`.
+    /// Type `l`.
     Long(i64),
-    /// Letter `b`.
+    /// Type `b`.
     Tiny(i8),
-    /// Letter `S`.
+    /// Type `S`.
     Text(&'static str),
-    /// Letter `A`, of texts.
+    /// Type `A`, with string elements.
     List(&'static [&'static str]),
-    /// Letter `F`.
+    /// Type `F`.
     Table(Vec<(&'static str, Field)>),
 }
 
@@ -148,7 +148,7 @@ impl Field {
     }
 }
 
-/// A method that came.
+/// A method received from the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Came {
     /// Channel.
@@ -160,26 +160,26 @@ pub struct Came {
 }
 
 impl Came {
-    /// The short string that begins at this place.
+    /// Returns the short string at an offset of the arguments.
     #[must_use]
-    pub fn text_at(&self, at: usize) -> String {
-        let length = usize::from(self.args[at]);
-        String::from_utf8_lossy(&self.args[at + 1..at + 1 + length]).into_owned()
+    pub fn text_at(&self, offset: usize) -> String {
+        let length = usize::from(self.args[offset]);
+        String::from_utf8_lossy(&self.args[offset + 1..offset + 1 + length]).into_owned()
     }
 
-    /// The number of four bytes at this place.
+    /// Returns the 32-bit integer at an offset of the arguments.
     #[must_use]
-    pub fn long_at(&self, at: usize) -> u32 {
-        u32::from_be_bytes(self.args[at..at + 4].try_into().expect("four bytes"))
+    pub fn long_at(&self, offset: usize) -> u32 {
+        u32::from_be_bytes(self.args[offset..offset + 4].try_into().expect("four bytes"))
     }
 
-    /// The number of eight bytes at this place.
+    /// Returns the 64-bit integer at an offset of the arguments.
     #[must_use]
-    pub fn longlong_at(&self, at: usize) -> u64 {
-        u64::from_be_bytes(self.args[at..at + 8].try_into().expect("eight bytes"))
+    pub fn longlong_at(&self, offset: usize) -> u64 {
+        u64::from_be_bytes(self.args[offset..offset + 8].try_into().expect("eight bytes"))
     }
 
-    /// A close as `scope code text class.method`; anything else as its numbers.
+    /// Formats a close as `scope code text class.method`, and any other method as `class.method`.
     #[must_use]
     pub fn told(&self) -> String {
         let scope = match self.id {
@@ -196,44 +196,44 @@ impl Came {
     }
 }
 
-/// A message that came: property flags and values, and the body.
+/// A received message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Content {
-    /// As in the content header.
+    /// The property flags and values of the content header.
     pub properties: Vec<u8>,
-    /// All pieces.
+    /// The reassembled body.
     pub body: Vec<u8>,
 }
 
 impl Content {
-    /// A short-string property by its flag. Only flags above it may be short strings or one byte.
+    /// Returns the short-string property with this flag.
     #[must_use]
     pub fn text(&self, flag: u16) -> Option<String> {
         let flags = u16::from_be_bytes([self.properties[0], self.properties[1]]);
-        let mut at = 2;
+        let mut offset = 2;
         for bit in (0..16).rev().map(|bit| 1_u16 << bit).filter(|bit| flags & bit != 0) {
             let size = match bit {
-                0x2000 => 4 + u32::from_be_bytes(self.properties[at..at + 4].try_into().ok()?) as usize,
+                0x2000 => 4 + u32::from_be_bytes(self.properties[offset..offset + 4].try_into().ok()?) as usize,
                 0x1000 | 0x0800 => 1,
                 0x0040 => 8,
-                _ => 1 + usize::from(self.properties[at]),
+                _ => 1 + usize::from(self.properties[offset]),
             };
             if bit == flag {
-                return Some(String::from_utf8_lossy(&self.properties[at + 1..at + size]).into_owned());
+                return Some(String::from_utf8_lossy(&self.properties[offset + 1..offset + size]).into_owned());
             }
-            at += size;
+            offset += size;
         }
         None
     }
 }
 
-/// A client.
+/// A client connection.
 pub struct Amqp {
     socket: TcpStream,
 }
 
 impl Amqp {
-    /// The connection itself.
+    /// Returns the underlying socket.
     pub fn socket(&mut self) -> &mut TcpStream {
         &mut self.socket
     }
@@ -257,13 +257,13 @@ impl Amqp {
         client
     }
 
-    /// Connects and logs in as guest, up to and with `connection.open`, whose answer is still to come.
+    /// Logs in as guest and sends `connection.open` without waiting for the reply.
     #[must_use]
     pub fn login(address: &str, vhost: &str) -> Self {
         Self::login_as(address, vhost, b"\0guest\0guest")
     }
 
-    /// The same as the user of a PLAIN response.
+    /// Like [`Self::login`], with a custom PLAIN response.
     #[must_use]
     pub fn login_as(address: &str, vhost: &str, plain: &[u8]) -> Self {
         let mut client = Self::raw(address);
@@ -312,7 +312,7 @@ impl Amqp {
         self.frame(1, channel, &payload);
     }
 
-    /// The next frame; heartbeats are passed over. None at the end.
+    /// Reads the next frame, skipping heartbeats. Returns `None` at EOF.
     pub fn next_frame(&mut self) -> Option<(u8, u16, Vec<u8>)> {
         loop {
             let mut head = [0; 7];
@@ -327,37 +327,37 @@ impl Amqp {
         }
     }
 
-    /// The next method.
+    /// Reads the next method.
     ///
     /// # Panics
-    /// When something else comes.
+    /// If another frame type arrives.
     pub fn method(&mut self) -> Came {
         let (kind, channel, payload) = self.next_frame().expect("a frame");
         assert_eq!(kind, 1, "a method");
-        let number = |at: usize| u16::from_be_bytes([payload[at], payload[at + 1]]);
+        let number = |offset: usize| u16::from_be_bytes([payload[offset], payload[offset + 1]]);
         Came { channel, id: (number(0), number(2)), args: payload[4..].to_vec() }
     }
 
-    /// That method, and no other.
+    /// Reads the next method and checks its id.
     ///
     /// # Panics
-    /// When another comes.
+    /// If another method arrives.
     pub fn expect(&mut self, class: u16, method: u16) -> Came {
-        let came = self.method();
-        assert_eq!(came.id, (class, method), "{}", came.told());
-        came
+        let received = self.method();
+        assert_eq!(received.id, (class, method), "{}", received.told());
+        received
     }
 
-    /// The content behind a method.
+    /// Reads the content that follows a method.
     pub fn content(&mut self) -> Content {
         let (kind, _, header) = self.next_frame().expect("a header");
         assert_eq!(kind, 2, "a header");
         let size = u64::from_be_bytes(header[4..12].try_into().expect("eight bytes"));
         let mut body = Vec::new();
         while (body.len() as u64) < size {
-            let (kind, _, piece) = self.next_frame().expect("a body");
+            let (kind, _, fragment) = self.next_frame().expect("a body");
             assert_eq!(kind, 3, "a body");
-            body.extend(piece);
+            body.extend(fragment);
         }
         Content { properties: header[12..].to_vec(), body }
     }
@@ -373,14 +373,14 @@ impl Amqp {
         self.expect(50, 11);
     }
 
-    /// Publishes: flags and values, and a body.
+    /// Publishes a message. `properties` holds the encoded flags and values.
     pub fn publish(&mut self, channel: u16, exchange: &str, key: &str, bits: u8, properties: &[u8], body: &[u8]) {
         self.send(channel, 60, 40, args().short(0).text(exchange).text(key).octet(bits));
         let mut header = args().short(60).short(0).longlong(body.len() as u64).0;
         header.extend(properties);
         self.frame(2, channel, &header);
-        for piece in body.chunks(131_064) {
-            self.frame(3, channel, piece);
+        for fragment in body.chunks(131_064) {
+            self.frame(3, channel, fragment);
         }
     }
 
@@ -390,12 +390,12 @@ impl Amqp {
         self.expect(60, 21);
     }
 
-    /// The next delivery: its tag, whether it was delivered before, the message.
+    /// Reads a delivery and returns its tag, redelivered flag and content.
     pub fn delivery(&mut self) -> (u64, bool, Content) {
-        let came = self.expect(60, 60);
-        let after_tag = 1 + usize::from(came.args[0]);
-        let tag = came.longlong_at(after_tag);
-        (tag, came.args[after_tag + 8] & 1 == 1, self.content())
+        let received = self.expect(60, 60);
+        let after_tag = 1 + usize::from(received.args[0]);
+        let tag = received.longlong_at(after_tag);
+        (tag, received.args[after_tag + 8] & 1 == 1, self.content())
     }
 
     /// Acks on channel 1.
@@ -403,17 +403,17 @@ impl Amqp {
         self.send(1, 60, 80, args().longlong(tag).octet(multiple.into()));
     }
 
-    /// Pulls a message on channel 1, with ack.
+    /// Calls `basic.get` on channel 1 with manual acknowledgement.
     pub fn get(&mut self, queue: &str) -> Option<(Came, Content)> {
         self.send(1, 60, 70, args().short(0).text(queue).octet(0));
-        let came = self.method();
-        match came.id {
+        let received = self.method();
+        match received.id {
             (60, 71) => {
                 let content = self.content();
-                Some((came, content))
+                Some((received, content))
             }
             (60, 72) => None,
-            _ => panic!("{}", came.told()),
+            _ => panic!("{}", received.told()),
         }
     }
 }
@@ -465,7 +465,7 @@ fn amqp_subscribe(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
     Box::new(AmqpConsumer(client))
 }
 
-/// The topic itself, which is a stream queue here.
+/// Consumes the topic directly, as a stream queue.
 fn amqp_stream(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
     let mut client = Amqp::connect(&gateway.address("amqp"));
     client.send_declare(1, topic, 0b10, &[("x-queue-type", Field::Text("stream"))]);

@@ -1,4 +1,4 @@
-//! The matrix's MessageX client: publishes to a topic, consumes a queue that is bound to it.
+//! The matrix's MessageX client. It publishes to a topic and consumes a queue bound to that topic.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use crate::Gateway;
 use crate::messagex::MessageX;
 use crate::peers::{Consumer, Keeps, Peer, Sample, bound_queue};
 
-/// Its ways in and out.
+/// Returns the matrix's MessageX publisher and consumer.
 #[must_use]
 pub fn peers() -> Vec<Peer> {
     vec![Peer {
@@ -27,7 +27,7 @@ fn messagex_publish(gateway: &Gateway, topic: &str, sample: &Sample) {
         "properties": {"messageId": sample.id, "type": sample.kind, "contentType": sample.content_type},
     });
     match (sample.value(), std::str::from_utf8(&sample.data)) {
-        // a string is its own bytes, so a JSON string travels with its quotes
+        // A string body is stored verbatim, so a JSON string must include its quotes.
         (Some(Value::String(_)), Ok(text)) => payload["body"] = json!(text),
         (Some(value), _) => payload["body"] = value,
         (None, Ok(text)) => payload["body"] = json!(text),

@@ -133,6 +133,6 @@ fn a_consumer_of_a_stream_begins_a_time_span_ago_and_sees_what_its_filter_wants(
         20,
         args().short(0).text("log").text("").octet(0).table(&[("x-stream-filter", Field::Int(1))]),
     );
-    let text = "x-stream-filter is neither a text nor an array of texts";
+    let text = "invalid x-stream-filter: expected a string or an array of strings";
     assert_eq!(c.method().told(), format!("channel 406 PRECONDITION_FAILED - {text} 60.20"));
 }

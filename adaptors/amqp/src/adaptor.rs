@@ -12,9 +12,9 @@ use framegate_frame::Limits;
 
 use crate::codec::{Properties, Short, properties_bytes_max};
 use crate::headers::ADAPTOR;
-use crate::incoming::{Incoming, Refusal};
+use crate::incoming::{Incoming, InvalidMessage};
 use crate::limits::FRAME_BYTES_MAX;
-use crate::outgoing::{Extra, put_properties};
+use crate::outgoing::{QueueHeaders, put_properties};
 
 /// The pseudo-queue for direct reply-to.
 pub(crate) const REPLY_TO: &[u8] = b"amq.rabbitmq.reply-to";
@@ -31,7 +31,7 @@ pub(crate) struct DecodeContext {
 /// The output format of a delivery: the property flags and values of a content header.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DeliveryFormat {
-    pub(crate) extra: Extra,
+    pub(crate) queue_headers: QueueHeaders,
     /// The content header must fit a frame of this size.
     pub(crate) frame_max: usize,
 }
@@ -50,7 +50,8 @@ impl FrameAdaptor for Amqp {
     }
 
     fn to_wire(&self, message: Egress<'_>) -> Result<WireMessage, AdaptError> {
-        let mut format = DeliveryFormat { extra: Extra::default(), frame_max: FRAME_BYTES_MAX as usize };
+        let mut format =
+            DeliveryFormat { queue_headers: QueueHeaders::default(), frame_max: FRAME_BYTES_MAX as usize };
         let mut head = BytesMut::new();
         let body = self.encode(message, &mut format, &mut head)?;
         Ok(WireMessage { head: head.freeze(), body })
@@ -72,12 +73,14 @@ impl FrameAdaptor for Amqp {
             return Ok(Incoming::new(properties, raw, None, None)?.begin(body_len, &Limits::GATEWAY)?);
         };
         let reply_to = match properties.reply_to {
-            Some(Short(REPLY_TO)) => Some(message.text(REPLY_QUEUE_FIELD).ok_or(Refusal::NoReplyConsumer)?),
+            Some(Short(REPLY_TO)) => {
+                Some(message.text(REPLY_QUEUE_FIELD).ok_or(InvalidMessage::NoReplyConsumer)?)
+            }
             _ => None,
         };
         if let Some(claimed) = properties.user_id.filter(|user| user.0 != context.user.as_bytes()) {
             let claimed = String::from_utf8_lossy(claimed.0).into_owned();
-            return Err(Refusal::UserId { claimed, user: context.user.clone() }.into());
+            return Err(InvalidMessage::UserId { claimed, user: context.user.clone() }.into());
         }
         Ok(Incoming::new(properties, raw, reply_to, Some(&context.state))?
             .begin(body_len, &context.limits)?)
@@ -89,11 +92,11 @@ impl FrameAdaptor for Amqp {
         format: &mut dyn Any,
         out: &mut BytesMut,
     ) -> Result<Bytes, AdaptError> {
-        let Some(&DeliveryFormat { extra, frame_max }) = format.downcast_ref() else {
+        let Some(&DeliveryFormat { queue_headers, frame_max }) = format.downcast_ref() else {
             return encode_with_to_wire(self, message, format, out);
         };
         let start = out.len();
-        put_properties(message, extra, out);
+        put_properties(message, queue_headers, out);
         let bytes = out.len() - start;
         if bytes > properties_bytes_max(frame_max) {
             out.truncate(start);
@@ -105,10 +108,10 @@ impl FrameAdaptor for Amqp {
     }
 }
 
-impl From<Refusal> for AdaptError {
-    fn from(error: Refusal) -> Self {
+impl From<InvalidMessage> for AdaptError {
+    fn from(error: InvalidMessage) -> Self {
         match error {
-            Refusal::Frame(error) => Self::Frame(error),
+            InvalidMessage::Frame(error) => Self::Frame(error),
             error => Self::invalid("message", error.to_string()),
         }
     }

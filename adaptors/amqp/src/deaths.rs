@@ -1,21 +1,20 @@
-//! Deaths of a message as headers: `x-death`, `x-first-death-*`, `x-last-death-*`.
+//! Writes a message's dead-letter history as `x-death`, `x-first-death-*` and `x-last-death-*` headers.
 
 use framegate_broker::Death;
 
 use crate::codec::{Properties, TableWriter, Value};
 
-/// The header belongs to the broker when a message has died.
+/// Returns whether the broker replaces this header in a dead-lettered message.
 pub(crate) fn is_header(key: &[u8]) -> bool {
     key == b"x-death" || key.starts_with(b"x-first-death-") || key.starts_with(b"x-last-death-")
 }
 
-/// Appends what is known of deaths, the newest first; nothing when there are none. `own` are the properties that the message
-/// came with.
-pub(crate) fn put(table: &mut TableWriter<'_>, deaths: &[Death], own: &Properties<'_>) {
+/// Appends the history, newest first. `original` holds the publisher's properties.
+pub(crate) fn put(table: &mut TableWriter<'_>, deaths: &[Death], original: &Properties<'_>) {
     let Some(last) = deaths.first() else { return };
-    // of those at the same time the one that stands last is the oldest
+    // Among entries with the same timestamp, the last is the oldest.
     let Some(first) = deaths.iter().rev().min_by_key(|death| death.time_ms) else { return };
-    let cc_keys = 1 + keys_in_cc(own);
+    let cc_keys = 1 + keys_in_cc(original);
     let mut entries = table.array("x-death");
     for death in deaths {
         let mut entry = entries.item_table();
@@ -25,7 +24,7 @@ pub(crate) fn put(table: &mut TableWriter<'_>, deaths: &[Death], own: &Propertie
         entry.time("time", death.time_ms / 1000);
         entry.text("exchange", death.exchange.as_bytes());
         let mut keys = entry.array("routing-keys");
-        // those of BCC come last, and nobody may see them
+        // BCC keys come last and must stay hidden.
         for key in death.keys.iter().take(cc_keys) {
             keys.item_text(key.as_bytes());
         }
@@ -43,8 +42,8 @@ pub(crate) fn put(table: &mut TableWriter<'_>, deaths: &[Death], own: &Propertie
     }
 }
 
-fn keys_in_cc(own: &Properties<'_>) -> usize {
-    match own.headers.and_then(|headers| headers.get("CC")) {
+fn keys_in_cc(original: &Properties<'_>) -> usize {
+    match original.headers.and_then(|headers| headers.get("CC")) {
         Some(Value::Array(keys)) => keys.iter().count(),
         _ => 0,
     }

@@ -1,11 +1,10 @@
-//! Refusals as a client sees them: code, text, the method that failed, and what is closed for it. Turns the broker's errors into
-//! RabbitMQ's words.
+//! Channel and connection errors, and the mapping of broker errors to RabbitMQ's codes and messages.
 
-use framegate_broker::{Access, BrokerError, Kind, Name};
+use framegate_broker::{BrokerError, Kind, Name};
 
-use crate::codec::{DecodeError, FrameFault, MethodId};
+use crate::codec::{DecodeError, FramingError, MethodId};
 
-/// What a refusal closes.
+/// What an error closes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     Channel,
@@ -70,7 +69,7 @@ impl Code {
         }
     }
 
-    /// What RabbitMQ closes for it: 3xx and 4xx a channel, 5xx the connection.
+    /// As in RabbitMQ, 4xx codes close the channel and all others close the connection.
     fn scope(self) -> Scope {
         match self {
             Self::AccessRefused | Self::NotFound | Self::ResourceLocked | Self::PreconditionFailed => {
@@ -81,18 +80,18 @@ impl Code {
     }
 }
 
-/// A refusal.
+/// The content of a `channel.close` or `connection.close`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) code: Code,
-    /// With the code's name in front.
+    /// The reply text, prefixed with the code's name.
     pub(crate) text: String,
     pub(crate) method: MethodId,
     pub(crate) scope: Scope,
 }
 
 impl Failure {
-    /// A refusal of the scope that its code has. `text` without the code's name.
+    /// Creates an error with the code's default scope.
     pub(crate) fn new(code: Code, method: MethodId, text: impl AsRef<str>) -> Self {
         let text = format!("{} - {}", code.name(), text.as_ref());
         Self { code, text, method, scope: code.scope() }
@@ -110,13 +109,11 @@ impl Failure {
         Self::new(Code::UnexpectedFrame, method, text)
     }
 
-    /// Input that cannot be cut into frames.
-    pub(crate) fn of_frame(fault: FrameFault) -> Self {
-        Self::new(Code::FrameError, MethodId::NONE, fault.to_string())
+    pub(crate) fn from_framing(error: FramingError) -> Self {
+        Self::new(Code::FrameError, MethodId::NONE, error.to_string())
     }
 
-    /// A method whose payload cannot be read.
-    pub(crate) fn of_payload(error: DecodeError, method: Option<MethodId>) -> Self {
+    pub(crate) fn from_decode(error: DecodeError, method: Option<MethodId>) -> Self {
         let id = method.unwrap_or(MethodId::NONE);
         match error {
             DecodeError::UnknownMethod => Self::new(Code::CommandInvalid, id, "unknown method"),
@@ -127,40 +124,40 @@ impl Failure {
         }
     }
 
-    /// A name that is no text.
-    pub(crate) fn not_text(method: MethodId) -> Self {
+    pub(crate) fn invalid_utf8(method: MethodId) -> Self {
         Self::precondition(method, "a name is not UTF-8")
     }
 
-    /// What the broker says, for a request that this method made.
-    pub(crate) fn of_broker(error: BrokerError, method: MethodId, vhost: &Name) -> Self {
-        let of = |kind: Kind, name: &Name| format!("{} '{name}' in vhost '{vhost}'", kind.noun());
+    /// Converts the broker's error for a request made by `method`.
+    pub(crate) fn from_broker(error: BrokerError, method: MethodId, vhost: &Name) -> Self {
+        let describe = |kind: Kind, name: &Name| format!("{} '{name}' in vhost '{vhost}'", kind.noun());
         match error {
             BrokerError::NotFound { kind: Kind::Vhost, name, .. } => {
                 Self::new(Code::NotAllowed, method, format!("vhost {name} not found"))
             }
             BrokerError::NotFound { kind, name, .. } => {
-                Self::new(Code::NotFound, method, format!("no {}", of(kind, &name)))
+                Self::new(Code::NotFound, method, format!("no {}", describe(kind, &name)))
             }
             BrokerError::Inequivalent { argument, .. } if argument == "exclusive" => {
                 Self::precondition(method, "inequivalent arg 'exclusive'")
             }
             BrokerError::Inequivalent { kind, name, argument, current, given } => {
                 let difference = difference(&argument, &current, &given);
-                let text = format!("inequivalent arg '{argument}' for {}: {difference}", of(kind, &name));
+                let text =
+                    format!("inequivalent arg '{argument}' for {}: {difference}", describe(kind, &name));
                 Self::precondition(method, text)
             }
             BrokerError::Locked { kind, name, reason } if reason.contains("another connection") => {
-                Self::locked(method, &of(kind, &name))
+                Self::locked(method, &describe(kind, &name))
             }
             BrokerError::Locked { kind, name, .. } => {
-                Self::new(Code::AccessRefused, method, format!("{} in exclusive use", of(kind, &name)))
+                Self::new(Code::AccessRefused, method, format!("{} in exclusive use", describe(kind, &name)))
             }
             BrokerError::InUse { kind, name } => {
-                Self::precondition(method, format!("{} in use", of(kind, &name)))
+                Self::precondition(method, format!("{} in use", describe(kind, &name)))
             }
             BrokerError::NotEmpty { name, .. } => {
-                Self::precondition(method, format!("{} not empty", of(Kind::Queue, &name)))
+                Self::precondition(method, format!("{} not empty", describe(Kind::Queue, &name)))
             }
             BrokerError::Reserved { kind, name } => Self::reserved(kind, &name, method, vhost),
             BrokerError::Forbidden { kind: Kind::Vhost, name, user, .. } => {
@@ -170,10 +167,11 @@ impl Failure {
             BrokerError::Forbidden { kind, name, vhost, user, access } => {
                 let name =
                     if name.is_empty() && kind == Kind::Exchange { "amq.default" } else { name.as_str() };
-                let what = access_word(access);
+                let access = access.word();
                 let noun = kind.noun();
-                let text =
-                    format!("{what} access to {noun} '{name}' in vhost '{vhost}' refused for user '{user}'");
+                let text = format!(
+                    "{access} access to {noun} '{name}' in vhost '{vhost}' refused for user '{user}'"
+                );
                 Self::new(Code::AccessRefused, method, text)
             }
             BrokerError::Invalid { what: "x-match", value, .. } => {
@@ -200,16 +198,16 @@ impl Failure {
         }
     }
 
-    /// The queue belongs to another connection.
-    pub(crate) fn locked(method: MethodId, what: &str) -> Self {
+    /// The error for a queue that is exclusive to another connection.
+    pub(crate) fn locked(method: MethodId, resource: &str) -> Self {
         let text = format!(
-            "cannot obtain exclusive access to locked {what}. It could be originally declared on another connection \
+            "cannot obtain exclusive access to locked {resource}. It could be originally declared on another connection \
              or the exclusive property value does not match that of the original declaration."
         );
         Self::new(Code::ResourceLocked, method, text)
     }
 
-    /// The server stops.
+    /// The error sent at shutdown.
     pub(crate) fn forced() -> Self {
         let text = "broker forced connection closure with reason 'shutdown'";
         Self::new(Code::ConnectionForced, MethodId::NONE, text)
@@ -226,22 +224,18 @@ impl Failure {
     }
 }
 
-fn access_word(access: Access) -> &'static str {
-    access.word()
-}
-
-/// How two values of a property differ. Arguments say "none" for no value; the others always have one.
+/// Describes a redeclaration mismatch. The broker reports an absent argument as "none".
 fn difference(argument: &str, current: &str, given: &str) -> String {
     let is_argument = argument.starts_with("x-") || argument == "alternate-exchange";
-    let of_type = |value: &str| format!("the value '{value}' of type '{}'", type_of(argument, value));
+    let with_type = |value: &str| format!("the value '{value}' of type '{}'", type_of(argument, value));
     match (current, given) {
-        (current, "none") if is_argument => format!("received none but current is {}", of_type(current)),
-        ("none", given) if is_argument => format!("received {} but current is none", of_type(given)),
+        (current, "none") if is_argument => format!("received none but current is {}", with_type(current)),
+        ("none", given) if is_argument => format!("received {} but current is none", with_type(given)),
         _ => format!("received '{given}' but current is '{current}'"),
     }
 }
 
-/// The type that clients give an argument of this name.
+/// Guesses the field type that the client used, because the broker does not store it.
 fn type_of(argument: &str, value: &str) -> &'static str {
     match argument {
         "x-single-active-consumer" => "bool",

@@ -1,70 +1,71 @@
-//! The entry points of fuzzing: any input, all invariants of the codec. They panic only if an invariant is broken, so they must
-//! never be called on a peer's bytes in a running gateway.
+//! Fuzzing entry points that check the codec's invariants by panicking. The server never calls them.
 
 use bytes::{BufMut as _, BytesMut};
 
 use crate::codec::{
-    ContentHeader, CutFrame, FRAME_OVERHEAD_BYTES, FrameType, Method, Properties, Table, TableWriter, Value,
-    next_frame, put_frame,
+    ContentHeader, FRAME_OVERHEAD_BYTES, FrameType, Method, ParsedFrame, Properties, Table, TableWriter,
+    Value, next_frame, put_frame,
 };
 
-/// Frames are cut under this limit, in bytes.
 const FRAME_BYTES_MAX: usize = 131_072;
 
-/// Reads `input` as a connection's bytes: cuts frames, reads what is in them, writes it again. How many frames it was.
+/// Decodes and re-encodes a stream of frames. Returns the number of complete frames.
 ///
 /// # Panics
-/// If an invariant is broken.
+/// If an invariant is violated.
 #[doc(hidden)]
 pub fn fuzz_frames(input: &[u8]) -> usize {
     let (mut rest, mut frames) = (input, 0);
     loop {
         match next_frame(rest, FRAME_BYTES_MAX) {
-            CutFrame::Whole { kind, channel, payload, bytes } => {
+            ParsedFrame::Complete { kind, channel, payload, bytes } => {
                 assert_eq!(bytes, payload.len() + FRAME_OVERHEAD_BYTES);
-                let (frame, behind) = rest.split_at(bytes);
-                let cut = next_frame(frame, FRAME_BYTES_MAX);
+                let (frame, remaining) = rest.split_at(bytes);
+                let parsed = next_frame(frame, FRAME_BYTES_MAX);
                 assert_eq!(
-                    cut,
-                    CutFrame::Whole { kind, channel, payload, bytes },
-                    "nothing behind it counts"
+                    parsed,
+                    ParsedFrame::Complete { kind, channel, payload, bytes },
+                    "trailing input changed the result"
                 );
-                let mut again = BytesMut::new();
-                put_frame(&mut again, kind, channel, |out| out.put_slice(payload));
-                assert_eq!(again, frame, "a frame comes back");
+                let mut encoded = BytesMut::new();
+                put_frame(&mut encoded, kind, channel, |out| out.put_slice(payload));
+                assert_eq!(encoded, frame, "the frame must round-trip");
                 match kind {
                     FrameType::Method => drop(fuzz_method(payload)),
                     FrameType::Header => drop(fuzz_content_header(payload)),
                     FrameType::Body | FrameType::Heartbeat => {}
                 }
-                (rest, frames) = (behind, frames + 1);
+                (rest, frames) = (remaining, frames + 1);
             }
-            CutFrame::Partial { need } => {
-                assert!(need > rest.len(), "{need} bytes are there already");
-                assert!(need <= FRAME_BYTES_MAX + FRAME_OVERHEAD_BYTES, "{need} bytes are never waited for");
+            ParsedFrame::Partial { need } => {
+                assert!(need > rest.len(), "{need} bytes are already available");
+                assert!(
+                    need <= FRAME_BYTES_MAX + FRAME_OVERHEAD_BYTES,
+                    "{need} bytes exceed the frame limit"
+                );
                 return frames;
             }
-            CutFrame::Bad(fault) => {
-                assert!(!fault.to_string().is_empty());
+            ParsedFrame::Invalid(error) => {
+                assert!(!error.to_string().is_empty());
                 return frames;
             }
         }
     }
 }
 
-/// Reads the payload of a method frame and writes it again. Returns whether it is a method.
+/// Decodes and re-encodes a method payload. Returns whether it is valid.
 ///
 /// # Panics
-/// If an invariant is broken.
+/// If an invariant is violated.
 #[doc(hidden)]
 pub fn fuzz_method(payload: &[u8]) -> bool {
     match Method::decode(payload) {
         Ok(method) => {
-            let mut again = BytesMut::new();
-            method.encode(&mut again);
-            // unused bits aside, which come back as zeros
-            assert_eq!(again.len(), payload.len(), "{method:?}");
-            assert_eq!(Method::decode(&again), Ok(method), "a method comes back");
+            let mut encoded = BytesMut::new();
+            method.encode(&mut encoded);
+            // Unused bits are encoded as zeros, so the bytes themselves may differ.
+            assert_eq!(encoded.len(), payload.len(), "{method:?}");
+            assert_eq!(Method::decode(&encoded), Ok(method), "the method must round-trip");
             for end in 0..payload.len() {
                 assert!(Method::decode(&payload[..end]).is_err(), "{method:?} ends at {end}");
             }
@@ -85,12 +86,12 @@ pub fn fuzz_method(payload: &[u8]) -> bool {
 pub fn fuzz_content_header(payload: &[u8]) -> bool {
     let Ok(header) = ContentHeader::parse(payload) else { return false };
     let Ok(properties) = Properties::parse(header.properties) else { return false };
-    let mut again = BytesMut::new();
-    ContentHeader::put(header.class, header.body_bytes, &mut again, |out| properties.put(out));
-    let header = ContentHeader::parse(&again).expect("what was written can be read");
-    assert_eq!(Properties::parse(header.properties), Ok(properties), "properties come back");
+    let mut encoded = BytesMut::new();
+    ContentHeader::put(header.class, header.body_bytes, &mut encoded, |out| properties.put(out));
+    let header = ContentHeader::parse(&encoded).expect("an encoded header is valid");
+    assert_eq!(Properties::parse(header.properties), Ok(properties), "the properties must round-trip");
     if let Some(headers) = properties.headers {
-        assert!(fuzz_table(headers.as_bytes()), "a table inside is a table");
+        assert!(fuzz_table(headers.as_bytes()), "invalid nested table");
     }
     true
 }
@@ -102,26 +103,25 @@ pub fn fuzz_content_header(payload: &[u8]) -> bool {
 #[doc(hidden)]
 pub fn fuzz_table(entries: &[u8]) -> bool {
     let Ok(table) = Table::parse(entries) else { return false };
-    let mut again = BytesMut::new();
-    let mut writer = TableWriter::begin(&mut again);
+    let mut encoded = BytesMut::new();
+    let mut writer = TableWriter::begin(&mut encoded);
     for entry in table.iter() {
         writer.copy(&entry);
         let text = String::from_utf8_lossy(entry.key).into_owned();
         assert!(text.as_bytes() != entry.key || table.get(&text).is_some(), "every key is found");
-        look(&entry.value);
+        check_value(&entry.value);
     }
     writer.end();
-    assert_eq!(again.get(4..), Some(entries), "entries cover the table");
+    assert_eq!(encoded.get(4..), Some(entries), "entries cover the table");
     true
 }
 
-/// Goes through a value.
-fn look(value: &Value<'_>) {
-    assert!(!value.type_word().is_empty());
+fn check_value(value: &Value<'_>) {
+    assert!(!value.type_name().is_empty());
     drop(crate::headers::typed(value));
     match value {
-        Value::Array(array) => array.iter().for_each(|value| look(&value)),
-        Value::Table(table) => assert!(fuzz_table(table.as_bytes()), "a table inside is a table"),
+        Value::Array(array) => array.iter().for_each(|value| check_value(&value)),
+        Value::Table(table) => assert!(fuzz_table(table.as_bytes()), "invalid nested table"),
         _ => {}
     }
 }

@@ -1,5 +1,4 @@
-//! Headers of messages: read from frames of this protocol for the broker and for other protocols, and made of what other
-//! protocols' frames hold. Never stores any: they are in the frame's private attribute or its extension attributes.
+//! Converts between AMQP headers and the broker's protocol-neutral header values.
 
 use std::borrow::Cow;
 
@@ -11,13 +10,13 @@ use crate::codec::{Properties, Table, TableWriter, Value};
 /// Name of the adaptor; its private attribute is `~amqp`.
 pub(crate) const ADAPTOR: &str = "amqp";
 
-/// Property flags and values of a frame that this adaptor made; None for other frames, and when there was nothing worth keeping.
+/// Returns the encoded properties in the frame's `~amqp` attribute, if it has one.
 pub(crate) fn private_properties(frame: &Frame) -> Option<Cow<'_, [u8]>> {
     let (_, escaped) = frame.private().filter(|(adaptor, _)| *adaptor == ADAPTOR)?;
     unescape_bytes(escaped).ok()
 }
 
-/// Hands every header of a frame that this adaptor made to `visit`; tables and arrays as their JSON text.
+/// Calls `visit` for each header of a frame published over AMQP.
 pub(crate) fn read(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
     let Some(private) = private_properties(frame) else { return };
     let Ok(Properties { headers: Some(table), .. }) = Properties::parse(&private) else { return };
@@ -26,7 +25,7 @@ pub(crate) fn read(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) 
     }
 }
 
-/// A value as the broker compares it.
+/// Converts a field value. Tables and arrays become JSON text.
 pub(crate) fn typed<'a>(value: &Value<'a>) -> HeaderValue<'a> {
     match *value {
         Value::Void => HeaderValue::Null,
@@ -46,7 +45,7 @@ pub(crate) fn typed<'a>(value: &Value<'a>) -> HeaderValue<'a> {
     }
 }
 
-/// Binding arguments.
+/// Converts the arguments of a binding or an exchange.
 pub(crate) fn arguments(table: &Table<'_>) -> framegate_broker::Arguments {
     let mut arguments = framegate_broker::Arguments::new();
     for entry in table.iter() {
@@ -58,7 +57,7 @@ pub(crate) fn arguments(table: &Table<'_>) -> framegate_broker::Arguments {
     arguments
 }
 
-/// Writes a header of a frame of another protocol.
+/// Writes a header of a message published over another protocol.
 pub(crate) fn put_value(table: &mut TableWriter<'_>, name: &str, value: &HeaderValue<'_>) {
     match value {
         HeaderValue::Null => table.void(name),

@@ -1,5 +1,4 @@
-//! A message on its way in: the properties checked, and what the frame and the broker are told of them. Knows no session: whoever
-//! publishes says which user it is and where replies to it go.
+//! Validates the properties of a published message and converts them to frame attributes.
 
 use std::borrow::Cow;
 
@@ -13,22 +12,22 @@ use crate::codec::{Properties, Short, TableWriter, Value};
 use crate::headers::ADAPTOR;
 use crate::limits::{EXTRA_KEYS_MAX, TTL_MS_MAX};
 
-/// Keys of the headers that name more routing keys.
+/// Headers that list additional routing keys.
 const CC: &str = "CC";
 const BCC: &str = "BCC";
 /// Header of `x-delayed-message` exchanges.
 const X_DELAY: &str = "x-delay";
 
-/// Why a message cannot be taken; texts as RabbitMQ says them.
+/// The reason a message is rejected. The texts follow RabbitMQ where it has the same check.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum InvalidMessage {
     #[error("invalid expiration '{value}': {reason}")]
     Expiration { value: String, reason: String },
-    #[error("invalid message: {{unacceptable_type_in_header,\"{header}\",{found}}}")]
-    Keys { header: &'static str, found: &'static str },
+    #[error("invalid message: {{unacceptable_type_in_header,\"{header}\",{actual}}}")]
+    Keys { header: &'static str, actual: &'static str },
     #[error("more than {EXTRA_KEYS_MAX} keys in CC and BCC")]
     TooManyKeys,
-    #[error("a key in CC or BCC is no text of at most 255 bytes")]
+    #[error("invalid key in CC or BCC: expected a UTF-8 string of at most 255 bytes")]
     Key,
     #[error("fast reply consumer does not exist")]
     NoReplyConsumer,
@@ -38,23 +37,26 @@ pub(crate) enum Refusal {
     Frame(#[from] FrameError),
 }
 
-/// A message without its body.
+/// A validated message whose body has not arrived yet.
 #[derive(Debug)]
 pub(crate) struct Incoming<'a> {
     properties: Properties<'a>,
-    /// Flags and values as they are kept.
-    kept: Cow<'a, [u8]>,
+    /// The encoded properties to store in the private attribute.
+    encoded: Cow<'a, [u8]>,
     options: InboundOptions,
 }
 
 impl<'a> Incoming<'a> {
-    /// Checks the properties. `raw` is what they were read from; `reply_to` replaces a property that stood for something else.
+    /// Validates `properties`, which were parsed from `raw`.
+    ///
+    /// `reply_to` replaces the direct reply-to pseudo-queue. `x-delay` is read only for a connection, which
+    /// passes `state` for the warning about an invalid value.
     pub(crate) fn new(
         mut properties: Properties<'a>,
         raw: &'a [u8],
         reply_to: Option<&'a str>,
         state: Option<&ServerState>,
-    ) -> Result<Self, Refusal> {
+    ) -> Result<Self, InvalidMessage> {
         let ttl_ms = properties.expiration.map(expiration).transpose()?;
         let (mut keys, mut delay_ms, mut has_bcc) = (Keys::new(), 0, false);
         if let Some(table) = properties.headers {
@@ -75,8 +77,8 @@ impl<'a> Incoming<'a> {
         if let Some(name) = reply_to {
             properties.reply_to = Some(Short::text(name));
         }
-        let kept = if has_bcc || reply_to.is_some() {
-            Cow::Owned(rewritten(&properties))
+        let encoded = if has_bcc || reply_to.is_some() {
+            Cow::Owned(encode_without_bcc(&properties))
         } else {
             Cow::Borrowed(raw)
         };
@@ -86,24 +88,24 @@ impl<'a> Incoming<'a> {
         options.ttl_ms = ttl_ms;
         options.delay_ms = delay_ms;
         options.keys = keys;
-        Ok(Self { properties, kept, options })
+        Ok(Self { properties, encoded, options })
     }
 
-    /// Begins the frame: the one buffer that the body is copied into.
-    pub(crate) fn begin(self, body_bytes: usize, limits: &Limits) -> Result<PartialInbound, Refusal> {
+    /// Starts the frame that the body is copied into.
+    pub(crate) fn begin(self, body_bytes: usize, limits: &Limits) -> Result<PartialInbound, InvalidMessage> {
         Ok(PartialInbound::new(self.frame_builder(body_bytes, limits)?, self.options))
     }
 
-    fn frame_builder(&self, body_bytes: usize, limits: &Limits) -> Result<FrameBuilder, Refusal> {
+    fn frame_builder(&self, body_bytes: usize, limits: &Limits) -> Result<FrameBuilder, InvalidMessage> {
         let properties = &self.properties;
-        // Delivery mode 2 alone is what the envelope says already.
-        let says_nothing = matches!(*self.kept, [0, 0] | [0x10, 0, 2] | []);
-        let private = (!says_nothing).then(|| Private::bytes(ADAPTOR, &self.kept));
+        // The envelope already records delivery mode 2.
+        let is_trivial = matches!(*self.encoded, [0, 0] | [0x10, 0, 2] | []);
+        let private = (!is_trivial).then(|| Private::bytes(ADAPTOR, &self.encoded));
         let head = FrameHead::new(FrameKind::Event).private(private);
-        if says_nothing {
+        if is_trivial {
             return Ok(FrameBuilder::new(head, [], body_bytes, limits)?);
         }
-        let time = properties.timestamp.and_then(time_text);
+        let time = properties.timestamp.and_then(format_time);
         let text = |short: Option<Short<'a>>| short.and_then(|s| std::str::from_utf8(s.0).ok());
         let attributes = [
             (names::ID, text(properties.message_id)),
@@ -118,8 +120,8 @@ impl<'a> Incoming<'a> {
     }
 }
 
-/// Flags and values without the header that nobody may see.
-fn rewritten(properties: &Properties<'_>) -> Vec<u8> {
+/// Encodes the properties without the BCC header, which consumers must not see.
+fn encode_without_bcc(properties: &Properties<'_>) -> Vec<u8> {
     let mut table = BytesMut::new();
     let mut writer = TableWriter::begin(&mut table);
     for entry in properties.headers.iter().flat_map(|headers| headers.iter()) {
@@ -149,47 +151,47 @@ fn delay(value: &Value<'_>, state: &ServerState) -> u64 {
     ms.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(0)
 }
 
-/// A time to live in decimal ms.
-fn expiration(short: Short<'_>) -> Result<u64, Refusal> {
+/// Parses a TTL given as decimal milliseconds.
+fn expiration(short: Short<'_>) -> Result<u64, InvalidMessage> {
     let value = String::from_utf8_lossy(short.0).into_owned();
-    let refuse = |value: String, reason: String| Err(Refusal::Expiration { value, reason });
+    let reject = |value: String, reason: String| Err(InvalidMessage::Expiration { value, reason });
     match value.parse::<i128>() {
-        Err(_) => refuse(value, "no_integer".to_owned()),
-        Ok(number) if number < 0 => refuse(value, format!("{{value_negative,{number}}}")),
+        Err(_) => reject(value, "no_integer".to_owned()),
+        Ok(number) if number < 0 => reject(value, format!("{{value_negative,{number}}}")),
         Ok(number) => match u64::try_from(number).ok().filter(|ms| *ms <= TTL_MS_MAX) {
             Some(ms) => Ok(ms),
-            None => refuse(value, format!("{{value_too_large,{number}}}")),
+            None => reject(value, format!("{{value_too_large,{number}}}")),
         },
     }
 }
 
-fn add_keys(header: &'static str, value: &Value<'_>, keys: &mut Keys) -> Result<(), Refusal> {
+fn add_keys(header: &'static str, value: &Value<'_>, keys: &mut Keys) -> Result<(), InvalidMessage> {
     let Value::Array(array) = value else {
-        return Err(Refusal::Keys { header, found: value.type_word() });
+        return Err(InvalidMessage::Keys { header, actual: value.type_name() });
     };
     for item in array.iter() {
         let Value::Str(bytes) = item else {
-            return Err(Refusal::Keys { header, found: item.type_word() });
+            return Err(InvalidMessage::Keys { header, actual: item.type_name() });
         };
         if keys.len() >= EXTRA_KEYS_MAX {
-            return Err(Refusal::TooManyKeys);
+            return Err(InvalidMessage::TooManyKeys);
         }
-        let text = std::str::from_utf8(bytes).map_err(|_| Refusal::Key)?;
-        keys.push(Name::new(text).map_err(|_| Refusal::Key)?);
+        let text = std::str::from_utf8(bytes).map_err(|_| InvalidMessage::Key)?;
+        keys.push(Name::new(text).map_err(|_| InvalidMessage::Key)?);
     }
     Ok(())
 }
 
-/// RFC 3339, in UTC; None for times that no calendar has.
-fn time_text(seconds: u64) -> Option<String> {
+/// Formats a Unix time as RFC 3339 in UTC. Returns `None` if it is out of range.
+fn format_time(seconds: u64) -> Option<String> {
     let time = jiff::Timestamp::from_second(i64::try_from(seconds).ok()?).ok()?;
     let mut text = String::with_capacity(20);
     DateTimePrinter::new().print_timestamp(&time, &mut text).ok()?;
     Some(text)
 }
 
-/// Seconds since 1970 of an RFC 3339 time.
-pub(crate) fn seconds_of(text: &str) -> Option<u64> {
+/// Parses an RFC 3339 time into Unix seconds.
+pub(crate) fn parse_time(text: &str) -> Option<u64> {
     u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_second()).ok()
 }
 

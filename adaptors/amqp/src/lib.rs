@@ -1,10 +1,12 @@
-//! AMQP 0-9-1 with RabbitMQ's extensions: what RabbitMQ's clients send and expect. One method table, `codec/methods.rs`, holds
-//! every method; `session/` is the connection, its channels and what they wait for; `adaptor.rs` converts messages.
+//! AMQP 0-9-1 with RabbitMQ's extensions. `docs/amqp.md` lists the supported features.
 //!
-//! Supported: everything of `docs/amqp.md`. Not supported: `immediate`, `channel.flow` to stop, recover without requeue,
-//! prefetch by bytes (each refused as RabbitMQ refuses it), policies, the management API.
+//! `codec` encodes frames and methods, `session` is the connection state machine, and `adaptor` converts
+//! messages.
 //!
-//! What becomes of a message:
+//! As in RabbitMQ, `immediate`, pausing with `channel.flow`, recovery without requeueing and prefetch by size
+//! are rejected. Policies and the management API are not implemented.
+//!
+//! # Message mapping
 //!
 //! | AMQP | frame and envelope |
 //! |---|---|
@@ -19,9 +21,9 @@
 //! | `priority`, `expiration` | envelope: priority, time to live |
 //! | `user-id` (must be the login) | envelope: publisher |
 //! | headers `CC`, `BCC` | envelope: routing keys; `BCC` is removed |
-//! | all flags and values, headers with their letters and order | `~amqp`, left out when it would be empty or only delivery mode 2 |
+//! | all flags and values, headers with their types and order | `~amqp`, left out when it would be empty or only delivery mode 2 |
 //!
-//! What does not survive a crossing:
+//! # Conversion losses
 //!
 //! | from | to | lost |
 //! |---|---|---|
@@ -30,7 +32,7 @@
 //! | others | AMQP | `specversion`; `source`, `subject` and `dataschema` are headers `cloudEvents:source` and so on; fractions of seconds in `time`; ids, types and keys above 255 bytes become headers |
 //! | others | AMQP | messages whose properties do not fit a frame: settled as undeliverable |
 //!
-//! `tests/crossing.rs` asserts the table.
+//! `tests/conversion.rs` checks these tables.
 
 mod adaptor;
 mod arguments;

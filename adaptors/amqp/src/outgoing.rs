@@ -1,5 +1,6 @@
-//! A message on its way out: property flags and values for a client, whatever protocol the message came by. A message of this
-//! protocol gets the bytes that it came with, unless the broker has something to add.
+//! Encodes the properties of a delivery.
+//!
+//! A message published over AMQP keeps its original bytes unless the broker adds headers.
 
 use bytes::BytesMut;
 use framegate_adaptor_api::Egress;
@@ -8,31 +9,30 @@ use framegate_frame::{names, unescape_into};
 use crate::codec::{Properties, Short, Table, TableWriter};
 use crate::deaths;
 use crate::headers::{self, ADAPTOR};
-use crate::incoming::{put_plain, seconds_of};
+use crate::incoming::{parse_time, put_plain};
 use crate::limits::TTL_MS_MAX;
 
-/// Context attributes without a property of their own, and the header that shows them.
+/// Context attributes that have no AMQP property, with the headers that carry them.
 const CONTEXT_HEADERS: [(&str, &str); 3] = [
     (names::SOURCE, "cloudEvents:source"),
     (names::SUBJECT, "cloudEvents:subject"),
     (names::DATASCHEMA, "cloudEvents:dataschema"),
 ];
 
-/// Attributes that are shown as properties where they fit, and so not as headers.
+/// Attributes that map to properties and are not repeated as headers.
 const PROPERTY_ATTRIBUTES: [&str; 3] = [names::EMTTL, names::EMCORRELATIONID, names::REPLYTO];
 
-/// What the queue adds to a delivery.
+/// Headers that the queue adds to a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Extra {
-    /// Deliveries that failed before, for queues that tell.
+pub(crate) struct QueueHeaders {
+    /// The number of earlier failed deliveries, for quorum queues.
     pub(crate) delivery_count: Option<u32>,
-    /// Place in a stream.
     pub(crate) stream_offset: Option<u64>,
 }
 
-/// Appends flags and values.
-pub(crate) fn put_properties(message: Egress<'_>, extra: Extra, out: &mut BytesMut) {
-    let is_plain = message.envelope.deaths.is_empty() && extra == Extra::default();
+/// Appends the property flags and values.
+pub(crate) fn put_properties(message: Egress<'_>, queue_headers: QueueHeaders, out: &mut BytesMut) {
+    let is_plain = message.envelope.deaths.is_empty() && queue_headers == QueueHeaders::default();
     match message.frame.private() {
         Some((ADAPTOR, escaped)) if is_plain => {
             let start = out.len();
@@ -40,49 +40,54 @@ pub(crate) fn put_properties(message: Egress<'_>, extra: Extra, out: &mut BytesM
                 || Properties::parse(out.get(start..).unwrap_or_default()).is_err()
             {
                 out.truncate(start);
-                put_foreign(message, extra, out);
+                put_foreign(message, queue_headers, out);
             }
         }
         Some((ADAPTOR, _)) => {
-            let own = headers::private_properties(message.frame).unwrap_or_default();
-            match Properties::parse(&own) {
-                Ok(properties) => put_own(message, extra, &properties, out),
-                Err(_) => put_foreign(message, extra, out),
+            let original = headers::private_properties(message.frame).unwrap_or_default();
+            match Properties::parse(&original) {
+                Ok(properties) => put_native(message, queue_headers, &properties, out),
+                Err(_) => put_foreign(message, queue_headers, out),
             }
         }
         None if is_plain && message.frame.attr_count() == 0 && message.envelope.priority.is_none() => {
             put_plain(message.envelope.persistent, out);
         }
-        _ => put_foreign(message, extra, out),
+        _ => put_foreign(message, queue_headers, out),
     }
 }
 
-/// Own properties, with what the broker knows put into the headers.
-fn put_own(message: Egress<'_>, extra: Extra, own: &Properties<'_>, out: &mut BytesMut) {
+/// Writes the publisher's AMQP properties, merged with the broker's headers.
+fn put_native(
+    message: Egress<'_>,
+    queue_headers: QueueHeaders,
+    original: &Properties<'_>,
+    out: &mut BytesMut,
+) {
     let mut table = BytesMut::new();
     let mut writer = TableWriter::begin(&mut table);
     let deaths = &message.envelope.deaths;
-    deaths::put(&mut writer, deaths, own);
-    // Keys of their own replace those that came with the message.
-    let lost_keys = !deaths.is_empty() && message.envelope.keys.len() == 1;
-    for entry in own.headers.iter().flat_map(|table| table.iter()) {
-        let of_deaths = !deaths.is_empty() && deaths::is_header(entry.key);
-        let is_lost = lost_keys && entry.key == b"CC";
-        if !of_deaths && !is_lost && !is_of_queue(entry.key, extra) {
+    deaths::put(&mut writer, deaths, original);
+    // A dead-letter routing key replaces the message's CC keys.
+    let keys_replaced = !deaths.is_empty() && message.envelope.keys.len() == 1;
+    for entry in original.headers.iter().flat_map(|table| table.iter()) {
+        let is_death_header = !deaths.is_empty() && deaths::is_header(entry.key);
+        let is_stale_cc = keys_replaced && entry.key == b"CC";
+        if !is_death_header && !is_stale_cc && !is_queue_header(entry.key, queue_headers) {
             writer.copy(&entry);
         }
     }
-    put_extra(&mut writer, extra);
+    put_queue_headers(&mut writer, queue_headers);
     writer.end();
-    let mut properties = Properties { headers: Some(parsed(&table)), ..*own };
+    let mut properties = Properties { headers: Some(parsed(&table)), ..*original };
     if !deaths.is_empty() && message.envelope.expires_at_ms == 0 {
         properties.expiration = None;
     }
     properties.put(out);
 }
 
-/// Properties made of attributes and envelope.
-fn put_foreign(message: Egress<'_>, extra: Extra, out: &mut BytesMut) {
+/// Derives the properties of a message from another protocol from its attributes and envelope.
+fn put_foreign(message: Egress<'_>, queue_headers: QueueHeaders, out: &mut BytesMut) {
     let Egress { envelope, frame, .. } = message;
     let mut table = BytesMut::new();
     let mut writer = TableWriter::begin(&mut table);
@@ -92,7 +97,7 @@ fn put_foreign(message: Egress<'_>, extra: Extra, out: &mut BytesMut) {
             writer.text(header, value.as_bytes());
         }
     }
-    // What is too long for a property is a header.
+    // A value that is too long for a short string becomes a header.
     let mut short = |attribute: &'static str| {
         let value = frame.attr(attribute)?;
         if value.len() <= 255 {
@@ -111,18 +116,22 @@ fn put_foreign(message: Egress<'_>, extra: Extra, out: &mut BytesMut) {
     };
     let ttl = frame.attr(names::EMTTL).filter(|ttl| ttl.parse::<u64>().is_ok_and(|ms| ms <= TTL_MS_MAX));
     properties.expiration = ttl.filter(|_| envelope.deaths.is_empty()).map(Short::text);
-    properties.timestamp = frame.attr(names::TIME).and_then(seconds_of);
+    properties.timestamp = frame.attr(names::TIME).and_then(parse_time);
     properties.delivery_mode = envelope.persistent.then_some(2);
     properties.priority = envelope.priority.map(|p| u8::try_from(p.max(0)).unwrap_or(u8::MAX));
     properties.user_id = envelope.publisher.as_ref().map(|user| Short::text(user));
     message.headers.read(frame, &mut |name, value| {
-        let of_deaths = !envelope.deaths.is_empty() && deaths::is_header(name.as_bytes());
-        let is_shown = PROPERTY_ATTRIBUTES.contains(&name) && frame.attr(name).is_some();
-        if !of_deaths && !is_shown && !is_of_queue(name.as_bytes(), extra) && name.len() <= 255 {
+        let is_death_header = !envelope.deaths.is_empty() && deaths::is_header(name.as_bytes());
+        let is_property = PROPERTY_ATTRIBUTES.contains(&name) && frame.attr(name).is_some();
+        if !is_death_header
+            && !is_property
+            && !is_queue_header(name.as_bytes(), queue_headers)
+            && name.len() <= 255
+        {
             headers::put_value(&mut writer, name, &value);
         }
     });
-    put_extra(&mut writer, extra);
+    put_queue_headers(&mut writer, queue_headers);
     let has_headers = !writer.is_empty();
     writer.end();
     properties.headers = has_headers.then(|| parsed(&table));
@@ -133,16 +142,16 @@ fn parsed(table: &BytesMut) -> Table<'_> {
     Table::parse(table.get(4..).unwrap_or_default()).unwrap_or_default()
 }
 
-fn is_of_queue(key: &[u8], extra: Extra) -> bool {
-    (extra.delivery_count.is_some() && key == b"x-delivery-count")
-        || (extra.stream_offset.is_some() && key == b"x-stream-offset")
+fn is_queue_header(key: &[u8], queue_headers: QueueHeaders) -> bool {
+    (queue_headers.delivery_count.is_some() && key == b"x-delivery-count")
+        || (queue_headers.stream_offset.is_some() && key == b"x-stream-offset")
 }
 
-fn put_extra(writer: &mut TableWriter<'_>, extra: Extra) {
-    if let Some(count) = extra.delivery_count {
+fn put_queue_headers(writer: &mut TableWriter<'_>, queue_headers: QueueHeaders) {
+    if let Some(count) = queue_headers.delivery_count {
         writer.long("x-delivery-count", count.into());
     }
-    if let Some(offset) = extra.stream_offset {
+    if let Some(offset) = queue_headers.stream_offset {
         writer.long("x-stream-offset", i64::try_from(offset).unwrap_or(i64::MAX));
     }
 }

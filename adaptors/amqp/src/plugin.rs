@@ -1,4 +1,4 @@
-//! What is registered: the adaptor, and the listeners `amqp` and `amqps`.
+//! Registers the adaptor and the `amqp` and `amqps` listeners.
 
 use std::sync::Arc;
 
@@ -11,7 +11,6 @@ use crate::headers::{self, ADAPTOR};
 use crate::session::AmqpSession;
 use crate::settings::Settings;
 
-/// The ports that every client knows.
 const PORT: u16 = 5672;
 const SECURE_PORT: u16 = 5671;
 

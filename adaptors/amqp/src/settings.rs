@@ -1,4 +1,4 @@
-//! The section `amqp` of the configuration.
+//! The `amqp` section of the configuration.
 
 use std::time::Duration;
 
@@ -10,18 +10,15 @@ use crate::limits::{
     ACK_TIMEOUT, ACK_TIMEOUT_MS_MAX, CHANNELS_MAX, FRAME_BYTES_MAX, HEARTBEAT_S, LOGIN_REFUSAL_DELAY,
 };
 
-/// What the operator can set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// Channels of a connection, 1 to 65535.
     pub(crate) channel_max: u16,
-    /// Largest frame in bytes.
     pub(crate) frame_max: u32,
-    /// Seconds between heartbeats that are proposed; 0: none.
+    /// The proposed heartbeat interval. Zero disables heartbeats.
     pub(crate) heartbeat_s: u16,
-    /// How long a refused login waits for its answer.
+    /// The delay before a failed login is reported.
     pub(crate) login_refusal_delay: Duration,
-    /// A delivery that is not acked for so long closes its channel; zero: never.
+    /// The time after which an unacknowledged delivery closes its channel. Zero disables it.
     pub(crate) ack_timeout: Duration,
 }
 
@@ -38,10 +35,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Reads the section; `Null` is an empty one.
-    ///
-    /// # Errors
-    /// Key, value and what is allowed.
+    /// Parses the section, treating `Null` as empty. An error names the key and the allowed values.
     pub(crate) fn parse(section: &Value) -> Result<Self, String> {
         let mut settings = Self::default();
         let keys =
@@ -70,15 +64,15 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn unknown_keys_and_bad_values_are_named() {
+    fn errors_name_the_invalid_key() {
         assert_eq!(Settings::parse(&Value::Null), Ok(Settings::default()));
         assert_eq!(Settings::parse(&json!({"heartbeat_s": 0})).unwrap().heartbeat_s, 0);
-        for (section, word) in [
+        for (section, prefix) in [
             (json!({"heartbeat": 1}), "heartbeat: unknown key"),
             (json!({"frame_bytes_max": 100}), "frame_bytes_max = 100: must be 4096"),
             (json!([]), "amqp = []"),
         ] {
-            assert!(Settings::parse(&section).unwrap_err().starts_with(word), "{section}");
+            assert!(Settings::parse(&section).unwrap_err().starts_with(prefix), "{section}");
         }
     }
 }

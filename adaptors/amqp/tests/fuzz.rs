@@ -1,5 +1,4 @@
-//! Any bytes: frames, methods and tables are read or refused, never with a panic, and what is read comes back. The corpus is
-//! what was captured, and seeded damage of it. `FUZZ_SEED` repeats a failure or looks elsewhere.
+//! Runs the fuzzing entry points on captured frames and seeded mutations. `FUZZ_SEED` selects the seed.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -12,7 +11,6 @@ const VECTORS: [&str; 2] = [
     include_str!("../../../tests/vectors/amqp/amqplib-rabbitmq.json"),
 ];
 
-/// Every captured frame.
 fn frames() -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     for text in VECTORS {
@@ -29,12 +27,12 @@ fn frames() -> Vec<Vec<u8>> {
     all
 }
 
-/// Payloads of the frames of one kind.
+/// Returns the payloads of all captured frames of one type.
 fn payloads(kind: u8) -> Vec<Vec<u8>> {
     frames().iter().filter(|f| f[0] == kind).map(|f| f[7..f.len() - 1].to_vec()).collect()
 }
 
-/// Header tables of the captured contents, and one with a value of every letter.
+/// Returns the captured header tables, and one table with every field type.
 fn tables() -> Vec<Vec<u8>> {
     let mut all = vec![
         [
@@ -77,31 +75,31 @@ fn mutate(bytes: &mut Vec<u8>, corpus: &[Vec<u8>], random: &mut Random) {
     }
 }
 
-/// Runs the corpus, which must all be read, and damage of it, of which some must be read and some refused.
+/// Checks that the whole corpus is accepted, and that some but not all mutations are.
 fn run(corpus: &[Vec<u8>], entry: impl Fn(&[u8]) -> bool) {
-    assert!(corpus.iter().all(|bytes| entry(bytes)), "what was captured can be read");
+    assert!(corpus.iter().all(|bytes| entry(bytes)), "captured input was rejected");
     let seed = std::env::var("FUZZ_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(0x00A1_0901);
     let mut random = Random::new(seed);
-    let mut read = 0;
+    let mut accepted = 0;
     for round in 0..MUTATIONS {
         let mut bytes = corpus[random.below(corpus.len())].clone();
         for _ in 0..=random.below(3) {
             mutate(&mut bytes, corpus, &mut random);
         }
         match catch_unwind(AssertUnwindSafe(|| entry(&bytes))) {
-            Ok(is_read) => read += usize::from(is_read),
+            Ok(is_valid) => accepted += usize::from(is_valid),
             Err(panic) => {
                 eprintln!("FUZZ_SEED={seed} round {round}: {bytes:02x?}");
                 resume_unwind(panic);
             }
         }
     }
-    println!("seed {seed}: {read} of {MUTATIONS} read");
-    assert!(read > MUTATIONS / 20 && read < MUTATIONS, "{read}");
+    println!("seed {seed}: {accepted} of {MUTATIONS} read");
+    assert!(accepted > MUTATIONS / 20 && accepted < MUTATIONS, "{accepted}");
 }
 
 #[test]
-fn streams_of_frames_are_cut_or_refused() {
+fn mutated_frame_streams_never_panic() {
     let corpus = frames();
     run(&corpus, |bytes| fuzz_frames(bytes) > 0);
     let all = corpus.concat();
@@ -109,17 +107,17 @@ fn streams_of_frames_are_cut_or_refused() {
 }
 
 #[test]
-fn methods_are_read_or_refused() {
+fn mutated_methods_never_panic() {
     run(&payloads(1), fuzz_method);
 }
 
 #[test]
-fn content_headers_are_read_or_refused() {
+fn mutated_content_headers_never_panic() {
     run(&payloads(2), fuzz_content_header);
 }
 
 #[test]
-fn tables_are_read_or_refused() {
+fn mutated_tables_never_panic() {
     let corpus = tables();
     assert!(corpus.len() > 10, "{}", corpus.len());
     run(&corpus, fuzz_table);

@@ -1,5 +1,4 @@
-//! A MessageX message to a frame and back. Pure: ids and times come from outside. The border: on one side `body`, `properties`
-//! and `headers`, on the other data and attributes.
+//! The `messagex` adaptor.
 //!
 //! | MessageX | frame and envelope |
 //! |---|---|
@@ -14,9 +13,9 @@
 //! | `properties.replyTo` | `replyto` |
 //! | `persistent`, `properties.deliveryMode` 2 | envelope: persistent |
 //! | `properties.priority`, `properties.expiration` | envelope: priority, time to live |
-//! | other properties, all headers, how the body came | `~messagex`: `{"form":..,"properties":{..},"headers":{..}}` |
+//! | other properties, all headers, the body's form | `~messagex`: `{"form":..,"properties":{..},"headers":{..}}` |
 //!
-//! The private attribute is left out when attributes and envelope say everything.
+//! The private attribute is omitted if the attributes and envelope hold everything.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -34,7 +33,7 @@ use framegate_frame::{FrameBuilder, FrameHead, FrameKind, Limits, Private, names
 
 use crate::body::{BASE64, Form, default_content_type};
 use crate::headers::{ADAPTOR, private_text};
-use crate::json::{self, Object, Shape};
+use crate::json::{self, JsonType, Object};
 use crate::limits::{DELIVERY_RESERVE_BYTES, PAYLOAD_BYTES_MAX};
 use crate::outgoing::Outgoing;
 use crate::properties::{Properties, invalid};
@@ -45,14 +44,14 @@ const LENIENT: GeneralPurpose = GeneralPurpose::new(
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// A message as a client gave it, in JSON text.
+/// The raw JSON fields of a published message.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Incoming<'a> {
     pub(crate) body: &'a str,
     pub(crate) encoding: Option<&'a str>,
-    /// An object.
+    /// A JSON object.
     pub(crate) properties: &'a str,
-    /// An object.
+    /// A JSON object.
     pub(crate) headers: &'a str,
     pub(crate) persistent: Option<bool>,
 }
@@ -104,18 +103,15 @@ impl<'a> Incoming<'a> {
         }
     }
 
-    /// Converts. `make_id` gives an id for a message without one, or "".
-    ///
-    /// # Errors
-    /// `Invalid` naming the field, `Frame` when a limit of frames is passed.
+    /// Builds the frame. Fails with the name of an invalid field, or if a frame limit is exceeded.
     fn convert(&self, context: Option<&PublishContext>) -> Result<Inbound, AdaptError> {
         let properties = Properties::parse(self.properties)?;
         let (form, data) = self.data()?;
         let content_type = properties.content_type.as_deref().or(default_content_type(form));
         let time = properties.timestamp_ms.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
         let time_text = time.map(|time| time.to_string());
-        let own_time = properties.timestamp_ms.is_some() && time.is_none();
-        let private = self.private(form, content_type, properties.has_own || own_time);
+        let time_out_of_range = properties.timestamp_ms.is_some() && time.is_none();
+        let private = self.private(form, content_type, properties.needs_private || time_out_of_range);
         let message_id =
             properties.message_id.or_else(|| context.map(|context| (context.generate_id)().into()));
 
@@ -148,8 +144,9 @@ impl<'a> Incoming<'a> {
     }
 
     fn data(&self) -> Result<(Form, Cow<'_, [u8]>), AdaptError> {
-        let is_text = json::shape(self.body) == Shape::Text;
-        let text = || json::text(self.body).ok_or_else(|| invalid("body", "must hold whole characters"));
+        let is_text = json::type_of(self.body) == JsonType::Text;
+        let text =
+            || json::text(self.body).ok_or_else(|| invalid("body", "must not contain unpaired surrogates"));
         match self.encoding {
             None if is_text => Ok((
                 Form::Text,
@@ -177,18 +174,18 @@ impl<'a> Incoming<'a> {
         }
     }
 
-    /// What attributes and envelope do not say, as JSON; None when they say everything.
-    fn private(&self, form: Form, content_type: Option<&str>, own_properties: bool) -> Option<Vec<u8>> {
-        let form = (!form.is_told_by(content_type)).then_some(form);
+    /// Returns the private attribute, or `None` if the attributes and envelope hold everything.
+    fn private(&self, form: Form, content_type: Option<&str>, private_properties: bool) -> Option<Vec<u8>> {
+        let form = (!form.is_implied_by(content_type)).then_some(form);
         let headers = json::compact(self.headers);
         let has_headers = headers != "{}";
-        if form.is_none() && !own_properties && !has_headers {
+        if form.is_none() && !private_properties && !has_headers {
             return None;
         }
         let mut buffer = BytesMut::new();
         let mut object = Object::begin(&mut buffer);
         if let Some(form) = form {
-            object.field("form", form.word());
+            object.field("form", form.as_str());
         }
         let properties = json::compact(self.properties);
         if properties != "{}" {
@@ -202,8 +199,10 @@ impl<'a> Incoming<'a> {
     }
 }
 
-/// The adaptor `messagex`. `head` is a JSON object with `encoding`, `properties`, `headers` and, inbound, `persistent`;
-/// `body` is the JSON text of the body.
+/// Converts MessageX messages.
+///
+/// A head is a JSON object with `encoding`, `properties`, `headers` and, inbound, `persistent`. A body is
+/// JSON text.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Messagex;
 
@@ -230,7 +229,7 @@ impl FrameAdaptor for Messagex {
             _ => {}
         })
         .map_err(|error| invalid("head", &error.to_string()))?;
-        if json::shape(incoming.headers) != Shape::Object {
+        if json::type_of(incoming.headers) != JsonType::Object {
             return Err(invalid("headers", "must be an object"));
         }
         incoming.encoding = encoding.as_deref();

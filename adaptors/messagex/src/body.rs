@@ -1,25 +1,23 @@
-//! How a body stands in JSON: as text, as a value, or as base64; told by content type and bytes, or by the message's own mark.
-//! Never converts one content type to another.
+//! Chooses how a body is represented in JSON: as a string, a JSON value or base64.
 
 use crate::json;
 
-/// The word of the only encoding.
+/// The only value of the `encoding` field.
 pub(crate) const BASE64: &str = "base64";
 
-/// How a body is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// A JSON string of the data's characters.
+    /// UTF-8 data as a JSON string.
     Text,
-    /// The data is JSON itself.
+    /// JSON data, embedded as a value.
     Json,
-    /// A JSON string of the data in base64.
+    /// Binary data as a base64 string.
     Base64,
 }
 
 impl Form {
-    /// The word in the private attribute.
-    pub(crate) fn word(self) -> &'static str {
+    /// Returns the name stored in the private attribute.
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Text => "text",
             Self::Json => "json",
@@ -27,22 +25,23 @@ impl Form {
         }
     }
 
-    /// Reads that word.
-    pub(crate) fn parse(word: &str) -> Option<Self> {
-        [Self::Text, Self::Json, Self::Base64].into_iter().find(|form| form.word() == word)
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        [Self::Text, Self::Json, Self::Base64].into_iter().find(|form| form.as_str() == name)
     }
 
-    /// A reader who knows only the content type chooses this form.
-    pub(crate) fn is_told_by(self, content_type: Option<&str>) -> bool {
+    /// Returns whether the content type alone selects this form.
+    pub(crate) fn is_implied_by(self, content_type: Option<&str>) -> bool {
         match self {
-            Self::Text => !content_type.is_some_and(|given| is_json(given) || is_binary(given)),
+            Self::Text => {
+                !content_type.is_some_and(|media_type| is_json(media_type) || is_binary(media_type))
+            }
             Self::Json => content_type.is_some_and(is_json),
             Self::Base64 => false,
         }
     }
 
-    /// The form for data of a content type: JSON that parses, else text, else base64.
-    pub(crate) fn of(content_type: Option<&str>, data: &[u8]) -> Self {
+    /// Selects JSON if the data is labelled so and valid, otherwise text if it is UTF-8, otherwise base64.
+    pub(crate) fn detect(content_type: Option<&str>, data: &[u8]) -> Self {
         if content_type.is_some_and(is_binary) {
             return Self::Base64;
         }
@@ -53,18 +52,18 @@ impl Form {
         }
     }
 
-    /// The form that was marked, if the data can be written so.
-    pub(crate) fn marked(self, content_type: Option<&str>, data: &[u8]) -> Self {
+    /// Returns `self` if it can represent the data, and the detected form otherwise.
+    pub(crate) fn or_detect(self, content_type: Option<&str>, data: &[u8]) -> Self {
         let fits = match self {
             Self::Base64 => true,
             Self::Text => std::str::from_utf8(data).is_ok(),
             Self::Json => std::str::from_utf8(data).is_ok_and(json::is_valid),
         };
-        if fits { self } else { Self::of(content_type, data) }
+        if fits { self } else { Self::detect(content_type, data) }
     }
 }
 
-/// The content type that a body has for other protocols when the client names none.
+/// Returns the content type for a body that was published without one.
 pub(crate) fn default_content_type(form: Form) -> Option<&'static str> {
     match form {
         Form::Text => Some("text/plain"),
@@ -82,7 +81,7 @@ fn is_json(content_type: &str) -> bool {
             && essence[essence.len() - 5..].eq_ignore_ascii_case("+json")
 }
 
-/// Never text, even when its bytes happen to be UTF-8.
+/// These types are binary even if their bytes happen to be valid UTF-8.
 fn is_binary(content_type: &str) -> bool {
     let essence = essence(content_type);
     ["application/msgpack", "application/x-msgpack", "application/vnd.msgpack", "application/protobuf"]
@@ -99,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_form_follows_content_type_and_bytes() {
+    fn form_is_detected_from_content_type_and_data() {
         for (content_type, data, form) in [
             (Some("application/json"), &b"{\"a\":1}"[..], Form::Json),
             (Some("Application/JSON; charset=utf-8"), b"[]", Form::Json),
@@ -111,14 +110,14 @@ mod tests {
             (None, b"", Form::Text),
             (Some("application/msgpack"), b"A", Form::Base64),
         ] {
-            assert_eq!(Form::of(content_type, data), form, "{content_type:?}");
+            assert_eq!(Form::detect(content_type, data), form, "{content_type:?}");
         }
     }
 
     #[test]
-    fn a_mark_that_does_not_fit_the_data_is_not_followed() {
-        assert_eq!(Form::Json.marked(None, b"{"), Form::Text);
-        assert_eq!(Form::Text.marked(None, b"\xff"), Form::Base64);
-        assert_eq!(Form::Base64.marked(Some("text/plain"), b"a"), Form::Base64);
+    fn stored_form_is_ignored_if_it_cannot_represent_the_data() {
+        assert_eq!(Form::Json.or_detect(None, b"{"), Form::Text);
+        assert_eq!(Form::Text.or_detect(None, b"\xff"), Form::Base64);
+        assert_eq!(Form::Base64.or_detect(Some("text/plain"), b"a"), Form::Base64);
     }
 }

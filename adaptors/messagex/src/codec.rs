@@ -1,5 +1,4 @@
-//! Packets: a length and a JSON object. Cuts them from a stream, and writes responses and events in place. Never looks at
-//! commands.
+//! Reads length-prefixed JSON packets, and writes responses and events.
 //!
 //! ```text
 //! offset  bytes  field
@@ -8,18 +7,18 @@
 //! ```
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use framegate_adaptor_api::{FramingError, Outbound, PREFIX_BYTES, Packet as Cut};
+use framegate_adaptor_api::{FramingError, Outbound, PREFIX_BYTES, Packet as ParsedPacket};
 use serde::Serialize;
 
 use crate::errors::{Code, Failure};
 use crate::json;
 use crate::limits::PAYLOAD_BYTES_MAX;
 
-/// Cuts the next payload off. The length is judged as soon as it is there, before anything is kept for it.
+/// Parses the next packet. The length is validated before the payload is buffered.
 ///
 /// # Errors
-/// `FRAME_EMPTY` or `FRAME_TOO_LARGE`; the stream cannot be read any further.
-pub(crate) fn next_packet(input: &[u8]) -> Result<Cut<'_>, Failure> {
+/// `FRAME_EMPTY` or `FRAME_TOO_LARGE`, after which the stream cannot be read.
+pub(crate) fn next_packet(input: &[u8]) -> Result<ParsedPacket<'_>, Failure> {
     framegate_adaptor_api::next_packet(input, PAYLOAD_BYTES_MAX).map_err(|error| match error {
         FramingError::Empty => Failure::new(Code::FrameEmpty, "Frame length is 0"),
         FramingError::TooLong { bytes, max } => {
@@ -29,18 +28,18 @@ pub(crate) fn next_packet(input: &[u8]) -> Result<Cut<'_>, Failure> {
     })
 }
 
-/// A packet that is being written into the outbound's current buffer.
+/// A packet that is being written to the output buffer.
 #[must_use]
 pub(crate) struct Packet {
     start: usize,
 }
 
-/// The packet did not fit its limit and was taken back.
+/// The packet exceeded the size limit and was removed from the buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TooLarge;
 
 impl Packet {
-    /// Starts a packet: room for the length.
+    /// Reserves the length prefix.
     pub(crate) fn begin(out: &mut Outbound) -> Self {
         let start = out.buffer().len();
         out.buffer().put_u32(0);
@@ -52,18 +51,12 @@ impl Packet {
         out.buffer().len() - self.start - PREFIX_BYTES
     }
 
-    /// Ends a packet that stands whole in the buffer.
-    ///
-    /// # Errors
-    /// It is too large; nothing of it is left.
+    /// Completes a packet whose whole payload is in the buffer.
     pub(crate) fn end(self, out: &mut Outbound) -> Result<(), TooLarge> {
         self.end_with(Bytes::new(), &[], out)
     }
 
-    /// Ends a packet whose payload goes on with `body`, by reference if it is large, and `tail`.
-    ///
-    /// # Errors
-    /// It is too large; nothing of it is left.
+    /// Appends `body` and `tail`, and completes the packet. A large body is not copied.
     pub(crate) fn end_with(self, body: Bytes, tail: &[u8], out: &mut Outbound) -> Result<(), TooLarge> {
         let length = self.payload_bytes(out) + body.len() + tail.len();
         let buffer = out.buffer();
@@ -71,8 +64,8 @@ impl Packet {
             buffer.truncate(self.start);
             return Err(TooLarge);
         }
-        if let Some(place) = buffer.get_mut(self.start..self.start + PREFIX_BYTES) {
-            place.copy_from_slice(&(length as u32).to_be_bytes());
+        if let Some(prefix) = buffer.get_mut(self.start..self.start + PREFIX_BYTES) {
+            prefix.copy_from_slice(&(length as u32).to_be_bytes());
         }
         if !body.is_empty() {
             out.put_bytes(body);
@@ -82,7 +75,7 @@ impl Packet {
     }
 }
 
-/// Writes what stands before the payload of a successful response.
+/// Writes a successful response up to its payload.
 pub(crate) fn begin_success(request_id: &str, out: &mut Outbound) -> Packet {
     let packet = Packet::begin(out);
     put_response_head(out.buffer(), Some(request_id), true);
@@ -90,7 +83,7 @@ pub(crate) fn begin_success(request_id: &str, out: &mut Outbound) -> Packet {
     packet
 }
 
-/// Writes a successful response with the payload that `payload` writes: one JSON object, below the packet's limit.
+/// Writes a successful response, or `INTERNAL_ERROR` if the payload is too large.
 pub(crate) fn put_success(request_id: &str, out: &mut Outbound, payload: &impl Serialize) {
     let packet = begin_success(request_id, out);
     json::put(out.buffer(), payload);
@@ -113,7 +106,7 @@ pub(crate) fn put_failure(request_id: Option<&str>, failure: &Failure, out: &mut
     let _ = packet.end(out);
 }
 
-/// Writes what stands before the payload of an event.
+/// Writes an event up to its payload.
 pub(crate) fn begin_event(event: &str, out: &mut Outbound) -> Packet {
     let packet = Packet::begin(out);
     let buffer = out.buffer();
@@ -123,7 +116,7 @@ pub(crate) fn begin_event(event: &str, out: &mut Outbound) -> Packet {
     packet
 }
 
-/// Writes an event with the small payload that `payload` writes: one JSON object.
+/// Writes an event with a small payload.
 pub(crate) fn put_event(event: &str, out: &mut Outbound, payload: &impl Serialize) {
     let packet = begin_event(event, out);
     json::put(out.buffer(), payload);
@@ -155,9 +148,9 @@ mod tests {
     }
 
     #[test]
-    fn length_is_judged_before_the_payload_arrives() {
-        let whole = PAYLOAD_BYTES_MAX + PREFIX_BYTES;
-        assert_eq!(next_packet(&[0, 0x10, 0, 0]), Ok(Cut::Partial { need: whole }));
+    fn length_is_validated_before_the_payload_arrives() {
+        let total = PAYLOAD_BYTES_MAX + PREFIX_BYTES;
+        assert_eq!(next_packet(&[0, 0x10, 0, 0]), Ok(ParsedPacket::Partial { need: total }));
         for (bytes, code) in [
             ([0, 0, 0, 0], Code::FrameEmpty),
             ([0, 0x10, 0, 1], Code::FrameTooLarge),
@@ -168,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn packet_of_exactly_the_limit_is_written_and_one_byte_more_leaves_nothing() {
+    fn packet_above_the_limit_is_rolled_back() {
         let mut out = Outbound::default();
         out.put(b"before");
         let packet = Packet::begin(&mut out);

@@ -1,44 +1,40 @@
-//! Consumers of a connection, by the client's tag and by the broker's id. Never holds unsettled deliveries.
+//! The consumers of a connection, indexed by tag and by id.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use framegate_broker::{ConsumerId, Delivery, Name};
 
-use crate::streams::Start;
+use crate::streams::StreamOptions;
 use crate::unsettled::CONSUMER_MAX;
 
-/// Queues of one connection that GET pulls from.
+/// The number of queues on which one connection can use GET.
 const HOLDERS_MAX: usize = 1024;
 
-/// Where a consumer stands.
 #[derive(Debug)]
 pub(crate) enum Phase {
-    /// Its CONSUME is not answered; deliveries wait here, as many as the connection's window lets through.
+    /// Deliveries are buffered until the CONSUME response is sent. The connection's window bounds them.
     Starting(Vec<Delivery>),
-    /// Deliveries go out.
     Running,
-    /// Its CANCEL is not answered.
+    /// A CANCEL is in progress.
     Cancelling,
 }
 
-/// A consumer.
 #[derive(Debug)]
 pub(crate) struct Consumer {
     pub(crate) tag: Arc<str>,
     pub(crate) queue: Name,
     pub(crate) auto_ack: bool,
     pub(crate) phase: Phase,
-    /// What it wants, should its queue be a stream; None: it is known what its queue is.
-    pub(crate) start: Option<Box<Start>>,
+    /// Stream options, kept until the type of the queue is known.
+    pub(crate) start: Option<Box<StreamOptions>>,
 }
 
-/// All consumers of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Consumers {
     by_id: HashMap<ConsumerId, Consumer>,
     by_tag: HashMap<Arc<str>, ConsumerId>,
-    /// Who holds what GET pulled: one for each queue, since a position names a message only within its queue.
+    /// The lease holders for GET. Positions are unique only within a queue, so each queue has its own.
     holders: HashMap<Name, ConsumerId>,
     last: u32,
 }
@@ -52,7 +48,6 @@ impl Consumers {
         self.by_id.is_empty()
     }
 
-    /// The consumer of a client's tag.
     pub(crate) fn find(&self, tag: &str) -> Option<ConsumerId> {
         self.by_tag.get(tag).copied()
     }
@@ -65,8 +60,8 @@ impl Consumers {
         self.by_id.get_mut(&consumer)
     }
 
-    /// A tag that no consumer of the connection has.
-    pub(crate) fn free_tag(&self) -> String {
+    /// Generates an unused consumer tag.
+    pub(crate) fn generate_tag(&self) -> String {
         let mut number = self.last.saturating_add(1);
         loop {
             let tag = format!("mx.ctag-{number}");
@@ -77,8 +72,14 @@ impl Consumers {
         }
     }
 
-    /// Adds a consumer with a tag that is free; None when the connection has used up its ids.
-    pub(crate) fn add(&mut self, tag: &str, queue: Name, auto_ack: bool, start: Start) -> Option<ConsumerId> {
+    /// Adds a consumer with an unused tag. Returns `None` if the ids are exhausted.
+    pub(crate) fn add(
+        &mut self,
+        tag: &str,
+        queue: Name,
+        auto_ack: bool,
+        start: StreamOptions,
+    ) -> Option<ConsumerId> {
         if self.last == CONSUMER_MAX {
             return None;
         }
@@ -91,7 +92,7 @@ impl Consumers {
         Some(id)
     }
 
-    /// Who holds what GET pulls from a queue; None when there are too many queues.
+    /// Returns the lease holder for GET on `queue`, or `None` if there are too many queues.
     pub(crate) fn holder(&mut self, queue: &Name) -> Option<ConsumerId> {
         if let Some(holder) = self.holders.get(queue) {
             return Some(*holder);

@@ -19,7 +19,7 @@ use crate::json::{self, Object};
 use crate::limits::PAYLOAD_BYTES_MAX;
 
 /// What the connection contributes to a delivery's packet.
-pub(crate) struct Place<'p> {
+pub(crate) struct DeliveryContext<'p> {
     pub(crate) queue: &'p str,
     pub(crate) tag: Uuid,
     pub(crate) consumer_tag: Option<&'p str>,
@@ -35,7 +35,7 @@ pub(crate) struct Place<'p> {
 /// Fails and writes nothing if the message cannot be converted or does not fit a packet.
 pub(crate) fn put_delivery(
     delivery: &Delivery,
-    place: &Place<'_>,
+    context: &DeliveryContext<'_>,
     begin: impl Fn(&mut Outbound) -> Packet,
     format: &mut DeliveryFormat,
     out: &mut Outbound,
@@ -44,18 +44,18 @@ pub(crate) fn put_delivery(
     if delivery.frame.data().len() > PAYLOAD_BYTES_MAX {
         return Err(TooLarge);
     }
-    let message = Egress::from_delivery(delivery, place.headers);
+    let message = Egress::from_delivery(delivery, context.headers);
     let mut attempt = |with_deaths| {
         let start = out.buffer().len();
         let packet = begin(out);
-        put_head(out.buffer(), place);
+        put_head(out.buffer(), context);
         format.with_deaths = with_deaths;
-        let Ok(body) = place.adaptor.encode(message, format, out.buffer()) else {
+        let Ok(body) = context.adaptor.encode(message, format, out.buffer()) else {
             out.buffer().truncate(start);
             return Err(TooLarge);
         };
         put_tail(&mut format.tail, delivery);
-        format.tail.put_slice(place.end.as_bytes());
+        format.tail.put_slice(context.end.as_bytes());
         packet.end_with(body, &format.tail, out)
     };
     match attempt(true) {
@@ -64,12 +64,12 @@ pub(crate) fn put_delivery(
     }
 }
 
-fn put_head(buffer: &mut BytesMut, place: &Place<'_>) {
+fn put_head(buffer: &mut BytesMut, context: &DeliveryContext<'_>) {
     let mut object = Object::begin(buffer);
-    object.field("queueName", place.queue);
+    object.field("queueName", context.queue);
     let mut text = [0; uuid::fmt::Hyphenated::LENGTH];
-    object.field("deliveryTag", place.tag.hyphenated().encode_lower(&mut text));
-    if let Some(tag) = place.consumer_tag {
+    object.field("deliveryTag", context.tag.hyphenated().encode_lower(&mut text));
+    if let Some(tag) = context.consumer_tag {
         object.field("consumerTag", tag);
     }
 }

@@ -1,4 +1,4 @@
-//! The envelope of a command: version, type, request id, command, payload, checked in that order. Never looks into the payload.
+//! Validates a command's envelope in this order: version, type, request id, command, payload.
 //!
 //! ```text
 //! {"version":1,"type":"COMMAND","command":"...","requestId":"...","payload":{...}}
@@ -7,11 +7,10 @@
 use std::borrow::Cow;
 
 use crate::commands::{self, Command};
-use crate::errors::{Code, Failure, shortened};
-use crate::json::{self, Shape};
+use crate::errors::{Code, Failure, truncated};
+use crate::json::{self, JsonType};
 use crate::limits::REQUEST_ID_BYTES_MAX;
 
-/// Protocol version of this page.
 const VERSION: i64 = 1;
 
 /// A command with a valid envelope.
@@ -25,30 +24,28 @@ pub(crate) struct Envelope<'a> {
     pub(crate) payload: &'a str,
 }
 
-/// Why a payload is no command, with the request id when it could be read.
+/// An invalid envelope, with its request id if that is readable.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Refusal<'a> {
+pub(crate) struct InvalidEnvelope<'a> {
     pub(crate) request_id: Option<Cow<'a, str>>,
     pub(crate) failure: Failure,
 }
 
-/// Reads the envelope of a packet's payload.
-///
-/// # Errors
-/// The first rule it breaks, in the order of the protocol page.
-pub(crate) fn parse(payload: &[u8]) -> Result<Envelope<'_>, Refusal<'_>> {
-    let refuse = |code, message: String| Refusal { request_id: None, failure: Failure::new(code, message) };
+/// Parses the envelope of a packet, and reports the first invalid field.
+pub(crate) fn parse(payload: &[u8]) -> Result<Envelope<'_>, InvalidEnvelope<'_>> {
+    let reject =
+        |code, message: String| InvalidEnvelope { request_id: None, failure: Failure::new(code, message) };
     let text = std::str::from_utf8(payload).map_err(|error| {
-        refuse(Code::InvalidJson, format!("Payload is not UTF-8 at byte {}", error.valid_up_to()))
+        reject(Code::InvalidJson, format!("Payload is not UTF-8 at byte {}", error.valid_up_to()))
     })?;
     let fields = Fields::read(text).map_err(|error| {
         if json::is_valid(text) {
-            refuse(Code::InvalidMessage, "Message must be a JSON object".to_owned())
+            reject(Code::InvalidMessage, "Message must be a JSON object".to_owned())
         } else {
-            refuse(Code::InvalidJson, format!("Payload is not JSON: {error}"))
+            reject(Code::InvalidJson, format!("Payload is not JSON: {error}"))
         }
     })?;
-    // Later members may be good although an earlier one is not: the id goes with the error whenever it is readable.
+    // The error echoes a valid request id even if an earlier field is invalid.
     let request_id =
         fields.request_id.and_then(json::text).filter(|id| (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()));
     match fields.check(request_id.is_some()) {
@@ -56,11 +53,11 @@ pub(crate) fn parse(payload: &[u8]) -> Result<Envelope<'_>, Refusal<'_>> {
             let request_id = request_id.unwrap_or_default();
             Ok(Envelope { request_id, command, payload })
         }
-        Err(failure) => Err(Refusal { request_id, failure }),
+        Err(failure) => Err(InvalidEnvelope { request_id, failure }),
     }
 }
 
-/// The members of the envelope as raw JSON; of duplicates the last counts.
+/// The members of the envelope as raw JSON. The last duplicate wins.
 #[derive(Default)]
 struct Fields<'a> {
     version: Option<&'a str>,
@@ -87,28 +84,28 @@ impl<'a> Fields<'a> {
         Ok(fields)
     }
 
-    fn check(&self, request_id_is_good: bool) -> Result<(&'static Command, &'a str), Failure> {
+    fn check(&self, has_valid_request_id: bool) -> Result<(&'static Command, &'a str), Failure> {
         let invalid = |message: &str| Failure::new(Code::InvalidMessage, message);
         if self.version.and_then(json::integer) != Some(VERSION) {
-            let given = shortened(self.version.unwrap_or("none"));
-            let message = format!("Version {given} is not supported, only {VERSION}");
+            let version = truncated(self.version.unwrap_or("none"));
+            let message = format!("Version {version} is not supported, only {VERSION}");
             return Err(Failure::new(Code::UnsupportedVersion, message));
         }
         if self.kind.and_then(json::text).as_deref() != Some("COMMAND") {
             return Err(invalid("Field 'type' must be \"COMMAND\""));
         }
-        if !request_id_is_good {
+        if !has_valid_request_id {
             return Err(invalid("Field 'requestId' must be a string of 1 to 255 bytes"));
         }
         let Some(name) = self.command.and_then(json::text) else {
             return Err(invalid("Field 'command' must be a string"));
         };
         let Some(command) = commands::find(&name) else {
-            let message = format!("Command '{}' is not known", shortened(&name));
+            let message = format!("Command '{}' is not known", truncated(&name));
             return Err(Failure::new(Code::UnknownCommand, message));
         };
         let payload = self.payload.unwrap_or("{}");
-        if json::shape(payload) != Shape::Object {
+        if json::type_of(payload) != JsonType::Object {
             return Err(invalid("Field 'payload' must be an object"));
         }
         Ok((command, payload))
@@ -119,13 +116,13 @@ impl<'a> Fields<'a> {
 mod tests {
     use super::*;
 
-    fn refused(text: &str) -> (Code, Option<String>) {
-        let refusal = parse(text.as_bytes()).unwrap_err();
-        (refusal.failure.code, refusal.request_id.map(Cow::into_owned))
+    fn parse_error(text: &str) -> (Code, Option<String>) {
+        let error = parse(text.as_bytes()).unwrap_err();
+        (error.failure.code, error.request_id.map(Cow::into_owned))
     }
 
     #[test]
-    fn rules_are_checked_in_the_order_of_the_page() {
+    fn fields_are_validated_in_order() {
         let id = || Some("r".to_owned());
         for (text, code, request_id) in [
             ("{", Code::InvalidJson, None),
@@ -162,15 +159,15 @@ mod tests {
                 id(),
             ),
         ] {
-            assert_eq!(refused(text), (code, request_id), "{text}");
+            assert_eq!(parse_error(text), (code, request_id), "{text}");
         }
         assert_eq!(parse(b"\"\xff\"").unwrap_err().failure.code, Code::InvalidJson);
         let long = format!(r#"{{"version":1,"type":"COMMAND","requestId":"{}"}}"#, "r".repeat(256));
-        assert_eq!(refused(&long), (Code::InvalidMessage, None));
+        assert_eq!(parse_error(&long), (Code::InvalidMessage, None));
     }
 
     #[test]
-    fn unknown_members_are_ignored_the_last_duplicate_counts_and_payload_may_be_absent() {
+    fn unknown_duplicate_and_absent_members_are_tolerated() {
         let text =
             r#"{"x":{},"version":2,"version":1,"type":"COMMAND","requestId":"\u0072","command":"PING"}"#;
         let envelope = parse(text.as_bytes()).unwrap();

@@ -1,9 +1,8 @@
-//! Failure codes of the protocol, and which of the broker's refusals becomes which. Never decides what fails.
+//! MessageX error codes, and the mapping of broker errors to them.
 
 use framegate_adaptor_api::{AdaptError, LoginError};
 use framegate_broker::{BrokerError, Kind};
 
-/// A code of a failure response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Code {
     InvalidJson,
@@ -37,7 +36,6 @@ pub(crate) enum Code {
 }
 
 impl Code {
-    /// The word on the wire.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::InvalidJson => "INVALID_JSON",
@@ -72,13 +70,12 @@ impl Code {
     }
 }
 
-/// What a failure response says.
+/// The `error` object of a response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {message}", code.as_str())]
 pub(crate) struct Failure {
-    /// The code.
     pub(crate) code: Code,
-    /// For people, with the value in question.
+    /// A description that includes the offending value.
     pub(crate) message: String,
 }
 
@@ -87,14 +84,14 @@ impl Failure {
         Self { code, message: message.into() }
     }
 
-    /// A field of a payload that cannot be used.
+    /// The error for an invalid payload field.
     pub(crate) fn field(name: &str, reason: impl std::fmt::Display) -> Self {
         Self::new(Code::ValidationError, format!("Field '{name}' {reason}"))
     }
 
-    /// An argument that nothing here knows.
+    /// The error for an unknown argument.
     pub(crate) fn argument(name: &str) -> Self {
-        Self::field(&format!("arguments.{}", shortened(name)), "is not known")
+        Self::field(&format!("arguments.{}", truncated(name)), "is not known")
     }
 
     pub(crate) fn to_json(&self) -> serde_json::Value {
@@ -104,20 +101,20 @@ impl Failure {
     pub(crate) fn unknown_tag(tag: &str) -> Self {
         Self::new(
             Code::UnknownDeliveryTag,
-            format!("Delivery tag '{}' is not outstanding on this connection", shortened(tag)),
+            format!("Delivery tag '{}' is not outstanding on this connection", truncated(tag)),
         )
     }
 }
 
-/// At most 80 characters of a peer's text, for a message.
-pub(crate) fn shortened(text: &str) -> String {
+/// Truncates client input to 80 characters for an error message.
+pub(crate) fn truncated(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
 impl From<BrokerError> for Failure {
     fn from(error: BrokerError) -> Self {
         let code = match &error {
-            // The protocol's own words where it has some.
+            // These cases use MessageX terminology instead of the broker's message.
             BrokerError::NotFound { kind: Kind::Queue | Kind::Topic, name, .. } => {
                 return Self::new(Code::QueueNotFound, format!("Queue '{name}' does not exist"));
             }
@@ -151,7 +148,7 @@ impl From<BrokerError> for Failure {
             BrokerError::Limit { .. } => Code::RateLimited,
             BrokerError::TooLarge { .. } => Code::MessageTooLarge,
             BrokerError::Invalid { .. } => Code::ValidationError,
-            // Stopping, StorageFailed, and what later versions of the broker add.
+            // `Stopping`, `StorageFailed` and future variants.
             _ => Code::InternalError,
         };
         Self::new(code, capitalized(&error.to_string()))
@@ -189,9 +186,8 @@ mod tests {
     use super::*;
     use framegate_broker::{Access, Name};
 
-    /// Every variant of the broker's error, and the code that clients see.
     #[test]
-    fn every_refusal_of_the_broker_has_its_code() {
+    fn broker_errors_map_to_codes() {
         let name = || Name::from_static("x");
         let vhost = || Name::from_static("/");
         let missing = |kind| BrokerError::NotFound { kind, name: name(), vhost: vhost() };
@@ -279,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_login_is_auth_failed_unless_the_broker_is_the_cause() {
+    fn login_errors_map_to_codes() {
         let code = |error: LoginError| Failure::from(error).code;
         assert_eq!(code(LoginError::Refused), Code::AuthFailed);
         assert_eq!(code(LoginError::Required), Code::AuthFailed);

@@ -1,5 +1,4 @@
-//! Headers of messages: read from frames of this protocol for the broker, and written for clients whatever protocol they came by.
-//! Never stores any: they live in the frame's private attribute or its extension attributes.
+//! Converts between JSON headers and the broker's protocol-neutral header values.
 
 use std::borrow::Cow;
 
@@ -10,15 +9,15 @@ use framegate_frame::{Frame, unescape_bytes};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
-use crate::json::{self, Object, Shape};
+use crate::json::{self, JsonType, Object};
 
 /// Name of the adaptor; its private attribute is `~messagex`.
 pub(crate) const ADAPTOR: &str = "messagex";
 
-/// The JSON of this adaptor's private attribute; empty for frames without one.
+/// Returns the JSON in the frame's `~messagex` attribute, or an empty string.
 pub(crate) fn private_text(frame: &Frame) -> Cow<'_, str> {
-    let own = frame.private().filter(|(adaptor, _)| *adaptor == ADAPTOR);
-    match own.map(|(_, escaped)| unescape_bytes(escaped)) {
+    let private = frame.private().filter(|(adaptor, _)| *adaptor == ADAPTOR);
+    match private.map(|(_, escaped)| unescape_bytes(escaped)) {
         Some(Ok(Cow::Borrowed(bytes))) => String::from_utf8_lossy(bytes),
         Some(Ok(Cow::Owned(bytes))) => Cow::Owned(
             String::from_utf8(bytes).unwrap_or_else(|e| String::from_utf8_lossy(e.as_bytes()).into_owned()),
@@ -27,36 +26,36 @@ pub(crate) fn private_text(frame: &Frame) -> Cow<'_, str> {
     }
 }
 
-/// Hands every header of a frame that this adaptor made to `visit`, typed as in its JSON; arrays and objects as their text.
+/// Calls `visit` for each header of a frame published over MessageX.
 pub(crate) fn read(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
     let private = private_text(frame);
     let mut headers = None;
-    let whole = json::members(&private, |name, value| {
+    let parsed = json::members(&private, |name, value| {
         if name == "headers" {
             headers = Some(value);
         }
     });
-    if let (Ok(()), Some(headers)) = (whole, headers) {
-        // What `to_frame` wrote is an object.
+    if let (Ok(()), Some(headers)) = (parsed, headers) {
+        // The headers were validated when the message was published.
         let _ = json::members(headers, |name, raw| visit(&name, value(raw)));
     }
 }
 
-/// A JSON value as the broker compares it.
+/// Converts a JSON value. Arrays and objects become JSON text.
 pub(crate) fn value(raw: &str) -> HeaderValue<'_> {
-    match json::shape(raw) {
-        Shape::Null => HeaderValue::Null,
-        Shape::Bool => HeaderValue::Bool(raw == "true"),
-        Shape::Number => match raw.parse() {
+    match json::type_of(raw) {
+        JsonType::Null => HeaderValue::Null,
+        JsonType::Bool => HeaderValue::Bool(raw == "true"),
+        JsonType::Number => match raw.parse() {
             Ok(number) => HeaderValue::Int(number),
             Err(_) => HeaderValue::Float(raw.parse().unwrap_or(f64::NAN)),
         },
-        Shape::Text => json::text(raw).map_or(HeaderValue::Null, HeaderValue::Text),
-        Shape::Array | Shape::Object => HeaderValue::Text(json::compact(raw)),
+        JsonType::Text => json::text(raw).map_or(HeaderValue::Null, HeaderValue::Text),
+        JsonType::Array | JsonType::Object => HeaderValue::Text(json::compact(raw)),
     }
 }
 
-/// Appends a header's value as JSON: bytes as base64 text, times in ms.
+/// Serializes a header value, with bytes as base64 and times in ms.
 pub(crate) struct HeaderJson<'a>(pub(crate) &'a HeaderValue<'a>);
 
 impl Serialize for HeaderJson<'_> {
@@ -73,7 +72,7 @@ impl Serialize for HeaderJson<'_> {
     }
 }
 
-/// Appends what is known of a message's deaths, in the words of AMQP.
+/// Appends the dead-letter history under its AMQP header names.
 pub(crate) fn put_deaths(object: &mut Object<'_>, deaths: &[Death]) {
     let Some(first) = Death::first(deaths) else { return };
     object.field("x-death", &deaths.iter().map(death_json).collect::<Value>());
@@ -82,8 +81,8 @@ pub(crate) fn put_deaths(object: &mut Object<'_>, deaths: &[Death]) {
     object.field("x-first-death-exchange", first.exchange.as_str());
 }
 
-/// The header belongs to the broker when a message has died.
-pub(crate) fn is_of_deaths(name: &str) -> bool {
+/// Returns whether the broker replaces this header in a dead-lettered message.
+pub(crate) fn is_death_header(name: &str) -> bool {
     name == "x-death" || name.starts_with("x-first-death-")
 }
 

@@ -1,8 +1,8 @@
-//! The HTTP side: health and read-only lists, as queries to the broker. Never changes anything.
+//! The read-only HTTP API.
 //!
-//! | path | answer |
+//! | path | response |
 //! |---|---|
-//! | `GET /health` | 200 `{"status":"ok"}`, or 503 `{"status":"stopping"}` or `{"status":"failed"}`; no login |
+//! | `GET /health` | 200 `{"status":"ok"}`, or 503 `{"status":"stopping"}` or `{"status":"broker_error"}`; no login |
 //! | `GET /api/queues`, `/api/exchanges`, `/api/bindings`, `/api/connections` | `{"queues":[..]}` and so on, objects as in the list commands |
 //! | `GET /api/overview` | `{"serverName":..,"totals":{..}}` |
 
@@ -15,7 +15,7 @@ use framegate_adaptor_api::{HttpContext, LoginError};
 use framegate_broker::{BrokerError, ConnectionInfo, Query, Reply, Request};
 use serde_json::{Value, json};
 
-use crate::commands::{binding_json, exchange_json, listed, listed_json, stats_json};
+use crate::commands::{binding_json, exchange_json, queue_entries, queue_entry_json, stats_json};
 use crate::errors::{Code, Failure};
 
 /// The routes of the listener `messagex-http`.
@@ -23,7 +23,7 @@ pub(crate) fn router(context: &HttpContext) -> Router {
     let list = |query: Query| {
         get(
             move |State(context): State<HttpContext>, token: QueryString<AccessToken>, headers: HeaderMap| async move {
-                answer(&context, &headers, token.0, query).await
+                handle_query(&context, &headers, token.0, query).await
             },
         )
     };
@@ -44,31 +44,37 @@ struct AccessToken {
 }
 
 fn health(context: &HttpContext) -> Response {
-    let (status, word) = if context.broker.failure().borrow().is_some() {
+    let (status, state) = if context.broker.failure().borrow().is_some() {
         (StatusCode::SERVICE_UNAVAILABLE, "failed")
     } else if *context.stopping.borrow() {
         (StatusCode::SERVICE_UNAVAILABLE, "stopping")
     } else {
         (StatusCode::OK, "ok")
     };
-    json(status, &json!({"status": word}))
+    json(status, &json!({"status": state}))
 }
 
-async fn answer(context: &HttpContext, headers: &HeaderMap, token: AccessToken, query: Query) -> Response {
+async fn handle_query(
+    context: &HttpContext,
+    headers: &HeaderMap,
+    token: AccessToken,
+    query: Query,
+) -> Response {
     let client = match context.client(headers, token.access_token.as_deref()).await {
         Ok(client) => client,
-        Err(error) => return refused(error),
+        Err(error) => return login_error(error),
     };
     match client.call(Request::Query(query)).await {
         Ok(Reply::Queues(queues)) => match client.call(Request::Query(Query::Topics)).await {
-            Ok(Reply::Topics(topics)) => {
-                response(StatusCode::OK, list_json("queues", &listed(&queues, &topics), listed_json))
-            }
-            Ok(_) => failed(BrokerError::Stopping),
-            Err(error) => failed(error),
+            Ok(Reply::Topics(topics)) => response(
+                StatusCode::OK,
+                list_json("queues", &queue_entries(&queues, &topics), queue_entry_json),
+            ),
+            Ok(_) => broker_error(BrokerError::Stopping),
+            Err(error) => broker_error(error),
         },
         Ok(reply) => response(StatusCode::OK, reply_json(&reply)),
-        Err(error) => failed(error),
+        Err(error) => broker_error(error),
     }
 }
 
@@ -99,9 +105,9 @@ fn connection_json(connection: &ConnectionInfo) -> Value {
     })
 }
 
-fn refused(error: LoginError) -> Response {
+fn login_error(error: LoginError) -> Response {
     if let LoginError::Broker(error) = error {
-        return failed(error);
+        return broker_error(error);
     }
     let mut response =
         failure(StatusCode::UNAUTHORIZED, &Failure::new(Code::Unauthorized, error.to_string()));
@@ -110,7 +116,7 @@ fn refused(error: LoginError) -> Response {
     response
 }
 
-fn failed(error: BrokerError) -> Response {
+fn broker_error(error: BrokerError) -> Response {
     let status = match error {
         BrokerError::Forbidden { .. } => StatusCode::FORBIDDEN,
         BrokerError::Limit { .. } => StatusCode::TOO_MANY_REQUESTS,
@@ -137,13 +143,13 @@ mod tests {
     use super::*;
     use framegate_broker::{ConnectionId, Name, Stats};
 
-    fn written(reply: &Reply) -> Value {
+    fn serialized(reply: &Reply) -> Value {
         serde_json::from_str(&reply_json(reply)).unwrap()
     }
 
     #[test]
     fn lists_and_totals_are_json() {
-        assert_eq!(written(&Reply::Exchanges(vec![])), json!({"exchanges": []}));
+        assert_eq!(serialized(&Reply::Exchanges(vec![])), json!({"exchanges": []}));
         let connection = ConnectionInfo {
             id: ConnectionId(4),
             label: "amqp 127.0.0.1:9".to_owned(),
@@ -155,21 +161,24 @@ mod tests {
         let object = json!({"connectionId": "c-4", "name": "amqp 127.0.0.1:9", "username": "guest", "vhost": "/",
             "consumerCount": 1, "unackedCount": 2});
         let two = Reply::Connections(vec![connection.clone(), connection]);
-        assert_eq!(written(&two), json!({"connections": [object, object]}));
+        assert_eq!(serialized(&two), json!({"connections": [object, object]}));
         let totals = json!({"connections": 1, "exchanges": 0, "queues": 0, "consumers": 0, "messages": 5});
         let stats = Reply::Stats(Stats { connections: 1, ready: 2, unacked: 3, ..Stats::default() });
-        assert_eq!(written(&stats), json!({"serverName": "framegate", "totals": totals}));
+        assert_eq!(serialized(&stats), json!({"serverName": "framegate", "totals": totals}));
     }
 
     #[test]
     fn failures_have_a_status_and_a_code() {
-        assert_eq!(refused(LoginError::Required).status(), StatusCode::UNAUTHORIZED);
-        assert!(refused(LoginError::Refused).headers().contains_key(header::WWW_AUTHENTICATE));
+        assert_eq!(login_error(LoginError::Required).status(), StatusCode::UNAUTHORIZED);
+        assert!(login_error(LoginError::Refused).headers().contains_key(header::WWW_AUTHENTICATE));
         assert_eq!(
-            refused(LoginError::Broker(BrokerError::Stopping)).status(),
+            login_error(LoginError::Broker(BrokerError::Stopping)).status(),
             StatusCode::SERVICE_UNAVAILABLE
         );
-        assert_eq!(failed(BrokerError::Limit { what: "x", max: 1 }).status(), StatusCode::TOO_MANY_REQUESTS);
-        assert_eq!(failed(BrokerError::ConsumerExists).status(), StatusCode::INTERNAL_SERVER_ERROR);
+        assert_eq!(
+            broker_error(BrokerError::Limit { what: "x", max: 1 }).status(),
+            StatusCode::TOO_MANY_REQUESTS
+        );
+        assert_eq!(broker_error(BrokerError::ConsumerExists).status(), StatusCode::INTERNAL_SERVER_ERROR);
     }
 }

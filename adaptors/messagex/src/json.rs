@@ -1,5 +1,4 @@
-//! Raw JSON text: members of an object without a tree, text values without a copy, compact form, and writing. Never builds a
-//! value: what is not looked at stays as it came.
+//! Reads and writes JSON without building a value tree, so that client text is preserved.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -9,9 +8,8 @@ use serde::Serialize;
 use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-/// What a piece of JSON text is, told by its first character.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Shape {
+pub(crate) enum JsonType {
     Null,
     Bool,
     Number,
@@ -20,27 +18,26 @@ pub(crate) enum Shape {
     Object,
 }
 
-/// The shape of a valid JSON value without leading white space.
-pub(crate) fn shape(raw: &str) -> Shape {
+/// Returns the type of a valid JSON value that has no leading whitespace.
+pub(crate) fn type_of(raw: &str) -> JsonType {
     match raw.as_bytes().first() {
-        Some(b'{') => Shape::Object,
-        Some(b'[') => Shape::Array,
-        Some(b'"') => Shape::Text,
-        Some(b't' | b'f') => Shape::Bool,
-        Some(b'n') => Shape::Null,
-        _ => Shape::Number,
+        Some(b'{') => JsonType::Object,
+        Some(b'[') => JsonType::Array,
+        Some(b'"') => JsonType::Text,
+        Some(b't' | b'f') => JsonType::Bool,
+        Some(b'n') => JsonType::Null,
+        _ => JsonType::Number,
     }
 }
 
-/// Text is one valid JSON value.
 pub(crate) fn is_valid(text: &str) -> bool {
     serde_json::from_str::<&RawValue>(text).is_ok()
 }
 
-/// Calls `visit` for each member of a JSON object, in order. The values are valid JSON without white space around them.
+/// Calls `visit` with the name and trimmed raw value of each member, in order.
 ///
 /// # Errors
-/// The text is no JSON object.
+/// Fails if `text` is not a JSON object.
 pub(crate) fn members<'a>(
     text: &'a str,
     mut visit: impl FnMut(Cow<'a, str>, &'a str),
@@ -94,7 +91,8 @@ impl<'de> Deserialize<'de> for MemberName<'de> {
     }
 }
 
-/// The text of a JSON string; borrowed when it has no escape. None: it is no string, or half a surrogate pair.
+/// Unquotes a JSON string, borrowing if it has no escapes. Returns `None` for other types and for unpaired
+/// surrogates.
 pub(crate) fn text(raw: &str) -> Option<Cow<'_, str>> {
     let inner = raw.strip_prefix('"')?.strip_suffix('"')?;
     if inner.contains('\\') {
@@ -103,51 +101,51 @@ pub(crate) fn text(raw: &str) -> Option<Cow<'_, str>> {
     Some(Cow::Borrowed(inner))
 }
 
-/// An integer, written without fraction or exponent, or as a whole number with them.
+/// Parses an integer. A fraction or exponent is accepted if the value is integral.
 pub(crate) fn integer(raw: &str) -> Option<i64> {
-    if shape(raw) != Shape::Number {
+    if type_of(raw) != JsonType::Number {
         return None;
     }
     raw.parse().ok().or_else(|| {
         let value: f64 = raw.parse().ok()?;
-        // 2^53: beyond it a float does not say which integer was meant.
+        // Above 2^53, a float cannot represent every integer.
         (value.fract() == 0.0 && value.abs() <= 9_007_199_254_740_992.0).then_some(value as i64)
     })
 }
 
-/// Valid JSON without white space between its tokens; borrowed when there is none.
+/// Removes the whitespace between the tokens of valid JSON, borrowing if there is none.
 pub(crate) fn compact(raw: &str) -> Cow<'_, str> {
-    let mut walk = Walk::default();
-    let Some(first) = raw.bytes().position(|byte| walk.is_space(byte)) else {
+    let mut scanner = Scanner::default();
+    let Some(first) = raw.bytes().position(|byte| scanner.is_space(byte)) else {
         return Cow::Borrowed(raw);
     };
-    // White space and quotes are ASCII, so characters of several bytes pass whole.
-    let mut walk = Walk::default();
-    let (kept, rest) = raw.split_at(first);
+    // Whitespace and quotes are ASCII, so multi-byte characters are unaffected.
+    let mut scanner = Scanner::default();
+    let (prefix, rest) = raw.split_at(first);
     let mut compacted = String::with_capacity(raw.len());
-    compacted.push_str(kept);
-    compacted.extend(rest.chars().filter(|&c| !u8::try_from(c).is_ok_and(|byte| walk.is_space(byte))));
+    compacted.push_str(prefix);
+    compacted.extend(rest.chars().filter(|&c| !u8::try_from(c).is_ok_and(|byte| scanner.is_space(byte))));
     Cow::Owned(compacted)
 }
 
-/// Where a walk over JSON text stands.
+/// Tracks whether a scan is inside a string.
 #[derive(Default)]
-struct Walk {
-    inside_text: bool,
+struct Scanner {
+    in_string: bool,
     escaped: bool,
 }
 
-impl Walk {
-    /// The byte is white space between tokens.
+impl Scanner {
+    /// Consumes a byte and returns whether it is whitespace between tokens.
     fn is_space(&mut self, byte: u8) -> bool {
-        if !self.inside_text {
-            self.inside_text = byte == b'"';
+        if !self.in_string {
+            self.in_string = byte == b'"';
             return matches!(byte, b' ' | b'\n' | b'\r' | b'\t');
         }
         match byte {
             _ if self.escaped => self.escaped = false,
             b'\\' => self.escaped = true,
-            b'"' => self.inside_text = false,
+            b'"' => self.in_string = false,
             _ => {}
         }
         false
@@ -159,14 +157,15 @@ pub(crate) fn put(buffer: &mut BytesMut, value: &(impl Serialize + ?Sized)) {
     serde_json::to_writer(buffer.writer(), value).expect("keys are strings and the buffer grows");
 }
 
-/// An object that is being appended to a buffer, member by member.
+/// Writes an object that mixes serialized values with raw JSON.
+///
+/// Embedding the raw parts as `RawValue` would parse them a second time.
 pub(crate) struct Object<'b> {
     buffer: &'b mut BytesMut,
     first: bool,
 }
 
 impl<'b> Object<'b> {
-    /// Opens the brace.
     pub(crate) fn begin(buffer: &'b mut BytesMut) -> Self {
         buffer.put_u8(b'{');
         Self { buffer, first: true }
@@ -177,7 +176,7 @@ impl<'b> Object<'b> {
         Self { buffer, first: false }
     }
 
-    /// Appends a name; the value is to be appended to what this returns.
+    /// Writes a member name and returns the buffer for its value.
     pub(crate) fn name(&mut self, name: &str) -> &mut BytesMut {
         if !std::mem::take(&mut self.first) {
             self.buffer.put_u8(b',');
@@ -191,12 +190,11 @@ impl<'b> Object<'b> {
         put(self.name(name), value);
     }
 
-    /// Appends a member whose value is JSON text already.
+    /// Appends a member whose value is already JSON.
     pub(crate) fn raw(&mut self, name: &str, value: &str) {
         self.name(name).put_slice(value.as_bytes());
     }
 
-    /// Closes the brace.
     pub(crate) fn end(self) {
         self.buffer.put_u8(b'}');
     }
@@ -207,14 +205,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn compact_strips_only_what_stands_between_tokens() {
+    fn compact_preserves_whitespace_in_strings() {
         assert_eq!(compact("{\n \"a b\" : [ 1,\t\"\\\" x\" ]\r}"), "{\"a b\":[1,\"\\\" x\"]}");
         assert!(matches!(compact("{\"a b\":\"c \\\\\"}"), Cow::Borrowed(_)));
         assert_eq!(compact("[\"\\\\\" , \"é \"]"), "[\"\\\\\",\"é \"]");
     }
 
     #[test]
-    fn text_is_borrowed_without_escapes_and_refused_with_half_a_pair() {
+    fn text_borrows_and_rejects_unpaired_surrogates() {
         assert!(matches!(text("\"caf\u{e9}\""), Some(Cow::Borrowed("caf\u{e9}"))));
         assert_eq!(text("\"a\\u00e9\\n\"").as_deref(), Some("a\u{e9}\n"));
         assert_eq!(text("\"\\ud800\""), None);
@@ -222,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn integers_are_whole_numbers_that_a_float_can_name() {
+    fn integer_accepts_only_exact_values() {
         assert_eq!(integer("12"), Some(12));
         assert_eq!(integer("-3"), Some(-3));
         assert_eq!(integer("1e3"), Some(1000));
@@ -232,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn members_come_in_order_and_keep_their_text() {
+    fn members_are_visited_in_order_with_raw_values() {
         let mut seen = Vec::new();
         members(r#" {"a": [1, 2] ,"\u0062":"x"} "#, |name, value| seen.push((name.into_owned(), value)))
             .unwrap();

@@ -1,31 +1,30 @@
-//! MessageX: framed JSON over TCP.
+//! MessageX protocol version 1: length-prefixed JSON over TCP.
 //!
-//! Supported: protocol version 1 as on its page (framing, envelopes, QUEUE_DECLARE, MESSAGE_DELIVERED), and the commands, events
-//! and codes of `docs/messagex.md`, which complete it; HTTP health and lists on a listener of their own. One table,
-//! `commands/table.rs`, holds every name.
+//! The specification defines framing, envelopes, QUEUE_DECLARE and MESSAGE_DELIVERED. `docs/messagex.md`
+//! describes the other commands, events and error codes, and the read-only HTTP API.
 //!
-//! Not supported: bodies that do not fit a packet of 1 MiB.
+//! A message must fit a packet of 1 MiB.
 //!
-//! What does not survive a crossing:
+//! # Conversion losses
 //!
 //! | from | to | lost |
 //! |---|---|---|
-//! | MessageX | MessageX | white space in JSON, and the order of `properties` when attributes and envelope say them all |
+//! | MessageX | MessageX | white space in JSON, and the order of `properties` if they all map to attributes or the envelope |
 //! | MessageX | others | `contentEncoding`, `appId`, `userId` that is not the login, unknown properties; arrays and objects in headers become JSON text |
-//! | others | MessageX | nested header tables, `specversion`; bytes in headers become base64 text; a body that is text or JSON is marked by nothing but its content type |
+//! | others | MessageX | nested header tables, `specversion`; bytes in headers become base64 text; only the content type distinguishes text from JSON |
 //! | others | MessageX | messages whose JSON is larger than a packet: settled as undeliverable |
 //!
-//! `tests/crossing.rs` asserts the table.
+//! `tests/conversion.rs` checks this table.
 
 mod adaptor;
 mod body;
 mod codec;
 mod commands;
 mod consumers;
-mod conversation;
 mod delivery;
 mod envelope;
 mod errors;
+mod handler;
 mod headers;
 mod http;
 mod json;

@@ -1,4 +1,4 @@
-//! Commands in progress: which request of the broker answers which command. Never more than the session lets in.
+//! Matches broker replies to the commands in progress.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -7,73 +7,72 @@ use framegate_broker::{ConsumerId, Name, QueueInfo, RequestId};
 
 use crate::commands::{Publication, Settlement};
 
-/// What is to be made of the broker's reply.
+/// The command that a broker reply completes.
 #[derive(Debug)]
-pub(crate) enum Waiting {
-    /// `{name, durable, ..}` of a declared queue.
+pub(crate) enum Continuation {
+    /// QUEUE_DECLARE.
     QueueDeclared,
-    /// All that is known of a queue.
+    /// QUEUE_GET.
     QueueInfo,
-    /// `{name, messageCount}` of a queue that was deleted.
+    /// QUEUE_DELETE.
     Deleted { name: Name, if_unused: bool, if_empty: bool },
-    /// The same of one that was purged.
+    /// QUEUE_PURGE.
     Purged(Name),
-    /// The same of a stream.
+    /// QUEUE_DELETE of a stream.
     StreamDeleted { name: Name, messages: u64 },
-    /// A command that found no queue: is it a stream?
-    Stream(Box<Waiting>),
-    /// All queues.
+    /// The topic lookup of a command that found no queue.
+    Stream(Box<Continuation>),
+    /// The first step of QUEUE_LIST.
     Queues,
-    /// All streams, which go behind these.
+    /// The second step of QUEUE_LIST, which appends the streams.
     Streams(Vec<QueueInfo>),
-    /// `{queueName, exchangeName, routingKey}`.
+    /// QUEUE_BIND or QUEUE_UNBIND.
     Bound { queue: Name, exchange: Name, key: Name },
-    /// `{destinationExchange, exchangeName, routingKey}`.
+    /// EXCHANGE_BIND or EXCHANGE_UNBIND.
     ExchangeBound { destination: Name, exchange: Name, key: Name },
-    /// Bindings.
+    /// BINDING_LIST.
     Bindings,
-    /// `{name, type, ..}` of a declared exchange.
+    /// EXCHANGE_DECLARE.
     ExchangeDeclared,
-    /// `{name}` of a deleted exchange.
+    /// EXCHANGE_DELETE.
     ExchangeDeleted(Name),
-    /// All exchanges.
+    /// EXCHANGE_LIST.
     Exchanges,
-    /// The confirm of a publish.
+    /// PUBLISH.
     Published(Publication),
-    /// `{consumerTag, queueName}`, then deliveries.
+    /// CONSUME.
     Consuming(ConsumerId),
-    /// `{consumerTag}`.
+    /// CANCEL.
     Cancelling(ConsumerId),
-    /// A message or null.
-    Got { queue: Name, holder: ConsumerId, auto_ack: bool },
-    /// How many were settled.
+    /// GET.
+    Get { queue: Name, holder: ConsumerId, auto_ack: bool },
+    /// ACK, NACK or REJECT.
     Settled(Settlement),
-    /// How many were requeued.
+    /// RECOVER.
     Recovered,
-    /// Totals.
+    /// STATS.
     Stats,
 }
 
-/// A command that is not answered yet.
+/// A command that awaits the broker's reply.
 #[derive(Debug)]
 pub(crate) struct Pending {
-    /// Goes with the response.
+    /// Echoed in the response.
     pub(crate) request_id: Arc<str>,
-    pub(crate) waiting: Waiting,
+    pub(crate) continuation: Continuation,
 }
 
-/// All commands in progress of a connection.
+/// The commands in progress on a connection.
 #[derive(Debug, Default)]
 pub(crate) struct InProgress {
     by_request: HashMap<RequestId, Pending>,
-    /// Requests whose reply is one part of the answer to another, later one.
+    /// Maps the earlier requests of a command to its final request.
     parts: HashMap<RequestId, RequestId>,
     ids: HashSet<Arc<str>>,
     last: u64,
 }
 
 impl InProgress {
-    /// The command is not answered yet.
     pub(crate) fn contains(&self, request_id: &str) -> bool {
         self.ids.contains(request_id)
     }
@@ -86,37 +85,37 @@ impl InProgress {
         self.by_request.is_empty()
     }
 
-    /// The id of a request whose reply nobody waits for.
+    /// Allocates the id of a request whose reply is ignored.
     pub(crate) fn untracked(&mut self) -> RequestId {
         self.last += 1;
         RequestId(self.last)
     }
 
-    /// The id of a request that answers a command.
-    pub(crate) fn add(&mut self, request_id: &str, waiting: Waiting) -> RequestId {
+    /// Registers a command and allocates the id of its broker request.
+    pub(crate) fn add(&mut self, request_id: &str, continuation: Continuation) -> RequestId {
         let request = self.untracked();
         let request_id: Arc<str> = Arc::from(request_id);
         self.ids.insert(Arc::clone(&request_id));
-        self.by_request.insert(request, Pending { request_id, waiting });
+        self.by_request.insert(request, Pending { request_id, continuation });
         request
     }
 
-    /// The reply to `part` counts for the command that `whole` answers; the broker replies to `whole` later.
-    pub(crate) fn add_part(&mut self, part: RequestId, whole: RequestId) {
-        self.parts.insert(part, whole);
+    /// Adds `part` to the command that `final_request` completes.
+    pub(crate) fn add_part(&mut self, part: RequestId, final_request: RequestId) {
+        self.parts.insert(part, final_request);
     }
 
-    /// The command that a reply to a part counts for.
+    /// Removes a part and returns its command.
     pub(crate) fn take_part(&mut self, part: RequestId) -> Option<&mut Pending> {
-        let whole = self.parts.remove(&part)?;
-        self.by_request.get_mut(&whole)
+        let final_request = self.parts.remove(&part)?;
+        self.by_request.get_mut(&final_request)
     }
 
     pub(crate) fn get_mut(&mut self, request: RequestId) -> Option<&mut Pending> {
         self.by_request.get_mut(&request)
     }
 
-    /// Ends a command; its request id may be used again.
+    /// Removes a command, after which the client may reuse its request id.
     pub(crate) fn take(&mut self, request: RequestId) -> Option<Pending> {
         let pending = self.by_request.remove(&request)?;
         self.ids.remove(&pending.request_id);

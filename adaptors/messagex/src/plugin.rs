@@ -1,4 +1,4 @@
-//! What is registered: the adaptor, and the listeners `messagex` and `messagex-http`.
+//! Registers the adaptor and the `messagex` and `messagex-http` listeners.
 
 use std::sync::Arc;
 
@@ -12,9 +12,8 @@ use crate::http;
 use crate::session::MessagexSession;
 use crate::settings::Settings;
 
-/// Port of the original broker's TCP listener.
+/// The default ports are those of the MessageX broker.
 const PORT: u16 = 5678;
-/// Port of its HTTP side.
 const HTTP_PORT: u16 = 3000;
 
 fn open(context: &SessionContext) -> Box<dyn Session> {

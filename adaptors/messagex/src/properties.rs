@@ -1,16 +1,15 @@
-//! Properties of a message: the JSON object that a client gave, checked, and the few values that other protocols and the broker
-//! know. Never changes the object: it is delivered as it came, with what is missing added.
+//! Validates a message's `properties` object and extracts the values that the broker uses.
 
 use std::borrow::Cow;
 
 use framegate_adaptor_api::AdaptError;
 
-use crate::json::{self, Shape};
+use crate::json::{self, JsonType};
 
-/// Largest time to live in ms that is kept: about 136 years.
+/// The maximum TTL: about 136 years.
 const EXPIRATION_MS_MAX: u64 = 1 << 42;
 
-/// Properties with a meaning beyond this protocol. Absent ones are None.
+/// The properties that map to attributes or to the envelope.
 #[derive(Debug, Default, Clone, PartialEq)]
 pub(crate) struct Properties<'a> {
     pub(crate) content_type: Option<Cow<'a, str>>,
@@ -23,30 +22,30 @@ pub(crate) struct Properties<'a> {
     pub(crate) timestamp_ms: Option<i64>,
     pub(crate) message_type: Option<Cow<'a, str>>,
     pub(crate) user_id: Option<Cow<'a, str>>,
-    /// There are members that only this protocol's own object can carry.
-    pub(crate) has_own: bool,
+    /// Whether some members can only be preserved in the private attribute.
+    pub(crate) needs_private: bool,
 }
 
 impl<'a> Properties<'a> {
-    /// Reads an object. Members that the protocol does not know are allowed; null is absent.
+    /// Parses an object. Unknown members are allowed, and null counts as absent.
     ///
     /// # Errors
     /// `Invalid` naming the property.
     pub(crate) fn parse(object: &'a str) -> Result<Self, AdaptError> {
         let mut properties = Self::default();
-        let mut problem = None;
-        let read = json::members(object, |name, raw| {
-            if let Err(reason) = properties.take(&name, raw) {
-                problem.get_or_insert_with(|| invalid(&format!("properties.{name}"), reason));
+        let mut first_error = None;
+        let parsed = json::members(object, |name, raw| {
+            if let Err(reason) = properties.set(&name, raw) {
+                first_error.get_or_insert_with(|| invalid(&format!("properties.{name}"), reason));
             }
         });
-        read.map_err(|error| invalid("properties", &error.to_string()))?;
-        problem.map_or(Ok(properties), Err)
+        parsed.map_err(|error| invalid("properties", &error.to_string()))?;
+        first_error.map_or(Ok(properties), Err)
     }
 
-    fn take(&mut self, name: &str, raw: &'a str) -> Result<(), &'static str> {
-        if json::shape(raw) == Shape::Null {
-            self.has_own = true;
+    fn set(&mut self, name: &str, raw: &'a str) -> Result<(), &'static str> {
+        if json::type_of(raw) == JsonType::Null {
+            self.needs_private = true;
             return Ok(());
         }
         match name {
@@ -58,29 +57,30 @@ impl<'a> Properties<'a> {
             "deliveryMode" => {
                 let mode = json::integer(raw).filter(|mode| matches!(mode, 1 | 2));
                 self.delivery_mode = Some(mode.ok_or("must be 1 or 2")?);
-                self.has_own |= mode == Some(1);
+                self.needs_private |= mode == Some(1);
             }
             "priority" => {
                 let priority = json::integer(raw).filter(|priority| (0..=255).contains(priority));
                 self.priority = priority.and_then(|priority| i32::try_from(priority).ok());
-                self.priority.ok_or("must be a whole number from 0 to 255")?;
+                self.priority.ok_or("must be an integer from 0 to 255")?;
             }
             "timestamp" => {
-                self.timestamp_ms = Some(json::integer(raw).ok_or("must be a whole number of ms")?);
+                self.timestamp_ms = Some(json::integer(raw).ok_or("must be an integer number of ms")?);
             }
             "expiration" => {
-                self.has_own = true;
-                self.expiration_ms = Some(expiration(raw).ok_or("must be a whole number of ms, 0 or more")?);
+                self.needs_private = true;
+                self.expiration_ms =
+                    Some(expiration(raw).ok_or("must be an integer number of ms, 0 or more")?);
             }
             "userId" => {
-                self.has_own = true;
+                self.needs_private = true;
                 self.user_id = Some(text(raw)?);
             }
             "contentEncoding" | "appId" => {
-                self.has_own = true;
+                self.needs_private = true;
                 text(raw)?;
             }
-            _ => self.has_own = true,
+            _ => self.needs_private = true,
         }
         Ok(())
     }
@@ -90,10 +90,10 @@ fn text(raw: &str) -> Result<Cow<'_, str>, &'static str> {
     json::text(raw).ok_or("must be a string")
 }
 
-/// A number, or a string of digits.
+/// Parses a number or a string of digits.
 fn expiration(raw: &str) -> Option<u64> {
-    let number = match json::shape(raw) {
-        Shape::Text => {
+    let number = match json::type_of(raw) {
+        JsonType::Text => {
             let digits = json::text(raw).filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()))?;
             digits.parse().ok()?
         }
@@ -102,8 +102,8 @@ fn expiration(raw: &str) -> Option<u64> {
     Some(number).filter(|ms| *ms <= EXPIRATION_MS_MAX)
 }
 
-pub(crate) fn invalid(what: &str, reason: &str) -> AdaptError {
-    AdaptError::Invalid { what: what.to_owned(), reason: reason.to_owned() }
+pub(crate) fn invalid(field: &str, reason: &str) -> AdaptError {
+    AdaptError::invalid(field, reason)
 }
 
 #[cfg(test)]
@@ -111,15 +111,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn known_properties_are_read_and_own_ones_noticed() {
+    fn properties_are_parsed_and_private_ones_detected() {
         let object =
             r#"{"contentType":"a/b","priority":4,"messageId":"m","timestamp":5,"type":"t","replyTo":"r"}"#;
         let properties = Properties::parse(object).unwrap();
         assert_eq!(properties.content_type.as_deref(), Some("a/b"));
         assert_eq!((properties.priority, properties.timestamp_ms), (Some(4), Some(5)));
-        assert!(!properties.has_own);
-        for own in [r#"{"appId":"a"}"#, r#"{"x":[1]}"#, r#"{"deliveryMode":1}"#, r#"{"type":null}"#] {
-            assert!(Properties::parse(own).unwrap().has_own, "{own}");
+        assert!(!properties.needs_private);
+        for private in [r#"{"appId":"a"}"#, r#"{"x":[1]}"#, r#"{"deliveryMode":1}"#, r#"{"type":null}"#] {
+            assert!(Properties::parse(private).unwrap().needs_private, "{private}");
         }
         for expiration in ["5000", "\"5000\"", "5e3"] {
             let object = format!("{{\"expiration\":{expiration}}}");
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_property_is_named() {
+    fn errors_name_the_invalid_property() {
         for (object, name) in [
             (r#"{"contentType":1}"#, "properties.contentType"),
             (r#"{"deliveryMode":3}"#, "properties.deliveryMode"),

@@ -1,12 +1,12 @@
-//! Schemas of command payloads as data, and payloads checked against them. Never knows a command: the table does.
+//! Validates command payloads against the schemas in the command table.
 
 use std::borrow::Cow;
 
-use crate::errors::{Failure, shortened};
-use crate::json::{self, Shape};
+use crate::errors::{Failure, truncated};
+use crate::json::{self, JsonType};
 use crate::limits::{NAME_BYTES_MAX, TAGS_PER_COMMAND_MAX};
 
-/// What a field means; the word on the wire is in the table.
+/// Identifies a field. Its JSON name is in the command table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Key {
     Arguments,
@@ -47,51 +47,44 @@ pub(crate) enum Key {
     Vhost,
 }
 
-/// What a field holds.
+/// The type of a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Text of 1 to 255 bytes without control characters.
+    /// A string of 1 to 255 bytes without control characters.
     Name,
-    /// The same, or empty.
+    /// A name or an empty string.
     NameOrEmpty,
-    /// Any text of at most so many bytes.
+    /// A string of at most this many bytes.
     Text(usize),
-    /// Any texts.
+    /// An array of strings.
     Texts,
-    /// True or false.
     Flag,
-    /// A whole number within bounds.
+    /// An integer in this inclusive range.
     Integer(i64, i64),
-    /// An object.
     Object,
     /// Any JSON value, null included.
     Any,
 }
 
-/// Whether a field must be there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Need {
-    /// It must.
+pub(crate) enum Presence {
     Required,
-    /// It may be left out, or null.
+    /// The field may be absent or null.
     Optional,
-    /// Left out it is this flag.
-    Or(bool),
+    /// An absent boolean has this value.
+    Default(bool),
 }
 
-/// A field of a payload.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Field {
     pub(crate) key: Key,
-    /// The word on the wire.
     pub(crate) name: &'static str,
-    /// Other words for it.
     pub(crate) aliases: &'static [&'static str],
     pub(crate) kind: Kind,
-    pub(crate) need: Need,
+    pub(crate) presence: Presence,
 }
 
-/// Most fields that a command has.
+/// The maximum number of fields in a schema.
 pub(crate) const FIELDS_MAX: usize = 12;
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -105,7 +98,7 @@ enum Value<'a> {
     Raw(&'a str),
 }
 
-/// A payload that fits its schema. A getter for a key that the schema lacks gives what an absent field gives.
+/// A validated payload. Getters treat a key outside the schema as absent.
 #[derive(Debug)]
 pub(crate) struct Payload<'a> {
     fields: &'static [Field],
@@ -113,16 +106,17 @@ pub(crate) struct Payload<'a> {
 }
 
 impl<'a> Payload<'a> {
-    /// Checks a JSON object. Members without a field are ignored; of duplicates the last counts.
+    /// Validates a JSON object. Unknown members are ignored, and the last duplicate wins.
     ///
     /// # Errors
     /// `VALIDATION_ERROR` naming the field.
     pub(crate) fn parse(fields: &'static [Field], object: &'a str) -> Result<Self, Failure> {
         let mut raw = [None; FIELDS_MAX];
         json::members(object, |name, value| {
-            let found = fields.iter().position(|field| field.name == name || field.aliases.contains(&&*name));
-            if let Some(place) = found.and_then(|index| raw.get_mut(index)) {
-                *place = Some(value);
+            let position =
+                fields.iter().position(|field| field.name == name || field.aliases.contains(&&*name));
+            if let Some(slot) = position.and_then(|index| raw.get_mut(index)) {
+                *slot = Some(value);
             }
         })
         .map_err(|error| Failure::field("payload", format!("cannot be read: {error}")))?;
@@ -133,7 +127,6 @@ impl<'a> Payload<'a> {
         Ok(Self { fields, values })
     }
 
-    /// A text, if given.
     pub(crate) fn text(&self, key: Key) -> Option<&str> {
         match self.value(key) {
             Value::Text(text) => Some(text),
@@ -141,12 +134,10 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// A required text, or an optional one with `""` for absent.
     pub(crate) fn text_or_empty(&self, key: Key) -> &str {
         self.text(key).unwrap_or_default()
     }
 
-    /// Texts, if given.
     pub(crate) fn texts(&self, key: Key) -> Option<&[Cow<'a, str>]> {
         match self.value(key) {
             Value::Texts(texts) => Some(texts),
@@ -154,7 +145,6 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// A flag, if given or with a default.
     pub(crate) fn optional_flag(&self, key: Key) -> Option<bool> {
         match self.value(key) {
             Value::Flag(flag) => Some(*flag),
@@ -162,12 +152,11 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// A flag; absent and without a default it is false.
+    /// Returns a boolean, or `false` if it is absent and has no default.
     pub(crate) fn flag(&self, key: Key) -> bool {
         self.optional_flag(key).unwrap_or_default()
     }
 
-    /// A number, if given.
     pub(crate) fn integer(&self, key: Key) -> Option<i64> {
         match self.value(key) {
             Value::Integer(number) => Some(*number),
@@ -175,7 +164,7 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// An object or any value as JSON text, if given.
+    /// Returns the raw JSON of an `Object` or `Any` field.
     pub(crate) fn raw(&self, key: Key) -> Option<&'a str> {
         match self.value(key) {
             Value::Raw(raw) => Some(raw),
@@ -183,14 +172,13 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// The word on the wire for a key, for messages.
-    pub(crate) fn word(&self, key: Key) -> &'static str {
+    pub(crate) fn field_name(&self, key: Key) -> &'static str {
         self.fields.iter().find(|field| field.key == key).map_or("payload", |field| field.name)
     }
 
-    /// The failure for a field that is missing although its schema alone does not require it.
+    /// Returns the error for a conditionally required field.
     pub(crate) fn missing(&self, key: Key) -> Failure {
-        Failure::field(self.word(key), "is required")
+        Failure::field(self.field_name(key), "is required")
     }
 
     fn value(&self, key: Key) -> &Value<'a> {
@@ -201,18 +189,18 @@ impl<'a> Payload<'a> {
 
 impl Field {
     fn read<'a>(&self, raw: Option<&'a str>) -> Result<Value<'a>, Failure> {
-        let given = raw.filter(|raw| self.kind == Kind::Any || json::shape(raw) != Shape::Null);
-        let Some(raw) = given else {
-            return match self.need {
-                Need::Required => Err(Failure::field(self.name, "is required")),
-                Need::Optional => Ok(Value::Absent),
-                Need::Or(flag) => Ok(Value::Flag(flag)),
+        let present = raw.filter(|raw| self.kind == Kind::Any || json::type_of(raw) != JsonType::Null);
+        let Some(raw) = present else {
+            return match self.presence {
+                Presence::Required => Err(Failure::field(self.name, "is required")),
+                Presence::Optional => Ok(Value::Absent),
+                Presence::Default(flag) => Ok(Value::Flag(flag)),
             };
         };
         match self.kind {
-            Kind::Name | Kind::NameOrEmpty => self.name_of(raw),
-            Kind::Text(bytes_max) => self.text_of(raw, bytes_max).map(Value::Text),
-            Kind::Texts => self.texts_of(raw),
+            Kind::Name | Kind::NameOrEmpty => self.parse_name(raw),
+            Kind::Text(bytes_max) => self.parse_string(raw, bytes_max).map(Value::Text),
+            Kind::Texts => self.parse_strings(raw),
             Kind::Flag => match raw {
                 "true" => Ok(Value::Flag(true)),
                 "false" => Ok(Value::Flag(false)),
@@ -221,14 +209,14 @@ impl Field {
             Kind::Integer(min, max) => json::integer(raw)
                 .filter(|number| (min..=max).contains(number))
                 .map(Value::Integer)
-                .ok_or_else(|| self.must(format_args!("be a whole number from {min} to {max}"))),
-            Kind::Object if json::shape(raw) != Shape::Object => Err(self.must("be an object")),
+                .ok_or_else(|| self.must(format_args!("be an integer from {min} to {max}"))),
+            Kind::Object if json::type_of(raw) != JsonType::Object => Err(self.must("be an object")),
             Kind::Object | Kind::Any => Ok(Value::Raw(raw)),
         }
     }
 
-    fn name_of<'a>(&self, raw: &'a str) -> Result<Value<'a>, Failure> {
-        let text = self.text_of(raw, NAME_BYTES_MAX)?;
+    fn parse_name<'a>(&self, raw: &'a str) -> Result<Value<'a>, Failure> {
+        let text = self.parse_string(raw, NAME_BYTES_MAX)?;
         if text.chars().any(char::is_control) {
             return Err(self.must("have no control characters"));
         }
@@ -238,7 +226,7 @@ impl Field {
         Ok(Value::Text(text))
     }
 
-    fn text_of<'a>(&self, raw: &'a str, bytes_max: usize) -> Result<Cow<'a, str>, Failure> {
+    fn parse_string<'a>(&self, raw: &'a str, bytes_max: usize) -> Result<Cow<'a, str>, Failure> {
         let text = json::text(raw).ok_or_else(|| self.must("be a string"))?;
         if text.len() > bytes_max {
             return Err(self.must(format_args!("have at most {bytes_max} bytes, not {}", text.len())));
@@ -246,7 +234,7 @@ impl Field {
         Ok(text)
     }
 
-    fn texts_of<'a>(&self, raw: &'a str) -> Result<Value<'a>, Failure> {
+    fn parse_strings<'a>(&self, raw: &'a str) -> Result<Value<'a>, Failure> {
         let items: Vec<&'a serde_json::value::RawValue> =
             serde_json::from_str(raw).map_err(|_| self.must("be an array of strings"))?;
         if items.is_empty() || items.len() > TAGS_PER_COMMAND_MAX {
@@ -256,8 +244,8 @@ impl Field {
         texts.map(Value::Texts).ok_or_else(|| self.must("be an array of strings"))
     }
 
-    fn must(&self, what: impl std::fmt::Display) -> Failure {
-        Failure::field(&shortened(self.name), format_args!("must {what}"))
+    fn must(&self, requirement: impl std::fmt::Display) -> Failure {
+        Failure::field(&truncated(self.name), format_args!("must {requirement}"))
     }
 }
 
@@ -266,21 +254,21 @@ mod tests {
     use super::*;
 
     const FIELDS: &[Field] = &[
-        field(Key::Name, "name", Kind::Name, Need::Required),
-        field(Key::Routing, "key", Kind::NameOrEmpty, Need::Optional),
-        field(Key::Durable, "durable", Kind::Flag, Need::Or(true)),
-        field(Key::Prefetch, "prefetch", Kind::Integer(0, 9), Need::Optional),
-        field(Key::Headers, "headers", Kind::Object, Need::Optional),
-        field(Key::Body, "body", Kind::Any, Need::Optional),
-        field(Key::DeliveryTags, "tags", Kind::Texts, Need::Optional),
+        field(Key::Name, "name", Kind::Name, Presence::Required),
+        field(Key::Routing, "key", Kind::NameOrEmpty, Presence::Optional),
+        field(Key::Durable, "durable", Kind::Flag, Presence::Default(true)),
+        field(Key::Prefetch, "prefetch", Kind::Integer(0, 9), Presence::Optional),
+        field(Key::Headers, "headers", Kind::Object, Presence::Optional),
+        field(Key::Body, "body", Kind::Any, Presence::Optional),
+        field(Key::DeliveryTags, "tags", Kind::Texts, Presence::Optional),
     ];
 
-    const fn field(key: Key, name: &'static str, kind: Kind, need: Need) -> Field {
-        Field { key, name, aliases: &["alias"], kind, need }
+    const fn field(key: Key, name: &'static str, kind: Kind, presence: Presence) -> Field {
+        Field { key, name, aliases: &["alias"], kind, presence }
     }
 
     #[test]
-    fn values_defaults_and_absent_fields_are_told_apart() {
+    fn values_defaults_and_absent_fields_are_distinguished() {
         let object =
             r#"{"name":"q","key":null,"prefetch":3,"headers":{"a": 1},"body":null,"tags":["x","y"],"z":1}"#;
         let payload = Payload::parse(FIELDS, object).unwrap();
@@ -303,8 +291,8 @@ mod tests {
             (r#"{"name":""}"#, "Field 'name' must not be empty"),
             (r#"{"name":"a\nb"}"#, "Field 'name' must have no control characters"),
             (r#"{"alias":"q","durable":1}"#, "Field 'durable' must be true or false"),
-            (r#"{"name":"q","prefetch":10}"#, "Field 'prefetch' must be a whole number from 0 to 9"),
-            (r#"{"name":"q","prefetch":1.5}"#, "Field 'prefetch' must be a whole number from 0 to 9"),
+            (r#"{"name":"q","prefetch":10}"#, "Field 'prefetch' must be an integer from 0 to 9"),
+            (r#"{"name":"q","prefetch":1.5}"#, "Field 'prefetch' must be an integer from 0 to 9"),
             (r#"{"name":"q","headers":[]}"#, "Field 'headers' must be an object"),
             (r#"{"name":"q","tags":[]}"#, "Field 'tags' must have 1 to 65535 items"),
             (r#"{"name":"q","tags":[1]}"#, "Field 'tags' must be an array of strings"),

@@ -1,26 +1,24 @@
-//! A connection's protocol state: packets in, login, the end. What goes on after the login is the conversation's. No I/O.
+//! The sans-I/O state machine of a connection: packet input, login and shutdown.
 //!
-//! ```text
-//! AwaitingAuth --AUTH, or any command where anonymous clients are let in--> LoggingIn --ok--> Open --DISCONNECT, drain--> Draining
-//!      ^------------------------------- refused (three times: close) -----------|
-//! ```
+//! AUTH starts the login. If anonymous access is allowed, so does the first command that needs the broker.
+//! Three failed logins close the connection.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::{
-    Credentials, Login, LoginError, Outbound, Packet as Cut, Progress, Session, SessionContext, SessionError,
-    Subscribed, Welcome,
+    Credentials, Login, LoginError, Outbound, Packet as ParsedPacket, Progress, Session, SessionContext,
+    SessionError, Subscribed, Welcome,
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};
 use serde_json::json;
 use uuid::Uuid;
 
 use crate::codec::{next_packet, put_event, put_failure, put_success};
-use crate::commands::{Call, Op, login_of, pong_json, welcome_json};
-use crate::conversation::Conversation;
+use crate::commands::{Call, Op, parse_login, pong_json, welcome_json};
 use crate::envelope::{self, Envelope};
 use crate::errors::{Code, Failure};
+use crate::handler::Handler;
 use crate::limits::{
     AUTH_FAILURES_MAX, AUTH_TIMEOUT, BAD_JSON_MAX, COMMANDS_IN_PROGRESS_MAX, DRAIN_TIMEOUT,
     SAFE_DELIVERY_BYTES,
@@ -28,51 +26,45 @@ use crate::limits::{
 use crate::schema::Payload;
 use crate::settings::Settings;
 
-/// How long a quiet connection waits for its next tick.
+/// The tick interval of an idle connection.
 const TICK_MAX: Duration = Duration::from_secs(60);
 
-/// Where the connection stands.
 #[derive(Debug)]
 enum State {
-    /// Nobody is logged in.
     AwaitingAuth,
-    /// A login is under way: AUTH with its request id, or an anonymous one for the command that is read next.
+    /// Holds the request id of AUTH, or `None` for an implicit anonymous login.
     LoggingIn(Option<Arc<str>>),
-    /// Commands are taken.
     Open,
-    /// No command is taken any more; those in progress are answered, then `goodbye`, then the connection closes.
+    /// New commands are ignored. The connection closes when those in progress have completed.
     Draining {
-        /// Request id of the DISCONNECT.
-        goodbye: Option<Arc<str>>,
-        /// First tick that saw it.
+        /// The request id of DISCONNECT, which gets the last response.
+        disconnect_id: Option<Arc<str>>,
+        /// Set by the first tick in this state.
         since: Option<Duration>,
     },
-    /// The close was asked for.
     Closed,
 }
 
-/// What became of a packet.
-enum Taken {
-    /// It is done with.
-    Yes,
-    /// It comes again after a login.
-    AfterLogin,
+enum PacketOutcome {
+    Consumed,
+    /// The packet must be read again after the login.
+    RetryAfterLogin,
 }
 
 pub(crate) struct MessagexSession {
     state: State,
-    /// Clients without credentials are let in.
+    /// Whether anonymous logins are allowed.
     anonymous: bool,
     settings: Settings,
-    conversation: Conversation,
-    /// Payloads that were no JSON, in a row.
+    handler: Handler,
+    /// The number of consecutive invalid JSON payloads.
     bad_json: u32,
     auth_failures: u32,
-    /// `returnEvents` of the AUTH under way.
-    wants_events: bool,
-    /// Something came since the last tick.
-    was_heard: bool,
-    last_heard: Duration,
+    /// The `returnEvents` option of the AUTH in progress.
+    return_events: bool,
+    /// Whether input has arrived since the last tick.
+    received_input: bool,
+    last_input: Duration,
 }
 
 impl MessagexSession {
@@ -80,57 +72,60 @@ impl MessagexSession {
         Self {
             state: State::AwaitingAuth,
             anonymous: context.anonymous,
-            // The server has checked them at its start.
+            // The settings were validated at startup.
             settings: Settings::parse(&context.settings).unwrap_or_default(),
-            conversation: Conversation::new(context, Uuid::new_v4().as_u64_pair().0),
+            handler: Handler::new(context, Uuid::new_v4().as_u64_pair().0),
             bad_json: 0,
             auth_failures: 0,
-            wants_events: false,
-            was_heard: false,
-            last_heard: Duration::ZERO,
+            return_events: false,
+            received_input: false,
+            last_input: Duration::ZERO,
         }
     }
 
-    fn packet(&mut self, payload: &[u8], out: &mut Outbound) -> Result<Taken, SessionError> {
+    fn packet(&mut self, payload: &[u8], out: &mut Outbound) -> Result<PacketOutcome, SessionError> {
         let envelope = match envelope::parse(payload) {
             Ok(envelope) => envelope,
-            Err(refusal) => {
-                put_failure(refusal.request_id.as_deref(), &refusal.failure, out);
-                return self.count_bad_json(refusal.failure.code);
+            Err(invalid) => {
+                put_failure(invalid.request_id.as_deref(), &invalid.failure, out);
+                return self.count_bad_json(invalid.failure.code);
             }
         };
         self.bad_json = 0;
         let request_id = &*envelope.request_id;
-        if self.conversation.in_progress.contains(request_id) {
+        if self.handler.in_progress.contains(request_id) {
             let message = format!("Request '{request_id}' is in progress");
             put_failure(Some(request_id), &Failure::new(Code::DuplicateRequest, message), out);
-            return Ok(Taken::Yes);
+            return Ok(PacketOutcome::Consumed);
         }
         if self.needs_login(&envelope, out) {
-            return Ok(Taken::AfterLogin);
+            return Ok(PacketOutcome::RetryAfterLogin);
         }
         if let Err(failure) = self.command(&envelope, out) {
             put_failure(Some(request_id), &failure, out);
         }
-        Ok(Taken::Yes)
+        Ok(PacketOutcome::Consumed)
     }
 
-    fn count_bad_json(&mut self, code: Code) -> Result<Taken, SessionError> {
+    fn count_bad_json(&mut self, code: Code) -> Result<PacketOutcome, SessionError> {
         if code != Code::InvalidJson {
             self.bad_json = 0;
-            return Ok(Taken::Yes);
+            return Ok(PacketOutcome::Consumed);
         }
         self.bad_json += 1;
         if self.bad_json > BAD_JSON_MAX {
-            return Err(SessionError::new(format!("{} payloads in a row were no JSON", self.bad_json)));
+            return Err(SessionError::new(format!(
+                "{} consecutive payloads were invalid JSON",
+                self.bad_json
+            )));
         }
-        Ok(Taken::Yes)
+        Ok(PacketOutcome::Consumed)
     }
 
-    /// The first command of a client that may be anonymous, and did not begin with AUTH, logs it in.
+    /// Starts an anonymous login if the command needs one, and returns whether it did.
     fn needs_login(&mut self, envelope: &Envelope<'_>, out: &mut Outbound) -> bool {
-        let is_own = matches!(envelope.command.op, Op::Auth | Op::Ping | Op::Disconnect);
-        if is_own || !self.anonymous || !matches!(self.state, State::AwaitingAuth) {
+        let allowed_before_login = matches!(envelope.command.op, Op::Auth | Op::Ping | Op::Disconnect);
+        if allowed_before_login || !self.anonymous || !matches!(self.state, State::AwaitingAuth) {
             return false;
         }
         out.login = Some(Login { credentials: Credentials::Anonymous, vhost: None });
@@ -149,10 +144,10 @@ impl MessagexSession {
             Op::Ping => put_success(request_id, out, &pong_json()),
             Op::Auth => self.auth(request_id, &payload, out)?,
             Op::Disconnect => {
-                self.state = State::Draining { goodbye: Some(Arc::from(request_id)), since: None };
+                self.state = State::Draining { disconnect_id: Some(Arc::from(request_id)), since: None };
                 self.close_when_done(out);
             }
-            _ => self.conversation.start(op, &mut Call { request_id, payload: &payload, out })?,
+            _ => self.handler.start(op, &mut Call { request_id, payload: &payload, out })?,
         }
         Ok(())
     }
@@ -161,19 +156,19 @@ impl MessagexSession {
         if !matches!(self.state, State::AwaitingAuth) {
             return Err(Failure::new(Code::PreconditionFailed, "This connection is logged in already"));
         }
-        let login = login_of(payload, self.anonymous)?;
-        self.wants_events = payload.flag(crate::schema::Key::ReturnEvents);
+        let login = parse_login(payload, self.anonymous)?;
+        self.return_events = payload.flag(crate::schema::Key::ReturnEvents);
         self.state = State::LoggingIn(Some(Arc::from(request_id)));
         out.login = Some(login);
         Ok(())
     }
 
     fn close_when_done(&mut self, out: &mut Outbound) {
-        if !self.conversation.in_progress.is_empty() {
+        if !self.handler.in_progress.is_empty() {
             return;
         }
-        if let State::Draining { goodbye, .. } = &self.state {
-            if let Some(request_id) = goodbye {
+        if let State::Draining { disconnect_id, .. } = &self.state {
+            if let Some(request_id) = disconnect_id {
                 put_success(request_id, out, &json!({}));
             }
             out.close(1000, "");
@@ -183,19 +178,16 @@ impl MessagexSession {
 
     fn is_idle(&self, now: Duration) -> bool {
         let idle = self.settings.idle_close;
-        !idle.is_zero()
-            && self.conversation.consumers.is_empty()
-            && now.saturating_sub(self.last_heard) >= idle
+        !idle.is_zero() && self.handler.consumers.is_empty() && now.saturating_sub(self.last_input) >= idle
     }
 }
 
 impl Session for MessagexSession {
-    /// Nothing is sent. An anonymous client is logged in with its first command, so that one that begins with AUTH is logged in
-    /// once.
+    /// The anonymous login waits for the first command, so that a client that sends AUTH logs in only once.
     fn open(&mut self, _out: &mut Outbound) {}
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
-        self.was_heard = true;
+        self.received_input = true;
         let mut consumed = 0;
         loop {
             match self.state {
@@ -205,15 +197,15 @@ impl Session for MessagexSession {
                 State::LoggingIn(_) => return Ok(Progress { consumed, need: 0 }),
                 State::AwaitingAuth | State::Open => {}
             }
-            if self.conversation.in_progress.len() >= COMMANDS_IN_PROGRESS_MAX {
+            if self.handler.in_progress.len() >= COMMANDS_IN_PROGRESS_MAX {
                 return Ok(Progress { consumed, need: 0 });
             }
             match next_packet(input.get(consumed..).unwrap_or_default()) {
-                Ok(Cut::Whole { payload, consumed: bytes }) => match self.packet(payload, out)? {
-                    Taken::Yes => consumed += bytes,
-                    Taken::AfterLogin => {}
+                Ok(ParsedPacket::Whole { payload, consumed: bytes }) => match self.packet(payload, out)? {
+                    PacketOutcome::Consumed => consumed += bytes,
+                    PacketOutcome::RetryAfterLogin => {}
                 },
-                Ok(Cut::Partial { need }) => return Ok(Progress { consumed, need }),
+                Ok(ParsedPacket::Partial { need }) => return Ok(Progress { consumed, need }),
                 Err(failure) => {
                     put_failure(None, &failure, out);
                     return Err(SessionError::new(failure.to_string()));
@@ -229,14 +221,14 @@ impl Session for MessagexSession {
     ) -> Result<(), SessionError> {
         let request_id = match &mut self.state {
             State::LoggingIn(request_id) => request_id.take(),
-            // The connection was told to drain meanwhile.
+            // Shutdown began during the login.
             _ => return Ok(()),
         };
         match result {
             Ok(welcome) => {
                 self.state = State::Open;
-                self.conversation.user = welcome.user.clone();
-                self.conversation.return_events = self.wants_events;
+                self.handler.user = welcome.user.clone();
+                self.handler.return_events = self.return_events;
                 if let Some(request_id) = request_id {
                     put_success(&request_id, out, &welcome_json(&welcome));
                 }
@@ -247,7 +239,7 @@ impl Session for MessagexSession {
                 let failure = Failure::from(error);
                 match request_id {
                     Some(request_id) => put_failure(Some(&request_id), &failure, out),
-                    // The command that waits is answered UNAUTHORIZED when it comes again.
+                    // The waiting command is read again and fails with UNAUTHORIZED.
                     None => self.anonymous = false,
                 }
                 if self.auth_failures >= AUTH_FAILURES_MAX {
@@ -259,7 +251,7 @@ impl Session for MessagexSession {
     }
 
     fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError> {
-        self.conversation.effect(effect, out);
+        self.handler.effect(effect, out);
         self.close_when_done(out);
         Ok(())
     }
@@ -270,7 +262,7 @@ impl Session for MessagexSession {
         result: Result<Subscribed, BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
-        self.conversation.subscribed(consumer, result, out);
+        self.handler.subscribed(consumer, result, out);
         self.close_when_done(out);
         Ok(())
     }
@@ -282,20 +274,20 @@ impl Session for MessagexSession {
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
         Ok(match item {
-            FeedItem::Event(event) => self.conversation.stream_event(consumer, event, out),
-            // The offsets show it.
+            FeedItem::Event(event) => self.handler.stream_event(consumer, event, out),
+            // The client can detect the gap from the offsets.
             FeedItem::Lost { .. } => true,
         })
     }
 
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
-        if std::mem::take(&mut self.was_heard) {
-            self.last_heard = now;
+        if std::mem::take(&mut self.received_input) {
+            self.last_input = now;
         }
         match &mut self.state {
             State::AwaitingAuth | State::LoggingIn(_) if !self.anonymous => {
                 if now >= AUTH_TIMEOUT {
-                    let failure = Failure::new(Code::Unauthorized, "AUTH did not come in time");
+                    let failure = Failure::new(Code::Unauthorized, "Timed out waiting for AUTH");
                     put_failure(None, &failure, out);
                     return Err(SessionError::new("no AUTH within 10 s"));
                 }
@@ -304,7 +296,7 @@ impl Session for MessagexSession {
             State::Draining { since, .. } => {
                 let since = *since.get_or_insert(now);
                 if now.saturating_sub(since) >= DRAIN_TIMEOUT {
-                    return Err(SessionError::new("commands in progress were not answered in time"));
+                    return Err(SessionError::new("timed out waiting for commands in progress"));
                 }
                 return Ok(DRAIN_TIMEOUT);
             }
@@ -327,7 +319,7 @@ impl Session for MessagexSession {
         }
         put_event("SERVER_SHUTDOWN", out, &json!({"reason": "SHUTDOWN"}));
         if !matches!(self.state, State::Draining { .. }) {
-            self.state = State::Draining { goodbye: None, since: None };
+            self.state = State::Draining { disconnect_id: None, since: None };
         }
         self.close_when_done(out);
     }

@@ -1,25 +1,20 @@
-//! The section `messagex` of the configuration. Never holds a default that the protocol page does not give.
+//! The `messagex` section of the configuration.
 
 use std::time::Duration;
 
 use framegate_adaptor_api::read_section;
 use serde_json::Value;
 
-/// Longest idle time that can be set: one day.
 const IDLE_CLOSE_MS_MAX: u64 = 24 * 3600 * 1000;
 
-/// What the operator can set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Settings {
-    /// Silence after which a connection without consumers is closed; zero: never.
+    /// The idle timeout of a connection without consumers. Zero disables it.
     pub(crate) idle_close: Duration,
 }
 
 impl Settings {
-    /// Reads the section; `Null` is an empty one.
-    ///
-    /// # Errors
-    /// Key, value and what is allowed.
+    /// Parses the section, treating `Null` as empty. An error names the key and the allowed values.
     pub(crate) fn parse(section: &Value) -> Result<Self, String> {
         let mut settings = Self::default();
         read_section("messagex", &["idle_close_ms"], section, |setting| {
@@ -36,16 +31,16 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn unknown_keys_and_bad_values_are_named() {
+    fn errors_name_the_invalid_key() {
         assert_eq!(Settings::parse(&Value::Null), Ok(Settings::default()));
         let idle = Settings::parse(&json!({"idle_close_ms": 300_000})).unwrap().idle_close;
         assert_eq!(idle, Duration::from_secs(300));
-        for (section, word) in [
+        for (section, prefix) in [
             (json!({"idle": 1}), "idle: unknown key"),
             (json!({"idle_close_ms": -1}), "idle_close_ms = -1"),
             (json!([]), "messagex = []"),
         ] {
-            assert!(Settings::parse(&section).unwrap_err().starts_with(word), "{section}");
+            assert!(Settings::parse(&section).unwrap_err().starts_with(prefix), "{section}");
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Consumers of streams. A stream is a topic under a queue's name: consuming takes nothing away, so nothing is leased, and a settlement
-//! only makes room for more events, whatever its outcome. Never talks to the broker.
+//! Flow control and filters of stream consumers.
+//!
+//! Stream deliveries are not leased. Settling one only restores prefetch credit, whatever the outcome.
 
 use std::collections::HashMap;
 
@@ -9,19 +10,19 @@ use framegate_adaptor_api::Egress;
 
 use crate::limits::UNSETTLED_MAX;
 
-/// Header of a message that filters look at.
+/// The header that filters match.
 const FILTER_VALUE: &str = "x-stream-filter-value";
 
-/// Where a consumer begins and what it wants, should its queue be a stream.
+/// The options of a consumer that apply if its queue is a stream.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Start {
+pub(crate) struct StreamOptions {
     pub(crate) from: feed::From,
     pub(crate) filter: Option<Filter>,
-    /// Unsettled events at most; 0: as many as a connection may hold.
+    /// Zero selects the connection's limit.
     pub(crate) prefetch: u32,
 }
 
-/// Messages with one of these values in their header; and those without the header, if it says so.
+/// Matches messages with one of `values` and, if `unfiltered` is set, messages without the header.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Filter {
     pub(crate) values: Vec<String>,
@@ -29,82 +30,85 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
-    fn wants(&self, message: &Egress<'_>) -> bool {
-        let mut found = None;
+    fn matches(&self, message: &Egress<'_>) -> bool {
+        let mut is_match = None;
         message.headers.read(message.frame, &mut |name, value| {
             if let (FILTER_VALUE, HeaderValue::Text(text)) = (name, value) {
-                found = Some(self.values.iter().any(|wanted| *wanted == text));
+                is_match = Some(self.values.iter().any(|accepted| *accepted == text));
             }
         });
-        found.unwrap_or(self.unfiltered)
+        is_match.unwrap_or(self.unfiltered)
     }
 }
 
 #[derive(Debug)]
 struct Stream {
     filter: Option<Filter>,
-    /// Unsettled events at most.
-    room: u32,
-    held: u32,
-    /// The CONSUME that is answered when the subscription is live.
+    prefetch: u32,
+    unsettled: u32,
+    /// The CONSUME that completes when the subscription has started.
     consume: Option<RequestId>,
-    /// Nothing comes any more; what is held can still be settled.
-    ended: bool,
+    /// A cancelled consumer stays until its deliveries are settled.
+    cancelled: bool,
 }
 
-/// All consumers of streams of a connection.
+/// The stream consumers of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Streams(HashMap<ConsumerId, Stream>);
 
 impl Streams {
-    /// A subscription that starts. Gives where.
-    pub(crate) fn start(&mut self, consumer: ConsumerId, start: Start, consume: RequestId) -> feed::From {
-        let room = if start.prefetch == 0 { UNSETTLED_MAX } else { start.prefetch };
-        let stream = Stream { filter: start.filter, room, held: 0, consume: Some(consume), ended: false };
+    /// Adds a consumer and returns its start position.
+    pub(crate) fn start(
+        &mut self,
+        consumer: ConsumerId,
+        start: StreamOptions,
+        consume: RequestId,
+    ) -> feed::From {
+        let prefetch = if start.prefetch == 0 { UNSETTLED_MAX } else { start.prefetch };
+        let stream =
+            Stream { filter: start.filter, prefetch, unsettled: 0, consume: Some(consume), cancelled: false };
         self.0.insert(consumer, stream);
         start.from
     }
 
-    /// The CONSUME that waits for the subscription.
-    pub(crate) fn live(&mut self, consumer: ConsumerId) -> Option<RequestId> {
+    pub(crate) fn take_pending_consume(&mut self, consumer: ConsumerId) -> Option<RequestId> {
         self.0.get_mut(&consumer)?.consume.take()
     }
 
-    /// Whether what the consumer holds is of a stream.
-    pub(crate) fn has(&self, consumer: ConsumerId) -> bool {
+    pub(crate) fn contains(&self, consumer: ConsumerId) -> bool {
         self.0.contains_key(&consumer)
     }
 
-    /// Whether the consumer wants an event.
-    pub(crate) fn wants(&self, consumer: ConsumerId, message: &Egress<'_>) -> bool {
-        let stream = self.0.get(&consumer).filter(|stream| !stream.ended);
-        stream.is_some_and(|stream| stream.filter.as_ref().is_none_or(|filter| filter.wants(message)))
+    /// Returns whether the consumer is active and its filter accepts the message.
+    pub(crate) fn matches(&self, consumer: ConsumerId, message: &Egress<'_>) -> bool {
+        let stream = self.0.get(&consumer).filter(|stream| !stream.cancelled);
+        stream.is_some_and(|stream| stream.filter.as_ref().is_none_or(|filter| filter.matches(message)))
     }
 
-    /// It holds one more. True: it has room for another.
-    pub(crate) fn hold(&mut self, consumer: ConsumerId) -> bool {
+    /// Counts a delivery. Returns whether credit remains.
+    pub(crate) fn record_delivery(&mut self, consumer: ConsumerId) -> bool {
         self.0.get_mut(&consumer).is_some_and(|stream| {
-            stream.held += 1;
-            stream.held < stream.room
+            stream.unsettled += 1;
+            stream.unsettled < stream.prefetch
         })
     }
 
-    /// So many were settled. True: it waited for that.
+    /// Restores credit. Returns whether the subscription was paused and must resume.
     pub(crate) fn settle(&mut self, consumer: ConsumerId, count: usize) -> bool {
         let Some(stream) = self.0.get_mut(&consumer) else { return false };
-        let was_full = stream.held >= stream.room;
-        stream.held = stream.held.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
-        let goes_on = was_full && !stream.ended;
-        if stream.ended && stream.held == 0 {
+        let was_full = stream.unsettled >= stream.prefetch;
+        stream.unsettled = stream.unsettled.saturating_sub(u32::try_from(count).unwrap_or(u32::MAX));
+        let should_resume = was_full && !stream.cancelled;
+        if stream.cancelled && stream.unsettled == 0 {
             self.0.remove(&consumer);
         }
-        goes_on
+        should_resume
     }
 
-    /// Nothing comes any more.
+    /// Cancels a consumer.
     pub(crate) fn end(&mut self, consumer: ConsumerId) {
         if let Some(stream) = self.0.get_mut(&consumer) {
-            stream.ended = true;
+            stream.cancelled = true;
         }
         self.settle(consumer, 0);
     }
@@ -118,20 +122,24 @@ mod tests {
 
     fn started(prefetch: u32) -> Streams {
         let mut streams = Streams::default();
-        let start = Start { from: feed::From::Earliest, filter: None, prefetch };
+        let start = StreamOptions { from: feed::From::Earliest, filter: None, prefetch };
         assert_eq!(streams.start(A, start, RequestId(7)), feed::From::Earliest);
-        assert_eq!((streams.live(A), streams.live(A)), (Some(RequestId(7)), None), "answered once");
+        assert_eq!(
+            (streams.take_pending_consume(A), streams.take_pending_consume(A)),
+            (Some(RequestId(7)), None),
+            "CONSUME completes once"
+        );
         streams
     }
 
     #[test]
-    fn a_full_consumer_goes_on_when_it_settles_and_is_known_until_it_holds_nothing() {
+    fn settling_restores_credit_and_removes_a_cancelled_consumer() {
         let mut streams = started(2);
-        assert_eq!((streams.hold(A), streams.hold(A)), (true, false));
+        assert_eq!((streams.record_delivery(A), streams.record_delivery(A)), (true, false));
         assert_eq!((streams.settle(A, 1), streams.settle(A, 0)), (true, false));
         streams.end(A);
-        assert!(streams.has(A), "it holds one");
-        assert!(!streams.settle(A, 1) && !streams.has(A));
-        assert!(started(0).hold(A), "without a limit there is room");
+        assert!(streams.contains(A), "one delivery is unsettled");
+        assert!(!streams.settle(A, 1) && !streams.contains(A));
+        assert!(started(0).record_delivery(A), "a prefetch of zero has credit");
     }
 }

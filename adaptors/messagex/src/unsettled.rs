@@ -1,8 +1,7 @@
-//! Deliveries that the client has not settled, by tags that look like UUIDs. One table a consumer, since `multiple` means the
-//! earlier deliveries of the same consumer. Holds no message.
+//! Tracks unsettled deliveries by tags that are version 8 UUIDs.
 //!
 //! ```text
-//! bits   what
+//! bits   content
 //! 60     random, the same for all tags of a connection     (with version 8: 64 bits)
 //! 2      variant
 //! 24     consumer
@@ -15,7 +14,7 @@ use framegate_adaptor_api::Unacked;
 use framegate_broker::{ConsumerId, Seq};
 use uuid::Uuid;
 
-/// Largest consumer number that a tag can name.
+/// The largest consumer id that fits a tag.
 pub(crate) const CONSUMER_MAX: u32 = (1 << CONSUMER_BITS) - 1;
 
 const CONSUMER_BITS: u32 = 24;
@@ -25,14 +24,14 @@ const VARIANT: u64 = 1 << 63;
 const VERSION_MASK: u64 = 0xF000;
 const VERSION: u64 = 0x8000;
 
-/// A tag as the broker's consumer and the place in its table.
+/// A decoded delivery tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tag {
     pub(crate) consumer: ConsumerId,
     number: u64,
 }
 
-/// The table of a connection.
+/// One table per consumer, because `multiple` covers only the same consumer's deliveries.
 #[derive(Debug)]
 pub(crate) struct Unsettled {
     high: u64,
@@ -40,12 +39,12 @@ pub(crate) struct Unsettled {
 }
 
 impl Unsettled {
-    /// An empty table; `random` makes its tags unlike those of other connections.
+    /// `random` makes the tags unique to this connection.
     pub(crate) fn new(random: u64) -> Self {
         Self { high: random & !VERSION_MASK | VERSION, by_consumer: HashMap::new() }
     }
 
-    /// Adds a delivery, or only makes a tag for one that needs no settlement (None).
+    /// Allocates a tag. Without `seq`, the delivery needs no settlement and is not tracked.
     pub(crate) fn push(&mut self, consumer: ConsumerId, seq: Option<Seq>) -> Uuid {
         let table = self.by_consumer.entry(consumer).or_default();
         let number = match seq {
@@ -56,46 +55,45 @@ impl Unsettled {
         Uuid::from_u64_pair(self.high, low | VARIANT)
     }
 
-    /// Takes the delivery back that was pushed last: it was not sent.
-    pub(crate) fn take_back(&mut self, tag: Uuid) {
+    /// Removes a delivery that could not be sent.
+    pub(crate) fn discard(&mut self, tag: Uuid) {
         if let Some(tag) = self.parse(tag) {
             let _ = self.take(tag);
         }
     }
 
-    /// An outstanding delivery by its tag's text.
+    /// Parses a tag, and returns it if the delivery is outstanding.
     pub(crate) fn find(&self, text: &str) -> Option<Tag> {
         let tag = self.parse(Uuid::try_parse(text).ok()?)?;
         let table = self.by_consumer.get(&tag.consumer)?;
         table.get(tag.number).ok().map(|_| tag)
     }
 
-    /// Takes one out; None: it is out already.
+    /// Removes a delivery. Returns `None` if it is already settled.
     pub(crate) fn take(&mut self, tag: Tag) -> Option<Seq> {
         self.by_consumer.get_mut(&tag.consumer)?.take(tag.number).ok().map(|(_, seq)| seq)
     }
 
-    /// Takes it and all earlier ones of its consumer out, in order of delivery.
+    /// Removes a delivery and all earlier ones of its consumer, in delivery order.
     pub(crate) fn take_upto(&mut self, tag: Tag) -> Vec<Seq> {
-        let taken = self.by_consumer.get_mut(&tag.consumer).map(|table| table.take_upto(tag.number));
-        taken.and_then(Result::ok).unwrap_or_default().into_iter().flat_map(|(_, seqs)| seqs).collect()
+        let removed = self.by_consumer.get_mut(&tag.consumer).map(|table| table.take_upto(tag.number));
+        removed.and_then(Result::ok).unwrap_or_default().into_iter().flat_map(|(_, seqs)| seqs).collect()
     }
 
-    /// Takes out what the broker has back: everything but what these consumers hold.
-    pub(crate) fn clear(&mut self, but: impl Fn(ConsumerId) -> bool) {
-        for (_, table) in self.by_consumer.iter_mut().filter(|(consumer, _)| !but(**consumer)) {
+    /// Removes the deliveries of all consumers except those that `keep` selects.
+    pub(crate) fn clear(&mut self, keep: impl Fn(ConsumerId) -> bool) {
+        for (_, table) in self.by_consumer.iter_mut().filter(|(consumer, _)| !keep(**consumer)) {
             let _ = table.take_all();
         }
     }
 
-    /// Frees the table of a consumer that has ended, when nothing is in it.
+    /// Frees the table of a cancelled consumer if it is empty.
     pub(crate) fn end(&mut self, consumer: ConsumerId) {
         if self.by_consumer.get(&consumer).is_some_and(Unacked::is_empty) {
             self.by_consumer.remove(&consumer);
         }
     }
 
-    /// How many are outstanding.
     pub(crate) fn len(&self) -> usize {
         self.by_consumer.values().map(Unacked::len).sum()
     }
@@ -115,22 +113,22 @@ mod tests {
     const B: ConsumerId = ConsumerId(CONSUMER_MAX);
 
     #[test]
-    fn tag_is_a_uuid_that_is_taken_once_and_only_by_its_connection() {
-        let (mut mine, mut other) = (Unsettled::new(7), Unsettled::new(8));
-        let tag = mine.push(B, Some(Seq(5)));
+    fn tag_is_valid_once_and_only_on_its_connection() {
+        let (mut table, mut other) = (Unsettled::new(7), Unsettled::new(8));
+        let tag = table.push(B, Some(Seq(5)));
         assert_eq!(tag.get_version_num(), 8);
-        let found = mine.find(&tag.to_string()).unwrap();
-        assert_eq!(found.consumer, B);
+        let parsed = table.find(&tag.to_string()).unwrap();
+        assert_eq!(parsed.consumer, B);
         let foreign = other.push(B, Some(Seq(5)));
-        assert_eq!(mine.find(&foreign.to_string()), None);
-        assert_eq!(mine.find("zzz"), None);
-        assert_eq!(mine.take(found), Some(Seq(5)));
-        assert_eq!(mine.find(&tag.to_string()), None);
-        assert_eq!(mine.take(found), None);
+        assert_eq!(table.find(&foreign.to_string()), None);
+        assert_eq!(table.find("zzz"), None);
+        assert_eq!(table.take(parsed), Some(Seq(5)));
+        assert_eq!(table.find(&tag.to_string()), None);
+        assert_eq!(table.take(parsed), None);
     }
 
     #[test]
-    fn multiple_takes_the_earlier_ones_of_the_same_consumer_only() {
+    fn multiple_covers_only_the_same_consumer() {
         let mut table = Unsettled::new(1);
         let tags: Vec<_> =
             (1..=6).map(|seq| table.push(if seq % 2 == 0 { A } else { B }, Some(Seq(seq)))).collect();

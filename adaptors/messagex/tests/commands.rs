@@ -1,5 +1,5 @@
-//! Every command and alias of the table: the request that the broker gets, and the response that the client gets.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Checks the broker request and the response of every command and alias.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use crate::harness::{Peer, delivery, text_frame};
 use framegate_broker::{
@@ -36,20 +36,26 @@ fn exchange_info() -> ExchangeInfo {
     }
 }
 
-/// Runs a command under its name and its aliases; `check` looks at the request, `reply` answers it.
-fn run(words: &[&str], payload: &Value, check: impl Fn(&Request) -> bool, reply: &Reply, response: &Value) {
-    for word in words {
+/// Runs a command under each name, validates its broker request with `check`, and compares the response.
+fn run(
+    commands: &[&str],
+    payload: &Value,
+    check: impl Fn(&Request) -> bool,
+    reply: &Reply,
+    response: &Value,
+) {
+    for command in commands {
         let mut peer = Peer::logged_in();
-        peer.send(word, "r1", payload.clone());
+        peer.send(command, "r1", payload.clone());
         let (id, request) = peer.request();
-        assert!(check(&request), "{word}: {request:?}");
+        assert!(check(&request), "{command}: {request:?}");
         assert!(peer.received().is_empty());
         peer.reply(id, Ok(reply.clone()));
-        let message = peer.one();
+        let message = peer.single_message();
         let expected = json!({
             "version": 1, "type": "RESPONSE", "requestId": "r1", "success": true, "payload": response,
         });
-        assert_eq!(message, expected, "{word}");
+        assert_eq!(message, expected, "{command}");
     }
 }
 
@@ -109,7 +115,7 @@ fn queue_commands() {
 }
 
 #[test]
-fn server_makes_the_name_of_a_queue_without_one() {
+fn empty_queue_name_is_generated() {
     let mut peer = Peer::logged_in();
     peer.send("QUEUE_DECLARE", "r", json!({"name": ""}));
     let (_, request) = peer.request();
@@ -123,7 +129,7 @@ fn server_makes_the_name_of_a_queue_without_one() {
 fn bindings() {
     let payload = json!({"queueName": "orders", "exchangeName": "shop", "routingKey": "order.*", "arguments": {"x-match": "any", "n": 5}});
     let response = json!({"queueName": "orders", "exchangeName": "shop", "routingKey": "order.*"});
-    let fits = |spec: &framegate_broker::BindingSpec| {
+    let is_expected = |spec: &framegate_broker::BindingSpec| {
         spec.exchange == "shop"
             && spec.key == "order.*"
             && spec.target == BindTarget::Queue(Name::from_static("orders"))
@@ -132,14 +138,14 @@ fn bindings() {
     run(
         &["QUEUE_BIND", "BIND"],
         &payload,
-        |request| matches!(request, Request::Define(Define::Bind(spec)) if fits(spec)),
+        |request| matches!(request, Request::Define(Define::Bind(spec)) if is_expected(spec)),
         &Reply::Done,
         &response,
     );
     run(
         &["QUEUE_UNBIND", "UNBIND"],
         &payload,
-        |request| matches!(request, Request::Define(Define::Unbind(spec)) if fits(spec)),
+        |request| matches!(request, Request::Define(Define::Unbind(spec)) if is_expected(spec)),
         &Reply::Done,
         &response,
     );
@@ -168,15 +174,15 @@ fn bindings() {
 }
 
 #[test]
-fn exchanges_are_bound_to_each_other_and_show_their_arguments() {
-    for (word, make) in [("EXCHANGE_BIND", true), ("EXCHANGE_UNBIND", false)] {
+fn exchange_bindings_and_arguments() {
+    for (command, is_bind) in [("EXCHANGE_BIND", true), ("EXCHANGE_UNBIND", false)] {
         run(
-            &[word],
+            &[command],
             &json!({"destinationExchange": "to", "exchangeName": "from", "routingKey": "k"}),
             |request| {
                 let spec = match request {
-                    Request::Define(Define::Bind(spec)) if make => spec,
-                    Request::Define(Define::Unbind(spec)) if !make => spec,
+                    Request::Define(Define::Bind(spec)) if is_bind => spec,
+                    Request::Define(Define::Unbind(spec)) if !is_bind => spec,
                     _ => return false,
                 };
                 spec.exchange == "from" && spec.target == BindTarget::Exchange(Name::from_static("to"))
@@ -247,7 +253,7 @@ fn exchange_commands() {
 }
 
 #[test]
-fn publish_is_answered_by_its_confirm() {
+fn publish_response_is_the_confirm() {
     run(
         &["PUBLISH", "MESSAGE_PUBLISH"],
         &json!({
@@ -278,25 +284,25 @@ fn publish_is_answered_by_its_confirm() {
 }
 
 #[test]
-fn message_id_is_made_when_absent() {
+fn missing_message_id_is_generated() {
     let mut peer = Peer::logged_in();
     peer.send("PUBLISH", "r", json!({"routingKey": "orders", "body": null}));
     let (id, request) = peer.request();
     let Request::Publish(publish) = request else { panic!("{request:?}") };
-    let made = publish.frame.attr("id").unwrap().to_owned();
-    assert_eq!(made.len(), 36);
+    let generated = publish.frame.attr("id").unwrap().to_owned();
+    assert_eq!(generated.len(), 36);
     assert!(!publish.persistent);
     peer.reply(id, Ok(Reply::Published(Published::default())));
-    assert_eq!(peer.success()["messageId"], made);
+    assert_eq!(peer.success()["messageId"], generated);
 }
 
 #[test]
-fn consume_cancel_and_what_they_tell_the_broker() {
-    for word in ["CONSUME", "SUBSCRIBE", "QUEUE_CONSUME"] {
+fn consume_and_cancel() {
+    for command in ["CONSUME", "SUBSCRIBE", "QUEUE_CONSUME"] {
         let mut peer = Peer::logged_in();
-        peer.send(word, "r1", json!({"queueName": "orders", "consumerTag": "ct-1", "prefetch": 10, "priority": 5, "exclusive": true}));
+        peer.send(command, "r1", json!({"queueName": "orders", "consumerTag": "ct-1", "prefetch": 10, "priority": 5, "exclusive": true}));
         let mut requests = peer.requests();
-        // The limit that all consumers of a connection share comes first.
+        // The shared prefetch limit is set first.
         assert!(matches!(requests[0].1, Request::Credit(framegate_broker::Credit::Pool(_, Some(65_535)))));
         let (id, request) = requests.remove(1);
         let Request::Consume(consume) = request else { panic!("{request:?}") };
@@ -304,19 +310,19 @@ fn consume_cancel_and_what_they_tell_the_broker() {
         assert!(consume.exclusive && !consume.auto_ack && consume.pool.is_some());
         peer.reply(id, Ok(Reply::Done));
         assert_eq!(peer.success(), json!({"consumerTag": "ct-1", "queueName": "orders"}));
-        for word in ["CANCEL", "UNSUBSCRIBE"] {
-            peer.consumer(word, false);
-            peer.send(word, "r2", json!({"consumerTag": word}));
+        for command in ["CANCEL", "UNSUBSCRIBE"] {
+            peer.consumer(command, false);
+            peer.send(command, "r2", json!({"consumerTag": command}));
             let (id, request) = peer.request();
             assert!(matches!(request, Request::Cancel(_)));
             peer.reply(id, Ok(Reply::Done));
-            assert_eq!(peer.success(), json!({"consumerTag": word}));
+            assert_eq!(peer.success(), json!({"consumerTag": command}));
         }
     }
 }
 
 #[test]
-fn consumer_without_a_tag_gets_one() {
+fn missing_consumer_tag_is_generated() {
     let mut peer = Peer::logged_in();
     peer.send("CONSUME", "r", json!({"queueName": "orders", "autoAck": true}));
     let (id, request) = peer.request();
@@ -328,17 +334,17 @@ fn consumer_without_a_tag_gets_one() {
 }
 
 #[test]
-fn get_gives_a_delivery_payload_or_null() {
-    for word in ["GET", "MESSAGE_GET"] {
+fn get_returns_a_delivery_or_null() {
+    for command in ["GET", "MESSAGE_GET"] {
         let mut peer = Peer::logged_in();
-        peer.send(word, "r1", json!({"queueName": "orders"}));
+        peer.send(command, "r1", json!({"queueName": "orders"}));
         let (id, request) = peer.request();
         let Request::Fetch(fetch) = request else { panic!("{request:?}") };
         assert_eq!((fetch.max, fetch.wait_ms, fetch.auto_ack), (1, 0, false));
         peer.reply(id, Ok(Reply::Fetched { messages: vec![], remaining: 0 }));
         assert_eq!(peer.success(), json!({"message": null}));
 
-        peer.send(word, "r2", json!({"queueName": "orders"}));
+        peer.send(command, "r2", json!({"queueName": "orders"}));
         let (id, _) = peer.request();
         let messages = vec![delivery(fetch.consumer, 9, text_frame("hi"))];
         peer.reply(id, Ok(Reply::Fetched { messages, remaining: 4 }));
@@ -357,14 +363,14 @@ fn get_gives_a_delivery_payload_or_null() {
     }
 }
 
-/// Settles one delivery and gives the outcome that the broker was told and the response.
-fn settled(word: &str, payload: &Value) -> (Outcome, Value) {
+/// Settles one delivery, and returns the outcome sent to the broker and the response.
+fn settled(command: &str, payload: &Value) -> (Outcome, Value) {
     let mut peer = Peer::logged_in();
     let consumer = peer.consumer("ct", false);
     let tag = peer.deliver(consumer, 1);
     let mut payload = payload.clone();
     payload["deliveryTag"] = json!(tag);
-    peer.send(word, "r", payload);
+    peer.send(command, "r", payload);
     let (id, request) = peer.request();
     let (Request::Settle(settle) | Request::SettleAs(settle, _)) = request else { panic!("{request:?}") };
     assert!(matches!(&settle.lease, Lease::Positions(id, seqs) if *id == consumer && seqs == &[Seq(1)]));
@@ -375,21 +381,21 @@ fn settled(word: &str, payload: &Value) -> (Outcome, Value) {
 #[test]
 fn settlements() {
     let requeue = Outcome::Requeue { delay_ms: 0 };
-    for word in ["ACK", "MESSAGE_ACK"] {
-        assert_eq!(settled(word, &json!({})), (Outcome::Ack, json!({"acked": 1})));
+    for command in ["ACK", "MESSAGE_ACK"] {
+        assert_eq!(settled(command, &json!({})), (Outcome::Ack, json!({"acked": 1})));
     }
-    for word in ["NACK", "MESSAGE_NACK"] {
-        assert_eq!(settled(word, &json!({})), (requeue, json!({"nacked": 1})));
-        assert_eq!(settled(word, &json!({"requeue": false})), (Outcome::Reject, json!({"nacked": 1})));
+    for command in ["NACK", "MESSAGE_NACK"] {
+        assert_eq!(settled(command, &json!({})), (requeue, json!({"nacked": 1})));
+        assert_eq!(settled(command, &json!({"requeue": false})), (Outcome::Reject, json!({"nacked": 1})));
     }
-    for word in ["REJECT", "MESSAGE_REJECT"] {
-        assert_eq!(settled(word, &json!({})), (Outcome::Reject, json!({"rejected": 1})));
-        assert_eq!(settled(word, &json!({"requeue": true})), (requeue, json!({"rejected": 1})));
+    for command in ["REJECT", "MESSAGE_REJECT"] {
+        assert_eq!(settled(command, &json!({})), (Outcome::Reject, json!({"rejected": 1})));
+        assert_eq!(settled(command, &json!({"requeue": true})), (requeue, json!({"rejected": 1})));
     }
 }
 
 #[test]
-fn multiple_settles_the_earlier_ones_of_the_same_consumer() {
+fn multiple_covers_only_the_same_consumer() {
     let mut peer = Peer::logged_in();
     let (a, b) = (peer.consumer("a", false), peer.consumer("b", false));
     peer.deliver(a, 1);
@@ -408,7 +414,7 @@ fn multiple_settles_the_earlier_ones_of_the_same_consumer() {
 }
 
 #[test]
-fn tags_of_several_consumers_are_one_command_with_one_answer() {
+fn ack_across_consumers_has_one_response() {
     let mut peer = Peer::logged_in();
     let (a, b) = (peer.consumer("a", false), peer.consumer("b", false));
     let tags = [peer.deliver(a, 1), peer.deliver(b, 2), peer.deliver(a, 3)];
@@ -422,16 +428,16 @@ fn tags_of_several_consumers_are_one_command_with_one_answer() {
 }
 
 #[test]
-fn qos_holds_for_later_consumers_or_for_all_together() {
-    for word in ["QOS", "SET_PREFETCH"] {
+fn qos_sets_default_or_global_prefetch() {
+    for command in ["QOS", "SET_PREFETCH"] {
         let mut peer = Peer::logged_in();
-        peer.send(word, "r", json!({"prefetch": 5}));
+        peer.send(command, "r", json!({"prefetch": 5}));
         assert_eq!(peer.success(), json!({"prefetch": 5}));
         peer.send("CONSUME", "c", json!({"queueName": "orders"}));
         let (_, request) = peer.requests().pop().unwrap();
         assert!(matches!(request, Request::Consume(consume) if consume.prefetch == Some(5)));
         peer.received();
-        peer.send(word, "r", json!({"prefetch": 7, "global": true}));
+        peer.send(command, "r", json!({"prefetch": 7, "global": true}));
         assert_eq!(peer.success(), json!({"prefetch": 7}));
         let (_, request) = peer.request();
         assert!(matches!(request, Request::Credit(framegate_broker::Credit::Pool(_, Some(7)))));
@@ -439,7 +445,7 @@ fn qos_holds_for_later_consumers_or_for_all_together() {
 }
 
 #[test]
-fn recover_ends_all_tags() {
+fn recover_invalidates_all_tags() {
     let mut peer = Peer::logged_in();
     let consumer = peer.consumer("ct", false);
     let tag = peer.deliver(consumer, 1);
@@ -454,7 +460,7 @@ fn recover_ends_all_tags() {
 
 #[test]
 fn stats_ping_and_disconnect() {
-    for word in ["STATS", "STATUS"] {
+    for command in ["STATS", "STATUS"] {
         let stats = Stats {
             connections: 1,
             exchanges: 2,
@@ -465,7 +471,7 @@ fn stats_ping_and_disconnect() {
             ..Stats::default()
         };
         run(
-            &[word],
+            &[command],
             &json!({}),
             |request| matches!(request, Request::Query(Query::Stats)),
             &Reply::Stats(stats),
@@ -477,16 +483,16 @@ fn stats_ping_and_disconnect() {
     let pong = peer.success();
     assert_eq!(pong["pong"], true);
     assert!(pong["time"].as_u64().unwrap() > 1_600_000_000_000);
-    for word in ["DISCONNECT", "CLOSE"] {
+    for command in ["DISCONNECT", "CLOSE"] {
         let mut peer = Peer::logged_in();
-        peer.send(word, "r", json!({}));
+        peer.send(command, "r", json!({}));
         assert_eq!(peer.success(), json!({}));
         assert!(peer.out.close.is_some());
     }
 }
 
 #[test]
-fn disconnect_is_answered_after_the_commands_in_progress() {
+fn disconnect_waits_for_commands_in_progress() {
     let mut peer = Peer::logged_in();
     peer.send("PUBLISH", "p", json!({"queueName": "orders", "body": 1}));
     peer.send("DISCONNECT", "d", json!({}));
@@ -494,13 +500,14 @@ fn disconnect_is_answered_after_the_commands_in_progress() {
     assert!(peer.received().is_empty());
     let (id, _) = peer.request();
     peer.reply(id, Ok(Reply::Published(Published::default())));
-    let answers: Vec<_> = peer.received().into_iter().map(|message| message["requestId"].clone()).collect();
-    assert_eq!(answers, ["p", "d"]);
+    let response_ids: Vec<_> =
+        peer.received().into_iter().map(|message| message["requestId"].clone()).collect();
+    assert_eq!(response_ids, ["p", "d"]);
     assert!(peer.out.close.is_some());
 }
 
 #[test]
-fn thousand_pipelined_commands_are_answered_once_each() {
+fn pipelined_commands_get_one_response_each() {
     let mut peer = Peer::logged_in();
     for number in 0..1000 {
         peer.send("PUBLISH", &format!("r{number}"), json!({"queueName": "orders", "body": number}));
@@ -516,7 +523,7 @@ fn thousand_pipelined_commands_are_answered_once_each() {
 }
 
 #[test]
-fn nothing_is_read_above_the_commands_in_progress() {
+fn reading_pauses_at_the_command_limit() {
     let mut peer = Peer::logged_in();
     for number in 0..1030 {
         peer.send("QUEUE_LIST", &format!("r{number}"), json!({}));
@@ -531,7 +538,7 @@ fn nothing_is_read_above_the_commands_in_progress() {
 }
 
 #[test]
-fn long_list_is_cut_at_the_packet_and_says_so() {
+fn long_list_is_truncated() {
     let mut peer = Peer::logged_in();
     peer.send("QUEUE_LIST", "r", json!({}));
     let (id, _) = peer.request();

@@ -1,25 +1,25 @@
-//! Every failure code of the table, provoked in a session; and that failures do not close the connection.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Triggers every error code, and checks that errors leave the connection open.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use crate::harness::{Peer, context, frame_of};
+use crate::harness::{Peer, context, length_prefixed};
 use framegate_broker::{Access, BrokerError, Kind, Name, Reply};
 use serde_json::{Value, json};
 
-/// What the broker answers to a command, and the code that comes of it.
+/// Fails a command with a broker error and returns the code of the response.
 fn from_broker(command: &str, payload: &Value, error: BrokerError) -> String {
     let mut peer = Peer::logged_in();
     peer.send(command, "r", payload.clone());
     let (id, _) = peer.requests().pop().unwrap();
     peer.reply(id, Err(error));
     let code = peer.failure();
-    // The request id is free again, the connection is open.
+    // The connection is still open and the request id can be reused.
     peer.send("PING", "r", json!({}));
     assert_eq!(peer.success()["pong"], true);
     code
 }
 
 #[test]
-fn refusals_of_the_broker() {
+fn broker_errors_map_to_codes() {
     let name = || Name::from_static("x");
     let vhost = || Name::from_static("/");
     let missing = |kind| BrokerError::NotFound { kind, name: name(), vhost: vhost() };
@@ -90,7 +90,7 @@ fn refusals_of_the_broker() {
 }
 
 #[test]
-fn refusals_of_the_session() {
+fn invalid_commands_are_rejected_by_the_session() {
     for (command, payload, code, field) in [
         ("QUEUE_DECLARE", json!({}), "VALIDATION_ERROR", "'name'"),
         ("QUEUE_DECLARE", json!({"name": 1}), "VALIDATION_ERROR", "'name'"),
@@ -169,7 +169,7 @@ fn refusals_of_the_session() {
     ] {
         let mut peer = Peer::logged_in();
         peer.send(command, "r", payload.clone());
-        let message = peer.one();
+        let message = peer.single_message();
         assert_eq!(message["error"]["code"], code, "{command} {payload}");
         assert_eq!(message["requestId"], "r");
         let text = message["error"]["message"].as_str().unwrap();
@@ -180,13 +180,13 @@ fn refusals_of_the_session() {
 }
 
 #[test]
-fn arguments_that_nobody_knows_are_named() {
+fn errors_name_the_invalid_argument() {
     for (argument, value) in
         [("queueType", json!("ring")), ("x-max-age", json!("1w")), ("unheardOf", json!(1))]
     {
         let mut peer = Peer::logged_in();
         peer.send("QUEUE_DECLARE", "r", json!({"name": "q", "arguments": {argument: value}}));
-        let message = peer.one();
+        let message = peer.single_message();
         assert_eq!(message["error"]["code"], "VALIDATION_ERROR", "{argument}");
         assert!(message["error"]["message"].as_str().unwrap().contains(&format!("'arguments.{argument}'")));
     }
@@ -198,7 +198,7 @@ fn arguments_that_nobody_knows_are_named() {
 }
 
 #[test]
-fn request_id_in_progress_is_refused_and_free_after_its_response() {
+fn request_id_is_unique_while_in_progress() {
     let mut peer = Peer::logged_in();
     peer.send("QUEUE_LIST", "r", json!({}));
     peer.send("PING", "r", json!({}));
@@ -211,12 +211,12 @@ fn request_id_in_progress_is_refused_and_free_after_its_response() {
 }
 
 #[test]
-fn consumer_tag_in_use_is_refused() {
+fn duplicate_consumer_tag_is_rejected() {
     let mut peer = Peer::logged_in();
     peer.consumer("ct", false);
     peer.send("CONSUME", "r", json!({"queueName": "other", "consumerTag": "ct"}));
     assert_eq!(peer.failure(), "CONSUMER_EXISTS");
-    // A refused CONSUME leaves its tag free.
+    // A failed CONSUME releases its tag.
     peer.send("CONSUME", "r", json!({"queueName": "orders", "consumerTag": "new"}));
     let (id, _) = peer.request();
     peer.reply(id, Err(BrokerError::ConsumerExists));
@@ -235,7 +235,7 @@ fn consumers_of_a_connection_are_bounded() {
 }
 
 #[test]
-fn tag_is_acked_once_and_a_list_with_an_unknown_tag_settles_nothing() {
+fn duplicate_and_unknown_tags_settle_nothing() {
     let mut peer = Peer::logged_in();
     let consumer = peer.consumer("ct", false);
     let tag = peer.deliver(consumer, 1);
@@ -250,7 +250,7 @@ fn tag_is_acked_once_and_a_list_with_an_unknown_tag_settles_nothing() {
 }
 
 #[test]
-fn delivery_that_the_broker_has_no_more_is_an_unknown_tag() {
+fn stale_delivery_is_an_unknown_tag() {
     let mut peer = Peer::logged_in();
     let consumer = peer.consumer("ct", false);
     let tag = peer.deliver(consumer, 1);
@@ -270,22 +270,22 @@ fn publish_whose_delivery_would_not_fit_is_too_large() {
 }
 
 #[test]
-fn ten_payloads_in_a_row_may_be_no_json_and_the_eleventh_closes() {
+fn eleventh_consecutive_invalid_payload_closes() {
     let mut peer = Peer::logged_in();
     for _ in 0..3 {
         for _ in 0..10 {
-            peer.feed(&frame_of(b"{"));
+            peer.feed(&length_prefixed(b"{"));
             assert_eq!(peer.failure(), "INVALID_JSON");
         }
         peer.send("PING", "r", json!({}));
         assert_eq!(peer.success()["pong"], true);
     }
     for _ in 0..10 {
-        peer.feed(&frame_of(b"\"\xff\""));
+        peer.feed(&length_prefixed(b"\"\xff\""));
     }
     assert!(peer.ended.is_none());
     peer.received();
-    peer.feed(&frame_of(b"{"));
+    peer.feed(&length_prefixed(b"{"));
     assert_eq!(peer.failure(), "INVALID_JSON");
     assert!(peer.ended.is_some());
 }

@@ -1,5 +1,5 @@
-//! Events: every one of the table, and that a response stands before what it causes.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Tests every event, and the order of events and responses.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use crate::harness::{Peer, delivery, frame, text_frame};
 use framegate_broker::{
@@ -24,7 +24,7 @@ fn delivery_has_every_key_in_order() {
     message.redelivered = true;
     message.attempt = 3;
     peer.effect(Effect::Delivery(message));
-    let event = peer.one();
+    let event = peer.single_message();
     let tag = event["payload"]["deliveryTag"].clone();
     assert_eq!(tag.as_str().unwrap().len(), 36);
     let expected = json!({"version": 1, "type": "EVENT", "event": "MESSAGE_DELIVERED", "payload": {
@@ -36,7 +36,7 @@ fn delivery_has_every_key_in_order() {
 }
 
 #[test]
-fn response_of_consume_stands_before_its_first_delivery() {
+fn consume_response_precedes_the_first_delivery() {
     let mut peer = Peer::logged_in();
     peer.send("CONSUME", "r1", json!({"queueName": "orders", "consumerTag": "ct"}));
     let (id, request) = peer.requests().pop().unwrap();
@@ -62,18 +62,18 @@ fn auto_acked_delivery_has_a_tag_that_is_not_outstanding() {
 }
 
 #[test]
-fn consumer_of_a_deleted_queue_is_told() {
+fn queue_deletion_cancels_its_consumer() {
     let mut peer = Peer::logged_in();
     let consumer = peer.consumer("ct", false);
     peer.effect(Effect::Cancelled { consumer, reason: CancelReason::QueueDeleted });
     assert_eq!(
-        peer.one(),
+        peer.single_message(),
         json!({"version": 1, "type": "EVENT", "event": "CONSUMER_CANCELLED",
             "payload": {"consumerTag": "ct", "queueName": "orders", "reason": "QUEUE_DELETED"}})
     );
     peer.send("CANCEL", "r", json!({"consumerTag": "ct"}));
     assert_eq!(peer.failure(), "CONSUMER_NOT_FOUND");
-    // What was on the way to it goes back.
+    // A delivery in flight is requeued.
     peer.effect(Effect::Delivery(delivery(consumer, 4, text_frame("late"))));
     assert!(matches!(
         peer.request().1,
@@ -94,7 +94,7 @@ fn mandatory(peer: &mut Peer) -> Vec<Value> {
 }
 
 #[test]
-fn unroutable_mandatory_publish_fails_and_is_returned_only_to_who_asked() {
+fn mandatory_publish_fails_and_return_event_is_opt_in() {
     let messages = mandatory(&mut Peer::logged_in());
     assert_eq!(messages.len(), 1);
     assert_eq!(messages[0]["error"]["code"], "UNROUTABLE");
@@ -108,7 +108,7 @@ fn unroutable_mandatory_publish_fails_and_is_returned_only_to_who_asked() {
 }
 
 #[test]
-fn blocked_publishers_are_told_only_when_they_asked() {
+fn blocked_events_are_opt_in() {
     let mut peer = Peer::logged_in();
     peer.effect(Effect::Blocked(true));
     assert!(peer.received().is_empty());
@@ -120,25 +120,25 @@ fn blocked_publishers_are_told_only_when_they_asked() {
 }
 
 #[test]
-fn shutdown_is_said_and_waits_for_commands_in_progress() {
+fn shutdown_sends_an_event_and_waits_for_commands() {
     let mut peer = Peer::logged_in();
     peer.drain();
-    assert_eq!(peer.one()["event"], "SERVER_SHUTDOWN");
+    assert_eq!(peer.single_message()["event"], "SERVER_SHUTDOWN");
     assert!(peer.out.close.is_some());
 
     let mut peer = Peer::logged_in();
     peer.send("PUBLISH", "p", json!({"queueName": "orders", "body": 1}));
     let (id, _) = peer.request();
     peer.drain();
-    assert_eq!(peer.one()["event"], "SERVER_SHUTDOWN");
+    assert_eq!(peer.single_message()["event"], "SERVER_SHUTDOWN");
     assert!(peer.out.close.is_none());
     peer.reply(id, Ok(Reply::Published(Published::default())));
-    assert_eq!(peer.one()["requestId"], "p");
+    assert_eq!(peer.single_message()["requestId"], "p");
     assert!(peer.out.close.is_some());
 }
 
 #[test]
-fn message_that_no_packet_can_carry_is_settled_as_undeliverable() {
+fn oversized_delivery_is_settled_as_undeliverable() {
     let mut peer = Peer::logged_in();
     let consumer = peer.consumer("ct", false);
     // 900 KiB of bytes are 1.2 MB of base64.
@@ -152,7 +152,7 @@ fn message_that_no_packet_can_carry_is_settled_as_undeliverable() {
             "{request:?}"
         );
     }
-    // Nothing is outstanding, and the connection goes on.
+    // The rejected deliveries are not outstanding, and the connection still works.
     let tag = peer.deliver(consumer, 6);
     peer.send("ACK", "r", json!({"deliveryTag": tag, "multiple": true}));
     assert!(
@@ -161,7 +161,7 @@ fn message_that_no_packet_can_carry_is_settled_as_undeliverable() {
 }
 
 #[test]
-fn pulled_message_that_no_packet_can_carry_fails_the_get() {
+fn oversized_message_fails_get() {
     let mut peer = Peer::logged_in();
     peer.send("GET", "r", json!({"queueName": "orders"}));
     let (id, request) = peer.request();
@@ -173,7 +173,7 @@ fn pulled_message_that_no_packet_can_carry_fails_the_get() {
 }
 
 #[test]
-fn deaths_are_shown_as_headers_and_left_out_when_they_do_not_fit() {
+fn death_headers_are_omitted_if_they_do_not_fit() {
     let death = Death {
         queue: Name::from_static("orders"),
         reason: DeathReason::Expired,
@@ -189,7 +189,7 @@ fn deaths_are_shown_as_headers_and_left_out_when_they_do_not_fit() {
     message.envelope.deaths = vec![death.clone()];
     peer.effect(Effect::Delivery(message));
     assert_eq!(
-        peer.one()["payload"]["headers"],
+        peer.single_message()["payload"]["headers"],
         json!({
             "x-death": [{"count": 2, "reason": "expired", "queue": "orders", "time": 5, "exchange": "shop",
                 "routing-keys": ["k"], "original-expiration": "100"}],
@@ -199,7 +199,7 @@ fn deaths_are_shown_as_headers_and_left_out_when_they_do_not_fit() {
     let mut message = delivery(consumer, 2, text_frame(&"x".repeat(1_048_576 - 600)));
     message.envelope.deaths = vec![death; 16];
     peer.effect(Effect::Delivery(message));
-    assert_eq!(peer.one()["payload"]["headers"], json!({}));
+    assert_eq!(peer.single_message()["payload"]["headers"], json!({}));
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn topic_events_need_no_settlement() {
     let mut message = delivery(consumer, 1, text_frame("a"));
     message.position = Position::Topic(framegate_broker::TopicId(1), framegate_broker::Offset(4));
     peer.effect(Effect::Delivery(message));
-    let tag = peer.one()["payload"]["deliveryTag"].clone();
+    let tag = peer.single_message()["payload"]["deliveryTag"].clone();
     peer.send("ACK", "r", json!({"deliveryTag": tag}));
     assert_eq!(peer.failure(), "UNKNOWN_DELIVERY_TAG");
 }

@@ -1,5 +1,5 @@
-//! The vectors of the protocol page and of its completion: every one decoded as a client's packet, or written again.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Replays the golden vectors: client packets are decoded, and server packets are reproduced.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use crate::harness::{Peer, delivery};
 use framegate_broker::{
@@ -32,8 +32,8 @@ fn json_of(bytes: &[u8]) -> Value {
     serde_json::from_slice(&bytes[4..]).unwrap()
 }
 
-/// The example's command, with the two forms of the page.
-fn declares_orders(peer: &mut Peer, count: usize) {
+/// Checks and completes `count` declarations of the queue `orders`.
+fn check_declarations(peer: &mut Peer, count: usize) {
     let requests = peer.requests();
     assert_eq!(requests.len(), count);
     for (id, request) in requests {
@@ -60,8 +60,8 @@ fn orders() -> QueueInfo {
     }
 }
 
-/// The answer of the broker that makes the response of a `seq.` vector.
-fn broker_says(name: &str) -> Option<Result<Reply, BrokerError>> {
+/// Returns the broker reply for a `seq.` vector.
+fn broker_reply(name: &str) -> Option<Result<Reply, BrokerError>> {
     Some(match name {
         "seq.exchange-declare" => Ok(Reply::Exchange(ExchangeInfo {
             name: Name::from_static("shop"),
@@ -83,8 +83,8 @@ fn broker_says(name: &str) -> Option<Result<Reply, BrokerError>> {
     })
 }
 
-/// Runs a command vector and compares the response with its vector; ids and times that a server makes are its own.
-fn sequence(name: &str, command: &Value, expected: &Value) {
+/// Runs a command vector and compares the response, ignoring generated ids and times.
+fn check_sequence(name: &str, command: &Value, expected: &Value) {
     let mut peer = if name == "seq.auth" { Peer::open() } else { Peer::logged_in() };
     let mut command = command.clone();
     if matches!(name, "seq.ack" | "seq.nack") {
@@ -98,11 +98,11 @@ fn sequence(name: &str, command: &Value, expected: &Value) {
     if name == "seq.auth" {
         peer.welcome();
     }
-    if let Some(answer) = broker_says(name) {
+    if let Some(reply) = broker_reply(name) {
         let (id, _) = peer.requests().pop().unwrap();
-        peer.reply(id, answer);
+        peer.reply(id, reply);
     }
-    let mut response = peer.one();
+    let mut response = peer.single_message();
     for key in ["connectionId", "time"] {
         if !expected["payload"][key].is_null() {
             assert!(!response["payload"][key].is_null());
@@ -114,8 +114,8 @@ fn sequence(name: &str, command: &Value, expected: &Value) {
     assert_eq!(keys(&response), keys(expected), "{name}");
 }
 
-/// The publish vector, consumed: the event vector but for the tag.
-fn delivered(publish: &Value, expected: &Value) {
+/// Delivers the publish vector and compares the event, ignoring the delivery tag.
+fn check_delivery(publish: &Value, expected: &Value) {
     let mut peer = Peer::logged_in();
     peer.packet(publish);
     let (_, Request::Publish(publish)) = peer.request() else { panic!("no publish") };
@@ -124,14 +124,14 @@ fn delivered(publish: &Value, expected: &Value) {
     let mut delivery = delivery(consumer, 1, publish.frame);
     delivery.envelope = Envelope { persistent: true, ..delivery.envelope };
     peer.effect(Effect::Delivery(delivery));
-    let mut event = peer.one();
+    let mut event = peer.single_message();
     event["payload"]["deliveryTag"] = expected["payload"]["deliveryTag"].clone();
     assert_eq!(&event, expected);
     assert_eq!(event.to_string(), expected.to_string(), "key order is the vector's");
 }
 
 #[test]
-fn every_vector_is_read_or_written() {
+fn all_vectors_match() {
     let vectors = vectors();
     let find = |name: &str| &vectors.iter().find(|vector| vector.name == name).unwrap().bytes;
     let mut passed = 0;
@@ -141,19 +141,19 @@ fn every_vector_is_read_or_written() {
         match name.as_str() {
             "command.queue-declare.compact" | "command.queue-declare.pretty" => {
                 peer.feed(bytes);
-                declares_orders(&mut peer, 1);
+                check_declarations(&mut peer, 1);
             }
             "framing.two-in-one-chunk" => {
                 peer.feed(bytes);
-                declares_orders(&mut peer, 2);
+                check_declarations(&mut peer, 2);
             }
             "framing.split.1" | "framing.split.2" => {
                 split.feed(bytes);
-                declares_orders(&mut split, 0);
+                check_declarations(&mut split, 0);
             }
             "framing.split.3" => {
                 split.feed(bytes);
-                declares_orders(&mut split, 1);
+                check_declarations(&mut split, 1);
             }
             "framing.zero-length" | "framing.too-large" | "framing.all-ones" => {
                 peer.feed(bytes);
@@ -177,7 +177,7 @@ fn every_vector_is_read_or_written() {
                 assert_eq!(peer.failure(), code, "{name}");
                 assert!(peer.ended.is_none());
             }
-            // What a client reads: written by the session in the vectors of the sequence, compared there as JSON.
+            // The specification's examples show only some fields, so only those are compared.
             "response.queue-declare.compact" | "response.queue-declare.pretty" => {
                 assert_eq!(json_of(bytes), json_of(find("response.queue-declare.compact")));
                 let mut command = json_of(find("command.queue-declare.compact"));
@@ -185,7 +185,7 @@ fn every_vector_is_read_or_written() {
                 peer.packet(&command);
                 let (id, _) = peer.request();
                 peer.reply(id, Ok(Reply::Queue(orders())));
-                let mut response = peer.one();
+                let mut response = peer.single_message();
                 response["payload"].as_object_mut().unwrap().retain(|key, _| key == "name");
                 assert_eq!(response, json_of(bytes));
             }
@@ -193,18 +193,18 @@ fn every_vector_is_read_or_written() {
                 let expected = json_of(bytes);
                 let consumer = peer.consumer("ct", false);
                 peer.effect(Effect::Delivery(delivery(consumer, 1, crate::harness::text_frame("x"))));
-                let mut event = peer.one();
+                let mut event = peer.single_message();
                 assert!(event["payload"]["deliveryTag"].is_string());
                 event["payload"]["deliveryTag"] = json!("delivery-uuid");
                 let payload = event["payload"].as_object_mut().unwrap();
                 payload.retain(|key, _| key == "queueName" || key == "deliveryTag");
                 assert_eq!(event, expected);
             }
-            "seq.delivery.event" => delivered(&json_of(find("seq.publish.command")), &json_of(bytes)),
+            "seq.delivery.event" => check_delivery(&json_of(find("seq.publish.command")), &json_of(bytes)),
             name => {
                 let (sequence_name, _) = name.rsplit_once('.').unwrap();
                 let command = json_of(find(&format!("{sequence_name}.command")));
-                sequence(sequence_name, &command, &json_of(find(&format!("{sequence_name}.response"))));
+                check_sequence(sequence_name, &command, &json_of(find(&format!("{sequence_name}.response"))));
             }
         }
         passed += 1;

@@ -1,5 +1,5 @@
-//! Login, time limits, and the settings: what happens before the first command and without any.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Tests login, timeouts and settings.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::time::Duration;
 
@@ -8,17 +8,17 @@ use framegate_adaptor_api::{Credentials, LoginError, Secret};
 use framegate_broker::Request;
 use serde_json::{Value, json};
 
-const ANY: Duration = Duration::from_secs(1);
+const START: Duration = Duration::from_secs(1);
 
-fn closed() -> Peer {
+fn requiring_auth() -> Peer {
     Peer::with(&context(false, Value::Null))
 }
 
 #[test]
-fn auth_and_its_aliases_log_in_and_are_answered() {
-    for word in ["AUTH", "AUTHENTICATE", "CONNECT"] {
-        let mut peer = closed();
-        peer.send(word, "a", json!({"username": "u", "password": "p", "vhost": "other", "clientId": "c"}));
+fn auth_and_its_aliases_log_in() {
+    for command in ["AUTH", "AUTHENTICATE", "CONNECT"] {
+        let mut peer = requiring_auth();
+        peer.send(command, "a", json!({"username": "u", "password": "p", "vhost": "other", "clientId": "c"}));
         let login = peer.out.login.clone().unwrap();
         let password = Credentials::Password { user: "u".to_owned(), password: Secret("p".to_owned()) };
         assert_eq!((login.credentials, login.vhost.as_deref()), (password, Some("other")));
@@ -28,13 +28,13 @@ fn auth_and_its_aliases_log_in_and_are_answered() {
             json!({"connectionId": "c-7", "serverName": "framegate", "protocolVersion": 1, "maxFrameSize": 1_048_576})
         );
     }
-    let mut peer = closed();
+    let mut peer = requiring_auth();
     peer.send("AUTH", "a", json!({"token": "t"}));
     assert_eq!(peer.out.login.unwrap().credentials, Credentials::Token(Secret("t".to_owned())));
 }
 
 #[test]
-fn first_command_of_an_anonymous_client_logs_it_in_and_is_then_done() {
+fn first_command_triggers_an_anonymous_login() {
     let mut peer = Peer::open();
     peer.send("QUEUE_LIST", "r", json!({}));
     peer.send("QUEUE_LIST", "r2", json!({}));
@@ -46,7 +46,7 @@ fn first_command_of_an_anonymous_client_logs_it_in_and_is_then_done() {
 }
 
 #[test]
-fn anonymous_login_that_is_refused_leaves_the_command_unauthorized() {
+fn failed_anonymous_login_is_unauthorized() {
     let mut peer = Peer::open();
     peer.send("QUEUE_LIST", "r", json!({}));
     peer.login(Err(LoginError::Required));
@@ -58,7 +58,7 @@ fn anonymous_login_that_is_refused_leaves_the_command_unauthorized() {
 
 #[test]
 fn only_auth_and_ping_before_the_login() {
-    let mut peer = closed();
+    let mut peer = requiring_auth();
     peer.send("PING", "p", json!({}));
     assert_eq!(peer.success()["pong"], true);
     peer.send("STATS", "s", json!({}));
@@ -71,8 +71,8 @@ fn only_auth_and_ping_before_the_login() {
 }
 
 #[test]
-fn third_refused_login_closes() {
-    let mut peer = closed();
+fn third_failed_login_closes() {
+    let mut peer = requiring_auth();
     for attempt in 1..=3 {
         peer.send("AUTH", "a", json!({"username": "u", "password": "x"}));
         peer.login(Err(LoginError::Refused));
@@ -82,24 +82,24 @@ fn third_refused_login_closes() {
 }
 
 #[test]
-fn commands_behind_auth_wait_for_it() {
-    let mut peer = closed();
+fn pipelined_commands_wait_for_auth() {
+    let mut peer = requiring_auth();
     peer.send("AUTH", "a", json!({"username": "u", "password": "p"}));
     peer.send("QUEUE_PURGE", "q", json!({"name": "orders"}));
     assert!(peer.requests().is_empty());
     peer.welcome();
     assert!(matches!(peer.request().1, Request::Define(_)));
-    assert_eq!(peer.one()["requestId"], "a");
+    assert_eq!(peer.single_message()["requestId"], "a");
 }
 
 #[test]
-fn auth_must_come_in_ten_seconds_where_it_is_needed() {
-    let mut peer = closed();
+fn required_auth_times_out() {
+    let mut peer = requiring_auth();
     assert_eq!(peer.tick(Duration::from_secs(4)), Some(Duration::from_secs(6)));
     assert_eq!(peer.tick(Duration::from_secs(10)), None);
     assert_eq!(peer.failure(), "UNAUTHORIZED");
     assert!(peer.ended.is_some());
-    // Where it is not, a quiet connection stays.
+    // With anonymous access there is no login timeout.
     let mut peer = Peer::open();
     assert!(peer.tick(Duration::from_secs(3600)).is_some());
     assert!(peer.received().is_empty());
@@ -111,7 +111,7 @@ fn idle_connection_without_consumers_is_closed_when_configured() {
     let mut peer = Peer::with(&settings);
     peer.send("AUTH", "a", json!({"token": "t"}));
     peer.welcome();
-    peer.tick(ANY);
+    peer.tick(START);
     peer.tick(Duration::from_secs(300));
     assert!(peer.out.close.is_none());
     peer.tick(Duration::from_secs(301));
@@ -121,18 +121,18 @@ fn idle_connection_without_consumers_is_closed_when_configured() {
     peer.send("AUTH", "a", json!({"token": "t"}));
     peer.welcome();
     peer.consumer("ct", false);
-    peer.tick(ANY);
+    peer.tick(START);
     peer.tick(Duration::from_secs(9000));
     assert!(peer.out.close.is_none());
 }
 
 #[test]
-fn commands_that_are_never_answered_do_not_hold_a_disconnect_for_ever() {
+fn disconnect_times_out_on_stalled_commands() {
     let mut peer = Peer::logged_in();
     peer.send("QUEUE_LIST", "r", json!({}));
     peer.send("DISCONNECT", "d", json!({}));
-    assert_eq!(peer.tick(ANY), Some(Duration::from_secs(5)));
-    assert_eq!(peer.tick(ANY + Duration::from_secs(5)), None);
+    assert_eq!(peer.tick(START), Some(Duration::from_secs(5)));
+    assert_eq!(peer.tick(START + Duration::from_secs(5)), None);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Integration tests of this crate, in one binary so that it is linked once.
 
 mod commands;
-mod crossing;
+mod conversion;
 mod errors;
 mod events;
 mod golden;

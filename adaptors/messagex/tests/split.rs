@@ -1,15 +1,15 @@
-//! Bytes as they may come: one at a time, split anywhere, cut off, too long, changed at random.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Tests fragmented, truncated, oversized and corrupted input.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use crate::harness::{Peer, delivery, frame_of, text_frame};
+use crate::harness::{Peer, delivery, length_prefixed, text_frame};
 use framegate_broker::{Published, Reply, RequestId};
 use serde_json::{Value, json};
 
-fn conversation() -> Vec<u8> {
+fn transcript() -> Vec<u8> {
     let command = |command: &str, id: &str, payload: Value| {
         let message =
             json!({"version": 1, "type": "COMMAND", "command": command, "requestId": id, "payload": payload});
-        frame_of(message.to_string().as_bytes())
+        length_prefixed(message.to_string().as_bytes())
     };
     [
         command("QUEUE_DECLARE", "r1", json!({"name": "orders", "durable": true})),
@@ -21,12 +21,12 @@ fn conversation() -> Vec<u8> {
         command("PING", "r3", json!({})),
         command("ACK", "r4", json!({"deliveryTag": "zzz"})),
         command("NOPE", "r5", json!({})),
-        frame_of(b"{"),
+        length_prefixed(b"{"),
     ]
     .concat()
 }
 
-/// What a session did with its input; message ids and times are its own.
+/// Returns the number of broker requests and the responses, with timestamps cleared.
 fn outcome(peer: &mut Peer) -> (usize, Vec<Value>) {
     let mut messages = peer.received();
     for message in &mut messages {
@@ -38,8 +38,8 @@ fn outcome(peer: &mut Peer) -> (usize, Vec<Value>) {
 }
 
 #[test]
-fn every_split_gives_the_same_as_one_chunk() {
-    let bytes = conversation();
+fn output_does_not_depend_on_input_fragmentation() {
+    let bytes = transcript();
     let mut whole = Peer::logged_in();
     whole.feed(&bytes);
     let expected = outcome(&mut whole);
@@ -58,8 +58,8 @@ fn every_split_gives_the_same_as_one_chunk() {
 }
 
 #[test]
-fn truncated_input_does_nothing_and_says_what_it_needs() {
-    let bytes = frame_of(br#"{"version":1,"type":"COMMAND","command":"STATS","requestId":"r"}"#);
+fn truncated_input_requests_more_bytes() {
+    let bytes = length_prefixed(br#"{"version":1,"type":"COMMAND","command":"STATS","requestId":"r"}"#);
     for length in 0..bytes.len() {
         let mut peer = Peer::logged_in();
         let progress = peer.feed(&bytes[..length]);
@@ -70,10 +70,10 @@ fn truncated_input_does_nothing_and_says_what_it_needs() {
 }
 
 #[test]
-fn payload_of_exactly_one_mebibyte_is_taken_and_one_byte_more_is_not() {
+fn payload_limit_is_exactly_one_mebibyte() {
     let padded = |total: usize| {
         let head = r#"{"version":1,"type":"COMMAND","command":"PING","requestId":"r","pad":""#;
-        frame_of(format!("{head}{}\"}}", "x".repeat(total - head.len() - 2)).as_bytes())
+        length_prefixed(format!("{head}{}\"}}", "x".repeat(total - head.len() - 2)).as_bytes())
     };
     let mut peer = Peer::logged_in();
     peer.feed(&padded(1_048_576));
@@ -88,12 +88,12 @@ fn response_id_of_a_framing_error_is_null() {
     for (bytes, code) in [([0; 4], "FRAME_EMPTY"), ([0xFF; 4], "FRAME_TOO_LARGE")] {
         let mut peer = Peer::logged_in();
         peer.feed(&bytes);
-        let message = peer.one();
+        let message = peer.single_message();
         assert_eq!((&message["requestId"], &message["error"]["code"]), (&Value::Null, &json!(code)));
     }
 }
 
-/// A small generator, so that a failure can be repeated by its seed.
+/// A seeded generator, so that failures are reproducible.
 struct Random(u64);
 
 impl Random {
@@ -105,21 +105,20 @@ impl Random {
     }
 }
 
-/// 20,000 conversations, each with up to eight bytes changed, removed or doubled, or with words of the protocol put elsewhere. Every
-/// request that comes of it is answered, and every consumer gets a message.
+/// Applies up to eight mutations to each transcript, replies to every request and delivers to every consumer.
 #[test]
-fn no_change_of_bytes_panics() {
+fn mutated_input_never_panics() {
     let seeds = [
-        conversation(),
+        transcript(),
         [
-            frame_of(br#"{"version":1,"type":"COMMAND","command":"CONSUME","requestId":"c","payload":{"queueName":"orders","consumerTag":"ct","prefetch":1}}"#),
-            frame_of(br#"{"version":1,"type":"COMMAND","command":"PUBLISH","requestId":"p","payload":{"routingKey":"k","body":"AAEC","encoding":"base64","properties":{"messageId":"m","expiration":"10","timestamp":5,"type":"t"},"headers":{"x":{"y":[null,1.5]}}}}"#),
-            frame_of(br#"{"version":1,"type":"COMMAND","command":"NACK","requestId":"n","payload":{"deliveryTags":["a","b"],"requeue":false,"multiple":true}}"#),
-            frame_of(br#"{"version":1,"type":"COMMAND","command":"QUEUE_DECLARE","requestId":"q","payload":{"name":"","arguments":{"deadLetterExchange":"","queueVersion":2}}}"#),
+            length_prefixed(br#"{"version":1,"type":"COMMAND","command":"CONSUME","requestId":"c","payload":{"queueName":"orders","consumerTag":"ct","prefetch":1}}"#),
+            length_prefixed(br#"{"version":1,"type":"COMMAND","command":"PUBLISH","requestId":"p","payload":{"routingKey":"k","body":"AAEC","encoding":"base64","properties":{"messageId":"m","expiration":"10","timestamp":5,"type":"t"},"headers":{"x":{"y":[null,1.5]}}}}"#),
+            length_prefixed(br#"{"version":1,"type":"COMMAND","command":"NACK","requestId":"n","payload":{"deliveryTags":["a","b"],"requeue":false,"multiple":true}}"#),
+            length_prefixed(br#"{"version":1,"type":"COMMAND","command":"QUEUE_DECLARE","requestId":"q","payload":{"name":"","arguments":{"deadLetterExchange":"","queueVersion":2}}}"#),
         ]
         .concat(),
     ];
-    let words: [&[u8]; 8] = [b"\"", b"\\", b"null", b"{}", b"[[[[", b"\\ud800", b"1e999", b"\xff\xfe"];
+    let tokens: [&[u8]; 8] = [b"\"", b"\\", b"null", b"{}", b"[[[[", b"\\ud800", b"1e999", b"\xff\xfe"];
     let mut random = Random(0x5EED_0FF4_A3C1);
     let mut requests_seen = 0;
     for _ in 0..20_000 {
@@ -132,9 +131,9 @@ fn no_change_of_bytes_panics() {
                 2 => drop(bytes.remove(at)),
                 3 => bytes.insert(at, bytes[at]),
                 _ => {
-                    let word = words[random.next(words.len())];
-                    let end = (at + word.len()).min(bytes.len());
-                    bytes[at..end].copy_from_slice(&word[..end - at]);
+                    let token = tokens[random.next(tokens.len())];
+                    let end = (at + token.len()).min(bytes.len());
+                    bytes[at..end].copy_from_slice(&token[..end - at]);
                 }
             }
         }
@@ -144,14 +143,14 @@ fn no_change_of_bytes_panics() {
         peer.feed(&bytes[split..]);
         for (id, request) in peer.requests() {
             requests_seen += 1;
-            answer(&mut peer, id, &request);
+            reply_to(&mut peer, id, &request);
         }
         peer.received();
     }
     assert!(requests_seen > 15_000, "{requests_seen}");
 }
 
-fn answer(peer: &mut Peer, id: RequestId, request: &framegate_broker::Request) {
+fn reply_to(peer: &mut Peer, id: RequestId, request: &framegate_broker::Request) {
     match request {
         framegate_broker::Request::Publish(publish) => {
             let message = delivery(framegate_broker::ConsumerId(1), 1, publish.frame.clone());

@@ -1,4 +1,4 @@
-//! Content: the header frame and the body frames behind a method that carries a message.
+//! The header and body frames that follow a content-bearing method.
 //!
 //! ```text
 //! header payload: class:u16 weight:u16(0) body-size:u64 properties
@@ -13,16 +13,16 @@ use super::frame::{FRAME_OVERHEAD_BYTES, FrameType, put_frame};
 /// The only class whose methods carry content.
 pub(crate) const BASIC: u16 = 60;
 
-/// Bodies from this size on are written from where they are.
+/// Body fragments of at least this size are written without copying.
 const SHARED_BYTES_MIN: usize = 4096;
 
-/// The head of a content.
+/// The payload of a content header frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ContentHeader<'a> {
     pub(crate) class: u16,
     pub(crate) weight: u16,
     pub(crate) body_bytes: u64,
-    /// Flags and values.
+    /// The encoded property flags and values.
     pub(crate) properties: &'a [u8],
 }
 
@@ -53,7 +53,9 @@ impl<'a> ContentHeader<'a> {
     }
 }
 
-/// Appends header and body frames. `properties` writes flags and values. A large body is not copied.
+/// Appends the header and body frames. `encode` writes the properties and returns the body.
+///
+/// If `encode` fails, the caller must remove the incomplete header from `out`.
 pub(crate) fn put_content<E>(
     out: &mut Outbound,
     channel: u16,
@@ -69,23 +71,23 @@ pub(crate) fn put_content<E>(
         }
         Ok(body)
     })?;
-    let room = frame_max.saturating_sub(FRAME_OVERHEAD_BYTES).max(1);
-    let mut at = 0;
-    while at < body.len() {
-        let end = body.len().min(at + room);
-        if end - at < SHARED_BYTES_MIN {
+    let fragment_max = frame_max.saturating_sub(FRAME_OVERHEAD_BYTES).max(1);
+    let mut start = 0;
+    while start < body.len() {
+        let end = body.len().min(start + fragment_max);
+        if end - start < SHARED_BYTES_MIN {
             put_frame(out.buffer(), FrameType::Body, channel, |out| {
-                out.put_slice(body.get(at..end).unwrap_or_default());
+                out.put_slice(body.get(start..end).unwrap_or_default());
             });
         } else {
             let buffer = out.buffer();
             buffer.put_u8(FrameType::Body.octet());
             buffer.put_u16(channel);
-            buffer.put_u32(u32::try_from(end - at).unwrap_or(u32::MAX));
-            out.put_bytes(body.slice(at..end));
+            buffer.put_u32(u32::try_from(end - start).unwrap_or(u32::MAX));
+            out.put_bytes(body.slice(start..end));
             out.put(&[0xCE]);
         }
-        at = end;
+        start = end;
     }
     Ok(())
 }

@@ -1,5 +1,4 @@
-//! Fields of methods and properties: read in order, written in order. Bits that stand together share octets, the first bit
-//! lowest.
+//! Encodes and decodes fields. Consecutive bits share an octet, least significant first.
 //!
 //! ```text
 //! octet u8   short u16   long u32   longlong u64, timestamp u64
@@ -10,16 +9,16 @@ use bytes::{BufMut as _, BytesMut};
 
 use super::table::{Table, check_table};
 
-/// Why bytes are not what they claim to be.
+/// The reason a payload could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum DecodeError {
-    #[error("ends too early")]
+    #[error("unexpected end of payload")]
     Truncated,
-    #[error("has {0} bytes too many")]
+    #[error("{0} trailing bytes")]
     Trailing(usize),
-    #[error("names no method")]
+    #[error("unknown method")]
     UnknownMethod,
-    #[error("has a malformed table")]
+    #[error("malformed field table")]
     Table,
 }
 
@@ -28,7 +27,7 @@ pub(crate) enum DecodeError {
 pub(crate) struct Short<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Short<'a> {
-    /// Text; cut at 255 bytes, between characters.
+    /// Truncates `text` to 255 bytes at a character boundary.
     pub(crate) fn text(text: &'a str) -> Self {
         let end = text.floor_char_boundary(255);
         Self(text.get(..end).unwrap_or_default().as_bytes())
@@ -52,32 +51,32 @@ impl<'a> Reader<'a> {
         Self { bytes, bits: 0, bits_left: 0 }
     }
 
-    /// What has not been read.
+    /// Returns the unread bytes.
     pub(crate) fn rest(&self) -> &'a [u8] {
         self.bytes
     }
 
     pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], DecodeError> {
         self.bits_left = 0;
-        let (taken, rest) = self.bytes.split_at_checked(count).ok_or(DecodeError::Truncated)?;
+        let (head, rest) = self.bytes.split_at_checked(count).ok_or(DecodeError::Truncated)?;
         self.bytes = rest;
-        Ok(taken)
+        Ok(head)
     }
 
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         self.bits_left = 0;
-        let (taken, rest) = self.bytes.split_first_chunk::<N>().ok_or(DecodeError::Truncated)?;
+        let (head, rest) = self.bytes.split_first_chunk::<N>().ok_or(DecodeError::Truncated)?;
         self.bytes = rest;
-        Ok(*taken)
+        Ok(*head)
     }
 
-    /// Bytes behind a length of four bytes.
+    /// Reads bytes with a 32-bit length prefix.
     pub(crate) fn long_bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let length = u32::from_be_bytes(self.array()?);
         self.take(length as usize)
     }
 
-    /// Bytes behind a length of one byte.
+    /// Reads bytes with an 8-bit length prefix.
     pub(crate) fn short_bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let [length] = self.array()?;
         self.take(length.into())
@@ -124,7 +123,7 @@ impl<'b> Writer<'b> {
     }
 }
 
-/// Appends a short string; bytes beyond 255 are left out.
+/// Appends a short string, truncated to 255 bytes.
 pub(crate) fn put_short(out: &mut BytesMut, bytes: &[u8]) {
     let length = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
     out.put_u8(length);
@@ -137,20 +136,20 @@ pub(crate) fn put_long(out: &mut BytesMut, bytes: &[u8]) {
     out.put_slice(bytes);
 }
 
-/// A type of field.
+/// A type with an AMQP wire encoding.
 pub(crate) trait Field<'a>: Sized {
-    fn get(from: &mut Reader<'a>) -> Result<Self, DecodeError>;
-    fn put(&self, to: &mut Writer<'_>);
+    fn get(reader: &mut Reader<'a>) -> Result<Self, DecodeError>;
+    fn put(&self, writer: &mut Writer<'_>);
 }
 
 macro_rules! integer {
     ($($type:ty),*) => { $(
         impl<'a> Field<'a> for $type {
-            fn get(from: &mut Reader<'a>) -> Result<Self, DecodeError> {
-                Ok(Self::from_be_bytes(from.array()?))
+            fn get(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+                Ok(Self::from_be_bytes(reader.array()?))
             }
-            fn put(&self, to: &mut Writer<'_>) {
-                to.bytes().put_slice(&self.to_be_bytes());
+            fn put(&self, writer: &mut Writer<'_>) {
+                writer.bytes().put_slice(&self.to_be_bytes());
             }
         }
     )* };
@@ -159,37 +158,37 @@ macro_rules! integer {
 integer!(u8, u16, u32, u64);
 
 impl<'a> Field<'a> for bool {
-    fn get(from: &mut Reader<'a>) -> Result<Self, DecodeError> {
-        from.bit()
+    fn get(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        reader.bit()
     }
-    fn put(&self, to: &mut Writer<'_>) {
-        to.bit(*self);
+    fn put(&self, writer: &mut Writer<'_>) {
+        writer.bit(*self);
     }
 }
 
 impl<'a> Field<'a> for Short<'a> {
-    fn get(from: &mut Reader<'a>) -> Result<Self, DecodeError> {
-        from.short_bytes().map(Self)
+    fn get(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        reader.short_bytes().map(Self)
     }
-    fn put(&self, to: &mut Writer<'_>) {
-        put_short(to.bytes(), self.0);
+    fn put(&self, writer: &mut Writer<'_>) {
+        put_short(writer.bytes(), self.0);
     }
 }
 
 impl<'a> Field<'a> for Long<'a> {
-    fn get(from: &mut Reader<'a>) -> Result<Self, DecodeError> {
-        from.long_bytes().map(Self)
+    fn get(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        reader.long_bytes().map(Self)
     }
-    fn put(&self, to: &mut Writer<'_>) {
-        put_long(to.bytes(), self.0);
+    fn put(&self, writer: &mut Writer<'_>) {
+        put_long(writer.bytes(), self.0);
     }
 }
 
 impl<'a> Field<'a> for Table<'a> {
-    fn get(from: &mut Reader<'a>) -> Result<Self, DecodeError> {
-        check_table(from.long_bytes()?)
+    fn get(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
+        check_table(reader.long_bytes()?)
     }
-    fn put(&self, to: &mut Writer<'_>) {
-        put_long(to.bytes(), self.as_bytes());
+    fn put(&self, writer: &mut Writer<'_>) {
+        put_long(writer.bytes(), self.as_bytes());
     }
 }

@@ -1,4 +1,4 @@
-//! The wire unit: cut from input, and put around what is written. Never looks into a payload.
+//! AMQP framing. Payloads are opaque at this level.
 //!
 //! ```text
 //! type:u8  channel:u16  size:u32  payload[size]  0xCE          all integers big-endian
@@ -10,11 +10,10 @@ use bytes::{BufMut as _, BytesMut};
 
 use super::methods::Method;
 
-/// What a client sends first, and what it is answered when that is something else.
+/// The first bytes from a client, and the server's reply to an unsupported header.
 pub(crate) const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\x00\x00\x09\x01";
-/// A heartbeat.
 pub(crate) const HEARTBEAT: [u8; 8] = [8, 0, 0, 0, 0, 0, 0, FRAME_END];
-/// Bytes around a payload; `frame_max` counts them.
+/// The framing around a payload, which counts towards `frame_max`.
 pub(crate) const FRAME_OVERHEAD_BYTES: usize = 8;
 /// Smallest `frame_max` that may be negotiated.
 pub(crate) const FRAME_MIN_BYTES: u32 = 4096;
@@ -22,7 +21,6 @@ pub(crate) const FRAME_MIN_BYTES: u32 = 4096;
 const FRAME_END: u8 = 0xCE;
 const FRAME_HEAD_BYTES: usize = 7;
 
-/// What a payload is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FrameType {
     Method,
@@ -32,7 +30,7 @@ pub(crate) enum FrameType {
 }
 
 impl FrameType {
-    fn of(octet: u8) -> Option<Self> {
+    fn from_octet(octet: u8) -> Option<Self> {
         Some(match octet {
             1 => Self::Method,
             2 => Self::Header,
@@ -42,7 +40,6 @@ impl FrameType {
         })
     }
 
-    /// Its octet.
     pub(crate) fn octet(self) -> u8 {
         match self {
             Self::Method => 1,
@@ -53,20 +50,20 @@ impl FrameType {
     }
 }
 
-/// What the front of the input is.
+/// The result of parsing the start of the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CutFrame<'a> {
-    /// A whole one, `bytes` long with everything around it.
-    Whole { kind: FrameType, channel: u16, payload: &'a [u8], bytes: usize },
-    /// The beginning of one; so many bytes must be there.
+pub(crate) enum ParsedFrame<'a> {
+    /// A complete frame of `bytes` bytes, including its framing.
+    Complete { kind: FrameType, channel: u16, payload: &'a [u8], bytes: usize },
+    /// An incomplete frame. The input must grow to `need` bytes.
     Partial { need: usize },
-    /// None: the stream cannot be read any further.
-    Bad(FrameFault),
+    /// A framing error, after which the stream cannot be read.
+    Invalid(FramingError),
 }
 
-/// Why the input is no frame.
+/// A framing error, with RabbitMQ's message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FrameFault {
+pub(crate) enum FramingError {
     #[error("type {0}, all octets = <<>>: unknown_frame")]
     UnknownType(u8),
     #[error("type {kind}, all octets = <<>>: {{frame_too_large,{size},{max}}}")]
@@ -75,32 +72,37 @@ pub(crate) enum FrameFault {
     BadEnd { kind: u8, end: u8 },
 }
 
-/// Cuts the first frame. A payload a few bytes over the limit passes, as it does elsewhere: it is compared with `frame_max`,
-/// not with what is left of it.
-pub(crate) fn next_frame(input: &[u8], frame_max: usize) -> CutFrame<'_> {
+/// Parses the first frame of `input`.
+///
+/// Like RabbitMQ, this compares only the payload with `frame_max`, so a frame may be 8 bytes too long.
+pub(crate) fn next_frame(input: &[u8], frame_max: usize) -> ParsedFrame<'_> {
     let Some((&[kind, c0, c1, s0, s1, s2, s3], rest)) = input.split_first_chunk::<FRAME_HEAD_BYTES>() else {
         return match input.first() {
-            Some(octet) if FrameType::of(*octet).is_none() => CutFrame::Bad(FrameFault::UnknownType(*octet)),
-            _ => CutFrame::Partial { need: FRAME_HEAD_BYTES },
+            Some(octet) if FrameType::from_octet(*octet).is_none() => {
+                ParsedFrame::Invalid(FramingError::UnknownType(*octet))
+            }
+            _ => ParsedFrame::Partial { need: FRAME_HEAD_BYTES },
         };
     };
-    let Some(frame_type) = FrameType::of(kind) else { return CutFrame::Bad(FrameFault::UnknownType(kind)) };
+    let Some(frame_type) = FrameType::from_octet(kind) else {
+        return ParsedFrame::Invalid(FramingError::UnknownType(kind));
+    };
     let size = u32::from_be_bytes([s0, s1, s2, s3]) as usize;
     if size > frame_max {
         let max = frame_max - FRAME_OVERHEAD_BYTES;
-        return CutFrame::Bad(FrameFault::TooLarge { kind, size, max });
+        return ParsedFrame::Invalid(FramingError::TooLarge { kind, size, max });
     }
     let Some((payload, [end, ..])) = rest.split_at_checked(size) else {
-        return CutFrame::Partial { need: size + FRAME_OVERHEAD_BYTES };
+        return ParsedFrame::Partial { need: size + FRAME_OVERHEAD_BYTES };
     };
     if *end != FRAME_END {
-        return CutFrame::Bad(FrameFault::BadEnd { kind, end: *end });
+        return ParsedFrame::Invalid(FramingError::BadEnd { kind, end: *end });
     }
     let channel = u16::from_be_bytes([c0, c1]);
-    CutFrame::Whole { kind: frame_type, channel, payload, bytes: size + FRAME_OVERHEAD_BYTES }
+    ParsedFrame::Complete { kind: frame_type, channel, payload, bytes: size + FRAME_OVERHEAD_BYTES }
 }
 
-/// Puts a frame around what `write` writes.
+/// Appends a frame whose payload is produced by `write`.
 pub(crate) fn put_frame<T>(
     out: &mut BytesMut,
     kind: FrameType,
@@ -114,8 +116,8 @@ pub(crate) fn put_frame<T>(
     let start = out.len();
     let result = write(out);
     let size = u32::try_from(out.len() - start).unwrap_or(u32::MAX);
-    if let Some(place) = out.get_mut(size_at..start) {
-        place.copy_from_slice(&size.to_be_bytes());
+    if let Some(size_field) = out.get_mut(size_at..start) {
+        size_field.copy_from_slice(&size.to_be_bytes());
     }
     out.put_u8(FRAME_END);
     result

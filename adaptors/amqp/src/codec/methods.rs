@@ -1,11 +1,11 @@
-//! Every method of AMQP 0-9-1 with RabbitMQ's additions: one table gives the type, how it is read and how it is written.
+//! The methods of AMQP 0-9-1 and RabbitMQ's extensions. One table generates the type and its codec.
 
 use bytes::{BufMut as _, BytesMut};
 
 use super::field::{DecodeError, Field, Long, Reader, Short, Writer};
 use super::table::Table;
 
-/// Class and number of a method; 0.0 where a close is nobody's fault in particular.
+/// The class id and method id of a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct MethodId {
     pub(crate) class: u16,
@@ -13,15 +13,15 @@ pub(crate) struct MethodId {
 }
 
 impl MethodId {
-    /// No method.
+    /// Used in a close that no method caused.
     pub(crate) const NONE: Self = Self { class: 0, method: 0 };
 
     pub(crate) const fn new(class: u16, method: u16) -> Self {
         Self { class, method }
     }
 
-    /// Of a method frame's payload.
-    pub(crate) fn of(payload: &[u8]) -> Option<Self> {
+    /// Reads the id from the payload of a method frame.
+    pub(crate) fn from_payload(payload: &[u8]) -> Option<Self> {
         let (&[c0, c1, m0, m1], _) = payload.split_first_chunk::<4>()?;
         Some(Self { class: u16::from_be_bytes([c0, c1]), method: u16::from_be_bytes([m0, m1]) })
     }
@@ -29,7 +29,7 @@ impl MethodId {
 
 macro_rules! methods {
     ($($class:literal, $number:literal $name:ident { $($field:ident : $type:ty),* $(,)? })*) => {
-        /// A method with its arguments, borrowed from where it was read.
+        /// A method whose arguments borrow from the input.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub(crate) enum Method<'a> {
             $($name { $($field: $type),* },)*
@@ -47,7 +47,7 @@ macro_rules! methods {
                 };
                 match reader.rest().len() {
                     0 => Ok(method),
-                    more => Err(DecodeError::Trailing(more)),
+                    trailing => Err(DecodeError::Trailing(trailing)),
                 }
             }
 
@@ -62,7 +62,6 @@ macro_rules! methods {
                 }
             }
 
-            /// Its class and number.
             pub(crate) fn id(&self) -> MethodId {
                 match self {
                     $(Self::$name { .. } => MethodId::new($class, $number),)*

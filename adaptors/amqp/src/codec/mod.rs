@@ -1,4 +1,4 @@
-//! Packets of AMQP 0-9-1 as bytes: cutting them, methods, tables, properties, content. Knows no state and no broker.
+//! The stateless AMQP 0-9-1 codec: frames, methods, field tables, properties and content.
 
 mod content;
 mod field;
@@ -12,7 +12,7 @@ mod tests;
 pub(crate) use content::{BASIC, ContentHeader, properties_bytes_max, put_content};
 pub(crate) use field::{DecodeError, Long, Short};
 pub(crate) use frame::{
-    CutFrame, FRAME_MIN_BYTES, FRAME_OVERHEAD_BYTES, FrameFault, FrameType, HEARTBEAT, PROTOCOL_HEADER,
+    FRAME_MIN_BYTES, FRAME_OVERHEAD_BYTES, FrameType, FramingError, HEARTBEAT, PROTOCOL_HEADER, ParsedFrame,
     next_frame, put_frame, put_method,
 };
 pub(crate) use methods::{Method, MethodId};

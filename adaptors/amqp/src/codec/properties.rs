@@ -1,4 +1,4 @@
-//! Properties of a content: a word of flags, then the values of the flags that are set. A view over the bytes.
+//! Content properties: a flags word followed by one value per set flag (`ss` is a short string).
 //!
 //! ```text
 //! 8000 content-type ss   4000 content-encoding ss   2000 headers table   1000 delivery-mode u8   0800 priority u8
@@ -13,7 +13,7 @@ use super::table::Table;
 
 macro_rules! properties {
     ($($bit:literal $name:ident : $type:ty),* $(,)?) => {
-        /// See the top of the file.
+        /// The properties of the `basic` class, borrowed from the input.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
         pub(crate) struct Properties<'a> {
             $(pub(crate) $name: Option<$type>,)*

@@ -1,4 +1,4 @@
-//! The codec against frames captured from RabbitMQ and its clients, and against damage.
+//! Tests the codec with frames captured from RabbitMQ and its clients, and with corrupted copies.
 
 use bytes::{BufMut as _, BytesMut};
 use framegate_adaptor_api::compliance::Random;
@@ -35,10 +35,10 @@ fn copy_table(table: &Table<'_>) -> Vec<u8> {
     out[4..].to_vec()
 }
 
-/// Reads a frame and writes it again from what was read.
-fn again(name: &str, frame: &[u8]) -> Vec<u8> {
-    let CutFrame::Whole { kind, channel, payload, bytes } = next_frame(frame, 131_072) else {
-        panic!("{name}: is no frame");
+/// Decodes a frame and encodes it again.
+fn reencode(name: &str, frame: &[u8]) -> Vec<u8> {
+    let ParsedFrame::Complete { kind, channel, payload, bytes } = next_frame(frame, 131_072) else {
+        panic!("{name}: invalid frame");
     };
     assert_eq!(bytes, frame.len(), "{name}");
     let mut out = BytesMut::new();
@@ -62,27 +62,27 @@ fn again(name: &str, frame: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn every_captured_frame_comes_back_byte_for_byte() {
+fn captured_frames_round_trip() {
     let mut kinds = std::collections::BTreeMap::new();
     for (name, frame) in vectors() {
         if frame.starts_with(b"AMQP") {
             continue;
         }
         *kinds.entry(frame[0]).or_insert(0) += 1;
-        assert_eq!(again(&name, &frame), frame, "{name}");
+        assert_eq!(reencode(&name, &frame), frame, "{name}");
     }
     assert!(kinds[&1] > 300 && kinds[&2] > 30 && kinds[&3] > 30 && kinds[&8] > 0, "{kinds:?}");
 }
 
 #[test]
-fn a_frame_is_cut_only_when_all_of_it_is_there() {
+fn incomplete_frames_request_more_input() {
     for (name, frame) in vectors() {
         if frame.starts_with(b"AMQP") {
             continue;
         }
         for end in 0..frame.len() {
             match next_frame(&frame[..end], 131_072) {
-                CutFrame::Partial { need } => {
+                ParsedFrame::Partial { need } => {
                     assert!(need > end && need <= frame.len(), "{name} {end} {need}");
                 }
                 other => panic!("{name}: {end} bytes give {other:?}"),
@@ -92,15 +92,15 @@ fn a_frame_is_cut_only_when_all_of_it_is_there() {
 }
 
 #[test]
-fn truncated_payloads_are_refused_and_never_panic() {
+fn truncated_payloads_are_rejected() {
     for (_, frame) in vectors() {
         let payload = frame.get(7..frame.len().saturating_sub(1)).unwrap_or_default();
         for end in 0..payload.len() {
-            let cut = &payload[..end];
+            let prefix = &payload[..end];
             match frame[0] {
-                1 => assert!(Method::decode(cut).is_err()),
+                1 => assert!(Method::decode(prefix).is_err()),
                 2 => {
-                    let header = ContentHeader::parse(cut);
+                    let header = ContentHeader::parse(prefix);
                     assert!(header.is_err() || Properties::parse(header.unwrap().properties).is_err());
                 }
                 _ => {}
@@ -110,7 +110,7 @@ fn truncated_payloads_are_refused_and_never_panic() {
 }
 
 #[test]
-fn damage_never_panics_and_what_is_taken_comes_back() {
+fn corrupted_frames_are_rejected_or_round_trip() {
     let mut random = Random::new(11);
     let vectors = vectors();
     for round in 0..20_000 {
@@ -124,7 +124,7 @@ fn damage_never_panics_and_what_is_taken_comes_back() {
             let at = random.below(frame.len());
             frame.truncate(at);
         }
-        let CutFrame::Whole { kind, payload, .. } = next_frame(&frame, 131_072) else { continue };
+        let ParsedFrame::Complete { kind, payload, .. } = next_frame(&frame, 131_072) else { continue };
         match kind {
             FrameType::Method => {
                 if let Ok(method) = Method::decode(payload) {
@@ -147,22 +147,25 @@ fn damage_never_panics_and_what_is_taken_comes_back() {
 }
 
 #[test]
-fn faults_of_the_outer_frame_are_told_apart() {
-    fn cut(bytes: &[u8]) -> CutFrame<'_> {
+fn framing_errors_are_distinguished() {
+    fn parse(bytes: &[u8]) -> ParsedFrame<'_> {
         next_frame(bytes, 131_072)
     }
-    assert_eq!(cut(&[9]), CutFrame::Bad(FrameFault::UnknownType(9)));
-    assert_eq!(cut(&[8, 0, 0, 0, 0, 0, 0, 0]), CutFrame::Bad(FrameFault::BadEnd { kind: 8, end: 0 }));
+    assert_eq!(parse(&[9]), ParsedFrame::Invalid(FramingError::UnknownType(9)));
+    assert_eq!(
+        parse(&[8, 0, 0, 0, 0, 0, 0, 0]),
+        ParsedFrame::Invalid(FramingError::BadEnd { kind: 8, end: 0 })
+    );
     let large = [3, 0, 1, 0, 3, 0x0d, 0x40];
-    let fault = FrameFault::TooLarge { kind: 3, size: 200_000, max: 131_064 };
-    assert_eq!(cut(&large), CutFrame::Bad(fault));
-    assert_eq!(fault.to_string(), "type 3, all octets = <<>>: {frame_too_large,200000,131064}");
-    // 8 bytes too many are let through
-    assert_eq!(cut(&[3, 0, 1, 0, 2, 0, 0]), CutFrame::Partial { need: 131_080 });
+    let error = FramingError::TooLarge { kind: 3, size: 200_000, max: 131_064 };
+    assert_eq!(parse(&large), ParsedFrame::Invalid(error));
+    assert_eq!(error.to_string(), "type 3, all octets = <<>>: {frame_too_large,200000,131064}");
+    // A frame may exceed the limit by 8 bytes.
+    assert_eq!(parse(&[3, 0, 1, 0, 2, 0, 0]), ParsedFrame::Partial { need: 131_080 });
 }
 
 #[test]
-fn nesting_has_a_bound() {
+fn malformed_and_deeply_nested_tables_are_rejected() {
     let mut table = Vec::new();
     for _ in 0..200 {
         let mut outer = vec![1, b'k', b'F'];
@@ -177,7 +180,7 @@ fn nesting_has_a_bound() {
 }
 
 #[test]
-fn the_first_of_two_equal_keys_counts() {
+fn first_duplicate_key_wins() {
     let mut out = BytesMut::new();
     let mut writer = TableWriter::begin(&mut out);
     writer.int("a", 1);
@@ -185,5 +188,5 @@ fn the_first_of_two_equal_keys_counts() {
     writer.end();
     let table = Table::parse(&out[4..]).unwrap();
     assert_eq!(table.get("a"), Some(Value::Int(1, b'I')));
-    assert_eq!(table.iter().nth(1).unwrap().value.type_word(), "long");
+    assert_eq!(table.iter().nth(1).unwrap().value.type_name(), "long");
 }

@@ -1,4 +1,4 @@
-//! Consumers and pulls: qos, consume, cancel, get, and the messages that they bring.
+//! Handles `basic.qos`, `basic.consume`, `basic.cancel` and `basic.get`, and writes deliveries.
 
 use framegate_adaptor_api::{AdaptError, Egress, Outbound};
 use framegate_broker::{
@@ -7,27 +7,27 @@ use framegate_broker::{
 };
 
 use super::channel::{Channel, Getter};
+use super::connection::{ConnectionState, Consumer, NO_CONSUMER};
 use super::content::{is_pseudo, lossy};
-use super::link::{Consumer, Link, NOBODY};
-use super::pending::{Local, Pending, Waiting};
-use super::queue::{Named, REPLY_PREFIX};
-use super::stream::start_of;
+use super::pending::{Continuation, LocalReply, Pending};
+use super::queue::{QueueName, REPLY_PREFIX};
+use super::stream::parse_start;
 use super::stream_filter::StreamFilter;
 use crate::adaptor::{DeliveryFormat, REPLY_TO};
-use crate::arguments::{Subject, consumer_timeout, own_consumer_timeout, warn_unsupported};
+use crate::arguments::{ArgumentReader, consumer_timeout, consumer_timeout_override, warn_unsupported};
 use crate::codec::{FRAME_OVERHEAD_BYTES, Method, MethodId, Short, Table, put_content};
 use crate::failure::{Code, Failure};
-use crate::outgoing::Extra;
+use crate::outgoing::QueueHeaders;
 
-/// Bytes of a content header around its properties, and room for what the broker adds to them.
+/// Space for the fixed fields of a content header and for headers that the broker adds.
 const HEADER_SLACK_BYTES: usize = 512;
 
 /// The supported arguments of `basic.consume`.
 const ARGUMENTS: [&str; 5] =
     ["x-consumer-timeout", "x-priority", "x-stream-filter", "x-stream-match-unfiltered", "x-stream-offset"];
 
-/// `basic.consume`.
-pub(super) struct Start<'a> {
+/// The arguments of `basic.consume`.
+pub(super) struct ConsumeArgs<'a> {
     pub(super) queue: Short<'a>,
     pub(super) tag: Short<'a>,
     pub(super) no_ack: bool,
@@ -37,10 +37,10 @@ pub(super) struct Start<'a> {
 }
 
 impl Channel {
-    /// `basic.qos`.
+    /// Handles `basic.qos`.
     pub(super) fn qos(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         size: u32,
         count: u16,
         global: bool,
@@ -52,25 +52,25 @@ impl Channel {
         }
         if !global {
             self.prefetch = count;
-            self.qos_ok(link, method, out);
+            self.qos_ok(connection, method, out);
             return Ok(());
         }
         if self.pool.is_none() && count == 0 {
-            self.qos_ok(link, method, out);
+            self.qos_ok(connection, method, out);
             return Ok(());
         }
         let is_first = self.pool.is_none();
-        // The number comes again with the channel's, so that a connection has at most one for each number.
+        // Reusing the channel number bounds the pools of a connection.
         let pool = *self.pool.get_or_insert(PoolId(self.number.into()));
-        // Consumers that run already share it from now on.
+        // Existing consumers join the new pool.
         for consumer in self.consumers.iter().filter(|_| is_first) {
-            if link.consumers.get(consumer).is_some_and(|c| !c.no_ack) {
-                link.request(self.number, Request::Credit(Credit::Join(*consumer, pool)), out);
+            if connection.consumers.get(consumer).is_some_and(|c| !c.no_ack) {
+                connection.request(self.number, Request::Credit(Credit::Join(*consumer, pool)), out);
             }
         }
         let limit = (count > 0).then_some(count.into());
-        let waiting = Waiting::Plain { ok: Some(Method::BasicQosOk {}), lenient: false };
-        self.ask(link, method, waiting, Request::Credit(Credit::Pool(pool, limit)), out);
+        let continuation = Continuation::Plain { ok: Some(Method::BasicQosOk {}), ignore_not_found: false };
+        self.request(connection, method, continuation, Request::Credit(Credit::Pool(pool, limit)), out);
         Ok(())
     }
 
@@ -78,87 +78,99 @@ impl Channel {
     ///
     /// Clients use this method to detect a failed publish, so after a publish the reply waits for a no-op
     /// request.
-    fn qos_ok(&mut self, link: &mut Link, method: MethodId, out: &mut Outbound) {
+    fn qos_ok(&mut self, connection: &mut ConnectionState, method: MethodId, out: &mut Outbound) {
         if std::mem::take(&mut self.needs_barrier) {
-            self.ask(link, method, Waiting::QosBarrier, Request::Credit(Credit::Consumer(NOBODY, None)), out);
+            self.request(
+                connection,
+                method,
+                Continuation::QosBarrier,
+                Request::Credit(Credit::Consumer(NO_CONSUMER, None)),
+                out,
+            );
         } else {
-            self.say(Local::Send(Method::BasicQosOk {}), out);
+            self.reply(LocalReply::Send(Method::BasicQosOk {}), out);
         }
     }
 
-    /// `basic.consume`. False: it comes again.
+    /// Handles `basic.consume`. Returns `false` if it must be retried once the queue name is known.
     pub(super) fn consume(
         &mut self,
-        link: &mut Link,
-        start: &Start<'_>,
+        connection: &mut ConnectionState,
+        args: &ConsumeArgs<'_>,
         method: MethodId,
         out: &mut Outbound,
     ) -> Result<bool, Failure> {
-        let Named::Is(queue) = self.queue_of(start.queue, method)? else { return Ok(false) };
-        let tag: Box<str> = match lossy(start.tag.0) {
-            tag if tag.is_empty() => made_tag().into(),
+        let QueueName::Known(queue) = self.resolve_queue(args.queue, method)? else { return Ok(false) };
+        let tag: Box<str> = match lossy(args.tag.0) {
+            tag if tag.is_empty() => generate_tag().into(),
             tag => tag.into(),
         };
-        if self.consumer_of(link, &tag).is_some() {
+        if self.find_consumer(connection, &tag).is_some() {
             let text = format!("attempt to reuse consumer tag '{tag}'");
             return Err(Failure::new(Code::NotAllowed, method, text));
         }
-        let subject = Subject { queue: &queue, vhost: &link.vhost, method };
-        let priority = subject.int(&start.arguments, "x-priority")?.unwrap_or(0);
-        let from = start_of(&start.arguments, method)?;
-        let filter = StreamFilter::of(&start.arguments, method)?;
-        let takes_replies = queue.as_bytes() == REPLY_TO;
-        if takes_replies && !start.no_ack {
+        let reader = ArgumentReader { queue: &queue, vhost: &connection.vhost, method };
+        let priority = reader.int(&args.arguments, "x-priority")?.unwrap_or(0);
+        let from = parse_start(&args.arguments, method)?;
+        let filter = StreamFilter::from_arguments(&args.arguments, method)?;
+        let is_reply_consumer = queue.as_bytes() == REPLY_TO;
+        if is_reply_consumer && !args.no_ack {
             return Err(Failure::precondition(method, "reply consumer cannot acknowledge"));
         }
-        if takes_replies && self.reply_queue.is_some() {
+        if is_reply_consumer && self.reply_queue.is_some() {
             return Err(Failure::precondition(method, "reply consumer already set"));
         }
-        let consumer = link.next_consumer();
-        let (channel, no_ack, nowait) = (self.number, start.no_ack, start.nowait);
-        link.consumers.insert(
+        let consumer = connection.next_consumer();
+        let (channel, no_ack, nowait) = (self.number, args.no_ack, args.nowait);
+        connection.consumers.insert(
             consumer,
             Box::new(Consumer {
                 channel,
                 tag,
                 no_ack,
-                tells_count: false,
-                takes_replies,
+                reports_delivery_count: false,
+                is_reply_consumer,
                 from,
                 filter,
                 stream: None,
             }),
         );
         self.consumers.push(consumer);
-        self.set_ack_timeout(link, consumer, own_consumer_timeout(link.state(), &start.arguments), out);
-        warn_unsupported(link.state(), &start.arguments, "not supported by consumers", |name| {
+        self.set_ack_timeout(
+            connection,
+            consumer,
+            consumer_timeout_override(connection.state(), &args.arguments),
+            out,
+        );
+        warn_unsupported(connection.state(), &args.arguments, "not supported by consumers", |name| {
             ARGUMENTS.contains(&name)
         });
-        if takes_replies {
+        if is_reply_consumer {
             let request = Request::Mailbox { consumer, prefix: REPLY_PREFIX };
-            let id = self.ask(link, method, Waiting::ReplyQueue { consumer, nowait }, request, out);
-            // A publish behind it may want the name.
-            link.hold = Some(id);
+            let id =
+                self.request(connection, method, Continuation::ReplyQueue { consumer, nowait }, request, out);
+            // The next publish may need the name of the reply queue.
+            connection.paused_for_request = Some(id);
             return Ok(true);
         }
-        let look = Request::Define(Define::QueuePassive(queue.clone()));
-        self.ask(link, method, Waiting::Looked(consumer), look, out);
+        let lookup = Request::Define(Define::QueuePassive(queue.clone()));
+        self.request(connection, method, Continuation::ConsumeLookup(consumer), lookup, out);
         let request = Request::Consume(Consume {
             prefetch: (self.prefetch > 0 && !no_ack).then_some(self.prefetch.into()),
             pool: self.pool.filter(|_| !no_ack),
-            exclusive: start.exclusive,
+            exclusive: args.exclusive,
             auto_ack: no_ack,
             priority: i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX }),
             ..Consume::new(consumer, queue)
         });
-        self.ask(link, method, Waiting::Consuming { consumer, nowait }, request, out);
+        self.request(connection, method, Continuation::Consuming { consumer, nowait }, request, out);
         Ok(true)
     }
 
-    /// The queue of a consumer that starts is known.
-    pub(super) fn looked(
+    /// Applies the queue's properties to a consumer that is starting.
+    pub(super) fn on_consume_lookup(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
         consumer: ConsumerId,
         result: Result<Reply, BrokerError>,
@@ -166,27 +178,28 @@ impl Channel {
     ) -> Result<(), Failure> {
         let reply = match result {
             Ok(reply) => reply,
-            // It may be a stream: the answer to the consumer's start says it once more.
+            // The name may be a stream's. The reply to the consume request handles that.
             Err(BrokerError::NotFound { .. }) => return Ok(()),
-            Err(error) => return Err(self.not_started(link, consumer, error, method)),
+            Err(error) => return Err(self.abort_start(connection, consumer, error, method)),
         };
         let Reply::Queue(info) = reply else { return Ok(()) };
-        let tells_count = info.properties.is_quorum();
-        if tells_count && self.pool.is_some() {
-            let text = format!("queue '{}' in vhost '{}' does not support global qos", info.name, link.vhost);
+        let reports_delivery_count = info.properties.is_quorum();
+        if reports_delivery_count && self.pool.is_some() {
+            let text =
+                format!("queue '{}' in vhost '{}' does not support global qos", info.name, connection.vhost);
             return Err(Failure::not_implemented(method, text));
         }
-        if let Some(entry) = link.consumers.get_mut(&consumer) {
-            entry.tells_count = tells_count;
+        if let Some(entry) = connection.consumers.get_mut(&consumer) {
+            entry.reports_delivery_count = reports_delivery_count;
         }
-        self.set_ack_timeout(link, consumer, consumer_timeout(&info.properties), out);
+        self.set_ack_timeout(connection, consumer, consumer_timeout(&info.properties), out);
         Ok(())
     }
 
-    /// The queue for direct replies is there, and its consumer has started.
-    pub(super) fn reply_queue_made(
+    /// Completes the start of a direct reply-to consumer.
+    pub(super) fn on_reply_queue_created(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
         consumer: ConsumerId,
         nowait: bool,
@@ -195,24 +208,30 @@ impl Channel {
     ) -> Result<(), Failure> {
         let queue: Name = match result {
             Ok(Reply::Queue(info)) => info.name,
-            Ok(_) => return Err(Failure::new(Code::InternalError, method, "unexpected answer")),
-            Err(error) => return Err(self.not_started(link, consumer, error, method)),
+            Ok(_) => return Err(Failure::new(Code::InternalError, method, "unexpected broker reply")),
+            Err(error) => return Err(self.abort_start(connection, consumer, error, method)),
         };
         self.reply_queue = Some(queue);
-        self.consume_ok(link, consumer, nowait, out);
+        self.consume_ok(connection, consumer, nowait, out);
         Ok(())
     }
 
-    fn consume_ok(&self, link: &Link, consumer: ConsumerId, nowait: bool, out: &mut Outbound) {
-        if let Some(entry) = link.consumers.get(&consumer).filter(|_| !nowait) {
+    fn consume_ok(
+        &self,
+        connection: &ConnectionState,
+        consumer: ConsumerId,
+        nowait: bool,
+        out: &mut Outbound,
+    ) {
+        if let Some(entry) = connection.consumers.get(&consumer).filter(|_| !nowait) {
             self.put(&Method::BasicConsumeOk { consumer_tag: Short::text(&entry.tag) }, out);
         }
     }
 
-    /// A consumer has started, or not.
-    pub(super) fn consuming(
+    /// Handles the broker's reply to a consume request.
+    pub(super) fn on_consume(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
         consumer: ConsumerId,
         nowait: bool,
@@ -222,136 +241,145 @@ impl Channel {
         match result {
             Ok(_) => {}
             Err(BrokerError::NotFound { kind: Kind::Queue, name, .. }) => {
-                self.consume_stream(link, method, consumer, nowait, name, out);
+                self.consume_stream(connection, method, consumer, nowait, name, out);
                 return Ok(());
             }
-            Err(error) => return Err(self.not_started(link, consumer, error, method)),
+            Err(error) => return Err(self.abort_start(connection, consumer, error, method)),
         }
-        self.consume_ok(link, consumer, nowait, out);
+        self.consume_ok(connection, consumer, nowait, out);
         Ok(())
     }
 
-    fn not_started(
+    fn abort_start(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         consumer: ConsumerId,
         error: BrokerError,
         method: MethodId,
     ) -> Failure {
-        self.forget_consumer(link, consumer);
-        link.failure(error, method)
+        self.remove_consumer(connection, consumer);
+        connection.failure(error, method)
     }
 
-    fn consumer_of(&self, link: &Link, tag: &str) -> Option<ConsumerId> {
-        let has_tag = |id: &&ConsumerId| link.consumers.get(id).is_some_and(|c| &*c.tag == tag);
+    fn find_consumer(&self, connection: &ConnectionState, tag: &str) -> Option<ConsumerId> {
+        let has_tag = |id: &&ConsumerId| connection.consumers.get(id).is_some_and(|c| &*c.tag == tag);
         self.consumers.iter().find(has_tag).copied()
     }
 
-    pub(super) fn forget_consumer(&mut self, link: &mut Link, consumer: ConsumerId) -> Option<Box<Consumer>> {
+    pub(super) fn remove_consumer(
+        &mut self,
+        connection: &mut ConnectionState,
+        consumer: ConsumerId,
+    ) -> Option<Box<Consumer>> {
         self.consumers.retain(|id| *id != consumer);
-        let gone = link.consumers.remove(&consumer)?;
-        if gone.takes_replies {
+        let removed = connection.consumers.remove(&consumer)?;
+        if removed.is_reply_consumer {
             self.reply_queue = None;
         }
-        if gone.stream.is_some() {
-            // the broker leased none of them: settling them settles nothing
-            self.unacked.hand_over(consumer, NOBODY);
+        if removed.stream.is_some() {
+            // Stream deliveries are not leased, so their acks must not reach the broker.
+            self.unacked.hand_over(consumer, NO_CONSUMER);
         }
-        Some(gone)
+        Some(removed)
     }
 
-    /// `basic.cancel` of the client.
+    /// Handles the client's `basic.cancel`.
     pub(super) fn cancel(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         tag: Short<'_>,
         nowait: bool,
         method: MethodId,
         out: &mut Outbound,
     ) {
         let tag = lossy(tag.0);
-        let consumer = self.consumer_of(link, &tag);
+        let consumer = self.find_consumer(connection, &tag);
         match consumer {
-            Some(consumer) if link.is_stream(consumer) => {
+            Some(consumer) if connection.is_stream(consumer) => {
                 out.unsubscribe.push(consumer);
-                self.forget_consumer(link, consumer);
+                self.remove_consumer(connection, consumer);
                 if !nowait {
-                    self.say(Local::CancelOk(tag.into()), out);
+                    self.reply(LocalReply::CancelOk(tag.into()), out);
                 }
             }
             Some(consumer) => {
-                let waiting = Waiting::Cancelling { consumer, nowait };
-                self.ask(link, method, waiting, Request::Cancel(consumer), out);
+                let continuation = Continuation::Cancelling { consumer, nowait };
+                self.request(connection, method, continuation, Request::Cancel(consumer), out);
             }
-            None if !nowait => self.say(Local::CancelOk(tag.into()), out),
+            None if !nowait => self.reply(LocalReply::CancelOk(tag.into()), out),
             None => {}
         }
     }
 
-    /// Nothing comes to a consumer any more.
+    /// Completes a `basic.cancel` after the last delivery.
     pub(super) fn cancelled(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         consumer: ConsumerId,
         nowait: bool,
         out: &mut Outbound,
     ) {
-        if let Some(gone) = self.forget_consumer(link, consumer).filter(|_| !nowait) {
-            self.put(&Method::BasicCancelOk { consumer_tag: Short::text(&gone.tag) }, out);
+        if let Some(removed) = self.remove_consumer(connection, consumer).filter(|_| !nowait) {
+            self.put(&Method::BasicCancelOk { consumer_tag: Short::text(&removed.tag) }, out);
         }
     }
 
-    /// The broker has ended a consumer.
-    pub(super) fn ended(&mut self, link: &mut Link, consumer: ConsumerId, out: &mut Outbound) {
-        // a client that cancels it itself gets its answer
-        let is_cancelling = |p: &Pending| matches!(p, Pending::Broker { waiting: Waiting::Cancelling { consumer: of, .. }, .. } if *of == consumer);
+    /// Notifies the client that the broker cancelled a consumer.
+    pub(super) fn on_broker_cancel(
+        &mut self,
+        connection: &mut ConnectionState,
+        consumer: ConsumerId,
+        out: &mut Outbound,
+    ) {
+        // A client that is already cancelling it receives `cancel-ok` instead.
+        let is_cancelling = |p: &Pending| matches!(p, Pending::Broker { continuation: Continuation::Cancelling { consumer: cancelling, .. }, .. } if *cancelling == consumer);
         if self.pending.iter().any(is_cancelling) {
             return;
         }
-        if let Some(gone) = self.forget_consumer(link, consumer)
-            && link.capabilities.consumer_cancel_notify
+        if let Some(removed) = self.remove_consumer(connection, consumer)
+            && connection.capabilities.consumer_cancel_notify
         {
-            // A client that deletes the queue itself hears of that first.
-            self.say(Local::Cancel(gone.tag), out);
+            // If this channel deleted the queue, `delete-ok` is sent first.
+            self.reply(LocalReply::Cancel(removed.tag), out);
         }
     }
 
-    /// `basic.get`. False: it comes again.
+    /// Handles `basic.get`. Returns `false` if it must be retried once the queue name is known.
     pub(super) fn get(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         queue: Short<'_>,
         no_ack: bool,
         method: MethodId,
         out: &mut Outbound,
     ) -> Result<bool, Failure> {
-        let Named::Is(queue) = self.queue_of(queue, method)? else { return Ok(false) };
+        let QueueName::Known(queue) = self.resolve_queue(queue, method)? else { return Ok(false) };
         if is_pseudo(&queue) {
-            let text = format!("no queue '{queue}' in vhost '{}'", link.vhost);
+            let text = format!("no queue '{queue}' in vhost '{}'", connection.vhost);
             return Err(Failure::new(Code::NotFound, method, text));
         }
         let consumer = match &self.getter {
             Some(getter) if getter.queue == queue => getter.consumer,
             _ => {
-                let consumer = link.next_consumer();
-                let (queue, tells_count) = (queue.clone(), false);
-                self.getter = Some(Getter { queue: queue.clone(), consumer, tells_count });
-                let look = Request::Define(Define::QueuePassive(queue));
-                self.ask(link, method, Waiting::LookedToGet, look, out);
+                let consumer = connection.next_consumer();
+                let (queue, reports_delivery_count) = (queue.clone(), false);
+                self.getter = Some(Getter { queue: queue.clone(), consumer, reports_delivery_count });
+                let lookup = Request::Define(Define::QueuePassive(queue));
+                self.request(connection, method, Continuation::GetLookup, lookup, out);
                 consumer
             }
         };
-        let waiting = Waiting::Got { consumer, no_ack };
-        let id = self.ask(link, method, waiting, fetch_one(consumer, queue, no_ack), out);
-        // Its answer may wait for the disk, and answers come in order.
-        link.hold = Some(id);
+        let continuation = Continuation::Get { consumer, no_ack };
+        let id = self.request(connection, method, continuation, fetch_one(consumer, queue, no_ack), out);
+        // The fetch may wait for the disk, and later replies must not overtake it.
+        connection.paused_for_request = Some(id);
         Ok(true)
     }
 
-    /// Answer to a pull.
-    pub(super) fn got(
+    /// Completes a `basic.get`.
+    pub(super) fn on_get(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
         consumer: ConsumerId,
         no_ack: bool,
@@ -361,18 +389,19 @@ impl Channel {
         let (mut messages, remaining) = match result {
             Ok(Reply::Fetched { messages, remaining }) => (messages, remaining),
             Ok(_) => (Vec::new(), 0),
-            Err(error) => return self.refuse_stream(link, method, "basic.get", error, out),
+            Err(error) => return self.reject_if_stream(connection, method, "basic.get", error, out),
         };
         let Some(delivery) = messages.pop() else {
             self.put(&Method::BasicGetEmpty { reserved_1: Short(&[]) }, out);
             return Ok(());
         };
         let Delivery { envelope, frame, origin, .. } = &delivery;
-        let message = Egress { envelope, frame, origin, headers: &link.headers };
-        // A pull tells of no failed delivery, too.
-        let tells_count = self.getter.as_ref().is_some_and(|getter| getter.tells_count);
+        let message = Egress { envelope, frame, origin, headers: &connection.headers };
+        // Unlike `basic.deliver`, `get-ok` also reports a count of zero.
+        let reports_delivery_count = self.getter.as_ref().is_some_and(|getter| getter.reports_delivery_count);
         let failed = delivery.attempt.saturating_sub(1);
-        let extra = Extra { delivery_count: tells_count.then_some(failed), stream_offset: None };
+        let queue_headers =
+            QueueHeaders { delivery_count: reports_delivery_count.then_some(failed), stream_offset: None };
         let get_ok = Method::BasicGetOk {
             delivery_tag: self.next_tag(),
             redelivered: delivery.redelivered,
@@ -380,29 +409,40 @@ impl Channel {
             routing_key: Short::text(envelope.key()),
             message_count: u32::try_from(remaining).unwrap_or(u32::MAX),
         };
-        if self.put_message(link, &get_ok, message, link.format(extra), out).is_err() {
-            self.undeliverable(link, consumer, &delivery, no_ack, out);
+        if self.put_message(connection, &get_ok, message, connection.format(queue_headers), out).is_err() {
+            self.undeliverable(connection, consumer, &delivery, no_ack, out);
             // The broker skips or dead-letters that message, so asking again reaches the ones behind it.
             let request = fetch_one(consumer, origin.name.clone(), no_ack);
-            link.hold = Some(self.ask_first(link, method, Waiting::Got { consumer, no_ack }, request, out));
+            connection.paused_for_request = Some(self.request_first(
+                connection,
+                method,
+                Continuation::Get { consumer, no_ack },
+                request,
+                out,
+            ));
             return Ok(());
         }
         self.track_delivery(consumer, &delivery, no_ack);
-        self.ack_provisional(link, &delivery, out);
+        self.ack_provisional(connection, &delivery, out);
         Ok(())
     }
 
-    /// A message for a consumer.
-    pub(super) fn deliver(&mut self, link: &mut Link, delivery: &Delivery, out: &mut Outbound) {
-        let Some(consumer) = link.consumers.get(&delivery.consumer) else { return };
+    /// Writes a `basic.deliver`.
+    pub(super) fn deliver(
+        &mut self,
+        connection: &mut ConnectionState,
+        delivery: &Delivery,
+        out: &mut Outbound,
+    ) {
+        let Some(consumer) = connection.consumers.get(&delivery.consumer) else { return };
         let no_ack = consumer.no_ack;
         let failed = delivery.attempt.saturating_sub(1);
-        let extra = Extra {
-            delivery_count: Some(failed).filter(|failed| consumer.tells_count && *failed > 0),
+        let queue_headers = QueueHeaders {
+            delivery_count: Some(failed).filter(|failed| consumer.reports_delivery_count && *failed > 0),
             stream_offset: None,
         };
         let Delivery { envelope, frame, origin, .. } = delivery;
-        let message = Egress { envelope, frame, origin, headers: &link.headers };
+        let message = Egress { envelope, frame, origin, headers: &connection.headers };
 
         let deliver = Method::BasicDeliver {
             consumer_tag: Short::text(&consumer.tag),
@@ -411,24 +451,24 @@ impl Channel {
             exchange: Short::text(&envelope.exchange),
             routing_key: Short::text(envelope.key()),
         };
-        if self.put_message(link, &deliver, message, link.format(extra), out).is_err() {
-            return self.undeliverable(link, delivery.consumer, delivery, no_ack, out);
+        if self.put_message(connection, &deliver, message, connection.format(queue_headers), out).is_err() {
+            return self.undeliverable(connection, delivery.consumer, delivery, no_ack, out);
         }
         self.track_delivery(delivery.consumer, delivery, no_ack);
-        self.ack_provisional(link, delivery, out);
+        self.ack_provisional(connection, delivery, out);
     }
 
     /// Acknowledges a no-ack delivery that the broker leased because it might not fit a frame.
-    fn ack_provisional(&self, link: &mut Link, delivery: &Delivery, out: &mut Outbound) {
+    fn ack_provisional(&self, connection: &mut ConnectionState, delivery: &Delivery, out: &mut Outbound) {
         if let (Position::Queue(seq), Some(_)) = (delivery.position, delivery.token) {
-            link.settle(self.number, delivery.consumer, (Outcome::Ack, None), [seq], out);
+            connection.settle(self.number, delivery.consumer, (Outcome::Ack, None), [seq], out);
         }
     }
 
     /// Writes `method` and the converted message, or nothing if the adaptor rejects the message.
     pub(super) fn put_message(
         &self,
-        link: &Link,
+        connection: &ConnectionState,
         method: &Method<'_>,
         message: Egress<'_>,
         mut format: DeliveryFormat,
@@ -436,8 +476,8 @@ impl Channel {
     ) -> Result<(), AdaptError> {
         let start = out.buffer().len();
         self.put(method, out);
-        put_content(out, self.number, link.frame_max, |buffer| {
-            link.adaptor.encode(message, &mut format, buffer)
+        put_content(out, self.number, connection.frame_max, |buffer| {
+            connection.adaptor.encode(message, &mut format, buffer)
         })
         .inspect_err(|_| out.buffer().truncate(start))
     }
@@ -455,7 +495,7 @@ impl Channel {
 
     fn undeliverable(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         consumer: ConsumerId,
         delivery: &Delivery,
         no_ack: bool,
@@ -464,12 +504,12 @@ impl Channel {
         if let Position::Queue(seq) = delivery.position
             && (!no_ack || delivery.token.is_some())
         {
-            link.settle(self.number, consumer, (Outcome::Undeliverable, None), [seq], out);
+            connection.settle(self.number, consumer, (Outcome::Undeliverable, None), [seq], out);
         }
     }
 
-    /// A message that reached nobody goes back to its publisher.
-    pub(super) fn put_return(&self, link: &Link, message: Egress<'_>, out: &mut Outbound) {
+    /// Returns an unroutable message to its publisher.
+    pub(super) fn put_return(&self, connection: &ConnectionState, message: Egress<'_>, out: &mut Outbound) {
         let returned = Method::BasicReturn {
             code: 312,
             text: Short(b"NO_ROUTE"),
@@ -477,8 +517,8 @@ impl Channel {
             routing_key: Short::text(message.envelope.key()),
         };
         // The publisher sent these properties itself, so their size is not checked.
-        let format = DeliveryFormat { extra: Extra::default(), frame_max: usize::MAX };
-        if let Err(error) = self.put_message(link, &returned, message, format, out) {
+        let format = DeliveryFormat { queue_headers: QueueHeaders::default(), frame_max: usize::MAX };
+        if let Err(error) = self.put_message(connection, &returned, message, format, out) {
             tracing::warn!(%error, "failed to return an unroutable message");
         }
     }
@@ -493,8 +533,8 @@ pub(super) fn safe_attribute_bytes(frame_max: usize) -> usize {
     frame_max.saturating_sub(FRAME_OVERHEAD_BYTES + HEADER_SLACK_BYTES) / 2
 }
 
-/// A tag that nobody has: 22 characters of base64url behind the prefix.
-fn made_tag() -> String {
+/// Generates a consumer tag with 22 random base64url characters.
+fn generate_tag() -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let random = uuid::Uuid::new_v4().as_u128();
     let characters = (0..22).filter_map(|n| ALPHABET.get((random >> (6 * n) & 63) as usize));

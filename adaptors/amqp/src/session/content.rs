@@ -1,4 +1,6 @@
-//! A publish that arrives in pieces: method, header, body frames. The body is copied once, into the frame that is stored.
+//! Assembles a publish from its method, header and body frames, and sends publisher confirms.
+//!
+//! The body is copied once, into the frame that the broker stores.
 
 use std::borrow::Cow;
 
@@ -6,16 +8,16 @@ use framegate_adaptor_api::{AdaptError, Outbound, PartialInbound, WireField, Wir
 use framegate_broker::{Answer, Name, Publish, Request};
 
 use super::channel::{Channel, Mode};
-use super::link::{Link, name};
+use super::connection::{ConnectionState, name};
 use super::queue::is_reply_to;
 use crate::adaptor::{REPLY_QUEUE_FIELD, REPLY_TO};
 use crate::codec::{BASIC, ContentHeader, Method, MethodId, Properties, Short};
 use crate::failure::Failure;
 
-/// `basic.publish`: what failures of a publish name.
+/// The id of `basic.publish`, for errors.
 pub(super) const PUBLISH: MethodId = MethodId::new(60, 40);
 
-/// What was announced, and how much of it is here.
+/// A publish whose content is incomplete.
 pub(super) struct Content {
     exchange: Name,
     key: Name,
@@ -25,22 +27,22 @@ pub(super) struct Content {
 
 struct Body {
     partial: PartialInbound,
-    /// Its share of what the connection holds.
-    held: usize,
+    /// The bytes charged to the connection's budget.
+    reserved: usize,
 
     publisher: Option<Name>,
 }
 
 impl Content {
-    /// Gives back what it holds of the connection's budget.
-    pub(super) fn forget(self, link: &mut Link) {
+    /// Returns the reserved bytes to the connection's budget.
+    pub(super) fn discard(self, connection: &mut ConnectionState) {
         if let Some(body) = self.body {
-            link.unfinished -= body.held;
+            connection.unfinished -= body.reserved;
         }
     }
 
-    /// What is due next, in the words of errors.
-    pub(super) fn due(&self) -> &'static str {
+    /// Returns the error text for a frame of the wrong type.
+    pub(super) fn unexpected_frame_text(&self) -> &'static str {
         match self.body {
             None => "expected content header for class 60, got non content header frame instead",
             Some(_) => "expected content body, got non content body frame instead",
@@ -49,10 +51,10 @@ impl Content {
 }
 
 impl Channel {
-    /// `basic.publish`.
+    /// Handles `basic.publish`.
     pub(super) fn begin_publish(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         exchange: Short<'_>,
         key: Short<'_>,
         mandatory: bool,
@@ -61,33 +63,33 @@ impl Channel {
         if immediate {
             return Err(Failure::not_implemented(PUBLISH, "immediate=true"));
         }
-        let exchange = link.exchange(exchange, PUBLISH)?;
-        let key = link.key(key, PUBLISH)?;
+        let exchange = connection.exchange(exchange, PUBLISH)?;
+        let key = connection.key(key, PUBLISH)?;
         self.content = Some(Content { exchange, key, mandatory, body: None });
         Ok(())
     }
 
-    /// A content header.
+    /// Handles a content header frame.
     pub(super) fn header(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         payload: &[u8],
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         let Some(content) = self.content.as_mut() else { return Err(not_method()) };
         if content.body.is_some() {
-            return Err(Failure::unexpected(PUBLISH, content.due()));
+            return Err(Failure::unexpected(PUBLISH, content.unexpected_frame_text()));
         }
-        let header = ContentHeader::parse(payload).map_err(|e| Failure::of_payload(e, Some(PUBLISH)))?;
+        let header = ContentHeader::parse(payload).map_err(|e| Failure::from_decode(e, Some(PUBLISH)))?;
         if header.class != BASIC {
             let text =
                 format!("expected content header for class 60, got one for class {} instead", header.class);
             return Err(Failure::unexpected(PUBLISH, &text));
         }
         if header.weight != 0 {
-            return Err(Failure::unexpected(PUBLISH, content.due()));
+            return Err(Failure::unexpected(PUBLISH, content.unexpected_frame_text()));
         }
-        let max = link.decode_context.limits.data_bytes_max;
+        let max = connection.decode_context.limits.data_bytes_max;
         let body_bytes = match usize::try_from(header.body_bytes) {
             Ok(bytes) if bytes <= max => bytes,
             _ => {
@@ -98,44 +100,47 @@ impl Channel {
         };
         let reply_queue = self.reply_queue.as_deref().map_or(WireField::Absent, WireField::Text);
         let fields = [(REPLY_QUEUE_FIELD, reply_queue)];
-        let head =
-            WireRef::new(header.properties, &[]).with_fields(&fields).with_context(&link.decode_context);
-        let partial =
-            link.adaptor.begin_decode(head, body_bytes).map_err(|error| header_failure(&header, error))?;
-        let publisher = header.has_user_id().then(|| link.decode_context.user.clone());
+        let head = WireRef::new(header.properties, &[])
+            .with_fields(&fields)
+            .with_context(&connection.decode_context);
+        let partial = connection
+            .adaptor
+            .begin_decode(head, body_bytes)
+            .map_err(|error| header_failure(&header, error))?;
+        let publisher = header.has_user_id().then(|| connection.decode_context.user.clone());
         if body_bytes == 0 {
-            return self.finish(link, partial, publisher, out);
+            return self.finish(connection, partial, publisher, out);
         }
-        let held = partial.reserved_bytes();
-        link.unfinished += held;
-        content.body = Some(Body { partial, held, publisher });
+        let reserved = partial.reserved_bytes();
+        connection.unfinished += reserved;
+        content.body = Some(Body { partial, reserved, publisher });
         Ok(())
     }
 
-    /// A piece of a body.
+    /// Handles a content body frame.
     pub(super) fn body(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         payload: &[u8],
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         let Some(content) = self.content.as_mut() else { return Err(not_method()) };
         let Some(body) = content.body.as_mut() else {
-            return Err(Failure::unexpected(PUBLISH, content.due()));
+            return Err(Failure::unexpected(PUBLISH, content.unexpected_frame_text()));
         };
         if body.partial.push(payload).is_err() {
             return Err(Failure::unexpected(PUBLISH, "content body is longer than its header says"));
         }
         if body.partial.remaining() > 0 {
-            let held = body.partial.reserved_bytes();
-            link.unfinished = link.unfinished + held - body.held;
-            body.held = held;
+            let reserved = body.partial.reserved_bytes();
+            connection.unfinished = connection.unfinished + reserved - body.reserved;
+            body.reserved = reserved;
             return Ok(());
         }
         match content.body.take() {
-            Some(Body { partial, held, publisher }) => {
-                link.unfinished -= held;
-                self.finish(link, partial, publisher, out)
+            Some(Body { partial, reserved, publisher }) => {
+                connection.unfinished -= reserved;
+                self.finish(connection, partial, publisher, out)
             }
             None => Ok(()),
         }
@@ -143,13 +148,13 @@ impl Channel {
 
     fn finish(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         partial: PartialInbound,
         publisher: Option<Name>,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         let Some(Content { exchange, key, mandatory, .. }) = self.content.take() else { return Ok(()) };
-        let inbound = link.adaptor.finish_decode(partial).map_err(conversion_failure)?;
+        let inbound = connection.adaptor.finish_decode(partial).map_err(conversion_failure)?;
         let is_confirmed = matches!(self.mode, Mode::Confirm { .. });
         let mut publish = Publish::new(exchange, key, inbound.frame);
         publish.keys.extend(inbound.keys);
@@ -161,19 +166,19 @@ impl Channel {
         publish.publisher = publisher;
         publish.delay_ms = inbound.delay_ms;
         publish.delay_by_exchange = true;
-        link.has_published = true;
+        connection.has_published = true;
         self.needs_barrier = true;
         if let Mode::Tx(_) = self.mode {
-            return self.publish_in_tx(link, publish, PUBLISH, out);
+            return self.publish_in_tx(connection, publish, PUBLISH, out);
         }
-        let id = link.request(self.number, Request::Publish(publish), out);
+        let id = connection.request(self.number, Request::Publish(publish), out);
         if is_confirmed {
-            link.unconfirmed.push_back(id);
+            connection.unconfirmed.push_back(id);
         }
         Ok(())
     }
 
-    /// `confirm.select`.
+    /// Handles `confirm.select`.
     pub(super) fn confirm(
         &mut self,
         nowait: bool,
@@ -187,11 +192,11 @@ impl Channel {
             Mode::Plain => self.mode = Mode::Confirm { confirmed: 0 },
             Mode::Confirm { .. } => {}
         }
-        self.say_unless(nowait, Method::ConfirmSelectOk {}, out);
+        self.reply_unless(nowait, Method::ConfirmSelectOk {}, out);
         Ok(())
     }
 
-    /// So many more publishes, in order, are safe.
+    /// Confirms the next `count` publishes.
     pub(super) fn acknowledge(&mut self, count: u64, out: &mut Outbound) {
         if let (Mode::Confirm { confirmed }, true) = (&mut self.mode, count > 0) {
             *confirmed += count;
@@ -200,8 +205,8 @@ impl Channel {
         }
     }
 
-    /// The next publish is refused.
-    pub(super) fn negative(&mut self, out: &mut Outbound) {
+    /// Sends `basic.nack` for the next publish.
+    pub(super) fn nack_publish(&mut self, out: &mut Outbound) {
         if let Mode::Confirm { confirmed } = &mut self.mode {
             *confirmed += 1;
             let nack = Method::BasicNack { delivery_tag: *confirmed, multiple: false, requeue: true };
@@ -213,7 +218,7 @@ impl Channel {
 /// Malformed properties close the connection, with a code that only the parser's error determines.
 fn header_failure(header: &ContentHeader<'_>, error: AdaptError) -> Failure {
     match Properties::parse(header.properties) {
-        Err(malformed) => Failure::of_payload(malformed, Some(PUBLISH)),
+        Err(malformed) => Failure::from_decode(malformed, Some(PUBLISH)),
         Ok(_) => conversion_failure(error),
     }
 }
@@ -234,16 +239,15 @@ pub(super) fn resource_name(short: Short<'_>, method: MethodId) -> Result<Name, 
     if !short.0.contains(&b'\n') && !short.0.contains(&b'\r') {
         return name(short, method);
     }
-    let kept: Vec<u8> = short.0.iter().copied().filter(|b| !matches!(b, b'\r' | b'\n')).collect();
-    name(Short(&kept), method)
+    let stripped: Vec<u8> = short.0.iter().copied().filter(|b| !matches!(b, b'\r' | b'\n')).collect();
+    name(Short(&stripped), method)
 }
 
-/// Names that stand for direct replies are no queues that a client may have.
+/// Returns whether `name` is a direct reply-to address instead of a real queue.
 pub(super) fn is_pseudo(name: &Name) -> bool {
     name.as_bytes() == REPLY_TO || is_reply_to(name)
 }
 
-/// Text of bytes for messages.
 pub(super) fn lossy(bytes: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(bytes)
 }

@@ -1,27 +1,26 @@
-//! Methods of the class exchange.
+//! Handles the methods of the `exchange` class.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, Request};
 
 use super::channel::Channel;
+use super::connection::{ConnectionState, name};
 use super::content::resource_name;
-use super::link::{Link, name};
-use super::pending::Waiting;
+use super::pending::Continuation;
 use crate::arguments::{alternate_exchange, warn_unsupported};
 use crate::codec::{Method, MethodId};
 use crate::failure::{Code, Failure};
 use crate::headers;
 
 impl Channel {
-    /// A method of the class.
     pub(super) fn exchange(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: Method<'_>,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         let id = method.id();
-        let (define, nowait, ok, lenient) = match method {
+        let (define, nowait, ok, ignore_not_found) = match method {
             Method::ExchangeDeclare { exchange, passive: true, nowait, .. } => {
                 let name = resource_name(exchange, id)?;
                 if name.is_empty() {
@@ -43,14 +42,17 @@ impl Channel {
                 if name.is_empty() {
                     return Err(default_exchange(id));
                 }
-                let word = String::from_utf8_lossy(kind.0);
-                let kind = ExchangeKind::declared(&word, &headers::arguments(&arguments));
-                let kind = kind.map_err(|error| link.failure(error, id))?;
+                let type_name = String::from_utf8_lossy(kind.0);
+                let kind = ExchangeKind::declared(&type_name, &headers::arguments(&arguments));
+                let kind = kind.map_err(|error| connection.failure(error, id))?;
                 let alternate = alternate_exchange(&arguments, id)?;
                 let supported = kind.arguments();
-                warn_unsupported(link.state(), &arguments, "not supported by this exchange type", |name| {
-                    name == "alternate-exchange" || supported.iter().any(|(known, _)| known == name)
-                });
+                warn_unsupported(
+                    connection.state(),
+                    &arguments,
+                    "not supported by this exchange type",
+                    |name| name == "alternate-exchange" || supported.iter().any(|(known, _)| known == name),
+                );
                 let spec = ExchangeSpec { name, kind, durable, auto_delete, internal, alternate };
                 (Define::Exchange(spec), nowait, Method::ExchangeDeclareOk {}, false)
             }
@@ -80,7 +82,13 @@ impl Channel {
             _ => return Ok(()),
         };
         let ok = (!nowait).then_some(ok);
-        self.ask(link, id, Waiting::Plain { ok, lenient }, Request::Define(define), out);
+        self.request(
+            connection,
+            id,
+            Continuation::Plain { ok, ignore_not_found },
+            Request::Define(define),
+            out,
+        );
         Ok(())
     }
 }

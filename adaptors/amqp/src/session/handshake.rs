@@ -1,8 +1,8 @@
-//! What is said before a connection is open: what the server is and can, credentials, limits. Pure.
+//! The connection handshake: server properties, SASL credentials and tuning.
 
 use framegate_adaptor_api::{Credentials, Outbound, Secret};
 
-use super::link::Capabilities;
+use super::connection::Capabilities;
 use crate::codec::{FRAME_MIN_BYTES, Long, Method, MethodId, Table, TableWriter, Value, put_method};
 use crate::failure::{Code, Failure};
 use crate::limits::CREDENTIAL_BYTES_MAX;
@@ -20,15 +20,15 @@ const CAPABILITIES: [&str; 9] = [
     "direct_reply_to",
 ];
 
-/// What is compatible: Celery takes the meaning of `basic.qos` from these two, and would stall workers of any other product.
+/// Celery infers the semantics of `basic.qos` from the product and version, and stalls with other products.
 const PRODUCT: &str = "RabbitMQ";
-/// The last version in which `basic.qos` has the meaning that it has here.
+/// The last RabbitMQ version with the same `basic.qos` semantics.
 const VERSION: &str = "3.13.7";
 
 const START_OK: MethodId = MethodId::new(10, 11);
 const TUNE_OK: MethodId = MethodId::new(10, 31);
 
-/// Says what the server is. `certified`: the client has shown a certificate, and may log in by it.
+/// Writes `connection.start`. EXTERNAL is offered if the client presented a certificate.
 pub(super) fn put_start(certified: bool, out: &mut Outbound) {
     let mut properties = bytes::BytesMut::new();
     let mut table = TableWriter::begin(&mut properties);
@@ -58,7 +58,7 @@ pub(super) fn put_start(certified: bool, out: &mut Outbound) {
     put_method(out.buffer(), 0, &start);
 }
 
-/// Proposes limits.
+/// Writes `connection.tune`.
 pub(super) fn put_tune(settings: &Settings, out: &mut Outbound) {
     let tune = Method::ConnectionTune {
         channel_max: settings.channel_max,
@@ -68,7 +68,7 @@ pub(super) fn put_tune(settings: &Settings, out: &mut Outbound) {
     put_method(out.buffer(), 0, &tune);
 }
 
-/// What the client can.
+/// Reads the capabilities from the client properties.
 pub(super) fn capabilities(client: &Table<'_>) -> Capabilities {
     let Some(Value::Table(table)) = client.get("capabilities") else { return Capabilities::default() };
     let has = |name| table.get(name) == Some(Value::Bool(true));
@@ -79,24 +79,24 @@ pub(super) fn capabilities(client: &Table<'_>) -> Capabilities {
     }
 }
 
-/// Credentials of a response. `certified`: the name in the client's certificate.
+/// Parses a SASL response. `certified` is the name in the client's certificate.
 ///
 /// ```text
 /// PLAIN     [authzid] NUL user NUL password
 /// AMQPLAIN  entries of a table without its length: LOGIN, PASSWORD
-/// EXTERNAL  says nothing: the name is that of the certificate, so refused without one
+/// EXTERNAL  ignored; requires a client certificate
 /// ```
 ///
 /// # Errors
-/// 503 for a mechanism that is not offered, 502 for a response that makes no sense; the texts are those of RabbitMQ's log.
+/// 503 for a mechanism that is not offered, 502 for a malformed response, with RabbitMQ's texts.
 pub(super) fn credentials(
     mechanism: &[u8],
     response: &[u8],
     certified: Option<&str>,
 ) -> Result<Credentials, Failure> {
-    let invalid = |what: &str| {
+    let invalid = |problem: &str| {
         let name = String::from_utf8_lossy(mechanism);
-        Failure::new(Code::CommandInvalid, START_OK, format!("{what} authentication mechanism '{name}'"))
+        Failure::new(Code::CommandInvalid, START_OK, format!("{problem} authentication mechanism '{name}'"))
     };
     let pair = match mechanism {
         b"PLAIN" => plain(response),
@@ -107,13 +107,13 @@ pub(super) fn credentials(
         }
         _ => return Err(invalid("unknown")),
     };
-    // not what it was: it may hold a password
-    let nonsense = || Failure::new(Code::SyntaxError, START_OK, "response invalid");
-    let (user, password) = pair.ok_or_else(nonsense)?;
+    // The response may contain a password, so the error does not quote it.
+    let malformed = || Failure::new(Code::SyntaxError, START_OK, "response invalid");
+    let (user, password) = pair.ok_or_else(malformed)?;
     if user.len().max(password.len()) > CREDENTIAL_BYTES_MAX {
-        return Err(nonsense());
+        return Err(malformed());
     }
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|_| nonsense());
+    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).map_err(|_| malformed());
     Ok(Credentials::Password { user: text(user)?, password: Secret(text(password)?) })
 }
 
@@ -131,25 +131,22 @@ fn amqplain(response: &[u8]) -> Option<(&[u8], &[u8])> {
     }
 }
 
-/// Checks what the client makes of the limits.
-///
-/// # Errors
-/// 530, naming the limit.
+/// Validates the limits in `connection.tune-ok`. Fails with 530, naming the limit.
 pub(super) fn check_tune(settings: &Settings, channel_max: u16, frame_max: u32) -> Result<(), Failure> {
     check_limit("channel_max", channel_max.into(), 1, settings.channel_max.into())?;
     check_limit("frame_max", frame_max, FRAME_MIN_BYTES, settings.frame_max)
 }
 
-fn check_limit(what: &str, value: u32, min: u32, max: u32) -> Result<(), Failure> {
-    let refuse = |text| Err(Failure::new(Code::NotAllowed, TUNE_OK, text));
+fn check_limit(field: &str, value: u32, min: u32, max: u32) -> Result<(), Failure> {
+    let reject = |text| Err(Failure::new(Code::NotAllowed, TUNE_OK, text));
     if value == 0 || value > max {
-        return refuse(format!(
-            "negotiated {what} = {value} is higher than the maximum allowed value ({max})"
+        return reject(format!(
+            "negotiated {field} = {value} is higher than the maximum allowed value ({max})"
         ));
     }
     if value < min {
-        return refuse(format!(
-            "negotiated {what} = {value} is lower than the minimum allowed value ({min})"
+        return reject(format!(
+            "negotiated {field} = {value} is lower than the minimum allowed value ({min})"
         ));
     }
     Ok(())

@@ -1,22 +1,21 @@
-//! One AMQP connection, without I/O: the handshake, methods of the connection, heartbeats, the end. What goes on in channels is
-//! the conversation's.
+//! The sans-I/O state machine of a connection: handshake, heartbeats and shutdown.
 //!
 //! ```text
 //! Header -> AwaitingStartOk -> LoggingIn -> AwaitingTuneOk -> AwaitingOpen -> Opening -> Open -> Closing -> Closed
 //!                                  |-> Refusing -> Closing
 //! ```
 //!
-//! Credentials come before the vhost, so there are two logins: the first checks the credentials, the second enters the vhost.
+//! Credentials arrive before the vhost name, so one login verifies them and a second opens the vhost.
 
 mod ack_timeout;
 mod channel;
+mod connection;
 mod consume;
 mod content;
-mod conversation;
+mod dispatcher;
 mod exchange;
 mod handshake;
 mod heartbeat;
-mod link;
 mod pending;
 mod queue;
 mod settle;
@@ -32,42 +31,41 @@ use framegate_adaptor_api::{
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};
 
-use self::conversation::{Conversation, Taken};
-use self::heartbeat::{Beat, Heartbeat};
-use self::link::Link;
+use self::connection::ConnectionState;
+use self::dispatcher::{Dispatcher, FrameOutcome};
+use self::heartbeat::{Heartbeat, HeartbeatAction};
 use crate::codec::{
-    CutFrame, FrameType, HEARTBEAT, Method, MethodId, PROTOCOL_HEADER, Short, next_frame, put_method,
+    FrameType, HEARTBEAT, Method, MethodId, PROTOCOL_HEADER, ParsedFrame, Short, next_frame, put_method,
 };
 use crate::failure::{Code, Failure};
 use crate::headers::ADAPTOR;
-use crate::limits::{CLOSE_TIMEOUT, FRAME_BYTES_MAX_AT_FIRST, HANDSHAKE_TIMEOUT};
+use crate::limits::{CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT, INITIAL_FRAME_BYTES_MAX};
 use crate::settings::Settings;
 
-/// How long a connection without heartbeats waits for its next tick.
+/// The tick interval of a connection without heartbeats.
 const TICK_MAX: Duration = Duration::from_secs(60);
-/// Version 0-9, which is answered as 0-9-1.
+/// AMQP 0-9, which is treated as 0-9-1.
 const OLDER_HEADER: [u8; 8] = *b"AMQP\x01\x01\x00\x09";
-/// `connection.open`: what failures to enter a vhost name.
+/// The id of `connection.open`, for errors.
 const OPEN: MethodId = MethodId::new(10, 40);
 
-/// Where the connection stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum State {
     Header,
     AwaitingStartOk,
-    /// The first login is under way, by this mechanism.
+    /// The first login is in progress, with this SASL mechanism.
     LoggingIn(Credentials, Box<str>),
-    /// A refused login waits for its answer; the first tick sets the time.
+    /// The reply to a failed login is being delayed. The first tick sets the deadline.
     Refusing {
         mechanism: Box<str>,
         until: Option<Duration>,
     },
     AwaitingTuneOk,
     AwaitingOpen,
-    /// The second login is under way.
+    /// The second login is in progress.
     Opening,
     Open,
-    /// Our close is out; the first tick sets the time that is waited for an answer.
+    /// The server has sent `connection.close`. The first tick sets the deadline for the reply.
     Closing {
         until: Option<Duration>,
     },
@@ -75,8 +73,8 @@ enum State {
 }
 
 impl State {
-    /// RabbitMQ's word for it.
-    fn word(&self) -> &'static str {
+    /// Returns the name of the state in RabbitMQ's error messages.
+    fn name(&self) -> &'static str {
         match self {
             Self::Header => "pre_init",
             Self::AwaitingStartOk | Self::LoggingIn(..) | Self::Refusing { .. } => "starting",
@@ -89,18 +87,17 @@ impl State {
     }
 }
 
-/// See the top of the file.
 pub(crate) struct AmqpSession {
     state: State,
     settings: Settings,
     heartbeat: Heartbeat,
     heartbeat_s: u16,
-    conversation: Conversation,
+    dispatcher: Dispatcher,
     credentials: Option<Credentials>,
     /// The name in the client's certificate.
     certified: Option<Box<str>>,
     blocked: bool,
-    blocked_is_told: bool,
+    blocked_notified: bool,
     now: Duration,
     last_ack_check: Duration,
 }
@@ -109,31 +106,31 @@ impl AmqpSession {
     pub(crate) fn new(context: &SessionContext) -> Self {
         Self {
             state: State::Header,
-            // The server has checked them at its start.
+            // The settings were validated at startup.
             settings: Settings::parse(&context.settings).unwrap_or_default(),
             heartbeat: Heartbeat::default(),
             heartbeat_s: 0,
-            conversation: Conversation::new(Link::new(context)),
+            dispatcher: Dispatcher::new(ConnectionState::new(context)),
             credentials: None,
             certified: None,
             blocked: false,
-            blocked_is_told: false,
+            blocked_notified: false,
             now: Duration::ZERO,
             last_ack_check: Duration::ZERO,
         }
     }
 
     fn frame_max(&self) -> usize {
-        match self.conversation.link.frame_max {
-            0 => FRAME_BYTES_MAX_AT_FIRST,
+        match self.dispatcher.connection.frame_max {
+            0 => INITIAL_FRAME_BYTES_MAX,
             negotiated => negotiated,
         }
     }
 
-    /// The protocol header. How many bytes of it are consumed; None: more must come.
+    /// Reads the protocol header. Returns the bytes consumed, or `None` if it is incomplete.
     fn header(&mut self, input: &[u8], out: &mut Outbound) -> Result<Option<usize>, SessionError> {
-        let known = |header: &[u8; 8]| header.starts_with(input.get(..8).unwrap_or(input));
-        let is_known = known(&PROTOCOL_HEADER) || known(&OLDER_HEADER);
+        let matches_input = |header: &[u8; 8]| header.starts_with(input.get(..8).unwrap_or(input));
+        let is_known = matches_input(&PROTOCOL_HEADER) || matches_input(&OLDER_HEADER);
         if is_known && input.len() < PROTOCOL_HEADER.len() {
             return Ok(None);
         }
@@ -152,23 +149,23 @@ impl AmqpSession {
         channel: u16,
         payload: &[u8],
         out: &mut Outbound,
-    ) -> Result<Taken, Failure> {
+    ) -> Result<FrameOutcome, Failure> {
         if kind == FrameType::Heartbeat {
             return match channel {
-                0 => Ok(Taken::Yes),
+                0 => Ok(FrameOutcome::Consumed),
                 _ => Err(Failure::unexpected(MethodId::NONE, "type 8, all octets = <<>>")),
             };
         }
         if channel != 0 && self.state == State::Open {
-            return self.conversation.frame(kind, channel, payload, out);
+            return self.dispatcher.frame(kind, channel, payload, out);
         }
         if kind != FrameType::Method {
             let text = "expected method frame, got non method frame instead";
             return Err(Failure::unexpected(MethodId::NONE, text));
         }
-        let id = MethodId::of(payload);
-        let method = Method::decode(payload).map_err(|error| Failure::of_payload(error, id))?;
-        self.connection_method(channel, &method, out).map(|()| Taken::Yes)
+        let id = MethodId::from_payload(payload);
+        let method = Method::decode(payload).map_err(|error| Failure::from_decode(error, id))?;
+        self.connection_method(channel, &method, out).map(|()| FrameOutcome::Consumed)
     }
 
     fn connection_method(
@@ -186,16 +183,16 @@ impl AmqpSession {
                 State::AwaitingStartOk,
                 Method::ConnectionStartOk { client_properties, mechanism, response, .. },
             ) if channel == 0 => {
-                self.conversation.link.capabilities = handshake::capabilities(&client_properties);
-                let word: Box<str> = String::from_utf8_lossy(mechanism.0).into();
+                self.dispatcher.connection.capabilities = handshake::capabilities(&client_properties);
+                let name: Box<str> = String::from_utf8_lossy(mechanism.0).into();
                 match handshake::credentials(mechanism.0, response.0, self.certified.as_deref()) {
                     Ok(credentials) => {
                         out.login = Some(Login { credentials: credentials.clone(), vhost: None });
-                        self.state = State::LoggingIn(credentials, word);
+                        self.state = State::LoggingIn(credentials, name);
                     }
-                    // no guess at a password: it is answered at once, to those who can hear it
+                    // No password was tested, so the error needs no delay.
                     Err(failure) => {
-                        if !self.conversation.link.capabilities.authentication_failure_close {
+                        if !self.dispatcher.connection.capabilities.authentication_failure_close {
                             self.state = State::Closed;
                         }
                         return Err(failure);
@@ -206,8 +203,8 @@ impl AmqpSession {
                 if channel == 0 =>
             {
                 handshake::check_tune(&self.settings, channel_max, frame_max)?;
-                self.conversation.link.channel_max = channel_max;
-                self.conversation.link.frame_max = frame_max as usize;
+                self.dispatcher.connection.channel_max = channel_max;
+                self.dispatcher.connection.frame_max = frame_max as usize;
                 self.heartbeat_s = heartbeat;
                 self.state = State::AwaitingOpen;
             }
@@ -218,7 +215,7 @@ impl AmqpSession {
                 self.state = State::Opening;
             }
             (State::Open, Method::ConnectionUpdateSecret { .. }) if channel == 0 => {
-                self.conversation.link.state().warn_ignored(
+                self.dispatcher.connection.state().warn_ignored(
                     ADAPTOR,
                     "connection.update-secret",
                     "the original login stays in force",
@@ -226,14 +223,14 @@ impl AmqpSession {
                 put_method(out.buffer(), 0, &Method::ConnectionUpdateSecretOk {});
             }
             (state, method) => {
-                let text = format!("unexpected method in connection state {}", state.word());
+                let text = format!("unexpected method in connection state {}", state.name());
                 return Err(Failure::new(Code::ChannelError, method.id(), text));
             }
         }
         Ok(())
     }
 
-    /// While our close is out nothing but its answer, or a close of the client's, means anything.
+    /// Ignores everything on a closing connection except `close` and `close-ok`.
     fn closing(&mut self, kind: FrameType, channel: u16, payload: &[u8], out: &mut Outbound) {
         if kind != FrameType::Method || channel != 0 {
             return;
@@ -253,7 +250,7 @@ impl AmqpSession {
         out.close(1000, "");
     }
 
-    /// Closes for a reason: no channel says anything any more.
+    /// Sends `connection.close` and releases all channels.
     fn fail(&mut self, failure: &Failure, out: &mut Outbound) {
         let close = Method::ConnectionClose {
             code: failure.code.number(),
@@ -263,17 +260,17 @@ impl AmqpSession {
         };
         put_method(out.buffer(), 0, &close);
         if self.state == State::Open {
-            self.conversation.abandon(out);
+            self.dispatcher.abandon(out);
         }
         self.state = State::Closing { until: None };
     }
 
-    /// A refused login is answered now.
-    fn refuse(&mut self, mechanism: &str, out: &mut Outbound) -> Result<(), SessionError> {
+    /// Reports a failed login after its delay.
+    fn reject_login(&mut self, mechanism: &str, out: &mut Outbound) -> Result<(), SessionError> {
         let text = format!(
             "Login was refused using authentication mechanism {mechanism}. For details see the broker logfile."
         );
-        if !self.conversation.link.capabilities.authentication_failure_close {
+        if !self.dispatcher.connection.capabilities.authentication_failure_close {
             self.state = State::Closed;
             return Err(SessionError::new(text));
         }
@@ -281,13 +278,13 @@ impl AmqpSession {
         Ok(())
     }
 
-    fn tell_blocked(&mut self, out: &mut Outbound) {
-        let link = &self.conversation.link;
-        let tells = link.capabilities.connection_blocked && self.state == State::Open;
-        let should = self.blocked && link.has_published;
-        if tells && should != self.blocked_is_told {
-            self.blocked_is_told = should;
-            let method = match should {
+    fn notify_blocked(&mut self, out: &mut Outbound) {
+        let connection = &self.dispatcher.connection;
+        let can_notify = connection.capabilities.connection_blocked && self.state == State::Open;
+        let is_blocked = self.blocked && connection.has_published;
+        if can_notify && is_blocked != self.blocked_notified {
+            self.blocked_notified = is_blocked;
+            let method = match is_blocked {
                 true => Method::ConnectionBlocked { reason: Short(b"low on disk or memory") },
                 false => Method::ConnectionUnblocked {},
             };
@@ -295,15 +292,15 @@ impl AmqpSession {
         }
     }
 
-    /// What a call has made is complete.
+    /// Flushes batched settlements and records output for the heartbeat timer.
     fn end_call(&mut self, out: &mut Outbound) {
-        self.conversation.link.flush(out);
+        self.dispatcher.connection.flush(out);
         if !out.is_empty() {
             self.heartbeat.sent();
         }
     }
 
-    fn read_on(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
+    fn read_frames(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
         let mut consumed = 0;
         loop {
             let rest = input.get(consumed..).unwrap_or_default();
@@ -316,7 +313,7 @@ impl AmqpSession {
                     return Ok(Progress { consumed, need: 0 });
                 }
                 State::Closed => return Ok(Progress { consumed: input.len(), need: 0 }),
-                _ if self.conversation.is_held() => return Ok(Progress { consumed, need: 0 }),
+                _ if self.dispatcher.is_paused() => return Ok(Progress { consumed, need: 0 }),
                 _ => {}
             }
             let rest = input.get(consumed..).unwrap_or_default();
@@ -324,10 +321,10 @@ impl AmqpSession {
                 return Ok(Progress { consumed, need: 0 });
             }
             let (kind, channel, payload, bytes) = match next_frame(rest, self.frame_max()) {
-                CutFrame::Whole { kind, channel, payload, bytes } => (kind, channel, payload, bytes),
-                CutFrame::Partial { need } => return Ok(Progress { consumed, need }),
-                CutFrame::Bad(fault) => {
-                    let failure = Failure::of_frame(fault);
+                ParsedFrame::Complete { kind, channel, payload, bytes } => (kind, channel, payload, bytes),
+                ParsedFrame::Partial { need } => return Ok(Progress { consumed, need }),
+                ParsedFrame::Invalid(error) => {
+                    let failure = Failure::from_framing(error);
                     if !matches!(self.state, State::Closing { .. }) {
                         self.fail(&failure, out);
                     }
@@ -341,10 +338,10 @@ impl AmqpSession {
                 continue;
             }
             match self.frame(kind, channel, payload, out) {
-                Ok(Taken::Yes) => {
+                Ok(FrameOutcome::Consumed) => {
                     consumed += bytes;
                 }
-                Ok(Taken::Later) => return Ok(Progress { consumed, need: 0 }),
+                Ok(FrameOutcome::Retry) => return Ok(Progress { consumed, need: 0 }),
                 Err(failure) => {
                     consumed += bytes;
                     if self.state == State::Closed {
@@ -365,10 +362,10 @@ impl Session for AmqpSession {
     fn open(&mut self, _out: &mut Outbound) {}
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
-        self.heartbeat.heard();
-        let progress = self.read_on(input, out);
+        self.heartbeat.received();
+        let progress = self.read_frames(input, out);
         if self.blocked {
-            self.tell_blocked(out);
+            self.notify_blocked(out);
         }
         self.end_call(out);
         progress
@@ -381,7 +378,7 @@ impl Session for AmqpSession {
     ) -> Result<(), SessionError> {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::LoggingIn(credentials, mechanism) => match result {
-                // Not let into the default vhost is no matter: it may want another one.
+                // A user without access to the default vhost may still open another one.
                 Ok(_) | Err(LoginError::Broker(_)) => {
                     self.credentials = Some(credentials);
                     handshake::put_tune(&self.settings, out);
@@ -391,8 +388,8 @@ impl Session for AmqpSession {
             },
             State::Opening => match result {
                 Ok(welcome) => {
-                    self.conversation.link.decode_context.user = welcome.user;
-                    self.conversation.link.vhost = welcome.vhost;
+                    self.dispatcher.connection.decode_context.user = welcome.user;
+                    self.dispatcher.connection.vhost = welcome.vhost;
                     self.heartbeat.set(self.heartbeat_s, self.now);
                     self.state = State::Open;
                     put_method(out.buffer(), 0, &Method::ConnectionOpenOk { reserved_1: Short(&[]) });
@@ -400,13 +397,13 @@ impl Session for AmqpSession {
                 Err(error) => {
                     self.state = State::Opening;
                     let failure = match error {
-                        LoginError::Broker(error) => self.conversation.link.failure(error, OPEN),
+                        LoginError::Broker(error) => self.dispatcher.connection.failure(error, OPEN),
                         error => Failure::new(Code::NotAllowed, OPEN, error.to_string()),
                     };
                     self.fail(&failure, out);
                 }
             },
-            // It was told to drain meanwhile.
+            // Shutdown began during the login.
             state => self.state = state,
         }
         self.end_call(out);
@@ -415,12 +412,12 @@ impl Session for AmqpSession {
 
     fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError> {
         if let (Effect::Delivery(delivery), State::Open) = (&effect, &self.state) {
-            self.conversation.deliver(delivery, out);
+            self.dispatcher.deliver(delivery, out);
         } else if let Effect::Blocked(blocked) = effect {
             self.blocked = blocked;
-            self.tell_blocked(out);
+            self.notify_blocked(out);
         } else if self.state == State::Open
-            && let Err(failure) = self.conversation.effect(effect, out)
+            && let Err(failure) = self.dispatcher.effect(effect, out)
         {
             self.fail(&failure, out);
         }
@@ -435,7 +432,7 @@ impl Session for AmqpSession {
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         if self.state == State::Open {
-            self.conversation.subscribed(consumer, result, out);
+            self.dispatcher.subscribed(consumer, result, out);
         }
         self.end_call(out);
         Ok(())
@@ -447,20 +444,20 @@ impl Session for AmqpSession {
         item: &FeedItem,
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
-        let has_room = self.state == State::Open && self.conversation.item(consumer, item, out);
+        let has_credit = self.state == State::Open && self.dispatcher.item(consumer, item, out);
         self.end_call(out);
-        Ok(has_room)
+        Ok(has_credit)
     }
 
     fn unread(&mut self) {
-        self.heartbeat.heard();
+        self.heartbeat.received();
     }
 
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
         self.now = now;
-        // Heartbeats of a client that is held lie unread: its silence is ours.
-        if self.blocked || self.conversation.is_held() {
-            self.heartbeat.heard();
+        // The client's heartbeats are not read while it is paused.
+        if self.blocked || self.dispatcher.is_paused() {
+            self.heartbeat.received();
         }
         let wait = match &mut self.state {
             State::Refusing { mechanism, until } => {
@@ -469,7 +466,7 @@ impl Session for AmqpSession {
                     return Ok(until - now);
                 }
                 let mechanism = mechanism.clone();
-                self.refuse(&mechanism, out)?;
+                self.reject_login(&mechanism, out)?;
                 CLOSE_TIMEOUT
             }
             State::Closing { until } => {
@@ -480,18 +477,18 @@ impl Session for AmqpSession {
                 until.saturating_sub(now)
             }
             State::Open => match self.heartbeat.tick(now) {
-                Beat::PeerIsGone => return Err(SessionError::new("missed heartbeats from client")),
-                beat => {
-                    if beat == Beat::Send {
+                HeartbeatAction::TimedOut => return Err(SessionError::new("missed heartbeats from client")),
+                action => {
+                    if action == HeartbeatAction::Send {
                         out.put(&HEARTBEAT);
                     }
                     let timeout = self.settings.ack_timeout;
-                    if now >= self.last_ack_check + self.conversation.link.ack_check_interval {
+                    if now >= self.last_ack_check + self.dispatcher.connection.ack_check_interval {
                         self.last_ack_check = now;
-                        self.conversation.check_acks(now, timeout, out);
-                        self.conversation.link.flush(out);
+                        self.dispatcher.check_acks(now, timeout, out);
+                        self.dispatcher.connection.flush(out);
                     }
-                    let next_check = self.last_ack_check + self.conversation.link.ack_check_interval;
+                    let next_check = self.last_ack_check + self.dispatcher.connection.ack_check_interval;
                     self.heartbeat.wait(now).unwrap_or(TICK_MAX).min(next_check.saturating_sub(now))
                 }
             },
@@ -521,6 +518,6 @@ impl Session for AmqpSession {
     }
 
     fn unfinished_bytes(&self) -> usize {
-        self.conversation.link.unfinished
+        self.dispatcher.connection.unfinished
     }
 }

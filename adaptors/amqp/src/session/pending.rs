@@ -1,61 +1,60 @@
-//! What a channel has to say, in order: answers of the broker that are still to come, and behind them what it could say at once.
+//! The replies that a channel owes its client, in request order.
 
 use framegate_broker::{ConsumerId, Name, RequestId};
 
 use crate::codec::{Method, MethodId};
 use crate::failure::Failure;
 
-/// Something that will be said.
 #[derive(Debug)]
 pub(super) enum Pending {
-    /// When the broker has answered.
-    Broker { id: RequestId, method: MethodId, waiting: Waiting },
-    /// When it is its turn.
-    Local(Local),
+    /// Sent when the broker replies.
+    Broker { id: RequestId, method: MethodId, continuation: Continuation },
+    /// Sent after all earlier replies.
+    LocalReply(LocalReply),
 }
 
-/// What can be said without the broker.
+/// A reply that needs no broker request.
 #[derive(Debug)]
-pub(super) enum Local {
+pub(super) enum LocalReply {
     Send(Method<'static>),
     DeclareOk {
         queue: Box<str>,
         consumers: u32,
     },
     CancelOk(Box<str>),
-    /// The broker has ended a consumer.
+    /// Notifies the client that the broker cancelled a consumer.
     Cancel(Box<str>),
     CloseOk,
     Fail(Failure),
 }
 
-/// What an answer of the broker is for.
+/// The operation that a broker reply completes.
 #[derive(Debug)]
-pub(super) enum Waiting {
-    /// Said when it went well. `lenient`: also when something is not there.
+pub(super) enum Continuation {
+    /// Sends `ok` on success.
     Plain {
         ok: Option<Method<'static>>,
-        lenient: bool,
+        ignore_not_found: bool,
     },
-    /// A queue is declared or looked at.
+    /// An active or passive `queue.declare`.
     Declared {
         nowait: bool,
-        asked: Box<str>,
+        requested_name: Box<str>,
     },
-    /// A stream is declared or looked at.
-    StreamLooked {
+    /// An active or passive declaration of a stream.
+    StreamDeclared {
         nowait: bool,
         name: Name,
     },
-    /// The stream of a consumer that starts.
-    StreamFound {
+    /// The stream lookup for `basic.consume`.
+    StreamLookup {
         consumer: ConsumerId,
         nowait: bool,
         name: Name,
     },
-    /// What a stream cannot do was asked of a name that is no queue's.
-    Refusing {
-        what: &'static str,
+    /// A stream lookup that selects the error for an operation that streams do not support.
+    Unsupported {
+        operation: &'static str,
         name: Name,
     },
     Purged {
@@ -74,9 +73,9 @@ pub(super) enum Waiting {
         if_unused: bool,
         if_empty: bool,
     },
-    /// The queue of a consumer that starts.
-    Looked(ConsumerId),
-    /// The queue that takes direct replies.
+    /// The queue lookup for `basic.consume`.
+    ConsumeLookup(ConsumerId),
+    /// The creation of a direct reply-to queue.
     ReplyQueue {
         consumer: ConsumerId,
         nowait: bool,
@@ -89,15 +88,15 @@ pub(super) enum Waiting {
         consumer: ConsumerId,
         nowait: bool,
     },
-    /// The queue of a pull.
-    LookedToGet,
-    Got {
+    /// The queue lookup for `basic.get`.
+    GetLookup,
+    Get {
         consumer: ConsumerId,
         no_ack: bool,
     },
     /// A no-op that orders `basic.qos-ok` after the errors of earlier publishes.
     QosBarrier,
     Committed,
-    /// What a channel held has been given back.
+    /// The last requeue of a closing channel.
     Closed,
 }

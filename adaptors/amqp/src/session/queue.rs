@@ -1,34 +1,33 @@
-//! Methods of the class queue, and the queues that take direct replies.
+//! Handles the methods of the `queue` class.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{BindTarget, BindingSpec, BrokerError, Define, Kind, Name, QueueSpec, Reply, Request};
 
 use super::channel::{Channel, LastQueue};
+use super::connection::{ConnectionState, name};
 use super::content::resource_name;
 use super::exchange::default_exchange;
-use super::link::{Link, name};
-use super::pending::{Local, Waiting};
+use super::pending::{Continuation, LocalReply};
 use crate::adaptor::REPLY_TO;
-use crate::arguments::{Flags, QueueType, Subject, queue_properties};
+use crate::arguments::{ArgumentReader, Flags, QueueType, queue_properties};
 use crate::codec::{Method, MethodId, Short, Table};
 use crate::failure::{Code, Failure};
 use crate::headers;
 
-/// What the names of queues for direct replies begin with.
+/// The prefix of direct reply-to queues.
 pub(super) const REPLY_PREFIX: &str = "amq.rabbitmq.reply-to.";
-/// What the names that the server makes begin with.
+/// The prefix of server-named queues.
 const GENERATED_PREFIX: &str = "amq.gen-";
 
-/// The name of somebody's queue for direct replies.
 pub(super) fn is_reply_to(name: &Name) -> bool {
     name.starts_with(REPLY_PREFIX)
 }
 
-/// A name that a method leaves to the channel.
-pub(super) enum Named {
-    Is(Name),
-    /// The broker has not said it yet; the method comes again.
-    Later,
+/// The result of resolving a queue name that may be empty.
+pub(super) enum QueueName {
+    Known(Name),
+    /// The generated name is not known yet, so the method must be retried.
+    Unknown,
 }
 
 struct Declare<'a> {
@@ -41,27 +40,27 @@ struct Declare<'a> {
 }
 
 impl Channel {
-    /// The queue that a method names; an empty name is the one declared last.
-    pub(super) fn queue_of(&self, short: Short<'_>, method: MethodId) -> Result<Named, Failure> {
+    /// Resolves a queue name. An empty name refers to the last declared queue.
+    pub(super) fn resolve_queue(&self, short: Short<'_>, method: MethodId) -> Result<QueueName, Failure> {
         if !short.0.is_empty() {
-            return resource_name(short, method).map(Named::Is);
+            return resource_name(short, method).map(QueueName::Known);
         }
         match &self.last_queue {
-            LastQueue::Named(name) => Ok(Named::Is(name.clone())),
-            LastQueue::Awaited => Ok(Named::Later),
+            LastQueue::Named(name) => Ok(QueueName::Known(name.clone())),
+            LastQueue::Awaited => Ok(QueueName::Unknown),
             LastQueue::None => Err(Failure::new(Code::NotFound, method, "no previously declared queue")),
         }
     }
 
-    /// A method of the class. False: it comes again when the broker has said the name of the last queue.
+    /// Handles a method. Returns `false` if it must be retried once the queue name is known.
     pub(super) fn queue(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: Method<'_>,
         out: &mut Outbound,
     ) -> Result<bool, Failure> {
         let id = method.id();
-        let (define, waiting) = match method {
+        let (define, continuation) = match method {
             Method::QueueDeclare {
                 queue,
                 passive,
@@ -73,13 +72,13 @@ impl Channel {
                 ..
             } => {
                 if passive {
-                    return self.look(link, queue, nowait, id, out);
+                    return self.declare_passive(connection, queue, nowait, id, out);
                 }
                 let declare = Declare { queue, durable, exclusive, auto_delete, nowait, arguments };
-                return self.declare(link, &declare, id, out).map(|()| true);
+                return self.declare(connection, &declare, id, out).map(|()| true);
             }
             Method::QueueBind { queue, exchange, routing_key, nowait, arguments, .. } => {
-                let Named::Is(target) = self.queue_of(queue, id)? else { return Ok(false) };
+                let QueueName::Known(target) = self.resolve_queue(queue, id)? else { return Ok(false) };
                 let mut key = name(routing_key, id)?;
                 if queue.0.is_empty() && key.is_empty() {
                     key = target.clone();
@@ -89,10 +88,10 @@ impl Channel {
                 let binding =
                     BindingSpec { exchange, target, key, arguments: headers::arguments(&arguments) };
                 let ok = (!nowait).then_some(Method::QueueBindOk {});
-                (Define::Bind(binding), Waiting::Plain { ok, lenient: false })
+                (Define::Bind(binding), Continuation::Plain { ok, ignore_not_found: false })
             }
             Method::QueueUnbind { queue, exchange, routing_key, arguments, .. } => {
-                let Named::Is(target) = self.queue_of(queue, id)? else { return Ok(false) };
+                let QueueName::Known(target) = self.resolve_queue(queue, id)? else { return Ok(false) };
                 let exchange = resource_name(exchange, id)?;
                 if exchange.is_empty() {
                     return Err(default_exchange(id));
@@ -101,52 +100,52 @@ impl Channel {
                 let binding =
                     BindingSpec { exchange, target, key, arguments: headers::arguments(&arguments) };
                 let ok = Some(Method::QueueUnbindOk {});
-                (Define::Unbind(binding), Waiting::Plain { ok, lenient: true })
+                (Define::Unbind(binding), Continuation::Plain { ok, ignore_not_found: true })
             }
             Method::QueuePurge { queue, nowait, .. } => {
-                let Named::Is(name) = self.queue_of(queue, id)? else { return Ok(false) };
-                (Define::Purge(name), Waiting::Purged { nowait })
+                let QueueName::Known(name) = self.resolve_queue(queue, id)? else { return Ok(false) };
+                (Define::Purge(name), Continuation::Purged { nowait })
             }
             Method::QueueDelete { queue, if_unused, if_empty, nowait, .. } => {
-                let Named::Is(name) = self.queue_of(queue, id)? else { return Ok(false) };
+                let QueueName::Known(name) = self.resolve_queue(queue, id)? else { return Ok(false) };
                 (
                     Define::DeleteQueue { name: name.clone(), if_unused, if_empty },
-                    Waiting::Deleted { nowait, name, if_unused, if_empty },
+                    Continuation::Deleted { nowait, name, if_unused, if_empty },
                 )
             }
             _ => return Ok(true),
         };
-        self.ask(link, id, waiting, Request::Define(define), out);
+        self.request(connection, id, continuation, Request::Define(define), out);
         Ok(true)
     }
 
-    fn look(
+    fn declare_passive(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         queue: Short<'_>,
         nowait: bool,
         id: MethodId,
         out: &mut Outbound,
     ) -> Result<bool, Failure> {
-        let Named::Is(name) = self.queue_of(queue, id)? else { return Ok(false) };
+        let QueueName::Known(name) = self.resolve_queue(queue, id)? else { return Ok(false) };
         if name.as_bytes() == REPLY_TO {
-            self.say_reply_to(&name, nowait, out);
+            self.declare_pseudo_queue(&name, nowait, out);
             return Ok(true);
         }
-        let waiting = Waiting::Declared { nowait, asked: name.as_str().into() };
-        self.ask(link, id, waiting, Request::Define(Define::QueuePassive(name)), out);
+        let continuation = Continuation::Declared { nowait, requested_name: name.as_str().into() };
+        self.request(connection, id, continuation, Request::Define(Define::QueuePassive(name)), out);
         Ok(true)
     }
 
-    fn say_reply_to(&mut self, name: &Name, nowait: bool, out: &mut Outbound) {
+    fn declare_pseudo_queue(&mut self, name: &Name, nowait: bool, out: &mut Outbound) {
         if !nowait {
-            self.say(Local::DeclareOk { queue: name.as_str().into(), consumers: 1 }, out);
+            self.reply(LocalReply::DeclareOk { queue: name.as_str().into(), consumers: 1 }, out);
         }
     }
 
     fn declare(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         declare: &Declare<'_>,
         id: MethodId,
         out: &mut Outbound,
@@ -154,58 +153,58 @@ impl Channel {
         let &Declare { queue, durable, exclusive, auto_delete, nowait, ref arguments } = declare;
         let name = resource_name(queue, id)?;
         if name.as_bytes() == REPLY_TO {
-            self.say_reply_to(&name, nowait, out);
+            self.declare_pseudo_queue(&name, nowait, out);
             return Ok(());
         }
         if is_reply_to(&name) {
-            let waiting = Waiting::Declared { nowait, asked: name.as_str().into() };
-            self.ask(link, id, waiting, Request::Define(Define::QueuePassive(name)), out);
+            let continuation = Continuation::Declared { nowait, requested_name: name.as_str().into() };
+            self.request(connection, id, continuation, Request::Define(Define::QueuePassive(name)), out);
             return Ok(());
         }
-        let subject = Subject { queue: &name, vhost: &link.vhost, method: id };
+        let reader = ArgumentReader { queue: &name, vhost: &connection.vhost, method: id };
         let flags = Flags { durable, exclusive, auto_delete, unnamed: name.is_empty() };
-        let kind = subject.queue_type(arguments)?;
-        let properties = queue_properties(link.state(), subject, flags, arguments)?;
+        let kind = reader.queue_type(arguments)?;
+        let properties = queue_properties(connection.state(), reader, flags, arguments)?;
         if kind == QueueType::Stream {
             self.last_queue = LastQueue::Named(name.clone());
-            return self.declare_stream(link, name, nowait, arguments, id, out);
+            return self.declare_stream(connection, name, nowait, arguments, id, out);
         }
         self.last_queue = if name.is_empty() { LastQueue::Awaited } else { LastQueue::Named(name.clone()) };
-        let waiting = Waiting::Declared { nowait, asked: name.as_str().into() };
+        let continuation = Continuation::Declared { nowait, requested_name: name.as_str().into() };
         let prefix = GENERATED_PREFIX;
         let spec = QueueSpec { name, prefix, durable, exclusive, auto_delete, properties };
-        self.ask(link, id, waiting, Request::Define(Define::Queue(spec)), out);
+        self.request(connection, id, continuation, Request::Define(Define::Queue(spec)), out);
         Ok(())
     }
 
-    /// Answer to a declaration.
+    /// Completes a `queue.declare`.
     pub(super) fn declared(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
         nowait: bool,
-        asked: &str,
+        requested_name: &str,
         result: Result<Reply, BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         let (queue, ready, consumers) = match result {
             Ok(Reply::Queue(info)) => (info.name, info.ready, info.consumers),
-            // Others' queues for direct replies may be looked at.
+            // Any connection may check whether a direct reply-to queue exists.
             Err(BrokerError::Locked { name, .. }) if is_reply_to(&name) => (name, 0, 1),
             Err(BrokerError::Inequivalent { kind: Kind::Queue, name, argument, .. })
                 if argument == "exclusive" =>
             {
-                let what = format!("queue '{name}' in vhost '{}'", link.vhost);
-                return Err(Failure::locked(method, &what));
+                let resource = format!("queue '{name}' in vhost '{}'", connection.vhost);
+                return Err(Failure::locked(method, &resource));
             }
             Err(BrokerError::NotFound { kind: Kind::Queue, name, .. }) => {
-                self.look_for_stream(link, method, nowait, name, out);
+                self.look_for_stream(connection, method, nowait, name, out);
                 return Ok(());
             }
-            Err(error) => return Err(link.failure(error, method)),
-            Ok(_) => return Err(Failure::new(Code::InternalError, method, "unexpected answer")),
+            Err(error) => return Err(connection.failure(error, method)),
+            Ok(_) => return Err(Failure::new(Code::InternalError, method, "unexpected broker reply")),
         };
-        if asked.is_empty() && self.last_queue == LastQueue::Awaited {
+        if requested_name.is_empty() && self.last_queue == LastQueue::Awaited {
             self.last_queue = LastQueue::Named(queue.clone());
         }
         if !nowait {

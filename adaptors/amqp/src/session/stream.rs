@@ -1,5 +1,7 @@
-//! Stream queues: topics under a queue's name. Consuming takes nothing away, so a consumer is a subscription; an ack gives back
-//! room in its prefetch, whatever its outcome.
+//! Stream queues, which the broker stores as topics.
+//!
+//! A stream consumer is a subscription. Settling a delivery only restores prefetch credit, whatever the
+//! outcome.
 
 use framegate_adaptor_api::{Egress, Outbound, Subscribed, span_ms};
 use framegate_broker::{
@@ -8,39 +10,39 @@ use framegate_broker::{
 };
 
 use super::channel::Channel;
-use super::link::{Link, Stream};
-use super::pending::{Pending, Waiting};
+use super::connection::{ConnectionState, Stream};
+use super::pending::{Continuation, Pending};
 use crate::codec::{Method, MethodId, Short, Table, Value};
 use crate::failure::{Code, Failure};
-use crate::outgoing::Extra;
+use crate::outgoing::QueueHeaders;
 
 /// A consumer whose queue may be a stream.
 #[derive(Debug)]
-pub(super) struct Wanted {
+pub(super) struct StreamCandidate {
     pub(super) consumer: ConsumerId,
     pub(super) nowait: bool,
     pub(super) name: Name,
 }
 
 impl Channel {
-    /// Asks behind an answer and before what else is to be said.
-    pub(super) fn ask_first(
+    /// Sends a follow-up request whose reply goes before all other pending replies.
+    pub(super) fn request_first(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
-        waiting: Waiting,
+        continuation: Continuation,
         request: Request,
         out: &mut Outbound,
     ) -> RequestId {
-        let id = link.request(self.number, request, out);
-        self.pending.push_front(Pending::Broker { id, method, waiting });
+        let id = connection.request(self.number, request, out);
+        self.pending.push_front(Pending::Broker { id, method, continuation });
         id
     }
 
-    /// `queue.declare` of a stream.
+    /// Handles `queue.declare` for a stream.
     pub(super) fn declare_stream(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         name: Name,
         nowait: bool,
         arguments: &Table<'_>,
@@ -48,34 +50,34 @@ impl Channel {
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         let age_ms_max =
-            max_age(arguments).map_err(|text| invalid(&name, link, "x-max-age", &text, method))?;
+            max_age(arguments).map_err(|text| invalid(&name, connection, "x-max-age", &text, method))?;
         let bytes_max = match arguments.get("x-max-length-bytes") {
             Some(Value::Int(bytes, _)) => u64::try_from(bytes).ok(),
             _ => None,
         };
         let spec = TopicSpec::stream(name.clone(), age_ms_max, bytes_max);
         let request = Request::Define(Define::Topic(spec));
-        self.ask(link, method, Waiting::StreamLooked { nowait, name }, request, out);
+        self.request(connection, method, Continuation::StreamDeclared { nowait, name }, request, out);
         Ok(())
     }
 
-    /// No queue has the name of a passive declaration: a topic may.
+    /// Looks for a topic after a passive declaration found no queue.
     pub(super) fn look_for_stream(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
         nowait: bool,
         name: Name,
         out: &mut Outbound,
     ) {
         let request = Request::Query(Query::Topic(name.clone()));
-        self.ask_first(link, method, Waiting::StreamLooked { nowait, name }, request, out);
+        self.request_first(connection, method, Continuation::StreamDeclared { nowait, name }, request, out);
     }
 
-    /// A stream was declared or looked at.
-    pub(super) fn stream_looked(
+    /// Completes the declaration of a stream.
+    pub(super) fn on_stream_declared(
         &mut self,
-        link: &Link,
+        connection: &ConnectionState,
         method: MethodId,
         nowait: bool,
         name: &Name,
@@ -84,8 +86,8 @@ impl Channel {
     ) -> Result<(), Failure> {
         let topic = match result {
             Ok(Reply::Topic(topic)) => topic,
-            Ok(_) => return Err(Failure::new(Code::InternalError, method, "unexpected answer")),
-            Err(error) => return Err(link.failure(as_queue(error, name), method)),
+            Ok(_) => return Err(Failure::new(Code::InternalError, method, "unexpected broker reply")),
+            Err(error) => return Err(connection.failure(as_queue(error, name), method)),
         };
         if !nowait {
             let count = topic.next.0.saturating_sub(topic.first.0);
@@ -99,48 +101,56 @@ impl Channel {
         Ok(())
     }
 
-    /// No queue has the name that was pulled from or purged. If a topic has it, the refusal is another one.
-    pub(super) fn refuse_stream(
+    /// Looks for a topic after a get or purge found no queue, because streams fail with a different error.
+    pub(super) fn reject_if_stream(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
-        what: &'static str,
+        operation: &'static str,
         error: BrokerError,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
         match error {
             BrokerError::NotFound { kind: Kind::Queue, name, .. } => {
                 let request = Request::Query(Query::Topic(name.clone()));
-                self.ask_first(link, method, Waiting::Refusing { what, name }, request, out);
+                self.request_first(
+                    connection,
+                    method,
+                    Continuation::Unsupported { operation, name },
+                    request,
+                    out,
+                );
                 Ok(())
             }
-            error => Err(link.failure(error, method)),
+            error => Err(connection.failure(error, method)),
         }
     }
 
-    /// Whether it is a stream is known: either way it is refused.
-    pub(super) fn stream_refused(
+    /// Returns 540 if the name is a stream's, and the lookup error otherwise.
+    pub(super) fn unsupported_stream_error(
         &self,
-        link: &Link,
+        connection: &ConnectionState,
         method: MethodId,
-        what: &str,
+        operation: &str,
         name: &Name,
         result: Result<Reply, BrokerError>,
     ) -> Failure {
         match result {
             Ok(_) => {
-                let text =
-                    format!("{what} not supported by stream queues queue '{name}' in vhost '{}'", link.vhost);
+                let text = format!(
+                    "{operation} not supported by stream queues queue '{name}' in vhost '{}'",
+                    connection.vhost
+                );
                 Failure::not_implemented(method, text)
             }
-            Err(error) => link.failure(as_queue(error, name), method),
+            Err(error) => connection.failure(as_queue(error, name), method),
         }
     }
 
-    /// `queue.delete` found no queue: a topic may have the name.
+    /// Deletes the topic after `queue.delete` found no queue.
     pub(super) fn delete_stream(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
         nowait: bool,
         name: Name,
@@ -148,13 +158,19 @@ impl Channel {
     ) {
         let ok = (!nowait).then_some(Method::QueueDeleteOk { message_count: 0 });
         let request = Request::Define(Define::DeleteTopic(name));
-        self.ask_first(link, method, Waiting::Plain { ok, lenient: true }, request, out);
+        self.request_first(
+            connection,
+            method,
+            Continuation::Plain { ok, ignore_not_found: true },
+            request,
+            out,
+        );
     }
 
-    /// No queue has the name that a consumer wants: a topic may.
+    /// Looks for a topic after `basic.consume` found no queue.
     pub(super) fn consume_stream(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
         consumer: ConsumerId,
         nowait: bool,
@@ -162,50 +178,56 @@ impl Channel {
         out: &mut Outbound,
     ) {
         let request = Request::Query(Query::Topic(name.clone()));
-        self.ask_first(link, method, Waiting::StreamFound { consumer, nowait, name }, request, out);
+        self.request_first(
+            connection,
+            method,
+            Continuation::StreamLookup { consumer, nowait, name },
+            request,
+            out,
+        );
     }
 
-    /// There is a topic of that name, or there is none.
-    pub(super) fn stream_found(
+    /// Subscribes to the topic if it exists.
+    pub(super) fn on_stream_lookup(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: MethodId,
-        wanted: Wanted,
+        candidate: StreamCandidate,
         result: Result<Reply, BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
-        let Wanted { consumer, nowait, name } = wanted;
-        let vhost = link.vhost.clone();
-        let refuse = |channel: &mut Self, link: &mut Link, failure| {
-            channel.forget_consumer(link, consumer);
+        let StreamCandidate { consumer, nowait, name } = candidate;
+        let vhost = connection.vhost.clone();
+        let abort = |channel: &mut Self, connection: &mut ConnectionState, failure| {
+            channel.remove_consumer(connection, consumer);
             Err(failure)
         };
         if let Err(error) = result {
-            let failure = link.failure(as_queue(error, &name), method);
-            return refuse(self, link, failure);
+            let failure = connection.failure(as_queue(error, &name), method);
+            return abort(self, connection, failure);
         }
-        let Some(entry) = link.consumers.get_mut(&consumer) else { return Ok(()) };
+        let Some(entry) = connection.consumers.get_mut(&consumer) else { return Ok(()) };
         if entry.no_ack {
             let text = format!(
                 "automatic acknowledgement not supported by stream queues queue '{name}' in vhost '{vhost}'"
             );
-            return refuse(self, link, Failure::not_implemented(method, text));
+            return abort(self, connection, Failure::not_implemented(method, text));
         }
         if self.prefetch == 0 {
             let text = format!("consumer prefetch count is not set for 'queue '{name}' in vhost '{vhost}''");
-            return refuse(self, link, Failure::precondition(method, text));
+            return abort(self, connection, Failure::precondition(method, text));
         }
-        entry.stream = Some(Stream { prefetch: self.prefetch.into(), held: 0, nowait });
+        entry.stream = Some(Stream { prefetch: self.prefetch.into(), unacked: 0, nowait });
         let from = entry.from.take().unwrap_or(feed::From::Latest);
         out.subscribe.push((consumer, Subscribe { patterns: vec![name], from }));
-        link.hold_for = Some(consumer);
+        connection.paused_for_subscription = Some(consumer);
         Ok(())
     }
 
-    /// A subscription is live.
+    /// Completes `basic.consume` for a stream.
     pub(super) fn subscribed(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         consumer: ConsumerId,
         result: Result<Subscribed, BrokerError>,
         out: &mut Outbound,
@@ -213,39 +235,40 @@ impl Channel {
         const CONSUME: MethodId = MethodId::new(60, 20);
         match result {
             Ok(_) => {
-                let entry = link.consumers.get(&consumer);
+                let entry = connection.consumers.get(&consumer);
                 if let Some(entry) = entry.filter(|c| c.stream.as_ref().is_some_and(|s| !s.nowait)) {
                     self.put(&Method::BasicConsumeOk { consumer_tag: Short::text(&entry.tag) }, out);
                 }
             }
             Err(error) => {
-                self.forget_consumer(link, consumer);
-                let failure = link.failure(error, CONSUME);
-                self.fail(link, failure, out);
+                self.remove_consumer(connection, consumer);
+                let failure = connection.failure(error, CONSUME);
+                self.fail(connection, failure, out);
             }
         }
     }
 
-    /// An event of a stream. Whether there is room for more.
+    /// Delivers a stream event. Returns whether the consumer has credit for more.
     pub(super) fn deliver_event(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         consumer: ConsumerId,
         event: &FeedEvent,
         out: &mut Outbound,
     ) -> bool {
         let offset = event.kept.map(|(_, offset)| offset);
-        let extra = Extra { delivery_count: None, stream_offset: offset.map(|offset| offset.0) };
+        let queue_headers =
+            QueueHeaders { delivery_count: None, stream_offset: offset.map(|offset| offset.0) };
         let message = Egress {
             envelope: &event.envelope,
             frame: &event.frame,
             origin: &event.origin,
-            headers: &link.headers,
+            headers: &connection.headers,
         };
-        let Some(entry) = link.consumers.get(&consumer).filter(|entry| entry.stream.is_some()) else {
+        let Some(entry) = connection.consumers.get(&consumer).filter(|entry| entry.stream.is_some()) else {
             return false;
         };
-        if entry.filter.as_ref().is_some_and(|filter| !filter.wants(&message)) {
+        if entry.filter.as_ref().is_some_and(|filter| !filter.matches(&message)) {
             return true;
         }
 
@@ -256,21 +279,22 @@ impl Channel {
             exchange: Short::text(&event.envelope.exchange),
             routing_key: Short::text(event.envelope.key()),
         };
-        if self.put_message(link, &deliver, message, link.format(extra), out).is_err() {
+        if self.put_message(connection, &deliver, message, connection.format(queue_headers), out).is_err() {
             // The event stays in the stream for other consumers.
-            link.report(self.number, Happening::EventSkipped { topic: event.topic.clone() }, out);
+            connection.report(self.number, Happening::EventSkipped { topic: event.topic.clone() }, out);
             return true;
         }
         self.unacked.push(consumer, Seq(offset.unwrap_or(Offset(0)).0));
-        let Some(stream) = link.consumers.get_mut(&consumer).and_then(|entry| entry.stream.as_mut()) else {
+        let Some(stream) = connection.consumers.get_mut(&consumer).and_then(|entry| entry.stream.as_mut())
+        else {
             return false;
         };
-        stream.held += 1;
-        stream.held < stream.prefetch
+        stream.unacked += 1;
+        stream.unacked < stream.prefetch
     }
 }
 
-/// Errors about a topic are about a queue here.
+/// Rewrites an error about a topic as one about a queue.
 fn as_queue(error: BrokerError, name: &Name) -> BrokerError {
     match error {
         BrokerError::NotFound { vhost, .. } => {
@@ -288,15 +312,11 @@ fn as_queue(error: BrokerError, name: &Name) -> BrokerError {
     }
 }
 
-/// Where a consumer of a stream begins, by `x-stream-offset`.
-///
-/// ```text
-/// "first" the oldest   "last" the newest that is there   "next" (default) what comes   integer offset   timestamp
-/// "1h" what is not older: a number and one of Y M D h m s
-/// ```
-pub(super) fn start_of(arguments: &Table<'_>, method: MethodId) -> Result<Option<feed::From>, Failure> {
+/// Parses `x-stream-offset`: `first`, `last`, `next` (the default), an offset, a timestamp, or an age such as
+/// `1h`.
+pub(super) fn parse_start(arguments: &Table<'_>, method: MethodId) -> Result<Option<feed::From>, Failure> {
     let invalid = || {
-        let text = "x-stream-offset is none of first, last, next, an offset, a timestamp, a time span";
+        let text = "invalid x-stream-offset: expected first, last, next, an offset, a timestamp or an age";
         Failure::not_implemented(method, text)
     };
     Ok(Some(match arguments.get("x-stream-offset") {
@@ -313,17 +333,24 @@ pub(super) fn start_of(arguments: &Table<'_>, method: MethodId) -> Result<Option
     }))
 }
 
-/// `x-max-age`: a number and one of Y M D h m s.
+/// Parses `x-max-age`: a number followed by Y, M, D, h, m or s.
 fn max_age(arguments: &Table<'_>) -> Result<Option<u64>, String> {
     let text = match arguments.get("x-max-age") {
         None => return Ok(None),
         Some(Value::Str(bytes)) => String::from_utf8_lossy(bytes).into_owned(),
-        Some(other) => return Err(format!("\"expected longstr, got {}\"", other.type_word())),
+        Some(other) => return Err(format!("\"expected longstr, got {}\"", other.type_name())),
     };
     span_ms(&text).map(Some).ok_or_else(|| "invalid_max_age".to_owned())
 }
 
-fn invalid(queue: &Name, link: &Link, argument: &str, reason: &str, method: MethodId) -> Failure {
-    let text = format!("invalid arg '{argument}' for queue '{queue}' in vhost '{}': {reason}", link.vhost);
+fn invalid(
+    queue: &Name,
+    connection: &ConnectionState,
+    argument: &str,
+    reason: &str,
+    method: MethodId,
+) -> Failure {
+    let text =
+        format!("invalid arg '{argument}' for queue '{queue}' in vhost '{}': {reason}", connection.vhost);
     Failure::precondition(method, text)
 }

@@ -1,10 +1,7 @@
-//! What a consumer wants of a stream: messages whose header `x-stream-filter-value` is one of its values, and those without one
-//! if it says so. RabbitMQ leaves out what it can and has clients look again; here nothing else comes.
+//! Filters a stream by the `x-stream-filter-value` header.
 //!
-//! | argument of `basic.consume` | value |
-//! |---|---|
-//! | `x-stream-filter` | a text, or an array of texts |
-//! | `x-stream-match-unfiltered` | a boolean; false by default |
+//! A consumer lists values in `x-stream-filter`, and sets `x-stream-match-match_unfiltered` to also receive
+//! messages without the header. Unlike RabbitMQ's filter, this one has no false positives.
 
 use framegate_adaptor_api::Egress;
 use framegate_broker::HeaderValue;
@@ -13,31 +10,28 @@ use crate::codec::{MethodId, Table, Value};
 use crate::failure::Failure;
 use crate::limits::FILTER_VALUES_MAX;
 
-/// Header of a message.
-const VALUE: &str = "x-stream-filter-value";
+const FILTER_HEADER: &str = "x-stream-filter-value";
 
-/// See the top of the file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct StreamFilter {
     values: Vec<Box<[u8]>>,
-    unfiltered: bool,
+    match_unfiltered: bool,
 }
 
 impl StreamFilter {
-    /// The filter of a consumer, if it has one.
-    ///
-    /// # Errors
-    /// 406 for values of other types, or too many.
-    pub(super) fn of(arguments: &Table<'_>, method: MethodId) -> Result<Option<Self>, Failure> {
-        let refused =
-            || Failure::precondition(method, "x-stream-filter is neither a text nor an array of texts");
+    /// Reads the filter from the arguments of `basic.consume`. Fails with 406 for a wrong type or too many
+    /// values.
+    pub(super) fn from_arguments(arguments: &Table<'_>, method: MethodId) -> Result<Option<Self>, Failure> {
+        let invalid = || {
+            Failure::precondition(method, "invalid x-stream-filter: expected a string or an array of strings")
+        };
         let mut values: Vec<Box<[u8]>> = Vec::new();
         match arguments.get("x-stream-filter") {
             None => return Ok(None),
             Some(Value::Str(value)) => values.push(value.into()),
             Some(Value::Array(array)) => {
                 for item in array.iter() {
-                    let Value::Str(value) = item else { return Err(refused()) };
+                    let Value::Str(value) = item else { return Err(invalid()) };
                     if values.len() == FILTER_VALUES_MAX {
                         let text = format!("x-stream-filter has more than {FILTER_VALUES_MAX} values");
                         return Err(Failure::precondition(method, text));
@@ -45,20 +39,19 @@ impl StreamFilter {
                     values.push(value.into());
                 }
             }
-            Some(_) => return Err(refused()),
+            Some(_) => return Err(invalid()),
         }
-        let unfiltered = arguments.get("x-stream-match-unfiltered") == Some(Value::Bool(true));
-        Ok(Some(Self { values, unfiltered }))
+        let match_unfiltered = arguments.get("x-stream-match-unfiltered") == Some(Value::Bool(true));
+        Ok(Some(Self { values, match_unfiltered }))
     }
 
-    /// Whether a message is wanted.
-    pub(super) fn wants(&self, message: &Egress<'_>) -> bool {
-        let mut found = None;
+    pub(super) fn matches(&self, message: &Egress<'_>) -> bool {
+        let mut is_match = None;
         message.headers.read(message.frame, &mut |name, value| {
-            if let (VALUE, HeaderValue::Text(text)) = (name, value) {
-                found = Some(self.values.iter().any(|wanted| **wanted == *text.as_bytes()));
+            if let (FILTER_HEADER, HeaderValue::Text(text)) = (name, value) {
+                is_match = Some(self.values.iter().any(|accepted| **accepted == *text.as_bytes()));
             }
         });
-        found.unwrap_or(self.unfiltered)
+        is_match.unwrap_or(self.match_unfiltered)
     }
 }

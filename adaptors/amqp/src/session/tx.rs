@@ -1,4 +1,4 @@
-//! A transaction: publishes and settlements that wait for their commit. Nothing of it is known to the broker before.
+//! Transactions. Publishes and settlements are buffered in the session until `tx.commit`.
 
 use std::collections::HashSet;
 
@@ -6,26 +6,26 @@ use framegate_adaptor_api::Outbound;
 use framegate_broker::{Define, Lease, Name, Outcome, Publish, Request, Settle};
 
 use super::channel::{Channel, Mode};
-use super::link::Link;
-use super::pending::{Local, Waiting};
+use super::connection::ConnectionState;
+use super::pending::{Continuation, LocalReply};
 use crate::codec::{Method, MethodId};
 use crate::failure::{Code, Failure};
 use crate::limits::{TX_BYTES_MAX, TX_PARTS_MAX};
 
-/// What waits.
+/// An open transaction.
 #[derive(Debug, Default)]
 pub(super) struct Tx {
     parts: Vec<Part>,
     bytes: usize,
-    /// Tags that are settled one by one.
+    /// Tags settled individually.
     settled: HashSet<u64>,
-    /// Tags up to here are settled together.
+    /// The highest tag settled with `multiple`.
     settled_upto: u64,
 }
 
-/// What the transactions of one connection hold together.
+/// The combined size of a connection's open transactions.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct InTx {
+pub(super) struct TxUsage {
     parts: usize,
     bytes: usize,
 }
@@ -37,25 +37,31 @@ pub(super) enum Part {
 }
 
 impl Tx {
-    fn add(&mut self, all: &mut InTx, part: Part, bytes: usize, method: MethodId) -> Result<(), Failure> {
-        if all.parts >= TX_PARTS_MAX || all.bytes + bytes > TX_BYTES_MAX {
+    fn add(
+        &mut self,
+        usage: &mut TxUsage,
+        part: Part,
+        bytes: usize,
+        method: MethodId,
+    ) -> Result<(), Failure> {
+        if usage.parts >= TX_PARTS_MAX || usage.bytes + bytes > TX_BYTES_MAX {
             let text = format!(
                 "the transactions of a connection hold at most {TX_PARTS_MAX} parts and {TX_BYTES_MAX} bytes"
             );
             return Err(Failure::new(Code::ResourceError, method, text));
         }
-        all.parts += 1;
-        all.bytes += bytes;
+        usage.parts += 1;
+        usage.bytes += bytes;
         self.bytes += bytes;
         self.parts.push(part);
         Ok(())
     }
 
-    /// Ends: its parts, which count no more.
-    pub(super) fn take(&mut self, all: &mut InTx) -> Vec<Part> {
+    /// Empties the transaction and releases its share of `usage`.
+    pub(super) fn take(&mut self, usage: &mut TxUsage) -> Vec<Part> {
         let Self { parts, bytes, .. } = std::mem::take(self);
-        all.parts -= parts.len();
-        all.bytes -= bytes;
+        usage.parts -= parts.len();
+        usage.bytes -= bytes;
         parts
     }
 
@@ -67,7 +73,7 @@ impl Tx {
     /// Settles every delivery so far, but none that arrives between now and the commit.
     pub(super) fn settle_all(
         &mut self,
-        all: &mut InTx,
+        usage: &mut TxUsage,
         last_tag: u64,
         outcome: Outcome,
         method: MethodId,
@@ -75,22 +81,22 @@ impl Tx {
         if last_tag <= self.settled_upto {
             return Ok(());
         }
-        self.settle(all, (last_tag, true), outcome, method)
+        self.settle(usage, (last_tag, true), outcome, method)
     }
 
-    /// A settlement waits; its tag has been checked, and is not one of an earlier settlement.
+    /// Buffers the settlement of an outstanding tag. Fails if the transaction already settles it.
     pub(super) fn settle(
         &mut self,
-        all: &mut InTx,
+        usage: &mut TxUsage,
         (tag, multiple): (u64, bool),
         outcome: Outcome,
         method: MethodId,
     ) -> Result<(), Failure> {
-        let together = tag <= self.settled_upto;
-        if together || (!multiple && self.settled.contains(&tag)) {
+        let is_covered = tag <= self.settled_upto;
+        if is_covered || (!multiple && self.settled.contains(&tag)) {
             return Err(Failure::precondition(method, format!("unknown delivery tag {tag}")));
         }
-        self.add(all, Part::Settle { tag, multiple, outcome }, 0, method)?;
+        self.add(usage, Part::Settle { tag, multiple, outcome }, 0, method)?;
         match multiple {
             true => self.settled_upto = self.settled_upto.max(tag),
             false => drop(self.settled.insert(tag)),
@@ -100,10 +106,10 @@ impl Tx {
 }
 
 impl Channel {
-    /// A publish waits for its commit. Whether its exchange is there is asked now.
+    /// Buffers a publish, and checks immediately that its exchange exists.
     pub(super) fn publish_in_tx(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         publish: Publish,
         method: MethodId,
         out: &mut Outbound,
@@ -111,20 +117,26 @@ impl Channel {
         let exchange: Name = publish.exchange.clone();
         let bytes = publish.frame.as_bytes().len();
         if let Mode::Tx(tx) = &mut self.mode {
-            tx.add(&mut link.in_tx, Part::Publish(Box::new(publish)), bytes, method)?;
+            tx.add(&mut connection.tx_usage, Part::Publish(Box::new(publish)), bytes, method)?;
         }
         if !exchange.is_empty() && self.checked_exchange.as_ref() != Some(&exchange) {
             self.checked_exchange = Some(exchange.clone());
             let request = Request::Define(Define::ExchangePassive(exchange));
-            self.ask(link, method, Waiting::Plain { ok: None, lenient: false }, request, out);
+            self.request(
+                connection,
+                method,
+                Continuation::Plain { ok: None, ignore_not_found: false },
+                request,
+                out,
+            );
         }
         Ok(())
     }
 
-    /// A method of the class.
+    /// Handles a method of the `tx` class.
     pub(super) fn tx(
         &mut self,
-        link: &mut Link,
+        connection: &mut ConnectionState,
         method: Method<'_>,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
@@ -137,28 +149,33 @@ impl Channel {
                 Mode::Plain => self.mode = Mode::Tx(Box::default()),
                 Mode::Tx(_) => {}
             }
-            self.say(Local::Send(Method::TxSelectOk {}), out);
+            self.reply(LocalReply::Send(Method::TxSelectOk {}), out);
             return Ok(());
         }
         let Mode::Tx(tx) = &mut self.mode else {
             return Err(Failure::precondition(id, "channel is not transactional"));
         };
-        let parts = tx.take(&mut link.in_tx);
+        let parts = tx.take(&mut connection.tx_usage);
         if let Method::TxRollback {} = method {
-            self.say(Local::Send(Method::TxRollbackOk {}), out);
+            self.reply(LocalReply::Send(Method::TxRollbackOk {}), out);
             return Ok(());
         }
-        let requests = self.commit(link, parts, out);
+        let requests = self.commit(connection, parts, out);
         if requests.is_empty() {
-            self.say(Local::Send(Method::TxCommitOk {}), out);
+            self.reply(LocalReply::Send(Method::TxCommitOk {}), out);
         } else {
-            self.ask(link, id, Waiting::Committed, Request::Atomic(requests), out);
+            self.request(connection, id, Continuation::Committed, Request::Atomic(requests), out);
         }
         Ok(())
     }
 
-    /// What the broker is asked for as one. Deliveries of a stream are known here only.
-    fn commit(&mut self, link: &mut Link, parts: Vec<Part>, out: &mut Outbound) -> Vec<Request> {
+    /// Builds the atomic batch of requests. Stream deliveries are settled locally.
+    fn commit(
+        &mut self,
+        connection: &mut ConnectionState,
+        parts: Vec<Part>,
+        out: &mut Outbound,
+    ) -> Vec<Request> {
         let mut requests = Vec::with_capacity(parts.len());
         for part in parts {
             let (tag, multiple, outcome) = match part {
@@ -168,15 +185,15 @@ impl Channel {
                 }
                 Part::Settle { tag, multiple, outcome } => (tag, multiple, outcome),
             };
-            let taken = match (tag, multiple) {
+            let deliveries = match (tag, multiple) {
                 (tag, true) => self.unacked.take_upto(tag).unwrap_or_default(),
                 (tag, false) => {
-                    self.unacked.take(tag).map(|(of, seq)| vec![(of, vec![seq])]).unwrap_or_default()
+                    self.unacked.take(tag).map(|(owner, seq)| vec![(owner, vec![seq])]).unwrap_or_default()
                 }
             };
-            for (consumer, seqs) in taken {
-                if link.is_stream(consumer) {
-                    link.settle(self.number, consumer, (outcome, None), seqs, out);
+            for (consumer, seqs) in deliveries {
+                if connection.is_stream(consumer) {
+                    connection.settle(self.number, consumer, (outcome, None), seqs, out);
                     continue;
                 }
                 let lease = Lease::Positions(consumer, seqs);

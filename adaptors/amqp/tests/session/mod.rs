@@ -1,6 +1,6 @@
-//! The session without a socket: captured clients, split anywhere, and valid frames in any order.
+//! Tests the session against a scripted broker, without sockets.
 
-mod orders;
+mod ordering;
 mod qos;
 
 use framegate_adaptor_api::compliance::{self, Random, Transcripts};
@@ -16,21 +16,21 @@ use framegate_frame::{Frame, FrameKind, Limits};
 
 const VECTORS: &str = include_str!("../../../../tests/vectors/amqp/pika-rabbitmq.json");
 
-/// What the client of each captured connection sent, frame by frame.
+/// Returns the client's frames for each captured connection.
 fn captured() -> Vec<Vec<Vec<u8>>> {
-    let file: serde_json::Value = serde_json::from_str(VECTORS).expect("is there");
+    let file: serde_json::Value = serde_json::from_str(VECTORS).expect("valid JSON");
     let mut connections: Vec<Vec<Vec<u8>>> = Vec::new();
-    for vector in file["vectors"].as_array().expect("is there") {
+    for vector in file["vectors"].as_array().expect("an array of vectors") {
         if vector["direction"] != "client-to-server" {
             continue;
         }
-        let hex = vector["hex"].as_str().expect("is there");
-        let octet = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("is there");
+        let hex = vector["hex"].as_str().expect("valid hex");
+        let octet = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("valid hex");
         let frame: Vec<u8> = (0..hex.len()).step_by(2).map(octet).collect();
         if frame.starts_with(b"AMQP") {
             connections.push(Vec::new());
         }
-        connections.last_mut().expect("is there").push(frame);
+        connections.last_mut().expect("a connection").push(frame);
     }
     connections
 }
@@ -41,12 +41,12 @@ fn method(channel: u16, class: u16, number: u16, arguments: &[u8]) -> Vec<u8> {
 }
 
 fn frame(kind: u8, channel: u16, payload: &[u8]) -> Vec<u8> {
-    let size = u32::try_from(payload.len()).expect("is there").to_be_bytes();
+    let size = u32::try_from(payload.len()).expect("value fits").to_be_bytes();
     [&[kind][..], &channel.to_be_bytes(), &size, payload, &[0xCE]].concat()
 }
 
 fn name(text: &str) -> Name {
-    Name::new(text).expect("is there")
+    Name::new(text).expect("a valid name")
 }
 
 fn queue_info(name: &Name) -> QueueInfo {
@@ -63,8 +63,8 @@ fn queue_info(name: &Name) -> QueueInfo {
     }
 }
 
-/// Answers as a broker would whose queues are all there and empty.
-fn answer(id: RequestId, request: &Request) -> Vec<Effect> {
+/// Replies like a broker in which every queue except `nosuch` exists and fetches return nothing.
+fn broker_reply(id: RequestId, request: &Request) -> Vec<Effect> {
     let queue = |name: &Name| Ok(Reply::Queue(queue_info(name)));
     let result = match request {
         Request::Publish(publish) if publish.answer == framegate_broker::Answer::Watermark => {
@@ -88,16 +88,16 @@ fn answer(id: RequestId, request: &Request) -> Vec<Effect> {
 }
 
 fn script() -> SessionScript {
-    script_answering(answer)
+    script_answering(broker_reply)
 }
 
 fn script_answering(
     answer: impl FnMut(RequestId, &Request) -> Vec<Effect> + Send + 'static,
 ) -> SessionScript {
-    let protocols = protocols().expect("is there");
-    let mount = &protocols.iter().find(|p| p.name == "amqp").expect("is there").mounts[0];
+    let protocols = protocols().expect("the protocol is registered");
+    let mount = &protocols.iter().find(|p| p.name == "amqp").expect("the protocol is registered").mounts[0];
     let Serve::Stream(open) = mount.serve else { panic!("a stream") };
-    let context = session_context("amqp", serde_json::Value::Null).expect("is there");
+    let context = session_context("amqp", serde_json::Value::Null).expect("a valid registry");
     let mut script = SessionScript::new(open(&context)).answering(answer);
     script.open();
     script
@@ -108,7 +108,7 @@ fn no_queue(name: &Name) -> BrokerError {
     BrokerError::NotFound { kind, name: name.clone(), vhost }
 }
 
-/// A topic that keeps one event.
+/// A topic with one event.
 fn topic(name: &Name) -> TopicInfo {
     TopicInfo {
         name: name.clone(),
@@ -138,23 +138,23 @@ fn open_channel(script: &mut SessionScript) {
     script.take_output();
 }
 
-/// (channel, class, method) of every method in the output.
+/// Returns `(channel, class, method)` for every method in the output.
 fn methods(output: &[u8]) -> Vec<(u16, u16, u16)> {
-    let mut found = Vec::new();
+    let mut ids = Vec::new();
     let mut rest = output;
-    while let [kind, c0, c1, s0, s1, s2, s3, behind @ ..] = rest {
+    while let [kind, c0, c1, s0, s1, s2, s3, payload @ ..] = rest {
         let size = u32::from_be_bytes([*s0, *s1, *s2, *s3]) as usize;
         if *kind == 1 {
-            let number = |at: usize| u16::from_be_bytes([behind[at], behind[at + 1]]);
-            found.push((u16::from_be_bytes([*c0, *c1]), number(0), number(2)));
+            let number = |at: usize| u16::from_be_bytes([payload[at], payload[at + 1]]);
+            ids.push((u16::from_be_bytes([*c0, *c1]), number(0), number(2)));
         }
-        rest = &behind[size + 1..];
+        rest = &payload[size + 1..];
     }
-    found
+    ids
 }
 
 fn delivery(consumer: u32, seq: u64) -> Effect {
-    let frame = Frame::build(FrameKind::Event, [], b"hello", &Limits::GATEWAY).expect("is there");
+    let frame = Frame::build(FrameKind::Event, [], b"hello", &Limits::GATEWAY).expect("a valid frame");
     let envelope = Envelope { keys: Keys::from_iter([name("q")]), ..Envelope::default() };
     Effect::Delivery(Delivery {
         consumer: framegate_broker::ConsumerId(consumer),
@@ -169,51 +169,52 @@ fn delivery(consumer: u32, seq: u64) -> Effect {
 }
 
 fn consume(tag: &str) -> Vec<u8> {
-    let tag = [&[u8::try_from(tag.len()).expect("is there")], tag.as_bytes()].concat();
+    let tag = [&[u8::try_from(tag.len()).expect("value fits")], tag.as_bytes()].concat();
     method(1, 60, 20, &[&b"\0\0\x01q"[..], &tag, &[0, 0, 0, 0, 0]].concat())
 }
 
 #[test]
-fn what_captured_clients_send_is_answered_alike_however_it_is_split() {
-    // Server-made consumer tags differ from run to run, so connections with them are left out.
+fn output_does_not_depend_on_input_fragmentation() {
+    // Generated consumer tags are random, so `basic.consume` is omitted.
     let inputs: Vec<Vec<u8>> = captured()
         .iter()
         .map(|frames| {
-            let is_unnamed = |f: &&Vec<u8>| f[0] != 1 || f[7..11] != [0, 60, 0, 20];
-            frames.iter().filter(is_unnamed).flatten().copied().collect()
+            let is_deterministic = |f: &&Vec<u8>| f[0] != 1 || f[7..11] != [0, 60, 0, 20];
+            frames.iter().filter(is_deterministic).flatten().copied().collect()
         })
         .collect();
     assert!(inputs.len() >= 3);
-    let protocols: Vec<_> = protocols().expect("is there").into_iter().filter(|p| p.name == "amqp").collect();
+    let protocols: Vec<_> =
+        protocols().expect("the protocol is registered").into_iter().filter(|p| p.name == "amqp").collect();
     let inputs = inputs.into_iter().map(|input: Vec<u8>| input.into_iter().take(1500).collect()).collect();
     compliance::check_sessions(&protocols, &[Transcripts { listener: "amqp", inputs }]).assert();
 }
 
 #[test]
-fn answers_come_in_the_order_of_the_methods() {
+fn replies_follow_request_order() {
     let mut script = opened();
     let declare = method(1, 50, 10, b"\0\0\x01q\x02\0\0\0\0");
     let qos = method(1, 60, 10, &[0, 0, 0, 0, 0, 5, 0]);
     let purge = method(1, 50, 30, b"\0\0\x01q\0");
     script.feed(&[declare, qos, consume("t"), purge].concat());
-    let said = methods(&script.take_output());
-    assert_eq!(said, [(1, 50, 11), (1, 60, 11), (1, 60, 21), (1, 50, 31)]);
+    let replies = methods(&script.take_output());
+    assert_eq!(replies, [(1, 50, 11), (1, 60, 11), (1, 60, 21), (1, 50, 31)]);
 }
 
 #[test]
-fn an_empty_name_waits_for_the_name_that_the_broker_makes() {
+fn empty_queue_name_waits_for_the_generated_name() {
     let mut script = opened();
     let declare = method(1, 50, 10, b"\0\0\0\x04\0\0\0\0");
     let bind = method(1, 50, 20, b"\0\0\0\x0aamq.direct\0\0\0\0\0\0");
     script.feed(&[declare, bind].concat());
     assert_eq!(methods(&script.take_output()), [(1, 50, 11), (1, 50, 21)]);
-    let bound = script.take_requests().pop().expect("is there").1;
+    let bound = script.take_requests().pop().expect("a request").1;
     let Request::Define(Define::Bind(binding)) = bound else { panic!("{bound:?}") };
     assert_eq!(binding.key, "amq.gen-made", "both names empty: the key is the queue's name");
 }
 
 #[test]
-fn acks_of_one_read_are_one_request_and_confirms_one_ack() {
+fn acks_in_one_read_are_batched() {
     let mut script = opened();
     script.feed(&[method(1, 85, 10, b"\0"), consume("t")].concat());
     script.take_output();
@@ -231,10 +232,10 @@ fn acks_of_one_read_are_one_request_and_confirms_one_ack() {
 }
 
 #[test]
-fn channels_and_the_words_of_settlements_are_reported() {
+fn channel_events_and_settle_verbs_are_reported() {
     let mut script = opened();
     let opening = script.take_requests().into_iter().map(|(_, request)| request);
-    let reported = |request| if let Request::Report(what) = request { Some(what) } else { None };
+    let reported = |request| if let Request::Report(event) = request { Some(event) } else { None };
     assert_eq!(opening.filter_map(reported).collect::<Vec<_>>(), [Happening::ChannelOpened(1)]);
     script.feed(&consume("t"));
     for seq in 1..=3 {
@@ -248,17 +249,17 @@ fn channels_and_the_words_of_settlements_are_reported() {
     let close = method(1, 20, 40, b"\0\xc8\0\0\0\0\0");
     script.feed(&[nack, reject, requeue, close].concat());
     let requests: Vec<Request> = script.take_requests().into_iter().map(|(_, request)| request).collect();
-    let said = |request: &Request| match request {
-        Request::SettleAs(settle, said) => Some((said.word, settle.outcome, said.channel)),
+    let settlement = |request: &Request| match request {
+        Request::SettleAs(settle, details) => Some((details.word, settle.outcome, details.channel)),
         _ => None,
     };
-    let back = Outcome::Requeue { delay_ms: 0 };
+    let requeued = Outcome::Requeue { delay_ms: 0 };
     assert_eq!(
-        requests.iter().filter_map(said).collect::<Vec<_>>(),
+        requests.iter().filter_map(settlement).collect::<Vec<_>>(),
         [
             (Word::Nack, Outcome::Reject, Some(1)),
             (Word::Reject, Outcome::Reject, Some(1)),
-            (Word::Reject, back, Some(1))
+            (Word::Reject, requeued, Some(1))
         ]
     );
     assert!(matches!(requests.last(), Some(Request::Report(Happening::ChannelClosed(1)))), "{requests:?}");
@@ -270,23 +271,24 @@ fn a_body_is_split_at_the_negotiated_frame_size() {
     script.feed(&consume("t"));
     script.take_output();
     let Effect::Delivery(mut large) = delivery(1, 1) else { panic!("a delivery") };
-    large.frame = Frame::build(FrameKind::Event, [], &vec![7; 300_000], &Limits::GATEWAY).expect("is there");
+    large.frame =
+        Frame::build(FrameKind::Event, [], &vec![7; 300_000], &Limits::GATEWAY).expect("a valid frame");
     script.effect(Effect::Delivery(large));
     let output = script.take_output();
     let mut sizes = Vec::new();
     let mut rest = output.as_slice();
-    while let [kind, _, _, s0, s1, s2, s3, behind @ ..] = rest {
+    while let [kind, _, _, s0, s1, s2, s3, payload @ ..] = rest {
         let size = u32::from_be_bytes([*s0, *s1, *s2, *s3]) as usize;
         if *kind == 3 {
             sizes.push(size);
         }
-        rest = &behind[size + 1..];
+        rest = &payload[size + 1..];
     }
     assert_eq!(sizes, [131_064, 131_064, 300_000 - 2 * 131_064]);
 }
 
 #[test]
-fn heartbeats_are_sent_when_nothing_else_is_and_a_silent_peer_is_left() {
+fn heartbeats_are_sent_and_a_silent_peer_times_out() {
     use std::time::Duration;
     let mut script = script();
     script.feed(b"AMQP\x00\x00\x09\x01");
@@ -299,13 +301,13 @@ fn heartbeats_are_sent_when_nothing_else_is_and_a_silent_peer_is_left() {
         let Some(wait) = script.tick(now) else { break };
         now += wait.max(Duration::from_millis(10));
     }
-    assert!(script.has_ended(), "nothing was heard for {now:?}");
+    assert!(script.has_ended(), "still open after {now:?}");
     assert!(now >= Duration::from_secs(20) && now <= Duration::from_secs(35), "{now:?}");
     assert!(script.take_output().starts_with(&[8, 0, 0, 0, 0, 0, 0, 0xCE]));
 }
 
 #[test]
-fn a_client_that_is_held_is_not_left_for_its_silence() {
+fn paused_client_does_not_time_out() {
     use std::time::Duration;
     let mut script = script();
     script.feed(b"AMQP\x00\x00\x09\x01");
@@ -326,11 +328,11 @@ fn a_client_that_is_held_is_not_left_for_its_silence() {
     for second in 400..440 {
         script.tick(Duration::from_secs(second));
     }
-    assert!(script.has_ended(), "it is read again, and says nothing");
+    assert!(script.has_ended(), "silence counts once reading resumes");
 }
 
 #[test]
-fn channels_that_come_and_go_do_not_make_new_pools() {
+fn reopened_channel_reuses_its_prefetch_pool() {
     let mut script = opened();
     let qos = |channel| method(channel, 60, 10, &[0, 0, 0, 0, 0, 5, 1]);
     script.feed(&[method(2, 20, 10, b"\0"), qos(1), qos(2)].concat());
@@ -353,14 +355,14 @@ fn large_publish(channel: u16) -> Vec<u8> {
     let bytes = 4 << 20;
     let header = frame(2, channel, &[&[0, 60, 0, 0][..], &(bytes as u64).to_be_bytes(), &[0, 0]].concat());
     let mut input = [method(channel, 60, 40, b"\0\0\0\x01q\0"), header].concat();
-    for piece in vec![7; bytes].chunks(131_064) {
-        input.extend(frame(3, channel, piece));
+    for fragment in vec![7; bytes].chunks(131_064) {
+        input.extend(frame(3, channel, fragment));
     }
     input
 }
 
 #[test]
-fn transactions_of_all_channels_together_are_bounded() {
+fn transaction_limit_spans_all_channels() {
     let mut script = opened();
     script.feed(&[method(1, 90, 10, b""), method(2, 20, 10, b"\0"), method(2, 90, 10, b"")].concat());
     for _ in 0..7 {
@@ -372,11 +374,11 @@ fn transactions_of_all_channels_together_are_bounded() {
         script.feed(&[large_publish(1), large_publish(2)].concat());
     }
     let closed = methods(&script.take_output());
-    assert_eq!(closed, [(0, 10, 50)], "32 MiB and the frames' heads are too much");
+    assert_eq!(closed, [(0, 10, 50)], "32 MiB plus frame overhead exceeds the limit");
 }
 
 #[test]
-fn a_transaction_knows_what_it_has_settled() {
+fn transaction_rejects_a_duplicate_ack() {
     let mut script = opened();
     script.feed(&[method(1, 90, 10, b""), consume("t")].concat());
     for seq in 1..=4 {
@@ -387,7 +389,7 @@ fn a_transaction_knows_what_it_has_settled() {
     script.feed(&[ack(2, 1), ack(4, 0), ack(3, 0)].concat());
     assert_eq!(methods(&script.take_output()), []);
     script.feed(&method(1, 90, 20, b""));
-    let committed = script.take_requests().pop().expect("is there").1;
+    let committed = script.take_requests().pop().expect("a request").1;
     let Request::Atomic(parts) = committed else { panic!("{committed:?}") };
     assert_eq!(parts.len(), 3);
     script.take_output();
@@ -396,81 +398,83 @@ fn a_transaction_knows_what_it_has_settled() {
     }
     script.take_output();
     script.feed(&[ack(6, 1), ack(5, 0)].concat());
-    assert_eq!(methods(&script.take_output()), [(1, 20, 40)], "covered by the one before");
+    assert_eq!(methods(&script.take_output()), [(1, 20, 40)], "the multiple ack already covers this tag");
 }
 
 #[test]
-fn deliveries_of_a_stream_are_settled_in_a_transaction_too() {
+fn transaction_settles_stream_deliveries_locally() {
     let mut script = script_answering(move |id, request| {
         let result = match request {
             Request::Define(Define::QueuePassive(name)) => Err(no_queue(name)),
             Request::Consume(consume) => Err(no_queue(&consume.queue)),
             Request::Query(Query::Topic(name)) => Ok(Reply::Topic(topic(name))),
-            _ => return answer(id, request),
+            _ => return broker_reply(id, request),
         };
         vec![Effect::Reply(id, result)]
     });
     open_channel(&mut script);
     let qos = method(1, 60, 10, &[0, 0, 0, 0, 0, 1, 0]);
     script.feed(&[method(1, 90, 10, b""), qos, consume("t")].concat());
-    let consumer = script.subscriptions.first().expect("is there").0;
-    let cursor: Cursor = "1.0:1".parse().expect("is there");
+    let consumer = script.subscriptions.first().expect("a subscription").0;
+    let cursor: Cursor = "1.0:1".parse().expect("a valid cursor");
     script.subscribed(consumer, Ok(Subscribed { cursor, exact: true }));
     let Effect::Delivery(Delivery { envelope, frame, origin, .. }) = delivery(1, 1) else {
-        panic!("is there")
+        panic!("expected a delivery")
     };
     let event = FeedEvent::new(name("q"), Some((TopicId(1), Offset(0))), cursor, envelope, frame, origin);
     assert!(!script.item(consumer, &FeedItem::Event(event.into())), "the prefetch is used up");
     script.take_output();
     script.feed(&[method(1, 60, 80, &[0, 0, 0, 0, 0, 0, 0, 1, 0]), method(1, 90, 20, b"")].concat());
     assert_eq!(methods(&script.take_output()), [(1, 90, 21)]);
-    assert_eq!(script.resumed, [consumer], "there is room again");
-    let asks = |(_, request): &(RequestId, Request)| matches!(request, Request::Atomic(_));
-    assert!(!script.take_requests().iter().any(asks), "the broker knows nothing of it");
+    assert_eq!(script.resumed, [consumer], "the commit restores credit");
+    let is_commit = |(_, request): &(RequestId, Request)| matches!(request, Request::Atomic(_));
+    assert!(!script.take_requests().iter().any(is_commit), "stream acks must not reach the broker");
 
-    let cursor: Cursor = "1.0:1".parse().expect("is there");
+    let cursor: Cursor = "1.0:1".parse().expect("a valid cursor");
     let Effect::Delivery(Delivery { envelope, frame, origin, .. }) = delivery(1, 2) else {
-        panic!("is there")
+        panic!("expected a delivery")
     };
     let event = FeedEvent::new(name("q"), Some((TopicId(1), Offset(1))), cursor, envelope, frame, origin);
     script.item(consumer, &FeedItem::Event(event.into()));
     script.feed(&method(1, 60, 30, b"\x01t\0"));
     script.take_output();
     script.feed(&[method(1, 60, 80, &[0, 0, 0, 0, 0, 0, 0, 2, 0]), method(1, 90, 20, b"")].concat());
-    assert_eq!(methods(&script.take_output()), [(1, 90, 21)], "its consumer has ended before");
-    assert!(!script.take_requests().iter().any(asks), "the broker knows nothing of it");
+    assert_eq!(methods(&script.take_output()), [(1, 90, 21)], "the ack is valid after the cancel");
+    assert!(!script.take_requests().iter().any(is_commit), "stream acks must not reach the broker");
     script.feed(&method(1, 60, 80, &[0, 0, 0, 0, 0, 0, 0, 2, 0]));
-    assert_eq!(methods(&script.take_output()), [(1, 20, 40)], "it is settled once");
+    assert_eq!(methods(&script.take_output()), [(1, 20, 40)], "a second ack is an error");
 }
 
 #[test]
-fn a_channel_that_fails_while_its_stream_starts_holds_up_nobody() {
+fn channel_error_during_stream_start_resumes_reading() {
     let mut script = script_answering(move |id, request| match request {
         Request::Define(Define::QueuePassive(name)) | Request::Consume(Consume { queue: name, .. }) => {
             vec![Effect::Reply(id, Err(no_queue(name)))]
         }
-        // answered below
+        // The test sends these replies itself.
         Request::Query(_) | Request::Define(Define::Bind(_)) => Vec::new(),
-        _ => answer(id, request),
+        _ => broker_reply(id, request),
     });
     open_channel(&mut script);
     script.feed(&[method(1, 60, 10, &[0, 0, 0, 0, 0, 1, 0]), consume("t")].concat());
     script.feed(&method(1, 50, 20, b"\0\0\x01q\x01x\0\0\0\0\0\0"));
-    let asked = script.take_requests();
-    let id = |of: fn(&Request) -> bool| asked.iter().find(|(_, request)| of(request)).expect("is there").0;
-    let look = id(|request| matches!(request, Request::Query(_)));
+    let requests = script.take_requests();
+    let id = |predicate: fn(&Request) -> bool| {
+        requests.iter().find(|(_, request)| predicate(request)).expect("a request").0
+    };
+    let lookup = id(|request| matches!(request, Request::Query(_)));
     let bind = id(|request| matches!(request, Request::Define(Define::Bind(_))));
     script.take_output();
-    script.effect(Effect::Reply(look, Ok(Reply::Topic(topic(&name("q"))))));
+    script.effect(Effect::Reply(lookup, Ok(Reply::Topic(topic(&name("q"))))));
     script.effect(Effect::Reply(bind, Err(no_queue(&name("q")))));
     assert_eq!(methods(&script.take_output()), [(1, 20, 40)]);
     assert_eq!(script.unsubscribed.len(), 1);
     script.feed(&[method(1, 20, 41, b""), method(1, 20, 10, b"\0")].concat());
-    assert_eq!(methods(&script.take_output()), [(1, 20, 11)], "it is read on");
+    assert_eq!(methods(&script.take_output()), [(1, 20, 11)], "reading resumes");
 }
 
 #[test]
-fn a_delivery_that_is_never_acked_closes_its_channel() {
+fn ack_timeout_closes_the_channel() {
     use std::time::Duration;
     let mut script = opened();
     script.feed(&consume("t"));
@@ -491,7 +495,7 @@ fn a_delivery_that_is_never_acked_closes_its_channel() {
 }
 
 #[test]
-fn a_server_that_stops_says_so_and_waits_for_the_answer() {
+fn shutdown_sends_close_and_waits_for_close_ok() {
     let mut script = opened();
     script.drain();
     assert_eq!(methods(&script.take_output()), [(0, 10, 50)]);
@@ -514,7 +518,7 @@ fn valid_frames_in_any_order_never_panic() {
             }
             script.feed(&input);
             if random.below(4) == 0 {
-                script.effect(delivery(u32::try_from(random.below(4)).expect("is there"), step));
+                script.effect(delivery(u32::try_from(random.below(4)).expect("value fits"), step));
             }
             if random.below(30) == 0 {
                 script.effect(Effect::Blocked(random.below(2) == 0));
@@ -528,7 +532,7 @@ fn valid_frames_in_any_order_never_panic() {
 }
 
 #[test]
-fn a_content_that_is_announced_and_not_sent_counts_as_unfinished() {
+fn incomplete_content_is_charged_to_the_budget() {
     let mut script = opened();
     let publish = method(1, 60, 40, b"\0\0\0\x01q\0");
     let header = frame(2, 1, &[&[0, 60, 0, 0][..], &(64_u64 << 20).to_be_bytes(), &[0, 0]].concat());
@@ -540,7 +544,7 @@ fn a_content_that_is_announced_and_not_sent_counts_as_unfinished() {
 }
 
 #[test]
-fn a_queue_with_a_timeout_of_its_own_closes_the_channel_by_that() {
+fn queue_argument_overrides_the_ack_timeout() {
     use std::time::Duration;
     let mut script = script_answering(|id, request| match request {
         Request::Define(Define::QueuePassive(name)) => {
@@ -550,7 +554,7 @@ fn a_queue_with_a_timeout_of_its_own_closes_the_channel_by_that() {
             let info = QueueInfo { properties, ..queue_info(name) };
             vec![Effect::Reply(id, Ok(Reply::Queue(info)))]
         }
-        _ => answer(id, request),
+        _ => broker_reply(id, request),
     });
     open_channel(&mut script);
     script.feed(&consume("t"));

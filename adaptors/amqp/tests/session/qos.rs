@@ -2,7 +2,7 @@
 
 use framegate_broker::{Answer, BrokerError, Effect, Kind, Request};
 
-use super::{answer, frame, method, methods, open_channel, opened, script_answering};
+use super::{broker_reply, frame, method, methods, open_channel, opened, script_answering};
 
 fn publish_then_qos() -> Vec<u8> {
     let header = frame(2, 1, &[&[0, 60][..], &[0; 12]].concat());
@@ -20,7 +20,7 @@ fn qos_after_an_accepted_publish_succeeds() {
 fn qos_after_a_rejected_publish_gets_the_channel_error() {
     for confirms in [false, true] {
         let mut script = script_answering(|id, request| {
-            let Request::Publish(publish) = request else { return answer(id, request) };
+            let Request::Publish(publish) = request else { return broker_reply(id, request) };
             let error = BrokerError::Reserved { kind: Kind::Exchange, name: publish.exchange.clone() };
             match publish.answer {
                 Answer::Watermark => vec![Effect::Refused { id, error }],

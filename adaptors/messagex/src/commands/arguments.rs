@@ -1,5 +1,4 @@
-//! Arguments of exchanges and bindings: which names are known, and what the broker makes of them. What it cannot do is refused by
-//! name.
+//! Parses the arguments of exchanges and bindings. Unknown exchange arguments are rejected.
 
 use framegate_broker::{Arguments, HeaderValue, Name};
 
@@ -7,7 +6,7 @@ use crate::errors::Failure;
 use crate::headers;
 use crate::json;
 
-/// Names of an exchange's arguments: this protocol's, that of AMQP, and another one for it.
+/// The MessageX name, the AMQP name and an alias of each exchange argument.
 const EXCHANGE_ARGUMENTS: [(&str, &str, &str); 4] = [
     ("alternateExchange", ALTERNATE, "x-alternate-exchange"),
     ("delayedType", "x-delayed-type", "x-delayed-type"),
@@ -16,37 +15,39 @@ const EXCHANGE_ARGUMENTS: [(&str, &str, &str); 4] = [
 ];
 const ALTERNATE: &str = "alternate-exchange";
 
-/// Properties that a hash can be taken of, with the broker's words for them.
+/// The MessageX and broker names of the properties that can be hashed.
 const HASH_PROPERTIES: [(&str, &str); 2] = [("messageId", "message_id"), ("correlationId", "correlation_id")];
 
-/// Reads the arguments of an exchange: the alternate exchange, if any, and those of its kind.
+/// Returns the alternate exchange and the type-specific arguments.
 ///
 /// # Errors
 /// `VALIDATION_ERROR` naming the argument.
 pub(super) fn exchange_arguments(object: Option<&str>) -> Result<(Option<Name>, Arguments), Failure> {
     let mut alternate = None;
-    let mut of_kind = Arguments::new();
-    each(object, |name, raw| {
-        let known =
-            EXCHANGE_ARGUMENTS.iter().find(|(own, amqp, other)| [*own, *amqp, *other].contains(&name));
-        let (_, argument, _) = known.ok_or_else(|| Failure::argument(name))?;
+    let mut type_arguments = Arguments::new();
+    for_each_member(object, |name, raw| {
+        let entry =
+            EXCHANGE_ARGUMENTS.iter().find(|(native, amqp, alias)| [*native, *amqp, *alias].contains(&name));
+        let (_, argument, _) = entry.ok_or_else(|| Failure::argument(name))?;
         let value = text(name, raw)?;
         if *argument == ALTERNATE {
             alternate = Some(value);
         } else {
-            let own =
-                HASH_PROPERTIES.iter().find(|(own, _)| value == *own).map(|(_, word)| (*word).to_owned());
-            let value = HeaderValue::Text(own.unwrap_or_else(|| value.to_string()).into());
-            of_kind.push((Name::from_static(argument), value));
+            let property = HASH_PROPERTIES
+                .iter()
+                .find(|(native, _)| value == *native)
+                .map(|(_, broker_name)| (*broker_name).to_owned());
+            let value = HeaderValue::Text(property.unwrap_or_else(|| value.to_string()).into());
+            type_arguments.push((Name::from_static(argument), value));
         }
         Ok(())
     })?;
-    Ok((alternate, of_kind))
+    Ok((alternate, type_arguments))
 }
 
-/// This protocol's name of an exchange's argument.
+/// Translates the AMQP name of an exchange argument to MessageX.
 pub(super) fn exchange_argument_name(argument: &str) -> &str {
-    EXCHANGE_ARGUMENTS.iter().find(|(_, amqp, _)| *amqp == argument).map_or(argument, |(own, ..)| own)
+    EXCHANGE_ARGUMENTS.iter().find(|(_, amqp, _)| *amqp == argument).map_or(argument, |(native, ..)| native)
 }
 
 /// Reads the arguments of a binding, typed as headers are.
@@ -55,7 +56,7 @@ pub(super) fn exchange_argument_name(argument: &str) -> &str {
 /// `VALIDATION_ERROR` for a name that is too long.
 pub(super) fn binding_arguments(object: Option<&str>) -> Result<Arguments, Failure> {
     let mut arguments = Arguments::new();
-    each(object, |name, raw| {
+    for_each_member(object, |name, raw| {
         let value: HeaderValue<'_> = headers::value(raw);
         arguments.push((Name::new(name)?, value.into_owned()));
         Ok(())
@@ -63,22 +64,22 @@ pub(super) fn binding_arguments(object: Option<&str>) -> Result<Arguments, Failu
     Ok(arguments)
 }
 
-/// Visits the members of an object until one is refused.
-pub(super) fn each(
+/// Calls `visit` for each member of an object, stopping at the first error.
+pub(super) fn for_each_member(
     object: Option<&str>,
-    mut take: impl FnMut(&str, &str) -> Result<(), Failure>,
+    mut visit: impl FnMut(&str, &str) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut result = Ok(());
     json::members(object.unwrap_or("{}"), |name, raw| {
         if result.is_ok() {
-            result = take(&name, raw);
+            result = visit(&name, raw);
         }
     })
     .map_err(|error| Failure::field("arguments", format!("cannot be read: {error}")))?;
     result
 }
 
-/// A string argument.
+/// Parses a string argument.
 pub(super) fn text(name: &str, raw: &str) -> Result<Name, Failure> {
     let text = json::text(raw);
     text.and_then(|text| Name::new(&text).ok())

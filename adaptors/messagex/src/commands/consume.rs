@@ -1,29 +1,29 @@
-//! Consumers and pulls: CONSUME, CANCEL, QOS, GET.
+//! Handles CONSUME, CANCEL, QOS and GET.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{Consume, ConsumerId, Credit, Fetch, Name, Outcome, PoolId, Position, Reply, Request};
 use serde_json::json;
 
 use super::Call;
-use super::stream::stream_start;
+use super::stream::stream_options;
 use crate::codec::{begin_success, put_failure, put_success};
 use crate::consumers::{Consumer, Phase};
-use crate::conversation::{Conversation, Unexpected};
-use crate::delivery::{Place, put_delivery};
-use crate::errors::{Code, Failure, shortened};
+use crate::delivery::{DeliveryContext, put_delivery};
+use crate::errors::{Code, Failure, truncated};
+use crate::handler::{Handler, UnexpectedReply};
 use crate::limits::{CONSUMERS_MAX, UNSETTLED_MAX};
-use crate::pending::Waiting;
+use crate::pending::Continuation;
 use crate::schema::Key;
 
-/// The limit that all consumers of a connection share.
+/// The prefetch pool shared by all consumers of a connection.
 const POOL: PoolId = PoolId(0);
 
-impl Conversation {
+impl Handler {
     pub(super) fn consume(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
         let payload = call.payload;
         let queue = Name::new(payload.text_or_empty(Key::QueueName))?;
         if self.consumers.len() >= CONSUMERS_MAX {
-            let message = format!("A connection has at most {CONSUMERS_MAX} consumers");
+            let message = format!("A connection can have at most {CONSUMERS_MAX} consumers");
             return Err(Failure::new(Code::RateLimited, message));
         }
         let tag = match payload.text(Key::ConsumerTag) {
@@ -32,7 +32,7 @@ impl Conversation {
                 return Err(Failure::new(Code::ConsumerExists, message));
             }
             Some(tag) => tag.to_owned(),
-            None => self.consumers.free_tag(),
+            None => self.consumers.generate_tag(),
         };
         let auto_ack = payload.flag(Key::AutoAck);
         let prefetch = match payload.integer(Key::Prefetch) {
@@ -40,11 +40,11 @@ impl Conversation {
             None => self.prefetch,
         };
         let priority = payload.integer(Key::Priority).and_then(|priority| i32::try_from(priority).ok());
-        let start = stream_start(payload.raw(Key::Arguments), prefetch)?;
+        let start = stream_options(payload.raw(Key::Arguments), prefetch)?;
         let consumer = self.consumers.add(&tag, queue.clone(), auto_ack, start).ok_or_else(|| {
             Failure::new(Code::RateLimited, "This connection has used up its consumer numbers; open another")
         })?;
-        if !auto_ack && !self.pool_is_known {
+        if !auto_ack && !self.pool_configured {
             self.set_pool(UNSETTLED_MAX, call.out);
         }
         let request = Request::Consume(Consume {
@@ -55,29 +55,29 @@ impl Conversation {
             priority: priority.unwrap_or_default(),
             ..Consume::new(consumer, queue)
         });
-        self.ask(call, request, Waiting::Consuming(consumer));
+        self.request(call, request, Continuation::Consuming(consumer));
         Ok(())
     }
 
-    pub(crate) fn consuming(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Outbound) {
+    pub(crate) fn consume_reply(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Outbound) {
         let Some(Consumer { tag, queue, start, .. }) = self.consumers.get_mut(consumer) else {
-            // Its queue was deleted in between.
+            // The queue was deleted before the reply arrived.
             let failure = Failure::new(Code::QueueNotFound, "Queue was deleted");
             return put_failure(Some(request_id), &failure, out);
         };
         *start = None;
         put_success(request_id, out, &json!({"consumerTag": tag.as_ref(), "queueName": queue.as_str()}));
-        self.run(consumer, out);
+        self.activate_consumer(consumer, out);
     }
 
     pub(super) fn cancel(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
         let tag = call.payload.text_or_empty(Key::ConsumerTag);
         let missing = || {
-            let message = format!("Consumer '{}' does not exist on this connection", shortened(tag));
+            let message = format!("Consumer '{}' does not exist on this connection", truncated(tag));
             Failure::new(Code::ConsumerNotFound, message)
         };
         let consumer = self.consumers.find(tag).ok_or_else(missing)?;
-        if self.streams.has(consumer) {
+        if self.streams.contains(consumer) {
             self.unsubscribe(call.request_id, consumer, call.out);
             return Ok(());
         }
@@ -85,23 +85,23 @@ impl Conversation {
         match entry.phase {
             Phase::Cancelling => return Err(missing()),
             Phase::Running => entry.phase = Phase::Cancelling,
-            // CONSUME is answered first, and lets go what was held.
+            // The CONSUME reply comes first and flushes the buffered deliveries.
             Phase::Starting(_) => {}
         }
-        self.ask(call, Request::Cancel(consumer), Waiting::Cancelling(consumer));
+        self.request(call, Request::Cancel(consumer), Continuation::Cancelling(consumer));
         Ok(())
     }
 
     pub(crate) fn cancelled_by_client(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Outbound) {
-        let Some(ended) = self.consumers.remove(consumer) else {
-            let failure = Failure::new(Code::ConsumerNotFound, "Consumer was cancelled before");
+        let Some(removed) = self.consumers.remove(consumer) else {
+            let failure = Failure::new(Code::ConsumerNotFound, "Consumer is already cancelled");
             return put_failure(Some(request_id), &failure, out);
         };
         self.unsettled.end(consumer);
-        put_success(request_id, out, &json!({"consumerTag": ended.tag.as_ref()}));
+        put_success(request_id, out, &json!({"consumerTag": removed.tag.as_ref()}));
     }
 
-    /// Without `global` for consumers that start later; with it for all consumers of the connection together, at once.
+    /// Sets the prefetch of future consumers or, with `global`, the limit that all consumers share.
     pub(super) fn qos(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
         let prefetch = call.payload.integer(Key::Prefetch).and_then(|prefetch| u32::try_from(prefetch).ok());
         let prefetch = prefetch.unwrap_or_default();
@@ -122,7 +122,7 @@ impl Conversation {
             return Err(Failure::new(Code::RateLimited, message));
         }
         let Some(holder) = self.consumers.holder(&queue) else {
-            return Err(Failure::new(Code::RateLimited, "A connection gets from at most 1024 queues"));
+            return Err(Failure::new(Code::RateLimited, "A connection can use GET on at most 1024 queues"));
         };
         let request = Request::Fetch(Fetch {
             consumer: holder,
@@ -133,25 +133,25 @@ impl Conversation {
             lease_ms: None,
             tokens: false,
         });
-        self.ask(call, request, Waiting::Got { queue, holder, auto_ack });
+        self.request(call, request, Continuation::Get { queue, holder, auto_ack });
         Ok(())
     }
 
-    pub(crate) fn got(
+    pub(crate) fn get_reply(
         &mut self,
         request_id: &str,
         queue: &Name,
         holder: Option<ConsumerId>,
         reply: Reply,
         out: &mut Outbound,
-    ) -> Result<(), Unexpected> {
-        let Reply::Fetched { messages, remaining } = reply else { return Err(Unexpected) };
+    ) -> Result<(), UnexpectedReply> {
+        let Reply::Fetched { messages, remaining } = reply else { return Err(UnexpectedReply) };
         let mut messages = messages.into_iter();
         let Some(delivery) = messages.next() else {
             put_success(request_id, out, &json!({"message": null}));
             return Ok(());
         };
-        // One was asked for.
+        // Only one message was requested.
         for surplus in messages.filter(|_| holder.is_some()) {
             self.settle_for_client(&surplus, Outcome::Requeue { delay_ms: 0 }, out);
         }
@@ -161,7 +161,7 @@ impl Conversation {
         };
         let tag = self.unsettled.push(holder.unwrap_or_default(), seq);
         let end = format!(",\"messageCount\":{remaining}}}}}");
-        let place = Place {
+        let context = DeliveryContext {
             queue,
             tag,
             consumer_tag: None,
@@ -174,8 +174,8 @@ impl Conversation {
             out.put(b"{\"message\":");
             packet
         };
-        if put_delivery(&delivery, &place, begin, &mut self.format, out).is_err() {
-            self.unsettled.take_back(tag);
+        if put_delivery(&delivery, &context, begin, &mut self.format, out).is_err() {
+            self.unsettled.discard(tag);
             if seq.is_some() || delivery.token.is_some() {
                 self.settle_for_client(&delivery, Outcome::Undeliverable, out);
             }
@@ -188,7 +188,7 @@ impl Conversation {
     }
 
     fn set_pool(&mut self, limit: u32, out: &mut Outbound) {
-        self.pool_is_known = true;
+        self.pool_configured = true;
         let id = self.in_progress.untracked();
         out.request(id, Request::Credit(Credit::Pool(POOL, Some(limit))));
     }

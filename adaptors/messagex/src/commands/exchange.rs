@@ -1,4 +1,4 @@
-//! Exchanges: declare, delete, list, bind to each other.
+//! Handles the commands that declare, delete, list and bind exchanges.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
@@ -11,22 +11,22 @@ use super::Call;
 use super::arguments::{binding_arguments, exchange_argument_name, exchange_arguments};
 use super::queue::{check_not_reserved, put_list};
 use crate::codec::put_success;
-use crate::conversation::{Conversation, Unexpected};
-use crate::errors::{Code, Failure, shortened};
+use crate::errors::{Code, Failure, truncated};
+use crate::handler::{Handler, UnexpectedReply};
 use crate::headers::HeaderJson;
-use crate::pending::Waiting;
+use crate::pending::Continuation;
 use crate::schema::Key;
 
-impl Conversation {
+impl Handler {
     pub(super) fn exchange_declare(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
         let payload = call.payload;
         let name = Name::new(payload.text_or_empty(Key::Name))?;
         let define = if payload.flag(Key::Passive) {
             Define::ExchangePassive(name)
         } else {
-            let word = payload.text(Key::Type).ok_or_else(|| payload.missing(Key::Type))?;
+            let type_name = payload.text(Key::Type).ok_or_else(|| payload.missing(Key::Type))?;
             let (alternate, arguments) = exchange_arguments(payload.raw(Key::Arguments))?;
-            let kind = ExchangeKind::declared(word, &arguments).map_err(|error| match error {
+            let kind = ExchangeKind::declared(type_name, &arguments).map_err(|error| match error {
                 BrokerError::Invalid { what: "exchange type", value, .. } => unknown_type(&value),
                 error => error.into(),
             })?;
@@ -40,7 +40,7 @@ impl Conversation {
                 alternate,
             })
         };
-        self.ask(call, Request::Define(define), Waiting::ExchangeDeclared);
+        self.request(call, Request::Define(define), Continuation::ExchangeDeclared);
         Ok(())
     }
 
@@ -48,12 +48,16 @@ impl Conversation {
         let name = Name::new(call.payload.text_or_empty(Key::Name))?;
         let define =
             Define::DeleteExchange { name: name.clone(), if_unused: call.payload.flag(Key::IfUnused) };
-        self.ask(call, Request::Define(define), Waiting::ExchangeDeleted(name));
+        self.request(call, Request::Define(define), Continuation::ExchangeDeleted(name));
         Ok(())
     }
 
-    /// Makes (`true`) or removes a binding from one exchange to another.
-    pub(super) fn exchange_bind(&mut self, call: &mut Call<'_>, make: bool) -> Result<(), Failure> {
+    /// Adds or removes an exchange-to-exchange binding, depending on `operation`.
+    pub(super) fn exchange_bind(
+        &mut self,
+        call: &mut Call<'_>,
+        operation: fn(BindingSpec) -> Define,
+    ) -> Result<(), Failure> {
         let payload = call.payload;
         let destination = Name::new(payload.text_or_empty(Key::DestinationExchange))?;
         let exchange = Name::new(payload.text_or_empty(Key::ExchangeName))?;
@@ -64,30 +68,34 @@ impl Conversation {
             key: key.clone(),
             arguments: binding_arguments(payload.raw(Key::Arguments))?,
         };
-        let define = if make { Define::Bind(spec) } else { Define::Unbind(spec) };
-        self.ask(call, Request::Define(define), Waiting::ExchangeBound { destination, exchange, key });
+        let define = operation(spec);
+        self.request(
+            call,
+            Request::Define(define),
+            Continuation::ExchangeBound { destination, exchange, key },
+        );
         Ok(())
     }
 
     pub(super) fn exchange_list(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
-        self.ask(call, Request::Query(Query::Exchanges), Waiting::Exchanges);
+        self.request(call, Request::Query(Query::Exchanges), Continuation::Exchanges);
         Ok(())
     }
 
     pub(crate) fn exchange_reply(
         request_id: &str,
-        waiting: &Waiting,
+        continuation: &Continuation,
         reply: &Reply,
         out: &mut Outbound,
-    ) -> Result<(), Unexpected> {
-        match (waiting, reply) {
-            (Waiting::ExchangeDeclared, Reply::Exchange(exchange)) => {
+    ) -> Result<(), UnexpectedReply> {
+        match (continuation, reply) {
+            (Continuation::ExchangeDeclared, Reply::Exchange(exchange)) => {
                 put_success(request_id, out, &exchange_json(exchange));
             }
-            (Waiting::ExchangeDeleted(name), _) => {
+            (Continuation::ExchangeDeleted(name), _) => {
                 put_success(request_id, out, &json!({"name": name.as_str()}))
             }
-            (Waiting::ExchangeBound { destination, exchange, key }, _) => {
+            (Continuation::ExchangeBound { destination, exchange, key }, _) => {
                 put_success(
                     request_id,
                     out,
@@ -98,19 +106,19 @@ impl Conversation {
                     }),
                 );
             }
-            (Waiting::Exchanges, Reply::Exchanges(exchanges)) => {
+            (Continuation::Exchanges, Reply::Exchanges(exchanges)) => {
                 put_list(request_id, "exchanges", exchanges, exchange_json, out);
             }
-            _ => return Err(Unexpected),
+            _ => return Err(UnexpectedReply),
         }
         Ok(())
     }
 }
 
-fn unknown_type(word: &str) -> Failure {
+fn unknown_type(type_name: &str) -> Failure {
     let message = format!(
         "Exchange type '{}' is not one of direct, fanout, topic, headers, x-consistent-hash, x-delayed-message",
-        shortened(word)
+        truncated(type_name)
     );
     Failure::new(Code::InvalidExchangeType, message)
 }

@@ -1,5 +1,4 @@
-//! Commands: the table, and one file per group that turns payloads into requests and replies into responses. Never cuts
-//! packets and never checks the envelope.
+//! Command handlers, which turn payloads into broker requests and broker replies into responses.
 
 mod arguments;
 mod consume;
@@ -15,19 +14,19 @@ mod table;
 pub(crate) use exchange::exchange_json;
 pub(crate) use publish::Publication;
 pub(crate) use queue::binding_json;
-pub(crate) use session::{login_of, pong_json, stats_json, welcome_json};
+pub(crate) use session::{parse_login, pong_json, stats_json, welcome_json};
 pub(crate) use settle::{Settlement, Verb};
-pub(crate) use stream::{listed, listed_json};
+pub(crate) use stream::{queue_entries, queue_entry_json};
 pub(crate) use table::{Command, find};
 
 use framegate_adaptor_api::Outbound;
+use framegate_broker::Define;
 
-use crate::conversation::Conversation;
 use crate::errors::{Code, Failure};
+use crate::handler::Handler;
 use crate::limits::{LIST_RESERVE_BYTES, PAYLOAD_BYTES_MAX};
 use crate::schema::Payload;
 
-/// What a command does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Op {
     Ack,
@@ -58,21 +57,20 @@ pub(crate) enum Op {
     Stats,
 }
 
-/// What a command works with.
+/// The context of one command.
 pub(crate) struct Call<'c> {
-    /// Goes with the response.
+    /// Echoed in the response.
     pub(crate) request_id: &'c str,
-    /// Fits the command's schema.
+    /// Already validated against the command's schema.
     pub(crate) payload: &'c Payload<'c>,
-    /// Where requests and responses go.
     pub(crate) out: &'c mut Outbound,
 }
 
-impl Conversation {
-    /// Starts a command of a connection that is logged in. AUTH, PING and DISCONNECT are the session's own.
+impl Handler {
+    /// Starts a command after login. The session handles AUTH, PING and DISCONNECT itself.
     ///
     /// # Errors
-    /// The failure to answer at once.
+    /// Returns the failure to send as the response.
     pub(crate) fn start(&mut self, op: Op, call: &mut Call<'_>) -> Result<(), Failure> {
         match op {
             Op::Publish => self.publish(call),
@@ -89,14 +87,14 @@ impl Conversation {
             Op::QueuePurge => self.queue_purge(call),
             Op::QueueList => self.queue_list(call),
             Op::QueueGet => self.queue_get(call),
-            Op::QueueBind => self.bind(call, true),
-            Op::QueueUnbind => self.bind(call, false),
+            Op::QueueBind => self.bind(call, Define::Bind),
+            Op::QueueUnbind => self.bind(call, Define::Unbind),
             Op::BindingList => self.binding_list(call),
             Op::ExchangeDeclare => self.exchange_declare(call),
             Op::ExchangeDelete => self.exchange_delete(call),
             Op::ExchangeList => self.exchange_list(call),
-            Op::ExchangeBind => self.exchange_bind(call, true),
-            Op::ExchangeUnbind => self.exchange_bind(call, false),
+            Op::ExchangeBind => self.exchange_bind(call, Define::Bind),
+            Op::ExchangeUnbind => self.exchange_bind(call, Define::Unbind),
             Op::Stats => self.stats(call),
             Op::Auth | Op::Ping | Op::Disconnect => {
                 Err(Failure::new(Code::InternalError, "The command belongs to the session"))
@@ -105,7 +103,7 @@ impl Conversation {
     }
 }
 
-/// Room for another item of a list response: what is over it is left out, and the response says so.
-pub(crate) fn has_list_room(written: usize) -> bool {
+/// Returns whether a list response has space for another item.
+pub(crate) fn has_list_space(written: usize) -> bool {
     written < PAYLOAD_BYTES_MAX - LIST_RESERVE_BYTES
 }

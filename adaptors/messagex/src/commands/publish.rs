@@ -1,4 +1,4 @@
-//! PUBLISH and its confirm. The response is the confirm: it comes when the message is as safe as it can be.
+//! Handles PUBLISH. Its response is the publisher confirm.
 
 use std::cell::Cell;
 
@@ -11,19 +11,19 @@ use uuid::Uuid;
 use super::Call;
 use crate::adaptor::{Incoming, PublishContext};
 use crate::codec::{put_event, put_failure, put_success};
-use crate::conversation::Conversation;
 use crate::errors::{Code, Failure};
+use crate::handler::Handler;
 use crate::limits::{DELIVERY_RESERVE_BYTES, PAYLOAD_BYTES_MAX};
-use crate::pending::Waiting;
+use crate::pending::Continuation;
 use crate::schema::{Key, Payload};
 
-/// A publish that is not answered yet.
+/// A publish that awaits its confirm.
 #[derive(Debug)]
 pub(crate) struct Publication {
     message_id: String,
-    /// Where it went, when it is mandatory that somebody gets it.
+    /// The exchange and routing key of a mandatory publish.
     mandatory: Option<Box<(Name, Name)>>,
-    /// The broker gave it back.
+    /// The broker returned the message as unroutable.
     pub(crate) was_returned: bool,
 }
 
@@ -35,7 +35,7 @@ struct Confirm<'a> {
     queues: u32,
 }
 
-impl Conversation {
+impl Handler {
     pub(super) fn publish(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
         let payload = call.payload;
         let (exchange, key) = self.destination(payload)?;
@@ -72,7 +72,7 @@ impl Conversation {
             priority: inbound.priority,
             ttl_ms: inbound.ttl_ms,
             delay_ms: payload.integer(Key::Delay).and_then(|ms| u64::try_from(ms).ok()).unwrap_or_default(),
-            // A claim is passed on as the broker's word only when it is true.
+            // The envelope records `userId` only if it matches the authenticated user.
             publisher: Some(&self.user).filter(|user| user_id.as_deref() == Some(user.as_str())).cloned(),
             ..Publish::new(exchange.clone(), key.clone(), inbound.frame)
         };
@@ -81,11 +81,11 @@ impl Conversation {
             mandatory: mandatory.then(|| Box::new((exchange, key))),
             was_returned: false,
         };
-        self.ask(call, Request::Publish(publish), Waiting::Published(publication));
+        self.request(call, Request::Publish(publish), Continuation::Published(publication));
         Ok(())
     }
 
-    /// Exchange and key: as given, or the default exchange and a queue's name.
+    /// Returns the exchange and routing key. `queueName` selects the default exchange.
     fn destination(&mut self, payload: &Payload<'_>) -> Result<(Name, Name), Failure> {
         let exchange = payload.text_or_empty(Key::ExchangeName);
         let key = match (payload.text(Key::QueueName), payload.text(Key::Routing)) {
@@ -93,12 +93,12 @@ impl Conversation {
             (Some(queue), Some(key)) if exchange.is_empty() && queue == key => queue,
             (Some(_), _) => {
                 let reason = "excludes 'exchangeName' and 'routingKey'";
-                return Err(Failure::field(payload.word(Key::QueueName), reason));
+                return Err(Failure::field(payload.field_name(Key::QueueName), reason));
             }
             (None, Some(key)) => key,
             (None, None) => return Err(payload.missing(Key::Routing)),
         };
-        Ok((again(&mut self.last_exchange, exchange)?, again(&mut self.last_key, key)?))
+        Ok((cached_name(&mut self.last_exchange, exchange)?, cached_name(&mut self.last_key, key)?))
     }
 
     pub(crate) fn published(
@@ -141,8 +141,8 @@ impl Conversation {
     }
 }
 
-/// The name again if it is the last one, else a new one, which is the last one from now on.
-fn again(last: &mut Name, text: &str) -> Result<Name, BrokerError> {
+/// Returns `text` as a name, without allocating if it repeats the previous one.
+fn cached_name(last: &mut Name, text: &str) -> Result<Name, BrokerError> {
     if last.as_str() != text {
         *last = Name::new(text)?;
     }

@@ -1,4 +1,4 @@
-//! Queues and their bindings: declare, delete, purge, list, get, bind, unbind.
+//! Handles the commands for queues and their bindings.
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
@@ -9,29 +9,28 @@ use serde_json::{Value, json};
 
 use super::arguments::binding_arguments;
 use super::queue_arguments::{Declared, Flags, arguments_json, queue_properties};
-use super::{Call, has_list_room};
+use super::{Call, has_list_space};
 use crate::codec::{begin_success, put_success};
-use crate::conversation::{Conversation, Unexpected};
 use crate::errors::{Code, Failure};
+use crate::handler::{Handler, UnexpectedReply};
 use crate::headers::HeaderJson;
-use crate::pending::Waiting;
+use crate::pending::Continuation;
 use crate::schema::Key;
 
-/// Prefix of names that the server makes.
-const GENERATED: &str = "mx.gen-";
-/// Names with this prefix are the protocol's own; `amq.` is refused by the broker, which knows what exists.
-const RESERVED: &str = "mx.";
+/// The prefix of server-named queues.
+const GENERATED_PREFIX: &str = "mx.gen-";
+/// Reserved by MessageX. The broker checks `amq.`, because it knows which of those names exist.
+const RESERVED_PREFIX: &str = "mx.";
 
-/// Refuses to create something under a reserved name.
-pub(super) fn check_not_reserved(what: &str, name: &str) -> Result<(), Failure> {
-    if name.starts_with(RESERVED) {
-        let message = format!("{what} name '{name}' is reserved");
+pub(super) fn check_not_reserved(kind: &str, name: &str) -> Result<(), Failure> {
+    if name.starts_with(RESERVED_PREFIX) {
+        let message = format!("{kind} name '{name}' is reserved");
         return Err(Failure::new(Code::ResourceReserved, message));
     }
     Ok(())
 }
 
-impl Conversation {
+impl Handler {
     pub(super) fn queue_declare(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
         let payload = call.payload;
         let name = Name::new(payload.text_or_empty(Key::Name))?;
@@ -51,7 +50,7 @@ impl Conversation {
             match queue_properties(payload.raw(Key::Arguments), flags, &self.server)? {
                 Declared::Queue(properties) => Define::Queue(QueueSpec {
                     name,
-                    prefix: GENERATED,
+                    prefix: GENERATED_PREFIX,
                     durable: flags.durable,
                     exclusive: flags.exclusive,
                     auto_delete: flags.auto_delete,
@@ -62,13 +61,13 @@ impl Conversation {
                 }
                 Declared::Stream { age_ms_max, bytes_max } => {
                     let define = Define::Topic(TopicSpec::stream(name, age_ms_max, bytes_max));
-                    let waiting = Waiting::Stream(Box::new(Waiting::QueueDeclared));
-                    self.ask(call, Request::Define(define), waiting);
+                    let continuation = Continuation::Stream(Box::new(Continuation::QueueDeclared));
+                    self.request(call, Request::Define(define), continuation);
                     return Ok(());
                 }
             }
         };
-        self.ask(call, Request::Define(define), Waiting::QueueDeclared);
+        self.request(call, Request::Define(define), Continuation::QueueDeclared);
         Ok(())
     }
 
@@ -76,29 +75,33 @@ impl Conversation {
         let name = Name::new(call.payload.text_or_empty(Key::Name))?;
         let (if_unused, if_empty) = (call.payload.flag(Key::IfUnused), call.payload.flag(Key::IfEmpty));
         let define = Define::DeleteQueue { name: name.clone(), if_unused, if_empty };
-        self.ask(call, Request::Define(define), Waiting::Deleted { name, if_unused, if_empty });
+        self.request(call, Request::Define(define), Continuation::Deleted { name, if_unused, if_empty });
         Ok(())
     }
 
     pub(super) fn queue_purge(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
         let name = Name::new(call.payload.text_or_empty(Key::Name))?;
-        self.ask(call, Request::Define(Define::Purge(name.clone())), Waiting::Purged(name));
+        self.request(call, Request::Define(Define::Purge(name.clone())), Continuation::Purged(name));
         Ok(())
     }
 
     pub(super) fn queue_list(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
-        self.ask(call, Request::Query(Query::Queues), Waiting::Queues);
+        self.request(call, Request::Query(Query::Queues), Continuation::Queues);
         Ok(())
     }
 
     pub(super) fn queue_get(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
         let name = Name::new(call.payload.text_or_empty(Key::Name))?;
-        self.ask(call, Request::Query(Query::Queue(name)), Waiting::QueueInfo);
+        self.request(call, Request::Query(Query::Queue(name)), Continuation::QueueInfo);
         Ok(())
     }
 
-    /// Makes (`true`) or removes a binding.
-    pub(super) fn bind(&mut self, call: &mut Call<'_>, make: bool) -> Result<(), Failure> {
+    /// Adds or removes a binding, depending on `operation`.
+    pub(super) fn bind(
+        &mut self,
+        call: &mut Call<'_>,
+        operation: fn(BindingSpec) -> Define,
+    ) -> Result<(), Failure> {
         let payload = call.payload;
         let queue = Name::new(payload.text_or_empty(Key::QueueName))?;
         let exchange = Name::new(payload.text_or_empty(Key::ExchangeName))?;
@@ -109,45 +112,48 @@ impl Conversation {
             key: key.clone(),
             arguments: binding_arguments(payload.raw(Key::Arguments))?,
         };
-        let define = if make { Define::Bind(spec) } else { Define::Unbind(spec) };
-        self.ask(call, Request::Define(define), Waiting::Bound { queue, exchange, key });
+        let define = operation(spec);
+        self.request(call, Request::Define(define), Continuation::Bound { queue, exchange, key });
         Ok(())
     }
 
     pub(super) fn binding_list(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
         let name = |key| call.payload.text(key).map(Name::new).transpose();
         let query = Query::Bindings { exchange: name(Key::ExchangeName)?, queue: name(Key::QueueName)? };
-        self.ask(call, Request::Query(query), Waiting::Bindings);
+        self.request(call, Request::Query(query), Continuation::Bindings);
         Ok(())
     }
 
-    /// Asks the broker something that answers the command.
-    pub(super) fn ask(&mut self, call: &mut Call<'_>, request: Request, waiting: Waiting) {
-        let id = self.in_progress.add(call.request_id, waiting);
+    /// Sends the broker request whose reply completes the command.
+    pub(super) fn request(&mut self, call: &mut Call<'_>, request: Request, continuation: Continuation) {
+        let id = self.in_progress.add(call.request_id, continuation);
         call.out.request(id, request);
     }
 
     pub(crate) fn queue_reply(
         request_id: &str,
-        waiting: &Waiting,
+        continuation: &Continuation,
         reply: &Reply,
         out: &mut Outbound,
-    ) -> Result<(), Unexpected> {
+    ) -> Result<(), UnexpectedReply> {
         let removed = |name: &Name, messages: u64, out: &mut Outbound| {
             put_success(request_id, out, &json!({"name": name.as_str(), "messageCount": messages}));
         };
-        match (waiting, reply) {
-            (Waiting::QueueDeclared, Reply::Queue(queue)) => {
+        match (continuation, reply) {
+            (Continuation::QueueDeclared, Reply::Queue(queue)) => {
                 put_success(request_id, out, &declared_json(queue));
             }
-            (Waiting::QueueInfo, Reply::Queue(queue)) => {
+            (Continuation::QueueInfo, Reply::Queue(queue)) => {
                 put_success(request_id, out, &queue_json(queue));
             }
-            (Waiting::Deleted { name, .. } | Waiting::Purged(name), Reply::Removed { messages }) => {
+            (
+                Continuation::Deleted { name, .. } | Continuation::Purged(name),
+                Reply::Removed { messages },
+            ) => {
                 removed(name, *messages, out);
             }
-            (Waiting::StreamDeleted { name, messages }, Reply::Done) => removed(name, *messages, out),
-            _ => return Err(Unexpected),
+            (Continuation::StreamDeleted { name, messages }, Reply::Done) => removed(name, *messages, out),
+            _ => return Err(UnexpectedReply),
         }
         Ok(())
     }
@@ -168,14 +174,14 @@ impl Conversation {
         request_id: &str,
         reply: &Reply,
         out: &mut Outbound,
-    ) -> Result<(), Unexpected> {
-        let Reply::Bindings(bindings) = reply else { return Err(Unexpected) };
+    ) -> Result<(), UnexpectedReply> {
+        let Reply::Bindings(bindings) = reply else { return Err(UnexpectedReply) };
         put_list(request_id, "bindings", bindings, binding_json, out);
         Ok(())
     }
 }
 
-/// Writes a response that is one list. What does not fit the packet is left out, and `truncated` says so.
+/// Writes a list response. If items do not fit the packet, it omits them and sets `truncated`.
 pub(super) fn put_list<T>(
     request_id: &str,
     name: &str,
@@ -189,7 +195,7 @@ pub(super) fn put_list<T>(
     out.put(b"\":[");
     let mut written = 0;
     for item in items {
-        if !has_list_room(packet.payload_bytes(out)) {
+        if !has_list_space(packet.payload_bytes(out)) {
             break;
         }
         if written > 0 {
@@ -199,7 +205,7 @@ pub(super) fn put_list<T>(
         written += 1;
     }
     out.put(if written < items.len() { b"],\"truncated\":true}}" } else { b"]}}" });
-    // The last item started below the limit less a reserve that holds any item.
+    // `LIST_RESERVE_BYTES` leaves space for the last item.
     let _ = packet.end(out);
 }
 

@@ -1,38 +1,38 @@
-//! Arguments of queues: the one table of their names, how each is read into the broker's properties and shown again.
-//! What the broker cannot do is refused by name; storage hints are ignored with a warning.
+//! Converts between queue arguments and the broker's queue properties.
+//!
+//! Unknown arguments are rejected. Storage hints are ignored with a warning.
 
 use framegate_adaptor_api::{ServerState, span_ms};
 use framegate_broker::{Name, Overflow, PriorityMode, QueueProperties};
 use serde_json::Value;
 
-use super::arguments::{each, text};
+use super::arguments::{for_each_member, text};
 use crate::errors::{Code, Failure};
 use crate::json;
 
-/// What an argument of a queue does here.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum QueueArgument {
     DeadLetterExchange,
     DeadLetterRoutingKey,
-    /// `durable`: deliver only what is on disk.
+    /// With `durable`, messages are delivered only once they are on disk.
     Deliver,
     DeliveryLimit,
     Expires,
-    /// A hint about storage, without effect here.
+    /// A storage hint, which has no effect.
     Hint,
-    /// How long a stream keeps a message.
+    /// The retention time of a stream.
     MaxAge,
     MaxLength,
     MaxLengthBytes,
     MaxPriority,
     MessageTtl,
     Overflow,
-    /// `classic` says what a queue is anyway; `quorum` counts deliveries; `stream` is a topic.
+    /// `classic` is the default, `quorum` limits deliveries, and `stream` declares a topic.
     QueueType,
     SingleActiveConsumer,
 }
 
-/// Names of this protocol and of AMQP. Every other argument is refused.
+/// The MessageX and AMQP names of each argument.
 const QUEUE_ARGUMENTS: &[(&str, &str, QueueArgument)] = &[
     ("deadLetterExchange", "x-dead-letter-exchange", QueueArgument::DeadLetterExchange),
     ("deadLetterRoutingKey", "x-dead-letter-routing-key", QueueArgument::DeadLetterRoutingKey),
@@ -54,12 +54,12 @@ const QUEUE_ARGUMENTS: &[(&str, &str, QueueArgument)] = &[
     ("singleActiveConsumer", "x-single-active-consumer", QueueArgument::SingleActiveConsumer),
 ];
 
-/// Name under which the broker keeps the type of a queue that is not classic.
+/// The argument that stores the type of a non-classic queue.
 const QUEUE_TYPE: &str = "x-queue-type";
-/// Failed deliveries that a quorum queue bears when it does not say.
+/// The default delivery limit of a quorum queue.
 const QUORUM_DELIVERY_LIMIT: u32 = 20;
 
-/// Flags of a declaration that some arguments do not go with.
+/// The flags of QUEUE_DECLARE.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Flags {
     pub(super) durable: bool,
@@ -67,13 +67,15 @@ pub(super) struct Flags {
     pub(super) auto_delete: bool,
 }
 
-/// What a declaration makes.
+/// What a declaration creates.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Declared {
-    /// A queue that is consumed.
     Queue(QueueProperties),
-    /// One that keeps its messages for so many ms and up to so many bytes; None: no limit.
-    Stream { age_ms_max: Option<u64>, bytes_max: Option<u64> },
+    /// A stream and its retention limits. `None` means unlimited.
+    Stream {
+        age_ms_max: Option<u64>,
+        bytes_max: Option<u64>,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,11 +85,10 @@ enum QueueType {
     Stream,
 }
 
-/// Reads the arguments of a queue.
+/// Parses the arguments of a queue.
 ///
 /// # Errors
-/// `VALIDATION_ERROR` naming the argument; `PRECONDITION_FAILED` for a dead-letter key without an exchange and for what a queue of
-/// type quorum or stream cannot be.
+/// `VALIDATION_ERROR` for an invalid argument, `PRECONDITION_FAILED` for an invalid combination.
 pub(super) fn queue_properties(
     object: Option<&str>,
     flags: Flags,
@@ -95,9 +96,9 @@ pub(super) fn queue_properties(
 ) -> Result<Declared, Failure> {
     let mut properties = QueueProperties::default();
     let (mut queue_type, mut unlimited, mut age_ms_max) = (QueueType::Classic, false, None);
-    each(object, |name, raw| {
+    for_each_member(object, |name, raw| {
         let Some((.., argument)) =
-            QUEUE_ARGUMENTS.iter().find(|(own, amqp, _)| *own == name || *amqp == name)
+            QUEUE_ARGUMENTS.iter().find(|(native, amqp, _)| *native == name || *amqp == name)
         else {
             return Err(Failure::argument(name));
         };
@@ -105,7 +106,7 @@ pub(super) fn queue_properties(
             QueueArgument::DeadLetterExchange => properties.dead_letter_exchange = Some(text(name, raw)?),
             QueueArgument::DeadLetterRoutingKey => properties.dead_letter_key = Some(text(name, raw)?),
             QueueArgument::Deliver if text(name, raw)? == "durable" => properties.deliver_durable = true,
-            QueueArgument::Deliver => return Err(wrong(name, "must be \"durable\"")),
+            QueueArgument::Deliver => return Err(invalid(name, "must be \"durable\"")),
             QueueArgument::DeliveryLimit if json::integer(raw) == Some(-1) => unlimited = true,
             QueueArgument::DeliveryLimit => {
                 properties.delivery_limit = Some(number(name, raw, 0, u32::MAX.into())? as u32);
@@ -113,9 +114,9 @@ pub(super) fn queue_properties(
             QueueArgument::Expires => properties.expires_ms = Some(number(name, raw, 1, u64::MAX)?),
             QueueArgument::MaxAge => {
                 let span = json::text(raw).and_then(|text| span_ms(&text));
-                let words = "must be ms, or a number and one of Y, M, D, h, m, s";
+                let expected = "must be ms, or a number and one of Y, M, D, h, m, s";
                 let ms = || json::integer(raw).and_then(|ms| u64::try_from(ms).ok());
-                age_ms_max = Some(span.or_else(ms).ok_or_else(|| wrong(name, words))?);
+                age_ms_max = Some(span.or_else(ms).ok_or_else(|| invalid(name, expected))?);
             }
             QueueArgument::MaxLength => properties.length_max = Some(number(name, raw, 0, u64::MAX)?),
             QueueArgument::MaxLengthBytes => properties.bytes_max = Some(number(name, raw, 0, u64::MAX)?),
@@ -124,20 +125,21 @@ pub(super) fn queue_properties(
             }
             QueueArgument::MessageTtl => properties.message_ttl_ms = Some(number(name, raw, 0, u64::MAX)?),
             QueueArgument::Overflow => {
-                let words = "must be one of \"drop-head\", \"reject-publish\", \"reject-publish-dlx\"";
-                properties.overflow = Overflow::parse(&text(name, raw)?).ok_or_else(|| wrong(name, words))?;
+                let expected = "must be one of \"drop-head\", \"reject-publish\", \"reject-publish-dlx\"";
+                properties.overflow =
+                    Overflow::parse(&text(name, raw)?).ok_or_else(|| invalid(name, expected))?;
             }
             QueueArgument::QueueType => match text(name, raw)?.as_str() {
                 "classic" => queue_type = QueueType::Classic,
                 "quorum" => queue_type = QueueType::Quorum,
                 "stream" => queue_type = QueueType::Stream,
-                _ => return Err(wrong(name, "must be one of \"classic\", \"quorum\", \"stream\"")),
+                _ => return Err(invalid(name, "must be one of \"classic\", \"quorum\", \"stream\"")),
             },
             QueueArgument::SingleActiveConsumer => {
                 properties.single_active = match raw.trim() {
                     "true" => true,
                     "false" => false,
-                    _ => return Err(wrong(name, "must be true or false")),
+                    _ => return Err(invalid(name, "must be true or false")),
                 };
             }
             QueueArgument::Hint => server.warn_ignored("messagex", name, "storage hints have no effect"),
@@ -166,21 +168,21 @@ pub(super) fn queue_properties(
 
 fn stream(properties: &QueueProperties, flags: Flags, age_ms_max: Option<u64>) -> Result<Declared, Failure> {
     let others = QueueProperties { bytes_max: None, ..properties.clone() };
-    let cannot = flags.unlike_replicated().or_else(|| {
+    let violation = flags.replication_conflict().or_else(|| {
         let other = others != QueueProperties::default();
         other.then_some("can only have the arguments 'maxAge' and 'maxLengthBytes'")
     });
-    match cannot {
-        Some(cannot) => {
-            Err(Failure::new(Code::PreconditionFailed, format!("A queue of type stream {cannot}")))
+    match violation {
+        Some(violation) => {
+            Err(Failure::new(Code::PreconditionFailed, format!("A queue of type stream {violation}")))
         }
         None => Ok(Declared::Stream { age_ms_max, bytes_max: properties.bytes_max }),
     }
 }
 
 impl Flags {
-    /// Why a quorum queue or a stream cannot be so.
-    fn unlike_replicated(self) -> Option<&'static str> {
+    /// Returns why these flags are invalid for a quorum queue or a stream.
+    fn replication_conflict(self) -> Option<&'static str> {
         match self {
             Self { durable: false, .. } => Some("must be durable"),
             Self { exclusive: true, .. } => Some("cannot be exclusive"),
@@ -192,15 +194,14 @@ impl Flags {
 
 fn check_quorum(properties: &QueueProperties, flags: Flags) -> Result<(), Failure> {
     let has_priority = properties.priority != PriorityMode::None;
-    match flags.unlike_replicated().or(has_priority.then_some("cannot have 'maxPriority'")) {
-        Some(cannot) => {
-            Err(Failure::new(Code::PreconditionFailed, format!("A queue of type quorum {cannot}")))
+    match flags.replication_conflict().or(has_priority.then_some("cannot have 'maxPriority'")) {
+        Some(violation) => {
+            Err(Failure::new(Code::PreconditionFailed, format!("A queue of type quorum {violation}")))
         }
         None => Ok(()),
     }
 }
 
-/// Writes the arguments of a queue as members.
 pub(super) fn arguments_json(properties: &QueueProperties) -> Value {
     let mut arguments = serde_json::json!({});
     if let Some(exchange) = &properties.dead_letter_exchange {
@@ -241,7 +242,7 @@ pub(super) fn arguments_json(properties: &QueueProperties) -> Value {
     arguments
 }
 
-fn wrong(name: &str, reason: &str) -> Failure {
+fn invalid(name: &str, reason: &str) -> Failure {
     Failure::field(&format!("arguments.{name}"), reason)
 }
 
@@ -249,7 +250,7 @@ fn number(name: &str, raw: &str, min: u64, max: u64) -> Result<u64, Failure> {
     let number = json::integer(raw).and_then(|n| u64::try_from(n).ok());
     number.filter(|n| (min..=max).contains(n)).ok_or_else(|| {
         let bound = if max > i64::MAX as u64 { String::new() } else { format!(" to {max}") };
-        wrong(name, &format!("must be an integer from {min}{bound}"))
+        invalid(name, &format!("must be an integer from {min}{bound}"))
     })
 }
 
@@ -267,10 +268,10 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_is_bounded_by_age_and_bytes_and_has_nothing_else() {
-        let stream = |more: &str| {
+    fn stream_accepts_only_retention_arguments() {
+        let stream = |extra: &str| {
             queue_properties(
-                Some(&format!("{{\"queueType\":\"stream\"{more}}}")),
+                Some(&format!("{{\"queueType\":\"stream\"{extra}}}")),
                 DURABLE,
                 &ServerState::default(),
             )
@@ -281,18 +282,18 @@ mod tests {
                 stream(&format!(",\"x-max-age\":{age},\"maxLengthBytes\":9,\"maxSegmentSizeBytes\":5"));
             assert_eq!(bounded, Ok(Declared::Stream { age_ms_max: Some(3_600_000), bytes_max: Some(9) }));
         }
-        for (more, code) in [
+        for (extra, code) in [
             (",\"maxLength\":1", Code::PreconditionFailed),
             (",\"deadLetterExchange\":\"x\"", Code::PreconditionFailed),
             (",\"maxAge\":\"1w\"", Code::ValidationError),
         ] {
-            assert_eq!(stream(more).expect_err(more).code, code, "{more}");
+            assert_eq!(stream(extra).expect_err(extra).code, code, "{extra}");
         }
         assert_eq!(read("{\"maxAge\":\"1h\"}").expect_err("no stream").code, Code::PreconditionFailed);
     }
 
     #[test]
-    fn every_argument_is_read_by_either_name_and_shown_by_this_protocols() {
+    fn arguments_round_trip_under_both_names() {
         let cases = [
             ("deadLetterExchange", "\"dlx\""),
             ("deliver", "\"durable\""),
@@ -306,19 +307,19 @@ mod tests {
             ("singleActiveConsumer", "true"),
         ];
         for (name, value) in cases {
-            let (own, amqp, _) = QUEUE_ARGUMENTS.iter().find(|a| a.0 == name).expect(name);
-            let properties = read(&format!("{{\"{own}\":{value}}}")).expect(name);
+            let (native, amqp, _) = QUEUE_ARGUMENTS.iter().find(|a| a.0 == name).expect(name);
+            let properties = read(&format!("{{\"{native}\":{value}}}")).expect(name);
             assert_eq!(properties, read(&format!("{{\"{amqp}\":{value}}}")).expect(name));
             assert_ne!(properties, QueueProperties::default(), "{name}");
-            let shown = arguments_json(&properties).to_string();
-            assert_eq!(shown, format!("{{\"{own}\":{value}}}"));
+            let output = arguments_json(&properties).to_string();
+            assert_eq!(output, format!("{{\"{native}\":{value}}}"));
         }
-        let shown = arguments_json(&read("{\"queueType\":\"quorum\"}").expect("quorum"));
-        assert_eq!(shown.to_string(), r#"{"deliveryLimit":20,"queueType":"quorum"}"#);
+        let output = arguments_json(&read("{\"queueType\":\"quorum\"}").expect("quorum"));
+        assert_eq!(output.to_string(), r#"{"deliveryLimit":20,"queueType":"quorum"}"#);
     }
 
     #[test]
-    fn values_out_of_range_and_of_another_type_are_named() {
+    fn errors_name_the_invalid_argument() {
         let cases = [
             ("messageTtl", "-1"),
             ("messageTtl", "\"1\""),
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_queue_is_durable_shared_and_without_priorities() {
+    fn quorum_queue_rejects_incompatible_options() {
         let quorum = "{\"queueType\":\"quorum\"}";
         assert_eq!(read(quorum).expect("quorum").delivery_limit, Some(20));
         let unlimited = "{\"queueType\":\"quorum\",\"deliveryLimit\":-1}";
@@ -352,10 +353,12 @@ mod tests {
             Flags { exclusive: true, ..DURABLE },
             Flags { auto_delete: true, ..DURABLE },
         ] {
-            let failure = queue_properties(Some(quorum), flags, &ServerState::default()).expect_err("not so");
+            let failure =
+                queue_properties(Some(quorum), flags, &ServerState::default()).expect_err("invalid flags");
             assert_eq!(failure.code, Code::PreconditionFailed);
         }
-        let priority = read("{\"queueType\":\"quorum\",\"maxPriority\":3}").expect_err("not both");
+        let priority =
+            read("{\"queueType\":\"quorum\",\"maxPriority\":3}").expect_err("priorities are unsupported");
         assert_eq!(priority.code, Code::PreconditionFailed);
     }
 }

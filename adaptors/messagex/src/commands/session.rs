@@ -1,4 +1,4 @@
-//! What a connection says of itself: STATS, and the payloads of AUTH and PING.
+//! Handles STATS, and builds the payloads of AUTH and PING.
 
 use framegate_adaptor_api::{Credentials, Login, Outbound, Secret, Welcome, now_ms};
 use framegate_broker::{Query, Reply, Request, Stats};
@@ -6,26 +6,29 @@ use serde_json::{Value, json};
 
 use super::Call;
 use crate::codec::put_success;
-use crate::conversation::{Conversation, Unexpected};
 use crate::errors::Failure;
+use crate::handler::{Handler, UnexpectedReply};
 use crate::limits::PAYLOAD_BYTES_MAX;
-use crate::pending::Waiting;
+use crate::pending::Continuation;
 use crate::schema::{Key, Payload};
 
-impl Conversation {
+impl Handler {
     pub(super) fn stats(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
-        self.ask(call, Request::Query(Query::Stats), Waiting::Stats);
+        self.request(call, Request::Query(Query::Stats), Continuation::Stats);
         Ok(())
     }
 
-    pub(crate) fn stats_reply(request_id: &str, reply: &Reply, out: &mut Outbound) -> Result<(), Unexpected> {
-        let Reply::Stats(stats) = reply else { return Err(Unexpected) };
+    pub(crate) fn stats_reply(
+        request_id: &str,
+        reply: &Reply,
+        out: &mut Outbound,
+    ) -> Result<(), UnexpectedReply> {
+        let Reply::Stats(stats) = reply else { return Err(UnexpectedReply) };
         put_success(request_id, out, &stats_json(stats));
         Ok(())
     }
 }
 
-/// The totals that STATS gives.
 pub(crate) fn stats_json(stats: &Stats) -> Value {
     json!({
         "connections": stats.connections,
@@ -36,11 +39,11 @@ pub(crate) fn stats_json(stats: &Stats) -> Value {
     })
 }
 
-/// The login that an AUTH asks for. Without name and token it is anonymous, where that is allowed.
+/// Reads the login of an AUTH command. Without a name or token it is anonymous, if that is allowed.
 ///
 /// # Errors
-/// `VALIDATION_ERROR` when credentials are missing.
-pub(crate) fn login_of(payload: &Payload<'_>, anonymous: bool) -> Result<Login, Failure> {
+/// `VALIDATION_ERROR` if credentials are missing.
+pub(crate) fn parse_login(payload: &Payload<'_>, anonymous: bool) -> Result<Login, Failure> {
     let secret = |key| payload.text(key).map(|text| Secret(text.to_owned()));
     let credentials = match (payload.text(Key::Username), secret(Key::Token)) {
         (Some(_), Some(_)) => return Err(Failure::field("token", "excludes 'username'")),
@@ -55,7 +58,7 @@ pub(crate) fn login_of(payload: &Payload<'_>, anonymous: bool) -> Result<Login, 
     Ok(Login { credentials, vhost: payload.text(Key::Vhost).map(str::to_owned) })
 }
 
-/// The payload that answers AUTH.
+/// The response to AUTH.
 pub(crate) fn welcome_json(welcome: &Welcome) -> Value {
     json!({
         "connectionId": format!("c-{}", welcome.connection),
@@ -65,7 +68,7 @@ pub(crate) fn welcome_json(welcome: &Welcome) -> Value {
     })
 }
 
-/// The payload that answers PING: the wall clock in ms.
+/// The response to PING.
 pub(crate) fn pong_json() -> Value {
     json!({"pong": true, "time": now_ms()})
 }

@@ -1,4 +1,4 @@
-//! Settlements: ACK, NACK, REJECT, RECOVER. All tags of a command must be outstanding, or nothing is settled.
+//! Handles ACK, NACK, REJECT and RECOVER. If any tag of a command is unknown, nothing is settled.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +8,12 @@ use serde::Serialize;
 
 use super::Call;
 use crate::codec::{put_failure, put_success};
-use crate::conversation::{Conversation, Unexpected};
 use crate::errors::Failure;
-use crate::pending::Waiting;
+use crate::handler::{Handler, UnexpectedReply};
+use crate::pending::Continuation;
 use crate::schema::Key;
 use crate::unsettled::Tag;
 
-/// Which command settles.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verb {
     Ack,
@@ -23,8 +22,7 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
-    /// Name of the count in its response.
-    fn counted(self, count: u64) -> Count {
+    fn response(self, count: u64) -> Count {
         match self {
             Self::Ack => Count::Acked(count),
             Self::Nack => Count::Nacked(count),
@@ -33,26 +31,26 @@ impl Verb {
     }
 }
 
-/// A settlement that is not answered yet.
+/// A settle command that awaits the broker's replies.
 #[derive(Debug)]
 pub(crate) struct Settlement {
     verb: Verb,
-    /// Settled by requests that were answered before the last one.
+    /// The deliveries settled so far.
     count: u64,
     failure: Option<Failure>,
 }
 
-/// What the outcome alone does not say of the command: a NACK that does not requeue, a REJECT that does.
-fn said(verb: Verb, outcome: Outcome) -> Option<Said> {
-    let word = match (verb, outcome) {
+/// Names the verb for broker events if the outcome does not imply it.
+fn settle_details(verb: Verb, outcome: Outcome) -> Option<Said> {
+    let verb = match (verb, outcome) {
         (Verb::Nack, Outcome::Reject) => Word::Nack,
         (Verb::Reject, Outcome::Requeue { .. }) => Word::Reject,
         _ => return None,
     };
-    Some(Said { word, channel: None, tag: None, multiple: false })
+    Some(Said { word: verb, channel: None, tag: None, multiple: false })
 }
 
-impl Conversation {
+impl Handler {
     pub(super) fn settle(&mut self, verb: Verb, call: &mut Call<'_>) -> Result<(), Failure> {
         let payload = call.payload;
         let find = |tag: &str| self.unsettled.find(tag).ok_or_else(|| Failure::unknown_tag(tag));
@@ -73,12 +71,12 @@ impl Conversation {
             if payload.flag(Key::Multiple) {
                 seqs.extend(self.unsettled.take_upto(tag));
             } else {
-                // A tag that stands twice in one command is settled once.
+                // A duplicate tag is settled once.
                 seqs.extend(self.unsettled.take(tag));
             }
         }
         let (streams, leases): (Vec<_>, Vec<_>) =
-            leases.into_iter().partition(|(consumer, _)| self.streams.has(*consumer));
+            leases.into_iter().partition(|(consumer, _)| self.streams.contains(*consumer));
         let mut count = 0;
         for (consumer, seqs) in streams {
             count += seqs.len() as u64;
@@ -87,14 +85,14 @@ impl Conversation {
             }
         }
         if leases.is_empty() {
-            put_success(call.request_id, call.out, &verb.counted(count));
+            put_success(call.request_id, call.out, &verb.response(count));
             return Ok(());
         }
         let settles = leases.into_iter().map(|(consumer, seqs)| {
             let lease = Lease::Positions(consumer, seqs);
             let settle = Settle { lease, outcome, answer: true };
-            match said(verb, outcome) {
-                Some(said) => Request::SettleAs(settle, said),
+            match settle_details(verb, outcome) {
+                Some(details) => Request::SettleAs(settle, details),
                 None => Request::Settle(settle),
             }
         });
@@ -102,7 +100,7 @@ impl Conversation {
         Ok(())
     }
 
-    /// One request a consumer; the last one's reply answers the command.
+    /// Sends one request per consumer. The reply to the last one completes the command.
     fn submit_settles(&mut self, verb: Verb, count: u64, mut settles: Vec<Request>, call: &mut Call<'_>) {
         let Some(last) = settles.pop() else { return };
         let mut parts = Vec::with_capacity(settles.len());
@@ -111,16 +109,16 @@ impl Conversation {
             call.out.request(part, settle);
             parts.push(part);
         }
-        let waiting = Waiting::Settled(Settlement { verb, count, failure: None });
-        let whole = self.in_progress.add(call.request_id, waiting);
-        call.out.request(whole, last);
+        let continuation = Continuation::Settled(Settlement { verb, count, failure: None });
+        let final_request = self.in_progress.add(call.request_id, continuation);
+        call.out.request(final_request, last);
         for part in parts {
-            self.in_progress.add_part(part, whole);
+            self.in_progress.add_part(part, final_request);
         }
     }
 
     pub(super) fn recover(&mut self, call: &mut Call<'_>) -> Result<(), Failure> {
-        self.ask(call, Request::Recover(None), Waiting::Recovered);
+        self.request(call, Request::Recover(None), Continuation::Recovered);
         Ok(())
     }
 
@@ -129,17 +127,17 @@ impl Conversation {
         request_id: &str,
         reply: &Reply,
         out: &mut Outbound,
-    ) -> Result<(), Unexpected> {
-        let Reply::Settled { count } = reply else { return Err(Unexpected) };
-        // Deliveries decided before came before this reply; those decided after it are still to come.
-        self.unsettled.clear(|consumer| self.streams.has(consumer));
+    ) -> Result<(), UnexpectedReply> {
+        let Reply::Settled { count } = reply else { return Err(UnexpectedReply) };
+        // Effects are ordered, so every delivery received before this reply has been requeued.
+        self.unsettled.clear(|consumer| self.streams.contains(consumer));
         put_success(request_id, out, &Count::Requeued(*count));
         Ok(())
     }
 }
 
 impl Settlement {
-    /// Counts the reply to one of its requests.
+    /// Records the reply to one of the requests.
     pub(crate) fn add(&mut self, result: &Result<Reply, BrokerError>) {
         match result {
             Ok(Reply::Settled { count }) => self.count += count,
@@ -148,7 +146,7 @@ impl Settlement {
         }
     }
 
-    /// Answers, with the reply to its last request.
+    /// Sends the response after the last reply.
     pub(crate) fn finish(mut self, request_id: &str, reply: &Reply, out: &mut Outbound) {
         if let Some(failure) = self.failure.take() {
             return put_failure(Some(request_id), &failure, out);
@@ -156,7 +154,7 @@ impl Settlement {
         if let Reply::Settled { count } = reply {
             self.count += count;
         }
-        put_success(request_id, out, &self.verb.counted(self.count));
+        put_success(request_id, out, &self.verb.response(self.count));
     }
 }
 

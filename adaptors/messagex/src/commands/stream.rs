@@ -1,5 +1,6 @@
-//! Commands on queues of type stream. The broker knows them as topics: a command that finds no queue of its name looks for a topic before
-//! it fails.
+//! Commands on stream queues, which the broker stores as topics.
+//!
+//! A command that finds no queue looks for a topic of the same name before it fails.
 
 use std::borrow::Cow;
 
@@ -10,37 +11,37 @@ use framegate_broker::{
 };
 use serde_json::{Value, json};
 
-use super::arguments::each;
+use super::arguments::for_each_member;
 use super::queue::{put_list, queue_json};
 use crate::codec::{begin_event, put_failure, put_success};
-use crate::conversation::{Conversation, Unexpected};
-use crate::delivery::{Place, put_delivery};
+use crate::delivery::{DeliveryContext, put_delivery};
 use crate::errors::{Code, Failure};
-use crate::json::{self, Shape};
+use crate::handler::{Handler, UnexpectedReply};
+use crate::json::{self, JsonType};
 use crate::limits::FILTER_VALUES_MAX;
-use crate::pending::Waiting;
-use crate::streams::{Filter, Start};
+use crate::pending::Continuation;
+use crate::streams::{Filter, StreamOptions};
 
-/// Reads the arguments of a consumer. On a queue that is no stream they mean nothing.
+/// Parses the arguments of a consumer. They only affect streams.
 ///
 /// # Errors
 /// `VALIDATION_ERROR` naming the argument.
-pub(super) fn stream_start(object: Option<&str>, prefetch: u32) -> Result<Start, Failure> {
+pub(super) fn stream_options(object: Option<&str>, prefetch: u32) -> Result<StreamOptions, Failure> {
     let (mut from, mut values, mut unfiltered) = (feed::From::Latest, None, false);
-    each(object, |name, raw| {
+    for_each_member(object, |name, raw| {
         match name {
-            "streamOffset" | "x-stream-offset" => from = start_of(name, raw)?,
+            "streamOffset" | "x-stream-offset" => from = parse_start(name, raw)?,
             "streamFilter" | "x-stream-filter" => values = Some(filter_values(name, raw)?),
             "streamMatchUnfiltered" | "x-stream-match-unfiltered" => unfiltered = raw == "true",
             _ => return Err(Failure::argument(name)),
         }
         Ok(())
     })?;
-    Ok(Start { from, filter: values.map(|values| Filter { values, unfiltered }), prefetch })
+    Ok(StreamOptions { from, filter: values.map(|values| Filter { values, unfiltered }), prefetch })
 }
 
-/// `first`, `last`, `next`, an offset, a time span ago, or a time.
-fn start_of(name: &str, raw: &str) -> Result<feed::From, Failure> {
+/// Parses `first`, `last`, `next`, an offset, an age or a timestamp.
+fn parse_start(name: &str, raw: &str) -> Result<feed::From, Failure> {
     if let Some(offset) = json::integer(raw).and_then(|offset| u64::try_from(offset).ok()) {
         return Ok(feed::From::Offset(Offset(offset)));
     }
@@ -54,83 +55,84 @@ fn start_of(name: &str, raw: &str) -> Result<feed::From, Failure> {
         "last" => Ok(feed::From::Last(1)),
         "next" => Ok(feed::From::Latest),
         _ => span_ms(&text).map(feed::From::Ago).or_else(time_ms).ok_or_else(|| {
-            let words =
+            let expected =
                 "must be \"first\", \"last\", \"next\", an offset, a time span such as \"1h\" or a time";
-            Failure::field(&format!("arguments.{name}"), words)
+            Failure::field(&format!("arguments.{name}"), expected)
         }),
     }
 }
 
 fn filter_values(name: &str, raw: &str) -> Result<Vec<String>, Failure> {
-    let refused = || {
-        let most = format!("must be a string, or an array of at most {FILTER_VALUES_MAX} strings");
-        Failure::field(&format!("arguments.{name}"), most)
+    let invalid = || {
+        let expected = format!("must be a string, or an array of at most {FILTER_VALUES_MAX} strings");
+        Failure::field(&format!("arguments.{name}"), expected)
     };
-    if json::shape(raw) == Shape::Text {
-        return Ok(vec![json::text(raw).map(Cow::into_owned).ok_or_else(refused)?]);
+    if json::type_of(raw) == JsonType::Text {
+        return Ok(vec![json::text(raw).map(Cow::into_owned).ok_or_else(invalid)?]);
     }
-    let values: Vec<String> = serde_json::from_str(raw).map_err(|_| refused())?;
-    if values.len() > FILTER_VALUES_MAX { Err(refused()) } else { Ok(values) }
+    let values: Vec<String> = serde_json::from_str(raw).map_err(|_| invalid())?;
+    if values.len() > FILTER_VALUES_MAX { Err(invalid()) } else { Ok(values) }
 }
 
-impl Conversation {
-    /// No queue has the name that a command wants. Asks for a topic of that name, if the command has something to do with one; else
-    /// gives the command back.
+impl Handler {
+    /// Looks for a topic after a command found no queue. Returns the continuation if streams are irrelevant
+    /// to it.
     pub(crate) fn look_for_stream(
         &mut self,
         request_id: &str,
-        waiting: Waiting,
+        continuation: Continuation,
         name: &Name,
         out: &mut Outbound,
-    ) -> Option<Waiting> {
-        let of_queue = matches!(
-            waiting,
-            Waiting::QueueDeclared
-                | Waiting::QueueInfo
-                | Waiting::Deleted { .. }
-                | Waiting::Purged(_)
-                | Waiting::Consuming(_)
-                | Waiting::Got { .. }
+    ) -> Option<Continuation> {
+        let applies_to_streams = matches!(
+            continuation,
+            Continuation::QueueDeclared
+                | Continuation::QueueInfo
+                | Continuation::Deleted { .. }
+                | Continuation::Purged(_)
+                | Continuation::Consuming(_)
+                | Continuation::Get { .. }
         );
-        if !of_queue {
-            return Some(waiting);
+        if !applies_to_streams {
+            return Some(continuation);
         }
-        let id = self.in_progress.add(request_id, Waiting::Stream(Box::new(waiting)));
+        let id = self.in_progress.add(request_id, Continuation::Stream(Box::new(continuation)));
         out.request(id, Request::Query(Query::Topic(name.clone())));
         None
     }
 
-    /// There is a stream of the name that a command wants.
+    /// Continues a command whose queue is a stream.
     pub(crate) fn stream_found(
         &mut self,
         request_id: &str,
-        waiting: Waiting,
+        continuation: Continuation,
         reply: Reply,
         out: &mut Outbound,
-    ) -> Result<(), Unexpected> {
-        let Reply::Topic(topic) = reply else { return Err(Unexpected) };
-        let refusal = match waiting {
-            Waiting::QueueDeclared => {
+    ) -> Result<(), UnexpectedReply> {
+        let Reply::Topic(topic) = reply else { return Err(UnexpectedReply) };
+        let failure = match continuation {
+            Continuation::QueueDeclared => {
                 put_success(request_id, out, &declared_stream_json(&topic));
                 return Ok(());
             }
-            Waiting::QueueInfo => {
+            Continuation::QueueInfo => {
                 put_success(request_id, out, &stream_json(&topic));
                 return Ok(());
             }
-            Waiting::Consuming(consumer) => {
+            Continuation::Consuming(consumer) => {
                 self.subscribe(request_id, consumer, out);
                 return Ok(());
             }
-            Waiting::Deleted { name, if_unused: true, .. } if topic.subscribers > 0 => {
+            Continuation::Deleted { name, if_unused: true, .. } if topic.subscribers > 0 => {
                 BrokerError::InUse { kind: Kind::Queue, name }.into()
             }
-            Waiting::Deleted { name, if_empty: true, .. } if events(&topic) > 0 => {
-                BrokerError::NotEmpty { name, messages: events(&topic) }.into()
+            Continuation::Deleted { name, if_empty: true, .. } if event_count(&topic) > 0 => {
+                BrokerError::NotEmpty { name, messages: event_count(&topic) }.into()
             }
-            Waiting::Deleted { name, .. } => {
-                let waiting = Waiting::StreamDeleted { name: name.clone(), messages: events(&topic) };
-                let id = self.in_progress.add(request_id, waiting);
+            Continuation::Deleted { name, .. } => {
+                let continuation =
+                    Continuation::StreamDeleted { name: name.clone(), messages: event_count(&topic) };
+                let id = self.in_progress.add(request_id, continuation);
                 out.request(id, Request::Define(Define::DeleteTopic(name)));
                 return Ok(());
             }
@@ -139,7 +141,7 @@ impl Conversation {
                 Failure::new(Code::PreconditionFailed, message)
             }
         };
-        put_failure(Some(request_id), &refusal, out);
+        put_failure(Some(request_id), &failure, out);
         Ok(())
     }
 
@@ -147,22 +149,22 @@ impl Conversation {
         let entry = self.consumers.get_mut(consumer);
         let Some((queue, start)) = entry.and_then(|entry| Some((entry.queue.clone(), entry.start.take()?)))
         else {
-            let failure = Failure::new(Code::ConsumerNotFound, "Consumer was cancelled before");
+            let failure = Failure::new(Code::ConsumerNotFound, "Consumer is already cancelled");
             return put_failure(Some(request_id), &failure, out);
         };
-        let consume = self.in_progress.add(request_id, Waiting::Consuming(consumer));
+        let consume = self.in_progress.add(request_id, Continuation::Consuming(consumer));
         let from = self.streams.start(consumer, *start, consume);
         out.subscribe.push((consumer, Subscribe { patterns: vec![queue], from }));
     }
 
-    /// A subscription is live, or was refused: its CONSUME is answered.
+    /// Completes CONSUME with the result of the subscription.
     pub(crate) fn subscribed(
         &mut self,
         consumer: ConsumerId,
         result: Result<Subscribed, BrokerError>,
         out: &mut Outbound,
     ) {
-        let Some(id) = self.streams.live(consumer) else { return };
+        let Some(id) = self.streams.take_pending_consume(consumer) else { return };
         let result = result.map(|_| Reply::Done);
         if result.is_err() {
             self.streams.end(consumer);
@@ -170,7 +172,7 @@ impl Conversation {
         self.reply(id, result, out);
     }
 
-    /// An event of a stream. Whether there is room for more.
+    /// Delivers a stream event. Returns whether the consumer has credit for more.
     pub(crate) fn stream_event(
         &mut self,
         consumer: ConsumerId,
@@ -179,7 +181,7 @@ impl Conversation {
     ) -> bool {
         let Some(entry) = self.consumers.get(consumer) else { return false };
         let (envelope, frame, origin) = (&event.envelope, &event.frame, &event.origin);
-        if !self.streams.wants(consumer, &Egress { envelope, frame, origin, headers: &self.headers }) {
+        if !self.streams.matches(consumer, &Egress { envelope, frame, origin, headers: &self.headers }) {
             return true;
         }
         let (topic, offset) = event.kept.unwrap_or_default();
@@ -195,7 +197,7 @@ impl Conversation {
             frame: frame.clone(),
             origin: origin.clone(),
         };
-        let place = Place {
+        let context = DeliveryContext {
             queue: &entry.queue,
             tag,
             consumer_tag: Some(&entry.tag),
@@ -204,19 +206,19 @@ impl Conversation {
             end: "}",
         };
         let begin = |out: &mut Outbound| begin_event("MESSAGE_DELIVERED", out);
-        if put_delivery(&delivery, &place, begin, &mut self.format, out).is_err() {
-            // What does not fit a packet is passed over: others see it all the same.
-            self.unsettled.take_back(tag);
+        if put_delivery(&delivery, &context, begin, &mut self.format, out).is_err() {
+            // The event stays in the stream for other consumers.
+            self.unsettled.discard(tag);
             let skipped = Happening::EventSkipped { topic: event.topic.clone() };
             out.request(self.in_progress.untracked(), Request::Report(skipped));
             return true;
         }
-        seq.is_none() || self.streams.hold(consumer)
+        seq.is_none() || self.streams.record_delivery(consumer)
     }
 
-    /// Ends a consumer of a stream.
+    /// Cancels a stream consumer.
     pub(super) fn unsubscribe(&mut self, request_id: &str, consumer: ConsumerId, out: &mut Outbound) {
-        if let Some(consume) = self.streams.live(consumer) {
+        if let Some(consume) = self.streams.take_pending_consume(consumer) {
             self.reply(consume, Ok(Reply::Done), out);
         }
         out.unsubscribe.push(consumer);
@@ -224,40 +226,39 @@ impl Conversation {
         self.cancelled_by_client(request_id, consumer, out);
     }
 
-    /// Queues, then streams whose names no queue has.
+    /// Completes QUEUE_LIST.
     pub(crate) fn queues_reply(
         request_id: &str,
         queues: &[QueueInfo],
         reply: &Reply,
         out: &mut Outbound,
-    ) -> Result<(), Unexpected> {
-        let Reply::Topics(topics) = reply else { return Err(Unexpected) };
-        put_list(request_id, "queues", &listed(queues, topics), listed_json, out);
+    ) -> Result<(), UnexpectedReply> {
+        let Reply::Topics(topics) = reply else { return Err(UnexpectedReply) };
+        put_list(request_id, "queues", &queue_entries(queues, topics), queue_entry_json, out);
         Ok(())
     }
 }
 
-/// A queue of either kind.
-pub(crate) enum Listed<'a> {
+pub(crate) enum QueueEntry<'a> {
     Queue(&'a QueueInfo),
     Stream(&'a TopicInfo),
 }
 
-/// All queues, streams behind the others. A topic whose name a queue has is hidden by it.
-pub(crate) fn listed<'a>(queues: &'a [QueueInfo], topics: &'a [TopicInfo]) -> Vec<Listed<'a>> {
+/// Lists queues, then streams. A queue hides a topic of the same name.
+pub(crate) fn queue_entries<'a>(queues: &'a [QueueInfo], topics: &'a [TopicInfo]) -> Vec<QueueEntry<'a>> {
     let names: std::collections::HashSet<&Name> = queues.iter().map(|queue| &queue.name).collect();
-    let streams = topics.iter().filter(|topic| !names.contains(&topic.name)).map(Listed::Stream);
-    queues.iter().map(Listed::Queue).chain(streams).collect()
+    let streams = topics.iter().filter(|topic| !names.contains(&topic.name)).map(QueueEntry::Stream);
+    queues.iter().map(QueueEntry::Queue).chain(streams).collect()
 }
 
-pub(crate) fn listed_json(item: &Listed<'_>) -> Value {
+pub(crate) fn queue_entry_json(item: &QueueEntry<'_>) -> Value {
     match item {
-        Listed::Queue(queue) => queue_json(queue),
-        Listed::Stream(topic) => stream_json(topic),
+        QueueEntry::Queue(queue) => queue_json(queue),
+        QueueEntry::Stream(topic) => stream_json(topic),
     }
 }
 
-fn events(topic: &TopicInfo) -> u64 {
+fn event_count(topic: &TopicInfo) -> u64 {
     topic.next.0.saturating_sub(topic.first.0)
 }
 
@@ -267,7 +268,7 @@ fn stream_json(topic: &TopicInfo) -> Value {
         "durable": true,
         "exclusive": false,
         "autoDelete": false,
-        "messageCount": events(topic),
+        "messageCount": event_count(topic),
         "unackedCount": 0,
         "consumerCount": topic.subscribers,
         "arguments": {"queueType": "stream", "maxAge": topic.age_ms_max, "maxLengthBytes": topic.bytes_max},

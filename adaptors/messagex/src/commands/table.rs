@@ -1,28 +1,26 @@
-//! The commands: names, aliases, payload fields with their types and defaults, as data. The protocol page gives only
-//! QUEUE_DECLARE with `name` and `durable`; everything else completes it, and is changed here and nowhere else.
+//! The names, aliases and payload schemas of all commands.
+//!
+//! The MessageX specification defines only QUEUE_DECLARE with `name` and `durable`. The rest are extensions.
 
 use crate::commands::Op;
 use crate::limits::{CREDENTIAL_BYTES_MAX, DELAY_MS_MAX, PAYLOAD_BYTES_MAX};
-use crate::schema::{Field, Key, Kind, Need};
+use crate::schema::{Field, Key, Kind, Presence};
 
-/// A command.
 #[derive(Debug)]
 pub(crate) struct Command {
     pub(crate) op: Op,
-    /// The word on the wire.
     pub(crate) name: &'static str,
-    /// Other words for it.
     pub(crate) aliases: &'static [&'static str],
     pub(crate) fields: &'static [Field],
 }
 
-/// The command of a word.
-pub(crate) fn find(word: &str) -> Option<&'static Command> {
-    COMMANDS.iter().find(|command| command.name == word || command.aliases.contains(&word))
+/// Finds a command by name or alias.
+pub(crate) fn find(name: &str) -> Option<&'static Command> {
+    COMMANDS.iter().find(|command| command.name == name || command.aliases.contains(&name))
 }
 
-const fn field(key: Key, name: &'static str, kind: Kind, need: Need) -> Field {
-    Field { key, name, aliases: &[], kind, need }
+const fn field(key: Key, name: &'static str, kind: Kind, presence: Presence) -> Field {
+    Field { key, name, aliases: &[], kind, presence }
 }
 
 const fn command(
@@ -34,48 +32,48 @@ const fn command(
     Command { op, name, aliases, fields }
 }
 
-const NO: Need = Need::Or(false);
-const YES: Need = Need::Or(true);
-const MUST: Need = Need::Required;
-const MAY: Need = Need::Optional;
+const DEFAULT_FALSE: Presence = Presence::Default(false);
+const DEFAULT_TRUE: Presence = Presence::Default(true);
+const REQUIRED: Presence = Presence::Required;
+const OPTIONAL: Presence = Presence::Optional;
 
 const CREDENTIAL: Kind = Kind::Text(CREDENTIAL_BYTES_MAX);
-/// Tags are compared, never stored: any text may come.
+/// Delivery tags are never stored, so any length is accepted.
 const TAG: Kind = Kind::Text(PAYLOAD_BYTES_MAX);
 
-/// Fields of a binding, to make and to remove it.
+/// The fields of QUEUE_BIND and QUEUE_UNBIND.
 const BINDING: &[Field] = &[
-    field(Key::QueueName, "queueName", Kind::Name, MUST),
-    field(Key::ExchangeName, "exchangeName", Kind::NameOrEmpty, MUST),
-    field(Key::Routing, "routingKey", Kind::Text(255), MAY),
-    field(Key::Arguments, "arguments", Kind::Object, MAY),
+    field(Key::QueueName, "queueName", Kind::Name, REQUIRED),
+    field(Key::ExchangeName, "exchangeName", Kind::NameOrEmpty, REQUIRED),
+    field(Key::Routing, "routingKey", Kind::Text(255), OPTIONAL),
+    field(Key::Arguments, "arguments", Kind::Object, OPTIONAL),
 ];
 
-/// Fields of a binding from one exchange to another.
+/// The fields of EXCHANGE_BIND and EXCHANGE_UNBIND.
 const EXCHANGE_BINDING: &[Field] = &[
-    field(Key::DestinationExchange, "destinationExchange", Kind::Name, MUST),
-    field(Key::ExchangeName, "exchangeName", Kind::NameOrEmpty, MUST),
-    field(Key::Routing, "routingKey", Kind::Text(255), MAY),
-    field(Key::Arguments, "arguments", Kind::Object, MAY),
+    field(Key::DestinationExchange, "destinationExchange", Kind::Name, REQUIRED),
+    field(Key::ExchangeName, "exchangeName", Kind::NameOrEmpty, REQUIRED),
+    field(Key::Routing, "routingKey", Kind::Text(255), OPTIONAL),
+    field(Key::Arguments, "arguments", Kind::Object, OPTIONAL),
 ];
 
-/// All commands; the frequent ones first.
+/// Searched linearly, so the frequent commands come first.
 pub(crate) const COMMANDS: &[Command] = &[
     command(
         Op::Publish,
         "PUBLISH",
         &["MESSAGE_PUBLISH"],
         &[
-            field(Key::ExchangeName, "exchangeName", Kind::NameOrEmpty, MAY),
-            field(Key::Routing, "routingKey", Kind::Text(255), MAY),
-            field(Key::QueueName, "queueName", Kind::Name, MAY),
-            field(Key::Body, "body", Kind::Any, MUST),
-            field(Key::Encoding, "encoding", Kind::Text(255), MAY),
-            field(Key::Properties, "properties", Kind::Object, MAY),
-            field(Key::Headers, "headers", Kind::Object, MAY),
-            field(Key::Mandatory, "mandatory", Kind::Flag, NO),
-            field(Key::Persistent, "persistent", Kind::Flag, MAY),
-            field(Key::Delay, "delay", Kind::Integer(0, DELAY_MS_MAX), MAY),
+            field(Key::ExchangeName, "exchangeName", Kind::NameOrEmpty, OPTIONAL),
+            field(Key::Routing, "routingKey", Kind::Text(255), OPTIONAL),
+            field(Key::QueueName, "queueName", Kind::Name, OPTIONAL),
+            field(Key::Body, "body", Kind::Any, REQUIRED),
+            field(Key::Encoding, "encoding", Kind::Text(255), OPTIONAL),
+            field(Key::Properties, "properties", Kind::Object, OPTIONAL),
+            field(Key::Headers, "headers", Kind::Object, OPTIONAL),
+            field(Key::Mandatory, "mandatory", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Persistent, "persistent", Kind::Flag, OPTIONAL),
+            field(Key::Delay, "delay", Kind::Integer(0, DELAY_MS_MAX), OPTIONAL),
         ],
     ),
     command(
@@ -83,9 +81,9 @@ pub(crate) const COMMANDS: &[Command] = &[
         "ACK",
         &["MESSAGE_ACK"],
         &[
-            field(Key::DeliveryTag, "deliveryTag", TAG, MAY),
-            field(Key::DeliveryTags, "deliveryTags", Kind::Texts, MAY),
-            field(Key::Multiple, "multiple", Kind::Flag, NO),
+            field(Key::DeliveryTag, "deliveryTag", TAG, OPTIONAL),
+            field(Key::DeliveryTags, "deliveryTags", Kind::Texts, OPTIONAL),
+            field(Key::Multiple, "multiple", Kind::Flag, DEFAULT_FALSE),
         ],
     ),
     command(
@@ -93,25 +91,28 @@ pub(crate) const COMMANDS: &[Command] = &[
         "NACK",
         &["MESSAGE_NACK"],
         &[
-            field(Key::DeliveryTag, "deliveryTag", TAG, MAY),
-            field(Key::DeliveryTags, "deliveryTags", Kind::Texts, MAY),
-            field(Key::Requeue, "requeue", Kind::Flag, YES),
-            field(Key::Multiple, "multiple", Kind::Flag, NO),
+            field(Key::DeliveryTag, "deliveryTag", TAG, OPTIONAL),
+            field(Key::DeliveryTags, "deliveryTags", Kind::Texts, OPTIONAL),
+            field(Key::Requeue, "requeue", Kind::Flag, DEFAULT_TRUE),
+            field(Key::Multiple, "multiple", Kind::Flag, DEFAULT_FALSE),
         ],
     ),
     command(
         Op::Reject,
         "REJECT",
         &["MESSAGE_REJECT"],
-        &[field(Key::DeliveryTag, "deliveryTag", TAG, MUST), field(Key::Requeue, "requeue", Kind::Flag, NO)],
+        &[
+            field(Key::DeliveryTag, "deliveryTag", TAG, REQUIRED),
+            field(Key::Requeue, "requeue", Kind::Flag, DEFAULT_FALSE),
+        ],
     ),
     command(
         Op::Get,
         "GET",
         &["MESSAGE_GET"],
         &[
-            field(Key::QueueName, "queueName", Kind::Name, MUST),
-            field(Key::AutoAck, "autoAck", Kind::Flag, NO),
+            field(Key::QueueName, "queueName", Kind::Name, REQUIRED),
+            field(Key::AutoAck, "autoAck", Kind::Flag, DEFAULT_FALSE),
         ],
     ),
     command(Op::Ping, "PING", &[], &[]),
@@ -120,12 +121,12 @@ pub(crate) const COMMANDS: &[Command] = &[
         "AUTH",
         &["AUTHENTICATE", "CONNECT"],
         &[
-            field(Key::Username, "username", CREDENTIAL, MAY),
-            field(Key::Password, "password", CREDENTIAL, MAY),
-            field(Key::Token, "token", CREDENTIAL, MAY),
-            field(Key::ClientId, "clientId", CREDENTIAL, MAY),
-            field(Key::Vhost, "vhost", Kind::Name, MAY),
-            field(Key::ReturnEvents, "returnEvents", Kind::Flag, NO),
+            field(Key::Username, "username", CREDENTIAL, OPTIONAL),
+            field(Key::Password, "password", CREDENTIAL, OPTIONAL),
+            field(Key::Token, "token", CREDENTIAL, OPTIONAL),
+            field(Key::ClientId, "clientId", CREDENTIAL, OPTIONAL),
+            field(Key::Vhost, "vhost", Kind::Name, OPTIONAL),
+            field(Key::ReturnEvents, "returnEvents", Kind::Flag, DEFAULT_FALSE),
         ],
     ),
     command(
@@ -133,12 +134,12 @@ pub(crate) const COMMANDS: &[Command] = &[
         "QUEUE_DECLARE",
         &[],
         &[
-            field(Key::Name, "name", Kind::NameOrEmpty, MUST),
-            field(Key::Durable, "durable", Kind::Flag, NO),
-            field(Key::Exclusive, "exclusive", Kind::Flag, NO),
-            field(Key::AutoDelete, "autoDelete", Kind::Flag, NO),
-            field(Key::Passive, "passive", Kind::Flag, NO),
-            field(Key::Arguments, "arguments", Kind::Object, MAY),
+            field(Key::Name, "name", Kind::NameOrEmpty, REQUIRED),
+            field(Key::Durable, "durable", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Exclusive, "exclusive", Kind::Flag, DEFAULT_FALSE),
+            field(Key::AutoDelete, "autoDelete", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Passive, "passive", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Arguments, "arguments", Kind::Object, OPTIONAL),
         ],
     ),
     command(
@@ -146,14 +147,14 @@ pub(crate) const COMMANDS: &[Command] = &[
         "QUEUE_DELETE",
         &[],
         &[
-            field(Key::Name, "name", Kind::Name, MUST),
-            field(Key::IfUnused, "ifUnused", Kind::Flag, NO),
-            field(Key::IfEmpty, "ifEmpty", Kind::Flag, NO),
+            field(Key::Name, "name", Kind::Name, REQUIRED),
+            field(Key::IfUnused, "ifUnused", Kind::Flag, DEFAULT_FALSE),
+            field(Key::IfEmpty, "ifEmpty", Kind::Flag, DEFAULT_FALSE),
         ],
     ),
-    command(Op::QueuePurge, "QUEUE_PURGE", &[], &[field(Key::Name, "name", Kind::Name, MUST)]),
+    command(Op::QueuePurge, "QUEUE_PURGE", &[], &[field(Key::Name, "name", Kind::Name, REQUIRED)]),
     command(Op::QueueList, "QUEUE_LIST", &[], &[]),
-    command(Op::QueueGet, "QUEUE_GET", &["QUEUE_INFO"], &[field(Key::Name, "name", Kind::Name, MUST)]),
+    command(Op::QueueGet, "QUEUE_GET", &["QUEUE_INFO"], &[field(Key::Name, "name", Kind::Name, REQUIRED)]),
     command(Op::QueueBind, "QUEUE_BIND", &["BIND"], BINDING),
     command(Op::QueueUnbind, "QUEUE_UNBIND", &["UNBIND"], BINDING),
     command(
@@ -161,8 +162,8 @@ pub(crate) const COMMANDS: &[Command] = &[
         "BINDING_LIST",
         &[],
         &[
-            field(Key::QueueName, "queueName", Kind::Name, MAY),
-            field(Key::ExchangeName, "exchangeName", Kind::NameOrEmpty, MAY),
+            field(Key::QueueName, "queueName", Kind::Name, OPTIONAL),
+            field(Key::ExchangeName, "exchangeName", Kind::NameOrEmpty, OPTIONAL),
         ],
     ),
     command(
@@ -170,21 +171,24 @@ pub(crate) const COMMANDS: &[Command] = &[
         "EXCHANGE_DECLARE",
         &[],
         &[
-            field(Key::Name, "name", Kind::Name, MUST),
+            field(Key::Name, "name", Kind::Name, REQUIRED),
             // Required unless passive.
-            field(Key::Type, "type", Kind::Text(255), MAY),
-            field(Key::Durable, "durable", Kind::Flag, NO),
-            field(Key::AutoDelete, "autoDelete", Kind::Flag, NO),
-            field(Key::Internal, "internal", Kind::Flag, NO),
-            field(Key::Passive, "passive", Kind::Flag, NO),
-            field(Key::Arguments, "arguments", Kind::Object, MAY),
+            field(Key::Type, "type", Kind::Text(255), OPTIONAL),
+            field(Key::Durable, "durable", Kind::Flag, DEFAULT_FALSE),
+            field(Key::AutoDelete, "autoDelete", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Internal, "internal", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Passive, "passive", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Arguments, "arguments", Kind::Object, OPTIONAL),
         ],
     ),
     command(
         Op::ExchangeDelete,
         "EXCHANGE_DELETE",
         &[],
-        &[field(Key::Name, "name", Kind::Name, MUST), field(Key::IfUnused, "ifUnused", Kind::Flag, NO)],
+        &[
+            field(Key::Name, "name", Kind::Name, REQUIRED),
+            field(Key::IfUnused, "ifUnused", Kind::Flag, DEFAULT_FALSE),
+        ],
     ),
     command(Op::ExchangeList, "EXCHANGE_LIST", &[], &[]),
     command(Op::ExchangeBind, "EXCHANGE_BIND", &[], EXCHANGE_BINDING),
@@ -194,28 +198,28 @@ pub(crate) const COMMANDS: &[Command] = &[
         "CONSUME",
         &["SUBSCRIBE", "QUEUE_CONSUME"],
         &[
-            field(Key::QueueName, "queueName", Kind::Name, MUST),
-            field(Key::ConsumerTag, "consumerTag", Kind::Name, MAY),
-            field(Key::AutoAck, "autoAck", Kind::Flag, NO),
-            field(Key::Exclusive, "exclusive", Kind::Flag, NO),
-            field(Key::Prefetch, "prefetch", Kind::Integer(0, 65_535), MAY),
-            field(Key::Priority, "priority", Kind::Integer(i32::MIN as i64, i32::MAX as i64), MAY),
-            field(Key::Arguments, "arguments", Kind::Object, MAY),
+            field(Key::QueueName, "queueName", Kind::Name, REQUIRED),
+            field(Key::ConsumerTag, "consumerTag", Kind::Name, OPTIONAL),
+            field(Key::AutoAck, "autoAck", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Exclusive, "exclusive", Kind::Flag, DEFAULT_FALSE),
+            field(Key::Prefetch, "prefetch", Kind::Integer(0, 65_535), OPTIONAL),
+            field(Key::Priority, "priority", Kind::Integer(i32::MIN as i64, i32::MAX as i64), OPTIONAL),
+            field(Key::Arguments, "arguments", Kind::Object, OPTIONAL),
         ],
     ),
     command(
         Op::Cancel,
         "CANCEL",
         &["UNSUBSCRIBE"],
-        &[field(Key::ConsumerTag, "consumerTag", Kind::Name, MUST)],
+        &[field(Key::ConsumerTag, "consumerTag", Kind::Name, REQUIRED)],
     ),
     command(
         Op::Qos,
         "QOS",
         &["SET_PREFETCH"],
         &[
-            field(Key::Prefetch, "prefetch", Kind::Integer(0, 65_535), MUST),
-            field(Key::Global, "global", Kind::Flag, NO),
+            field(Key::Prefetch, "prefetch", Kind::Integer(0, 65_535), REQUIRED),
+            field(Key::Global, "global", Kind::Flag, DEFAULT_FALSE),
         ],
     ),
     command(Op::Recover, "RECOVER", &[], &[]),
@@ -230,12 +234,12 @@ mod tests {
     use std::collections::HashSet;
 
     #[test]
-    fn words_and_keys_are_unique_and_fields_fit() {
-        let mut words = HashSet::new();
+    fn command_and_field_names_are_unique() {
+        let mut command_names = HashSet::new();
         for command in COMMANDS {
-            for word in command.aliases.iter().chain([&command.name]) {
-                assert!(words.insert(*word), "{word}");
-                assert_eq!(find(word).map(|found| found.op), Some(command.op));
+            for name in command.aliases.iter().chain([&command.name]) {
+                assert!(command_names.insert(*name), "{name}");
+                assert_eq!(find(name).map(|entry| entry.op), Some(command.op));
             }
             assert!(command.fields.len() <= FIELDS_MAX, "{}", command.name);
             let mut names = HashSet::new();

@@ -1,4 +1,4 @@
-//! A client and a broker around one session, without sockets: packets in, packets and requests out.
+//! Drives one session without sockets, acting as both client and broker.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::sync::Arc;
@@ -16,7 +16,6 @@ use framegate_frame::{Frame, Limits};
 use framegate_messagex as _;
 use serde_json::{Value, json};
 
-/// What the listener of a test allows.
 pub(crate) fn context(anonymous: bool, settings: Value) -> SessionContext {
     let adaptors = Adaptors::collect().expect("one adaptor");
     SessionContext {
@@ -32,7 +31,6 @@ pub(crate) fn context(anonymous: bool, settings: Value) -> SessionContext {
     }
 }
 
-/// One connection.
 pub(crate) struct Peer {
     session: Box<dyn Session>,
     pub(crate) out: Outbound,
@@ -42,12 +40,11 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// A connection whose first command logs it in.
+    /// Opens a connection that allows anonymous access.
     pub(crate) fn open() -> Self {
         Self::with(&context(true, Value::Null))
     }
 
-    /// A connection that is logged in.
     pub(crate) fn logged_in() -> Self {
         let mut peer = Self::open();
         peer.send("AUTH", "auth", json!({"username": "guest", "password": "guest"}));
@@ -70,7 +67,6 @@ impl Peer {
         peer
     }
 
-    /// Sends a command.
     pub(crate) fn send(&mut self, command: &str, request_id: &str, payload: Value) {
         let mut message =
             json!({"version": 1, "type": "COMMAND", "command": command, "requestId": request_id});
@@ -79,10 +75,10 @@ impl Peer {
     }
 
     pub(crate) fn packet(&mut self, message: &Value) {
-        self.feed(&frame_of(message.to_string().as_bytes()));
+        self.feed(&length_prefixed(message.to_string().as_bytes()));
     }
 
-    /// Hands bytes over as the driver does: what was not consumed comes again.
+    /// Supplies input like the driver, which offers unconsumed bytes again.
     pub(crate) fn feed(&mut self, bytes: &[u8]) -> Progress {
         self.input.extend_from_slice(bytes);
         self.read()
@@ -104,7 +100,7 @@ impl Peer {
         }
     }
 
-    /// Answers the login that the session asked for, and reads on.
+    /// Completes the pending login and resumes reading.
     pub(crate) fn login(&mut self, result: Result<Welcome, LoginError>) {
         self.out.login.take().expect("a login");
         if let Err(error) = self.session.logged_in(result, &mut self.out) {
@@ -125,18 +121,19 @@ impl Peer {
         self.session.effect(effect, &mut self.out).expect("effects do not end a session");
     }
 
-    /// Answers a request. This broker has no topics: a command that looks for a stream hears that at once.
+    /// Replies to a request. Follow-up topic lookups find nothing.
     pub(crate) fn reply(&mut self, id: RequestId, result: Result<Reply, BrokerError>) {
         self.effect(Effect::Reply(id, result));
-        let is_look = |request: &Request| matches!(request, Request::Query(Query::Topics | Query::Topic(_)));
-        while let Some(at) = self.out.requests.iter().position(|(_, request)| is_look(request)) {
-            let (id, request) = self.out.requests.remove(at);
+        let is_topic_lookup =
+            |request: &Request| matches!(request, Request::Query(Query::Topics | Query::Topic(_)));
+        while let Some(index) = self.out.requests.iter().position(|(_, request)| is_topic_lookup(request)) {
+            let (id, request) = self.out.requests.remove(index);
             let (kind, vhost) = (Kind::Topic, Name::from_static("/"));
-            let answer = match request {
+            let reply = match request {
                 Request::Query(Query::Topic(name)) => Err(BrokerError::NotFound { kind, name, vhost }),
                 _ => Ok(Reply::Topics(Vec::new())),
             };
-            self.effect(Effect::Reply(id, answer));
+            self.effect(Effect::Reply(id, reply));
         }
     }
 
@@ -154,7 +151,7 @@ impl Peer {
         self.session.drain(&mut self.out);
     }
 
-    /// Messages that the client got since the last call.
+    /// Returns the messages sent to the client since the last call.
     pub(crate) fn received(&mut self) -> Vec<Value> {
         for chunk in self.out.take_chunks() {
             if let Chunk::Bytes(bytes) = chunk {
@@ -174,24 +171,24 @@ impl Peer {
         messages
     }
 
-    /// The one message that the client got.
-    pub(crate) fn one(&mut self) -> Value {
+    /// Expects exactly one message.
+    pub(crate) fn single_message(&mut self) -> Value {
         let mut messages = self.received();
         assert_eq!(messages.len(), 1, "{messages:?}");
         messages.remove(0)
     }
 
-    /// The code of the one failure that the client got.
+    /// Expects one failure response and returns its code.
     pub(crate) fn failure(&mut self) -> String {
-        let message = self.one();
+        let message = self.single_message();
         assert_eq!(message["success"], false, "{message}");
         assert!(message.get("payload").is_none());
         message["error"]["code"].as_str().expect("a code").to_owned()
     }
 
-    /// The payload of the one response that the client got.
+    /// Expects one successful response and returns its payload.
     pub(crate) fn success(&mut self) -> Value {
-        let message = self.one();
+        let message = self.single_message();
         assert_eq!(message["success"], true, "{message}");
         assert!(message.get("error").is_none());
         message["payload"].clone()
@@ -201,14 +198,14 @@ impl Peer {
         std::mem::take(&mut self.out.requests)
     }
 
-    /// The one request that the broker got.
+    /// Expects exactly one broker request.
     pub(crate) fn request(&mut self) -> (RequestId, Request) {
         let mut requests = self.requests();
         assert_eq!(requests.len(), 1, "{requests:?}");
         requests.remove(0)
     }
 
-    /// Starts a consumer and answers it.
+    /// Starts a consumer of `orders`.
     pub(crate) fn consumer(&mut self, tag: &str, auto_ack: bool) -> ConsumerId {
         self.send("CONSUME", tag, json!({"queueName": "orders", "consumerTag": tag, "autoAck": auto_ack}));
         let (id, request) = self.requests().pop().expect("a request");
@@ -218,20 +215,19 @@ impl Peer {
         consume.consumer
     }
 
-    /// Delivers a text and gives the tag that the client saw.
+    /// Delivers a text message and returns its delivery tag.
     pub(crate) fn deliver(&mut self, consumer: ConsumerId, seq: u64) -> String {
         self.effect(Effect::Delivery(delivery(consumer, seq, text_frame("hello"))));
-        self.one()["payload"]["deliveryTag"].as_str().expect("a tag").to_owned()
+        self.single_message()["payload"]["deliveryTag"].as_str().expect("a tag").to_owned()
     }
 }
 
-pub(crate) fn frame_of(payload: &[u8]) -> Vec<u8> {
+pub(crate) fn length_prefixed(payload: &[u8]) -> Vec<u8> {
     let mut bytes = u32::try_from(payload.len()).expect("small").to_be_bytes().to_vec();
     bytes.extend_from_slice(payload);
     bytes
 }
 
-/// A frame with the given attributes, as any adaptor may make it.
 pub(crate) fn frame(attributes: &[(&str, &str)], data: &[u8]) -> Frame {
     let attributes = attributes.iter().copied();
     Frame::build(framegate_frame::FrameKind::Event, attributes, data, &Limits::GATEWAY).expect("a frame")

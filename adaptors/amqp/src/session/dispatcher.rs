@@ -1,5 +1,4 @@
-//! What a client that is logged in and the broker have going: channels, and which of them hears what. Never cuts frames and
-//! answers no method of the connection.
+//! Dispatches frames and broker effects to the channels of an open connection.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,94 +8,91 @@ use framegate_broker::{ConsumerId, Delivery, Effect, FeedItem, Happening, Origin
 
 use super::ack_timeout::check_interval;
 use super::channel::{Channel, Phase, open_ok};
-use super::consume::Start;
-use super::link::{Link, split_id};
-use super::pending::Local;
+use super::connection::{ConnectionState, split_id};
+use super::consume::ConsumeArgs;
+use super::pending::LocalReply;
 use crate::codec::{FrameType, Method, MethodId};
 use crate::failure::{Code, Failure, Scope};
 use crate::headers::ADAPTOR;
 use crate::limits::{PENDING_MAX, UNCONFIRMED_MAX};
 
-/// What became of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Taken {
-    Yes,
-    /// It comes again when the broker has answered something.
-    Later,
+pub(super) enum FrameOutcome {
+    Consumed,
+    /// The frame must be offered again after the broker has replied.
+    Retry,
 }
 
-/// See the top of the file.
-pub(super) struct Conversation {
-    pub(super) link: Link,
-    /// Looked up for each frame: mostly there are few.
+/// The channels of a connection and their shared state.
+pub(super) struct Dispatcher {
+    pub(super) connection: ConnectionState,
+    /// Searched for every frame. Most connections have few channels.
     channels: BTreeMap<u16, Box<Channel>>,
 }
 
-impl Conversation {
-    pub(super) fn new(link: Link) -> Self {
-        Self { link, channels: BTreeMap::new() }
+impl Dispatcher {
+    pub(super) fn new(connection: ConnectionState) -> Self {
+        Self { connection, channels: BTreeMap::new() }
     }
 
-    /// Input waits for the broker.
-    pub(super) fn is_held(&self) -> bool {
-        self.link.hold.is_some()
-            || self.link.hold_for.is_some()
-            || self.link.unconfirmed.len() >= UNCONFIRMED_MAX
+    /// Returns whether reading must wait for the broker.
+    pub(super) fn is_paused(&self) -> bool {
+        self.connection.paused_for_request.is_some()
+            || self.connection.paused_for_subscription.is_some()
+            || self.connection.unconfirmed.len() >= UNCONFIRMED_MAX
     }
 
-    /// A frame of a channel above 0.
-    ///
-    /// # Errors
-    /// What closes the connection.
+    /// Handles a frame on a channel other than 0. An error closes the connection.
     pub(super) fn frame(
         &mut self,
         kind: FrameType,
         number: u16,
         payload: &[u8],
         out: &mut Outbound,
-    ) -> Result<Taken, Failure> {
+    ) -> Result<FrameOutcome, Failure> {
         let Some(channel) = self.channels.get_mut(&number) else {
-            return self.unopened(kind, number, payload, out).map(|()| Taken::Yes);
+            return self.handle_unopened(kind, number, payload, out).map(|()| FrameOutcome::Consumed);
         };
-        let link = &mut self.link;
+        let connection = &mut self.connection;
         if channel.phase != Phase::Open {
-            ignored(channel, link, kind, payload, out);
-            if channel.phase == Phase::Gone {
-                self.left(number, out);
+            handle_closing(channel, connection, kind, payload, out);
+            if channel.phase == Phase::Closed {
+                self.remove_channel(number, out);
             }
-            return Ok(Taken::Yes);
+            return Ok(FrameOutcome::Consumed);
         }
         if channel.pending.len() >= PENDING_MAX {
-            return Ok(Taken::Later);
+            return Ok(FrameOutcome::Retry);
         }
-        let done = match kind {
+        let result = match kind {
             FrameType::Method => match &channel.content {
-                Some(content) => Err(Failure::unexpected(super::content::PUBLISH, content.due())),
-                None => method(channel, link, payload, out),
+                Some(content) => {
+                    Err(Failure::unexpected(super::content::PUBLISH, content.unexpected_frame_text()))
+                }
+                None => method(channel, connection, payload, out),
             },
-            FrameType::Header => channel.header(link, payload, out).map(|()| Taken::Yes),
-            FrameType::Body => channel.body(link, payload, out).map(|()| Taken::Yes),
+            FrameType::Header => channel.header(connection, payload, out).map(|()| FrameOutcome::Consumed),
+            FrameType::Body => channel.body(connection, payload, out).map(|()| FrameOutcome::Consumed),
             FrameType::Heartbeat => Err(Failure::unexpected(MethodId::NONE, "type 8, all octets = <<>>")),
         };
-        match done {
-            Err(failure) if failure.scope == Scope::Channel => channel.fail(link, failure, out),
+        match result {
+            Err(failure) if failure.scope == Scope::Channel => channel.fail(connection, failure, out),
             Err(failure) => return Err(failure),
-            Ok(Taken::Later) => return Ok(Taken::Later),
-            Ok(Taken::Yes) => {}
+            Ok(FrameOutcome::Retry) => return Ok(FrameOutcome::Retry),
+            Ok(FrameOutcome::Consumed) => {}
         }
-        if channel.phase == Phase::Gone {
-            self.left(number, out);
+        if channel.phase == Phase::Closed {
+            self.remove_channel(number, out);
         }
-        Ok(Taken::Yes)
+        Ok(FrameOutcome::Consumed)
     }
 
-    /// A channel has closed.
-    fn left(&mut self, number: u16, out: &mut Outbound) {
+    fn remove_channel(&mut self, number: u16, out: &mut Outbound) {
         self.channels.remove(&number);
-        self.link.report(number, Happening::ChannelClosed(number.into()), out);
+        self.connection.report(number, Happening::ChannelClosed(number.into()), out);
     }
 
-    fn unopened(
+    fn handle_unopened(
         &mut self,
         kind: FrameType,
         number: u16,
@@ -109,11 +105,11 @@ impl Conversation {
                 "expected method frame, got non method frame instead",
             ));
         }
-        let id = MethodId::of(payload);
-        let method = Method::decode(payload).map_err(|error| Failure::of_payload(error, id))?;
+        let id = MethodId::from_payload(payload);
+        let method = Method::decode(payload).map_err(|error| Failure::from_decode(error, id))?;
         match method {
             Method::ChannelOpen { .. } => {
-                let max = self.link.channel_max;
+                let max = self.connection.channel_max;
                 if self.channels.len() >= usize::from(max) {
                     let text = format!(
                         "number of channels opened ({}) has reached the negotiated channel_max ({max})",
@@ -121,13 +117,13 @@ impl Conversation {
                     );
                     return Err(Failure::new(Code::NotAllowed, method.id(), text));
                 }
-                let channel = Channel::new(number, &self.link);
+                let channel = Channel::new(number, &self.connection);
                 channel.put(&open_ok(), out);
                 self.channels.insert(number, Box::new(channel));
-                self.link.report(number, Happening::ChannelOpened(number.into()), out);
+                self.connection.report(number, Happening::ChannelOpened(number.into()), out);
                 Ok(())
             }
-            // The answer to a close that crossed the client's own.
+            // Both sides closed the channel at the same time.
             Method::ChannelCloseOk {} => Ok(()),
             method if method.id().class == 10 => {
                 Err(Failure::new(Code::CommandInvalid, method.id(), "unimplemented method"))
@@ -136,34 +132,30 @@ impl Conversation {
         }
     }
 
-    /// A message for a consumer.
     pub(super) fn deliver(&mut self, delivery: &Delivery, out: &mut Outbound) {
-        // One that has ended gave back what it was given.
-        let number = self.link.consumers.get(&delivery.consumer).map(|c| c.channel);
+        // The deliveries of a removed consumer have already been requeued.
+        let number = self.connection.consumers.get(&delivery.consumer).map(|c| c.channel);
         if let Some(channel) = number.and_then(|n| self.channels.get_mut(&n)) {
-            channel.deliver(&mut self.link, delivery, out);
+            channel.deliver(&mut self.connection, delivery, out);
         }
     }
 
-    /// Something the broker says.
-    ///
-    /// # Errors
-    /// What closes the connection.
+    /// Handles an effect from the broker. An error closes the connection.
     pub(super) fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), Failure> {
         match effect {
             Effect::Delivery(delivery) => self.deliver(&delivery, out),
             Effect::Confirmed { upto } => self.confirmed(upto, out),
-            Effect::Refused { id, error } => return self.refused(id, error, out),
+            Effect::Refused { id, error } => return self.on_publish_rejected(id, error, out),
             Effect::Reply(id, result) => {
-                if self.link.hold == Some(id) {
-                    self.link.hold = None;
+                if self.connection.paused_for_request == Some(id) {
+                    self.connection.paused_for_request = None;
                 }
                 if let Some(channel) = self.channel_of(id) {
                     let number = channel.number;
                     let Some(channel) = self.channels.get_mut(&number) else { return Ok(()) };
-                    channel.answer(&mut self.link, id, result, out)?;
-                    if channel.phase == Phase::Gone {
-                        self.left(number, out);
+                    channel.on_reply(&mut self.connection, id, result, out)?;
+                    if channel.phase == Phase::Closed {
+                        self.remove_channel(number, out);
                     }
                 }
             }
@@ -171,17 +163,17 @@ impl Conversation {
                 let (number, _) = split_id(id);
                 let channel = self.channels.get(&number);
                 if let Some(channel) = channel.filter(|c| c.owns(id) && c.phase == Phase::Open) {
-                    let vhost = self.link.vhost.clone();
+                    let vhost = self.connection.vhost.clone();
                     let origin = Origin { vhost, name: Default::default(), id: 0, seq: 0 };
-                    let headers = &self.link.headers;
+                    let headers = &self.connection.headers;
                     let message = Egress { envelope: &envelope, frame: &frame, origin: &origin, headers };
-                    channel.put_return(&self.link, message, out);
+                    channel.put_return(&self.connection, message, out);
                 }
             }
             Effect::Cancelled { consumer, .. } => {
-                let number = self.link.consumers.get(&consumer).map(|c| c.channel);
+                let number = self.connection.consumers.get(&consumer).map(|c| c.channel);
                 if let Some(channel) = number.and_then(|n| self.channels.get_mut(&n)) {
-                    channel.ended(&mut self.link, consumer, out);
+                    channel.on_broker_cancel(&mut self.connection, consumer, out);
                 }
             }
             Effect::Blocked(_) => {}
@@ -189,28 +181,28 @@ impl Conversation {
         Ok(())
     }
 
-    /// A subscription is live, or was refused.
+    /// Handles the result of starting a stream subscription.
     pub(super) fn subscribed(
         &mut self,
         consumer: ConsumerId,
         result: Result<Subscribed, framegate_broker::BrokerError>,
         out: &mut Outbound,
     ) {
-        if self.link.hold_for == Some(consumer) {
-            self.link.hold_for = None;
+        if self.connection.paused_for_subscription == Some(consumer) {
+            self.connection.paused_for_subscription = None;
         }
-        let number = self.link.consumers.get(&consumer).map(|c| c.channel);
+        let number = self.connection.consumers.get(&consumer).map(|c| c.channel);
         if let Some(channel) = number.and_then(|n| self.channels.get_mut(&n)) {
-            channel.subscribed(&mut self.link, consumer, result, out);
+            channel.subscribed(&mut self.connection, consumer, result, out);
         }
     }
 
-    /// An item of a stream. Whether there is room for more.
+    /// Delivers a stream item. Returns whether the consumer has credit for more.
     pub(super) fn item(&mut self, consumer: ConsumerId, item: &FeedItem, out: &mut Outbound) -> bool {
         let FeedItem::Event(event) = item else { return true };
-        let number = self.link.consumers.get(&consumer).map(|c| c.channel);
+        let number = self.connection.consumers.get(&consumer).map(|c| c.channel);
         match number.and_then(|n| self.channels.get_mut(&n)) {
-            Some(channel) => channel.deliver_event(&mut self.link, consumer, event, out),
+            Some(channel) => channel.deliver_event(&mut self.connection, consumer, event, out),
             None => false,
         }
     }
@@ -220,10 +212,10 @@ impl Conversation {
         self.channels.get(&number).map(|c| &**c).filter(|channel| channel.owns(id))
     }
 
-    /// Everything up to a publish is safe: one ack for each channel.
+    /// Confirms all publishes up to `upto`, with one `basic.ack` per channel.
     fn confirmed(&mut self, upto: RequestId, out: &mut Outbound) {
         let mut counts: BTreeMap<u16, u64> = BTreeMap::new();
-        while let Some(id) = self.link.unconfirmed.pop_front_if(|id| *id <= upto) {
+        while let Some(id) = self.connection.unconfirmed.pop_front_if(|id| *id <= upto) {
             if !self.channel_of(id).is_some_and(|c| c.phase == Phase::Open) {
                 continue;
             }
@@ -235,146 +227,152 @@ impl Conversation {
                 channel.acknowledge(count, out);
             }
         }
-        if self.link.unconfirmed.is_empty() && self.link.unconfirmed.capacity() > 4096 {
-            self.link.unconfirmed = Default::default();
+        if self.connection.unconfirmed.is_empty() && self.connection.unconfirmed.capacity() > 4096 {
+            self.connection.unconfirmed = Default::default();
         }
     }
 
-    fn refused(
+    fn on_publish_rejected(
         &mut self,
         id: RequestId,
         error: framegate_broker::BrokerError,
         out: &mut Outbound,
     ) -> Result<(), Failure> {
-        if let Ok(at) = self.link.unconfirmed.binary_search(&id) {
-            self.link.unconfirmed.remove(at);
+        if let Ok(index) = self.connection.unconfirmed.binary_search(&id) {
+            self.connection.unconfirmed.remove(index);
         }
         let Some(channel) = self.channel_of(id).filter(|c| c.phase == Phase::Open) else { return Ok(()) };
         let number = channel.number;
         let Some(channel) = self.channels.get_mut(&number) else { return Ok(()) };
         use framegate_broker::BrokerError::{Conflict, QueueFull, StorageFailed};
         if matches!(error, QueueFull { .. } | Conflict | StorageFailed) {
-            channel.negative(out);
+            channel.nack_publish(out);
             return Ok(());
         }
-        let failure = self.link.failure(error, super::content::PUBLISH);
+        let failure = self.connection.failure(error, super::content::PUBLISH);
         if failure.scope == Scope::Connection {
             return Err(failure);
         }
-        channel.fail_publish(&mut self.link, id, failure, out);
+        channel.fail_publish(&mut self.connection, id, failure, out);
         Ok(())
     }
 
-    /// Looks for deliveries that were not settled in time.
+    /// Closes channels whose deliveries have timed out.
     pub(super) fn check_acks(&mut self, now: Duration, timeout: Duration, out: &mut Outbound) {
-        self.link.ack_check_interval = check_interval(timeout);
+        self.connection.ack_check_interval = check_interval(timeout);
         for channel in self.channels.values_mut() {
-            channel.check_acks(&mut self.link, now, timeout, out);
+            channel.check_acks(&mut self.connection, now, timeout, out);
         }
     }
 
-    /// The connection ends: nothing is said on any channel any more, and what they hold goes back.
+    /// Releases all channels without sending anything, because the connection is closing.
     pub(super) fn abandon(&mut self, out: &mut Outbound) {
         for (_, mut channel) in std::mem::take(&mut self.channels) {
             if channel.phase == Phase::Open {
-                channel.give_back(&mut self.link, out);
+                channel.release(&mut self.connection, out);
             }
         }
-        self.link.hold = None;
-        self.link.hold_for = None;
-        self.link.unconfirmed.clear();
+        self.connection.paused_for_request = None;
+        self.connection.paused_for_subscription = None;
+        self.connection.unconfirmed.clear();
     }
 }
 
-/// Input of a channel that closes.
-fn ignored(channel: &mut Channel, link: &mut Link, kind: FrameType, payload: &[u8], out: &mut Outbound) {
+/// Ignores everything on a closing channel except `close` and `close-ok`.
+fn handle_closing(
+    channel: &mut Channel,
+    connection: &mut ConnectionState,
+    kind: FrameType,
+    payload: &[u8],
+    out: &mut Outbound,
+) {
     if kind != FrameType::Method {
         return;
     }
     match Method::decode(payload) {
-        Ok(Method::ChannelCloseOk {}) if channel.phase == Phase::Closing => channel.phase = Phase::Gone,
-        Ok(Method::ChannelClose { .. }) => channel.leave(link, out),
+        Ok(Method::ChannelCloseOk {}) if channel.phase == Phase::Closing => channel.phase = Phase::Closed,
+        Ok(Method::ChannelClose { .. }) => channel.on_client_close(connection, out),
         _ => {}
     }
 }
 
-/// A method on an open channel.
+/// Handles a method on an open channel.
 fn method(
     channel: &mut Channel,
-    link: &mut Link,
+    connection: &mut ConnectionState,
     payload: &[u8],
     out: &mut Outbound,
-) -> Result<Taken, Failure> {
-    let id = MethodId::of(payload);
-    let method = Method::decode(payload).map_err(|error| Failure::of_payload(error, id))?;
+) -> Result<FrameOutcome, Failure> {
+    let id = MethodId::from_payload(payload);
+    let method = Method::decode(payload).map_err(|error| Failure::from_decode(error, id))?;
     let id = method.id();
-    let taken = match method {
+    let consumed = match method {
         Method::BasicPublish { exchange, routing_key, mandatory, immediate, .. } => {
-            channel.begin_publish(link, exchange, routing_key, mandatory, immediate)?;
+            channel.begin_publish(connection, exchange, routing_key, mandatory, immediate)?;
             true
         }
         Method::BasicAck { .. }
         | Method::BasicNack { .. }
         | Method::BasicReject { .. }
         | Method::BasicRecover { .. }
-        | Method::BasicRecoverAsync { .. } => channel.settle(link, method, out).map(|()| true)?,
+        | Method::BasicRecoverAsync { .. } => channel.settle(connection, method, out).map(|()| true)?,
         Method::BasicQos { prefetch_size, prefetch_count, global } => {
-            channel.qos(link, prefetch_size, prefetch_count, global, id, out).map(|()| true)?
+            channel.qos(connection, prefetch_size, prefetch_count, global, id, out).map(|()| true)?
         }
         Method::BasicConsume {
             queue, consumer_tag, no_local, no_ack, exclusive, nowait, arguments, ..
         } => {
             if no_local {
-                link.state().warn_ignored(
+                connection.state().warn_ignored(
                     ADAPTOR,
                     "no-local",
                     "consumers also receive their own connection's messages",
                 );
             }
-            let start = Start { queue, tag: consumer_tag, no_ack, exclusive, nowait, arguments };
-            channel.consume(link, &start, id, out)?
+            let start = ConsumeArgs { queue, tag: consumer_tag, no_ack, exclusive, nowait, arguments };
+            channel.consume(connection, &start, id, out)?
         }
         Method::BasicCancel { consumer_tag, nowait } => {
-            channel.cancel(link, consumer_tag, nowait, id, out);
+            channel.cancel(connection, consumer_tag, nowait, id, out);
             true
         }
-        Method::BasicGet { queue, no_ack, .. } => channel.get(link, queue, no_ack, id, out)?,
+        Method::BasicGet { queue, no_ack, .. } => channel.get(connection, queue, no_ack, id, out)?,
         Method::ConfirmSelect { nowait } => channel.confirm(nowait, id, out).map(|()| true)?,
         Method::AccessRequest { .. } => {
-            channel.say(Local::Send(Method::AccessRequestOk { ticket: 1 }), out);
+            channel.reply(LocalReply::Send(Method::AccessRequestOk { ticket: 1 }), out);
             true
         }
         Method::ChannelOpen { .. } => {
             return Err(Failure::new(Code::ChannelError, id, "second 'channel.open' seen"));
         }
         Method::ChannelClose { .. } => {
-            channel.leave(link, out);
+            channel.on_client_close(connection, out);
             true
         }
         Method::ChannelFlow { active: true } => {
             let (channel_number, active) = (channel.number, true);
-            link.report(
+            connection.report(
                 channel_number,
                 Happening::ChannelFlow { channel: channel_number.into(), active },
                 out,
             );
-            channel.say(Local::Send(Method::ChannelFlowOk { active: true }), out);
+            channel.reply(LocalReply::Send(Method::ChannelFlowOk { active: true }), out);
             true
         }
         Method::ChannelFlow { active: false } => return Err(Failure::not_implemented(id, "active=false")),
-        // Nobody was asked; clients may answer all the same.
+        // Some clients send these replies unsolicited.
         Method::ChannelFlowOk { .. } | Method::ChannelCloseOk {} | Method::BasicCancelOk { .. } => true,
         _ => match id.class {
-            40 if is_request(&method) => channel.exchange(link, method, out).map(|()| true)?,
-            50 if is_request(&method) => channel.queue(link, method, out)?,
-            90 if is_request(&method) => channel.tx(link, method, out).map(|()| true)?,
+            40 if is_request(&method) => channel.exchange(connection, method, out).map(|()| true)?,
+            50 if is_request(&method) => channel.queue(connection, method, out)?,
+            90 if is_request(&method) => channel.tx(connection, method, out).map(|()| true)?,
             _ => return Err(Failure::new(Code::CommandInvalid, id, "unimplemented method")),
         },
     };
-    Ok(if taken { Taken::Yes } else { Taken::Later })
+    Ok(if consumed { FrameOutcome::Consumed } else { FrameOutcome::Retry })
 }
 
-/// Methods that a client sends have round numbers; answers end in 1.
+/// The ids of requests are multiples of 10, and those of replies end in 1.
 fn is_request(method: &Method<'_>) -> bool {
     method.id().method.is_multiple_of(10)
 }

@@ -1,11 +1,7 @@
-//! What all channels of a connection share: who it is, what was negotiated, ids of requests and consumers, publishes that wait
-//! for their confirm, settlements that wait to go out together. Knows no channel.
+//! State shared by all channels of a connection.
 //!
-//! A request's id is a counter above its channel: ids grow, and an answer finds its channel without a table.
-//!
-//! ```text
-//! RequestId: counter:48 channel:16
-//! ```
+//! A request id is a 48-bit counter followed by the 16-bit channel number. Ids therefore increase, and a
+//! reply finds its channel without a lookup table.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,15 +15,15 @@ use framegate_broker::{
 use framegate_frame::Limits;
 
 use super::stream_filter::StreamFilter;
-use super::tx::InTx;
+use super::tx::TxUsage;
 use crate::adaptor::{DecodeContext, DeliveryFormat};
 use crate::codec::{MethodId, Short};
 use crate::failure::Failure;
 use crate::headers::ADAPTOR;
-use crate::limits::SETTLED_AT_ONCE_MAX;
-use crate::outgoing::Extra;
+use crate::limits::SETTLE_BATCH_MAX;
+use crate::outgoing::QueueHeaders;
 
-/// What a client said that it understands.
+/// The extensions that the client supports.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Capabilities {
     pub(super) authentication_failure_close: bool,
@@ -35,49 +31,46 @@ pub(super) struct Capabilities {
     pub(super) connection_blocked: bool,
 }
 
-/// A consumer.
 #[derive(Debug)]
 pub(super) struct Consumer {
     pub(super) channel: u16,
     pub(super) tag: Box<str>,
     pub(super) no_ack: bool,
-    /// Its queue tells how often a delivery failed before.
-    pub(super) tells_count: bool,
-    /// Replies come to it directly.
-    pub(super) takes_replies: bool,
-    /// Where it begins if its queue is a stream.
+    /// Whether deliveries carry `x-delivery-count`.
+    pub(super) reports_delivery_count: bool,
+    pub(super) is_reply_consumer: bool,
+    /// The start position, if the queue turns out to be a stream.
     pub(super) from: Option<feed::From>,
-    /// What it wants of a stream; None: everything.
     pub(super) filter: Option<StreamFilter>,
-    /// Its queue is a stream.
+    /// Set once the queue is known to be a stream.
     pub(super) stream: Option<Stream>,
 }
 
-/// A subscription that is a consumer.
+/// The flow control state of a stream consumer.
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) prefetch: u32,
-    /// Deliveries that were not acked.
-    pub(super) held: u32,
+    pub(super) unacked: u32,
     pub(super) nowait: bool,
 }
 
-/// Has the deliveries of streams whose consumer has ended: they are settled here and nowhere else.
-pub(super) const NOBODY: ConsumerId = ConsumerId(0);
+/// An id that no consumer has. It owns the deliveries of cancelled stream consumers, which are settled
+/// locally.
+pub(super) const NO_CONSUMER: ConsumerId = ConsumerId(0);
 
-/// Settlements of one kind that go out together.
+/// Consecutive settlements that are sent as one request.
 #[derive(Debug)]
-struct Settling {
+struct SettleBatch {
     channel: u16,
     consumer: ConsumerId,
     outcome: Outcome,
-    /// As the client said it; None when it said nothing.
-    word: Option<Word>,
+    /// The client's method, or `None` if the session settles by itself.
+    verb: Option<Word>,
     seqs: Vec<Seq>,
 }
 
-/// See the top of the file.
-pub(super) struct Link {
+/// Negotiated settings, consumers, unconfirmed publishes and batched settlements.
+pub(super) struct ConnectionState {
     pub(super) adaptor: Arc<dyn FrameAdaptor>,
     pub(super) vhost: Name,
     pub(super) capabilities: Capabilities,
@@ -86,27 +79,26 @@ pub(super) struct Link {
     pub(super) decode_context: DecodeContext,
     pub(super) headers: HeaderTable,
     pub(super) consumers: BTreeMap<ConsumerId, Box<Consumer>>,
-    /// Nothing is read before this is answered.
-    pub(super) hold: Option<RequestId>,
-    /// Nothing is read before this subscription is live.
-    pub(super) hold_for: Option<ConsumerId>,
-    /// Publishes in confirm mode that are not confirmed, in order.
+    /// Reading pauses until this request completes.
+    pub(super) paused_for_request: Option<RequestId>,
+    /// Reading pauses until this subscription has started.
+    pub(super) paused_for_subscription: Option<ConsumerId>,
+    /// Publishes that await a confirm, in order.
     pub(super) unconfirmed: VecDeque<RequestId>,
-    /// Bytes of contents that are still arriving.
+    /// Bytes reserved for incomplete messages.
     pub(super) unfinished: usize,
     pub(super) has_published: bool,
-    /// What all transactions hold.
-    pub(super) in_tx: InTx,
+    pub(super) tx_usage: TxUsage,
     /// Interval between checks for acknowledgement timeouts.
     pub(super) ack_check_interval: Duration,
-    settling: Option<Settling>,
+    batch: Option<SettleBatch>,
     next_request: u64,
     next_consumer: u32,
     last_exchange: Name,
     last_key: Name,
 }
 
-impl Link {
+impl ConnectionState {
     pub(super) fn new(context: &SessionContext) -> Self {
         let limits = Limits::gateway(context.message_bytes_max.min(Limits::GATEWAY.data_bytes_max));
         Self {
@@ -118,14 +110,14 @@ impl Link {
             decode_context: DecodeContext { user: Name::default(), limits, state: context.state().clone() },
             headers: context.headers.clone(),
             consumers: BTreeMap::new(),
-            hold: None,
-            hold_for: None,
+            paused_for_request: None,
+            paused_for_subscription: None,
             unconfirmed: VecDeque::new(),
             unfinished: 0,
             has_published: false,
-            in_tx: InTx::default(),
+            tx_usage: TxUsage::default(),
             ack_check_interval: Duration::ZERO,
-            settling: None,
+            batch: None,
             next_request: 0,
             next_consumer: 0,
             last_exchange: Name::default(),
@@ -133,7 +125,7 @@ impl Link {
         }
     }
 
-    /// Sends a request for a channel, behind the settlements that wait.
+    /// Sends a request for a channel, after any batched settlements.
     pub(super) fn request(&mut self, channel: u16, request: Request, out: &mut Outbound) -> RequestId {
         self.flush(out);
         let id = self.next_id(channel);
@@ -141,51 +133,51 @@ impl Link {
         id
     }
 
-    /// Settles; neighbours of one kind become one request.
+    /// Settles deliveries, batching consecutive calls with the same consumer and outcome.
     pub(super) fn settle(
         &mut self,
         channel: u16,
         consumer: ConsumerId,
-        (outcome, word): (Outcome, Option<Word>),
+        (outcome, verb): (Outcome, Option<Word>),
         seqs: impl IntoIterator<Item = Seq>,
         out: &mut Outbound,
     ) {
         if let Some(stream) = self.consumers.get_mut(&consumer).and_then(|c| c.stream.as_mut()) {
             let count = u32::try_from(seqs.into_iter().count()).unwrap_or(u32::MAX);
-            stream.held = stream.held.saturating_sub(count);
+            stream.unacked = stream.unacked.saturating_sub(count);
             out.resume_feed.push(consumer);
             return;
         }
-        if consumer == NOBODY {
+        if consumer == NO_CONSUMER {
             return;
         }
-        let fits = |s: &&mut Settling| {
-            let same = s.consumer == consumer && s.outcome == outcome && s.word == word;
-            same && s.seqs.len() < SETTLED_AT_ONCE_MAX
+        let can_extend = |s: &&mut SettleBatch| {
+            let same = s.consumer == consumer && s.outcome == outcome && s.verb == verb;
+            same && s.seqs.len() < SETTLE_BATCH_MAX
         };
-        if let Some(settling) = self.settling.as_mut().filter(fits) {
-            return settling.seqs.extend(seqs);
+        if let Some(batch) = self.batch.as_mut().filter(can_extend) {
+            return batch.seqs.extend(seqs);
         }
         self.flush(out);
         let seqs = seqs.into_iter().collect();
-        self.settling = Some(Settling { channel, consumer, outcome, word, seqs });
+        self.batch = Some(SettleBatch { channel, consumer, outcome, verb, seqs });
     }
 
-    /// A subscription stands behind a consumer, or did.
+    /// Returns whether `consumer` is or was a stream consumer.
     pub(super) fn is_stream(&self, consumer: ConsumerId) -> bool {
-        consumer == NOBODY || self.consumers.get(&consumer).is_some_and(|c| c.stream.is_some())
+        consumer == NO_CONSUMER || self.consumers.get(&consumer).is_some_and(|c| c.stream.is_some())
     }
 
-    /// Sends the settlements that wait.
+    /// Sends the batched settlements.
     pub(super) fn flush(&mut self, out: &mut Outbound) {
-        if let Some(Settling { channel, consumer, outcome, word, seqs }) = self.settling.take() {
+        if let Some(SettleBatch { channel, consumer, outcome, verb, seqs }) = self.batch.take() {
             let id = self.next_id(channel);
             let multiple = seqs.len() > 1;
             let settle = Settle { lease: Lease::Positions(consumer, seqs), outcome, answer: false };
-            let request = match word {
-                Some(word) => {
-                    let said = Said { word, channel: Some(channel.into()), tag: None, multiple };
-                    Request::SettleAs(settle, said)
+            let request = match verb {
+                Some(verb) => {
+                    let details = Said { word: verb, channel: Some(channel.into()), tag: None, multiple };
+                    Request::SettleAs(settle, details)
                 }
                 None => Request::Settle(settle),
             };
@@ -193,19 +185,19 @@ impl Link {
         }
     }
 
-    /// Tells of something that happened on a channel, behind what was settled on it.
-    pub(super) fn report(&mut self, channel: u16, what: Happening, out: &mut Outbound) {
+    /// Reports a channel event, after any batched settlements.
+    pub(super) fn report(&mut self, channel: u16, event: Happening, out: &mut Outbound) {
         self.flush(out);
         let id = self.next_id(channel);
-        out.request(id, Request::Report(what));
+        out.request(id, Request::Report(event));
     }
 
     pub(super) fn state(&self) -> &ServerState {
         &self.decode_context.state
     }
 
-    pub(super) fn format(&self, extra: Extra) -> DeliveryFormat {
-        DeliveryFormat { extra, frame_max: self.frame_max }
+    pub(super) fn format(&self, queue_headers: QueueHeaders) -> DeliveryFormat {
+        DeliveryFormat { queue_headers, frame_max: self.frame_max }
     }
 
     fn next_id(&mut self, channel: u16) -> RequestId {
@@ -213,18 +205,18 @@ impl Link {
         RequestId(self.next_request << 16 | u64::from(channel))
     }
 
-    /// Ids of requests from now on are above this.
+    /// Returns the counter of the latest request.
     pub(super) fn request_mark(&self) -> u64 {
         self.next_request
     }
 
     pub(super) fn next_consumer(&mut self) -> ConsumerId {
-        // never that of nobody
+        // Zero is reserved for `NO_CONSUMER`.
         self.next_consumer = self.next_consumer.wrapping_add(1).max(1);
         ConsumerId(self.next_consumer)
     }
 
-    /// Name of the exchange of a publish; the one of before costs nothing.
+    /// Returns the exchange name of a publish, without allocating if it repeats the previous one.
     pub(super) fn exchange(&mut self, short: Short<'_>, method: MethodId) -> Result<Name, Failure> {
         if self.last_exchange.as_bytes() != short.0 {
             self.last_exchange = name(short, method)?;
@@ -232,7 +224,7 @@ impl Link {
         Ok(self.last_exchange.clone())
     }
 
-    /// Routing key of a publish; the one of before costs nothing.
+    /// Returns the routing key of a publish, without allocating if it repeats the previous one.
     pub(super) fn key(&mut self, short: Short<'_>, method: MethodId) -> Result<Name, Failure> {
         if self.last_key.as_bytes() != short.0 {
             self.last_key = name(short, method)?;
@@ -240,19 +232,18 @@ impl Link {
         Ok(self.last_key.clone())
     }
 
-    /// What the broker says, in this protocol's words.
     pub(super) fn failure(&self, error: BrokerError, method: MethodId) -> Failure {
-        Failure::of_broker(error, method, &self.vhost)
+        Failure::from_broker(error, method, &self.vhost)
     }
 }
 
-/// Which channel a request was for, and its place in the order of all.
+/// Splits a request id into its channel number and counter.
 pub(super) fn split_id(id: RequestId) -> (u16, u64) {
     ((id.0 & 0xffff) as u16, id.0 >> 16)
 }
 
-/// A name or key.
+/// Parses a name or routing key.
 pub(super) fn name(short: Short<'_>, method: MethodId) -> Result<Name, Failure> {
-    let text = std::str::from_utf8(short.0).map_err(|_| Failure::not_text(method))?;
+    let text = std::str::from_utf8(short.0).map_err(|_| Failure::invalid_utf8(method))?;
     Name::new(text).map_err(|error| Failure::precondition(method, error.to_string()))
 }

@@ -1,5 +1,5 @@
-//! Messages between MessageX and others, by the adaptor alone: what survives, and the table of what does not.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Tests the adaptor's conversions and their documented losses.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use crate::harness::{frame, origin};
 use bytes::Bytes;
@@ -35,9 +35,8 @@ fn envelope_of(inbound: &Inbound) -> Envelope {
     Envelope { persistent: inbound.persistent, priority: inbound.priority, ..Envelope::default() }
 }
 
-/// MessageX to MessageX: body deep equal, properties and headers as given, with what is missing added.
 #[test]
-fn everything_comes_back_to_messagex() {
+fn messages_round_trip() {
     let bodies = [
         json!("caf\u{e9} \"quoted\" \u{1}\u{7f}\u{1F600}"),
         json!(""),
@@ -61,23 +60,23 @@ fn everything_comes_back_to_messagex() {
     for body in &bodies {
         for head in &heads {
             let inbound = inbound(head, body);
-            let (got, got_body) = outbound(&inbound.frame, &envelope_of(&inbound));
-            assert_eq!(&got_body, body, "{head}");
-            assert!(got.get("encoding").is_none());
+            let (actual, actual_body) = outbound(&inbound.frame, &envelope_of(&inbound));
+            assert_eq!(&actual_body, body, "{head}");
+            assert!(actual.get("encoding").is_none());
             for (name, value) in head["properties"].as_object().into_iter().flatten() {
-                assert_eq!(&got["properties"][name], value, "{name} of {head}");
+                assert_eq!(&actual["properties"][name], value, "{name} of {head}");
             }
-            assert_eq!(got["headers"], head.get("headers").cloned().unwrap_or(json!({})));
-            assert!(got["properties"]["messageId"].is_string());
+            assert_eq!(actual["headers"], head.get("headers").cloned().unwrap_or(json!({})));
+            assert!(actual["properties"]["messageId"].is_string());
             if head["persistent"] == true {
-                assert_eq!(got["properties"]["deliveryMode"], 2);
+                assert_eq!(actual["properties"]["deliveryMode"], 2);
             }
         }
     }
 }
 
 #[test]
-fn bytes_come_back_with_their_encoding_even_when_they_are_text() {
+fn base64_encoding_is_preserved_for_utf8_data() {
     for (text, data) in [("AAH/", &[0, 1, 255][..]), ("aGk=", b"hi"), ("aGk", b"hi"), ("", b"")] {
         let inbound = inbound(&json!({"encoding": "base64"}), &json!(text));
         assert_eq!(inbound.frame.data(), data);
@@ -88,7 +87,7 @@ fn bytes_come_back_with_their_encoding_even_when_they_are_text() {
 }
 
 #[test]
-fn attributes_say_what_others_need() {
+fn properties_map_to_attributes() {
     let head = json!({"properties": {"messageId": "m", "type": "t", "timestamp": 1_704_164_645_000_u64,
         "correlationId": "c", "replyTo": "q", "priority": 7, "deliveryMode": 2}});
     let inbound = inbound(&head, &json!({"a": 1}));
@@ -103,15 +102,15 @@ fn attributes_say_what_others_need() {
             ("emcorrelationid", "c"),
             ("replyto", "q"),
         ],
-        "no private attribute when attributes and envelope say everything"
+        "no private attribute is needed"
     );
     assert_eq!(
         (inbound.persistent, inbound.priority, inbound.frame.data()),
         (true, Some(7), &b"{\"a\":1}"[..])
     );
-    let (got, _) = outbound(&inbound.frame, &envelope_of(&inbound));
+    let (actual, _) = outbound(&inbound.frame, &envelope_of(&inbound));
     for (name, value) in head["properties"].as_object().unwrap() {
-        assert_eq!(&got["properties"][name], value, "{name}");
+        assert_eq!(&actual["properties"][name], value, "{name}");
     }
     let plain = |body: &Value| inbound_type(body);
     assert_eq!(plain(&json!("x")).as_deref(), Some("text/plain"));
@@ -123,7 +122,7 @@ fn inbound_type(body: &Value) -> Option<String> {
 }
 
 #[test]
-fn white_space_of_a_body_is_not_kept() {
+fn body_whitespace_is_removed() {
     let adaptors = Adaptors::collect().unwrap();
     let message = WireMessage { head: Bytes::new(), body: Bytes::from_static(b" {\n \"a b\" : [1, 2] }\n") };
     let inbound = adaptors.get("messagex").unwrap().to_frame(message).unwrap();
@@ -151,7 +150,7 @@ fn headers_are_typed_for_routing() {
 }
 
 #[test]
-fn bodies_of_others_follow_content_type_and_bytes() {
+fn foreign_body_form_is_detected() {
     for (content_type, data, body, encoding) in [
         (Some("application/json"), &b"{ \"a\": 1 }"[..], json!({"a": 1}), None),
         (Some("application/json"), b"{broken", json!("{broken"), None),
@@ -160,13 +159,14 @@ fn bodies_of_others_follow_content_type_and_bytes() {
         (None, b"\xff\x00", json!("/wA="), Some("base64")),
         (Some("application/msgpack"), b"\x01", json!("AQ=="), Some("base64")),
     ] {
-        let attributes: Vec<_> = content_type.map(|given| ("datacontenttype", given)).into_iter().collect();
-        let (head, got) = outbound(&frame(&attributes, data), &Envelope::default());
-        assert_eq!((got, head["encoding"].as_str()), (body, encoding), "{content_type:?}");
+        let attributes: Vec<_> =
+            content_type.map(|media_type| ("datacontenttype", media_type)).into_iter().collect();
+        let (head, actual) = outbound(&frame(&attributes, data), &Envelope::default());
+        assert_eq!((actual, head["encoding"].as_str()), (body, encoding), "{content_type:?}");
     }
 }
 
-/// A frame as the AMQP adaptor would make it, read by a function in its place.
+/// Returns a frame of a fake protocol, and a table that reads its headers.
 fn foreign_frame() -> (Frame, HeaderTable) {
     fn read(_: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
         visit("text", HeaderValue::Text("t".into()));
@@ -183,7 +183,7 @@ fn foreign_frame() -> (Frame, HeaderTable) {
 }
 
 #[test]
-fn messages_of_others_have_ids_properties_and_headers() {
+fn foreign_attributes_become_properties_and_headers() {
     let event = frame(
         &[
             ("specversion", "1.0"),
@@ -225,42 +225,41 @@ fn messages_of_others_have_ids_properties_and_headers() {
     );
 }
 
-/// The table in `lib.rs`: what a frame does not say to others, and what this protocol does not say of theirs.
 #[test]
-fn what_does_not_survive_is_what_the_table_says() {
+fn losses_match_the_crate_documentation() {
     let head = json!({"properties": {"contentEncoding": "gzip", "appId": "a", "userId": "u", "own": 1, "messageId": "m"},
         "headers": {"deep": {"a": 1}}});
     let inbound = inbound(&head, &json!("x"));
     let public: Vec<_> = inbound.frame.attrs().filter(|(name, _)| !name.starts_with('~')).collect();
     assert_eq!(public, [("id", "m"), ("datacontenttype", "text/plain")]);
-    // Nested headers are text to others.
+    // Other protocols receive nested headers as text.
     let mut deep = None;
     let table = Adaptors::collect().unwrap().headers().clone();
     table.read(&inbound.frame, &mut |_, value| deep = Some(value.into_owned()));
     assert_eq!(deep, Some(HeaderValue::Text(r#"{"a":1}"#.into())));
 
-    // specversion is not shown; bytes in headers are base64 text.
+    // `specversion` is dropped, and binary headers become base64.
     let (head, _) = outbound(&frame(&[("specversion", "1.0")], b""), &Envelope::default());
     assert_eq!(head["headers"], json!({}));
     let (foreign, table) = foreign_frame();
     let (head, _) = outbound_with(&foreign, &Envelope::default(), &table).unwrap();
     assert!(head["headers"]["bytes"].is_string());
 
-    // Text whose type says JSON, from elsewhere, is a JSON value here.
+    // Data labelled as JSON is embedded as a value.
     let (_, body) =
         outbound(&frame(&[("datacontenttype", "application/json")], b"\"x\""), &Envelope::default());
     assert_eq!(body, json!("x"));
 
-    // Larger than a packet.
+    // These bodies exceed a packet once encoded.
     for data in [vec![0xFF; 900 * 1024], vec![b'"'; 600 * 1024], vec![b'a'; 1_048_577]] {
         let table = HeaderTable::default();
-        let refused = outbound_with(&frame(&[], &data), &Envelope::default(), &table);
-        assert!(matches!(refused, Err(AdaptError::Undeliverable { .. })));
+        let result = outbound_with(&frame(&[], &data), &Envelope::default(), &table);
+        assert!(matches!(result, Err(AdaptError::Undeliverable { .. })));
     }
 }
 
 #[test]
-fn expiration_is_gone_after_death_by_it() {
+fn dead_lettering_removes_the_expiration() {
     let inbound = inbound(&json!({"properties": {"expiration": 10, "appId": "a"}}), &json!(1));
     assert_eq!(inbound.ttl_ms, Some(10));
     let death = framegate_broker::Death {
@@ -278,7 +277,7 @@ fn expiration_is_gone_after_death_by_it() {
 }
 
 #[test]
-fn bad_messages_are_named() {
+fn errors_name_the_invalid_field() {
     let adaptors = Adaptors::collect().unwrap();
     let adaptor = adaptors.get("messagex").unwrap();
     for (head, body, part) in [

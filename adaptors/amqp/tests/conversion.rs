@@ -1,4 +1,4 @@
-//! The tables of `lib.rs`: what becomes of an AMQP message, what comes back, what is lost on the way to others and from them.
+//! Checks the conversion tables in the crate documentation.
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ const VECTORS: [&str; 2] = [
     include_str!("../../../tests/vectors/amqp/amqplib-rabbitmq.json"),
 ];
 
-/// Flags and values of every captured content header.
+/// Returns the properties of every captured content header.
 fn captured() -> Vec<Vec<u8>> {
     let mut all = Vec::new();
     for text in VECTORS {
-        let file: serde_json::Value = serde_json::from_str(text).expect("is there");
-        for vector in file["vectors"].as_array().expect("is there") {
-            let hex = vector["hex"].as_str().expect("is there");
-            let octet = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("is there");
+        let file: serde_json::Value = serde_json::from_str(text).expect("valid JSON");
+        for vector in file["vectors"].as_array().expect("an array of vectors") {
+            let hex = vector["hex"].as_str().expect("valid hex");
+            let octet = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("valid hex");
             let frame: Vec<u8> = (0..hex.len()).step_by(2).map(octet).collect();
             if frame[0] == 2 {
                 all.push(frame[7 + 12..frame.len() - 1].to_vec());
@@ -32,17 +32,17 @@ fn captured() -> Vec<Vec<u8>> {
 }
 
 fn short(text: &str) -> Vec<u8> {
-    [&[u8::try_from(text.len()).expect("is there")], text.as_bytes()].concat()
+    [&[u8::try_from(text.len()).expect("value fits")], text.as_bytes()].concat()
 }
 
 fn table(entries: &[(&str, &[u8])]) -> Vec<u8> {
     let inner: Vec<u8> =
         entries.iter().flat_map(|(key, value)| [short(key), value.to_vec()].concat()).collect();
-    [u32::try_from(inner.len()).expect("is there").to_be_bytes().as_slice(), &inner].concat()
+    [u32::try_from(inner.len()).expect("value fits").to_be_bytes().as_slice(), &inner].concat()
 }
 
-/// Every property there is.
-fn everything() -> Vec<u8> {
+/// Returns a head in which every property is set.
+fn all_properties() -> Vec<u8> {
     let headers = table(&[
         ("b", &[b'b', 5]),
         ("text", b"S\x00\x00\x00\x01x"),
@@ -68,19 +68,24 @@ fn everything() -> Vec<u8> {
 }
 
 fn amqp() -> Arc<dyn FrameAdaptor> {
-    Arc::clone(Adaptors::collect().expect("is there").get("amqp").expect("is there"))
+    Arc::clone(
+        Adaptors::collect()
+            .expect("the adaptor is registered")
+            .get("amqp")
+            .expect("the adaptor is registered"),
+    )
 }
 
-fn take(head: &[u8]) -> Inbound {
+fn decode(head: &[u8]) -> Inbound {
     let message = WireMessage { head: Bytes::copy_from_slice(head), body: Bytes::from_static(b"body") };
-    amqp().to_frame(message).expect("is there")
+    amqp().to_frame(message).expect("conversion succeeds")
 }
 
-fn give(envelope: &Envelope, frame: &Frame) -> Vec<u8> {
-    let adaptors = Adaptors::collect().expect("is there");
+fn encode(envelope: &Envelope, frame: &Frame) -> Vec<u8> {
+    let adaptors = Adaptors::collect().expect("the adaptor is registered");
     let origin = Origin { vhost: Name::from_static("/"), name: Name::from_static("q"), id: 1, seq: 2 };
     let message = Egress { envelope, frame, origin: &origin, headers: adaptors.headers() };
-    amqp().to_wire(message).expect("is there").head.to_vec()
+    amqp().to_wire(message).expect("conversion succeeds").head.to_vec()
 }
 
 fn envelope(inbound: &Inbound) -> Envelope {
@@ -91,35 +96,35 @@ fn envelope(inbound: &Inbound) -> Envelope {
 }
 
 #[test]
-fn the_suite_of_all_adaptors_passes_with_captured_messages() {
+fn captured_messages_pass_the_compliance_suite() {
     let mut heads = captured();
-    heads.push(everything());
+    heads.push(all_properties());
     heads.push(Vec::new());
     let bodies = [Bytes::new(), Bytes::from_static(b"\x00\xff"), Bytes::from(vec![7; 70_000])];
     let messages = heads.iter().zip(bodies.iter().cycle());
     let messages =
         messages.map(|(head, body)| WireMessage { head: head.clone().into(), body: body.clone() }).collect();
     let samples = Samples { adaptor: "amqp", messages };
-    compliance::check_adaptors(&Adaptors::collect().expect("is there"), &[samples]).assert();
+    compliance::check_adaptors(&Adaptors::collect().expect("the adaptor is registered"), &[samples]).assert();
 }
 
 #[test]
-fn property_and_header_bytes_come_back_identical() {
+fn properties_round_trip_byte_for_byte() {
     let mut heads = captured();
     assert!(heads.len() > 30);
-    heads.push(everything());
+    heads.push(all_properties());
     for head in heads {
-        let inbound = take(&head);
+        let inbound = decode(&head);
         let has_bcc = head.windows(4).any(|w| w == b"\x03BCC");
         if !has_bcc {
-            assert_eq!(give(&envelope(&inbound), &inbound.frame), head);
+            assert_eq!(encode(&envelope(&inbound), &inbound.frame), head);
         }
     }
 }
 
 #[test]
-fn attributes_and_envelope_say_what_others_can_read() {
-    let inbound = take(&everything());
+fn properties_map_to_attributes_and_envelope() {
+    let inbound = decode(&all_properties());
     let attribute = |name| inbound.frame.attr(name);
     assert_eq!(attribute(names::DATACONTENTTYPE), Some("text/plain"));
     assert_eq!(attribute(names::ID), Some("id-1"));
@@ -129,10 +134,10 @@ fn attributes_and_envelope_say_what_others_can_read() {
     assert_eq!(attribute(names::REPLYTO), Some("replies"));
     assert_eq!(inbound.frame.data(), b"body");
     assert_eq!((inbound.persistent, inbound.priority, inbound.ttl_ms), (true, Some(7), Some(60_000)));
-    // lost: content-encoding, app-id, cluster-id are nobody's attribute
+    // `content-encoding`, `app-id` and `cluster-id` have no attribute.
     assert_eq!(inbound.frame.attr_count(), 7);
     let mut headers = Vec::new();
-    let adaptors = Adaptors::collect().expect("is there");
+    let adaptors = Adaptors::collect().expect("the adaptor is registered");
     adaptors.headers().read(&inbound.frame, &mut |name, value| {
         headers.push((name.to_owned(), value.into_owned()));
     });
@@ -143,31 +148,31 @@ fn attributes_and_envelope_say_what_others_can_read() {
 
 #[test]
 fn delivery_mode_2_alone_is_not_stored() {
-    for (head, private, back) in [
+    for (head, private, expected) in [
         (&[0x10, 0, 2][..], false, &[0x10, 0, 2][..]),
         (&[], false, &[0, 0]),
         (&[0, 0], false, &[0, 0]),
         (&[0x10, 0, 1], true, &[0x10, 0, 1]),
     ] {
-        let inbound = take(head);
+        let inbound = decode(head);
         assert_eq!(inbound.frame.private().is_some(), private);
         assert_eq!(inbound.frame.attr_count(), usize::from(private));
-        assert_eq!(give(&envelope(&inbound), &inbound.frame), back);
+        assert_eq!(encode(&envelope(&inbound), &inbound.frame), expected);
     }
 }
 
 #[test]
-fn more_keys_route_and_only_the_hidden_ones_are_taken_out() {
+fn cc_and_bcc_add_keys_and_bcc_is_removed() {
     let list = |key: &str| [b"A\x00\x00\x00\x06S\x00\x00\x00\x01".as_slice(), key.as_bytes()].concat();
     let headers = table(&[("CC", &list("c")), ("BCC", &list("b")), ("x", b"t\x01")]);
-    let inbound = take(&[vec![0x20, 0], headers].concat());
+    let inbound = decode(&[vec![0x20, 0], headers].concat());
     assert_eq!(inbound.keys.iter().map(|key| key.as_str()).collect::<Vec<_>>(), ["c", "b"]);
     let expected = [vec![0x20, 0], table(&[("CC", &list("c")), ("x", b"t\x01")])].concat();
-    assert_eq!(give(&envelope(&inbound), &inbound.frame), expected);
+    assert_eq!(encode(&envelope(&inbound), &inbound.frame), expected);
 }
 
 #[test]
-fn a_message_of_another_protocol_is_properties_and_headers() {
+fn foreign_attributes_become_properties_and_headers() {
     let attributes = [
         (names::ID, "e1"),
         (names::SOURCE, "/s"),
@@ -177,8 +182,8 @@ fn a_message_of_another_protocol_is_properties_and_headers() {
         (names::EMCORRELATIONID, "c"),
         ("ext", "v"),
     ];
-    let frame = Frame::build(FrameKind::Event, attributes, b"{}", &Limits::GATEWAY).expect("is there");
-    let head = give(&Envelope { persistent: true, ..Envelope::default() }, &frame);
+    let frame = Frame::build(FrameKind::Event, attributes, b"{}", &Limits::GATEWAY).expect("a valid frame");
+    let head = encode(&Envelope { persistent: true, ..Envelope::default() }, &frame);
     let source = b"S\x00\x00\x00\x02/s";
     let headers = table(&[("cloudEvents:source", source), ("ext", b"S\x00\x00\x00\x01v")]);
     let expected = [
@@ -197,7 +202,7 @@ fn a_message_of_another_protocol_is_properties_and_headers() {
 #[test]
 fn deaths_are_headers_in_rabbitmqs_order() {
     let expiring = [vec![0x21, 0], table(&[("k", b"t\x01")]), short("1000")].concat();
-    let inbound = take(&expiring);
+    let inbound = decode(&expiring);
     let name = Name::from_static;
     let death = |queue, reason, time_ms, ttl_ms| Death {
         queue: name(queue),
@@ -213,9 +218,9 @@ fn deaths_are_headers_in_rabbitmqs_order() {
         death("first", DeathReason::Expired, 1000, Some(1000)),
     ];
     let envelope = Envelope { deaths, ..envelope(&inbound) };
-    let head = give(&envelope, &inbound.frame);
+    let head = encode(&envelope, &inbound.frame);
     let string = |text: &str| {
-        [&b"S"[..], &u32::try_from(text.len()).expect("is there").to_be_bytes(), text.as_bytes()].concat()
+        [&b"S"[..], &u32::try_from(text.len()).expect("value fits").to_be_bytes(), text.as_bytes()].concat()
     };
     let entry = |reason: &str, queue: &str, time: u8, expiration: Option<&str>| {
         let keys = [&b"A\x00\x00\x00\x08"[..], &string("key")].concat();
@@ -232,7 +237,7 @@ fn deaths_are_headers_in_rabbitmqs_order() {
         [&b"F"[..], &table(&borrowed)].concat()
     };
     let list = [entry("rejected", "second", 2, None), entry("expired", "first", 1, Some("1000"))].concat();
-    let x_death = [&b"A"[..], &u32::try_from(list.len()).expect("is there").to_be_bytes(), &list].concat();
+    let x_death = [&b"A"[..], &u32::try_from(list.len()).expect("value fits").to_be_bytes(), &list].concat();
     let headers = table(&[
         ("x-death", &x_death),
         ("x-first-death-reason", &string("expired")),
@@ -243,6 +248,6 @@ fn deaths_are_headers_in_rabbitmqs_order() {
         ("x-last-death-exchange", &string("x")),
         ("k", b"t\x01"),
     ]);
-    // the expiration is gone
+    // The expiration is removed.
     assert_eq!(head, [vec![0x20, 0], headers].concat());
 }

@@ -1,5 +1,4 @@
-//! What a client that is logged in and the broker have going: commands in progress, consumers, unsettled deliveries. Turns the
-//! broker's effects into responses and events. Never reads packets.
+//! Turns broker effects into responses and events for an authenticated connection.
 
 use std::sync::Arc;
 
@@ -13,39 +12,39 @@ use serde_json::json;
 use crate::adaptor::DeliveryFormat;
 use crate::codec::{begin_event, put_event, put_failure};
 use crate::consumers::{Consumer, Consumers, Phase};
-use crate::delivery::{Place, put_delivery};
+use crate::delivery::{DeliveryContext, put_delivery};
 use crate::errors::Failure;
 use crate::headers::ADAPTOR;
-use crate::pending::{InProgress, Pending, Waiting};
+use crate::pending::{Continuation, InProgress, Pending};
 use crate::streams::Streams;
 use crate::unsettled::Unsettled;
 
-/// State of a connection that is logged in.
-pub(crate) struct Conversation {
+/// The commands in progress, consumers and unsettled deliveries of a connection.
+pub(crate) struct Handler {
     pub(crate) in_progress: InProgress,
     pub(crate) consumers: Consumers,
     pub(crate) streams: Streams,
     pub(crate) unsettled: Unsettled,
-    /// The user, to compare claims with.
+    /// The authenticated user.
     pub(crate) user: Name,
-    /// Wants MESSAGE_RETURNED, CONNECTION_BLOCKED and CONNECTION_UNBLOCKED.
+    /// Whether to send MESSAGE_RETURNED, CONNECTION_BLOCKED and CONNECTION_UNBLOCKED.
     pub(crate) return_events: bool,
-    /// Prefetch of consumers that name none; 0: unlimited.
+    /// The default prefetch of new consumers. Zero means unlimited.
     pub(crate) prefetch: u32,
-    /// The broker knows the limit that all consumers share.
-    pub(crate) pool_is_known: bool,
-    /// Names of the last publish, so that a publisher that repeats itself allocates none.
+    /// Whether the shared prefetch limit has been sent to the broker.
+    pub(crate) pool_configured: bool,
+    /// Cached so that repeated publishes do not allocate names.
     pub(crate) last_exchange: Name,
     pub(crate) last_key: Name,
     pub(crate) headers: HeaderTable,
-    /// What follows a body, reused.
+    /// Kept to reuse its buffer.
     pub(crate) format: DeliveryFormat,
     pub(crate) adaptor: Arc<dyn FrameAdaptor>,
     pub(crate) server: ServerState,
 }
 
-impl Conversation {
-    /// Nothing going yet. `random` makes delivery tags unlike those of other connections.
+impl Handler {
+    /// `random` makes the delivery tags unique to this connection.
     pub(crate) fn new(context: &SessionContext, random: u64) -> Self {
         Self {
             in_progress: InProgress::default(),
@@ -55,7 +54,7 @@ impl Conversation {
             user: Name::default(),
             return_events: false,
             prefetch: 0,
-            pool_is_known: false,
+            pool_configured: false,
             last_exchange: Name::default(),
             last_key: Name::default(),
             headers: context.headers.clone(),
@@ -65,13 +64,12 @@ impl Conversation {
         }
     }
 
-    /// Something the broker says.
     pub(crate) fn effect(&mut self, effect: Effect, out: &mut Outbound) {
         match effect {
             Effect::Reply(id, result) => self.reply(id, result, out),
             Effect::Delivery(delivery) => self.delivery(delivery, out),
             Effect::Returned { id, .. } => {
-                if let Some(Pending { waiting: Waiting::Published(publication), .. }) =
+                if let Some(Pending { continuation: Continuation::Published(publication), .. }) =
                     self.in_progress.get_mut(id)
                 {
                     publication.was_returned = true;
@@ -83,42 +81,44 @@ impl Conversation {
                 let reason = if blocked { "RESOURCES_EXHAUSTED" } else { "RESOURCES_AVAILABLE" };
                 put_event(event, out, &json!({"reason": reason}));
             }
-            // Publishes here are answered by replies, so there is no watermark to hear of.
+            // Publishes are confirmed by replies, never by watermarks.
             Effect::Blocked(_) | Effect::Confirmed { .. } | Effect::Refused { .. } => {}
         }
     }
 
     pub(crate) fn reply(&mut self, id: RequestId, result: Result<Reply, BrokerError>, out: &mut Outbound) {
-        if let Some(Pending { waiting: Waiting::Settled(settlement), .. }) = self.in_progress.take_part(id) {
+        if let Some(Pending { continuation: Continuation::Settled(settlement), .. }) =
+            self.in_progress.take_part(id)
+        {
             return settlement.add(&result);
         }
-        // Replies that nobody waits for: credit, settlements of what could not be sent.
-        let Some(Pending { request_id, waiting }) = self.in_progress.take(id) else { return };
-        let waiting = match &result {
+        // Credit changes and the session's own settlements have no command.
+        let Some(Pending { request_id, continuation }) = self.in_progress.take(id) else { return };
+        let continuation = match &result {
             Err(BrokerError::NotFound { kind: Kind::Queue, name, .. }) => {
-                match self.look_for_stream(&request_id, waiting, name, out) {
-                    Some(waiting) => waiting,
+                match self.look_for_stream(&request_id, continuation, name, out) {
+                    Some(continuation) => continuation,
                     None => return,
                 }
             }
-            _ => waiting,
+            _ => continuation,
         };
         match result {
-            Ok(reply) => self.complete(&request_id, waiting, reply, out),
+            Ok(reply) => self.complete(&request_id, continuation, reply, out),
             Err(error) => {
-                self.give_up(&waiting);
+                self.roll_back(&continuation);
                 put_failure(Some(&request_id), &error.into(), out);
             }
         }
     }
 
-    fn give_up(&mut self, waiting: &Waiting) {
-        match waiting {
-            Waiting::Stream(waiting) => self.give_up(waiting),
-            Waiting::Consuming(consumer) => {
+    fn roll_back(&mut self, continuation: &Continuation) {
+        match continuation {
+            Continuation::Stream(continuation) => self.roll_back(continuation),
+            Continuation::Consuming(consumer) => {
                 self.consumers.remove(*consumer);
             }
-            Waiting::Cancelling(consumer) => {
+            Continuation::Cancelling(consumer) => {
                 if let Some(consumer) = self.consumers.get_mut(*consumer) {
                     consumer.phase = Phase::Running;
                 }
@@ -129,24 +129,24 @@ impl Conversation {
 
     fn delivery(&mut self, delivery: Delivery, out: &mut Outbound) {
         match self.consumers.get_mut(delivery.consumer) {
-            Some(Consumer { phase: Phase::Starting(held), .. }) => held.push(delivery),
+            Some(Consumer { phase: Phase::Starting(buffered), .. }) => buffered.push(delivery),
             Some(_) => self.send(&delivery, out),
-            // Its consumer ended while it was on the way.
+            // The consumer was cancelled while the delivery was in flight.
             None => self.settle_for_client(&delivery, Outcome::Requeue { delay_ms: 0 }, out),
         }
     }
 
-    /// Sends what was held for a consumer whose CONSUME has been answered now.
-    pub(crate) fn run(&mut self, consumer: ConsumerId, out: &mut Outbound) {
+    /// Sends the deliveries that were buffered until the CONSUME response.
+    pub(crate) fn activate_consumer(&mut self, consumer: ConsumerId, out: &mut Outbound) {
         let Some(entry) = self.consumers.get_mut(consumer) else { return };
-        let held = match std::mem::replace(&mut entry.phase, Phase::Running) {
-            Phase::Starting(held) => held,
+        let buffered = match std::mem::replace(&mut entry.phase, Phase::Running) {
+            Phase::Starting(buffered) => buffered,
             other => {
                 entry.phase = other;
                 return;
             }
         };
-        for delivery in held {
+        for delivery in buffered {
             self.send(&delivery, out);
         }
     }
@@ -158,7 +158,7 @@ impl Conversation {
             _ => None,
         };
         let tag = self.unsettled.push(delivery.consumer, seq);
-        let place = Place {
+        let context = DeliveryContext {
             queue: &consumer.queue,
             tag,
             consumer_tag: Some(&consumer.tag),
@@ -167,8 +167,8 @@ impl Conversation {
             end: "}",
         };
         let begin = |out: &mut Outbound| begin_event("MESSAGE_DELIVERED", out);
-        if put_delivery(delivery, &place, begin, &mut self.format, out).is_err() {
-            self.unsettled.take_back(tag);
+        if put_delivery(delivery, &context, begin, &mut self.format, out).is_err() {
+            self.unsettled.discard(tag);
             if seq.is_some() || delivery.token.is_some() {
                 self.settle_for_client(delivery, Outcome::Undeliverable, out);
             }
@@ -188,7 +188,7 @@ impl Conversation {
     }
 
     fn cancelled(&mut self, consumer: ConsumerId, reason: CancelReason, out: &mut Outbound) {
-        let Some(ended) = self.consumers.remove(consumer) else { return };
+        let Some(removed) = self.consumers.remove(consumer) else { return };
         self.unsettled.end(consumer);
         let reason = match reason {
             CancelReason::QueueDeleted => "QUEUE_DELETED",
@@ -198,56 +198,58 @@ impl Conversation {
             "CONSUMER_CANCELLED",
             out,
             &json!({
-                "consumerTag": ended.tag.as_ref(),
-                "queueName": ended.queue.as_str(),
+                "consumerTag": removed.tag.as_ref(),
+                "queueName": removed.queue.as_str(),
                 "reason": reason,
             }),
         );
     }
 
-    fn complete(&mut self, request_id: &str, waiting: Waiting, reply: Reply, out: &mut Outbound) {
-        let unexpected = match waiting {
-            Waiting::Published(publication) => return self.published(request_id, &publication, reply, out),
-            Waiting::Settled(settlement) => return settlement.finish(request_id, &reply, out),
-            Waiting::Consuming(consumer) => return self.consuming(request_id, consumer, out),
-            Waiting::Cancelling(consumer) => return self.cancelled_by_client(request_id, consumer, out),
-            Waiting::Got { queue, holder, auto_ack } => {
-                let holder = (!auto_ack).then_some(holder);
-                self.got(request_id, &queue, holder, reply, out)
+    fn complete(&mut self, request_id: &str, continuation: Continuation, reply: Reply, out: &mut Outbound) {
+        let result = match continuation {
+            Continuation::Published(publication) => {
+                return self.published(request_id, &publication, reply, out);
             }
-            Waiting::Recovered => self.recovered(request_id, &reply, out),
-            Waiting::Stats => Self::stats_reply(request_id, &reply, out),
-            Waiting::Bindings => Self::bindings_reply(request_id, &reply, out),
-            Waiting::Bound { queue, exchange, key } => {
+            Continuation::Settled(settlement) => return settlement.finish(request_id, &reply, out),
+            Continuation::Consuming(consumer) => return self.consume_reply(request_id, consumer, out),
+            Continuation::Cancelling(consumer) => return self.cancelled_by_client(request_id, consumer, out),
+            Continuation::Get { queue, holder, auto_ack } => {
+                let holder = (!auto_ack).then_some(holder);
+                self.get_reply(request_id, &queue, holder, reply, out)
+            }
+            Continuation::Recovered => self.recovered(request_id, &reply, out),
+            Continuation::Stats => Self::stats_reply(request_id, &reply, out),
+            Continuation::Bindings => Self::bindings_reply(request_id, &reply, out),
+            Continuation::Bound { queue, exchange, key } => {
                 return Self::bound_reply(request_id, [&queue, &exchange, &key], out);
             }
-            Waiting::ExchangeDeclared
-            | Waiting::ExchangeDeleted(_)
-            | Waiting::ExchangeBound { .. }
-            | Waiting::Exchanges => Self::exchange_reply(request_id, &waiting, &reply, out),
-            Waiting::Stream(waiting) => self.stream_found(request_id, *waiting, reply, out),
-            Waiting::Queues => match reply {
+            Continuation::ExchangeDeclared
+            | Continuation::ExchangeDeleted(_)
+            | Continuation::ExchangeBound { .. }
+            | Continuation::Exchanges => Self::exchange_reply(request_id, &continuation, &reply, out),
+            Continuation::Stream(continuation) => self.stream_found(request_id, *continuation, reply, out),
+            Continuation::Queues => match reply {
                 Reply::Queues(queues) => {
-                    let id = self.in_progress.add(request_id, Waiting::Streams(queues));
+                    let id = self.in_progress.add(request_id, Continuation::Streams(queues));
                     out.request(id, Request::Query(Query::Topics));
                     Ok(())
                 }
-                _ => Err(Unexpected),
+                _ => Err(UnexpectedReply),
             },
-            Waiting::Streams(queues) => Self::queues_reply(request_id, &queues, &reply, out),
-            Waiting::QueueDeclared
-            | Waiting::QueueInfo
-            | Waiting::Deleted { .. }
-            | Waiting::StreamDeleted { .. }
-            | Waiting::Purged(_) => Self::queue_reply(request_id, &waiting, &reply, out),
+            Continuation::Streams(queues) => Self::queues_reply(request_id, &queues, &reply, out),
+            Continuation::QueueDeclared
+            | Continuation::QueueInfo
+            | Continuation::Deleted { .. }
+            | Continuation::StreamDeleted { .. }
+            | Continuation::Purged(_) => Self::queue_reply(request_id, &continuation, &reply, out),
         };
-        if let Err(Unexpected) = unexpected {
+        if let Err(UnexpectedReply) = result {
             let failure =
-                Failure::new(crate::errors::Code::InternalError, "The broker's answer was not understood");
+                Failure::new(crate::errors::Code::InternalError, "Unexpected reply from the broker");
             put_failure(Some(request_id), &failure, out);
         }
     }
 }
 
-/// The broker answered with something that the command does not know.
-pub(crate) struct Unexpected;
+/// The broker's reply has the wrong variant for the command.
+pub(crate) struct UnexpectedReply;
