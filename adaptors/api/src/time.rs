@@ -1,4 +1,4 @@
-//! Clocks for timestamps and for deadlines.
+//! Clocks for timestamps and deadlines, and duration parsing.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -34,6 +34,23 @@ impl SteadyClock {
     }
 }
 
+/// Parses a duration such as `7D` into ms. The units are `Y` (365 days), `M` (30 days), `D`, `h`, `m` and
+/// `s`.
+#[must_use]
+pub fn span_ms(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let seconds: u64 = match unit {
+        "Y" => 365 * 86_400,
+        "M" => 30 * 86_400,
+        "D" => 86_400,
+        "h" => 3600,
+        "m" => 60,
+        "s" => 1,
+        _ => return None,
+    };
+    Some(number.parse::<u64>().ok()?.saturating_mul(seconds).saturating_mul(1000))
+}
+
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -41,6 +58,17 @@ fn millis(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn span_is_a_number_and_a_unit() {
+        assert_eq!(span_ms("1Y"), Some(31_536_000_000));
+        assert_eq!(span_ms("2M"), Some(5_184_000_000));
+        assert_eq!(span_ms("90s"), Some(90_000));
+        assert_eq!(span_ms("18446744073709551615D"), Some(u64::MAX));
+        for invalid in ["", "h", "1", "1x", "-1h", "1 h", "1é"] {
+            assert_eq!(span_ms(invalid), None, "{invalid}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn steady_clock_follows_monotonic_time_only() {

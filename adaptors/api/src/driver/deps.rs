@@ -1,4 +1,4 @@
-//! What a connection is driven with. The server makes it, once per connection.
+//! The dependencies that the server passes to each connection's driver.
 
 use std::sync::Arc;
 
@@ -6,19 +6,20 @@ use framegate_broker::Broker;
 use tokio::sync::watch;
 
 use super::metrics::DriverMetrics;
-use crate::auth::Authenticator;
 use crate::session::SessionContext;
+use crate::session::auth::Authenticator;
 
-/// What `drive_stream` and `drive_websocket` need beside the socket and the session. Cheap to clone.
+/// The dependencies of [`drive_stream`](crate::drive_stream) and [`drive_websocket`](crate::drive_websocket).
+/// Cheap to clone.
 #[derive(Clone)]
 pub struct DriverDeps {
     /// The broker.
     pub broker: Broker,
     /// Checks credentials.
     pub authenticator: Arc<dyn Authenticator>,
-    /// What the session was made with: peer, listener, vhost, budget.
+    /// The context that the session was created with.
     pub context: SessionContext,
-    /// Turns true when the server stops: the session is drained. The server ends the task after its grace period.
+    /// Becomes `true` at shutdown, which drains the session. The server aborts the task after a grace period.
     pub stop: watch::Receiver<bool>,
     /// Counters of the listener.
     pub metrics: Arc<DriverMetrics>,

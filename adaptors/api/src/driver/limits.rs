@@ -1,58 +1,58 @@
-//! Bounds of one connection, with units. Nothing here is per message.
+//! The limits and timeouts of a connection.
 
 use std::time::Duration;
 
 /// The read buffer of a worker thread.
 pub(super) const READ_BUFFER_BYTES: usize = 64 * 1024;
-/// From this size on an unfinished message is read into its own buffer, not through the thread's.
+/// An incomplete message of this size is read directly into the connection's own buffer.
 pub(super) const OWN_BUFFER_BYTES: usize = READ_BUFFER_BYTES / 2;
 /// Bytes of an unfinished message that are not charged to the budget.
 pub(super) const UNCHARGED_BYTES: usize = 4 * 1024;
 /// Largest packet before login, on listeners that require one.
 pub(super) const UNAUTHENTICATED_BYTES_MAX: usize = 64 * 1024;
-/// A worker thread's encode buffer above this size is not kept.
+/// A larger encode buffer is freed after use.
 pub(super) const SCRATCH_BYTES_MAX: usize = 1024 * 1024;
-/// Output that one round makes before it is written; one effect or item may pass it.
+/// The output of one round. The last effect or item may exceed it.
 pub(super) const OUTPUT_BYTES_MAX: usize = 1024 * 1024;
-/// Output that may wait while the socket is still read.
+/// Reading pauses above this much unwritten output.
 pub(super) const OUTPUT_WHILE_READING_BYTES: usize = 256 * 1024;
-/// Passes of the broker whose effects wait behind output; beyond them the peer is not read.
+/// Reading pauses when this many effect batches wait behind unwritten output.
 pub(super) const PASSES_WAITING_MAX: usize = 16;
-/// Buffers of one vectored write.
+/// Buffers per vectored write.
 pub(super) const SLICES_MAX: usize = 64;
-/// Requests that wait for the batch before them; beyond it effects are not taken.
+/// Effects are not processed while this many requests are queued.
 pub(super) const REQUESTS_WAITING_MAX: usize = 1024;
 /// Live and starting subscriptions of one connection.
 pub(super) const SUBSCRIPTIONS_MAX: usize = 100;
-/// Items that one subscription gives at a time.
+/// Items per poll of a subscription.
 pub(super) const FEED_ITEMS_MAX: usize = 128;
-/// WebSocket messages that make one batch.
+/// WebSocket messages per request batch.
 pub(super) const MESSAGES_MAX: usize = 64;
-/// Rounds before other connections get their turn.
+/// Rounds before the task yields.
 pub(super) const ROUNDS_MAX: usize = 32;
-/// Input thrown away after our last byte, so that the peer can still read it.
+/// Input discarded while closing, to avoid a reset that could destroy the last output.
 pub(super) const LINGER_BYTES_MAX: usize = 1024 * 1024;
 
-/// A message that does not grow for so long ends its connection.
+/// How long an incomplete message may stall.
 pub(super) const UNFINISHED_TIMEOUT: Duration = Duration::from_secs(60);
-/// A peer that takes nothing for so long is closed.
+/// How long a write may stall.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A peer that has ended its side gets answers for so long.
+/// How long a half-closed peer still receives replies.
 pub(super) const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(5);
-/// Requests of a connection that closes are handed over within this time.
+/// How long a closing connection may take to submit its last requests.
 pub(super) const CLOSING_TIMEOUT: Duration = Duration::from_secs(5);
-/// The peer has so long to close its side after we have closed ours.
+/// How long to wait for the peer to close its side.
 pub(super) const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Shortest time between two ticks of a session.
 pub(super) const TICK_MIN: Duration = Duration::from_millis(10);
 
 /// WebSocket: time between two pings.
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(20);
-/// WebSocket: pings without pong before the connection is given up.
+/// WebSocket: unanswered pings before the connection is closed.
 pub(super) const PONGS_MISSED_MAX: u32 = 2;
 /// WebSocket: read buffer of a connection.
 pub(crate) const WEBSOCKET_READ_BYTES: usize = 4 * 1024;
-/// WebSocket: output that is gathered before it is written.
+/// WebSocket: write buffer of a connection.
 pub(crate) const WEBSOCKET_WRITE_BYTES: usize = 16 * 1024;
 /// WebSocket: bytes of a close reason.
 pub(super) const CLOSE_REASON_BYTES: usize = 123;

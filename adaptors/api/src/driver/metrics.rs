@@ -1,9 +1,9 @@
-//! Counters of one listener. Written by its connections, printed by the server.
+//! Per-listener connection metrics.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What the connections of one listener did. All but `connections_open` only grow.
+/// The metrics of one listener. `connections_open` is a gauge, and the rest are counters.
 #[derive(Debug, Default)]
 pub struct DriverMetrics {
     /// Connections open now.
@@ -14,15 +14,15 @@ pub struct DriverMetrics {
     pub bytes_in_total: AtomicU64,
     /// Bytes written; payload bytes for WebSockets.
     pub bytes_out_total: AtomicU64,
-    /// Bytes that were copied to be written; large bodies are written from where they are.
+    /// Output bytes that were copied. Large bodies are written by reference.
     pub bytes_copied_total: AtomicU64,
-    /// Reads of a socket that brought something, or WebSocket messages.
+    /// Socket reads that returned data, or batches of WebSocket messages.
     pub reads_total: AtomicU64,
     /// Logins refused.
     pub refused_total: AtomicU64,
-    /// Connections closed because the peer took nothing.
+    /// Connections closed by the write timeout.
     pub slow_closed_total: AtomicU64,
-    /// Connections closed because a message or a pong did not come.
+    /// Connections closed for a stalled message or missing pongs.
     pub stalled_closed_total: AtomicU64,
     /// Sessions that panicked.
     pub panics_total: AtomicU64,

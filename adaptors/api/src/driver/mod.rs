@@ -1,30 +1,32 @@
-//! The drivers: one connection loop for sockets and WebSockets. A driver owns a connection's socket, its session, its broker
-//! connection and its subscriptions; dropping its future at any point gives the leases back.
+//! Runs a session over a byte stream or a WebSocket.
 //!
-//! - Input is read by readiness into a buffer of the worker thread. Only an unfinished message stays with the connection, charged
-//!   to the process's budget beyond 4 KiB; without growth for 60 s it ends the connection.
-//! - One read makes one batch. While the batch waits for the broker, or a login is under way, the peer is not
-//!   read; effects, subscriptions and ticks go on.
-//! - Everything that one round makes is written with one call. While output waits, nothing more is taken from
-//!   the broker, and when that piles up the peer is not read; one that takes nothing for 30 s is closed.
-//! - A panic of a session ends its own connection only.
+//! A driver owns the socket, the session, the broker connection and the subscriptions. Dropping its future
+//! releases all leases.
+//!
+//! - Input is read into a per-thread buffer. Only an incomplete message stays with the connection. It is
+//!   charged to the server's budget above 4 KiB, and times out after 60 s without progress.
+//! - One read produces one batch of requests. Reading pauses during a login and while the batch awaits
+//!   admission, but effects, subscriptions and ticks continue.
+//! - The output of one round is one vectored write. Blocked output pauses effects and eventually reading, and
+//!   closes the connection after 30 s.
+//! - A panic in a session closes only its own connection.
 
-mod alarm;
-mod answers;
-mod bell;
 mod connection;
 mod deps;
-mod end;
 mod feeds;
+mod lifecycle;
 mod limits;
 mod metrics;
 mod output;
 mod port;
+mod readiness;
+mod replies;
 mod stream;
+mod timer;
+mod transport;
 mod upgrade;
 mod uplink;
 mod websocket;
-mod wire;
 
 #[cfg(test)]
 mod tests;
@@ -39,16 +41,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use self::connection::Connection;
 use self::port::{BrokerPort, Port};
-use self::stream::StreamWire;
-use self::websocket::WebSocketWire;
-use self::wire::Wire;
+use self::stream::StreamTransport;
+use self::transport::Transport;
+use self::websocket::WebSocketTransport;
 use crate::session::Session;
 
 pub use self::deps::DriverDeps;
 pub use self::metrics::DriverMetrics;
 pub(crate) use self::upgrade::accept_websocket;
 
-/// Drives a byte stream to its end. Run it as a task of its own; to cut the connection, drop or abort it.
+/// Runs a session over a byte stream until it closes. Drop the future to abort the connection.
 pub fn drive_stream<S>(
     stream: S,
     session: Box<dyn Session>,
@@ -57,39 +59,39 @@ pub fn drive_stream<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin + Send,
 {
-    drive_broker(StreamWire::new(stream), session, deps)
+    drive_broker(StreamTransport::new(stream), session, deps)
 }
 
-/// Drives a WebSocket to its end, as `drive_stream` does a socket. Sizes of messages and buffers are set where the socket is
-/// upgraded; see `websocket_router`.
+/// Runs a session over a WebSocket until it closes. The caller sets size limits during the upgrade.
 pub fn drive_websocket(
     socket: WebSocket,
     session: Box<dyn Session>,
     deps: DriverDeps,
 ) -> impl Future<Output = ()> + Send {
-    drive_broker(websocket_wire(socket, &*session), session, deps)
+    drive_broker(websocket_transport(socket, &*session), session, deps)
 }
 
-fn websocket_wire<S>(socket: S, session: &dyn Session) -> WebSocketWire<S> {
-    WebSocketWire::new(socket, session.message_format()).with_ping_interval(session.ping_interval())
+fn websocket_transport<S>(socket: S, session: &dyn Session) -> WebSocketTransport<S> {
+    WebSocketTransport::new(socket, session.message_format()).with_ping_interval(session.ping_interval())
 }
 
-/// Not an `async fn`, and the connection in a box: a future keeps room for whatever was moved through it.
-fn drive_broker<W: Wire>(
-    wire: W,
+/// Boxes the connection outside the `async` block, because a future reserves space for every value moved
+/// through it.
+fn drive_broker<W: Transport>(
+    transport: W,
     session: Box<dyn Session>,
     deps: DriverDeps,
 ) -> impl Future<Output = ()> + Send + use<W> {
     let DriverDeps { broker, authenticator, context, stop, metrics } = deps;
     let port = BrokerPort { broker, authenticator, anonymous: context.anonymous };
-    let connection = Box::new(Connection::new(session, wire, port, &context, stop, metrics.clone()));
+    let connection = Box::new(Connection::new(session, transport, port, &context, stop, metrics.clone()));
     async move {
         let _open = metrics.open();
         drive(connection, &metrics).await;
     }
 }
 
-async fn drive<P: Port, W: Wire>(mut connection: Box<Connection<P, W>>, metrics: &DriverMetrics)
+async fn drive<P: Port, W: Transport>(mut connection: Box<Connection<P, W>>, metrics: &DriverMetrics)
 where
     P::Feed: 'static,
 {
@@ -102,7 +104,7 @@ where
             DriverMetrics::add(&metrics.panics_total, 1);
             tracing::error!(
                 panic = panic_text(&*panic),
-                "connection closed: its session panicked; its messages go back to their queues; report this as a bug"
+                "connection closed: its session panicked; its messages are requeued; report this as a bug"
             );
         }
     });

@@ -1,4 +1,4 @@
-//! Output of a byte stream: chunks in order, written with as few calls as possible.
+//! Queues the output of a byte stream and writes it with vectored writes.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -9,15 +9,14 @@ use bytes::{Buf as _, Bytes};
 use tokio::io::AsyncWrite;
 
 use super::limits::SLICES_MAX;
-use super::wire::Written;
-use crate::outbound::Chunk;
+use super::transport::Written;
+use crate::session::outbound::Chunk;
 
-/// Chunks that wait.
 #[derive(Debug, Default)]
 pub(super) struct Output {
     chunks: VecDeque<Bytes>,
     bytes: usize,
-    /// The stream has taken everything and still holds some of it, as one that encrypts may.
+    /// The stream still buffers accepted data, as TLS may.
     unflushed: bool,
 }
 
@@ -31,12 +30,12 @@ impl Output {
         }
     }
 
-    /// Bytes that wait; at least 1 until the stream has passed on all it took.
+    /// Returns the unwritten bytes, and at least 1 until the stream is flushed.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.max(self.unflushed.into())
     }
 
-    /// Writes until all is written or the peer takes no more.
+    /// Writes until the queue is empty or the stream would block.
     pub(super) fn poll_write(&mut self, io: &mut (impl AsyncWrite + Unpin), cx: &mut Context<'_>) -> Written {
         let mut written = 0;
         while self.bytes > 0 {
@@ -50,22 +49,24 @@ impl Output {
             match result {
                 Poll::Ready(Ok(0)) => {
                     let zero = io::Error::from(io::ErrorKind::WriteZero);
-                    return Written { bytes: written, rest: Poll::Ready(Err(zero)) };
+                    return Written { bytes: written, status: Poll::Ready(Err(zero)) };
                 }
                 Poll::Ready(Ok(bytes)) => {
                     written += bytes;
                     self.advance(bytes);
                 }
-                Poll::Ready(Err(error)) => return Written { bytes: written, rest: Poll::Ready(Err(error)) },
-                Poll::Pending => return Written { bytes: written, rest: Poll::Pending },
+                Poll::Ready(Err(error)) => {
+                    return Written { bytes: written, status: Poll::Ready(Err(error)) };
+                }
+                Poll::Pending => return Written { bytes: written, status: Poll::Pending },
             }
         }
         if self.chunks.capacity() > SLICES_MAX {
             self.chunks = VecDeque::new();
         }
-        let rest = Pin::new(io).poll_flush(cx);
-        self.unflushed = rest.is_pending();
-        Written { bytes: written, rest }
+        let status = Pin::new(io).poll_flush(cx);
+        self.unflushed = status.is_pending();
+        Written { bytes: written, status }
     }
 
     fn advance(&mut self, mut bytes: usize) {

@@ -1,4 +1,4 @@
-//! What the driver needs of the broker, as traits, so that its own tests run without one. The real side is `BrokerPort`.
+//! The driver's interface to the broker. Tests replace it with a fake.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -10,15 +10,15 @@ use framegate_broker::{
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 
-use crate::auth::Authenticator;
+use crate::session::auth::Authenticator;
 use crate::session::{Credentials, LoginError};
 
-/// Effects, a pass at a time; ends when the broker has stopped.
+/// Yields one batch of effects per broker pass, and ends when the broker stops.
 pub(super) type Effects = BoxStream<'static, Vec<Effect>>;
 
-/// The way into the broker.
+/// Authenticates clients and opens their connections and subscriptions.
 pub(super) trait Port: Send {
-    type Line: Line;
+    type BrokerConnection: BrokerConnection;
     type Feed: Feed;
 
     fn authenticate(&self, credentials: Credentials) -> BoxFuture<'static, Result<Principal, LoginError>>;
@@ -28,26 +28,26 @@ pub(super) trait Port: Send {
         principal: &Principal,
         vhost: &Name,
         label: &str,
-    ) -> Result<(Self::Line, Effects), BrokerError>;
+    ) -> Result<(Self::BrokerConnection, Effects), BrokerError>;
 
     fn subscribe(
         &self,
         principal: Principal,
         vhost: Name,
-        what: Subscribe,
+        request: Subscribe,
     ) -> BoxFuture<'static, Result<Self::Feed, BrokerError>>;
 }
 
-/// An open connection; dropping it returns its leases.
-pub(super) trait Line: Send {
+/// An open broker connection. Dropping it releases its leases.
+pub(super) trait BrokerConnection: Send {
     fn id(&self) -> ConnectionId;
     fn submit(&self, batch: Vec<(RequestId, Request)>) -> BoxFuture<'static, Result<(), BrokerError>>;
     fn written(&self, bytes: usize);
-    /// Tells why the connection is about to end.
-    fn report(&self, _what: Happening) {}
+    /// Reports why the connection is closing.
+    fn report(&self, _event: Happening) {}
 }
 
-/// A subscription; dropping it ends it.
+/// A topic subscription, cancelled on drop.
 pub(super) trait Feed: Send {
     fn poll_next(&mut self, cx: &mut Context<'_>, into: &mut Vec<FeedItem>, max: usize) -> Poll<bool>;
     fn cursor(&self) -> Cursor;
@@ -63,7 +63,7 @@ pub(super) struct BrokerPort {
 }
 
 impl Port for BrokerPort {
-    type Line = Connection;
+    type BrokerConnection = Connection;
     type Feed = Subscription;
 
     fn authenticate(&self, credentials: Credentials) -> BoxFuture<'static, Result<Principal, LoginError>> {
@@ -88,14 +88,14 @@ impl Port for BrokerPort {
         &self,
         principal: Principal,
         vhost: Name,
-        what: Subscribe,
+        request: Subscribe,
     ) -> BoxFuture<'static, Result<Subscription, BrokerError>> {
         let broker = self.broker.clone();
-        Box::pin(async move { broker.subscribe(&principal, &vhost, what).await })
+        Box::pin(async move { broker.subscribe(&principal, &vhost, request).await })
     }
 }
 
-impl Line for Connection {
+impl BrokerConnection for Connection {
     fn id(&self) -> ConnectionId {
         Connection::id(self)
     }
@@ -108,8 +108,8 @@ impl Line for Connection {
         Connection::written(self, bytes);
     }
 
-    fn report(&self, what: Happening) {
-        Connection::report(self, what);
+    fn report(&self, event: Happening) {
+        Connection::report(self, event);
     }
 }
 

@@ -1,5 +1,7 @@
-//! A byte stream. Reads go through one buffer of the worker thread; only the unconsumed rest stays with the connection, and a
-//! large unfinished message is read where it stays. A rest that the session cannot use yet is not offered to it.
+//! The byte stream transport.
+//!
+//! Reads use a per-thread buffer, and the connection keeps only unconsumed input. A large incomplete message
+//! is read directly into the connection's buffer.
 
 use std::cell::RefCell;
 use std::pin::{Pin, pin};
@@ -11,8 +13,8 @@ use tokio::time::Instant;
 
 use super::limits::{LINGER_BYTES_MAX, OWN_BUFFER_BYTES, READ_BUFFER_BYTES};
 use super::output::Output;
-use super::wire::{Input, Wire, Written};
-use crate::outbound::{Chunk, Close, Outbound};
+use super::transport::{Input, Transport, Written};
+use crate::session::outbound::{Chunk, Close, Outbound};
 use crate::session::{Session, SessionError};
 
 thread_local! {
@@ -20,51 +22,57 @@ thread_local! {
     static READ_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A socket, or what stands for one in tests.
-pub(super) struct StreamWire<S> {
+pub(super) struct StreamTransport<S> {
     io: S,
-    /// What the session has not consumed.
+    /// Input that the session has not consumed.
     rest: BytesMut,
-    /// Bytes that `rest` must have before the session is asked again.
+    /// The length that `rest` must reach before the session is called again.
     need: usize,
     output: Output,
-    ended: bool,
-    lingered: usize,
-    shut: bool,
+    read_closed: bool,
+    discarded: usize,
+    write_closed: bool,
 }
 
-impl<S> StreamWire<S> {
+impl<S> StreamTransport<S> {
     pub(super) fn new(io: S) -> Self {
         let output = Output::default();
-        Self { io, rest: BytesMut::new(), need: 0, output, ended: false, lingered: 0, shut: false }
+        Self {
+            io,
+            rest: BytesMut::new(),
+            need: 0,
+            output,
+            read_closed: false,
+            discarded: 0,
+            write_closed: false,
+        }
     }
 }
 
-/// Offers input until nothing more is consumed or something must be answered first. Gives the bytes consumed and
-/// what the rest needs.
+/// Calls the session until it stops consuming, logs in or closes. Returns the bytes consumed and needed.
 fn offer(
     input: &[u8],
     session: &mut dyn Session,
     out: &mut Outbound,
 ) -> (usize, usize, Result<(), SessionError>) {
-    let mut done = 0;
+    let mut offset = 0;
     loop {
-        let rest = input.get(done..).unwrap_or_default();
+        let rest = input.get(offset..).unwrap_or_default();
         let progress = match session.read(rest, out) {
             Ok(progress) => progress,
-            Err(error) => return (done, 0, Err(error)),
+            Err(error) => return (offset, 0, Err(error)),
         };
         let consumed = progress.consumed.min(rest.len());
-        done += consumed;
-        let left = rest.len() - consumed;
-        if consumed == 0 || left < progress.need.max(1) || out.login.is_some() || out.close.is_some() {
-            return (done, progress.need, Ok(()));
+        offset += consumed;
+        let remaining = rest.len() - consumed;
+        if consumed == 0 || remaining < progress.need.max(1) || out.login.is_some() || out.close.is_some() {
+            return (offset, progress.need, Ok(()));
         }
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> StreamWire<S> {
-    /// Through the thread's buffer, behind a copy of the rest.
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> StreamTransport<S> {
+    /// Reads into the thread's buffer, after a copy of the unconsumed input.
     fn read_shared(
         &mut self,
         cx: &mut Context<'_>,
@@ -73,50 +81,51 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> StreamWire<S> {
     ) -> Poll<Input> {
         READ_BUFFER.with_borrow_mut(|buffer| {
             buffer.resize(READ_BUFFER_BYTES, 0);
-            let kept = self.rest.len();
-            let (front, space) = buffer.split_at_mut(kept);
+            let buffered = self.rest.len();
+            let (front, space) = buffer.split_at_mut(buffered);
             let mut read = ReadBuf::new(space);
             if let Err(error) = ready!(Pin::new(&mut self.io).poll_read(cx, &mut read)) {
                 return Poll::Ready(Input::Failed(error));
             }
             let new = read.filled();
             if new.is_empty() {
-                return Poll::Ready(Input::End);
+                return Poll::Ready(Input::Eof);
             }
             let bytes = new.len();
-            if kept + bytes < self.need {
+            if buffered + bytes < self.need {
                 self.rest.extend_from_slice(new);
                 return Poll::Ready(Input::Read(bytes));
             }
             front.copy_from_slice(&self.rest);
-            let input = buffer.get(..kept + bytes).unwrap_or_default();
-            let (done, need, result) = offer(input, session, out);
+            let input = buffer.get(..buffered + bytes).unwrap_or_default();
+            let (offset, need, result) = offer(input, session, out);
             self.need = need;
-            match input.get(done..) {
+            match input.get(offset..) {
                 None | Some([]) => self.rest = BytesMut::new(),
-                Some(left) => {
+                Some(remaining) => {
                     self.rest.clear();
-                    self.rest.extend_from_slice(left);
+                    self.rest.extend_from_slice(remaining);
                 }
             }
             Poll::Ready(result.map_or_else(Input::Session, |()| Input::Read(bytes)))
         })
     }
 
-    /// Behind the rest, where it stays. Never reserves further ahead than 64 KiB or as much as is there.
+    /// Reads into the connection's buffer. It grows by at most 64 KiB or its own size, whatever length was
+    /// announced.
     fn read_own(
         &mut self,
         cx: &mut Context<'_>,
         session: &mut dyn Session,
         out: &mut Outbound,
     ) -> Poll<Input> {
-        let have = self.rest.len();
-        let ahead = have.max(READ_BUFFER_BYTES);
-        let missing = self.need.saturating_sub(have);
-        self.rest.reserve(if missing == 0 { READ_BUFFER_BYTES } else { missing.min(ahead) });
+        let buffered = self.rest.len();
+        let growth_max = buffered.max(READ_BUFFER_BYTES);
+        let missing = self.need.saturating_sub(buffered);
+        self.rest.reserve(if missing == 0 { READ_BUFFER_BYTES } else { missing.min(growth_max) });
         let bytes = match ready!(pin!(self.io.read_buf(&mut self.rest)).poll(cx)) {
             Err(error) => return Poll::Ready(Input::Failed(error)),
-            Ok(0) => return Poll::Ready(Input::End),
+            Ok(0) => return Poll::Ready(Input::Eof),
             Ok(bytes) => bytes,
         };
         if self.rest.len() < self.need {
@@ -127,7 +136,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> StreamWire<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Wire for StreamWire<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> {
     fn outbound(&self) -> Outbound {
         Outbound::joined()
     }
@@ -143,7 +152,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Wire for StreamWire<S> {
         } else {
             ready!(self.read_own(cx, session, out))
         };
-        self.ended |= matches!(input, Input::End | Input::Failed(_));
+        self.read_closed |= matches!(input, Input::Eof | Input::Failed(_));
         Poll::Ready(input)
     }
 
@@ -152,11 +161,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Wire for StreamWire<S> {
             return Ok(());
         }
         let mut input = std::mem::take(&mut self.rest);
-        let (done, need, result) = offer(&input, session, out);
+        let (offset, need, result) = offer(&input, session, out);
         self.need = need;
-        input.advance(done);
+        input.advance(offset);
         self.rest =
-            if done > 0 && input.len() < OWN_BUFFER_BYTES { BytesMut::from(&input[..]) } else { input };
+            if offset > 0 && input.len() < OWN_BUFFER_BYTES { BytesMut::from(&input[..]) } else { input };
         result
     }
 
@@ -168,7 +177,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Wire for StreamWire<S> {
         self.need
     }
 
-    fn is_held_back(&self) -> bool {
+    fn has_deferred_input(&self) -> bool {
         !self.rest.is_empty() && self.need <= self.rest.len()
     }
 
@@ -181,7 +190,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Wire for StreamWire<S> {
         self.output.push(chunks);
     }
 
-    fn waiting(&self) -> usize {
+    fn unwritten(&self) -> usize {
         self.output.bytes()
     }
 
@@ -190,21 +199,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Wire for StreamWire<S> {
     }
 
     fn poll_close(&mut self, cx: &mut Context<'_>, _close: &Close) -> Poll<()> {
-        if !self.shut {
+        if !self.write_closed {
             let failed = ready!(Pin::new(&mut self.io).poll_shutdown(cx)).is_err();
-            self.shut = true;
-            self.ended |= failed;
+            self.write_closed = true;
+            self.read_closed |= failed;
         }
-        // A socket closed with unread input resets the connection, and the peer may lose what we said last.
-        while !self.ended && self.lingered < LINGER_BYTES_MAX {
+        // Closing with unread input sends a reset, which can destroy output that the peer has not read.
+        while !self.read_closed && self.discarded < LINGER_BYTES_MAX {
             let read = READ_BUFFER.with_borrow_mut(|buffer| {
                 buffer.resize(READ_BUFFER_BYTES, 0);
                 let mut read = ReadBuf::new(buffer);
                 Pin::new(&mut self.io).poll_read(cx, &mut read).map_ok(|()| read.filled().len())
             });
             match ready!(read) {
-                Ok(0) | Err(_) => self.ended = true,
-                Ok(bytes) => self.lingered += bytes,
+                Ok(0) | Err(_) => self.read_closed = true,
+                Ok(bytes) => self.discarded += bytes,
             }
         }
         Poll::Ready(())

@@ -23,7 +23,7 @@ use tungstenite::protocol::frame::coding::{Data, OpCode};
 use tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
 use super::limits::{UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_READ_BYTES, WEBSOCKET_WRITE_BYTES};
-use super::{DriverDeps, drive_broker, websocket_wire};
+use super::{DriverDeps, drive_broker, websocket_transport};
 use crate::session::Session;
 
 /// Spawns the driver for a validated upgrade request and returns the handshake response.
@@ -75,9 +75,9 @@ async fn start(io: Upgraded, session: Box<dyn Session>, deps: DriverDeps) {
         .map(|message| incoming(message.map_err(Error::new)?))
         .sink_map_err(Error::new)
         .with(|message| future::ready(outgoing(message)));
-    let wire = websocket_wire(socket, &*session).with_login_flag(trusted);
-    // A task of its own, so that an idle connection does not hold the state of the handshake.
-    tokio::spawn(drive_broker(wire, session, deps));
+    let transport = websocket_transport(socket, &*session).with_login_flag(trusted);
+    // A separate task frees the handshake state for the life of the connection.
+    tokio::spawn(drive_broker(transport, session, deps));
 }
 
 fn incoming(message: tungstenite::Message) -> Result<Message, Error> {
@@ -118,14 +118,14 @@ impl AsyncRead for LimitedIo {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let left = UNAUTHENTICATED_BYTES_MAX - self.read;
+        let remaining = UNAUTHENTICATED_BYTES_MAX - self.read;
         if self.trusted.load(Ordering::Relaxed) {
             return Pin::new(&mut self.io).poll_read(cx, buffer);
         }
-        if left == 0 {
+        if remaining == 0 {
             return Poll::Ready(Err(io::ErrorKind::QuotaExceeded.into()));
         }
-        let mut window = ReadBuf::new(buffer.initialize_unfilled_to(left.min(buffer.remaining())));
+        let mut window = ReadBuf::new(buffer.initialize_unfilled_to(remaining.min(buffer.remaining())));
         ready!(Pin::new(&mut self.io).poll_read(cx, &mut window))?;
         let bytes = window.filled().len();
         buffer.advance(bytes);

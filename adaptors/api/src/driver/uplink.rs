@@ -1,4 +1,4 @@
-//! The connection's side towards the broker: login, one batch at a time, effects, the window. Never touches the session.
+//! The broker side of a connection: login, request batches, effects and the delivery window.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -11,77 +11,76 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::StreamExt as _;
 
-use super::answers::AnswersDue;
 use super::limits::{PASSES_WAITING_MAX, REQUESTS_WAITING_MAX};
-use super::port::{Effects, Line, Port};
+use super::port::{BrokerConnection, Effects, Port};
+use super::replies::PendingReplies;
 use crate::session::{Credentials, Login, LoginError, Welcome};
 
-/// Something that the connection must know.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A batch was handed over.
+    /// The broker accepted a batch.
     Submitted,
-    /// A login has ended. `renewed`: same user, same vhost as before.
+    /// A login completed. `renewed` is set if the user and vhost are unchanged.
     LoggedIn { result: Result<Welcome, LoginError>, user: String, renewed: bool },
-    /// The broker takes nothing more.
+    /// The broker no longer accepts requests.
     Failed(BrokerError),
 }
 
-struct Seat<L> {
-    line: L,
+struct Authenticated<L> {
+    connection: L,
     effects: Effects,
     principal: Principal,
     vhost: Name,
 }
 
-struct Attempt {
+struct LoginAttempt {
     user: String,
     vhost: Result<Name, BrokerError>,
     principal: BoxFuture<'static, Result<Principal, LoginError>>,
 }
 
-/// See the top of the file.
+/// Submits one batch at a time, and orders logins after the requests before them.
 pub(super) struct Uplink<P: Port> {
-    // Dropped first: the batch in flight belongs to the line.
+    // Declared first, so that the batch in flight is dropped before its connection.
     submitting: Option<BoxFuture<'static, Result<(), BrokerError>>>,
-    seat: Option<Seat<P::Line>>,
+    current: Option<Authenticated<P::BrokerConnection>>,
     queued: Vec<(RequestId, Request)>,
     /// Effects that wait for output to be written.
-    stocked: VecDeque<Vec<Effect>>,
+    backlog: VecDeque<Vec<Effect>>,
     login: Option<Login>,
-    attempt: Option<Attempt>,
-    owed: usize,
-    answers: AnswersDue,
+    attempt: Option<LoginAttempt>,
+    unwritten_bytes: usize,
+    replies: PendingReplies,
     port: P,
     label: String,
     vhost: Name,
 }
 
 impl<P: Port> Uplink<P> {
-    /// `vhost`: where logins go that name none.
+    /// `vhost` is the default for logins.
     pub(super) fn new(port: P, label: String, vhost: Name) -> Self {
         Self {
             submitting: None,
-            seat: None,
+            current: None,
             queued: Vec::new(),
-            stocked: VecDeque::new(),
+            backlog: VecDeque::new(),
             login: None,
             attempt: None,
-            owed: 0,
-            answers: AnswersDue::default(),
+            unwritten_bytes: 0,
+            replies: PendingReplies::default(),
             port,
             label,
             vhost,
         }
     }
 
-    /// Queues requests. False when nobody is logged in: a bug of the session.
+    /// Queues requests. Returns `false` before login, which indicates a bug in the session.
     pub(super) fn push(&mut self, requests: Vec<(RequestId, Request)>) -> bool {
-        if self.seat.is_none() {
+        if self.current.is_none() {
             return false;
         }
         for (id, request) in &requests {
-            self.answers.asked(*id, request);
+            self.replies.on_request(*id, request);
         }
         if self.queued.is_empty() {
             self.queued = requests;
@@ -91,53 +90,52 @@ impl<P: Port> Uplink<P> {
         true
     }
 
-    /// Starts a login behind the requests that are queued.
+    /// Starts a login after the queued requests.
     pub(super) fn login(&mut self, login: Login) {
         self.login = Some(login);
     }
 
-    /// Whether more input may be turned into requests.
+    /// Returns whether no batch or login is in progress.
     pub(super) fn idle(&self) -> bool {
         self.submitting.is_none() && self.queued.is_empty() && self.login.is_none() && self.attempt.is_none()
     }
 
-    /// Whether effects may be turned into more requests.
-    pub(super) fn takes_effects(&self, requests: usize) -> bool {
+    /// Returns whether there is space for the requests that further effects may cause.
+    pub(super) fn accepts_effects(&self, requests: usize) -> bool {
         self.queued.len() + requests < REQUESTS_WAITING_MAX
     }
 
-    /// Whether answers will come soon.
-    pub(super) fn answers_due(&self) -> bool {
-        self.answers.soon()
+    /// Returns whether replies other than long polls are outstanding.
+    pub(super) fn awaits_prompt_reply(&self) -> bool {
+        self.replies.has_prompt()
     }
 
-    /// Whether answers will come at any time.
-    pub(super) fn asked(&self) -> bool {
-        self.answers.ever()
+    pub(super) fn awaits_any_reply(&self) -> bool {
+        self.replies.has_any()
     }
 
     pub(super) fn connection(&self) -> Option<ConnectionId> {
-        self.seat.as_ref().map(|seat| seat.line.id())
+        self.current.as_ref().map(|current| current.connection.id())
     }
 
-    /// Who is logged in, and where.
+    /// Returns the authenticated user and the vhost.
     pub(super) fn principal(&self) -> Option<(&Principal, &Name)> {
-        self.seat.as_ref().map(|seat| (&seat.principal, &seat.vhost))
+        self.current.as_ref().map(|current| (&current.principal, &current.vhost))
     }
 
     pub(super) fn port(&self) -> &P {
         &self.port
     }
 
-    /// Goes on with what is under way; pending when there is nothing or it waits.
+    /// Advances the current batch or login. Also returns `Pending` if there is none.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Event> {
         if let Some(submitting) = &mut self.submitting {
             let Poll::Ready(result) = submitting.poll_unpin(cx) else { return Poll::Pending };
             self.submitting = None;
             return Poll::Ready(result.map_or_else(Event::Failed, |()| Event::Submitted));
         }
-        if let Some(seat) = self.seat.as_ref().filter(|_| !self.queued.is_empty()) {
-            let mut submitting = seat.line.submit(std::mem::take(&mut self.queued));
+        if let Some(current) = self.current.as_ref().filter(|_| !self.queued.is_empty()) {
+            let mut submitting = current.connection.submit(std::mem::take(&mut self.queued));
             if let Poll::Ready(result) = submitting.poll_unpin(cx) {
                 return Poll::Ready(result.map_or_else(Event::Failed, |()| Event::Submitted));
             }
@@ -153,76 +151,77 @@ impl<P: Port> Uplink<P> {
         Poll::Ready(self.finish(attempt, result))
     }
 
-    /// The next pass; `Ready(None)` when the broker has stopped. Pending while nobody is logged in.
+    /// Returns the next batch of effects, or `None` if the broker has stopped. Pending before login.
     pub(super) fn poll_effects(&mut self, cx: &mut Context<'_>) -> Poll<Option<Vec<Effect>>> {
-        if let Some(effects) = self.stocked.pop_front() {
+        if let Some(effects) = self.backlog.pop_front() {
             return Poll::Ready(Some(effects));
         }
-        match &mut self.seat {
-            Some(seat) => seat.effects.poll_next_unpin(cx),
+        match &mut self.current {
+            Some(current) => current.effects.poll_next_unpin(cx),
             None => Poll::Pending,
         }
     }
 
-    /// Whether more effects wait than may, while nothing takes them. The end of the broker is none.
-    pub(super) fn is_overstocked(&mut self, cx: &mut Context<'_>) -> bool {
-        while self.stocked.len() < PASSES_WAITING_MAX
-            && let Some(seat) = &mut self.seat
-            && let Poll::Ready(Some(effects)) = seat.effects.poll_next_unpin(cx)
+    /// Moves effects to the backlog and returns whether it is full.
+    pub(super) fn is_backlog_full(&mut self, cx: &mut Context<'_>) -> bool {
+        while self.backlog.len() < PASSES_WAITING_MAX
+            && let Some(current) = &mut self.current
+            && let Poll::Ready(Some(effects)) = current.effects.poll_next_unpin(cx)
         {
-            self.stocked.push_back(effects);
+            self.backlog.push_back(effects);
         }
-        self.stocked.len() >= PASSES_WAITING_MAX
+        self.backlog.len() >= PASSES_WAITING_MAX
     }
 
-    /// Notes an effect that goes to the session now.
-    pub(super) fn heard(&mut self, effect: &Effect) {
+    /// Accounts for an effect that is passed to the session.
+    pub(super) fn on_effect(&mut self, effect: &Effect) {
         match effect {
-            Effect::Delivery(delivery) => self.owed += delivery.window_bytes(),
+            Effect::Delivery(delivery) => self.unwritten_bytes += delivery.window_bytes(),
             Effect::Reply(_, Ok(Reply::Job(JobReply::Pulled(jobs)))) => {
-                self.owed += jobs.iter().map(JobInfo::window_bytes).sum::<usize>();
+                self.unwritten_bytes += jobs.iter().map(JobInfo::window_bytes).sum::<usize>();
             }
-            Effect::Reply(_, Ok(Reply::Job(JobReply::Event(event)))) => self.owed += event.window_bytes(),
+            Effect::Reply(_, Ok(Reply::Job(JobReply::Event(event)))) => {
+                self.unwritten_bytes += event.window_bytes()
+            }
             Effect::Reply(_, Ok(Reply::Fetched { messages, .. })) => {
-                self.owed += messages.iter().map(Delivery::window_bytes).sum::<usize>();
+                self.unwritten_bytes += messages.iter().map(Delivery::window_bytes).sum::<usize>();
             }
             _ => {}
         }
-        self.answers.heard(effect);
+        self.replies.on_effect(effect);
     }
 
-    /// Everything that was handed to the session has been written: the window opens again.
+    /// Reopens the delivery window after all output has been written.
     pub(super) fn written(&mut self) {
-        if let Some(seat) = self.seat.as_ref().filter(|_| self.owed > 0) {
-            seat.line.written(self.owed);
+        if let Some(current) = self.current.as_ref().filter(|_| self.unwritten_bytes > 0) {
+            current.connection.written(self.unwritten_bytes);
         }
-        self.owed = 0;
+        self.unwritten_bytes = 0;
     }
 
-    /// Tells the broker why the connection is about to end.
-    pub(super) fn report(&self, what: Happening) {
-        if let Some(seat) = &self.seat {
-            seat.line.report(what);
+    /// Reports why the connection is closing.
+    pub(super) fn report(&self, event: Happening) {
+        if let Some(current) = &self.current {
+            current.connection.report(event);
         }
     }
 
-    /// Gives up a login that is under way.
     pub(super) fn cancel_login(&mut self) {
         self.login = None;
         self.attempt = None;
     }
 
-    /// Leaves the broker: leases return, what was not handed over is dropped.
-    pub(super) fn leave(&mut self) {
+    /// Closes the broker connection, releasing its leases and dropping unsubmitted requests.
+    pub(super) fn disconnect(&mut self) {
         self.submitting = None;
         self.queued = Vec::new();
-        self.stocked.clear();
+        self.backlog.clear();
         self.cancel_login();
-        self.seat = None;
-        self.owed = 0;
+        self.current = None;
+        self.unwritten_bytes = 0;
     }
 
-    fn begin(&self, login: Login) -> Attempt {
+    fn begin(&self, login: Login) -> LoginAttempt {
         let vhost = login.vhost.as_deref().map_or_else(|| Ok(self.vhost.clone()), Name::new);
         let user = match &login.credentials {
             Credentials::Password { user, .. } => user.chars().take(80).collect(),
@@ -230,22 +229,22 @@ impl<P: Port> Uplink<P> {
             Credentials::Certificate(name) => name.chars().take(80).collect(),
             Credentials::Anonymous => "(anonymous)".to_owned(),
         };
-        Attempt { user, vhost, principal: self.port.authenticate(login.credentials) }
+        LoginAttempt { user, vhost, principal: self.port.authenticate(login.credentials) }
     }
 
-    fn finish(&mut self, attempt: Attempt, result: Result<Principal, LoginError>) -> Event {
-        let Attempt { user, vhost, .. } = attempt;
+    fn finish(&mut self, attempt: LoginAttempt, result: Result<Principal, LoginError>) -> Event {
+        let LoginAttempt { user, vhost, .. } = attempt;
         let connected = result.and_then(|principal| {
             let vhost = vhost?;
             let before = self.principal().map(|(p, v)| (p.name().clone(), v.clone()));
             let renewed = before.is_some_and(|(name, old)| name == *principal.name() && old == vhost);
-            // The old connection goes first, so that its leases are back before the new one asks.
-            self.leave();
-            self.answers = AnswersDue::default();
-            let (line, effects) = self.port.connect(&principal, &vhost, &self.label)?;
+            // Disconnect first, so that the old leases are released before the new connection's requests.
+            self.disconnect();
+            self.replies = PendingReplies::default();
+            let (connection, effects) = self.port.connect(&principal, &vhost, &self.label)?;
             let user = principal.name().clone();
-            let welcome = Welcome { connection: line.id(), user, vhost: vhost.clone() };
-            self.seat = Some(Seat { line, effects, principal, vhost });
+            let welcome = Welcome { connection: connection.id(), user, vhost: vhost.clone() };
+            self.current = Some(Authenticated { connection, effects, principal, vhost });
             Ok((welcome, renewed))
         });
         match connected {

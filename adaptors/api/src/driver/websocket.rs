@@ -1,5 +1,6 @@
-//! A WebSocket: one message is one `read`, each packet of output is one message. Pings the peer and counts what it does not
-//! answer. Holds at most what the driver hands over and one message in the socket's own buffer.
+//! The WebSocket transport. Each message is one `read`, and each output packet is one message.
+//!
+//! It also sends pings, and closes the connection if pongs stop.
 
 use std::collections::VecDeque;
 use std::error::Error as _;
@@ -17,49 +18,47 @@ use futures_util::{Sink, Stream};
 use tokio::time::Instant;
 use tungstenite::Error as SocketError;
 
-use super::bell::Bell;
 use super::limits::{CLOSE_REASON_BYTES, MESSAGES_MAX, PING_INTERVAL, PONGS_MISSED_MAX};
-use super::wire::{Input, Wire, Written};
-use crate::outbound::{Chunk, Close, Outbound};
+use super::readiness::ReadReadiness;
+use super::transport::{Input, Transport, Written};
+use crate::session::outbound::{Chunk, Close, Outbound};
 use crate::session::{MessageFormat, Session, SessionError};
 
-/// How far the closing handshake is.
+/// The state of the outgoing close frame.
 #[derive(Debug, PartialEq, Eq)]
-enum Farewell {
+enum CloseState {
     None,
     Queued,
-    Said,
+    Sent,
 }
 
-/// A WebSocket, or what stands for one in tests.
-pub(super) struct WebSocketWire<S> {
+pub(super) struct WebSocketTransport<S> {
     socket: S,
-    /// Each look into the socket clears its read buffer first.
-    bell: Bell,
+    /// Polling the socket zeroes its read buffer, so needless polls are avoided.
+    readiness: ReadReadiness,
     format: MessageFormat,
     outgoing: VecDeque<Message>,
-    /// Bytes of `outgoing`.
+    /// The total `weight` of `outgoing`.
     bytes: usize,
-    /// Bytes and messages that the socket holds.
+    /// The total `weight` of the messages in the socket's buffer.
     unflushed: usize,
-    /// Output whose packet has not ended.
+    /// The output since the last packet boundary.
     open_packet: BytesMut,
     ping_interval: Duration,
     ping_at: Instant,
-    missed: u32,
-    /// How reading ended, when messages before it had to be handed over first.
+    missed_pongs: u32,
+    /// An EOF or error that is reported after the messages before it.
     end: Option<Input>,
-    /// Reading has failed; the peer's goodbye cannot be heard.
-    deaf: bool,
-    farewell: Farewell,
+    read_failed: bool,
+    close_state: CloseState,
     login_flag: Option<Arc<AtomicBool>>,
 }
 
-impl<S> WebSocketWire<S> {
+impl<S> WebSocketTransport<S> {
     pub(super) fn new(socket: S, format: MessageFormat) -> Self {
         Self {
             socket,
-            bell: Bell::new(),
+            readiness: ReadReadiness::new(),
             format,
             outgoing: VecDeque::new(),
             bytes: 0,
@@ -67,10 +66,10 @@ impl<S> WebSocketWire<S> {
             open_packet: BytesMut::new(),
             ping_interval: PING_INTERVAL,
             ping_at: Instant::now() + PING_INTERVAL,
-            missed: 0,
+            missed_pongs: 0,
             end: None,
-            deaf: false,
-            farewell: Farewell::None,
+            read_failed: false,
+            close_state: CloseState::None,
             login_flag: None,
         }
     }
@@ -81,8 +80,8 @@ impl<S> WebSocketWire<S> {
         Self { ping_interval, ping_at: Instant::now() + ping_interval, ..self }
     }
 
-    /// Reading is over, but not before the session's answers to what came before are taken.
-    fn ends(&mut self, read: Option<usize>, end: Input) -> Poll<Input> {
+    /// Reports the end of input, deferring it if this poll also read messages.
+    fn end_input(&mut self, read: Option<usize>, end: Input) -> Poll<Input> {
         let Some(bytes) = read else { return Poll::Ready(end) };
         self.end = Some(end);
         Poll::Ready(Input::Read(bytes))
@@ -102,16 +101,14 @@ impl<S> WebSocketWire<S> {
         match self.format {
             MessageFormat::Binary => Message::Binary(bytes),
             MessageFormat::Text => Message::Text(Utf8Bytes::try_from(bytes.clone()).unwrap_or_else(|_| {
-                tracing::error!(
-                    "a session of text messages wrote bytes that are not UTF-8; report this as a bug"
-                );
+                tracing::error!("a text session wrote invalid UTF-8; report this as a bug");
                 String::from_utf8_lossy(&bytes).into_owned().into()
             })),
         }
     }
 }
 
-/// Bytes of a message, and one more, so that an empty one counts.
+/// Returns the payload size plus one, so that an empty message counts as pending output.
 fn weight(message: &Message) -> usize {
     1 + match message {
         Message::Text(text) => text.len(),
@@ -120,11 +117,11 @@ fn weight(message: &Message) -> usize {
     }
 }
 
-fn refused(reason: &str) -> Input {
+fn unsupported(reason: &str) -> Input {
     Input::Close(Close { code: 1003, reason: reason.to_owned() })
 }
 
-/// What a failed read means.
+/// Maps a read error to a close code.
 fn failure(error: Error) -> Input {
     let close = |code, reason: &str| Input::Close(Close { code, reason: reason.to_owned() });
     match error.source().and_then(|source| source.downcast_ref::<SocketError>()) {
@@ -134,13 +131,13 @@ fn failure(error: Error) -> Input {
         }
         Some(SocketError::Utf8(_)) => close(1007, "text is not UTF-8"),
         Some(SocketError::Protocol(tungstenite::error::ProtocolError::ResetWithoutClosingHandshake))
-        | Some(SocketError::ConnectionClosed | SocketError::AlreadyClosed) => Input::Gone,
+        | Some(SocketError::ConnectionClosed | SocketError::AlreadyClosed) => Input::Closed,
         Some(SocketError::Protocol(error)) => close(1002, &error.to_string()),
         _ => Input::Failed(io::Error::other(error)),
     }
 }
 
-impl<S> Wire for WebSocketWire<S>
+impl<S> Transport for WebSocketTransport<S>
 where
     S: Stream<Item = Result<Message, Error>> + Sink<Message, Error = Error> + Unpin + Send,
 {
@@ -157,17 +154,17 @@ where
         if let Some(end) = self.end.take() {
             return Poll::Ready(end);
         }
-        let (mut total, mut waits) = (None, false);
+        let (mut total, mut is_pending) = (None, false);
         for _ in 0..MESSAGES_MAX {
-            let message = match self.bell.poll(cx, |cx| Pin::new(&mut self.socket).poll_next(cx)) {
+            let message = match self.readiness.poll(cx, |cx| Pin::new(&mut self.socket).poll_next(cx)) {
                 Poll::Pending => {
-                    waits = true;
+                    is_pending = true;
                     break;
                 }
-                Poll::Ready(None) => return self.ends(total, Input::Gone),
+                Poll::Ready(None) => return self.end_input(total, Input::Closed),
                 Poll::Ready(Some(Err(error))) => {
-                    self.deaf = true;
-                    return self.ends(total, failure(error));
+                    self.read_failed = true;
+                    return self.end_input(total, failure(error));
                 }
                 Poll::Ready(Some(Ok(message))) => message,
             };
@@ -175,16 +172,16 @@ where
                 (Message::Text(text), MessageFormat::Text) => text.as_bytes(),
                 (Message::Binary(bytes), MessageFormat::Binary) => bytes,
                 (Message::Text(_), MessageFormat::Binary) => {
-                    return self.ends(total, refused("messages are binary here"));
+                    return self.end_input(total, unsupported("expected a binary message"));
                 }
                 (Message::Binary(_), MessageFormat::Text) => {
-                    return self.ends(total, refused("messages are text here"));
+                    return self.end_input(total, unsupported("expected a text message"));
                 }
                 (Message::Pong(_), _) => {
-                    self.missed = 0;
+                    self.missed_pongs = 0;
                     continue;
                 }
-                // The socket answers both by itself; after a close it ends.
+                // The socket replies to both automatically, and ends its stream after a close.
                 (Message::Ping(_) | Message::Close(_), _) => continue,
             };
             *total.get_or_insert(0) += input.len();
@@ -197,7 +194,7 @@ where
         }
         match total {
             Some(bytes) => Poll::Ready(Input::Read(bytes)),
-            None if waits => Poll::Pending,
+            None if is_pending => Poll::Pending,
             None => Poll::Ready(Input::Read(0)),
         }
     }
@@ -210,7 +207,7 @@ where
         0
     }
 
-    fn is_held_back(&self) -> bool {
+    fn has_deferred_input(&self) -> bool {
         false
     }
 
@@ -246,13 +243,13 @@ where
         }
     }
 
-    fn waiting(&self) -> usize {
+    fn unwritten(&self) -> usize {
         self.bytes + self.unflushed
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Written {
         let mut written = 0;
-        let rest = loop {
+        let status = loop {
             if self.outgoing.is_empty() {
                 if self.unflushed == 0 {
                     break Poll::Ready(Ok(()));
@@ -279,12 +276,12 @@ where
         if self.outgoing.is_empty() && self.outgoing.capacity() > MESSAGES_MAX {
             self.outgoing = VecDeque::new();
         }
-        Written { bytes: written, rest: rest.map_err(io::Error::other) }
+        Written { bytes: written, status: status.map_err(io::Error::other) }
     }
 
     fn poll_close(&mut self, cx: &mut Context<'_>, close: &Close) -> Poll<()> {
-        if self.farewell == Farewell::None {
-            let reason = shorten(&close.reason).into();
+        if self.close_state == CloseState::None {
+            let reason = truncate(&close.reason).into();
             if ready!(Pin::new(&mut self.socket).poll_ready(cx)).is_err() {
                 return Poll::Ready(());
             }
@@ -292,17 +289,17 @@ where
             if Pin::new(&mut self.socket).start_send(Message::Close(Some(frame))).is_err() {
                 return Poll::Ready(());
             }
-            self.farewell = Farewell::Queued;
+            self.close_state = CloseState::Queued;
         }
-        if self.farewell == Farewell::Queued {
+        if self.close_state == CloseState::Queued {
             if ready!(Pin::new(&mut self.socket).poll_flush(cx)).is_err() {
                 return Poll::Ready(());
             }
-            self.farewell = Farewell::Said;
+            self.close_state = CloseState::Sent;
         }
-        // A deaf socket cannot be read on, but a peer in the middle of a large message has to see the close frame
-        // before the connection is reset: the driver's deadline ends the wait.
-        while !self.deaf {
+        // After a read error, wait for the driver's deadline. A peer that is still sending a large message
+        // must see the close frame before the reset.
+        while !self.read_failed {
             match ready!(Pin::new(&mut self.socket).poll_next(cx)) {
                 None | Some(Err(_)) => return Poll::Ready(()),
                 Some(Ok(_)) => {}
@@ -318,21 +315,21 @@ where
     fn expired(&mut self, now: Instant, reading: bool) -> Option<Close> {
         self.ping_at = now + self.ping_interval;
         if !reading {
-            self.missed = 0;
+            self.missed_pongs = 0;
         }
-        if self.missed >= PONGS_MISSED_MAX {
+        if self.missed_pongs >= PONGS_MISSED_MAX {
             return Some(Close { code: 4408, reason: "heartbeat lost".to_owned() });
         }
-        if self.waiting() == 0 {
-            self.missed += 1;
+        if self.unwritten() == 0 {
+            self.missed_pongs += 1;
             self.push(Message::Ping(Bytes::new()));
         }
         None
     }
 }
 
-/// At most 123 bytes, cut at a character.
-fn shorten(reason: &str) -> &str {
+/// Truncates a close reason to 123 bytes at a character boundary.
+fn truncate(reason: &str) -> &str {
     let mut end = reason.len().min(CLOSE_REASON_BYTES);
     while !reason.is_char_boundary(end) {
         end -= 1;

@@ -4,12 +4,19 @@
 //! over HTTP/2 and behind a trusted proxy), and [`FORWARDED_PROTO`] and [`FORWARDED_PREFIX`] can be trusted.
 
 mod address;
+pub(crate) mod body;
+pub(crate) mod call;
+pub(crate) mod client;
+pub(crate) mod clocks;
 pub mod cors;
 mod long_poll;
+pub mod openapi;
 mod parameters;
+pub(crate) mod problem;
 mod query;
 pub mod sse;
 mod timeout;
+pub(crate) mod websocket;
 
 pub use address::{FORWARDED_PREFIX, FORWARDED_PROTO, UnlistedHosts, base_url, host_name};
 pub use long_poll::LongPoll;

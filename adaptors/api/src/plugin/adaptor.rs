@@ -223,3 +223,71 @@ fn require_default_format(format: &dyn Any) -> Result<(), AdaptError> {
     }
     Err(AdaptError::Undeliverable { reason: "the adaptor does not support this output format".to_owned() })
 }
+
+#[cfg(test)]
+mod tests {
+    use framegate_broker::Name;
+    use framegate_frame::{FrameKind, Limits};
+
+    use super::*;
+    use crate::{Adaptors, WireField};
+
+    /// Implements only the required methods.
+    struct Minimal;
+
+    impl FrameAdaptor for Minimal {
+        fn name(&self) -> &'static str {
+            "minimal"
+        }
+
+        fn to_frame(&self, message: WireMessage) -> Result<Inbound, AdaptError> {
+            let data = [message.head, message.body].concat();
+            Ok(Inbound::new(Frame::build(FrameKind::Event, [], &data, &Limits::GATEWAY)?))
+        }
+
+        fn to_wire(&self, message: Egress<'_>) -> Result<WireMessage, AdaptError> {
+            Ok(WireMessage { head: Bytes::from_static(b"head"), body: message.frame.data_bytes() })
+        }
+    }
+
+    #[test]
+    fn default_decode_rejects_parsed_parts_instead_of_dropping_them() {
+        let message = WireRef::new(b"a", b"b");
+        assert_eq!(Minimal.decode(message).unwrap().frame.data(), b"ab");
+        assert!(Minimal.decode(message.with_fields(&[("id", WireField::Text("1"))])).is_err());
+        assert!(Minimal.decode(message.with_context(&1)).is_err());
+    }
+
+    #[test]
+    fn default_incremental_decode_enforces_the_announced_length() {
+        let begin = || Minimal.begin_decode(WireRef::new(b"a", b""), 2).unwrap();
+        assert!(Minimal.finish_decode(begin()).is_err());
+        let mut partial = begin();
+        partial.push(b"b").unwrap();
+        assert!(partial.push(b"cd").is_err());
+        partial.push(b"c").unwrap();
+        assert_eq!(Minimal.finish_decode(partial).unwrap().frame.data(), b"abc");
+    }
+
+    #[test]
+    fn default_encode_appends_the_head_and_rejects_unknown_formats() {
+        let frame = Minimal.decode(WireRef::new(b"", b"body")).unwrap().frame;
+        let origin = Origin { vhost: Name::default(), name: Name::default(), id: 1, seq: 1 };
+        let message = Egress {
+            envelope: &Envelope::default(),
+            frame: &frame,
+            origin: &origin,
+            headers: &HeaderTable::default(),
+        };
+        let mut out = BytesMut::from("prefix ");
+        assert_eq!(Minimal.encode(message, &mut (), &mut out).unwrap(), "body");
+        assert!(Minimal.encode(message, &mut 1, &mut out).is_err());
+        assert_eq!(out, "prefix head");
+    }
+
+    #[test]
+    fn unregistered_adaptor_rejects_messages() {
+        let error = Adaptors::from_list([]).resolve("missing").decode(WireRef::default()).unwrap_err();
+        assert_eq!(error.to_string(), "message: adaptor 'missing' is not registered");
+    }
+}

@@ -1,36 +1,38 @@
-//! What a plugin has once for each vhost, however many listeners serve its routes there. Never keeps it alive.
+//! State that all listeners of one vhost share.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use framegate_broker::Name;
 
-use crate::client::HttpContext;
+use crate::http::client::HttpContext;
 
-/// A server's listeners, which tell servers of one process apart. An entry holds on to their place in memory, so that no other server gets it.
+/// Identifies a server by the address of its listener list. The weak reference prevents reuse of that
+/// address.
 type Server = Weak<OnceLock<Vec<(String, String)>>>;
 
-/// See the top of the file. Stands in a `static`.
+/// Holds a weak reference to one `T` per server and vhost. Prefer [`HttpContext::per_vhost`] to a static.
 pub struct PerVhost<T>(Mutex<Vec<(Server, Name, Weak<T>)>>);
 
 impl<T> PerVhost<T> {
-    /// Nothing yet.
+    /// Creates an empty table.
     #[must_use]
     #[allow(clippy::new_without_default)]
     pub const fn new() -> Self {
         Self(Mutex::new(Vec::new()))
     }
 
-    /// That of the context's server and vhost; whoever asks first makes it.
-    pub fn of(&self, context: &HttpContext, make: impl FnOnce() -> Arc<T>) -> Arc<T> {
+    /// Returns the value for the context's server and vhost, calling `init` if there is none.
+    pub fn of(&self, context: &HttpContext, init: impl FnOnce() -> Arc<T>) -> Arc<T> {
         let server = Arc::downgrade(&context.listeners);
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|(_, _, made)| made.strong_count() > 0);
-        let known = all.iter().find(|(of, vhost, _)| of.ptr_eq(&server) && *vhost == context.vhost);
-        if let Some(made) = known.and_then(|(_, _, made)| made.upgrade()) {
-            return made;
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.retain(|(_, _, value)| value.strong_count() > 0);
+        let existing =
+            entries.iter().find(|(owner, vhost, _)| owner.ptr_eq(&server) && *vhost == context.vhost);
+        if let Some(value) = existing.and_then(|(_, _, value)| value.upgrade()) {
+            return value;
         }
-        let made = make();
-        all.push((server, context.vhost.clone(), Arc::downgrade(&made)));
-        made
+        let value = init();
+        entries.push((server, context.vhost.clone(), Arc::downgrade(&value)));
+        value
     }
 }

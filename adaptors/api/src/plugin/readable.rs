@@ -1,18 +1,18 @@
-//! Data for people: what a media type that is no text says, as JSON. The console shows messages of every protocol by it.
+//! Renders binary payloads as JSON for the console.
 
 use serde_json::Value;
 
-/// Reads data of a media type. It may lose what JSON cannot say.
+/// Registers a possibly lossy JSON rendering for a media type.
 pub struct ReadablePlugin {
-    /// Lower case, without parameters.
+    /// The media type in lower case, without parameters.
     pub media_type: &'static str,
-    /// None: the bytes are not of that type.
+    /// Returns `None` if the data is invalid.
     pub read: fn(&[u8]) -> Option<Value>,
 }
 
 inventory::collect!(ReadablePlugin);
 
-/// Data as JSON, when it is JSON or somebody here can read its media type.
+/// Returns `data` as JSON if it is JSON already or a plugin supports its media type.
 #[must_use]
 pub fn readable(media_type: &str, data: &[u8]) -> Option<Value> {
     let essence = media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();

@@ -1,109 +1,110 @@
-//! The registry: what is linked in. Plugins submit descriptors; nobody else names a protocol.
+//! The registry of adaptors and protocols. Plugins submit their descriptors with `inventory`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use framegate_broker::{HeaderTable, HeadersFn};
 
-use crate::client::HttpContext;
+use crate::http::client::HttpContext;
 use crate::plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
 use crate::plugin::state::ServerState;
 use crate::session::{Session, SessionContext};
 
-/// An adaptor that is linked in.
+/// Registers a [`FrameAdaptor`].
 pub struct AdaptorPlugin {
     /// Registry name, lower case.
     pub name: &'static str,
-    /// Makes it. Called once.
+    /// Creates the adaptor, once per server.
     pub build: fn() -> Arc<dyn FrameAdaptor>,
-    /// Reads the headers of frames that it made, if it keeps headers in its private attribute.
+    /// Reads the headers of the adaptor's frames, if it stores them in its private attribute.
     pub headers: Option<HeadersFn>,
 }
 
-/// A protocol that is linked in: one or more listeners.
+/// Registers a protocol and its listeners.
 pub struct ProtocolPlugin {
     /// Registry name, lower case; also the name of its section in the configuration.
     pub name: &'static str,
-    /// What it serves.
+    /// The protocol's endpoints.
     pub mounts: &'static [Mount],
-    /// Checks the protocol's section of the configuration (`Null` when absent); the text says key, value and what is
-    /// allowed.
+    /// Validates the protocol's configuration section, which is `Null` if absent. An error names the key, its
+    /// value and the allowed values.
     pub check: fn(&serde_json::Value) -> Result<(), String>,
 }
 
-/// Something that is served.
+/// An endpoint of a protocol.
 pub struct Mount {
     /// Listener name as in the configuration and on the command line.
     pub name: &'static str,
-    /// Where, when nothing is configured.
+    /// The listener to use if none is configured.
     pub default: DefaultListener,
-    /// How.
+    /// The connection handler.
     pub serve: Serve,
 }
 
-/// Where a mount is reached by default.
+/// The default listener of a mount.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DefaultListener {
-    /// A listener of its own, on loopback.
+    /// A dedicated listener on this loopback port.
     Port(u16),
-    /// A listener of its own that is off unless configured.
+    /// A dedicated listener that is disabled unless configured.
     Off(u16),
-    /// As `Off`, and without TLS it does not start.
+    /// Like `Off`, but requires TLS.
     Secure(u16),
     /// Merged into the HTTP listener of that name.
     Shared(&'static str),
 }
 
-/// Opens a session for a WebSocket, or says why not: the text of a 400.
+/// Creates a WebSocket session. An error becomes the detail of a 400 response.
 pub type OpenWebSocket = fn(&SessionContext, &WebSocketRequest) -> Result<Box<dyn Session>, String>;
 
-/// What a listener does with a connection.
+/// How a mount handles connections.
 #[derive(Clone, Copy)]
 pub enum Serve {
     /// A byte stream; the driver owns the socket.
     Stream(fn(&SessionContext) -> Box<dyn Session>),
     /// HTTP routes.
     Http(fn(&HttpContext) -> axum::Router),
-    /// Every path of a listener that nobody shares, those of the server's probes too: for protocols that have such paths
-    /// themselves, or answers of their own for paths that are not there.
+    /// All paths of a dedicated HTTP listener, including the health probes and the 404 response.
     Site(fn(&HttpContext) -> axum::Router),
     /// A WebSocket endpoint under a path; one message is one `read`.
     WebSocket {
         /// Path of the endpoint.
         path: &'static str,
-        /// Subprotocols, preferred first; the first that the client offered is answered.
+        /// The supported subprotocols in order of preference.
         subprotocols: &'static [&'static str],
-        /// Opens a session, or says why not.
+        /// Creates the session.
         open: OpenWebSocket,
     },
 }
 
-/// What a client asked for when it opened a WebSocket.
+/// The parameters of a WebSocket upgrade request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WebSocketRequest {
     /// Query parameters, decoded, in order.
     pub query: Vec<(String, String)>,
-    /// The subprotocol that was answered, if any.
+    /// The negotiated subprotocol, if any.
     pub subprotocol: Option<&'static str>,
-    /// Credentials of the upgrade request (`Authorization`, or a `bearer.` subprotocol entry); None: none given.
+    /// The credentials from `Authorization`, a `bearer.` subprotocol or `access_token`.
     pub credentials: Option<crate::session::Credentials>,
-    /// `Origin`, if given.
+    /// The `Origin` header.
     pub origin: Option<String>,
 }
 
-/// What a protocol does beside its connections: started once for each stream listener, with the listener's vhost, when all listeners
-/// are bound; called on the runtime. Ends when the context says that the server stops.
+/// Registers a background task of a protocol.
+///
+/// It starts on the runtime once per stream listener, after all listeners are bound, and must end when
+/// [`HttpContext::stopping`] becomes `true`.
 pub struct TaskPlugin {
     /// Registry name of the protocol.
     pub protocol: &'static str,
-    /// Starts it. Does not wait.
+    /// Spawns the task without blocking.
     pub start: fn(&HttpContext),
 }
 
-/// Starts what a protocol does beside its connections.
+/// Starts the background tasks of `protocol`.
 pub fn start_tasks(protocol: &str, context: &HttpContext) {
-    let own = inventory::iter::<TaskPlugin>.into_iter().filter(|task| task.protocol == protocol);
-    own.for_each(|task| (task.start)(context));
+    let tasks = inventory::iter::<TaskPlugin>.into_iter().filter(|task| task.protocol == protocol);
+    tasks.for_each(|task| (task.start)(context));
 }
 
 type WrapAdaptor = fn(Arc<dyn FrameAdaptor>, &ServerState) -> Arc<dyn FrameAdaptor>;
@@ -147,12 +148,12 @@ inventory::collect!(TaskPlugin);
 inventory::collect!(AdaptorPlugin);
 inventory::collect!(ProtocolPlugin);
 
-/// Two plugins that cannot live together, or a reference to one that is not there.
+/// A conflict between plugins, or a reference to a missing one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct RegistryError(pub String);
 
-/// Adaptors by name. Cheap to clone.
+/// The adaptors and shared state of one server. Cheap to clone.
 #[derive(Clone)]
 pub struct Adaptors {
     by_name: Arc<BTreeMap<&'static str, Arc<dyn FrameAdaptor>>>,
@@ -161,10 +162,10 @@ pub struct Adaptors {
 }
 
 impl Adaptors {
-    /// Every adaptor that is linked in.
+    /// Builds and wraps all registered adaptors, with a new [`ServerState`].
     ///
     /// # Errors
-    /// Two plugins of one name.
+    /// Fails if two adaptors have the same name.
     pub fn collect() -> Result<Self, RegistryError> {
         let mut by_name = BTreeMap::new();
         let mut headers = Vec::new();
@@ -181,14 +182,13 @@ impl Adaptors {
         Ok(Self { by_name: Arc::new(by_name), headers: HeaderTable::new(headers), state })
     }
 
-    /// These adaptors and no others, without header functions.
     #[cfg(test)]
-    pub(crate) fn of(adaptors: impl IntoIterator<Item = Arc<dyn FrameAdaptor>>) -> Self {
+    pub(crate) fn from_list(adaptors: impl IntoIterator<Item = Arc<dyn FrameAdaptor>>) -> Self {
         let by_name = adaptors.into_iter().map(|adaptor| (adaptor.name(), adaptor)).collect();
         Self { by_name: Arc::new(by_name), headers: HeaderTable::default(), state: ServerState::default() }
     }
 
-    /// An adaptor by name.
+    /// Returns the adaptor `name`, if it is registered.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Arc<dyn FrameAdaptor>> {
         self.by_name.get(name)
@@ -211,17 +211,17 @@ impl Adaptors {
         self.by_name.values()
     }
 
-    /// The table of header functions.
+    /// Returns the header readers of all adaptors.
     #[must_use]
     pub fn headers(&self) -> &HeaderTable {
         &self.headers
     }
 }
 
-/// Every protocol that is linked in, sorted by name.
+/// Returns the registered protocols, sorted by name.
 ///
 /// # Errors
-/// Two plugins of one name, two listeners of one name, or two WebSockets on one path.
+/// Fails on a duplicate protocol name, listener name or WebSocket path.
 pub fn protocols() -> Result<Vec<&'static ProtocolPlugin>, RegistryError> {
     let mut all: Vec<&ProtocolPlugin> = inventory::iter::<ProtocolPlugin>.into_iter().collect();
     all.sort_by_key(|p| p.name);

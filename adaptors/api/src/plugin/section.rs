@@ -1,30 +1,30 @@
-//! A protocol's section of the configuration, key by key. Never knows what a key means.
+//! Reads a protocol's configuration section, with uniform error messages.
 
 use serde_json::Value;
 
-/// One key that the operator set.
+/// A configured key and its value.
 #[derive(Debug, Clone, Copy)]
 pub struct Setting<'a> {
-    /// Its name, one of those that the section has.
+    /// One of the section's known keys.
     pub key: &'a str,
-    /// What it was set to.
+    /// The configured value.
     pub value: &'a Value,
 }
 
 impl<'a> Setting<'a> {
-    /// A whole number.
+    /// Returns the value as an integer in `min..=max`.
     ///
     /// # Errors
-    /// It is something else, or not within the bounds: key, value and what is allowed.
+    /// Names the key, the value and the range.
     pub fn number(&self, min: u64, max: u64) -> Result<u64, String> {
         let number = self.value.as_u64().filter(|number| (min..=max).contains(number));
         number.ok_or_else(|| self.must_be(format_args!("{min} to {max}")))
     }
 
-    /// A text that is allowed.
+    /// Returns the value as a string that `is_allowed` accepts.
     ///
     /// # Errors
-    /// It is something else: key, value and `allowed`.
+    /// Names the key, the value and the description in `allowed`.
     pub fn text(&self, allowed: &str, is_allowed: impl Fn(&str) -> bool) -> Result<&'a str, String> {
         let text = self.value.as_str().filter(|text| is_allowed(text));
         text.ok_or_else(|| self.must_be(format_args!("{allowed}")))
@@ -35,10 +35,10 @@ impl<'a> Setting<'a> {
     }
 }
 
-/// Hands over each key of a section that is set; `Null` is an empty section.
+/// Calls `set` for each key of a section. `Null` is an empty section.
 ///
 /// # Errors
-/// The section is no map of keys, has a key beyond `keys`, or `set` refuses a value: what, and what is allowed.
+/// Fails if the section is not a table, a key is not in `keys`, or `set` fails.
 pub fn read_section(
     name: &str,
     keys: &[&str],
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_handed_over_and_what_is_wrong_is_named() {
+    fn keys_are_visited_and_errors_name_them() {
         let read = |section: Value| {
             let mut all = Vec::new();
             read_section("toy", &["size", "kind"], &section, |setting| {

@@ -1,4 +1,4 @@
-//! What protocols tell of themselves for status pages. Never decides who may look: whoever shows it does.
+//! Status reports of protocols for the console. The caller is responsible for authorization.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -7,29 +7,29 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::{Map, Value};
 
-type Told = Pin<Box<dyn Future<Output = Value> + Send>>;
-type Tell = Arc<dyn Fn() -> Told + Send + Sync>;
+type ViewFuture = Pin<Box<dyn Future<Output = Value> + Send>>;
+type Provider = Arc<dyn Fn() -> ViewFuture + Send + Sync>;
 
-/// The views by protocol. Cheap to clone.
+/// The status providers by protocol. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Views(Arc<Mutex<BTreeMap<&'static str, Tell>>>);
+pub struct Views(Arc<Mutex<BTreeMap<&'static str, Provider>>>);
 
 impl Views {
-    /// What `tell` gives is a protocol's view from now on.
-    pub fn show<T>(&self, protocol: &'static str, tell: impl Fn() -> T + Send + Sync + 'static)
+    /// Sets the status provider of `protocol`.
+    pub fn show<T>(&self, protocol: &'static str, provider: impl Fn() -> T + Send + Sync + 'static)
     where
         T: Future<Output = Value> + Send + 'static,
     {
-        let tell: Tell = Arc::new(move || Box::pin(tell()));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(protocol, tell);
+        let provider: Provider = Arc::new(move || Box::pin(provider()));
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(protocol, provider);
     }
 
-    /// Every view as it is now, by protocol.
+    /// Calls every provider, and returns an object keyed by protocol.
     pub async fn read(&self) -> Value {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let providers = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut views = Map::new();
-        for (protocol, tell) in all {
-            views.insert(protocol.to_owned(), tell().await);
+        for (protocol, provider) in providers {
+            views.insert(protocol.to_owned(), provider().await);
         }
         Value::Object(views)
     }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_view_is_what_its_protocol_tells_now() {
+    async fn latest_provider_is_used() {
         let views = Views::default();
         assert_eq!(views.read().await, Value::Object(Map::new()));
         for n in 1..=2 {

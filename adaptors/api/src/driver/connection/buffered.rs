@@ -6,21 +6,21 @@ use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
 use super::Connection;
-use crate::driver::end::End;
+use crate::driver::lifecycle::CloseReason;
 use crate::driver::limits::{UNAUTHENTICATED_BYTES_MAX, UNCHARGED_BYTES};
 use crate::driver::port::Port;
-use crate::driver::wire::Wire;
-use crate::outbound::Close;
+use crate::driver::transport::Transport;
+use crate::session::outbound::Close;
 
-impl<P: Port, W: Wire> Connection<P, W>
+impl<P: Port, W: Transport> Connection<P, W>
 where
     P::Feed: 'static,
 {
     pub(super) fn unfinished(&self) -> usize {
-        self.wire.unfinished() + self.session.unfinished_bytes()
+        self.transport.unfinished() + self.session.unfinished_bytes()
     }
 
-    pub(super) fn note_unfinished(&mut self, now: Instant) {
+    pub(super) fn track_unfinished(&mut self, now: Instant) {
         if !self.is_live() {
             return;
         }
@@ -30,29 +30,29 @@ where
         if !self.awaits_login() {
             return self.reservation.set(bytes.saturating_sub(UNCHARGED_BYTES));
         }
-        // Input that is pipelined behind a login is judged once that login has been decided.
-        let size = bytes.max(self.wire.announced());
+        // Input pipelined after a login is checked once that login completes.
+        let size = bytes.max(self.transport.announced());
         if size > UNAUTHENTICATED_BYTES_MAX && self.uplink.idle() {
             let reason =
                 format!("packet of {size} bytes before login: the limit is {UNAUTHENTICATED_BYTES_MAX}");
-            self.close(End::Misbehaved(reason.clone()), Close { code: 1009, reason }, now);
+            self.close(CloseReason::ProtocolError(reason.clone()), Close { code: 1009, reason }, now);
         }
     }
 
-    /// Whether the budget lets a message that has begun go on.
-    pub(super) fn has_room(&mut self, cx: &mut Context<'_>) -> bool {
+    /// Returns whether the budget allows reading more of an incomplete message.
+    pub(super) fn poll_budget(&mut self, cx: &mut Context<'_>) -> bool {
         if self.budget.has_room() || self.unfinished() == 0 || self.awaits_login() {
-            self.room = None;
+            self.budget_wait = None;
             return true;
         }
         let budget = &self.budget;
-        let room = self.room.get_or_insert_with(|| {
+        let wait = self.budget_wait.get_or_insert_with(|| {
             let budget = budget.clone();
             async move { budget.room().await }.boxed()
         });
-        let ready = room.poll_unpin(cx).is_ready();
+        let ready = wait.poll_unpin(cx).is_ready();
         if ready {
-            self.room = None;
+            self.budget_wait = None;
         }
         ready
     }

@@ -1,4 +1,4 @@
-//! A broker that does what a test says.
+//! A broker controlled by the test.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _};
 use tokio::sync::{mpsc, watch};
 
-use crate::driver::port::{Effects, Feed, Line, Port};
+use crate::driver::port::{BrokerConnection, Effects, Feed, Port};
 use crate::session::{Credentials, LoginError};
 
 #[derive(Clone)]
@@ -30,7 +30,7 @@ struct State {
     feeds: Vec<mpsc::UnboundedSender<FeedItem>>,
     log: Vec<String>,
     written: usize,
-    lines: usize,
+    open_connections: usize,
     connections: u64,
 }
 
@@ -46,8 +46,8 @@ impl FakeBroker {
         self.state.lock().unwrap()
     }
 
-    pub(super) fn lines_open(&self) -> usize {
-        self.state().lines
+    pub(super) fn open_connections(&self) -> usize {
+        self.state().open_connections
     }
 
     pub(super) fn written(&self) -> usize {
@@ -58,7 +58,7 @@ impl FakeBroker {
         self.state().log.clone()
     }
 
-    /// Waits for the next batch; gives the ids.
+    /// Waits for the next batch and returns its request ids.
     pub(super) async fn batch(&self) -> Vec<u64> {
         let mut batches = self.batches.subscribe();
         batches.wait_for(|_| !self.state().batches.is_empty()).await.unwrap();
@@ -70,11 +70,11 @@ impl FakeBroker {
         !self.state().batches.is_empty()
     }
 
-    pub(super) fn say(&self, effects: Vec<Effect>) {
+    pub(super) fn emit(&self, effects: Vec<Effect>) {
         self.state().effects.as_ref().unwrap().send(effects).unwrap();
     }
 
-    /// The broker stops: effects end.
+    /// Ends the effect stream, as a stopped broker does.
     pub(super) fn stop(&self) {
         self.state().effects = None;
     }
@@ -120,7 +120,7 @@ fn event(text: &str) -> FeedItem {
 }
 
 impl Port for FakeBroker {
-    type Line = FakeLine;
+    type BrokerConnection = FakeConnection;
     type Feed = FakeFeed;
 
     fn authenticate(&self, credentials: Credentials) -> BoxFuture<'static, Result<Principal, LoginError>> {
@@ -141,28 +141,28 @@ impl Port for FakeBroker {
         principal: &Principal,
         vhost: &Name,
         label: &str,
-    ) -> Result<(FakeLine, Effects), BrokerError> {
+    ) -> Result<(FakeConnection, Effects), BrokerError> {
         let mut state = self.state();
         let (sender, receiver) = mpsc::unbounded_channel();
         state.effects = Some(sender);
-        state.lines += 1;
+        state.open_connections += 1;
         state.connections += 1;
         state.log.push(format!("connect {} {vhost} {label}", principal.name()));
         let effects = stream::unfold(receiver, |mut r| async move { r.recv().await.map(|e| (e, r)) });
-        Ok((FakeLine { id: ConnectionId(state.connections), broker: self.clone() }, effects.boxed()))
+        Ok((FakeConnection { id: ConnectionId(state.connections), broker: self.clone() }, effects.boxed()))
     }
 
     fn subscribe(
         &self,
         principal: Principal,
         _vhost: Name,
-        what: Subscribe,
+        request: Subscribe,
     ) -> BoxFuture<'static, Result<FakeFeed, BrokerError>> {
         let broker = self.clone();
         Box::pin(async move {
             let mut blocked = broker.blocked.subscribe();
             blocked.wait_for(|blocked| !blocked).await.map_err(|_| BrokerError::Stopping)?;
-            if what.patterns.iter().any(|p| p == "secret") {
+            if request.patterns.iter().any(|p| p == "secret") {
                 return Err(BrokerError::NotSupported { what: "secrets" });
             }
             let (sender, items) = mpsc::unbounded_channel();
@@ -173,12 +173,12 @@ impl Port for FakeBroker {
     }
 }
 
-pub(super) struct FakeLine {
+pub(super) struct FakeConnection {
     id: ConnectionId,
     broker: FakeBroker,
 }
 
-impl Line for FakeLine {
+impl BrokerConnection for FakeConnection {
     fn id(&self) -> ConnectionId {
         self.id
     }
@@ -199,10 +199,10 @@ impl Line for FakeLine {
     }
 }
 
-impl Drop for FakeLine {
+impl Drop for FakeConnection {
     fn drop(&mut self) {
         let mut state = self.broker.state();
-        state.lines -= 1;
+        state.open_connections -= 1;
         state.log.push(format!("disconnect {}", self.id));
     }
 }

@@ -1,4 +1,4 @@
-//! A protocol of lines: `echo X` answers, `ask` is a request, `big N` has N bytes behind it, and so on.
+//! A line protocol for tests: `echo X` replies, `ask` sends a broker request, and `big N` has an N-byte body.
 
 use std::time::Duration;
 
@@ -6,24 +6,31 @@ use framegate_broker::{
     BrokerError, ConsumerId, Effect, FeedItem, Name, Query, Request, RequestId, Subscribe,
 };
 
-use crate::outbound::Outbound;
+use crate::session::outbound::Outbound;
 use crate::session::{
     Credentials, Login, LoginError, Progress, Secret, Session, SessionError, Subscribed, Welcome,
 };
 
 pub(super) struct FakeSession {
-    /// Who logs in at once; empty: nobody.
+    /// The user to log in at open, or empty for no login.
     user: &'static str,
     tick_every: Option<Duration>,
     next: u64,
     pause_feeds: bool,
-    waits: bool,
+    awaits_reply: bool,
     unread: bool,
 }
 
 impl Default for FakeSession {
     fn default() -> Self {
-        Self { user: "alice", tick_every: None, next: 0, pause_feeds: false, waits: false, unread: false }
+        Self {
+            user: "alice",
+            tick_every: None,
+            next: 0,
+            pause_feeds: false,
+            awaits_reply: false,
+            unread: false,
+        }
     }
 }
 
@@ -42,39 +49,39 @@ fn login(user: &str) -> Option<Login> {
     Some(Login { credentials, vhost: None })
 }
 
-fn say(out: &mut Outbound, text: &str) {
+fn write_line(out: &mut Outbound, text: &str) {
     out.put(text.as_bytes());
     out.put(b"\n");
     out.end_packet();
 }
 
 impl FakeSession {
-    /// Bytes of the first line with what belongs to it, or how many it needs.
+    /// Returns the first line and its size including any body, or the number of bytes needed.
     fn line(input: &[u8]) -> Result<(String, usize), usize> {
         let Some(end) = input.iter().position(|b| *b == b'\n') else { return Err(0) };
         let line = String::from_utf8_lossy(&input[..end]).into_owned();
         let body: usize = line.strip_prefix("big ").map_or(0, |n| n.parse().unwrap());
-        let whole = end + 1 + body;
-        if input.len() < whole { Err(whole) } else { Ok((line, whole)) }
+        let total = end + 1 + body;
+        if input.len() < total { Err(total) } else { Ok((line, total)) }
     }
 
     fn command(&mut self, line: &str, out: &mut Outbound) -> Result<(), SessionError> {
         match line.split_once(' ').unwrap_or((line, "")) {
-            ("echo" | "big", text) => say(out, text),
+            ("echo" | "big", text) => write_line(out, text),
             ("ask", _) => {
                 self.next += 1;
                 out.request(RequestId(self.next), Request::Query(Query::Stats));
             }
-            // Waits for the answer to what was asked before.
-            ("wait", _) => self.waits = true,
+            // Stops consuming input until the next reply.
+            ("wait", _) => self.awaits_reply = true,
             ("login", user) => out.login = login(user),
             ("sub", topic) => {
                 self.next += 1;
-                let what = Subscribe {
+                let request = Subscribe {
                     patterns: vec![Name::new(topic).unwrap()],
                     from: framegate_broker::feed::From::Latest,
                 };
-                out.subscribe.push((ConsumerId(u32::try_from(self.next).unwrap()), what));
+                out.subscribe.push((ConsumerId(u32::try_from(self.next).unwrap()), request));
             }
             ("unsub", id) => out.unsubscribe.push(ConsumerId(id.parse().unwrap())),
             ("pause", _) => self.pause_feeds = true,
@@ -88,12 +95,12 @@ impl FakeSession {
                 }
             }
             ("quit", _) => {
-                say(out, "bye");
+                write_line(out, "bye");
                 out.close(1000, "quit");
             }
-            ("panic", _) => panic!("as asked"),
+            ("panic", _) => panic!("requested by the test"),
             (other, _) => {
-                say(out, "what?");
+                write_line(out, "what?");
                 return Err(SessionError::new(format!("unknown command '{other}'")));
             }
         }
@@ -110,7 +117,7 @@ impl Session for FakeSession {
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
         let mut consumed = 0;
-        while out.login.is_none() && out.close.is_none() && !self.waits {
+        while out.login.is_none() && out.close.is_none() && !self.awaits_reply {
             match Self::line(&input[consumed..]) {
                 Err(need) => return Ok(Progress { consumed, need }),
                 Ok((line, bytes)) => {
@@ -128,9 +135,9 @@ impl Session for FakeSession {
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         match result {
-            Ok(welcome) if welcome.connection.0 > 1 => say(out, &format!("welcome {}", welcome.user)),
+            Ok(welcome) if welcome.connection.0 > 1 => write_line(out, &format!("welcome {}", welcome.user)),
             Ok(_) => {}
-            Err(error) => say(out, &error.to_string()),
+            Err(error) => write_line(out, &error.to_string()),
         }
         Ok(())
     }
@@ -138,12 +145,12 @@ impl Session for FakeSession {
     fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError> {
         match effect {
             Effect::Reply(id, _) => {
-                self.waits = false;
-                say(out, &format!("reply {id}"));
+                self.awaits_reply = false;
+                write_line(out, &format!("reply {id}"));
             }
             Effect::Delivery(delivery) => {
                 out.put(delivery.frame.data());
-                say(out, "");
+                write_line(out, "");
             }
             _ => {}
         }
@@ -157,8 +164,8 @@ impl Session for FakeSession {
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         match result {
-            Ok(_) => say(out, &format!("subscribed {consumer}")),
-            Err(error) => say(out, &error.to_string()),
+            Ok(_) => write_line(out, &format!("subscribed {consumer}")),
+            Err(error) => write_line(out, &error.to_string()),
         }
         Ok(())
     }
@@ -170,7 +177,7 @@ impl Session for FakeSession {
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
         if let FeedItem::Event(event) = item {
-            say(out, &format!("{consumer}: {}", String::from_utf8_lossy(event.frame.data())));
+            write_line(out, &format!("{consumer}: {}", String::from_utf8_lossy(event.frame.data())));
         }
         Ok(!self.pause_feeds)
     }
@@ -182,12 +189,12 @@ impl Session for FakeSession {
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
         let Some(every) = self.tick_every else { return Ok(Duration::MAX) };
         let unread = if std::mem::take(&mut self.unread) { " unread" } else { "" };
-        say(out, &format!("tick {}{unread}", now.as_millis()));
+        write_line(out, &format!("tick {}{unread}", now.as_millis()));
         Ok(every)
     }
 
     fn drain(&mut self, out: &mut Outbound) {
-        say(out, "draining");
+        write_line(out, "draining");
         out.close(1001, "going away");
     }
 }

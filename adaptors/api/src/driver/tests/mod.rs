@@ -1,9 +1,9 @@
-//! Tests of the driver: a fake broker behind `Port`, a fake protocol of lines, duplex pipes, paused time.
+//! Driver tests with a fake broker, a line protocol, in-memory pipes and paused time.
 
 mod fake_broker;
 mod fake_session;
 mod flow;
-mod life;
+mod lifecycle;
 mod sockets;
 mod topics;
 mod unfinished;
@@ -22,13 +22,13 @@ use self::fake_session::FakeSession;
 use super::connection::Connection;
 use super::drive;
 use super::metrics::DriverMetrics;
-use super::stream::StreamWire;
-use crate::budget::UnfinishedBudget;
+use super::stream::StreamTransport;
 use crate::plugin::registry::Adaptors;
 use crate::session::SessionContext;
+use crate::session::budget::UnfinishedBudget;
 
-/// A connection that is being driven, and the client's end of it.
-struct Rig {
+/// A running driver and the client's end of its pipe.
+struct Fixture {
     client: DuplexStream,
     broker: FakeBroker,
     budget: UnfinishedBudget,
@@ -52,19 +52,19 @@ fn context(budget: &UnfinishedBudget) -> SessionContext {
     }
 }
 
-impl Rig {
-    /// A pipe that holds `pipe` bytes each way, a budget of `budget` bytes.
+impl Fixture {
+    /// `pipe` and `budget` are capacities in bytes.
     fn new(pipe: usize, budget: usize, session: FakeSession) -> Self {
         let (client, server) = tokio::io::duplex(pipe);
         let broker = FakeBroker::default();
         let budget = UnfinishedBudget::new(budget);
         let (stop, stopped) = watch::channel(false);
         let metrics = Arc::<DriverMetrics>::default();
-        let wire = StreamWire::new(server);
-        let (port, context, counted) = (broker.clone(), context(&budget), Arc::clone(&metrics));
-        let connection = Connection::new(Box::new(session), wire, port, &context, stopped, counted);
-        let counted = Arc::clone(&metrics);
-        let task = tokio::spawn(async move { drive(Box::new(connection), &counted).await });
+        let transport = StreamTransport::new(server);
+        let (port, context, task_metrics) = (broker.clone(), context(&budget), Arc::clone(&metrics));
+        let connection = Connection::new(Box::new(session), transport, port, &context, stopped, task_metrics);
+        let task_metrics = Arc::clone(&metrics);
+        let task = tokio::spawn(async move { drive(Box::new(connection), &task_metrics).await });
         Self { client, broker, budget, stop, metrics, task }
     }
 
@@ -76,21 +76,21 @@ impl Rig {
         self.client.write_all(text.as_bytes()).await.unwrap();
     }
 
-    /// Reads exactly this.
+    /// Asserts the next output.
     async fn expect(&mut self, text: &str) {
-        let mut got = vec![0; text.len()];
-        self.client.read_exact(&mut got).await.unwrap();
-        assert_eq!(String::from_utf8_lossy(&got), text);
+        let mut received = vec![0; text.len()];
+        self.client.read_exact(&mut received).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&received), text);
     }
 
-    /// Reads exactly this, then the end.
+    /// Asserts the remaining output, and that the connection then closes.
     async fn expect_end(mut self, text: &str) {
-        let mut got = Vec::new();
-        self.client.read_to_end(&mut got).await.unwrap();
-        assert_eq!(String::from_utf8_lossy(&got), text);
+        let mut received = Vec::new();
+        self.client.read_to_end(&mut received).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&received), text);
         drop(self.client);
         self.task.await.unwrap();
-        assert_eq!(self.broker.lines_open(), 0, "leases return");
+        assert_eq!(self.broker.open_connections(), 0, "the broker connection must be closed");
         assert_eq!(self.budget.used(), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! WebSockets: over a fake socket with paused time, and over a real one with a real client.
+//! Tests the WebSocket transport over fake and real sockets.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::fake_broker::delivery;
 use super::{FakeBroker, FakeSession, context};
 use crate::driver::connection::Connection;
 use crate::driver::drive;
-use crate::driver::websocket::WebSocketWire;
+use crate::driver::websocket::WebSocketTransport;
 use crate::{MessageFormat, UnfinishedBudget};
 
 /// The server's end of a pair of channels.
@@ -68,10 +68,10 @@ fn pair(format: MessageFormat) -> Pair {
     let (output, receive) = mpsc::unbounded_channel();
     let broker = FakeBroker::default();
     let (stop, stopped) = watch::channel(false);
-    let wire = WebSocketWire::new(FakeSocket { input, output }, format);
+    let transport = WebSocketTransport::new(FakeSocket { input, output }, format);
     let context = context(&UnfinishedBudget::default());
     let session = Box::<FakeSession>::default();
-    let connection = Connection::new(session, wire, broker.clone(), &context, stopped, Arc::default());
+    let connection = Connection::new(session, transport, broker.clone(), &context, stopped, Arc::default());
     let task = tokio::spawn(async move { drive(Box::new(connection), &Default::default()).await });
     Pair { send, receive, broker, task, _stop: stop }
 }
@@ -94,7 +94,7 @@ impl Pair {
         assert_eq!(frame.code, code);
         drop(self.send);
         self.task.await.unwrap();
-        assert_eq!(self.broker.lines_open(), 0);
+        assert_eq!(self.broker.open_connections(), 0);
     }
 }
 
@@ -104,7 +104,7 @@ async fn each_packet_is_a_message() {
     pair.text("echo a\necho b\n");
     pair.expect_text("a\n").await;
     pair.expect_text("b\n").await;
-    pair.broker.say(vec![delivery(&"x".repeat(5000)), delivery("y")]);
+    pair.broker.emit(vec![delivery(&"x".repeat(5000)), delivery("y")]);
     pair.expect_text(&format!("{}\n", "x".repeat(5000))).await;
     pair.expect_text("y\n").await;
     pair.text("quit\n");
@@ -113,7 +113,7 @@ async fn each_packet_is_a_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_that_are_there_make_one_batch() {
+async fn buffered_messages_form_one_batch() {
     let pair = pair(MessageFormat::Text);
     pair.text("ask\n");
     pair.text("ask\n");
@@ -122,7 +122,7 @@ async fn messages_that_are_there_make_one_batch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn message_before_the_end_is_handed_over() {
+async fn last_message_is_submitted_before_closing() {
     let mut pair = pair(MessageFormat::Text);
     pair.text("echo up\n");
     pair.expect_text("up\n").await;
@@ -130,7 +130,7 @@ async fn message_before_the_end_is_handed_over() {
     drop(pair.send);
     pair.task.await.unwrap();
     assert_eq!(pair.broker.batch().await, [1]);
-    assert_eq!(pair.broker.lines_open(), 0);
+    assert_eq!(pair.broker.open_connections(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -185,21 +185,21 @@ async fn session_error_becomes_a_close_frame() {
     assert!(frame.reason.len() <= 123, "{}", frame.reason.len());
 }
 
-/// A server on a real socket whose messages may have 1000 bytes.
+/// Starts a server with a message limit of 1000 bytes and returns its URL.
 async fn serve() -> String {
     serve_broker(FakeBroker::default()).await
 }
 
-/// The same before a broker that the test keeps.
+/// Like `serve`, with a broker that the test controls.
 pub(super) async fn serve_broker(broker: FakeBroker) -> String {
     let handler = |upgrade: WebSocketUpgrade| async move {
         let upgrade = upgrade.max_message_size(1000).max_frame_size(1000);
         upgrade.on_upgrade(|socket| async move {
-            let wire = WebSocketWire::new(socket, MessageFormat::Text);
+            let transport = WebSocketTransport::new(socket, MessageFormat::Text);
             let (_stop, stopped) = watch::channel(false);
             let context = context(&UnfinishedBudget::default());
             let session = Box::<FakeSession>::default();
-            let connection = Connection::new(session, wire, broker, &context, stopped, Arc::default());
+            let connection = Connection::new(session, transport, broker, &context, stopped, Arc::default());
             drive(Box::new(connection), &Default::default()).await;
         })
     };
@@ -210,8 +210,8 @@ pub(super) async fn serve_broker(broker: FakeBroker) -> String {
     url
 }
 
-/// Sends one message to a real server and gives what comes back, up to the close.
-async fn talk(message: tungstenite::Message) -> (Vec<String>, u16) {
+/// Sends one message, and returns the replies and the close code.
+async fn round_trip(message: tungstenite::Message) -> (Vec<String>, u16) {
     let url = serve().await;
     let client = move || {
         let address = url.trim_start_matches("ws://").trim_end_matches("/ws");
@@ -233,12 +233,12 @@ async fn talk(message: tungstenite::Message) -> (Vec<String>, u16) {
 
 #[tokio::test]
 async fn real_client_is_served_and_closed() {
-    let (texts, code) = talk(tungstenite::Message::text("echo a\nquit\n")).await;
+    let (texts, code) = round_trip(tungstenite::Message::text("echo a\nquit\n")).await;
     assert_eq!((texts, code), (vec!["a\n".to_owned(), "bye\n".to_owned()], 1000));
 }
 
 #[tokio::test]
 async fn message_too_big_closes_with_1009() {
-    let (texts, code) = talk(tungstenite::Message::text("x".repeat(1001))).await;
+    let (texts, code) = round_trip(tungstenite::Message::text("x".repeat(1001))).await;
     assert_eq!((texts, code), (Vec::new(), 1009));
 }

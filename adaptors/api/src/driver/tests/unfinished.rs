@@ -1,4 +1,4 @@
-//! Messages that are still arriving: the budget, the 60 seconds, and that they are not parsed again and again.
+//! Tests the budget, the timeout and the parsing cost of incomplete messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,90 +6,90 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Duration, Instant, timeout};
 
-use super::{FakeSession, Rig, context};
+use super::{FakeSession, Fixture, context};
 use crate::driver::connection::Connection;
 use crate::driver::drive;
-use crate::driver::stream::StreamWire;
+use crate::driver::stream::StreamTransport;
 use crate::{Outbound, Progress, Session, SessionError, UnfinishedBudget, Welcome};
 
 #[tokio::test(start_paused = true)]
 async fn unfinished_message_is_charged_beyond_4_kib() {
-    let mut rig = Rig::start();
-    rig.send("big 200000\n").await;
-    rig.client.write_all(&vec![b'b'; 100_000]).await.unwrap();
+    let mut fixture = Fixture::start();
+    fixture.send("big 200000\n").await;
+    fixture.client.write_all(&vec![b'b'; 100_000]).await.unwrap();
     tokio::time::sleep(Duration::from_millis(1)).await;
-    assert_eq!(rig.budget.used(), 100_000 + "big 200000\n".len() - 4096);
-    rig.client.write_all(&vec![b'b'; 100_000]).await.unwrap();
-    rig.expect("200000\n").await;
-    assert_eq!(rig.budget.used(), 0);
+    assert_eq!(fixture.budget.used(), 100_000 + "big 200000\n".len() - 4096);
+    fixture.client.write_all(&vec![b'b'; 100_000]).await.unwrap();
+    fixture.expect("200000\n").await;
+    assert_eq!(fixture.budget.used(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn exhausted_budget_stops_unfinished_messages_only() {
-    let mut rig = Rig::new(1024, 10_000, FakeSession::default());
-    rig.send("echo up\n").await;
-    rig.expect("up\n").await;
-    let mut other = rig.budget.reservation();
+    let mut fixture = Fixture::new(1024, 10_000, FakeSession::default());
+    fixture.send("echo up\n").await;
+    fixture.expect("up\n").await;
+    let mut other = fixture.budget.reservation();
     other.set(10_000);
-    rig.send("echo whole\n").await;
-    rig.expect("whole\n").await;
-    rig.send("big 5000\n").await;
+    fixture.send("echo whole\n").await;
+    fixture.expect("whole\n").await;
+    fixture.send("big 5000\n").await;
     let body = vec![b'b'; 5000];
-    let mut at = 0;
+    let mut offset = 0;
     let sent = timeout(Duration::from_secs(5), async {
-        while at < body.len() {
-            at += rig.client.write(&body[at..]).await.unwrap();
+        while offset < body.len() {
+            offset += fixture.client.write(&body[offset..]).await.unwrap();
         }
     });
     assert!(sent.await.is_err(), "the socket was read");
     other.set(0);
-    rig.client.write_all(&body[at..]).await.unwrap();
-    rig.expect("5000\n").await;
+    fixture.client.write_all(&body[offset..]).await.unwrap();
+    fixture.expect("5000\n").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn message_that_does_not_grow_ends_its_connection() {
-    let mut rig = Rig::start();
-    rig.send("echo up\nbig 100\nabc").await;
-    rig.expect("up\n").await;
+async fn stalled_message_closes_the_connection() {
+    let mut fixture = Fixture::start();
+    fixture.send("echo up\nbig 100\nabc").await;
+    fixture.expect("up\n").await;
     tokio::time::sleep(Duration::from_secs(50)).await;
-    rig.send("d").await;
+    fixture.send("d").await;
     tokio::time::sleep(Duration::from_secs(50)).await;
     let started = Instant::now();
-    let metrics = Arc::clone(&rig.metrics);
-    rig.expect_end("").await;
+    let metrics = Arc::clone(&fixture.metrics);
+    fixture.expect_end("").await;
     assert_eq!(started.elapsed().as_secs(), 10);
     assert_eq!(metrics.stalled_closed_total.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_for_the_broker_does_not_count_as_standing_still() {
-    let mut rig = Rig::start();
-    rig.send("echo up\n").await;
-    rig.expect("up\n").await;
-    rig.broker.blocked.send_replace(true);
-    rig.send("ask\nbig 3\n1").await;
+async fn broker_backpressure_suspends_the_timeout() {
+    let mut fixture = Fixture::start();
+    fixture.send("echo up\n").await;
+    fixture.expect("up\n").await;
+    fixture.broker.blocked.send_replace(true);
+    fixture.send("ask\nbig 3\n1").await;
     tokio::time::sleep(Duration::from_secs(300)).await;
-    rig.broker.blocked.send_replace(false);
+    fixture.broker.blocked.send_replace(false);
     tokio::time::sleep(Duration::from_secs(50)).await;
-    rig.send("23").await;
-    rig.expect("3\n").await;
+    fixture.send("23").await;
+    fixture.expect("3\n").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn session_that_waits_for_an_answer_may_leave_input() {
-    let mut rig = Rig::new(1000, 1 << 20, FakeSession::default());
-    rig.send("ask\nwait\necho later\n").await;
-    assert_eq!(rig.broker.batch().await, [1]);
+async fn session_may_leave_input_while_awaiting_a_reply() {
+    let mut fixture = Fixture::new(1000, 1 << 20, FakeSession::default());
+    fixture.send("ask\nwait\necho later\n").await;
+    assert_eq!(fixture.broker.batch().await, [1]);
     let filler = "echo 1\n".repeat(20_000);
-    let sent = timeout(Duration::from_secs(300), rig.client.write_all(filler.as_bytes())).await;
+    let sent = timeout(Duration::from_secs(300), fixture.client.write_all(filler.as_bytes())).await;
     assert!(sent.is_err(), "the socket is not read without bound");
     let reply = framegate_broker::Reply::Done;
-    rig.broker.say(vec![framegate_broker::Effect::Reply(framegate_broker::RequestId(1), Ok(reply))]);
-    rig.expect("reply 1\nlater\n1\n").await;
+    fixture.broker.emit(vec![framegate_broker::Effect::Reply(framegate_broker::RequestId(1), Ok(reply))]);
+    fixture.expect("reply 1\nlater\n1\n").await;
 }
 
-/// Wants one message of a mebibyte, and counts how often it is asked.
+/// Expects one 1 MiB message and counts the calls to `read`.
 struct Counting {
     reads: Arc<AtomicUsize>,
 }
@@ -134,8 +134,8 @@ async fn large_message_is_parsed_twice_however_it_arrives() {
     let session = Box::new(Counting { reads: Arc::clone(&reads) });
     let broker = super::FakeBroker::default();
     let metrics = Arc::default();
-    let wire = StreamWire::new(server);
-    let connection = Connection::new(session, wire, broker, &context(&budget), stopped, metrics);
+    let transport = StreamTransport::new(server);
+    let connection = Connection::new(session, transport, broker, &context(&budget), stopped, metrics);
     let task = tokio::spawn(async move { drive(Box::new(connection), &Default::default()).await });
     client.write_all(&vec![7; 1 << 20]).await.unwrap();
     drop(client);

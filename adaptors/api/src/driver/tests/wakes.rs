@@ -1,4 +1,4 @@
-//! No wake-up is lost, and none is followed up for nothing: a WebSocket is read when it says so, whatever else goes on.
+//! Checks that the WebSocket transport loses no wakeup and does not poll needlessly.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ use super::sockets::serve_broker;
 use super::{FakeBroker, FakeSession, context};
 use crate::driver::connection::Connection;
 use crate::driver::drive;
-use crate::driver::websocket::WebSocketWire;
+use crate::driver::websocket::WebSocketTransport;
 use crate::{MessageFormat, UnfinishedBudget};
 
 #[derive(Default)]
@@ -23,10 +23,10 @@ struct State {
     input: Vec<Message>,
     reader: Option<Waker>,
     writer: Option<Waker>,
-    looks: usize,
+    read_polls: usize,
     /// Whether a flush has to wait.
     full: bool,
-    /// What arrives in the middle of the next flush.
+    /// A message that arrives during the next flush.
     during_flush: Option<Message>,
 }
 
@@ -39,7 +39,7 @@ impl State {
     }
 }
 
-/// A socket whose every readiness is a test's decision. It wakes whom it has been told to, once.
+/// A socket whose readiness the test controls. Each registered waker is called once.
 #[derive(Clone)]
 struct Socket {
     state: Arc<Mutex<State>>,
@@ -51,7 +51,7 @@ impl Stream for Socket {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut state = self.state.lock().unwrap();
-        state.looks += 1;
+        state.read_polls += 1;
         if state.input.is_empty() {
             state.reader = Some(cx.waker().clone());
             return Poll::Pending;
@@ -88,7 +88,7 @@ impl Sink<Message> for Socket {
     }
 }
 
-struct Rig {
+struct Fixture {
     socket: Socket,
     receive: mpsc::UnboundedReceiver<Message>,
     broker: FakeBroker,
@@ -96,29 +96,30 @@ struct Rig {
     _task: JoinHandle<()>,
 }
 
-impl Rig {
+impl Fixture {
     fn start() -> Self {
         let (output, receive) = mpsc::unbounded_channel();
         let socket = Socket { state: Arc::default(), output };
         let broker = FakeBroker::default();
         let (stop, stopped) = watch::channel(false);
-        let wire = WebSocketWire::new(socket.clone(), MessageFormat::Text);
+        let transport = WebSocketTransport::new(socket.clone(), MessageFormat::Text);
         let context = context(&UnfinishedBudget::default());
         let session = Box::<FakeSession>::default();
-        let connection = Connection::new(session, wire, broker.clone(), &context, stopped, Arc::default());
+        let connection =
+            Connection::new(session, transport, broker.clone(), &context, stopped, Arc::default());
         let task = tokio::spawn(async move { drive(Box::new(connection), &Default::default()).await });
         Self { socket, receive, broker, stop, _task: task }
     }
 
-    fn state<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
-        look(&mut self.socket.state.lock().unwrap())
+    fn state<T>(&self, access: impl FnOnce(&mut State) -> T) -> T {
+        access(&mut self.socket.state.lock().unwrap())
     }
 
     fn arrive(&self, text: &str) {
         self.state(|state| state.arrive(Message::Text(text.into())));
     }
 
-    fn empty(&self) {
+    fn unblock(&self) {
         let writer = self.state(|state| {
             state.full = false;
             state.writer.take()
@@ -132,71 +133,71 @@ impl Rig {
 }
 
 #[tokio::test(start_paused = true)]
-async fn output_does_not_look_into_the_socket() {
-    let mut rig = Rig::start();
-    rig.arrive("echo up\n");
-    rig.expect("up\n").await;
-    rig.broker.say(vec![delivery("first")]);
-    rig.expect("first\n").await;
-    let looks = rig.state(|state| state.looks);
+async fn output_does_not_poll_for_input() {
+    let mut fixture = Fixture::start();
+    fixture.arrive("echo up\n");
+    fixture.expect("up\n").await;
+    fixture.broker.emit(vec![delivery("first")]);
+    fixture.expect("first\n").await;
+    let read_polls = fixture.state(|state| state.read_polls);
     for n in 0..100 {
-        rig.broker.say(vec![delivery(&n.to_string())]);
-        rig.expect(&format!("{n}\n")).await;
+        fixture.broker.emit(vec![delivery(&n.to_string())]);
+        fixture.expect(&format!("{n}\n")).await;
     }
-    assert_eq!(rig.state(|state| state.looks), looks);
-    rig.arrive("echo heard\n");
-    rig.expect("heard\n").await;
+    assert_eq!(fixture.state(|state| state.read_polls), read_polls);
+    fixture.arrive("echo heard\n");
+    fixture.expect("heard\n").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn message_that_arrives_while_output_is_written_is_read() {
-    let mut rig = Rig::start();
-    rig.arrive("echo up\n");
-    rig.expect("up\n").await;
+async fn message_arriving_during_a_flush_is_read() {
+    let mut fixture = Fixture::start();
+    fixture.arrive("echo up\n");
+    fixture.expect("up\n").await;
     for n in 0..100 {
         let message = Message::Text(format!("echo in {n}\n").into());
-        rig.state(|state| state.during_flush = Some(message));
-        rig.broker.say(vec![delivery(&n.to_string())]);
-        rig.expect(&format!("{n}\n")).await;
-        rig.expect(&format!("in {n}\n")).await;
+        fixture.state(|state| state.during_flush = Some(message));
+        fixture.broker.emit(vec![delivery(&n.to_string())]);
+        fixture.expect(&format!("{n}\n")).await;
+        fixture.expect(&format!("in {n}\n")).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn delivery_and_message_that_come_while_the_socket_is_full_both_get_through() {
-    let mut rig = Rig::start();
-    rig.arrive("echo up\n");
-    rig.expect("up\n").await;
+async fn traffic_resumes_after_a_blocked_flush() {
+    let mut fixture = Fixture::start();
+    fixture.arrive("echo up\n");
+    fixture.expect("up\n").await;
     for n in 0..100 {
-        rig.state(|state| state.full = true);
-        rig.broker.say(vec![delivery("held")]);
-        rig.expect("held\n").await;
-        // the message cannot be answered, the next delivery not be taken, until the peer takes what is there
-        rig.broker.say(vec![delivery(&n.to_string())]);
-        rig.arrive("echo in\n");
+        fixture.state(|state| state.full = true);
+        fixture.broker.emit(vec![delivery("held")]);
+        fixture.expect("held\n").await;
+        // Both the reply and the next delivery wait for the flush.
+        fixture.broker.emit(vec![delivery(&n.to_string())]);
+        fixture.arrive("echo in\n");
         tokio::task::yield_now().await;
-        rig.empty();
-        let mut texts = [rig.receive.recv().await.unwrap(), rig.receive.recv().await.unwrap()];
+        fixture.unblock();
+        let mut texts = [fixture.receive.recv().await.unwrap(), fixture.receive.recv().await.unwrap()];
         texts.sort_by_key(|message| message.to_text().unwrap().to_owned());
         assert_eq!(texts, [Message::Text(format!("{n}\n").into()), Message::Text("in\n".into())]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_is_noticed_by_a_connection_that_nothing_else_wakes() {
-    let mut rig = Rig::start();
-    rig.arrive("echo up\n");
-    rig.expect("up\n").await;
-    rig.stop.send_replace(true);
-    rig.expect("draining\n").await;
-    let Message::Close(Some(frame)) = rig.receive.recv().await.unwrap() else { panic!("no close") };
+async fn idle_connection_notices_shutdown() {
+    let mut fixture = Fixture::start();
+    fixture.arrive("echo up\n");
+    fixture.expect("up\n").await;
+    fixture.stop.send_replace(true);
+    fixture.expect("draining\n").await;
+    let Message::Close(Some(frame)) = fixture.receive.recv().await.unwrap() else { panic!("no close") };
     assert_eq!(frame.code, 1001);
 }
 
-/// Both directions at once over a real socket, on several threads.
+/// Uses a real socket and several threads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn every_delivery_and_every_answer_arrives_when_both_directions_are_busy() {
-    const EACH: usize = 2000;
+async fn concurrent_traffic_in_both_directions_is_complete() {
+    const MESSAGES: usize = 2000;
     let broker = FakeBroker::default();
     let url = serve_broker(broker.clone()).await;
     let client = tokio::task::spawn_blocking(move || {
@@ -204,20 +205,20 @@ async fn every_delivery_and_every_answer_arrives_when_both_directions_are_busy()
         let stream = std::net::TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(std::time::Duration::from_secs(20))).unwrap();
         let (mut socket, _) = tungstenite::client(url.as_str(), stream).unwrap();
-        let (mut answers, mut deliveries) = (0, 0);
+        let (mut replies, mut deliveries) = (0, 0);
         socket.send(tungstenite::Message::text("ask\n")).unwrap();
         socket.send(tungstenite::Message::text("echo 0\n")).unwrap();
-        while answers < EACH || deliveries < EACH {
+        while replies < MESSAGES || deliveries < MESSAGES {
             match socket.read().unwrap() {
-                tungstenite::Message::Text(text) if text.starts_with("of broker ") => {
-                    assert_eq!(text.trim_end(), format!("of broker {deliveries}"));
+                tungstenite::Message::Text(text) if text.starts_with("delivery ") => {
+                    assert_eq!(text.trim_end(), format!("delivery {deliveries}"));
                     deliveries += 1;
                 }
                 tungstenite::Message::Text(text) => {
-                    assert_eq!(text.trim_end(), answers.to_string());
-                    answers += 1;
-                    if answers < EACH {
-                        socket.send(tungstenite::Message::text(format!("echo {answers}\n"))).unwrap();
+                    assert_eq!(text.trim_end(), replies.to_string());
+                    replies += 1;
+                    if replies < MESSAGES {
+                        socket.send(tungstenite::Message::text(format!("echo {replies}\n"))).unwrap();
                     }
                 }
                 _ => {}
@@ -225,8 +226,8 @@ async fn every_delivery_and_every_answer_arrives_when_both_directions_are_busy()
         }
     });
     broker.batch().await;
-    for n in 0..EACH {
-        broker.say(vec![delivery(&format!("of broker {n}"))]);
+    for n in 0..MESSAGES {
+        broker.emit(vec![delivery(&format!("delivery {n}"))]);
         if n % 16 == 0 {
             tokio::task::yield_now().await;
         }

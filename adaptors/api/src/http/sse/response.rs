@@ -8,7 +8,7 @@ use axum::http::{HeaderValue, Response, header};
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt as _};
 
-use crate::clocks::{Clocks, Tick};
+use crate::http::clocks::{Clocks, Tick};
 
 /// Builds a `text/event-stream` response with the given `Cache-Control` header.
 #[must_use]

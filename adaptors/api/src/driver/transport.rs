@@ -1,0 +1,86 @@
+//! The driver's interface to a socket. A transport buffers input and output, and the driver decides when to
+//! read.
+
+use std::io;
+use std::task::{Context, Poll};
+
+use tokio::time::Instant;
+
+use crate::session::outbound::{Chunk, Close, Outbound};
+use crate::session::{Session, SessionError};
+
+/// The result of a read.
+#[derive(Debug)]
+pub(super) enum Input {
+    /// This many bytes were passed to the session or buffered.
+    Read(usize),
+    /// The peer has closed its sending side.
+    Eof,
+    /// The peer has disconnected.
+    Closed,
+    /// The transport failed.
+    Failed(io::Error),
+    /// The session returned an error.
+    Session(SessionError),
+    /// The peer violated the transport's protocol.
+    Close(Close),
+}
+
+/// The result of a write.
+#[derive(Debug)]
+pub(super) struct Written {
+    pub(super) bytes: usize,
+    /// Ready once all output is flushed.
+    pub(super) status: Poll<io::Result<()>>,
+}
+
+pub(super) trait Transport: Send {
+    /// Creates an `Outbound` that keeps packet boundaries if this transport needs them.
+    fn outbound(&self) -> Outbound;
+
+    /// Reads the available input and passes it to the session.
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        session: &mut dyn Session,
+        out: &mut Outbound,
+    ) -> Poll<Input>;
+
+    /// Passes the unconsumed input to the session again.
+    fn offer_again(&mut self, session: &mut dyn Session, out: &mut Outbound) -> Result<(), SessionError>;
+
+    /// Returns the number of buffered input bytes.
+    fn unfinished(&self) -> usize;
+
+    /// The size that the unfinished message declares, or 0 if it is unknown.
+    fn announced(&self) -> usize {
+        0
+    }
+
+    /// Returns whether the session left input unconsumed without asking for more.
+    fn has_deferred_input(&self) -> bool;
+
+    /// Lifts any limit that the transport applies before login.
+    fn logged_in(&mut self) {}
+
+    /// Discards the unconsumed input.
+    fn discard(&mut self);
+
+    fn enqueue(&mut self, chunks: Vec<Chunk>);
+
+    /// Returns the amount of unwritten output, which is nonzero until it is flushed.
+    fn unwritten(&self) -> usize;
+
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Written;
+
+    /// Performs the closing handshake after all output is written. The driver applies a timeout.
+    fn poll_close(&mut self, cx: &mut Context<'_>, close: &Close) -> Poll<()>;
+
+    /// Returns when `expired` must be called.
+    fn deadline(&self) -> Option<Instant>;
+
+    /// Handles the deadline, and returns a reason if the connection must close.
+    ///
+    /// `reading` is whether the socket has been polled for input since the last call.
+    fn expired(&mut self, now: Instant, reading: bool) -> Option<Close>;
+}

@@ -1,0 +1,143 @@
+//! Reads a request body under a size limit, the server's input budget and an idle timeout.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use axum::http::{HeaderMap, header};
+use bytes::{Bytes, BytesMut};
+
+use crate::session::budget::UnfinishedBudget;
+
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How much of a rejected body is read and discarded.
+const DRAIN_BYTES_MAX: usize = 8 * 1024 * 1024;
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The reason a body could not be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum BodyError {
+    /// The body or its `Content-Length` exceeds the limit.
+    #[error("the request body of {bytes} bytes exceeds the limit of {max}")]
+    TooLarge {
+        /// The bytes announced or received.
+        bytes: usize,
+        /// The limit.
+        max: usize,
+    },
+    /// No data arrived for a minute.
+    #[error("the request body made no progress")]
+    Stalled,
+    /// The client aborted the request.
+    #[error("the request body was aborted")]
+    Broken,
+}
+
+/// Reads a body of at most `bytes_max` bytes.
+///
+/// `Content-Length` is checked first, so a client that waits for `100 Continue` does not send an oversized
+/// body.
+///
+/// # Errors
+/// Fails if the body is too large, stalls or is aborted.
+pub async fn read_body(
+    headers: &HeaderMap,
+    mut body: Body,
+    bytes_max: usize,
+    budget: &UnfinishedBudget,
+) -> Result<Bytes, BodyError> {
+    let announced =
+        headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
+    if let Some(bytes) = announced.filter(|bytes| *bytes > bytes_max) {
+        if !headers.contains_key(header::EXPECT) {
+            drain(body).await;
+        }
+        return Err(BodyError::TooLarge { bytes, max: bytes_max });
+    }
+    let mut reservation = budget.reservation();
+    let mut first = Bytes::new();
+    let mut rest = BytesMut::new();
+    loop {
+        let progress = async {
+            budget.room().await;
+            poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+        };
+        let frame = match tokio::time::timeout(IDLE_TIMEOUT, progress).await {
+            Err(_) => return Err(BodyError::Stalled),
+            Ok(None) => break,
+            Ok(Some(Err(_))) => return Err(BodyError::Broken),
+            Ok(Some(Ok(frame))) => frame,
+        };
+        let Ok(data) = frame.into_data() else { continue };
+        let bytes = first.len() + rest.len() + data.len();
+        if bytes > bytes_max {
+            drain(body).await;
+            return Err(BodyError::TooLarge { bytes, max: bytes_max });
+        }
+        reservation.set(bytes);
+        if first.is_empty() && rest.is_empty() {
+            first = data;
+        } else {
+            if rest.is_empty() {
+                rest.extend_from_slice(&std::mem::take(&mut first));
+            }
+            rest.extend_from_slice(&data);
+        }
+    }
+    Ok(if rest.is_empty() { first } else { rest.freeze() })
+}
+
+/// Discards input for a limited time. A client that is still sending would otherwise see a reset instead of
+/// the error response.
+async fn drain(mut body: Body) {
+    let mut remaining = DRAIN_BYTES_MAX;
+    let read = async {
+        while let Some(Ok(frame)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
+            remaining = remaining.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
+            if remaining == 0 {
+                break;
+            }
+        }
+    };
+    let _ = tokio::time::timeout(DRAIN_TIME_MAX, read).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+
+    use super::*;
+
+    fn chunks(parts: &[&'static str]) -> Body {
+        let parts: Vec<Result<Bytes, std::convert::Infallible>> =
+            parts.iter().map(|part| Ok(Bytes::from_static(part.as_bytes()))).collect();
+        Body::from_stream(stream::iter(parts))
+    }
+
+    #[tokio::test]
+    async fn chunks_are_joined_and_the_budget_is_released() {
+        let budget = UnfinishedBudget::new(100);
+        let read = read_body(&HeaderMap::new(), chunks(&["ab", "", "cd", "e"]), 5, &budget).await;
+        assert_eq!(read.unwrap(), "abcde");
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[tokio::test]
+    async fn oversized_body_is_rejected_with_or_without_content_length() {
+        let budget = UnfinishedBudget::new(100);
+        let read = read_body(&HeaderMap::new(), chunks(&["abc", "def"]), 5, &budget).await;
+        assert_eq!(read, Err(BodyError::TooLarge { bytes: 6, max: 5 }));
+        let announced = [(header::CONTENT_LENGTH, "7".parse().unwrap())].into_iter().collect();
+        let read = read_body(&announced, chunks(&[]), 5, &budget).await;
+        assert_eq!(read, Err(BodyError::TooLarge { bytes: 7, max: 5 }));
+        assert_eq!(budget.used(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_body_times_out() {
+        let budget = UnfinishedBudget::new(100);
+        let body = Body::from_stream(stream::pending::<Result<Bytes, std::convert::Infallible>>());
+        assert_eq!(read_body(&HeaderMap::new(), body, 5, &budget).await, Err(BodyError::Stalled));
+    }
+}

@@ -1,0 +1,176 @@
+//! Async access to the broker for HTTP handlers, with the same admission control as sessions.
+
+use std::sync::Arc;
+
+use axum::http::HeaderMap;
+use framegate_broker::{
+    Broker, BrokerError, Connection, Name, Outbox, Principal, Publish, Published, Reply, Request, Subscribe,
+    Subscription,
+};
+
+use crate::plugin::per_vhost::PerVhost;
+use crate::plugin::registry::Adaptors;
+use crate::plugin::state::ServerState;
+use crate::plugin::views::Views;
+use crate::session::auth::Authenticator;
+use crate::session::budget::UnfinishedBudget;
+use crate::session::{Credentials, LoginError, Secret};
+
+/// The dependencies of a plugin's HTTP routes. Cheap to clone.
+#[derive(Clone)]
+pub struct HttpContext {
+    /// The broker.
+    pub broker: Broker,
+    /// Checks credentials.
+    pub authenticator: Arc<dyn Authenticator>,
+    /// Adaptors by name.
+    pub adaptors: Adaptors,
+    /// The server's memory budget for incomplete messages.
+    pub budget: UnfinishedBudget,
+    /// Vhost of the listener.
+    pub vhost: Name,
+    /// Whether requests without credentials are served.
+    pub anonymous: bool,
+    /// The plugin's section of the configuration; `Null` when absent.
+    pub settings: Arc<serde_json::Value>,
+    /// Largest message in frame bytes.
+    pub message_bytes_max: usize,
+    /// Becomes `true` at shutdown, when streaming responses must end.
+    pub stopping: tokio::sync::watch::Receiver<bool>,
+    /// The name and address of each listener, for status pages.
+    pub listeners: Arc<std::sync::OnceLock<Vec<(String, String)>>>,
+    /// The protocols' status reports for the console.
+    pub views: Views,
+}
+
+impl HttpContext {
+    /// Returns the state shared by the whole server.
+    #[must_use]
+    pub fn state(&self) -> &ServerState {
+        self.adaptors.state()
+    }
+
+    /// Returns the `T` that all listeners of this vhost share, calling `init` if there is none.
+    ///
+    /// The server keeps only a weak reference, so `T` may hold this context.
+    pub fn per_vhost<T: Send + Sync + 'static>(&self, init: impl FnOnce() -> Arc<T>) -> Arc<T> {
+        self.state().get_or_init(PerVhost::new).of(self, init)
+    }
+
+    /// Returns broker time in ms, for comparison with the times in envelopes and jobs.
+    #[must_use]
+    pub fn broker_now_ms(&self) -> u64 {
+        crate::now_ms().saturating_add_signed(self.broker.clock_offset_ms())
+    }
+
+    /// Authenticates a request by its `Authorization` header (Bearer or Basic), or else by `query_token`.
+    ///
+    /// # Errors
+    /// `Refused` for invalid credentials, `Required` for missing ones.
+    pub async fn client(&self, headers: &HeaderMap, query_token: Option<&str>) -> Result<Client, LoginError> {
+        let credentials = credentials_of(headers, query_token);
+        let principal = self.authenticator.authenticate(&credentials, self.anonymous).await?;
+        Ok(Client { broker: self.broker.clone(), principal, vhost: self.vhost.clone() })
+    }
+}
+
+/// Reads the credentials of an HTTP request.
+#[must_use]
+pub fn credentials_of(headers: &HeaderMap, query_token: Option<&str>) -> Credentials {
+    use base64::Engine as _;
+    let authorization = headers.get(axum::http::header::AUTHORIZATION).and_then(|v| v.to_str().ok());
+    let scheme = authorization.and_then(|a| a.split_once(' '));
+    match scheme {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
+            Credentials::Token(Secret(token.trim().to_owned()))
+        }
+        Some((scheme, encoded)) if scheme.eq_ignore_ascii_case("basic") => {
+            let decoded = base64::engine::general_purpose::STANDARD.decode(encoded.trim()).ok();
+            let text = decoded.and_then(|d| String::from_utf8(d).ok()).unwrap_or_default();
+            let (user, password) = text.split_once(':').unwrap_or((&text, ""));
+            Credentials::Password { user: user.to_owned(), password: Secret(password.to_owned()) }
+        }
+        Some(_) => Credentials::Token(Secret(String::new())),
+        None => match query_token {
+            Some(token) => Credentials::Token(Secret(token.to_owned())),
+            None => Credentials::Anonymous,
+        },
+    }
+}
+
+/// One principal's access to the broker in one vhost. Cheap to clone.
+#[derive(Clone)]
+pub struct Client {
+    /// The broker.
+    pub broker: Broker,
+    /// The authenticated user.
+    pub principal: Principal,
+    /// The vhost that requests apply to.
+    pub vhost: Name,
+}
+
+impl Client {
+    /// Checks that the user has a grant in the vhost. Routes that answer without calling the broker need this.
+    ///
+    /// # Errors
+    /// `Forbidden` otherwise.
+    pub fn check_vhost(&self) -> Result<(), BrokerError> {
+        self.principal.check_vhost(&self.vhost)
+    }
+
+    /// Sends a request and waits for the reply.
+    ///
+    /// # Errors
+    /// Returns the broker's error.
+    pub async fn call(&self, request: Request) -> Result<Reply, BrokerError> {
+        self.broker.call(&self.principal, &self.vhost, request).await
+    }
+
+    /// Publishes a message and waits for its confirm.
+    ///
+    /// # Errors
+    /// Returns the broker's error.
+    pub async fn publish(&self, publish: Publish) -> Result<Published, BrokerError> {
+        match self
+            .call(Request::Publish(Publish { answer: framegate_broker::Answer::Reply, ..publish }))
+            .await?
+        {
+            Reply::Published(published) => Ok(published),
+            _ => Ok(Published::default()),
+        }
+    }
+
+    /// Publishes several messages atomically and waits for their confirm.
+    ///
+    /// # Errors
+    /// Returns the broker's error.
+    pub async fn publish_all(&self, publishes: Vec<Publish>) -> Result<(), BrokerError> {
+        let without_reply = |publish| Publish { answer: framegate_broker::Answer::None, ..publish };
+        let mut requests: Vec<Request> =
+            publishes.into_iter().map(|publish| Request::Publish(without_reply(publish))).collect();
+        match (requests.len(), requests.pop()) {
+            (1, Some(Request::Publish(publish))) => self.publish(publish).await.map(drop),
+            (_, Some(last)) => {
+                requests.push(last);
+                self.call(Request::Atomic(requests)).await.map(drop)
+            }
+            (_, None) => Ok(()),
+        }
+    }
+
+    /// Subscribes to topics.
+    ///
+    /// # Errors
+    /// Returns the broker's error.
+    pub async fn subscribe(&self, request: Subscribe) -> Result<Subscription, BrokerError> {
+        self.broker.subscribe(&self.principal, &self.vhost, request).await
+    }
+
+    /// Opens a broker connection, for example to consume a queue.
+    ///
+    /// # Errors
+    /// Returns the broker's error.
+    pub fn connect(&self, label: &str) -> Result<(Connection, Outbox), BrokerError> {
+        self.broker.connect(&self.principal, &self.vhost, label)
+    }
+}

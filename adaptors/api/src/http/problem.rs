@@ -1,0 +1,28 @@
+//! HTTP error responses in the format of RFC 9457 (`application/problem+json`).
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use serde_json::json;
+
+const RETRY_AFTER_SECONDS: &str = "1";
+
+/// Builds an error response from a stable snake_case `code` and a human-readable `detail`.
+#[must_use]
+pub fn problem(status: StatusCode, code: &str, detail: &str) -> Response {
+    let retryable = matches!(status.as_u16(), 429 | 503 | 504);
+    let body = json!({
+        "type": format!("urn:framegate:error:{code}"),
+        "title": status.canonical_reason().unwrap_or("Error"),
+        "status": status.as_u16(),
+        "detail": detail,
+        "code": code,
+        "retryable": retryable,
+    });
+    let mut response = (status, body.to_string()).into_response();
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+    if retryable {
+        headers.insert(header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_SECONDS));
+    }
+    response
+}

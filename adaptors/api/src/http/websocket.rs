@@ -1,0 +1,202 @@
+//! Validates a WebSocket upgrade request, creates the session and starts its driver.
+//!
+//! Credentials come from `Authorization`, a `bearer.<token>` subprotocol or the `access_token` query
+//! parameter, in that order. The subprotocol is for browsers, which cannot set headers, and is never echoed.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::ws::WebSocketUpgrade;
+use axum::extract::ws::rejection::WebSocketUpgradeRejection;
+use axum::extract::{ConnectInfo, Query};
+use axum::http::{Extensions, HeaderMap, HeaderValue, StatusCode, Uri, header};
+use axum::response::Response;
+use axum::routing::any;
+use framegate_broker::Name;
+use hyper::upgrade::OnUpgrade;
+
+use crate::driver::{DriverDeps, DriverMetrics, accept_websocket};
+use crate::http::client::{HttpContext, credentials_of};
+use crate::http::problem::problem;
+use crate::plugin::registry::{Mount, OpenWebSocket, Serve, WebSocketRequest};
+use crate::session::{Credentials, Secret, SessionContext};
+
+/// Further query parameters are ignored.
+const QUERY_MAX: usize = 64;
+
+struct Endpoint {
+    listener: &'static str,
+    subprotocols: &'static [&'static str],
+    open: OpenWebSocket,
+    context: HttpContext,
+    metrics: Arc<DriverMetrics>,
+}
+
+/// Returns the route of a WebSocket mount, or `None` for other mounts.
+///
+/// The peer's address comes from `ConnectInfo<SocketAddr>`, if present.
+#[must_use]
+pub fn websocket_router(
+    mount: &'static Mount,
+    context: &HttpContext,
+    metrics: &Arc<DriverMetrics>,
+) -> Option<Router> {
+    let Serve::WebSocket { path, subprotocols, open } = mount.serve else { return None };
+    let endpoint = Arc::new(Endpoint {
+        listener: mount.name,
+        subprotocols,
+        open,
+        context: context.clone(),
+        metrics: Arc::clone(metrics),
+    });
+    // HTTP/2 uses CONNECT instead of GET.
+    let handler = move |uri: Uri,
+                        headers: HeaderMap,
+                        extensions: Extensions,
+                        upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>| {
+        let response = endpoint.upgrade(&uri, &headers, &extensions, upgrade);
+        std::future::ready(response)
+    };
+    Some(Router::new().route(path, any(handler)))
+}
+
+impl Endpoint {
+    fn upgrade(
+        &self,
+        uri: &Uri,
+        headers: &HeaderMap,
+        extensions: &Extensions,
+        upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
+    ) -> Response {
+        let upgrade = match upgrade {
+            Ok(upgrade) => upgrade,
+            Err(rejection) => return reject_upgrade(headers, rejection),
+        };
+        if *self.context.stopping.borrow() {
+            return problem(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the broker is stopping");
+        }
+        let origin = headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default().to_owned());
+        if !is_origin_allowed(uri, headers, &self.context.settings) {
+            let hint = "this origin may not connect; add it to \"cors_origins\" in the configuration";
+            return problem(StatusCode::FORBIDDEN, "origin_refused", hint);
+        }
+        let offered: Vec<&HeaderValue> = upgrade.requested_protocols().collect();
+        let subprotocol = self.subprotocols.iter().copied().find(|s| offered.iter().any(|o| *o == *s));
+        let bearer = offered.iter().find_map(|o| o.to_str().ok()?.strip_prefix("bearer."));
+        let query = Query::<Vec<(String, String)>>::try_from_uri(uri);
+        let mut query = query.map(|Query(query)| query).unwrap_or_default();
+        query.truncate(QUERY_MAX);
+        let credentials = credentials(headers, bearer, &query);
+        let request = WebSocketRequest { query, subprotocol, credentials, origin };
+        let context = self.session_context(extensions);
+        let session = match (self.open)(&context, &request) {
+            Ok(session) => session,
+            Err(reason) => return problem(StatusCode::BAD_REQUEST, "bad_request", &reason),
+        };
+        let Some(on_upgrade) = extensions.get::<OnUpgrade>().cloned() else {
+            return problem(
+                StatusCode::UPGRADE_REQUIRED,
+                "upgrade_required",
+                "this connection cannot be upgraded",
+            );
+        };
+        let deps = DriverDeps {
+            broker: self.context.broker.clone(),
+            authenticator: Arc::clone(&self.context.authenticator),
+            context,
+            stop: self.context.stopping.clone(),
+            metrics: Arc::clone(&self.metrics),
+        };
+        accept_websocket(on_upgrade, headers, subprotocol, session, deps)
+    }
+
+    fn session_context(&self, extensions: &Extensions) -> SessionContext {
+        let peer = extensions.get::<ConnectInfo<SocketAddr>>();
+        let context = &self.context;
+        SessionContext {
+            peer: peer
+                .map_or_else(|| SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)), |ConnectInfo(peer)| *peer),
+            listener: self.listener,
+            vhost: Name::clone(&context.vhost),
+            anonymous: context.anonymous,
+            headers: context.adaptors.headers().clone(),
+            adaptors: context.adaptors.clone(),
+            budget: context.budget.clone(),
+            settings: Arc::clone(&context.settings),
+            message_bytes_max: context.message_bytes_max,
+        }
+    }
+}
+
+/// Returns whether the request has no `Origin`, is same-origin, or matches `cors_origins` in `settings`.
+#[must_use]
+pub fn is_origin_allowed(uri: &Uri, headers: &HeaderMap, settings: &serde_json::Value) -> bool {
+    let Some(origin) = headers.get(header::ORIGIN) else { return true };
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
+    let host = host.or_else(|| uri.authority().map(|authority| authority.as_str()));
+    origin_matches(origin.to_str().unwrap_or_default(), host, settings)
+}
+
+fn origin_matches(origin: &str, host: Option<&str>, settings: &serde_json::Value) -> bool {
+    let authority = origin.split_once("://").map(|(_, authority)| authority);
+    if authority.zip(host).is_some_and(|(authority, host)| authority.eq_ignore_ascii_case(host)) {
+        return true;
+    }
+    let listed = settings.get("cors_origins").and_then(serde_json::Value::as_array);
+    listed.into_iter().flatten().filter_map(serde_json::Value::as_str).any(|entry| {
+        entry == "*" || entry.trim_end_matches('/').eq_ignore_ascii_case(origin.trim_end_matches('/'))
+    })
+}
+
+fn credentials(headers: &HeaderMap, bearer: Option<&str>, query: &[(String, String)]) -> Option<Credentials> {
+    if headers.contains_key(header::AUTHORIZATION) {
+        return Some(credentials_of(headers, None));
+    }
+    let token = query.iter().find(|(name, _)| name == "access_token").map(|(_, token)| token.as_str());
+    bearer.or(token).map(|token| Credentials::Token(Secret(token.to_owned())))
+}
+
+/// Responds with 426 and the supported version unless the client used version 13 (RFC 6455, section 4.4).
+fn reject_upgrade(headers: &HeaderMap, rejection: WebSocketUpgradeRejection) -> Response {
+    let version = headers.get(header::SEC_WEBSOCKET_VERSION);
+    if version.is_some_and(|version| version == "13") {
+        return problem(rejection.status(), "bad_request", &rejection.body_text());
+    }
+    let detail = "this is a WebSocket endpoint, version 13";
+    let mut response = problem(StatusCode::UPGRADE_REQUIRED, "upgrade_required", detail);
+    for (name, value) in [(header::SEC_WEBSOCKET_VERSION, "13"), (header::UPGRADE, "websocket")] {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn origin_is_the_same_host_or_listed() {
+        let listed = serde_json::json!({ "cors_origins": ["https://app.example"] });
+        let none = serde_json::Value::Null;
+        assert!(origin_matches("http://localhost:8080", Some("localhost:8080"), &none));
+        assert!(!origin_matches("http://localhost:8081", Some("localhost:8080"), &none));
+        assert!(!origin_matches("null", Some("localhost:8080"), &none));
+        assert!(!origin_matches("https://app.example", Some("broker.example"), &none));
+        assert!(origin_matches("https://APP.example", Some("broker.example"), &listed));
+        assert!(!origin_matches("http://app.example", Some("broker.example"), &listed));
+        assert!(origin_matches("null", None, &serde_json::json!({ "cors_origins": ["*"] })));
+    }
+
+    #[test]
+    fn credentials_prefer_header_then_subprotocol_then_query() {
+        let token = |text: &str| Some(Credentials::Token(Secret(text.to_owned())));
+        let query = vec![("access_token".to_owned(), "from-query".to_owned())];
+        let mut headers = HeaderMap::new();
+        assert_eq!(credentials(&headers, None, &[]), None);
+        assert_eq!(credentials(&headers, None, &query), token("from-query"));
+        assert_eq!(credentials(&headers, Some("from-entry"), &query), token("from-entry"));
+        headers.insert(header::AUTHORIZATION, HeaderValue::from_static("Bearer from-header"));
+        assert_eq!(credentials(&headers, Some("from-entry"), &query), token("from-header"));
+    }
+}

@@ -1,0 +1,4 @@
+//! JSON helpers for client input.
+
+pub(crate) mod compact;
+pub(crate) mod object;

@@ -1,0 +1,27 @@
+//! The authentication interface. The server implements it once for all protocols.
+
+use std::future::Future;
+use std::pin::Pin;
+
+use framegate_broker::Principal;
+
+use crate::session::{Credentials, LoginError};
+
+/// Resolves credentials to a principal. It may wait, and never runs on the shard's thread.
+pub trait Authenticator: Send + Sync + 'static {
+    /// Verifies credentials in constant time. `anonymous` is whether the listener accepts clients without
+    /// any.
+    fn authenticate<'a>(
+        &'a self,
+        credentials: &'a Credentials,
+        anonymous: bool,
+    ) -> Pin<Box<dyn Future<Output = Result<Principal, LoginError>> + Send + 'a>>;
+
+    /// Returns the principals that can currently log in as `name`, or `None` if users cannot be looked up.
+    ///
+    /// Stored webhooks use this to check their owner's permissions after a restart. A user and several tokens
+    /// may share a name.
+    fn principals(&self, _name: &str, _anonymous: bool) -> Option<Vec<Principal>> {
+        None
+    }
+}

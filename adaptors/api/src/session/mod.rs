@@ -1,0 +1,357 @@
+//! The [`Session`] trait and the types that it exchanges with the driver.
+
+pub(crate) mod auth;
+pub(crate) mod budget;
+pub(crate) mod framing;
+pub(crate) mod outbound;
+pub(crate) mod unacked;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use framegate_broker::{
+    BrokerError, ConnectionId, ConsumerId, Effect, FeedItem, Happening, HeaderTable, Name, Principal,
+    Request, RequestId,
+};
+
+use crate::plugin::registry::Adaptors;
+use crate::plugin::state::ServerState;
+use crate::session::budget::UnfinishedBudget;
+use crate::session::outbound::Outbound;
+
+/// The default size limit of an incoming WebSocket message.
+pub const MESSAGE_BYTES_MAX: usize = 1024 * 1024;
+
+/// The type of a session's WebSocket messages. The other type closes the connection with 1003.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum MessageFormat {
+    /// UTF-8 text.
+    #[default]
+    Text,
+    /// Bytes.
+    Binary,
+}
+
+/// The result of [`Session::read`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Progress {
+    /// The bytes consumed. The rest is passed to the next call.
+    pub consumed: usize,
+    /// The number of bytes after `consumed` that the next call needs. 0 and 1 both mean any input.
+    pub need: usize,
+}
+
+/// Closes the connection. The session writes its protocol's error message before returning this.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub struct SessionError {
+    /// The cause, for the log.
+    pub reason: String,
+}
+
+impl SessionError {
+    /// Creates an error.
+    pub fn new(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into() }
+    }
+}
+
+/// The credentials of a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Credentials {
+    /// Name and password.
+    Password {
+        /// User name.
+        user: String,
+        /// Password, never logged.
+        password: Secret,
+    },
+    /// A bearer token.
+    Token(Secret),
+    /// The name in a verified client certificate.
+    Certificate(String),
+    /// No credentials. Accepted only if the listener allows anonymous access.
+    Anonymous,
+}
+
+/// A string that is redacted in `Debug` output.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub String);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("(secret)")
+    }
+}
+
+/// Asks the driver to authenticate a client and open its broker connection.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Login {
+    /// The client's credentials.
+    pub credentials: Credentials,
+    /// The vhost to open. `None` selects the listener's.
+    pub vhost: Option<String>,
+}
+
+/// The reason a login failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum LoginError {
+    /// Unknown user, wrong password or token.
+    #[error("login refused")]
+    Refused,
+    /// Anonymous clients are not allowed here.
+    #[error("credentials are required")]
+    Required,
+    /// The credentials are valid, but the broker rejected the connection.
+    #[error(transparent)]
+    Broker(#[from] BrokerError),
+}
+
+/// A successful login.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Welcome {
+    /// Id of the broker connection.
+    pub connection: ConnectionId,
+    /// The user.
+    pub user: Name,
+    /// The opened vhost.
+    pub vhost: Name,
+}
+
+/// The connection details and server resources available to a new session.
+#[derive(Clone)]
+pub struct SessionContext {
+    /// The client's address.
+    pub peer: SocketAddr,
+    /// Name of the listener.
+    pub listener: &'static str,
+    /// Vhost of the listener.
+    pub vhost: Name,
+    /// Whether anonymous logins are accepted on this listener.
+    pub anonymous: bool,
+    /// Reads headers of frames of any protocol.
+    pub headers: HeaderTable,
+    /// Adaptors by name.
+    pub adaptors: Adaptors,
+    /// The server's memory budget for incomplete messages.
+    pub budget: UnfinishedBudget,
+    /// The plugin's section of the configuration; `Null` when absent.
+    pub settings: Arc<serde_json::Value>,
+    /// Largest message in frame bytes.
+    pub message_bytes_max: usize,
+}
+
+impl SessionContext {
+    /// Returns the state shared by the whole server.
+    #[must_use]
+    pub fn state(&self) -> &ServerState {
+        self.adaptors.state()
+    }
+}
+
+/// The sans-I/O state machine of one connection.
+///
+/// The driver calls it with input, broker effects and ticks, and performs what it leaves in the [`Outbound`].
+///
+/// # Examples
+///
+/// A session that echoes complete lines:
+///
+/// ```
+/// use std::time::Duration;
+/// use framegate_adaptor_api::{LoginError, Outbound, Progress, Session, SessionError, Welcome};
+/// use framegate_broker::Effect;
+///
+/// type Result<T, E = SessionError> = std::result::Result<T, E>;
+///
+/// struct Echo;
+///
+/// impl Session for Echo {
+///     fn open(&mut self, _: &mut Outbound) {}
+///
+///     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress> {
+///         let consumed = input.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+///         out.put(&input[..consumed]);
+///         Ok(Progress { consumed, need: 0 })
+///     }
+///
+///     fn logged_in(&mut self, _: Result<Welcome, LoginError>, _: &mut Outbound) -> Result<()> {
+///         Ok(())
+///     }
+///
+///     fn effect(&mut self, _: Effect, _: &mut Outbound) -> Result<()> {
+///         Ok(())
+///     }
+///
+///     fn tick(&mut self, _: Duration, _: &mut Outbound) -> Result<Duration> {
+///         Ok(Duration::MAX)
+///     }
+///
+///     fn drain(&mut self, out: &mut Outbound) {
+///         out.close(1001, "shutting down");
+///     }
+/// }
+///
+/// let mut out = Outbound::default();
+/// assert_eq!(Echo.read(b"hello\nwor", &mut out)?.consumed, 6);
+/// assert_eq!(&out.buffer()[..], b"hello\n");
+/// # Ok::<(), SessionError>(())
+/// ```
+pub trait Session: Send {
+    /// Receives the name in a verified client certificate, for [`Credentials::Certificate`]. Called before
+    /// `open`.
+    fn certified(&mut self, name: &str) {
+        let _ = name;
+    }
+
+    /// Starts the session. It may request an anonymous login here.
+    fn open(&mut self, out: &mut Outbound);
+
+    /// Processes the available input.
+    ///
+    /// Unconsumed bytes are passed again when more arrive, and also after a login, an effect or a
+    /// subscription result, so a session can pause until one of those. On a WebSocket, each call gets one
+    /// message and unconsumed bytes are dropped.
+    ///
+    /// # Errors
+    /// An error closes the connection after `out` is written.
+    fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError>;
+
+    /// Called before a successful `logged_in`, for sessions that authorize access to objects of their own.
+    fn authenticated(&mut self, principal: &Principal) {
+        let _ = principal;
+    }
+
+    /// Receives the result of [`Outbound::login`].
+    ///
+    /// # Errors
+    /// An error closes the connection.
+    fn logged_in(
+        &mut self,
+        result: Result<Welcome, LoginError>,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError>;
+
+    /// Receives the next reply, delivery or notification from the broker.
+    ///
+    /// # Errors
+    /// An error closes the connection.
+    fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError>;
+
+    /// Receives the result of [`Outbound::subscribe`].
+    ///
+    /// # Errors
+    /// An error closes the connection.
+    fn subscribed(
+        &mut self,
+        consumer: ConsumerId,
+        result: Result<Subscribed, BrokerError>,
+        out: &mut Outbound,
+    ) -> Result<(), SessionError> {
+        let _ = (consumer, result, out);
+        Ok(())
+    }
+
+    /// Receives a subscription's next item. Returning `false` pauses it until [`Outbound::resume_feed`].
+    ///
+    /// # Errors
+    /// An error closes the connection.
+    fn feed(
+        &mut self,
+        consumer: ConsumerId,
+        item: &FeedItem,
+        out: &mut Outbound,
+    ) -> Result<bool, SessionError> {
+        let _ = (consumer, item, out);
+        Ok(true)
+    }
+
+    /// Returns whether the session has deferred work, such as a key-value store write or replies that wait
+    /// for output space.
+    fn has_pending_work(&self) -> bool {
+        false
+    }
+
+    /// Advances deferred work, and returns `Ready` after making progress.
+    ///
+    /// Called only while [`Self::has_pending_work`] is true and all output has been written.
+    fn poll_work(&mut self, _cx: &mut Context<'_>, _out: &mut Outbound) -> Poll<()> {
+        Poll::Pending
+    }
+
+    /// Called before `tick` while the driver has paused reading, so that the peer's silence is not counted as
+    /// a timeout.
+    fn unread(&mut self) {}
+
+    /// Handles heartbeats and timeouts. `now` is the age of the connection.
+    ///
+    /// Returns the time until the next call, which is at least 10 ms, or `Duration::MAX` for none. It is also
+    /// called after `open`, `logged_in` and `drain`, and when [`Outbound::tick`] is set.
+    ///
+    /// # Errors
+    /// An error closes the connection.
+    fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError>;
+
+    /// Starts a graceful shutdown. The session notifies its client and closes when it is done.
+    fn drain(&mut self, out: &mut Outbound);
+
+    /// Returns the type of WebSocket messages. Called once.
+    fn message_format(&self) -> MessageFormat {
+        MessageFormat::Text
+    }
+
+    /// Time between WebSocket pings; `None` selects the default of 20 seconds. Called once.
+    fn ping_interval(&self) -> Option<Duration> {
+        None
+    }
+
+    /// Returns the size above which a WebSocket message closes the connection with 1009. Called once.
+    fn message_bytes_max(&self) -> usize {
+        MESSAGE_BYTES_MAX
+    }
+
+    /// Returns the bytes of incomplete messages that the session buffers itself. They count towards the
+    /// budget and the stall timeout.
+    fn unfinished_bytes(&self) -> usize {
+        0
+    }
+
+    /// The data size and the attribute size, in bytes, up to which the protocol can carry every event.
+    /// Called after each successful login.
+    ///
+    /// Implement this if an auto-ack consumer may be unable to carry a message. The broker then leases
+    /// larger messages instead of removing them; see [`Happening::SafeDeliverySize`].
+    fn safe_delivery_size(&self) -> Option<(usize, usize)> {
+        None
+    }
+}
+
+/// Passes a login result to the session, after telling the broker what the session can carry.
+pub(crate) fn finish_login(
+    session: &mut dyn Session,
+    result: Result<Welcome, LoginError>,
+    out: &mut Outbound,
+) -> Result<(), SessionError> {
+    if result.is_ok()
+        && let Some((data_bytes, attribute_bytes)) = session.safe_delivery_size()
+    {
+        // Reports have no reply, so the id cannot collide with the session's.
+        out.request(
+            RequestId(0),
+            Request::Report(Happening::SafeDeliverySize { data_bytes, attribute_bytes }),
+        );
+    }
+    session.logged_in(result, out)
+}
+
+/// A subscription that has started.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subscribed {
+    /// The start position.
+    pub cursor: framegate_broker::Cursor,
+    /// Whether the requested position was found exactly.
+    pub exact: bool,
+}

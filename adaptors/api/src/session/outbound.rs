@@ -1,0 +1,152 @@
+//! Collects a session's output and the actions that it requests from the driver.
+
+use bytes::{Bytes, BytesMut};
+use framegate_broker::{ConsumerId, Request, RequestId, Slow, Subscribe};
+
+use crate::session::Login;
+
+/// Bodies of at least this size are written without copying.
+const BY_REFERENCE_BYTES: usize = 4096;
+
+/// A unit of output.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Chunk {
+    /// Bytes to write.
+    Bytes(Bytes),
+    /// Ends a WebSocket message. Byte streams ignore it.
+    EndPacket,
+}
+
+/// The reason for closing a connection. WebSockets send it in the close frame.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Close {
+    /// WebSocket close code; streams ignore it.
+    pub code: u16,
+    /// At most 123 bytes.
+    pub reason: String,
+}
+
+impl Close {
+    pub(crate) fn normal() -> Self {
+        Self { code: 1000, reason: String::new() }
+    }
+}
+
+/// The output and requested actions of a session. The driver drains it after each call.
+#[derive(Debug, Default)]
+pub struct Outbound {
+    chunks: Vec<Chunk>,
+    chunk_bytes: usize,
+    current: BytesMut,
+    copied_bytes: usize,
+    /// Whether packet boundaries are dropped, so that small packets share a chunk.
+    joined: bool,
+    /// Requests for the broker, in order.
+    pub requests: Vec<(RequestId, Request)>,
+    /// A login to perform. Reading pauses until it completes.
+    pub login: Option<Login>,
+    /// Subscriptions to start.
+    pub subscribe: Vec<(ConsumerId, Subscribe)>,
+    /// Subscriptions to end.
+    pub unsubscribe: Vec<ConsumerId>,
+    /// Subscriptions to resume after [`Session::feed`](crate::Session::feed) paused them.
+    pub resume_feed: Vec<ConsumerId>,
+    /// Slow-consumer policies to apply. By default a subscription receives every event, however late.
+    pub slow: Vec<(ConsumerId, Slow)>,
+    /// Requests an immediate `tick`, because the session has a new deadline.
+    pub tick: bool,
+    /// Close after writing.
+    pub close: Option<Close>,
+}
+
+impl Outbound {
+    /// Creates an `Outbound` for a byte stream, which ignores packet boundaries.
+    #[must_use]
+    pub fn joined() -> Self {
+        Self { joined: true, ..Self::default() }
+    }
+
+    /// Copies bytes to the output.
+    pub fn put(&mut self, bytes: &[u8]) {
+        self.current.extend_from_slice(bytes);
+    }
+
+    /// Returns the output buffer, for encoding in place.
+    pub fn buffer(&mut self) -> &mut BytesMut {
+        &mut self.current
+    }
+
+    /// Appends a body, by reference if it is large.
+    pub fn put_bytes(&mut self, bytes: Bytes) {
+        if bytes.len() < BY_REFERENCE_BYTES {
+            return self.put(&bytes);
+        }
+        self.flush_current();
+        self.chunk_bytes += bytes.len();
+        self.chunks.push(Chunk::Bytes(bytes));
+    }
+
+    /// Marks a message boundary.
+    pub fn end_packet(&mut self) {
+        if self.joined {
+            return;
+        }
+        self.flush_current();
+        self.chunks.push(Chunk::EndPacket);
+    }
+
+    /// Adds a request.
+    pub fn request(&mut self, id: RequestId, request: Request) {
+        self.requests.push((id, request));
+    }
+
+    /// Closes after writing.
+    pub fn close(&mut self, code: u16, reason: impl Into<String>) {
+        if self.close.is_none() {
+            self.close = Some(Close { code, reason: reason.into() });
+        }
+    }
+
+    /// Returns the number of buffered bytes.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.chunk_bytes + self.current.len()
+    }
+
+    /// Returns whether there is no output.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.chunks.is_empty() && self.current.is_empty()
+    }
+
+    /// Returns and resets the number of bytes that were copied instead of referenced.
+    pub(crate) fn take_copied_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.copied_bytes)
+    }
+
+    /// Removes the output in order, keeping the buffer's spare capacity.
+    pub fn take_chunks(&mut self) -> Vec<Chunk> {
+        self.flush_current();
+        self.chunk_bytes = 0;
+        std::mem::take(&mut self.chunks)
+    }
+
+    /// Installs the thread's scratch buffer. The current buffer must be empty.
+    pub(crate) fn lend(&mut self, buffer: BytesMut) {
+        debug_assert!(self.current.is_empty(), "the output must be drained first");
+        self.current = buffer;
+    }
+
+    /// Removes the scratch buffer, unless it still holds output.
+    pub(crate) fn reclaim(&mut self) -> Option<BytesMut> {
+        self.current.is_empty().then(|| std::mem::take(&mut self.current))
+    }
+
+    fn flush_current(&mut self) {
+        if !self.current.is_empty() {
+            self.chunk_bytes += self.current.len();
+            self.copied_bytes += self.current.len();
+            self.chunks.push(Chunk::Bytes(self.current.split().freeze()));
+        }
+    }
+}
