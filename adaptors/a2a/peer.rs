@@ -1,4 +1,4 @@
-//! The matrix's A2A client, and an agent that takes its requests over a WebSocket.
+//! Test peers: an A2A client, and an agent that consumes its requests over a WebSocket.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use crate::peers::{Consumer, Keeps, Peer, Sample, sample_of};
 use crate::sse::Sse;
 use crate::websocket::Ws;
 
-/// Its ways in and out: messages to a topic, and its events as artifacts.
+/// Returns the peers for the protocol matrix. They send messages to a topic and read its events as artifacts.
 #[must_use]
 pub fn peers() -> Vec<Peer> {
     vec![Peer {
@@ -23,50 +23,50 @@ pub fn peers() -> Vec<Peer> {
     }]
 }
 
-/// A client of one path.
+/// A JSON-RPC client of one agent.
 pub struct Client {
     address: String,
-    /// Path of the agent.
+    /// The path of the agent.
     pub path: String,
-    /// Headers of each request.
+    /// Headers to send with every request.
     pub headers: Vec<(String, String)>,
 }
 
 impl Client {
-    /// A client of an agent.
+    /// Creates a client of the agent at `path`.
     #[must_use]
     pub fn new(gateway: &Gateway, path: &str) -> Self {
         Self { address: gateway.address("http"), path: path.to_owned(), headers: Vec::new() }
     }
 
     fn headers(&self) -> Vec<(&str, &str)> {
-        let own = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        std::iter::once(("Content-Type", "application/json")).chain(own).collect()
+        let custom = self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        std::iter::once(("Content-Type", "application/json")).chain(custom).collect()
     }
 
-    /// Sends a body and gives the answer's text.
+    /// Posts `body` and returns the response body.
     #[must_use]
     pub fn post(&self, body: &str) -> String {
         http::request(&self.address, "POST", &self.path, &self.headers(), body.as_bytes()).text()
     }
 
-    /// Calls a method and gives the whole response.
+    /// Calls a method and returns the JSON-RPC response.
     ///
     /// # Panics
-    /// When the answer is no JSON.
+    /// If the response is not valid JSON.
     #[must_use]
     pub fn response(&self, method: &str, params: &Value) -> Value {
         let text =
             self.post(&json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).to_string());
-        // errors of streams of 0.3 are streams
+        // A2A 0.3 sends the error of a streaming method as an event.
         serde_json::from_str(text.strip_prefix("data: ").unwrap_or(&text))
             .unwrap_or_else(|error| panic!("{error}: {text}"))
     }
 
-    /// Calls a method and gives its result.
+    /// Calls a method and returns its result.
     ///
     /// # Panics
-    /// When it fails.
+    /// If the call fails.
     #[must_use]
     pub fn call(&self, method: &str, params: &Value) -> Value {
         let mut response = self.response(method, params);
@@ -74,61 +74,61 @@ impl Client {
         response["result"].take()
     }
 
-    /// Calls a method that fails, and gives the code.
+    /// Calls a method and returns its error code.
     ///
     /// # Panics
-    /// When it does not.
+    /// If the call succeeds.
     #[must_use]
     pub fn fails(&self, method: &str, params: &Value) -> i64 {
         let response = self.response(method, params);
         response["error"]["code"].as_i64().unwrap_or_else(|| panic!("{method} {params}: {response}"))
     }
 
-    /// Calls a method that is answered with a stream.
+    /// Calls a streaming method.
     #[must_use]
     pub fn stream(&self, method: &str, params: &Value, headers: &[(&str, &str)]) -> Sse {
         let body = json!({"jsonrpc": "2.0", "id": "s", "method": method, "params": params}).to_string();
-        let all: Vec<_> = self.headers().into_iter().chain(headers.iter().copied()).collect();
-        Sse::request(&self.address, "POST", &self.path, &all, body.as_bytes())
+        let combined: Vec<_> = self.headers().into_iter().chain(headers.iter().copied()).collect();
+        Sse::request(&self.address, "POST", &self.path, &combined, body.as_bytes())
     }
 }
 
-/// A message of 1.0 with one text.
+/// Builds A2A 1.0 parameters for a message with one text part.
 #[must_use]
 pub fn text_message(id: &str, text: &str) -> Value {
     json!({"message": {"messageId": id, "role": "ROLE_USER", "parts": [{"text": text}]}})
 }
 
-/// An agent that is attached by a WebSocket.
+/// An agent connected over a WebSocket.
 pub struct Agent {
     ws: Ws,
-    /// Requests that came while an answer was waited for.
+    /// Requests that arrived while waiting for a publish confirmation.
     pending: VecDeque<Value>,
 }
 
-/// Replies of all agents: two with one id would be one event.
+/// Numbers replies across agents, because events with the same ID are deduplicated.
 static REPLIES: AtomicU64 = AtomicU64::new(0);
 
-/// A request that an agent has taken.
-pub struct Taken {
+/// A request delivered to an agent.
+pub struct AgentRequest {
     /// The JSON-RPC request.
     pub request: Value,
-    /// The event around it.
+    /// The CloudEvent that carries the request.
     pub event: Value,
     ack: Value,
 }
 
 impl Agent {
-    /// Registers an agent with a card that says nothing, and takes its requests.
+    /// Registers an agent with a minimal card and consumes its requests.
     #[must_use]
     pub fn attach(gateway: &Gateway, name: &str) -> Self {
         Self::attach_as(gateway, name, &json!({"name": name}))
     }
 
-    /// The same with a card.
+    /// Registers an agent with `card` and consumes its requests.
     ///
     /// # Panics
-    /// When it is refused.
+    /// If the registration fails.
     #[must_use]
     pub fn attach_as(gateway: &Gateway, name: &str, card: &Value) -> Self {
         let path = format!("/a2a/agents/{name}/card?via=queue");
@@ -138,48 +138,48 @@ impl Agent {
         Self::listen(gateway, registered.json()["requests"].as_str().expect("the queue"))
     }
 
-    /// Takes the requests of a queue.
+    /// Consumes requests from `queue`.
     ///
     /// # Panics
-    /// When there is none.
+    /// If the queue does not exist.
     #[must_use]
     pub fn listen(gateway: &Gateway, queue: &str) -> Self {
         let mut ws = Ws::connect(&gateway.address("http"));
-        let answer =
+        let response =
             ws.call(json!({"op": "subscribe", "sub": "requests", "queue": queue, "ack": "explicit"}));
-        assert_eq!(answer["op"], "ok", "{answer}");
+        assert_eq!(response["op"], "ok", "{response}");
         Self { ws, pending: VecDeque::new() }
     }
 
-    /// Waits for a request.
+    /// Waits for the next request.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// If the connection closes.
     #[must_use]
-    pub fn take(&mut self) -> Taken {
+    pub fn next_request(&mut self) -> AgentRequest {
         let message = self.pending.pop_front().unwrap_or_else(|| {
             std::iter::repeat_with(|| self.ws.message())
                 .find(|message| message["op"] == "event")
                 .expect("a request")
         });
         let event = message["event"].clone();
-        Taken { request: event["data"].clone(), event, ack: message["ackId"].clone() }
+        AgentRequest { request: event["data"].clone(), event, ack: message["ackId"].clone() }
     }
 
-    /// Says something to a request; `extra`: attributes of the event.
+    /// Publishes a reply with the `extra` event attributes.
     ///
     /// # Panics
-    /// When it is refused.
-    pub fn say(&mut self, taken: &Taken, data: &Value, extra: &Value) {
+    /// If the publish fails.
+    pub fn reply(&mut self, delivery: &AgentRequest, data: &Value, extra: &Value) {
         let number = REPLIES.fetch_add(1, Ordering::Relaxed);
         let mut event = json!({
             "specversion": "1.0", "id": format!("r{number}"), "source": "/agent", "type": "a2a.response",
-            "emcorrelationid": taken.event["emcorrelationid"], "data": data,
+            "emcorrelationid": delivery.event["emcorrelationid"], "data": data,
         });
         for (name, value) in extra.as_object().into_iter().flatten() {
             event[name] = value.clone();
         }
-        let id = self.ws.send(json!({"op": "publish", "topic": taken.event["replyto"], "event": event}));
+        let id = self.ws.send(json!({"op": "publish", "topic": delivery.event["replyto"], "event": event}));
         loop {
             let message = self.ws.message();
             if message["op"] == "event" {
@@ -191,15 +191,19 @@ impl Agent {
         }
     }
 
-    /// Answers a request with a result.
-    pub fn answer(&mut self, taken: &Taken, result: &Value) {
-        self.say(taken, &json!({"jsonrpc": "2.0", "id": taken.request["id"], "result": result}), &json!({}));
-        self.done(taken);
+    /// Replies with `result` and acknowledges the request.
+    pub fn respond(&mut self, delivery: &AgentRequest, result: &Value) {
+        self.reply(
+            delivery,
+            &json!({"jsonrpc": "2.0", "id": delivery.request["id"], "result": result}),
+            &json!({}),
+        );
+        self.ack(delivery);
     }
 
-    /// Settles a request.
-    pub fn done(&mut self, taken: &Taken) {
-        self.ws.send(json!({"op": "ack", "sub": "requests", "ackIds": [taken.ack]}));
+    /// Acknowledges a request.
+    pub fn ack(&mut self, delivery: &AgentRequest) {
+        self.ws.send(json!({"op": "ack", "sub": "requests", "ackIds": [delivery.ack]}));
     }
 }
 

@@ -1,5 +1,5 @@
-//! The matrix's EventMesh clients: two over TCP, one that speaks CloudEvents and one that speaks MeshMessage, and those over HTTP, which
-//! poll, stream or open a WebSocket.
+//! EventMesh clients for the protocol matrix: TCP with either body format, and HTTP with polling, SSE or a
+//! WebSocket.
 
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use crate::sse::Sse;
 use crate::websocket::Ws;
 use crate::{Gateway, http};
 
-/// Their ways in and out.
+/// Returns the peers for the protocol matrix.
 #[must_use]
 pub fn peers() -> Vec<Peer> {
     let http = |way, publish: Option<Publish>, subscribe: Subscribe| Peer {
@@ -73,15 +73,21 @@ impl Consumer for Subscriber {
     }
 }
 
-/// A client is pushed to in the format in which it has published.
-fn subscribe(mut client: EventMesh, topic: &str, hint: &Value, read: fn(&Value) -> Sample) -> Box<dyn Consumer> {
+/// Publishes `hint` first, because a client receives messages in the format that it last published.
+fn subscribe(
+    mut client: EventMesh,
+    topic: &str,
+    hint: &Value,
+    read: fn(&Value) -> Sample,
+) -> Box<dyn Consumer> {
     client.publish(hint);
     client.listen(topic, "CLUSTERING", "ASYNC");
     Box::new(Subscriber { client, read })
 }
 
 fn cloudevents_subscribe(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
-    let hint = json!({"specversion": "1.0", "id": "1", "source": "/", "type": "hint", "subject": "matrix.hint"});
+    let hint =
+        json!({"specversion": "1.0", "id": "1", "source": "/", "type": "hint", "subject": "matrix.hint"});
     subscribe(client(gateway, "sub").with_cloudevents(), topic, &hint, sample_of)
 }
 
@@ -92,9 +98,9 @@ fn mesh_subscribe(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
 
 fn call(gateway: &Gateway, method: &str, path: &str, body: &Value) -> Value {
     let body = body.to_string();
-    let answer = http::request(&gateway.address("eventmesh-http"), method, path, &[], body.as_bytes());
-    assert!(answer.status < 300, "{path}: {}", answer.text());
-    answer.json()
+    let response = http::request(&gateway.address("eventmesh-http"), method, path, &[], body.as_bytes());
+    assert!(response.status < 300, "{path}: {}", response.text());
+    response.json()
 }
 
 fn http_publish(gateway: &Gateway, topic: &str, sample: &Sample) {

@@ -1,4 +1,4 @@
-//! An EventMesh TCP client written from the protocol's description: packages of JSON, both length conventions, blocking.
+//! A blocking EventMesh TCP client that is independent of the server's codec.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::TcpStream;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-/// How the length field of a package counts.
+/// The wire generation, which determines the value of the length field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Generation {
     /// 8 + header + body.
@@ -22,12 +22,12 @@ impl Generation {
     }
 }
 
-/// A package.
+/// A decoded package.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Package {
-    /// Its header.
+    /// The JSON header.
     pub header: Value,
-    /// Its body; `Null` when there is none.
+    /// The JSON body, or `Null`.
     pub body: Value,
 }
 
@@ -38,7 +38,7 @@ impl Package {
         self.header["cmd"].as_str().unwrap_or_default()
     }
 
-    /// The status.
+    /// The status code.
     #[must_use]
     pub fn code(&self) -> i64 {
         self.header["code"].as_i64().unwrap_or(-1)
@@ -50,18 +50,18 @@ impl Package {
         self.header["seq"].as_str().unwrap_or_default()
     }
 
-    /// What the server says about the status.
+    /// The description of the status.
     #[must_use]
     pub fn desc(&self) -> &str {
         self.header["desc"].as_str().unwrap_or_default()
     }
 }
 
-/// One connection.
+/// A client connection.
 pub struct EventMesh {
     socket: TcpStream,
     generation: Generation,
-    /// Value of `protocoltype` in what it publishes.
+    /// The `protocoltype` of published messages.
     protocol: &'static str,
     pushed: std::collections::VecDeque<Package>,
 }
@@ -69,10 +69,10 @@ pub struct EventMesh {
 static SEQ: AtomicU64 = AtomicU64::new(1_000_000_000);
 
 impl EventMesh {
-    /// Connects without saying hello.
+    /// Connects without logging in.
     ///
     /// # Panics
-    /// When it cannot.
+    /// If the connection fails.
     #[must_use]
     pub fn connect(address: &str, generation: Generation) -> Self {
         let socket = TcpStream::connect(address).expect("eventmesh connects");
@@ -81,10 +81,10 @@ impl EventMesh {
         Self { socket, generation, protocol: "eventmeshmessage", pushed: std::collections::VecDeque::new() }
     }
 
-    /// Connects and says hello as a member of a group, as a process of its own.
+    /// Connects and logs in as a new process in `group`.
     ///
     /// # Panics
-    /// When it is not let in.
+    /// If the login fails.
     #[must_use]
     pub fn hello(address: &str, generation: Generation, purpose: &str, group: &str) -> Self {
         let mut client = Self::connect(address, generation);
@@ -108,7 +108,7 @@ impl EventMesh {
     /// Writes a package.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn try_send(&mut self, command: &str, seq: &str, body: &Value) -> io::Result<()> {
         let properties = match command {
             "ASYNC_MESSAGE_TO_SERVER"
@@ -143,7 +143,7 @@ impl EventMesh {
     /// Reads a package.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn try_read(&mut self) -> io::Result<Package> {
         let mut prefix = [0; 21];
         self.socket.read_exact(&mut prefix)?;
@@ -163,23 +163,23 @@ impl EventMesh {
         Ok(Package { header, body })
     }
 
-    /// Sends a request and waits for what has its sequence; pushes that come first are kept.
+    /// Sends a request and waits for its response, buffering any pushes.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn call(&mut self, command: &str, body: &Value) -> Package {
         let seq = SEQ.fetch_add(1, Ordering::Relaxed).to_string();
         self.try_send(command, &seq, body).expect("package sent");
         self.answer(&seq)
     }
 
-    /// Waits for the answer with a sequence.
+    /// Waits for the response with sequence `seq`.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn answer(&mut self, seq: &str) -> Package {
         loop {
-            let package = self.try_read().expect("an answer");
+            let package = self.try_read().expect("a response");
             if package.seq() == seq {
                 return package;
             }
@@ -187,10 +187,10 @@ impl EventMesh {
         }
     }
 
-    /// Subscribes and listens.
+    /// Subscribes to a topic and starts delivery.
     ///
     /// # Panics
-    /// When it is refused.
+    /// If the server refuses.
     pub fn listen(&mut self, topic: &str, mode: &str, kind: &str) {
         let body = json!({"topicList": [{"topic": topic, "mode": mode, "type": kind}]});
         let reply = self.call("SUBSCRIBE_REQUEST", &body);
@@ -199,42 +199,42 @@ impl EventMesh {
         assert_eq!((reply.command(), reply.code()), ("LISTEN_RESPONSE", 0), "{reply:?}");
     }
 
-    /// Publishes a message; waits for the ack.
+    /// Publishes a message and waits for the ack.
     ///
     /// # Panics
-    /// When it is refused.
+    /// If the server refuses.
     pub fn publish(&mut self, message: &Value) {
         let reply = self.call("ASYNC_MESSAGE_TO_SERVER", message);
         assert_eq!((reply.command(), reply.code()), ("ASYNC_MESSAGE_TO_SERVER_ACK", 0), "{reply:?}");
     }
 
-    /// The next push.
+    /// Waits for the next push.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn push(&mut self) -> Package {
         self.pushed.pop_front().unwrap_or_else(|| self.try_read().expect("a push"))
     }
 
-    /// The next push, or why there is none.
+    /// Waits for the next push.
     ///
     /// # Errors
-    /// When the connection is gone or nothing came in time.
+    /// If the connection is closed or the read times out.
     pub fn try_push(&mut self) -> io::Result<Package> {
         self.pushed.pop_front().map_or_else(|| self.try_read(), Ok)
     }
 
-    /// Acks a push as the SDKs do: its sequence, no properties, the body as a string.
+    /// Acknowledges a push as the SDKs do, echoing its body as a string.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn ack(&mut self, push: &Package) {
         let command = format!("{}_ACK", push.command());
         self.try_send(&command, push.seq(), &json!(push.body.to_string())).expect("ack sent");
     }
 }
 
-/// What a client says about itself. Each call is another process.
+/// Builds a `HELLO_REQUEST` body with a unique process ID.
 #[must_use]
 pub fn user_agent(purpose: &str, group: &str, user: &str, password: &str) -> Value {
     let pid = SEQ.fetch_add(1, Ordering::Relaxed);
@@ -242,7 +242,7 @@ pub fn user_agent(purpose: &str, group: &str, user: &str, password: &str) -> Val
         "version": "2.1", "username": user, "password": password, "idc": "FT", "group": group, "purpose": purpose, "unack": 0})
 }
 
-/// A MeshMessage.
+/// Builds a MeshMessage.
 #[must_use]
 pub fn mesh_message(topic: &str, body: &str) -> Value {
     json!({"topic": topic, "properties": {"ttl": "60000"}, "headers": {}, "body": body})

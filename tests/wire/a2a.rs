@@ -1,4 +1,4 @@
-//! A2A against the whole binary: requests of both generations to agents that are attached through the broker.
+//! End-to-end tests of A2A 1.0 and 0.3 with agents that consume their queues.
 
 use harness::peers::a2a::{Agent, Client, text_message};
 use harness::{Gateway, Options};
@@ -18,13 +18,13 @@ fn status(state: &str, extra: &Value) -> Value {
     json!({"statusUpdate": update})
 }
 
-/// A client that sends one request in a thread, while the test is the agent.
+/// Runs a blocking client call on another thread while the test acts as the agent.
 fn background<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> std::thread::JoinHandle<T> {
     std::thread::spawn(run)
 }
 
 #[test]
-fn every_method_has_a_name_in_both_generations() {
+fn every_method_exists_in_both_versions() {
     let gateway = Gateway::start();
     let _agent = Agent::attach(&gateway, "echo");
     let client = Client::new(&gateway, "/a2a/agents/echo");
@@ -46,7 +46,7 @@ fn every_method_has_a_name_in_both_generations() {
         assert_eq!((client.fails(new, &params), client.fails(old, &params)), (code, code), "{new}, {old}");
     }
     assert_eq!(client.call("ListTasks", &json!({}))["totalSize"], 0);
-    // EventMesh's names
+    // EventMesh's aliases.
     for name in ["task/get", "task/cancel", "task/subscribe"] {
         assert_eq!(client.fails(name, &json!({"id": "none"})), -32001, "{name}");
     }
@@ -56,7 +56,7 @@ fn every_method_has_a_name_in_both_generations() {
 }
 
 #[test]
-fn a_header_that_contradicts_the_name_is_refused_and_a_missing_one_is_not() {
+fn version_header_is_optional_but_must_match_the_method() {
     let gateway = Gateway::start();
     let _agent = Agent::attach(&gateway, "echo");
     let mut client = Client::new(&gateway, "/a2a/agents/echo");
@@ -70,22 +70,22 @@ fn a_header_that_contradicts_the_name_is_refused_and_a_missing_one_is_not() {
 }
 
 #[test]
-fn a_client_and_an_agent_of_different_generations_understand_each_other() {
+fn converts_between_client_and_agent_versions() {
     let gateway = Gateway::start();
     let old = json!({"name": "old", "protocolVersion": "0.3.0", "url": "http://localhost/"});
     let new = json!({"name": "new", "supportedInterfaces": [{"url": "http://localhost/", "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}]});
     let mut agent = Agent::attach_as(&gateway, "old", &old);
     let client = Client::new(&gateway, "/a2a/agents/old");
-    let asked = background(move || client.call("SendMessage", &text_message("1", "hi")));
-    let taken = agent.take();
-    assert_eq!(taken.request["method"], "message/send");
-    assert_eq!(taken.request["params"]["message"]["parts"], json!([{"kind": "text", "text": "hi"}]));
-    agent.answer(
-        &taken,
+    let pending = background(move || client.call("SendMessage", &text_message("1", "hi")));
+    let delivery = agent.next_request();
+    assert_eq!(delivery.request["method"], "message/send");
+    assert_eq!(delivery.request["params"]["message"]["parts"], json!([{"kind": "text", "text": "hi"}]));
+    agent.respond(
+        &delivery,
         &json!({"kind": "task", "id": "t", "contextId": "c", "status": {"state": "input-required"}}),
     );
     assert_eq!(
-        asked.join().expect("answered"),
+        pending.join().expect("the client thread"),
         json!({"task": {"id": "t", "contextId": "c", "status": {"state": "TASK_STATE_INPUT_REQUIRED"}}})
     );
 
@@ -93,16 +93,16 @@ fn a_client_and_an_agent_of_different_generations_understand_each_other() {
     let client = Client::new(&gateway, "/a2a/agents/new");
     let message = json!({"message": {"kind": "message", "messageId": "1", "role": "user", "parts": [{"kind": "text", "text": "hi"}]}});
     let mut sse = client.stream("message/stream", &message, &[]);
-    let taken = agent.take();
+    let delivery = agent.next_request();
     assert_eq!(
-        (&taken.request["method"], &taken.request["params"]["message"]["role"]),
+        (&delivery.request["method"], &delivery.request["params"]["message"]["role"]),
         (&json!("SendStreamingMessage"), &json!("ROLE_USER"))
     );
-    agent.answer(
-        &taken,
+    agent.respond(
+        &delivery,
         &status(
             "TASK_STATE_COMPLETED",
-            &json!({"taskId": taken.event["a2ataskid"], "contextId": taken.event["a2acontextid"]}),
+            &json!({"taskId": delivery.event["a2ataskid"], "contextId": delivery.event["a2acontextid"]}),
         ),
     );
     let first = sse.next_event().json();
@@ -110,19 +110,23 @@ fn a_client_and_an_agent_of_different_generations_understand_each_other() {
     let last = sse.next_event().json();
     assert_eq!((&last["result"]["kind"], &last["result"]["final"]), (&json!("status-update"), &json!(true)));
     assert_eq!(last["result"]["status"]["state"], "completed");
-    assert_eq!(sse.try_next().expect("ends"), None);
+    assert_eq!(sse.try_next().expect("a readable stream"), None);
 }
 
-/// Starts a stream, and gives it with its request.
-fn stream(client: &Client, agent: &mut Agent, id: &str) -> (harness::sse::Sse, harness::peers::a2a::Taken) {
+/// Starts a streaming call. Returns the client's stream and the agent's request.
+fn stream(
+    client: &Client,
+    agent: &mut Agent,
+    id: &str,
+) -> (harness::sse::Sse, harness::peers::a2a::AgentRequest) {
     let sse = client.stream("SendStreamingMessage", &text_message(id, "go"), &[]);
     assert_eq!(sse.header("content-type"), Some("text/event-stream"));
-    let taken = agent.take();
-    (sse, taken)
+    let delivery = agent.next_request();
+    (sse, delivery)
 }
 
-fn chunk(agent: &mut Agent, taken: &harness::peers::a2a::Taken, n: u32) {
-    agent.say(taken, &json!(format!("{n} ")), &json!({"datacontenttype": "text/plain"}));
+fn chunk(agent: &mut Agent, delivery: &harness::peers::a2a::AgentRequest, n: u32) {
+    agent.reply(delivery, &json!(format!("{n} ")), &json!({"datacontenttype": "text/plain"}));
 }
 
 fn text_of(event: &harness::sse::Event) -> String {
@@ -133,22 +137,22 @@ fn text_of(event: &harness::sse::Event) -> String {
 }
 
 #[test]
-fn a_stream_is_heard_in_order_by_all_and_taken_up_where_it_was_left() {
+fn subscribers_receive_events_in_order_and_can_resume() {
     let gateway = Gateway::start();
     let mut agent = Agent::attach(&gateway, "writer");
     let client = Client::new(&gateway, "/a2a/agents/writer");
-    let (mut first, taken) = stream(&client, &mut agent, "1");
-    chunk(&mut agent, &taken, 1);
+    let (mut first, delivery) = stream(&client, &mut agent, "1");
+    chunk(&mut agent, &delivery, 1);
     let task = first.next_event().json()["result"]["task"].clone();
     let seen = first.next_event();
     assert_eq!(text_of(&seen), "1 ");
-    // a client that goes ends nothing
+    // A disconnect does not end the task.
     drop(first);
     let id = json!({"id": task["id"]});
     let mut second = client.stream("SubscribeToTask", &id, &[]);
     assert_eq!(second.next_event().json()["result"]["task"]["artifacts"][0]["parts"][0]["text"], "1 ");
     for n in 2..=4 {
-        chunk(&mut agent, &taken, n);
+        chunk(&mut agent, &delivery, n);
     }
     let mut third = client.stream("SubscribeToTask", &id, &[("Last-Event-ID", seen.id.as_str())]);
     for n in 2..=4 {
@@ -157,25 +161,25 @@ fn a_stream_is_heard_in_order_by_all_and_taken_up_where_it_was_left() {
             (format!("{n} "), format!("{n} "))
         );
     }
-    agent.say(&taken, &json!(""), &json!({"datacontenttype": "text/plain", "a2adone": "true"}));
+    agent.reply(&delivery, &json!(""), &json!({"datacontenttype": "text/plain", "a2adone": "true"}));
     for sse in [&mut second, &mut third] {
         let last = std::iter::repeat_with(|| sse.next_event().json())
             .find(|e| e["result"].get("statusUpdate").is_some());
-        assert_eq!(state(&last.expect("an end")["result"]["statusUpdate"]), "TASK_STATE_COMPLETED");
-        assert_eq!(sse.try_next().expect("ends"), None);
+        assert_eq!(state(&last.expect("a final event")["result"]["statusUpdate"]), "TASK_STATE_COMPLETED");
+        assert_eq!(sse.try_next().expect("a readable stream"), None);
     }
     assert_eq!(client.fails("SubscribeToTask", &id), -32004);
     assert_eq!(state(&client.call("GetTask", &id)), "TASK_STATE_COMPLETED");
 }
 
 #[test]
-fn a_kill_in_the_middle_of_a_stream_leaves_no_hole() {
+fn stream_resumes_without_gaps_after_a_kill() {
     let gateway = Gateway::start();
     let mut agent = Agent::attach(&gateway, "writer");
     let client = Client::new(&gateway, "/a2a/agents/writer");
-    let (mut sse, taken) = stream(&client, &mut agent, "1");
+    let (mut sse, delivery) = stream(&client, &mut agent, "1");
     for n in 1..=5 {
-        chunk(&mut agent, &taken, n);
+        chunk(&mut agent, &delivery, n);
     }
     let task = sse.next_event().json()["result"]["task"].clone();
     let seen = (1..=2).map(|_| sse.next_event()).last().expect("two");
@@ -185,26 +189,26 @@ fn a_kill_in_the_middle_of_a_stream_leaves_no_hole() {
     let client = Client::new(&gateway, "/a2a/agents/writer");
     let mut sse =
         client.stream("SubscribeToTask", &json!({"id": task["id"]}), &[("Last-Event-ID", seen.id.as_str())]);
-    // the request comes again, because the agent had not settled it
-    let again = agent.take();
-    assert_eq!(again.event["emcorrelationid"], taken.event["emcorrelationid"]);
-    chunk(&mut agent, &again, 6);
+    // The request is redelivered, because the agent had not acknowledged it.
+    let repeated = agent.next_request();
+    assert_eq!(repeated.event["emcorrelationid"], delivery.event["emcorrelationid"]);
+    chunk(&mut agent, &repeated, 6);
     let texts: Vec<String> = (3..=6).map(|_| text_of(&sse.next_event())).collect();
     assert_eq!(texts, ["3 ", "4 ", "5 ", "6 "]);
 }
 
 #[test]
-fn a_task_goes_on_with_the_clients_answer_and_survives_a_restart() {
+fn task_continues_with_client_input_after_a_restart() {
     let gateway = Gateway::start();
     let mut agent = Agent::attach(&gateway, "travel");
     let client = Client::new(&gateway, "/a2a/agents/travel");
-    let asked = background(move || client.call("SendMessage", &text_message("1", "book")));
-    let taken = agent.take();
-    agent.answer(
-        &taken,
+    let pending = background(move || client.call("SendMessage", &text_message("1", "book")));
+    let delivery = agent.next_request();
+    agent.respond(
+        &delivery,
         &json!({"task": {"id": "t", "contextId": "c", "status": {"state": "TASK_STATE_INPUT_REQUIRED"}}}),
     );
-    assert_eq!(state(&asked.join().expect("answered")["task"]), "TASK_STATE_INPUT_REQUIRED");
+    assert_eq!(state(&pending.join().expect("the client thread")["task"]), "TASK_STATE_INPUT_REQUIRED");
     let gateway = gateway.kill_and_restart();
     let mut agent = Agent::listen(&gateway, "a2a/agents/travel/requests");
     let client = Client::new(&gateway, "/a2a/agents/travel");
@@ -212,15 +216,15 @@ fn a_task_goes_on_with_the_clients_answer_and_survives_a_restart() {
     let mut next = text_message("2", "to Rome");
     next["message"]["taskId"] = json!("t");
     let other = Client::new(&gateway, "/a2a/agents/travel");
-    let asked = background(move || other.call("SendMessage", &next));
-    let taken = std::iter::repeat_with(|| agent.take())
-        .find(|taken| taken.event["a2amessageid"] == "2")
-        .expect("the answer");
-    agent.answer(
-        &taken,
+    let pending = background(move || other.call("SendMessage", &next));
+    let delivery = std::iter::repeat_with(|| agent.next_request())
+        .find(|delivery| delivery.event["a2amessageid"] == "2")
+        .expect("the follow-up request");
+    agent.respond(
+        &delivery,
         &json!({"task": {"id": "t", "contextId": "c", "status": {"state": "TASK_STATE_COMPLETED"}}}),
     );
-    assert_eq!(state(&asked.join().expect("answered")["task"]), "TASK_STATE_COMPLETED");
+    assert_eq!(state(&pending.join().expect("the client thread")["task"]), "TASK_STATE_COMPLETED");
     let history = client.call("GetTask", &json!({"id": "t"}))["history"].clone();
     let ids: Vec<_> = history.as_array().expect("a history").iter().map(|m| m["messageId"].clone()).collect();
     assert_eq!(ids, ["1", "2"]);
@@ -232,20 +236,20 @@ fn a_task_goes_on_with_the_clients_answer_and_survives_a_restart() {
 fn late_repeated_and_forged_replies_change_nothing() {
     let gateway = Gateway::start();
     let mut agent = Agent::attach(&gateway, "a");
-    let mut thief = Agent::attach(&gateway, "b");
+    let mut other_agent = Agent::attach(&gateway, "b");
     let client = Client::new(&gateway, "/a2a/agents/a");
-    let (mut sse, taken) = stream(&client, &mut agent, "1");
-    let ids = json!({"taskId": taken.event["a2ataskid"], "contextId": taken.event["a2acontextid"]});
+    let (mut sse, delivery) = stream(&client, &mut agent, "1");
+    let ids = json!({"taskId": delivery.event["a2ataskid"], "contextId": delivery.event["a2acontextid"]});
     let numbered = |n: u32| json!({"a2aseq": n.to_string()});
-    agent.say(&taken, &status("TASK_STATE_WORKING", &ids), &numbered(1));
-    agent.say(&taken, &status("TASK_STATE_WORKING", &ids), &numbered(1));
-    // who was not asked cannot know what answers carry; who was asked cannot speak of another task
-    thief.say(&taken, &status("TASK_STATE_FAILED", &ids), &json!({"emcorrelationid": "guess"}));
-    agent.say(&taken, &status("TASK_STATE_FAILED", &json!({"taskId": "other"})), &json!({}));
+    agent.reply(&delivery, &status("TASK_STATE_WORKING", &ids), &numbered(1));
+    agent.reply(&delivery, &status("TASK_STATE_WORKING", &ids), &numbered(1));
+    // Another agent does not know the correlation ID, and the right one cannot use it for another task.
+    other_agent.reply(&delivery, &status("TASK_STATE_FAILED", &ids), &json!({"emcorrelationid": "guess"}));
+    agent.reply(&delivery, &status("TASK_STATE_FAILED", &json!({"taskId": "other"})), &json!({}));
     let done = json!({"taskId": ids["taskId"], "contextId": ids["contextId"], "text": "done"});
-    agent.say(&taken, &status("TASK_STATE_COMPLETED", &done), &numbered(2));
-    agent.say(&taken, &status("TASK_STATE_FAILED", &ids), &numbered(3));
-    let states: Vec<String> = std::iter::from_fn(|| sse.try_next().expect("reads"))
+    agent.reply(&delivery, &status("TASK_STATE_COMPLETED", &done), &numbered(2));
+    agent.reply(&delivery, &status("TASK_STATE_FAILED", &ids), &numbered(3));
+    let states: Vec<String> = std::iter::from_fn(|| sse.try_next().expect("a readable stream"))
         .skip(1)
         .map(|event| state(&event.json()["result"]["statusUpdate"]).to_owned())
         .collect();
@@ -261,68 +265,73 @@ fn late_repeated_and_forged_replies_change_nothing() {
 }
 
 #[test]
-fn a_client_that_waits_too_long_gets_its_task_and_finds_the_answer_later() {
+fn timed_out_call_returns_a_task_that_completes_later() {
     let gateway = Gateway::start_with(Options::default().config("[protocols.a2a]\nwait_s = 1\n"));
     let mut agent = Agent::attach(&gateway, "slow");
     let client = Client::new(&gateway, "/a2a/agents/slow");
     let task = client.call("SendMessage", &text_message("1", "hi"))["task"].clone();
     assert_eq!(state(&task), "TASK_STATE_SUBMITTED");
-    let taken = agent.take();
-    agent.answer(
-        &taken,
+    let delivery = agent.next_request();
+    agent.respond(
+        &delivery,
         &json!({"task": {"id": "own", "contextId": "own", "status": {"state": "TASK_STATE_COMPLETED"}}}),
     );
-    // the same message again is the same task
-    let again = client.call("SendMessage", &text_message("1", "hi"));
-    assert_eq!((&again["task"]["id"], state(&again["task"])), (&task["id"], "TASK_STATE_COMPLETED"));
-    let found = client.call("GetTask", &json!({"id": task["id"]}));
-    assert_eq!((&found["contextId"], state(&found)), (&task["contextId"], "TASK_STATE_COMPLETED"));
+    // Repeating the message returns the same task.
+    let repeated = client.call("SendMessage", &text_message("1", "hi"));
+    assert_eq!((&repeated["task"]["id"], state(&repeated["task"])), (&task["id"], "TASK_STATE_COMPLETED"));
+    let fetched = client.call("GetTask", &json!({"id": task["id"]}));
+    assert_eq!((&fetched["contextId"], state(&fetched)), (&task["contextId"], "TASK_STATE_COMPLETED"));
 }
 
 #[test]
-fn an_agent_that_stops_answering_has_failed() {
+fn task_fails_when_its_agent_goes_silent() {
     let gateway = Gateway::start_with(Options::default().config("[protocols.a2a]\nsilence_s = 1\n"));
     let mut agent = Agent::attach(&gateway, "crash");
     let client = Client::new(&gateway, "/a2a/agents/crash");
-    let (mut sse, taken) = stream(&client, &mut agent, "1");
-    chunk(&mut agent, &taken, 1);
+    let (mut sse, delivery) = stream(&client, &mut agent, "1");
+    chunk(&mut agent, &delivery, 1);
     drop(agent);
-    let last = std::iter::from_fn(|| sse.try_next().expect("reads")).last().expect("an end").json();
+    let last = std::iter::from_fn(|| sse.try_next().expect("a readable stream"))
+        .last()
+        .expect("a final event")
+        .json();
     assert_eq!(state(&last["result"]["statusUpdate"]), "TASK_STATE_FAILED");
 }
 
 #[test]
-fn a_task_is_cancelled_by_its_agent_or_without_it() {
+fn cancel_works_with_or_without_a_live_agent() {
     let gateway = Gateway::start();
     let mut agent = Agent::attach(&gateway, "a");
     let client = Client::new(&gateway, "/a2a/agents/a");
-    let (mut sse, taken) = stream(&client, &mut agent, "1");
-    chunk(&mut agent, &taken, 1);
+    let (mut sse, delivery) = stream(&client, &mut agent, "1");
+    chunk(&mut agent, &delivery, 1);
     let task = sse.next_event().json()["result"]["task"].clone();
     let id = json!({"id": task["id"]});
-    let (other, params) = (Client::new(&gateway, "/a2a/agents/a"), id.clone());
-    let asked = background(move || other.call("CancelTask", &params));
-    let cancel = agent.take();
+    let other = Client::new(&gateway, "/a2a/agents/a");
+    let params = json!({"id": task["id"], "metadata": {"reasons": ["late"]}});
+    let pending = background(move || other.call("CancelTask", &params));
+    let cancel = agent.next_request();
+    assert_eq!(cancel.request["params"]["metadata"], json!({"reasons": ["late"]}));
     assert_eq!(
         (&cancel.request["method"], &cancel.request["params"]["id"]),
         (&json!("CancelTask"), &task["id"])
     );
-    agent.answer(&cancel, &json!({"id": task["id"], "contextId": task["contextId"], "status": {"state": "TASK_STATE_CANCELED"}}));
-    assert_eq!(state(&asked.join().expect("answered")), "TASK_STATE_CANCELED");
+    agent.respond(&cancel, &json!({"id": task["id"], "contextId": task["contextId"], "status": {"state": "TASK_STATE_CANCELED"}}));
+    assert_eq!(state(&pending.join().expect("the client thread")), "TASK_STATE_CANCELED");
     assert_eq!(client.fails("CancelTask", &id), -32002);
-    // nobody is there to be asked
-    let (sse, taken) = stream(&client, &mut agent, "2");
-    agent.done(&taken);
+    // This time no agent is connected.
+    let (sse, delivery) = stream(&client, &mut agent, "2");
+    agent.ack(&delivery);
     drop((sse, agent));
-    let id = json!({"id": taken.event["a2ataskid"]});
+    let id = json!({"id": delivery.event["a2ataskid"]});
     assert_eq!(state(&client.call("CancelTask", &id)), "TASK_STATE_CANCELED");
 }
 
 #[test]
-fn tasks_are_listed_page_by_page_to_their_owner_only() {
+fn task_pages_are_visible_only_to_their_owner() {
     let user = |name: &str, password: &str| {
-        let all = r#"permissions = [{ vhost = "/", configure = ".*", write = ".*", read = ".*" }]"#;
-        format!("[[auth.users]]\nname = \"{name}\"\npassword = \"{password}\"\n{all}\n")
+        let permissions = r#"permissions = [{ vhost = "/", configure = ".*", write = ".*", read = ".*" }]"#;
+        format!("[[auth.users]]\nname = \"{name}\"\npassword = \"{password}\"\n{permissions}\n")
     };
     let config = user("ann", "a") + &user("bob", "b");
     let gateway =
@@ -335,8 +344,8 @@ fn tasks_are_listed_page_by_page_to_their_owner_only() {
     };
     let (ann, bob) = (client("YW5uOmE="), client("Ym9iOmI="));
     for n in 0..5 {
-        let (mut sse, taken) = stream(&ann, &mut agent, &n.to_string());
-        agent.answer(&taken, &json!({"task": {"id": format!("t{n}"), "contextId": "c", "status": {"state": "TASK_STATE_COMPLETED"}}}));
+        let (mut sse, delivery) = stream(&ann, &mut agent, &n.to_string());
+        agent.respond(&delivery, &json!({"task": {"id": format!("t{n}"), "contextId": "c", "status": {"state": "TASK_STATE_COMPLETED"}}}));
         sse.next_event();
     }
     let (mut token, mut seen) = (json!(""), Vec::new());

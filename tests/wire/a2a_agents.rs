@@ -1,4 +1,4 @@
-//! Agents of the A2A gateway: cards, the registry, every way to attach one, the HTTP+JSON binding.
+//! A2A cards, the registry, the ways to connect an agent, and the HTTP+JSON binding.
 
 use harness::http::{self, Response};
 use harness::peers::a2a::{Agent, Client, text_message};
@@ -8,8 +8,8 @@ use harness::sse::Sse;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-/// Agents and receivers of the tests are on this machine.
-const HERE: &str = "[protocols.a2a]\nplain_http = true\nallow_addresses = [\"127.0.0.0/8\"]\n";
+/// Allows requests to the tests' loopback servers.
+const ALLOW_LOOPBACK: &str = "[protocols.a2a]\nplain_http = true\nallow_addresses = [\"127.0.0.1/32\"]\n";
 
 fn request(gateway: &Gateway, method: &str, path: &str, body: &Value) -> Response {
     let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -32,7 +32,7 @@ fn completed(id: &Value) -> Value {
 }
 
 #[test]
-fn a_card_serves_both_generations_at_both_places_and_is_kept_by_clients() {
+fn published_card_serves_both_versions_and_is_cacheable() {
     let gateway = Gateway::start();
     let card = json!({"name": "Echo", "signatures": [{"signature": "x"}], "skills": [{"id": "say", "tags": ["talk"]}]});
     let _agent = Agent::attach_as(&gateway, "echo", &card);
@@ -41,19 +41,20 @@ fn a_card_serves_both_generations_at_both_places_and_is_kept_by_clients() {
         "/.well-known/agent.json",
         "/a2a/agents/echo/.well-known/agent-card.json",
     ] {
-        let answer = get(&gateway, path);
-        let card = answer.json();
+        let response = get(&gateway, path);
+        let card = response.json();
         let url = format!("http://{}/a2a/agents/echo", gateway.address("http"));
         assert_eq!((&card["url"], &card["supportedInterfaces"][0]["url"]), (&json!(url), &json!(url)));
         assert_eq!((card.get("signatures"), &card["protocolVersion"]), (None, &json!("0.3.0")));
-        assert!(answer.header("cache-control").is_some_and(|value| value.contains("max-age")));
+        assert!(response.header("cache-control").is_some_and(|value| value.contains("max-age")));
         for (name, value) in [("If-None-Match", "etag"), ("If-Modified-Since", "last-modified")] {
-            let known = answer.header(value).expect("a validator").to_owned();
-            let again = http::request(&gateway.address("http"), "GET", path, &[(name, known.as_str())], b"");
-            assert_eq!((again.status, again.text().as_str()), (304, ""));
+            let validator = response.header(value).expect("a validator").to_owned();
+            let repeated =
+                http::request(&gateway.address("http"), "GET", path, &[(name, validator.as_str())], b"");
+            assert_eq!((repeated.status, repeated.text().as_str()), (304, ""));
         }
     }
-    // as it was registered, byte for byte
+    // The registry returns the original card unchanged.
     assert_eq!(get(&gateway, "/a2a/agents/echo/card").text(), card.to_string());
     let _other = Agent::attach(&gateway, "other");
     assert_eq!(get(&gateway, "/.well-known/agent-card.json").json()["skills"][0]["id"], "echo/say");
@@ -63,7 +64,7 @@ fn a_card_serves_both_generations_at_both_places_and_is_kept_by_clients() {
 }
 
 #[test]
-fn the_registry_is_searched_and_outlives_a_restart() {
+fn registry_is_searchable_and_survives_a_restart() {
     let gateway = Gateway::start();
     for (name, tag) in [("one", "red"), ("two", "blue")] {
         let card = json!({"name": name, "skills": [{"id": format!("skill-{name}"), "tags": [tag]}]});
@@ -88,48 +89,48 @@ fn the_registry_is_searched_and_outlives_a_restart() {
 }
 
 #[test]
-fn an_amqp_application_is_an_agent() {
+fn amqp_consumer_acts_as_an_agent() {
     let gateway = Gateway::start();
     let card = json!({"name": "worker"});
     assert_eq!(request(&gateway, "PUT", "/a2a/agents/worker/card", &card).status, 200);
     let client = Client::new(&gateway, "/a2a/agents/worker");
-    let asked = std::thread::spawn(move || client.call("SendMessage", &text_message("1", "hi")));
+    let pending = std::thread::spawn(move || client.call("SendMessage", &text_message("1", "hi")));
     let mut worker = Amqp::connect(&gateway.address("amqp"));
     worker.consume("a2a/agents/worker/requests", "t", 0);
     let (tag, _, content) = worker.delivery();
-    let asked_for: Value = serde_json::from_slice(&content.body).expect("JSON");
-    assert_eq!(asked_for["params"]["message"]["parts"][0]["text"], "hi");
+    let rpc: Value = serde_json::from_slice(&content.body).expect("JSON");
+    assert_eq!(rpc["params"]["message"]["parts"][0]["text"], "hi");
     let (correlation, reply_to) =
         (content.text(0x0400).expect("a correlation id"), content.text(0x0200).expect("an address"));
     assert_eq!(reply_to, "framegate.reply.a2a");
-    // content type, persistent, correlation id
+    // Content type, persistent delivery mode and correlation ID.
     let short = |text: &str| [&[text.len() as u8][..], text.as_bytes()].concat();
     let properties = [&[0x94, 0x00][..], &short("text/plain"), &[2], &short(&correlation)].concat();
     worker.publish(1, "", &reply_to, 0, &properties, b"hello");
     worker.ack(tag, false);
-    let result = asked.join().expect("answered");
+    let result = pending.join().expect("the client thread");
     assert_eq!(result["message"]["parts"][0]["text"], "hello");
 }
 
 #[test]
-fn an_agent_with_a_url_is_called_there_and_its_stream_passed_on() {
-    let gateway = Gateway::start_with(Options::default().config(HERE));
-    let mut back = Agent::attach(&gateway, "back");
+fn requests_and_streams_are_forwarded_to_an_agent_url() {
+    let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
+    let mut backend = Agent::attach(&gateway, "back");
     let url = format!("http://{}/a2a/agents/back", gateway.address("http"));
     let card = json!({"name": "front", "supportedInterfaces": [{"url": url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}]});
     assert_eq!(request(&gateway, "PUT", "/a2a/agents/front/card", &card).status, 200);
     let client = Client::new(&gateway, "/a2a/agents/front");
-    let asked = std::thread::spawn(move || client.call("SendMessage", &text_message("1", "hi")));
-    let taken = back.take();
-    back.answer(&taken, &completed(&json!("t1")));
-    // the same ids on both sides of one gateway: the one that came second is the client's own
-    assert_eq!(asked.join().expect("answered")["task"]["status"]["state"], "TASK_STATE_COMPLETED");
+    let pending = std::thread::spawn(move || client.call("SendMessage", &text_message("1", "hi")));
+    let delivery = backend.next_request();
+    backend.respond(&delivery, &completed(&json!("t1")));
+    // Both hops share one gateway, so the task ID collides and the outer task keeps its generated one.
+    assert_eq!(pending.join().expect("the client thread")["task"]["status"]["state"], "TASK_STATE_COMPLETED");
 
     let client = Client::new(&gateway, "/a2a/agents/front");
     let mut sse = client.stream("SendStreamingMessage", &text_message("2", "go"), &[]);
-    let taken = back.take();
+    let delivery = backend.next_request();
     for n in 0..3 {
-        back.say(&taken, &json!(format!("{n}")), &json!({"datacontenttype": "text/plain"}));
+        backend.reply(&delivery, &json!(format!("{n}")), &json!({"datacontenttype": "text/plain"}));
     }
     let task = sse.next_event().json()["result"]["task"].clone();
     for n in 0..3 {
@@ -140,42 +141,43 @@ fn an_agent_with_a_url_is_called_there_and_its_stream_passed_on() {
         );
     }
     let id = json!({"id": task["id"]});
-    let asked = std::thread::spawn(move || client.call("CancelTask", &id));
-    let cancel = back.take();
+    let pending = std::thread::spawn(move || client.call("CancelTask", &id));
+    let cancel = backend.next_request();
     assert_eq!(cancel.request["method"], "CancelTask");
-    back.answer(&cancel, &json!({"id": taken.event["a2ataskid"], "contextId": taken.event["a2acontextid"], "status": {"state": "TASK_STATE_CANCELED"}}));
-    assert_eq!(asked.join().expect("answered")["status"]["state"], "TASK_STATE_CANCELED");
+    backend.respond(&cancel, &json!({"id": delivery.event["a2ataskid"], "contextId": delivery.event["a2acontextid"], "status": {"state": "TASK_STATE_CANCELED"}}));
+    assert_eq!(pending.join().expect("the client thread")["status"]["state"], "TASK_STATE_CANCELED");
 }
 
 #[test]
-fn an_inner_address_is_no_agent_unless_the_operator_allows_it() {
+fn private_agent_urls_are_refused_by_default() {
     let gateway = Gateway::start();
-    for (url, word) in [("http://127.0.0.1:1/", "https"), ("https://127.0.0.1:1/", "loopback")] {
+    for (scheme, expected) in [("http", "https"), ("https", "loopback")] {
+        let url = format!("{scheme}://{}/", gateway.address("http"));
         let refused = request(&gateway, "PUT", "/a2a/agents/x/card", &json!({"url": url}));
         assert_eq!(refused.status, 400);
-        assert!(refused.text().contains(word), "{}", refused.text());
+        assert!(refused.text().contains(expected), "{}", refused.text());
     }
 }
 
 #[test]
-fn the_http_json_binding_does_the_same() {
+fn http_json_binding_supports_the_task_operations() {
     let gateway = Gateway::start();
     let mut agent = Agent::attach(&gateway, "a");
-    let at = gateway.address("http");
-    let asked = std::thread::spawn(move || {
+    let address = gateway.address("http");
+    let pending = std::thread::spawn(move || {
         let body = text_message("1", "hi").to_string();
         let headers = [
             ("Content-Type", "application/a2a+json"),
             ("A2A-Version", "1.0"),
             ("Accept", "application/a2a+json"),
         ];
-        http::request(&at, "POST", "/a2a/agents/a/message:send", &headers, body.as_bytes())
+        http::request(&address, "POST", "/a2a/agents/a/message:send", &headers, body.as_bytes())
     });
-    let taken = agent.take();
-    agent.answer(&taken, &completed(&json!("t1")));
-    let answer = asked.join().expect("answered");
+    let delivery = agent.next_request();
+    agent.respond(&delivery, &completed(&json!("t1")));
+    let response = pending.join().expect("the client thread");
     assert_eq!(
-        (answer.header("content-type"), answer.text()),
+        (response.header("content-type"), response.text()),
         (Some("application/a2a+json"), completed(&json!("t1")).to_string())
     );
     assert_eq!(
@@ -192,10 +194,10 @@ fn the_http_json_binding_does_the_same() {
     let body = text_message("2", "go").to_string();
     let mut sse =
         Sse::request(&gateway.address("http"), "POST", "/a2a/agents/a/message:stream", &[], body.as_bytes());
-    let taken = agent.take();
-    agent.answer(&taken, &completed(&json!("t2")));
+    let delivery = agent.next_request();
+    agent.respond(&delivery, &completed(&json!("t2")));
     assert_eq!(sse.next_event().json()["task"]["id"], "t2");
-    for (method, path, status, word) in [
+    for (method, path, status, expected) in [
         ("GET", "/a2a/agents/a/tasks/none", 404, "TASK_NOT_FOUND"),
         ("POST", "/a2a/agents/a/tasks/t1:cancel", 400, "TASK_NOT_CANCELABLE"),
         ("POST", "/a2a/agents/a/tasks/t1:subscribe", 400, "UNSUPPORTED_OPERATION"),
@@ -205,36 +207,36 @@ fn the_http_json_binding_does_the_same() {
     ] {
         let refused = request(&gateway, method, path, &Value::Null);
         let error = refused.json()["error"].take();
-        assert_eq!((refused.status, &error["details"][0]["reason"]), (status, &json!(word)), "{path}");
+        assert_eq!((refused.status, &error["details"][0]["reason"]), (status, &json!(expected)), "{path}");
         assert_eq!(error["code"], status);
     }
 }
 
 #[test]
-fn the_instance_that_has_a_task_gets_its_next_request() {
+fn follow_up_requests_go_to_the_tasks_instance() {
     let gateway = Gateway::start();
     let mut agent = Agent::attach(&gateway, "a");
-    let own = "a2a/agents/a/instances/1";
+    let instance_queue = "a2a/agents/a/instances/1";
     let mut owner = Amqp::connect(&gateway.address("amqp"));
-    owner.declare(own);
+    owner.declare(instance_queue);
     let client = Client::new(&gateway, "/a2a/agents/a");
-    let asked = std::thread::spawn(move || client.call("SendMessage", &text_message("1", "hi")));
-    let taken = agent.take();
-    let asks =
+    let pending = std::thread::spawn(move || client.call("SendMessage", &text_message("1", "hi")));
+    let delivery = agent.next_request();
+    let input_required =
         json!({"task": {"id": "t", "contextId": "c", "status": {"state": "TASK_STATE_INPUT_REQUIRED"}}});
-    agent.say(&taken, &asks, &json!({"replyto": own}));
-    asked.join().expect("answered");
+    agent.reply(&delivery, &input_required, &json!({"replyto": instance_queue}));
+    pending.join().expect("the client thread");
     let mut next = text_message("2", "more");
     next["message"]["taskId"] = json!("t");
     next["configuration"] = json!({"returnImmediately": true});
     let _task = Client::new(&gateway, "/a2a/agents/a").call("SendMessage", &next);
-    let (_, content) = wait_until("the request", || owner.get(own));
+    let (_, content) = wait_until("the request", || owner.get(instance_queue));
     assert!(String::from_utf8_lossy(&content.body).contains("more"));
 }
 
 #[test]
-fn push_notifications_carry_credentials_come_again_until_taken_and_survive_a_restart() {
-    let gateway = Gateway::start_with(Options::default().config(HERE));
+fn push_notifications_are_authenticated_retried_and_durable() {
+    let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
     let mut refusals = 1;
     let receiver = Receiver::with(move |_| {
         refusals -= 1_i32;
@@ -246,37 +248,57 @@ fn push_notifications_carry_credentials_come_again_until_taken_and_survive_a_res
     params["configuration"] = json!({"taskPushNotificationConfig": {"id": "p", "url": receiver.url(), "token": "secret",
         "authentication": {"scheme": "Bearer", "credentials": "key"}}});
     let sse = client.stream("SendStreamingMessage", &params, &[]);
-    let taken = agent.take();
-    assert!(taken.request["params"]["configuration"].get("taskPushNotificationConfig").is_none());
-    agent.say(&taken, &json!("one"), &json!({"datacontenttype": "text/plain"}));
-    let id = taken.event["a2ataskid"].clone();
-    let (first, again) = (receiver.post(), receiver.post());
+    let delivery = agent.next_request();
+    assert!(delivery.request["params"]["configuration"].get("taskPushNotificationConfig").is_none());
+    agent.reply(&delivery, &json!("one"), &json!({"datacontenttype": "text/plain"}));
+    let id = delivery.event["a2ataskid"].clone();
+    let (first, repeated) = (receiver.post(), receiver.post());
     assert_eq!(
         (first.header("authorization"), first.header("x-a2a-notification-token")),
         ("Bearer key", "secret")
     );
-    assert_eq!((&first.json()["task"]["id"], again.json()), (&id, first.json()));
+    assert_eq!((&first.json()["task"]["id"], repeated.json()), (&id, first.json()));
     assert_eq!(receiver.post().json()["artifactUpdate"]["artifact"]["parts"][0]["text"], "one");
     drop((sse, agent));
-    let all = client.call("ListTaskPushNotificationConfigs", &json!({"taskId": id}));
-    assert_eq!((&all["configs"][0]["id"], &all["configs"][0]["taskId"]), (&json!("p"), &id));
+    let listed = client.call("ListTaskPushNotificationConfigs", &json!({"taskId": id}));
+    assert_eq!((&listed["configs"][0]["id"], &listed["configs"][0]["taskId"]), (&json!("p"), &id));
     let old =
         client.call("tasks/pushNotificationConfig/get", &json!({"id": id, "pushNotificationConfigId": "p"}));
     assert_eq!(old["pushNotificationConfig"]["authentication"]["schemes"], json!(["Bearer"]));
-    let inner = json!({"taskId": id, "url": "http://10.0.0.1/"});
-    assert_eq!(client.fails("CreateTaskPushNotificationConfig", &inner), -32602);
+    let unlisted = std::net::TcpListener::bind("127.0.0.2:0").expect("a listener");
+    let url = format!("http://{}/", unlisted.local_addr().expect("an address"));
+    let forbidden = json!({"taskId": id, "url": url});
+    assert_eq!(client.fails("CreateTaskPushNotificationConfig", &forbidden), -32602);
 
     let gateway = gateway.kill_and_restart();
     let mut agent = Agent::listen(&gateway, "a2a/agents/a/requests");
-    let taken = agent.take();
-    agent.say(&taken, &json!(""), &json!({"datacontenttype": "text/plain", "a2adone": "true"}));
+    let delivery = agent.next_request();
+    agent.reply(&delivery, &json!(""), &json!({"datacontenttype": "text/plain", "a2adone": "true"}));
     let last =
         std::iter::repeat_with(|| receiver.post().json()).find(|event| event.get("statusUpdate").is_some());
-    assert_eq!(last.expect("an end")["statusUpdate"]["status"]["state"], "TASK_STATE_COMPLETED");
+    assert_eq!(last.expect("a final event")["statusUpdate"]["status"]["state"], "TASK_STATE_COMPLETED");
     let client = Client::new(&gateway, "/a2a/agents/a");
     let name = json!({"taskId": id, "id": "p"});
     for _ in 0..2 {
         assert_eq!(client.call("DeleteTaskPushNotificationConfig", &name), Value::Null);
     }
     assert_eq!(client.fails("GetTaskPushNotificationConfig", &name), -32001);
+}
+
+#[test]
+fn ignored_options_are_logged_once() {
+    let gateway = Gateway::start();
+    for _ in 0..2 {
+        assert_eq!(request(&gateway, "PUT", "/a2a/agents/a/card?via=pigeon", &json!({})).status, 200);
+    }
+    let task = json!({"targetAgent": "a", "message": "hi", "priority": 1});
+    assert_eq!(request(&gateway, "POST", "/a2a/tasks", &task).status, 202);
+    let mut message = text_message("1", "hi");
+    message["message"]["contextId"] = json!("c");
+    let _ = Client::new(&gateway, "/a2a/topics/t").call("SendMessage", &message);
+    let warnings = |option: &str| {
+        gateway.log().lines().filter(|line| line.contains("ignoring option") && line.contains(option)).count()
+    };
+    wait_until("the last warning", || (warnings("contextId") > 0).then_some(()));
+    assert_eq!(["via", "priority", "contextId"].map(warnings), [1; 3]);
 }

@@ -1,22 +1,21 @@
-//! What A2A clients get back to the byte: results and events of an agent that speaks their generation, ids of their requests; and the code
-//! and reason of each error.
+//! Byte-exact A2A responses: results, events, request IDs, and error codes.
 
 use harness::peers::a2a::{Agent, Client, text_message};
 use harness::peers::amqp::{Amqp, args};
 use harness::{Gateway, http};
 use serde_json::{Value, json};
 
-/// Ids that no parser gives back by itself.
+/// Request IDs, most of which parsing and serializing would change.
 const IDS: [&str; 6] = ["1", r#""a\u0062""#, "null", "123456789012345678901234567890", "-1.50", "\"\""];
 
-/// An agent whose answers are these very bytes.
-struct Exact {
+/// An agent that sends its replies byte for byte.
+struct RawAgent {
     client: Amqp,
     tag: u64,
     correlation: String,
 }
 
-impl Exact {
+impl RawAgent {
     fn attach(gateway: &Gateway, name: &str) -> Self {
         drop(Agent::attach(gateway, name));
         let mut client = Amqp::connect(&gateway.address("amqp"));
@@ -24,21 +23,21 @@ impl Exact {
         Self { client, tag: 0, correlation: String::new() }
     }
 
-    fn take(&mut self) -> String {
+    fn next_request(&mut self) -> String {
         let (tag, _, content) = self.client.delivery();
         self.tag = tag;
         self.correlation = content.text(0x0400).expect("a correlation id");
         String::from_utf8(content.body).expect("JSON")
     }
 
-    fn say(&mut self, result: &str) {
-        // content type, persistent, correlation id
+    fn reply(&mut self, result: &str) {
+        // Content type, persistent delivery mode and correlation ID.
         let properties = args().short(0x9400).text("application/json").octet(2).text(&self.correlation).0;
         let body = format!(r#"{{"jsonrpc": "2.0", "id": 0, "result": {result}}}"#);
         self.client.publish(1, "", "framegate.reply.a2a", 0, &properties, body.as_bytes());
     }
 
-    fn done(&mut self) {
+    fn ack(&mut self) {
         self.client.ack(self.tag, false);
     }
 }
@@ -51,25 +50,25 @@ fn message(method: &str, number: usize) -> Value {
     json!({"message": {"messageId": format!("{method} {number}"), "role": role, "parts": [part]}})
 }
 
-/// Spaces, numbers and escapes that would not survive being read and written.
-const ODD: &str = r#""metadata" : { "n":1.0e3 , "big":12345678901234567890123, "s":"\u00e9\/" }"#;
+/// Whitespace, numbers and escapes that parsing and serializing would change.
+const UNUSUAL_JSON: &str = r#""metadata" : { "n":1.0e3 , "big":12345678901234567890123, "s":"\u00e9\/" }"#;
 
 #[test]
-fn an_answer_of_the_same_generation_is_the_agents_bytes_with_the_clients_id() {
+fn same_version_result_is_passed_through_with_the_clients_id() {
     let gateway = Gateway::start();
-    let mut agent = Exact::attach(&gateway, "a");
+    let mut agent = RawAgent::attach(&gateway, "a");
     for (n, id) in IDS.into_iter().enumerate() {
         for (method, result) in [
             (
                 "SendMessage",
                 format!(
-                    r#"{{"task" : {{"id":"n{n}","contextId":"c",  "status":{{"state":"TASK_STATE_COMPLETED"}},{ODD}}}}}"#
+                    r#"{{"task" : {{"id":"n{n}","contextId":"c",  "status":{{"state":"TASK_STATE_COMPLETED"}},{UNUSUAL_JSON}}}}}"#
                 ),
             ),
             (
                 "message/send",
                 format!(
-                    r#"{{"kind":"task", "id":"o{n}","contextId":"c","status" : {{"state":"completed"}},{ODD}}}"#
+                    r#"{{"kind":"task", "id":"o{n}","contextId":"c","status" : {{"state":"completed"}},{UNUSUAL_JSON}}}"#
                 ),
             ),
         ] {
@@ -78,12 +77,12 @@ fn an_answer_of_the_same_generation_is_the_agents_bytes_with_the_clients_id() {
                 json!({"message": message(method, n)["message"], "configuration": {"blocking": true}});
             let body = format!(r#"{{ "id":{id}, "jsonrpc":"2.0","method":"{method}", "params":{params} }}"#);
             let sent = body.clone();
-            let asked = std::thread::spawn(move || client.post(&sent));
-            assert_eq!(agent.take(), body, "the agent gets the client's bytes");
-            agent.say(&result);
-            agent.done();
-            let answer = asked.join().expect("answered");
-            assert_eq!(answer, format!(r#"{{"jsonrpc":"2.0","id":{id},"result":{result}}}"#));
+            let pending = std::thread::spawn(move || client.post(&sent));
+            assert_eq!(agent.next_request(), body, "the agent gets the client's bytes");
+            agent.reply(&result);
+            agent.ack();
+            let response = pending.join().expect("the client thread");
+            assert_eq!(response, format!(r#"{{"jsonrpc":"2.0","id":{id},"result":{result}}}"#));
         }
         let body = format!(r#"{{"jsonrpc":"2.0","id":{id},"method":"GetTask","params":{{"id":"none"}}}}"#);
         let refused = Client::new(&gateway, "/a2a/agents/a").post(&body);
@@ -92,22 +91,22 @@ fn an_answer_of_the_same_generation_is_the_agents_bytes_with_the_clients_id() {
 }
 
 #[test]
-fn each_event_of_the_same_generation_is_the_agents_bytes_with_the_clients_id() {
+fn same_version_events_are_passed_through_with_the_clients_id() {
     let gateway = Gateway::start();
-    let mut agent = Exact::attach(&gateway, "a");
+    let mut agent = RawAgent::attach(&gateway, "a");
     for (n, id) in IDS.into_iter().enumerate() {
         for (method, events) in [
             (
                 "SendStreamingMessage",
                 [
                     format!(
-                        r#"{{"task":{{"id":"n{n}", "contextId":"c","status":{{"state":"TASK_STATE_WORKING"}},{ODD}}}}}"#
+                        r#"{{"task":{{"id":"n{n}", "contextId":"c","status":{{"state":"TASK_STATE_WORKING"}},{UNUSUAL_JSON}}}}}"#
                     ),
                     format!(
-                        r#"{{"artifactUpdate":{{"taskId":"n{n}","contextId":"c", "artifact":{{"artifactId":"x","parts":[{{"text":"\u0041"}}],{ODD}}}}}}}"#
+                        r#"{{"artifactUpdate":{{"taskId":"n{n}","contextId":"c", "artifact":{{"artifactId":"x","parts":[{{"text":"\u0041"}}],{UNUSUAL_JSON}}}}}}}"#
                     ),
                     format!(
-                        r#"{{"statusUpdate" :{{"taskId":"n{n}","contextId":"c","status":{{"state":"TASK_STATE_COMPLETED"}},{ODD}}}}}"#
+                        r#"{{"statusUpdate" :{{"taskId":"n{n}","contextId":"c","status":{{"state":"TASK_STATE_COMPLETED"}},{UNUSUAL_JSON}}}}}"#
                     ),
                 ],
             ),
@@ -115,13 +114,13 @@ fn each_event_of_the_same_generation_is_the_agents_bytes_with_the_clients_id() {
                 "message/stream",
                 [
                     format!(
-                        r#"{{"kind":"task","id":"o{n}", "contextId":"c","status":{{"state":"working"}},{ODD}}}"#
+                        r#"{{"kind":"task","id":"o{n}", "contextId":"c","status":{{"state":"working"}},{UNUSUAL_JSON}}}"#
                     ),
                     format!(
-                        r#"{{"kind":"artifact-update","taskId":"o{n}","contextId":"c","artifact":{{"artifactId":"x","parts":[{{"kind":"text","text":"\u0041"}}],{ODD}}}}}"#
+                        r#"{{"kind":"artifact-update","taskId":"o{n}","contextId":"c","artifact":{{"artifactId":"x","parts":[{{"kind":"text","text":"\u0041"}}],{UNUSUAL_JSON}}}}}"#
                     ),
                     format!(
-                        r#"{{"kind":"status-update","taskId":"o{n}","contextId":"c", "status":{{"state":"completed"}},"final":true,{ODD}}}"#
+                        r#"{{"kind":"status-update","taskId":"o{n}","contextId":"c", "status":{{"state":"completed"}},"final":true,{UNUSUAL_JSON}}}"#
                     ),
                 ],
             ),
@@ -132,16 +131,16 @@ fn each_event_of_the_same_generation_is_the_agents_bytes_with_the_clients_id() {
             );
             let address = gateway.address("http");
             let mut sse = harness::sse::Sse::request(&address, "POST", "/a2a/agents/a", &[], body.as_bytes());
-            agent.take();
+            agent.next_request();
             for event in &events {
-                agent.say(event);
+                agent.reply(event);
                 assert_eq!(
                     sse.next_event().data,
                     format!(r#"{{"jsonrpc":"2.0","id":{id},"result":{event}}}"#)
                 );
             }
-            agent.done();
-            assert_eq!(sse.try_next().expect("ends"), None);
+            agent.ack();
+            assert_eq!(sse.try_next().expect("a readable stream"), None);
         }
     }
 }
@@ -153,16 +152,17 @@ fn each_error_has_its_code_and_its_reason() {
     let card = json!({"name": "strict", "capabilities": {"extensions": [extension]}});
     let _strict = Agent::attach_as(&gateway, "strict", &card);
     let mut agent = Agent::attach(&gateway, "a");
-    let answered = |agent: &mut Agent, id: &str, result: &Value| {
+    let round_trip = |agent: &mut Agent, id: &str, result: &Value| {
         let (client, params) = (Client::new(&gateway, "/a2a/agents/a"), text_message(id, "hi"));
-        let asked = std::thread::spawn(move || client.response("SendMessage", &params));
-        let taken = agent.take();
-        agent.answer(&taken, result);
-        asked.join().expect("answered")
+        let pending = std::thread::spawn(move || client.response("SendMessage", &params));
+        let delivery = agent.next_request();
+        agent.respond(&delivery, result);
+        pending.join().expect("the client thread")
     };
-    let over = json!({"task": {"id": "t", "contextId": "c", "status": {"state": "TASK_STATE_COMPLETED"}}});
-    assert_eq!(answered(&mut agent, "1", &over)["result"], over);
-    let rubbish = answered(&mut agent, "2", &json!(7));
+    let completed =
+        json!({"task": {"id": "t", "contextId": "c", "status": {"state": "TASK_STATE_COMPLETED"}}});
+    assert_eq!(round_trip(&mut agent, "1", &completed)["result"], completed);
+    let invalid = round_trip(&mut agent, "2", &json!(7));
 
     let post = |path: &str, headers: &[(&str, &str)], body: &str| {
         http::request(&gateway.address("http"), "POST", path, headers, body.as_bytes()).json()
@@ -175,8 +175,8 @@ fn each_error_has_its_code_and_its_reason() {
         )
     };
     let id = json!({"id": "t"});
-    let mut more = text_message("3", "more");
-    more["message"]["taskId"] = json!("t");
+    let mut follow_up = text_message("3", "more");
+    follow_up["message"]["taskId"] = json!("t");
     let hello =
         json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": text_message("4", "hi")})
             .to_string();
@@ -187,13 +187,13 @@ fn each_error_has_its_code_and_its_reason() {
         (call("GetTask", &json!({"id": "none"})), -32001, "TASK_NOT_FOUND"),
         (call("CancelTask", &id), -32002, "TASK_NOT_CANCELABLE"),
         (call("SubscribeToTask", &id), -32004, "UNSUPPORTED_OPERATION"),
-        (call("SendMessage", &more), -32004, "UNSUPPORTED_OPERATION"),
+        (call("SendMessage", &follow_up), -32004, "UNSUPPORTED_OPERATION"),
         (
             post("/a2a/agents/a", &[("Content-Type", "text/plain")], "hi"),
             -32005,
             "CONTENT_TYPE_NOT_SUPPORTED",
         ),
-        (rubbish, -32006, "INVALID_AGENT_RESPONSE"),
+        (invalid, -32006, "INVALID_AGENT_RESPONSE"),
         (call("GetExtendedAgentCard", &json!({})), -32007, "EXTENDED_AGENT_CARD_NOT_CONFIGURED"),
         (post("/a2a/agents/strict", &[], &hello), -32008, "EXTENSION_SUPPORT_REQUIRED"),
         (post("/a2a/agents/a", &[("A2A-Version", "9.9")], &hello), -32009, "VERSION_NOT_SUPPORTED"),

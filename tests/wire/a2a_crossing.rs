@@ -1,39 +1,36 @@
-//! A2A and the other protocols: an application on any of them is an agent, and what it says piece by piece is watched over plain
-//! Server-Sent Events, as a browser does.
+//! Agents on other protocols, whose output is streamed to A2A clients and to plain SSE clients.
 
 use std::sync::mpsc::{Receiver, channel};
 
 use harness::Gateway;
 use harness::http;
 use harness::messagex::MessageX;
-use harness::peers::a2a::{Agent, Client, Taken, text_message};
+use harness::peers::a2a::{Agent, AgentRequest, Client, text_message};
 use harness::peers::amqp::{Amqp, args};
 use harness::sse::Sse;
 use serde_json::{Value, json};
 
-/// One request, on whichever protocol it was taken.
-trait Attached: Send {
-    /// The text that the client has sent.
-    fn take(&mut self) -> String;
-    /// Says something to it.
-    fn say(&mut self, kind: &str, word: &str);
-    /// Has settled it.
-    fn done(&mut self);
+/// An agent that handles one request at a time.
+trait TestAgent: Send {
+    /// Waits for a request and returns its text.
+    fn next_request(&mut self) -> String;
+    fn reply(&mut self, content_type: &str, content: &str);
+    fn ack(&mut self);
 }
 
 fn text_of(request: &Value) -> String {
-    request["params"]["message"]["parts"][0]["text"].as_str().expect("a text").to_owned()
+    request["params"]["message"]["parts"][0]["text"].as_str().expect("a text part").to_owned()
 }
 
-struct OnAmqp {
+struct AmqpAgent {
     client: Amqp,
     tag: u64,
     correlation: String,
     reply_to: String,
 }
 
-impl Attached for OnAmqp {
-    fn take(&mut self) -> String {
+impl TestAgent for AmqpAgent {
+    fn next_request(&mut self) -> String {
         let (tag, _, content) = self.client.delivery();
         self.tag = tag;
         self.correlation = content.text(0x0400).expect("a correlation id");
@@ -41,97 +38,104 @@ impl Attached for OnAmqp {
         text_of(&serde_json::from_slice(&content.body).expect("JSON"))
     }
 
-    fn say(&mut self, kind: &str, word: &str) {
-        // content type, persistent, correlation id
-        let properties = args().short(0x9400).text(kind).octet(2).text(&self.correlation).0;
-        self.client.publish(1, "", &self.reply_to, 0, &properties, word.as_bytes());
+    fn reply(&mut self, content_type: &str, content: &str) {
+        // Content type, persistent delivery mode and correlation ID.
+        let properties = args().short(0x9400).text(content_type).octet(2).text(&self.correlation).0;
+        self.client.publish(1, "", &self.reply_to, 0, &properties, content.as_bytes());
     }
 
-    fn done(&mut self) {
+    fn ack(&mut self) {
         self.client.ack(self.tag, false);
     }
 }
 
-struct OnMessageX(MessageX, Value);
+struct MessageXAgent(MessageX, Value);
 
-impl Attached for OnMessageX {
-    fn take(&mut self) -> String {
+impl TestAgent for MessageXAgent {
+    fn next_request(&mut self) -> String {
         self.1 = self.0.delivery();
         text_of(&self.1["body"])
     }
 
-    fn say(&mut self, kind: &str, word: &str) {
-        let body =
-            if kind.contains("json") { serde_json::from_str(word).expect("JSON") } else { json!(word) };
-        let properties = json!({"correlationId": self.1["properties"]["correlationId"], "contentType": kind});
-        let to = &self.1["properties"]["replyTo"];
+    fn reply(&mut self, content_type: &str, content: &str) {
+        let body = if content_type.contains("json") {
+            serde_json::from_str(content).expect("JSON")
+        } else {
+            json!(content)
+        };
+        let properties =
+            json!({"correlationId": self.1["properties"]["correlationId"], "contentType": content_type});
+        let reply_to = &self.1["properties"]["replyTo"];
         self.0.ok(
             "PUBLISH",
-            json!({"routingKey": to, "body": body, "persistent": true, "properties": properties}),
+            json!({"routingKey": reply_to, "body": body, "persistent": true, "properties": properties}),
         );
     }
 
-    fn done(&mut self) {
+    fn ack(&mut self) {
         let delivery = self.1.clone();
         self.0.ack(&delivery);
     }
 }
 
-struct OnWebSocket(Agent, Option<Taken>);
+struct WebSocketAgent(Agent, Option<AgentRequest>);
 
-impl Attached for OnWebSocket {
-    fn take(&mut self) -> String {
-        let taken = self.1.insert(self.0.take());
-        text_of(&taken.request)
+impl TestAgent for WebSocketAgent {
+    fn next_request(&mut self) -> String {
+        let delivery = self.1.insert(self.0.next_request());
+        text_of(&delivery.request)
     }
 
-    fn say(&mut self, kind: &str, word: &str) {
-        let data =
-            if kind.contains("json") { serde_json::from_str(word).expect("JSON") } else { json!(word) };
-        let taken = self.1.as_ref().expect("a request");
-        self.0.say(taken, &data, &json!({"datacontenttype": kind}));
+    fn reply(&mut self, content_type: &str, content: &str) {
+        let data = if content_type.contains("json") {
+            serde_json::from_str(content).expect("JSON")
+        } else {
+            json!(content)
+        };
+        let delivery = self.1.as_ref().expect("a request");
+        self.0.reply(delivery, &data, &json!({"datacontenttype": content_type}));
     }
 
-    fn done(&mut self) {
-        self.0.done(self.1.as_ref().expect("a request"));
+    fn ack(&mut self) {
+        self.0.ack(self.1.as_ref().expect("a request"));
     }
 }
 
-/// Takes requests from an event stream and answers with plain requests.
-struct OnHttp {
+/// Consumes requests over SSE and replies with HTTP publishes.
+struct HttpAgent {
     address: String,
     requests: Sse,
     event: Value,
-    said: u32,
+    replies: u32,
 }
 
-impl Attached for OnHttp {
-    fn take(&mut self) -> String {
+impl TestAgent for HttpAgent {
+    fn next_request(&mut self) -> String {
         self.event = self.requests.next_event().json();
         text_of(&self.event["data"])
     }
 
-    fn say(&mut self, kind: &str, word: &str) {
-        self.said += 1;
-        let id = format!("{}-{}", self.event["id"], self.said);
+    fn reply(&mut self, content_type: &str, content: &str) {
+        self.replies += 1;
+        let id = format!("{}-{}", self.event["id"], self.replies);
         let correlation = self.event["emcorrelationid"].as_str().expect("a correlation id");
         let path = format!("/v1/topics/{}/events", self.event["replyto"].as_str().expect("an address"));
         let headers = [
-            ("content-type", kind),
+            ("content-type", content_type),
             ("ce-specversion", "1.0"),
             ("ce-type", "a2a.response"),
             ("ce-source", "/agent"),
             ("ce-id", id.as_str()),
             ("ce-emcorrelationid", correlation),
         ];
-        let answer = http::request(&self.address, "POST", &path, &headers, word.as_bytes());
-        assert!(answer.status < 300, "{}", answer.text());
+        let response = http::request(&self.address, "POST", &path, &headers, content.as_bytes());
+        assert!(response.status < 300, "{}", response.text());
     }
 
-    fn done(&mut self) {}
+    fn ack(&mut self) {}
 }
 
-fn attach(gateway: &Gateway, protocol: &str) -> Box<dyn Attached> {
+fn attach(gateway: &Gateway, protocol: &str) -> Box<dyn TestAgent> {
     let registered = Agent::attach(gateway, protocol);
     drop(registered);
     let queue = format!("a2a/agents/{protocol}/requests");
@@ -139,49 +143,49 @@ fn attach(gateway: &Gateway, protocol: &str) -> Box<dyn Attached> {
         "amqp" => {
             let mut client = Amqp::connect(&gateway.address("amqp"));
             client.consume(&queue, "t", 0);
-            Box::new(OnAmqp { client, tag: 0, correlation: String::new(), reply_to: String::new() })
+            Box::new(AmqpAgent { client, tag: 0, correlation: String::new(), reply_to: String::new() })
         }
         "messagex" => {
             let mut client = MessageX::connect(&gateway.address("messagex"));
             client.consume(&queue, 1);
-            Box::new(OnMessageX(client, Value::Null))
+            Box::new(MessageXAgent(client, Value::Null))
         }
-        "websocket" => Box::new(OnWebSocket(Agent::listen(gateway, &queue), None)),
+        "websocket" => Box::new(WebSocketAgent(Agent::listen(gateway, &queue), None)),
         _ => {
             let address = gateway.address("http");
             let requests = Sse::open(&address, &format!("queue={queue}"), &[]);
-            Box::new(OnHttp { address, requests, event: Value::Null, said: 0 })
+            Box::new(HttpAgent { address, requests, event: Value::Null, replies: 0 })
         }
     }
 }
 
-/// Says each word of the request, the second one when somebody watches.
-fn serve(mut agent: Box<dyn Attached>, watched: &Receiver<()>) {
-    let text = agent.take();
-    for (place, word) in text.split(' ').enumerate() {
-        if place == 1 {
-            watched.recv().expect("somebody watches");
+/// Echoes the request word by word, pausing after the first until a subscriber is connected.
+fn serve(mut agent: Box<dyn TestAgent>, watched: &Receiver<()>) {
+    let text = agent.next_request();
+    for (index, content) in text.split(' ').enumerate() {
+        if index == 1 {
+            watched.recv().expect("a subscriber");
         }
-        agent.say("text/plain", word);
+        agent.reply("text/plain", content);
     }
-    agent.say("application/json", r#"{"statusUpdate":{"status":{"state":"TASK_STATE_COMPLETED"}}}"#);
-    agent.done();
+    agent.reply("application/json", r#"{"statusUpdate":{"status":{"state":"TASK_STATE_COMPLETED"}}}"#);
+    agent.ack();
 }
 
-/// What is said behind the task, to the end of the stream.
-fn words(sse: &mut Sse, result: &str) -> Vec<String> {
-    let events = std::iter::from_fn(|| sse.try_next().expect("reads")).map(|event| event.json());
-    let said = |event: Value| {
+/// Collects the text or the state of each remaining event.
+fn read_updates(sse: &mut Sse, result: &str) -> Vec<String> {
+    let events = std::iter::from_fn(|| sse.try_next().expect("a readable stream")).map(|event| event.json());
+    let summarize = |event: Value| {
         let event = event.pointer(result).expect("a result").clone();
         let text = event["artifactUpdate"]["artifact"]["parts"][0]["text"].as_str().map(str::to_owned);
         text.or_else(|| event["statusUpdate"]["status"]["state"].as_str().map(str::to_owned))
             .unwrap_or_default()
     };
-    events.map(said).collect()
+    events.map(summarize).collect()
 }
 
 #[test]
-fn an_application_on_any_protocol_is_an_agent_and_is_watched_over_server_sent_events() {
+fn agent_on_any_protocol_streams_to_sse_clients() {
     let gateway = Gateway::start();
     for protocol in ["amqp", "messagex", "websocket", "http"] {
         let agent = attach(&gateway, protocol);
@@ -193,10 +197,10 @@ fn an_application_on_any_protocol_is_an_agent_and_is_watched_over_server_sent_ev
         let path = format!("/a2a/agents/{protocol}/tasks/{task}:subscribe");
         let mut browser =
             Sse::request(&gateway.address("http"), "GET", &path, &[("Last-Event-ID", "0")], b"");
-        watch.send(()).expect("the agent is there");
-        let all = ["one", "two", "three", "TASK_STATE_COMPLETED"];
-        assert_eq!(words(&mut sse, "/result"), all, "{protocol}");
-        assert_eq!(words(&mut browser, ""), all, "{protocol}");
-        serving.join().expect("served");
+        watch.send(()).expect("the agent is running");
+        let expected = ["one", "two", "three", "TASK_STATE_COMPLETED"];
+        assert_eq!(read_updates(&mut sse, "/result"), expected, "{protocol}");
+        assert_eq!(read_updates(&mut browser, ""), expected, "{protocol}");
+        serving.join().expect("the agent thread");
     }
 }

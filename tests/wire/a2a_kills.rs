@@ -1,28 +1,28 @@
-//! Tasks and streams of A2A while the gateway, or the server behind it, is killed in the middle.
+//! A2A tasks and streams when the gateway or a remote agent is killed.
 
-use harness::peers::a2a::{Agent, Client, Taken, text_message};
+use harness::peers::a2a::{Agent, AgentRequest, Client, text_message};
 use harness::receiver::{Reaction, Receiver};
 use harness::sse::Sse;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
-/// Agents of the tests are on this machine.
-const HERE: &str = "[protocols.a2a]\nplain_http = true\nallow_addresses = [\"127.0.0.0/8\"]\n";
+/// Allows requests to the tests' loopback servers.
+const ALLOW_LOOPBACK: &str = "[protocols.a2a]\nplain_http = true\nallow_addresses = [\"127.0.0.0/8\"]\n";
 
-fn update(taken: &Taken, state: &str) -> Value {
-    json!({"statusUpdate": {"taskId": taken.event["a2ataskid"], "contextId": taken.event["a2acontextid"],
+fn update(delivery: &AgentRequest, state: &str) -> Value {
+    json!({"statusUpdate": {"taskId": delivery.event["a2ataskid"], "contextId": delivery.event["a2acontextid"],
         "status": {"state": state}}})
 }
 
-fn chunk(agent: &mut Agent, taken: &Taken, n: u32) {
-    agent.say(
-        taken,
+fn chunk(agent: &mut Agent, delivery: &AgentRequest, n: u32) {
+    agent.reply(
+        delivery,
         &json!(format!("{n} ")),
         &json!({"datacontenttype": "text/plain", "a2aseq": n.to_string()}),
     );
 }
 
-/// Reads until the artifact has this text. Gives the number of the last event.
+/// Reads until the artifact's text is `end`, and returns the ID of the last event.
 fn read_to(sse: &mut Sse, text: &mut String, end: &str) -> String {
     loop {
         let event = sse.next_event();
@@ -38,21 +38,21 @@ fn read_to(sse: &mut Sse, text: &mut String, end: &str) -> String {
         if text == end {
             return event.id;
         }
-        assert!(end.starts_with(text.as_str()), "'{text}' on the way to '{end}'");
+        assert!(end.starts_with(text.as_str()), "'{text}' is not a prefix of '{end}'");
     }
 }
 
 #[test]
-fn a_kill_in_the_middle_of_a_task_loses_neither_it_nor_its_answer() {
+fn task_and_reply_survive_kills() {
     let gateway = Gateway::start();
     let mut agent = Agent::attach(&gateway, "a");
     let mut params = text_message("1", "go");
     params["configuration"] = json!({"returnImmediately": true});
     let (client, sent) = (Client::new(&gateway, "/a2a/agents/a"), params.clone());
-    let asked = std::thread::spawn(move || client.call("SendMessage", &sent));
-    let taken = agent.take();
-    agent.say(&taken, &update(&taken, "TASK_STATE_WORKING"), &json!({}));
-    let id = asked.join().expect("answered")["task"]["id"].take();
+    let pending = std::thread::spawn(move || client.call("SendMessage", &sent));
+    let delivery = agent.next_request();
+    agent.reply(&delivery, &update(&delivery, "TASK_STATE_WORKING"), &json!({}));
+    let id = pending.join().expect("the client thread")["task"]["id"].take();
     let state = |gateway: &Gateway| {
         Client::new(gateway, "/a2a/agents/a").call("GetTask", &json!({"id": id}))["status"]["state"].take()
     };
@@ -60,50 +60,56 @@ fn a_kill_in_the_middle_of_a_task_loses_neither_it_nor_its_answer() {
 
     let gateway = gateway.kill_and_restart();
     let mut agent = Agent::listen(&gateway, "a2a/agents/a/requests");
-    let again = agent.take();
-    assert_eq!(again.event["emcorrelationid"], taken.event["emcorrelationid"]);
+    let repeated = agent.next_request();
+    assert_eq!(repeated.event["emcorrelationid"], delivery.event["emcorrelationid"]);
     assert_eq!(state(&gateway), "TASK_STATE_WORKING");
-    // the answer is on disk when the agent hears that it is published, whether the gateway has read it or not
-    agent.say(&again, &update(&again, "TASK_STATE_COMPLETED"), &json!({}));
+    // A confirmed reply is durable, even if the gateway has not applied it yet.
+    agent.reply(&repeated, &update(&repeated, "TASK_STATE_COMPLETED"), &json!({}));
     let gateway = gateway.kill_and_restart();
-    wait_until("the answer", || (state(&gateway) == "TASK_STATE_COMPLETED").then_some(()));
-    // who did not hear and asks again gets the same task
+    wait_until("the task to complete", || (state(&gateway) == "TASK_STATE_COMPLETED").then_some(()));
+    // A client that retries gets the same task.
     let same = Client::new(&gateway, "/a2a/agents/a").call("SendMessage", &params);
     assert_eq!(same["task"]["id"], id);
 }
 
 #[test]
-fn a_stream_of_another_server_goes_on_when_either_side_is_killed() {
-    let back = Gateway::start();
-    let mut agent = Agent::attach(&back, "back");
-    let front = Gateway::start_with(Options::default().config(HERE));
-    register(&front, "far", &format!("http://{}/a2a/agents/back", back.address("http")));
+fn forwarded_stream_survives_a_kill_of_either_server() {
+    let backend = Gateway::start();
+    let mut agent = Agent::attach(&backend, "back");
+    let front = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
+    register(&front, "far", &format!("http://{}/a2a/agents/back", backend.address("http")));
     let client = Client::new(&front, "/a2a/agents/far");
     let mut sse = client.stream("SendStreamingMessage", &text_message("1", "go"), &[]);
-    let taken = agent.take();
+    let delivery = agent.next_request();
     let mut text = String::new();
     for n in 1..=2 {
-        chunk(&mut agent, &taken, n);
+        chunk(&mut agent, &delivery, n);
     }
     let task = sse.next_event().json()["result"]["task"]["id"].take();
     let seen = read_to(&mut sse, &mut text, "1 2 ");
 
     let front = front.kill_and_restart();
-    chunk(&mut agent, &taken, 3);
+    chunk(&mut agent, &delivery, 3);
     let client = Client::new(&front, "/a2a/agents/far");
     let mut sse = client.stream("SubscribeToTask", &json!({"id": task}), &[("Last-Event-ID", seen.as_str())]);
     read_to(&mut sse, &mut text, "1 2 3 ");
 
-    // the other server comes back at its address, and its agent has not settled the request
-    let args = vec!["--listen".to_owned(), format!("http={}", back.address("http"))];
-    let back = back.kill_and_restart_with(Options { args, ..Options::default() });
-    let mut agent = Agent::listen(&back, "a2a/agents/back/requests");
-    let again = agent.take();
-    assert_eq!(again.event["emcorrelationid"], taken.event["emcorrelationid"], "the agent was asked twice");
-    chunk(&mut agent, &again, 4);
+    // The backend restarts at the same address, with the request still unacknowledged.
+    let args = vec!["--listen".to_owned(), format!("http={}", backend.address("http"))];
+    let backend = backend.kill_and_restart_with(Options { args, ..Options::default() });
+    let mut agent = Agent::listen(&backend, "a2a/agents/back/requests");
+    let repeated = agent.next_request();
+    assert_eq!(
+        repeated.event["emcorrelationid"], delivery.event["emcorrelationid"],
+        "the request was sent twice"
+    );
+    chunk(&mut agent, &repeated, 4);
     read_to(&mut sse, &mut text, "1 2 3 4 ");
-    agent.answer(&again, &update(&again, "TASK_STATE_COMPLETED"));
-    let last = std::iter::from_fn(|| sse.try_next().expect("reads")).last().expect("an end").json();
+    agent.respond(&repeated, &update(&repeated, "TASK_STATE_COMPLETED"));
+    let last = std::iter::from_fn(|| sse.try_next().expect("a readable stream"))
+        .last()
+        .expect("a final event")
+        .json();
     assert_eq!(last["result"]["statusUpdate"]["status"]["state"], "TASK_STATE_COMPLETED");
 }
 
@@ -116,7 +122,7 @@ fn register(gateway: &Gateway, name: &str, url: &str) {
     assert_eq!(put.status, 200, "{}", put.text());
 }
 
-/// An answer that is a stream and breaks off behind these events.
+/// An event stream that is truncated after `events`.
 fn broken_stream(events: &[Value]) -> Reaction {
     let mut raw =
         "HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\nContent-Length: 9999\r\n\r\n".to_owned();
@@ -127,22 +133,22 @@ fn broken_stream(events: &[Value]) -> Reaction {
 }
 
 #[test]
-fn a_message_is_handed_over_once_when_the_agents_server_goes_behind_its_first_answer() {
-    let gateway = Gateway::start_with(Options::default().config(HERE));
+fn message_is_forwarded_once_if_the_agent_disconnects_after_replying() {
+    let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
     let task = |state: &str| json!({"id": "t", "contextId": "c", "status": {"state": state}});
-    let mut looks = 0;
-    let agent = Receiver::with(move |asked| match asked.json()["method"].as_str() {
+    let mut polls = 0;
+    let agent = Receiver::with(move |request| match request.json()["method"].as_str() {
         Some("SendStreamingMessage") => broken_stream(&[json!({"task": task("TASK_STATE_WORKING")})]),
-        // it is away for a while after each message; then the first one has led to a question, and the second to the end
+        // The agent is briefly unavailable after each message. It then asks for input, or completes.
         Some("GetTask") => {
-            looks += 1;
-            let state = match looks {
+            polls += 1;
+            let state = match polls {
                 3 => "TASK_STATE_INPUT_REQUIRED",
                 6 => "TASK_STATE_COMPLETED",
                 _ => return Reaction::Close,
             };
-            let answer = json!({"jsonrpc": "2.0", "id": 1, "result": task(state)}).to_string();
-            Reaction::Answer(200, "Content-Type: application/json\r\n".to_owned(), answer.into_bytes())
+            let response = json!({"jsonrpc": "2.0", "id": 1, "result": task(state)}).to_string();
+            Reaction::Answer(200, "Content-Type: application/json\r\n".to_owned(), response.into_bytes())
         }
         _ => Reaction::Close,
     });
@@ -154,23 +160,53 @@ fn a_message_is_handed_over_once_when_the_agents_server_goes_behind_its_first_an
             message["message"]["taskId"] = json!("t");
         }
         let mut sse = client.stream("SendStreamingMessage", &message, &[]);
-        let last = std::iter::from_fn(|| sse.try_next().expect("reads")).last().expect("an end").json();
+        let last = std::iter::from_fn(|| sse.try_next().expect("a readable stream"))
+            .last()
+            .expect("a final event")
+            .json();
         let result = &last["result"];
         let status = if result["task"].is_null() { &result["statusUpdate"] } else { &result["task"] };
         assert_eq!(status["status"]["state"], end, "{last}");
     }
-    let handed = agent.asked().into_iter().map(|asked| asked.json()["params"]["message"]["messageId"].take());
-    let handed: Vec<Value> = handed.filter(|id| !id.is_null()).collect();
-    assert_eq!(handed, ["1", "2"]);
+    let forwarded =
+        agent.asked().into_iter().map(|request| request.json()["params"]["message"]["messageId"].take());
+    let forwarded: Vec<Value> = forwarded.filter(|id| !id.is_null()).collect();
+    assert_eq!(forwarded, ["1", "2"]);
 }
 
 #[test]
-fn a_stream_without_an_event_is_an_answer_that_failed() {
-    let gateway = Gateway::start_with(Options::default().config(HERE));
+fn empty_stream_is_an_invalid_agent_response() {
+    let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
     let agent = Receiver::with(|_| broken_stream(&[]));
     register(&gateway, "far", &agent.url());
     assert_eq!(
         Client::new(&gateway, "/a2a/agents/far").fails("SendMessage", &text_message("1", "go")),
         -32006
     );
+}
+
+#[test]
+fn long_conversation_is_restored_after_a_kill() {
+    let gateway = Gateway::start();
+    let mut agent = Agent::attach(&gateway, "a");
+    let client = Client::new(&gateway, "/a2a/agents/a");
+    let mut id = Value::Null;
+    for turn in 0..12 {
+        let mut message = text_message(&turn.to_string(), "more");
+        message["message"]["taskId"] = id;
+        let mut sse = client.stream("SendStreamingMessage", &message, &[]);
+        let delivery = agent.next_request();
+        id = delivery.event["a2ataskid"].clone();
+        chunk(&mut agent, &delivery, turn);
+        agent.respond(&delivery, &update(&delivery, "TASK_STATE_INPUT_REQUIRED"));
+        while sse.try_next().expect("a readable stream").is_some() {}
+    }
+    let lists = |gateway: &Gateway| {
+        let mut task = Client::new(gateway, "/a2a/agents/a").call("GetTask", &json!({"id": id}));
+        (task["history"].take(), task["artifacts"].take())
+    };
+    let (history, artifacts) = lists(&gateway);
+    assert_eq!(history[11]["messageId"], "11");
+    assert_eq!(artifacts[0]["parts"][0]["text"], "0 1 2 3 4 5 6 7 8 9 10 11 ");
+    assert_eq!(lists(&gateway.kill_and_restart()), (history, artifacts));
 }

@@ -1,4 +1,4 @@
-//! EventMesh over TCP, by a client written from the protocol's description, in both generations.
+//! End-to-end tests of the EventMesh TCP protocol in both wire generations.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use harness::wait::wait_until;
 use harness::{Gateway, Options, http};
 use serde_json::{Value, json};
 
-const BOTH: [Generation; 2] = [Generation::A, Generation::B];
+const GENERATIONS: [Generation; 2] = [Generation::A, Generation::B];
 
 fn client(gateway: &Gateway, generation: Generation, purpose: &str, group: &str) -> EventMesh {
     EventMesh::hello(&gateway.address("eventmesh"), generation, purpose, group)
 }
 
-/// Has the dead letters of a topic kept where their reasons can be looked at.
+/// Routes a topic's dead letters to a queue for inspection.
 pub(crate) fn keep_dead_letters(gateway: &Gateway, topic: &str) {
     let mut x = MessageX::connect(&gateway.address("messagex"));
     x.declare("letters");
@@ -26,7 +26,7 @@ pub(crate) fn keep_dead_letters(gateway: &Gateway, topic: &str) {
     x.ok("QUEUE_BIND", json!({"queueName": "letters", "exchangeName": "amq.topic", "routingKey": key}));
 }
 
-/// Why the first of them is one.
+/// Waits for the first dead letter and returns its reason.
 pub(crate) fn reason_of_dead_letter(gateway: &Gateway, headers: &[(&str, &str)]) -> String {
     wait_until("a dead letter", || {
         let path = "/admin/v1/queues/letters/messages";
@@ -40,9 +40,9 @@ fn body(push: &Package) -> &str {
 }
 
 #[test]
-fn two_connections_publish_and_take_messages_in_both_generations() {
+fn publishes_and_consumes_across_generations() {
     let gateway = Gateway::start();
-    for (publisher, subscriber) in BOTH.into_iter().flat_map(|a| BOTH.map(|b| (a, b))) {
+    for (publisher, subscriber) in GENERATIONS.into_iter().flat_map(|a| GENERATIONS.map(|b| (a, b))) {
         let topic = format!("t-{publisher:?}-{subscriber:?}");
         let mut sub = client(&gateway, subscriber, "sub", "g");
         sub.listen(&topic, "CLUSTERING", "ASYNC");
@@ -66,7 +66,7 @@ fn two_connections_publish_and_take_messages_in_both_generations() {
 }
 
 #[test]
-fn what_a_killed_member_held_goes_to_another_and_survives_a_killed_server() {
+fn unacked_messages_survive_client_and_server_kills() {
     let gateway = Gateway::start();
     let mut first = client(&gateway, Generation::B, "sub", "g");
     first.listen("orders", "CLUSTERING", "ASYNC");
@@ -74,8 +74,8 @@ fn what_a_killed_member_held_goes_to_another_and_survives_a_killed_server() {
     for n in 0..10 {
         publisher.publish(&mesh_message("orders", &n.to_string()));
     }
-    let held: Vec<String> = (0..10).map(|_| body(&first.push()).to_owned()).collect();
-    assert_eq!(held, (0..10).map(|n| n.to_string()).collect::<Vec<_>>());
+    let unacked: Vec<String> = (0..10).map(|_| body(&first.push()).to_owned()).collect();
+    assert_eq!(unacked, (0..10).map(|n| n.to_string()).collect::<Vec<_>>());
     drop(first);
     let mut second = client(&gateway, Generation::A, "sub", "g");
     second.listen("orders", "CLUSTERING", "ASYNC");
@@ -87,24 +87,24 @@ fn what_a_killed_member_held_goes_to_another_and_survives_a_killed_server() {
             second.ack(&push);
         }
     }
-    // the answer comes behind the acks
+    // The response shows that the acks were read.
     second.call("HEARTBEAT_REQUEST", &Value::Null);
     seen.sort();
-    assert_eq!(seen, held);
+    assert_eq!(seen, unacked);
     publisher.publish(&mesh_message("orders", "last"));
     let gateway = gateway.kill_and_restart();
     let mut third = client(&gateway, Generation::B, "sub", "g");
     third.listen("orders", "CLUSTERING", "ASYNC");
-    let mut left: Vec<String> = Vec::new();
-    while !left.iter().any(|body| body == "last") || left.len() < 7 {
+    let mut remaining: Vec<String> = Vec::new();
+    while !remaining.iter().any(|body| body == "last") || remaining.len() < 7 {
         let push = third.push();
-        left.push(body(&push).to_owned());
+        remaining.push(body(&push).to_owned());
         third.ack(&push);
     }
-    left.sort();
-    left.dedup();
+    remaining.sort();
+    remaining.dedup();
     for n in [4, 5, 6, 7, 8, 9] {
-        assert!(left.contains(&n.to_string()), "{n} is lost: {left:?}");
+        assert!(remaining.contains(&n.to_string()), "{n} is lost: {remaining:?}");
     }
 }
 
@@ -128,7 +128,7 @@ fn every_group_gets_a_copy_and_a_broadcast_reaches_every_member() {
     }
     let expected: Vec<String> = (0..20).map(|n| n.to_string()).collect();
     for member in &mut broadcast {
-        let got: Vec<String> = (0..20)
+        let received: Vec<String> = (0..20)
             .map(|_| {
                 let push = member.push();
                 assert_eq!(push.command(), "BROADCAST_MESSAGE_TO_CLIENT");
@@ -136,11 +136,11 @@ fn every_group_gets_a_copy_and_a_broadcast_reaches_every_member() {
                 body(&push).to_owned()
             })
             .collect();
-        assert_eq!(got, expected);
+        assert_eq!(received, expected);
     }
     let only = &mut clustering[2];
-    let got: Vec<String> = (0..20).map(|_| body(&only.push()).to_owned()).collect();
-    assert_eq!(got, expected);
+    let received: Vec<String> = (0..20).map(|_| body(&only.push()).to_owned()).collect();
+    assert_eq!(received, expected);
     let mut both: Vec<u32> = Vec::new();
     for member in &mut clustering[..2] {
         let timeout = Some(Duration::from_millis(300));
@@ -156,13 +156,13 @@ fn every_group_gets_a_copy_and_a_broadcast_reaches_every_member() {
         }
     }
     both.sort_unstable();
-    assert_eq!(both, (0..20).collect::<Vec<_>>(), "one of the two gets each");
+    assert_eq!(both, (0..20).collect::<Vec<_>>(), "each message goes to one member");
 }
 
 #[test]
 fn request_is_answered_over_another_connection_and_by_another_protocol() {
     let gateway = Gateway::start();
-    for generation in BOTH {
+    for generation in GENERATIONS {
         let topic = format!("rr-{generation:?}");
         let mut responder = client(&gateway, generation, "sub", "workers");
         responder.listen(&topic, "CLUSTERING", "SYNC");
@@ -177,7 +177,7 @@ fn request_is_answered_over_another_connection_and_by_another_protocol() {
         let reply = caller.answer("42");
         assert_eq!((reply.command(), reply.code(), body(&reply)), ("RESPONSE_TO_CLIENT", 0, "pong"));
     }
-    // a MessageX worker takes the call from a queue and answers to `replyTo`
+    // A MessageX worker consumes the request from a queue and replies to `replyTo`.
     let mut worker = MessageX::connect(&gateway.address("messagex"));
     worker.declare("calls");
     worker.ok("QUEUE_BIND", json!({"queueName": "calls", "exchangeName": "amq.topic", "routingKey": "rr-x"}));
@@ -196,7 +196,7 @@ fn request_is_answered_over_another_connection_and_by_another_protocol() {
 }
 
 #[test]
-fn call_that_nobody_takes_fails_when_its_time_has_passed() {
+fn request_without_a_consumer_times_out() {
     let gateway = Gateway::start();
     let mut caller = client(&gateway, Generation::B, "pub", "callers");
     let mut message = mesh_message("nobody", "ping");
@@ -205,15 +205,15 @@ fn call_that_nobody_takes_fails_when_its_time_has_passed() {
     assert_eq!((reply.command(), reply.code()), ("RESPONSE_TO_CLIENT", 1));
 }
 
-/// A message that fits no package is a failed attempt of whoever should get it, three times.
+/// A message that exceeds the package size is dead-lettered after three attempts.
 #[test]
-fn message_that_nobody_can_carry_ends_in_the_dead_letter_topic_and_holds_nothing_up() {
+fn oversized_message_is_dead_lettered_without_blocking_others() {
     let gateway = Gateway::start();
     let mut worker = client(&gateway, Generation::B, "sub", "g");
     worker.listen("bad", "CLUSTERING", "ASYNC");
     keep_dead_letters(&gateway, "bad");
     let mut other = MessageX::connect(&gateway.address("messagex"));
-    // six bytes each in JSON, one in the frame
+    // Each of these bytes takes six in JSON.
     let large = base64::engine::general_purpose::STANDARD.encode(vec![1_u8; 740_000]);
     other.ok(
         "PUBLISH",
@@ -225,23 +225,23 @@ fn message_that_nobody_can_carry_ends_in_the_dead_letter_topic_and_holds_nothing
     assert_eq!(
         good.body["subject"].as_str().unwrap_or(body(&good)),
         "good",
-        "one bad message holds nothing up"
+        "the oversized message must not block the next"
     );
     worker.ack(&good);
     assert_eq!(reason_of_dead_letter(&gateway, &[]), "undeliverable");
 }
 
 #[test]
-fn credentials_are_checked_where_they_are_needed() {
+fn checks_credentials_and_permissions() {
     let options = Options::default().config(
         "[[auth.users]]\nname = \"ana\"\npassword = \"secret\"\npermissions = [{ vhost = \"*\", configure = \"ok.*\", write = \"ok.*\", read = \"ok.*\" }]\n",
     );
     let gateway = Gateway::start_with(options);
     let address = gateway.address("eventmesh");
-    let mut stranger = EventMesh::connect(&address, Generation::B);
-    let reply = stranger.call("HELLO_REQUEST", &user_agent("pub", "g", "ana", "wrong"));
+    let mut client = EventMesh::connect(&address, Generation::B);
+    let reply = client.call("HELLO_REQUEST", &user_agent("pub", "g", "ana", "wrong"));
     assert_eq!((reply.command(), reply.code()), ("HELLO_RESPONSE", 1), "{reply:?}");
-    assert!(stranger.try_read().is_err(), "and it is closed");
+    assert!(client.try_read().is_err(), "the connection is closed");
     let mut ana = EventMesh::connect(&address, Generation::B);
     assert_eq!(ana.call("HELLO_REQUEST", &user_agent("pub", "g", "ana", "secret")).code(), 0);
     ana.publish(&mesh_message("ok.a", "x"));
@@ -255,7 +255,7 @@ fn credentials_are_checked_where_they_are_needed() {
 }
 
 #[test]
-fn a_client_is_recommended_the_advertised_address_and_ends_single_subscriptions() {
+fn recommends_an_address_and_unsubscribes_single_topics() {
     let config = "[protocols.eventmesh]\nadvertise = \"10.0.0.1:10000\"\n";
     let gateway = Gateway::start_with(Options::default().config(config));
     let mut sub = EventMesh::connect(&gateway.address("eventmesh"), Generation::B);
@@ -276,13 +276,13 @@ fn a_client_is_recommended_the_advertised_address_and_ends_single_subscriptions(
     let push = sub.push();
     assert_eq!(body(&push), "to somebody");
     sub.try_send("ASYNC_MESSAGE_TO_CLIENT_ACK", push.seq(), &Value::Null).expect("sent");
-    // an ack of nothing is nothing
+    // An ack for an unknown push is ignored.
     sub.try_send("REQUEST_TO_CLIENT_ACK", push.seq(), &Value::Null).expect("sent");
     assert_eq!(sub.call("HEARTBEAT_REQUEST", &Value::Null).code(), 0);
 }
 
 #[test]
-fn stopping_server_says_goodbye() {
+fn shutdown_sends_a_goodbye() {
     let mut gateway = Gateway::start();
     let mut client = client(&gateway, Generation::A, "sub", "g");
     client.listen("t", "CLUSTERING", "ASYNC");
@@ -297,18 +297,18 @@ fn frame_of(value: &Value) -> Frame {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let attributes = value["attributes"].as_object().expect("attributes");
     let attributes: Vec<(String, String)> = attributes.iter().map(|(n, v)| (n.clone(), text(v))).collect();
-    let data = base64_of(&text(&value["data_base64"]));
+    let data = decode_base64(&text(&value["data_base64"]));
     let attributes = attributes.iter().map(|(n, v)| (n.as_str(), v.as_str()));
     Frame::build(FrameKind::Event, attributes, &data, &Limits::GATEWAY).expect("a frame")
 }
 
-fn base64_of(text: &str) -> Vec<u8> {
+fn decode_base64(text: &str) -> Vec<u8> {
     base64::engine::general_purpose::STANDARD.decode(text).expect("base64")
 }
 
-/// Every row of the recorded mappings, by the adaptors that are linked in.
+/// Checks the registered adaptors against the recorded mappings.
 #[test]
-fn every_recorded_mapping_holds() {
+fn adaptors_match_the_recorded_mappings() {
     let file: Value =
         serde_json::from_str(include_str!("../vectors/eventmesh/mappings.json")).expect("vectors");
     let rows = file["mappings"].as_array().expect("rows");
@@ -331,14 +331,14 @@ fn every_recorded_mapping_holds() {
                 }
                 _ => panic!("{name}: {input}"),
             };
-            let made = adaptor.to_frame(message);
+            let actual = adaptor.to_frame(message);
             if !output["error"].is_null() {
-                assert!(made.is_err(), "{name}");
+                assert!(actual.is_err(), "{name}");
                 continue;
             }
-            let frame = made.unwrap_or_else(|error| panic!("{name}: {error}")).frame;
+            let frame = actual.unwrap_or_else(|error| panic!("{name}: {error}")).frame;
             if !output["framegate"].is_null() {
-                // reserved names cannot be set, headers win over properties
+                // Reserved names cannot be set, and headers override properties.
                 let attribute = |name: &str| frame.attr(name).unwrap_or_default();
                 assert_eq!(
                     (attribute("id"), attribute("subject"), attribute("k")),
@@ -355,17 +355,21 @@ fn every_recorded_mapping_holds() {
                     value => assert_eq!(frame.attr(attribute), value, "{name}: {attribute}"),
                 }
             }
-            // beside those recorded: JSON types of extensions, the content type that JSON has when none is given (which is noted
-            // there, too), and the second name of the method
+            // The only extra attributes allowed are private ones, the default JSON content type, and the
+            // alias of the method.
             let recorded = output["attributes"].as_object().expect("attributes");
             for (attribute, _) in frame.attrs().filter(|(attribute, _)| !recorded.contains_key(*attribute)) {
-                let is_noted = attribute == "datacontenttype" && frame.private().is_some();
+                let is_default = attribute == "datacontenttype" && frame.private().is_some();
                 assert!(
-                    is_noted || attribute.starts_with('~') || attribute == "ema2amethod",
+                    is_default || attribute.starts_with('~') || attribute == "ema2amethod",
                     "{name}: {attribute}"
                 );
             }
-            assert_eq!(frame.data(), base64_of(output["data_base64"].as_str().unwrap_or_default()), "{name}");
+            assert_eq!(
+                frame.data(),
+                decode_base64(output["data_base64"].as_str().unwrap_or_default()),
+                "{name}"
+            );
         } else {
             let frame = frame_of(&row["input"]);
             let origin =
@@ -375,54 +379,61 @@ fn every_recorded_mapping_holds() {
             let wire = adaptor.to_wire(message).unwrap_or_else(|error| panic!("{name}: {error}"));
             let json =
                 if wire.head.is_empty() || adaptor.name() != "cloudevents" { &wire.body } else { &wire.head };
-            let made: Value = serde_json::from_slice(json).unwrap_or_else(|error| panic!("{name}: {error}"));
-            check_egress(name, &made, &row["output"]);
+            let actual: Value =
+                serde_json::from_slice(json).unwrap_or_else(|error| panic!("{name}: {error}"));
+            check_egress(name, &actual, &row["output"]);
         }
     }
     println!("mappings: {} of {}", rows.len(), rows.len());
     assert_eq!(rows.len(), 25);
 }
 
-fn check_egress(name: &str, made: &Value, output: &Value) {
+fn check_egress(name: &str, actual: &Value, output: &Value) {
     match name {
-        "frame_no_type_non_json_to_ce" => assert!(made["data_base64"].is_string(), "{made}"),
-        "frame_without_id_to_ce" => assert!(made["id"].as_str().is_some_and(|id| !id.is_empty()), "{made}"),
+        "frame_no_type_non_json_to_ce" => assert!(actual["data_base64"].is_string(), "{actual}"),
+        "frame_without_id_to_ce" => {
+            assert!(actual["id"].as_str().is_some_and(|id| !id.is_empty()), "{actual}")
+        }
         "frame_bad_extension_name_to_ce" => {
-            let members = made.as_object().expect("an object");
+            let members = actual.as_object().expect("an object");
             assert!(
                 members.keys().all(|key| key
                     .bytes()
                     .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_')),
-                "{made}"
+                "{actual}"
             );
         }
         "frame_text_to_ce" => {
-            // text is written as text: the original's base64 is legal but unreadable
-            assert!(made["data"] == "hi" || made["data_base64"] == output["data_base64"], "{made}");
+            // Text stays text. Apache EventMesh uses base64, which is also valid.
+            assert!(actual["data"] == "hi" || actual["data_base64"] == output["data_base64"], "{actual}");
         }
         "frame_binary_to_mesh" => {
-            assert_eq!((made["topic"].as_str(), made["body"].as_str()), (Some("a"), Some("//4=")), "{made}");
-            assert_eq!(made["properties"], json!({"bodyencoding": "base64"}));
+            assert_eq!(
+                (actual["topic"].as_str(), actual["body"].as_str()),
+                (Some("a"), Some("//4=")),
+                "{actual}"
+            );
+            assert_eq!(actual["properties"], json!({"bodyencoding": "base64"}));
         }
         "a2a_egress" => {
             let expected: Value = serde_json::from_str(output.as_str().expect("JSON")).expect("JSON");
-            assert_eq!(*made, expected);
+            assert_eq!(*actual, expected);
         }
         _ => {
-            let mut made = made.clone();
-            // the version is always written
-            if let Some(members) = made.as_object_mut()
+            let mut actual = actual.clone();
+            // The gateway always writes `specversion`.
+            if let Some(members) = actual.as_object_mut()
                 && output["specversion"].is_null()
             {
                 members.remove("specversion");
             }
-            assert_eq!(made, *output, "{name}");
+            assert_eq!(actual, *output, "{name}");
         }
     }
 }
 
 #[test]
-fn a_publish_costs_as_much_beside_ten_thousand_subscriptions_as_beside_ten() {
+fn publish_cost_is_independent_of_the_subscription_count() {
     let gateway = Gateway::start();
     let mut publisher = client(&gateway, Generation::B, "pub", "p");
     let mut compared = |topic: &str| {
@@ -439,13 +450,13 @@ fn a_publish_costs_as_much_beside_ten_thousand_subscriptions_as_beside_ten() {
         member
     };
     let _few = subscribe(10);
-    let beside_few = compared("t.1");
+    let baseline = compared("t.1");
     let _many: Vec<EventMesh> = (0..10).map(|_| subscribe(1000)).collect();
-    assert_eq!(compared("t.1"), beside_few);
+    assert_eq!(compared("t.1"), baseline);
 }
 
 #[test]
-fn names_that_nobody_asked_for_are_no_failed_logins() {
+fn anonymous_fallback_is_not_logged_as_a_failed_login() {
     let gateway = Gateway::start();
     let mut client = EventMesh::connect(&gateway.address("eventmesh"), Generation::B);
     assert_eq!(client.call("HELLO_REQUEST", &user_agent("pub", "g", "ana", "any")).code(), 0);

@@ -1,5 +1,4 @@
-//! Replays the recorded exchanges of EventMesh's HTTP surface: status, headers and JSON of each, against a gateway in the state that
-//! the exchange was recorded in.
+//! Replays recorded EventMesh HTTP exchanges and compares the status, headers and JSON.
 
 use harness::sse::Sse;
 use harness::websocket::Ws;
@@ -13,9 +12,9 @@ const EVENT: &str = r#"{"specversion":"1.0","id":"e1","source":"/x","type":"t","
 struct Replay {
     gateway: Gateway,
     worker: Option<Worker>,
-    /// Of a streaming session.
+    /// The ID of the open streaming session.
     session: String,
-    /// Of a delivery that is not acked.
+    /// The ID of an unacknowledged delivery.
     delivery: String,
 }
 
@@ -28,13 +27,13 @@ impl Replay {
     }
 
     fn post(&self, path: &str, body: &str) -> Value {
-        let answer =
+        let received =
             http::request(&self.gateway.address("eventmesh-http"), "POST", path, &[], body.as_bytes());
-        assert!(answer.status < 300, "{path}: {}", answer.text());
-        answer.json()
+        assert!(received.status < 300, "{path}: {}", received.text());
+        received.json()
     }
 
-    fn subscribed_with_an_event(&self) {
+    fn subscribe_and_publish(&self) {
         self.post("/events/subscribe", r#"{"clientId":"c1","topic":"orders","mode":"LOAD_BALANCE"}"#);
         self.post("/events/publish?topic=orders", EVENT);
     }
@@ -42,9 +41,9 @@ impl Replay {
     /// Brings the gateway into the state that an exchange needs.
     fn prepare(&mut self, name: &str) {
         match name {
-            "poll_one" | "sse_event" | "ws_push" => self.subscribed_with_an_event(),
+            "poll_one" | "sse_event" | "ws_push" => self.subscribe_and_publish(),
             "ack_ok" => {
-                self.subscribed_with_an_event();
+                self.subscribe_and_publish();
                 let address = self.gateway.address("eventmesh-http");
                 let polled =
                     http::request(&address, "GET", "/events/poll?clientId=c1&max=1", &[], b"").json();
@@ -58,7 +57,7 @@ impl Replay {
         }
     }
 
-    fn filled(&self, text: &str) -> String {
+    fn expand(&self, text: &str) -> String {
         text.replace("<sid>", &self.session)
     }
 
@@ -66,7 +65,7 @@ impl Replay {
         let name = exchange["name"].as_str().expect("a name");
         self.prepare(name);
         let (request, response) = (&exchange["request"], &exchange["response"]);
-        // a listener that keeps no lite topics, as the original's storage may not
+        // Some of Apache EventMesh's storage backends have no lite topics.
         let without_lite = (name == "lite_not_supported").then(|| {
             let config = "[protocols.eventmesh]\nlite_topics = false\n";
             Gateway::start_with(Options::default().config(config))
@@ -82,7 +81,7 @@ impl Replay {
         }
         let (method, path) = (
             request["method"].as_str().expect("a method"),
-            self.filled(request["path"].as_str().expect("a path")),
+            self.expand(request["path"].as_str().expect("a path")),
         );
         let mut headers: Vec<(&str, &str)> = Vec::new();
         let mut body = request["body"].as_str().unwrap_or_default().replace("d-<opaque>", &self.delivery);
@@ -93,53 +92,53 @@ impl Replay {
                 header => headers.push((header, value)),
             }
         }
-        let waiting = (name == "reply_ok").then(|| self.call_that_waits(&address));
-        let stream = http::open(&address, method, &path, &headers, body.as_bytes()).expect("an answer");
+        let waiting = (name == "reply_ok").then(|| self.start_request(&address));
+        let stream = http::open(&address, method, &path, &headers, body.as_bytes()).expect("a response");
         if let Some(status) = response["status"].as_u64() {
             assert_eq!(u64::from(stream.status), status, "{name}");
         }
         for (header, value) in response["headers"].as_object().into_iter().flatten() {
             let header = header.to_lowercase();
-            let given =
+            let actual =
                 stream.headers.iter().find(|(name, _)| *name == header).map(|(_, value)| value.as_str());
-            assert_eq!(given, value.as_str(), "{name}: {header}");
+            assert_eq!(actual, value.as_str(), "{name}: {header}");
         }
         let chunk = response["body_chunk"].as_str().and_then(|chunk| chunk.trim().strip_prefix("data: "));
         let expected = match chunk {
-            Some(chunk) => serde_json::from_str(&self.filled(chunk)).expect("JSON"),
+            Some(chunk) => serde_json::from_str(&self.expand(chunk)).expect("JSON"),
             None => {
-                serde_json::from_str(&self.filled(&response["body_chunk_json"].to_string())).expect("JSON")
+                serde_json::from_str(&self.expand(&response["body_chunk_json"].to_string())).expect("JSON")
             }
         };
         if !matches!(expected, Value::Null) {
             if name == "session_stream_chunk" {
-                self.worker.as_ref().expect("a worker").turn().say(0, "He", false);
+                self.worker.as_ref().expect("a worker").turn().send_chunk(0, "He", false);
             }
             let event = Sse::of(stream).try_next().expect("read").expect("an event");
             return check(name, &event.json(), &expected);
         }
-        let answer = stream.finish().expect("a body");
+        let received = stream.finish().expect("a body");
         if !response["json"].is_null() {
-            check(name, &answer.json(), &response["json"]);
+            check(name, &received.json(), &response["json"]);
         }
         for key in response["json_keys"].as_array().into_iter().flatten() {
-            assert!(answer.json()[key.as_str().expect("a key")].is_string(), "{name}: {}", answer.text());
+            assert!(received.json()[key.as_str().expect("a key")].is_string(), "{name}: {}", received.text());
         }
         for (key, value) in response["json_partial"].as_object().into_iter().flatten() {
-            assert_eq!(answer.json()[key], *value, "{name}");
+            assert_eq!(received.json()[key], *value, "{name}");
         }
         if let Some(prefix) = response["error_prefix"].as_str() {
-            let error = answer.json()["error"].as_str().expect("an error").to_owned();
+            let error = received.json()["error"].as_str().expect("an error").to_owned();
             assert!(error.starts_with(prefix), "{name}: {error}");
         }
         if let Some(waiting) = waiting {
-            let replied = waiting.join().expect("answered");
+            let replied = waiting.join().expect("the client thread");
             assert_eq!((replied.status, replied.json()["id"].as_str()), (200, Some("e1")));
         }
     }
 
-    /// A request whose correlation is `req-1`, after somebody was given it.
-    fn call_that_waits(&self, address: &str) -> std::thread::JoinHandle<http::Response> {
+    /// Starts a request with the correlation ID `req-1`, and waits until it is delivered.
+    fn start_request(&self, address: &str) -> std::thread::JoinHandle<http::Response> {
         self.post("/events/subscribe", r#"{"clientId":"w","topic":"price","mode":"LOAD_BALANCE"}"#);
         let event = r#"{"specversion":"1.0","id":"q","source":"/x","type":"t","emcorrelationid":"req-1"}"#;
         let caller = address.to_owned();
@@ -153,33 +152,33 @@ impl Replay {
     }
 }
 
-/// The same JSON, whatever the id of a delivery is.
-fn check(name: &str, given: &Value, expected: &Value) {
-    match (given, expected) {
-        (Value::Object(given), Value::Object(expected)) => {
+/// Asserts that two JSON values are equal, except for delivery IDs.
+fn check(name: &str, actual: &Value, expected: &Value) {
+    match (actual, expected) {
+        (Value::Object(actual), Value::Object(expected)) => {
             let keys = |object: &serde_json::Map<String, Value>| {
                 let mut keys: Vec<String> = object.keys().cloned().collect();
                 keys.sort();
                 keys
             };
-            assert_eq!(keys(given), keys(expected), "{name}");
+            assert_eq!(keys(actual), keys(expected), "{name}");
             for (key, value) in expected {
-                check(name, &given[key], value);
+                check(name, &actual[key], value);
             }
         }
-        (Value::Array(given), Value::Array(expected)) => {
-            assert_eq!(given.len(), expected.len(), "{name}: {given:?}");
-            given.iter().zip(expected).for_each(|(given, expected)| check(name, given, expected));
+        (Value::Array(actual), Value::Array(expected)) => {
+            assert_eq!(actual.len(), expected.len(), "{name}: {actual:?}");
+            actual.iter().zip(expected).for_each(|(actual, expected)| check(name, actual, expected));
         }
-        (Value::String(given), Value::String(expected)) if expected == "d-<opaque>" => {
-            assert!(given.starts_with("d-") && given.len() > 34, "{name}: {given}");
+        (Value::String(actual), Value::String(expected)) if expected == "d-<opaque>" => {
+            assert!(actual.starts_with("d-") && actual.len() > 34, "{name}: {actual}");
         }
-        _ => assert_eq!(given, expected, "{name}"),
+        _ => assert_eq!(actual, expected, "{name}"),
     }
 }
 
 #[test]
-fn every_recorded_exchange_is_answered_as_recorded() {
+fn responses_match_the_recorded_exchanges() {
     let file: Value =
         serde_json::from_str(include_str!("../vectors/eventmesh/http-exchanges.json")).expect("vectors");
     let exchanges = file["exchanges"].as_array().expect("exchanges");
@@ -187,7 +186,7 @@ fn every_recorded_exchange_is_answered_as_recorded() {
     let mut replayed = 0;
     for exchange in exchanges {
         let name = exchange["name"].as_str().expect("a name");
-        // those of the A2A gateway, another protocol (docs/eventmesh.md)
+        // These belong to the A2A gateway.
         if name.starts_with("a2a_") {
             continue;
         }

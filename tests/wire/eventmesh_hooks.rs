@@ -1,11 +1,12 @@
-//! EventMesh's first HTTP protocol, selected by the header `code`, its twins by path, and subscribers by URL.
+//! EventMesh's legacy HTTP protocol and its webhook subscriptions.
 
+use aws_lc_rs::hmac;
 use harness::http::{self, Response};
 use harness::receiver::{Asked, Reaction, Receiver};
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-/// A gateway that may post to this machine.
+/// Starts a gateway that allows loopback webhooks.
 fn start() -> Gateway {
     let config = "[protocols.eventmesh]\nhook_addresses = [\"127.0.0.1\"]\n";
     let args = vec!["--listen".to_owned(), "eventmesh-admin=127.0.0.1:0".to_owned()];
@@ -16,7 +17,7 @@ fn encoded(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02X}")).collect()
 }
 
-/// A form as the published clients send it, with their headers.
+/// Posts a form with the headers that the Java SDK sends.
 fn send(gateway: &Gateway, code: &str, protocol: &str, fields: &[(&str, &str)]) -> Value {
     let headers = [
         ("code", code),
@@ -30,50 +31,50 @@ fn send(gateway: &Gateway, code: &str, protocol: &str, fields: &[(&str, &str)]) 
     ];
     let form: Vec<String> = fields.iter().map(|(name, value)| format!("{name}={}", encoded(value))).collect();
     let address = gateway.address("eventmesh-http");
-    let answer = http::request(&address, "POST", "/", &headers, form.join("&").as_bytes());
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    assert!(answer.json()["resTime"].is_u64());
-    answer.json()
+    let response = http::request(&address, "POST", "/", &headers, form.join("&").as_bytes());
+    assert_eq!(response.status, 200, "{}", response.text());
+    assert!(response.json()["resTime"].is_u64());
+    response.json()
 }
 
 fn post(gateway: &Gateway, path: &str, body: &Value) -> Response {
     http::request(&gateway.address("eventmesh-http"), "POST", path, &[], body.to_string().as_bytes())
 }
 
-/// A field of a form that was posted.
-fn field(asked: &Asked, name: &str) -> String {
-    let body = String::from_utf8(asked.body.clone()).expect("text");
-    let found = body.split('&').filter_map(|pair| pair.split_once('=')).find(|(given, _)| *given == name);
+/// Decodes a field of a posted form.
+fn field(request: &Asked, name: &str) -> String {
+    let body = String::from_utf8(request.body.clone()).expect("text");
+    let entry = body.split('&').filter_map(|pair| pair.split_once('=')).find(|(key, _)| *key == name);
     let mut bytes = Vec::new();
-    let mut rest = found.expect("the field").1.as_bytes();
-    while let [first, more @ ..] = rest {
-        if let (b'%', [high, low, more @ ..]) = (first, more) {
+    let mut rest = entry.expect("the field").1.as_bytes();
+    while let [first, tail @ ..] = rest {
+        if let (b'%', [high, low, tail @ ..]) = (first, tail) {
             let hex = [*high, *low];
             let hex = std::str::from_utf8(&hex).expect("text");
             bytes.push(u8::from_str_radix(hex, 16).expect("hex"));
-            rest = more;
+            rest = tail;
         } else {
             bytes.push(*first);
-            rest = more;
+            rest = tail;
         }
     }
     String::from_utf8(bytes).expect("text")
 }
 
-fn said(code: u8) -> Reaction {
+fn ret_code(code: u8) -> Reaction {
     Reaction::Answer(200, String::new(), format!("{{\"retCode\":{code}}}").into_bytes())
 }
 
 fn subscribe(gateway: &Gateway, url: &str, topic: &str, kind: &str) {
     let items = json!([{"topic": topic, "mode": "CLUSTERING", "type": kind}]).to_string();
-    let done = send(gateway, "206", "", &[("topic", &items), ("consumerGroup", "C"), ("url", url)]);
-    assert_eq!((&done["retCode"], &done["retMsg"]), (&json!(0), &json!("success")));
+    let result = send(gateway, "206", "", &[("topic", &items), ("consumerGroup", "C"), ("url", url)]);
+    assert_eq!((&result["retCode"], &result["retMsg"]), (&json!(0), &json!("success")));
 }
 
 #[test]
-fn a_form_is_published_and_posted_to_a_subscriber_that_survives_a_restart() {
+fn form_subscription_delivers_and_survives_a_restart() {
     let gateway = start();
-    let receiver = Receiver::with(|_| said(1));
+    let receiver = Receiver::with(|_| ret_code(1));
     subscribe(&gateway, &receiver.url(), "t", "ASYNC");
     let message = [
         ("topic", "t"),
@@ -84,9 +85,9 @@ fn a_form_is_published_and_posted_to_a_subscriber_that_survives_a_restart() {
         ("producergroup", "P"),
     ];
     assert_eq!(send(&gateway, "104", "eventmeshmessage", &message)["retCode"], 0);
-    let asked = receiver.post();
-    assert_eq!((asked.header("code"), asked.path.as_str()), ("105", "/in?k=v"));
-    let fields = ["content", "bizseqno", "uniqueId", "topic"].map(|name| field(&asked, name));
+    let request = receiver.post();
+    assert_eq!((request.header("code"), request.path.as_str()), ("105", "/in?k=v"));
+    let fields = ["content", "bizseqno", "uniqueId", "topic"].map(|name| field(&request, name));
     assert_eq!(fields, ["h\u{e9} & so", "b1", "u1", "t"]);
     let gateway = gateway.kill_and_restart();
     let event = json!({"specversion": "1.0", "id": "2", "source": "/s", "type": "k", "subject": "t", "data": {"a": 1}});
@@ -95,30 +96,30 @@ fn a_form_is_published_and_posted_to_a_subscriber_that_survives_a_restart() {
         send(&gateway, "104", "cloudevents", &[("content", &event), ("producergroup", "P")])["retCode"],
         0
     );
-    // what was taken just before the kill may come again
-    let again = |asked: &Asked| field(asked, "uniqueId") == "u1";
-    let mut asked = receiver.post();
-    while again(&asked) {
-        asked = receiver.post();
+    // An event that was delivered just before the kill may be repeated.
+    let is_repeat = |request: &Asked| field(request, "uniqueId") == "u1";
+    let mut request = receiver.post();
+    while is_repeat(&request) {
+        request = receiver.post();
     }
-    assert_eq!(field(&asked, "content"), r#"{"a":1}"#);
+    assert_eq!(field(&request, "content"), r#"{"a":1}"#);
     let url = receiver.url();
-    let beat = json!([{"topic": "t", "url": url}]).to_string();
+    let heartbeat = json!([{"topic": "t", "url": url}]).to_string();
     assert_eq!(
-        send(&gateway, "203", "", &[("clientType", "SUB"), ("heartbeatEntities", &beat)])["retCode"],
+        send(&gateway, "203", "", &[("clientType", "SUB"), ("heartbeatEntities", &heartbeat)])["retCode"],
         0
     );
-    let gone = [("topic", r#"["t"]"#), ("consumerGroup", "C"), ("url", &url)];
-    assert_eq!(send(&gateway, "207", "", &gone)["retCode"], 0);
+    let unsubscribe = [("topic", r#"["t"]"#), ("consumerGroup", "C"), ("url", &url)];
+    assert_eq!(send(&gateway, "207", "", &unsubscribe)["retCode"], 0);
     for code in ["201", "202"] {
         assert_eq!(send(&gateway, code, "", &[])["retCode"], 0);
     }
 }
 
 #[test]
-fn a_call_is_answered_by_a_subscriber_through_a_form_of_its_own() {
+fn webhook_subscriber_replies_to_a_request() {
     let gateway = start();
-    let receiver = Receiver::with(|_| said(0));
+    let receiver = Receiver::with(|_| ret_code(0));
     subscribe(&gateway, &receiver.url(), "ask", "SYNC");
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| {
@@ -129,20 +130,20 @@ fn a_call_is_answered_by_a_subscriber_through_a_form_of_its_own() {
                 &[("topic", "ask"), ("content", "ping"), ("bizseqno", "7")],
             )
         });
-        let asked = receiver.post();
-        assert_eq!((asked.header("code"), field(&asked, "content").as_str()), ("106", "ping"));
-        let fields = field(&asked, "extFields");
+        let request = receiver.post();
+        assert_eq!((request.header("code"), field(&request, "content").as_str()), ("106", "ping"));
+        let fields = field(&request, "extFields");
         let reply = [("origtopic", "ask"), ("content", "pong"), ("bizseqno", "7"), ("extFields", &fields)];
         assert_eq!(send(&gateway, "301", "", &reply)["retCode"], 0);
-        let answer = waiting.join().expect("answered");
-        let message: Value = serde_json::from_str(answer["retMsg"].as_str().expect("text")).expect("JSON");
-        assert_eq!((&answer["retCode"], &message["body"]), (&json!(0), &json!("pong")));
-        assert_eq!(send(&gateway, "301", "", &reply)["retCode"], 16, "nobody waits any more");
+        let response = waiting.join().expect("the client thread");
+        let message: Value = serde_json::from_str(response["retMsg"].as_str().expect("text")).expect("JSON");
+        assert_eq!((&response["retCode"], &message["body"]), (&json!(0), &json!("pong")));
+        assert_eq!(send(&gateway, "301", "", &reply)["retCode"], 16, "the request already has a reply");
     });
 }
 
 #[test]
-fn what_is_wrong_with_a_form_is_said_by_its_code() {
+fn invalid_forms_get_specific_ret_codes() {
     let gateway = start();
     let code = |code: &str, protocol: &str, fields: &[(&str, &str)]| {
         send(&gateway, code, protocol, fields)["retCode"].clone()
@@ -150,7 +151,7 @@ fn what_is_wrong_with_a_form_is_said_by_its_code() {
     assert_eq!(code("102", "", &[]), 2);
     assert_eq!(code("104", "openmessage", &[]), 6);
     assert_eq!(code("104", "", &[("content", "x"), ("bizseqno", "1")]), 7);
-    assert_eq!(code("206", "", &[("topic", "[]x"), ("consumerGroup", "C"), ("url", "http://127.0.0.1/")]), 7);
+    assert_eq!(code("206", "", &[("topic", "[]x"), ("consumerGroup", "C"), ("url", "unused")]), 7);
     assert_eq!(
         code("206", "", &[("topic", r#"[{"topic":"t"}]"#), ("consumerGroup", "C"), ("url", "here")]),
         7
@@ -160,9 +161,9 @@ fn what_is_wrong_with_a_form_is_said_by_its_code() {
 }
 
 #[test]
-fn a_subscriber_that_hangs_or_refuses_an_event_holds_up_no_other() {
+fn hanging_or_rejected_event_does_not_block_others() {
     let gateway = start();
-    let receiver = Receiver::with(|asked| match asked.json()["id"].as_str() {
+    let receiver = Receiver::with(|request| match request.json()["id"].as_str() {
         Some("hang") => Reaction::Hang,
         Some("bad") => Reaction::status(415),
         _ => Reaction::status(200),
@@ -173,8 +174,8 @@ fn a_subscriber_that_hangs_or_refuses_an_event_holds_up_no_other() {
         let message = json!({"topic": "t", "bizSeqNo": id, "uniqueId": "u", "content": "{}"});
         assert_eq!(post(&gateway, "/eventmesh/publish", &message).json(), json!({"status": "ok"}));
     }
-    let good = std::iter::repeat_with(|| receiver.post()).find(|asked| asked.json()["id"] == "good");
-    let good = good.expect("the good one");
+    let good = std::iter::repeat_with(|| receiver.post()).find(|request| request.json()["id"] == "good");
+    let good = good.expect("the valid event");
     assert_eq!((good.json()["source"].as_str(), good.header("x-em-signature").len()), (Some("legacy:u"), 64));
     assert!(!good.header("x-em-timestamp").is_empty() && !good.header("x-em-delivery-id").is_empty());
     let letter = wait_until("a dead letter", || {
@@ -186,17 +187,25 @@ fn a_subscriber_that_hangs_or_refuses_an_event_holds_up_no_other() {
         polled[0].is_object().then(|| polled[0]["event"].clone())
     });
     assert_eq!((&letter["id"], &letter["emdlqreason"]), (&json!("bad"), &json!("rejected")));
-    let gone = json!({"url": receiver.url(), "consumerGroup": "g"});
-    assert_eq!(post(&gateway, "/eventmesh/unsubscribe", &gone).json(), json!({"status": "ok", "removed": 1}));
+    let unsubscribe = json!({"url": receiver.url(), "consumerGroup": "g"});
+    assert_eq!(
+        post(&gateway, "/eventmesh/unsubscribe", &unsubscribe).json(),
+        json!({"status": "ok", "removed": 1})
+    );
 }
 
 #[test]
-fn routes_by_path_answer_as_the_forms_do() {
+fn path_routes_respond_with_ret_codes() {
     let gateway = start();
-    let receiver = Receiver::with(|_| said(1));
+    let receiver = Receiver::with(|_| ret_code(1));
     let ok = |path: &str, body: &Value| {
-        let answer = post(&gateway, path, body);
-        assert_eq!((answer.status, &answer.json()["retCode"]), (200, &json!(0)), "{path}: {}", answer.text());
+        let response = post(&gateway, path, body);
+        assert_eq!(
+            (response.status, &response.json()["retCode"]),
+            (200, &json!(0)),
+            "{path}: {}",
+            response.text()
+        );
     };
     ok("/eventmesh/topic/create", &json!({"topic": "t"}));
     let items = json!([{"topic": "t", "mode": "CLUSTERING", "type": "ASYNC"}]);
@@ -206,4 +215,53 @@ fn routes_by_path_answer_as_the_forms_do() {
     ok("/eventmesh/unsubscribe/local", &json!({"url": receiver.url(), "consumerGroup": "g", "topic": ["t"]}));
     ok("/eventmesh/topic/delete", &json!({"topic": "t"}));
     assert_eq!(post(&gateway, "/eventmesh/bridge/publish", &json!({})).status, 404);
+}
+
+#[test]
+fn subscribing_again_replaces_the_secret() {
+    let gateway = start();
+    let receiver = Receiver::with(|_| Reaction::status(200));
+    let subscriber =
+        |secret| json!({"url": receiver.url(), "consumerGroup": "g", "topics": ["t"], "secret": secret});
+    for secret in ["old", "new"] {
+        assert_eq!(post(&gateway, "/eventmesh/subscribe", &subscriber(secret)).status, 200);
+    }
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(post(&gateway, "/eventmesh/publish", &json!({"topic": "t", "content": "x"})).status, 200);
+    let request = receiver.post();
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"new"), &request.body);
+    let expected: String = tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(request.header("x-em-signature"), expected);
+    assert_eq!(post(&gateway, "/eventmesh/unsubscribe", &subscriber("")).json()["removed"], 1);
+    let gateway = gateway.kill_and_restart();
+    assert_eq!(post(&gateway, "/eventmesh/unsubscribe", &subscriber("")).json()["removed"], 0);
+}
+
+#[test]
+fn form_requests_and_lite_events_need_a_signature() {
+    let config = "[protocols.eventmesh]\nsignature_secret = 'key'\n";
+    let gateway = Gateway::start_with(Options::default().config(config));
+    let fields = [("topic", "t"), ("content", "x"), ("bizseqno", "1"), ("ttl", "1")];
+    assert_eq!(send(&gateway, "101", "", &fields)["retMsg"], "invalid signature");
+    let event = json!({"specversion": "1.0", "id": "1", "source": "/s", "type": "k"});
+    assert_eq!(post(&gateway, "/events/lite/publish?topic=p&lite=l", &event).status, 401);
+}
+
+#[test]
+fn ignored_options_are_logged_once() {
+    let gateway = start();
+    for _ in 0..2 {
+        post(&gateway, "/events/lite/create?topic=p&lite=l&queueCount=4", &json!({}));
+    }
+    post(
+        &gateway,
+        "/events/subscribe",
+        &json!({"clientId": "c", "topic": "t", "mode": "BROADCAST", "group": "g"}),
+    );
+    send(&gateway, "104", "", &[("topic", "t"), ("bizseqno", "1"), ("extFields", r#"{"a":"b"}"#)]);
+    let warnings = |option: &str| {
+        gateway.log().lines().filter(|line| line.contains("ignoring option") && line.contains(option)).count()
+    };
+    wait_until("the last warning", || (warnings("extFields") > 0).then_some(()));
+    assert_eq!(["queueCount", "group", "extFields"].map(warnings), [1; 3]);
 }

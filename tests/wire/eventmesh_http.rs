@@ -1,4 +1,4 @@
-//! EventMesh over HTTP, Server-Sent Events and WebSocket, beyond what is recorded.
+//! EventMesh over HTTP, SSE and WebSocket, beyond the recorded exchanges.
 
 use harness::eventmesh::{EventMesh, Generation, mesh_message};
 use harness::http::{self, Response};
@@ -19,21 +19,21 @@ fn event(id: &str) -> Value {
 }
 
 fn publish(gateway: &Gateway, topic: &str, id: &str) {
-    let answer = call(gateway, "POST", &format!("/events/publish?topic={topic}"), &event(id));
-    assert_eq!((answer.status, answer.json()), (202, json!({"status": "accepted"})));
+    let response = call(gateway, "POST", &format!("/events/publish?topic={topic}"), &event(id));
+    assert_eq!((response.status, response.json()), (202, json!({"status": "accepted"})));
 }
 
 fn subscribe(gateway: &Gateway, client: &str, topic: &str, mode: &str) -> String {
     let body = json!({"clientId": client, "topic": topic, "mode": mode});
-    let answer = call(gateway, "POST", "/events/subscribe", &body);
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.json()["subscriptionId"].as_str().expect("an id").to_owned()
+    let response = call(gateway, "POST", "/events/subscribe", &body);
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.json()["subscriptionId"].as_str().expect("an id").to_owned()
 }
 
 fn poll(gateway: &Gateway, query: &str) -> Vec<Value> {
-    let answer = call(gateway, "GET", &format!("/events/poll?{query}"), &Value::Null);
-    assert_eq!(answer.status, 200, "{}", answer.text());
-    answer.json().as_array().expect("a list").clone()
+    let response = call(gateway, "GET", &format!("/events/poll?{query}"), &Value::Null);
+    assert_eq!(response.status, 200, "{}", response.text());
+    response.json().as_array().expect("a list").clone()
 }
 
 fn ids(deliveries: &[Value]) -> Vec<&str> {
@@ -52,40 +52,40 @@ fn stream(gateway: &Gateway, client: &str) -> Sse {
 }
 
 fn next(stream: &mut Sse) -> Value {
-    let event = stream.try_next().expect("goes on").expect("goes on");
+    let event = stream.try_next().expect("a readable stream").expect("an event");
     assert_eq!(event.id, event.json()["deliveryId"]);
     event.json()
 }
 
 #[test]
-fn a_poll_gives_events_of_all_topics_until_they_are_acked_and_a_restart_forgets_nothing() {
+fn subscriptions_and_acks_survive_a_restart() {
     let gateway = Gateway::start();
     let first = subscribe(&gateway, "c", "a", "BROADCAST");
-    assert_eq!(subscribe(&gateway, "c", "a", "BROADCAST"), first, "again is the same subscription");
+    assert_eq!(subscribe(&gateway, "c", "a", "BROADCAST"), first, "subscribing is idempotent");
     subscribe(&gateway, "c", "b", "LOAD_BALANCE");
     publish(&gateway, "a", "1");
     publish(&gateway, "b", "2");
-    let mut taken = Vec::new();
-    while taken.len() < 2 {
-        taken.extend(poll(&gateway, "clientId=c&timeoutMs=30000"));
+    let mut deliveries = Vec::new();
+    while deliveries.len() < 2 {
+        deliveries.extend(poll(&gateway, "clientId=c&timeoutMs=30000"));
     }
-    taken.sort_by_key(|delivery| delivery["event"]["id"].to_string());
-    assert_eq!(ids(&taken), ["1", "2"]);
-    assert_eq!((ack(&gateway, &taken[0]), ack(&gateway, &taken[0])), (200, 404));
+    deliveries.sort_by_key(|delivery| delivery["event"]["id"].to_string());
+    assert_eq!(ids(&deliveries), ["1", "2"]);
+    assert_eq!((ack(&gateway, &deliveries[0]), ack(&gateway, &deliveries[0])), (200, 404));
     let gateway = gateway.kill_and_restart();
-    assert_eq!(ack(&gateway, &taken[1]), 404, "what was given before is void");
-    let again = poll(&gateway, "clientId=c&timeoutMs=30000");
-    assert_eq!(ids(&again), ["2"], "the client and its acks are known");
-    assert_eq!(ack(&gateway, &again[0]), 200);
-    let gone = json!({"clientId": "c"});
-    assert_eq!(call(&gateway, "POST", "/events/unsubscribe", &gone).json(), json!({"removed": true}));
-    assert_eq!(call(&gateway, "POST", "/events/unsubscribe", &gone).json(), json!({"removed": false}));
+    assert_eq!(ack(&gateway, &deliveries[1]), 404, "a restart invalidates delivery IDs");
+    let redelivered = poll(&gateway, "clientId=c&timeoutMs=30000");
+    assert_eq!(ids(&redelivered), ["2"], "the client and its acks are known");
+    assert_eq!(ack(&gateway, &redelivered[0]), 200);
+    let unsubscribe = json!({"clientId": "c"});
+    assert_eq!(call(&gateway, "POST", "/events/unsubscribe", &unsubscribe).json(), json!({"removed": true}));
+    assert_eq!(call(&gateway, "POST", "/events/unsubscribe", &unsubscribe).json(), json!({"removed": false}));
     publish(&gateway, "a", "3");
     assert_eq!(poll(&gateway, "clientId=c"), Vec::<Value>::new());
 }
 
 #[test]
-fn modes_say_who_gets_an_event_and_a_group_is_shared_with_tcp() {
+fn modes_distribute_events_and_groups_are_shared_with_tcp() {
     let gateway = Gateway::start();
     for (client, mode) in
         [("l1", "LOAD_BALANCE"), ("l2", "LOAD_BALANCE"), ("b1", "BROADCAST"), ("b2", "BROADCAST")]
@@ -114,7 +114,7 @@ fn modes_say_who_gets_an_event_and_a_group_is_shared_with_tcp() {
 }
 
 #[test]
-fn a_stream_carries_what_is_subscribed_to_and_leaves_the_rest_to_others() {
+fn stream_follows_subscriptions_and_requeues_on_close() {
     let gateway = Gateway::start();
     subscribe(&gateway, "c", "a", "LOAD_BALANCE");
     let mut first = stream(&gateway, "c");
@@ -124,15 +124,15 @@ fn a_stream_carries_what_is_subscribed_to_and_leaves_the_rest_to_others() {
     assert_eq!(ack(&gateway, &delivery), 200);
     subscribe(&gateway, "c", "b", "BROADCAST");
     publish(&gateway, "b", "2");
-    assert_eq!(next(&mut first)["event"]["id"], "2", "a topic that came later");
+    assert_eq!(next(&mut first)["event"]["id"], "2", "a new subscription joins the open stream");
     publish(&gateway, "a", "3");
     assert_eq!(next(&mut first)["event"]["id"], "3");
     subscribe(&gateway, "d", "a", "LOAD_BALANCE");
     drop(first);
     let mut second = stream(&gateway, "d");
-    let again = next(&mut second);
-    assert_eq!(again["event"]["id"], "3", "not acked when its stream ended");
-    assert_eq!(ack(&gateway, &again), 200);
+    let redelivered = next(&mut second);
+    assert_eq!(redelivered["event"]["id"], "3", "not acked when its stream ended");
+    assert_eq!(ack(&gateway, &redelivered), 200);
 }
 
 #[test]
@@ -143,30 +143,33 @@ fn a_websocket_acks_and_changes_its_subscriptions() {
     });
     let path = "/events/stream?clientId=w";
     let mut socket = Ws::try_open(&gateway.address("eventmesh-ws"), path, "").expect("a socket");
-    let mut say = |word: Value| {
-        socket.send_text(&word.to_string());
+    let mut round_trip = |command: Value| {
+        socket.send_text(&command.to_string());
         socket.message()
     };
-    assert_eq!(say(json!({"type": "ping"})), json!({"type": "pong"}));
-    let subscribed = say(json!({"type": "subscribe", "topic": "t", "mode": "BROADCAST"}));
+    assert_eq!(round_trip(json!({"type": "ping"})), json!({"type": "pong"}));
+    let subscribed = round_trip(json!({"type": "subscribe", "topic": "t", "mode": "BROADCAST"}));
     assert_eq!(subscribed["type"], "subscribed", "{subscribed}");
-    assert!(say(json!({"type": "subscribe", "topic": "t", "mode": "NOPE"}))["error"].is_string());
-    assert_eq!(say(json!({"type": "ack", "deliveryId": "d-nope"})), json!({"error": "unknown deliveryId"}));
+    assert!(round_trip(json!({"type": "subscribe", "topic": "t", "mode": "NOPE"}))["error"].is_string());
+    assert_eq!(
+        round_trip(json!({"type": "ack", "deliveryId": "d-nope"})),
+        json!({"error": "unknown deliveryId"})
+    );
     publish(&gateway, "t", "1");
     let delivery = socket.message();
     assert_eq!(delivery["event"]["id"], "1");
     socket.send_text(&json!({"type": "nack", "deliveryId": delivery["deliveryId"]}).to_string());
-    let again = socket.message();
-    assert_eq!(again["event"]["id"], "1", "{again}");
-    socket.send_text(&json!({"type": "ack", "deliveryId": again["deliveryId"]}).to_string());
+    let redelivered = socket.message();
+    assert_eq!(redelivered["event"]["id"], "1", "{redelivered}");
+    socket.send_text(&json!({"type": "ack", "deliveryId": redelivered["deliveryId"]}).to_string());
     socket.send_text(&json!({"type": "unsubscribe", "topic": "t"}).to_string());
     assert_eq!(socket.message(), json!({"type": "unsubscribed", "removed": true}));
     gateway.terminate();
-    assert_eq!(socket.receive(), Err(1001), "the server says goodbye");
+    assert_eq!(socket.receive(), Err(1001), "shutdown closes the socket");
 }
 
 #[test]
-fn a_batch_is_published_whole_or_not_at_all() {
+fn batch_publish_is_atomic() {
     let gateway = Gateway::start();
     subscribe(&gateway, "c", "t", "BROADCAST");
     let bad = call(&gateway, "POST", "/events/publish-batch?topic=t", &json!([event("1"), {"id": "2"}]));
@@ -177,46 +180,46 @@ fn a_batch_is_published_whole_or_not_at_all() {
     assert_eq!(ids(&poll(&gateway, "clientId=c&timeoutMs=30000")), ["3", "4"]);
 }
 
-/// A gateway with its admin routes, and more settings.
+/// Starts a gateway with the admin listener and extra EventMesh settings.
 fn with_admin(settings: &str) -> Gateway {
     let args = ["--listen", "eventmesh-admin=127.0.0.1:0", "--allow-anonymous"].map(str::to_owned).to_vec();
-    let rights = r#"permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]"#;
+    let permissions = r#"permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]"#;
     let token = "[[auth.tokens]]\nname = \"ops\"\ntoken = \"key\"\ntags = [\"administrator\"]";
-    let config = format!("{token}\n{rights}\n[protocols.eventmesh]\n{settings}");
+    let config = format!("{token}\n{permissions}\n[protocols.eventmesh]\n{settings}");
     Gateway::start_with(Options { args, ..Options::default() }.config(&config))
 }
 
 fn admin(gateway: &Gateway, method: &str, path: &str) -> Value {
     let key = [("Authorization", "Bearer key")];
-    let answer = http::request(&gateway.address("eventmesh-admin"), method, path, &key, b"");
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer.json()
+    let response = http::request(&gateway.address("eventmesh-admin"), method, path, &key, b"");
+    assert_eq!(response.status, 200, "{path}: {}", response.text());
+    response.json()
 }
 
 #[test]
-fn a_client_that_has_left_loses_its_subscriptions() {
+fn idle_client_loses_its_subscriptions() {
     let gateway = with_admin("subscription_idle_ms = 200\n");
     subscribe(&gateway, "gone", "t", "BROADCAST");
     subscribe(&gateway, "here", "t", "BROADCAST");
-    let _here = stream(&gateway, "here");
-    wait_until("the subscription of the client that left to end", || {
+    let _stream = stream(&gateway, "here");
+    wait_until("the idle subscription to expire", || {
         let rows = admin(&gateway, "GET", "/admin/subscriptions?topic=t");
         (rows.as_array().map(Vec::len) == Some(1) && rows[0]["clientId"] == "here").then_some(())
     });
 }
 
 #[test]
-fn an_event_that_is_never_acked_is_a_dead_letter_with_its_reason_and_can_be_replayed() {
+fn unacked_event_is_dead_lettered_and_can_be_replayed() {
     let gateway = with_admin("");
     subscribe(&gateway, "c", "t", "BROADCAST");
     publish(&gateway, "t", "bad");
     publish(&gateway, "t", "good");
-    assert_eq!(admin(&gateway, "GET", "/admin/clients?topic=t"), json!([]), "nobody polls or streams");
-    let taken = poll(&gateway, "clientId=c&timeoutMs=30000");
-    assert_eq!(ids(&taken), ["bad", "good"]);
-    let nack = call(&gateway, "POST", "/events/nack", &json!({"deliveryId": taken[0]["deliveryId"]}));
-    assert_eq!((nack.json(), ack(&gateway, &taken[1])), (json!({"status": "nacked"}), 200));
-    // five more attempts, each of which ends with its connection
+    assert_eq!(admin(&gateway, "GET", "/admin/clients?topic=t"), json!([]), "no client is connected");
+    let deliveries = poll(&gateway, "clientId=c&timeoutMs=30000");
+    assert_eq!(ids(&deliveries), ["bad", "good"]);
+    let nack = call(&gateway, "POST", "/events/nack", &json!({"deliveryId": deliveries[0]["deliveryId"]}));
+    assert_eq!((nack.json(), ack(&gateway, &deliveries[1])), (json!({"status": "nacked"}), 200));
+    // Five more attempts fail, because each stream closes without an ack.
     for _ in 0..5 {
         assert_eq!(next(&mut stream(&gateway, "c"))["event"]["id"], "bad");
     }
@@ -243,7 +246,7 @@ fn an_event_that_is_never_acked_is_a_dead_letter_with_its_reason_and_can_be_repl
 }
 
 #[test]
-fn admin_routes_want_their_token_and_set_rates() {
+fn admin_routes_require_a_token_and_set_rate_limits() {
     let gateway = with_admin("");
     let address = gateway.address("eventmesh-admin");
     assert_eq!(http::request(&address, "GET", "/admin/health", &[], b"").json(), json!({"status": "UP"}));
@@ -257,7 +260,7 @@ fn admin_routes_want_their_token_and_set_rates() {
 }
 
 #[test]
-fn credentials_rights_and_signatures_are_checked_everywhere() {
+fn checks_credentials_permissions_and_signatures() {
     let config = r#"
 [protocols.eventmesh]
 signature_secret = "key"
@@ -272,44 +275,44 @@ permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]
 "#;
     let gateway = Gateway::start_with(Options::default().config(config));
     let address = gateway.address("eventmesh-http");
-    let ask = |token: &str, method: &str, path: &str, body: &Value| {
+    let send = |token: &str, method: &str, path: &str, body: &Value| {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         http::request(&address, method, path, &[("Authorization", token)], body.as_bytes())
     };
     for path in ["/events/poll?clientId=c", "/events/stream?clientId=c"] {
-        let refused = ask("wrong", "GET", path, &Value::Null);
+        let refused = send("wrong", "GET", path, &Value::Null);
         assert_eq!((refused.status, refused.json()), (401, json!({"error": "invalid credential"})), "{path}");
     }
     for path in
         ["publish?topic=ok", "publish-batch?topic=ok", "subscribe", "unsubscribe", "ack", "nack", "reply"]
     {
         assert_eq!(
-            ask("Bearer wrong", "POST", &format!("/events/{path}"), &event("1")).status,
+            send("Bearer wrong", "POST", &format!("/events/{path}"), &event("1")).status,
             401,
             "{path}"
         );
     }
     let mut signed = event("1");
-    assert_eq!(ask("secret", "POST", "/events/publish?topic=ok", &signed).status, 401, "not signed");
-    // HMAC-SHA256 of `1|/t|kind`
+    assert_eq!(send("secret", "POST", "/events/publish?topic=ok", &signed).status, 401, "not signed");
+    // The HMAC-SHA256 of `1|/t|kind`.
     signed["emsignature"] = json!("1b64b1f7e36e2a1e413411707b7da3eb1a017212b5fd8dee455cbf90ab5a505e");
     let body = json!({"clientId": "c", "topic": "ok", "mode": "BROADCAST"});
-    assert_eq!(ask("secret", "POST", "/events/subscribe", &body).status, 200);
+    assert_eq!(send("secret", "POST", "/events/subscribe", &body).status, 200);
     let secret = json!({"clientId": "c", "topic": "secret", "mode": "BROADCAST"});
-    assert_eq!(ask("secret", "POST", "/events/subscribe", &secret).status, 403);
-    assert_eq!(ask("secret", "POST", "/events/publish?topic=ok", &signed).status, 202);
-    let polled = ask("secret", "GET", "/events/poll?clientId=c&timeoutMs=30000", &Value::Null).json();
+    assert_eq!(send("secret", "POST", "/events/subscribe", &secret).status, 403);
+    assert_eq!(send("secret", "POST", "/events/publish?topic=ok", &signed).status, 202);
+    let polled = send("secret", "GET", "/events/poll?clientId=c&timeoutMs=30000", &Value::Null).json();
     assert_eq!(polled[0]["event"]["id"], "1");
     let ack = json!({"deliveryId": polled[0]["deliveryId"]});
-    assert_eq!(ask("other", "POST", "/events/ack", &ack).status, 404, "another user's");
-    assert_eq!(ask("secret", "POST", "/events/ack", &ack).status, 200);
+    assert_eq!(send("other", "POST", "/events/ack", &ack).status, 404, "another user's");
+    assert_eq!(send("secret", "POST", "/events/ack", &ack).status, 200);
     let foreign = [("Authorization", "secret"), ("Origin", "http://elsewhere")];
     let refused = http::request(&address, "POST", "/events/publish?topic=ok", &foreign, b"{}");
     assert_eq!(refused.status, 403, "a page of another origin");
 }
 
 #[test]
-fn lite_topics_are_read_by_a_cursor_that_moves() {
+fn lite_topic_cursor_advances_on_read() {
     let gateway = Gateway::start();
     let lite = |method: &str, action: &str, body: &Value| {
         call(&gateway, method, &format!("/events/lite/{action}?topic=p&lite=l"), body)
@@ -328,7 +331,7 @@ fn lite_topics_are_read_by_a_cursor_that_moves() {
     let address = gateway.address("eventmesh-http");
     assert_eq!(http::request(&address, "POST", path, &[], b"").json(), json!({"error": "empty body"}));
     assert_eq!(http::request(&address, "POST", path, &[], b"no frame").status, 400);
-    // a stream chunk of session `s`, number 7, "hi"
+    // A stream chunk with session `s`, sequence 7 and text `hi`.
     let frame = b"\xEF\x01\x02\x00\x00\x00\x00\x07\x00\x01\x00\x00\x00\x02\x00\x03sid\x00\x00\x00\x01shi";
     assert_eq!(http::request(&address, "POST", path, &[], frame).status, 202);
     let encoded = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, frame);
@@ -336,7 +339,7 @@ fn lite_topics_are_read_by_a_cursor_that_moves() {
 }
 
 #[test]
-fn a_request_is_answered_by_tcp_and_an_http_client_answers_tcp() {
+fn request_reply_works_between_http_and_tcp() {
     let gateway = Gateway::start();
     let mut worker = EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "sub", "workers");
     worker.listen("price", "CLUSTERING", "SYNC");
@@ -347,9 +350,12 @@ fn a_request_is_answered_by_tcp_and_an_http_client_answers_tcp() {
     let push = worker.push();
     let reply = json!({"topic": "price", "body": "7", "headers": {}, "properties": {"emcorrelationid": push.body["emcorrelationid"]}});
     worker.try_send("RESPONSE_TO_SERVER", "5", &reply).expect("sent");
-    let answer = waiting.join().expect("answered");
-    assert_eq!((answer.status, answer.header("content-type")), (200, Some("application/cloudevents+json")));
-    assert_eq!(answer.json()["data"], 7, "{}", answer.text());
+    let response = waiting.join().expect("the client thread");
+    assert_eq!(
+        (response.status, response.header("content-type")),
+        (200, Some("application/cloudevents+json"))
+    );
+    assert_eq!(response.json()["data"], 7, "{}", response.text());
 
     subscribe(&gateway, "w", "time", "LOAD_BALANCE");
     let mut caller = EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "pub", "callers");
@@ -362,19 +368,19 @@ fn a_request_is_answered_by_tcp_and_an_http_client_answers_tcp() {
 }
 
 #[test]
-fn an_event_that_no_client_can_take_ends_as_dead_letter_and_blocks_nothing() {
+fn unencodable_event_is_dead_lettered_without_blocking_others() {
     let gateway = with_admin("");
     subscribe(&gateway, "c", "p/l", "BROADCAST");
     keep_dead_letters(&gateway, "p/l");
     let mut stream = stream(&gateway, "c");
-    // a piece of a stream is no event
+    // A stream chunk cannot be encoded as a CloudEvent.
     let frame = b"\xEF\x01\x02\x00\x00\x00\x00\x07\x00\x01\x00\x00\x00\x02\x00\x03sid\x00\x00\x00\x01shi";
     let path = "/events/lite/publish-bytes?topic=p&lite=l";
     assert_eq!(http::request(&gateway.address("eventmesh-http"), "POST", path, &[], frame).status, 202);
     publish(&gateway, "p/l", "good");
     let good = next(&mut stream);
     assert_eq!((good["event"]["id"].as_str(), ack(&gateway, &good)), (Some("good"), 200));
-    wait_until("the other one to be a dead letter", || {
+    wait_until("the chunk to be dead-lettered", || {
         let offsets = admin(&gateway, "GET", "/admin/offsets?topic=p/l");
         let is_dead = admin(&gateway, "GET", "/admin/metrics")["dlqCount"] == 1;
         (offsets[0]["lag"] == 0 && is_dead).then_some(())
@@ -383,7 +389,7 @@ fn an_event_that_no_client_can_take_ends_as_dead_letter_and_blocks_nothing() {
 }
 
 #[test]
-fn what_was_accepted_reaches_its_subscriber_though_the_server_is_killed_under_load() {
+fn accepted_events_survive_kills_under_load() {
     let mut gateway = Gateway::start();
     subscribe(&gateway, "c", "t", "BROADCAST");
     let mut accepted = Vec::new();
@@ -396,13 +402,13 @@ fn what_was_accepted_reaches_its_subscriber_though_the_server_is_killed_under_lo
                 let id = format!("{round}-{n}");
                 let body = event(&id).to_string();
                 match http::try_request(&address, "POST", "/events/publish?topic=t", &[], body.as_bytes()) {
-                    Ok(answer) if answer.status == 202 => accepted.push(id),
+                    Ok(response) if response.status == 202 => accepted.push(id),
                     _ => return accepted,
                 }
             }
             accepted
         });
-        // some are acked, some are given out and not acked
+        // Acknowledge one batch and leave the next unacknowledged.
         for delivery in poll(&gateway, "clientId=c&max=50&timeoutMs=30000") {
             seen.insert(ids(std::slice::from_ref(&delivery))[0].to_owned());
             ack(&gateway, &delivery);

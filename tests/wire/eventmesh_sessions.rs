@@ -1,4 +1,4 @@
-//! Streaming sessions of EventMesh, with workers that write and read raw frames over the lite topics.
+//! EventMesh streaming sessions, with workers that exchange raw frames over lite topics.
 
 use std::thread;
 
@@ -9,7 +9,7 @@ use harness::sse::Sse;
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
-/// A frame by its description: magic, version, type, flags, sequence, attributes, data.
+/// Encodes a frame: magic, version, kind, flags, sequence, attributes and data.
 fn frame(kind: u8, (seq, done): (i32, bool), attributes: &[(&str, &str)], data: &[u8]) -> Vec<u8> {
     let length = |bytes: usize| u32::try_from(bytes).expect("fits").to_be_bytes();
     let mut frame = vec![0xEF, 1, kind, u8::from(done)];
@@ -26,7 +26,7 @@ fn frame(kind: u8, (seq, done): (i32, bool), attributes: &[(&str, &str)], data: 
     frame
 }
 
-/// Attributes and data of a frame.
+/// Decodes the attributes and data of a frame.
 fn parts(frame: &[u8]) -> (Vec<(String, String)>, String) {
     let number =
         |at: usize, bytes: usize| frame[at..at + bytes].iter().fold(0, |n, byte| n << 8 | usize::from(*byte));
@@ -46,15 +46,15 @@ fn call(address: &str, method: &str, path: &str, body: &Value) -> Response {
     http::request(address, method, path, &[], body.as_bytes())
 }
 
-/// A worker that knows nothing but frames.
+/// A streaming agent that uses only the binary lite topic routes.
 pub(crate) struct Worker {
     address: String,
     id: &'static str,
-    /// Lite parents that it was told.
+    /// The parent topics from the registration response.
     parents: Value,
 }
 
-/// A turn that it was given.
+/// A prompt that the worker has received.
 pub(crate) struct Turn {
     address: String,
     sid: String,
@@ -63,11 +63,11 @@ pub(crate) struct Turn {
 }
 
 impl Worker {
-    pub(crate) fn start(gateway: &Gateway, id: &'static str, offer: Value) -> Self {
+    pub(crate) fn start(gateway: &Gateway, id: &'static str, registration: Value) -> Self {
         let address = gateway.address("eventmesh-http");
-        let mut offer = offer;
-        offer["agentId"] = json!(id);
-        let parents = call(&address, "POST", "/agent/register", &offer).json();
+        let mut registration = registration;
+        registration["agentId"] = json!(id);
+        let parents = call(&address, "POST", "/agent/register", &registration).json();
         assert_eq!(
             call(&address, "POST", "/agent/ready", &json!({"agentId": id})).json(),
             json!({"status": "ok"})
@@ -84,13 +84,13 @@ impl Worker {
         assert_eq!(bytes[..3], [0xEF, 1, 1], "a stream request");
         let (attributes, prompt) = parts(&bytes);
         let attribute =
-            |name: &str| attributes.iter().find(|(n, _)| n == name).map(|(_, v)| v.clone()).expect("there");
+            |name: &str| attributes.iter().find(|(n, _)| n == name).map(|(_, v)| v.clone()).expect(name);
         Turn { address: self.address.clone(), sid: attribute("sid"), prompt, reply: attribute("replyTo") }
     }
 }
 
 impl Turn {
-    pub(crate) fn say(&self, seq: i32, text: &str, done: bool) {
+    pub(crate) fn send_chunk(&self, seq: i32, text: &str, done: bool) {
         let (parent, lite) = self.reply.split_once('#').expect("parent#lite");
         let path = format!("/events/lite/publish-bytes?topic={parent}&lite={lite}");
         let chunk = frame(2, (seq, done), &[("sid", &self.sid)], text.as_bytes());
@@ -105,7 +105,7 @@ pub(crate) fn open(gateway: &Gateway, client: &str) -> String {
     opened.json()["sessionId"].as_str().expect("a session").to_owned()
 }
 
-fn ask(gateway: &Gateway, session: &str, prompt: &str) -> Sse {
+fn start_turn(gateway: &Gateway, session: &str, prompt: &str) -> Sse {
     let body = json!({"prompt": prompt, "timeoutMs": 30_000}).to_string();
     let path = format!("/session/stream/{session}");
     let stream = Sse::request(&gateway.address("eventmesh-http"), "POST", &path, &[], body.as_bytes());
@@ -118,28 +118,30 @@ fn chunks(mut stream: Sse) -> Vec<Value> {
 }
 
 #[test]
-fn two_clients_are_answered_by_a_worker_of_raw_frames_and_keep_their_sessions() {
+fn concurrent_sessions_receive_only_their_own_chunks() {
     let gateway = Gateway::start();
     let worker = Worker::start(&gateway, "raw", json!({"capabilities": ["m"]}));
-    let (one, two) = (open(&gateway, "one"), open(&gateway, "two"));
-    assert!(one.starts_with("raw:") && one.len() == 36 && one != two, "{one}");
+    let (first, second) = (open(&gateway, "one"), open(&gateway, "two"));
+    assert!(first.starts_with("raw:") && first.len() == 36 && first != second, "{first}");
     for round in ["first", "second"] {
-        let answers =
-            [ask(&gateway, &one, &format!("{round} 1")), ask(&gateway, &two, &format!("{round} 2"))];
+        let streams = [
+            start_turn(&gateway, &first, &format!("{round} 1")),
+            start_turn(&gateway, &second, &format!("{round} 2")),
+        ];
         let turns = [worker.turn(), worker.turn()];
-        // mixed, so that each client must tell its own from the other's
+        // Interleave the chunks of both sessions.
         for seq in 0..3 {
             for turn in &turns {
-                turn.say(seq, &format!("{} {seq}", turn.prompt), false);
+                turn.send_chunk(seq, &format!("{} {seq}", turn.prompt), false);
             }
         }
-        turns.iter().for_each(|turn| turn.say(3, "", true));
-        for ((stream, session), number) in answers.into_iter().zip([&one, &two]).zip([1, 2]) {
+        turns.iter().for_each(|turn| turn.send_chunk(3, "", true));
+        for ((stream, session), number) in streams.into_iter().zip([&first, &second]).zip([1, 2]) {
             let chunks = chunks(stream);
             let texts: Vec<&str> =
                 chunks.iter().map(|chunk| chunk["chunk"].as_str().expect("text")).collect();
-            let said = |seq: u8| format!("{round} {number} {seq}");
-            assert_eq!(texts, [&said(0), &said(1), &said(2), ""]);
+            let expected = |seq: u8| format!("{round} {number} {seq}");
+            assert_eq!(texts, [&expected(0), &expected(1), &expected(2), ""]);
             assert!(chunks.iter().all(|chunk| chunk["sessionId"] == **session));
             assert_eq!((&chunks[2]["done"], &chunks[3]["done"]), (&json!(false), &json!(true)));
         }
@@ -147,9 +149,9 @@ fn two_clients_are_answered_by_a_worker_of_raw_frames_and_keep_their_sessions() 
     let address = gateway.address("eventmesh-http");
     let close =
         |session: &str| call(&address, "POST", &format!("/session/close/{session}"), &Value::Null).status;
-    assert_eq!((close(&one), close(&one)), (200, 404));
-    let gone = call(&address, "POST", &format!("/session/stream/{one}"), &json!({"prompt": "x"}));
-    assert_eq!(gone.status, 404);
+    assert_eq!((close(&first), close(&first)), (200, 404));
+    let closed = call(&address, "POST", &format!("/session/stream/{first}"), &json!({"prompt": "x"}));
+    assert_eq!(closed.status, 404);
     assert_eq!(
         call(&address, "GET", "/session/recommend?clientId=c", &Value::Null).json(),
         json!({"instanceUrl": ""})
@@ -157,59 +159,59 @@ fn two_clients_are_answered_by_a_worker_of_raw_frames_and_keep_their_sessions() 
 }
 
 #[test]
-fn a_worker_that_dies_in_the_middle_of_a_turn_ends_it_and_another_takes_over() {
+fn stale_worker_fails_its_turn_and_is_replaced() {
     let config = "[protocols.eventmesh]\nagent_stale_ms = 5000\n";
     let gateway = Gateway::start_with(Options::default().config(config));
-    let mortal = Worker::start(&gateway, "mortal", json!({}));
+    let stale = Worker::start(&gateway, "mortal", json!({}));
     let session = open(&gateway, "c");
-    let stream = ask(&gateway, &session, "hi");
-    mortal.turn().say(0, "He", false);
-    // no heartbeat any more
+    let stream = start_turn(&gateway, &session, "hi");
+    stale.turn().send_chunk(0, "He", false);
+    // The worker sends no heartbeats.
     let chunks = chunks(stream);
     assert_eq!((&chunks[0]["chunk"], chunks.len()), (&json!("He"), 2));
     assert_eq!((&chunks[1]["done"], &chunks[1]["error"]), (&json!(true), &json!("the agent is gone")));
     let address = gateway.address("eventmesh-http");
-    let beat = |id: &str| {
+    let heartbeat = |id: &str| {
         call(&address, "POST", "/agent/heartbeat", &json!({"agentId": id, "activeSessions": 0})).status
     };
-    assert_eq!(beat("mortal"), 404);
-    let heir = Worker::start(&gateway, "heir", json!({}));
-    assert_eq!(beat("heir"), 200);
-    let stream = ask(&gateway, &open(&gateway, "c"), "hi");
-    heir.turn().say(0, "Hello", true);
+    assert_eq!(heartbeat("mortal"), 404);
+    let replacement = Worker::start(&gateway, "heir", json!({}));
+    assert_eq!(heartbeat("heir"), 200);
+    let stream = start_turn(&gateway, &open(&gateway, "c"), "hi");
+    replacement.turn().send_chunk(0, "Hello", true);
     assert_eq!(self::chunks(stream)[0]["chunk"], "Hello");
     assert_eq!(call(&address, "POST", "/agent/unregister", &json!({"agentId": "heir"})).status, 200);
     assert_eq!(call(&address, "POST", "/session/open", &json!({"clientId": "c"})).status, 429);
 }
 
-/// More than socket buffers and the gateway hold for a client that does not read.
+/// Sends more than the socket and the gateway can buffer.
 #[test]
-fn a_client_that_does_not_read_is_told_that_chunks_overflowed() {
+fn stalled_client_gets_an_overflow_error() {
     let gateway = Gateway::start();
     let worker = Worker::start(&gateway, "fast", json!({}));
-    let stream = ask(&gateway, &open(&gateway, "slow"), "tell me everything");
+    let stream = start_turn(&gateway, &open(&gateway, "slow"), "tell me everything");
     let turn = worker.turn();
     let text = "x".repeat(32 * 1024);
     thread::scope(|scope| {
         for writer in 0..4 {
             let (turn, text) = (&turn, &text);
-            scope.spawn(move || (0..450).for_each(|seq| turn.say(writer * 450 + seq, text, false)));
+            scope.spawn(move || (0..450).for_each(|seq| turn.send_chunk(writer * 450 + seq, text, false)));
         }
     });
     let chunks = chunks(stream);
     let last = chunks.last().expect("chunks");
     assert_eq!((&last["error"], &last["done"], &last["seq"]), (&json!("overflow"), &json!(true), &json!(-1)));
-    assert!(chunks.len() > 1024, "what was kept is delivered: {}", chunks.len());
+    assert!(chunks.len() > 1024, "buffered chunks are delivered: {}", chunks.len());
 }
 
 #[test]
-fn a_late_subscriber_of_a_session_reads_it_from_the_start_and_is_alone() {
+fn session_has_one_subscriber_that_reads_from_the_start() {
     let gateway = Gateway::start();
     let address = gateway.address("eventmesh-http");
     let publish = |seq: i32, text: &str, done: bool| {
         let chunk = json!({"seq": seq, "chunk": text, "done": done, "eventType": "text", "meta": {"n": seq}});
-        let answer = call(&address, "POST", "/session/publish/s-1", &chunk);
-        assert_eq!((answer.status, answer.json()), (201, json!({"status": "published"})));
+        let response = call(&address, "POST", "/session/publish/s-1", &chunk);
+        assert_eq!((response.status, response.json()), (201, json!({"status": "published"})));
     };
     publish(0, "Hel", false);
     publish(1, "lo", false);

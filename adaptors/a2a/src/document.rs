@@ -122,7 +122,8 @@ pub(crate) mod optional {
     }
 }
 
-struct Expanded<'a>(&'a Value);
+/// Serializes a document with its placeholders expanded.
+pub(crate) struct Expanded<'a>(pub(crate) &'a Value);
 
 impl Serialize for Expanded<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -1,24 +1,42 @@
-//! A2A: an agent gateway. Clients speak the public protocol, 1.0 or 0.3, to many agents behind one host; requests wait in a durable
-//! queue per agent, tasks survive a restart, and an agent needs no open port.
+//! An A2A agent gateway.
 //!
-//! - `serve` has the operations, `http` the two bindings (JSON-RPC, HTTP+JSON), the registry and topics as agents.
-//! - `desk` is what the gateway knows, `keeper` what of it survives, `courier` takes requests to agents with a URL, `shape` the objects of both generations.
+//! Clients use A2A 1.0 or 0.3 to reach many agents behind one host. Requests wait in a durable queue per
+//! agent, so an agent needs no open port, and tasks survive a restart.
 //!
-//! What does not survive a crossing between generations: data that is no object is wrapped as `{"value": ..}` on the way to 0.3; names and
-//! media types of parts that are no files are dropped there. Numbers beyond 64 bits are rounded when an object is rewritten: between
-//! generations, and in tasks that are read again. Between equals the agent's bytes are not touched.
+//! ```text
+//! http ──► service ──► tasks ──► store ──► request queue ──► agent, or forwarder ──► URL
+//! http ◄── task events ◄── tasks ◄── store ◄── framegate.reply.a2a ◄──┘
+//! ```
+//!
+//! When client and agent use the same version, results are passed on byte for byte. Conversion to 0.3 wraps
+//! non-object data as `{"value": ..}` and drops the names and media types of parts that are not files.
+//!
+//! Linking this crate registers the routes and the `a2a` adaptor:
+//!
+//! ```
+//! use framegate_a2a as _;
+//! use framegate_adaptor_api::{Adaptors, WireRef};
+//!
+//! let adaptor = Adaptors::collect().unwrap().resolve("a2a");
+//! let request = br#"{"jsonrpc":"2.0","id":1,"method":"GetTask"}"#;
+//! let frame = adaptor.decode(WireRef::new(b"", request)).unwrap().frame;
+//! assert_eq!(frame.attr("a2amethod"), Some("GetTask"));
+//! ```
 
-mod card;
+mod adaptor;
+mod agents;
 mod clock;
-mod courier;
-mod desk;
+mod convert;
 mod document;
+mod forwarder;
 mod http;
-mod keeper;
+mod jsonrpc;
 mod limits;
 mod metrics;
+mod model;
 mod plugin;
-mod rpc;
-mod serve;
+mod queues;
+mod service;
 mod settings;
-mod shape;
+mod store;
+mod tasks;

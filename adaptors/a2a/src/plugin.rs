@@ -1,15 +1,25 @@
-//! What this crate registers: its routes on the HTTP listener and on one of their own, its settings and its counters.
+//! Registers the adaptor, the listeners and the counters.
 
-use framegate_adaptor_api::{CounterPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, inventory};
+use std::sync::Arc;
 
+use framegate_adaptor_api::{
+    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, ServerCounterPlugin, inventory,
+};
+
+use crate::adaptor::{A2aAdaptor, NAME};
+use crate::http;
+use crate::metrics::Counters;
 use crate::settings::Settings;
-use crate::{http, metrics};
 
-/// Where EventMesh has its gateway for agents.
+/// The default port of EventMesh's agent gateway.
 const MESH_PORT: u16 = 10_108;
 
 inventory::submit! {
-    CounterPlugin { name: "a2a", read: metrics::counters }
+    AdaptorPlugin { name: NAME, build: || Arc::new(A2aAdaptor), headers: None }
+}
+
+inventory::submit! {
+    ServerCounterPlugin::new("a2a", |state| state.get::<Counters>().snapshot())
 }
 
 inventory::submit! {

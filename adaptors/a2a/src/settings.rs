@@ -1,42 +1,43 @@
-//! The section `a2a` of the configuration.
+//! The `[protocols.a2a]` configuration section.
 
 use std::time::Duration;
 
-use framegate_adaptor_api::post::{Block, Guard, Sink};
 use framegate_adaptor_api::read_section;
+use framegate_adaptor_api::webhook::{AddressFilter, IpNetwork, Sink};
 use serde_json::Value;
 
 const YEAR_S: u64 = 366 * 24 * 3600;
 
-/// What the operator can set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// Where clients reach the gateway; None: where the request for the card came to.
+    /// The base URL on published cards. By default it is derived from the request.
     pub(crate) public_url: Option<String>,
-    /// How long a client that waits for an answer gets none before it gets the task as it is.
+    /// How long a blocking call waits before it returns the current task.
     pub(crate) wait: Duration,
-    /// A task whose agent is silent for longer has failed.
+    /// A running task fails if its agent is silent for this long.
     pub(crate) silence: Duration,
-    /// A request that no agent takes, and a question that no client answers, is given up after that.
+    /// How long a task waits for an agent to start it, or for client input.
     pub(crate) pending: Duration,
-    /// How long an ended task can be read.
+    /// The retention of ended tasks.
     pub(crate) keep: Duration,
-    /// A message sent again within that time is answered with what it led to; zero: it is a new one.
+    /// The deduplication window for messages. Zero disables it.
     pub(crate) dedup: Duration,
     pub(crate) tasks_max: usize,
     /// Memory budget of all tasks.
     pub(crate) tasks_bytes_max: usize,
+    /// One user's share of the memory budget. It defaults to half.
+    pub(crate) tasks_bytes_per_user_max: Option<usize>,
     pub(crate) tasks_per_user_max: usize,
     pub(crate) tasks_per_agent_max: usize,
-    /// Requests a second of one user; zero: any number.
+    /// Requests per second for each user. Zero means unlimited.
     pub(crate) requests_per_user_max: u64,
-    /// The same to one agent.
+    /// Requests per second for each agent. Zero means unlimited.
     pub(crate) requests_per_agent_max: u64,
-    /// Time between two comments on a stream that is silent.
+    /// The keep-alive interval of event streams.
     pub(crate) heartbeat: Duration,
-    /// URLs of agents and receivers may be `http`.
+    /// Whether agent and push URLs may use `http`.
     pub(crate) plain_http: bool,
-    /// Blocks of addresses that the gateway connects to; none: public ones.
+    /// Address ranges that the gateway may connect to. If empty, only public addresses are allowed.
     pub(crate) allow_addresses: Vec<String>,
 }
 
@@ -51,6 +52,7 @@ impl Default for Settings {
             dedup: Duration::from_secs(600),
             tasks_max: 100_000,
             tasks_bytes_max: 128 * 1024 * 1024,
+            tasks_bytes_per_user_max: None,
             tasks_per_user_max: 10_000,
             tasks_per_agent_max: 10_000,
             requests_per_user_max: 0,
@@ -62,7 +64,7 @@ impl Default for Settings {
     }
 }
 
-const KEYS: [&str; 15] = [
+const KEYS: [&str; 16] = [
     "public_url",
     "wait_s",
     "silence_s",
@@ -71,6 +73,7 @@ const KEYS: [&str; 15] = [
     "dedup_s",
     "tasks_max",
     "tasks_bytes_max",
+    "tasks_bytes_per_user_max",
     "tasks_per_user_max",
     "tasks_per_agent_max",
     "requests_per_user_max",
@@ -81,16 +84,14 @@ const KEYS: [&str; 15] = [
 ];
 
 impl Settings {
-    /// Reads the section; `Null` is an empty one.
-    ///
-    /// # Errors
-    /// Key, value and what is allowed.
+    /// Parses the section, treating `Null` as empty.
     pub(crate) fn parse(section: &Value) -> Result<Self, String> {
         let mut settings = Self::default();
         read_section("a2a", &KEYS, section, |setting| {
             let seconds = |max| setting.number(1, max).map(Duration::from_secs);
-            let wrong = |allowed: &str| format!("{} = {}: must be {allowed}", setting.key, setting.value);
+            let invalid = |allowed: &str| format!("{} = {}: must be {allowed}", setting.key, setting.value);
             let count = || setting.number(1, 1_000_000).map(|count| count as usize);
+            let bytes = || setting.number(1 << 20, 1 << 40).map(|n| usize::try_from(n).unwrap_or(usize::MAX));
             match setting.key {
                 "public_url" => {
                     let url = setting.text("an http or https URL without a path", is_origin)?;
@@ -102,20 +103,18 @@ impl Settings {
                 "keep_s" => settings.keep = seconds(YEAR_S)?,
                 "dedup_s" => settings.dedup = Duration::from_secs(setting.number(0, 3600)?),
                 "tasks_max" => settings.tasks_max = count()?,
-                "tasks_bytes_max" => {
-                    settings.tasks_bytes_max =
-                        usize::try_from(setting.number(1 << 20, 1 << 40)?).unwrap_or(usize::MAX);
-                }
+                "tasks_bytes_max" => settings.tasks_bytes_max = bytes()?,
+                "tasks_bytes_per_user_max" => settings.tasks_bytes_per_user_max = Some(bytes()?),
                 "plain_http" => {
-                    settings.plain_http = setting.value.as_bool().ok_or_else(|| wrong("true or false"))?;
+                    settings.plain_http = setting.value.as_bool().ok_or_else(|| invalid("true or false"))?;
                 }
                 "allow_addresses" => {
                     let texts = setting
                         .value
                         .as_array()
-                        .and_then(|all| all.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
-                    for text in texts.ok_or_else(|| wrong("a list of blocks such as \"10.0.0.0/8\""))? {
-                        text.parse::<Block>().map_err(|error| format!("allow_addresses: {error}"))?;
+                        .and_then(|items| items.iter().map(Value::as_str).collect::<Option<Vec<_>>>());
+                    for text in texts.ok_or_else(|| invalid("a list of blocks such as \"10.0.0.0/8\""))? {
+                        text.parse::<IpNetwork>().map_err(|error| format!("allow_addresses: {error}"))?;
                         settings.allow_addresses.push(text.to_owned());
                     }
                 }
@@ -130,19 +129,16 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Which addresses the gateway connects to.
-    pub(crate) fn guard(&self) -> Guard {
-        Guard::new(self.allow_addresses.iter().filter_map(|text| text.parse().ok()).collect())
+    /// Builds the SSRF filter for outgoing requests.
+    pub(crate) fn address_filter(&self) -> AddressFilter {
+        AddressFilter::new(self.allow_addresses.iter().filter_map(|text| text.parse().ok()).collect())
     }
 
-    /// Reads the URL of an agent or a receiver.
-    ///
-    /// # Errors
-    /// What is wrong with it.
+    /// Parses and validates an agent or push URL.
     pub(crate) fn sink(&self, url: &str) -> Result<Sink, String> {
         let sink = Sink::parse(url, self.plain_http).map_err(str::to_owned)?;
         if let Some(address) = sink.address() {
-            self.guard().check(address).map_err(|refused| refused.to_string())?;
+            self.address_filter().check(address).map_err(|error| error.to_string())?;
         }
         Ok(sink)
     }
@@ -162,16 +158,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_and_bad_ones_named() {
-        let read =
+    fn parses_values_and_names_invalid_keys() {
+        let parsed =
             Settings::parse(&json!({"public_url": "https://a.example/", "silence_s": 5, "tasks_max": 7}))
                 .unwrap();
         assert_eq!(
-            (read.public_url.as_deref(), read.silence),
+            (parsed.public_url.as_deref(), parsed.silence),
             (Some("https://a.example"), Duration::from_secs(5))
         );
-        assert_eq!((read.tasks_max, read.wait), (7, Settings::default().wait));
-        for (section, word) in [
+        assert_eq!((parsed.tasks_max, parsed.wait), (7, Settings::default().wait));
+        for (section, prefix) in [
             (json!({"public_url": "a.example"}), "public_url"),
             (json!({"public_url": "http://a.example/x"}), "public_url"),
             (json!({"wait_s": 0}), "wait_s = 0"),
@@ -179,7 +175,7 @@ mod tests {
             (json!({"allow_addresses": ["local"]}), "allow_addresses"),
             (json!({"tasks": 1}), "tasks: unknown key"),
         ] {
-            assert!(Settings::parse(&section).unwrap_err().starts_with(word), "{section}");
+            assert!(Settings::parse(&section).unwrap_err().starts_with(prefix), "{section}");
         }
     }
 }

@@ -1,17 +1,13 @@
-//! Consumer groups as EventMesh has them, whoever joins them: 30 s to ack, six attempts, then the topic's dead letters (reference
-//! `eventmesh.md` 5.2 and 5.3).
+//! EventMesh's consumer group policy: a 30 s ack timeout and six attempts, followed by dead-lettering.
 
 use framegate_broker::{BrokerError, GroupSpec, Name};
 
 use crate::limits::ACK_TIMEOUT_MS;
 
-/// What is appended to a topic's name for its dead letters; such a topic has none itself.
+/// The suffix of a dead-letter topic. Such a topic has no dead-letter topic of its own.
 pub(crate) const DEAD_LETTER_SUFFIX: &str = "_DLQ";
 
-/// The group of a topic; whoever is free gets a message.
-///
-/// # Errors
-/// The name of the dead-letter topic is too long.
+/// Returns the definition of a load-balanced group. Fails if the dead-letter topic's name is too long.
 pub(crate) fn group(topic: &Name, name: Name) -> Result<GroupSpec, BrokerError> {
     let dead_letter_topic = match topic.ends_with(DEAD_LETTER_SUFFIX) {
         true => None,

@@ -1,35 +1,39 @@
-//! EventMesh: packages of JSON over TCP, its HTTP surface with Server-Sent Events and WebSocket, and its adaptors.
+//! Apache EventMesh: the TCP protocol, the HTTP API with SSE and WebSocket, and the `meshmessage` adaptor.
 //!
-//! Supported: both ways to count a package's length, decided per connection; every command of the published clients; bodies as
-//! MeshMessage or as CloudEvent, chosen for each subscriber; groups (CLUSTERING) and BROADCASTING; request and reply; heartbeats,
-//! windows, goodbye both ways. Over HTTP: publish, subscribe, poll, stream, ack, request and reply, lite topics. The adaptors `meshmessage` and `a2a`. `docs/eventmesh.md` has the details.
+//! `docs/eventmesh.md` describes the supported commands and routes. Conversion loses the following, which
+//! `tests/crossing.rs` asserts:
 //!
-//! What does not survive a crossing:
+//! - MeshMessage to MeshMessage: reserved property names such as `id` and `source`, `null` values, whether a
+//!   name was in `properties` or `headers`, and the package's other header properties.
+//! - Other protocols to MeshMessage: `id`, `source`, `type`, `time`, the content type and schema, and nested
+//!   headers. Header values become strings. A binary body becomes base64 and is marked with `bodyencoding`.
 //!
-//! | from | to | lost |
-//! |---|---|---|
-//! | MeshMessage | MeshMessage | names that properties may not set (`id`, `source`, `type`, `subject`, ...), `null` values; which of `properties` and `headers` a name stood in; the package's other header properties |
-//! | MeshMessage | others | nothing else |
-//! | others | MeshMessage | `id`, `source`, `type`, `time`, content type and schema; types of headers, which become text; nested headers |
-//! | others | MeshMessage | a body that is no text becomes base64, and property `bodyencoding` says so |
-//! | others | any | messages that do not fit a package of 4 MiB: settled as undeliverable |
+//! A message that does not fit a 4 MiB package is settled as undeliverable.
 //!
-//! `tests/crossing.rs` asserts the table.
+//! Linking this crate registers the listeners and the adaptor:
+//!
+//! ```
+//! use framegate_adaptor_api::{Adaptors, WireRef};
+//! use framegate_eventmesh as _;
+//!
+//! let adaptor = Adaptors::collect().unwrap().resolve("meshmessage");
+//! let frame = adaptor.decode(WireRef::new(b"", br#"{"topic":"orders","body":"cup"}"#)).unwrap().frame;
+//! assert_eq!((frame.attr("subject"), frame.data()), (Some("orders"), &b"cup"[..]));
+//! ```
 
-mod a2a;
-mod agent;
-mod command;
-mod death;
+mod adaptor;
+mod codec;
+mod convert;
+mod dead_letter;
 mod format;
 mod groups;
-mod header;
 mod http;
 mod limits;
-mod mesh;
 mod metrics;
-mod package;
 mod plugin;
 mod session;
 mod settings;
-mod text;
-mod topics;
+mod store;
+mod streaming;
+mod subscriptions;
+mod webhook;

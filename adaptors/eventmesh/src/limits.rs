@@ -1,104 +1,103 @@
-//! Every bound of EventMesh in one table, with units. Where the protocol gives a figure it is that one
-//! (reference `eventmesh.md` 3 and 9).
+//! Limits, timeouts and defaults. They match Apache EventMesh where it defines one.
 
 use std::time::Duration;
 
-/// Largest value of a package's length field, both ways.
+/// Maximum value of a package's length field, in both directions.
 pub(crate) const LENGTH_MAX: usize = 4 * 1024 * 1024;
-/// Largest header of a package in bytes. The protocol gives none; a header is a command, a sequence and a few properties.
+/// Maximum size of a package header. The protocol defines no limit.
 pub(crate) const HEADER_BYTES_MAX: usize = 64 * 1024;
-/// Topics in one SUBSCRIBE_REQUEST, and subscriptions of one connection.
+/// Maximum number of subscriptions per connection, and of topics per request.
 pub(crate) const SUBSCRIPTIONS_MAX: usize = 1024;
-/// Requests of one connection that the broker has not answered; above it nothing is read.
+/// Pending broker requests at which a connection stops reading.
 pub(crate) const IN_PROGRESS_MAX: usize = 1024;
-/// Calls of one connection that wait for their reply (REQUEST_TO_SERVER).
+/// Maximum number of `REQUEST_TO_SERVER` calls in flight per connection.
 pub(crate) const CALLS_MAX: usize = 1024;
-/// Calls pushed to one connection that it has not answered; above it the oldest is forgotten.
+/// Unanswered pushed requests tracked per connection. The oldest is evicted.
 pub(crate) const CALLS_PUSHED_MAX: usize = 4096;
-/// Unacked pushes of a client that names no window.
+/// Default number of unacknowledged pushes.
 pub(crate) const WINDOW_DEFAULT: u32 = 64;
-/// Largest window that a client can ask for.
+/// Maximum number of unacknowledged pushes that a client can request.
 pub(crate) const WINDOW_MAX: u32 = 10_000;
-/// A push that is not acked by then is pushed again (5.2).
+/// An unacknowledged message is redelivered after this time.
 pub(crate) const ACK_TIMEOUT_MS: u64 = 30_000;
-/// A call without a time to live waits so long for its reply.
+/// Timeout of a call that has no TTL.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// A call waits no longer than this, whatever its time to live.
+/// Maximum timeout of a call.
 pub(crate) const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(600);
-/// Time to say HELLO.
+/// Time allowed for `HELLO_REQUEST`.
 pub(crate) const HELLO_TIMEOUT: Duration = Duration::from_secs(30);
-/// A client that was told goodbye is closed after this.
+/// How long a connection stays open after a goodbye.
 pub(crate) const GOODBYE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Requests in progress get so long when the server stops.
+/// Time allowed for pending requests at shutdown.
 pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Silence after which a connection is closed, by default.
+/// Default idle timeout of a connection.
 pub(crate) const IDLE_CLOSE_DEFAULT: Duration = Duration::from_secs(120);
-/// Between two looks at the clock while calls wait.
+/// How often a session checks its timeouts.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
-/// Clients whose body format is remembered, process-wide.
-pub(crate) const FORMATS_KEPT_MAX: usize = 10_000;
+/// Maximum number of client processes whose body format is remembered.
+pub(crate) const FORMAT_HINTS_MAX: usize = 10_000;
 
-/// Largest body of a request that publishes, in bytes (4.1).
+/// Maximum body size of a publish request.
 pub(crate) const PUBLISH_BYTES_MAX: usize = 1024 * 1024;
-/// Largest body of any other request, in bytes.
+/// Maximum body size of other requests.
 pub(crate) const COMMAND_BYTES_MAX: usize = 64 * 1024;
-/// An event that is not stored by then is answered as failed (4.1).
-pub(crate) const PUBLISH_TIME_MAX: Duration = Duration::from_secs(10);
-/// Longest name that an HTTP client can give itself, in bytes.
+/// A publish fails if it is not stored within this time.
+pub(crate) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum length of a `clientId`.
 pub(crate) const CLIENT_ID_BYTES_MAX: usize = 128;
-/// HTTP clients with subscriptions.
+/// Maximum number of HTTP subscribers.
 pub(crate) const SUBSCRIBERS_MAX: usize = 100_000;
-/// An HTTP client that neither polls nor streams for so long has left, by default (5.6).
+/// Default time after which an inactive HTTP client loses its subscriptions.
 pub(crate) const SUBSCRIPTION_IDLE_DEFAULT: Duration = Duration::from_secs(90);
-/// Between two looks for clients that have left.
+/// How often idle subscribers are removed.
 pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// Events that one poll gives, and gives by default.
+/// Maximum number of events per poll.
 pub(crate) const POLL_EVENTS_MAX: u32 = 1000;
 pub(crate) const POLL_EVENTS_DEFAULT: u32 = 100;
-/// Time that one poll waits, and waits by default.
+/// Maximum duration of a poll.
 pub(crate) const POLL_WAIT_MAX: Duration = Duration::from_secs(300);
 pub(crate) const POLL_WAIT_DEFAULT: Duration = Duration::from_secs(1);
-/// A stream that has nothing to say says so after this.
+/// The keep-alive interval of streams.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
-/// A WebSocket client that answers no ping for so long has left.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// A WebSocket client has so long to take a message.
-pub(crate) const WRITE_TIME_MAX: Duration = Duration::from_secs(30);
-/// Largest message of a WebSocket client in bytes.
-pub(crate) const WORD_BYTES_MAX: usize = 64 * 1024;
-/// Calls whose reply may come over HTTP; above it the oldest is forgotten.
-pub(crate) const REPLIES_EXPECTED_MAX: usize = 10_000;
-/// Changes of kept records that wait for their task.
-pub(crate) const LEDGER_CHANGES_MAX: usize = 1024;
-/// A task whose records cannot be read or written tries again after this.
-pub(crate) const LEDGER_AGAIN: Duration = Duration::from_secs(1);
-/// Subscribers by URL.
+/// A WebSocket is closed after this long without a pong or a message.
+pub(crate) const WS_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for sending one WebSocket message.
+pub(crate) const WS_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a WebSocket message from a client.
+pub(crate) const WS_MESSAGE_BYTES_MAX: usize = 64 * 1024;
+/// Reply routes tracked for HTTP clients. The oldest is evicted.
+pub(crate) const REPLY_ROUTES_MAX: usize = 10_000;
+/// Capacity of a record store's channel.
+pub(crate) const PENDING_CHANGES_MAX: usize = 1024;
+/// Delay before a failed broker operation is retried.
+pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Maximum number of webhook subscriptions.
 pub(crate) const HOOKS_MAX: usize = 10_000;
-/// Requests that one of them is sent at a time.
+/// Concurrent requests per webhook subscription.
 pub(crate) const HOOK_WINDOW: u32 = 8;
-/// One request and its answer take at most so long.
-pub(crate) const HOOK_TIME_MAX: Duration = Duration::from_secs(10);
-/// Bytes of an answer that are read.
-pub(crate) const HOOK_ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// Longest wait that a subscriber can ask for.
-pub(crate) const HOOK_PAUSE_MAX: Duration = Duration::from_secs(3600);
-/// Topics with a rate of their own.
+/// Timeout of one webhook request, including its response.
+pub(crate) const HOOK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes of a webhook response that are read.
+pub(crate) const HOOK_RESPONSE_BYTES_MAX: usize = 64 * 1024;
+/// Maximum delay that `Retry-After` can request.
+pub(crate) const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
+/// Maximum number of topics with a rate limit.
 pub(crate) const RATES_MAX: usize = 10_000;
-/// Workers of streaming sessions.
+/// Maximum number of streaming agents.
 pub(crate) const AGENTS_MAX: usize = 10_000;
-/// Sessions at a time.
+/// Maximum number of streaming sessions.
 pub(crate) const SESSIONS_MAX: usize = 100_000;
-/// A worker that says nothing for so long is gone, by default (4.7).
+/// Default heartbeat timeout of a streaming agent.
 pub(crate) const AGENT_STALE_DEFAULT: Duration = Duration::from_secs(30);
-/// A session without a turn for so long ends.
+/// Idle timeout of a streaming session.
 pub(crate) const SESSION_IDLE: Duration = Duration::from_secs(300);
-/// A client comes back to the worker that it had for so long.
+/// How long a client's new sessions prefer its previous agent.
 pub(crate) const BINDING_TIME: Duration = Duration::from_secs(1800);
-/// Chunks of a turn that wait for a client that reads slowly; one more ends the turn.
+/// Chunks buffered for a slow client. The turn fails if the buffer overflows.
 pub(crate) const CHUNKS_MAX: usize = 1024;
-/// A turn takes at least, by default and at most so long.
+/// Minimum timeout of a turn.
 pub(crate) const TURN_TIME_MIN: Duration = Duration::from_secs(1);
 pub(crate) const TURN_TIME_DEFAULT: Duration = Duration::from_secs(120);
 pub(crate) const TURN_TIME_MAX: Duration = Duration::from_secs(3600);
-/// Between two looks whether the worker of a turn lives.
+/// How often a turn checks that its agent is alive.
 pub(crate) const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);

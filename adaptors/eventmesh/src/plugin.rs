@@ -1,19 +1,19 @@
-//! What is registered: the adaptors `meshmessage` and `a2a`, and the listeners.
+//! Registers the `meshmessage` adaptor, the listeners and the counters.
 
 use std::sync::Arc;
 
 use framegate_adaptor_api::{
-    AdaptorPlugin, CounterPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, Session, SessionContext,
-    inventory,
+    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, ServerCounterPlugin, Session,
+    SessionContext, inventory,
 };
 
-use crate::a2a::A2a;
-use crate::mesh::{self, MeshMessage};
+use crate::adaptor::{self, MeshMessage};
+use crate::http;
+use crate::metrics::Counters;
 use crate::session::EventMeshSession;
 use crate::settings::Settings;
-use crate::{http, metrics};
 
-/// Ports of the original's listeners.
+/// The default ports of Apache EventMesh.
 const PORT: u16 = 10_000;
 const HTTP_PORT: u16 = 10_105;
 const ADMIN_PORT: u16 = 10_106;
@@ -24,15 +24,11 @@ fn open(context: &SessionContext) -> Box<dyn Session> {
 }
 
 inventory::submit! {
-    AdaptorPlugin { name: mesh::NAME, build: || Arc::new(MeshMessage), headers: None }
+    AdaptorPlugin { name: adaptor::NAME, build: || Arc::new(MeshMessage), headers: None }
 }
 
 inventory::submit! {
-    AdaptorPlugin { name: "a2a", build: || Arc::new(A2a), headers: None }
-}
-
-inventory::submit! {
-    CounterPlugin { name: "eventmesh", read: metrics::read }
+    ServerCounterPlugin::new("eventmesh", |state| state.get::<Counters>().snapshot())
 }
 
 inventory::submit! {

@@ -1,8 +1,8 @@
-//! The section `eventmesh` of the configuration.
+//! The `[protocols.eventmesh]` configuration section.
 
 use std::time::Duration;
 
-use framegate_adaptor_api::post::Block;
+use framegate_adaptor_api::webhook::IpNetwork;
 use framegate_adaptor_api::{Secret, Setting, read_section};
 use serde_json::Value;
 
@@ -11,7 +11,7 @@ use crate::limits::{
     AGENT_STALE_DEFAULT, IDLE_CLOSE_DEFAULT, RATES_MAX, SUBSCRIPTION_IDLE_DEFAULT, WINDOW_DEFAULT, WINDOW_MAX,
 };
 
-/// Longest idle time that can be set: one day.
+/// The maximum of every idle timeout.
 const IDLE_MS_MAX: u64 = 24 * 3600 * 1000;
 
 const KEYS: &[&str] = &[
@@ -28,31 +28,29 @@ const KEYS: &[&str] = &[
     "hook_addresses",
 ];
 
-/// What the operator can set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// Silence after which a connection is closed; zero: never.
+    /// The idle timeout of a TCP connection. Zero disables it.
     pub(crate) idle_close: Duration,
-    /// Unacked pushes of a client that names no window.
+    /// The default number of unacknowledged pushes.
     pub(crate) window: u32,
-    /// Body format of pushes to clients that have published nothing; None: by the message's origin.
+    /// The body format for clients that have not published. By default, the message's own format.
     pub(crate) push_body: Option<Format>,
-    /// Answer to RECOMMEND_REQUEST, `host:port`; None: there is no recommendation.
+    /// The `host:port` to return for `RECOMMEND_REQUEST`.
     pub(crate) advertise: Option<String>,
-    /// `instanceUrl` of answers over HTTP; empty: the client stays where it is.
+    /// The `instanceUrl` in HTTP responses. If it is empty, clients keep their current URL.
     pub(crate) advertise_url: String,
-    /// An HTTP client that neither polls nor streams for so long loses its subscriptions.
+    /// An HTTP client loses its subscriptions after this long without a poll or a stream.
     pub(crate) subscription_idle: Duration,
-    /// Whether there are lite topics.
     pub(crate) lite_topics: bool,
-    /// Key that events published over HTTP must be signed with.
+    /// The key that events published over HTTP must be signed with.
     pub(crate) signature_secret: Option<Secret>,
-    /// Events a second that a topic takes over HTTP.
+    /// Events per second that each topic accepts over HTTP.
     pub(crate) rate_limits: Vec<(String, u32)>,
-    /// A worker of streaming sessions that says nothing for so long is gone.
+    /// The heartbeat timeout of streaming agents.
     pub(crate) agent_stale: Duration,
-    /// Addresses that subscribers by URL may have although they are not public.
-    pub(crate) hook_addresses: Vec<Block>,
+    /// Non-public address ranges that webhooks may use.
+    pub(crate) hook_addresses: Vec<IpNetwork>,
 }
 
 impl Default for Settings {
@@ -74,10 +72,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Reads the section; `Null` is an empty one.
-    ///
-    /// # Errors
-    /// Key, value and what is allowed.
+    /// Parses the section, treating `Null` as empty.
     pub(crate) fn parse(section: &Value) -> Result<Self, String> {
         let mut settings = Self::default();
         read_section("eventmesh", KEYS, section, |setting| {
@@ -119,28 +114,28 @@ impl Settings {
     }
 }
 
-/// Addresses, and blocks such as `10.0.0.0/8`.
-fn blocks(value: &Value) -> Result<Vec<Block>, String> {
-    let wrong = || format!("hook_addresses = {value}: must be a list of addresses and blocks");
-    let texts = value.as_array().ok_or_else(wrong)?.iter();
-    texts.map(|text| text.as_str().ok_or_else(wrong)?.parse()).collect()
+/// Parses a list of addresses and CIDR blocks.
+fn blocks(value: &Value) -> Result<Vec<IpNetwork>, String> {
+    let invalid = || format!("hook_addresses = {value}: must be a list of addresses and blocks");
+    let texts = value.as_array().ok_or_else(invalid)?.iter();
+    texts.map(|text| text.as_str().ok_or_else(invalid)?.parse()).collect()
 }
 
-/// A text that is never shown.
+/// Parses a secret without including its value in the error.
 fn secret(setting: Setting<'_>) -> Result<Secret, String> {
     let secret = setting.value.as_str().filter(|secret| !secret.is_empty());
     secret
         .map(|secret| Secret(secret.to_owned()))
-        .ok_or_else(|| format!("{}: must be a text that is not empty", setting.key))
+        .ok_or_else(|| format!("{}: must be a non-empty string", setting.key))
 }
 
-/// Topics with events a second.
 fn rates(value: &Value) -> Result<Vec<(String, u32)>, String> {
-    let wrong = || format!("rate_limits = {value}: must be topics with events a second, at most {RATES_MAX}");
-    let members = value.as_object().filter(|members| members.len() <= RATES_MAX).ok_or_else(wrong)?;
+    let invalid =
+        || format!("rate_limits = {value}: must map at most {RATES_MAX} topics to events per second");
+    let members = value.as_object().filter(|members| members.len() <= RATES_MAX).ok_or_else(invalid)?;
     let rate = |(topic, rate): (&String, &Value)| {
         let rate = rate.as_u64().and_then(|rate| u32::try_from(rate).ok());
-        rate.map(|rate| (topic.clone(), rate)).ok_or_else(wrong)
+        rate.map(|rate| (topic.clone(), rate)).ok_or_else(invalid)
     };
     members.iter().map(rate).collect()
 }
@@ -157,11 +152,15 @@ mod tests {
     #[test]
     fn unknown_keys_and_bad_values_are_named() {
         assert_eq!(Settings::parse(&Value::Null), Ok(Settings::default()));
-        let all = json!({"idle_close_ms": 0, "window": 7, "push_body": "cloudevents", "advertise": "h:1"});
-        let all = Settings::parse(&all).unwrap();
-        assert_eq!((all.idle_close, all.window), (Duration::ZERO, 7));
-        assert_eq!((all.push_body, all.advertise.as_deref()), (Some(Format::CloudEvents), Some("h:1")));
-        for (section, word) in [
+        let settings =
+            json!({"idle_close_ms": 0, "window": 7, "push_body": "cloudevents", "advertise": "h:1"});
+        let settings = Settings::parse(&settings).unwrap();
+        assert_eq!((settings.idle_close, settings.window), (Duration::ZERO, 7));
+        assert_eq!(
+            (settings.push_body, settings.advertise.as_deref()),
+            (Some(Format::CloudEvents), Some("h:1"))
+        );
+        for (section, prefix) in [
             (json!({"idle": 1}), "idle: unknown key"),
             (json!({"window": 0}), "window = 0"),
             (json!({"idle_close_ms": -1}), "idle_close_ms = -1"),
@@ -172,7 +171,7 @@ mod tests {
             (json!({"rate_limits": {"t": -1}}), "rate_limits = "),
             (json!([]), "eventmesh = []"),
         ] {
-            assert!(Settings::parse(&section).unwrap_err().starts_with(word), "{section}");
+            assert!(Settings::parse(&section).unwrap_err().starts_with(prefix), "{section}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Messages between MeshMessage and others, by the adaptors alone: what survives, and the table of what does not.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Tests of what the `meshmessage` adaptor preserves and drops.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use crate::harness::{frame, origin};
 use framegate_adaptor_api::compliance::{Samples, check_adaptors};
@@ -27,7 +27,7 @@ fn plain(frame: &Frame) -> Value {
 }
 
 #[test]
-fn message_comes_back_to_its_own_protocol() {
+fn mesh_message_round_trips() {
     let message = json!({
         "topic": "orders",
         "properties": {"ttl": "4000", "keys": "k", "emcorrelationid": "c", "empty": ""},
@@ -40,7 +40,7 @@ fn message_comes_back_to_its_own_protocol() {
 }
 
 #[test]
-fn names_that_properties_may_not_set_and_nulls_are_dropped_and_headers_become_properties() {
+fn drops_reserved_names_and_nulls_and_merges_headers() {
     let message = json!({
         "topic": "t",
         "properties": {"id": "mine", "subject": "b", "source": "x", "type": "y", "specversion": "2", "emorigin": "z",
@@ -65,13 +65,13 @@ fn names_that_properties_may_not_set_and_nulls_are_dropped_and_headers_become_pr
             ("own", "header"),
         ]
     );
-    let back = plain(&frame);
-    assert_eq!(back["properties"], json!({"k": "h", "n": "7", "flag": "true", "own": "header"}));
-    assert_eq!(back["headers"], json!({}));
+    let delivered = plain(&frame);
+    assert_eq!(delivered["properties"], json!({"k": "h", "n": "7", "flag": "true", "own": "header"}));
+    assert_eq!(delivered["headers"], json!({}));
 }
 
 #[test]
-fn other_protocols_lose_context_and_the_types_of_headers() {
+fn foreign_messages_lose_context_and_header_types() {
     let attributes = [
         ("id", "1"),
         ("source", "/s"),
@@ -96,22 +96,22 @@ fn other_protocols_lose_context_and_the_types_of_headers() {
             visit("subject", HeaderValue::Text("elsewhere".into()));
         }) as framegate_broker::HeadersFn,
     )]);
-    let back = outbound(&builder.finish().unwrap(), &table);
-    assert_eq!(back["topic"], "t", "without a subject it is where it was delivered from");
-    assert_eq!(back["properties"], json!({"count": "7", "raw": "//4="}));
+    let delivered = outbound(&builder.finish().unwrap(), &table);
+    assert_eq!(delivered["topic"], "t", "the topic defaults to the origin");
+    assert_eq!(delivered["properties"], json!({"count": "7", "raw": "//4="}));
 }
 
 #[test]
-fn body_that_is_no_text_is_base64_both_ways() {
-    let back = plain(&frame(&[("subject", "t")], &[255, 254]));
-    assert_eq!(back["properties"], json!({"bodyencoding": "base64"}));
-    assert_eq!(back["body"], "//4=");
-    let again = inbound(&json!({}), &back).unwrap().frame;
-    assert_eq!((again.data(), again.attr("bodyencoding")), (&[255, 254][..], None));
+fn binary_body_round_trips_as_base64() {
+    let delivered = plain(&frame(&[("subject", "t")], &[255, 254]));
+    assert_eq!(delivered["properties"], json!({"bodyencoding": "base64"}));
+    assert_eq!(delivered["body"], "//4=");
+    let republished = inbound(&json!({}), &delivered).unwrap().frame;
+    assert_eq!((republished.data(), republished.attr("bodyencoding")), (&[255, 254][..], None));
 }
 
 #[test]
-fn message_may_be_wrapped_in_a_string_and_its_body_may_be_missing() {
+fn accepts_a_string_wrapped_message_and_a_null_body() {
     let message = json!({"topic": "t", "body": null});
     for body in [message.clone(), json!(message.to_string())] {
         let frame = inbound(&json!({}), &body).unwrap().frame;
@@ -139,14 +139,6 @@ fn adaptors_comply_on_samples() {
         ),
         mesh(&json!({}), &json!({"topic": "t", "properties": {"bodyencoding": "base64"}, "body": "//4="})),
     ];
-    let calls = [
-        json!({"jsonrpc": "2.0", "id": 1, "method": "message/send", "params": {"_seq": 3}}),
-        json!({"jsonrpc": "2.0", "id": "a", "result": null}),
-    ];
-    let calls = calls.map(|call| WireMessage { head: Default::default(), body: call.to_string().into() });
-    let samples = [
-        Samples { adaptor: "meshmessage", messages: samples.to_vec() },
-        Samples { adaptor: "a2a", messages: calls.to_vec() },
-    ];
+    let samples = [Samples { adaptor: "meshmessage", messages: samples.to_vec() }];
     check_adaptors(&Adaptors::collect().unwrap(), &samples).assert();
 }

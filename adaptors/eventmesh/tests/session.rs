@@ -1,5 +1,5 @@
-//! A connection from hello to goodbye: what each command does and what it is answered.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+//! Tests of each TCP command against a scripted broker.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::time::Duration;
 
@@ -28,16 +28,16 @@ fn failed(command: &str, seq: &str) -> (String, i64, String) {
     (command.to_owned(), 1, seq.to_owned())
 }
 
-/// Subscribes and listens; the broker says yes.
+/// Creates a client that has subscribed and is listening.
 fn listening(generation: Generation, kind: &str) -> Peer {
-    let mut peer = Peer::greeted(generation);
+    let mut peer = Peer::logged_in(generation);
     peer.send("SUBSCRIBE_REQUEST", "2", topics("t", "CLUSTERING", kind));
     for (id, _) in peer.requests() {
         peer.script.effect(Effect::Reply(id, Ok(Reply::Done)));
     }
-    assert_eq!(status(&peer.one()), ok("SUBSCRIBE_RESPONSE", "2"));
+    assert_eq!(status(&peer.receive_one()), ok("SUBSCRIBE_RESPONSE", "2"));
     peer.send("LISTEN_REQUEST", "3", Value::Null);
-    assert_eq!(status(&peer.one()), ok("LISTEN_RESPONSE", "3"));
+    assert_eq!(status(&peer.receive_one()), ok("LISTEN_RESPONSE", "3"));
     let (_, Request::Credit(Credit::Consumer(_, Some(64)))) = peer.request() else { panic!("no credit") };
     peer
 }
@@ -47,20 +47,20 @@ fn mesh(topic: &str, body: &str) -> Value {
 }
 
 #[test]
-fn both_generations_are_understood_and_answered_in_kind() {
+fn responds_in_the_clients_generation() {
     for generation in [Generation::A, Generation::B] {
-        let mut peer = Peer::greeted(generation);
+        let mut peer = Peer::logged_in(generation);
         peer.send("HEARTBEAT_REQUEST", "9", Value::Null);
-        assert_eq!(status(&peer.one()), ok("HEARTBEAT_RESPONSE", "9"));
+        assert_eq!(status(&peer.receive_one()), ok("HEARTBEAT_RESPONSE", "9"));
     }
 }
 
 #[test]
-fn everything_but_hello_recommend_and_heartbeats_needs_a_session() {
+fn messaging_commands_require_a_login() {
     let mut peer = Peer::open(Value::Null);
     peer.send("HEARTBEAT_REQUEST", "1", Value::Null);
-    assert_eq!(status(&peer.one()), ok("HEARTBEAT_RESPONSE", "1"));
-    for (command, answer) in [
+    assert_eq!(status(&peer.receive_one()), ok("HEARTBEAT_RESPONSE", "1"));
+    for (command, response) in [
         ("SUBSCRIBE_REQUEST", "SUBSCRIBE_RESPONSE"),
         ("LISTEN_REQUEST", "LISTEN_RESPONSE"),
         ("UNSUBSCRIBE_REQUEST", "UNSUBSCRIBE_RESPONSE"),
@@ -69,8 +69,8 @@ fn everything_but_hello_recommend_and_heartbeats_needs_a_session() {
         ("BROADCAST_MESSAGE_TO_SERVER", "BROADCAST_MESSAGE_TO_SERVER_ACK"),
     ] {
         peer.send(command, "2", Value::Null);
-        let package = peer.one();
-        assert_eq!(status(&package), failed(answer, "2"));
+        let package = peer.receive_one();
+        assert_eq!(status(&package), failed(response, "2"));
         assert_eq!(package.0["desc"], "no session is found");
     }
     peer.send("RESPONSE_TO_SERVER", "3", Value::Null);
@@ -79,17 +79,17 @@ fn everything_but_hello_recommend_and_heartbeats_needs_a_session() {
 }
 
 #[test]
-fn hello_that_says_too_little_is_answered_and_closed() {
+fn incomplete_hello_fails_and_closes() {
     let mut peer = Peer::open(Value::Null);
     peer.send("HELLO_REQUEST", "1", agent("pub", ""));
-    let package = peer.one();
+    let package = peer.receive_one();
     assert_eq!(status(&package), failed("HELLO_RESPONSE", "1"));
     assert_eq!(package.0["desc"], "client group cannot be null");
     assert!(peer.script.closed.is_some());
 }
 
 #[test]
-fn name_and_password_count_only_where_not_everybody_is_let_in() {
+fn invalid_credentials_fall_back_to_anonymous_where_allowed() {
     let refuse = |login: &framegate_adaptor_api::Login| match login.credentials {
         Credentials::Anonymous => Ok(framegate_adaptor_api::Welcome {
             connection: framegate_broker::ConnectionId(1),
@@ -100,39 +100,39 @@ fn name_and_password_count_only_where_not_everybody_is_let_in() {
     };
     let mut peer = Peer::with(Value::Null, Generation::B, |script| script.admitting(refuse));
     peer.send("HELLO_REQUEST", "1", agent("pub", "g"));
-    assert_eq!(status(&peer.one()), ok("HELLO_RESPONSE", "1"));
+    assert_eq!(status(&peer.receive_one()), ok("HELLO_RESPONSE", "1"));
     assert_eq!(peer.script.logins.len(), 2);
 
     let mut peer =
         Peer::with(Value::Null, Generation::B, |script| script.admitting(|_| Err(LoginError::Required)));
     peer.send("HELLO_REQUEST", "1", agent("pub", "g"));
-    assert_eq!(status(&peer.one()), failed("HELLO_RESPONSE", "1"));
+    assert_eq!(status(&peer.receive_one()), failed("HELLO_RESPONSE", "1"));
     assert!(peer.script.failed.is_some());
 }
 
 #[test]
-fn recommendation_is_what_is_configured() {
+fn recommend_returns_the_advertised_address() {
     let mut peer = Peer::open(json!({"advertise": "10.0.0.1:10000"}));
     peer.send("RECOMMEND_REQUEST", "1", agent("pub", "g"));
-    let package = peer.one();
+    let package = peer.receive_one();
     assert_eq!(status(&package), ok("RECOMMEND_RESPONSE", "1"));
     assert_eq!(package.1, "10.0.0.1:10000");
     let mut peer = Peer::open(Value::Null);
     peer.send("RECOMMEND_REQUEST", "1", agent("pub", "g"));
-    assert_eq!(status(&peer.one()), failed("RECOMMEND_RESPONSE", "1"));
+    assert_eq!(status(&peer.receive_one()), failed("RECOMMEND_RESPONSE", "1"));
 }
 
 #[test]
-fn publish_is_acked_when_the_broker_has_it_and_refused_with_its_reason() {
-    let mut peer = Peer::greeted(Generation::B);
+fn publish_ack_reports_the_brokers_result() {
+    let mut peer = Peer::logged_in(Generation::B);
     peer.send("ASYNC_MESSAGE_TO_SERVER", "10", mesh("t", "hello"));
-    assert!(peer.received().is_empty(), "not before it is stored");
+    assert!(peer.received().is_empty(), "acked before the message was stored");
     let (id, Request::Publish(publish)) = peer.request() else { panic!("no publish") };
     assert_eq!((publish.exchange.as_str(), publish.keys[0].as_str()), ("amq.topic", "t"));
     assert_eq!((publish.create_topic, publish.persistent, publish.ttl_ms), (true, true, Some(4000)));
     assert_eq!(publish.frame.data(), b"hello");
     peer.script.effect(Effect::Reply(id, Ok(Reply::Published(Published::default()))));
-    assert_eq!(status(&peer.one()), ok("ASYNC_MESSAGE_TO_SERVER_ACK", "10"));
+    assert_eq!(status(&peer.receive_one()), ok("ASYNC_MESSAGE_TO_SERVER_ACK", "10"));
 
     peer.send("BROADCAST_MESSAGE_TO_SERVER", "11", mesh("t", "x"));
     let (id, _) = peer.request();
@@ -142,14 +142,14 @@ fn publish_is_acked_when_the_broker_has_it_and_refused_with_its_reason() {
         vhost: Name::from_static("/"),
     };
     peer.script.effect(Effect::Reply(id, Err(error.clone())));
-    let package = peer.one();
+    let package = peer.receive_one();
     assert_eq!(status(&package), failed("BROADCAST_MESSAGE_TO_SERVER_ACK", "11"));
     assert_eq!(package.0["desc"], error.to_string());
 }
 
 #[test]
-fn publish_that_makes_no_sense_is_refused_with_the_value() {
-    let mut peer = Peer::greeted(Generation::B);
+fn invalid_publish_error_names_the_value() {
+    let mut peer = Peer::logged_in(Generation::B);
     let cases = [
         (json!({}), json!([]), "body"),
         (json!({}), mesh("a.*", "x"), "a.*"),
@@ -157,21 +157,21 @@ fn publish_that_makes_no_sense_is_refused_with_the_value() {
         (json!({}), json!({"topic": "t", "properties": {"bodyencoding": "base64"}, "body": "%"}), "base64"),
         (json!({}), json!({"topic": "t", "properties": {"big": "v".repeat(4097)}, "body": ""}), "4097"),
     ];
-    for (properties, body, word) in cases {
+    for (properties, body, expected) in cases {
         peer.send_as("ASYNC_MESSAGE_TO_SERVER", "1", properties, body);
-        let package = peer.one();
+        let package = peer.receive_one();
         assert_eq!(status(&package), failed("ASYNC_MESSAGE_TO_SERVER_ACK", "1"));
-        assert!(package.0["desc"].as_str().unwrap().contains(word), "{}", package.0["desc"]);
+        assert!(package.0["desc"].as_str().unwrap().contains(expected), "{}", package.0["desc"]);
     }
     let many: serde_json::Map<String, Value> = (0..65).map(|n| (format!("p{n}"), json!("v"))).collect();
     peer.send("ASYNC_MESSAGE_TO_SERVER", "1", json!({"topic": "t", "properties": many, "body": ""}));
-    assert_eq!(status(&peer.one()), failed("ASYNC_MESSAGE_TO_SERVER_ACK", "1"));
+    assert_eq!(status(&peer.receive_one()), failed("ASYNC_MESSAGE_TO_SERVER_ACK", "1"));
     assert!(peer.requests().is_empty());
 }
 
 #[test]
-fn clustering_joins_the_group_of_the_topic_and_listen_lets_messages_flow() {
-    let mut peer = Peer::greeted(Generation::B);
+fn clustering_joins_the_group_and_listen_grants_credit() {
+    let mut peer = Peer::logged_in(Generation::B);
     peer.send("SUBSCRIBE_REQUEST", "2", topics("t", "CLUSTERING", "ASYNC"));
     let requests = peer.requests();
     let [(define, Request::Define(Define::Group(spec))), (consume, Request::ConsumeGroup(consumer, member))] =
@@ -182,30 +182,30 @@ fn clustering_joins_the_group_of_the_topic_and_listen_lets_messages_flow() {
     assert_eq!((spec.topic.as_str(), spec.name.as_str(), member.group.as_str()), ("t", "g", "g"));
     assert_eq!(spec.dead_letter_topic.as_deref(), Some("t_DLQ"));
     assert_eq!((spec.lease_ms, consumer.prefetch), (Some(30_000), Some(0)));
-    let other_rules = BrokerError::Inequivalent {
+    let conflict = BrokerError::Inequivalent {
         kind: Kind::Group,
         name: Name::from_static("g"),
         argument: "retry".to_owned(),
         current: "a".to_owned(),
         given: "b".to_owned(),
     };
-    peer.script.effect(Effect::Reply(*define, Err(other_rules)));
-    assert!(peer.received().is_empty(), "the group is there, with rules of its own");
+    peer.script.effect(Effect::Reply(*define, Err(conflict)));
+    assert!(peer.received().is_empty(), "an existing group is not an error");
     peer.script.effect(Effect::Reply(*consume, Ok(Reply::Done)));
-    assert_eq!(status(&peer.one()), ok("SUBSCRIBE_RESPONSE", "2"));
+    assert_eq!(status(&peer.receive_one()), ok("SUBSCRIBE_RESPONSE", "2"));
     peer.send("LISTEN_REQUEST", "3", Value::Null);
     peer.send("LISTEN_REQUEST", "4", Value::Null);
-    let answers: Vec<_> = peer.received().iter().map(status).collect();
-    assert_eq!(answers, [ok("LISTEN_RESPONSE", "3"), ok("LISTEN_RESPONSE", "4")]);
+    let responses: Vec<_> = peer.received().iter().map(status).collect();
+    assert_eq!(responses, [ok("LISTEN_RESPONSE", "3"), ok("LISTEN_RESPONSE", "4")]);
     assert_eq!(peer.requests().len(), 1, "credit is given once");
     peer.send("SUBSCRIBE_REQUEST", "5", topics("t", "CLUSTERING", "SYNC"));
-    assert_eq!(status(&peer.one()), ok("SUBSCRIBE_RESPONSE", "5"));
-    assert!(peer.requests().is_empty(), "it is subscribed already");
+    assert_eq!(status(&peer.receive_one()), ok("SUBSCRIBE_RESPONSE", "5"));
+    assert!(peer.requests().is_empty(), "the subscription already exists");
 }
 
 #[test]
-fn subscription_that_the_broker_refuses_is_refused() {
-    let mut peer = Peer::greeted(Generation::B);
+fn subscribe_reports_a_broker_error() {
+    let mut peer = Peer::logged_in(Generation::B);
     peer.send(
         "SUBSCRIBE_REQUEST",
         "2",
@@ -222,18 +222,18 @@ fn subscription_that_the_broker_refuses_is_refused() {
     assert!(peer.received().is_empty());
     let consumer = peer.script.subscriptions[0].0;
     peer.script.subscribed(consumer, Err(error.clone()));
-    let package = peer.one();
+    let package = peer.receive_one();
     assert_eq!(status(&package), failed("SUBSCRIBE_RESPONSE", "2"));
     assert_eq!(package.0["desc"], error.to_string());
 }
 
 #[test]
-fn push_is_acked_by_its_sequence_whatever_the_body_of_the_ack() {
+fn ack_is_matched_by_sequence() {
     for generation in [Generation::A, Generation::B] {
         let mut peer = listening(generation, "ASYNC");
         let attributes = [("id", "7"), ("emorigin", "meshmessage"), ("subject", "t"), ("k", "v")];
         peer.script.effect(Effect::Delivery(delivery(1, 5, "t", frame(&attributes, b"hi"))));
-        let (header, body) = peer.one();
+        let (header, body) = peer.receive_one();
         assert_eq!(header["cmd"], "ASYNC_MESSAGE_TO_CLIENT");
         assert_eq!(header["properties"]["protocoltype"], "eventmeshmessage");
         assert_eq!(body, json!({"topic": "t", "properties": {"k": "v"}, "headers": {}, "body": "hi"}));
@@ -246,12 +246,12 @@ fn push_is_acked_by_its_sequence_whatever_the_body_of_the_ack() {
         assert_eq!((seqs, outcome), (vec![Seq(5)], Outcome::Ack));
         peer.send("ASYNC_MESSAGE_TO_CLIENT_ACK", &seq, Value::Null);
         peer.send("ASYNC_MESSAGE_TO_CLIENT_ACK", "nonsense", Value::Null);
-        assert!(peer.requests().is_empty(), "a second ack says nothing");
+        assert!(peer.requests().is_empty(), "duplicate acks are ignored");
     }
 }
 
 #[test]
-fn push_that_fits_no_package_is_given_back_as_undeliverable() {
+fn oversized_push_is_undeliverable() {
     let mut peer = listening(Generation::B, "ASYNC");
     let attributes = [("emorigin", "meshmessage"), ("subject", "t")];
     let large = vec![b'x'; 4 * 1024 * 1024];
@@ -262,20 +262,20 @@ fn push_that_fits_no_package_is_given_back_as_undeliverable() {
 }
 
 #[test]
-fn unsubscribe_ends_the_topics_named_or_all() {
+fn unsubscribe_removes_the_named_topics_or_all() {
     let mut peer = listening(Generation::B, "ASYNC");
     peer.send("UNSUBSCRIBE_REQUEST", "5", topics("other", "CLUSTERING", "ASYNC"));
-    assert_eq!(status(&peer.one()), ok("UNSUBSCRIBE_RESPONSE", "5"));
+    assert_eq!(status(&peer.receive_one()), ok("UNSUBSCRIBE_RESPONSE", "5"));
     assert!(peer.requests().is_empty());
     peer.send("UNSUBSCRIBE_REQUEST", "6", Value::Null);
-    assert_eq!(status(&peer.one()), ok("UNSUBSCRIBE_RESPONSE", "6"));
+    assert_eq!(status(&peer.receive_one()), ok("UNSUBSCRIBE_RESPONSE", "6"));
     assert!(matches!(peer.request().1, Request::Cancel(_)));
     peer.script.effect(Effect::Delivery(delivery(1, 5, "t", frame(&[], b""))));
     let (_, Request::Settle(settle)) = peer.request() else { panic!("no settlement") };
-    assert_eq!(settle.outcome, Outcome::Requeue { delay_ms: 0 }, "it was on the way");
+    assert_eq!(settle.outcome, Outcome::Requeue { delay_ms: 0 }, "an in-flight delivery is requeued");
 }
 
-/// The caller's requests: the reply queue, its consumer and the event.
+/// Starts a call. Returns the publish request's ID, the correlation ID and the reply queue.
 fn call(peer: &mut Peer) -> (RequestId, String, String) {
     peer.send("REQUEST_TO_SERVER", "20", mesh("t", "ping"));
     let requests = peer.requests();
@@ -291,8 +291,8 @@ fn call(peer: &mut Peer) -> (RequestId, String, String) {
 }
 
 #[test]
-fn call_reaches_a_responder_and_its_response_comes_back() {
-    let mut caller = Peer::greeted(Generation::B);
+fn request_reply_round_trips() {
+    let mut caller = Peer::logged_in(Generation::B);
     let (id, correlation, reply_to) = call(&mut caller);
     caller.script.effect(Effect::Reply(id, Ok(Reply::Published(Published::default()))));
     assert!(caller.received().is_empty());
@@ -305,10 +305,10 @@ fn call_reaches_a_responder_and_its_response_comes_back() {
         ("replyto", &*reply_to),
     ];
     responder.script.effect(Effect::Delivery(delivery(1, 1, "t", frame(&attributes, b"ping"))));
-    let (header, body) = responder.one();
+    let (header, body) = responder.receive_one();
     assert_eq!(header["cmd"], "REQUEST_TO_CLIENT");
     assert_eq!(body["properties"]["emcorrelationid"], *correlation);
-    // as the SDK does: a new sequence, topic and properties copied
+    // Like the SDK, use a new sequence and copy the topic and properties.
     responder.send(
         "RESPONSE_TO_SERVER",
         "77",
@@ -321,7 +321,7 @@ fn call_reaches_a_responder_and_its_response_comes_back() {
     assert!(responder.requests().is_empty(), "a call is answered once");
 
     caller.script.effect(Effect::Delivery(delivery(0, 1, "q", reply.frame)));
-    let (header, body) = caller.one();
+    let (header, body) = caller.receive_one();
     assert_eq!((header["cmd"].as_str(), header["seq"].as_str()), (Some("RESPONSE_TO_CLIENT"), Some("20")));
     assert_eq!(body["body"], "pong");
     caller.send("RESPONSE_TO_CLIENT_ACK", "20", Value::Null);
@@ -344,22 +344,22 @@ fn response_without_correlation_answers_the_oldest_call_of_its_topic() {
 }
 
 #[test]
-fn call_that_nobody_answers_fails_when_its_time_has_passed() {
-    let mut caller = Peer::greeted(Generation::B);
+fn unanswered_call_times_out() {
+    let mut caller = Peer::logged_in(Generation::B);
     let (id, ..) = call(&mut caller);
     caller.script.effect(Effect::Reply(id, Ok(Reply::Published(Published::default()))));
     caller.script.tick(Duration::from_secs(1));
     caller.script.tick(Duration::from_millis(4999));
     assert!(caller.received().is_empty());
     caller.script.tick(Duration::from_secs(5));
-    assert_eq!(status(&caller.one()), failed("RESPONSE_TO_CLIENT", "20"));
+    assert_eq!(status(&caller.receive_one()), failed("RESPONSE_TO_CLIENT", "20"));
 }
 
 #[test]
-fn goodbye_is_answered_and_what_was_held_goes_to_others() {
+fn goodbye_releases_unacked_messages() {
     let mut peer = listening(Generation::B, "ASYNC");
     peer.send("CLIENT_GOODBYE_REQUEST", "30", Value::Null);
-    assert_eq!(status(&peer.one()), ok("CLIENT_GOODBYE_RESPONSE", "30"));
+    assert_eq!(status(&peer.receive_one()), ok("CLIENT_GOODBYE_RESPONSE", "30"));
     let requests = peer.requests();
     assert!(matches!(requests[0].1, Request::Cancel(_)) && matches!(requests[1].1, Request::Recover(None)));
     assert!(peer.script.closed.is_none(), "the client closes first");
@@ -369,23 +369,23 @@ fn goodbye_is_answered_and_what_was_held_goes_to_others() {
 }
 
 #[test]
-fn stopping_server_says_goodbye_with_a_sequence_and_waits_for_what_is_in_progress() {
-    let mut peer = Peer::greeted(Generation::B);
+fn shutdown_sends_goodbye_and_waits_for_pending_requests() {
+    let mut peer = Peer::logged_in(Generation::B);
     peer.send("ASYNC_MESSAGE_TO_SERVER", "10", mesh("t", "hello"));
     let (id, _) = peer.request();
     peer.script.drain();
-    let (header, _) = peer.one();
+    let (header, _) = peer.receive_one();
     assert_eq!((header["cmd"].as_str(), header["code"].as_i64()), (Some("SERVER_GOODBYE_REQUEST"), Some(0)));
     assert!(header["seq"].is_string());
     assert!(peer.script.closed.is_none());
     peer.script.effect(Effect::Reply(id, Ok(Reply::Published(Published::default()))));
-    assert_eq!(status(&peer.one()), ok("ASYNC_MESSAGE_TO_SERVER_ACK", "10"));
+    assert_eq!(status(&peer.receive_one()), ok("ASYNC_MESSAGE_TO_SERVER_ACK", "10"));
     assert!(peer.script.closed.is_some());
 }
 
 #[test]
-fn silent_clients_are_closed_and_heartbeats_keep_a_connection() {
-    let mut peer = Peer::greeted(Generation::B);
+fn idle_timeout_is_reset_by_heartbeats() {
+    let mut peer = Peer::logged_in(Generation::B);
     peer.script.tick(Duration::from_secs(1));
     peer.script.tick(Duration::from_secs(100));
     peer.send("HEARTBEAT_REQUEST", "1", Value::Null);
@@ -394,7 +394,7 @@ fn silent_clients_are_closed_and_heartbeats_keep_a_connection() {
     assert!(peer.script.closed.is_none());
     peer.received();
     peer.script.tick(Duration::from_secs(240));
-    assert_eq!(peer.one().0["cmd"], "SERVER_GOODBYE_REQUEST");
+    assert_eq!(peer.receive_one().0["cmd"], "SERVER_GOODBYE_REQUEST");
     assert!(peer.script.closed.is_some());
 
     let mut peer = Peer::open(Value::Null);
@@ -403,8 +403,8 @@ fn silent_clients_are_closed_and_heartbeats_keep_a_connection() {
 }
 
 #[test]
-fn conversation_is_the_same_however_its_bytes_are_split() {
-    let conversation: Vec<u8> = [
+fn output_is_independent_of_input_fragmentation() {
+    let input: Vec<u8> = [
         ("HELLO_REQUEST", "1", agent("sub", "g")),
         ("SUBSCRIBE_REQUEST", "2", topics("t", "CLUSTERING", "ASYNC")),
         ("LISTEN_REQUEST", "3", Value::Null),
@@ -418,23 +418,23 @@ fn conversation_is_the_same_however_its_bytes_are_split() {
     })
     .collect();
     let outcome = |peer: &mut Peer| (peer.received(), format!("{:?}", peer.requests()));
-    let mut whole = Peer::with(Value::Null, Generation::A, |script| script);
-    whole.script.feed(&conversation);
-    let expected = outcome(&mut whole);
+    let mut unsplit = Peer::with(Value::Null, Generation::A, |script| script);
+    unsplit.script.feed(&input);
+    let expected = outcome(&mut unsplit);
     assert_eq!(expected.0.len(), 3);
-    for split in 0..=conversation.len() {
+    for split in 0..=input.len() {
         let mut peer = Peer::with(Value::Null, Generation::A, |script| script);
-        peer.script.feed(&conversation[..split]);
-        peer.script.feed(&conversation[split..]);
+        peer.script.feed(&input[..split]);
+        peer.script.feed(&input[split..]);
         assert_eq!(outcome(&mut peer), expected, "split at {split}");
     }
     let mut peer = Peer::with(Value::Null, Generation::A, |script| script);
-    peer.script.feed_in_pieces(&conversation, 1);
+    peer.script.feed_in_pieces(&input, 1);
     assert_eq!(outcome(&mut peer), expected);
 }
 
 #[test]
-fn bytes_that_are_no_package_end_the_connection_with_a_reason() {
+fn invalid_input_closes_with_a_goodbye() {
     for input in [
         b"GET / HTTP/1.1\r\n\r\nxxxxxxx".to_vec(),
         crate::harness::package(Generation::B, &json!({"cmd": "X"}), &Value::Null),
@@ -442,6 +442,6 @@ fn bytes_that_are_no_package_end_the_connection_with_a_reason() {
         let mut peer = Peer::open(Value::Null);
         peer.script.feed(&input);
         assert!(peer.script.failed.is_some());
-        assert_eq!(peer.one().0["cmd"], "SERVER_GOODBYE_REQUEST");
+        assert_eq!(peer.receive_one().0["cmd"], "SERVER_GOODBYE_REQUEST");
     }
 }

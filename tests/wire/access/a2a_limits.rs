@@ -7,8 +7,7 @@ use harness::{Gateway, Options, http};
 use serde_json::{Value, json};
 
 fn start(card: &Value) -> Gateway {
-    let config =
-        "[protocols.a2a]\ntasks_bytes_max = 1048576\nplain_http = true\nallow_addresses = ['127.0.0.0/8']\n";
+    let config = "[protocols.a2a]\ntasks_bytes_per_user_max = 1048576\nplain_http = true\nallow_addresses = ['127.0.0.0/8']\n";
     let gateway = Gateway::start_with(Options::default().config(config));
     assert_eq!(request(&gateway, "PUT /a2a/agents/a/card", card).status, 200);
     gateway
@@ -32,7 +31,7 @@ fn tasks_are_charged_the_size_of_their_text_also_after_a_restart() {
     let task = json!({"targetAgent": "a", "message": data});
     let responses = [(); 4].map(|()| request(&gateway, "POST /a2a/tasks", &task));
     assert_eq!(responses.each_ref().map(|response| response.status), [202, 202, 202, 429]);
-    assert!(responses[3].text().contains("of 1048576 bytes (tasks_bytes_max)"));
+    assert!(responses[3].text().contains("of 1048576 bytes (tasks_bytes_per_user_max)"));
     let gateway = gateway.kill_and_restart();
     assert_eq!(request(&gateway, "POST /a2a/tasks", &task).status, 429);
     let id = responses[0].json()["taskId"].take();

@@ -8,6 +8,7 @@ use harness::sse::Sse;
 use harness::{Gateway, Options, http};
 use serde_json::{Value, json};
 
+/// The queues in which version 0.1.0 stored plugin state. They stay reserved, because startup migrates them.
 pub(super) const INTERNAL_QUEUES: [&str; 5] = [
     "framegate.a2a",
     "framegate.webhooks",

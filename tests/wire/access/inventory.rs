@@ -24,7 +24,7 @@ fn source(path: impl AsRef<Path>) -> String {
 
 fn captures<const N: usize>(text: &str, pattern: &str) -> Vec<[String; N]> {
     let pattern = Regex::new(pattern).expect("a pattern");
-    pattern.captures_iter(text).map(|found| found.extract().1.map(str::to_owned)).collect()
+    pattern.captures_iter(text).map(|matched| matched.extract().1.map(str::to_owned)).collect()
 }
 
 /// The class, number and typed parameters of an AMQP method.
@@ -50,17 +50,17 @@ fn route(method: &str, path: &str) -> String {
 
 /// Routes that are written as `marker "path" ... methods`.
 fn routes(path: &str, marker: &str, prefix: &str) -> Vec<String> {
-    let mut found = Vec::new();
+    let mut patterns = Vec::new();
     for definition in source(path).split(marker).skip(1) {
         let definition = definition.split([';']).next().unwrap_or_default();
         let path = format!("{prefix}{}", definition.split('"').nth(1).expect("a path"));
         let methods = captures(definition, r#"(?i)\b(get|head|post|put|patch|delete)["(]"#);
         if methods.is_empty() {
-            found.push(route("[A-Z]+", &path));
+            patterns.push(route("[A-Z]+", &path));
         }
-        found.extend(methods.iter().map(|[method]| route(method, &path)));
+        patterns.extend(methods.iter().map(|[method]| route(method, &path)));
     }
-    found
+    patterns
 }
 
 /// Routes that are matched as slices of path segments, such as `["tasks", id, "wait" | "stream"]`.
@@ -68,7 +68,7 @@ fn slice_routes(path: &str) -> Vec<String> {
     let code = source(path);
     let lines: Vec<_> =
         code.lines().filter(|line| line.trim_start().starts_with(['[', '(', '|', '"', ']'])).collect();
-    let mut found = Vec::new();
+    let mut patterns = Vec::new();
     for [slice] in captures(&lines.join("\n"), r#"\s\[([^\[\]()]*"[^\[\]()]*)\]\)?\s+(?:=>|\||if|\[|$)"#) {
         let mut paths = vec![".*".to_owned()];
         for segment in slice.split(',').map(str::trim).filter(|segment| !segment.is_empty()) {
@@ -76,9 +76,9 @@ fn slice_routes(path: &str) -> Vec<String> {
             paths =
                 choices.flat_map(|choice| paths.iter().map(move |path| format!("{path}/{choice}"))).collect();
         }
-        found.extend(paths);
+        patterns.extend(paths);
     }
-    found
+    patterns
 }
 
 /// Path segments that are matched one at a time, on the lines that contain `marker`.
@@ -110,17 +110,17 @@ fn the_table_lists_every_command_and_route() {
         ("bunqueue-http", job_routes.iter().map(|[method, path]| route(method, path)).collect()),
         ("messagex", names("adaptors/messagex/src/commands/table.rs", r#"Op::\w+,\s+"(\w+)""#)),
         ("messagex-http", routes("adaptors/messagex/src/http.rs", ".route(", "")),
-        ("eventmesh", names("adaptors/eventmesh/src/command.rs", r#"= \d+ "(\w+)""#)),
-        ("eventmesh-form", names("adaptors/eventmesh/src/http/v1.rs", r#""(\d+)" (?:\||=>)"#)),
-        ("eventmesh-ws", names("adaptors/eventmesh/src/http/ws.rs", r"Word::(\w+)")),
+        ("eventmesh", names("adaptors/eventmesh/src/codec/command.rs", r#"= \d+ "(\w+)""#)),
+        ("eventmesh-form", names("adaptors/eventmesh/src/http/legacy/codes.rs", r#""(\d+)" (?:\||=>)"#)),
+        ("eventmesh-ws", names("adaptors/eventmesh/src/http/events/ws.rs", r"ClientCommand::(\w+)")),
         ("eventmesh-http", slice_routes("adaptors/eventmesh/src/http")),
         ("eventmesh-http", segments("adaptors/eventmesh/src/http/sessions.rs", "matches!(action")),
         ("eventmesh-admin", segments("adaptors/eventmesh/src/http/admin.rs", "=>")),
         ("cloudevents-ws", names("adaptors/cloudevents/src/ws/op.rs", r#"\n {8}"(\w+)" =>"#)),
-        ("a2a-rpc", names("adaptors/a2a/src/rpc/method.rs", r#"Method::\w+,\s+"(\w+)""#)),
-        ("a2a-rpc", names("adaptors/a2a/src/rpc/method.rs", r#""(\w+/[\w/]+)""#)),
+        ("a2a-rpc", names("adaptors/a2a/src/jsonrpc/method.rs", r#"Method::\w+,\s+"(\w+)""#)),
+        ("a2a-rpc", names("adaptors/a2a/src/jsonrpc/method.rs", r#""(\w+/[\w/]+)""#)),
         ("http", slice_routes("adaptors/a2a/src/http")),
-        ("http", segments("adaptors/a2a/src/http/place.rs", "=>")),
+        ("http", segments("adaptors/a2a/src/http/route.rs", "=>")),
         ("http", routes("adaptors/cloudevents/src/http/table.rs", "path:", "")),
         ("http", routes("adaptors/cloudevents/src/webhook/table.rs", "path:", "")),
         ("http", routes("web/src/api", ".route(", "/admin/v1")),

@@ -112,7 +112,7 @@ fn a_dead_letter_is_not_routed_to_an_internal_queue() {
     client.declare("control");
     client.declare("events");
     client.ok("QUEUE_BIND", json!({"queueName": "events", "exchangeName": "amq.framegate.event", "routingKey": "message.delivered"}));
-    // The gateway consumes its queue, so a message that arrived there would be delivered at once.
+    // A dead letter for a reserved name must not be delivered anywhere.
     for key in ["framegate.webhooks", "control"] {
         client.ok("PUBLISH", json!({"exchangeName": "amq.fanout", "routingKey": key, "body": 1}));
         let message = client.ok("GET", json!({"queueName": "q"}))["message"].take();

@@ -162,11 +162,14 @@ fn an_administrator_cannot_reach_or_list_internal_queues() {
         let list = fixture.ok("root", listener, route, Value::Null).to_string();
         assert!(list.contains("alice.jobs") && !list.contains("framegate"), "{route}: {list}");
     }
+    // Version 0.1.0 stored webhooks as jobs. Their IDs now name no job, so only PUSH succeeds.
+    let before = fixture.snapshot();
     for command in ["GetJob", "GetJobByCustomId", "Cancel", "Update", "PUSH"] {
         let id = "webhook/$webhook";
         let fields = serde_json::json!({"id": id, "customId": id, "jobId": id, "queue": "q", "data": 1});
         let outcome =
             Row { transport: "bunqueue", name: command, expected: "refused", fields }.send(&client, "");
-        assert!(is_refused(&outcome), "{command}: {outcome:?}");
+        assert_eq!(outcome.is_ok(), command == "PUSH", "{command}: {outcome:?}");
     }
+    assert_eq!(fixture.snapshot(), before);
 }

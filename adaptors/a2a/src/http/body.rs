@@ -1,22 +1,19 @@
-//! Reads a request body; what goes wrong becomes a fault of the protocol.
+//! Reads request bodies, reporting failures as protocol errors.
 
 use axum::body::Body;
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use framegate_adaptor_api::{UnfinishedBudget, read_body};
 
-use crate::rpc::{Fault, Wrong};
+use crate::jsonrpc::{Fault, FaultKind};
 
-/// Reads a body of at most `bytes_max` bytes.
-///
-/// # Errors
-/// It is larger, breaks off or makes no progress.
+/// Reads a body. Fails if it exceeds `bytes_max`, is truncated or stalls.
 pub(crate) async fn read(
     headers: &HeaderMap,
     body: Body,
     bytes_max: usize,
     budget: &UnfinishedBudget,
 ) -> Result<Bytes, Fault> {
-    let read = read_body(headers, body, bytes_max, budget).await;
-    read.map_err(|error| Fault::new(Wrong::Request, error.to_string()))
+    let result = read_body(headers, body, bytes_max, budget).await;
+    result.map_err(|error| Fault::new(FaultKind::Request, error.to_string()))
 }

@@ -1,4 +1,4 @@
-//! Published cards over HTTP: readable without a login, cacheable, with conditional requests.
+//! Serves published agent cards. They need no login and support conditional requests.
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -8,61 +8,60 @@ use framegate_adaptor_api::http::base_url;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::json as answer_json;
+use super::json_response;
 use super::rpc::text;
-use crate::card::{BOTH, ONE, directory, published};
+use crate::agents::Agent;
+use crate::agents::card::{ALL_BINDINGS, JSONRPC_ONLY, directory, published};
 use crate::clock::http_date;
-use crate::desk::Agent;
-use crate::rpc::{Fault, Wrong};
-use crate::serve::{Done, Gateway};
+use crate::jsonrpc::{Fault, FaultKind};
+use crate::service::{Gateway, Output};
 
-/// Seconds for which a card may be kept by clients.
-const MAX_AGE: &str = "public, max-age=60";
+const CACHE_POLICY: &str = "public, max-age=60";
 
-/// Where clients reach the gateway.
+/// The base URL at which clients reach the gateway.
 fn origin(gateway: &Gateway, headers: &HeaderMap) -> String {
     gateway.settings.public_url.clone().unwrap_or_else(|| base_url(headers))
 }
 
-/// The card of an agent; None: of the only one, or of the gateway.
+/// Serves the card of `agent`. Without a name, serves the only agent's card or the directory.
 pub(crate) fn card(gateway: &Gateway, agent: Option<&str>, request: &Request) -> Response<Body> {
     let headers = request.headers();
-    let (origin, login) = (origin(gateway, headers), !gateway.http.anonymous);
-    let of = |agent: &Agent| published(agent, &format!("{origin}/a2a/agents/{}", agent.name), BOTH, login);
+    let (origin, requires_login) = (origin(gateway, headers), !gateway.http.anonymous);
+    let card_of = |agent: &Agent| {
+        published(agent, &format!("{origin}/a2a/agents/{}", agent.name), ALL_BINDINGS, requires_login)
+    };
     let (card, changed_ms) = match agent {
-        Some(name) => match gateway.desk.agent(name) {
-            Some(agent) => (of(&agent), agent.changed_ms),
+        Some(name) => match gateway.agents.get(name) {
+            Some(agent) => (card_of(&agent), agent.changed_ms),
             None => {
                 return super::fault(&Fault::new(
-                    Wrong::AgentNotFound,
-                    format!("There is no agent '{name}'"),
+                    FaultKind::AgentNotFound,
+                    format!("Agent '{name}' not found"),
                 ));
             }
         },
-        None => match gateway.desk.agents().as_slice() {
-            [only] => (of(only), only.changed_ms),
-            all => {
-                let changed_ms = all.iter().map(|agent| agent.changed_ms).max().unwrap_or_default();
-                (directory(all, &format!("{origin}/a2a"), login), changed_ms)
+        None => match gateway.agents.list().as_slice() {
+            [only] => (card_of(only), only.changed_ms),
+            agents => {
+                let changed_ms = agents.iter().map(|agent| agent.changed_ms).max().unwrap_or_default();
+                (directory(agents, &format!("{origin}/a2a"), requires_login), changed_ms)
             }
         },
     };
     cached(&card, changed_ms, headers)
 }
 
-/// An agent's extended card, as a result.
-///
-/// # Errors
-/// It has none.
-pub(super) fn extended(gateway: &Gateway, agent: &Agent, headers: &HeaderMap) -> Result<Done, Fault> {
+/// Handles `GetExtendedAgentCard`.
+pub(super) fn extended(gateway: &Gateway, agent: &Agent, headers: &HeaderMap) -> Result<Output, Fault> {
     let url = format!("{}/a2a/agents/{}", origin(gateway, headers), agent.name);
-    let card = crate::card::extended(agent, &url, !gateway.http.anonymous);
-    let card = card
-        .ok_or_else(|| Fault::new(Wrong::NoExtendedCard, "Authenticated Extended Card is not configured"))?;
-    Ok(Done::Result(Bytes::from(card.to_string())))
+    let card = crate::agents::card::extended(agent, &url, !gateway.http.anonymous);
+    let card = card.ok_or_else(|| {
+        Fault::new(FaultKind::NoExtendedCard, "Authenticated Extended Card is not configured")
+    })?;
+    Ok(Output::Result(Bytes::from(card.to_string())))
 }
 
-/// The card of a topic.
+/// Serves the card that presents a topic as an agent.
 pub(crate) fn topic_card(gateway: &Gateway, topic: &str, request: &Request) -> Response<Body> {
     let segment = percent_encoding::utf8_percent_encode(topic, percent_encoding::NON_ALPHANUMERIC);
     let url = format!("{}/a2a/topics/{segment}", origin(gateway, request.headers()));
@@ -71,7 +70,11 @@ pub(crate) fn topic_card(gateway: &Gateway, topic: &str, request: &Request) -> R
         "description": "A topic of the gateway. Messages sent to it are published; its events are followed as a task.",
         "skills": [{"id": "publish", "name": "Publish", "description": "Publishes each part of a message", "tags": ["topic"]}],
     });
-    cached(&published(&Agent::inner(topic, &card), &url, ONE, !gateway.http.anonymous), 0, request.headers())
+    cached(
+        &published(&Agent::builtin(topic, &card), &url, JSONRPC_ONLY, !gateway.http.anonymous),
+        0,
+        request.headers(),
+    )
 }
 
 fn cached(card: &Value, changed_ms: u64, headers: &HeaderMap) -> Response<Body> {
@@ -79,17 +82,21 @@ fn cached(card: &Value, changed_ms: u64, headers: &HeaderMap) -> Response<Body> 
     let digest = Sha256::digest(&body);
     let tag = format!("\"{}\"", digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect::<String>());
     let changed = http_date(changed_ms);
-    let is_known = match text(headers, "if-none-match") {
-        Some(known) => {
-            known.split(',').any(|known| known.trim().trim_start_matches("W/") == tag || known.trim() == "*")
-        }
+    let is_unmodified = match text(headers, "if-none-match") {
+        Some(candidate) => candidate
+            .split(',')
+            .any(|candidate| candidate.trim().trim_start_matches("W/") == tag || candidate.trim() == "*"),
         None => text(headers, "if-modified-since") == Some(changed.as_str()),
     };
-    let mut response =
-        answer_json(if is_known { 304 } else { 200 }, if is_known { String::new() } else { body });
-    for (name, value) in
-        [(header::ETAG, tag.as_str()), (header::LAST_MODIFIED, &changed), (header::CACHE_CONTROL, MAX_AGE)]
-    {
+    let mut response = json_response(
+        if is_unmodified { 304 } else { 200 },
+        if is_unmodified { String::new() } else { body },
+    );
+    for (name, value) in [
+        (header::ETAG, tag.as_str()),
+        (header::LAST_MODIFIED, &changed),
+        (header::CACHE_CONTROL, CACHE_POLICY),
+    ] {
         if let Ok(value) = HeaderValue::from_str(value) {
             response.headers_mut().insert(name, value);
         }

@@ -1,12 +1,12 @@
-//! The routes under `/a2a` and the well-known places of cards.
+//! HTTP routing and authentication for `/a2a` and the well-known card paths.
 
 mod agents;
 mod body;
 mod cards;
 mod mesh;
-mod place;
 mod rest;
 mod rest_v03;
+mod route;
 mod rpc;
 mod stream;
 mod topic;
@@ -20,15 +20,14 @@ use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use axum::routing::any;
 use bytes::Bytes;
 use framegate_adaptor_api::http::KnownParameters;
+use framegate_adaptor_api::http::cors::{self, Cors};
 use framegate_adaptor_api::{Credentials, HttpContext, LoginError, credentials_of, preferred_wait};
-use serde_json::Value;
 
-use crate::desk::Agent;
-use crate::rpc::{Fault, Method as Operation, Wrong};
-use crate::serve::{Asked, Caller, Done, Gateway};
-use crate::shape::Version;
-use place::Place;
-use rpc::To;
+use crate::agents::Agent;
+use crate::jsonrpc::{Fault, FaultKind, Method as RpcMethod};
+use crate::service::{self, Caller, Gateway, Operation, Output};
+use route::Route;
+use rpc::Target;
 
 /// The query parameters of all routes.
 static PARAMETERS: KnownParameters = KnownParameters::new(
@@ -60,66 +59,68 @@ static PARAMETERS: KnownParameters = KnownParameters::new(
     ],
 );
 
-/// The routes.
+/// Builds the router for the shared HTTP listener.
 pub(crate) fn router(http: &HttpContext) -> Router {
     let routes = ["/a2a", "/a2a/{*rest}", "/.well-known/agent-card.json", "/.well-known/agent.json"];
-    let router = routes.into_iter().fold(Router::new(), |router, path| router.route(path, any(answer)));
-    router.with_state(Gateway::of(http))
+    let router = routes.into_iter().fold(Router::new(), |router, path| router.route(path, any(handle)));
+    router.with_state(Gateway::for_vhost(http))
 }
 
-/// The same for a listener that clients of EventMesh look for: there a list of agents is theirs, and the root has no console.
+/// Builds the router for the `eventmesh-a2a` listener, which also serves JSON-RPC at `/` and lists agents in
+/// EventMesh's format.
 pub(crate) fn mesh_router(http: &HttpContext) -> Router {
-    let own = Router::new().route("/", any(answer)).route("/a2a/agents", any(mesh_agents));
-    own.with_state(Gateway::of(http)).merge(router(http))
+    let extra = Router::new().route("/", any(handle)).route("/a2a/agents", any(mesh_agents));
+    extra.with_state(Gateway::for_vhost(http)).merge(router(http))
 }
 
 async fn mesh_agents(State(gateway): State<Arc<Gateway>>, request: Request) -> Response<Body> {
-    reply(&gateway, Some(Place::Mesh("agents".to_owned())), request).await
+    serve(&gateway, Some(Route::Mesh("agents".to_owned())), request).await
 }
 
-async fn answer(State(gateway): State<Arc<Gateway>>, request: Request) -> Response<Body> {
-    let place = Place::read(request.uri().path());
-    reply(&gateway, place, request).await
+async fn handle(State(gateway): State<Arc<Gateway>>, request: Request) -> Response<Body> {
+    let route = Route::parse(request.uri().path());
+    serve(&gateway, route, request).await
 }
 
-async fn reply(gateway: &Arc<Gateway>, place: Option<Place>, request: Request) -> Response<Body> {
-    PARAMETERS.warn_about_query(request.uri().query());
-    if request.method() == Method::OPTIONS {
-        return options();
-    }
-    let mut response = match place {
-        Some(place) => at(gateway, place, request).await,
-        None => fault(&Fault::new(Wrong::Method, "No such route")),
+async fn serve(gateway: &Arc<Gateway>, route: Option<Route>, request: Request) -> Response<Body> {
+    PARAMETERS.check_query(gateway.http.state(), request.uri().query());
+    let mut response = match route {
+        _ if request.method() == Method::OPTIONS => {
+            cors::preflight("GET, POST, PUT, DELETE, OPTIONS", "*, Authorization", 600)
+        }
+        Some(route) => dispatch(gateway, route, request).await,
+        None => fault(&Fault::new(FaultKind::Method, "No such route")),
     };
-    let any_origin = HeaderValue::from_static("*");
-    response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, any_origin);
+    // Any page may call, because browsers authenticate with a token and never with cookies.
+    Cors::new(&["*"]).apply(None, response.headers_mut());
     response
 }
 
-async fn at(gateway: &Arc<Gateway>, place: Place, request: Request) -> Response<Body> {
-    if let Err(refusal) = gateway.loaded().await {
-        return fault(&refusal);
+async fn dispatch(gateway: &Arc<Gateway>, route: Route, request: Request) -> Response<Body> {
+    if let Err(error) = gateway.ready().await {
+        return fault(&error);
     }
-    match place {
-        Place::Card(agent) => cards::card(gateway, agent.as_deref(), &request),
-        Place::TopicCard(topic) => cards::topic_card(gateway, &topic, &request),
-        // who looks at the address finds out what it is
-        Place::Rpc(agent) if request.method() == Method::GET => {
+    match route {
+        Route::Card(agent) => cards::card(gateway, agent.as_deref(), &request),
+        Route::TopicCard(topic) => cards::topic_card(gateway, &topic, &request),
+        // A GET on the endpoint returns its card, for discovery.
+        Route::Rpc(agent) if request.method() == Method::GET => {
             cards::card(gateway, agent.as_deref(), &request)
         }
-        place => {
+        route => {
             let caller = match caller(gateway, request.headers()).await {
                 Ok(caller) => caller,
-                Err(refused) => return refused,
+                Err(response) => return response,
             };
-            match place {
-                Place::Rpc(agent) => {
-                    rpc::answer(gateway, &caller, agent.map_or(To::Named, To::Agent), request).await
+            match route {
+                Route::Rpc(agent) => {
+                    rpc::handle(gateway, &caller, agent.map_or(Target::Unspecified, Target::Agent), request)
+                        .await
                 }
-                Place::Rest(agent, rest) => rest::answer(gateway, &caller, &agent, &rest, request).await,
-                Place::Topic(topic) => rpc::answer(gateway, &caller, To::Topic(topic), request).await,
-                Place::Mesh(path) => mesh::answer(gateway, &caller, &path, request).await,
-                place => agents::answer(gateway, &caller, place, request).await,
+                Route::Rest(agent, rest) => rest::handle(gateway, &caller, &agent, &rest, request).await,
+                Route::Topic(topic) => rpc::handle(gateway, &caller, Target::Topic(topic), request).await,
+                Route::Mesh(path) => mesh::handle(gateway, &caller, &path, request).await,
+                route => agents::handle(gateway, &caller, route, request).await,
             }
         }
     }
@@ -132,48 +133,36 @@ async fn caller(gateway: &Gateway, headers: &HeaderMap) -> Result<Caller, Respon
             Err(error) => Err(fault(&error.into())),
         },
         Err(error) => {
-            let word = if error == LoginError::Required {
+            let detail = if error == LoginError::Required {
                 "credentials are required"
             } else {
-                "credentials are refused"
+                "invalid credentials"
             };
-            let mut response = framegate_adaptor_api::problem(StatusCode::UNAUTHORIZED, "unauthorized", word);
+            let mut response =
+                framegate_adaptor_api::problem(StatusCode::UNAUTHORIZED, "unauthorized", detail);
             response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
             Err(response)
         }
     }
 }
 
-/// A page may call agents with a token; cookies are not used.
-fn options() -> Response<Body> {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    for (name, value) in [
-        (header::ACCESS_CONTROL_ALLOW_ORIGIN, "*"),
-        (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST, PUT, DELETE, OPTIONS"),
-        (header::ACCESS_CONTROL_ALLOW_HEADERS, "*, Authorization"),
-        (header::ACCESS_CONTROL_MAX_AGE, "600"),
-    ] {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
-    response
-}
-
-/// Does what a request asks of an agent, with what its headers say about it. `body`: the request, when the agent can be given that.
-async fn operate(
+/// Executes an operation with the options in `headers`.
+async fn execute(
     gateway: &Arc<Gateway>,
     caller: &Caller,
     agent: &Agent,
     headers: &HeaderMap,
-    (method, version, params): (Operation, Version, Value),
-    body: Option<Bytes>,
-) -> Result<Done, Fault> {
-    if method == Operation::ExtendedCard {
+    operation: Operation,
+) -> Result<Output, Fault> {
+    if operation.method == RpcMethod::ExtendedCard {
         gateway.admit(caller, &agent.name)?;
         let card = cards::extended(gateway, agent, headers)?;
-        // a gateway that lets everybody in still does not know who asks
+        // The extended card needs credentials even where anonymous access is allowed.
         if matches!(credentials_of(headers, None), Credentials::Anonymous) {
-            return Err(Fault::new(Wrong::Forbidden, "The extended card is for clients with credentials"));
+            return Err(Fault::new(
+                FaultKind::Forbidden,
+                "The extended card is for clients with credentials",
+            ));
         }
         return Ok(card);
     }
@@ -181,19 +170,17 @@ async fn operate(
     let last_event = text("last-event-id").and_then(|number| number.trim().parse().ok());
     let extensions = text("a2a-extensions").or_else(|| text("x-a2a-extensions")).map(str::to_owned);
     let wait = preferred_wait(headers);
-    let asked = Asked { method, version, params, body, last_event, wait, extensions };
-    gateway.operate(caller, agent, asked).await
+    service::execute(gateway, caller, agent, Operation { last_event, wait, extensions, ..operation }).await
 }
 
-/// A JSON answer.
-fn json(status: u16, body: impl Into<Bytes>) -> Response<Body> {
+fn json_response(status: u16, body: impl Into<Bytes>) -> Response<Body> {
     let mut response = Response::new(Body::from(body.into()));
     *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-/// A fault in the shape of the HTTP+JSON binding.
+/// Renders an error for the HTTP+JSON binding.
 fn fault(fault: &Fault) -> Response<Body> {
-    json(fault.status(), fault.rest())
+    json_response(fault.status(), fault.rest())
 }

@@ -1,4 +1,4 @@
-//! The HTTP+JSON binding, below an agent's path.
+//! The HTTP+JSON binding.
 
 use std::sync::Arc;
 
@@ -6,20 +6,21 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method as HttpMethod, Response};
 use bytes::Bytes;
+use framegate_adaptor_api::http::Query;
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
-use super::rpc::{text, version_of};
+use super::rpc::{requested_version, text};
 use super::stream::{self, Framing};
-use super::{body, fault, json as answer_json, operate, rest_v03};
+use super::{body, execute, fault, json_response, rest_v03};
 use crate::document;
+use crate::jsonrpc::{Fault, FaultKind, Method, kind_of};
 use crate::limits::REQUEST_BYTES_MAX;
-use crate::rpc::{Fault, Method, Wrong, kind_of};
-use crate::serve::{Caller, Done, Gateway};
-use crate::shape::Version;
+use crate::model::Version;
+use crate::service::{Caller, Gateway, Operation, Output};
 
-/// Answers a request to `rest`, the path behind the agent's. That of 0.3 begins with `v1/`.
-pub(crate) async fn answer(
+/// Handles a request. `rest` is relative to the agent's path, and starts with `v1/` in A2A 0.3.
+pub(crate) async fn handle(
     gateway: &Arc<Gateway>,
     caller: &Caller,
     agent: &str,
@@ -28,95 +29,96 @@ pub(crate) async fn answer(
 ) -> Response<Body> {
     let accept = text(request.headers(), "accept").unwrap_or_default().to_owned();
     let (version, rest) = rest.strip_prefix("v1/").map_or((Version::V1, rest), |rest| (Version::V03, rest));
-    let done = async {
+    let result = async {
         let (parts, body) = request.into_parts();
-        let given = text(&parts.headers, "a2a-version").or(version_of(parts.uri.query()));
-        if !version.agrees(given) {
-            let given = given.unwrap_or_default();
-            return Err(Fault::new(Wrong::Version, format!("A2A version '{given}' is not supported here")));
+        let requested = requested_version(&parts);
+        if !version.matches_header(requested.as_deref()) {
+            let value = requested.unwrap_or_default();
+            return Err(Fault::new(
+                FaultKind::Version,
+                format!("A2A version '{value}' is not supported here"),
+            ));
         }
-        let (method, ids) = read(&parts.method, rest)?;
+        let (method, ids) = parse_path(&parts.method, rest)?;
         let mut params = query(parts.uri.query());
         if parts.method == HttpMethod::POST {
             check_type(&parts.headers)?;
             let body = body::read(&parts.headers, body, REQUEST_BYTES_MAX, &gateway.http.budget).await?;
             if !body.is_empty() {
-                let given = document::parse_request(&body).and_then(|given| match given {
+                let value = document::parse_request(&body).and_then(|value| match value {
                     Value::Object(members) => Ok(members),
                     _ => Err(serde::de::Error::custom("expected an object")),
                 });
-                params.extend(
-                    given.map_err(|error| {
-                        Fault::new(Wrong::Parse, format!("Invalid JSON payload: {error}"))
-                    })?,
-                );
+                params.extend(value.map_err(|error| {
+                    Fault::new(FaultKind::Parse, format!("Invalid JSON payload: {error}"))
+                })?);
             }
         }
         match version {
             Version::V1 => params.extend(ids),
             Version::V03 => params = rest_v03::params(method, params, ids),
         }
-        let agent = gateway.desk.agent(agent);
-        let agent = agent.ok_or_else(|| Fault::new(Wrong::AgentNotFound, "There is no such agent"))?;
-        let asked = (method, version, Value::Object(params));
-        Ok((method, operate(gateway, caller, &agent, &parts.headers, asked, None).await?))
+        let agent = gateway.agents.get(agent);
+        let agent = agent.ok_or_else(|| Fault::new(FaultKind::AgentNotFound, "Agent not found"))?;
+        let operation = Operation::new(method, version, Value::Object(params));
+        Ok((method, execute(gateway, caller, &agent, &parts.headers, operation).await?))
     };
-    match (done.await, version) {
-        (Ok((_, Done::Result(result))), Version::V1) => typed(answer_json(200, result), &accept),
-        (Ok((method, Done::Result(result))), Version::V03) => {
-            answer_json(200, rest_v03::result(method, &result))
+    match (result.await, version) {
+        (Ok((_, Output::Result(result))), Version::V1) => negotiate_type(json_response(200, result), &accept),
+        (Ok((method, Output::Result(result))), Version::V03) => {
+            json_response(200, rest_v03::result(method, &result))
         }
-        (Ok((_, Done::Error(error))), version) => refused(&error, version),
-        (Ok((_, Done::Stream(streaming))), version) => {
-            let framing = if version == Version::V1 { Framing::Bare } else { Framing::Buffers };
+        (Ok((_, Output::Error(error))), version) => error_response(&error, version),
+        (Ok((_, Output::Stream(streaming))), version) => {
+            let framing = if version == Version::V1 { Framing::Bare } else { Framing::Protobuf };
             stream::response(gateway, streaming, framing)
         }
-        (Err(wrong), Version::V1) => fault(&wrong),
-        (Err(wrong), Version::V03) => rest_v03::refused(&wrong),
+        (Err(error), Version::V1) => fault(&error),
+        (Err(error), Version::V03) => rest_v03::error_response(&error),
     }
 }
 
-/// The binding's own media type for those who ask for it.
-fn typed(mut response: Response<Body>, accept: &str) -> Response<Body> {
-    let own = "application/a2a+json";
-    if accept.contains(own) {
-        response.headers_mut().insert("content-type", axum::http::HeaderValue::from_static(own));
+/// Uses the binding's media type if the client accepts it.
+fn negotiate_type(mut response: Response<Body>, accept: &str) -> Response<Body> {
+    let media_type = "application/a2a+json";
+    if accept.contains(media_type) {
+        response.headers_mut().insert("content-type", axum::http::HeaderValue::from_static(media_type));
     }
     response
 }
 
 fn check_type(headers: &HeaderMap) -> Result<(), Fault> {
-    let given = text(headers, "content-type").unwrap_or("application/json");
-    let name = given.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    let value = text(headers, "content-type").unwrap_or("application/json");
+    let name = value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     if matches!(name.as_str(), "application/json" | "application/a2a+json") {
         return Ok(());
     }
-    Err(Fault::new(Wrong::ContentType, format!("The content type {given} is not supported")))
+    Err(Fault::new(FaultKind::ContentType, format!("The content type {value} is not supported")))
 }
 
-/// An agent's JSON-RPC error in the shape of this binding.
-fn refused(error: &Bytes, version: Version) -> Response<Body> {
+/// Converts an agent's JSON-RPC error to this binding.
+fn error_response(error: &Bytes, version: Version) -> Response<Body> {
     let error = document::parse_reply(error).unwrap_or_default();
-    let (wrong, code, status) = kind_of(error["code"].as_i64().unwrap_or_default());
+    let (kind, code, status) = kind_of(error["code"].as_i64().unwrap_or_default());
     if version == Version::V03 {
         let text = error["message"].as_str().unwrap_or_default().to_owned();
-        return rest_v03::refused(&Fault::new(wrong, text));
+        return rest_v03::error_response(&Fault::new(kind, text));
     }
     let details =
         error.get("data").filter(|data| document::is_array(data)).cloned().unwrap_or_else(|| json!([]));
     let body =
         json!({"error": {"code": code, "status": status, "message": error["message"], "details": details}});
-    answer_json(code, document::to_string(&body))
+    json_response(code, document::to_string(&body))
 }
 
-/// Operation and ids of a path.
-fn read(method: &HttpMethod, rest: &str) -> Result<(Method, Map<String, Value>), Fault> {
+/// Maps a path to its operation and the IDs that it contains.
+fn parse_path(method: &HttpMethod, rest: &str) -> Result<(Method, Map<String, Value>), Fault> {
     let decoded = |text: &str| Value::from(percent_decode_str(text).decode_utf8_lossy().into_owned());
     let mut ids = Map::new();
     let mut id = |name: &str, text: &str| ids.insert(name.to_owned(), decoded(text));
     let segments: Vec<&str> = rest.trim_end_matches('/').split('/').collect();
-    let is = |wanted: HttpMethod| *method == wanted;
-    let found = match segments.as_slice() {
+    let is = |expected: HttpMethod| *method == expected;
+    let operation = match segments.as_slice() {
         ["message:send"] if is(HttpMethod::POST) => Method::Send,
         ["message:stream"] if is(HttpMethod::POST) => Method::Stream,
         ["tasks"] if is(HttpMethod::GET) => Method::List,
@@ -134,7 +136,7 @@ fn read(method: &HttpMethod, rest: &str) -> Result<(Method, Map<String, Value>),
                 id("id", task);
                 Method::Get
             }
-            _ => return Err(Fault::new(Wrong::Method, "No such operation")),
+            _ => return Err(Fault::new(FaultKind::Method, "No such operation")),
         },
         ["tasks", task, "pushNotificationConfigs"] if is(HttpMethod::POST) || is(HttpMethod::GET) => {
             id("taskId", task);
@@ -147,22 +149,21 @@ fn read(method: &HttpMethod, rest: &str) -> Result<(Method, Map<String, Value>),
             id("id", config);
             if is(HttpMethod::GET) { Method::PushGet } else { Method::PushDelete }
         }
-        _ => return Err(Fault::new(Wrong::Method, "No such operation")),
+        _ => return Err(Fault::new(FaultKind::Method, "No such operation")),
     };
-    Ok((found, ids))
+    Ok((operation, ids))
 }
 
-/// Parameters of the query; numbers and flags as such.
+/// Parses a query string, converting numeric and boolean parameters.
 pub(super) fn query(text: Option<&str>) -> Map<String, Value> {
-    let pairs = text.unwrap_or_default().split('&').filter_map(|pair| pair.split_once('='));
-    pairs
+    Query::parse(text)
+        .iter()
         .map(|(name, value)| {
-            let value = percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned();
             let typed = match name {
-                "pageSize" | "historyLength" | "includeArtifacts" => serde_json::from_str(&value).ok(),
+                "pageSize" | "historyLength" | "includeArtifacts" => serde_json::from_str(value).ok(),
                 _ => None,
             };
-            (name.to_owned(), typed.unwrap_or(Value::String(value)))
+            (name.to_owned(), typed.unwrap_or_else(|| value.into()))
         })
         .collect()
 }
@@ -172,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_path_of_the_binding_has_its_operation() {
+    fn maps_paths_to_operations() {
         let (get, post, delete) = (HttpMethod::GET, HttpMethod::POST, HttpMethod::DELETE);
         for (method, path, operation, ids) in [
             (&post, "message:send", Method::Send, json!({})),
@@ -194,20 +195,20 @@ mod tests {
             (&get, "extendedAgentCard", Method::ExtendedCard, json!({})),
         ] {
             assert_eq!(
-                read(method, path),
+                parse_path(method, path),
                 Ok((operation, ids.as_object().unwrap().clone())),
                 "{method} {path}"
             );
         }
-        assert_eq!(read(&get, "message:send").unwrap_err().wrong, Wrong::Method);
-        assert_eq!(read(&delete, "tasks/a").unwrap_err().wrong, Wrong::Method);
+        assert_eq!(parse_path(&get, "message:send").unwrap_err().kind, FaultKind::Method);
+        assert_eq!(parse_path(&delete, "tasks/a").unwrap_err().kind, FaultKind::Method);
     }
 
     #[test]
     fn query_parameters_have_types() {
-        let read = query(Some("pageSize=7&includeArtifacts=true&contextId=7&status=a%20b"));
+        let params = query(Some("pageSize=7&includeArtifacts=true&contextId=7&status=a%20b"));
         assert_eq!(
-            Value::Object(read),
+            Value::Object(params),
             json!({"pageSize": 7, "includeArtifacts": true, "contextId": "7", "status": "a b"})
         );
     }

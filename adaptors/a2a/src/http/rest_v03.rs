@@ -1,27 +1,29 @@
-//! What the HTTP+JSON binding of 0.3 (under `v1/`) has otherwise than that of 1.0: objects as protocol buffers write them, names of push
-//! configurations, statuses and bodies of errors. The operations are those of JSON-RPC in 0.3.
+//! Maps the HTTP+JSON binding of A2A 0.3 onto its JSON-RPC operations.
+//!
+//! That binding uses the protobuf JSON encoding, resource names for push configurations, and its own error
+//! statuses and bodies.
 
 use axum::body::Body;
 use axum::http::Response;
 use serde_json::{Map, Value, json};
 
-use super::json as answer_json;
+use super::json_response;
 use crate::document;
-use crate::rpc::{Fault, Method};
-use crate::shape::{params_in, result_out, result_up, task_out};
+use crate::jsonrpc::{Fault, Method};
+use crate::model::{params_from_protobuf, result_to_protobuf, result_to_v1, task_to_protobuf};
 
-/// The parameters of an operation as JSON-RPC has them. `ids`: those of the path, by their names of 1.0.
+/// Converts request members to JSON-RPC parameters. `ids` come from the path and have their 1.0 names.
 pub(super) fn params(
     method: Method,
-    mut given: Map<String, Value>,
+    mut members: Map<String, Value>,
     ids: Map<String, Value>,
 ) -> Map<String, Value> {
     match method {
-        Method::Send | Method::Stream => params_in(&mut given),
-        // {parent, configId, config: {name, pushNotificationConfig}}, or only what is inside
+        Method::Send | Method::Stream => params_from_protobuf(&mut members),
+        // Accept `{parent, configId, config: {name, pushNotificationConfig}}` or either inner object.
         Method::PushSet => {
-            let id = given.shift_remove("configId");
-            let mut inner = given.shift_remove("config").unwrap_or(Value::Object(given));
+            let id = members.shift_remove("configId");
+            let mut inner = members.shift_remove("config").unwrap_or(Value::Object(members));
             let mut config = match inner.get_mut("pushNotificationConfig") {
                 Some(config) => config.take(),
                 None => inner,
@@ -31,17 +33,17 @@ pub(super) fn params(
             {
                 config["id"] = id;
             }
-            given = Map::from_iter([("pushNotificationConfig".to_owned(), config)]);
+            members = Map::from_iter([("pushNotificationConfig".to_owned(), config)]);
         }
         Method::PushGet | Method::PushDelete => {
-            given.extend(ids.get("id").map(|id| ("pushNotificationConfigId".to_owned(), id.clone())));
-            given.extend(ids.get("taskId").map(|id| ("id".to_owned(), id.clone())));
-            return given;
+            members.extend(ids.get("id").map(|id| ("pushNotificationConfigId".to_owned(), id.clone())));
+            members.extend(ids.get("taskId").map(|id| ("id".to_owned(), id.clone())));
+            return members;
         }
         _ => {}
     }
-    given.extend(ids);
-    given
+    members.extend(ids);
+    members
 }
 
 fn push(config: &Value) -> Value {
@@ -51,16 +53,16 @@ fn push(config: &Value) -> Value {
     json!({"name": name, "pushNotificationConfig": config["pushNotificationConfig"]})
 }
 
-/// The result of an operation, from that of JSON-RPC.
+/// Converts a JSON-RPC result to a response body.
 pub(super) fn result(method: Method, result: &[u8]) -> String {
     let result = document::parse_trusted(result).unwrap_or_default();
     let task = |task: &Value| {
-        let mut task = result_up(task.clone())["task"].take();
-        task_out(&mut task);
+        let mut task = result_to_v1(task.clone())["task"].take();
+        task_to_protobuf(&mut task);
         task
     };
-    let written = match method {
-        Method::Send | Method::Stream | Method::Subscribe => result_out(result_up(result)),
+    let body = match method {
+        Method::Send | Method::Stream | Method::Subscribe => result_to_protobuf(result_to_v1(result)),
         Method::Get | Method::Cancel => task(&result),
         Method::List => {
             let tasks: Vec<Value> = result["tasks"].as_array().into_iter().flatten().map(task).collect();
@@ -74,12 +76,11 @@ pub(super) fn result(method: Method, result: &[u8]) -> String {
         Method::ExtendedCard => result,
         Method::PushDelete => json!({}),
     };
-    document::to_string(&written)
+    document::to_string(&body)
 }
 
-/// An error.
-pub(super) fn refused(fault: &Fault) -> Response<Body> {
-    answer_json(fault.old_status(), json!({"message": fault.text}).to_string())
+pub(super) fn error_response(fault: &Fault) -> Response<Body> {
+    json_response(fault.v03_status(), json!({"message": fault.text}).to_string())
 }
 
 #[cfg(test)]
@@ -95,18 +96,18 @@ mod tests {
     fn push_configurations_have_resource_names() {
         let ids = map(json!({"taskId": "t"}));
         let config = json!({"id": "p", "url": "https://a.example/"});
-        for given in [
+        for members in [
             json!({"parent": "tasks/t", "configId": "p", "config": {"name": "x", "pushNotificationConfig": config}}),
             json!({"pushNotificationConfig": config}),
             config.clone(),
         ] {
-            let read = params(Method::PushSet, map(given), ids.clone());
-            assert_eq!(Value::Object(read), json!({"pushNotificationConfig": config, "taskId": "t"}));
+            let parsed = params(Method::PushSet, map(members), ids.clone());
+            assert_eq!(Value::Object(parsed), json!({"pushNotificationConfig": config, "taskId": "t"}));
         }
-        let read = params(Method::PushGet, Map::new(), map(json!({"taskId": "t", "id": "p"})));
-        assert_eq!(Value::Object(read), json!({"pushNotificationConfigId": "p", "id": "t"}));
-        let answer = json!({"taskId": "t", "pushNotificationConfig": config}).to_string();
-        let written: Value = serde_json::from_str(&result(Method::PushGet, answer.as_bytes())).unwrap();
-        assert_eq!(written["name"], "tasks/t/pushNotificationConfigs/p");
+        let parsed = params(Method::PushGet, Map::new(), map(json!({"taskId": "t", "id": "p"})));
+        assert_eq!(Value::Object(parsed), json!({"pushNotificationConfigId": "p", "id": "t"}));
+        let response = json!({"taskId": "t", "pushNotificationConfig": config}).to_string();
+        let body: Value = serde_json::from_str(&result(Method::PushGet, response.as_bytes())).unwrap();
+        assert_eq!(body["name"], "tasks/t/pushNotificationConfigs/p");
     }
 }

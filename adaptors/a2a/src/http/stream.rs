@@ -1,5 +1,7 @@
-//! Streams as Server-Sent Events. Each event has the number of its place in the task, so that a client that comes back can say where it
-//! stopped. A client that goes ends nothing but its stream.
+//! Streams task events as Server-Sent Events.
+//!
+//! Event IDs are sequence numbers, so a client can resume with `Last-Event-ID`. A disconnect does not affect
+//! the task.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -7,31 +9,33 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use axum::body::Body;
-use axum::http::{HeaderValue, Response, header};
+use axum::http::Response;
 use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::http::sse;
 use framegate_adaptor_api::{Clocks, Tick};
+use futures_util::Stream;
 use http_body::Frame;
 use serde_json::Value;
 
-use crate::desk::{Body as Said, Event, Item};
 use crate::document;
-use crate::metrics::{COUNTERS, Counters};
-use crate::rpc::put_head;
-use crate::serve::{Gateway, Streaming};
-use crate::shape::{Version, result_down, result_out, updates};
+use crate::jsonrpc::response_parts;
+use crate::model::{Version, View, result_to_protobuf, result_to_v03, updates};
+use crate::service::{Gateway, TaskStream};
+use crate::tasks::{Event, EventBody, LogItem};
 
-/// Bytes that are put together for one write.
+/// Events are batched into writes of about this size.
 const COALESCE_BYTES: usize = 64 * 1024;
+const KEEP_ALIVE: &[u8] = b": \n\n";
 
 /// How events are wrapped.
 #[derive(Debug, Clone)]
 pub(crate) enum Framing {
-    /// As JSON-RPC responses with this id.
+    /// In a JSON-RPC response with this request ID.
     Rpc(String, Version),
-    /// Alone.
+    /// Not wrapped.
     Bare,
-    /// Alone, as protocol buffers of 0.3.
-    Buffers,
+    /// Not wrapped, in the protobuf JSON encoding of A2A 0.3.
+    Protobuf,
 }
 
 impl Framing {
@@ -39,60 +43,40 @@ impl Framing {
         if let Self::Rpc(_, version) = self { *version } else { Version::V1 }
     }
 
-    /// Writes one event. `member`: `result` or `error`.
-    pub(crate) fn put(&self, out: &mut BytesMut, number: Option<&str>, member: &str, value: &[u8]) {
-        if let Some(number) = number {
-            out.extend_from_slice(b"id: ");
-            out.extend_from_slice(number.as_bytes());
-            out.extend_from_slice(b"\n");
-        }
-        if member == "error" && !matches!(self, Self::Rpc(..)) {
-            out.extend_from_slice(b"event: error\n");
-        }
-        let written;
-        let value = if matches!(self, Self::Buffers) && member == "result" {
-            written = document::to_string(&result_out(document::parse_trusted(value).unwrap_or_default()))
-                .into_bytes();
-            &written
-        } else {
-            value
-        };
-        out.extend_from_slice(b"data: ");
-        if let Self::Rpc(id, _) = self {
-            put_head(out, id, member);
-        }
-        // a break can only stand between members: readers put it back
-        for (place, line) in value.split(|byte| matches!(byte, b'\n' | b'\r')).enumerate() {
-            if place > 0 {
-                out.extend_from_slice(b"\ndata: ");
+    /// Writes one event. `member` is `result` or `error`.
+    pub(crate) fn put(&self, out: &mut BytesMut, event_id: Option<&str>, member: &str, value: &[u8]) {
+        let event = sse::Event::new().id(event_id);
+        match self {
+            Self::Rpc(id, _) => event.put_parts(out, &response_parts(id, member, value)),
+            _ if member == "error" => event.name("error").put(out, value),
+            Self::Bare => event.put(out, value),
+            Self::Protobuf => {
+                let result = result_to_protobuf(document::parse_trusted(value).unwrap_or_default());
+                event.put(out, document::to_string(&result).as_bytes());
             }
-            out.extend_from_slice(line);
         }
-        let end: &[u8] = if matches!(self, Self::Rpc(..)) { b"}\n\n" } else { b"\n\n" };
-        out.extend_from_slice(end);
     }
 }
 
-/// The body: polled when the connection has room, with no task of its own.
-struct Source {
+/// A response body. The connection polls it, so it needs no Tokio task.
+struct StreamBody {
     gateway: Arc<Gateway>,
-    streaming: Streaming,
+    streaming: TaskStream,
     framing: Framing,
     clocks: Clocks,
-    /// Nothing was written yet.
+    /// Whether nothing has been written yet.
     fresh: bool,
-    /// The client has had the task.
-    begun: bool,
+    /// Whether the client has received the initial task.
+    task_sent: bool,
     ended: bool,
 }
 
-impl Source {
-    /// The next bytes; None: it has ended.
+impl StreamBody {
     fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let mut out = BytesMut::new();
         if std::mem::take(&mut self.fresh) {
-            // the head leaves with the first bytes
-            out.extend_from_slice(b": \n\n");
+            // Send a comment at once to flush the response headers.
+            out.extend_from_slice(KEEP_ALIVE);
             if let Some(task) = self.streaming.first.take() {
                 self.put_task(&mut out, task);
             }
@@ -100,13 +84,13 @@ impl Source {
         }
         self.ended |= self.clocks.stopping();
         while !self.ended && out.len() < COALESCE_BYTES {
-            match self.streaming.follow.poll_next(context) {
-                Poll::Ready(Item::Event(event)) => self.put(&mut out, &event),
-                Poll::Ready(Item::Gone) => self.catch_up(&mut out),
+            match self.streaming.events.poll_next(context) {
+                Poll::Ready(LogItem::Event(event)) => self.put(&mut out, &event),
+                Poll::Ready(LogItem::Lagged) => self.catch_up(&mut out),
                 Poll::Pending if !out.is_empty() => break,
                 Poll::Pending => match ready!(self.clocks.poll(context)) {
-                    Tick::Heartbeat if self.gateway.desk.has(&self.streaming.key) => {
-                        out.extend_from_slice(b": \n\n");
+                    Tick::Heartbeat if self.gateway.tasks.contains(&self.streaming.key) => {
+                        out.extend_from_slice(KEEP_ALIVE);
                     }
                     Tick::Heartbeat | Tick::LifetimeOver | Tick::Stopping => self.ended = true,
                 },
@@ -116,49 +100,49 @@ impl Source {
     }
 
     fn put(&mut self, out: &mut BytesMut, event: &Event) {
-        let number = event.seq.to_string();
+        let event_id = event.seq.to_string();
         match &event.body {
-            Said::Result { whole: true, .. } if self.begun => {
+            EventBody::Result { is_task: true, .. } if self.task_sent => {
                 let task = event.result(Version::V1).and_then(|raw| document::parse_trusted(&raw).ok());
                 self.put_task(out, task.unwrap_or_default());
             }
-            Said::Result { whole, .. } => {
-                self.begun |= whole;
+            EventBody::Result { is_task, .. } => {
+                self.task_sent |= is_task;
                 let result = event.result(self.framing.version()).unwrap_or_default();
-                self.framing.put(out, Some(&number), "result", &result);
-                Counters::add(&COUNTERS.streamed, 1);
+                self.framing.put(out, Some(&event_id), "result", &result);
+                self.gateway.counters.streamed.increment();
             }
-            Said::Error(raw) => self.framing.put(out, Some(&number), "error", raw),
-            Said::End => {}
+            EventBody::Error(raw) => self.framing.put(out, Some(&event_id), "error", raw),
+            EventBody::End => {}
         }
         self.ended |= event.last;
     }
 
-    /// Events are gone that this client has not seen: it gets the task as it is, and goes on behind that.
+    /// Replaces missed events with the current task, and continues from there.
     fn catch_up(&mut self, out: &mut BytesMut) {
-        let Some(found) = self.gateway.desk.look(&self.streaming.key) else {
+        let Some(snapshot) = self.gateway.tasks.snapshot(&self.streaming.key, View::FULL) else {
             self.ended = true;
             return;
         };
-        self.streaming.follow = found.follow;
-        self.ended = found.record.is_over();
-        self.put_task(out, found.record.result());
+        self.streaming.events = snapshot.events;
+        self.ended = snapshot.record.has_ended();
+        self.put_task(out, snapshot.record.into_result());
     }
 
-    /// A task (or answer), as the result of 1.0: whole, or what is new in it for a client that has had it.
+    /// Writes a 1.0 result. A stream contains the task only once, so a repeat is sent as updates.
     fn put_task(&mut self, out: &mut BytesMut, result: Value) {
-        let is_again = self.begun && result.get("task").is_some();
-        let all = if is_again { updates(&result["task"]) } else { vec![result] };
-        self.begun = true;
-        let number = self.streaming.follow.position().checked_sub(1).map(|number| number.to_string());
-        for result in all {
-            let result = if self.framing.version() == Version::V03 { result_down(result) } else { result };
-            self.framing.put(out, number.as_deref(), "result", document::to_string(&result).as_bytes());
+        let is_repeat = self.task_sent && result.get("task").is_some();
+        let results = if is_repeat { updates(&result["task"]) } else { vec![result] };
+        self.task_sent = true;
+        let event_id = self.streaming.events.position().checked_sub(1).map(|event_id| event_id.to_string());
+        for result in results {
+            let result = if self.framing.version() == Version::V03 { result_to_v03(result) } else { result };
+            self.framing.put(out, event_id.as_deref(), "result", document::to_string(&result).as_bytes());
         }
     }
 }
 
-impl http_body::Body for Source {
+impl http_body::Body for StreamBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -170,24 +154,34 @@ impl http_body::Body for Source {
     }
 }
 
-/// The answer that is a stream.
-pub(crate) fn response(gateway: &Arc<Gateway>, streaming: Streaming, framing: Framing) -> Response<Body> {
-    let clocks = Clocks::new(Some(gateway.settings.heartbeat), None, gateway.http.stopping.clone());
+pub(crate) fn response(gateway: &Arc<Gateway>, streaming: TaskStream, framing: Framing) -> Response<Body> {
+    let clocks = clocks(gateway);
     let gateway = Arc::clone(gateway);
-    of(Body::new(Source { gateway, streaming, framing, clocks, fresh: true, begun: false, ended: false }))
+    sse_response(Body::new(StreamBody {
+        gateway,
+        streaming,
+        framing,
+        clocks,
+        fresh: true,
+        task_sent: false,
+        ended: false,
+    }))
 }
 
-/// An event stream with this body.
-pub(crate) fn of(body: Body) -> Response<Body> {
-    let mut response = Response::new(body);
-    for (name, value) in [
-        (header::CONTENT_TYPE, "text/event-stream"),
-        (header::CACHE_CONTROL, "no-store"),
-        (header::HeaderName::from_static("x-accel-buffering"), "no"),
-    ] {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
-    response
+/// Streams encoded events, with keep-alive comments, until they end or the server stops.
+pub(crate) fn with_keep_alive(
+    gateway: &Gateway,
+    events: impl Stream<Item = Bytes> + Send + 'static,
+) -> Response<Body> {
+    sse_response(sse::keep_alive(events, clocks(gateway), KEEP_ALIVE))
+}
+
+pub(crate) fn sse_response(body: Body) -> Response<Body> {
+    sse::unbuffered_response(body, "no-store")
+}
+
+fn clocks(gateway: &Gateway) -> Clocks {
+    Clocks::new(Some(gateway.settings.heartbeat), None, gateway.http.stopping.clone())
 }
 
 #[cfg(test)]

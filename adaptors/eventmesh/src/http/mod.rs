@@ -1,29 +1,16 @@
-//! EventMesh over HTTP (reference `eventmesh.md` 4): every listener of it serves these routes.
+//! The HTTP API: routing and the helpers that all routes share.
 
 pub(crate) mod admin;
-mod agents;
-mod answer;
-mod ask;
-mod bridge;
 mod call;
-mod chunk;
 mod event;
 mod events;
-mod form;
 mod guard;
-mod hook_worker;
-mod hooks;
-mod ledger;
+mod legacy;
 mod lite;
-mod mailbox;
-mod poll;
+mod request;
+mod response;
 mod sessions;
-mod sse;
-mod stream;
-mod subscription;
-mod surface;
-mod v1;
-mod ws;
+mod state;
 
 use std::sync::Arc;
 
@@ -35,55 +22,52 @@ use axum::routing::any;
 use framegate_adaptor_api::HttpContext;
 use tokio::sync::watch;
 
-use answer::{Answer, Refusal};
-use surface::Surface;
+use response::{HttpError, HttpResult};
+use state::HttpState;
 
-/// The routes for clients.
+/// Builds the router of the client-facing listeners.
 pub(crate) fn router(context: &HttpContext) -> Router {
     let paths = ["/", "/events/{*rest}", "/agent/{*rest}", "/session/{*rest}", "/eventmesh/{*rest}"];
     let routes = paths.into_iter().fold(Router::new(), |routes, path| routes.route(path, any(serve)));
-    routes.with_state(Surface::of(context))
+    routes.with_state(HttpState::for_vhost(context))
 }
 
-async fn serve(State(surface): State<Arc<Surface>>, request: Request) -> Response<Body> {
-    route(surface, request).await.unwrap_or_else(Refusal::response)
+async fn serve(State(state): State<Arc<HttpState>>, request: Request) -> Response<Body> {
+    route(state, request).await.unwrap_or_else(HttpError::response)
 }
 
-async fn route(surface: Arc<Surface>, request: Request) -> Answer {
+async fn route(state: Arc<HttpState>, request: Request) -> HttpResult {
     let path = request.uri().path().to_owned();
     let parts: Vec<&str> = path.split('/').skip(1).filter(|part| !part.is_empty()).collect();
     match parts.as_slice() {
-        ["events", rest @ ..] => events::answer(surface, rest, request).await,
+        ["events", rest @ ..] => events::handle(state, rest, request).await,
         [] => {
-            expect(&request, &Method::POST)?;
-            Ok(v1::answer(&surface, request).await)
+            require_method(&request, &Method::POST)?;
+            Ok(legacy::codes::handle(&state, request).await)
         }
-        ["eventmesh", rest @ ..] => bridge::answer(&surface, rest, request).await,
-        ["agent", action] => sessions::agent(&surface, action, request).await,
-        ["session", rest @ ..] => sessions::session(surface, rest, request).await,
-        _ => Err(no_route()),
+        ["eventmesh", rest @ ..] => legacy::paths::handle(&state, rest, request).await,
+        ["agent", action] => sessions::agent(&state, action, request).await,
+        ["session", rest @ ..] => sessions::session(state, rest, request).await,
+        _ => Err(not_found()),
     }
 }
 
 /// Waits until the server stops.
-async fn told(stopping: &mut watch::Receiver<bool>) {
+async fn shutdown(stopping: &mut watch::Receiver<bool>) {
     if stopping.wait_for(|stopping| *stopping).await.is_err() {
-        // whoever stops the server is gone
+        // The sender was dropped, so no shutdown signal can arrive.
         std::future::pending::<()>().await;
     }
 }
 
-fn no_route() -> Refusal {
-    Refusal::new(StatusCode::NOT_FOUND, "not found")
+fn not_found() -> HttpError {
+    HttpError::new(StatusCode::NOT_FOUND, "not found")
 }
 
-/// Refuses another method than the one that a route takes.
-///
-/// # Errors
-/// 405.
-fn expect(request: &Request, method: &Method) -> Result<(), Refusal> {
+/// Fails with 405 unless the request uses `method`.
+fn require_method(request: &Request, method: &Method) -> Result<(), HttpError> {
     match request.method() == method {
         true => Ok(()),
-        false => Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed")),
+        false => Err(HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed")),
     }
 }

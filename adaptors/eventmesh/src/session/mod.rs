@@ -1,9 +1,10 @@
-//! One TCP connection: HELLO, heartbeats, goodbye, and the way of each package. What a client that is logged in has going is in
-//! `conversation`. Never touches a socket or a clock.
+//! The sans-I/O session of a TCP connection: login, heartbeats, timeouts and shutdown.
+//!
+//! Commands of an authenticated client go to [`Dispatcher`].
 
 mod call;
-mod conversation;
-mod publish;
+mod dispatcher;
+mod link;
 mod push;
 mod subscribe;
 
@@ -15,27 +16,32 @@ use framegate_adaptor_api::{
 };
 use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};
 
-use crate::agent::UserAgent;
-use crate::command::Command;
-use crate::header::{FAIL, Header, SUCCESS, put_answer};
+use crate::codec::command::Command;
+use crate::codec::header::{FAIL, Header, SUCCESS, put_response};
+use crate::codec::package::{Decoded, Generation, next_package, put_package};
+use crate::codec::user_agent::UserAgent;
 use crate::limits::{DRAIN_TIMEOUT, GOODBYE_TIMEOUT, HELLO_TIMEOUT, IN_PROGRESS_MAX, TICK};
-use crate::package::{Cut, Generation, next_package, put_package};
 use crate::settings::Settings;
-use conversation::Conversation;
+use dispatcher::Dispatcher;
+use link::put_reply;
 
-/// Where the connection stands.
 enum State {
-    /// Nobody has said hello.
     AwaitingHello,
-    /// A login is under way, for the HELLO_REQUEST with this sequence.
-    LoggingIn { seq: String, agent: Box<UserAgent> },
-    /// Commands are taken.
-    Open(Box<Conversation>),
-    /// The client said goodbye, or was told; it is closed when it does not close first.
-    Goodbye { since: Option<Duration> },
-    /// The server stops: what is in progress is answered first.
-    Draining { conversation: Box<Conversation>, since: Option<Duration> },
-    /// The close was asked for.
+    /// The `HELLO_REQUEST` with this sequence is being authenticated.
+    LoggingIn {
+        seq: String,
+        agent: Box<UserAgent>,
+    },
+    Open(Box<Dispatcher>),
+    /// The client sent a goodbye and is expected to close the connection.
+    Goodbye {
+        since: Option<Duration>,
+    },
+    /// The server is stopping and waits for pending requests.
+    Draining {
+        dispatcher: Box<Dispatcher>,
+        since: Option<Duration>,
+    },
     Closed,
 }
 
@@ -43,20 +49,12 @@ pub(crate) struct EventMeshSession {
     state: State,
     context: SessionContext,
     settings: Settings,
-    /// How this client counts lengths; known from its first package on.
+    /// Detected from the first package.
     generation: Option<Generation>,
-    was_heard: bool,
-    last_heard: Duration,
-    /// Numbers the server's own packages.
+    has_read: bool,
+    last_read: Duration,
+    /// Numbers the server's goodbye requests.
     goodbyes: u32,
-}
-
-/// Writes the answer to a request.
-fn put_reply(out: &mut Outbound, generation: Generation, command: Command, status: (i64, &str), seq: &str) {
-    // A status and its words always fit.
-    let _ =
-        put_package(out.buffer(), generation, |buffer| put_answer(buffer, command, status, seq), |_| false);
-    out.end_packet();
 }
 
 impl EventMeshSession {
@@ -64,11 +62,11 @@ impl EventMeshSession {
         Self {
             state: State::AwaitingHello,
             context: context.clone(),
-            // The server has checked them at its start.
+            // The settings were validated at startup.
             settings: Settings::parse(&context.settings).unwrap_or_default(),
             generation: None,
-            was_heard: false,
-            last_heard: Duration::ZERO,
+            has_read: false,
+            last_read: Duration::ZERO,
             goodbyes: 0,
         }
     }
@@ -81,14 +79,14 @@ impl EventMeshSession {
         put_reply(out, self.generation(), command, status, seq);
     }
 
-    /// Tells the client why it is closed, in a package that it need not answer.
-    fn say_goodbye(&mut self, out: &mut Outbound, code: i64, reason: &str) {
+    /// Sends the reason for closing the connection. The client need not respond.
+    fn send_goodbye(&mut self, out: &mut Outbound, code: i64, reason: &str) {
         self.goodbyes += 1;
         let seq = format!("goodbye-{}", self.goodbyes);
         self.reply(out, Command::ServerGoodbyeRequest, (code, reason), &seq);
     }
 
-    fn package(&mut self, header: &Header<'_>, body: &[u8], out: &mut Outbound) {
+    fn handle_package(&mut self, header: &Header<'_>, body: &[u8], out: &mut Outbound) {
         match header.command {
             Command::HeartbeatRequest => self.reply(out, Command::HeartbeatResponse, SUCCESS, &header.seq),
             Command::RecommendRequest => self.recommend(header, body, out),
@@ -96,10 +94,10 @@ impl EventMeshSession {
             Command::ClientGoodbyeRequest => self.goodbye(&header.seq, out),
             Command::ServerGoodbyeResponse => {}
             command => match &mut self.state {
-                State::Open(conversation) => conversation.package(header, body, out),
+                State::Open(dispatcher) => dispatcher.handle_package(header, body, out),
                 _ => {
-                    if let Some(answer) = command.answer() {
-                        self.reply(out, answer, (FAIL, "no session is found"), &header.seq);
+                    if let Some(response) = command.response() {
+                        self.reply(out, response, (FAIL, "no session is found"), &header.seq);
                     }
                 }
             },
@@ -115,8 +113,8 @@ impl EventMeshSession {
                 return out.close(1008, reason);
             }
             _ => {
-                let words = (FAIL, "this connection has a session already");
-                return self.reply(out, Command::HelloResponse, words, &header.seq);
+                let status = (FAIL, "this connection already has a session");
+                return self.reply(out, Command::HelloResponse, status, &header.seq);
             }
         };
         out.login = Some(Login { credentials: agent.credentials(), vhost: None });
@@ -131,14 +129,14 @@ impl EventMeshSession {
             return fail(&reason, out);
         }
         let Some(address) = &self.settings.advertise else {
-            return fail("no recommendation: this server stands alone", out);
+            return fail("no recommendation: `advertise` is not configured", out);
         };
         let _ = put_package(
             out.buffer(),
             self.generation(),
-            |buffer| put_answer(buffer, Command::RecommendResponse, SUCCESS, &header.seq),
+            |buffer| put_response(buffer, Command::RecommendResponse, SUCCESS, &header.seq),
             |buffer| {
-                crate::text::put_json(buffer, address);
+                crate::codec::json::put_json(buffer, address);
                 true
             },
         );
@@ -146,39 +144,39 @@ impl EventMeshSession {
     }
 
     fn goodbye(&mut self, seq: &str, out: &mut Outbound) {
-        if let State::Open(conversation) = &mut self.state {
-            conversation.leave(out);
+        if let State::Open(dispatcher) = &mut self.state {
+            dispatcher.leave(out);
         }
         self.reply(out, Command::ClientGoodbyeResponse, SUCCESS, seq);
         self.state = State::Goodbye { since: None };
     }
 
-    /// The server stops and nothing is in progress any more.
+    /// Closes a draining connection once it has no pending requests.
     fn close_when_done(&mut self, out: &mut Outbound) {
-        if matches!(&self.state, State::Draining { conversation, .. } if conversation.is_idle()) {
+        if matches!(&self.state, State::Draining { dispatcher, .. } if dispatcher.in_progress() == 0) {
             self.state = State::Closed;
             out.close(1001, "shutdown");
         }
     }
 
-    fn conversation(&mut self) -> Option<&mut Conversation> {
+    fn dispatcher(&mut self) -> Option<&mut Dispatcher> {
         match &mut self.state {
-            State::Open(conversation) | State::Draining { conversation, .. } => Some(conversation),
+            State::Open(dispatcher) | State::Draining { dispatcher, .. } => Some(dispatcher),
             _ => None,
         }
     }
 
     fn is_full(&self) -> bool {
-        matches!(&self.state, State::Open(conversation) if conversation.in_progress() >= IN_PROGRESS_MAX)
+        matches!(&self.state, State::Open(dispatcher) if dispatcher.in_progress() >= IN_PROGRESS_MAX)
     }
 }
 
 impl Session for EventMeshSession {
-    /// Nothing is sent: the client speaks first.
+    /// The client sends the first package.
     fn open(&mut self, _out: &mut Outbound) {}
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
-        self.was_heard = true;
+        self.has_read = true;
         let mut consumed = 0;
         loop {
             match self.state {
@@ -191,23 +189,23 @@ impl Session for EventMeshSession {
             }
             let rest = input.get(consumed..).unwrap_or_default();
             let (header, body) = match next_package(rest, self.generation) {
-                Ok(Cut::Partial { need }) => return Ok(Progress { consumed, need }),
-                Ok(Cut::Whole { header, body, generation, consumed: bytes }) => {
+                Ok(Decoded::Partial { need }) => return Ok(Progress { consumed, need }),
+                Ok(Decoded::Complete { header, body, generation, consumed: bytes }) => {
                     self.generation = Some(generation);
                     consumed += bytes;
                     (header, body)
                 }
                 Err(error) => {
-                    self.say_goodbye(out, FAIL, &error.to_string());
+                    self.send_goodbye(out, FAIL, &error.to_string());
                     return Err(SessionError::new(error.to_string()));
                 }
             };
             // Generation A writes `null` where there is no body.
             let body = if body == b"null" { &[] } else { body };
             match Header::parse(header) {
-                Ok(header) => self.package(&header, body, out),
+                Ok(header) => self.handle_package(&header, body, out),
                 Err(error) => {
-                    self.say_goodbye(out, FAIL, &error.to_string());
+                    self.send_goodbye(out, FAIL, &error.to_string());
                     return Err(SessionError::new(error.to_string()));
                 }
             }
@@ -220,18 +218,18 @@ impl Session for EventMeshSession {
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
         let State::LoggingIn { seq, agent } = std::mem::replace(&mut self.state, State::Closed) else {
-            // The server began to stop meanwhile.
+            // Shutdown began during the login.
             return Ok(());
         };
         match result {
             Ok(_) => {
                 self.reply(out, Command::HelloResponse, SUCCESS, &seq);
-                let conversation =
-                    Conversation::new(*agent, self.generation(), &self.settings, &self.context);
-                self.state = State::Open(Box::new(conversation));
+                let dispatcher = Dispatcher::new(&agent, self.generation(), &self.settings, &self.context);
+                self.state = State::Open(Box::new(dispatcher));
                 Ok(())
             }
-            // Clients always send some name and password; where everybody is let in they do not count.
+            // The SDKs always send a name and a password, so fall back to anonymous access where it is
+            // allowed.
             Err(LoginError::Refused)
                 if self.context.anonymous && agent.credentials() != Credentials::Anonymous =>
             {
@@ -249,8 +247,8 @@ impl Session for EventMeshSession {
     }
 
     fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError> {
-        if let Some(conversation) = self.conversation() {
-            conversation.effect(effect, out);
+        if let Some(dispatcher) = self.dispatcher() {
+            dispatcher.effect(effect, out);
         }
         self.close_when_done(out);
         Ok(())
@@ -262,8 +260,8 @@ impl Session for EventMeshSession {
         result: Result<Subscribed, BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
-        if let Some(conversation) = self.conversation() {
-            conversation.subscribed(consumer, result.map(drop), out);
+        if let Some(dispatcher) = self.dispatcher() {
+            dispatcher.subscribed(consumer, result.map(drop), out);
         }
         Ok(())
     }
@@ -274,20 +272,20 @@ impl Session for EventMeshSession {
         item: &FeedItem,
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
-        Ok(match self.conversation() {
-            Some(conversation) => conversation.feed(consumer, item, out),
+        Ok(match self.dispatcher() {
+            Some(dispatcher) => dispatcher.feed(consumer, item, out),
             None => false,
         })
     }
 
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
-        if std::mem::take(&mut self.was_heard) {
-            self.last_heard = now;
+        if std::mem::take(&mut self.has_read) {
+            self.last_read = now;
         }
         match &mut self.state {
             State::AwaitingHello | State::LoggingIn { .. } => {
                 if now >= HELLO_TIMEOUT {
-                    self.say_goodbye(out, FAIL, "no HELLO_REQUEST came in time");
+                    self.send_goodbye(out, FAIL, "timed out waiting for HELLO_REQUEST");
                     return Err(SessionError::new("no HELLO_REQUEST within 30 s"));
                 }
                 return Ok(HELLO_TIMEOUT - now);
@@ -303,16 +301,16 @@ impl Session for EventMeshSession {
             State::Draining { since, .. } => {
                 let since = *since.get_or_insert(now);
                 if now.saturating_sub(since) >= DRAIN_TIMEOUT {
-                    return Err(SessionError::new("requests in progress were not answered in time"));
+                    return Err(SessionError::new("timed out waiting for pending requests"));
                 }
                 return Ok(TICK);
             }
             State::Closed => return Ok(Duration::MAX),
-            State::Open(conversation) => conversation.tick(now, out),
+            State::Open(dispatcher) => dispatcher.tick(now, out),
         }
         let idle = self.settings.idle_close;
-        if !idle.is_zero() && now.saturating_sub(self.last_heard) >= idle {
-            self.say_goodbye(out, FAIL, "nothing was heard for too long, not even a heartbeat");
+        if !idle.is_zero() && now.saturating_sub(self.last_read) >= idle {
+            self.send_goodbye(out, FAIL, "idle timeout: no heartbeat received");
             self.state = State::Closed;
             out.close(1000, "idle");
         }
@@ -322,14 +320,14 @@ impl Session for EventMeshSession {
     fn drain(&mut self, out: &mut Outbound) {
         match std::mem::replace(&mut self.state, State::Closed) {
             State::Closed => return,
-            State::Open(mut conversation) => {
-                self.say_goodbye(out, SUCCESS.0, "graceful normal quit from eventmesh");
-                conversation.stop(out);
-                self.state = State::Draining { conversation, since: None };
+            State::Open(mut dispatcher) => {
+                self.send_goodbye(out, SUCCESS.0, "graceful normal quit from eventmesh");
+                dispatcher.stop(out);
+                self.state = State::Draining { dispatcher, since: None };
             }
-            State::Draining { conversation, since } => self.state = State::Draining { conversation, since },
+            State::Draining { dispatcher, since } => self.state = State::Draining { dispatcher, since },
             State::AwaitingHello | State::LoggingIn { .. } | State::Goodbye { .. } => {
-                self.say_goodbye(out, SUCCESS.0, "graceful normal quit from eventmesh");
+                self.send_goodbye(out, SUCCESS.0, "graceful normal quit from eventmesh");
                 out.close(1001, "shutdown");
             }
         }

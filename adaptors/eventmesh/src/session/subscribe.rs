@@ -1,220 +1,181 @@
-//! Subscriptions: SUBSCRIBE_REQUEST makes this connection a member of its group (CLUSTERING) or a subscriber of its own
-//! (BROADCASTING), LISTEN_REQUEST lets messages flow (reference `eventmesh.md` 3.5 and 3.8).
+//! The subscriptions of a TCP connection.
+//!
+//! `CLUSTERING` joins the client's consumer group, and `BROADCASTING` opens a topic feed. Messages flow only
+//! after `LISTEN_REQUEST`.
 
 use std::collections::HashMap;
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::feed::From;
 use framegate_broker::{
-    BrokerError, Consume, ConsumerId, Credit, Define, GroupSpec, Member, Name, Request, Subscribe,
+    Consume, ConsumerId, Credit, Define, GroupSpec, Member, Name, Request, Subscribe, feed,
 };
 
-use super::conversation::{Conversation, Waiting};
-use crate::command::Command;
+use super::link::{Link, Pending};
+use crate::codec::command::Command;
+use crate::codec::topics::{Mode, TopicItem};
 use crate::groups::group;
-use crate::header::{FAIL, SUCCESS};
 use crate::limits::{ACK_TIMEOUT_MS, SUBSCRIPTIONS_MAX};
-use crate::topics::{self, Mode, Wanted};
 
-/// A subscription of the connection.
-#[derive(Debug)]
-pub(super) struct Subscription {
-    pub(super) topic: Name,
-    pub(super) mode: Mode,
-    /// What its messages are pushed as.
-    pub(super) push: Command,
-    /// Answers of the broker that are still to come.
+struct Subscription {
+    item: TopicItem,
+    /// The number of broker replies that are still expected.
     outstanding: u8,
-    /// The request that made it, while it is not answered.
+    /// The pending request that created the subscription.
     request: Option<u64>,
 }
 
-/// A SUBSCRIBE_REQUEST that is not answered.
-#[derive(Debug)]
-struct Asked {
+/// A `SUBSCRIBE_REQUEST` that waits for the broker.
+struct PendingRequest {
     seq: String,
-    subscriptions: usize,
-    failure: Option<String>,
+    remaining: usize,
+    error: Option<String>,
 }
 
-/// All subscriptions of a connection.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Subscriptions {
+    group: String,
+    window: u32,
     by_consumer: HashMap<ConsumerId, Subscription>,
-    asked: HashMap<u64, Asked>,
-    asked_last: u64,
-    /// 0 is the consumer of replies.
-    consumer_last: u32,
-    pub(super) listening: bool,
+    requests: HashMap<u64, PendingRequest>,
+    last_request: u64,
+    /// Consumer 0 is reserved for the reply queue.
+    last_consumer: u32,
+    is_listening: bool,
 }
 
 impl Subscriptions {
-    pub(super) fn get(&self, consumer: ConsumerId) -> Option<&Subscription> {
-        self.by_consumer.get(&consumer)
+    pub(super) fn new(group: &str, window: u32) -> Self {
+        Self { group: group.to_owned(), window, ..Self::default() }
     }
 
-    pub(super) fn remove(&mut self, consumer: ConsumerId) -> Option<Subscription> {
-        self.by_consumer.remove(&consumer)
+    pub(super) fn push_command(&self, consumer: ConsumerId) -> Option<Command> {
+        self.by_consumer.get(&consumer).map(|subscription| subscription.item.push)
     }
 
-    fn find(&mut self, wanted: &Wanted) -> Option<&mut Subscription> {
-        let same = |s: &&mut Subscription| s.topic == wanted.topic && s.mode == wanted.mode;
-        self.by_consumer.values_mut().find(same)
+    /// Removes a subscription that the broker has cancelled.
+    pub(super) fn remove(&mut self, consumer: ConsumerId) {
+        self.by_consumer.remove(&consumer);
     }
-}
 
-impl Conversation {
-    /// Subscribes; the answer leaves when the broker has answered for every topic.
-    ///
-    /// # Errors
-    /// The words of a refusal.
-    pub(super) fn subscribe(&mut self, seq: &str, body: &[u8], out: &mut Outbound) -> Result<(), String> {
-        let wanted = topics::parse(body)?;
-        if wanted.is_empty() {
+    /// Subscribes to `items`. The response is sent once the broker has replied for all of them.
+    pub(super) fn subscribe(
+        &mut self,
+        seq: &str,
+        items: Vec<TopicItem>,
+        link: &mut Link,
+        out: &mut Outbound,
+    ) -> Result<(), String> {
+        if items.is_empty() {
             return Err("topicList: is empty".to_owned());
         }
-        let have = self.subscriptions.by_consumer.len();
-        if have + wanted.len() > SUBSCRIPTIONS_MAX {
-            return Err(format!("{have} subscriptions and {} more are too many", wanted.len()));
+        let total = self.by_consumer.len() + items.len();
+        if total > SUBSCRIPTIONS_MAX {
+            return Err(format!("{total} subscriptions exceed the limit of {SUBSCRIPTIONS_MAX}"));
         }
-        let name = Name::declared(self.agent.group()).map_err(|error| error.to_string())?;
-        let groups = wanted.iter().map(|wanted| group(&wanted.topic, name.clone()));
-        let groups: Vec<GroupSpec> =
-            groups.collect::<Result<_, _>>().map_err(|error: BrokerError| error.to_string())?;
-        self.subscriptions.asked_last += 1;
-        let request = self.subscriptions.asked_last;
-        let mut subscriptions = 0;
-        for (wanted, group) in wanted.into_iter().zip(groups) {
-            // Subscribed again it is the same subscription; only what its messages are pushed as may change.
-            if let Some(known) = self.subscriptions.find(&wanted) {
-                known.push = wanted.push;
-                continue;
+        let groups: Vec<GroupSpec> = Name::declared(&self.group)
+            .and_then(|name| items.iter().map(|item| group(&item.topic, name.clone())).collect())
+            .map_err(|error| error.to_string())?;
+        self.last_request += 1;
+        let mut remaining = 0;
+        for (item, group) in items.into_iter().zip(groups) {
+            let mut current = self.by_consumer.values_mut().map(|subscription| &mut subscription.item);
+            // Subscribing again can only change the push command.
+            if let Some(existing) = current.find(|other| other.topic == item.topic && other.mode == item.mode)
+            {
+                *existing = item;
+            } else {
+                remaining += 1;
+                self.start(item, group, link, out);
             }
-            subscriptions += 1;
-            self.start(request, wanted, group, out);
         }
-        if subscriptions == 0 {
-            self.answer(Command::SubscribeResponse, SUCCESS, seq, out);
-            return Ok(());
+        if remaining == 0 {
+            link.respond(Command::SubscribeResponse, seq, None, out);
+        } else {
+            self.requests
+                .insert(self.last_request, PendingRequest { seq: seq.to_owned(), remaining, error: None });
         }
-        let asked = Asked { seq: seq.to_owned(), subscriptions, failure: None };
-        self.subscriptions.asked.insert(request, asked);
         Ok(())
     }
 
-    fn start(&mut self, request: u64, wanted: Wanted, group: GroupSpec, out: &mut Outbound) {
-        self.subscriptions.consumer_last += 1;
-        let consumer = ConsumerId(self.subscriptions.consumer_last);
-        let Wanted { topic, mode, push } = wanted;
-        let outstanding = if mode == Mode::Clustering { 2 } else { 1 };
-        let subscription =
-            Subscription { topic: topic.clone(), mode, push, outstanding, request: Some(request) };
-        self.subscriptions.by_consumer.insert(consumer, subscription);
-        if mode == Mode::Broadcasting {
-            return out.subscribe.push((consumer, Subscribe { patterns: vec![topic], from: From::Latest }));
-        }
-        let member = Member::of(group.name.clone());
-        let prefetch = Some(if self.subscriptions.listening { self.window } else { 0 });
-        let consume = Consume { prefetch, lease_ms: Some(ACK_TIMEOUT_MS), ..Consume::new(consumer, topic) };
-        // A group that exists with other rules keeps them: what counts is whether it can be joined.
-        self.ask_for(Waiting::Subscribing(consumer), Request::Define(Define::Group(group)), out);
-        self.ask_for(Waiting::Subscribing(consumer), Request::ConsumeGroup(consume, member), out);
+    fn start(&mut self, item: TopicItem, group: GroupSpec, link: &mut Link, out: &mut Outbound) {
+        self.last_consumer += 1;
+        let (consumer, topic) = (ConsumerId(self.last_consumer), item.topic.clone());
+        let outstanding = if item.mode == Mode::Broadcasting {
+            out.subscribe.push((consumer, Subscribe { patterns: vec![topic], from: feed::From::Latest }));
+            1
+        } else {
+            let member = Member::of(group.name.clone());
+            let prefetch = Some(if self.is_listening { self.window } else { 0 });
+            let consume =
+                Consume { prefetch, lease_ms: Some(ACK_TIMEOUT_MS), ..Consume::new(consumer, topic) };
+            link.submit_tracked(Pending::Subscribe(consumer), Request::Define(Define::Group(group)), out);
+            link.submit_tracked(Pending::Subscribe(consumer), Request::ConsumeGroup(consume, member), out);
+            2
+        };
+        self.by_consumer
+            .insert(consumer, Subscription { item, outstanding, request: Some(self.last_request) });
     }
 
-    /// The broker has answered for a part of a subscription.
-    pub(super) fn subscription_answered(
+    /// Handles a broker reply. Only the last one decides, so an existing group with other settings can be joined.
+    pub(super) fn on_reply(
         &mut self,
         consumer: ConsumerId,
-        failure: Option<String>,
+        error: Option<String>,
+        link: &Link,
         out: &mut Outbound,
     ) {
-        let Some(subscription) = self.subscriptions.by_consumer.get_mut(&consumer) else { return };
+        let Some(subscription) = self.by_consumer.get_mut(&consumer) else { return };
         subscription.outstanding = subscription.outstanding.saturating_sub(1);
         if subscription.outstanding > 0 {
             return;
         }
         let request = subscription.request.take();
-        if failure.is_some() {
-            self.subscriptions.by_consumer.remove(&consumer);
+        if error.is_some() {
+            self.remove(consumer);
         }
-        let Some(request) = request else { return };
-        let Some(asked) = self.subscriptions.asked.get_mut(&request) else { return };
-        asked.subscriptions -= 1;
-        asked.failure = asked.failure.take().or(failure);
-        if asked.subscriptions == 0
-            && let Some(asked) = self.subscriptions.asked.remove(&request)
-        {
-            let status = asked.failure.as_deref().map_or(SUCCESS, |reason| (FAIL, reason));
-            self.answer(Command::SubscribeResponse, status, &asked.seq, out);
+        if let Some(id) = request {
+            self.finish_item(id, error, link, out);
         }
     }
 
-    /// A broadcast subscription is live, or was refused.
-    pub(super) fn subscribed(
-        &mut self,
-        consumer: ConsumerId,
-        result: Result<(), BrokerError>,
-        out: &mut Outbound,
-    ) {
-        self.subscription_answered(consumer, result.err().map(|error| error.to_string()), out);
+    fn finish_item(&mut self, id: u64, error: Option<String>, link: &Link, out: &mut Outbound) {
+        let Some(request) = self.requests.get_mut(&id) else { return };
+        request.remaining -= 1;
+        request.error = request.error.take().or(error);
+        if request.remaining == 0 {
+            link.respond(Command::SubscribeResponse, &request.seq, request.error.as_deref(), out);
+            self.requests.remove(&id);
+        }
     }
 
-    /// Lets messages flow. Answered each time, before the first message.
-    pub(super) fn listen(&mut self, seq: &str, out: &mut Outbound) {
-        self.answer(Command::ListenResponse, SUCCESS, seq, out);
-        if std::mem::replace(&mut self.subscriptions.listening, true) {
+    /// Starts delivery on all subscriptions.
+    pub(super) fn listen(&mut self, link: &mut Link, out: &mut Outbound) {
+        if std::mem::replace(&mut self.is_listening, true) {
             return;
         }
-        let consumers: Vec<(ConsumerId, Mode)> =
-            self.subscriptions.by_consumer.iter().map(|(consumer, s)| (*consumer, s.mode)).collect();
-        for (consumer, mode) in consumers {
-            match mode {
-                Mode::Clustering => {
-                    let credit = Credit::Consumer(consumer, Some(self.window));
-                    self.ask(Request::Credit(credit), out);
-                }
+        for (&consumer, subscription) in &self.by_consumer {
+            let credit = Credit::Consumer(consumer, Some(self.window));
+            match subscription.item.mode {
+                Mode::Clustering => link.submit(Request::Credit(credit), out),
                 Mode::Broadcasting => out.resume_feed.push(consumer),
             }
         }
     }
 
-    /// Ends the subscriptions to the topics of the body, or all of them.
-    ///
-    /// # Errors
-    /// The words of a refusal.
-    pub(super) fn unsubscribe(&mut self, seq: &str, body: &[u8], out: &mut Outbound) -> Result<(), String> {
-        let wanted = topics::parse(body)?;
-        let consumers = self.subscriptions.by_consumer.iter().filter(|(_, subscription)| {
-            wanted.is_empty() || wanted.iter().any(|wanted| wanted.topic == subscription.topic)
-        });
-        let consumers: Vec<ConsumerId> = consumers.map(|(consumer, _)| *consumer).collect();
-        for consumer in consumers {
-            self.end_subscription(consumer, out);
-        }
-        self.answer(Command::UnsubscribeResponse, SUCCESS, seq, out);
-        Ok(())
-    }
-
-    /// Ends all subscriptions.
-    pub(super) fn end_subscriptions(&mut self, out: &mut Outbound) {
-        let consumers: Vec<ConsumerId> = self.subscriptions.by_consumer.keys().copied().collect();
-        for consumer in consumers {
-            self.end_subscription(consumer, out);
-        }
-    }
-
-    fn end_subscription(&mut self, consumer: ConsumerId, out: &mut Outbound) {
-        // A request that made it and was not answered is answered as if it had worked: it did.
-        if let Some(subscription) = self.subscriptions.by_consumer.get_mut(&consumer) {
-            subscription.outstanding = subscription.outstanding.min(1);
-        }
-        let mode = self.subscriptions.get(consumer).map(|subscription| subscription.mode);
-        self.subscription_answered(consumer, None, out);
-        self.subscriptions.remove(consumer);
-        match mode {
-            Some(Mode::Clustering) => self.ask(Request::Cancel(consumer), out),
-            Some(Mode::Broadcasting) => out.unsubscribe.push(consumer),
-            None => {}
+    /// Cancels the subscriptions to the topics in `items`, or all of them if it is empty.
+    pub(super) fn unsubscribe(&mut self, items: &[TopicItem], link: &mut Link, out: &mut Outbound) {
+        let is_selected = |topic: &Name| items.is_empty() || items.iter().any(|item| item.topic == *topic);
+        let removed: Vec<_> =
+            self.by_consumer.extract_if(|_, subscription| is_selected(&subscription.item.topic)).collect();
+        for (consumer, subscription) in removed {
+            // A subscribe request that is still pending needs its response.
+            if let Some(id) = subscription.request {
+                self.finish_item(id, None, link, out);
+            }
+            match subscription.item.mode {
+                Mode::Clustering => link.submit(Request::Cancel(consumer), out),
+                Mode::Broadcasting => out.unsubscribe.push(consumer),
+            }
         }
     }
 }

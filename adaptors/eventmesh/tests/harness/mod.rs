@@ -1,4 +1,4 @@
-//! A client and a broker around one session, without sockets.
+//! Drives one session without sockets, playing both the client and the broker.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use framegate_adaptor_api::testing::{SessionScript, session_context};
@@ -8,7 +8,7 @@ use framegate_eventmesh as _;
 use framegate_frame::{Frame, FrameKind, Limits};
 use serde_json::{Value, json};
 
-/// How lengths are counted.
+/// The wire generation, which determines the overhead in the length field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Generation {
     A,
@@ -31,9 +31,9 @@ pub(crate) fn package(generation: Generation, header: &Value, body: &Value) -> V
     bytes
 }
 
-/// Packages of the server, as (header, body).
+/// Decodes the server's output into headers and bodies.
 pub(crate) fn packages(generation: Generation, mut bytes: &[u8]) -> Vec<(Value, Value)> {
-    let mut all = Vec::new();
+    let mut decoded = Vec::new();
     while !bytes.is_empty() {
         assert_eq!(&bytes[..13], b"EventMesh0000");
         let number = |at: usize| u32::from_be_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
@@ -41,10 +41,10 @@ pub(crate) fn packages(generation: Generation, mut bytes: &[u8]) -> Vec<(Value, 
         let (header, end) = (21 + number(17), 21 + number(13) - overhead);
         let body = &bytes[header..end];
         let body = if body.is_empty() { Value::Null } else { serde_json::from_slice(body).unwrap() };
-        all.push((serde_json::from_slice(&bytes[21..header]).unwrap(), body));
+        decoded.push((serde_json::from_slice(&bytes[21..header]).unwrap(), body));
         bytes = &bytes[end..];
     }
-    all
+    decoded
 }
 
 pub(crate) struct Peer {
@@ -71,11 +71,11 @@ impl Peer {
         Self { script, generation }
     }
 
-    /// A client that has said hello.
-    pub(crate) fn greeted(generation: Generation) -> Self {
+    /// Creates a client that is logged in.
+    pub(crate) fn logged_in(generation: Generation) -> Self {
         let mut peer = Self::with(Value::Null, generation, |script| script);
         peer.send("HELLO_REQUEST", "1", agent("sub", "g"));
-        assert_eq!(peer.one().0["cmd"], "HELLO_RESPONSE");
+        assert_eq!(peer.receive_one().0["cmd"], "HELLO_RESPONSE");
         peer
     }
 
@@ -93,7 +93,7 @@ impl Peer {
         packages(self.generation, &self.script.take_output())
     }
 
-    pub(crate) fn one(&mut self) -> (Value, Value) {
+    pub(crate) fn receive_one(&mut self) -> (Value, Value) {
         let mut received = self.received();
         assert_eq!(received.len(), 1, "{received:?}");
         received.remove(0)

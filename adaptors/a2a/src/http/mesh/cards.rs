@@ -1,5 +1,7 @@
-//! Agents by organisation, unit and id. Each is an agent of the registry: `default/default/echo` is `echo`, the name of others is all three
-//! with `~` between them. They take their requests from their queue, because EventMesh never calls the address on a card.
+//! EventMesh's card routes, which identify an agent by organization, unit and ID.
+//!
+//! `default/default/echo` maps to the registry name `echo`; other identities are joined with `~`. These
+//! agents consume their queue, because EventMesh never calls the URL on a card.
 
 use std::sync::Arc;
 
@@ -8,28 +10,28 @@ use axum::extract::Request;
 use axum::http::{Method, Response, Uri};
 use serde_json::{Value, json};
 
-use super::answer_json;
-use crate::desk::{Agent, is_agent_name};
+use super::json_response;
+use crate::agents::{Agent, is_agent_name};
 use crate::document;
 use crate::http::agents;
-use crate::rpc::{Fault, Wrong};
-use crate::serve::{Caller, Gateway};
+use crate::jsonrpc::{Fault, FaultKind};
+use crate::service::{Caller, Gateway, is_live};
 
-/// Stands in no part of an identity.
-const BETWEEN: &str = "~";
+/// Joins the parts of an identity, which cannot contain it.
+const SEPARATOR: &str = "~";
 const DEFAULT: &str = "default";
 
 fn identity(name: &str) -> [&str; 3] {
-    let parts: Vec<&str> = name.split(BETWEEN).collect();
+    let parts: Vec<&str> = name.split(SEPARATOR).collect();
     <[&str; 3]>::try_from(parts).unwrap_or([DEFAULT, DEFAULT, name])
 }
 
-/// The registry's name of an identity.
+/// Maps an identity to its registry name.
 fn name_of(identity: &[&str]) -> Result<String, Fault> {
-    let is_part = |part: &&str| is_agent_name(part) && !part.contains(BETWEEN);
+    let is_part = |part: &&str| is_agent_name(part) && !part.contains(SEPARATOR);
     let name = match identity {
         [DEFAULT, DEFAULT, id] => (*id).to_owned(),
-        all => all.join(BETWEEN),
+        parts => parts.join(SEPARATOR),
     };
     if identity.len() == 3 && identity.iter().all(is_part) && is_agent_name(&name) {
         return Ok(name);
@@ -39,7 +41,7 @@ fn name_of(identity: &[&str]) -> Result<String, Fault> {
 
 async fn view(gateway: &Gateway, agent: &Agent) -> Value {
     let ([org, unit, id], card) = (identity(&agent.name), agent.card());
-    let status = if gateway.is_live(&agent.name).await { "online" } else { "offline" };
+    let status = if is_live(gateway, &agent.name).await { "online" } else { "offline" };
     json!({
         "identity": {"orgId": org, "unitId": unit, "agentId": id, "namespace": "global"}, "namespace": "global",
         "id": format!("{org}/{unit}/{id}"), "name": card["name"], "version": card["version"],
@@ -47,16 +49,20 @@ async fn view(gateway: &Gateway, agent: &Agent) -> Value {
     })
 }
 
-/// Agents whose identity has these parts; none or `+`: any.
-pub(super) async fn list(gateway: &Gateway, caller: &Caller, wanted: [Option<&str>; 3]) -> Response<Body> {
-    let mut found = Vec::new();
-    for agent in gateway.desk.agents().into_iter().filter(|agent| caller.may_see(agent)) {
-        let has = identity(&agent.name);
-        if wanted.iter().zip(has).all(|(wanted, has)| wanted.is_none_or(|part| part == "+" || part == has)) {
-            found.push(view(gateway, &agent).await);
+/// Lists the agents whose identity matches `filter`. A missing part or `+` matches anything.
+pub(super) async fn list(gateway: &Gateway, caller: &Caller, filter: [Option<&str>; 3]) -> Response<Body> {
+    let mut cards = Vec::new();
+    for agent in gateway.agents.list().into_iter().filter(|agent| caller.may_see(agent)) {
+        let actual = identity(&agent.name);
+        if filter
+            .iter()
+            .zip(actual)
+            .all(|(filter, actual)| filter.is_none_or(|part| part == "+" || part == actual))
+        {
+            cards.push(view(gateway, &agent).await);
         }
     }
-    answer_json(200, document::to_string(&Value::from(found)))
+    json_response(200, document::to_string(&Value::from(cards)))
 }
 
 pub(super) async fn card(
@@ -68,24 +74,24 @@ pub(super) async fn card(
     let name = name_of(identity)?;
     match *request.method() {
         Method::GET => {
-            let agent = gateway.desk.agent(&name).filter(|agent| caller.may_see(agent));
-            let agent = agent.ok_or_else(|| Fault::new(Wrong::TaskNotFound, "there is no such card"))?;
-            Ok(answer_json(200, document::to_string(&view(gateway, &agent).await)))
+            let agent = gateway.agents.get(&name).filter(|agent| caller.may_see(agent));
+            let agent = agent.ok_or_else(|| Fault::new(FaultKind::TaskNotFound, "card not found"))?;
+            Ok(json_response(200, document::to_string(&view(gateway, &agent).await)))
         }
         Method::POST => {
             *request.uri_mut() = Uri::from_static("/?via=queue");
             agents::register(gateway, caller, &name, request).await?;
-            Ok(answer_json(204, ""))
+            Ok(json_response(204, ""))
         }
-        Method::DELETE => agents::remove(gateway, caller, &name).await.map_err(|fault| match fault.wrong {
-            Wrong::AgentNotFound => Fault::new(Wrong::TaskNotFound, "there is no such card"),
+        Method::DELETE => agents::remove(gateway, caller, &name).await.map_err(|fault| match fault.kind {
+            FaultKind::AgentNotFound => Fault::new(FaultKind::TaskNotFound, "card not found"),
             _ => fault,
         }),
-        _ => Err(Fault::new(Wrong::Method, "no such route")),
+        _ => Err(Fault::new(FaultKind::Method, "no such route")),
     }
 }
 
-/// An agent says that it is alive; one that has no card hears so.
+/// Handles a heartbeat. An unregistered agent gets `"ok": false`.
 pub(super) async fn heartbeat(
     gateway: &Gateway,
     caller: &Caller,
@@ -96,12 +102,12 @@ pub(super) async fn heartbeat(
     let part = |name: &str| body[name].as_str();
     let (org, unit) = (part("orgId").unwrap_or(DEFAULT), part("unitId").unwrap_or(DEFAULT));
     let name = name_of(&[org, unit, part("agentId").unwrap_or_default()])?;
-    let answer = match agents::beat(gateway, caller, &name) {
+    let response = match agents::heartbeat(gateway, caller, &name) {
         Ok(_) => json!({"ok": true}),
-        Err(fault) if fault.wrong == Wrong::AgentNotFound => json!({"ok": false, "error": fault.text}),
+        Err(fault) if fault.kind == FaultKind::AgentNotFound => json!({"ok": false, "error": fault.text}),
         Err(fault) => return Err(fault),
     };
-    Ok(answer_json(200, answer.to_string()))
+    Ok(json_response(200, response.to_string()))
 }
 
 #[cfg(test)]
@@ -109,12 +115,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_and_a_name_are_the_same() {
+    fn identities_round_trip_through_names() {
         for (parts, name) in [(["a.b", "c", "d"], "a.b~c~d"), (["default", "default", "echo"], "echo")] {
             assert_eq!((name_of(&parts).unwrap().as_str(), identity(name)), (name, parts));
         }
-        for wrong in [&["a", "b"][..], &["a", "b", "c", "d"], &["a", "", "c"], &["a~b", "c", "d"]] {
-            assert!(name_of(wrong).is_err(), "{wrong:?}");
+        for invalid in [&["a", "b"][..], &["a", "b", "c", "d"], &["a", "", "c"], &["a~b", "c", "d"]] {
+            assert!(name_of(invalid).is_err(), "{invalid:?}");
         }
     }
 }

@@ -1,5 +1,6 @@
-//! EventMesh's own routes: tasks and cards as plain JSON, in both of its revisions. The tasks are the same that A2A clients see. Where the
-//! revisions name a member differently, answers have both.
+//! The routes of EventMesh's agent gateway, which expose the same agents and tasks as plain JSON.
+//!
+//! That API has two revisions. Where they name a member differently, responses contain both names.
 
 mod cards;
 mod tasks;
@@ -11,14 +12,14 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Method, Response};
 use serde_json::{Value, json};
 
-use super::{body, json as answer_json};
+use super::{body, json_response};
 use crate::document;
+use crate::jsonrpc::{Fault, FaultKind};
 use crate::limits::REQUEST_BYTES_MAX;
-use crate::rpc::{Fault, Wrong};
-use crate::serve::{Caller, Gateway};
+use crate::service::{Caller, Gateway};
 
-/// Answers a request to `path`, which stands behind `/a2a/`.
-pub(crate) async fn answer(
+/// Handles a request. `path` is relative to `/a2a/`.
+pub(crate) async fn handle(
     gateway: &Arc<Gateway>,
     caller: &Caller,
     path: &str,
@@ -27,16 +28,21 @@ pub(crate) async fn answer(
     let query = super::rest::query(request.uri().query());
     let text = |name: &str| query.get(name).and_then(Value::as_str);
     let number = |name: &str, default| text(name).and_then(|n| n.parse::<usize>().ok()).unwrap_or(default);
+    for name in ["limit", "offset", "timeout"] {
+        if text(name).is_some_and(|value| value.parse::<u64>().is_err()) {
+            gateway.warn_ignored(name, "expected a non-negative integer");
+        }
+    }
     let segments: Vec<&str> = path.split('/').collect();
     let method = request.method().clone();
-    let answered = match (&method, segments.as_slice()) {
+    let result = match (&method, segments.as_slice()) {
         (&Method::GET, ["health"]) => {
-            Ok(answer_json(200, json!({"status": "ok", "gatewayId": "framegate"}).to_string()))
+            Ok(json_response(200, json!({"status": "ok", "gatewayId": "framegate"}).to_string()))
         }
         (&Method::POST, ["tasks"]) => tasks::submit(gateway, caller, text("mode"), request).await,
         (&Method::GET, ["tasks"]) => {
-            let page = (number("limit", 100).clamp(1, 1000), number("offset", 0));
-            Ok(tasks::list(gateway, caller, text("state"), page))
+            let (offset, limit) = (number("offset", 0), number("limit", 100).clamp(1, 1000));
+            Ok(tasks::list(gateway, caller, text("state"), offset, limit))
         }
         (&Method::GET, ["tasks", id]) => tasks::get(gateway, caller, id),
         (&Method::DELETE, ["tasks", id]) => tasks::cancel(gateway, caller, id).await,
@@ -50,15 +56,15 @@ pub(crate) async fn answer(
             Ok(cards::list(gateway, caller, ["org_id", "unit_id", "agent_id"].map(text)).await)
         }
         (_, ["cards", "card", identity @ ..]) => cards::card(gateway, caller, identity, request).await,
-        _ => Err(Fault::new(Wrong::Method, "no such route")),
+        _ => Err(Fault::new(FaultKind::Method, "no such route")),
     };
-    answered.unwrap_or_else(|fault| refuse(&fault))
+    result.unwrap_or_else(|fault| error_response(&fault))
 }
 
-fn refuse(fault: &Fault) -> Response<Body> {
-    let (status, word) = match fault.wrong {
-        Wrong::AgentNotFound => (400, "bad_request"),
-        Wrong::NotCancelable => (404, "not_cancellable"),
+fn error_response(fault: &Fault) -> Response<Body> {
+    let (status, code) = match fault.kind {
+        FaultKind::AgentNotFound => (400, "bad_request"),
+        FaultKind::NotCancelable => (404, "not_cancellable"),
         _ => match fault.status() {
             400 => (400, "bad_request"),
             403 => (403, "forbidden"),
@@ -67,10 +73,10 @@ fn refuse(fault: &Fault) -> Response<Body> {
             status => (status, "internal_error"),
         },
     };
-    answer_json(status, json!({"error": word, "message": fault.text}).to_string())
+    json_response(status, json!({"error": code, "message": fault.text}).to_string())
 }
 
 async fn read(gateway: &Gateway, headers: &HeaderMap, body: Body) -> Result<Value, Fault> {
     let body = body::read(headers, body, REQUEST_BYTES_MAX, &gateway.http.budget).await?;
-    document::parse_flat_request(&body).map_err(|error| Fault::new(Wrong::Parse, error.to_string()))
+    document::parse_flat_request(&body).map_err(|error| Fault::new(FaultKind::Parse, error.to_string()))
 }

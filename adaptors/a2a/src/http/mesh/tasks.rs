@@ -1,43 +1,32 @@
-//! Tasks: submitted, listed, looked at, waited for, followed, cancelled.
+//! EventMesh's task routes: submit, list, get, wait, stream and cancel.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::Response;
-use bytes::Bytes;
-use futures_util::stream::unfold;
+use framegate_adaptor_api::http::{extend_timeout, sse};
+use futures_util::stream::{StreamExt as _, iter, unfold};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::answer_json;
-use crate::desk::{Agent, Found, Record};
+use super::json_response;
+use crate::agents::Agent;
 use crate::document;
-use crate::http::stream::of;
+use crate::http::stream::with_keep_alive;
+use crate::jsonrpc::{Fault, FaultKind, Method};
 use crate::limits::WAIT_MAX;
-use crate::rpc::{Fault, Method, Wrong};
-use crate::serve::{Asked, Caller, Gateway, Sending};
-use crate::shape::{State, Version};
+use crate::model::{State, Version, View};
+use crate::service::{self, Caller, Gateway, Operation, OutgoingMessage};
+use crate::tasks::{TaskRecord, TaskSnapshot};
 
-/// Longest wait for the result, unless the client says how long: newer and older revision.
+/// How long a synchronous call waits by default, in the newer and the older API revision.
 const SYNC_WAIT: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
 
-/// The states have other names here.
-fn state_of(record: &Record) -> &'static str {
-    match record.state() {
-        State::Submitted | State::Unspecified => "SUBMITTED",
-        State::Working | State::InputRequired | State::AuthRequired => "WORKING",
-        State::Completed => "COMPLETED",
-        State::Failed | State::Rejected => "FAILED",
-        State::Canceled => "CANCELLED",
-    }
-}
-
-/// The text that an agent has given: artifacts, else what it said last.
-fn output(record: &Record) -> String {
+/// The text of the task's artifacts or, without any, of its status message.
+fn output(record: &TaskRecord) -> String {
     let text = |object: &Value| -> String {
         let parts = object["parts"].as_array().into_iter().flatten();
         parts
@@ -50,9 +39,9 @@ fn output(record: &Record) -> String {
     if artifacts.is_empty() { text(&record.task["status"]["message"]) } else { artifacts }
 }
 
-fn view(record: &Record) -> Value {
+fn view(record: &TaskRecord) -> Value {
     let mut view = json!({
-        "taskId": record.id(), "state": state_of(record), "targetAgent": record.agent,
+        "taskId": record.id(), "state": record.state().eventmesh_name(), "targetAgent": record.agent,
         "createdAt": record.created_ms, "updatedAt": record.changed_ms, "contextId": record.context(),
     });
     if let Some(parent) = record.task.pointer("/history/0/metadata/parentTaskId") {
@@ -61,31 +50,30 @@ fn view(record: &Record) -> Value {
     view
 }
 
-/// The view with what the agent gave, under the names of both revisions. A task that failed has an error instead.
-fn whole(record: &Record, given: [&str; 2], failed: [&str; 2]) -> Value {
+/// Renders a task with its output or error, under the member names of both revisions.
+fn view_with_output(record: &TaskRecord, output_names: [&str; 2], error_names: [&str; 2]) -> Value {
     let (mut view, output) = (view(record), output(record));
-    let is_failed = record.is_over() && record.state() != State::Completed;
+    let is_failed = record.has_ended() && record.state() != State::Completed;
     if is_failed || !output.is_empty() {
-        for name in if is_failed { failed } else { given } {
+        for name in if is_failed { error_names } else { output_names } {
             view[name] = output.as_str().into();
         }
     }
     view
 }
 
-fn snapshot(record: &Record) -> Value {
-    whole(record, ["output", "result"], ["output", "error"])
+fn detail(record: &TaskRecord) -> Value {
+    view_with_output(record, ["output", "result"], ["output", "error"])
 }
 
-/// A task of the caller.
-fn find(gateway: &Gateway, caller: &Caller, id: &str) -> Result<Found, Fault> {
-    gateway.desk.find(caller.name(), None, id)
+fn find(gateway: &Gateway, caller: &Caller, id: &str) -> Result<TaskSnapshot, Fault> {
+    gateway.tasks.find(caller.name(), None, id, View::FULL)
 }
 
-/// The agent by its name in the registry, or the one whose card has that name.
-fn target(gateway: &Gateway, name: &str) -> Result<Agent, Fault> {
-    let agent = gateway.desk.agent(name).or_else(|| gateway.desk.agent_titled(name));
-    agent.ok_or_else(|| Fault::new(Wrong::AgentNotFound, format!("agent '{name}' is not registered")))
+/// Finds an agent by its registry name or by the name on its card.
+fn target(gateway: &Gateway, name: &str) -> Result<Arc<Agent>, Fault> {
+    let agent = gateway.agents.get(name).or_else(|| gateway.agents.find_by_title(name));
+    agent.ok_or_else(|| Fault::new(FaultKind::AgentNotFound, format!("agent '{name}' is not registered")))
 }
 
 pub(super) async fn submit(
@@ -105,6 +93,7 @@ pub(super) async fn submit(
     };
     let agent = target(gateway, name)?;
     gateway.admit(caller, &agent.name)?;
+    warn_about_ignored_options(gateway, &body, mode);
     let mut message = json!({"messageId": Uuid::now_v7().to_string(), "role": "ROLE_USER", "parts": [part]});
     if let Some(context) = body["contextId"].as_str() {
         message["contextId"] = context.into();
@@ -114,74 +103,78 @@ pub(super) async fn submit(
     }
     let params = json!({"message": message});
     let (version, method) = (Version::V1, Method::Send);
-    let sending = Sending { params: &params, body: None, version, method, exposed: true, extensions: None };
-    let mut found = gateway.begin(caller, &agent, sending).await?;
-    // the newer revision asks in the body and waits for less
-    let (sync, limit, late) = match (body["sync"].as_bool(), mode) {
+    let outgoing =
+        OutgoingMessage { params: &params, body: None, version, method, exposed: true, extensions: None };
+    let mut snapshot = service::submit(gateway, caller, &agent, outgoing).await?;
+    // The newer revision sets `sync` in the body; the older one uses the query.
+    let (sync, limit, timeout_status) = match (body["sync"].as_bool(), mode) {
         (Some(sync), _) => (sync, SYNC_WAIT[0], 504),
         (None, mode) => (mode == Some("sync"), SYNC_WAIT[1], 202),
     };
     if !sync {
-        let body = json!({"taskId": found.record.id(), "state": "SUBMITTED", "status": "accepted", "message": "Task submitted"});
-        return Ok(answer_json(202, document::to_string(&body)));
+        let body = json!({"taskId": snapshot.record.id(), "state": "SUBMITTED", "status": "accepted", "message": "Task submitted"});
+        return Ok(json_response(202, document::to_string(&body)));
     }
-    let Some(record) = ended(gateway, &mut found, limit).await else {
+    let Some(record) = wait_for_end(gateway, &mut snapshot, limit).await else {
         let text = "the agent has not answered yet";
         let body =
-            json!({"taskId": found.record.id(), "state": "TIMEOUT", "errorMessage": text, "error": text});
-        return Ok(answer_json(late, document::to_string(&body)));
+            json!({"taskId": snapshot.record.id(), "state": "TIMEOUT", "errorMessage": text, "error": text});
+        return Ok(json_response(timeout_status, document::to_string(&body)));
     };
-    let body = whole(&record, ["data", "data"], ["errorMessage", "error"]);
-    Ok(answer_json(200, document::to_string(&body)))
+    let body = view_with_output(&record, ["data", "data"], ["errorMessage", "error"]);
+    Ok(json_response(200, document::to_string(&body)))
 }
 
-/// Waits for the end of a task; None: it takes longer.
-async fn ended(gateway: &Gateway, found: &mut Found, limit: Duration) -> Option<Record> {
+/// Waits for a task to end. Returns `None` on timeout.
+async fn wait_for_end(gateway: &Gateway, snapshot: &mut TaskSnapshot, limit: Duration) -> Option<TaskRecord> {
+    extend_timeout(limit);
     let ended = async {
-        while gateway.desk.is_open(&found.key) {
-            found.follow.next().await;
+        while gateway.tasks.is_open(&snapshot.key) {
+            snapshot.events.next().await;
         }
-        Some(gateway.desk.look(&found.key)?.record)
+        Some(gateway.tasks.snapshot(&snapshot.key, View::FULL)?.record)
     };
     timeout(limit, ended).await.ok()?
 }
 
 pub(super) fn get(gateway: &Gateway, caller: &Caller, id: &str) -> Result<Response<Body>, Fault> {
-    Ok(answer_json(200, document::to_string(&snapshot(&find(gateway, caller, id)?.record))))
+    Ok(json_response(200, document::to_string(&detail(&find(gateway, caller, id)?.record))))
 }
 
-/// `ms`: how long a client of the older revision wants to wait. It takes any answer but 200 for an error, the newer one wants 303.
+/// Long-polls a task. Only the older revision sends `timeout_ms`, and it treats any status but 200 as an
+/// error. The newer one expects 303 on timeout.
 pub(super) async fn wait(
     gateway: &Gateway,
     caller: &Caller,
     id: &str,
-    ms: Option<u64>,
+    timeout_ms: Option<u64>,
 ) -> Result<Response<Body>, Fault> {
-    let mut found = find(gateway, caller, id)?;
-    let limit = ms.map_or(SYNC_WAIT[1], Duration::from_millis).min(WAIT_MAX);
-    if let Some(record) = ended(gateway, &mut found, limit).await {
-        return Ok(answer_json(200, document::to_string(&snapshot(&record))));
+    let mut snapshot = find(gateway, caller, id)?;
+    let limit = timeout_ms.map_or(SYNC_WAIT[1], Duration::from_millis).min(WAIT_MAX);
+    if let Some(record) = wait_for_end(gateway, &mut snapshot, limit).await {
+        return Ok(json_response(200, document::to_string(&detail(&record))));
     }
-    let (state, hint) = (state_of(&find(gateway, caller, id)?.record), "still running; ask again");
+    let (state, hint) =
+        (find(gateway, caller, id)?.record.state().eventmesh_name(), "still running; ask again");
     let body = json!({"taskId": id, "state": state, "hint": hint, "error": hint});
-    Ok(answer_json(if ms.is_some() { 200 } else { 303 }, document::to_string(&body)))
+    Ok(json_response(if timeout_ms.is_some() { 200 } else { 303 }, document::to_string(&body)))
 }
 
 pub(super) fn list(
     gateway: &Gateway,
     caller: &Caller,
     state: Option<&str>,
-    (limit, offset): (usize, usize),
+    offset: usize,
+    limit: usize,
 ) -> Response<Body> {
-    let is_wanted = |record: &Record| state.is_none_or(|state| state.eq_ignore_ascii_case(state_of(record)));
-    let (tasks, total) =
-        gateway.desk.newest(caller.name(), is_wanted, offset..offset.saturating_add(limit), view);
+    let page = gateway.tasks.newest(caller.name(), state, offset, limit, view);
+    let (tasks, total) = (page.items, page.total);
     let count = tasks.len();
     let body = json!({
         "tasks": tasks, "totalListed": count, "total": total, "count": count, "limit": limit, "offset": offset,
         "hasMore": offset.saturating_add(count) < total,
     });
-    answer_json(200, document::to_string(&body))
+    json_response(200, document::to_string(&body))
 }
 
 pub(super) async fn cancel(
@@ -189,46 +182,49 @@ pub(super) async fn cancel(
     caller: &Caller,
     id: &str,
 ) -> Result<Response<Body>, Fault> {
-    let refused = || Fault::new(Wrong::NotCancelable, "there is no such task, or it has ended");
-    let found = find(gateway, caller, id).map_err(|_| refused())?;
-    let agent = gateway.desk.agent(&found.record.agent).ok_or_else(refused)?;
-    let (method, version, params) = (Method::Cancel, Version::V1, json!({"id": id}));
-    let asked = Asked { method, version, params, body: None, last_event: None, wait: None, extensions: None };
-    gateway.operate(caller, &agent, asked).await?;
-    // the agent may have been faster, or have refused
-    match gateway.desk.look(&found.key) {
-        Some(found) if found.record.state() == State::Canceled => {
-            Ok(answer_json(200, json!({"taskId": id, "state": "CANCELLED"}).to_string()))
+    let not_cancelable = || Fault::new(FaultKind::NotCancelable, "the task does not exist or has ended");
+    let snapshot = find(gateway, caller, id).map_err(|_| not_cancelable())?;
+    let agent = gateway.agents.get(&snapshot.record.agent).ok_or_else(not_cancelable)?;
+    let operation = Operation::new(Method::Cancel, Version::V1, json!({"id": id}));
+    service::execute(gateway, caller, &agent, operation).await?;
+    // The agent may have finished first or refused to cancel.
+    match gateway.tasks.snapshot(&snapshot.key, View::FULL) {
+        Some(snapshot) if snapshot.record.state() == State::Canceled => {
+            Ok(json_response(200, json!({"taskId": id, "state": "CANCELLED"}).to_string()))
         }
-        _ => Err(refused()),
+        _ => Err(not_cancelable()),
     }
 }
 
-/// The task as it is, then its state at each event.
+/// Streams the current task, and then its state after each event.
 pub(super) fn stream(gateway: &Arc<Gateway>, caller: &Caller, id: &str) -> Result<Response<Body>, Fault> {
-    let found = find(gateway, caller, id)?;
-    let told = |record: &Record| whole(record, ["data", "data"], ["data", "error"]);
-    let line = |body: &Value| Bytes::from(format!("data: {}\n\n", document::to_string(body)));
-    let over = found.record.is_over();
-    let mut first = vec![line(&told(&found.record))];
-    if over {
-        first.push(Bytes::from_static(b"event: end\ndata: {}\n\n"));
+    let snapshot = find(gateway, caller, id)?;
+    let render = |record: &TaskRecord| view_with_output(record, ["data", "data"], ["data", "error"]);
+    let encode = |body: &Value| sse::Event::new().encode(document::to_string(body).as_bytes());
+    let TaskSnapshot { key, record, events } = snapshot;
+    let first = encode(&render(&record));
+    if record.has_ended() {
+        return Ok(with_keep_alive(gateway, iter([first, sse::Event::new().name("end").encode(b"{}")])));
     }
-    let state = (Arc::clone(gateway), found, Some(Bytes::from(first.concat())), over);
-    let events = unfold(state, move |(gateway, mut found, first, over)| async move {
-        if let Some(first) = first {
-            return Some((Ok::<_, Infallible>(first), (gateway, found, None, over)));
-        }
-        if over || *gateway.http.stopping.borrow() {
-            return None;
-        }
-        if timeout(gateway.settings.heartbeat, found.follow.next()).await.is_err() {
-            return Some((Ok(Bytes::from_static(b": \n\n")), (gateway, found, None, false)));
-        }
-        let record = gateway.desk.look(&found.key)?.record;
-        let mut body = told(&record);
-        body["state"] = state_of(&record).to_lowercase().into();
-        Some((Ok(line(&body)), (gateway, found, None, record.is_over())))
+    let updates = unfold(Some((Arc::clone(&gateway.tasks), key, events)), move |state| async move {
+        let (tasks, key, mut events) = state?;
+        events.next().await;
+        let record = tasks.snapshot(&key, View::FULL)?.record;
+        let mut body = render(&record);
+        body["state"] = record.state().eventmesh_name().to_lowercase().into();
+        Some((encode(&body), (!record.has_ended()).then_some((tasks, key, events))))
     });
-    Ok(of(Body::from_stream(events)))
+    Ok(with_keep_alive(gateway, iter([first]).chain(updates)))
+}
+
+fn warn_about_ignored_options(gateway: &Gateway, body: &Value, mode: Option<&str>) {
+    const SUPPORTED: [&str; 5] = ["targetAgent", "message", "contextId", "parentTaskId", "sync"];
+    for (name, value) in body.as_object().into_iter().flatten() {
+        if !value.is_null() && !SUPPORTED.contains(&name.as_str()) {
+            gateway.warn_ignored(name, "POST /a2a/tasks does not support it");
+        }
+    }
+    if !matches!(mode, None | Some("sync" | "async")) {
+        gateway.warn_ignored("mode", "expected `sync` or `async`");
+    }
 }

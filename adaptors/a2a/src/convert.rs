@@ -1,0 +1,115 @@
+//! Typed calls to the registry's `a2a` adaptor. Every message to or from the broker passes through here.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::WireField::{self, Absent, Flag, Text};
+use framegate_adaptor_api::{AdaptError, Adaptors, Egress, FrameAdaptor, WireRef};
+use framegate_broker::{Delivery, FeedEvent, HeaderTable};
+use framegate_frame::Frame;
+use serde_json::Value;
+use uuid::Uuid;
+
+use crate::adaptor::{Artifact, MessageKind, NAME};
+use crate::jsonrpc::{Fault, FaultKind, Method};
+use crate::model::{Part, Version};
+use crate::tasks::{AgentReply, TaskRecord};
+
+/// The metadata of a request to an agent, which becomes attributes for routing and filtering.
+pub(crate) struct RequestMetadata<'a> {
+    pub(crate) record: &'a TaskRecord,
+    /// The correlation ID.
+    pub(crate) call: &'a str,
+    pub(crate) method: Method,
+    /// The protocol version of the body.
+    pub(crate) version: Version,
+    pub(crate) message_id: Option<&'a str>,
+    pub(crate) extensions: Option<&'a str>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Converter {
+    adaptor: Arc<dyn FrameAdaptor>,
+    headers: HeaderTable,
+}
+
+impl Converter {
+    pub(crate) fn new(adaptors: &Adaptors) -> Self {
+        Self { adaptor: adaptors.resolve(NAME), headers: adaptors.headers().clone() }
+    }
+
+    pub(crate) fn request_to_frame(
+        &self,
+        metadata: &RequestMetadata<'_>,
+        body: &[u8],
+    ) -> Result<Frame, Fault> {
+        let RequestMetadata { record, call, method, version, message_id, extensions } = *metadata;
+        let id = Uuid::now_v7().to_string();
+        let fields = [
+            ("id", Text(&id)),
+            ("agent", Text(&record.agent)),
+            ("user", Text(&record.owner)),
+            ("call", Text(call)),
+            ("method", Text(method.name(version))),
+            ("version", Text(version.as_str())),
+            ("taskId", Text(record.id())),
+            ("contextId", Text(record.context())),
+            ("messageId", message_id.map_or(Absent, Text)),
+            ("extensions", extensions.map_or(Absent, Text)),
+        ];
+        self.decode(&MessageKind::Request, &fields, body)
+            .map_err(|error| Fault::new(FaultKind::Params, error.to_string()))
+    }
+
+    pub(crate) fn reply_to_frame(
+        &self,
+        call: &str,
+        media_type: &str,
+        done: bool,
+        body: &[u8],
+    ) -> Result<Frame, AdaptError> {
+        let fields = [("mediaType", Text(media_type)), ("call", Text(call)), ("done", Flag(done))];
+        self.decode(&MessageKind::Reply, &fields, body)
+    }
+
+    /// Converts a part to a topic event. `metadata` is that of the part's message.
+    pub(crate) fn part_to_frame(&self, id: &str, metadata: &Value, part: &Part) -> Result<Frame, AdaptError> {
+        let fields = [
+            ("id", Text(id)),
+            ("source", metadata["source"].as_str().map_or(Absent, Text)),
+            ("type", metadata["type"].as_str().map_or(Absent, Text)),
+            ("mediaType", Text(&part.media_type)),
+        ];
+        self.decode(&MessageKind::Part, &fields, &part.content)
+    }
+
+    /// Parses a message from the reply queue. Returns `None` if it is not a reply.
+    pub(crate) fn to_reply(&self, delivery: &Delivery) -> Option<AgentReply> {
+        let mut reply = None;
+        self.encode(delivery, &mut reply).ok()?;
+        reply
+    }
+
+    pub(crate) fn to_artifact(&self, event: &FeedEvent) -> Result<Value, AdaptError> {
+        let FeedEvent { envelope, frame, origin, .. } = event;
+        let message = Egress { envelope, frame, origin, headers: &self.headers };
+        let mut artifact = Artifact(Value::Null);
+        self.adaptor.encode(message, &mut artifact, &mut BytesMut::new())?;
+        Ok(artifact.0)
+    }
+
+    /// Returns the body of a delivery. If `format` is a `HeaderMap`, it receives the attributes.
+    pub(crate) fn encode(&self, delivery: &Delivery, format: &mut dyn Any) -> Result<Bytes, AdaptError> {
+        self.adaptor.encode(Egress::from_delivery(delivery, &self.headers), format, &mut BytesMut::new())
+    }
+
+    fn decode(
+        &self,
+        kind: &MessageKind,
+        fields: &[(&str, WireField<'_>)],
+        body: &[u8],
+    ) -> Result<Frame, AdaptError> {
+        Ok(self.adaptor.decode(WireRef::new(b"", body).with_fields(fields).with_context(kind))?.frame)
+    }
+}

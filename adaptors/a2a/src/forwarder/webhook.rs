@@ -1,0 +1,60 @@
+//! Forwards a request to an agent's webhook as a signed CloudEvent in binary mode.
+//!
+//! The response body is the agent's reply. If it is empty, the agent replies later through the reply queue.
+
+use axum::http::{HeaderMap, header};
+use bytes::Bytes;
+use framegate_adaptor_api::http::sse::Parser;
+use framegate_adaptor_api::now_ms;
+use framegate_adaptor_api::webhook::{Response, Secret, sign};
+use framegate_frame::names::ID;
+
+use super::request::{Failure, ForwardRequest, is_stream, read_body, too_large};
+use crate::agents::Webhook;
+use crate::limits::REQUEST_BYTES_MAX;
+use crate::tasks::ReplyContent;
+
+/// Posts the request and relays the response.
+pub(super) async fn deliver(request: &ForwardRequest, hook: &Webhook) -> Result<(), Failure> {
+    let mut headers = HeaderMap::new();
+    let body = request.forwarder.converter.encode(&request.delivery, &mut headers)?;
+    if let Ok(secret) = Secret::parse(&hook.secret) {
+        let id = request.delivery.frame.attr(ID).unwrap_or_default();
+        sign(&mut headers, [&secret], id, now_ms() / 1000, &body);
+    }
+    let mut response = request.send(&headers, body).await?;
+    let status = response.status;
+    if matches!(status, 408 | 425 | 429 | 500..) {
+        return Err(Failure::busy(&response));
+    }
+    if !(200..300).contains(&status) {
+        return Err(Failure::Permanent(format!("status {status}")));
+    }
+    if is_stream(&response) {
+        return relay_stream(request, &mut response).await;
+    }
+    let content = read_body(&mut response).await?.ok_or_else(too_large)?;
+    let kind = response.headers.get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+    if !content.is_empty() {
+        // A plain response is the complete result.
+        let done = matches!(ReplyContent::parse(kind, &content), ReplyContent::Plain(_));
+        request.relay(&content, kind.unwrap_or("text/plain"), done).await;
+    }
+    Ok(())
+}
+
+/// Relays each event as a reply. For plain content, the end of the stream completes the task.
+async fn relay_stream(request: &ForwardRequest, response: &mut Response) -> Result<(), Failure> {
+    let (mut parser, mut plain) = (Parser::new(REQUEST_BYTES_MAX), false);
+    while let Some(bytes) = response.data().await {
+        for event in parser.push(&bytes?)? {
+            let content = Bytes::from(event.data);
+            plain |= matches!(ReplyContent::parse(None, &content), ReplyContent::Plain(_));
+            request.relay(&content, "text/plain", false).await;
+        }
+    }
+    if plain {
+        request.relay(b"", "text/plain", true).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,34 @@
+//! Broker requests for the agents' request queues and the shared reply queue.
+
+use framegate_adaptor_api::inventory;
+use framegate_broker::{
+    Answer, Define, InternalQueue, Name, Principal, Publish, QueueProperties, QueueSpec, Request,
+};
+use framegate_frame::Frame;
+
+/// Where agents reply. Protocols that publish to topics treat names with this prefix as queues.
+pub(crate) const REPLY_QUEUE: &str = "framegate.reply.a2a";
+const USER: &str = "framegate.a2a";
+
+inventory::submit! { InternalQueue::write_only(REPLY_QUEUE) }
+
+/// The identity under which the gateway uses the broker.
+pub(crate) fn principal() -> Principal {
+    Principal::internal(Name::from_static(USER))
+}
+
+/// Declares a queue that delivers only durable messages, so that a crash cannot undo a delivery.
+pub(crate) fn declare(name: Name) -> Request {
+    let properties = QueueProperties { deliver_durable: true, ..QueueProperties::default() };
+    Request::Define(Define::Queue(QueueSpec { name, durable: true, properties, ..QueueSpec::default() }))
+}
+
+/// Builds a persistent, confirmed publish to `queue`.
+pub(crate) fn publish(queue: Name, frame: Frame) -> Publish {
+    Publish {
+        persistent: true,
+        answer: Answer::Reply,
+        publisher: Some(Name::from_static(USER)),
+        ..Publish::new(Name::default(), queue, frame)
+    }
+}

@@ -1,0 +1,172 @@
+//! The components that serve A2A in one vhost, and the admission of callers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use framegate_adaptor_api::rate_limit::KeyedRateLimiter;
+use framegate_adaptor_api::webhook::HttpClient;
+use framegate_adaptor_api::{Client, HttpContext};
+use framegate_broker::{Access, BrokerError, Kind, Reply, Request};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::{notify, view};
+use crate::agents::{Agent, AgentRegistry, request_queue};
+use crate::clock::Clock;
+use crate::convert::Converter;
+use crate::forwarder::{Forwarder, Forwarders};
+use crate::jsonrpc::{Fault, FaultKind};
+use crate::limits::{LOAD_TIMEOUT, PUSH_TIMEOUT, RATES_MAX};
+use crate::metrics::Counters;
+use crate::queues;
+use crate::settings::Settings;
+use crate::store::{Store, Tables, Writer};
+use crate::tasks::{PendingQueries, TaskTable};
+
+/// An authenticated client.
+pub(crate) struct Caller {
+    pub(crate) client: Client,
+}
+
+impl Caller {
+    pub(crate) fn name(&self) -> &str {
+        self.client.principal.name()
+    }
+
+    /// Whether the registry shows the agent to the caller. A registered card contains the agent's own URL.
+    pub(crate) fn may_see(&self, agent: &Agent) -> bool {
+        let Client { principal, vhost, .. } = &self.client;
+        request_queue(&agent.name).is_ok_and(|queue| principal.may_see(Kind::Queue, &queue, vhost))
+    }
+
+    /// Checks a permission on the agent's queue: `Write` to call the agent, `Read` to act as it, and
+    /// `Configure` to register it.
+    pub(crate) fn check(&self, access: Access, agent: &str) -> Result<(), Fault> {
+        let Client { principal, vhost, .. } = &self.client;
+        Ok(principal.check(access, Kind::Queue, &request_queue(agent)?, vhost)?)
+    }
+}
+
+pub(crate) struct Gateway {
+    pub(crate) http: HttpContext,
+    pub(crate) settings: Settings,
+    pub(crate) agents: Arc<AgentRegistry>,
+    pub(crate) tasks: Arc<TaskTable>,
+    pub(crate) store: Store,
+    pub(crate) converter: Converter,
+    pub(crate) counters: Arc<Counters>,
+    pub(super) queries: Arc<PendingQueries>,
+    pub(super) clock: Clock,
+    pub(super) push_client: HttpClient,
+    agent_client: HttpClient,
+    forwarders: Forwarders,
+    user_rates: KeyedRateLimiter,
+    agent_rates: KeyedRateLimiter,
+    ready: watch::Sender<bool>,
+}
+
+impl Gateway {
+    /// Returns the vhost's gateway, starting it on first use. Requires a Tokio runtime.
+    pub(crate) fn for_vhost(http: &HttpContext) -> Arc<Self> {
+        http.per_vhost(|| Self::start(http))
+    }
+
+    fn start(http: &HttpContext) -> Arc<Self> {
+        // The settings were validated at startup.
+        let settings = Settings::parse(&http.settings).unwrap_or_default();
+        let (store, saves) = Store::new();
+        let gateway = Arc::new(Self {
+            http: http.clone(),
+            agents: Arc::default(),
+            tasks: Arc::new(TaskTable::new(settings.clone(), http.state().get())),
+            store,
+            converter: Converter::new(&http.adaptors),
+            counters: http.state().get(),
+            queries: Arc::default(),
+            clock: Clock::new(http),
+            push_client: HttpClient::for_server(http, settings.address_filter(), PUSH_TIMEOUT),
+            agent_client: HttpClient::for_server(http, settings.address_filter(), settings.silence),
+            forwarders: Forwarders::default(),
+            user_rates: KeyedRateLimiter::new(RATES_MAX),
+            agent_rates: KeyedRateLimiter::new(RATES_MAX),
+            ready: watch::Sender::new(false),
+            settings,
+        });
+        let tables = Tables {
+            agents: Arc::clone(&gateway.agents),
+            tasks: Arc::clone(&gateway.tasks),
+            queries: Arc::clone(&gateway.queries),
+        };
+        let (recovered, on_recovery) = watch::channel(false);
+        tokio::spawn(Writer::new(http, tables, gateway.clock).run(saves, recovered));
+        tokio::spawn(Arc::clone(&gateway).resume(on_recovery));
+        view::register(&gateway);
+        gateway
+    }
+
+    /// Restarts forwarding and push notifications once the stored state is recovered.
+    async fn resume(self: Arc<Self>, mut recovered: watch::Receiver<bool>) {
+        if recovered.wait_for(|recovered| *recovered).await.is_err() {
+            return;
+        }
+        for agent in self.agents.list() {
+            self.update_forwarder(&agent.name);
+        }
+        for (key, name) in self.tasks.active_push_configs() {
+            notify::spawn(&self, key, name);
+        }
+        self.ready.send_replace(true);
+    }
+
+    /// Starts, restarts or stops an agent's forwarder to match its registration.
+    pub(crate) fn update_forwarder(&self, name: &str) {
+        let forwarder = self.agents.get(name).and_then(|agent| {
+            let url = agent.hook.as_ref().map(|hook| &hook.url).or(agent.url.as_ref())?;
+            let sink = self.settings.sink(url).inspect_err(|error| {
+                tracing::warn!(%error, agent = name, "agent URL is not allowed by the current settings");
+            });
+            Some(Forwarder {
+                sink: sink.ok()?,
+                agent,
+                http: self.http.clone(),
+                tasks: Arc::clone(&self.tasks),
+                converter: self.converter.clone(),
+                clock: self.clock,
+                client: self.agent_client.clone(),
+            })
+        });
+        self.forwarders.set(name, forwarder);
+    }
+
+    /// Waits until the stored state is recovered.
+    pub(crate) async fn ready(&self) -> Result<(), Fault> {
+        match timeout(LOAD_TIMEOUT, self.ready.subscribe().wait_for(|ready| *ready)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Fault::new(FaultKind::Internal, "The gateway is starting")),
+        }
+    }
+
+    /// Checks that the caller may call the agent, and applies the rate limits.
+    pub(crate) fn admit(&self, caller: &Caller, agent: &str) -> Result<(), Fault> {
+        caller.check(Access::Write, agent)?;
+        for (limiter, key, max, subject) in [
+            (&self.user_rates, caller.name(), self.settings.requests_per_user_max, "user"),
+            (&self.agent_rates, agent, self.settings.requests_per_agent_max, "agent"),
+        ] {
+            if max > 0 && !limiter.try_acquire(key, max, Duration::from_millis(self.clock.now().steady_ms)) {
+                let text = format!("The limit of {max} requests per second for this {subject} is exceeded");
+                return Err(Fault::new(FaultKind::Limit, text));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a broker request with the gateway's own permissions.
+    pub(crate) async fn call_broker(&self, request: Request) -> Result<Reply, BrokerError> {
+        self.http.broker.call(&queues::principal(), &self.http.vhost, request).await
+    }
+
+    pub(crate) fn warn_ignored(&self, option: &str, reason: &'static str) {
+        self.http.state().warn_ignored("a2a", option, reason);
+    }
+}

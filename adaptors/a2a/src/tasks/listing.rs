@@ -1,0 +1,253 @@
+//! Sorted indexes that serve a page of tasks, and its total count, without scanning the table.
+
+use std::collections::{HashMap, VecDeque};
+use std::fmt;
+use std::sync::Arc;
+
+use super::record::TaskRecord;
+use crate::model::{State, View};
+
+/// The parameters of `ListTasks`.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Filter {
+    pub(crate) agent: String,
+    pub(crate) context: Option<String>,
+    pub(crate) state: Option<State>,
+    /// The earliest status change to include, in ms since the Unix epoch.
+    pub(crate) since_ms: Option<u64>,
+    pub(crate) size: usize,
+    pub(crate) after: Option<PageToken>,
+    pub(crate) view: View,
+}
+
+/// A task's position in an index.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PageToken {
+    time_ms: u64,
+    pub(super) key: Arc<str>,
+}
+
+impl PageToken {
+    pub(crate) fn parse(token: &str) -> Option<Self> {
+        let (time, key) = token.split_once('.')?;
+        Some(Self { time_ms: u64::from_str_radix(time, 36).ok()?, key: key.into() })
+    }
+}
+
+impl fmt::Display for PageToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for exponent in (0..=self.time_ms.checked_ilog(36).unwrap_or(0)).rev() {
+            let digit = self.time_ms / 36_u64.pow(exponent) % 36;
+            write!(f, "{}", char::from_digit(digit as u32, 36).ok_or(fmt::Error)?)?;
+        }
+        write!(f, ".{}", self.key)
+    }
+}
+
+/// A page of tasks, newest first.
+#[derive(Debug)]
+pub(crate) struct Page<T> {
+    pub(crate) items: Vec<T>,
+    /// The token for the next page, if there is one.
+    pub(crate) next: Option<PageToken>,
+    /// The number of matching tasks on all pages.
+    pub(crate) total: usize,
+}
+
+impl Page<PageToken> {
+    pub(super) fn resolve<T>(self, mut lookup: impl FnMut(&str) -> Option<T>) -> Page<T> {
+        let items = self.items.iter().filter_map(|token| lookup(&token.key)).collect();
+        Page { items, next: self.next, total: self.total }
+    }
+}
+
+/// A combination of filters. Each has its own index.
+#[derive(Debug, PartialEq, Eq, Hash)]
+enum Scope {
+    /// For `ListTasks`, ordered by status change.
+    Changed { owner: Arc<str>, agent: Arc<str>, context: Option<Arc<str>>, state: Option<State> },
+    /// For EventMesh's task list, ordered by creation.
+    Created { owner: Arc<str>, state: Option<&'static str> },
+}
+
+/// The values under which a task is currently indexed.
+#[derive(Debug)]
+pub(super) struct Listing {
+    key: Arc<str>,
+    owner: Arc<str>,
+    agent: Arc<str>,
+    context: Arc<str>,
+    state: State,
+    created_ms: u64,
+    changed_ms: u64,
+}
+
+impl Listing {
+    fn new(record: &TaskRecord) -> Self {
+        Self {
+            key: record.key.as_str().into(),
+            owner: record.owner.as_str().into(),
+            agent: record.agent.as_str().into(),
+            context: record.context().into(),
+            state: record.state(),
+            created_ms: record.created_ms,
+            changed_ms: record.changed_ms,
+        }
+    }
+
+    fn is_current(&self, record: &TaskRecord) -> bool {
+        record.answer.is_none()
+            && (self.changed_ms, self.state, &*self.context)
+                == (record.changed_ms, record.state(), record.context())
+    }
+
+    fn entries(&self) -> [(Scope, PageToken); 6] {
+        let token = |time_ms| PageToken { time_ms, key: Arc::clone(&self.key) };
+        let changed = |context: Option<&Arc<str>>, state| {
+            let (owner, agent) = (Arc::clone(&self.owner), Arc::clone(&self.agent));
+            (Scope::Changed { owner, agent, context: context.cloned(), state }, token(self.changed_ms))
+        };
+        let created =
+            |state| (Scope::Created { owner: Arc::clone(&self.owner), state }, token(self.created_ms));
+        [
+            changed(None, None),
+            changed(None, Some(self.state)),
+            changed(Some(&self.context), None),
+            changed(Some(&self.context), Some(self.state)),
+            created(None),
+            created(Some(self.state.eventmesh_name())),
+        ]
+    }
+}
+
+/// Each index is a sorted deque. Unlike a tree, it yields counts and offsets by binary search, and tasks
+/// mostly enter at one end and leave at the other.
+#[derive(Debug, Default)]
+pub(super) struct ListIndex(HashMap<Scope, VecDeque<PageToken>>);
+
+impl ListIndex {
+    /// Moves a task to its current positions. A record whose response was a message is not listed.
+    pub(super) fn update(&mut self, listing: &mut Option<Listing>, record: &TaskRecord) {
+        if listing.as_ref().is_some_and(|listing| listing.is_current(record)) {
+            return;
+        }
+        self.remove(listing);
+        if record.answer.is_none() {
+            for (scope, token) in listing.insert(Listing::new(record)).entries() {
+                let index = self.0.entry(scope).or_default();
+                index.insert(index.partition_point(|other| *other < token), token);
+            }
+        }
+    }
+
+    pub(super) fn remove(&mut self, listing: &mut Option<Listing>) {
+        for (scope, token) in listing.take().iter().flat_map(Listing::entries) {
+            let Some(index) = self.0.get_mut(&scope) else { continue };
+            if let Ok(position) = index.binary_search(&token) {
+                index.remove(position);
+            }
+            if index.is_empty() {
+                self.0.remove(&scope);
+            } else if index.len() < index.capacity() / 4 {
+                index.shrink_to(2 * index.len());
+            }
+        }
+    }
+
+    pub(super) fn by_change(&self, owner: &str, filter: &Filter) -> Page<PageToken> {
+        let scope = Scope::Changed {
+            owner: owner.into(),
+            agent: filter.agent.as_str().into(),
+            context: filter.context.as_deref().map(Arc::from),
+            state: filter.state,
+        };
+        let empty = VecDeque::new();
+        let index = self.0.get(&scope).unwrap_or(&empty);
+        let start = index.partition_point(|token| token.time_ms < filter.since_ms.unwrap_or(0));
+        let end = index.partition_point(|token| filter.after.as_ref().is_none_or(|after| token < after));
+        page(index, start, end.max(start), filter.size)
+    }
+
+    /// `state` is an EventMesh state name, in any case.
+    pub(super) fn by_creation(
+        &self,
+        owner: &str,
+        state: Option<&str>,
+        offset: usize,
+        limit: usize,
+    ) -> Page<PageToken> {
+        // An unknown name selects a scope that has no index.
+        let state = state.map(|name| State::parse_eventmesh(name).map_or("", State::eventmesh_name));
+        let empty = VecDeque::new();
+        let index = self.0.get(&Scope::Created { owner: owner.into(), state }).unwrap_or(&empty);
+        page(index, 0, index.len().saturating_sub(offset), limit)
+    }
+}
+
+/// Returns the last `size` entries of `start..end` in reverse order.
+fn page(index: &VecDeque<PageToken>, start: usize, end: usize, size: usize) -> Page<PageToken> {
+    let items: Vec<_> = index.range(start..end).rev().take(size).cloned().collect();
+    let next = items.last().filter(|_| end - start > size).cloned();
+    Page { items, next, total: index.len() - start }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::Now;
+
+    fn record(number: u64) -> TaskRecord {
+        TaskRecord::new(
+            number.to_string(),
+            "a",
+            "u",
+            "t",
+            &format!("c{}", number % 2),
+            Now::at(1000 + number / 2),
+        )
+    }
+
+    fn keys(page: &Page<PageToken>) -> String {
+        page.items.iter().map(|token| &*token.key).collect()
+    }
+
+    fn filter() -> Filter {
+        Filter { agent: "a".to_owned(), size: 3, ..Filter::default() }
+    }
+
+    #[test]
+    fn pages_cover_every_task_once_newest_first() {
+        let mut index = ListIndex::default();
+        for number in [3, 0, 6, 1, 5, 2, 4] {
+            index.update(&mut None, &record(number));
+        }
+        let mut after = None;
+        for expected in ["654", "321", "0"] {
+            let page = index.by_change("u", &Filter { after, ..filter() });
+            assert_eq!((keys(&page).as_str(), page.total), (expected, 7));
+            after = page.next.and_then(|token| PageToken::parse(&token.to_string()));
+        }
+        assert_eq!(after, None);
+        assert_eq!(index.by_change("u", &Filter { since_ms: Some(1003), ..filter() }).total, 1);
+        assert_eq!(
+            keys(&index.by_change("u", &Filter { context: Some("c1".to_owned()), ..filter() })),
+            "531"
+        );
+        assert_eq!(keys(&index.by_creation("u", Some("submitted"), 2, 2)), "43");
+        assert_eq!(index.by_creation("u", Some("unknown"), 0, 9).total, 0);
+        assert_eq!(index.by_change("other", &filter()).total, 0);
+        assert_eq!(PageToken::parse("x"), None);
+    }
+
+    #[test]
+    fn indexes_follow_state_changes_and_removal() {
+        let (mut index, mut listing, mut record) = (ListIndex::default(), None, record(0));
+        index.update(&mut listing, &record);
+        record.task["status"]["state"] = State::Completed.v1_name().into();
+        index.update(&mut listing, &record);
+        let total = |state| index.by_change("u", &Filter { state, ..filter() }).total;
+        assert_eq!([None, Some(State::Submitted), Some(State::Completed)].map(total), [1, 0, 1]);
+        index.remove(&mut listing);
+        assert!(index.0.is_empty());
+    }
+}

@@ -1,0 +1,115 @@
+//! Serves `GET /events/stream` as a WebSocket. Each event is one text message. Clients send:
+//!
+//! ```text
+//! {"type":"ack","deliveryId":..}
+//! {"type":"nack","deliveryId":..}
+//! {"type":"subscribe","topic":..,"mode":..}
+//! {"type":"unsubscribe","topic":..}
+//! {"type":"ping"}
+//! ```
+
+use std::sync::Arc;
+
+use axum::extract::ws::{CloseFrame, Message, WebSocket};
+use framegate_adaptor_api::Client;
+use framegate_broker::Outcome;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::http::shutdown;
+use crate::http::state::HttpState;
+use crate::limits::{KEEP_ALIVE, WS_IDLE_TIMEOUT, WS_WRITE_TIMEOUT};
+use crate::subscriptions::stream::Stream;
+use crate::subscriptions::subscription::{ClientKey, SubscribeRequest};
+
+#[derive(Deserialize)]
+#[serde(tag = "type", rename_all = "lowercase")]
+enum ClientCommand {
+    Ack {
+        #[serde(rename = "deliveryId")]
+        id: String,
+    },
+    Nack {
+        #[serde(rename = "deliveryId")]
+        id: String,
+    },
+    Ping,
+    Subscribe(SubscribeRequest),
+    Unsubscribe {
+        topic: Option<String>,
+    },
+}
+
+/// Serves a socket until it closes. Like Apache EventMesh, it ignores invalid commands.
+pub(crate) async fn serve(mut socket: WebSocket, state: Arc<HttpState>, client: Client, mut stream: Stream) {
+    let mut stopping = state.context.stopping.clone();
+    let mut last_seen = Instant::now();
+    let mut ping = last_seen + KEEP_ALIVE;
+    loop {
+        let messages: Vec<Message> = tokio::select! {
+            event = stream.next() => match stream.handle_event(event).await {
+                Ok(pushed) => pushed.into_iter().map(|pushed| Message::Text(pushed.json.into())).collect(),
+                Err(_) => break,
+            },
+            message = socket.recv() => {
+                last_seen = Instant::now();
+                match message {
+                    Some(Ok(Message::Text(text))) => match serde_json::from_str(&text) {
+                        Ok(command) => {
+                            let client_key = &stream.mailbox.client_key;
+                            handle(&state, &client, client_key, command).await.into_iter().collect()
+                        }
+                        Err(_) => Vec::new(),
+                    },
+                    Some(Ok(Message::Close(_)) | Err(_)) | None => return,
+                    Some(Ok(_)) => Vec::new(),
+                }
+            }
+            () = sleep_until(ping) => {
+                if last_seen.elapsed() > WS_IDLE_TIMEOUT {
+                    return;
+                }
+                ping += KEEP_ALIVE;
+                vec![Message::Ping(Default::default())]
+            }
+            () = shutdown(&mut stopping) => break,
+        };
+        for message in messages {
+            // Disconnect a client that does not read, so that its events go to other members.
+            if !matches!(timeout(WS_WRITE_TIMEOUT, socket.send(message)).await, Ok(Ok(()))) {
+                return;
+            }
+        }
+    }
+    let close = Message::Close(Some(CloseFrame { code: 1001, reason: "the server is stopping".into() }));
+    let _ = timeout(WS_WRITE_TIMEOUT, socket.send(close)).await;
+}
+
+async fn handle(
+    state: &HttpState,
+    client: &Client,
+    client_key: &ClientKey,
+    command: ClientCommand,
+) -> Option<Message> {
+    let response: Value = match command {
+        ClientCommand::Ack { id } => {
+            state.settle(client, &id, Outcome::Ack).await.err().map(|error| json!({"error": error.error}))?
+        }
+        ClientCommand::Nack { id } => {
+            let outcome = Outcome::Requeue { delay_ms: 0 };
+            state.settle(client, &id, outcome).await.err().map(|error| json!({"error": error.error}))?
+        }
+        ClientCommand::Ping => json!({"type": "pong"}),
+        ClientCommand::Subscribe(body) => {
+            match state.subscribe(client, body.with_client(&client_key.client)).await {
+                Ok(id) => json!({"type": "subscribed", "subscriptionId": id}),
+                Err(error) => json!({"error": error.error}),
+            }
+        }
+        ClientCommand::Unsubscribe { topic } => {
+            json!({"type": "unsubscribed", "removed": state.mailboxes.remove(client_key, topic.as_deref()).await})
+        }
+    };
+    Some(Message::Text(response.to_string().into()))
+}

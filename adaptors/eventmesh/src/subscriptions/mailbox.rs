@@ -1,0 +1,294 @@
+//! The state of each HTTP subscriber: its durable subscriptions, and deliveries that wait for a poll.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use framegate_adaptor_api::HttpContext;
+use framegate_broker::{Broker, BrokerError, Define, Delivery, Name, Principal, Request, Token};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
+
+use super::subscription::{ClientKey, Subscription};
+use crate::limits::{ACK_TIMEOUT_MS, SUBSCRIBERS_MAX, SWEEP_INTERVAL};
+use crate::store::RecordStore;
+
+/// The state of one client.
+pub(crate) struct Mailbox {
+    pub(crate) client_key: ClientKey,
+    /// Identifies the mailbox in delivery IDs.
+    number: u64,
+    signer: Signer,
+    subscriptions: watch::Sender<Vec<Arc<Subscription>>>,
+    /// The subscriptions that have a fetch in flight.
+    pulling: Mutex<HashSet<String>>,
+    buffered: Mutex<VecDeque<(Instant, Delivery)>>,
+    /// Notified when a fetch completes.
+    pub(crate) arrived: Notify,
+    last_seen: Mutex<Instant>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Mailbox {
+    fn new(client_key: ClientKey, number: u64, signer: Signer) -> Self {
+        Self {
+            client_key,
+            number,
+            signer,
+            subscriptions: watch::Sender::new(Vec::new()),
+            pulling: Mutex::default(),
+            buffered: Mutex::default(),
+            arrived: Notify::new(),
+            last_seen: Mutex::new(Instant::now()),
+        }
+    }
+
+    pub(crate) fn watch(&self) -> watch::Receiver<Vec<Arc<Subscription>>> {
+        self.subscriptions.subscribe()
+    }
+
+    /// Resets the idle timeout.
+    pub(crate) fn touch(&self) {
+        *lock(&self.last_seen) = Instant::now();
+    }
+
+    /// Claims the fetch for a subscription. Returns `false` if one is already in flight.
+    pub(crate) fn begin_pull(&self, subscription: &str) -> bool {
+        lock(&self.pulling).insert(subscription.to_owned())
+    }
+
+    /// Buffers the result of a fetch for the next poll.
+    pub(crate) fn end_pull(&self, subscription: &str, deliveries: Vec<Delivery>) {
+        let now = Instant::now();
+        lock(&self.buffered).extend(deliveries.into_iter().map(|delivery| (now, delivery)));
+        lock(&self.pulling).remove(subscription);
+        self.arrived.notify_waiters();
+    }
+
+    pub(crate) fn is_pulling(&self) -> bool {
+        !lock(&self.pulling).is_empty()
+    }
+
+    /// Takes buffered deliveries, dropping those whose lease has expired.
+    pub(crate) fn take(&self, max: usize) -> Vec<Delivery> {
+        let mut buffered = lock(&self.buffered);
+        let lease = Duration::from_millis(ACK_TIMEOUT_MS);
+        buffered.retain(|(since, _)| since.elapsed() < lease);
+        let count = buffered.len().min(max);
+        buffered.drain(..count).map(|(_, delivery)| delivery).collect()
+    }
+
+    /// The ID with which the client acknowledges a delivery.
+    pub(crate) fn delivery_id(&self, token: Token) -> String {
+        format!("d-{:032x}-{:x}-{:016x}", token.0, self.number, self.signer.sign(token, self.number))
+    }
+}
+
+/// Binds a delivery to its mailbox, so that a client cannot forge IDs.
+#[derive(Clone, Default)]
+struct Signer(RandomState);
+
+impl Signer {
+    fn sign(&self, token: Token, number: u64) -> u64 {
+        self.0.hash_one((token.0, number))
+    }
+
+    /// Verifies a delivery ID and returns its token and mailbox number.
+    fn verify(&self, id: &str) -> Option<(Token, u64)> {
+        let mut parts = id.strip_prefix("d-")?.split('-');
+        let token = Token(u128::from_str_radix(parts.next()?, 16).ok()?);
+        let number = u64::from_str_radix(parts.next()?, 16).ok()?;
+        let signature = u64::from_str_radix(parts.next()?, 16).ok()?;
+        (parts.next().is_none() && signature == self.sign(token, number)).then_some((token, number))
+    }
+}
+
+#[derive(Default)]
+struct Table {
+    by_client: HashMap<ClientKey, Arc<Mailbox>>,
+    by_number: HashMap<u64, Arc<Mailbox>>,
+    last_number: u64,
+    signer: Signer,
+}
+
+impl Table {
+    fn open(&mut self, client_key: &ClientKey) -> Arc<Mailbox> {
+        if let Some(mailbox) = self.by_client.get(client_key) {
+            return Arc::clone(mailbox);
+        }
+        self.last_number += 1;
+        let mailbox = Arc::new(Mailbox::new(client_key.clone(), self.last_number, self.signer.clone()));
+        self.by_client.insert(client_key.clone(), Arc::clone(&mailbox));
+        self.by_number.insert(self.last_number, Arc::clone(&mailbox));
+        mailbox
+    }
+}
+
+/// The mailboxes of a vhost.
+pub(crate) struct Mailboxes {
+    table: Arc<Mutex<Table>>,
+    store: RecordStore<Subscription>,
+    broker: Broker,
+    vhost: Name,
+}
+
+impl Mailboxes {
+    /// Loads the stored subscriptions, and starts removing clients that are inactive for `idle`.
+    pub(crate) fn start(context: &HttpContext, idle: Duration) -> Arc<Self> {
+        let table = Arc::<Mutex<Table>>::default();
+        let shared = Arc::clone(&table);
+        let activate = move |subscription: Subscription, _| {
+            let mailbox = lock(&shared).open(&subscription.client_key);
+            mailbox.subscriptions.send_modify(|list| {
+                list.retain(|existing| existing.topic != subscription.topic);
+                list.push(Arc::new(subscription));
+            });
+        };
+        let (broker, vhost) = (context.broker.clone(), context.vhost.clone());
+        let store = RecordStore::start(context, activate);
+        let mailboxes = Arc::new(Self { table, store, broker, vhost });
+        tokio::spawn(Arc::clone(&mailboxes).sweep(idle, context.stopping.clone()));
+        mailboxes
+    }
+
+    pub(crate) async fn get(&self, client_key: &ClientKey) -> Option<Arc<Mailbox>> {
+        self.store.loaded().await;
+        let mailbox = lock(&self.table).by_client.get(client_key).cloned()?;
+        mailbox.touch();
+        Some(mailbox)
+    }
+
+    /// Returns a client's mailbox, creating it if needed.
+    pub(crate) async fn open(&self, client_key: &ClientKey) -> Arc<Mailbox> {
+        self.store.loaded().await;
+        lock(&self.table).open(client_key)
+    }
+
+    pub(crate) async fn all(&self) -> Vec<Arc<Subscription>> {
+        self.store.loaded().await;
+        let table = lock(&self.table);
+        table.by_client.values().flat_map(|mailbox| mailbox.subscriptions.borrow().clone()).collect()
+    }
+
+    /// Resolves a delivery ID, if the delivery belongs to `user`.
+    pub(crate) fn token(&self, id: &str, user: &str) -> Option<Token> {
+        let table = lock(&self.table);
+        let (token, number) = table.signer.verify(id)?;
+        let mailbox = table.by_number.get(&number)?;
+        mailbox.touch();
+        (mailbox.client_key.user == user).then_some(token)
+    }
+
+    /// Stores a subscription, replacing the client's previous one to the same topic. Returns the ID, which is
+    /// unchanged if the subscription is.
+    pub(crate) async fn put(&self, subscription: Subscription) -> Result<String, BrokerError> {
+        self.store.loaded().await;
+        let (existing, clients) = {
+            let table = lock(&self.table);
+            let mailbox = table.by_client.get(&subscription.client_key);
+            let list = mailbox.map(|mailbox| mailbox.subscriptions.borrow().clone()).unwrap_or_default();
+            (list.into_iter().find(|existing| existing.topic == subscription.topic), table.by_client.len())
+        };
+        if let Some(existing) = &existing
+            && existing.is_same(&subscription)
+        {
+            return Ok(existing.id.clone());
+        }
+        if existing.is_none() && clients >= SUBSCRIBERS_MAX {
+            return Err(BrokerError::Limit { what: "clients", max: SUBSCRIBERS_MAX as u64 });
+        }
+        let id = subscription.id.clone();
+        self.store.put(subscription).await?;
+        Ok(id)
+    }
+
+    /// Removes a client's subscription to `topic`, or all of them. Returns whether there were any.
+    pub(crate) async fn remove(&self, client_key: &ClientKey, topic: Option<&str>) -> bool {
+        self.store.loaded().await;
+        let Some(mailbox) = lock(&self.table).by_client.get(client_key).cloned() else { return false };
+        let mut removed = Vec::new();
+        mailbox.subscriptions.send_modify(|list| {
+            let is_match =
+                |existing: &mut Arc<Subscription>| topic.is_none_or(|topic| existing.topic == topic);
+            removed.extend(list.extract_if(.., is_match));
+        });
+        self.store.delete(&removed).await;
+        for subscription in &removed {
+            self.delete_group(subscription).await;
+        }
+        !removed.is_empty()
+    }
+
+    /// Deletes the subscription's group, unless it is shared.
+    async fn delete_group(&self, subscription: &Subscription) {
+        let Some(group) = subscription.group(Default::default()).ok().filter(|_| subscription.is_exclusive())
+        else {
+            return;
+        };
+        let request = Request::Define(Define::DeleteGroup { topic: group.topic, group: group.name });
+        let principal = Principal::unrestricted(Name::from_static("framegate.eventmesh"));
+        // The group may already have been deleted.
+        let _ = self.broker.call(&principal, &self.vhost, request).await;
+    }
+
+    /// Removes idle clients and their subscriptions.
+    async fn sweep(self: Arc<Self>, idle: Duration, mut stopping: watch::Receiver<bool>) {
+        loop {
+            tokio::select! {
+                () = sleep(SWEEP_INTERVAL.min(idle)) => {}
+                _ = stopping.wait_for(|stopping| *stopping) => return,
+            }
+            let is_idle = |mailbox: &Arc<Mailbox>| {
+                // The table holds two references. An open stream or poll holds another.
+                Arc::strong_count(mailbox) <= 2 && lock(&mailbox.last_seen).elapsed() >= idle
+            };
+            let removed: Vec<ClientKey> = {
+                let table = lock(&self.table);
+                table
+                    .by_client
+                    .values()
+                    .filter(|mailbox| is_idle(mailbox))
+                    .map(|m| m.client_key.clone())
+                    .collect()
+            };
+            for client_key in removed {
+                // The client may have returned while earlier ones were being removed.
+                if !lock(&self.table).by_client.get(&client_key).is_some_and(is_idle) {
+                    continue;
+                }
+                self.remove(&client_key, None).await;
+                let mut table = lock(&self.table);
+                let is_empty =
+                    |mailbox: &Arc<Mailbox>| is_idle(mailbox) && mailbox.subscriptions.borrow().is_empty();
+                if table.by_client.get(&client_key).is_some_and(is_empty)
+                    && let Some(mailbox) = table.by_client.remove(&client_key)
+                {
+                    table.by_number.remove(&mailbox.number);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delivery_ids_cannot_be_forged() {
+        let client_key = ClientKey { user: "ann".to_owned(), client: "c".to_owned() };
+        let signer = Signer::default();
+        let mailbox = Mailbox::new(client_key, 7, signer.clone());
+        let id = mailbox.delivery_id(Token(9));
+        assert_eq!(signer.verify(&id), Some((Token(9), 7)));
+        let other = Mailbox::new(mailbox.client_key, 8, signer.clone()).delivery_id(Token(9));
+        let forged = format!("{}-{}", &other[..other.len() - 17], id.rsplit('-').next().unwrap());
+        for invalid in ["", "d-", "d-nope", "d-1-2", &forged, &format!("{id}-1")] {
+            assert_eq!(signer.verify(invalid), None, "{invalid}");
+        }
+    }
+}

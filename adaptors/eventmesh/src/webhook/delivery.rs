@@ -1,0 +1,158 @@
+//! Configures the shared webhook worker with EventMesh's request formats and retry rules.
+
+use std::error::Error;
+use std::sync::Arc;
+
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use bytes::Bytes;
+use framegate_adaptor_api::webhook::{
+    Endpoint, Handler, HttpClient, Payload, RetryPolicy, Signature, Sink, Verdict, Worker,
+    owner_is_authorized,
+};
+use framegate_adaptor_api::{Client, HttpContext, now_ms};
+use framegate_broker::{Access, Delivery, Kind, Name, Principal};
+use framegate_frame::names;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use tokio::task::AbortHandle;
+
+use super::{BodyFormat, Webhook};
+use crate::convert::Converter;
+use crate::format::Format;
+use crate::limits::{HOOK_RESPONSE_BYTES_MAX, HOOK_WINDOW, RETRY_AFTER_MAX};
+use crate::store::Source;
+
+/// The characters that are percent-encoded in a form.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'*');
+
+/// Starts the worker of a subscription.
+pub(super) fn spawn(
+    context: &HttpContext,
+    http: &HttpClient,
+    hook: &Arc<Webhook>,
+    source: Source,
+) -> Result<AbortHandle, Box<dyn Error>> {
+    let group = hook.group()?;
+    let may_read =
+        |owner: &Principal| owner.check(Access::Read, Kind::Topic, &group.topic, &context.vhost).is_ok();
+    if source == Source::Recovery && !owner_is_authorized(context, &hook.user, may_read) {
+        return Err("its owner may no longer read the topic".into());
+    }
+    let endpoint = Endpoint::new(http.clone(), Sink::parse(&hook.target.url, true)?);
+    let encoder = Encoder { hook: Arc::clone(hook), converter: Converter::new(&context.adaptors) };
+    let worker = Worker::new(group, endpoint, retry_policy(&hook.format), encoder)
+        .concurrency(HOOK_WINDOW)
+        .accept_existing_group();
+    // The owner's permission has been checked, above or by the subscribe request.
+    let principal = Principal::unrestricted(Name::new(&hook.user)?);
+    let client = Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() };
+    let label = format!("eventmesh hook {}", hook.id);
+    Ok(tokio::spawn(worker.run(client, label, context.stopping.clone(), context.stopping.clone()))
+        .abort_handle())
+}
+
+/// The consumer group provides the backoff and the attempt limit.
+fn retry_policy(format: &BodyFormat) -> RetryPolicy {
+    let classify = |status| match status {
+        200..=299 => Verdict::Delivered,
+        410 | 415 => Verdict::Reject,
+        _ => Verdict::Retry,
+    };
+    let policy =
+        RetryPolicy::new(classify).retry_after(|status| matches!(status, 429 | 503), RETRY_AFTER_MAX);
+    match format {
+        BodyFormat::Form => policy.check_body(HOOK_RESPONSE_BYTES_MAX, classify_ret_code),
+        BodyFormat::Event { .. } => policy,
+    }
+}
+
+fn classify_ret_code(body: &[u8]) -> Verdict {
+    const RETRY: i64 = 2;
+    const NOT_LISTENING: i64 = 5;
+    match serde_json::from_slice::<Value>(body).unwrap_or_default()["retCode"].as_i64() {
+        Some(RETRY | NOT_LISTENING) => Verdict::Retry,
+        _ => Verdict::Delivered,
+    }
+}
+
+struct Encoder {
+    hook: Arc<Webhook>,
+    converter: Converter,
+}
+
+impl Encoder {
+    fn event(&self, delivery: &Delivery) -> Option<Payload> {
+        let headers = [
+            ("content-type", "application/cloudevents+json"),
+            ("x-em-timestamp", &now_ms().to_string()),
+            ("x-em-delivery-id", &format!("{}-{}", delivery.origin.id, delivery.origin.seq)),
+        ];
+        payload(&headers, self.converter.encode_delivery(Format::CloudEvents, delivery).ok()?)
+    }
+
+    fn form(&self, delivery: &Delivery) -> Option<Payload> {
+        let attribute = |name| delivery.frame.attr(name).filter(|value| !value.is_empty());
+        let json = self.converter.encode_delivery(Format::Mesh, delivery).ok()?;
+        let message: Value = serde_json::from_slice(&json).ok()?;
+        let body = encode_form(&[
+            ("content", message["body"].as_str()?),
+            ("bizseqno", attribute("bizseqno").or_else(|| attribute(names::ID)).unwrap_or_default()),
+            ("uniqueId", attribute("uniqueid").unwrap_or_default()),
+            ("randomNo", &now_ms().to_string()),
+            ("topic", &self.hook.topic),
+            ("extFields", &message["properties"].to_string()),
+        ]);
+        let headers = [
+            ("content-type", "application/x-www-form-urlencoded"),
+            ("code", if self.hook.is_call { "106" } else { "105" }),
+            ("language", "JAVA"),
+            ("version", "1.0"),
+            ("eventmeshcluster", "framegate"),
+        ];
+        payload(&headers, body.into())
+    }
+}
+
+impl Handler for Encoder {
+    fn encode(&self, delivery: &Delivery) -> Option<Payload> {
+        match self.hook.format {
+            BodyFormat::Event { .. } => self.event(delivery),
+            BodyFormat::Form => self.form(delivery),
+        }
+    }
+
+    fn signature(&self) -> Signature {
+        match &self.hook.format {
+            BodyFormat::Event { secret } => {
+                Signature::hmac_hex(HeaderName::from_static("x-em-signature"), secret.as_deref())
+            }
+            BodyFormat::Form => Signature::None,
+        }
+    }
+}
+
+fn payload(headers: &[(&'static str, &str)], body: Bytes) -> Option<Payload> {
+    let mut map = HeaderMap::new();
+    for &(name, value) in headers {
+        map.insert(name, HeaderValue::from_str(value).ok()?);
+    }
+    Some(Payload::new(map, body))
+}
+
+fn encode_form(fields: &[(&str, &str)]) -> String {
+    let pair = |(name, value): &(&str, &str)| format!("{name}={}", utf8_percent_encode(value, ESCAPED));
+    fields.iter().map(pair).collect::<Vec<_>>().join("&")
+}
+
+#[cfg(test)]
+mod tests {
+    use framegate_adaptor_api::http::Query;
+
+    use super::*;
+
+    #[test]
+    fn form_round_trips() {
+        let fields = [("topic", "a b"), ("content", "{\"é\":\"1&2=3+4\"}")];
+        assert!(Query::from_form(encode_form(&fields).as_bytes()).iter().eq(fields));
+    }
+}

@@ -1,0 +1,252 @@
+//! Webhook subscriptions.
+//!
+//! Each URL is a member of a consumer group, so the broker tracks its progress, retries and dead letters.
+
+mod delivery;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use framegate_adaptor_api::webhook::{AddressFilter, HttpClient, Sink};
+use framegate_adaptor_api::{Client, HttpContext, ServerState, inventory};
+use framegate_broker::{
+    Access, Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
+};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use crate::codec::command::Command;
+use crate::codec::topics::{Mode, TopicItem};
+use crate::groups;
+use crate::limits::{HOOK_TIMEOUT, HOOKS_MAX, SWEEP_INTERVAL};
+use crate::settings::Settings;
+use crate::store::{Record, RecordStore, Source};
+
+/// The request format of a webhook.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum BodyFormat {
+    /// A form of the legacy HTTP protocol. The subscription expires without heartbeats.
+    Form,
+    /// A structured CloudEvent, signed if there is a secret.
+    Event { secret: Option<String> },
+}
+
+/// A callback URL and its consumer group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Target {
+    pub(crate) url: String,
+    pub(crate) group: String,
+}
+
+/// A stored subscription. The serialized names are part of the storage format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Webhook {
+    pub(crate) id: String,
+    /// The user who subscribed.
+    pub(crate) user: String,
+    pub(crate) target: Target,
+    pub(crate) topic: String,
+    is_broadcast: bool,
+    /// Whether events are delivered as requests that expect a reply.
+    pub(crate) is_call: bool,
+    #[serde(rename = "shape")]
+    pub(crate) format: BodyFormat,
+}
+
+impl Record for Webhook {
+    const PREFIX: &'static str = "webhook/";
+    const LEGACY_QUEUE: &'static str = "framegate.eventmesh.hooks";
+
+    fn key(&self) -> String {
+        self.id.clone()
+    }
+}
+
+inventory::submit! { InternalQueue::private(Webhook::LEGACY_QUEUE) }
+
+impl Webhook {
+    /// The subscription's consumer group. A broadcast subscription has its own.
+    pub(crate) fn group(&self) -> Result<GroupSpec, BrokerError> {
+        let name = match self.is_broadcast {
+            true => format!("eventmesh.hook.{}", self.id),
+            false => self.target.group.clone(),
+        };
+        groups::group(&Name::topic(&self.topic)?, Name::declared(&name)?)
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        (&self.user, &self.target, &self.topic) == (&other.user, &other.target, &other.topic)
+    }
+}
+
+struct Running {
+    hook: Arc<Webhook>,
+    last_seen: Instant,
+    /// `None` while the subscription is suspended.
+    worker: Option<AbortHandle>,
+}
+
+impl Drop for Running {
+    /// Stops the worker. Its unacknowledged events go to other group members.
+    fn drop(&mut self) {
+        if let Some(worker) = &self.worker {
+            worker.abort();
+        }
+    }
+}
+
+/// The webhook subscriptions of a vhost.
+pub(crate) struct Webhooks {
+    running: Arc<Mutex<HashMap<String, Running>>>,
+    store: RecordStore<Webhook>,
+    server: ServerState,
+    broker: Broker,
+    vhost: Name,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Webhooks {
+    /// Loads the stored subscriptions and starts their workers.
+    pub(crate) fn start(context: &HttpContext, settings: &Settings) -> Arc<Self> {
+        let running = Arc::<Mutex<HashMap<String, Running>>>::default();
+        let (broker, vhost) = (context.broker.clone(), context.vhost.clone());
+        let filter = AddressFilter::new(settings.hook_addresses.clone());
+        let http = HttpClient::for_server(context, filter, HOOK_TIMEOUT);
+        let activate = {
+            let (running, context) = (Arc::clone(&running), context.clone());
+            move |hook: Webhook, source: Source| {
+                let hook = Arc::new(hook);
+                let worker = delivery::spawn(&context, &http, &hook, source).inspect_err(|error| {
+                    tracing::warn!(id = hook.id, owner = hook.user, %error, "suspending EventMesh webhook");
+                });
+                lock(&running).insert(
+                    hook.id.clone(),
+                    Running { hook, last_seen: Instant::now(), worker: worker.ok() },
+                );
+            }
+        };
+        let store = RecordStore::start(context, activate);
+        let webhooks = Arc::new(Self { running, store, server: context.state().clone(), broker, vhost });
+        tokio::spawn(Arc::clone(&webhooks).sweep(settings.subscription_idle, context.stopping.clone()));
+        webhooks
+    }
+
+    /// Subscribes a URL to a topic. Repeating a subscription renews it and updates its options.
+    pub(crate) async fn subscribe(
+        &self,
+        client: &Client,
+        target: &Target,
+        item: &TopicItem,
+        format: &BodyFormat,
+    ) -> Result<(), BrokerError> {
+        Sink::parse(&target.url, true).map_err(|reason| BrokerError::Invalid {
+            what: "url",
+            value: target.url.clone(),
+            reason,
+        })?;
+        let mut hook = Webhook {
+            id: Uuid::new_v4().to_string(),
+            user: client.principal.name().to_string(),
+            target: target.clone(),
+            topic: item.topic.to_string(),
+            is_broadcast: item.mode == Mode::Broadcasting,
+            is_call: item.push == Command::RequestToClient,
+            format: format.clone(),
+        };
+        client.principal.check(Access::Read, Kind::Topic, &item.topic, &client.vhost)?;
+        self.store.loaded().await;
+        let previous = self.renew(&hook)?;
+        if let Some(previous) = &previous {
+            hook.id.clone_from(&previous.id);
+            if hook.is_broadcast != previous.is_broadcast {
+                // Another mode means another group, which would abandon the undelivered events.
+                self.server.warn_ignored("eventmesh", "mode", "unsubscribe to change the mode of a webhook");
+                (hook.is_broadcast, hook.is_call) = (previous.is_broadcast, previous.is_call);
+            }
+            if hook == **previous {
+                return Ok(());
+            }
+        }
+        let group = hook.group()?;
+        // Define the group now, so that it retains events published before the worker joins.
+        match client.call(Request::Define(Define::Group(group))).await {
+            Ok(_) | Err(BrokerError::Inequivalent { .. } | BrokerError::Forbidden { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        self.store.put(hook).await
+    }
+
+    /// Renews and returns the subscription that `hook` repeats. If there is none, checks the limit.
+    fn renew(&self, hook: &Webhook) -> Result<Option<Arc<Webhook>>, BrokerError> {
+        let mut running = lock(&self.running);
+        if let Some(existing) = running.values_mut().find(|existing| existing.hook.is_same(hook)) {
+            existing.last_seen = Instant::now();
+            return Ok(Some(Arc::clone(&existing.hook)));
+        }
+        if running.len() >= HOOKS_MAX {
+            return Err(BrokerError::Limit { what: "webhook subscriptions", max: HOOKS_MAX as u64 });
+        }
+        Ok(None)
+    }
+
+    /// Removes the target's subscriptions to `topics`, or all of them. Returns how many were removed.
+    pub(crate) async fn remove(&self, client: &Client, target: &Target, topics: Option<&[String]>) -> usize {
+        self.store.loaded().await;
+        let user = client.principal.name();
+        self.remove_where(|running| {
+            let hook = &running.hook;
+            hook.user == user.as_str()
+                && hook.target == *target
+                && topics.is_none_or(|topics| topics.contains(&hook.topic))
+        })
+        .await
+    }
+
+    async fn remove_where(&self, should_remove: impl Fn(&Running) -> bool) -> usize {
+        let removed: Vec<_> = lock(&self.running)
+            .extract_if(|_, running| should_remove(running))
+            .map(|(_, running)| Arc::clone(&running.hook))
+            .collect();
+        self.store.delete(&removed).await;
+        for hook in &removed {
+            if let Some(group) = hook.group().ok().filter(|_| hook.is_broadcast) {
+                let delete = Define::DeleteGroup { topic: group.topic, group: group.name };
+                let principal = Principal::unrestricted(Name::from_static("framegate.eventmesh"));
+                // The group may already have been deleted.
+                let _ = self.broker.call(&principal, &self.vhost, Request::Define(delete)).await;
+            }
+        }
+        removed.len()
+    }
+
+    /// Records a heartbeat for the user's subscriptions with this URL.
+    pub(crate) fn touch(&self, client: &Client, url: &str) {
+        let user = client.principal.name();
+        for running in lock(&self.running).values_mut() {
+            if running.hook.target.url == url && running.hook.user == user.as_str() {
+                running.last_seen = Instant::now();
+            }
+        }
+    }
+
+    /// Removes subscriptions whose heartbeats have stopped.
+    async fn sweep(self: Arc<Self>, idle: Duration, mut stopping: watch::Receiver<bool>) {
+        loop {
+            tokio::select! {
+                () = sleep(SWEEP_INTERVAL.min(idle)) => {}
+                _ = stopping.wait_for(|stopping| *stopping) => return,
+            }
+            self.remove_where(|running| {
+                running.hook.format == BodyFormat::Form && running.last_seen.elapsed() >= idle
+            })
+            .await;
+        }
+    }
+}
