@@ -218,7 +218,12 @@ fn publish(gateway: &Gateway, topic: &str, sample: &Sample) {
             json!({"raw": raw, "mediaType": sample.content_type})
         }
     };
-    let message = json!({"messageId": sample.id, "role": "ROLE_USER", "parts": [content], "metadata": {"type": sample.kind}});
+    let message = json!({
+        "messageId": sample.id,
+        "role": "ROLE_USER",
+        "parts": [content],
+        "metadata": {"type": sample.kind},
+    });
     let result = client.call("SendMessage", &json!({"message": message}));
     assert_eq!(result["message"]["parts"][0]["text"], "1 published");
 }
@@ -229,7 +234,11 @@ impl Consumer for Artifacts {
     fn next(&mut self) -> Sample {
         let artifact = self.0.next_event().json()["result"]["artifactUpdate"]["artifact"].take();
         let part = &artifact["parts"][0];
-        let mut event = json!({"id": artifact["artifactId"], "type": artifact["metadata"]["type"], "datacontenttype": part["mediaType"]});
+        let mut event = json!({
+            "id": artifact["artifactId"],
+            "type": artifact["metadata"]["type"],
+            "datacontenttype": part["mediaType"],
+        });
         for (member, name) in [("text", "data"), ("data", "data"), ("raw", "data_base64")] {
             if let Some(content) = part.get(member) {
                 event[name] = content.clone();

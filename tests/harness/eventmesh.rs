@@ -238,8 +238,10 @@ impl EventMesh {
 #[must_use]
 pub fn user_agent(purpose: &str, group: &str, user: &str, password: &str) -> Value {
     let pid = SEQ.fetch_add(1, Ordering::Relaxed);
-    json!({"env": "test", "subsystem": "5023", "path": "/data/app", "pid": pid, "host": "127.0.0.1", "port": 8362,
-        "version": "2.1", "username": user, "password": password, "idc": "FT", "group": group, "purpose": purpose, "unack": 0})
+    json!({"env": "test", "subsystem": "5023", "path": "/data/app", "pid": pid, "host": "127.0.0.1",
+        "port": 8362,
+        "version": "2.1", "username": user, "password": password, "idc": "FT", "group": group,
+        "purpose": purpose, "unack": 0})
 }
 
 /// Builds a MeshMessage.

@@ -73,7 +73,11 @@ fn version_header_is_optional_but_must_match_the_method() {
 fn converts_between_client_and_agent_versions() {
     let gateway = Gateway::start();
     let old = json!({"name": "old", "protocolVersion": "0.3.0", "url": "http://localhost/"});
-    let new = json!({"name": "new", "supportedInterfaces": [{"url": "http://localhost/", "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}]});
+    let new = json!({
+        "name": "new",
+        "supportedInterfaces": [{"url": "http://localhost/", "protocolBinding": "JSONRPC",
+            "protocolVersion": "1.0"}],
+    });
     let mut agent = Agent::attach_as(&gateway, "old", &old);
     let client = Client::new(&gateway, "/a2a/agents/old");
     let pending = background(move || client.call("SendMessage", &text_message("1", "hi")));
@@ -91,7 +95,10 @@ fn converts_between_client_and_agent_versions() {
 
     let mut agent = Agent::attach_as(&gateway, "new", &new);
     let client = Client::new(&gateway, "/a2a/agents/new");
-    let message = json!({"message": {"kind": "message", "messageId": "1", "role": "user", "parts": [{"kind": "text", "text": "hi"}]}});
+    let message = json!({
+        "message": {"kind": "message", "messageId": "1", "role": "user",
+            "parts": [{"kind": "text", "text": "hi"}]},
+    });
     let mut sse = client.stream("message/stream", &message, &[]);
     let delivery = agent.next_request();
     assert_eq!(
@@ -316,7 +323,14 @@ fn cancel_works_with_or_without_a_live_agent() {
         (&cancel.request["method"], &cancel.request["params"]["id"]),
         (&json!("CancelTask"), &task["id"])
     );
-    agent.respond(&cancel, &json!({"id": task["id"], "contextId": task["contextId"], "status": {"state": "TASK_STATE_CANCELED"}}));
+    agent.respond(
+        &cancel,
+        &json!({
+            "id": task["id"],
+            "contextId": task["contextId"],
+            "status": {"state": "TASK_STATE_CANCELED"},
+        }),
+    );
     assert_eq!(state(&pending.join().expect("the client thread")), "TASK_STATE_CANCELED");
     assert_eq!(client.fails("CancelTask", &id), -32002);
     // This time no agent is connected.
@@ -345,7 +359,9 @@ fn task_pages_are_visible_only_to_their_owner() {
     let (ann, bob) = (client("YW5uOmE="), client("Ym9iOmI="));
     for n in 0..5 {
         let (mut sse, delivery) = stream(&ann, &mut agent, &n.to_string());
-        agent.respond(&delivery, &json!({"task": {"id": format!("t{n}"), "contextId": "c", "status": {"state": "TASK_STATE_COMPLETED"}}}));
+        agent.respond(&delivery, &json!({
+            "task": {"id": format!("t{n}"), "contextId": "c", "status": {"state": "TASK_STATE_COMPLETED"}},
+        }));
         sse.next_event();
     }
     let (mut token, mut seen) = (json!(""), Vec::new());

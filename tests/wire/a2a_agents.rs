@@ -34,7 +34,11 @@ fn completed(id: &Value) -> Value {
 #[test]
 fn published_card_serves_both_versions_and_is_cacheable() {
     let gateway = Gateway::start();
-    let card = json!({"name": "Echo", "signatures": [{"signature": "x"}], "skills": [{"id": "say", "tags": ["talk"]}]});
+    let card = json!({
+        "name": "Echo",
+        "signatures": [{"signature": "x"}],
+        "skills": [{"id": "say", "tags": ["talk"]}],
+    });
     let _agent = Agent::attach_as(&gateway, "echo", &card);
     for path in [
         "/.well-known/agent-card.json",
@@ -117,7 +121,10 @@ fn requests_and_streams_are_forwarded_to_an_agent_url() {
     let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
     let mut backend = Agent::attach(&gateway, "back");
     let url = format!("http://{}/a2a/agents/back", gateway.address("http"));
-    let card = json!({"name": "front", "supportedInterfaces": [{"url": url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}]});
+    let card = json!({
+        "name": "front",
+        "supportedInterfaces": [{"url": url, "protocolBinding": "JSONRPC", "protocolVersion": "1.0"}],
+    });
     assert_eq!(request(&gateway, "PUT", "/a2a/agents/front/card", &card).status, 200);
     let client = Client::new(&gateway, "/a2a/agents/front");
     let pending = std::thread::spawn(move || client.call("SendMessage", &text_message("1", "hi")));
@@ -144,7 +151,14 @@ fn requests_and_streams_are_forwarded_to_an_agent_url() {
     let pending = std::thread::spawn(move || client.call("CancelTask", &id));
     let cancel = backend.next_request();
     assert_eq!(cancel.request["method"], "CancelTask");
-    backend.respond(&cancel, &json!({"id": delivery.event["a2ataskid"], "contextId": delivery.event["a2acontextid"], "status": {"state": "TASK_STATE_CANCELED"}}));
+    backend.respond(
+        &cancel,
+        &json!({
+            "id": delivery.event["a2ataskid"],
+            "contextId": delivery.event["a2acontextid"],
+            "status": {"state": "TASK_STATE_CANCELED"},
+        }),
+    );
     assert_eq!(pending.join().expect("the client thread")["status"]["state"], "TASK_STATE_CANCELED");
 }
 
@@ -245,7 +259,8 @@ fn push_notifications_are_authenticated_retried_and_durable() {
     let mut agent = Agent::attach(&gateway, "a");
     let client = Client::new(&gateway, "/a2a/agents/a");
     let mut params = text_message("1", "go");
-    params["configuration"] = json!({"taskPushNotificationConfig": {"id": "p", "url": receiver.url(), "token": "secret",
+    params["configuration"] = json!({"taskPushNotificationConfig": {"id": "p", "url": receiver.url(),
+        "token": "secret",
         "authentication": {"scheme": "Bearer", "credentials": "key"}}});
     let sse = client.stream("SendStreamingMessage", &params, &[]);
     let delivery = agent.next_request();

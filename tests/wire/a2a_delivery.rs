@@ -16,7 +16,8 @@ fn plain(n: u32) -> Value {
 }
 
 fn completed(delivery: &AgentRequest) -> Value {
-    json!({"statusUpdate": {"taskId": delivery.event["a2ataskid"], "contextId": delivery.event["a2acontextid"],
+    json!({"statusUpdate": {"taskId": delivery.event["a2ataskid"],
+        "contextId": delivery.event["a2acontextid"],
         "status": {"state": "TASK_STATE_COMPLETED"}}})
 }
 
@@ -103,7 +104,12 @@ fn slow_client_neither_blocks_others_nor_loses_output() {
 fn idle_stream_sends_keep_alive_comments() {
     let gateway = Gateway::start_with(Options::default().config("[protocols.a2a]\nheartbeat_s = 1\n"));
     let _agent = Agent::attach(&gateway, "a");
-    let body = json!({"jsonrpc": "2.0", "id": 1, "method": "SendStreamingMessage", "params": text_message("1", "go")});
+    let body = json!({
+        "jsonrpc": "2.0",
+        "id": 1,
+        "method": "SendStreamingMessage",
+        "params": text_message("1", "go"),
+    });
     let body = body.to_string();
     let mut stream = http::open(&gateway.address("http"), "POST", "/a2a/agents/a", &[], body.as_bytes())
         .expect("a response");
@@ -232,8 +238,10 @@ fn webhook_agent_replies_inline_or_later() {
     // The agent accepts the third request, and later publishes to its reply address.
     let mut sse = client.stream("SendStreamingMessage", &text_message("3", "hi"), &[]);
     let request = hook.post();
-    let event = json!({"specversion": "1.0", "id": "1", "source": "/hook", "type": "answer", "data": {"statusUpdate":
-        {"status": {"state": "TASK_STATE_COMPLETED"}}}, "emcorrelationid": request.header("ce-emcorrelationid")});
+    let event = json!({"specversion": "1.0", "id": "1", "source": "/hook", "type": "answer",
+        "data": {"statusUpdate":
+        {"status": {"state": "TASK_STATE_COMPLETED"}}},
+        "emcorrelationid": request.header("ce-emcorrelationid")});
     assert_eq!(http::publish(&gateway.address("http"), request.header("ce-replyto"), &event).status, 202);
     let last = std::iter::from_fn(|| sse.try_next().expect("a readable stream"))
         .last()

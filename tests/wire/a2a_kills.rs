@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 const ALLOW_LOOPBACK: &str = "[protocols.a2a]\nplain_http = true\nallow_addresses = [\"127.0.0.0/8\"]\n";
 
 fn update(delivery: &AgentRequest, state: &str) -> Value {
-    json!({"statusUpdate": {"taskId": delivery.event["a2ataskid"], "contextId": delivery.event["a2acontextid"],
+    json!({"statusUpdate": {"taskId": delivery.event["a2ataskid"],
+        "contextId": delivery.event["a2acontextid"],
         "status": {"state": state}}})
 }
 

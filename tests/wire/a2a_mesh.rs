@@ -97,7 +97,10 @@ fn synchronous_calls_work_in_both_revisions() {
     let submission = json!({"targetAgent": "echo", "message": "hi", "sync": true});
     let pending = std::thread::spawn(move || send(&target, "POST", "/a2a/tasks", &submission).json());
     let delivery = agent.next_request();
-    let failed = json!({"state": "TASK_STATE_FAILED", "message": {"messageId": "m", "role": "ROLE_AGENT", "parts": [{"text": "no"}]}});
+    let failed = json!({
+        "state": "TASK_STATE_FAILED",
+        "message": {"messageId": "m", "role": "ROLE_AGENT", "parts": [{"text": "no"}]},
+    });
     agent.respond(&delivery, &json!({"statusUpdate": {"status": failed}}));
     let response = pending.join().expect("the client thread");
     assert_eq!(

@@ -90,7 +90,14 @@ fn form_subscription_delivers_and_survives_a_restart() {
     let fields = ["content", "bizseqno", "uniqueId", "topic"].map(|name| field(&request, name));
     assert_eq!(fields, ["h\u{e9} & so", "b1", "u1", "t"]);
     let gateway = gateway.kill_and_restart();
-    let event = json!({"specversion": "1.0", "id": "2", "source": "/s", "type": "k", "subject": "t", "data": {"a": 1}});
+    let event = json!({
+        "specversion": "1.0",
+        "id": "2",
+        "source": "/s",
+        "type": "k",
+        "subject": "t",
+        "data": {"a": 1},
+    });
     let event = event.to_string();
     assert_eq!(
         send(&gateway, "104", "cloudevents", &[("content", &event), ("producergroup", "P")])["retCode"],

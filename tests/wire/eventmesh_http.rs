@@ -348,7 +348,12 @@ fn request_reply_works_between_http_and_tcp() {
         http::request(&address, "POST", "/events/request?topic=price", &[], event("q").to_string().as_bytes())
     });
     let push = worker.push();
-    let reply = json!({"topic": "price", "body": "7", "headers": {}, "properties": {"emcorrelationid": push.body["emcorrelationid"]}});
+    let reply = json!({
+        "topic": "price",
+        "body": "7",
+        "headers": {},
+        "properties": {"emcorrelationid": push.body["emcorrelationid"]},
+    });
     worker.try_send("RESPONSE_TO_SERVER", "5", &reply).expect("sent");
     let response = waiting.join().expect("the client thread");
     assert_eq!(

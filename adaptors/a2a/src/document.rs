@@ -16,7 +16,8 @@ use serde_json::{Map, Value};
 
 use crate::limits::{REPLY_VALUES_MAX, REQUEST_VALUES_MAX};
 
-/// The only key of a placeholder. It is random, so that no input can imitate one, and is never stored or sent.
+/// The only key of a placeholder. It is random, so that no input can imitate one, and is never stored or
+/// sent.
 static PLACEHOLDER: LazyLock<String> = LazyLock::new(|| uuid::Uuid::new_v4().to_string());
 
 /// Parses a client's request.

@@ -43,7 +43,8 @@ fn mesh_message_round_trips() {
 fn drops_reserved_names_and_nulls_and_merges_headers() {
     let message = json!({
         "topic": "t",
-        "properties": {"id": "mine", "subject": "b", "source": "x", "type": "y", "specversion": "2", "emorigin": "z",
+        "properties": {"id": "mine", "subject": "b", "source": "x", "type": "y", "specversion": "2",
+            "emorigin": "z",
             "emmqoffset": "1", "empopck": "1", "~amqp": "1", "none": null, "k": "p", "n": 7, "flag": true},
         "headers": {"k": "h", "own": "header"},
         "body": "x",

@@ -209,7 +209,10 @@ fn subscribe_reports_a_broker_error() {
     peer.send(
         "SUBSCRIBE_REQUEST",
         "2",
-        json!({"topicList": [{"topic": "t", "mode": "CLUSTERING", "type": "ASYNC"}, {"topic": "b", "mode": "BROADCASTING", "type": "ASYNC"}]}),
+        json!({
+            "topicList": [{"topic": "t", "mode": "CLUSTERING", "type": "ASYNC"},
+                {"topic": "b", "mode": "BROADCASTING", "type": "ASYNC"}],
+        }),
     );
     let error = BrokerError::NotFound {
         kind: Kind::Topic,

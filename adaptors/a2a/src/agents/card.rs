@@ -46,7 +46,8 @@ fn rewrite(mut card: Value, agent: &Agent, url: &str, bindings: &[&str], require
     // The gateway provides streaming and push notifications for every agent.
     let has_extended_card = agent.extended.is_some();
     let mut capabilities = json!({
-        "streaming": true, "pushNotifications": true, "extendedAgentCard": has_extended_card, "stateTransitionHistory": false,
+        "streaming": true, "pushNotifications": true, "extendedAgentCard": has_extended_card,
+        "stateTransitionHistory": false,
     });
     if let Some(extensions) = declared.get("extensions") {
         capabilities["extensions"] = extensions.clone();
@@ -105,7 +106,7 @@ pub(crate) fn directory(agents: &[Arc<Agent>], url: &str, requires_login: bool) 
     }
     let card = json!({
         "name": "framegate",
-        "description": "A gateway to several agents. Each has a card of its own under /a2a/agents/NAME; here a request names its agent as tenant.",
+        "description": "A gateway to several agents. Select one with `tenant`, or use /a2a/agents/NAME.",
         "skills": skills,
     });
     published(&Agent::builtin("framegate", &card), url, JSONRPC_ONLY, requires_login)
@@ -122,7 +123,8 @@ mod tests {
     #[test]
     fn published_card_points_at_the_gateway() {
         let card = json!({"name": "Echo", "url": "http://10.0.0.1/", "signatures": [{}], "capabilities": {},
-            "supportedInterfaces": [{"url": "http://10.0.0.1/", "protocolBinding": "GRPC"}], "skills": [{"id": "s"}]});
+            "supportedInterfaces": [{"url": "http://10.0.0.1/", "protocolBinding": "GRPC"}],
+            "skills": [{"id": "s"}]});
         let card = published(&agent(&card), "http://g/a2a/agents/echo", ALL_BINDINGS, true);
         assert!(!card.to_string().contains("10.0.0.1"));
         assert_eq!((&card["name"], &card["url"]), (&json!("Echo"), &json!("http://g/a2a/agents/echo")));

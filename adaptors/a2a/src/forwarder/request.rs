@@ -131,20 +131,22 @@ impl ForwardRequest {
         }
     }
 
+    fn call_id(&self) -> &str {
+        self.delivery.frame.attr(EMCORRELATIONID).unwrap_or_default()
+    }
+
     pub(super) fn call_state(&self) -> CallState {
-        self.forwarder.tasks.call_state(self.delivery.frame.attr(EMCORRELATIONID).unwrap_or_default())
+        self.forwarder.tasks.call_state(self.call_id())
     }
 
     /// Resets the task's silence timeout.
     pub(super) fn touch(&self) {
-        self.forwarder
-            .tasks
-            .touch(self.delivery.frame.attr(EMCORRELATIONID).unwrap_or_default(), self.forwarder.clock.now());
+        self.forwarder.tasks.touch(self.call_id(), self.forwarder.clock.now());
     }
 
     /// Publishes a reply on the agent's behalf. `done` marks the last one.
     pub(super) async fn relay(&self, data: &[u8], media_type: &str, done: bool) {
-        let call = self.delivery.frame.attr(EMCORRELATIONID).unwrap_or_default();
+        let call = self.call_id();
         match self.forwarder.converter.reply_to_frame(call, media_type, done, data) {
             Ok(frame) => drop(self.actions.send(Action::Reply(frame)).await),
             Err(error) => {

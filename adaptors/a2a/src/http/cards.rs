@@ -67,8 +67,9 @@ pub(crate) fn topic_card(gateway: &Gateway, topic: &str, request: &Request) -> R
     let url = format!("{}/a2a/topics/{segment}", origin(gateway, request.headers()));
     let card = json!({
         "name": topic,
-        "description": "A topic of the gateway. Messages sent to it are published; its events are followed as a task.",
-        "skills": [{"id": "publish", "name": "Publish", "description": "Publishes each part of a message", "tags": ["topic"]}],
+        "description": "A topic. Send a message to publish it, or subscribe to stream its events.",
+        "skills": [{"id": "publish", "name": "Publish", "description": "Publishes each part of a message",
+            "tags": ["topic"]}],
     });
     cached(
         &published(&Agent::builtin(topic, &card), &url, JSONRPC_ONLY, !gateway.http.anonymous),

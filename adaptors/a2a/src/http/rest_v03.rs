@@ -66,7 +66,11 @@ pub(super) fn result(method: Method, result: &[u8]) -> String {
         Method::Get | Method::Cancel => task(&result),
         Method::List => {
             let tasks: Vec<Value> = result["tasks"].as_array().into_iter().flatten().map(task).collect();
-            json!({"tasks": tasks, "nextPageToken": result["nextPageToken"], "totalSize": result["totalSize"]})
+            json!({
+                "tasks": tasks,
+                "nextPageToken": result["nextPageToken"],
+                "totalSize": result["totalSize"],
+            })
         }
         Method::PushSet | Method::PushGet => push(&result),
         Method::PushList => {
@@ -97,7 +101,11 @@ mod tests {
         let ids = map(json!({"taskId": "t"}));
         let config = json!({"id": "p", "url": "https://a.example/"});
         for members in [
-            json!({"parent": "tasks/t", "configId": "p", "config": {"name": "x", "pushNotificationConfig": config}}),
+            json!({
+                "parent": "tasks/t",
+                "configId": "p",
+                "config": {"name": "x", "pushNotificationConfig": config},
+            }),
             json!({"pushNotificationConfig": config}),
             config.clone(),
         ] {

@@ -81,9 +81,9 @@ async fn publish(gateway: &Gateway, caller: &Caller, topic: &Name, message: &Val
         caller.client.publish(Publish::to_topic(topic.clone(), frame)).await?;
     }
     let text = format!("{} published", contents.len());
-    Ok(
-        json!({"message": {"messageId": format!("{id}-answer"), "role": "ROLE_AGENT", "parts": [{"text": text}]}}),
-    )
+    Ok(json!({
+        "message": {"messageId": format!("{id}-answer"), "role": "ROLE_AGENT", "parts": [{"text": text}]},
+    }))
 }
 
 fn warn_about_ignored_options(gateway: &Gateway, params: &Value) {
@@ -170,5 +170,7 @@ async fn subscribe(
 /// Reports that the stream has skipped events, usually because they are no longer retained.
 fn loss_notice(topic: &str) -> Value {
     let status = json!({"state": State::Working.v1_name()});
-    json!({"statusUpdate": {"taskId": topic, "contextId": topic, "status": status, "metadata": {"lost": true}}})
+    json!({
+        "statusUpdate": {"taskId": topic, "contextId": topic, "status": status, "metadata": {"lost": true}},
+    })
 }

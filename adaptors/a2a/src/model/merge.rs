@@ -144,7 +144,13 @@ pub(crate) fn append_part(task: &mut Value, artifact_id: &str, part: Value, stat
 
 /// Expresses a task as update events, because a stream may contain the task itself only once.
 pub(crate) fn updates(task: &Value) -> Vec<Value> {
-    let update = |name: &str, content: &Value| json!({"taskId": task["id"], "contextId": task["contextId"], name: content});
+    let update = |name: &str, content: &Value| {
+        json!({
+            "taskId": task["id"],
+            "contextId": task["contextId"],
+            name: content,
+        })
+    };
     let artifacts = task["artifacts"].as_array().into_iter().flatten();
     let artifacts = artifacts.map(|artifact| json!({"artifactUpdate": update("artifact", artifact)}));
     artifacts.chain([json!({"statusUpdate": update("status", &task["status"])})]).collect()
@@ -158,7 +164,11 @@ mod tests {
     fn merges_status_and_artifact_updates() {
         let mut task = json!({"id": "t", "contextId": "c", "status": {"state": "TASK_STATE_SUBMITTED"},
             "history": [{"messageId": "u"}]});
-        let status = |n: u32| json!({"statusUpdate": {"status": {"state": "TASK_STATE_WORKING", "message": {"messageId": n}}}});
+        let status = |n: u32| {
+            json!({
+                "statusUpdate": {"status": {"state": "TASK_STATE_WORKING", "message": {"messageId": n}}},
+            })
+        };
         let chunk = |text: &str, append: bool| {
             json!({"artifactUpdate": {"append": append,
             "artifact": {"artifactId": "a", "parts": [{"text": text}]}}})
@@ -194,7 +204,12 @@ mod tests {
 
     #[test]
     fn task_converts_to_artifact_and_status_updates() {
-        let task = json!({"id": "t", "contextId": "c", "status": {"state": "TASK_STATE_WORKING"}, "artifacts": [{"artifactId": "a"}]});
+        let task = json!({
+            "id": "t",
+            "contextId": "c",
+            "status": {"state": "TASK_STATE_WORKING"},
+            "artifacts": [{"artifactId": "a"}],
+        });
         let events = updates(&task);
         assert_eq!(
             events[0],

@@ -69,7 +69,8 @@ mod tests {
 
     #[test]
     fn normalizes_names_outside_user_data() {
-        let mut params = json!({"task_id": "t", "_agentId": "a", "message": {"message_id": "m", "metadata": {"my_key": 1},
+        let mut params = json!({"task_id": "t", "_agentId": "a",
+            "message": {"message_id": "m", "metadata": {"my_key": 1},
             "parts": [{"media_type": "text/plain", "data": {"a_b": 1}}]}});
         normalize_names(&mut params);
         assert_eq!(

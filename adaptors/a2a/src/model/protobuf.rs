@@ -182,7 +182,8 @@ mod tests {
         assert_eq!(
             out["message"]["content"],
             json!([
-            {"text": "hi"}, {"data": {"data": {"n": 1}}}, {"file": {"fileWithUri": "https://a.example/", "mimeType": "text/plain"}},
+            {"text": "hi"}, {"data": {"data": {"n": 1}}},
+            {"file": {"fileWithUri": "https://a.example/", "mimeType": "text/plain"}},
             {"file": {"fileWithBytes": "UVE9PQ==", "name": "a"}, "metadata": {"k": 1}}])
         );
         let Value::Object(mut params) = out else { panic!("an object") };
@@ -199,7 +200,8 @@ mod tests {
     #[test]
     fn unknown_members_are_removed() {
         let update = json!({"statusUpdate": {"taskId": "t", "contextId": "c", "other": 1,
-            "status": {"state": "TASK_STATE_CANCELED", "message": {"messageId": "m", "parts": [], "referenceTaskIds": []}, "x": 1}}});
+            "status": {"state": "TASK_STATE_CANCELED",
+                "message": {"messageId": "m", "parts": [], "referenceTaskIds": []}, "x": 1}}});
         assert_eq!(
             result_to_protobuf(update),
             json!({"statusUpdate": {"taskId": "t", "contextId": "c", "final": true,

@@ -187,17 +187,31 @@ mod tests {
         {
             assert_round_trip(
                 &json!({"statusUpdate": {"taskId": "t", "contextId": "c", "status": {"state": name}}}),
-                &json!({"kind": "status-update", "taskId": "t", "contextId": "c", "status": {"state": v03_name}, "final": last}),
+                &json!({
+                    "kind": "status-update",
+                    "taskId": "t",
+                    "contextId": "c",
+                    "status": {"state": v03_name},
+                    "final": last,
+                }),
             );
         }
         assert_round_trip(
-            &json!({"artifactUpdate": {"taskId": "t", "artifact": {"artifactId": "a", "parts": [{"text": ""}]}, "append": true}}),
+            &json!({
+                "artifactUpdate": {"taskId": "t", "artifact": {"artifactId": "a", "parts": [{"text": ""}]},
+                    "append": true},
+            }),
             &json!({"kind": "artifact-update", "taskId": "t", "artifact": {"artifactId": "a",
                 "parts": [{"kind": "text", "text": ""}]}, "append": true}),
         );
         assert_round_trip(
             &json!({"message": {"messageId": "m", "role": "ROLE_AGENT", "parts": [{"text": "hi"}]}}),
-            &json!({"kind": "message", "messageId": "m", "role": "agent", "parts": [{"kind": "text", "text": "hi"}]}),
+            &json!({
+                "kind": "message",
+                "messageId": "m",
+                "role": "agent",
+                "parts": [{"kind": "text", "text": "hi"}],
+            }),
         );
     }
 
@@ -210,8 +224,14 @@ mod tests {
 
     #[test]
     fn blocking_is_the_inverse_of_return_immediately() {
-        let new = json!({"message": {"role": "ROLE_USER", "parts": []}, "configuration": {"returnImmediately": true}});
-        let old = json!({"message": {"kind": "message", "role": "user", "parts": []}, "configuration": {"blocking": false}});
+        let new = json!({
+            "message": {"role": "ROLE_USER", "parts": []},
+            "configuration": {"returnImmediately": true},
+        });
+        let old = json!({
+            "message": {"kind": "message", "role": "user", "parts": []},
+            "configuration": {"blocking": false},
+        });
         assert_eq!((params_to_v03(new.clone()), params_to_v1(old.clone())), (old, new));
     }
 

@@ -87,7 +87,8 @@ mod tests {
     fn errors_name_the_invalid_parameter() {
         assert_eq!(filter("a", &json!({})).unwrap().size, PAGE_DEFAULT);
         assert_eq!(filter("a", &json!({"status": "UNRECOGNIZED"})).unwrap().state, None);
-        let params = json!({"status": "TASK_STATE_WORKING", "pageSize": 7, "pageToken": "", "includeArtifacts": true,
+        let params = json!({"status": "TASK_STATE_WORKING", "pageSize": 7, "pageToken": "",
+            "includeArtifacts": true,
             "statusTimestampAfter": "2026-01-01T00:00:00Z"});
         let parsed = filter("a", &params).unwrap();
         assert_eq!((parsed.state, parsed.size, parsed.after), (Some(State::Working), 7, None));

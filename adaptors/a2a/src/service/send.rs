@@ -172,9 +172,10 @@ async fn await_response(
     let deadline = Instant::now() + options.wait;
     let mut stopping = gateway.http.stopping.clone();
     let TaskSnapshot { key, mut events, .. } = snapshot;
+    let response = resolve(gateway, &key, &mut events, options.immediate);
     let resolved = tokio::select! {
-        resolved = timeout_at(deadline, resolve(gateway, &key, &mut events, options.immediate)) => resolved.ok(),
-        _ = async { drop(stopping.wait_for(|stopping| *stopping).await) } => None,
+        resolved = timeout_at(deadline, response) => resolved.ok(),
+        _ = stopping.wait_for(|stopping| *stopping) => None,
     };
     match resolved {
         Some(Resolved::Event(event)) => match (&event.body, event.result(version)) {

@@ -58,7 +58,8 @@ impl Slot {
         !self.is_dirty && self.in_flight.is_none() && self.replies.is_empty() && self.counts == [0; 2]
     }
 
-    /// Starts a write that results in `counts`. Returns the messages to publish and the replies to acknowledge.
+    /// Starts a write that results in `counts`. Returns the messages to publish and the replies to
+    /// acknowledge.
     pub(super) fn begin(&mut self, counts: SegmentCounts) -> (Vec<Publish>, Vec<Seq>) {
         let replies = mem::take(&mut self.replies);
         self.in_flight =

@@ -85,7 +85,8 @@ impl Writer {
         }
     }
 
-    /// Runs until the server stops. Sets `recovered` once the tables hold all stored state and queued replies.
+    /// Runs until the server stops. Sets `recovered` once the tables hold all stored state and queued
+    /// replies.
     pub(crate) async fn run(mut self, mut saves: mpsc::Receiver<Save>, recovered: watch::Sender<bool>) {
         let mut stopping = self.http.stopping.clone();
         loop {

@@ -81,8 +81,11 @@ impl ReplyContent {
             Err(_) => return plain(),
         };
         let version = Version::of(&value);
-        let value = result_to_v1(value);
-        if EVENTS.iter().any(|event| value.get(event).is_some_and(Value::is_object)) {
+        let mut value = result_to_v1(value);
+        let event = EVENTS.into_iter().find(|event| !value[event].is_null());
+        if let Some(event) = event.filter(|event| value[event].is_object()) {
+            // Drop any other members: tasks rely on the event being the only one.
+            let value = Value::from_iter([(event, value[event].take())]);
             return Self::Object { raw, version, value, enveloped, bare_task: false };
         }
         if value.get("id").is_some() && value.get("status").is_some_and(Value::is_object) {

@@ -303,7 +303,12 @@ impl Task {
             ReplyContent::Plain(chunk) if stream || self.record.begun => self.apply_chunk(chunk),
             ReplyContent::Plain(chunk) => {
                 let id = format!("{}-{}", self.record.id(), self.log.next());
-                let message = json!({"messageId": id, "role": "ROLE_AGENT", "parts": [chunk.value()], "contextId": self.record.context()});
+                let message = json!({
+                    "messageId": id,
+                    "role": "ROLE_AGENT",
+                    "parts": [chunk.value()],
+                    "contextId": self.record.context(),
+                });
                 self.apply_object(None, json!({"message": message}), true, reply.done, is_taken, now)
             }
             ReplyContent::Empty => ReplyOutcome::Applied,

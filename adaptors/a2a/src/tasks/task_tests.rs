@@ -150,3 +150,11 @@ fn last_reply_to_a_request_leaves_the_task_open() {
     assert!(events[1].last && events[1].body == EventBody::End);
     assert!(!task.record.has_ended());
 }
+
+#[test]
+fn members_beside_the_event_are_ignored() {
+    let mut task = task(true);
+    let update = r#"{"trace":1,"task":null,"statusUpdate":{"status":{"state":"TASK_STATE_COMPLETED"}}}"#;
+    assert_eq!(apply(&mut task, update), ReplyOutcome::Checkpoint);
+    assert_eq!((task.record.id(), task.record.state()), ("t", State::Completed));
+}

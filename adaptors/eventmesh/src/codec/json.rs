@@ -23,7 +23,8 @@ pub(crate) fn text_of(value: &RawValue) -> Option<Cow<'_, str>> {
     }
 }
 
-/// The string member `name` of a JSON object. Other values stay unparsed, as a tree of them could be very large.
+/// The string member `name` of a JSON object. Other values stay unparsed, as a tree of them could be very
+/// large.
 pub(crate) fn string_member(json: &[u8], name: &str) -> serde_json::Result<Option<String>> {
     let object: &RawValue = serde_json::from_slice(json)?;
     let members: HashMap<String, &RawValue> = serde_json::from_str(object.get()).unwrap_or_default();

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use bytes::Bytes;
 use framegate_adaptor_api::http::{KnownParameters, Query, extend_timeout};
 use framegate_adaptor_api::{
-    Client, Credentials, HttpContext, Secret, credentials_of, origin_may_ask, read_body, read_object,
+    Client, Credentials, HttpContext, Secret, credentials_of, is_origin_allowed, read_body, read_object,
 };
 use framegate_broker::Name;
 use serde::de::DeserializeOwned;
@@ -87,7 +87,7 @@ fn credentials(headers: &HeaderMap, query_token: Option<&str>) -> Credentials {
 
 /// Whether a web page of another origin sent the request.
 fn is_cross_origin(headers: &HeaderMap) -> bool {
-    !origin_may_ask(&Uri::default(), headers, &serde_json::Value::Null)
+    !is_origin_allowed(&Uri::default(), headers, &serde_json::Value::Null)
 }
 
 impl RequestContext {

@@ -224,7 +224,11 @@ async fn relay_turn(
     loop {
         let mut items = Vec::new();
         tokio::select! {
-            is_open = replies.next(&mut items, CHUNKS_MAX) => if !is_open { return Some("the server is stopping") },
+            is_open = replies.next(&mut items, CHUNKS_MAX) => {
+                if !is_open {
+                    return Some("the server is stopping");
+                }
+            }
             () = sleep_until(deadline) => return Some("timeout"),
             () = sleep(LIVENESS_INTERVAL) => {
                 if !lock(&state.sessions.agents).is_alive(agent) {

@@ -1,8 +1,8 @@
 //! Request-reply over TCP.
 //!
-//! `REQUEST_TO_SERVER` publishes an event with `emcorrelationid` and with a `replyto` queue of this connection,
-//! so a consumer on any protocol can reply. `RESPONSE_TO_SERVER` replies only to a request that was pushed to
-//! the same connection.
+//! `REQUEST_TO_SERVER` publishes an event with `emcorrelationid` and with a `replyto` queue of this
+//! connection, so a consumer on any protocol can reply. `RESPONSE_TO_SERVER` replies only to a request that
+//! was pushed to the same connection.
 
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -154,7 +154,8 @@ impl IncomingCalls {
         }
     }
 
-    /// Addresses a reply to the call with its correlation ID or, without one, to the oldest call of its topic.
+    /// Addresses a reply to the call with its correlation ID or, without one, to the oldest call of its
+    /// topic.
     pub(super) fn route_reply(&mut self, Message { topic, inbound, .. }: &Message) -> Option<Publish> {
         let correlation = inbound.frame.attr(names::EMCORRELATIONID);
         let index = self.0.iter().position(|call| match correlation {

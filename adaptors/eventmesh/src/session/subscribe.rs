@@ -116,7 +116,8 @@ impl Subscriptions {
             .insert(consumer, Subscription { item, outstanding, request: Some(self.last_request) });
     }
 
-    /// Handles a broker reply. Only the last one decides, so an existing group with other settings can be joined.
+    /// Handles a broker reply. Only the last one decides, so an existing group with other settings can be
+    /// joined.
     pub(super) fn on_reply(
         &mut self,
         consumer: ConsumerId,

@@ -121,7 +121,9 @@ impl Stream {
         self.connection.written(std::mem::take(&mut self.window_bytes));
         tokio::select! {
             effects = self.outbox.recv() => effects.map_or(StreamEvent::End, StreamEvent::Effects),
-            changed = self.subscriptions.changed() => if changed.is_ok() { StreamEvent::Subscriptions } else { StreamEvent::End },
+            changed = self.subscriptions.changed() => {
+                changed.map_or(StreamEvent::End, |()| StreamEvent::Subscriptions)
+            }
         }
     }
 
@@ -159,7 +161,7 @@ impl Stream {
                 Effect::Reply(id, Err(error)) => {
                     let consumer = ConsumerId(u32::try_from(id.0).unwrap_or_default());
                     if let Some(subscription) = self.members.remove(&consumer) {
-                        tracing::warn!(topic = subscription.topic, %error, "failed to join the subscription's group");
+                        tracing::warn!(topic = subscription.topic, %error, "failed to join consumer group");
                     }
                 }
                 _ => {}

@@ -111,8 +111,10 @@ impl Peer {
 }
 
 pub(crate) fn agent(purpose: &str, group: &str) -> Value {
-    json!({"env": "test", "subsystem": "5023", "path": "/data/app", "pid": std::process::id(), "host": group, "port": 8362,
-        "version": "2.1", "username": "user", "password": "pw", "idc": "FT", "group": group, "purpose": purpose, "unack": 0})
+    json!({"env": "test", "subsystem": "5023", "path": "/data/app", "pid": std::process::id(),
+        "host": group, "port": 8362,
+        "version": "2.1", "username": "user", "password": "pw", "idc": "FT", "group": group,
+        "purpose": purpose, "unack": 0})
 }
 
 pub(crate) fn frame(attributes: &[(&str, &str)], data: &[u8]) -> Frame {

@@ -43,7 +43,8 @@ async fn view(gateway: &Gateway, agent: &Agent) -> Value {
     let ([org, unit, id], card) = (identity(&agent.name), agent.card());
     let status = if is_live(gateway, &agent.name).await { "online" } else { "offline" };
     json!({
-        "identity": {"orgId": org, "unitId": unit, "agentId": id, "namespace": "global"}, "namespace": "global",
+        "identity": {"orgId": org, "unitId": unit, "agentId": id, "namespace": "global"},
+        "namespace": "global",
         "id": format!("{org}/{unit}/{id}"), "name": card["name"], "version": card["version"],
         "description": card["description"], "status": status, "card": agent.card_payload(),
     })

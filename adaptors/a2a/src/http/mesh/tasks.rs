@@ -112,7 +112,12 @@ pub(super) async fn submit(
         (None, mode) => (mode == Some("sync"), SYNC_WAIT[1], 202),
     };
     if !sync {
-        let body = json!({"taskId": snapshot.record.id(), "state": "SUBMITTED", "status": "accepted", "message": "Task submitted"});
+        let body = json!({
+            "taskId": snapshot.record.id(),
+            "state": "SUBMITTED",
+            "status": "accepted",
+            "message": "Task submitted",
+        });
         return Ok(json_response(202, document::to_string(&body)));
     }
     let Some(record) = wait_for_end(gateway, &mut snapshot, limit).await else {
@@ -171,7 +176,8 @@ pub(super) fn list(
     let (tasks, total) = (page.items, page.total);
     let count = tasks.len();
     let body = json!({
-        "tasks": tasks, "totalListed": count, "total": total, "count": count, "limit": limit, "offset": offset,
+        "tasks": tasks, "totalListed": count, "total": total, "count": count, "limit": limit,
+        "offset": offset,
         "hasMore": offset.saturating_add(count) < total,
     });
     json_response(200, document::to_string(&body))

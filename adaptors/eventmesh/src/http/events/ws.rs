@@ -108,7 +108,10 @@ async fn handle(
             }
         }
         ClientCommand::Unsubscribe { topic } => {
-            json!({"type": "unsubscribed", "removed": state.mailboxes.remove(client_key, topic.as_deref()).await})
+            json!({
+                "type": "unsubscribed",
+                "removed": state.mailboxes.remove(client_key, topic.as_deref()).await,
+            })
         }
     };
     Some(Message::Text(response.to_string().into()))
