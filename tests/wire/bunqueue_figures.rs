@@ -32,13 +32,15 @@ fn numbers(value: &Value, names: &[&str]) -> Vec<f64> {
 
 #[test]
 fn stats_are_consistent_and_history_survives_a_restart() {
-    let mut gateway = Gateway::start();
+    let receiver = harness::receiver::Receiver::start();
+    let mut gateway =
+        Gateway::start_with(harness::Options::default().config(crate::bunqueue_hooks::ALLOW_LOOPBACK));
     let mut jobs = client(&gateway);
     ["a", "b", "c"].into_iter().for_each(|id| complete(&mut jobs, id));
     fail(&mut jobs, "d");
     ["e", "f"].into_iter().for_each(|id| push(&mut jobs, id));
     // Webhooks must not be counted as jobs.
-    jobs.ok("AddWebhook", [("url", "https://example.com/".into()), ("events", vec!["job.progress"].into())]);
+    jobs.ok("AddWebhook", [("url", receiver.url().into()), ("events", vec!["job.progress"].into())]);
     let stats = jobs.ok("Stats", []);
     let values = numbers(stats.get("stats"), &["waiting", "active", "delayed", "dlq", "completed", "failed"]);
     assert_eq!(values, [2.0, 0.0, 0.0, 1.0, 3.0, 1.0]);

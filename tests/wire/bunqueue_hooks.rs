@@ -7,7 +7,8 @@ use harness::{Gateway, Options, wait_until};
 use crate::bunqueue_replay::TOKENS;
 
 /// Allows webhooks to loopback addresses.
-const ALLOW_LOOPBACK: &str = "[protocols.bunqueue.webhooks]\nallow_addresses = [\"127.0.0.0/8\"]\n";
+pub(crate) const ALLOW_LOOPBACK: &str =
+    "[protocols.bunqueue.webhooks]\nallow_addresses = [\"127.0.0.0/8\"]\n";
 
 fn client(gateway: &Gateway) -> Bunqueue {
     Bunqueue::connect(&gateway.address("bunqueue"))
@@ -92,8 +93,8 @@ fn non_public_addresses_are_rejected_by_default() {
     let mut refused = |url: &str| {
         jobs.fails("AddWebhook", [("url", url.into()), ("events", Value::List(vec!["job.pushed".into()]))])
     };
-    assert_eq!(refused("http://127.0.0.1:9/"), "Webhook URL cannot point to localhost");
-    assert_eq!(refused("http://169.254.169.254/latest"), "Webhook URL cannot point to link-local IP");
+    // The other address ranges have unit tests, where a broken filter cannot reach a real host.
+    assert_eq!(refused(&Receiver::start().url()), "Webhook URL cannot point to localhost");
     assert_eq!(refused(""), "Webhook URL is required");
 }
 
