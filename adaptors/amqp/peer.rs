@@ -150,7 +150,7 @@ impl Field {
 
 /// A method received from the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Came {
+pub struct ReceivedMethod {
     /// Channel.
     pub channel: u16,
     /// Class and method.
@@ -159,7 +159,7 @@ pub struct Came {
     pub args: Vec<u8>,
 }
 
-impl Came {
+impl ReceivedMethod {
     /// Returns the short string at an offset of the arguments.
     #[must_use]
     pub fn text_at(&self, offset: usize) -> String {
@@ -179,9 +179,15 @@ impl Came {
         u64::from_be_bytes(self.args[offset..offset + 8].try_into().expect("eight bytes"))
     }
 
-    /// Formats a close as `scope code text class.method`, and any other method as `class.method`.
+    /// The former name of [`Self::summary`].
     #[must_use]
     pub fn told(&self) -> String {
+        self.summary()
+    }
+
+    /// Formats a close as `scope code text class.method`, and any other method as `class.method`.
+    #[must_use]
+    pub fn summary(&self) -> String {
         let scope = match self.id {
             (10, 50) => "connection",
             (20, 40) => "channel",
@@ -331,20 +337,20 @@ impl Amqp {
     ///
     /// # Panics
     /// If another frame type arrives.
-    pub fn method(&mut self) -> Came {
+    pub fn method(&mut self) -> ReceivedMethod {
         let (kind, channel, payload) = self.next_frame().expect("a frame");
         assert_eq!(kind, 1, "a method");
         let number = |offset: usize| u16::from_be_bytes([payload[offset], payload[offset + 1]]);
-        Came { channel, id: (number(0), number(2)), args: payload[4..].to_vec() }
+        ReceivedMethod { channel, id: (number(0), number(2)), args: payload[4..].to_vec() }
     }
 
     /// Reads the next method and checks its id.
     ///
     /// # Panics
     /// If another method arrives.
-    pub fn expect(&mut self, class: u16, method: u16) -> Came {
+    pub fn expect(&mut self, class: u16, method: u16) -> ReceivedMethod {
         let received = self.method();
-        assert_eq!(received.id, (class, method), "{}", received.told());
+        assert_eq!(received.id, (class, method), "{}", received.summary());
         received
     }
 
@@ -404,7 +410,7 @@ impl Amqp {
     }
 
     /// Calls `basic.get` on channel 1 with manual acknowledgement.
-    pub fn get(&mut self, queue: &str) -> Option<(Came, Content)> {
+    pub fn get(&mut self, queue: &str) -> Option<(ReceivedMethod, Content)> {
         self.send(1, 60, 70, args().short(0).text(queue).octet(0));
         let received = self.method();
         match received.id {
@@ -413,7 +419,7 @@ impl Amqp {
                 Some((received, content))
             }
             (60, 72) => None,
-            _ => panic!("{}", received.told()),
+            _ => panic!("{}", received.summary()),
         }
     }
 }

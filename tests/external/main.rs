@@ -7,20 +7,20 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests lies in the workspace").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace root").to_owned()
 }
 
 /// The blocks of CONTRIBUTING.md whose first line has `KEY=PATH`, as (path, text).
 fn blocks(key: &str) -> Vec<(String, String)> {
     let text = fs::read_to_string(root().join("CONTRIBUTING.md")).expect("CONTRIBUTING.md");
-    let mut found = Vec::new();
+    let mut matches = Vec::new();
     for block in text.split("\n```").filter(|b| !b.starts_with('\n')) {
         let (head, body) = block.split_once('\n').unwrap_or((block, ""));
         if let Some(path) = head.split(' ').find_map(|w| w.strip_prefix(key)?.strip_prefix('=')) {
-            found.push((path.to_owned(), format!("{body}\n")));
+            matches.push((path.to_owned(), format!("{body}\n")));
         }
     }
-    found
+    matches
 }
 
 /// Runs a command that must succeed and returns its standard output.
@@ -75,7 +75,7 @@ fn unpack_crates(target: &Path, to: &Path) -> String {
             for file in ["README.md", "LICENSE"] {
                 let expected = fs::read(root().join(file)).expect("file");
                 assert!(
-                    fs::read(path.join(file)).is_ok_and(|found| found == expected),
+                    fs::read(path.join(file)).is_ok_and(|actual| actual == expected),
                     "{stem} lacks {file}"
                 );
             }
@@ -117,7 +117,7 @@ fn the_documented_plugin_works_in_the_workspace_and_with_the_packaged_crates() {
         target,
         "test --offline --workspace --test wire -- matrix:: compliance::every_registered_adaptor",
     );
-    assert!(output.contains(" 3 passed"), "{output}");
+    assert!(output.contains(" 4 passed"), "{output}");
     let config = run(Command::new(target.join("debug/framegate-under-test")).arg("--check"));
     assert!(config.contains("[listeners.toy]"), "{config}");
 

@@ -1,4 +1,4 @@
-//! A MessageX client written from the protocol's description: framed JSON over TCP, blocking.
+//! A blocking MessageX client, independent of the server's codec.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -28,7 +28,7 @@ impl MessageX {
     /// Connects.
     ///
     /// # Panics
-    /// When it cannot.
+    /// If the connection fails.
     #[must_use]
     pub fn connect(address: &str) -> Self {
         let socket = TcpStream::connect(address).expect("messagex connects");
@@ -42,10 +42,10 @@ impl MessageX {
         &mut self.socket
     }
 
-    /// Sends one command and gives its request id.
+    /// Sends one command and returns its request id.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn try_send(&mut self, command: &str, payload: Value) -> io::Result<String> {
         self.next_request += 1;
         let id = format!("r{}", self.next_request);
@@ -58,7 +58,7 @@ impl MessageX {
     /// Writes one length-prefixed payload.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn write_frame(&mut self, payload: &[u8]) -> io::Result<()> {
         let mut bytes = u32::try_from(payload.len()).expect("length fits").to_be_bytes().to_vec();
         bytes.extend_from_slice(payload);
@@ -68,7 +68,7 @@ impl MessageX {
     /// Reads one message of any type.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn read_message(&mut self) -> io::Result<Value> {
         let mut length = [0; 4];
         self.socket.read_exact(&mut length)?;
@@ -77,13 +77,13 @@ impl MessageX {
         serde_json::from_slice(&payload).map_err(io::Error::other)
     }
 
-    /// Waits for the response to a request; events that come first are kept.
+    /// Waits for the response to a request; earlier events are buffered.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn try_response(&mut self, id: &str) -> io::Result<Result<Value, Failure>> {
-        if let Some(at) = self.responses.iter().position(|r| r["requestId"] == id) {
-            let response = self.responses.remove(at).expect("found");
+        if let Some(index) = self.responses.iter().position(|r| r["requestId"] == id) {
+            let response = self.responses.remove(index).expect("found");
             return Ok(outcome(&response));
         }
         loop {
@@ -98,30 +98,30 @@ impl MessageX {
         }
     }
 
-    /// One command and its response.
+    /// Sends a command and waits for its response.
     ///
     /// # Errors
     /// The failure response.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn call(&mut self, command: &str, payload: Value) -> Result<Value, Failure> {
         let id = self.try_send(command, payload).expect("command sent");
         self.try_response(&id).expect("response")
     }
 
-    /// One command that must succeed.
+    /// Runs a command and returns its payload.
     ///
     /// # Panics
-    /// When it does not.
+    /// If the command fails.
     pub fn ok(&mut self, command: &str, payload: Value) -> Value {
         self.call(command, payload).unwrap_or_else(|failure| panic!("{command} failed: {failure:?}"))
     }
 
-    /// One command that must fail; gives the error code.
+    /// Runs a command that must fail, and returns the error code.
     ///
     /// # Panics
-    /// When it succeeds.
+    /// If the command succeeds.
     pub fn fails(&mut self, command: &str, payload: Value) -> String {
         match self.call(command, payload) {
             Ok(payload) => panic!("{command} succeeded: {payload}"),
@@ -129,18 +129,18 @@ impl MessageX {
         }
     }
 
-    /// The next event (whole message).
+    /// Waits for the next event and returns it with its envelope.
     ///
     /// # Panics
-    /// When the connection is gone or a response comes instead.
+    /// If the connection is closed.
     pub fn event(&mut self) -> Value {
         self.try_event().expect("event")
     }
 
-    /// The next event (whole message).
+    /// Waits for the next event and returns it with its envelope.
     ///
     /// # Errors
-    /// When the connection is gone.
+    /// If the connection is closed.
     pub fn try_event(&mut self) -> io::Result<Value> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -157,7 +157,7 @@ impl MessageX {
     /// The next `MESSAGE_DELIVERED` payload.
     ///
     /// # Panics
-    /// When something else comes.
+    /// If another event arrives.
     pub fn delivery(&mut self) -> Value {
         let event = self.event();
         assert_eq!(event["event"], "MESSAGE_DELIVERED", "{event}");
@@ -185,7 +185,7 @@ impl MessageX {
         self.ok("ACK", json!({"deliveryTag": delivery["deliveryTag"]}));
     }
 
-    /// Takes one message now, acked.
+    /// Gets one message with auto-ack.
     pub fn get(&mut self, queue: &str) -> Option<Value> {
         let reply = self.ok("GET", json!({"queueName": queue, "autoAck": true}));
         Some(reply["message"].clone()).filter(|m| !m.is_null())

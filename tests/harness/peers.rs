@@ -1,5 +1,6 @@
-//! One publisher and one consumer per way in and out, with one face, for the matrix over every protocol. Each
-//! protocol brings its own in `adaptors/PROTOCOL/peer.rs`; the build script lists them.
+//! The common interface of the matrix's publishers and consumers.
+//!
+//! Each protocol defines its own in `adaptors/PROTOCOL/peer.rs`, and the build script collects them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 use crate::Gateway;
 use crate::messagex::MessageX;
 
-/// What must arrive whatever the way.
+/// The parts of a message that conversion must preserve.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sample {
     /// Message id.
@@ -29,19 +30,19 @@ impl Sample {
         Self { id, kind, content_type, data: line.as_bytes().to_vec() }
     }
 
-    /// It is one line of text.
+    /// Returns whether the payload is one non-empty line of text.
     #[must_use]
     pub fn is_line(&self) -> bool {
         self.content_type == "text/plain" && !self.data.is_empty() && !self.data.contains(&b'\n')
     }
 
-    /// The payload as JSON, when it is that.
+    /// Parses the payload if its content type is JSON.
     #[must_use]
     pub fn value(&self) -> Option<Value> {
         self.content_type.contains("json").then(|| serde_json::from_slice(&self.data).ok()).flatten()
     }
 
-    /// Same id, type, content type and payload.
+    /// Compares all fields, with JSON payloads compared by value.
     #[must_use]
     pub fn matches(&self, other: &Self) -> bool {
         let payload = match (self.value(), other.value()) {
@@ -55,30 +56,30 @@ impl Sample {
 /// Publishes samples to a topic.
 pub type Publish = fn(&Gateway, topic: &str, sample: &Sample);
 
-/// Waits for samples.
+/// A subscription that yields samples.
 pub trait Consumer {
-    /// The next one.
+    /// Waits for the next sample.
     fn next(&mut self) -> Sample;
 }
 
-/// Subscribes to a topic (or to a queue bound to it, named `to-TOPIC`) and returns when it is live.
+/// Subscribes to a topic, or to a bound queue named `to-TOPIC`, and returns once the subscription is active.
 pub type Subscribe = fn(&Gateway, topic: &str) -> Box<dyn Consumer>;
 
-/// A way in or out.
+/// One transport of a protocol.
 pub struct Peer {
     /// Registry name of the protocol.
     pub protocol: &'static str,
-    /// What is special about this way.
+    /// The name of the transport, for failure messages.
     pub way: &'static str,
-    /// Publishes.
+    /// The publisher, if the transport has one.
     pub publish: Option<Publish>,
-    /// Consumes.
+    /// The consumer, if the transport has one.
     pub subscribe: Option<Subscribe>,
-    /// What survives.
+    /// What the transport preserves.
     pub keeps: Keeps,
 }
 
-/// What a protocol keeps of a message.
+/// The parts of a message that a transport preserves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keeps {
     /// Id, type, content type and payload.
@@ -87,7 +88,7 @@ pub enum Keeps {
     LineOfText,
 }
 
-// `pub fn peers() -> Vec<Peer>`: those of every protocol's `peer.rs`
+// Defines `pub fn peers() -> Vec<Peer>`, which combines every protocol's `peer.rs`.
 include!(concat!(env!("OUT_DIR"), "/peers.rs"));
 
 /// Declares the queue `to-TOPIC` and binds it to the topic.
@@ -99,7 +100,7 @@ pub fn bound_queue(gateway: &Gateway, topic: &str) -> String {
     queue
 }
 
-/// A sample as structured CloudEvent.
+/// Converts a sample to a structured CloudEvent.
 #[must_use]
 pub fn structured(sample: &Sample) -> Value {
     let mut event = json!({
@@ -114,7 +115,7 @@ pub fn structured(sample: &Sample) -> Value {
     event
 }
 
-/// A structured CloudEvent as sample.
+/// Converts a structured CloudEvent to a sample.
 #[must_use]
 pub fn sample_of(event: &Value) -> Sample {
     let text = |key: &str| event[key].as_str().unwrap_or_default().to_owned();

@@ -1,4 +1,4 @@
-//! AMQP against the whole binary: what applications of RabbitMQ rely on, by a client that was not written from the codec.
+//! End-to-end tests of the AMQP behaviour that RabbitMQ applications rely on.
 
 use harness::peers::amqp::{Amqp, Field, args};
 use harness::{Gateway, wait_until};
@@ -7,20 +7,20 @@ fn connect(gateway: &Gateway) -> Amqp {
     Amqp::connect(&gateway.address("amqp"))
 }
 
-fn select(c: &mut Amqp) {
-    c.send(1, 85, 10, args().octet(0));
-    c.expect(85, 11);
+fn enable_confirms(client: &mut Amqp) {
+    client.send(1, 85, 10, args().octet(0));
+    client.expect(85, 11);
 }
 
-fn qos(c: &mut Amqp, count: u16, global: bool) {
-    c.send(1, 60, 10, args().long(0).short(count).octet(global.into()));
-    c.expect(60, 11);
+fn qos(client: &mut Amqp, count: u16, global: bool) {
+    client.send(1, 60, 10, args().long(0).short(count).octet(global.into()));
+    client.expect(60, 11);
 }
 
-fn bodies(c: &mut Amqp, count: usize) -> Vec<(String, bool)> {
+fn bodies(client: &mut Amqp, count: usize) -> Vec<(String, bool)> {
     (0..count)
         .map(|_| {
-            let (_, redelivered, content) = c.delivery();
+            let (_, redelivered, content) = client.delivery();
             (String::from_utf8(content.body).expect("text"), redelivered)
         })
         .collect()
@@ -29,68 +29,71 @@ fn bodies(c: &mut Amqp, count: usize) -> Vec<(String, bool)> {
 const PERSISTENT: [u8; 3] = [0x10, 0, 2];
 
 #[test]
-fn confirmed_messages_survive_a_kill_and_come_back_in_order() {
+fn confirmed_messages_survive_a_kill_in_order() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    select(&mut c);
-    c.declare("q");
+    let mut client = connect(&gateway);
+    enable_confirms(&mut client);
+    client.declare("q");
     for n in 1..=200 {
-        c.publish(1, "", "q", 0, &PERSISTENT, format!("{n}").as_bytes());
+        client.publish(1, "", "q", 0, &PERSISTENT, format!("{n}").as_bytes());
     }
     let mut confirmed = 0;
     while confirmed < 200 {
-        let ack = c.expect(60, 80);
+        let ack = client.expect(60, 80);
         let tag = ack.longlong_at(0);
-        assert!(tag > confirmed, "confirms go up");
-        assert!(tag == confirmed + 1 || ack.args[8] & 1 == 1, "several at once say so");
+        assert!(tag > confirmed, "confirm tags must increase");
+        assert!(tag == confirmed + 1 || ack.args[8] & 1 == 1, "a gap requires the multiple flag");
         confirmed = tag;
     }
     let gateway = gateway.kill_and_restart();
-    let mut c = connect(&gateway);
-    c.consume("q", "t", 2);
-    let got = bodies(&mut c, 200);
-    assert!(got.iter().enumerate().all(|(at, (body, _))| *body == (at + 1).to_string()), "{got:?}");
+    let mut client = connect(&gateway);
+    client.consume("q", "t", 2);
+    let received = bodies(&mut client, 200);
+    assert!(
+        received.iter().enumerate().all(|(index, (body, _))| *body == (index + 1).to_string()),
+        "{received:?}"
+    );
 }
 
 #[test]
-fn a_channel_that_closes_gives_back_what_it_held_in_its_place() {
+fn closing_a_channel_requeues_in_original_order() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    c.declare("q");
+    let mut client = connect(&gateway);
+    client.declare("q");
     for n in 0..5 {
-        c.publish(1, "", "q", 0, &[0, 0], format!("{n}").as_bytes());
+        client.publish(1, "", "q", 0, &[0, 0], format!("{n}").as_bytes());
     }
-    qos(&mut c, 3, false);
-    c.consume("q", "t", 0);
-    assert_eq!(bodies(&mut c, 3).iter().map(|b| b.0.as_str()).collect::<Vec<_>>(), ["0", "1", "2"]);
-    c.ack(2, false);
-    assert_eq!(bodies(&mut c, 1)[0].0, "3");
-    c.send(1, 20, 40, args().short(200).text("").short(0).short(0));
-    c.expect(20, 41);
-    c.open(1);
-    c.consume("q", "t", 2);
+    qos(&mut client, 3, false);
+    client.consume("q", "t", 0);
+    assert_eq!(bodies(&mut client, 3).iter().map(|b| b.0.as_str()).collect::<Vec<_>>(), ["0", "1", "2"]);
+    client.ack(2, false);
+    assert_eq!(bodies(&mut client, 1)[0].0, "3");
+    client.send(1, 20, 40, args().short(200).text("").short(0).short(0));
+    client.expect(20, 41);
+    client.open(1);
+    client.consume("q", "t", 2);
     let expected = [("0", true), ("2", true), ("3", true), ("4", false)];
-    assert_eq!(bodies(&mut c, 4), expected.map(|(body, again)| (body.to_owned(), again)));
+    assert_eq!(bodies(&mut client, 4), expected.map(|(body, redelivered)| (body.to_owned(), redelivered)));
 }
 
 #[test]
-fn prefetch_of_a_channel_is_shared_and_may_come_after_its_consumers() {
+fn global_prefetch_applies_to_existing_consumers() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    c.declare("a");
-    c.declare("b");
-    c.consume("a", "a", 0);
-    c.consume("b", "b", 0);
-    qos(&mut c, 2, true);
+    let mut client = connect(&gateway);
+    client.declare("a");
+    client.declare("b");
+    client.consume("a", "a", 0);
+    client.consume("b", "b", 0);
+    qos(&mut client, 2, true);
     for queue in ["a", "b", "a", "b"] {
-        c.publish(1, "", queue, 0, &[0, 0], queue.as_bytes());
+        client.publish(1, "", queue, 0, &[0, 0], queue.as_bytes());
     }
-    let first = c.delivery().0;
-    c.delivery();
-    // no third one: the answer to this comes before it
-    qos(&mut c, 2, true);
-    c.ack(first, false);
-    c.delivery();
+    let first = client.delivery().0;
+    client.delivery();
+    // A third delivery would arrive before this reply.
+    qos(&mut client, 2, true);
+    client.ack(first, false);
+    client.delivery();
 }
 
 #[test]
@@ -98,96 +101,96 @@ fn two_connections_may_use_the_same_consumer_tag() {
     let gateway = Gateway::start();
     let (mut a, mut b) = (connect(&gateway), connect(&gateway));
     a.declare("q");
-    for c in [&mut a, &mut b] {
-        qos(c, 2, false);
-        c.consume("q", "tag", 0);
+    for client in [&mut a, &mut b] {
+        qos(client, 2, false);
+        client.consume("q", "tag", 0);
     }
     for n in 0..4 {
         a.publish(1, "", "q", 0, &[0, 0], format!("{n}").as_bytes());
     }
-    // each holds two before anything is acked: whose ack comes first decides nothing
+    // Both prefetch windows fill before the first ack, so the order of acks does not matter.
     let mut seen = Vec::new();
-    for c in [&mut a, &mut b] {
-        let two = [c.delivery(), c.delivery()];
-        seen.extend(two.iter().map(|(_, _, content)| content.body[0]));
-        c.ack(two[1].0, true);
+    for client in [&mut a, &mut b] {
+        let deliveries = [client.delivery(), client.delivery()];
+        seen.extend(deliveries.iter().map(|(_, _, content)| content.body[0]));
+        client.ack(deliveries[1].0, true);
     }
     seen.sort_unstable();
     assert_eq!(seen, b"0123");
 }
 
 #[test]
-fn what_reaches_nobody_comes_back_before_its_confirm() {
+fn unroutable_message_is_returned_before_its_confirm() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    select(&mut c);
+    let mut client = connect(&gateway);
+    enable_confirms(&mut client);
     let properties = args().short(0x2000).table(&[("b", Field::Tiny(-5)), ("n", Field::Int(1))]).0;
-    c.publish(1, "amq.direct", "nowhere", 1, &properties, b"body");
-    let returned = c.expect(60, 50);
+    client.publish(1, "amq.direct", "nowhere", 1, &properties, b"body");
+    let returned = client.expect(60, 50);
     assert_eq!(returned.args[..2], 312_u16.to_be_bytes());
     assert_eq!(returned.text_at(2), "NO_ROUTE");
-    let content = c.content();
+    let content = client.content();
     assert_eq!((content.properties, content.body), (properties, b"body".to_vec()));
-    let ack = c.expect(60, 80);
+    let ack = client.expect(60, 80);
     assert_eq!((ack.longlong_at(0), ack.args[8]), (1, 0));
 }
 
 #[test]
-fn a_transaction_is_all_or_nothing() {
+fn transactions_are_atomic() {
     let gateway = Gateway::start();
-    let (mut c, mut other) = (connect(&gateway), connect(&gateway));
-    c.declare("q");
-    c.publish(1, "", "q", 0, &[0, 0], b"first");
-    let (got, _) = wait_until("the message", || c.get("q"));
-    c.send(1, 90, 10, args());
-    c.expect(90, 11);
-    c.publish(1, "", "q", 0, &[0, 0], b"second");
-    c.ack(got.longlong_at(0), false);
-    assert!(other.get("q").is_none(), "nothing is there before the commit");
-    c.send(1, 90, 30, args());
-    c.expect(90, 31);
-    // the ack was taken back: it can be given again
-    c.ack(got.longlong_at(0), false);
-    c.publish(1, "", "q", 0, &[0, 0], b"third");
-    c.send(1, 90, 20, args());
-    c.expect(90, 21);
+    let (mut client, mut other) = (connect(&gateway), connect(&gateway));
+    client.declare("q");
+    client.publish(1, "", "q", 0, &[0, 0], b"first");
+    let (received, _) = wait_until("the message", || client.get("q"));
+    client.send(1, 90, 10, args());
+    client.expect(90, 11);
+    client.publish(1, "", "q", 0, &[0, 0], b"second");
+    client.ack(received.longlong_at(0), false);
+    assert!(other.get("q").is_none(), "nothing is visible before the commit");
+    client.send(1, 90, 30, args());
+    client.expect(90, 31);
+    // The rollback undid the ack, so the tag is still valid.
+    client.ack(received.longlong_at(0), false);
+    client.publish(1, "", "q", 0, &[0, 0], b"third");
+    client.send(1, 90, 20, args());
+    client.expect(90, 21);
     assert_eq!(other.get("q").expect("a message").1.body, b"third");
     assert!(other.get("q").is_none());
 }
 
 #[test]
-fn replies_come_directly_to_who_asked() {
+fn direct_reply_to_reaches_the_requester() {
     let gateway = Gateway::start();
     let (mut client, mut server) = (connect(&gateway), connect(&gateway));
     server.declare("rpc");
     client.send(1, 60, 20, args().short(0).text("amq.rabbitmq.reply-to").text("").octet(2).table(&[]));
-    let ask = args().short(0x0600).text("c1").text("amq.rabbitmq.reply-to").0;
-    // pipelined: the name of the reply queue is not known yet
-    client.publish(1, "", "rpc", 0, &ask, b"question");
+    let properties = args().short(0x0600).text("c1").text("amq.rabbitmq.reply-to").0;
+    // This publish is pipelined before the reply queue has a name.
+    client.publish(1, "", "rpc", 0, &properties, b"question");
     client.expect(60, 21);
-    let (_, question) = wait_until("the question", || server.get("rpc"));
-    let address = question.text(0x0200).expect("a reply address");
+    let (_, request) = wait_until("the request", || server.get("rpc"));
+    let address = request.text(0x0200).expect("a reply address");
     assert!(address.starts_with("amq.rabbitmq.reply-to."), "{address}");
     server.send_declare(1, &address, 1, &[]);
     server.expect(50, 11);
     server.publish(1, "", &address, 1, &args().short(0x0400).text("c1").0, b"answer");
-    let (_, _, answer) = client.delivery();
-    assert_eq!((answer.text(0x0400).as_deref(), answer.body.as_slice()), (Some("c1"), &b"answer"[..]));
+    let (_, _, reply) = client.delivery();
+    assert_eq!((reply.text(0x0400).as_deref(), reply.body.as_slice()), (Some("c1"), &b"answer"[..]));
     drop(client);
     wait_until("the address to be gone", || {
         server.publish(1, "", &address, 1, &[0, 0], b"late");
         server.send_declare(1, "probe", 0, &[]);
-        let gone = server.method().id == (60, 50);
-        if gone {
+        let returned = server.method().id == (60, 50);
+        if returned {
             server.content();
             server.expect(50, 11);
         }
-        gone.then_some(())
+        returned.then_some(())
     });
 }
 
 #[test]
-fn direct_replies_need_no_rights_of_their_own() {
+fn direct_reply_to_needs_no_extra_permissions() {
     let users = "[[auth.users]]\nname = \"ann\"\npassword = \"s\"\n\
                  permissions = [{ vhost = \"/\", configure = \"rpc\", write = \"amq\\\\.default\", read = \"rpc\" }]\n";
     let gateway = Gateway::start_with(harness::Options::default().config(users));
@@ -202,105 +205,108 @@ fn direct_replies_need_no_rights_of_their_own() {
     client.send(1, 60, 20, args().short(0).text("amq.rabbitmq.reply-to").text("").octet(2).table(&[]));
     client.publish(1, "", "rpc", 0, &args().short(0x0200).text("amq.rabbitmq.reply-to").0, b"question");
     client.expect(60, 21);
-    let (_, question) = wait_until("the question", || server.get("rpc"));
-    server.publish(1, "", &question.text(0x0200).expect("a reply address"), 1, &[0, 0], b"answer");
+    let (_, request) = wait_until("the request", || server.get("rpc"));
+    server.publish(1, "", &request.text(0x0200).expect("a reply address"), 1, &[0, 0], b"answer");
     assert_eq!(client.delivery().2.body, b"answer");
     client.send_declare(1, "other", 0, &[]);
     assert!(
-        client.method().told().starts_with("channel 403 ACCESS_REFUSED - configure access to queue 'other'")
+        client
+            .method()
+            .summary()
+            .starts_with("channel 403 ACCESS_REFUSED - configure access to queue 'other'")
     );
 }
 
 #[test]
-fn deleting_a_queue_is_answered_before_its_consumers_hear_of_it() {
+fn delete_ok_precedes_the_consumer_cancel() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    c.declare("q");
-    c.consume("q", "t", 0);
-    c.send(1, 50, 40, args().short(0).text("q").octet(0));
-    c.expect(50, 41);
-    let cancel = c.expect(60, 30);
+    let mut client = connect(&gateway);
+    client.declare("q");
+    client.consume("q", "t", 0);
+    client.send(1, 50, 40, args().short(0).text("q").octet(0));
+    client.expect(50, 41);
+    let cancel = client.expect(60, 30);
     assert_eq!((cancel.text_at(0).as_str(), cancel.args.last()), ("t", Some(&1)));
 }
 
 #[test]
-fn extra_keys_route_and_the_hidden_ones_are_not_shown() {
+fn cc_and_bcc_route_and_bcc_is_removed() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
+    let mut client = connect(&gateway);
     for queue in ["to", "cc", "bcc"] {
-        c.declare(queue);
+        client.declare(queue);
     }
     let headers = [("CC", Field::List(&["cc"])), ("BCC", Field::List(&["bcc"])), ("n", Field::Tiny(1))];
-    c.publish(1, "", "to", 0, &args().short(0x2000).table(&headers).0, b"x");
-    let shown = args().short(0x2000).table(&[("CC", Field::List(&["cc"])), ("n", Field::Tiny(1))]).0;
+    client.publish(1, "", "to", 0, &args().short(0x2000).table(&headers).0, b"x");
+    let expected = args().short(0x2000).table(&[("CC", Field::List(&["cc"])), ("n", Field::Tiny(1))]).0;
     for queue in ["to", "cc", "bcc"] {
-        let (_, content) = wait_until("the copy", || c.get(queue));
-        assert_eq!(content.properties, shown, "{queue}");
+        let (_, content) = wait_until("the copy", || client.get(queue));
+        assert_eq!(content.properties, expected, "{queue}");
     }
 }
 
 #[test]
-fn only_delayed_exchanges_look_at_the_delay() {
+fn only_delayed_exchanges_apply_x_delay() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    c.declare("q");
+    let mut client = connect(&gateway);
+    client.declare("q");
     let delayed = args().short(0).text("later").text("x-delayed-message").octet(0);
-    c.send(1, 40, 10, delayed.table(&[("x-delayed-type", Field::Text("direct"))]));
-    c.expect(40, 11);
-    c.send(1, 50, 20, args().short(0).text("q").text("later").text("k").octet(0).table(&[]));
-    c.expect(50, 21);
+    client.send(1, 40, 10, delayed.table(&[("x-delayed-type", Field::Text("direct"))]));
+    client.expect(40, 11);
+    client.send(1, 50, 20, args().short(0).text("q").text("later").text("k").octet(0).table(&[]));
+    client.expect(50, 21);
     let properties = args().short(0x2000).table(&[("x-delay", Field::Int(300))]).0;
-    c.publish(1, "later", "k", 0, &properties, b"late");
-    c.publish(1, "", "q", 0, &properties, b"now");
-    c.consume("q", "t", 2);
-    assert_eq!(bodies(&mut c, 2).iter().map(|b| b.0.as_str()).collect::<Vec<_>>(), ["now", "late"]);
+    client.publish(1, "later", "k", 0, &properties, b"late");
+    client.publish(1, "", "q", 0, &properties, b"now");
+    client.consume("q", "t", 2);
+    assert_eq!(bodies(&mut client, 2).iter().map(|b| b.0.as_str()).collect::<Vec<_>>(), ["now", "late"]);
 }
 
 #[test]
-fn a_stream_is_read_again_from_any_place_and_never_used_up() {
+fn stream_can_be_replayed_from_any_offset() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    select(&mut c);
-    c.send_declare(1, "log", 2, &[("x-queue-type", Field::Text("stream"))]);
-    c.expect(50, 11);
+    let mut client = connect(&gateway);
+    enable_confirms(&mut client);
+    client.send_declare(1, "log", 2, &[("x-queue-type", Field::Text("stream"))]);
+    client.expect(50, 11);
     for n in 0..5 {
-        c.publish(1, "", "log", 0, &PERSISTENT, format!("{n}").as_bytes());
-        c.expect(60, 80);
+        client.publish(1, "", "log", 0, &PERSISTENT, format!("{n}").as_bytes());
+        client.expect(60, 80);
     }
-    qos(&mut c, 2, false);
-    let consume = |c: &mut Amqp, tag: &str, offset: Field| {
+    qos(&mut client, 2, false);
+    let consume = |client: &mut Amqp, tag: &str, offset: Field| {
         let arguments = [("x-stream-offset", offset)];
-        c.send(1, 60, 20, args().short(0).text("log").text(tag).octet(0).table(&arguments));
-        c.expect(60, 21);
+        client.send(1, 60, 20, args().short(0).text("log").text(tag).octet(0).table(&arguments));
+        client.expect(60, 21);
     };
-    consume(&mut c, "all", Field::Text("first"));
+    consume(&mut client, "all", Field::Text("first"));
     let mut last = 0;
     for n in 0..5 {
-        let (tag, _, content) = c.delivery();
+        let (tag, _, content) = client.delivery();
         assert_eq!(content.body, [b'0' + n]);
-        let shown = args().short(0x3000).table(&[("x-stream-offset", Field::Long(n.into()))]).octet(2).0;
-        assert_eq!(content.properties, shown);
+        let expected = args().short(0x3000).table(&[("x-stream-offset", Field::Long(n.into()))]).octet(2).0;
+        assert_eq!(content.properties, expected);
         last = tag;
-        c.ack(tag, true);
+        client.ack(tag, true);
     }
-    c.send(1, 60, 30, args().text("all").octet(0));
-    c.expect(60, 31);
-    consume(&mut c, "some", Field::Int(3));
-    assert_eq!(bodies(&mut c, 2).iter().map(|b| b.0.as_str()).collect::<Vec<_>>(), ["3", "4"]);
-    c.send(1, 60, 120, args().longlong(last + 2).octet(1));
-    // what another protocol appends arrives, too
+    client.send(1, 60, 30, args().text("all").octet(0));
+    client.expect(60, 31);
+    consume(&mut client, "some", Field::Int(3));
+    assert_eq!(bodies(&mut client, 2).iter().map(|b| b.0.as_str()).collect::<Vec<_>>(), ["3", "4"]);
+    client.send(1, 60, 120, args().longlong(last + 2).octet(1));
+    // Events published over another protocol are delivered too.
     let event =
         serde_json::json!({"specversion": "1.0", "id": "e", "source": "/s", "type": "t", "data": "5"});
     assert_eq!(harness::http::publish(&gateway.address("http"), "log", &event).status, 202);
-    assert_eq!(c.delivery().2.text(0x0080).as_deref(), Some("e"));
-    c.send(1, 60, 70, args().short(0).text("log").octet(0));
-    let told = c.method().told();
+    assert_eq!(client.delivery().2.text(0x0080).as_deref(), Some("e"));
+    client.send(1, 60, 70, args().short(0).text("log").octet(0));
+    let error = client.method().summary();
     let text = "basic.get not supported by stream queues queue 'log' in vhost '/'";
-    assert_eq!(told, format!("connection 540 NOT_IMPLEMENTED - {text} 60.70"));
+    assert_eq!(error, format!("connection 540 NOT_IMPLEMENTED - {text} 60.70"));
 }
 
 #[test]
-fn two_thousand_announced_bodies_cost_little_and_stop_nobody() {
+fn pipelined_incomplete_bodies_use_bounded_memory() {
     let gateway = Gateway::start();
     let mut hostile = connect(&gateway);
     let before = gateway.rss_kib();
@@ -320,19 +326,19 @@ fn two_thousand_announced_bodies_cost_little_and_stop_nobody() {
         good.publish(1, "", "good", 0, &[0, 0], b"x");
         assert!(good.get("good").is_some());
     }
-    let grown = gateway.rss_kib().saturating_sub(before);
-    println!("{grown} KiB for 2000 announced bodies");
-    assert!(grown < 300 * 1024, "{grown} KiB");
+    let growth = gateway.rss_kib().saturating_sub(before);
+    println!("{growth} KiB for 2000 announced bodies");
+    assert!(growth < 300 * 1024, "{growth} KiB");
 }
 
 #[test]
-fn a_server_that_stops_says_so() {
+fn shutdown_closes_connections_with_320() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
+    let mut client = connect(&gateway);
     gateway.terminate();
-    let told = c.method().told();
+    let error = client.method().summary();
     let text = "broker forced connection closure with reason 'shutdown'";
-    assert_eq!(told, format!("connection 320 CONNECTION_FORCED - {text} 0.0"));
-    c.send(0, 10, 51, args());
-    assert!(c.next_frame().is_none());
+    assert_eq!(error, format!("connection 320 CONNECTION_FORCED - {text} 0.0"));
+    client.send(0, 10, 51, args());
+    assert!(client.next_frame().is_none());
 }

@@ -1,5 +1,7 @@
-//! What captured clients sent to RabbitMQ, sent here: every frame that RabbitMQ answered must come, in its order, with its bytes.
-//! `DIFFERENCES` lists what differs on purpose; names that a server makes, times and server-properties are taken out first.
+//! Replays captured client sessions and compares every reply with RabbitMQ's, byte for byte.
+//!
+//! Generated names, timestamps and server properties are normalized. `DIFFERENCES` lists the intended
+//! deviations.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -12,34 +14,34 @@ use serde_json::Value;
 const PIKA: &str = include_str!("../vectors/amqp/pika-rabbitmq.json");
 const AMQPLIB: &str = include_str!("../vectors/amqp/amqplib-rabbitmq.json");
 
-/// What becomes of an answer of RabbitMQ's that is not answered alike.
+/// How a reply deviates from RabbitMQ's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Difference {
-    /// It does not come.
+    /// The frame is not sent.
     Missing,
-    /// It comes one frame later.
+    /// The frame is swapped with the next one.
     Later,
-    /// It says something else.
-    Otherwise,
+    /// The frame has different content.
+    Changed,
 }
-use Difference::{Later, Missing, Otherwise};
+use Difference::{Changed, Later, Missing};
 
-const LAST_DEATH: &str = "from 3.13 on the last death is told too; the order of headers has no meaning";
+const LAST_DEATH: &str = "RabbitMQ 3.13 added x-last-death-*, and header order is irrelevant";
 
-/// Name of a captured frame, what differs, why.
+/// The name of a captured frame, its deviation and the reason.
 #[rustfmt::skip]
 const DIFFERENCES: &[(&str, Difference, &str)] = &[
-    ("server-cancel.06.Queue.DeleteOk", Later, "channel 2's answer and channel 1's cancel have no order between them"),
-    ("confirm-reject-publish.10.Basic.Nack", Otherwise, "`multiple` only where several are meant"),
-    ("dead-letter-rejected-received.03.content-header", Otherwise, LAST_DEATH),
-    ("dead-letter-expired-received.03.content-header", Otherwise, LAST_DEATH),
-    ("dead-letter-two-entries.03.content-header", Otherwise, "deaths that a client publishes count no more, as in 4.0"),
-    ("dead-letter-maxlen.03.content-header", Otherwise, LAST_DEATH),
-    ("blocked.06.Connection.Blocked", Missing, "an operator lowered RabbitMQ's memory limit; ours blocks for the disk"),
-    ("unblocked.01.Connection.Unblocked", Missing, "goes with it"),
+    ("server-cancel.06.Queue.DeleteOk", Later, "frames on different channels are unordered"),
+    ("confirm-reject-publish.10.Basic.Nack", Changed, "`multiple` is set only for more than one tag"),
+    ("dead-letter-rejected-received.03.content-header", Changed, LAST_DEATH),
+    ("dead-letter-expired-received.03.content-header", Changed, LAST_DEATH),
+    ("dead-letter-two-entries.03.content-header", Changed, "a published x-death header is not continued, as in 4.0"),
+    ("dead-letter-maxlen.03.content-header", Changed, LAST_DEATH),
+    ("blocked.06.Connection.Blocked", Missing, "an operator lowered RabbitMQ's memory limit; the replay does not"),
+    ("unblocked.01.Connection.Unblocked", Missing, "the connection was never blocked"),
 ];
 
-/// Before these the captured client closed channel 1, and the capture leaves that out.
+/// The capture omits the close of channel 1 before these frames.
 const LEFT_OPEN: [&str; 2] = ["quorum.01.Channel.Open", "blocked.01.Channel.Open"];
 const CLOSE_CHANNEL_1: &[u8] =
     b"\x01\x00\x01\x00\x00\x00\x0b\x00\x14\x00\x28\x00\xc8\x00\x00\x00\x00\x00\xce";
@@ -56,7 +58,7 @@ fn connections(file: &str) -> Vec<Vec<Captured>> {
     let mut last = 0;
     for vector in file["vectors"].as_array().expect("vectors") {
         let hex = vector["hex"].as_str().expect("hex");
-        let octet = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex");
+        let octet = |index: usize| u8::from_str_radix(&hex[index..index + 2], 16).expect("hex");
         let bytes = (0..hex.len()).step_by(2).map(octet).collect();
         let number = vector["connection"].as_u64().expect("number");
         if number != last {
@@ -70,18 +72,18 @@ fn connections(file: &str) -> Vec<Vec<Captured>> {
     connections
 }
 
-/// Replaces a short string of the capture by the one that this server made; lengths of frames follow.
+/// Maps RabbitMQ's generated names to this server's.
 struct Names(Vec<(Vec<u8>, Vec<u8>)>);
 
 impl Names {
-    /// `frame` with every known name replaced.
-    fn ours(&self, frame: &[u8]) -> Vec<u8> {
+    /// Replaces all known names in `frame` and updates its length.
+    fn translate(&self, frame: &[u8]) -> Vec<u8> {
         let mut frame = frame.to_vec();
         for (theirs, ours) in &self.0 {
-            let wanted = [&[u8::try_from(theirs.len()).expect("short")], theirs.as_slice()].concat();
-            while let Some(at) = frame.windows(wanted.len()).position(|w| w == wanted) {
-                let put = [&[u8::try_from(ours.len()).expect("short")], ours.as_slice()].concat();
-                frame.splice(at..at + wanted.len(), put);
+            let expected = [&[u8::try_from(theirs.len()).expect("short")], theirs.as_slice()].concat();
+            while let Some(index) = frame.windows(expected.len()).position(|w| w == expected) {
+                let replacement = [&[u8::try_from(ours.len()).expect("short")], ours.as_slice()].concat();
+                frame.splice(index..index + expected.len(), replacement);
             }
         }
         if frame.len() >= 8 && !frame.starts_with(b"AMQP") {
@@ -91,9 +93,9 @@ impl Names {
         frame
     }
 
-    /// Remembers a name that begins with `prefix` in both frames, unless it is known.
+    /// Records the names that start with `prefix` in two corresponding frames.
     fn learn(&mut self, theirs: &[u8], ours: &[u8], prefix: &[u8]) {
-        if let (Some(theirs), Some(ours)) = (made(theirs, prefix), made(ours, prefix))
+        if let (Some(theirs), Some(ours)) = (generated_name(theirs, prefix), generated_name(ours, prefix))
             && self.0.iter().all(|(known, _)| *known != theirs)
         {
             self.0.push((theirs, ours));
@@ -101,29 +103,29 @@ impl Names {
     }
 }
 
-/// The short string in a frame that begins with `prefix` and goes on behind it.
-fn made(frame: &[u8], prefix: &[u8]) -> Option<Vec<u8>> {
-    let at = frame.windows(prefix.len()).position(|w| w == prefix)?;
-    let length = usize::from(*frame.get(at.checked_sub(1)?)?);
-    frame.get(at..at + length).filter(|name| name.len() > prefix.len()).map(<[u8]>::to_vec)
+/// Finds a short string that starts with `prefix` and is longer than it.
+fn generated_name(frame: &[u8], prefix: &[u8]) -> Option<Vec<u8>> {
+    let index = frame.windows(prefix.len()).position(|w| w == prefix)?;
+    let length = usize::from(*frame.get(index.checked_sub(1)?)?);
+    frame.get(index..index + length).filter(|name| name.len() > prefix.len()).map(<[u8]>::to_vec)
 }
 
 /// Class and method of a method frame.
 fn method(frame: &[u8]) -> Option<(u16, u16)> {
-    let number = |at: usize| u16::from_be_bytes([frame[at], frame[at + 1]]);
+    let number = |index: usize| u16::from_be_bytes([frame[index], frame[index + 1]]);
     (frame[0] == 1).then(|| (number(7), number(9)))
 }
 
-/// What is compared of a frame: channel and arguments, without times of deaths and what a server says of itself.
-fn comparable(frame: &[u8]) -> Vec<u8> {
+/// Removes server properties and dead-letter timestamps from a frame.
+fn normalize(frame: &[u8]) -> Vec<u8> {
     let mut frame = frame.to_vec();
     if method(&frame) == Some((10, 10)) {
         frame.truncate(11);
         frame[3..7].fill(0);
     }
     let mut from = 0;
-    while let Some(at) = frame[from..].windows(6).position(|w| w == b"\x04timeT") {
-        from += at + 14;
+    while let Some(index) = frame[from..].windows(6).position(|w| w == b"\x04timeT") {
+        from += index + 14;
         frame[from - 8..from].fill(0);
     }
     frame
@@ -142,7 +144,7 @@ fn read(socket: &mut TcpStream) -> Option<Vec<u8>> {
     Some(head)
 }
 
-/// The next frame; heartbeats only when one is wanted.
+/// Reads the next frame, skipping heartbeats unless `name` expects one.
 fn next(socket: &mut TcpStream, name: &str) -> Vec<u8> {
     loop {
         let frame = read(socket).unwrap_or_else(|| panic!("{name}: the connection ended"));
@@ -152,7 +154,7 @@ fn next(socket: &mut TcpStream, name: &str) -> Vec<u8> {
     }
 }
 
-/// A step that the capture leaves out: a queue of one message gets two, and the first is a dead letter.
+/// Performs a step that the capture omits: overflowing a queue so that it dead-letters one message.
 fn overflow(address: &str) {
     let mut client = Amqp::connect(address);
     let arguments = [
@@ -169,27 +171,23 @@ fn overflow(address: &str) {
     client.expect(50, 31);
 }
 
-/// What replays found.
+/// The results of all replays.
 #[derive(Default)]
 struct Replays {
     compared: usize,
-    /// Names of differences, in order.
-    met: Vec<&'static str>,
-    /// Frames with other bytes.
-    wrong: Vec<String>,
+    /// The entries of `DIFFERENCES` that were encountered, in order.
+    encountered: Vec<&'static str>,
+    mismatches: Vec<String>,
 }
 
 impl Replays {
-    /// Replays one connection.
-    ///
-    /// # Panics
-    /// When another frame comes than came from RabbitMQ.
+    /// Replays one connection. Panics on an unexpected frame type or method.
     fn replay(&mut self, address: &str, frames: &[Captured]) {
         let mut socket = TcpStream::connect(address).expect("connects");
         socket.set_read_timeout(Some(Duration::from_secs(30))).expect("timeout");
         socket.set_nodelay(true).expect("nodelay");
         let mut names = Names(Vec::new());
-        let (mut pulled, mut early) = (Vec::new(), None);
+        let (mut last_request, mut early) = (Vec::new(), None);
         for Captured { name, is_client, bytes } in frames {
             if *is_client {
                 if name == "dead-letter-maxlen.01.Basic.Get" {
@@ -199,38 +197,38 @@ impl Replays {
                     socket.write_all(CLOSE_CHANNEL_1).expect("written");
                     assert_eq!(method(&next(&mut socket, name)), Some((20, 41)), "{name}");
                 }
-                let bytes = names.ours(bytes);
+                let bytes = names.translate(bytes);
                 socket.write_all(&bytes).expect("written");
-                pulled = bytes;
+                last_request = bytes;
                 continue;
             }
-            let difference = DIFFERENCES.iter().find(|(of, ..)| of == name);
-            self.met.extend(difference.map(|(of, ..)| *of));
-            if difference.is_some_and(|(_, what, _)| *what == Missing) {
+            let difference = DIFFERENCES.iter().find(|(frame_name, ..)| frame_name == name);
+            self.encountered.extend(difference.map(|(frame_name, ..)| *frame_name));
+            if difference.is_some_and(|(_, kind, _)| *kind == Missing) {
                 continue;
             }
-            let mut got = early.take().unwrap_or_else(|| next(&mut socket, name));
-            if difference.is_some_and(|(_, what, _)| *what == Later) {
-                early = Some(std::mem::replace(&mut got, next(&mut socket, name)));
+            let mut received = early.take().unwrap_or_else(|| next(&mut socket, name));
+            if difference.is_some_and(|(_, kind, _)| *kind == Later) {
+                early = Some(std::mem::replace(&mut received, next(&mut socket, name)));
             }
-            if method(bytes) == Some((60, 71)) && method(&got) == Some((60, 72)) {
-                // what expires was waited for
-                got = wait_until(name, || {
-                    socket.write_all(&pulled).expect("written");
-                    let got = next(&mut socket, name);
-                    (method(&got) != Some((60, 72))).then_some(got)
+            if method(bytes) == Some((60, 71)) && method(&received) == Some((60, 72)) {
+                // The captured client waited for a message to expire.
+                received = wait_until(name, || {
+                    socket.write_all(&last_request).expect("written");
+                    let received = next(&mut socket, name);
+                    (method(&received) != Some((60, 72))).then_some(received)
                 });
             }
-            names.learn(bytes, &got, b"amq.gen-");
-            names.learn(bytes, &got, b"amq.rabbitmq.reply-to.");
-            let wanted = names.ours(bytes);
-            let (ours, theirs) = (comparable(&got), comparable(&wanted));
-            let told =
+            names.learn(bytes, &received, b"amq.gen-");
+            names.learn(bytes, &received, b"amq.rabbitmq.reply-to.");
+            let expected = names.translate(bytes);
+            let (ours, theirs) = (normalize(&received), normalize(&expected));
+            let diff =
                 format!("{name}:\n  RabbitMQ {}\n  here     {}", theirs.escape_ascii(), ours.escape_ascii());
-            assert_eq!((got[0], method(&got)), (wanted[0], method(&wanted)), "{told}");
-            let may_differ = difference.is_some_and(|(_, what, _)| *what == Otherwise);
+            assert_eq!((received[0], method(&received)), (expected[0], method(&expected)), "{diff}");
+            let may_differ = difference.is_some_and(|(_, kind, _)| *kind == Changed);
             if (ours != theirs) != may_differ {
-                self.wrong.push(told);
+                self.mismatches.push(diff);
             }
             self.compared += 1;
         }
@@ -238,7 +236,7 @@ impl Replays {
 }
 
 #[test]
-fn what_rabbitmq_answered_to_captured_clients_is_answered_here() {
+fn replies_match_rabbitmq_captures() {
     let mut replays = Replays::default();
     for file in [PIKA, AMQPLIB] {
         let gateway = Gateway::start();
@@ -246,10 +244,10 @@ fn what_rabbitmq_answered_to_captured_clients_is_answered_here() {
             replays.replay(&gateway.address("amqp"), &frames);
         }
     }
-    let Replays { compared, met, wrong } = replays;
-    assert!(wrong.is_empty(), "{} of {compared}:\n{}", wrong.len(), wrong.join("\n"));
+    let Replays { compared, encountered, mismatches } = replays;
+    assert!(mismatches.is_empty(), "{} of {compared}:\n{}", mismatches.len(), mismatches.join("\n"));
     let listed: Vec<&str> = DIFFERENCES.iter().map(|(name, ..)| *name).collect();
-    assert_eq!(met, listed, "each difference is met once, in order");
+    assert_eq!(encountered, listed, "each difference occurs once, in order");
     assert!(compared > 200, "{compared}");
-    println!("{compared} answers are RabbitMQ's");
+    println!("{compared} replies compared");
 }

@@ -1,4 +1,5 @@
-//! Properties and headers of AMQP messages at other protocols, and theirs at AMQP: the table of `docs/amqp.md`, over sockets.
+//! Checks the mapping of AMQP properties and headers to and from other protocols, as listed in
+//! `docs/amqp.md`.
 
 use harness::bunqueue::Bunqueue;
 use harness::eventmesh::{EventMesh, Generation, mesh_message};
@@ -17,7 +18,7 @@ const SECONDS: u64 = 1_700_000_000;
 const TIME: &str = "2023-11-14T22:13:20Z";
 
 /// Every property but `expiration` and `user-id`, and headers of several types.
-fn everything() -> Args {
+fn all_properties() -> Args {
     let nested = Field::Table(vec![("k", Field::Bool(true))]);
     let headers = [
         ("text", Field::Text("x")),
@@ -43,76 +44,76 @@ fn everything() -> Args {
         .text("cluster")
 }
 
-/// A queue of AMQP's that is bound to the topic.
+/// Binds a queue to `topic` and connects an AMQP client.
 fn amqp_queue(gateway: &Gateway, topic: &str) -> (Amqp, String) {
     let queue = bound_queue(gateway, topic);
     (Amqp::connect(&gateway.address("amqp")), queue)
 }
 
-/// Flags and values of the next message.
+/// Returns the encoded properties of the next message.
 fn properties(client: &mut Amqp, queue: &str) -> Vec<u8> {
     wait_until("the message", || client.get(queue)).1.properties
 }
 
 #[test]
-fn amqp_properties_and_headers_are_what_the_table_says_elsewhere() {
+fn amqp_properties_reach_messagex_and_sse() {
     let gateway = Gateway::start();
     let mut messagex = MessageX::connect(&gateway.address("messagex"));
     let queue = bound_queue(&gateway, "out");
     let mut sse = Sse::open(&gateway.address("http"), "topic=out", &[]);
-    let (mut amqp, own) = amqp_queue(&gateway, "out");
-    assert_eq!(own, queue);
-    let sent = everything().0;
+    let (mut amqp, same_queue) = amqp_queue(&gateway, "out");
+    assert_eq!(same_queue, queue);
+    let sent = all_properties().0;
     for _ in 0..2 {
         amqp.publish(1, "amq.topic", "out", 0, &sent, b"body");
     }
 
     assert_eq!(properties(&mut amqp, &queue), sent, "AMQP to AMQP: identical");
 
-    let got = wait_until("the message", || messagex.get(&queue));
-    assert_eq!((&got["body"], &got["messageId"]), (&json!("body"), &json!("id-1")));
+    let received = wait_until("the message", || messagex.get(&queue));
+    assert_eq!((&received["body"], &received["messageId"]), (&json!("body"), &json!("id-1")));
     let expected = json!({
         "messageId": "id-1", "type": "kind", "contentType": "text/plain", "timestamp": SECONDS * 1000,
         "correlationId": "corr", "replyTo": "replies", "priority": 7, "deliveryMode": 2,
     });
     for (name, value) in expected.as_object().expect("an object") {
-        let there = if name == "messageId" { &got["messageId"] } else { &got["properties"][name] };
-        assert_eq!(there, value, "{name}: {got}");
+        let actual = if name == "messageId" { &received["messageId"] } else { &received["properties"][name] };
+        assert_eq!(actual, value, "{name}: {received}");
     }
     let headers = json!({"text": "x", "tiny": -5, "flag": true, "long": 1_i64 << 40,
         "list": "[\"a\",\"b\"]", "table": "{\"k\":true}"});
     for (name, value) in headers.as_object().expect("an object") {
-        assert_eq!(&got["headers"][name], value, "{name}: {got}");
+        assert_eq!(&received["headers"][name], value, "{name}: {received}");
     }
     for lost in ["contentEncoding", "appId", "clusterId"] {
-        assert_eq!(got["properties"][lost], Value::Null, "{lost} is lost: {got}");
+        assert_eq!(received["properties"][lost], Value::Null, "{lost} is lost: {received}");
     }
 
     assert_attributes("event stream", &sse.next_event().json());
 }
 
-/// A CloudEvent made of `everything`.
-fn assert_attributes(way: &str, event: &Value) {
+/// Checks the CloudEvent that `all_properties` converts to.
+fn assert_attributes(transport: &str, event: &Value) {
     let expected = json!({
         "id": "id-1", "type": "kind", "datacontenttype": "text/plain", "time": TIME,
         "emcorrelationid": "corr", "replyto": "replies", "data": "body",
         "text": "x", "tiny": -5, "flag": true, "list": "[\"a\",\"b\"]", "table": "{\"k\":true}",
     });
     for (name, value) in expected.as_object().expect("an object") {
-        assert_eq!(&event[name], value, "{way}, {name}: {event}");
+        assert_eq!(&event[name], value, "{transport}, {name}: {event}");
     }
 }
 
 #[test]
-fn the_same_attributes_come_out_of_every_other_way() {
+fn amqp_properties_reach_all_other_transports() {
     let gateway = webhooks::start();
     let http = gateway.address("http");
     let poll = || http::request(&http, "GET", "/v1/topics/out/events?group=g&ack=auto", &[], b"").json();
     assert_eq!(poll(), json!([]));
     let mut ws = Ws::connect(&http);
     ws.subscribe("s", "out");
-    let [whole, binary] = [Receiver::start(), Receiver::start()];
-    webhooks::subscribe(&gateway, &whole, "out", &json!({}));
+    let [structured, binary] = [Receiver::start(), Receiver::start()];
+    webhooks::subscribe(&gateway, &structured, "out", &json!({}));
     webhooks::subscribe(&gateway, &binary, "out", &json!({"mode": "binary"}));
     let eventmesh =
         |group: &str| EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "sub", group);
@@ -126,15 +127,15 @@ fn the_same_attributes_come_out_of_every_other_way() {
     }
     let (mut amqp, queue) = amqp_queue(&gateway, "out");
 
-    amqp.publish(1, "amq.topic", "out", 0, &everything().0, b"body");
+    amqp.publish(1, "amq.topic", "out", 0, &all_properties().0, b"body");
 
     assert_attributes("WebSocket", &ws.message()["event"]);
     assert_attributes("long poll", &poll()[0]);
-    assert_attributes("web hook", &whole.post().json());
+    assert_attributes("webhook", &structured.post().json());
     assert_attributes("EventMesh", &with_events.push().body);
-    let asked = binary.post();
-    assert_eq!(asked.body, b"body");
-    assert_eq!(asked.header("content-type"), "text/plain");
+    let request = binary.post();
+    assert_eq!(request.body, b"body");
+    assert_eq!(request.header("content-type"), "text/plain");
     let attributes = [
         ("id", "id-1"),
         ("type", "kind"),
@@ -146,13 +147,13 @@ fn the_same_attributes_come_out_of_every_other_way() {
         ("flag", "true"),
     ];
     for (name, value) in attributes {
-        assert_eq!(asked.header(&format!("ce-{name}")), value, "{name}");
+        assert_eq!(request.header(&format!("ce-{name}")), value, "{name}");
     }
     let message = with_messages.push().body;
     assert_eq!(message["body"], "body");
     for (name, value) in attributes.iter().filter(|(name, _)| !["id", "type", "time"].contains(name)) {
-        let there = [&message["headers"][name], &message["properties"][name]];
-        assert!(there.contains(&&json!(value)), "{name}: {message}");
+        let actual = [&message["headers"][name], &message["properties"][name]];
+        assert!(actual.contains(&&json!(value)), "{name}: {message}");
     }
     let mut worker = Bunqueue::connect(&gateway.address("bunqueue"));
     let pulled = worker.ok("PULL", [("queue", queue.as_str().into()), ("owner", "w".into())]);
@@ -162,7 +163,7 @@ fn the_same_attributes_come_out_of_every_other_way() {
 }
 
 #[test]
-fn what_others_publish_has_the_properties_and_headers_of_the_table() {
+fn foreign_messages_get_amqp_properties_and_headers() {
     let gateway = Gateway::start();
     let (mut amqp, queue) = amqp_queue(&gateway, "in");
     let mut messagex = MessageX::connect(&gateway.address("messagex"));
@@ -175,25 +176,25 @@ fn what_others_publish_has_the_properties_and_headers_of_the_table() {
             "headers": {"text": "x", "number": 5, "flag": true},
         }),
     );
-    let got = properties(&mut amqp, &queue);
-    let flags = u16::from_be_bytes([got[0], got[1]]);
+    let received = properties(&mut amqp, &queue);
+    let flags = u16::from_be_bytes([received[0], received[1]]);
     assert_eq!(flags, 0xBEE0, "content type, headers, mode, priority, correlation, reply, id, time, type");
-    let behind =
+    let suffix =
         args().octet(2).octet(3).text("corr").text("replies").text("m-1").longlong(SECONDS).text("kind");
-    assert!(got[2..].starts_with(&args().text("text/plain").0), "{got:?}");
-    assert!(got.ends_with(&behind.0), "{got:?}");
-    for (name, letter) in [("text", Field::Text("x")), ("number", Field::Int(5)), ("flag", Field::Bool(true))]
+    assert!(received[2..].starts_with(&args().text("text/plain").0), "{received:?}");
+    assert!(received.ends_with(&suffix.0), "{received:?}");
+    for (name, value) in [("text", Field::Text("x")), ("number", Field::Int(5)), ("flag", Field::Bool(true))]
     {
-        let entry = args().table(&[(name, letter)]).0;
-        assert!(got.windows(entry.len() - 4).any(|w| *w == entry[4..]), "{name}: {got:?}");
+        let entry = args().table(&[(name, value)]).0;
+        assert!(received.windows(entry.len() - 4).any(|w| *w == entry[4..]), "{name}: {received:?}");
     }
 
-    // whatever way an event came in by, it has the same properties
+    // The properties are the same for every publishing transport.
     let event = |id: &str| {
         json!({"specversion": "1.0", "id": id, "source": "/shop", "subject": "in", "type": "kind",
         "time": TIME, "datacontenttype": "text/plain", "data": "x", "emcorrelationid": "corr", "extension": "v"})
     };
-    let mut arrived = |id: &str| {
+    let mut assert_received = |id: &str| {
         let headers = [
             ("cloudEvents:source", Field::Text("/shop")),
             ("cloudEvents:subject", Field::Text("in")),
@@ -205,7 +206,7 @@ fn what_others_publish_has_the_properties_and_headers_of_the_table() {
     let address = gateway.address("http");
 
     assert_eq!(http::publish(&address, "in", &event("structured")).status, 202);
-    arrived("structured");
+    assert_received("structured");
     let binary = event("binary");
     let names = ["specversion", "id", "source", "subject", "type", "time", "emcorrelationid", "extension"];
     let named: Vec<_> =
@@ -213,11 +214,11 @@ fn what_others_publish_has_the_properties_and_headers_of_the_table() {
     let mut headers: Vec<_> = named.iter().map(|(name, value)| (name.as_str(), *value)).collect();
     headers.push(("content-type", "text/plain"));
     assert_eq!(http::request(&address, "POST", "/v1/topics/in/events", &headers, b"x").status, 202);
-    arrived("binary");
+    assert_received("binary");
     let publish = json!({"op": "publish", "topic": "in", "event": event("websocket")});
     assert_eq!(Ws::connect(&address).call(publish)["op"], "ok");
-    arrived("websocket");
+    assert_received("websocket");
     let client = EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "pub", "g");
     client.with_cloudevents().publish(&event("eventmesh"));
-    arrived("eventmesh");
+    assert_received("eventmesh");
 }

@@ -1,5 +1,4 @@
-//! What an AMQP client may hold of the server, and what it may do to others: announced bodies, queues that are gone, answers that
-//! nobody reads.
+//! Checks that one AMQP client cannot exhaust memory or stall other connections.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -12,10 +11,10 @@ fn connect(gateway: &Gateway) -> Amqp {
 }
 
 #[test]
-fn two_thousand_announced_bodies_cost_little_and_stop_nobody() {
+fn incomplete_bodies_use_bounded_memory_and_do_not_block_others() {
     const CHANNELS: u16 = 2000;
     const ANNOUNCED_BYTES: u64 = 64 << 20;
-    const GROWN_KIB_MAX: u64 = 300 * 1000;
+    const GROWTH_KIB_MAX: u64 = 300 * 1000;
     let gateway = Gateway::start();
     let mut other = connect(&gateway);
     other.declare("others");
@@ -36,64 +35,66 @@ fn two_thousand_announced_bodies_cost_little_and_stop_nobody() {
     let started = Instant::now();
     for n in 0..100_u8 {
         other.publish(1, "", "others", 0, &[0, 0], &[n]);
-        let (got, content) = wait_until("the message", || other.get("others"));
+        let (received, content) = wait_until("the message", || other.get("others"));
         assert_eq!(content.body, [n]);
-        other.ack(got.longlong_at(0), false);
+        other.ack(received.longlong_at(0), false);
     }
-    let took = started.elapsed();
-    let grown = gateway.rss_kib().saturating_sub(before);
-    println!("{grown} KiB for {CHANNELS} announced bodies; 100 messages of another connection in {took:?}");
-    assert!(grown < GROWN_KIB_MAX, "{grown} KiB");
-    assert!(took < Duration::from_secs(10), "{took:?}");
-    // the server heard all of it: what was announced is still wanted on the first channel
+    let elapsed = started.elapsed();
+    let growth = gateway.rss_kib().saturating_sub(before);
+    println!(
+        "{growth} KiB for {CHANNELS} announced bodies; 100 messages of another connection in {elapsed:?}"
+    );
+    assert!(growth < GROWTH_KIB_MAX, "{growth} KiB");
+    assert!(elapsed < Duration::from_secs(10), "{elapsed:?}");
+    // Channel 1 still expects its body, which shows that the server read all input.
     greedy.send(1, 60, 10, args().long(0).short(1).octet(0));
-    let told = wait_until("the close", || {
-        let came = greedy.method();
-        (came.id == (10, 50)).then(|| came.told())
+    let error = wait_until("the close", || {
+        let method = greedy.method();
+        (method.id == (10, 50)).then(|| method.summary())
     });
-    assert!(told.starts_with("connection 505 UNEXPECTED_FRAME - expected content body"), "{told}");
+    assert!(error.starts_with("connection 505 UNEXPECTED_FRAME - expected content body"), "{error}");
 }
 
 #[test]
-fn what_was_delivered_from_a_queue_that_is_gone_may_still_be_settled() {
+fn deliveries_of_a_deleted_queue_can_be_settled() {
     let gateway = Gateway::start();
-    let (mut c, mut other) = (connect(&gateway), connect(&gateway));
+    let (mut client, mut other) = (connect(&gateway), connect(&gateway));
     for (queue, pushed) in [("pulled", false), ("pushed", true)] {
-        c.declare(queue);
+        client.declare(queue);
         for n in 0..4_u8 {
-            c.publish(1, "", queue, 0, &[0, 0], &[n]);
+            client.publish(1, "", queue, 0, &[0, 0], &[n]);
         }
         let mut tags = Vec::new();
         if pushed {
-            c.consume(queue, "t", 0);
-            tags.extend((0..4).map(|_| c.delivery().0));
+            client.consume(queue, "t", 0);
+            tags.extend((0..4).map(|_| client.delivery().0));
         } else {
-            tags.extend((0..4).map(|_| wait_until("the message", || c.get(queue)).0.longlong_at(0)));
+            tags.extend((0..4).map(|_| wait_until("the message", || client.get(queue)).0.longlong_at(0)));
         }
         other.send(1, 50, 40, args().short(0).text(queue).octet(0));
         other.expect(50, 41);
         if pushed {
-            assert_eq!(c.expect(60, 30).text_at(0), "t");
+            assert_eq!(client.expect(60, 30).text_at(0), "t");
         }
-        c.ack(tags[0], false);
-        c.send(1, 60, 90, args().longlong(tags[1]).octet(1));
-        c.send(1, 60, 120, args().longlong(tags[2]).octet(0));
-        c.ack(0, true);
-        // the channel is open and the queue's name is free
-        c.send_declare(1, queue, 2, &[]);
-        let ok = c.expect(50, 11);
-        assert_eq!(ok.long_at(ok.args.len() - 8), 0, "{queue}: nothing came back");
-        c.ack(tags[3] + 1, false);
-        assert_eq!(c.method().told().split(' ').nth(1), Some("406"), "a tag that never was is a mistake");
-        c.send(1, 20, 41, args());
-        c.open(1);
+        client.ack(tags[0], false);
+        client.send(1, 60, 90, args().longlong(tags[1]).octet(1));
+        client.send(1, 60, 120, args().longlong(tags[2]).octet(0));
+        client.ack(0, true);
+        // The channel is still open and the name can be reused.
+        client.send_declare(1, queue, 2, &[]);
+        let ok = client.expect(50, 11);
+        assert_eq!(ok.long_at(ok.args.len() - 8), 0, "{queue}: nothing may be requeued");
+        client.ack(tags[3] + 1, false);
+        assert_eq!(client.method().summary().split(' ').nth(1), Some("406"), "an unknown tag is an error");
+        client.send(1, 20, 41, args());
+        client.open(1);
     }
 }
 
 #[test]
-fn a_client_that_never_reads_its_returns_is_not_read_either() {
+fn client_that_never_reads_its_returns_is_paused() {
     const SENT_BYTES_MAX: usize = 256 << 20;
-    const GROWN_KIB_MAX: u64 = 64 * 1024;
+    const GROWTH_KIB_MAX: u64 = 64 * 1024;
     let gateway = Gateway::start();
     let mut other = connect(&gateway);
     other.declare("others");
@@ -115,11 +116,11 @@ fn a_client_that_never_reads_its_returns_is_not_read_either() {
     while sent < SENT_BYTES_MAX && greedy.socket().write_all(&message).is_ok() {
         sent += message.len();
     }
-    let grown = gateway.rss_kib().saturating_sub(before);
-    println!("{grown} KiB for {sent} bytes of messages that came back");
-    assert!(sent < SENT_BYTES_MAX, "all of it was read");
-    assert!(grown < GROWN_KIB_MAX, "{grown} KiB");
-    other.publish(1, "", "others", 0, &[0, 0], b"goes on");
+    let growth = gateway.rss_kib().saturating_sub(before);
+    println!("{growth} KiB for {sent} bytes of returned messages");
+    assert!(sent < SENT_BYTES_MAX, "the server never paused reading");
+    assert!(growth < GROWTH_KIB_MAX, "{growth} KiB");
+    other.publish(1, "", "others", 0, &[0, 0], b"unaffected");
     wait_until("the message", || other.get("others"));
 }
 

@@ -1,4 +1,4 @@
-//! MessageX queues of type stream, which are topics to others; and its HTTP side.
+//! Tests MessageX stream queues and the HTTP API.
 
 use harness::messagex::MessageX;
 use harness::{Gateway, Options, http};
@@ -8,41 +8,44 @@ fn connect(gateway: &Gateway) -> MessageX {
     MessageX::connect(&gateway.address("messagex"))
 }
 
-fn stream(c: &mut MessageX, name: &str) {
+fn declare_stream(client: &mut MessageX, name: &str) {
     let arguments = json!({"queueType": "stream", "maxAge": "1h", "maxLengthBytes": 1_000_000});
-    let declared = c.ok("QUEUE_DECLARE", json!({"name": name, "durable": true, "arguments": arguments}));
+    let declared = client.ok("QUEUE_DECLARE", json!({"name": name, "durable": true, "arguments": arguments}));
     assert_eq!((&declared["name"], &declared["durable"]), (&json!(name), &json!(true)));
 }
 
-fn bodies(c: &mut MessageX, count: usize) -> Vec<Value> {
-    (0..count).map(|_| c.delivery()["body"].clone()).collect()
+fn bodies(client: &mut MessageX, count: usize) -> Vec<Value> {
+    (0..count).map(|_| client.delivery()["body"].clone()).collect()
 }
 
 #[test]
-fn a_stream_is_read_by_everybody_from_where_they_say_and_acks_make_room() {
+fn stream_consumers_choose_offsets_and_acks_restore_credit() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    stream(&mut c, "log");
-    c.ok("QUEUE_BIND", json!({"queueName": "log", "exchangeName": "amq.fanout"}));
+    let mut client = connect(&gateway);
+    declare_stream(&mut client, "log");
+    client.ok("QUEUE_BIND", json!({"queueName": "log", "exchangeName": "amq.fanout"}));
     for n in 0..4 {
-        c.publish("log", &json!(n));
+        client.publish("log", &json!(n));
     }
-    c.ok("PUBLISH", json!({"exchangeName": "amq.fanout", "routingKey": "", "body": 4, "persistent": true}));
+    client.ok(
+        "PUBLISH",
+        json!({"exchangeName": "amq.fanout", "routingKey": "", "body": 4, "persistent": true}),
+    );
     let consume =
         |from: Value| json!({"queueName": "log", "prefetch": 2, "arguments": {"streamOffset": from}});
-    let tag = c.ok("CONSUME", consume(json!("first")))["consumerTag"].clone();
-    let (first, second) = (c.delivery(), c.delivery());
+    let tag = client.ok("CONSUME", consume(json!("first")))["consumerTag"].clone();
+    let (first, second) = (client.delivery(), client.delivery());
     assert_eq!(
         (&first["body"], &first["offset"], &first["queueName"]),
         (&json!(0), &json!(0), &json!("log"))
     );
-    c.ok("PING", json!({}));
+    client.ok("PING", json!({}));
     assert_eq!(
-        c.ok("ACK", json!({"deliveryTag": second["deliveryTag"], "multiple": true})),
+        client.ok("ACK", json!({"deliveryTag": second["deliveryTag"], "multiple": true})),
         json!({"acked": 2})
     );
-    assert_eq!(bodies(&mut c, 2), [2, 3]);
-    c.ok("CANCEL", json!({"consumerTag": tag}));
+    assert_eq!(bodies(&mut client, 2), [2, 3]);
+    client.ok("CANCEL", json!({"consumerTag": tag}));
     for (from, expected) in [(json!(3), vec![3, 4]), (json!("last"), vec![4]), (json!("1h"), vec![0, 1])] {
         let mut other = connect(&gateway);
         other.ok("CONSUME", consume(from));
@@ -50,22 +53,22 @@ fn a_stream_is_read_by_everybody_from_where_they_say_and_acks_make_room() {
     }
     let mut live = connect(&gateway);
     live.ok("CONSUME", json!({"queueName": "log", "autoAck": true}));
-    c.publish("log", &json!("now"));
+    client.publish("log", &json!("now"));
     assert_eq!(live.delivery()["body"], "now");
 }
 
 #[test]
-fn what_a_stream_is_not_is_said_and_it_can_be_looked_at_and_deleted() {
+fn stream_supports_inspection_and_deletion_but_not_get_or_purge() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    stream(&mut c, "log");
-    stream(&mut c, "log");
-    c.publish("log", &json!(1));
-    let info = c.ok("QUEUE_GET", json!({"name": "log"}));
+    let mut client = connect(&gateway);
+    declare_stream(&mut client, "log");
+    declare_stream(&mut client, "log");
+    client.publish("log", &json!(1));
+    let info = client.ok("QUEUE_GET", json!({"name": "log"}));
     let arguments = json!({"queueType": "stream", "maxAge": 3_600_000, "maxLengthBytes": 1_000_000});
     assert_eq!((&info["messageCount"], &info["arguments"]), (&json!(1), &arguments));
-    assert_eq!(c.ok("QUEUE_LIST", json!({}))["queues"], json!([info]));
-    c.ok("QUEUE_DECLARE", json!({"name": "log", "passive": true}));
+    assert_eq!(client.ok("QUEUE_LIST", json!({}))["queues"], json!([info]));
+    client.ok("QUEUE_DECLARE", json!({"name": "log", "passive": true}));
     for (command, payload) in [
         ("GET", json!({"queueName": "log"})),
         ("QUEUE_PURGE", json!({"name": "log"})),
@@ -76,28 +79,28 @@ fn what_a_stream_is_not_is_said_and_it_can_be_looked_at_and_deleted() {
         ("QUEUE_DECLARE", json!({"name": "s", "arguments": {"queueType": "stream"}})),
         ("QUEUE_DECLARE", json!({"name": "s", "durable": true, "arguments": {"maxAge": "1h"}})),
     ] {
-        assert_eq!(c.fails(command, payload.clone()), "PRECONDITION_FAILED", "{command} {payload}");
+        assert_eq!(client.fails(command, payload.clone()), "PRECONDITION_FAILED", "{command} {payload}");
     }
-    let wrong = json!({"queueName": "log", "arguments": {"streamOffset": "never"}});
-    assert_eq!(c.fails("CONSUME", wrong), "VALIDATION_ERROR");
-    assert_eq!(c.fails("QUEUE_DELETE", json!({"name": "log", "ifEmpty": true})), "QUEUE_NOT_EMPTY");
-    assert_eq!(c.ok("QUEUE_DELETE", json!({"name": "log"})), json!({"name": "log", "messageCount": 1}));
-    assert_eq!(c.fails("CONSUME", json!({"queueName": "log"})), "QUEUE_NOT_FOUND");
+    let invalid = json!({"queueName": "log", "arguments": {"streamOffset": "never"}});
+    assert_eq!(client.fails("CONSUME", invalid), "VALIDATION_ERROR");
+    assert_eq!(client.fails("QUEUE_DELETE", json!({"name": "log", "ifEmpty": true})), "QUEUE_NOT_EMPTY");
+    assert_eq!(client.ok("QUEUE_DELETE", json!({"name": "log"})), json!({"name": "log", "messageCount": 1}));
+    assert_eq!(client.fails("CONSUME", json!({"queueName": "log"})), "QUEUE_NOT_FOUND");
 }
 
 #[test]
-fn a_topic_of_another_protocol_is_a_stream_and_filters_choose_from_it() {
+fn topic_is_consumed_as_a_filtered_stream() {
     let gateway = Gateway::start();
     let event =
         |id: &str| json!({"specversion": "1.0", "id": id, "source": "/s", "type": "kind", "data": id});
     assert_eq!(http::publish(&gateway.address("http"), "t", &event("1")).status, 202);
-    let mut c = connect(&gateway);
-    c.ok("CONSUME", json!({"queueName": "t", "arguments": {"x-stream-offset": "first"}}));
-    let got = c.delivery();
-    assert_eq!((&got["messageId"], &got["body"]), (&json!("1"), &json!("1")));
+    let mut client = connect(&gateway);
+    client.ok("CONSUME", json!({"queueName": "t", "arguments": {"x-stream-offset": "first"}}));
+    let received = client.delivery();
+    assert_eq!((&received["messageId"], &received["body"]), (&json!("1"), &json!("1")));
     for (body, colour) in [(1, json!("red")), (2, json!("blue")), (3, Value::Null), (4, json!("red"))] {
         let headers = if colour.is_null() { json!({}) } else { json!({"x-stream-filter-value": colour}) };
-        c.ok(
+        client.ok(
             "PUBLISH",
             json!({"exchangeName": "amq.topic", "routingKey": "t", "body": body, "headers": headers}),
         );
@@ -113,7 +116,7 @@ fn a_topic_of_another_protocol_is_a_stream_and_filters_choose_from_it() {
 }
 
 #[test]
-fn health_and_lists_are_answered_over_http() {
+fn http_api_serves_health_and_lists() {
     let config = "[[auth.users]]\nname = \"root\"\npassword = \"secret\"\ntags = [\"administrator\"]\n\
                   permissions = [{ vhost = \"/\", configure = \".*\", write = \".*\", read = \".*\" }]\n";
     let args = vec!["--listen".to_owned(), "messagex-http=127.0.0.1:0".to_owned()];
@@ -122,11 +125,11 @@ fn health_and_lists_are_answered_over_http() {
     let get = |path: &str, headers: &[(&str, &str)]| http::request(&address, "GET", path, headers, b"");
     assert_eq!((get("/health", &[]).status, get("/health", &[]).json()), (200, json!({"status": "ok"})));
     assert_eq!(get("/api/queues", &[]).status, 401);
-    let mut c = connect(&gateway);
-    c.ok("AUTH", json!({"username": "root", "password": "secret"}));
-    c.declare("q");
-    stream(&mut c, "log");
-    // root:secret
+    let mut client = connect(&gateway);
+    client.ok("AUTH", json!({"username": "root", "password": "secret"}));
+    client.declare("q");
+    declare_stream(&mut client, "log");
+    // The credentials are `root:secret`.
     let login = [("Authorization", "Basic cm9vdDpzZWNyZXQ=")];
     let queues = get("/api/queues", &login).json();
     assert_eq!((&queues["queues"][0]["name"], &queues["queues"][1]["name"]), (&json!("q"), &json!("log")));

@@ -1,4 +1,4 @@
-//! The list of protocols that are linked in: the `framegate-` dependencies of the manifest. Each crate registers itself;
-//! the `use` lines, made by the build script, keep the linker from dropping it.
+//! Links the protocol plugins, which are the `framegate-` dependencies in the manifest.
+//! Each plugin registers itself. The generated `use` lines keep the linker from dropping it.
 
 include!(concat!(env!("OUT_DIR"), "/protocols.rs"));

@@ -36,20 +36,20 @@ fn tx(client: &mut Amqp, method: u16) {
 #[test]
 fn quorum_queue_stores_transient_messages_and_dead_letters() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    declare(&mut c, "q", &[QUORUM]);
-    declare(&mut c, "source", &[DEFAULT_DLX, dead_letter_key("q")]);
-    publish(&mut c, "source", PLAIN, b"dead letter");
-    reject_head(&mut c, "source");
+    let mut client = connect(&gateway);
+    declare(&mut client, "q", &[QUORUM]);
+    declare(&mut client, "source", &[DEFAULT_DLX, dead_letter_key("q")]);
+    publish(&mut client, "source", PLAIN, b"dead letter");
+    reject_head(&mut client, "source");
     let large = vec![7; 2 << 20];
-    publish(&mut c, "q", PLAIN, &large);
-    publish(&mut c, "q", PLAIN, b"transient");
+    publish(&mut client, "q", PLAIN, &large);
+    publish(&mut client, "q", PLAIN, b"transient");
     let gateway = gateway.kill_and_restart();
-    let mut c = connect(&gateway);
-    assert_eq!(next_body(&mut c, "q"), b"dead letter");
-    assert!(next_body(&mut c, "q") == large);
-    c.consume("q", "tag", 0);
-    let content = c.delivery().2;
+    let mut client = connect(&gateway);
+    assert_eq!(next_body(&mut client, "q"), b"dead letter");
+    assert!(next_body(&mut client, "q") == large);
+    client.consume("q", "tag", 0);
+    let content = client.delivery().2;
     assert_eq!((&content.body[..], &content.properties[..]), (&b"transient"[..], PLAIN));
 }
 
@@ -57,20 +57,20 @@ fn quorum_queue_stores_transient_messages_and_dead_letters() {
 fn stream_has_only_the_retention_of_its_arguments_and_survives_being_idle() {
     let limits = "[limits]\ntopic_idle_ms = 1000\ntopic_age_ms_max = 1000\n";
     let gateway = Gateway::start_with(Options::default().config(limits));
-    let (mut c, address) = (connect(&gateway), gateway.address("http"));
-    declare(&mut c, "idle", &[STREAM]);
-    declare(&mut c, "amqp", &[STREAM]);
+    let (mut client, address) = (connect(&gateway), gateway.address("http"));
+    declare(&mut client, "idle", &[STREAM]);
+    declare(&mut client, "amqp", &[STREAM]);
     let stream = json!({"name": "messagex", "durable": true, "arguments": {"queueType": "stream"}});
     MessageX::connect(&gateway.address("messagex")).ok("QUEUE_DECLARE", stream);
-    publish(&mut c, "amqp", PLAIN, b"kept");
-    publish(&mut c, "messagex", PLAIN, b"kept");
+    publish(&mut client, "amqp", PLAIN, b"kept");
+    publish(&mut client, "messagex", PLAIN, b"kept");
     let event = json!({"specversion": "1.0", "id": "1", "source": "/test", "type": "test"});
     assert_eq!(http::publish(&address, "implicit", &event).status, 202);
     let topics = || http::request(&address, "GET", "/admin/v1/topics", &[], b"").text();
     wait_until("the implicit topic to be removed", || (!topics().contains("implicit")).then_some(()));
     for (stream, count) in [("idle", 0), ("amqp", 1), ("messagex", 1)] {
-        c.send_declare(1, stream, 1, &[]);
-        assert_eq!(c.expect(50, 11).long_at(1 + stream.len()), count, "{stream}");
+        client.send_declare(1, stream, 1, &[]);
+        assert_eq!(client.expect(50, 11).long_at(1 + stream.len()), count, "{stream}");
     }
     assert_eq!(removed(&gateway, "retention"), 1);
 }
@@ -78,41 +78,41 @@ fn stream_has_only_the_retention_of_its_arguments_and_survives_being_idle() {
 #[test]
 fn conditional_delete_keeps_a_stream_that_is_in_use_or_not_empty() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    declare(&mut c, "empty", &[STREAM]);
-    declare(&mut c, "log", &[STREAM]);
-    publish(&mut c, "log", PLAIN, b"kept");
+    let mut client = connect(&gateway);
+    declare(&mut client, "empty", &[STREAM]);
+    declare(&mut client, "log", &[STREAM]);
+    publish(&mut client, "log", PLAIN, b"kept");
     let mut consumer = MessageX::connect(&gateway.address("messagex"));
     consumer.consume("log", 1);
     for (stream, bits, answer) in
         [("log", 1, "in use 50.40"), ("log", 2, "not empty 50.40"), ("empty", 3, "50.41")]
     {
-        let mut c = connect(&gateway);
-        c.send(1, 50, 40, args().short(0).text(stream).octet(bits));
-        let told = c.method().told();
-        assert!(told.ends_with(answer), "{told}");
+        let mut client = connect(&gateway);
+        client.send(1, 50, 40, args().short(0).text(stream).octet(bits));
+        let error = client.method().summary();
+        assert!(error.ends_with(answer), "{error}");
     }
-    assert_eq!(declare(&mut c, "log", &[STREAM]), 1);
+    assert_eq!(declare(&mut client, "log", &[STREAM]), 1);
 }
 
 #[test]
 fn queues_take_turns_under_a_channel_wide_prefetch() {
     let gateway = Gateway::start();
-    let (mut publisher, mut c) = (connect(&gateway), connect(&gateway));
-    c.send(1, 60, 10, args().long(0).short(1).octet(1));
-    c.expect(60, 11);
+    let (mut publisher, mut client) = (connect(&gateway), connect(&gateway));
+    client.send(1, 60, 10, args().long(0).short(1).octet(1));
+    client.expect(60, 11);
     for queue in ["a", "b", "c"] {
-        declare(&mut c, queue, &[]);
-        c.consume(queue, queue, 0);
+        declare(&mut client, queue, &[]);
+        client.consume(queue, queue, 0);
     }
     for queue in ["a", "b", "c"].repeat(5) {
         publish(&mut publisher, queue, PLAIN, queue.as_bytes());
     }
     let mut order = Vec::new();
     for _ in 0..9 {
-        let (tag, _, content) = c.delivery();
+        let (tag, _, content) = client.delivery();
         order.extend(content.body);
-        c.ack(tag, false);
+        client.ack(tag, false);
     }
     assert_eq!(order, b"abcabcabc");
 }
@@ -120,63 +120,69 @@ fn queues_take_turns_under_a_channel_wide_prefetch() {
 #[test]
 fn at_least_once_dead_letter_waits_for_a_full_target() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
+    let mut client = connect(&gateway);
     let strategy = ("x-dead-letter-strategy", Field::Text("at-least-once"));
-    declare(&mut c, "q", &[QUORUM, strategy, REJECT_PUBLISH, DEFAULT_DLX, dead_letter_key("target")]);
-    declare(&mut c, "target", &[("x-max-length", Field::Int(1)), REJECT_PUBLISH]);
-    publish(&mut c, "target", PLAIN, b"filler");
-    publish(&mut c, "q", PLAIN, b"rejected");
-    reject_head(&mut c, "q");
-    assert_eq!(c.get("q"), None);
-    assert_eq!(next_body(&mut c, "target"), b"filler");
-    assert_eq!(next_body(&mut c, "target"), b"rejected");
+    declare(&mut client, "q", &[QUORUM, strategy, REJECT_PUBLISH, DEFAULT_DLX, dead_letter_key("target")]);
+    declare(&mut client, "target", &[("x-max-length", Field::Int(1)), REJECT_PUBLISH]);
+    publish(&mut client, "target", PLAIN, b"filler");
+    publish(&mut client, "q", PLAIN, b"rejected");
+    reject_head(&mut client, "q");
+    assert_eq!(client.get("q"), None);
+    assert_eq!(next_body(&mut client, "target"), b"filler");
+    assert_eq!(next_body(&mut client, "target"), b"rejected");
 }
 
 #[test]
 fn dead_letters_are_routed_by_their_death_headers() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    declare(&mut c, "q", &[("x-dead-letter-exchange", Field::Text("amq.headers"))]);
+    let mut client = connect(&gateway);
+    declare(&mut client, "q", &[("x-dead-letter-exchange", Field::Text("amq.headers"))]);
     for reason in ["rejected", "expired"] {
-        declare(&mut c, reason, &[]);
+        declare(&mut client, reason, &[]);
         let headers =
             [("x-match", "all-with-x"), ("x-first-death-reason", reason), ("x-last-death-queue", "q")];
-        bind(&mut c, reason, "amq.headers", "", &headers.map(|(name, value)| (name, Field::Text(value))));
+        bind(
+            &mut client,
+            reason,
+            "amq.headers",
+            "",
+            &headers.map(|(name, value)| (name, Field::Text(value))),
+        );
     }
     let stale = args().short(0x2000).table(&[("x-first-death-reason", Field::Text("expired"))]);
-    publish(&mut c, "q", &stale.0, b"dead");
-    reject_head(&mut c, "q");
-    assert_eq!(next_body(&mut c, "rejected"), b"dead");
-    assert_eq!(c.get("expired"), None);
+    publish(&mut client, "q", &stale.0, b"dead");
+    reject_head(&mut client, "q");
+    assert_eq!(next_body(&mut client, "rejected"), b"dead");
+    assert_eq!(client.get("expired"), None);
 }
 
 #[test]
 fn message_survives_a_chain_of_expiries_longer_than_its_history() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
+    let mut client = connect(&gateway);
     for hop in 0..28 {
         let next = dead_letter_key(format!("q{}", hop + 1).leak());
-        declare(&mut c, &format!("q{hop}"), &[("x-message-ttl", Field::Int(1)), DEFAULT_DLX, next]);
+        declare(&mut client, &format!("q{hop}"), &[("x-message-ttl", Field::Int(1)), DEFAULT_DLX, next]);
     }
-    declare(&mut c, "q28", &[]);
-    publish(&mut c, "q0", PLAIN, b"arrived");
-    assert_eq!(next_body(&mut c, "q28"), b"arrived");
+    declare(&mut client, "q28", &[]);
+    publish(&mut client, "q0", PLAIN, b"arrived");
+    assert_eq!(next_body(&mut client, "q28"), b"arrived");
 }
 
 #[test]
 fn delay_given_as_a_string_delays_the_message() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    declare_exchange(&mut c, "later", "x-delayed-message", &[("x-delayed-type", Field::Text("fanout"))]);
-    declare(&mut c, "q", &[]);
-    bind(&mut c, "q", "later", "", &[]);
+    let mut client = connect(&gateway);
+    declare_exchange(&mut client, "later", "x-delayed-message", &[("x-delayed-type", Field::Text("fanout"))]);
+    declare(&mut client, "q", &[]);
+    bind(&mut client, "q", "later", "", &[]);
     for delay in ["600000", "20"] {
         let properties = args().short(0x2000).table(&[("x-delay", Field::Text(delay))]);
-        c.publish(1, "later", "", 0, &properties.0, delay.as_bytes());
-        c.expect(60, 80);
+        client.publish(1, "later", "", 0, &properties.0, delay.as_bytes());
+        client.expect(60, 80);
     }
-    assert_eq!(next_body(&mut c, "q"), b"20");
-    assert_eq!(c.get("q"), None);
+    assert_eq!(next_body(&mut client, "q"), b"20");
+    assert_eq!(client.get("q"), None);
 }
 
 #[test]
@@ -188,16 +194,16 @@ fn uncommitted_ack_survives_recover_and_covers_no_later_delivery() {
         declare(&mut publisher, &queue, &[]);
         publish(&mut publisher, &queue, PLAIN, b"acked");
         publish(&mut publisher, &queue, PLAIN, b"open");
-        let mut c = Amqp::connect(&gateway.address("amqp"));
-        tx(&mut c, 10);
-        assert_eq!(next_body(&mut c, &queue), b"acked");
-        c.ack(tag, multiple);
-        assert_eq!(next_body(&mut c, &queue), b"open");
-        c.send(1, 60, 110, args().octet(1));
-        c.expect(60, 111);
-        assert_eq!(next_body(&mut c, &queue), b"open");
-        tx(&mut c, 20);
-        drop(c);
+        let mut client = Amqp::connect(&gateway.address("amqp"));
+        tx(&mut client, 10);
+        assert_eq!(next_body(&mut client, &queue), b"acked");
+        client.ack(tag, multiple);
+        assert_eq!(next_body(&mut client, &queue), b"open");
+        client.send(1, 60, 110, args().octet(1));
+        client.expect(60, 111);
+        assert_eq!(next_body(&mut client, &queue), b"open");
+        tx(&mut client, 20);
+        drop(client);
         assert_eq!(next_body(&mut publisher, &queue), b"open");
         assert_eq!(publisher.get(&queue), None);
     }
@@ -206,27 +212,27 @@ fn uncommitted_ack_survives_recover_and_covers_no_later_delivery() {
 #[test]
 fn expiration_of_up_to_ten_years_is_accepted() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    declare(&mut c, "q", &[]);
+    let mut client = connect(&gateway);
+    declare(&mut client, "q", &[]);
     let expiration = |ms| args().short(0x0100).text(ms).0;
     for ms in ["5184000000", "315360000000"] {
-        publish(&mut c, "q", &expiration(ms), b"");
-        assert_eq!(c.get("q").expect("a message").1.properties, expiration(ms));
+        publish(&mut client, "q", &expiration(ms), b"");
+        assert_eq!(client.get("q").expect("a message").1.properties, expiration(ms));
     }
-    c.publish(1, "", "q", 0, &expiration("315360000001"), b"");
-    assert!(c.method().told().contains("{value_too_large,315360000001}"));
+    client.publish(1, "", "q", 0, &expiration("315360000001"), b"");
+    assert!(client.method().summary().contains("{value_too_large,315360000001}"));
 }
 
 #[test]
 fn line_breaks_are_stripped_from_exchange_names() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    declare_exchange(&mut c, "e\n", "fanout", &[]);
-    declare(&mut c, "q", &[]);
-    bind(&mut c, "q", "\re\r\n", "", &[]);
-    c.publish(1, "e", "", 0, PLAIN, b"routed");
-    c.expect(60, 80);
-    assert_eq!(next_body(&mut c, "q"), b"routed");
+    let mut client = connect(&gateway);
+    declare_exchange(&mut client, "e\n", "fanout", &[]);
+    declare(&mut client, "q", &[]);
+    bind(&mut client, "q", "\re\r\n", "", &[]);
+    client.publish(1, "e", "", 0, PLAIN, b"routed");
+    client.expect(60, 80);
+    assert_eq!(next_body(&mut client, "q"), b"routed");
 }
 
 #[test]
@@ -234,14 +240,14 @@ fn short_consumer_timeout_of_a_queue_or_consumer_closes_the_channel() {
     let gateway = Gateway::start();
     let timeout = [("x-consumer-timeout", Field::Int(200))];
     for (queue, of_queue, of_consumer) in [("a", &timeout[..], &[][..]), ("b", &[], &timeout)] {
-        let mut c = connect(&gateway);
-        declare(&mut c, queue, of_queue);
-        publish(&mut c, queue, PLAIN, b"unacked");
+        let mut client = connect(&gateway);
+        declare(&mut client, queue, of_queue);
+        publish(&mut client, queue, PLAIN, b"unacked");
         let started = Instant::now();
-        c.send(1, 60, 20, args().short(0).text(queue).text("").octet(0).table(of_consumer));
-        c.expect(60, 21);
-        c.delivery();
-        assert!(c.method().told().contains("Timeout value used: 200 ms"));
+        client.send(1, 60, 20, args().short(0).text(queue).text("").octet(0).table(of_consumer));
+        client.expect(60, 21);
+        client.delivery();
+        assert!(client.method().summary().contains("Timeout value used: 200 ms"));
         assert!(started.elapsed() >= Duration::from_millis(200));
         assert_eq!(next_body(&mut connect(&gateway), queue), b"unacked");
     }
@@ -250,15 +256,15 @@ fn short_consumer_timeout_of_a_queue_or_consumer_closes_the_channel() {
 #[test]
 fn ignored_argument_is_logged_once() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
+    let mut client = connect(&gateway);
     let arguments = [
         ("x-delivery-limit", Field::Int(3)),
         ("x-dead-letter-strategy", Field::Text("at-least-once")),
         ("x-mesage-ttl", Field::Int(1)),
         ("x-max-length", Field::Int(1)),
     ];
-    declare(&mut c, "a", &arguments);
-    declare(&mut c, "b", &arguments);
+    declare(&mut client, "a", &arguments);
+    declare(&mut client, "b", &arguments);
     let log = gateway.log();
     assert_eq!(arguments.map(|(name, _)| log.matches(name).count()), [1, 1, 1, 0], "{log}");
 }
