@@ -1,4 +1,4 @@
-//! The matrix's CloudEvents clients: three HTTP modes in, Server-Sent Events and WebSocket out, topics and queues.
+//! CloudEvents publishers and consumers for the protocol matrix test.
 
 use serde_json::json;
 
@@ -8,7 +8,7 @@ use crate::peers::{Consumer, Keeps, Peer, Publish, Sample, Subscribe, bound_queu
 use crate::sse::Sse;
 use crate::websocket::Ws;
 
-/// Its ways in and out.
+/// Returns one peer per content mode and transport.
 #[must_use]
 pub fn peers() -> Vec<Peer> {
     let peer = |way, publish: Option<Publish>, subscribe: Option<Subscribe>| Peer {
@@ -79,8 +79,8 @@ fn sse_queue(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
 
 fn ws_publish(gateway: &Gateway, topic: &str, sample: &Sample) {
     let mut client = Ws::connect(&gateway.address("http"));
-    let answer = client.call(json!({"op": "publish", "topic": topic, "event": structured(sample)}));
-    assert_eq!(answer["op"], "ok", "{answer}");
+    let response = client.call(json!({"op": "publish", "topic": topic, "event": structured(sample)}));
+    assert_eq!(response["op"], "ok", "{response}");
 }
 
 struct WsConsumer(Ws);
@@ -102,12 +102,12 @@ fn ws_topic(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
 fn ws_queue(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
     let queue = bound_queue(gateway, topic);
     let mut client = Ws::connect(&gateway.address("http"));
-    let answer = client.call(json!({"op": "subscribe", "sub": "s", "queue": queue}));
-    assert_eq!(answer["op"], "ok", "{answer}");
+    let response = client.call(json!({"op": "subscribe", "sub": "s", "queue": queue}));
+    assert_eq!(response["op"], "ok", "{response}");
     Box::new(WsConsumer(client))
 }
 
-/// A group of the topic, polled: each event is settled as it is given.
+/// Long-polls a consumer group with automatic acknowledgement.
 struct Poll {
     address: String,
     path: String,
@@ -116,8 +116,8 @@ struct Poll {
 impl Poll {
     fn events(&self, wait_s: u32) -> Vec<serde_json::Value> {
         let path = format!("{}&wait={wait_s}", self.path);
-        let answer = http::request(&self.address, "GET", &path, &[], b"");
-        answer.json().as_array().expect("a batch").clone()
+        let response = http::request(&self.address, "GET", &path, &[], b"");
+        response.json().as_array().expect("a batch").clone()
     }
 }
 
@@ -130,7 +130,7 @@ impl Consumer for Poll {
 fn poll(gateway: &Gateway, topic: &str) -> Box<dyn Consumer> {
     let path = format!("/v1/topics/{topic}/events?group=matrix&max=1&ack=auto");
     let poll = Poll { address: gateway.address("http"), path };
-    // makes the group
+    // The first poll creates the group.
     assert!(poll.events(0).is_empty());
     Box::new(poll)
 }

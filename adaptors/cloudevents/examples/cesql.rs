@@ -1,5 +1,7 @@
-//! Evaluates CESQL: one JSON object a line on standard input, `{"expression": "...", "event": {...}}`, one on standard output,
-//! `{"result": ..., "error": null | "parse" | "math" | ...}`. The public cases are run through it.
+//! Evaluates CESQL expressions for the conformance suite.
+//!
+//! Each input line is `{"expression": "...", "event": {...}}`. Each output line is `{"result": ..., "error":
+//! null | "parse" | "math" | ...}`.
 
 use std::io::{BufRead, Write};
 
@@ -19,7 +21,7 @@ impl Attributes for Event {
     }
 }
 
-fn shown(value: Value<'_>) -> Json {
+fn to_json(value: Value<'_>) -> Json {
     match value {
         Value::Bool(value) => value.into(),
         Value::Int(value) => value.into(),
@@ -37,22 +39,22 @@ fn name(error: EvalError) -> &'static str {
     }
 }
 
-fn answer(line: &str) -> Result<Json, serde_json::Error> {
+fn run_case(line: &str) -> Result<Json, serde_json::Error> {
     let case: Json = serde_json::from_str(line)?;
     let event = Event(case["event"].clone());
     let Ok(expression) = Expression::parse(case["expression"].as_str().unwrap_or_default()) else {
         return Ok(json!({"result": null, "error": "parse"}));
     };
     Ok(match expression.evaluate(&event) {
-        Ok(value) => json!({"result": shown(value), "error": null}),
-        Err(Failure { value, error }) => json!({"result": shown(value), "error": name(error)}),
+        Ok(value) => json!({"result": to_json(value), "error": null}),
+        Err(Failure { value, error }) => json!({"result": to_json(value), "error": name(error)}),
     })
 }
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut out = std::io::stdout().lock();
     for line in std::io::stdin().lock().lines() {
-        writeln!(out, "{}", answer(&line?)?)?;
+        writeln!(out, "{}", run_case(&line?)?)?;
     }
     Ok(())
 }

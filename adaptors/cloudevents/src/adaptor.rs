@@ -1,20 +1,37 @@
-//! The adaptor `cloudevents`: structured-mode JSON to and from the frame. Pure; reads no clock and no socket.
-//!
-//! `WireMessage::head` is a whole event in the JSON format and the body is empty. On the way in the body may instead
-//! hold the data of a head that has no data member (binary mode).
+//! Conversion between CloudEvents and frames.
 
-use bytes::Bytes;
-use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage};
-use framegate_broker::{HeaderValue, Keys};
+use std::any::Any;
+
+use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::{
+    AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, WireRef, encode_with_to_wire,
+};
+use framegate_broker::HeaderValue;
 use framegate_frame::Frame;
 use framegate_frame::names::CONTEXT;
 
-use crate::event::{self, Data, Event, EventError, PrivateText, Scalar};
+use crate::event::{self, BinaryFormat, Data, DataFormat, Event, EventError, Hints, JsonFormat, Scalar};
 
-/// Registry name; the private attribute is `~cloudevents`.
+/// The registry name. The private attribute is `~cloudevents`.
 pub(crate) const NAME: &str = "cloudevents";
+/// The field of a [`WireRef`] that holds the current time, which converts `expirytime` to a TTL.
+pub(crate) const NOW_MS: &str = "now_ms";
 
-/// CloudEvents 1.0 in the JSON format.
+/// The adaptor for CloudEvents 1.0.
+///
+/// The head of a [`WireMessage`] is an event in the JSON format. The body is empty, except that an inbound
+/// message may use it for the data of an event without a data member.
+///
+/// ```
+/// use framegate_adaptor_api::{FrameAdaptor, WireMessage};
+/// use framegate_cloudevents::CloudEventsAdaptor;
+///
+/// let event = r#"{"specversion":"1.0","id":"1","source":"/shop","type":"order","data":[7]}"#;
+/// let inbound = CloudEventsAdaptor.to_frame(WireMessage { head: event.into(), ..Default::default() })?;
+/// assert_eq!(inbound.frame.attr("type"), Some("order"));
+/// assert_eq!(inbound.frame.data(), b"[7]");
+/// # Ok::<(), framegate_adaptor_api::AdaptError>(())
+/// ```
 #[derive(Debug, Clone, Copy, Default)]
 pub struct CloudEventsAdaptor;
 
@@ -27,11 +44,7 @@ impl FrameAdaptor for CloudEventsAdaptor {
         let mut event = event::read_event(&message.head).map_err(invalid)?;
         if !message.body.is_empty() {
             if event.data != Data::Absent {
-                let what = "data".to_owned();
-                return Err(AdaptError::Invalid {
-                    what,
-                    reason: "is in the head and in the body".to_owned(),
-                });
+                return Err(AdaptError::invalid("data", "is present in both the head and the body"));
             }
             event.data = Data::Binary(message.body);
         }
@@ -39,34 +52,51 @@ impl FrameAdaptor for CloudEventsAdaptor {
     }
 
     fn to_wire(&self, message: Egress<'_>) -> Result<WireMessage, AdaptError> {
-        let mut json = Vec::with_capacity(512 + message.frame.data().len());
-        event::write_event(message, &mut json)?;
-        Ok(WireMessage { head: json.into(), body: Bytes::new() })
+        Ok(WireMessage { head: JsonFormat::default().encode(message)?, body: Bytes::new() })
+    }
+
+    fn decode(&self, message: WireRef<'_>) -> Result<Inbound, AdaptError> {
+        match message.context::<Event>() {
+            Some(event) => inbound(event, message.number(NOW_MS)),
+            None => self.to_frame(message.to_message()?),
+        }
+    }
+
+    fn encode(
+        &self,
+        message: Egress<'_>,
+        format: &mut dyn Any,
+        out: &mut BytesMut,
+    ) -> Result<Bytes, AdaptError> {
+        if let Some(json) = format.downcast_mut::<JsonFormat>() {
+            json.encode(message)
+        } else if let Some(binary) = format.downcast_mut::<BinaryFormat>() {
+            Ok(binary.encode(message))
+        } else if format.is::<DataFormat>() {
+            DataFormat::encode(message.frame)
+        } else {
+            encode_with_to_wire(self, message, format, out)
+        }
     }
 }
 
-/// What a checked event means to the broker. `now_ms` turns an `expirytime` into a time to live.
-pub(crate) fn inbound(event: &Event, now_ms: Option<u64>) -> Result<Inbound, AdaptError> {
-    Ok(Inbound {
-        frame: event::to_frame(event, &event::EVENT_LIMITS)?,
-        persistent: true,
-        priority: None,
-        ttl_ms: event.ttl_ms(now_ms),
-        delay_ms: 0,
-        keys: Keys::new(),
-    })
+fn inbound(event: &Event, now_ms: Option<u64>) -> Result<Inbound, AdaptError> {
+    let frame = event::to_frame(event, &event::EVENT_LIMITS)?;
+    Ok(Inbound { ttl_ms: event.ttl_ms(now_ms), ..Inbound::new(frame) })
 }
 
 fn invalid(error: EventError) -> AdaptError {
-    let mut faults = error.faults.into_iter();
-    let (what, reason) =
-        faults.next().map(|fault| (fault.place.to_string(), fault.detail)).unwrap_or_default();
-    AdaptError::Invalid { what, reason }
+    let mut violations = error.violations.into_iter();
+    let (field, reason) = violations
+        .next()
+        .map(|violation| (violation.location.to_string(), violation.detail))
+        .unwrap_or_default();
+    AdaptError::invalid(field, reason)
 }
 
-/// Reads the extensions of a frame with the JSON types that they came with.
+/// Visits a frame's extensions with the JSON types that they were published with.
 pub(crate) fn headers(frame: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
-    let private = frame.private().map(|(_, text)| PrivateText::new(text)).unwrap_or_default();
+    let private = frame.private().map(|(_, text)| Hints::new(text)).unwrap_or_default();
     for (name, value) in frame.attrs() {
         if name.starts_with('~') || CONTEXT.contains(&name) {
             continue;

@@ -1,37 +1,40 @@
-//! CloudEvents 1.0 over HTTP, Server-Sent Events and WebSocket.
+//! CloudEvents 1.0 over HTTP, Server-Sent Events, WebSocket and webhooks.
 //!
-//! - The adaptor `cloudevents` turns structured events into frames and back.
-//! - The routes publish in three modes, and stream topics and queues as Server-Sent Events.
-//! - The WebSocket speaks `framegate.v1.json` (operations) and `cloudevents.json` (the plain binding).
-//! - Polls, streams and WebSockets can be members of a topic's consumer groups.
-//! - Web hooks post the events of a topic to subscribers' URLs: consent, signatures, retries, dead letters.
-//! - Filters of subscriptions, the language CESQL among them, see attributes as a subscriber does.
+//! - [`CloudEventsAdaptor`] converts events to frames and back. JSON is the only supported event format.
+//! - HTTP routes publish in binary, structured and batched mode, and poll or stream topics, queues and
+//!   consumer groups.
+//! - The WebSocket endpoint speaks `framegate.v1.json` and the standard binding, `cloudevents.json`.
+//! - Webhooks post a topic's events to a URL, with signatures, retries and dead-lettering.
+//! - Subscriptions can filter by attributes, including with a CESQL [`Expression`].
 //!
-//! Other event formats than JSON are not taken.
+//! # Lossy conversions
 //!
-//! What does not survive a crossing (asserted in `tests/lossy.rs`):
-//!
-//! | what | becomes |
+//! | Input | Output |
 //! |---|---|
-//! | JSON type of an extension in binary mode | text; kept from JSON to JSON |
-//! | white space around the envelope's members, member order, escapes in attribute text | canonical order, compact |
-//! | `data` with a content type that is not JSON, given as a JSON string | its text; the escapes are gone |
-//! | `data_base64` with a JSON or textual content type | `data`, when the bytes are that |
-//! | attributes that only the gateway may set (`empopck`, `emmqoffset`, `emmqpartition`, `emorigin`) | removed |
-//! | names of other protocols that are no legal attribute names | lower case if that is legal and free, else dropped |
-//! | values of other protocols with control characters | dropped |
-//! | MessagePack that is plain JSON in other clothes | `data` with `application/json` |
-//! | MessagePack with binary, extensions, keys that are not text | `data_base64` with its own type |
-//! | pieces of streams | not carried |
+//! | Typed extension in binary mode | A string; types are preserved only from JSON to JSON |
+//! | Whitespace, member order and escapes in the envelope | Compact JSON in canonical order |
+//! | `data` string with a content type other than JSON | The same text with normalized escapes |
+//! | `data_base64` with a JSON or text content type | `data`, if the bytes are valid for that type |
+//! | `empopck`, `emmqoffset`, `emmqpartition`, `emorigin` | Removed, because only the server may set them |
+//! | Invalid attribute name from another protocol | Lower-cased if then valid and unused, else dropped |
+//! | Attribute value with control characters | Dropped |
+//! | MessagePack that JSON can represent | `data` with `application/json` |
+//! | MessagePack with binary, extensions or non-string keys | `data_base64` with its own content type |
+//! | Stream chunk | Not delivered |
 
 mod adaptor;
+mod codec;
 mod event;
 mod filter;
 mod http;
+mod ignored;
 mod limits;
 mod metrics;
+mod openapi;
 mod plugin;
 mod settings;
+mod source;
+mod sse;
 mod webhook;
 mod ws;
 

@@ -1,60 +1,76 @@
-//! Counters of this protocol, for the whole process. Plain atomics that only grow.
+//! Per-server counters, exported as `framegate_cloudevents_<name>_total`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counters since the start.
+#[derive(Debug, Default)]
+pub(crate) struct Counter(AtomicU64);
+
+impl Counter {
+    pub(crate) fn add(&self, count: u64) {
+        // Skipping zero avoids contention on the message path.
+        if count > 0 {
+            self.0.fetch_add(count, Ordering::Relaxed);
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
-    /// Events encoded for streams: once per event and output format, however many subscribers.
-    pub(crate) sse_encoded: AtomicU64,
-    /// Events encoded for WebSockets: once per event, however many subscribers.
-    pub(crate) ws_encoded: AtomicU64,
-    /// Events handed to subscribers of topics.
-    pub(crate) delivered: AtomicU64,
-    /// Events that were skipped because CloudEvents cannot carry them.
-    pub(crate) undeliverable: AtomicU64,
-    /// Attributes left out on the way out because CloudEvents has no legal form for them.
-    pub(crate) dropped_attributes: AtomicU64,
-    /// `source` or `dataschema` values with characters outside ASCII.
-    pub(crate) iri_values: AtomicU64,
-    /// `ce-datacontenttype` headers that were ignored.
-    pub(crate) ignored_headers: AtomicU64,
+    /// Topic events encoded for SSE. Subscribers with the same format share one encoding.
+    pub(crate) sse_encoded: Counter,
+    /// Topic events encoded for WebSocket. Subscribers share one encoding.
+    pub(crate) ws_encoded: Counter,
+    /// Events sent to topic subscribers.
+    pub(crate) delivered: Counter,
+    /// Messages that CloudEvents cannot represent.
+    pub(crate) undeliverable: Counter,
+    /// Outbound attributes that have no valid CloudEvents form.
+    pub(crate) dropped_attributes: Counter,
+    /// Published `source` and `dataschema` values with non-ASCII characters.
+    pub(crate) iri_values: Counter,
+    /// Ignored `ce-datacontenttype` headers.
+    pub(crate) ignored_headers: Counter,
+    /// Webhook delivery requests started.
+    pub(crate) webhook_attempts: Counter,
+    /// Events that a receiver accepted.
+    pub(crate) webhook_delivered: Counter,
+    /// Events scheduled for another attempt.
+    pub(crate) webhook_retried: Counter,
+    /// Events that were dead-lettered or dropped.
+    pub(crate) webhook_rejected: Counter,
+    /// Events that did not match a webhook's filters.
+    pub(crate) webhook_filtered: Counter,
+    /// Requests that the address filter blocked.
+    pub(crate) webhook_refused_addresses: Counter,
+    /// Failed requests that delayed further requests.
+    pub(crate) webhook_throttled: Counter,
+    /// Subscriptions that the server disabled.
+    pub(crate) webhook_disabled: Counter,
+    /// Handshakes that ended without consent.
+    pub(crate) webhook_refused_handshakes: Counter,
 }
-
-/// The counters of this process.
-pub(crate) static COUNTERS: Counters = Counters {
-    sse_encoded: AtomicU64::new(0),
-    ws_encoded: AtomicU64::new(0),
-    delivered: AtomicU64::new(0),
-    undeliverable: AtomicU64::new(0),
-    dropped_attributes: AtomicU64::new(0),
-    iri_values: AtomicU64::new(0),
-    ignored_headers: AtomicU64::new(0),
-};
 
 impl Counters {
-    pub(crate) fn add(counter: &AtomicU64, n: u64) {
-        counter.fetch_add(n, Ordering::Relaxed);
-    }
-
-    /// Every counter with its name, in a fixed order.
-    #[must_use]
-    pub(crate) fn snapshot(&self) -> [(&'static str, u64); 7] {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    pub(crate) fn snapshot(&self) -> Vec<(&'static str, u64)> {
         [
-            ("sse_encoded", read(&self.sse_encoded)),
-            ("ws_encoded", read(&self.ws_encoded)),
-            ("delivered", read(&self.delivered)),
-            ("undeliverable", read(&self.undeliverable)),
-            ("dropped_attributes", read(&self.dropped_attributes)),
-            ("iri_values", read(&self.iri_values)),
-            ("ignored_headers", read(&self.ignored_headers)),
+            ("sse_encoded", &self.sse_encoded),
+            ("ws_encoded", &self.ws_encoded),
+            ("delivered", &self.delivered),
+            ("undeliverable", &self.undeliverable),
+            ("dropped_attributes", &self.dropped_attributes),
+            ("iri_values", &self.iri_values),
+            ("ignored_headers", &self.ignored_headers),
+            ("webhook_attempts", &self.webhook_attempts),
+            ("webhook_delivered", &self.webhook_delivered),
+            ("webhook_retried", &self.webhook_retried),
+            ("webhook_rejected", &self.webhook_rejected),
+            ("webhook_filtered", &self.webhook_filtered),
+            ("webhook_refused_addresses", &self.webhook_refused_addresses),
+            ("webhook_throttled", &self.webhook_throttled),
+            ("webhook_disabled", &self.webhook_disabled),
+            ("webhook_refused_handshakes", &self.webhook_refused_handshakes),
         ]
+        .map(|(name, counter)| (name, counter.0.load(Ordering::Relaxed)))
+        .into()
     }
-}
-
-/// The counters of this protocol in this process.
-#[must_use]
-pub(crate) fn counters() -> &'static Counters {
-    &COUNTERS
 }

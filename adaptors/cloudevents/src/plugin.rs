@@ -1,15 +1,16 @@
-//! What this crate registers: the adaptor, and the protocol with its routes and its WebSocket on the HTTP listener.
+//! Registers the adaptor, the counters, and the HTTP and WebSocket mounts.
 
 use std::sync::Arc;
 
 use framegate_adaptor_api::{
-    AdaptorPlugin, CounterPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, inventory,
+    AdaptorPlugin, DefaultListener, Mount, ProtocolPlugin, Serve, ServerCounterPlugin, inventory,
 };
 use serde_json::Value;
 
 use crate::adaptor::{self, CloudEventsAdaptor};
+use crate::metrics::Counters;
 use crate::settings::Settings;
-use crate::{http, metrics, webhook, ws};
+use crate::{http, ws};
 
 const SHARED: DefaultListener = DefaultListener::Shared("http");
 
@@ -22,11 +23,7 @@ inventory::submit! {
 }
 
 inventory::submit! {
-    CounterPlugin { name: "cloudevents", read: || metrics::counters().snapshot().to_vec() }
-}
-
-inventory::submit! {
-    CounterPlugin { name: "cloudevents", read: webhook::counters }
+    ServerCounterPlugin::new("cloudevents", |state| state.get::<Counters>().snapshot())
 }
 
 inventory::submit! {

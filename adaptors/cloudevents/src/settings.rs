@@ -1,64 +1,59 @@
-//! The section `protocols.cloudevents` of the configuration: one struct with defaults, checked at start. Never read
-//! again while a request runs.
+//! The `protocols.cloudevents` configuration section, which is validated at startup.
 
 use std::time::Duration;
 
-use framegate_adaptor_api::post::{Block, Guard, Sink};
+use framegate_adaptor_api::webhook::{AddressFilter, IpNetwork, Sink};
 use serde::Deserialize;
 use serde_json::Value;
 
 const MIB: usize = 1 << 20;
 
-/// What the operator can set.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
-    /// Largest event in bytes as it is on the wire.
+    /// The maximum size of an event on the wire.
     pub(crate) event_bytes_max: usize,
-    /// Largest batch in bytes.
     pub(crate) batch_bytes_max: usize,
-    /// Events of one batch.
     pub(crate) batch_events_max: usize,
-    /// Decode `ce-` headers by the letter of the binding; else malformed escapes are taken as they are.
+    /// Whether malformed escapes in `ce-` headers are rejected.
     pub(crate) strict_headers: bool,
-    /// Origins whose pages may call; `*` is everybody, without credentials. Only a configured value, not the default,
+    /// Allowed origins. `*` allows all, but without credentials. Only a configured value, not the default,
     /// lifts the listener's browser check.
     pub(crate) cors_origins: Vec<String>,
-    /// Web-hook senders that may be told to deliver here; `*` is everybody.
+    /// Webhook senders whose handshake is accepted. `*` accepts all.
     pub(crate) webhook_origins: Vec<String>,
-    /// Requests a minute that a web-hook sender is allowed; 0: no limit.
+    /// Requests per minute that the handshake grants to a sender. Zero means unlimited.
     pub(crate) webhook_rate: u64,
-    /// Seconds between heartbeat comments of a stream; 0: none.
+    /// The interval between SSE heartbeats. Zero disables them.
     pub(crate) heartbeat_s: u64,
-    /// Time between WebSocket pings, in ms.
+    /// The interval between WebSocket pings.
     pub(crate) ping_interval_ms: u64,
-    /// Reconnection time that a stream tells its client, in ms.
+    /// The reconnection delay that is sent to SSE clients.
     pub(crate) retry_ms: u64,
-    /// Longest life of a stream in seconds, shortened by up to a fifth at random; 0: no limit.
+    /// The maximum lifetime of an SSE stream. Zero means unlimited.
     pub(crate) lifetime_s: u64,
-    /// Web hooks that are sent from here.
     pub(crate) webhooks: WebhookSettings,
 }
 
-/// The section `protocols.cloudevents.webhooks`.
+/// The `protocols.cloudevents.webhooks` section, for outbound webhooks.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct WebhookSettings {
-    /// Who we say that we are, a DNS name (`WebHook-Request-Origin`).
+    /// The DNS name that is sent as `WebHook-Request-Origin`.
     pub(crate) origin: String,
-    /// Receivers may be reached without TLS.
+    /// Whether `http` URLs are allowed.
     pub(crate) plain_http: bool,
-    /// Addresses and blocks that may be connected to although they are not public.
+    /// Non-public addresses and networks that webhooks may connect to.
     pub(crate) allow_addresses: Vec<String>,
-    /// Every receiver must consent by the OPTIONS handshake; false: a subscription may do without.
+    /// If false, a subscription may opt out of the `OPTIONS` handshake.
     pub(crate) handshake_required: bool,
-    /// URL under which receivers reach this server, to consent later; empty: none.
+    /// This server's external URL, for deferred consent. Empty disables the callback.
     pub(crate) callback_url: String,
-    /// Time for one attempt, from the name lookup to the answer's head, in ms.
+    /// The timeout of one attempt, from DNS resolution to the response headers.
     pub(crate) timeout_ms: u64,
-    /// Subscriptions of the listener; 0: none can be made.
+    /// Zero prevents new subscriptions.
     pub(crate) subscriptions_max: usize,
-    /// A subscription whose attempts have all failed for so long is disabled; 0: never.
+    /// A subscription is disabled after failing continuously for this long. Zero means never.
     pub(crate) disable_after_s: u64,
 }
 
@@ -78,15 +73,14 @@ impl Default for WebhookSettings {
 }
 
 impl WebhookSettings {
-    /// The guard, of settings that were checked.
-    pub(crate) fn guard(&self) -> Guard {
-        Guard::new(self.allow_addresses.iter().filter_map(|text| text.parse().ok()).collect())
+    pub(crate) fn address_filter(&self) -> AddressFilter {
+        AddressFilter::new(self.allow_addresses.iter().filter_map(|text| text.parse().ok()).collect())
     }
 
     fn check(&self) -> Result<(), String> {
-        let range = |key: &str, value: u64, from: u64, to: u64| {
-            let wrong = || Err(format!("webhooks.{key} = {value}: allowed are {from} to {to}"));
-            if (from..=to).contains(&value) { Ok(()) } else { wrong() }
+        let range = |key: &str, value: u64, min: u64, max: u64| {
+            let error = || Err(format!("webhooks.{key} = {value}: expected {min} to {max}"));
+            if (min..=max).contains(&value) { Ok(()) } else { error() }
         };
         range("timeout_ms", self.timeout_ms, 100, 120_000)?;
         range("subscriptions_max", self.subscriptions_max as u64, 0, 10_000)?;
@@ -96,7 +90,7 @@ impl WebhookSettings {
             return Err(format!("webhooks.origin = {:?}: must be a DNS name", self.origin));
         }
         for text in &self.allow_addresses {
-            text.parse::<Block>().map_err(|error| format!("webhooks.allow_addresses: {error}"))?;
+            text.parse::<IpNetwork>().map_err(|error| format!("webhooks.allow_addresses: {error}"))?;
         }
         if !self.callback_url.is_empty() {
             Sink::parse(&self.callback_url, self.plain_http)
@@ -126,10 +120,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Reads the section; `Null` is all defaults.
-    ///
-    /// # Errors
-    /// Key, value and what is allowed.
+    /// Parses and validates the section. `Null` selects the defaults.
     pub(crate) fn read(section: &Value) -> Result<Self, String> {
         if section.is_null() {
             return Ok(Self::default());
@@ -139,22 +130,21 @@ impl Settings {
         Ok(settings)
     }
 
-    /// The settings of a section that was checked at start.
-    pub(crate) fn of(section: &Value) -> Self {
+    /// Parses a section that was validated at startup.
+    pub(crate) fn from_validated(section: &Value) -> Self {
         Self::read(section).unwrap_or_default()
     }
 
-    /// Time between heartbeats, if there are any.
     pub(crate) fn heartbeat(&self) -> Option<Duration> {
         (self.heartbeat_s > 0).then(|| Duration::from_secs(self.heartbeat_s))
     }
 
     fn check(&self) -> Result<(), String> {
-        let range = |key: &str, value: u64, from: u64, to: u64| {
-            if (from..=to).contains(&value) {
+        let range = |key: &str, value: u64, min: u64, max: u64| {
+            if (min..=max).contains(&value) {
                 return Ok(());
             }
-            Err(format!("{key} = {value}: allowed are {from} to {to}"))
+            Err(format!("{key} = {value}: expected {min} to {max}"))
         };
         range("event_bytes_max", self.event_bytes_max as u64, 65_536, 128 * MIB as u64)?;
         range("batch_bytes_max", self.batch_bytes_max as u64, 65_536, 128 * MIB as u64)?;
@@ -168,27 +158,27 @@ impl Settings {
             check_origin(origin)?;
         }
         for origin in &self.webhook_origins {
-            let named =
+            let is_valid =
                 origin == "*" || (!origin.is_empty() && origin.bytes().all(|byte| byte.is_ascii_graphic()));
-            if !named {
-                return Err(format!("webhook_origins = {origin:?}: allowed are '*' and host names"));
+            if !is_valid {
+                return Err(format!("webhook_origins = {origin:?}: expected '*' or a host name"));
             }
         }
         Ok(())
     }
 }
 
-/// An origin is scheme, host and maybe a port, as browsers send it: no path, no slash at the end.
+/// Requires the form that browsers send: scheme, host and optional port, without a trailing slash.
 fn check_origin(origin: &str) -> Result<(), String> {
     let host = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
-    let plain = |host: &str| {
+    let is_authority = |host: &str| {
         !host.is_empty() && host.bytes().all(|b| b.is_ascii_graphic() && !b"/?#@*\\".contains(&b))
     };
-    if origin == "*" || host.is_some_and(plain) {
+    if origin == "*" || host.is_some_and(is_authority) {
         return Ok(());
     }
     Err(format!(
-        "cors_origins = {origin:?}: allowed are '*' and origins such as 'https://app.example.org', without a path"
+        "cors_origins = {origin:?}: expected '*' or an origin such as 'https://app.example.org', without a path"
     ))
 }
 
@@ -199,22 +189,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_absent_section_is_all_defaults() {
+    fn missing_section_uses_the_defaults() {
         assert_eq!(Settings::read(&Value::Null), Ok(Settings::default()));
         assert_eq!(Settings::read(&json!({})), Ok(Settings::default()));
     }
 
     #[test]
-    fn a_bad_value_is_refused_with_key_value_and_what_is_allowed() {
+    fn errors_name_the_key_value_and_expectation() {
         let cases = [
-            (json!({"heartbeat_s": 9999}), "heartbeat_s = 9999: allowed are 0 to 3600"),
+            (json!({"heartbeat_s": 9999}), "heartbeat_s = 9999: expected 0 to 3600"),
             (json!({"cors_origins": ["https://a.example/"]}), "'https://app.example.org'"),
             (json!({"cors_origins": ["null"]}), "cors_origins = \"null\""),
             (json!({"webhook_origins": [""]}), "webhook_origins"),
-            (json!({"event_bytes_max": 1}), "event_bytes_max = 1: allowed are 65536 to"),
-            (json!({"webhooks": {"timeout_ms": 1}}), "webhooks.timeout_ms = 1: allowed are 100 to 120000"),
+            (json!({"event_bytes_max": 1}), "event_bytes_max = 1: expected 65536 to"),
+            (json!({"webhooks": {"timeout_ms": 1}}), "webhooks.timeout_ms = 1: expected 100 to 120000"),
             (json!({"webhooks": {"origin": "a/b"}}), "webhooks.origin"),
-            (json!({"webhooks": {"allow_addresses": ["local"]}}), "webhooks.allow_addresses: \"local\""),
+            (
+                json!({"webhooks": {"allow_addresses": ["local"]}}),
+                "webhooks.allow_addresses: invalid network \"local\"",
+            ),
             (json!({"webhooks": {"callback_url": "http://a/"}}), "webhooks.callback_url"),
             (json!({"heart": 1}), "unknown field `heart`"),
             (json!({"heartbeat_s": "x"}), "invalid type"),

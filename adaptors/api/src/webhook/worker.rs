@@ -44,6 +44,9 @@ pub trait Handler: Send + Sync {
         false
     }
 
+    /// Observes the start of a request.
+    fn on_request(&self) {}
+
     /// Observes a completed request. `Break` stops the worker once the requests in flight have completed.
     fn on_report(&self, _report: &Report<'_>) -> ControlFlow<()> {
         ControlFlow::Continue(())
@@ -179,6 +182,7 @@ impl<H: Handler> Worker<H> {
             _ => payloads.pop(),
         };
         let Some(payload) = payload else { return Completion { deliveries, unencodable, request: None } };
+        self.handler.on_request();
         let attempt = self.endpoint.attempt(&payload, &self.handler.signature(), &self.policy).await;
         Completion { deliveries, unencodable, request: Some((payload.id, attempt)) }
     }

@@ -1,5 +1,7 @@
-//! The attributes that a message has as a CloudEvent, in canonical order. What the frame lacks is made from its origin, the
-//! same at each redelivery; names and values that CloudEvents cannot have are changed or left out. Never looks at data.
+//! Presents any message's attributes as CloudEvents attributes, in canonical order.
+//!
+//! Missing required attributes are derived from the message's origin, so they are the same in every
+//! redelivery. Names and values that CloudEvents does not allow are normalized or dropped.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,76 +13,74 @@ use framegate_frame::names::{
 use framegate_frame::{Frame, is_reserved_from_clients};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+use super::hints::Hints;
 use super::model::Scalar;
-use super::private::PrivateText;
 use super::rules::{VERSION, check_char_rules, check_name, check_value, integer_text};
 use super::time;
 use crate::adaptor::NAME;
 
-/// A slash stays: the default vhost is one. What a URI reference cannot hold is escaped.
+/// Characters to escape in a generated `source`. The slash is kept because it is the default vhost.
 const SEGMENT: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/').remove(b':');
 
-/// Type of events that came without one.
 const DEFAULT_TYPE: &str = "framegate.message";
 
-/// Who takes attributes one by one.
-pub(crate) trait Sink {
-    /// An attribute with its text, which is a JSON number or literal when `scalar` says so.
+/// Receives the attributes of a message.
+pub(crate) trait AttributeVisitor {
+    /// `value` is the canonical string form, and `scalar` is its JSON type.
     fn attribute(&mut self, name: &str, value: &str, scalar: Scalar);
-    /// Something was left out.
+    /// Called for an attribute that CloudEvents cannot represent.
     fn dropped(&mut self) {}
 }
 
-/// The private text of frames that came in as CloudEvents.
-pub(crate) fn private_of(frame: &Frame) -> Option<PrivateText<'_>> {
-    frame.private().filter(|(adaptor, _)| *adaptor == NAME).map(|(_, text)| PrivateText::new(text))
+/// Returns the private attribute of a frame that was published as a CloudEvent.
+pub(crate) fn hints_of(frame: &Frame) -> Option<Hints<'_>> {
+    frame.private().filter(|(adaptor, _)| *adaptor == NAME).map(|(_, text)| Hints::new(text))
 }
 
-/// Gives every attribute to a sink. `media_type`: that of the data as it will be written.
-pub(crate) fn visit(message: Egress<'_>, media_type: Option<&str>, sink: &mut dyn Sink) {
+/// Visits every attribute. `media_type` is reported as `datacontenttype`.
+pub(crate) fn visit(message: Egress<'_>, media_type: Option<&str>, visitor: &mut dyn AttributeVisitor) {
     let frame = message.frame;
-    sink.attribute(SPECVERSION, VERSION, Scalar::Text);
-    match legal(frame, ID, sink) {
-        Some(id) => sink.attribute(ID, id, Scalar::Text),
-        None => sink.attribute(ID, &format!("{}-{}", message.origin.id, message.origin.seq), Scalar::Text),
+    visitor.attribute(SPECVERSION, VERSION, Scalar::Text);
+    match valid_attribute(frame, ID, visitor) {
+        Some(id) => visitor.attribute(ID, id, Scalar::Text),
+        None => visitor.attribute(ID, &format!("{}-{}", message.origin.id, message.origin.seq), Scalar::Text),
     }
-    match legal(frame, SOURCE, sink) {
-        Some(source) => sink.attribute(SOURCE, source, Scalar::Text),
+    match valid_attribute(frame, SOURCE, visitor) {
+        Some(source) => visitor.attribute(SOURCE, source, Scalar::Text),
         None => {
             let vhost = utf8_percent_encode(&message.origin.vhost, SEGMENT);
             let exchange = utf8_percent_encode(&message.envelope.exchange, SEGMENT);
-            sink.attribute(SOURCE, &format!("/{vhost}/{exchange}"), Scalar::Text);
+            visitor.attribute(SOURCE, &format!("/{vhost}/{exchange}"), Scalar::Text);
         }
     }
-    let event_type = legal(frame, TYPE, sink).unwrap_or(DEFAULT_TYPE);
-    sink.attribute(TYPE, event_type, Scalar::Text);
+    let event_type = valid_attribute(frame, TYPE, visitor).unwrap_or(DEFAULT_TYPE);
+    visitor.attribute(TYPE, event_type, Scalar::Text);
     if let Some(media_type) = media_type {
-        sink.attribute(DATACONTENTTYPE, media_type, Scalar::Text);
+        visitor.attribute(DATACONTENTTYPE, media_type, Scalar::Text);
     }
     for name in [DATASCHEMA, SUBJECT] {
-        if let Some(value) = legal(frame, name, sink) {
-            sink.attribute(name, value, Scalar::Text);
+        if let Some(value) = valid_attribute(frame, name, visitor) {
+            visitor.attribute(name, value, Scalar::Text);
         }
     }
     if let Some(text) = frame.attr(TIME).and_then(time::repaired) {
-        sink.attribute(TIME, &text, Scalar::Text);
+        visitor.attribute(TIME, &text, Scalar::Text);
     }
-    extensions(message, sink);
+    visit_extensions(message, visitor);
 }
 
-/// A context attribute that CloudEvents allows as it is.
-fn legal<'a>(frame: &'a Frame, name: &str, sink: &mut dyn Sink) -> Option<&'a str> {
+fn valid_attribute<'a>(frame: &'a Frame, name: &str, visitor: &mut dyn AttributeVisitor) -> Option<&'a str> {
     let value = frame.attr(name)?;
     if check_value(name, value).is_err() {
-        sink.dropped();
+        visitor.dropped();
         return None;
     }
     Some(value)
 }
 
-/// JSON type of an extension: as it came, if the text is still that.
-pub(crate) fn scalar_of(private: PrivateText<'_>, name: &str, value: &str) -> Scalar {
+/// Returns the JSON type that an extension was published with, if its value still has that type.
+pub(crate) fn scalar_of(private: Hints<'_>, name: &str, value: &str) -> Scalar {
     match private.scalar(name) {
         Scalar::Integer if integer_text(value).as_deref() == Some(value) => Scalar::Integer,
         Scalar::Boolean if matches!(value, "true" | "false") => Scalar::Boolean,
@@ -88,51 +88,64 @@ pub(crate) fn scalar_of(private: PrivateText<'_>, name: &str, value: &str) -> Sc
     }
 }
 
-fn extensions(message: Egress<'_>, sink: &mut dyn Sink) {
+fn visit_extensions(message: Egress<'_>, visitor: &mut dyn AttributeVisitor) {
     let frame = message.frame;
-    let private = private_of(frame).unwrap_or_default();
+    let private = hints_of(frame).unwrap_or_default();
     let mut lowered: Vec<String> = Vec::new();
     for (name, value) in frame.attrs() {
         if CONTEXT.contains(&name) || is_reserved_from_clients(name) {
             continue;
         }
         if check_char_rules(value).is_err() {
-            sink.dropped();
+            visitor.dropped();
         } else if check_name(name).is_ok() {
-            sink.attribute(name, value, scalar_of(private, name, value));
-        } else if let Some(name) = free_name(frame, name, &lowered, sink) {
-            // under the lower-case form of its name, unless that form is illegal or taken
-            sink.attribute(&name, value, Scalar::Text);
+            visitor.attribute(name, value, scalar_of(private, name, value));
+        } else if let Some(name) = normalize_name(frame, name, &lowered, visitor) {
+            // The lower-case form of the name is valid and unused.
+            visitor.attribute(&name, value, Scalar::Text);
             lowered.push(name);
         }
     }
     if frame.attr(EMTTL).is_none() && message.envelope.expires_at_ms != 0 {
         let ttl_ms = message.envelope.expires_at_ms.saturating_sub(message.envelope.time_ms);
-        sink.attribute(EMTTL, &ttl_ms.to_string(), Scalar::Text);
+        visitor.attribute(EMTTL, &ttl_ms.to_string(), Scalar::Text);
         lowered.push(EMTTL.to_owned());
     }
     if frame.private().is_some_and(|(adaptor, _)| adaptor != NAME) {
-        message.headers.read(frame, &mut |name, value| header(frame, name, &value, &mut lowered, sink));
+        message
+            .headers
+            .read(frame, &mut |name, value| visit_header(frame, name, &value, &mut lowered, visitor));
     }
 }
 
-fn free_name(frame: &Frame, name: &str, taken: &[String], sink: &mut dyn Sink) -> Option<String> {
+fn normalize_name(
+    frame: &Frame,
+    name: &str,
+    used_names: &[String],
+    visitor: &mut dyn AttributeVisitor,
+) -> Option<String> {
     let lower = name.to_ascii_lowercase();
-    let free = check_name(&lower).is_ok()
+    let is_available = check_name(&lower).is_ok()
         && !CONTEXT.contains(&lower.as_str())
         && !is_reserved_from_clients(&lower)
         && frame.attr(&lower).is_none()
-        && !taken.contains(&lower);
-    if !free {
-        sink.dropped();
+        && !used_names.contains(&lower);
+    if !is_available {
+        visitor.dropped();
     }
-    free.then_some(lower)
+    is_available.then_some(lower)
 }
 
-/// A header of another protocol as an extension, with the closest type that CloudEvents has.
-fn header(frame: &Frame, name: &str, value: &HeaderValue<'_>, taken: &mut Vec<String>, sink: &mut dyn Sink) {
+/// Visits another protocol's header as an extension of the closest CloudEvents type.
+fn visit_header(
+    frame: &Frame,
+    name: &str,
+    value: &HeaderValue<'_>,
+    used_names: &mut Vec<String>,
+    visitor: &mut dyn AttributeVisitor,
+) {
     if frame.attr(name).is_some() {
-        return; // an attribute of the frame, given already
+        return; // Already visited as an attribute.
     }
     let (text, scalar) = match value {
         HeaderValue::Null => return,
@@ -148,9 +161,9 @@ fn header(frame: &Frame, name: &str, value: &HeaderValue<'_>, taken: &mut Vec<St
         }
     };
     if check_char_rules(&text).is_err() {
-        return sink.dropped();
+        return visitor.dropped();
     }
-    let Some(name) = free_name(frame, name, taken, sink) else { return };
-    sink.attribute(&name, &text, scalar);
-    taken.push(name);
+    let Some(name) = normalize_name(frame, name, used_names, visitor) else { return };
+    visitor.attribute(&name, &text, scalar);
+    used_names.push(name);
 }

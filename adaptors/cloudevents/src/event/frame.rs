@@ -1,22 +1,20 @@
-//! From an event to the frame: canonical order, private attribute, data copied once. Reading back is `json_write`.
+//! Conversion of a validated event to a frame.
 
 use framegate_frame::names::{DATACONTENTTYPE, DATASCHEMA, ID, SOURCE, SPECVERSION, SUBJECT, TIME, TYPE};
 use framegate_frame::{Frame, FrameError, Limits, Private};
 
+use super::hints;
 use super::model::{Data, Event};
-use super::private;
 use crate::adaptor::NAME;
 
-/// Limits of frames that come from clients.
+/// The limits on frames that clients publish.
 pub(crate) const EVENT_LIMITS: Limits = Limits::GATEWAY.public();
 
-/// Builds the frame of an event.
-///
-/// # Errors
-/// A limit of `limits` that the event breaks.
+/// Builds the frame of an event, copying the data once.
 pub(crate) fn to_frame(event: &Event, limits: &Limits) -> Result<Frame, FrameError> {
-    let kept = private::write(event);
-    // what the JSON format implies is written for other protocols; the private attribute says that it was not given
+    let hints = hints::write(event);
+    // Other protocols need the content type that the JSON format only implies. The private attribute records
+    // that the publisher omitted it.
     let implied = matches!(event.data, Data::Json(_)).then_some("application/json");
     let pairs: Vec<(&str, &str)> = event
         .attributes
@@ -24,7 +22,7 @@ pub(crate) fn to_frame(event: &Event, limits: &Limits) -> Result<Frame, FrameErr
         .map(|attribute| (attribute.name.as_str(), attribute.value.as_str()))
         .collect();
     let view = framegate_frame::Event {
-        private: kept.as_deref().map(|text| Private::bytes(NAME, text.as_bytes())),
+        private: hints.as_deref().map(|text| Private::bytes(NAME, text.as_bytes())),
         specversion: event.get(SPECVERSION),
         id: event.get(ID),
         source: event.get(SOURCE),

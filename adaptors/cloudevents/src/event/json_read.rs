@@ -1,5 +1,7 @@
-//! The JSON event format, reading (CloudEvents JSON format 1.0.2): one event or a batch. Data keeps the exact source
-//! text of its value. Duplicate member names are refused, so that nothing passes a filter under a second name.
+//! Parser for the CloudEvents JSON format 1.0.2.
+//!
+//! Data keeps its exact source text. Duplicate members are rejected, so that a filter and a consumer cannot
+//! see different values.
 
 use std::fmt;
 
@@ -11,32 +13,26 @@ use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-use super::fault::{EventError, Faults, Place};
+use super::error::{EventError, Location, Violations};
 use super::media::{self, MediaClass};
 use super::model::{Attribute, Data, Event, Scalar};
 use super::rules::integer_text;
 use crate::limits::MEMBERS_MAX;
 
-/// Reads one event from a whole JSON text. A byte order mark before it is skipped.
-///
-/// # Errors
-/// Every fault found, with its pointer.
+/// Parses one event, skipping a byte order mark.
 pub(crate) fn read_event(text: &Bytes) -> Result<Event, EventError> {
-    let start = without_mark(text);
+    let start = bom_len(text);
     let members: Members<'_> = parse(&text[start..], "")?;
     from_members(text, members, "")
 }
 
-/// Reads a batch: a JSON array of events, maybe empty. The outer error is about the text or the number of events, the
-/// inner ones are about single events, with pointers that start with the index.
-///
-/// # Errors
-/// The text is no array, or has more than `events_max` elements.
+/// Parses a possibly empty batch. An invalid event fails only its own element, with pointers that start with
+/// its index.
 pub(crate) fn read_batch(
     text: &Bytes,
     events_max: usize,
 ) -> Result<Vec<Result<Event, EventError>>, BatchError> {
-    let start = without_mark(text);
+    let start = bom_len(text);
     let elements: Vec<&RawValue> = parse(&text[start..], "")?;
     if elements.len() > events_max {
         return Err(BatchError::TooMany { events: elements.len(), max: events_max });
@@ -49,45 +45,39 @@ pub(crate) fn read_batch(
     Ok(elements.iter().enumerate().map(read).collect())
 }
 
-/// Why a batch cannot be looked into.
+/// An error that affects a whole batch.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BatchError {
-    /// Not a JSON array.
+    /// The body is not a JSON array.
     #[error(transparent)]
     Text(#[from] EventError),
-    /// Too many events.
-    #[error("batch of {events} events is larger than {max}")]
-    TooMany {
-        /// Events in it.
-        events: usize,
-        /// Allowed events.
-        max: usize,
-    },
+    #[error("batch of {events} events exceeds the limit of {max}")]
+    TooMany { events: usize, max: usize },
 }
 
-fn without_mark(text: &[u8]) -> usize {
+fn bom_len(text: &[u8]) -> usize {
     if text.starts_with(b"\xEF\xBB\xBF") { 3 } else { 0 }
 }
 
 fn parse<'a, T: Deserialize<'a>>(text: &'a [u8], pointer: &str) -> Result<T, EventError> {
     serde_json::from_slice(text).map_err(|error| {
         let detail = if error.is_data() {
-            format!("has the wrong shape: {error}")
+            format!("has an unexpected structure: {error}")
         } else {
             format!("is not valid JSON: {error}")
         };
-        EventError::one(Place::Pointer(pointer.to_owned()), detail)
+        EventError::new(Location::Pointer(pointer.to_owned()), detail)
     })
 }
 
-/// Members of a JSON object in order, values as source text.
+/// The members of a JSON object in order, with unparsed values.
 struct Members<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Members<'de> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Collect;
+        struct MembersVisitor;
 
-        impl<'de> Visitor<'de> for Collect {
+        impl<'de> Visitor<'de> for MembersVisitor {
             type Value = Members<'de>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -106,7 +96,7 @@ impl<'de> Deserialize<'de> for Members<'de> {
             }
         }
 
-        deserializer.deserialize_map(Collect)
+        deserializer.deserialize_map(MembersVisitor)
     }
 }
 
@@ -114,18 +104,18 @@ impl Members<'_> {
     fn duplicates(&self) -> Vec<&str> {
         let mut names: Vec<&str> = self.0.iter().map(|(name, _)| name.as_str()).collect();
         names.sort_unstable();
-        let mut twice: Vec<&str> =
+        let mut duplicates: Vec<&str> =
             names.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
-        twice.dedup();
-        twice
+        duplicates.dedup();
+        duplicates
     }
 }
 
 fn from_members(text: &Bytes, members: Members<'_>, prefix: &str) -> Result<Event, EventError> {
-    let place = |name: &str| Place::member(prefix, name);
-    let mut faults = Faults::default();
+    let location = |name: &str| Location::member(prefix, name);
+    let mut violations = Violations::default();
     for name in members.duplicates() {
-        faults.add(place(name), "appears twice");
+        violations.add(location(name), "appears twice");
     }
     let mut attributes = Vec::with_capacity(members.0.len());
     let (mut data, mut base64) = (None, None);
@@ -136,7 +126,7 @@ fn from_members(text: &Bytes, members: Members<'_>, prefix: &str) -> Result<Even
             _ => match read_scalar(&name, value.get()) {
                 Ok(Some((value, scalar))) => attributes.push(Attribute { name, value, scalar }),
                 Ok(None) => {}
-                Err(detail) => faults.add(place(&name), detail),
+                Err(detail) => violations.add(location(&name), detail),
             },
         }
     }
@@ -145,7 +135,7 @@ fn from_members(text: &Bytes, members: Members<'_>, prefix: &str) -> Result<Even
     let class = content_type.map_or(MediaClass::Json, media::classify);
     let data = match (data, base64.filter(|value| *value != "null")) {
         (Some(_), Some(_)) => {
-            faults.add(place("data_base64"), "stands beside data; only one of them is allowed");
+            violations.add(location("data_base64"), "and data are mutually exclusive");
             Data::Absent
         }
         (None, None) => Data::Absent,
@@ -153,7 +143,7 @@ fn from_members(text: &Bytes, members: Members<'_>, prefix: &str) -> Result<Even
         (Some(value), None) => match serde_json::from_str::<String>(value) {
             Ok(string) => Data::Text(string.into()),
             Err(_) => {
-                faults.add(place("data"), "is not a JSON string, as its datacontenttype requires");
+                violations.add(location("data"), "is not a JSON string, as its datacontenttype requires");
                 Data::Absent
             }
         },
@@ -162,16 +152,16 @@ fn from_members(text: &Bytes, members: Members<'_>, prefix: &str) -> Result<Even
             {
                 Some(bytes) => Data::Binary(bytes.into()),
                 None => {
-                    faults.add(place("data_base64"), "is not a base64 string");
+                    violations.add(location("data_base64"), "is not a base64 string");
                     Data::Absent
                 }
             }
         }
     };
-    Event::checked(attributes, data, &place, faults)
+    Event::validate(attributes, data, &location, violations)
 }
 
-/// The canonical text of an attribute value; None: `null`, which means unset.
+/// Returns an attribute's canonical string and type, or `None` for `null`, which means unset.
 fn read_scalar(name: &str, value: &str) -> Result<Option<(String, Scalar)>, &'static str> {
     let context = framegate_frame::names::CONTEXT.contains(&name);
     match value.bytes().next() {
@@ -181,15 +171,13 @@ fn read_scalar(name: &str, value: &str) -> Result<Option<(String, Scalar)>, &'st
         Some(b'n') => Ok(None),
         _ if context => Err("is not a string"),
         Some(b't' | b'f') => Ok(Some((value.to_owned(), Scalar::Boolean))),
-        Some(b'{') => Err("is an object, which no attribute can be"),
-        Some(b'[') => Err("is an array, which no attribute can be"),
-        _ => integer_text(value)
-            .map(|text| Some((text, Scalar::Integer)))
-            .ok_or("is a number that is not an integer of 32 bits"),
+        Some(b'{') => Err("must be a string, integer or boolean, not an object"),
+        Some(b'[') => Err("must be a string, integer or boolean, not an array"),
+        _ => integer_text(value).map(|text| Some((text, Scalar::Integer))).ok_or("is not a 32-bit integer"),
     }
 }
 
-/// The part of `text` that `value` borrows from it, without a copy.
+/// Shares the part of `text` that `value` borrows.
 fn slice_of(text: &Bytes, value: &str) -> Bytes {
     text.slice_ref(value.as_bytes())
 }

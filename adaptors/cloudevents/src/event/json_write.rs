@@ -1,157 +1,244 @@
-//! The JSON event format, writing: any frame of kind event as one compact JSON object. Attributes come in canonical
-//! order and data last.
+//! Encoder for the CloudEvents JSON format. Output is compact, with attributes in canonical order.
 
-use base64::Engine;
+use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
-use framegate_adaptor_api::{AdaptError, Egress};
+use bytes::Bytes;
+use framegate_adaptor_api::{AdaptError, Egress, msgpack};
+use framegate_broker::{Delivery, Token};
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_frame::{Frame, FrameKind};
+use serde::ser::{SerializeMap, Serializer as _};
 use serde_json::value::RawValue;
 
-use super::attributes::{Sink, private_of, visit};
+use super::attributes::{AttributeVisitor, hints_of, visit};
+use super::chunks::{ChunkEncoding, DataChunks};
 use super::media::{self, MediaClass};
 use super::model::Scalar;
-use super::msgpack;
 use super::rules::check_value;
-use crate::metrics::{COUNTERS, Counters};
 
-/// Appends an event as a JSON object.
-///
-/// # Errors
-/// `Undeliverable` for frames that are no events (pieces of streams).
-pub(crate) fn write_event(message: Egress<'_>, out: &mut Vec<u8>) -> Result<(), AdaptError> {
-    let frame = message.frame;
-    if frame.kind() != FrameKind::Event {
-        return Err(AdaptError::Undeliverable { reason: format!("a {} is not an event", frame.kind()) });
+/// Escaping and transcoding can multiply the size of data. Beyond this size, base64 is used instead.
+const EXPANDED_BYTES_MAX: usize = 128 << 20;
+
+/// The extension attributes with which a client settles a delivery through `/v1/acks`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Receipt {
+    token: Token,
+    attempt: u32,
+}
+
+impl Receipt {
+    pub(crate) fn for_delivery(delivery: &Delivery) -> Option<Self> {
+        Some(Self { token: delivery.token?, attempt: delivery.attempt })
     }
-    let payload = Payload::of(frame);
-    let mut object = Object { out, first: true };
-    visit(message, payload.media_type, &mut object);
-    payload.write(&mut object);
-    object.out.push(b'}');
-    Ok(())
 }
 
-/// Appends only the payload, as the member `data` or `data_base64` (nothing if there is none). The object must be open
-/// and have members.
-pub(crate) fn write_data(frame: &Frame, out: &mut Vec<u8>) {
-    Payload::of(frame).write(&mut Object { out, first: false });
+/// The adaptor format for a structured event.
+#[derive(Default)]
+pub(crate) struct JsonFormat {
+    pub(crate) receipt: Option<Receipt>,
+    /// Whether the caller can write large data from `rest`.
+    pub(crate) allows_chunks: bool,
+    /// Output: the remainder of the event, if its data is chunked.
+    pub(crate) rest: Option<DataChunks>,
+    /// Output: the number of attributes that could not be represented.
+    pub(crate) dropped_attributes: u64,
 }
 
-/// The media type of the data as it will be written.
+impl JsonFormat {
+    pub(crate) fn encode(&mut self, message: Egress<'_>) -> Result<Bytes, AdaptError> {
+        let frame = message.frame;
+        require_event(frame)?;
+        let payload = Payload::new(frame);
+        if self.allows_chunks && DataChunks::applies_to(frame) {
+            self.rest = payload.data.chunks(frame);
+        }
+        let data_len = if self.rest.is_some() { 0 } else { payload.data.size_hint() };
+        let mut out = Vec::with_capacity(512 + data_len);
+        self.serialize(message, &payload, &mut out).map_err(undeliverable)?;
+        if self.rest.is_some() {
+            // The last chunk closes the object.
+            out.pop();
+        }
+        Ok(out.into())
+    }
+
+    fn serialize(
+        &mut self,
+        message: Egress<'_>,
+        payload: &Payload<'_>,
+        out: &mut Vec<u8>,
+    ) -> serde_json::Result<()> {
+        let mut serializer = serde_json::Serializer::new(out);
+        let mut map = serializer.serialize_map(None)?;
+        let mut attributes = AttributeWriter { map: &mut map, dropped: 0, result: Ok(()) };
+        visit(message, payload.media_type, &mut attributes);
+        self.dropped_attributes = attributes.dropped;
+        attributes.result?;
+        if self.rest.is_none() {
+            payload.data.serialize_into(&mut map)?;
+        }
+        if let Some(Receipt { token, attempt }) = self.receipt {
+            map.serialize_entry("framegateackid", &format_args!("{:032x}", token.0))?;
+            map.serialize_entry("framegateattempt", &attempt)?;
+        }
+        map.end()
+    }
+}
+
+/// The adaptor format for only the `data` or `data_base64` member, without braces. Empty if there is no data.
+pub(crate) struct DataFormat;
+
+impl DataFormat {
+    pub(crate) fn encode(frame: &Frame) -> Result<Bytes, AdaptError> {
+        require_event(frame)?;
+        let data = Payload::new(frame).data;
+        let mut serializer = serde_json::Serializer::new(Vec::with_capacity(32 + data.size_hint()));
+        let mut map = serializer.serialize_map(None).map_err(undeliverable)?;
+        data.serialize_into(&mut map).and_then(|()| map.end()).map_err(undeliverable)?;
+        let object = Bytes::from(serializer.into_inner());
+        Ok(object.slice(1..object.len() - 1))
+    }
+}
+
+/// Joins encoded events into a JSON array without parsing them again.
+pub(crate) fn join_batch<'a>(events: impl Iterator<Item = &'a Bytes> + Clone) -> Bytes {
+    let mut out = Vec::with_capacity(events.clone().map(|event| event.len() + 1).sum::<usize>() + 2);
+    out.push(b'[');
+    for (index, event) in events.enumerate() {
+        if index > 0 {
+            out.push(b',');
+        }
+        out.extend_from_slice(event);
+    }
+    out.push(b']');
+    out.into()
+}
+
+/// Returns the `datacontenttype` that the encoded event will have.
 pub(crate) fn media_type(frame: &Frame) -> Option<&str> {
-    Payload::of(frame).media_type
+    Payload::new(frame).media_type
 }
 
-/// The payload of a frame as JSON carries it.
+fn require_event(frame: &Frame) -> Result<(), AdaptError> {
+    match frame.kind() {
+        FrameKind::Event => Ok(()),
+        kind => Err(undeliverable(format!("a {kind} is not an event"))),
+    }
+}
+
+fn undeliverable(reason: impl ToString) -> AdaptError {
+    AdaptError::Undeliverable { reason: reason.to_string() }
+}
+
 struct Payload<'a> {
     media_type: Option<&'a str>,
-    shape: Shape<'a>,
+    data: DataMember<'a>,
 }
 
-enum Shape<'a> {
+impl<'a> Payload<'a> {
+    fn new(frame: &'a Frame) -> Self {
+        let private = hints_of(frame);
+        let hints = private.unwrap_or_default();
+        let data = frame.data();
+        let is_valid = |text: &&str| check_value(DATACONTENTTYPE, text).is_ok();
+        let media_type = frame.attr(DATACONTENTTYPE).filter(|_| !hints.implied_json()).filter(is_valid);
+        let class = match media_type {
+            Some(media_type) => media::classify(media_type),
+            None if hints.opaque() => MediaClass::Binary,
+            // Other protocols often omit the content type, so their data is tried as JSON.
+            None if hints.implied_json() || private.is_none() => MediaClass::Json,
+            None => MediaClass::Binary,
+        };
+        let class = if hints.text() { MediaClass::Text } else { class };
+        let member = match class {
+            _ if data.is_empty() && !hints.empty() => Some(DataMember::Absent),
+            MediaClass::Json => serde_json::from_slice(data).ok().map(DataMember::Json),
+            MediaClass::Text if fits_when_escaped(data, EXPANDED_BYTES_MAX) => {
+                std::str::from_utf8(data).ok().map(DataMember::Text)
+            }
+            MediaClass::MessagePack => transcode(data).map(DataMember::Transcoded),
+            MediaClass::Text | MediaClass::Binary => None,
+        };
+        match member.unwrap_or(DataMember::Base64(data)) {
+            data @ DataMember::Transcoded(_) => Self { media_type: Some("application/json"), data },
+            data => Self { media_type, data },
+        }
+    }
+}
+
+fn transcode(data: &[u8]) -> Option<Box<RawValue>> {
+    RawValue::from_string(String::from_utf8(msgpack::to_json(data)?).ok()?).ok()
+}
+
+pub(super) fn fits_when_escaped(text: &[u8], bytes_max: usize) -> bool {
+    let escaped_len = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0C => 2,
+        ..0x20 => 6,
+        _ => 1,
+    };
+    text.len() <= bytes_max / 6 || text.iter().map(escaped_len).sum::<usize>() <= bytes_max
+}
+
+enum DataMember<'a> {
     Absent,
-    Json(&'a str),
-    Transcoded(Vec<u8>),
+    Json(&'a RawValue),
+    Transcoded(Box<RawValue>),
     Text(&'a str),
     Base64(&'a [u8]),
 }
 
-impl<'a> Payload<'a> {
-    fn of(frame: &'a Frame) -> Self {
-        let private = private_of(frame);
-        let flags = private.unwrap_or_default();
-        let data = frame.data();
-        let legal = |text: &&str| check_value(DATACONTENTTYPE, text).is_ok();
-        let media_type = frame.attr(DATACONTENTTYPE).filter(|_| !flags.implied_json()).filter(legal);
-        let class = match media_type {
-            Some(media_type) => media::classify(media_type),
-            None if flags.opaque() => MediaClass::Binary,
-            // Other protocols often name no type; JSON without a type means JSON here.
-            None if flags.implied_json() || private.is_none() => MediaClass::Json,
-            None => MediaClass::Binary,
+impl DataMember<'_> {
+    fn size_hint(&self) -> usize {
+        match self {
+            Self::Absent => 0,
+            Self::Json(json) => json.get().len(),
+            Self::Transcoded(json) => json.get().len(),
+            Self::Text(text) => text.len(),
+            Self::Base64(bytes) => bytes.len().div_ceil(3) * 4,
+        }
+    }
+
+    fn serialize_into<M: SerializeMap>(&self, map: &mut M) -> Result<(), M::Error> {
+        match self {
+            Self::Absent => Ok(()),
+            Self::Json(json) => map.serialize_entry("data", json),
+            Self::Transcoded(json) => map.serialize_entry("data", json),
+            Self::Text(text) => map.serialize_entry("data", text),
+            Self::Base64(bytes) => {
+                map.serialize_entry("data_base64", &format_args!("{}", Base64Display::new(bytes, &STANDARD)))
+            }
+        }
+    }
+
+    fn chunks(&self, frame: &Frame) -> Option<DataChunks> {
+        let (encoding, bytes) = match self {
+            Self::Absent | Self::Transcoded(_) => return None,
+            Self::Json(json) => (ChunkEncoding::Json, json.get().as_bytes()),
+            Self::Text(text) => (ChunkEncoding::Text, text.as_bytes()),
+            Self::Base64(bytes) => (ChunkEncoding::Base64, *bytes),
         };
-        let class = if flags.text() { MediaClass::Text } else { class };
-        if data.is_empty() {
-            let shape = match class {
-                _ if !flags.empty() => Shape::Absent,
-                MediaClass::Text => Shape::Text(""),
-                _ => Shape::Base64(data),
-            };
-            return Self { media_type, shape };
-        }
-        if class == MediaClass::MessagePack
-            && let Some(json) = msgpack::to_json(data)
-        {
-            return Self { media_type: Some("application/json"), shape: Shape::Transcoded(json) };
-        }
-        let shape = match class {
-            MediaClass::Json => {
-                serde_json::from_slice::<&RawValue>(data).ok().map(|raw| Shape::Json(raw.get()))
-            }
-            MediaClass::Text => std::str::from_utf8(data).ok().map(Shape::Text),
-            MediaClass::MessagePack | MediaClass::Binary => None,
-        };
-        Self { media_type, shape: shape.unwrap_or(Shape::Base64(data)) }
-    }
-
-    fn write(&self, object: &mut Object<'_>) {
-        match &self.shape {
-            Shape::Absent => {}
-            Shape::Json(json) => object.raw("data", json),
-            Shape::Transcoded(json) => {
-                object.name("data");
-                object.out.extend_from_slice(json);
-            }
-            Shape::Text(text) => object.text("data", text),
-            Shape::Base64(bytes) => {
-                object.name("data_base64");
-                object.out.push(b'"');
-                object.out.extend_from_slice(STANDARD.encode(bytes).as_bytes());
-                object.out.push(b'"');
-            }
-        }
+        Some(DataChunks::new(encoding, frame.data_bytes().slice_ref(bytes)))
     }
 }
 
-/// A JSON object that is being written.
-struct Object<'o> {
-    out: &'o mut Vec<u8>,
-    first: bool,
+struct AttributeWriter<'a, M: SerializeMap> {
+    map: &'a mut M,
+    dropped: u64,
+    result: Result<(), M::Error>,
 }
 
-impl Object<'_> {
-    fn name(&mut self, name: &str) {
-        self.out.push(if std::mem::take(&mut self.first) { b'{' } else { b',' });
-        write_text(self.out, name);
-        self.out.push(b':');
-    }
-
-    fn text(&mut self, name: &str, value: &str) {
-        self.name(name);
-        write_text(self.out, value);
-    }
-
-    fn raw(&mut self, name: &str, value: &str) {
-        self.name(name);
-        self.out.extend_from_slice(value.as_bytes());
-    }
-}
-
-impl Sink for Object<'_> {
+impl<M: SerializeMap> AttributeVisitor for AttributeWriter<'_, M> {
     fn attribute(&mut self, name: &str, value: &str, scalar: Scalar) {
-        match scalar {
-            Scalar::Text => self.text(name, value),
-            Scalar::Integer | Scalar::Boolean => self.raw(name, value),
+        if self.result.is_ok() {
+            self.result = match scalar {
+                Scalar::Text => self.map.serialize_entry(name, value),
+                Scalar::Integer => self.map.serialize_entry(name, &value.parse::<i32>().ok()),
+                Scalar::Boolean => self.map.serialize_entry(name, &(value == "true")),
+            };
         }
     }
 
     fn dropped(&mut self) {
-        Counters::add(&COUNTERS.dropped_attributes, 1);
+        self.dropped += 1;
     }
-}
-
-/// Appends a JSON string.
-fn write_text(out: &mut Vec<u8>, text: &str) {
-    serde_json::to_writer(out, text).expect("text is written to memory");
 }

@@ -1,31 +1,31 @@
-//! Media types: what a `datacontenttype` says about how data is carried in JSON. Never looks at the data.
+//! Validation and classification of media types.
 
-/// How data of a media type goes into the JSON format.
+/// How the JSON format represents data of a media type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MediaClass {
-    /// `*/json` or `*/*+json`: the value itself.
+    /// `*/json` or `*/*+json`, embedded as a JSON value.
     Json,
-    /// A textual type in Unicode: a JSON string.
+    /// UTF-8 text, written as a JSON string.
     Text,
-    /// MessagePack: JSON when that loses nothing.
+    /// Transcoded to JSON if that is lossless.
     MessagePack,
-    /// Everything else, also text in another character set: base64.
+    /// Written as base64. This includes text in other character sets.
     Binary,
 }
 
-/// Classifies a media type; parameters and case do not matter, save the character set of text.
+/// Classifies a media type, ignoring case and all parameters except `charset`.
 pub(crate) fn classify(media_type: &str) -> MediaClass {
     let (essence, parameters) = split(media_type);
     let Some((kind, subtype)) = essence.split_once('/') else { return MediaClass::Binary };
-    let is = |word: &str| subtype.eq_ignore_ascii_case(word);
-    let ends = |suffix: &str| {
+    let is = |name: &str| subtype.eq_ignore_ascii_case(name);
+    let has_suffix = |suffix: &str| {
         subtype
             .len()
             .checked_sub(suffix.len())
             .and_then(|at| subtype.get(at..))
             .is_some_and(|tail| tail.eq_ignore_ascii_case(suffix))
     };
-    if is("json") || ends("+json") {
+    if is("json") || has_suffix("+json") {
         return MediaClass::Json;
     }
     if is("msgpack") || is("x-msgpack") || is("vnd.msgpack") {
@@ -33,17 +33,17 @@ pub(crate) fn classify(media_type: &str) -> MediaClass {
     }
     let textual = kind.eq_ignore_ascii_case("text")
         || is("xml")
-        || ends("+xml")
+        || has_suffix("+xml")
         || is("x-www-form-urlencoded")
         || is("javascript")
         || is("ecmascript")
         || is("yaml")
         || is("x-yaml")
-        || ends("+yaml");
-    if textual && unicode(parameters) { MediaClass::Text } else { MediaClass::Binary }
+        || has_suffix("+yaml");
+    if textual && is_utf8(parameters) { MediaClass::Text } else { MediaClass::Binary }
 }
 
-/// Checks the form `type/subtype` with tokens of RFC 2045; parameters are not looked at.
+/// Checks the `type/subtype` syntax of RFC 2045. Parameters are not checked.
 pub(crate) fn check(media_type: &str) -> Result<(), &'static str> {
     let (essence, _) = split(media_type);
     let token = |part: &str| !part.is_empty() && part.bytes().all(is_token_byte);
@@ -53,7 +53,7 @@ pub(crate) fn check(media_type: &str) -> Result<(), &'static str> {
     }
 }
 
-/// Type and subtype without parameters, and the parameters.
+/// Splits a media type into `type/subtype` and its parameters.
 pub(crate) fn split(media_type: &str) -> (&str, &str) {
     let (essence, parameters) = media_type.split_once(';').unwrap_or((media_type, ""));
     (essence.trim(), parameters)
@@ -63,8 +63,8 @@ fn is_token_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`{|}~".contains(&byte)
 }
 
-/// Whether the parameters name no character set, or one whose bytes are UTF-8.
-fn unicode(parameters: &str) -> bool {
+/// Returns whether the charset is absent or compatible with UTF-8.
+fn is_utf8(parameters: &str) -> bool {
     parameters.split(';').all(|parameter| match parameter.split_once('=') {
         Some((name, value)) if name.trim().eq_ignore_ascii_case("charset") => {
             let value = value.trim().trim_matches('"');
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classes_follow_type_suffix_and_character_set() {
+    fn classifies_by_type_suffix_and_charset() {
         let cases = [
             ("application/json", MediaClass::Json),
             ("TEXT/JSON; charset=utf-8", MediaClass::Json),
@@ -103,12 +103,12 @@ mod tests {
     }
 
     #[test]
-    fn form_is_type_slash_subtype() {
-        for good in ["a/b", "application/x+json; charset=utf-8", "text/plain;"] {
-            assert_eq!(check(good), Ok(()), "{good}");
+    fn requires_type_and_subtype() {
+        for valid in ["a/b", "application/x+json; charset=utf-8", "text/plain;"] {
+            assert_eq!(check(valid), Ok(()), "{valid}");
         }
-        for bad in ["", "text", "/", "a/", "/b", "a b/c", "a/b/c", "ä/b"] {
-            assert!(check(bad).is_err(), "{bad}");
+        for invalid in ["", "text", "/", "a/", "/b", "a b/c", "a/b/c", "ä/b"] {
+            assert!(check(invalid).is_err(), "{invalid}");
         }
     }
 }

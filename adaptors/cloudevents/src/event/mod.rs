@@ -1,25 +1,28 @@
-//! The CloudEvents model: rules of attributes, the JSON format, and the way to and from the frame. No HTTP here.
+//! The CloudEvents data model, its validation, and its JSON and binary-mode encodings.
 
 mod attributes;
-mod fault;
+mod binary;
+mod chunks;
+mod error;
 mod frame;
+mod hints;
 mod json_read;
 mod json_write;
 mod media;
 mod model;
-mod msgpack;
-mod private;
 mod rules;
 mod time;
 mod uri;
 
-pub(crate) use attributes::{Sink, private_of, scalar_of, visit};
-pub(crate) use fault::{EventError, Fault, Faults, Place};
+pub(crate) use attributes::{AttributeVisitor, hints_of, scalar_of, visit};
+pub(crate) use binary::{BinaryFormat, HeaderEncoding};
+pub(crate) use chunks::DataChunks;
+pub(crate) use error::{EventError, Location, Violation, Violations};
 pub(crate) use frame::{EVENT_LIMITS, to_frame};
+pub(crate) use hints::Hints;
 pub(crate) use json_read::{BatchError, read_batch, read_event};
-pub(crate) use json_write::{media_type, write_data, write_event};
+pub(crate) use json_write::{DataFormat, JsonFormat, Receipt, join_batch, media_type};
 pub(crate) use model::{Attribute, Data, Event, Scalar};
-pub(crate) use private::PrivateText;
 pub(crate) use rules::check_value;
 pub(crate) use time::to_unix_ms;
 

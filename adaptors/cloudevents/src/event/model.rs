@@ -1,48 +1,43 @@
-//! An event as a client sent it: checked attributes in canonical text form, and data as it was carried.
+//! A validated event, as a client published it.
 
 use bytes::Bytes;
 use framegate_frame::is_reserved_from_clients;
 use framegate_frame::names::{DATACONTENTTYPE, EMTTL};
 
 use super::EventError;
-use super::fault::{Faults, Place};
+use super::error::{Location, Violations};
 use super::rules::{REQUIRED, check_name, check_value};
 
-/// JSON type of an attribute value, which its text alone does not tell.
+/// The JSON type of an attribute value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scalar {
-    /// A string, whatever it means.
     Text,
-    /// A number.
     Integer,
-    /// true or false.
     Boolean,
 }
 
-/// One attribute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Attribute {
     pub(crate) name: String,
-    /// Canonical text.
+    /// The canonical string form.
     pub(crate) value: String,
     pub(crate) scalar: Scalar,
 }
 
-/// Payload, by how it was carried.
+/// The event data, distinguished by its wire representation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Data {
     /// No data member, or an empty body.
     Absent,
-    /// `data` as a JSON value: the exact source text.
+    /// The exact source text of a JSON `data` value.
     Json(Bytes),
-    /// `data` as a JSON string that holds text of another media type.
+    /// A `data` string with a media type other than JSON.
     Text(Bytes),
-    /// `data_base64`, or a body: bytes.
+    /// Decoded `data_base64`, or an HTTP body.
     Binary(Bytes),
 }
 
 impl Data {
-    /// The payload bytes.
     pub(crate) fn bytes(&self) -> &[u8] {
         match self {
             Self::Absent => &[],
@@ -51,41 +46,40 @@ impl Data {
     }
 }
 
-/// An event that obeys the rules.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Event {
-    /// In the order in which they came; no name twice, none that is reserved.
+    /// In publish order, without duplicates or reserved names.
     pub(crate) attributes: Vec<Attribute>,
     pub(crate) data: Data,
 }
 
 impl Event {
-    /// Checks attributes. `place` says where an attribute stands. Names that clients may not set are removed.
-    pub(crate) fn checked(
+    /// Validates the attributes and removes reserved ones. `location` locates an attribute in the request.
+    pub(crate) fn validate(
         attributes: Vec<Attribute>,
         data: Data,
-        place: &dyn Fn(&str) -> Place,
-        mut faults: Faults,
+        location: &dyn Fn(&str) -> Location,
+        mut violations: Violations,
     ) -> Result<Self, EventError> {
         for attribute in &attributes {
             if let Err(detail) = check_name(&attribute.name) {
-                faults.add(place(&attribute.name), detail);
+                violations.add(location(&attribute.name), detail);
             } else if let Err(detail) = check_value(&attribute.name, &attribute.value) {
-                faults.add(place(&attribute.name), detail);
+                violations.add(location(&attribute.name), detail);
             }
         }
         for name in REQUIRED {
-            // what could not be read is not among the attributes, and is not missing either
-            if !attributes.iter().any(|attribute| attribute.name == name) && !faults.has(&place(name)) {
-                faults.add(place(name), "is missing");
+            // An attribute that failed to parse has already been reported.
+            if !attributes.iter().any(|attribute| attribute.name == name) && !violations.has(&location(name))
+            {
+                violations.add(location(name), "is missing");
             }
         }
         let mut event = Self { attributes, data };
         event.attributes.retain(|attribute| !is_reserved_from_clients(&attribute.name));
-        faults.or_ok(event)
+        violations.into_result(event)
     }
 
-    /// The text of an attribute.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.attributes
             .iter()
@@ -93,18 +87,17 @@ impl Event {
             .map(|attribute| attribute.value.as_str())
     }
 
-    /// Media type of the data, if one was given.
     pub(crate) fn content_type(&self) -> Option<&str> {
         self.get(DATACONTENTTYPE)
     }
 
-    /// Time to live in ms: `emttl`, else what is left until `expirytime` at `now_ms` (at least 1).
+    /// Returns `emttl`, or else the time from `now_ms` until `expirytime`, which is at least 1 ms.
     pub(crate) fn ttl_ms(&self, now_ms: Option<u64>) -> Option<u64> {
-        let given = self.get(EMTTL).and_then(|text| text.parse().ok());
-        given.or_else(|| {
+        let explicit = self.get(EMTTL).and_then(|text| text.parse().ok());
+        explicit.or_else(|| {
             let expires = super::to_unix_ms(self.get("expirytime")?)?;
-            let left = expires.saturating_sub(i64::try_from(now_ms?).ok()?);
-            Some(u64::try_from(left).unwrap_or(0).max(1))
+            let remaining = expires.saturating_sub(i64::try_from(now_ms?).ok()?);
+            Some(u64::try_from(remaining).unwrap_or(0).max(1))
         })
     }
 }

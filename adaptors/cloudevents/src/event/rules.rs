@@ -1,18 +1,15 @@
-//! Rules of attribute names and values (CloudEvents 1.0.2 "Context Attributes" and "Type System"). Never looks at data.
+//! Validation of attribute names and values (CloudEvents 1.0.2, "Context Attributes" and "Type System").
 
 use framegate_frame::names::{DATACONTENTTYPE, DATASCHEMA, ID, SOURCE, SPECVERSION, SUBJECT, TIME, TYPE};
 
-use super::uri::Reference;
 use super::{media, time, uri};
-use crate::metrics::{COUNTERS, Counters};
 
-/// The one version there is.
 pub(crate) const VERSION: &str = "1.0";
 
-/// Attributes that every event has, in canonical order.
+/// The required attributes, in canonical order.
 pub(crate) const REQUIRED: [&str; 4] = [SPECVERSION, ID, SOURCE, TYPE];
 
-/// Checks an attribute name: lower-case ASCII letters and digits, and not `data`. Longer than 20 characters is legal.
+/// Checks an attribute name. The specification's limit of 20 characters is only a recommendation.
 pub(crate) fn check_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
         return Err("has no name");
@@ -26,7 +23,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Checks a value in its canonical text form.
+/// Checks a value in its canonical string form.
 pub(crate) fn check_value(name: &str, value: &str) -> Result<(), &'static str> {
     check_char_rules(value)?;
     let is_context =
@@ -36,15 +33,15 @@ pub(crate) fn check_value(name: &str, value: &str) -> Result<(), &'static str> {
     }
     match name {
         SPECVERSION if value != VERSION => Err("is not 1.0"),
-        SOURCE => uri::check_reference(value).map(count_iri),
-        DATASCHEMA => uri::check_absolute(value).map(count_iri),
+        SOURCE => uri::check_reference(value),
+        DATASCHEMA => uri::check_absolute(value),
         DATACONTENTTYPE => media::check(value),
         TIME => time::check(value),
         _ => Ok(()),
     }
 }
 
-/// Checks the characters of a String: no control character, no noncharacter. Lone surrogates cannot be in Rust text.
+/// Rejects control characters and noncharacters. A `str` cannot contain lone surrogates.
 pub(crate) fn check_char_rules(value: &str) -> Result<(), &'static str> {
     for character in value.chars() {
         let code = u32::from(character);
@@ -58,15 +55,9 @@ pub(crate) fn check_char_rules(value: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// The canonical text of a JSON number, if it is an Integer: 32 bits, no fraction, no exponent.
+/// Returns the canonical form of a 32-bit JSON integer without a fraction or exponent.
 pub(crate) fn integer_text(json: &str) -> Option<String> {
     json.parse::<i32>().ok().filter(|_| !json.starts_with('+')).map(|value| value.to_string())
-}
-
-fn count_iri(reference: Reference) {
-    if reference == Reference::Iri {
-        Counters::add(&COUNTERS.iri_values, 1);
-    }
 }
 
 #[cfg(test)]
@@ -84,13 +75,14 @@ mod tests {
     }
 
     #[test]
-    fn characters_of_strings() {
-        for good in ["", " ", "~", "\u{a0}", "€", "😀", "\u{fdcf}", "\u{fdf0}", "\u{fffd}"] {
-            assert_eq!(check_char_rules(good), Ok(()), "{good:?}");
+    fn strings_exclude_control_characters_and_noncharacters() {
+        for valid in ["", " ", "~", "\u{a0}", "€", "😀", "\u{fdcf}", "\u{fdf0}", "\u{fffd}"] {
+            assert_eq!(check_char_rules(valid), Ok(()), "{valid:?}");
         }
-        for bad in ["\0", "\n", "\u{1f}", "\u{7f}", "\u{9f}", "\u{fdd0}", "\u{fdef}", "\u{fffe}", "\u{1ffff}"]
+        for invalid in
+            ["\0", "\n", "\u{1f}", "\u{7f}", "\u{9f}", "\u{fdd0}", "\u{fdef}", "\u{fffe}", "\u{1ffff}"]
         {
-            assert!(check_char_rules(bad).is_err(), "{bad:?}");
+            assert!(check_char_rules(invalid).is_err(), "{invalid:?}");
         }
     }
 
@@ -99,8 +91,8 @@ mod tests {
         assert_eq!(integer_text("5").as_deref(), Some("5"));
         assert_eq!(integer_text("-2147483648").as_deref(), Some("-2147483648"));
         assert_eq!(integer_text("2147483647").as_deref(), Some("2147483647"));
-        for bad in ["2147483648", "-2147483649", "1.0", "1e3", "", "+1", "true"] {
-            assert_eq!(integer_text(bad), None, "{bad}");
+        for invalid in ["2147483648", "-2147483649", "1.0", "1e3", "", "+1", "true"] {
+            assert_eq!(integer_text(invalid), None, "{invalid}");
         }
     }
 }

@@ -1,12 +1,12 @@
-//! The JSON format through the frame, byte for byte: every row of the decoding table both ways, and everything that is
-//! refused.
+//! Round-trip and validation tests for the JSON format.
 
 use bytes::Bytes;
 use framegate_adaptor_api::Egress;
 use framegate_broker::{Envelope, HeaderTable, HeaderValue, Name, Origin};
 use framegate_frame::{Frame, FrameKind, Limits};
+use rand::rngs::SmallRng;
+use rand::{RngCore as _, SeedableRng as _};
 
-use super::json_write::write_event;
 use super::*;
 
 const HEAD: &str = r#""specversion":"1.0","id":"1","source":"/t","type":"t""#;
@@ -15,32 +15,31 @@ fn origin() -> Origin {
     Origin { vhost: Name::from_static("/"), name: Name::from_static("q"), id: 7, seq: 42 }
 }
 
-fn show_with(frame: &Frame, envelope: &Envelope, headers: &HeaderTable) -> String {
-    let mut out = Vec::new();
-    write_event(Egress { envelope, frame, origin: &origin(), headers }, &mut out).unwrap();
+fn encode_with(frame: &Frame, envelope: &Envelope, headers: &HeaderTable) -> String {
+    let out = JsonFormat::default().encode(Egress { envelope, frame, origin: &origin(), headers }).unwrap();
     serde_json::from_slice::<&serde_json::value::RawValue>(&out).expect("valid JSON");
-    String::from_utf8(out).unwrap()
+    String::from_utf8(out.into()).unwrap()
 }
 
-fn show(frame: &Frame) -> String {
-    show_with(frame, &Envelope::default(), &HeaderTable::default())
+fn encode(frame: &Frame) -> String {
+    encode_with(frame, &Envelope::default(), &HeaderTable::default())
 }
 
-fn read(more: &str) -> Result<Event, EventError> {
-    read_event(&Bytes::from(format!("{{{HEAD}{}{more}}}", if more.is_empty() { "" } else { "," })))
+fn read(extra: &str) -> Result<Event, EventError> {
+    read_event(&Bytes::from(format!("{{{HEAD}{}{extra}}}", if extra.is_empty() { "" } else { "," })))
 }
 
-fn frame(more: &str) -> Frame {
-    to_frame(&read(more).unwrap(), &EVENT_LIMITS).unwrap()
+fn frame(extra: &str) -> Frame {
+    to_frame(&read(extra).unwrap(), &EVENT_LIMITS).unwrap()
 }
 
-fn built(attributes: &[(&str, &str)], data: &[u8]) -> Frame {
+fn build_frame(attributes: &[(&str, &str)], data: &[u8]) -> Frame {
     Frame::build(FrameKind::Event, attributes.iter().copied(), data, &Limits::GATEWAY).unwrap()
 }
 
 #[test]
-fn every_row_of_the_decoding_table_is_byte_exact_both_ways() {
-    // (members in, data bytes in the frame, members out when they differ)
+fn data_round_trips_byte_for_byte() {
+    // Input members, frame data, and output members if they differ from the input.
     let rows: [(&str, &[u8], Option<&str>); 22] = [
         (
             r#""data":{"b":1,"a":[1e400,123456789012345678901234567890],"a":2}"#,
@@ -82,10 +81,10 @@ fn every_row_of_the_decoding_table_is_byte_exact_both_ways() {
         let frame = frame(members);
         assert_eq!(frame.data(), data, "{members}");
         let expected = format!("{{{HEAD}{}{expected}}}", if expected.is_empty() { "" } else { "," });
-        let shown = show(&frame);
-        assert_eq!(shown, expected, "{members}");
-        let again = to_frame(&read_event(&Bytes::from(shown)).unwrap(), &EVENT_LIMITS).unwrap();
-        assert_eq!(show(&again), expected, "the second crossing of {members}");
+        let encoded = encode(&frame);
+        assert_eq!(encoded, expected, "{members}");
+        let reparsed = to_frame(&read_event(&Bytes::from(encoded)).unwrap(), &EVENT_LIMITS).unwrap();
+        assert_eq!(encode(&reparsed), expected, "second round trip of {members}");
     }
 }
 
@@ -94,19 +93,19 @@ fn extension_types_and_canonical_order_survive() {
     let json = r#"{"zext":"5","number":5,"time":"2026-11-30T22:51:27.1234567891Z","subject":"s","flag":true,"type":"t","source":"/t","id":"1","min":-2147483648,"emttl":"60000","dataschema":"urn:s","specversion":"1.0","off":false,"data":1}"#;
     let frame = to_frame(&read_event(&Bytes::from(json)).unwrap(), &EVENT_LIMITS).unwrap();
     assert_eq!(
-        show(&frame),
+        encode(&frame),
         r#"{"specversion":"1.0","id":"1","source":"/t","type":"t","dataschema":"urn:s","subject":"s","time":"2026-11-30T22:51:27.1234567891Z","emttl":"60000","zext":"5","number":5,"flag":true,"min":-2147483648,"off":false,"data":1}"#
     );
-    let mut seen = Vec::new();
-    crate::adaptor::headers(&frame, &mut |name, value| seen.push((name.to_owned(), value.into_owned())));
-    assert!(seen.contains(&("number".to_owned(), HeaderValue::Int(5))), "{seen:?}");
-    assert!(seen.contains(&("flag".to_owned(), HeaderValue::Bool(true))), "{seen:?}");
-    assert!(seen.contains(&("zext".to_owned(), HeaderValue::Text("5".into()))), "{seen:?}");
-    assert!(seen.iter().all(|(name, _)| name != "id" && !name.starts_with('~')), "{seen:?}");
+    let mut visited = Vec::new();
+    crate::adaptor::headers(&frame, &mut |name, value| visited.push((name.to_owned(), value.into_owned())));
+    assert!(visited.contains(&("number".to_owned(), HeaderValue::Int(5))), "{visited:?}");
+    assert!(visited.contains(&("flag".to_owned(), HeaderValue::Bool(true))), "{visited:?}");
+    assert!(visited.contains(&("zext".to_owned(), HeaderValue::Text("5".into()))), "{visited:?}");
+    assert!(visited.iter().all(|(name, _)| name != "id" && !name.starts_with('~')), "{visited:?}");
 }
 
 #[test]
-fn an_event_with_nothing_to_remember_has_no_private_attribute() {
+fn private_attribute_is_omitted_when_not_needed() {
     assert_eq!(frame(r#""datacontenttype":"application/json","ext":"x","data":{}"#).private(), None);
     assert_eq!(frame("").private(), None);
     assert_eq!(frame(r#""data":1"#).private(), Some(("cloudevents", "j")));
@@ -121,10 +120,11 @@ fn reserved_attributes_are_removed_and_null_is_absent() {
 }
 
 #[test]
-fn each_violation_is_refused_at_its_pointer() {
-    let text = |json: &str| read_event(&Bytes::from(json.to_owned())).unwrap_err().faults[0].place.clone();
-    let pointer = |name: &str| Place::Pointer(name.to_owned());
-    let whole = [
+fn violations_are_reported_with_their_pointer() {
+    let text =
+        |json: &str| read_event(&Bytes::from(json.to_owned())).unwrap_err().violations[0].location.clone();
+    let pointer = |name: &str| Location::Pointer(name.to_owned());
+    let documents = [
         (r#"{"id":"1","source":"/t","type":"t"}"#, "/specversion"),
         (r#"{"specversion":"0.3","id":"1","source":"/t","type":"t"}"#, "/specversion"),
         (r#"{"specversion":1.0,"id":"1","source":"/t","type":"t"}"#, "/specversion"),
@@ -141,10 +141,10 @@ fn each_violation_is_refused_at_its_pointer() {
         ("", ""),
         ("\u{feff}", ""),
     ];
-    for (json, expected) in whole {
+    for (json, expected) in documents {
         assert_eq!(text(json), pointer(expected), "{json}");
     }
-    let more = [
+    let extra = [
         (r#""Upper":"x""#, "/Upper"),
         (r#""a_b":"x""#, "/a_b"),
         (r#""a/b~":"x""#, "/a~1b~0"),
@@ -170,52 +170,55 @@ fn each_violation_is_refused_at_its_pointer() {
         (r#""data":1,"data":2"#, "/data"),
         (r#""ext":"a","ext":"a""#, "/ext"),
     ];
-    for (members, expected) in more {
-        assert_eq!(read(members).unwrap_err().faults[0].place, pointer(expected), "{members}");
+    for (members, expected) in extra {
+        assert_eq!(read(members).unwrap_err().violations[0].location, pointer(expected), "{members}");
     }
     let all = read_event(&Bytes::from_static(b"{}")).unwrap_err();
-    assert_eq!(all.faults.len(), 4, "every fault is listed: {all}");
+    assert_eq!(all.violations.len(), 4, "all violations are listed: {all}");
 }
 
 #[test]
-fn a_byte_order_mark_is_taken_and_never_written() {
+fn byte_order_mark_is_accepted_but_not_written() {
     let json = format!("\u{feff}{{{HEAD}}}");
     let event = read_event(&Bytes::from(json)).unwrap();
-    assert!(show(&to_frame(&event, &EVENT_LIMITS).unwrap()).starts_with('{'));
+    assert!(encode(&to_frame(&event, &EVENT_LIMITS).unwrap()).starts_with('{'));
 }
 
 #[test]
-fn batches_name_the_event_and_are_bounded() {
+fn batch_errors_include_the_index_and_size_is_limited() {
     let batch = Bytes::from(format!(r#"[{{{HEAD}}},{{"id":"2"}},5]"#));
     let events = read_batch(&batch, 3).unwrap();
     assert!(events[0].is_ok());
-    assert_eq!(events[1].as_ref().unwrap_err().faults[0].place, Place::Pointer("/1/specversion".to_owned()));
-    assert_eq!(events[2].as_ref().unwrap_err().faults[0].place, Place::Pointer("/2".to_owned()));
+    assert_eq!(
+        events[1].as_ref().unwrap_err().violations[0].location,
+        Location::Pointer("/1/specversion".to_owned())
+    );
+    assert_eq!(events[2].as_ref().unwrap_err().violations[0].location, Location::Pointer("/2".to_owned()));
     assert!(matches!(read_batch(&batch, 2), Err(BatchError::TooMany { events: 3, max: 2 })));
     assert!(read_batch(&Bytes::from_static(b"[]"), 2).unwrap().is_empty());
     assert!(matches!(read_batch(&Bytes::from_static(b"{}"), 2), Err(BatchError::Text(_))));
 }
 
 #[test]
-fn what_an_event_lacks_is_made_the_same_each_time() {
+fn generated_attributes_are_deterministic() {
     let envelope = Envelope { exchange: Name::from_static("orders & more"), ..Envelope::default() };
-    let frame = built(&[], b"");
+    let frame = build_frame(&[], b"");
     let expected =
         r#"{"specversion":"1.0","id":"7-42","source":"///orders%20%26%20more","type":"framegate.message"}"#;
     for _ in 0..2 {
-        assert_eq!(show_with(&frame, &envelope, &HeaderTable::default()), expected);
+        assert_eq!(encode_with(&frame, &envelope, &HeaderTable::default()), expected);
     }
-    let strange =
-        built(&[("id", ""), ("source", "a b"), ("type", "a\nb"), ("time", "2026-01-01T00:00Z")], b"");
+    let invalid =
+        build_frame(&[("id", ""), ("source", "a b"), ("type", "a\nb"), ("time", "2026-01-01T00:00Z")], b"");
     assert_eq!(
-        show(&strange),
+        encode(&invalid),
         r#"{"specversion":"1.0","id":"7-42","source":"///","type":"framegate.message","time":"2026-01-01T00:00:00Z"}"#
     );
 }
 
 #[test]
-fn time_to_live_goes_both_ways() {
-    let ttl = |more: &str, now| read(more).unwrap().ttl_ms(now);
+fn ttl_is_converted_in_both_directions() {
+    let ttl = |extra: &str, now| read(extra).unwrap().ttl_ms(now);
     assert_eq!(ttl(r#""emttl":"60000""#, Some(0)), Some(60_000));
     assert_eq!(ttl(r#""emttl":60000"#, None), Some(60_000));
     assert_eq!(ttl(r#""emttl":"soon""#, Some(0)), None);
@@ -223,25 +226,19 @@ fn time_to_live_goes_both_ways() {
     assert_eq!(ttl(r#""expirytime":"1970-01-01T00:00:10Z""#, Some(20_000)), Some(1));
     assert_eq!(ttl(r#""expirytime":"1970-01-01T00:00:10Z""#, None), None);
     let envelope = Envelope { time_ms: 1000, expires_at_ms: 61_000, ..Envelope::default() };
-    let shown = show_with(&built(&[("id", "1")], b""), &envelope, &HeaderTable::default());
-    assert!(shown.contains(r#""emttl":"60000""#), "{shown}");
-    assert!(show(&frame(r#""emttl":5"#)).contains(r#""emttl":5"#));
+    let encoded = encode_with(&build_frame(&[("id", "1")], b""), &envelope, &HeaderTable::default());
+    assert!(encoded.contains(r#""emttl":"60000""#), "{encoded}");
+    assert!(encode(&frame(r#""emttl":5"#)).contains(r#""emttl":5"#));
 }
 
 #[test]
-fn random_input_is_an_event_or_an_error() {
-    // A seeded generator: what fails once fails again.
-    let mut state = 0x9E37_79B9_7F4A_7C15_u64;
-    let mut next = move || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state
-    };
+fn mutated_input_never_panics() {
+    let mut rng = SmallRng::seed_from_u64(0x9E37_79B9_7F4A_7C15);
+    let mut next = || rng.next_u64();
     let seed = format!(
         r#"{{{HEAD},"time":"2026-11-30T22:51:27Z","n":5,"f":true,"datacontenttype":"text/plain","data":"\u20ac\\","x":null}}"#
     );
-    let words = [
+    let fragments = [
         r#""data":"#,
         r#""data_base64":"#,
         "{",
@@ -268,23 +265,23 @@ fn random_input_is_an_event_or_an_error() {
                 1 => drop(bytes.remove(at)),
                 2 => bytes.truncate(at.max(1)),
                 _ => {
-                    let word = words[(next() % words.len() as u64) as usize];
-                    bytes.splice(at..at, word.bytes());
+                    let fragment = fragments[(next() % fragments.len() as u64) as usize];
+                    bytes.splice(at..at, fragment.bytes());
                 }
             }
         }
         let bytes = Bytes::from(bytes);
         if let Ok(event) = read_event(&bytes) {
-            let shown = show(&to_frame(&event, &EVENT_LIMITS).unwrap());
-            assert!(read_event(&Bytes::from(shown)).is_ok(), "round {round}: {bytes:?}");
+            let encoded = encode(&to_frame(&event, &EVENT_LIMITS).unwrap());
+            assert!(read_event(&Bytes::from(encoded)).is_ok(), "round {round}: {bytes:?}");
         }
         let _ = read_batch(&bytes, 10);
     }
 }
 
 #[test]
-fn any_frame_becomes_a_legal_event() {
-    let table = HeaderTable::new([("amqp", foreign as framegate_broker::HeadersFn)]);
+fn foreign_frames_become_valid_events() {
+    let table = HeaderTable::new([("amqp", foreign_headers as framegate_broker::HeadersFn)]);
     let attributes = [
         ("~amqp", "x"),
         ("replyTo", "somewhere"),
@@ -295,18 +292,18 @@ fn any_frame_becomes_a_legal_event() {
         ("data", "d"),
         ("empopck", "secret"),
         ("datacontenttype", "nonsense"),
-        ("Subject", "no context under another case"),
+        ("Subject", "must not become the subject"),
     ];
-    let shown = show_with(&built(&attributes, b"\xff"), &Envelope::default(), &table);
+    let encoded = encode_with(&build_frame(&attributes, b"\xff"), &Envelope::default(), &table);
     assert_eq!(
-        shown,
+        encoded,
         r#"{"specversion":"1.0","id":"7-42","source":"///","type":"framegate.message","replyto":"somewhere","upper":"l","count":3,"big":"3000000000","ok":true,"when":"1970-01-01T00:00:05Z","raw":"/w==","ratio":"1.5","data_base64":"/w=="}"#
     );
-    let event = read_event(&Bytes::from(shown)).unwrap();
+    let event = read_event(&Bytes::from(encoded)).unwrap();
     assert_eq!(event.get("count"), Some("3"));
 }
 
-fn foreign(_: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
+fn foreign_headers(_: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
     visit("Count", HeaderValue::Int(3));
     visit("big", HeaderValue::Int(3_000_000_000));
     visit("ok", HeaderValue::Bool(true));
@@ -320,10 +317,10 @@ fn foreign(_: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
 }
 
 #[test]
-fn data_of_other_protocols_is_json_only_when_nothing_is_lost() {
+fn foreign_data_becomes_json_only_if_lossless() {
     let data = |attributes: &[(&str, &str)], data: &[u8]| {
-        let shown = show(&built(attributes, data));
-        shown.split_once("framegate.message\"").unwrap().1.to_owned()
+        let encoded = encode(&build_frame(attributes, data));
+        encoded.split_once("framegate.message\"").unwrap().1.to_owned()
     };
     assert_eq!(data(&[], br#"{"a":1}"#), r#","data":{"a":1}}"#);
     assert_eq!(data(&[], b"hello"), r#","data_base64":"aGVsbG8="}"#);
@@ -343,18 +340,44 @@ fn data_of_other_protocols_is_json_only_when_nothing_is_lost() {
 }
 
 #[test]
-fn pieces_of_streams_are_not_carried() {
+fn stream_chunks_are_undeliverable() {
     let frame = Frame::build(FrameKind::StreamChunk, [("sid", "x")], b"text", &Limits::GATEWAY).unwrap();
     let (envelope, headers) = (Envelope::default(), HeaderTable::default());
     let message = Egress { envelope: &envelope, frame: &frame, origin: &origin(), headers: &headers };
-    assert!(write_event(message, &mut Vec::new()).is_err());
+    assert!(JsonFormat::default().encode(message).is_err());
 }
 
 #[test]
-fn a_required_attribute_of_another_type_is_named_once() {
+fn mistyped_required_attribute_is_reported_once() {
     let text = r#"{"specversion":"1.0","id":1,"source":"/t","type":"t"}"#;
     let error = read_event(&Bytes::from_static(text.as_bytes())).unwrap_err();
-    let said: Vec<_> =
-        error.faults.iter().map(|fault| (fault.place.clone(), fault.detail.as_str())).collect();
-    assert_eq!(said, [(Place::member("", "id"), "is not a string")]);
+    let reported: Vec<_> = error
+        .violations
+        .iter()
+        .map(|violation| (violation.location.clone(), violation.detail.as_str()))
+        .collect();
+    assert_eq!(reported, [(Location::member("", "id"), "is not a string")]);
+}
+
+#[test]
+fn chunked_encoding_equals_buffered_encoding() {
+    let data = format!(" \"{}\"\n", "€a€".repeat(chunks::BUFFERED_BYTES_MAX / 7 + 1));
+    let (envelope, headers) = (Envelope::default(), HeaderTable::default());
+    for media_type in ["application/json", "text/plain", "image/png"] {
+        let frame = build_frame(&[("datacontenttype", media_type)], data.as_bytes());
+        let message = Egress { envelope: &envelope, frame: &frame, origin: &origin(), headers: &headers };
+        let mut format = JsonFormat { allows_chunks: true, ..JsonFormat::default() };
+        let mut chunks = vec![format.encode(message).unwrap()];
+        chunks.extend(format.rest.unwrap());
+        assert!(chunks.iter().all(|chunk| chunk.len() <= 128 * 1024), "{media_type}");
+        assert!(chunks.concat() == encode(&frame).as_bytes(), "{media_type}");
+    }
+}
+
+#[test]
+fn escaped_size_estimate_is_exact() {
+    let text: String = ('\0'..='é').collect();
+    let size = serde_json::to_string(&text).unwrap().len() - 2;
+    assert!(json_write::fits_when_escaped(text.as_bytes(), size));
+    assert!(!json_write::fits_when_escaped(text.as_bytes(), size - 1));
 }

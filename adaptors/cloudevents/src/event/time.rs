@@ -1,13 +1,11 @@
-//! Timestamps: RFC 3339 syntax, checked and never re-printed, so that precision beyond nanoseconds survives.
-//! Never reads a clock.
+//! RFC 3339 timestamps. They are validated but not reformatted, which preserves any precision.
 
-/// Checks an RFC 3339 timestamp: date, `T` or `t`, time, fraction of any length, `Z`, `z` or an offset. Second 60 is
-/// legal, `-00:00` means an unknown offset.
+/// Checks a timestamp. Lower-case `t` and `z`, leap seconds and the offset `-00:00` are valid.
 pub(crate) fn check(text: &str) -> Result<(), &'static str> {
     parse(text).map(|_| ()).ok_or("is not an RFC 3339 timestamp")
 }
 
-/// Milliseconds since the Unix epoch of a timestamp, negative before it; None when malformed.
+/// Converts a timestamp to Unix milliseconds. Returns `None` if it is malformed.
 pub(crate) fn to_unix_ms(text: &str) -> Option<i64> {
     let parts = parse(text)?;
     let days = days_from_civil(parts.year, parts.month, parts.day);
@@ -15,7 +13,7 @@ pub(crate) fn to_unix_ms(text: &str) -> Option<i64> {
     Some(seconds * 1000 + parts.milli)
 }
 
-/// A timestamp that egress may show: as it is, or with the seconds that JVM producers leave out when they are zero.
+/// Returns a valid timestamp, restoring the zero seconds that JVM producers omit.
 pub(crate) fn repaired(text: &str) -> Option<std::borrow::Cow<'_, str>> {
     if parse(text).is_some() {
         return Some(text.into());
@@ -48,10 +46,14 @@ fn parse(text: &str) -> Option<Parts> {
             .iter()
             .try_fold(0, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + i64::from(byte - b'0')))
     };
-    let is = |at: usize, allowed: &[u8]| bytes.get(at).filter(|byte| allowed.contains(byte)).map(|_| ());
+    let expect = |at: usize, allowed: &[u8]| bytes.get(at).filter(|byte| allowed.contains(byte)).map(|_| ());
     let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
     let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
-    is(4, b"-").and(is(7, b"-")).and(is(10, b"Tt")).and(is(13, b":")).and(is(16, b":"))?;
+    expect(4, b"-")
+        .and(expect(7, b"-"))
+        .and(expect(10, b"Tt"))
+        .and(expect(13, b":"))
+        .and(expect(16, b":"))?;
     let mut at = 19;
     let mut milli = 0;
     if bytes.get(at) == Some(&b'.') {
@@ -59,8 +61,8 @@ fn parse(text: &str) -> Option<Parts> {
         if digits == 0 {
             return None;
         }
-        let kept = digits.min(3);
-        milli = number(at + 1, at + 1 + kept)? * [1, 100, 10, 1].get(kept).copied().unwrap_or(1);
+        let precision = digits.min(3);
+        milli = number(at + 1, at + 1 + precision)? * [1, 100, 10, 1].get(precision).copied().unwrap_or(1);
         at += 1 + digits;
     }
     let offset_s = match bytes.get(at..)? {
@@ -93,8 +95,8 @@ fn days_in_month(year: i64, month: i64) -> i64 {
     }
 }
 
-/// Days since 1970-01-01 of a date of the proleptic Gregorian calendar. Years count from March, so that the leap day
-/// is the last of its year.
+/// Returns the days since 1970-01-01 in the proleptic Gregorian calendar. Years start in March, so that the
+/// leap day is the last day of its year.
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);
@@ -109,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn legal_forms_are_taken() {
+    fn accepts_valid_timestamps() {
         for text in [
             "2026-11-30T22:51:27.087065Z",
             "2026-11-30T22:51:27+00:00",
@@ -123,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_forms_are_refused() {
+    fn rejects_malformed_timestamps() {
         for text in [
             "",
             "2026-11-30",
@@ -154,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_seconds_are_put_back_for_egress() {
+    fn restores_missing_seconds() {
         assert_eq!(repaired("2026-01-01T00:00Z").as_deref(), Some("2026-01-01T00:00:00Z"));
         assert_eq!(repaired("2026-01-01T00:00:01Z").as_deref(), Some("2026-01-01T00:00:01Z"));
         assert_eq!(repaired("soon"), None);

@@ -1,17 +1,9 @@
-//! URI syntax, read leniently: the characters of RFC 3986 and balanced percent escapes. Characters outside ASCII
-//! are taken (IRI) and reported, because public producers send them. Never resolves or normalises.
-
-/// What a URI reference looks like.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reference {
-    /// RFC 3986 characters only.
-    Uri,
-    /// Has characters outside ASCII.
-    Iri,
-}
+//! Lenient URI validation: the characters of RFC 3986 and well-formed percent escapes.
+//!
+//! Non-ASCII characters (IRIs) are accepted because real producers send them.
 
 /// Checks a URI reference (RFC 3986 section 4.1), absolute or relative.
-pub(crate) fn check_reference(text: &str) -> Result<Reference, &'static str> {
+pub(crate) fn check_reference(text: &str) -> Result<(), &'static str> {
     if text.is_empty() {
         return Err("is empty");
     }
@@ -29,23 +21,23 @@ pub(crate) fn check_reference(text: &str) -> Result<Reference, &'static str> {
             b'-' | b'.' | b'_' | b'~' | b':' | b'/' | b'?' | b'#' | b'[' | b']' | b'@' => {}
             b'!' | b'$' | b'&' | b'\'' | b'(' | b')' | b'*' | b'+' | b',' | b';' | b'=' => {}
             0x80.. => {}
-            _ => return Err("has a character that a URI cannot hold"),
+            _ => return Err("contains a character that is not allowed in a URI"),
         }
     }
-    Ok(if text.is_ascii() { Reference::Uri } else { Reference::Iri })
+    Ok(())
 }
 
-/// Checks an absolute URI: a scheme, a colon, something behind it.
-pub(crate) fn check_absolute(text: &str) -> Result<Reference, &'static str> {
-    let reference = check_reference(text)?;
+/// Checks that a URI has a scheme followed by a non-empty remainder.
+pub(crate) fn check_absolute(text: &str) -> Result<(), &'static str> {
+    check_reference(text)?;
     let (scheme, rest) = text.split_once(':').ok_or("is not an absolute URI")?;
     let mut letters = scheme.bytes();
-    let named = letters.next().is_some_and(|first| first.is_ascii_alphabetic())
+    let has_scheme = letters.next().is_some_and(|first| first.is_ascii_alphabetic())
         && letters.all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.'));
-    if !named || rest.is_empty() {
+    if !has_scheme || rest.is_empty() {
         return Err("is not an absolute URI");
     }
-    Ok(reference)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -53,24 +45,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_of_the_specification_are_taken() {
+    fn accepts_uri_references_and_iris() {
         for text in
             ["/a/b", "urn:x", "1-555-123", "https://e.org/a?b=c#d", "mailto:a@b", "a%20b", "#f", "//h/p"]
         {
-            assert_eq!(check_reference(text), Ok(Reference::Uri), "{text}");
+            assert_eq!(check_reference(text), Ok(()), "{text}");
         }
-        assert_eq!(check_reference("/straße"), Ok(Reference::Iri));
+        assert_eq!(check_reference("/straße"), Ok(()));
     }
 
     #[test]
-    fn malformed_references_are_refused() {
+    fn rejects_malformed_references() {
         for text in ["", "a b", "%", "%4", "%zz", "<x>", "a\"b", "a\\b", "{x}", "a|b", "a^b", "a`b"] {
             assert!(check_reference(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn absolute_means_a_scheme_and_something_behind_it() {
+    fn absolute_uri_requires_a_scheme() {
         for text in ["urn:x", "https://e.org", "a+b.c-1:y"] {
             assert!(check_absolute(text).is_ok(), "{text}");
         }

@@ -1,6 +1,6 @@
-//! The dialects, and what they see of messages of other protocols.
+//! Tests of the filter dialects.
 
-use framegate_broker::{Envelope, HeaderValue, HeadersFn, Name, Origin};
+use framegate_broker::{Envelope, HeaderTable, HeaderValue, HeadersFn, Name, Origin};
 use framegate_frame::{Frame, FrameKind, Limits};
 use serde_json::json;
 
@@ -11,16 +11,16 @@ fn filters(json: serde_json::Value) -> Filters {
     Filters::parse(&json).unwrap()
 }
 
-fn seen_by(filters: &Filters, frame: &Frame) -> bool {
+fn is_match(filters: &Filters, frame: &Frame) -> bool {
     let envelope = Envelope { exchange: Name::from_static("amq.topic"), ..Envelope::default() };
     let origin = Origin { vhost: Name::from_static("/"), name: Name::from_static("t"), id: 3, seq: 9 };
     let headers = HeaderTable::new([("other", other_headers as HeadersFn)]);
-    filters.pass(&View(Egress { envelope: &envelope, frame, origin: &origin, headers: &headers }))
+    filters.matches(&View(Egress { envelope: &envelope, frame, origin: &origin, headers: &headers }))
 }
 
-fn other_headers(_: &Frame, each: &mut dyn FnMut(&str, HeaderValue<'_>)) {
-    each("Tenant", HeaderValue::Text("blue".into()));
-    each("retries", HeaderValue::Int(3));
+fn other_headers(_: &Frame, visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
+    visit("Tenant", HeaderValue::Text("blue".into()));
+    visit("retries", HeaderValue::Int(3));
 }
 
 fn event(extra: &serde_json::Value) -> Frame {
@@ -31,7 +31,7 @@ fn event(extra: &serde_json::Value) -> Frame {
 }
 
 #[test]
-fn text_dialects_want_every_attribute_that_they_list() {
+fn string_dialects_require_every_listed_attribute() {
     let frame = event(&json!({"subject": "a/b", "count": 5}));
     for (filter, passes) in [
         (json!({"exact": {"type": "com.x.y", "subject": "a/b"}}), true),
@@ -43,7 +43,7 @@ fn text_dialects_want_every_attribute_that_they_list() {
         (json!({"suffix": {"type": ".y", "source": "s"}}), true),
         (json!({"suffix": {"type": ".x"}}), false),
     ] {
-        assert_eq!(seen_by(&filters(filter.clone()), &frame), passes, "{filter}");
+        assert_eq!(is_match(&filters(filter.clone()), &frame), passes, "{filter}");
     }
 }
 
@@ -62,22 +62,22 @@ fn filters_combine() {
         (json!([]), true),
         (json!({"sql": "data = 1 OR TRUE"}), false),
     ] {
-        assert_eq!(seen_by(&filters(filter.clone()), &frame), passes, "{filter}");
+        assert_eq!(is_match(&filters(filter.clone()), &frame), passes, "{filter}");
     }
 }
 
 #[test]
-fn expressions_see_the_types_that_the_client_gave() {
+fn expressions_use_the_published_attribute_types() {
     let frame = event(&json!({"flag": true, "count": 5, "time": "2026-01-01T00:00:00Z"}));
     for expression in
         ["flag", "count + 1 = 6", "time LIKE '2026-%'", "NOT EXISTS datacontenttype", "specversion = '1.0'"]
     {
-        assert!(seen_by(&filters(json!({"sql": expression})), &frame), "{expression}");
+        assert!(is_match(&filters(json!({"sql": expression})), &frame), "{expression}");
     }
 }
 
 #[test]
-fn messages_of_other_protocols_are_seen_as_subscribers_see_them() {
+fn foreign_messages_are_filtered_by_their_converted_attributes() {
     let attributes = [("~other", "x"), ("correlationId", "c-1"), ("id", "1")];
     let frame = Frame::build(FrameKind::Event, attributes, b"x", &Limits::GATEWAY).unwrap();
     for expression in [
@@ -87,12 +87,12 @@ fn messages_of_other_protocols_are_seen_as_subscribers_see_them() {
         "retries = 3",
         "NOT EXISTS subject",
     ] {
-        assert!(seen_by(&filters(json!({"sql": expression})), &frame), "{expression}");
+        assert!(is_match(&filters(json!({"sql": expression})), &frame), "{expression}");
     }
 }
 
 #[test]
-fn what_is_no_filter_is_refused_with_its_place() {
+fn invalid_filters_report_their_pointer() {
     let deep = (0..20).fold(json!({"exact": {"id": "1"}}), |inner, _| json!({"not": inner}));
     for (filter, pointer) in [
         (json!("x"), ""),

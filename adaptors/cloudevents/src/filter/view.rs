@@ -1,4 +1,4 @@
-//! A message as filters see it: the attributes that its JSON event would have, without writing it.
+//! Attribute lookup for filters.
 
 use std::borrow::Cow;
 
@@ -7,9 +7,9 @@ use framegate_frame::is_reserved_from_clients;
 use framegate_frame::names::{CONTEXT, DATACONTENTTYPE, TIME};
 
 use super::{Attributes, Value};
-use crate::event::{Scalar, Sink, check_value, media_type, private_of, scalar_of, visit};
+use crate::event::{AttributeVisitor, Scalar, check_value, hints_of, media_type, scalar_of, visit};
 
-/// See the module.
+/// Exposes the attributes that a subscriber would receive, without encoding the event.
 pub(crate) struct View<'a>(pub(crate) Egress<'a>);
 
 impl Attributes for View<'_> {
@@ -19,31 +19,31 @@ impl Attributes for View<'_> {
             return media_type(frame).map(|text| Value::Text(text.into()));
         }
         match frame.attr(name) {
-            // as it stands in the frame: nearly always
+            // Fast path: the stored attribute needs no conversion.
             Some(value)
                 if name != TIME && !is_reserved_from_clients(name) && check_value(name, value).is_ok() =>
             {
-                let private = private_of(frame).unwrap_or_default();
+                let private = hints_of(frame).unwrap_or_default();
                 let scalar =
                     if CONTEXT.contains(&name) { Scalar::Text } else { scalar_of(private, name, value) };
                 Some(typed(value.into(), scalar))
             }
             _ => {
-                let mut found = Found { name, value: None };
-                visit(self.0, None, &mut found);
-                found.value
+                let mut finder = Finder { name, value: None };
+                visit(self.0, None, &mut finder);
+                finder.value
             }
         }
     }
 }
 
-/// Keeps the attribute of a name.
-struct Found<'n> {
+/// Captures the attribute with a given name.
+struct Finder<'n> {
     name: &'n str,
     value: Option<Value<'static>>,
 }
 
-impl Sink for Found<'_> {
+impl AttributeVisitor for Finder<'_> {
     fn attribute(&mut self, name: &str, value: &str, scalar: Scalar) {
         if name == self.name {
             self.value = Some(typed(value.to_owned().into(), scalar));
@@ -51,7 +51,7 @@ impl Sink for Found<'_> {
     }
 }
 
-/// A number beyond 32 bits stays text.
+/// An integer that exceeds 32 bits remains a string.
 fn typed(text: Cow<'_, str>, scalar: Scalar) -> Value<'_> {
     match scalar {
         Scalar::Boolean => Value::Bool(text == "true"),

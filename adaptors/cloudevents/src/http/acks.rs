@@ -1,4 +1,4 @@
-//! `POST /v1/acks`: settles what long polls have given, from any connection.
+//! `POST /v1/acks`: settles leased deliveries by their ack id, from any connection.
 //!
 //! ```text
 //! {"acks": ["<id>", ...], "nacks": ["<id>", {"id": "<id>", "delay": ms, "requeue": true}, ...], "extends": [{"id": .., "by": ms}]}
@@ -12,12 +12,13 @@ use serde_json::{Value, json};
 
 use super::poll::settle;
 use super::problem::Problem;
+use crate::codec::Codec;
 use crate::limits::{ACK_WAIT, DELAY_MAX, POLL_EVENTS_MAX};
 
 #[derive(Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[derive(Default)]
-struct Body {
+struct AckRequest {
     acks: Vec<String>,
     nacks: Vec<Nack>,
     extends: Vec<Extend>,
@@ -27,7 +28,7 @@ struct Body {
 #[serde(
     untagged,
     deny_unknown_fields,
-    expecting = "a nack is neither an id nor an object with `id`, `delay` and `requeue`"
+    expecting = "invalid nack: expected an id or an object with `id`, `delay` and `requeue`"
 )]
 enum Nack {
     Id(String),
@@ -35,84 +36,87 @@ enum Nack {
         id: String,
         #[serde(default)]
         delay: u64,
-        #[serde(default = "yes")]
+        #[serde(default = "default_requeue")]
         requeue: bool,
     },
 }
 
-/// Untagged, because a plain struct would be read from a list as well.
+/// An untagged enum, because serde would also accept an array for a struct.
 #[derive(Debug, Deserialize)]
-#[serde(untagged, deny_unknown_fields, expecting = "an extend is no object with `id` and `by`")]
+#[serde(untagged, deny_unknown_fields, expecting = "invalid extend: expected an object with `id` and `by`")]
 enum Extend {
     Full { id: String, by: Option<u64> },
 }
 
-fn yes() -> bool {
+fn default_requeue() -> bool {
     true
 }
 
-/// What one id asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Asked {
+struct Settlement {
     id: String,
     outcome: Outcome,
 }
 
-fn bad(detail: String) -> Problem {
+fn bad_request(detail: String) -> Problem {
     Problem::new(400, "bad_request", detail)
 }
 
-fn read(body: &[u8]) -> Result<Vec<Asked>, Problem> {
-    let body: Body = read_object(body).map_err(|error| bad(format!("acks: {error}")))?;
+fn read(codec: &Codec, body: &[u8]) -> Result<Vec<Settlement>, Problem> {
+    let body: AckRequest = read_object(body).map_err(|error| bad_request(format!("acks: {error}")))?;
     let ms = |name: &str, ms: u64| match u128::from(ms) <= DELAY_MAX.as_millis() {
         true => Ok(ms),
-        false => Err(bad(format!("{name} {ms} is more than a day"))),
+        false => Err(bad_request(format!("invalid {name} {ms}: expected at most 86400000 ms"))),
     };
-    let mut asked: Vec<Asked> = body.acks.into_iter().map(|id| Asked { id, outcome: Outcome::Ack }).collect();
+    let mut settlements: Vec<Settlement> =
+        body.acks.into_iter().map(|id| Settlement { id, outcome: Outcome::Ack }).collect();
     for nack in body.nacks {
-        asked.push(match nack {
-            Nack::Id(id) => Asked { id, outcome: Outcome::Requeue { delay_ms: 0 } },
-            Nack::Full { id, requeue: false, .. } => Asked { id, outcome: Outcome::Reject },
+        settlements.push(match nack {
+            Nack::Id(id) => Settlement { id, outcome: Outcome::Requeue { delay_ms: 0 } },
+            Nack::Full { id, requeue: false, delay } => {
+                if delay > 0 {
+                    codec.warn_ignored("delay", "requeue is false");
+                }
+                Settlement { id, outcome: Outcome::Reject }
+            }
             Nack::Full { id, delay, .. } => {
-                Asked { id, outcome: Outcome::Requeue { delay_ms: ms("delay", delay)? } }
+                Settlement { id, outcome: Outcome::Requeue { delay_ms: ms("delay", delay)? } }
             }
         });
     }
     for Extend::Full { id, by } in body.extends {
         let by = by.unwrap_or(ACK_WAIT.as_millis() as u64).max(1);
-        asked.push(Asked { id, outcome: Outcome::Extend { lease_ms: ms("by", by)? } });
+        settlements.push(Settlement { id, outcome: Outcome::Extend { lease_ms: ms("by", by)? } });
     }
-    if asked.is_empty() || asked.len() > POLL_EVENTS_MAX as usize {
-        return Err(bad(format!("{} ids: there must be 1 to {POLL_EVENTS_MAX}", asked.len())));
+    if settlements.is_empty() || settlements.len() > POLL_EVENTS_MAX as usize {
+        return Err(bad_request(format!("expected 1 to {POLL_EVENTS_MAX} ids, found {}", settlements.len())));
     }
-    Ok(asked)
+    Ok(settlements)
 }
 
 fn token(id: &str) -> Option<Token> {
     (id.len() == 32).then(|| u128::from_str_radix(id, 16).ok().map(Token)).flatten()
 }
 
-/// Settles all that the body names, and says which of them are unknown.
-///
-/// # Errors
-/// 400 for a body of another shape, 404 when none of the ids is known, else what the broker answers.
-pub(crate) async fn settle_all(client: &Client, body: &[u8]) -> Result<Value, Problem> {
-    let asked = read(body)?;
-    let answers = join_all(asked.iter().map(async |one| match token(&one.id) {
-        Some(token) => settle(client, token, one.outcome).await,
+/// Settles the deliveries in `body` and lists the unknown ids. Fails with 404 if all are unknown.
+pub(crate) async fn settle_all(client: &Client, codec: &Codec, body: &[u8]) -> Result<Value, Problem> {
+    let settlements = read(codec, body)?;
+    let results = join_all(settlements.iter().map(async |settlement| match token(&settlement.id) {
+        Some(token) => settle(client, token, settlement.outcome).await,
         None => Err(BrokerError::UnknownDelivery),
     }));
     let (mut settled, mut unknown) = (0, Vec::new());
-    for (one, answer) in asked.iter().zip(answers.await) {
-        match answer {
+    for (settlement, result) in settlements.iter().zip(results.await) {
+        match result {
             Ok(()) => settled += 1,
-            Err(BrokerError::UnknownDelivery) => unknown.push(one.id.as_str()),
+            Err(BrokerError::UnknownDelivery) => unknown.push(settlement.id.as_str()),
             Err(error) => return Err(error.into()),
         }
     }
     if settled == 0 {
-        let shown: String = unknown.first().copied().unwrap_or_default().chars().take(40).collect();
-        let detail = format!("{} ids, {shown:?} first, are no outstanding deliveries", unknown.len());
+        let first: String = unknown.first().copied().unwrap_or_default().chars().take(40).collect();
+        let detail =
+            format!("none of the {} ids is an outstanding delivery (first: {first:?})", unknown.len());
         return Err(Problem::new(404, "unknown_delivery", detail));
     }
     Ok(json!({"settled": settled, "unknown": unknown}))
@@ -123,9 +127,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_stand_alone_or_with_what_is_to_be_done() {
-        let asked = read(br#"{"acks":["a"],"nacks":["b",{"id":"c","delay":5},{"id":"d","requeue":false}],"extends":[{"id":"e","by":9}]}"#);
-        let outcomes: Vec<Outcome> = asked.unwrap().into_iter().map(|asked| asked.outcome).collect();
+    fn parses_plain_ids_and_objects() {
+        let settlements = read(&Codec::for_tests(), br#"{"acks":["a"],"nacks":["b",{"id":"c","delay":5},{"id":"d","requeue":false}],"extends":[{"id":"e","by":9}]}"#);
+        let outcomes: Vec<Outcome> =
+            settlements.unwrap().into_iter().map(|settlement| settlement.outcome).collect();
         let expected = [
             Outcome::Ack,
             Outcome::Requeue { delay_ms: 0 },
@@ -134,7 +139,7 @@ mod tests {
             Outcome::Extend { lease_ms: 9 },
         ];
         assert_eq!(outcomes, expected);
-        for wrong in [
+        for invalid in [
             &b"{}"[..],
             b"[]x",
             br#"[["a"]]"#,
@@ -146,7 +151,12 @@ mod tests {
             br#"{"ack":["a"]}"#,
             br#"{"nacks":[{"id":"a","delay":86400001}]}"#,
         ] {
-            assert_eq!(read(wrong).unwrap_err().status, 400, "{}", wrong.escape_ascii());
+            assert_eq!(
+                read(&Codec::for_tests(), invalid).unwrap_err().status,
+                400,
+                "{}",
+                invalid.escape_ascii()
+            );
         }
     }
 

@@ -1,4 +1,4 @@
-//! A request body, or the problem that says why there is none.
+//! Reading of size-limited request bodies.
 
 use axum::body::Body;
 use axum::http::HeaderMap;
@@ -8,10 +8,7 @@ use framegate_adaptor_api::{BodyError, UnfinishedBudget, read_body};
 use super::problem::Problem;
 use super::publish::too_large;
 
-/// Reads a body of at most `bytes_max` bytes.
-///
-/// # Errors
-/// 413, 408 without progress, 400 when the client breaks off.
+/// Reads a body. Fails with 413 if it is too large, 408 if it stalls and 400 if it is truncated.
 pub(crate) async fn read(
     headers: &HeaderMap,
     body: Body,

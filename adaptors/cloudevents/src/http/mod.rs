@@ -1,34 +1,32 @@
-//! CloudEvents over HTTP: publishing in three modes, Server-Sent Events, problems and cross-origin rules.
+//! The CloudEvents HTTP API under `/v1`.
 
-pub(crate) mod about;
 mod acks;
 pub(crate) mod body;
 pub(crate) mod call;
 pub(crate) mod cors;
-mod dedup;
-mod describe;
-pub(crate) mod group;
-mod header;
-pub(crate) mod leased;
 mod poll;
 pub(crate) mod problem;
 pub(crate) mod publish;
-mod publish_route;
 pub(crate) mod query;
 pub(crate) mod resource;
-pub(crate) mod resume;
+pub(crate) mod response;
 mod routes;
-pub(crate) mod shapes;
-pub(crate) mod sse;
-mod sse_body;
-mod sse_encode;
-mod sse_filter;
-mod sse_queue;
-mod table;
+pub(crate) mod table;
+pub(crate) mod topic_info;
 
-pub(crate) use routes::{now_ms, router};
+use std::sync::Arc;
 
-/// A media type without parameters.
-fn media_type(text: &str) -> &str {
-    text.split(';').next().unwrap_or_default().trim()
+use bytes::Bytes;
+use framegate_adaptor_api::HttpContext;
+
+pub(crate) use self::routes::router;
+use crate::codec::Codec;
+use crate::settings::Settings;
+
+/// The state that the routes of one listener share.
+pub(crate) struct Context {
+    pub(crate) http: HttpContext,
+    pub(crate) settings: Settings,
+    pub(crate) codec: Arc<Codec>,
+    openapi: Bytes,
 }

@@ -1,4 +1,4 @@
-//! Refusals as RFC 9457 problem documents. One table of codes for HTTP and WebSocket. Never shows internals.
+//! Errors as RFC 9457 problem documents. HTTP and WebSocket use the same codes.
 
 use axum::body::Body;
 use axum::http::{HeaderName, HeaderValue, Response, StatusCode, header};
@@ -6,42 +6,45 @@ use framegate_adaptor_api::LoginError;
 use framegate_broker::BrokerError;
 use serde_json::{Map, Value, json};
 
-use crate::event::{EventError, Fault, Place};
+use crate::event::{EventError, Location, Violation};
 
-/// A refusal, in the words of this protocol.
+/// An error that is reported to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Problem {
-    /// HTTP status.
     pub(crate) status: u16,
-    /// Stable code, lower case with underscores.
+    /// A stable, machine-readable code in snake case.
     pub(crate) code: &'static str,
-    /// What is wrong, for people.
+    /// A human-readable explanation.
     pub(crate) detail: String,
-    /// Where in the event.
-    pub(crate) faults: Vec<Fault>,
-    /// Seconds to wait before another try.
+    pub(crate) violations: Vec<Violation>,
+    /// The `Retry-After` header.
     pub(crate) retry_after_s: Option<u32>,
-    /// `WWW-Authenticate`.
+    /// The `WWW-Authenticate` header.
     pub(crate) challenge: Option<&'static str>,
 }
 
 impl Problem {
-    /// A refusal without a place.
     pub(crate) fn new(status: u16, code: &'static str, detail: impl Into<String>) -> Self {
-        Self { status, code, detail: detail.into(), faults: Vec::new(), retry_after_s: None, challenge: None }
+        Self {
+            status,
+            code,
+            detail: detail.into(),
+            violations: Vec::new(),
+            retry_after_s: None,
+            challenge: None,
+        }
     }
 
-    /// 400 about one place.
-    pub(crate) fn at(place: Place, detail: &str) -> Self {
-        Self { code: "bad_request", ..EventError::one(place, detail).into() }
+    /// Creates a 400 error for one part of the request.
+    pub(crate) fn at(location: Location, detail: &str) -> Self {
+        Self { code: "bad_request", ..EventError::new(location, detail).into() }
     }
 
-    /// Whether the same request may work later: the sender's retry column of the reference.
+    /// Returns whether the same request may succeed later.
     pub(crate) fn retryable(&self) -> bool {
         matches!(self.status, 404 | 408 | 409 | 429 | 500 | 502..=504)
     }
 
-    /// The document.
     pub(crate) fn json(&self) -> Value {
         let mut object = Map::new();
         object.insert("type".into(), format!("urn:framegate:error:{}", self.code).into());
@@ -50,13 +53,12 @@ impl Problem {
         object.insert("detail".into(), self.detail.as_str().into());
         object.insert("code".into(), self.code.into());
         object.insert("retryable".into(), self.retryable().into());
-        if !self.faults.is_empty() {
-            object.insert("errors".into(), self.faults.iter().map(fault_json).collect());
+        if !self.violations.is_empty() {
+            object.insert("errors".into(), self.violations.iter().map(violation_json).collect());
         }
         Value::Object(object)
     }
 
-    /// The answer.
     pub(crate) fn response(&self) -> Response<Body> {
         let mut response = Response::new(Body::from(self.json().to_string()));
         *response.status_mut() =
@@ -75,12 +77,12 @@ impl Problem {
     }
 }
 
-/// One element of `errors`.
-pub(crate) fn fault_json(fault: &Fault) -> Value {
-    match &fault.place {
-        Place::Pointer(pointer) => json!({"pointer": pointer, "detail": fault.detail}),
-        Place::Header(name) => json!({"header": name, "detail": fault.detail}),
-        Place::Query(name) => json!({"parameter": name, "detail": fault.detail}),
+/// Returns one element of the `errors` array.
+pub(crate) fn violation_json(violation: &Violation) -> Value {
+    match &violation.location {
+        Location::Pointer(pointer) => json!({"pointer": pointer, "detail": violation.detail}),
+        Location::Header(name) => json!({"header": name, "detail": violation.detail}),
+        Location::Query(name) => json!({"parameter": name, "detail": violation.detail}),
     }
 }
 
@@ -91,7 +93,7 @@ fn title(status: u16) -> &'static str {
 impl From<EventError> for Problem {
     fn from(error: EventError) -> Self {
         let detail = error.to_string();
-        Self { faults: error.faults, ..Self::new(400, "invalid_event", detail) }
+        Self { violations: error.violations, ..Self::new(400, "invalid_event", detail) }
     }
 }
 
@@ -154,8 +156,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn document_has_the_members_of_the_contract() {
-        let problem = Problem::from(EventError::one(Place::member("/3", "source"), "is missing"));
+    fn serializes_all_members() {
+        let problem = Problem::from(EventError::new(Location::member("/3", "source"), "is missing"));
         assert_eq!(
             problem.json(),
             json!({
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_that_pass_say_when_to_come_back() {
+    fn temporary_errors_are_retryable() {
         let response = Problem::from(BrokerError::Stopping).response();
         assert_eq!(
             (response.status().as_u16(), &response.headers()["retry-after"]),
@@ -180,8 +182,8 @@ mod tests {
         assert_eq!((limit.status, limit.retryable(), limit.retry_after_s), (429, true, Some(5)));
         let conflict = Problem::from(BrokerError::Conflict);
         assert_eq!((conflict.status, conflict.retryable()), (409, true));
-        let unable = Problem::from(BrokerError::NotSupported { what: "x" });
-        assert!(!unable.retryable(), "a later version is not a later try");
+        let unsupported = Problem::from(BrokerError::NotSupported { what: "x" });
+        assert!(!unsupported.retryable());
     }
 
     #[test]

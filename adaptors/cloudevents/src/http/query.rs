@@ -1,120 +1,104 @@
-//! Query strings: percent-decoded once. Never looks a name up.
+//! Typed access to query parameters, with errors that name the parameter.
 
-use framegate_adaptor_api::http::KnownParameters;
+use std::ops::Deref;
+
+use framegate_adaptor_api::http::{self, KnownParameters};
 use framegate_broker::Name;
-use percent_encoding::percent_decode_str;
 
 use super::problem::Problem;
-use crate::event::Place;
+use crate::codec::Codec;
+use crate::event::Location;
+use crate::ignored;
 
 /// The query parameters of all routes.
-pub(crate) static PARAMETERS: KnownParameters = KnownParameters::new(
-    "cloudevents",
-    &[
-        "access_token",
-        "ack",
-        "before",
-        "buffer",
-        "credit",
-        "distribution",
-        "errors",
-        "event",
-        "filter",
-        "from",
-        "group",
-        "last-event-id",
-        "last_event_id",
-        "lastEventId",
-        "lease",
-        "limit",
-        "max",
-        "member",
-        "mode",
-        "pad",
-        "queue",
-        "reverse",
-        "rewind",
-        "since",
-        "slow",
-        "topic",
-        "until",
-        "vhost",
-        "wait",
-    ],
-);
+const PARAMETERS: &[&str] = &[
+    "access_token",
+    "ack",
+    "before",
+    "buffer",
+    "credit",
+    "distribution",
+    "errors",
+    "event",
+    "filter",
+    "from",
+    "group",
+    "last-event-id",
+    "last_event_id",
+    "lastEventId",
+    "lease",
+    "limit",
+    "max",
+    "member",
+    "mode",
+    "pad",
+    "queue",
+    "reverse",
+    "rewind",
+    "since",
+    "slow",
+    "topic",
+    "until",
+    "vhost",
+    "wait",
+];
 
-/// Parameters of a query string in order; names may repeat.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Query(pub(crate) Vec<(String, String)>);
+#[derive(Debug)]
+pub(crate) struct Query(pub(crate) http::Query);
+
+impl Deref for Query {
+    type Target = http::Query;
+
+    fn deref(&self) -> &http::Query {
+        &self.0
+    }
+}
 
 impl Query {
-    /// Parses the text behind `?`. Text that is no UTF-8 is replaced, as browsers do.
-    pub(crate) fn parse(text: Option<&str>) -> Self {
-        let decode = |part: &str| {
-            let spaced = part.replace('+', " ");
-            percent_decode_str(&spaced).decode_utf8_lossy().into_owned()
-        };
-        let pairs = text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
-        Self(
-            pairs
-                .map(|pair| {
-                    let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-                    (decode(name), decode(value))
-                })
-                .collect(),
-        )
+    pub(crate) fn parse(query: Option<&str>) -> Self {
+        Self(http::Query::parse(query))
     }
 
-    /// Parameters that do not come from a URL. Those without a value are left out.
-    pub(crate) fn of<const N: usize>(pairs: [(&str, Option<String>); N]) -> Self {
-        let given = |(name, value): (&str, Option<String>)| value.map(|value| (name.to_owned(), value));
-        Self(pairs.into_iter().filter_map(given).collect())
+    /// Builds a query from the members of a WebSocket operation, so that both share their validation.
+    pub(crate) fn from_options<const N: usize>(pairs: [(&str, Option<String>); N]) -> Self {
+        Self(pairs.into_iter().filter_map(|(name, value)| Some((name, value?))).collect())
     }
 
-    /// The first value of a name.
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        self.all(name).next()
-    }
-
-    /// Every value of a name.
-    pub(crate) fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
-        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
-    }
-
-    /// The vhost that the request selects instead of the listener's.
-    ///
-    /// # Errors
-    /// 400 for an invalid name.
+    /// Returns the vhost that overrides the listener's.
     pub(crate) fn vhost(&self) -> Result<Option<Name>, Problem> {
         let parse = |text| {
             Name::declared(text)
-                .map_err(|error| Problem::at(Place::Query("vhost"), &format!("is invalid: {error}")))
+                .map_err(|error| Problem::at(Location::Query("vhost"), &format!("is invalid: {error}")))
         };
         self.get("vhost").map(parse).transpose()
     }
 
-    /// A number between two bounds, or nothing.
-    ///
-    /// # Errors
-    /// 400 that names the parameter.
-    pub(crate) fn number(&self, name: &'static str, from: u64, to: u64) -> Result<Option<u64>, Problem> {
-        let Some(text) = self.get(name) else { return Ok(None) };
-        match text.parse() {
-            Ok(value) if (from..=to).contains(&value) => Ok(Some(value)),
-            _ => Err(Problem::at(Place::Query(name), &format!("is not a number from {from} to {to}"))),
+    /// Parses an optional integer in `min..=max`.
+    pub(crate) fn number(&self, name: &'static str, min: u64, max: u64) -> Result<Option<u64>, Problem> {
+        match self.get(name).map(str::parse) {
+            None => Ok(None),
+            Some(Ok(value)) if (min..=max).contains(&value) => Ok(Some(value)),
+            Some(_) => Err(self.invalid(name, &format!("an integer from {min} to {max}"))),
         }
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+    /// Returns the 400 error for a parameter that does not have the `expected` form.
+    pub(crate) fn invalid(&self, name: &'static str, expected: &str) -> Problem {
+        let value: String = self.get(name).unwrap_or_default().chars().take(40).collect();
+        Problem::at(Location::Query(name), &format!("has invalid value {value:?}: expected {expected}"))
+    }
 
-    #[test]
-    fn parameters_repeat_and_are_decoded_once() {
-        let query = Query::parse(Some("topic=a%2Fb&topic=x+y&&flag&e=%2525"));
-        assert_eq!(query.all("topic").collect::<Vec<_>>(), ["a/b", "x y"]);
-        assert_eq!((query.get("flag"), query.get("e"), query.get("none")), (Some(""), Some("%25"), None));
-        assert_eq!(Query::parse(None), Query::default());
+    /// Warns about names that resemble a known parameter.
+    pub(crate) fn warn_misspelled(&self, codec: &Codec) {
+        KnownParameters::new("cloudevents", PARAMETERS)
+            .check_names(&codec.state, self.iter().map(|(name, _)| name));
+    }
+
+    /// Warns about known parameters that this request does not use.
+    pub(crate) fn warn_unused(&self, codec: &Codec, is_used: impl Fn(&str) -> bool) {
+        let is_exempt = |name: &str| matches!(name, "access_token" | "vhost") || !PARAMETERS.contains(&name);
+        ignored::warn_unused(codec, self.iter().map(|(name, _)| name), |name| {
+            is_used(name) || is_exempt(name)
+        });
     }
 }

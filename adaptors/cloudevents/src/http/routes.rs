@@ -1,210 +1,160 @@
-//! The HTTP routes: credentials, body, broker, answer. What they decide is decided in the pure files beside this one.
+//! Authenticates requests and dispatches them to their handlers.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{Request as HttpRequest, State};
-use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use axum::routing::any;
-use bytes::Bytes;
-use framegate_adaptor_api::http::LongPoll;
+use framegate_adaptor_api::http::{LongPoll, extend_timeout};
 use framegate_adaptor_api::{Client, HttpContext};
-use framegate_broker::feed::From as Start;
-use framegate_broker::{HeaderTable, Name, Subscribe};
-use serde_json::Value;
-use uuid::Uuid;
+use framegate_broker::Name;
 
-use super::publish::{ACCEPT_POST, Asked};
-use super::publish_route::{publish, read_request};
-use super::query::{PARAMETERS, Query};
+use super::poll::PollRequest;
+use super::problem::Problem;
+use super::publish::route::{publish, read_request};
+use super::publish::{ACCEPT_POST, Submission};
+use super::query::Query;
 use super::resource::{Resource, decoded};
-use super::sse::{Ask, Source, lifetime, refused_in_band, response};
-use super::sse_body::{Options as BodyOptions, SseBody};
-use super::sse_filter::Filtered;
-use super::sse_queue::{Options as QueueOptions, QueueStream};
-use super::table::{Does, RESOURCES};
-use super::{about, acks, body, call, cors, describe, poll, problem::Problem, resume};
-use crate::event::Place;
+use super::response::{json_response, typed_response};
+use super::table::{Action, RESOURCES};
+use super::topic_info::{HistoryRequest, history, presence};
+use super::{Context, acks, body, call, cors, poll};
+use crate::codec::Codec;
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
+use crate::{openapi, sse, webhook};
 
-/// What all routes work with.
-pub(super) struct Context {
-    pub(super) http: HttpContext,
-    pub(super) settings: Settings,
-    headers: Arc<HeaderTable>,
-    /// What is served here, as OpenAPI.
-    document: Bytes,
-}
-
-type Shared = State<Arc<Context>>;
-
-/// The routes of this protocol under `/v1`.
 pub(crate) fn router(http: &HttpContext) -> Router {
-    let mut settings = Settings::of(&http.settings);
+    let mut settings = Settings::from_validated(&http.settings);
     settings.event_bytes_max = settings.event_bytes_max.min(http.message_bytes_max);
-    let headers = Arc::new(http.adaptors.headers().clone());
-    let webhooks = crate::webhook::router(http, &settings);
-    let document = describe::document(&settings, http.anonymous).json().to_string().into();
-    let context = Arc::new(Context { http: http.clone(), settings, headers, document });
-    let webhooks = webhooks.route_layer(from_fn_with_state(Arc::clone(&context), check_webhook_query));
-    routes().with_state(context).merge(webhooks)
-}
-
-/// Webhook subscriptions belong to the listener's vhost, so a request for another one is refused.
-async fn check_webhook_query(State(context): Shared, request: HttpRequest, next: Next) -> Response<Body> {
-    PARAMETERS.warn_about_query(request.uri().query());
-    match Query::parse(request.uri().query()).get("vhost") {
-        Some(vhost) if vhost != context.http.vhost.as_str() && request.method() != Method::OPTIONS => {
-            let detail = format!("{vhost:?} is not supported: subscriptions use the listener's vhost");
-            let mut response = Problem::at(Place::Query("vhost"), &detail).response();
-            cors::decorate(&context.settings.cors_origins, request.headers(), response.headers_mut());
-            response
-        }
-        _ => next.run(request).await,
-    }
+    let openapi = openapi::document(&settings, http.anonymous).json().to_string().into();
+    let context =
+        Arc::new(Context { http: http.clone(), settings, codec: Codec::new(&http.adaptors), openapi });
+    routes().with_state(Arc::clone(&context)).merge(webhook::router(context))
 }
 
 fn routes() -> Router<Arc<Context>> {
     Router::new().route("/v1/{*rest}", any(serve))
 }
 
-async fn serve(State(context): Shared, request: HttpRequest) -> Response<Body> {
+async fn serve(State(context): State<Arc<Context>>, request: Request) -> Response<Body> {
     let (headers, path) = (request.headers().clone(), request.uri().path().to_owned());
-    let mut answer = match Resource::find(RESOURCES, &path) {
-        None => Problem::new(404, "not_found", format!("there is nothing at {path}")).response(),
+    let mut response = match Resource::find(RESOURCES, &path) {
+        None => Problem::new(404, "not_found", format!("no route for {path}")).response(),
         Some((resource, _)) if request.method() == Method::OPTIONS => {
             options(resource, &headers, &context.settings)
         }
-        Some((resource, texts)) => match resource.does(request.method()) {
+        Some((resource, params)) => match resource.action(request.method()) {
             None => resource.not_allowed(),
-            Some(does) => {
+            Some(action) => {
                 let query = Query::parse(request.uri().query());
-                let in_band = does == Does::Stream && query.get("errors") == Some("inband");
-                match answer(&context, does, texts.first().copied(), &query, request).await {
-                    Ok(answer) => answer,
-                    Err(problem) if in_band => refused_in_band(&problem),
+                let in_band = action == Action::Stream && query.get("errors") == Some("inband");
+                match dispatch(&context, action, params.first().copied().unwrap_or_default(), &query, request)
+                    .await
+                {
+                    Ok(response) => response,
+                    Err(problem) if in_band => sse::in_band_error(&problem),
                     Err(problem) => problem.response(),
                 }
             }
         },
     };
-    cors::decorate(&context.settings.cors_origins, &headers, answer.headers_mut());
-    answer
+    cors::decorate(&context.settings.cors_origins, &headers, response.headers_mut());
+    response
 }
 
-async fn answer(
+/// `name` is the topic or queue in the path, and is empty for routes without one.
+async fn dispatch(
     context: &Context,
-    does: Does,
-    topic: Option<&str>,
+    action: Action,
+    name: &str,
     query: &Query,
-    request: HttpRequest,
+    request: Request,
 ) -> Result<Response<Body>, Problem> {
+    let codec = &context.codec;
     cors::check(&context.settings.cors_origins, request.headers())?;
     let mut client = context.http.client(request.headers(), query.get("access_token")).await?;
-    PARAMETERS.warn_about_query(request.uri().query());
+    query.warn_misspelled(codec);
+    query.warn_unused(codec, |parameter| may_use(action, parameter));
     if let Some(vhost) = query.vhost()? {
         client.vhost = vhost;
     }
     client.check_vhost()?;
-    let topic = topic.map(decoded).transpose()?;
-    let (named, headers, stopping) =
-        (topic.as_deref().unwrap_or_default(), &context.headers, context.http.stopping.clone());
-    match does {
-        Does::Publish => publish(context, &client, query, request, Some(named)).await,
-        Does::PublishAnywhere => {
-            // also when each event has a subject: what is wrong is told the first time
+    let name = &decoded(name)?;
+    match action {
+        Action::Publish => publish(context, &client, query, request, Some(name)).await,
+        Action::PublishBySubject => {
+            // Validated even if every event has a subject, so that the mistake shows up early.
             query.get("topic").map(Name::topic).transpose()?;
             publish(context, &client, query, request, None).await
         }
-        Does::Poll | Does::PollQueue => {
-            let ask = if does == Does::Poll {
-                poll::Ask::read(named, query)?
+        Action::Poll | Action::PollQueue => {
+            let poll = if action == Action::Poll {
+                PollRequest::read(name, query)?
             } else {
-                poll::Ask::read_queue(named, query)?
+                PollRequest::read_queue(name, query)?
             };
-            if ask.waits() {
+            query.warn_unused(codec, |parameter| poll.uses(parameter));
+            if !poll.wait().is_zero() {
                 LongPoll::begin(request.extensions());
+                extend_timeout(poll.wait());
             }
-            poll::poll(client, ask, headers, stopping).await
+            poll::poll(client, poll, codec, context.http.stopping.clone()).await
         }
-        Does::Call => call_route(context, &client, query, request, named).await,
-        Does::Presence => Ok(json_response(StatusCode::OK, &about::presence(&client, named).await?)),
-        Does::History => about::history(&client, about::read(named, query)?, headers).await,
-        Does::Settle => {
+        Action::Call => request_reply(context, &client, query, request, name).await,
+        Action::Presence => Ok(json_response(StatusCode::OK, &presence(&client, name).await?)),
+        Action::History => history(&client, HistoryRequest::read(name, query)?, codec).await,
+        Action::Settle => {
             let (parts, body) = request.into_parts();
             let body = body::read(&parts.headers, body, ACKS_BYTES_MAX, &context.http.budget).await?;
-            Ok(json_response(StatusCode::OK, &acks::settle_all(&client, &body).await?))
+            Ok(json_response(StatusCode::OK, &acks::settle_all(&client, codec, &body).await?))
         }
-        Does::Stream => stream(context, client, Ask::read(request.headers(), query)?).await,
-        Does::StreamHead => {
-            // what `GET` would answer, without a subscription: a look must not create a topic or lease a message
-            Ask::read(request.headers(), query)?;
-            Ok(response(Body::empty(), None))
-        }
-        Does::Describe => Ok(json_text(context.document.clone())),
+        Action::Stream => sse::open(context, client, request.headers(), query).await,
+        Action::StreamHead => sse::head(request.headers(), query),
+        Action::Describe => Ok(typed_response("application/json", context.openapi.clone())),
     }
 }
 
-/// An event that wants an answer.
-async fn call_route(
+fn may_use(action: Action, parameter: &str) -> bool {
+    match action {
+        Action::PublishBySubject => parameter == "topic",
+        Action::History => matches!(parameter, "from" | "since" | "before" | "until" | "limit" | "reverse"),
+        // These depend on other parameters, so they are checked after parsing.
+        Action::Poll | Action::PollQueue | Action::Stream | Action::StreamHead => true,
+        Action::Publish | Action::Call | Action::Presence | Action::Settle | Action::Describe => false,
+    }
+}
+
+async fn request_reply(
     context: &Context,
     client: &Client,
     query: &Query,
-    request: HttpRequest,
+    request: Request,
     topic: &str,
 ) -> Result<Response<Body>, Problem> {
-    let wait = call::wait(request.headers());
-    match read_request(context, client, query, request, Some(topic)).await?.1 {
-        Asked::One(ready) => {
-            call::call(client, *ready, wait, &context.headers, context.http.stopping.clone()).await
-        }
-        Asked::Batch(_) => Err(Problem::new(415, "unsupported_format", "a batch has no reply")),
-    }
+    let (headers, Submission::Single(event)) =
+        read_request(context, client, query, request, Some(topic)).await?
+    else {
+        return Err(Problem::new(415, "unsupported_format", "expected one event, not a batch"));
+    };
+    let wait = call::wait(&headers);
+    extend_timeout(wait);
+    call::call(client, *event, wait, &context.codec, context.http.stopping.clone()).await
 }
 
-async fn stream(context: &Context, client: Client, ask: Ask) -> Result<Response<Body>, Problem> {
-    let settings = &context.settings;
-    let (heartbeat, format) = (settings.heartbeat(), ask.format);
-    let lifetime: Option<Duration> = lifetime(settings, Uuid::new_v4());
-    let (headers, stopping) = (Arc::clone(&context.headers), context.http.stopping.clone());
-    match &ask.source {
-        Source::Topics(patterns, from, slow) => {
-            let what = Subscribe { patterns: patterns.clone(), from: from.clone() };
-            let mut subscription = client.subscribe(what).await?;
-            subscription.when_slow(*slow);
-            let word = resume::word(from, subscription.resumed_exactly());
-            let start = (!matches!(from, Start::After(_))).then(|| subscription.cursor());
-            let opening = ask.opening(settings, start);
-            let options = BodyOptions { opening, format, headers, heartbeat, lifetime, stopping };
-            let feed = Filtered::new(subscription, ask.filters.clone(), Arc::clone(&context.headers));
-            Ok(response(Body::new(SseBody::new(feed, options)), Some(word)))
-        }
-        Source::Leased(what) => {
-            what.ensure(&client).await?;
-            let line = client.connect(&format!("cloudevents sse {}", what.name()))?;
-            let (opening, credit) = (ask.opening(settings, None), ask.credit);
-            let options = QueueOptions { credit, opening, format, headers, heartbeat, lifetime, stopping };
-            let stream = QueueStream::start(line, what, options).await?;
-            Ok(response(Body::from_stream(stream.into_stream()), Some("exact")))
-        }
-    }
-}
-
-/// `OPTIONS`: what a route takes, the web-hook handshake, and the CORS preflight; all that are asked for.
-fn options(resource: &Resource<Does>, request: &HeaderMap, settings: &Settings) -> Response<Body> {
-    let mut answer = resource.options(request);
-    let headers = answer.headers_mut();
-    if resource.takes.iter().any(|(_, does)| does.publishes()) {
+/// Responds to `OPTIONS`. One request may be both a webhook handshake and a CORS preflight.
+fn options(resource: &Resource<Action>, request: &HeaderMap, settings: &Settings) -> Response<Body> {
+    let mut response = resource.options(request);
+    let headers = response.headers_mut();
+    if resource.actions.iter().any(|(_, action)| action.publishes()) {
         headers.insert("accept-post", HeaderValue::from_static(ACCEPT_POST));
     }
     if let Some(origin) = request.get("webhook-request-origin") {
-        let named =
+        let is_match =
             |allowed: &String| allowed == "*" || allowed.as_bytes().eq_ignore_ascii_case(origin.as_bytes());
-        if settings.webhook_origins.iter().any(named) {
+        if settings.webhook_origins.iter().any(is_match) {
             headers.insert("webhook-allowed-origin", origin.clone());
             if request.contains_key("webhook-request-rate") {
                 let rate = match settings.webhook_rate {
@@ -215,83 +165,67 @@ fn options(resource: &Resource<Does>, request: &HeaderMap, settings: &Settings) 
             }
         }
     }
-    answer
-}
-
-pub(super) fn json_response(status: StatusCode, body: &Value) -> Response<Body> {
-    let mut answer = json_text(body.to_string().into());
-    *answer.status_mut() = status;
-    answer
-}
-
-fn json_text(text: Bytes) -> Response<Body> {
-    let mut answer = Response::new(Body::from(text));
-    answer.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    answer
-}
-
-/// Milliseconds since the Unix epoch: the one clock that is read here, for `expirytime`.
-pub(crate) fn now_ms() -> u64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+    response
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn asked(pairs: &[(&'static str, &'static str)], settings: &Settings) -> HeaderMap {
+    fn options_headers(pairs: &[(&'static str, &'static str)], settings: &Settings) -> HeaderMap {
         let request = pairs.iter().map(|(n, v)| (n.parse().unwrap(), HeaderValue::from_static(v))).collect();
         let (resource, _) = Resource::find(RESOURCES, "/v1/events").unwrap();
         options(resource, &request, settings).headers().clone()
     }
 
     #[test]
-    fn routes_live_beside_the_websocket() {
+    fn routes_do_not_conflict_with_the_websocket() {
         let websocket: Router<Arc<Context>> = Router::new().route(crate::ws::PATH, any(|| async {}));
-        let _ = routes().merge(websocket); // a clash of paths would panic
+        let _ = routes().merge(websocket); // Panics on a conflict.
     }
 
     #[test]
-    fn options_tells_what_a_publish_route_takes() {
-        let answer = asked(&[], &Settings::default());
-        assert_eq!(answer["allow"], "POST, OPTIONS");
-        assert!(answer["accept-post"].to_str().unwrap().contains("application/cloudevents-batch+json"));
-        assert!(!answer.contains_key("webhook-allowed-origin"));
+    fn options_lists_methods_and_content_types() {
+        let response = options_headers(&[], &Settings::default());
+        assert_eq!(response["allow"], "POST, OPTIONS");
+        assert!(response["accept-post"].to_str().unwrap().contains("application/cloudevents-batch+json"));
+        assert!(!response.contains_key("webhook-allowed-origin"));
     }
 
     #[test]
-    fn web_hook_senders_on_the_list_are_consented_to() {
+    fn handshake_accepts_only_listed_senders() {
         let hook = [("webhook-request-origin", "events.example"), ("webhook-request-rate", "120")];
-        let answer = asked(&hook, &Settings::default());
+        let response = options_headers(&hook, &Settings::default());
         assert_eq!(
-            (&answer["webhook-allowed-origin"], &answer["webhook-allowed-rate"]),
+            (&response["webhook-allowed-origin"], &response["webhook-allowed-rate"]),
             (&HeaderValue::from_static("events.example"), &HeaderValue::from_static("*"))
         );
-        let some = Settings {
+        let listed = Settings {
             webhook_origins: vec!["Events.Example".to_owned()],
             webhook_rate: 60,
             ..Settings::default()
         };
-        assert_eq!(asked(&hook, &some)["webhook-allowed-rate"], "60");
-        assert!(!asked(&hook[..1], &some).contains_key("webhook-allowed-rate"), "not asked for");
+        assert_eq!(options_headers(&hook, &listed)["webhook-allowed-rate"], "60");
+        assert!(
+            !options_headers(&hook[..1], &listed).contains_key("webhook-allowed-rate"),
+            "no rate was requested"
+        );
         let none = Settings { webhook_origins: Vec::new(), ..Settings::default() };
-        assert!(!asked(&hook, &none).contains_key("webhook-allowed-origin"));
+        assert!(!options_headers(&hook, &none).contains_key("webhook-allowed-origin"));
     }
 
     #[test]
-    fn a_preflight_and_a_handshake_are_answered_together() {
+    fn preflight_and_handshake_can_be_combined() {
         let both = [
             ("webhook-request-origin", "events.example"),
             ("origin", "https://page.example"),
             ("access-control-request-method", "POST"),
             ("access-control-request-headers", "ce-id"),
         ];
-        let answer = asked(&both, &Settings::default());
+        let response = options_headers(&both, &Settings::default());
         assert!(
-            answer.contains_key("webhook-allowed-origin")
-                && answer.contains_key("access-control-allow-headers")
+            response.contains_key("webhook-allowed-origin")
+                && response.contains_key("access-control-allow-headers")
         );
     }
 }

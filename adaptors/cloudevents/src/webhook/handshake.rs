@@ -1,5 +1,4 @@
-//! The OPTIONS handshake (CloudEvents HTTP web hooks 1.0.2, "Abuse protection"): what is asked, and what counts as consent. Never
-//! sends anything itself.
+//! Headers of the `OPTIONS` validation handshake (CloudEvents webhooks 1.0.2, "Abuse Protection").
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -9,15 +8,14 @@ const REQUEST_RATE: HeaderName = HeaderName::from_static("webhook-request-rate")
 const ALLOWED_ORIGIN: &str = "webhook-allowed-origin";
 const ALLOWED_RATE: &str = "webhook-allowed-rate";
 
-/// The receiver wants what is sent.
+/// The receiver's permission to send events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Consent {
-    /// Requests a minute; None: any number.
+    /// Requests per minute. `None` means unlimited.
     pub(crate) rate: Option<u32>,
 }
 
-/// The headers of the question.
-pub(crate) fn question(origin: &str, rate: Option<u32>, callback: Option<&str>) -> HeaderMap {
+pub(crate) fn request_headers(origin: &str, rate: Option<u32>, callback: Option<&str>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let mut put = |name, text: &str| {
         if let Ok(value) = HeaderValue::try_from(text) {
@@ -34,36 +32,34 @@ pub(crate) fn question(origin: &str, rate: Option<u32>, callback: Option<&str>) 
     headers
 }
 
-/// Whether an answer consents. Its status says nothing.
-///
-/// # Errors
-/// What is missing.
-pub(crate) fn consent(answer: &HeaderMap, origin: &str, rate: Option<u32>) -> Result<Consent, &'static str> {
-    let allowed = answer.get(ALLOWED_ORIGIN).ok_or("the receiver did not send WebHook-Allowed-Origin")?;
-    let named = allowed.as_bytes().trim_ascii();
-    if named != b"*" && !named.eq_ignore_ascii_case(origin.as_bytes()) {
-        return Err("the receiver's WebHook-Allowed-Origin names somebody else");
+/// Checks the response headers for consent. The status code is irrelevant.
+pub(crate) fn consent(
+    response: &HeaderMap,
+    origin: &str,
+    rate: Option<u32>,
+) -> Result<Consent, &'static str> {
+    let allowed = response.get(ALLOWED_ORIGIN).ok_or("the receiver did not send WebHook-Allowed-Origin")?;
+    let allowed_origin = allowed.as_bytes().trim_ascii();
+    if allowed_origin != b"*" && !allowed_origin.eq_ignore_ascii_case(origin.as_bytes()) {
+        return Err("the receiver's WebHook-Allowed-Origin does not match this server's origin");
     }
-    match allowed_rate(answer)? {
+    match allowed_rate(response)? {
         Some(rate) => Ok(Consent { rate }),
-        None if rate.is_some() => Err("the receiver was asked for a rate and sent no WebHook-Allowed-Rate"),
+        None if rate.is_some() => Err("the receiver did not send the requested WebHook-Allowed-Rate"),
         None => Ok(Consent { rate: None }),
     }
 }
 
-/// The rate that a receiver allows: absent, any, or a number.
-///
-/// # Errors
-/// It is none of these.
-pub(crate) fn allowed_rate(answer: &HeaderMap) -> Result<Option<Option<u32>>, &'static str> {
-    let Some(value) = answer.get(ALLOWED_RATE) else { return Ok(None) };
+/// Parses `WebHook-Allowed-Rate`. Returns `None` if it is absent and `Some(None)` for `*`.
+pub(crate) fn allowed_rate(response: &HeaderMap) -> Result<Option<Option<u32>>, &'static str> {
+    let Some(value) = response.get(ALLOWED_RATE) else { return Ok(None) };
     match value.to_str().map(str::trim) {
         Ok("*") => Ok(Some(None)),
         Ok(text) => match text.parse() {
             Ok(rate) if rate > 0 => Ok(Some(Some(rate))),
-            _ => Err("the receiver's WebHook-Allowed-Rate is neither * nor a positive number"),
+            _ => Err("the receiver's WebHook-Allowed-Rate must be * or a positive integer"),
         },
-        Err(_) => Err("the receiver's WebHook-Allowed-Rate is not text"),
+        Err(_) => Err("the receiver's WebHook-Allowed-Rate is not ASCII"),
     }
 }
 
@@ -71,14 +67,13 @@ pub(crate) fn allowed_rate(answer: &HeaderMap) -> Result<Option<Option<u32>>, &'
 mod tests {
     use super::*;
 
-    fn answer(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
+    fn response(pairs: &[(&'static str, &'static str)]) -> HeaderMap {
         let pairs = pairs.iter().map(|(n, v)| (HeaderName::from_static(n), HeaderValue::from_static(v)));
         pairs.collect()
     }
 
     #[test]
-    fn consent_is_the_origin_and_the_rate_that_was_asked_for() {
-        let (origin, rate) = (ALLOWED_ORIGIN, ALLOWED_RATE);
+    fn consent_requires_the_origin_and_any_requested_rate() {
         type Case = (&'static [(&'static str, &'static str)], Option<u32>, Option<Option<u32>>);
         let cases: [Case; 10] = [
             (&[(ALLOWED_ORIGIN, "*")], None, Some(None)),
@@ -92,20 +87,21 @@ mod tests {
             (&[(ALLOWED_ORIGIN, "*"), (ALLOWED_RATE, "0")], Some(9), None),
             (&[(ALLOWED_RATE, "*")], Some(9), None),
         ];
-        for (headers, asked, expected) in cases {
-            let got = consent(&answer(headers), "me.example", asked).ok().map(|consent| consent.rate);
-            assert_eq!(got, expected, "{headers:?} {asked:?} {origin} {rate}");
+        for (headers, requested, expected) in cases {
+            let actual =
+                consent(&response(headers), "me.example", requested).ok().map(|consent| consent.rate);
+            assert_eq!(actual, expected, "{headers:?} {requested:?}");
         }
     }
 
     #[test]
-    fn the_question_names_us_and_only_what_is_wanted() {
-        let all = question("me.example", Some(60), Some("https://me.example/cb"));
-        assert_eq!(all[REQUEST_ORIGIN], "me.example");
+    fn request_contains_only_the_configured_headers() {
+        let headers = request_headers("me.example", Some(60), Some("https://me.example/cb"));
+        assert_eq!(headers[REQUEST_ORIGIN], "me.example");
         assert_eq!(
-            (&all[REQUEST_RATE], &all[REQUEST_CALLBACK]),
+            (&headers[REQUEST_RATE], &headers[REQUEST_CALLBACK]),
             (&HeaderValue::from(60), &HeaderValue::from_static("https://me.example/cb"))
         );
-        assert_eq!(question("me.example", None, None).len(), 1);
+        assert_eq!(request_headers("me.example", None, None).len(), 1);
     }
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-/// Changes what the patch names; `null` removes.
+/// Applies `change` to `target`. A `null` value removes the member.
 pub(crate) fn patch(target: &mut Value, change: Value) {
     let Value::Object(change) = change else {
         *target = change;
@@ -27,9 +27,8 @@ mod tests {
 
     use super::*;
 
-    /// The test cases of RFC 7396, appendix A.
     #[test]
-    fn the_cases_of_the_rfc() {
+    fn passes_the_examples_of_rfc_7396() {
         for (mut target, change, result) in [
             (json!({"a": "b"}), json!({"a": "c"}), json!({"a": "c"})),
             (json!({"a": "b"}), json!({"b": "c"}), json!({"a": "b", "b": "c"})),

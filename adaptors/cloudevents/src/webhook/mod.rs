@@ -1,31 +1,20 @@
-//! Web hooks: subscriptions whose events are posted to their owners' URLs (CloudEvents HTTP web hooks, Standard Webhooks).
+//! Webhook subscriptions, following the CloudEvents webhook and Standard Webhooks specifications.
 //!
-//! ```text
-//! routes ──► engine ──► the queue framegate.webhooks (store): what subscriptions there are, durable
-//!              │
-//!              └─ one worker a subscription ──► consumer group of its topic: what was sent, retries, dead letters
-//!                     └─ attempt: message, signature ──► the sender of `framegate_adaptor_api::post` ──► the receiver
-//! ```
-//!
-//! What an answer means and when the next attempt is is decided in pure files: `verdict`, `handshake`, `spec`.
+//! `routes` validates changes and passes them to `service`, which persists them through `store` and runs one
+//! worker per active subscription. The worker consumes the topic through a consumer group, which tracks
+//! deliveries and retries. `delivery` configures it with the `payload` format and the retry `policy`.
 
-mod attempt;
-mod counters;
-mod describe;
-mod engine;
+mod delivery;
 mod handshake;
 mod history;
 mod merge;
-mod message;
+mod payload;
+mod policy;
 mod record;
 mod routes;
-pub(crate) mod shapes;
+mod service;
 mod spec;
 mod store;
-mod table;
-mod verdict;
-mod worker;
+pub(crate) mod table;
 
-pub(crate) use counters::counters;
-pub(crate) use describe::describe;
 pub(crate) use routes::router;

@@ -1,39 +1,36 @@
-//! A web-hook subscription as it is kept: what its owner asked for, and where it stands. Written whole at each change.
+//! The stored form of a webhook subscription. Field names are part of the storage format.
 
-use framegate_adaptor_api::post::Secret;
-use framegate_broker::{GroupSpec, GroupStart, Name, Retry};
+use framegate_adaptor_api::webhook::Secret;
+use framegate_broker::{BrokerError, GroupSpec, GroupStart, Name, Retry};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::spec::{Credential, Spec};
-use crate::limits::HOOK_ROTATION;
+use crate::limits::WEBHOOK_ROTATION;
 
-/// Where a subscription stands.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub(crate) enum Status {
-    /// The receiver has not consented yet; it may do so at the callback URL with this token.
+    /// Waiting for the receiver to consent at the callback URL.
     Pending {
-        /// Part of the callback URL.
+        /// The secret part of the callback URL.
         token: String,
     },
-    /// Events are sent.
     Active,
-    /// Its owner stopped it; events wait.
+    /// Paused by the owner. Events accumulate.
     Paused,
-    /// The gateway stopped it; events wait.
+    /// Disabled by the server. Events accumulate.
     Disabled {
-        /// Why: `gone`, `failing`.
+        /// `gone` or `failing`.
         reason: String,
-        /// Since when, in ms since the Unix epoch.
         at_ms: u64,
     },
-    /// It is being deleted.
+    /// Deletion has begun, and is completed at startup if it was interrupted.
     Deleting,
 }
 
 impl Status {
-    fn word(&self) -> &'static str {
+    fn name(&self) -> &'static str {
         match self {
             Self::Pending { .. } => "pending",
             Self::Active => "active",
@@ -44,121 +41,113 @@ impl Status {
     }
 }
 
-/// A secret that was replaced.
+/// A rotated secret that still signs requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Previous {
+pub(crate) struct PreviousSecret {
     secret: String,
-    /// Signs until then, in ms since the Unix epoch.
+    /// The expiry, in broker time.
     until_ms: u64,
 }
 
-/// A subscription.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// Its id: letters, digits and hyphens.
     pub(crate) id: String,
-    /// Counts changes.
+    /// Incremented by every change, to detect concurrent updates.
     pub(crate) version: u64,
-    /// The user that made it.
+    /// The user who created the subscription.
     pub(crate) owner: String,
     pub(crate) created_ms: u64,
     pub(crate) status: Status,
-    /// Requests a minute that the receiver allowed.
+    /// Requests per minute that the receiver granted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) allowed_rate: Option<u32>,
-    /// A secret that still signs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) previous: Option<Previous>,
+    pub(crate) previous: Option<PreviousSecret>,
     pub(crate) spec: Spec,
 }
 
 impl Record {
-    /// The same with another state, as the next version.
-    pub(crate) fn with(&self, status: Status) -> Self {
+    /// Returns the next version with a new status.
+    pub(crate) fn with_status(&self, status: Status) -> Self {
         Self { status, version: self.version + 1, ..self.clone() }
     }
 
-    /// The same with what its owner asks for now, as the next version. A secret that is replaced goes on signing for a day.
-    pub(crate) fn changed(&self, mut spec: Spec, now_ms: u64) -> Self {
+    /// Returns the next version with a new spec. A replaced secret stays valid for the rotation period.
+    pub(crate) fn with_spec(&self, mut spec: Spec, now_ms: u64) -> Self {
         let old = self.spec.secret.clone();
         if spec.secret.is_none() {
             spec.secret.clone_from(&old);
         }
-        let until_ms = now_ms.saturating_add(HOOK_ROTATION.as_millis() as u64);
+        let until_ms = now_ms.saturating_add(WEBHOOK_ROTATION.as_millis() as u64);
         let replaced = old.filter(|old| spec.secret.as_ref() != Some(old));
-        let previous = replaced.map(|secret| Previous { secret, until_ms }).or_else(|| self.previous.clone());
+        let previous =
+            replaced.map(|secret| PreviousSecret { secret, until_ms }).or_else(|| self.previous.clone());
         Self { spec, previous, version: self.version + 1, ..self.clone() }
     }
 
-    /// The secrets that sign now, the newest first.
+    /// Returns the secrets that are valid at broker time `now_ms`, newest first.
     pub(crate) fn secrets(&self, now_ms: u64) -> Vec<Secret> {
         let previous = self.previous.iter().filter(|p| p.until_ms > now_ms).map(|p| &p.secret);
-        let all = self.spec.secret.iter().chain(previous);
-        all.filter_map(|text| Secret::parse(text).ok()).collect()
+        self.spec.secret.iter().chain(previous).filter_map(|text| Secret::parse(text).ok()).collect()
     }
 
-    /// Requests a minute at most: the smaller of what was asked for and what was allowed.
+    /// Returns the lower of the requested and the granted rate, in requests per minute.
     pub(crate) fn rate(&self) -> Option<u32> {
         [self.spec.rate, self.allowed_rate].into_iter().flatten().min()
     }
 
-    /// The consumer group that remembers what was sent. None: the names cannot be names, which was checked before.
-    pub(crate) fn group(&self, start: GroupStart) -> Option<GroupSpec> {
-        let dead = self.spec.dead_letter_topic.as_deref().map(Name::topic).transpose().ok()?;
-        let topic = Name::topic(&self.spec.config.topic).ok()?;
-        Some(GroupSpec {
+    /// Returns the consumer group that tracks deliveries.
+    pub(crate) fn group(&self, start: GroupStart) -> Result<GroupSpec, BrokerError> {
+        let dead_letter_topic = self.spec.dead_letter_topic.as_deref().map(Name::topic).transpose()?;
+        let topic = Name::topic(&self.spec.config.topic)?;
+        Ok(GroupSpec {
             start,
-            // attempts are counted there and judged here
+            // The group only counts attempts. The worker enforces the limit.
             retry: Retry { attempts_max: 0, base_ms: 1000, max_ms: 16_000, jitter_percent: 20 },
-            dead_letter_topic: dead,
-            ..GroupSpec::new(topic, self.group_name()?)
+            dead_letter_topic,
+            ..GroupSpec::new(topic, Name::declared(&format!("webhook-{}", self.id))?)
         })
     }
 
-    /// Name of that group.
-    pub(crate) fn group_name(&self) -> Option<Name> {
-        Name::declared(&format!("webhook-{}", self.id)).ok()
-    }
-
-    /// As clients see it: without secrets, but for that of `shown`.
-    pub(crate) fn view(&self, now_ms: u64, shown: Option<&Secret>) -> Value {
+    /// Returns the API representation, which contains no secret except `revealed`.
+    pub(crate) fn view(&self, now_ms: u64, revealed: Option<&Secret>) -> Value {
         let mut view = serde_json::to_value(&self.spec).unwrap_or_default();
         let Some(members) = view.as_object_mut() else { return view };
         members.shift_remove("secret");
         if let Some(credential) = &self.spec.credential {
-            let word = match credential {
+            let name = match credential {
                 Credential::Plain { .. } => "PLAIN",
                 Credential::AccessToken { .. } => "ACCESSTOKEN",
             };
-            members.insert("sinkcredential".to_owned(), json!({"credentialtype": word}));
+            members.insert("sinkcredential".to_owned(), json!({"credentialtype": name}));
         }
         let secrets = self.secrets(now_ms);
-        let mut all = serde_json::Map::new();
-        all.insert("id".to_owned(), self.id.as_str().into());
-        all.insert("status".to_owned(), self.status.word().into());
+        let mut object = serde_json::Map::new();
+        object.insert("id".to_owned(), self.id.as_str().into());
+        object.insert("status".to_owned(), self.status.name().into());
         if let Status::Disabled { reason, at_ms } = &self.status {
-            all.insert("reason".to_owned(), reason.as_str().into());
-            all.insert("disabledAt".to_owned(), time_text(*at_ms).into());
+            object.insert("reason".to_owned(), reason.as_str().into());
+            object.insert("disabledAt".to_owned(), format_time(*at_ms).into());
         }
-        all.insert("owner".to_owned(), self.owner.as_str().into());
-        all.insert("created".to_owned(), time_text(self.created_ms).into());
+        object.insert("owner".to_owned(), self.owner.as_str().into());
+        object.insert("created".to_owned(), format_time(self.created_ms).into());
         if let Some(rate) = self.allowed_rate {
-            all.insert("allowedRate".to_owned(), rate.into());
+            object.insert("allowedRate".to_owned(), rate.into());
         }
-        all.insert("secrets".to_owned(), secrets.len().into());
+        object.insert("secrets".to_owned(), secrets.len().into());
         if let Some(public) = secrets.first().and_then(Secret::public_text) {
-            all.insert("publicKey".to_owned(), public.into());
+            object.insert("publicKey".to_owned(), public.into());
         }
-        all.append(members);
-        if let Some(secret) = shown {
-            all.insert("secret".to_owned(), secret.text().into());
+        object.append(members);
+        if let Some(secret) = revealed {
+            object.insert("secret".to_owned(), secret.text().into());
         }
-        Value::Object(all)
+        Value::Object(object)
     }
 }
 
-/// RFC 3339.
-pub(crate) fn time_text(ms: u64) -> String {
+/// Formats Unix milliseconds as RFC 3339.
+pub(crate) fn format_time(ms: u64) -> String {
     let stamp = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     stamp.map(|stamp| stamp.to_string()).unwrap_or_default()
 }
@@ -186,29 +175,29 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_back_and_shown_without_secrets() {
+    fn round_trips_and_hides_secrets_from_the_view() {
         let record = record();
         let text = serde_json::to_string(&record).unwrap();
         assert_eq!(serde_json::from_str::<Record>(&text).unwrap(), record);
-        let shown = record.view(0, None).to_string();
-        assert!(!shown.contains("hidden") && !shown.contains("whsec_"), "{shown}");
+        let view = record.view(0, None).to_string();
+        assert!(!view.contains("hidden") && !view.contains("whsec_"), "{view}");
         assert_eq!(record.view(0, None)["secrets"], 1);
         assert_eq!(record.view(0, Secret::parse(OLD).ok().as_ref())["secret"], OLD);
         assert_eq!(record.rate(), Some(30));
     }
 
     #[test]
-    fn a_replaced_secret_signs_for_a_day_beside_the_new_one() {
+    fn rotated_secret_signs_for_one_more_day() {
         let first = record();
         let new = Secret::generate().unwrap();
         let spec = Spec { secret: Some(new.text()), ..first.spec.clone() };
-        let second = first.changed(spec, 1000);
+        let second = first.with_spec(spec, 1000);
         assert_eq!(second.version, 2);
-        let day = HOOK_ROTATION.as_millis() as u64;
+        let day = WEBHOOK_ROTATION.as_millis() as u64;
         assert_eq!(second.secrets(1000), [new.clone(), Secret::parse(OLD).unwrap()]);
         assert_eq!(second.secrets(1000 + day), [new]);
-        // a change that names no secret replaces none
-        let third = second.changed(Spec { secret: None, ..second.spec.clone() }, 2000);
+        // An update without a secret keeps the current ones.
+        let third = second.with_spec(Spec { secret: None, ..second.spec.clone() }, 2000);
         assert_eq!(third.secrets(2000), second.secrets(2000));
     }
 }

@@ -1,45 +1,45 @@
-//! What a client asks for when it makes or changes a web-hook subscription: JSON, read whole and checked. Knows no state.
+//! The client-supplied definition of a webhook subscription, and its validation.
 
 use std::collections::BTreeMap;
 
 use axum::http::{HeaderName, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use framegate_adaptor_api::post::{Secret, Sink};
-use framegate_broker::{GroupStart, Name};
+use framegate_adaptor_api::webhook::{Secret, Sink};
+use framegate_broker::{Access, BrokerError, GroupStart, Kind, Name, Principal};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::message::{HeaderEncoding, Mode};
-use super::verdict::SCHEDULE_MS;
-use crate::event::Place;
+use super::payload::Mode;
+use super::policy::SCHEDULE_MS;
+use crate::codec::Codec;
+use crate::event::{HeaderEncoding, Location};
 use crate::filter::Filters;
-use crate::http::group::start_of;
 use crate::http::problem::Problem;
 use crate::limits::{
-    HOOK_ATTEMPTS_MAX, HOOK_BATCH_MAX, HOOK_BATCH_WAIT_MAX, HOOK_HEADER_BYTES_MAX, HOOK_HEADERS_MAX,
-    HOOK_INFLIGHT_DEFAULT, HOOK_INFLIGHT_MAX, HOOK_TYPES_MAX, HOOK_WAIT_MAX,
+    WEBHOOK_ATTEMPTS_MAX, WEBHOOK_BATCH_MAX, WEBHOOK_BATCH_WAIT_MAX, WEBHOOK_HEADER_BYTES_MAX,
+    WEBHOOK_HEADERS_MAX, WEBHOOK_INFLIGHT_DEFAULT, WEBHOOK_INFLIGHT_MAX, WEBHOOK_TYPES_MAX, WEBHOOK_WAIT_MAX,
 };
 use crate::settings::WebhookSettings;
+use crate::source::group::{START_POSITIONS, parse_start};
 
-/// A subscription as its owner describes it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Spec {
-    /// Only events of this `source`.
+    /// Delivers only events with this `source`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<String>,
-    /// Only events of these types; empty: all.
+    /// Delivers only events of these types. Empty means all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) types: Vec<String>,
     pub(crate) config: Config,
-    /// Filters that must all be true.
+    /// Filters that must all match.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) filters: Vec<Value>,
     /// The receiver's URL.
     pub(crate) sink: String,
-    /// `HTTP`.
-    #[serde(default = "http")]
+    /// Must be `HTTP`.
+    #[serde(default = "default_protocol")]
     pub(crate) protocol: String,
     #[serde(default, rename = "protocolsettings", skip_serializing_if = "ProtocolSettings::is_default")]
     pub(crate) protocol_settings: ProtocolSettings,
@@ -47,46 +47,43 @@ pub(crate) struct Spec {
     pub(crate) credential: Option<Credential>,
     #[serde(default)]
     pub(crate) mode: Mode,
-    /// Events of one batch at most.
-    #[serde(default = "batch", rename = "maxBatch")]
+    #[serde(default = "default_batch", rename = "maxBatch")]
     pub(crate) batch_max: u32,
-    /// How long a batch waits to be full.
+    /// How long a partial batch waits for more events.
     #[serde(default, rename = "maxWaitMs")]
     pub(crate) batch_wait_ms: u64,
-    /// Requests under way at once.
-    #[serde(default = "inflight", rename = "maxInflight")]
+    /// The maximum number of concurrent requests.
+    #[serde(default = "default_inflight", rename = "maxInflight")]
     pub(crate) inflight_max: u32,
     #[serde(default)]
     pub(crate) retry: Retry,
     #[serde(default, rename = "deadLetterTopic", skip_serializing_if = "Option::is_none")]
     pub(crate) dead_letter_topic: Option<String>,
-    /// Signs; made when absent.
+    /// The signing secret, which is generated if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) secret: Option<String>,
-    /// Requests a minute that the receiver is asked to consent to.
+    /// Requests per minute to request in the handshake.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rate: Option<u32>,
-    /// Whether the receiver is asked for its consent. Only where the operator leaves the choice.
-    #[serde(default = "yes")]
+    /// Whether to perform the handshake. May be false only if the configuration allows it.
+    #[serde(default = "default_handshake")]
     pub(crate) handshake: bool,
 }
 
-/// Which topic, and from where on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Config {
     pub(crate) topic: String,
-    /// `latest`, `earliest` or a time.
-    #[serde(default = "latest")]
+    /// The start position in the topic.
+    #[serde(default = "default_start")]
     pub(crate) from: String,
 }
 
-/// How requests look.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ProtocolSettings {
     pub(crate) headers: BTreeMap<String, String>,
-    /// `POST`.
+    /// Must be `POST`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) method: Option<String>,
     #[serde(rename = "headerEncoding")]
@@ -99,7 +96,7 @@ impl ProtocolSettings {
     }
 }
 
-/// What the receiver wants to see.
+/// Credentials for the receiver.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "credentialtype", deny_unknown_fields)]
 pub(crate) enum Credential {
@@ -117,32 +114,29 @@ impl std::fmt::Debug for Credential {
     }
 }
 
-/// When what failed is tried again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct Retry {
-    /// Attempts at most, the first one included.
+    /// Includes the first attempt.
     #[serde(rename = "maxAttempts")]
     pub(crate) attempts_max: u32,
-    /// Waits between them, in ms; the last one repeats.
+    /// Delays between attempts. The last one repeats.
     #[serde(rename = "scheduleMs")]
     pub(crate) schedule_ms: Vec<u64>,
-    /// No attempt for events that are older.
+    /// Older events are not retried.
     #[serde(rename = "maxAgeMs", skip_serializing_if = "Option::is_none")]
     pub(crate) age_ms_max: Option<u64>,
-    /// What becomes of events that the receiver calls bad (most statuses from 300 to 499).
     #[serde(rename = "clientErrors")]
     pub(crate) client_errors: ClientErrors,
 }
 
-/// See `Retry::client_errors`.
+/// How to handle a response that rejects the event, which covers most statuses from 300 to 499.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum ClientErrors {
-    /// They are dead letters at once.
+    /// Dead-letters the event immediately.
     #[default]
     Reject,
-    /// They are tried again.
     Retry,
 }
 
@@ -157,29 +151,29 @@ impl Default for Retry {
     }
 }
 
-fn http() -> String {
+fn default_protocol() -> String {
     "HTTP".to_owned()
 }
 
-fn latest() -> String {
+fn default_start() -> String {
     "latest".to_owned()
 }
 
-const fn batch() -> u32 {
+const fn default_batch() -> u32 {
     100
 }
 
-const fn inflight() -> u32 {
-    HOOK_INFLIGHT_DEFAULT
+const fn default_inflight() -> u32 {
+    WEBHOOK_INFLIGHT_DEFAULT
 }
 
-const fn yes() -> bool {
+const fn default_handshake() -> bool {
     true
 }
 
-/// Headers that are ours or the connection's.
-fn is_taken(name: &str) -> bool {
-    const TAKEN: [&str; 12] = [
+/// Returns whether a header is set by the server or controls the connection.
+fn is_reserved(name: &str) -> bool {
+    const RESERVED: [&str; 12] = [
         "authorization",
         "connection",
         "content-length",
@@ -193,166 +187,179 @@ fn is_taken(name: &str) -> bool {
         "transfer-encoding",
         "upgrade",
     ];
-    TAKEN.contains(&name) || ["ce-", "webhook-"].iter().any(|prefix| name.starts_with(prefix))
+    RESERVED.contains(&name) || ["ce-", "webhook-"].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// Printable ASCII as the value of a header; None: it cannot be one, or is too long.
+/// Accepts only printable ASCII within the length limit.
 fn header_value(text: &str) -> Option<HeaderValue> {
     let is_plain =
-        text.len() <= HOOK_HEADER_BYTES_MAX && text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+        text.len() <= WEBHOOK_HEADER_BYTES_MAX && text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
     HeaderValue::try_from(text).ok().filter(|_| is_plain)
 }
 
-fn at(member: &str, detail: &str) -> Problem {
-    Problem::at(Place::Pointer(format!("/{member}")), detail)
+fn invalid_member(member: &str, detail: &str) -> Problem {
+    Problem::at(Location::Pointer(format!("/{member}")), detail)
 }
 
 impl Spec {
-    /// Reads JSON and checks every member.
-    ///
-    /// # Errors
-    /// 400 with the place.
+    /// Parses and validates a spec.
     pub(crate) fn read(json: Value, settings: &WebhookSettings) -> Result<Self, Problem> {
-        // a list would be read as the members of an object, in their order
+        // Serde would accept an array as the fields of a struct.
         let objects = ["", "/config", "/protocolsettings", "/sinkcredential", "/retry"];
-        if let Some(place) =
-            objects.into_iter().find(|place| json.pointer(place).is_some_and(Value::is_array))
+        if let Some(pointer) =
+            objects.into_iter().find(|pointer| json.pointer(pointer).is_some_and(Value::is_array))
         {
-            return Err(Problem::at(Place::Pointer(place.to_owned()), "is not an object"));
+            return Err(Problem::at(Location::Pointer(pointer.to_owned()), "is not an object"));
         }
         let spec: Self = serde_json::from_value(json)
-            .map_err(|error| Problem::new(400, "bad_request", format!("the subscription {error}")))?;
+            .map_err(|error| Problem::new(400, "bad_request", format!("invalid subscription: {error}")))?;
         spec.check(settings)?;
         Ok(spec)
     }
 
     fn check(&self, settings: &WebhookSettings) -> Result<(), Problem> {
-        Name::topic(&self.config.topic).map_err(|error| at("config/topic", &error.to_string()))?;
+        Name::topic(&self.config.topic)
+            .map_err(|error| invalid_member("config/topic", &error.to_string()))?;
         self.start()?;
         let sink = self.sink(settings)?;
         if let Some(address) = sink.address() {
-            settings.guard().check(address).map_err(|error| at("sink", &error.to_string()))?;
+            settings
+                .address_filter()
+                .check(address)
+                .map_err(|error| invalid_member("sink", &error.to_string()))?;
         }
         if let Some(topic) = &self.dead_letter_topic {
-            Name::topic(topic).map_err(|error| at("deadLetterTopic", &error.to_string()))?;
+            Name::topic(topic).map_err(|error| invalid_member("deadLetterTopic", &error.to_string()))?;
             if *topic == self.config.topic {
-                return Err(at("deadLetterTopic", "is the subscription's own topic"));
+                return Err(invalid_member("deadLetterTopic", "must differ from the subscription's topic"));
             }
         }
         if self.protocol != "HTTP" {
-            return Err(at("protocol", "is not HTTP"));
+            return Err(invalid_member("protocol", "must be HTTP"));
         }
         if self.protocol_settings.method.as_deref().is_some_and(|method| method != "POST") {
-            return Err(at("protocolsettings/method", "is not POST"));
+            return Err(invalid_member("protocolsettings/method", "must be POST"));
         }
         self.headers()?;
         self.authorization()?;
         self.filters()?;
         if let Some(secret) = &self.secret {
-            Secret::parse(secret).map_err(|detail| at("secret", detail))?;
+            Secret::parse(secret).map_err(|detail| invalid_member("secret", detail))?;
         }
         if !self.handshake && settings.handshake_required {
-            return Err(at("handshake", "is required here (webhooks.handshake_required)"));
+            return Err(invalid_member("handshake", "is required by webhooks.handshake_required"));
         }
         self.check_numbers()
     }
 
+    /// Requires read permission on the topic and write permission on the dead-letter topic.
+    pub(crate) fn check_permissions(&self, user: &Principal, vhost: &Name) -> Result<(), BrokerError> {
+        user.check(Access::Read, Kind::Topic, &Name::topic(&self.config.topic)?, vhost)?;
+        match &self.dead_letter_topic {
+            Some(topic) => user.check(Access::Write, Kind::Topic, &Name::topic(topic)?, vhost),
+            None => Ok(()),
+        }
+    }
+
+    /// Logs members that are set but have no effect.
+    pub(crate) fn warn_ignored(&self, codec: &Codec) {
+        for (name, is_set, mode) in [
+            ("maxBatch", self.batch_max != default_batch(), Mode::Batched),
+            ("maxWaitMs", self.batch_wait_ms > 0, Mode::Batched),
+            ("headerEncoding", self.protocol_settings.header_encoding == HeaderEncoding::None, Mode::Binary),
+        ] {
+            if is_set && self.mode != mode {
+                codec.warn_ignored(name, "it does not apply to the webhook's mode");
+            }
+        }
+        if self.protocol_settings.headers.keys().any(|name| name.eq_ignore_ascii_case("user-agent")) {
+            codec.warn_ignored("User-Agent", "webhook requests always use the server's user agent");
+        }
+    }
+
     fn check_numbers(&self) -> Result<(), Problem> {
         let range = |member: &str, value: u64, from: u64, to: u64| {
-            let detail = || at(member, &format!("is {value}; allowed are {from} to {to}"));
+            let detail =
+                || invalid_member(member, &format!("has invalid value {value}: expected {from} to {to}"));
             if (from..=to).contains(&value) { Ok(()) } else { Err(detail()) }
         };
-        let wait = HOOK_WAIT_MAX.as_millis() as u64;
-        range("maxBatch", self.batch_max.into(), 1, HOOK_BATCH_MAX.into())?;
-        range("maxWaitMs", self.batch_wait_ms, 0, HOOK_BATCH_WAIT_MAX.as_millis() as u64)?;
-        range("maxInflight", self.inflight_max.into(), 1, HOOK_INFLIGHT_MAX.into())?;
+        let wait = WEBHOOK_WAIT_MAX.as_millis() as u64;
+        range("maxBatch", self.batch_max.into(), 1, WEBHOOK_BATCH_MAX.into())?;
+        range("maxWaitMs", self.batch_wait_ms, 0, WEBHOOK_BATCH_WAIT_MAX.as_millis() as u64)?;
+        range("maxInflight", self.inflight_max.into(), 1, WEBHOOK_INFLIGHT_MAX.into())?;
         range("rate", self.rate.unwrap_or(1).into(), 1, 1_000_000)?;
-        range("retry/maxAttempts", self.retry.attempts_max.into(), 1, HOOK_ATTEMPTS_MAX.into())?;
+        range("retry/maxAttempts", self.retry.attempts_max.into(), 1, WEBHOOK_ATTEMPTS_MAX.into())?;
         range("retry/maxAgeMs", self.retry.age_ms_max.unwrap_or(1), 1, 10 * wait)?;
-        range("retry/scheduleMs", self.retry.schedule_ms.len() as u64, 1, HOOK_ATTEMPTS_MAX.into())?;
+        range("retry/scheduleMs", self.retry.schedule_ms.len() as u64, 1, WEBHOOK_ATTEMPTS_MAX.into())?;
         for ms in &self.retry.schedule_ms {
             range("retry/scheduleMs", *ms, 1, wait)?;
         }
         Ok(())
     }
 
-    /// The receiver.
-    ///
-    /// # Errors
-    /// 400 with what is wrong with the URL.
     pub(crate) fn sink(&self, settings: &WebhookSettings) -> Result<Sink, Problem> {
-        Sink::parse(&self.sink, settings.plain_http).map_err(|detail| at("sink", detail))
+        Sink::parse(&self.sink, settings.plain_http).map_err(|detail| invalid_member("sink", detail))
     }
 
-    /// Where the subscription begins.
-    ///
-    /// # Errors
-    /// 400 for what is neither a word nor a time.
     pub(crate) fn start(&self) -> Result<GroupStart, Problem> {
-        start_of(&self.config.from).ok_or_else(|| at("config/from", "is neither latest, earliest nor a time"))
+        parse_start(&self.config.from)
+            .ok_or_else(|| invalid_member("config/from", &format!("must be {START_POSITIONS}")))
     }
 
-    /// Headers that are added to each request.
-    ///
-    /// # Errors
-    /// 400 for a name or value that cannot be sent, or that is not the owner's to set.
+    /// Returns the custom request headers.
     pub(crate) fn headers(&self) -> Result<Vec<(HeaderName, HeaderValue)>, Problem> {
-        let given = &self.protocol_settings.headers;
-        let wrong = |name: &str, detail| at(&format!("protocolsettings/headers/{name}"), detail);
-        if given.len() > HOOK_HEADERS_MAX {
-            return Err(at("protocolsettings/headers", "has more than 32 members"));
+        let custom = &self.protocol_settings.headers;
+        let invalid =
+            |name: &str, detail| invalid_member(&format!("protocolsettings/headers/{name}"), detail);
+        if custom.len() > WEBHOOK_HEADERS_MAX {
+            return Err(invalid_member("protocolsettings/headers", "has more than 32 members"));
         }
-        given
+        custom
             .iter()
             .map(|(name, value)| {
-                let header =
-                    HeaderName::try_from(name.as_str()).map_err(|_| wrong(name, "is no header name"))?;
-                if is_taken(header.as_str()) {
-                    return Err(wrong(name, "cannot be set here"));
+                let header = HeaderName::try_from(name.as_str())
+                    .map_err(|_| invalid(name, "is not a valid header name"))?;
+                if is_reserved(header.as_str()) {
+                    return Err(invalid(name, "is reserved"));
                 }
                 let value = header_value(value)
-                    .ok_or_else(|| wrong(name, "is no header value of at most 4096 bytes"))?;
+                    .ok_or_else(|| invalid(name, "must be at most 4096 bytes of printable ASCII"))?;
                 Ok((header, value))
             })
             .collect()
     }
 
-    /// The header `Authorization`.
-    ///
-    /// # Errors
-    /// 400 for credentials that cannot stand in a header.
+    /// Returns the `Authorization` header.
     pub(crate) fn authorization(&self) -> Result<Option<HeaderValue>, Problem> {
         let Some(credential) = &self.credential else { return Ok(None) };
         let text = match credential {
             Credential::Plain { identifier, .. } if identifier.contains(':') => {
-                return Err(at("sinkcredential/identifier", "has a colon"));
+                return Err(invalid_member("sinkcredential/identifier", "must not contain a colon"));
             }
             Credential::Plain { identifier, secret } => {
                 format!("Basic {}", STANDARD.encode(format!("{identifier}:{secret}")))
             }
             Credential::AccessToken { accesstoken } => format!("Bearer {accesstoken}"),
         };
-        let mut value =
-            header_value(&text).ok_or_else(|| at("sinkcredential", "cannot stand in a header"))?;
+        let mut value = header_value(&text).ok_or_else(|| {
+            invalid_member("sinkcredential", "must be printable ASCII and fit in a header of 4096 bytes")
+        })?;
         value.set_sensitive(true);
         Ok(Some(value))
     }
 
-    /// All that an event must pass: `source`, `types` and `filters`.
-    ///
-    /// # Errors
-    /// 400 with the place of the first that cannot be used.
+    /// Combines `source`, `types` and `filters`.
     pub(crate) fn filters(&self) -> Result<Filters, Problem> {
         let mut all = Vec::new();
-        if self.types.len() > HOOK_TYPES_MAX {
-            return Err(at("types", "has more than 50 members"));
+        if self.types.len() > WEBHOOK_TYPES_MAX {
+            return Err(invalid_member("types", "has more than 50 members"));
         }
         if self.types.iter().any(String::is_empty) || self.source.as_ref().is_some_and(String::is_empty) {
-            return Err(at("types", "or source is empty"));
+            return Err(invalid_member("types", "and source must not contain an empty string"));
         }
-        // filters of this page first: their places are the client's
+        // The client's filters are first parsed alone, so that error pointers match the request.
         Filters::parse(&Value::Array(self.filters.clone()))
-            .map_err(|error| at(&format!("filters{}", error.pointer), &error.detail))?;
+            .map_err(|error| invalid_member(&format!("filters{}", error.pointer), &error.detail))?;
         if let Some(source) = &self.source {
             all.push(json!({"exact": {"source": source}}));
         }
@@ -361,7 +368,8 @@ impl Spec {
             all.push(json!({"any": types.collect::<Vec<_>>()}));
         }
         all.extend(self.filters.iter().cloned());
-        let filters = Filters::parse(&Value::Array(all)).map_err(|error| at("filters", &error.detail))?;
+        let filters =
+            Filters::parse(&Value::Array(all)).map_err(|error| invalid_member("filters", &error.detail))?;
         Ok(filters)
     }
 }
@@ -379,25 +387,24 @@ mod tests {
     }
 
     fn read(members: &Value) -> Result<Spec, Problem> {
-        let mut whole = base();
+        let mut document = base();
         for (name, value) in members.as_object().unwrap() {
-            whole[name] = value.clone();
+            document[name] = value.clone();
         }
-        Spec::read(whole, &settings())
+        Spec::read(document, &settings())
     }
 
     #[test]
-    fn the_least_that_is_needed_gets_the_defaults() {
+    fn minimal_spec_gets_the_defaults() {
         let spec = read(&json!({})).unwrap();
         assert_eq!((spec.mode, spec.inflight_max, spec.handshake), (Mode::Structured, 4, true));
         assert_eq!((spec.retry.attempts_max, spec.start().unwrap()), (10, GroupStart::Latest));
         assert!(spec.filters().unwrap().is_empty());
-        // what is written is read back
         assert_eq!(Spec::read(serde_json::to_value(&spec).unwrap(), &settings()).unwrap(), spec);
     }
 
     #[test]
-    fn every_member_is_read() {
+    fn parses_every_member() {
         let spec = read(&json!({
             "source": "/s", "types": ["a", "b"], "filters": [{"exact": {"subject": "x"}}], "protocol": "HTTP",
             "config": {"topic": "t", "from": "2026-01-01T00:00:00Z"},
@@ -418,12 +425,17 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_refused_with_its_place() {
-        for (members, place) in [
+    fn invalid_members_are_reported_with_their_pointer() {
+        for (members, pointer) in [
             (json!({"config": {"topic": "a.*"}}), "/config/topic"),
             (json!({"config": {"topic": "t", "from": "yesterday"}}), "/config/from"),
             (json!({"sink": "http://a.example/"}), "/sink"),
             (json!({"sink": "https://127.0.0.1/"}), "/sink"),
+            (json!({"sink": "https://10.0.0.1/"}), "/sink"),
+            (json!({"sink": "https://169.254.0.1/"}), "/sink"),
+            (json!({"sink": "https://[::1]/"}), "/sink"),
+            (json!({"sink": "https://[fd00::1]/"}), "/sink"),
+            (json!({"sink": "https://0.0.0.0/"}), "/sink"),
             (json!({"sink": "https://[::ffff:10.0.0.1]/"}), "/sink"),
             (json!({"deadLetterTopic": "orders"}), "/deadLetterTopic"),
             (json!({"protocol": "MQTT"}), "/protocol"),
@@ -455,8 +467,8 @@ mod tests {
             (json!({"types": [""]}), "/types"),
         ] {
             let problem = read(&members).unwrap_err();
-            assert_eq!((problem.status, problem.faults.len()), (400, 1), "{members}");
-            assert_eq!(problem.faults[0].place, Place::Pointer(place.to_owned()), "{members}");
+            assert_eq!((problem.status, problem.violations.len()), (400, 1), "{members}");
+            assert_eq!(problem.violations[0].location, Location::Pointer(pointer.to_owned()), "{members}");
         }
         for members in [json!({"mode": "x"}), json!({"color": 1}), json!({"config": {}}), json!({"sink": 1})]
         {

@@ -1,54 +1,58 @@
-//! How subscriptions are kept: one durable queue per vhost whose messages are the subscriptions, each whole. The gateway is its only
-//! consumer and holds them all; a change publishes the new version and settles the old one as one block. Knows no worker.
+//! Persistence of subscriptions in the key-value store, as JSON keyed by subscription id.
 
-use framegate_adaptor_api::RecordQueue;
-use framegate_broker::{ConsumerId, Delivery, InternalQueue, Reply, Request, Seq};
-use framegate_frame::{Frame, FrameKind, names};
+use framegate_adaptor_api::store::{KvStore, migrate_queue};
+use framegate_broker::{Broker, BrokerError, InternalQueue, Name};
 
 use super::record::Record;
-use crate::event::EVENT_LIMITS;
 
-pub(crate) const QUEUE: RecordQueue = RecordQueue("framegate.webhooks");
-const TYPE: &str = "framegate.webhook.subscription";
-pub(crate) const CONSUMER: ConsumerId = ConsumerId(1);
+const KEY_PREFIX: &str = "webhook/";
+/// The queue in which version 0.1.0 stored subscriptions.
+const LEGACY_QUEUE: &str = "framegate.webhooks";
 
-framegate_adaptor_api::inventory::submit! { InternalQueue::private(QUEUE.0) }
+// Hides the secrets in records that have not been migrated yet.
+framegate_adaptor_api::inventory::submit! { InternalQueue::private(LEGACY_QUEUE) }
 
-/// Writes a version, in place of an older one.
-///
-/// # Errors
-/// The record is too large for a frame.
-pub(crate) fn put(record: &Record, old: Option<Seq>) -> Result<Request, String> {
-    let json = serde_json::to_vec(record).map_err(|error| error.to_string())?;
-    let attributes =
-        [(names::ID, record.id.as_str()), (names::TYPE, TYPE), (names::DATACONTENTTYPE, "application/json")];
-    let frame = Frame::build(FrameKind::Event, attributes, &json, &EVENT_LIMITS)
-        .map_err(|error| error.to_string())?;
-    let publish = QUEUE.publish(frame);
-    Ok(match old {
-        Some(old) => Request::Atomic(vec![Request::Publish(publish), forget(vec![old])]),
-        None => Request::Publish(publish),
-    })
+pub(super) struct Store {
+    broker: Broker,
+    kv: KvStore,
 }
 
-/// Whether the queue was there to take the version.
-pub(crate) fn is_kept(reply: &Reply) -> bool {
-    match reply {
-        Reply::Published(published) => published.queues > 0,
-        Reply::Atomic(published) => published.iter().all(|published| published.queues > 0),
-        _ => true,
+impl Store {
+    pub(super) fn new(broker: &Broker, vhost: &Name) -> Self {
+        Self { broker: broker.clone(), kv: broker.kv_store(vhost, crate::adaptor::NAME) }
+    }
+
+    /// Migrates the legacy queue, if there is one, and returns all subscriptions.
+    pub(super) async fn load(&self) -> Result<Vec<Record>, BrokerError> {
+        // Versions were appended in order, so the newest overwrites the others.
+        migrate_queue(&self.broker, &self.kv, LEGACY_QUEUE, |delivery, batch| {
+            if let Some(record) = parse(LEGACY_QUEUE, delivery.frame.data()) {
+                batch.put(&key(&record.id), delivery.frame.data());
+            }
+        })
+        .await?;
+        let mut records = Vec::new();
+        self.kv.for_each(KEY_PREFIX, |entry| records.extend(parse(&entry.key, &entry.value))).await?;
+        Ok(records)
+    }
+
+    pub(super) async fn put(&self, record: &Record) -> Result<(), BrokerError> {
+        let json = serde_json::to_vec(record).expect("a record has only string keys");
+        self.kv.put(&key(&record.id), &json).await
+    }
+
+    pub(super) async fn delete(&self, id: &str) -> Result<(), BrokerError> {
+        self.kv.delete(&key(id)).await
     }
 }
 
-/// Removes versions.
-pub(crate) fn forget(seqs: Vec<Seq>) -> Request {
-    RecordQueue::forget(CONSUMER, seqs)
+fn key(id: &str) -> String {
+    format!("{KEY_PREFIX}{id}")
 }
 
-/// A subscription, if the message is one and the gateway wrote it.
-pub(crate) fn read(delivery: &Delivery) -> Option<Record> {
-    if !QUEUE.is_own(delivery) || delivery.frame.attr(names::TYPE) != Some(TYPE) {
-        return None;
-    }
-    serde_json::from_slice(delivery.frame.data()).ok()
+fn parse(source: &str, json: &[u8]) -> Option<Record> {
+    // The parser's message is not logged because it could quote a secret.
+    serde_json::from_slice(json)
+        .inspect_err(|_| tracing::warn!(source, "skipping invalid webhook record"))
+        .ok()
 }

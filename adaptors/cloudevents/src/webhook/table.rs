@@ -1,49 +1,45 @@
-//! The routes of web-hook subscriptions. What does not stand here is not served; `describe` says for each what it is.
+//! The route table of webhook subscriptions, which drives both dispatch and the OpenAPI document.
 
 use crate::http::resource::Resource;
 
-/// What a route does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Does {
+pub(crate) enum Action {
     List,
     Create,
-    Show,
-    /// All of it is given.
+    Get,
     Replace,
-    /// What is to be other is given.
-    Change,
+    Patch,
     Delete,
-    /// The last attempts.
+    /// Lists recent attempts.
     Deliveries,
-    /// Sends an event of its own.
+    /// Sends a test event.
     Test,
     Pause,
     Enable,
-    /// Sends from a place on (again).
+    /// Restarts delivery from a position in the topic.
     Replay,
-    /// The receiver agrees.
+    /// Completes a deferred handshake.
     Consent,
 }
 
-/// All of them.
-pub(super) const RESOURCES: &[Resource<Does>] = &[
-    Resource { path: "/v1/subscriptions", takes: &[("GET", Does::List), ("POST", Does::Create)] },
+pub(crate) const RESOURCES: &[Resource<Action>] = &[
+    Resource { path: "/v1/subscriptions", actions: &[("GET", Action::List), ("POST", Action::Create)] },
     Resource {
         path: "/v1/subscriptions/{id}",
-        takes: &[
-            ("GET", Does::Show),
-            ("PUT", Does::Replace),
-            ("PATCH", Does::Change),
-            ("DELETE", Does::Delete),
+        actions: &[
+            ("GET", Action::Get),
+            ("PUT", Action::Replace),
+            ("PATCH", Action::Patch),
+            ("DELETE", Action::Delete),
         ],
     },
-    Resource { path: "/v1/subscriptions/{id}/deliveries", takes: &[("GET", Does::Deliveries)] },
-    Resource { path: "/v1/subscriptions/{id}/test", takes: &[("POST", Does::Test)] },
-    Resource { path: "/v1/subscriptions/{id}/pause", takes: &[("POST", Does::Pause)] },
-    Resource { path: "/v1/subscriptions/{id}/enable", takes: &[("POST", Does::Enable)] },
-    Resource { path: "/v1/subscriptions/{id}/replay", takes: &[("POST", Does::Replay)] },
+    Resource { path: "/v1/subscriptions/{id}/deliveries", actions: &[("GET", Action::Deliveries)] },
+    Resource { path: "/v1/subscriptions/{id}/test", actions: &[("POST", Action::Test)] },
+    Resource { path: "/v1/subscriptions/{id}/pause", actions: &[("POST", Action::Pause)] },
+    Resource { path: "/v1/subscriptions/{id}/enable", actions: &[("POST", Action::Enable)] },
+    Resource { path: "/v1/subscriptions/{id}/replay", actions: &[("POST", Action::Replay)] },
     Resource {
         path: "/v1/subscriptions/{id}/consent/{token}",
-        takes: &[("GET", Does::Consent), ("POST", Does::Consent)],
+        actions: &[("GET", Action::Consent), ("POST", Action::Consent)],
     },
 ];

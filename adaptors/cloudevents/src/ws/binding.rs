@@ -1,53 +1,53 @@
-//! One WebSocket that speaks `cloudevents.json`, the plain WebSocket binding: every message is one structured event, both
-//! ways. The topic or queue stands in the URL; deliveries are settled when they are written, and nothing is answered.
+//! The standard CloudEvents WebSocket binding, `cloudevents.json`.
+//!
+//! Every message in either direction is one structured event. The URL names the topic or queue. Deliveries
+//! are acknowledged when they are written, and publishes get no response.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::{
-    Credentials, Egress, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError,
-    Welcome,
+    Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Welcome,
 };
 use framegate_broker::{
-    BrokerError, Consume, ConsumerId, Effect, FeedItem, HeaderTable, Lease, Name, Outcome, Reply, Request,
-    RequestId, Settle, Subscribe,
+    BrokerError, Consume, ConsumerId, Effect, FeedItem, Lease, Name, Outcome, Reply, Request, RequestId,
+    Settle, Subscribe,
 };
 
 use super::publish::Publisher;
-use super::write::{event_json, shared_json};
-use crate::http::leased::Leased;
+use super::write::shared_json;
+use crate::codec::Codec;
+use crate::filter::Filters;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::http::sse::{Source, source};
-use crate::metrics::{COUNTERS, Counters};
-use crate::settings::Settings;
+use crate::ignored::applies_to_source;
+use crate::source::{Leased, Source, filters, source};
 
 const CONSUMER: ConsumerId = ConsumerId(1);
 
-/// See the top of the file.
 pub(crate) struct BindingSession {
-    headers: HeaderTable,
+    codec: Arc<Codec>,
+    filters: Filters,
     publisher: Publisher,
     credentials: Option<Credentials>,
     /// The vhost that the upgrade request selected.
     login_vhost: Option<String>,
     source: Source,
-    /// Where events are published to; None: to the topic that is their subject.
+    /// The topic to publish to. `None` uses each event's subject.
     topic: Option<String>,
     consumes: bool,
     publishes: bool,
     welcome: Option<Welcome>,
-    /// The request that looks for the group to join.
-    look: Option<RequestId>,
+    /// The outstanding query for the consumer group.
+    lookup: Option<RequestId>,
     next_request: u64,
 }
 
 impl BindingSession {
-    /// A session for the topic or queue in a query; `mode` is `both` (default), `publish` or `consume`.
-    ///
-    /// # Errors
-    /// What is missing or wrong in the query.
+    /// Creates a session. The `mode` parameter is `both` (default), `publish` or `consume`.
     pub(crate) fn new(
         context: &SessionContext,
+        codec: Arc<Codec>,
         query: &Query,
         credentials: Option<Credentials>,
     ) -> Result<Self, Problem> {
@@ -56,20 +56,26 @@ impl BindingSession {
             Some("publish") => (true, false),
             Some("consume") => (false, true),
             Some(_) => {
-                return Err(Problem::new(400, "bad_request", "mode is neither both, publish nor consume"));
+                return Err(query.invalid("mode", "both, publish or consume"));
             }
         };
         let source = source(None, query)?;
+        query.warn_unused(&codec, |name| {
+            matches!(name, "mode" | "topic") || (consumes && applies_to_source(&source, name))
+        });
+        // The broker evaluates the filters of a group member.
+        let filters = if let Source::Topics(..) = source { filters(query)? } else { Filters::default() };
         let topic = match &source {
             Source::Topics(patterns, ..) => {
                 patterns.iter().find(|name| Name::topic(name).is_ok()).map(|name| name.as_str().to_owned())
             }
-            Source::Leased(Leased::Group(join)) => Some(join.topic.as_str().to_owned()),
+            Source::Leased(Leased::Group(membership)) => Some(membership.topic.as_str().to_owned()),
             Source::Leased(Leased::Queue(_)) => None,
         };
         Ok(Self {
-            publisher: Publisher::new(Settings::of(&context.settings), context.message_bytes_max),
-            headers: context.headers.clone(),
+            publisher: Publisher::new(context, Arc::clone(&codec)),
+            codec,
+            filters,
             credentials,
             login_vhost: query.vhost()?.map(|vhost| vhost.to_string()),
             source,
@@ -77,12 +83,12 @@ impl BindingSession {
             consumes,
             publishes,
             welcome: None,
-            look: None,
+            lookup: None,
             next_request: 0,
         })
     }
 
-    fn ask(&mut self, request: Request, out: &mut Outbound) -> RequestId {
+    fn submit(&mut self, request: Request, out: &mut Outbound) -> RequestId {
         self.next_request += 1;
         out.request(RequestId(self.next_request), request);
         RequestId(self.next_request)
@@ -90,27 +96,31 @@ impl BindingSession {
 
     fn consume(&mut self, leased: &Leased, out: &mut Outbound) {
         let consume = Consume { auto_ack: true, ..Consume::new(CONSUMER, leased.name().clone()) };
-        let request = leased.start(consume, &self.headers);
-        self.ask(request, out);
+        let request = leased.start(consume, &self.codec.headers);
+        self.submit(request, out);
     }
 
-    /// What is known of the group to join: it is made when it is missing.
-    fn looked(&mut self, result: Result<Reply, BrokerError>, out: &mut Outbound) -> Result<(), BrokerError> {
+    /// Creates the consumer group if it is missing, and then joins it.
+    fn join_group(
+        &mut self,
+        result: Result<Reply, BrokerError>,
+        out: &mut Outbound,
+    ) -> Result<(), BrokerError> {
         let Source::Leased(leased) = self.source.clone() else { return Ok(()) };
         let define = match &leased {
-            Leased::Group(join) => join.looked(result)?,
+            Leased::Group(membership) => membership.define_if_missing(result)?,
             Leased::Queue(_) => None,
         };
         if let Some(define) = define {
-            self.ask(define, out);
+            self.submit(define, out);
         }
         self.consume(&leased, out);
         Ok(())
     }
 }
 
-/// Nobody hears a refusal on this connection but by its end.
-fn refused(problem: &Problem, out: &mut Outbound) {
+/// The binding has no error message, so an error closes the connection.
+fn close_with_error(problem: &Problem, out: &mut Outbound) {
     let code = match problem.status {
         403 => 4403,
         404 => 4404,
@@ -118,7 +128,7 @@ fn refused(problem: &Problem, out: &mut Outbound) {
         503 => 1013,
         _ => 4400,
     };
-    out.close(code, short(&problem.detail));
+    out.close(code, close_reason(&problem.detail));
 }
 
 impl Session for BindingSession {
@@ -137,12 +147,12 @@ impl Session for BindingSession {
         let text = [bytes::Bytes::copy_from_slice(input)];
         match self.publisher.read(self.topic.as_deref(), &text, true, &welcome.vhost, &welcome.user) {
             Ok(publishes) => {
-                for ready in publishes {
-                    self.ask(Request::Publish(ready.publish), out);
+                for prepared in publishes {
+                    self.submit(Request::Publish(prepared.publish), out);
                 }
             }
             Err(problem) => {
-                out.close(if problem.status == 413 { 1009 } else { 1007 }, short(&problem.detail));
+                out.close(if problem.status == 413 { 1009 } else { 1007 }, close_reason(&problem.detail));
             }
         }
         Ok(progress)
@@ -155,8 +165,8 @@ impl Session for BindingSession {
     ) -> Result<(), SessionError> {
         match result {
             Ok(welcome) => self.welcome = Some(welcome),
-            Err(refusal) => {
-                out.close(4401, short(&refusal.to_string()));
+            Err(error) => {
+                out.close(4401, close_reason(&error.to_string()));
                 return Ok(());
             }
         }
@@ -167,7 +177,9 @@ impl Session for BindingSession {
             Source::Topics(patterns, from, _) => {
                 out.subscribe.push((CONSUMER, Subscribe { patterns, from }));
             }
-            Source::Leased(Leased::Group(join)) => self.look = Some(self.ask(join.look(), out)),
+            Source::Leased(Leased::Group(membership)) => {
+                self.lookup = Some(self.submit(membership.lookup(), out))
+            }
             Source::Leased(queue) => self.consume(&queue, out),
         }
         Ok(())
@@ -175,40 +187,33 @@ impl Session for BindingSession {
 
     fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError> {
         let effect = match effect {
-            Effect::Reply(id, result) if self.look == Some(id) => {
-                self.look = None;
-                match self.looked(result, out) {
+            Effect::Reply(id, result) if self.lookup == Some(id) => {
+                self.lookup = None;
+                match self.join_group(result, out) {
                     Ok(()) => return Ok(()),
-                    Err(refusal) => Effect::Reply(id, Err(refusal)),
+                    Err(error) => Effect::Reply(id, Err(error)),
                 }
             }
             effect => effect,
         };
         match effect {
-            Effect::Reply(_, Err(refusal)) => {
-                refused(&refusal.into(), out);
+            Effect::Reply(_, Err(error)) => {
+                close_with_error(&error.into(), out);
             }
             Effect::Delivery(delivery) => {
-                let headers = &self.headers;
-                let message = Egress {
-                    envelope: &delivery.envelope,
-                    frame: &delivery.frame,
-                    origin: &delivery.origin,
-                    headers,
-                };
-                let outcome = match event_json(message) {
-                    Some(json) => {
+                let outcome = match self.codec.json(self.codec.delivery(&delivery)) {
+                    Ok(json) => {
                         out.put_bytes(json);
                         out.end_packet();
                         Outcome::Ack
                     }
-                    None => {
-                        Counters::add(&COUNTERS.undeliverable, 1);
+                    Err(_) => {
+                        self.codec.counters.undeliverable.add(1);
                         Outcome::Undeliverable
                     }
                 };
                 if let Some(token) = delivery.token {
-                    self.ask(
+                    self.submit(
                         Request::Settle(Settle { lease: Lease::Token(token), outcome, answer: false }),
                         out,
                     );
@@ -229,8 +234,8 @@ impl Session for BindingSession {
         if let (Ok(_), Source::Topics(_, _, slow)) = (&result, &self.source) {
             out.slow.push((CONSUMER, *slow));
         }
-        if let Err(refusal) = result {
-            refused(&refusal.into(), out);
+        if let Err(error) = result {
+            close_with_error(&error.into(), out);
         }
         Ok(())
     }
@@ -241,13 +246,15 @@ impl Session for BindingSession {
         item: &FeedItem,
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
-        // The binding has no words for a loss.
-        if let FeedItem::Event(event) = item {
-            let json = shared_json(event, &self.headers);
+        // The binding cannot report lost events.
+        if let FeedItem::Event(event) = item
+            && self.filters.matches_message(self.codec.feed_event(event))
+        {
+            let json = shared_json(event, &self.codec);
             if json.is_empty() {
-                Counters::add(&COUNTERS.undeliverable, 1);
+                self.codec.counters.undeliverable.add(1);
             } else {
-                Counters::add(&COUNTERS.delivered, 1);
+                self.codec.counters.delivered.add(1);
                 out.put_bytes(json);
                 out.end_packet();
             }
@@ -260,7 +267,7 @@ impl Session for BindingSession {
     }
 
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
-        // Size is no obstacle, but frames that are not events are.
+        // Any size is deliverable, but a frame that is not an event may still fail to encode.
         Some((usize::MAX, usize::MAX))
     }
 
@@ -277,8 +284,8 @@ impl Session for BindingSession {
     }
 }
 
-/// A close reason has at most 123 bytes.
-fn short(reason: &str) -> String {
+/// Truncates to the 123 bytes that a close frame allows.
+fn close_reason(reason: &str) -> String {
     let mut end = reason.len().min(123);
     while !reason.is_char_boundary(end) {
         end -= 1;

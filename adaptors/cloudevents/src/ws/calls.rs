@@ -1,104 +1,174 @@
-//! Events of one WebSocket that wait for a reply. Their mailbox is made with the first of them, and is the connection's. Never talks to
-//! the broker, and reads no clock: it is told the time.
+//! Request-reply over WebSocket.
+//!
+//! The first `request` creates the connection's reply queue. Replies are written as they arrive, outside the
+//! order of other responses.
 
 use std::time::Duration;
 
-use framegate_broker::{ConsumerId, Name};
+use framegate_adaptor_api::Outbound;
+use framegate_broker::{BrokerError, ConsumerId, Delivery, Lease, Name, Outcome, Reply, Request, Settle};
+use framegate_frame::names::EMCORRELATIONID;
+use serde_json::value::RawValue;
 
-use crate::http::publish::Ready;
+use super::pipeline::{Pending, Pipeline};
+use super::write::{error, message, send, with_raw_member};
+use crate::codec::Codec;
+use crate::http::call::{REPLY_PREFIX, timeout_error, with_reply_address};
+use crate::http::problem::Problem;
+use crate::http::publish::PreparedEvent;
+use crate::limits::INFLIGHT_MAX;
 
-/// An event that waits for its reply.
-#[derive(Debug)]
-pub(super) struct Call {
-    /// Id of the operation.
-    pub(super) id: String,
-    pub(super) timeout: Duration,
-    /// When it is given up; None: it has not been looked at since it came.
-    ends_at: Option<Duration>,
-    phase: Phase,
+struct Call {
+    /// The id of the operation.
+    id: Box<RawValue>,
+    timeout: Duration,
+    /// Set by the next tick, because the session has no clock.
+    deadline: Option<Duration>,
+    state: CallState,
 }
 
-#[derive(Debug)]
-enum Phase {
-    /// The mailbox is not there yet.
-    Waiting(Box<Ready>),
-    /// Published, with this correlation id.
-    Asked(String),
+enum CallState {
+    AwaitingQueue(Box<PreparedEvent>),
+    Published { correlation_id: String },
 }
 
-/// Where replies arrive.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) enum Mailbox {
+#[derive(Default)]
+enum ReplyQueue {
     #[default]
-    None,
-    /// The broker was asked for one.
+    Closed,
     Opening(ConsumerId),
     Open(ConsumerId, Name),
 }
 
-/// See the module.
-#[derive(Debug, Default)]
+/// The `request` operations that are waiting for a reply.
+#[derive(Default)]
 pub(super) struct Calls {
-    pub(super) mailbox: Mailbox,
-    all: Vec<Call>,
+    queue: ReplyQueue,
+    active: Vec<Call>,
 }
 
 impl Calls {
-    pub(super) fn len(&self) -> usize {
-        self.all.len()
+    pub(super) fn start(
+        &mut self,
+        id: &RawValue,
+        timeout: Duration,
+        event: PreparedEvent,
+        pipeline: &mut Pipeline,
+        out: &mut Outbound,
+    ) -> Result<(), Problem> {
+        if self.active.len() >= INFLIGHT_MAX {
+            let detail = format!("more than {INFLIGHT_MAX} requests are waiting for replies");
+            return Err(Problem { retry_after_s: Some(1), ..Problem::new(429, "too_many", detail) });
+        }
+        if let ReplyQueue::Closed = self.queue {
+            let consumer = pipeline.next_consumer();
+            self.queue = ReplyQueue::Opening(consumer);
+            pipeline.submit(
+                Request::Mailbox { consumer, prefix: REPLY_PREFIX },
+                Pending::ReplyQueue(consumer),
+                out,
+            );
+        }
+        let state = if let ReplyQueue::Open(_, reply_to) = &self.queue {
+            let (correlation_id, publish) = with_reply_address(event, reply_to, timeout)?;
+            pipeline.submit(
+                Request::Publish(publish),
+                Pending::Call { correlation_id: correlation_id.clone() },
+                out,
+            );
+            CallState::Published { correlation_id }
+        } else {
+            CallState::AwaitingQueue(Box::new(event))
+        };
+        self.active.push(Call { id: id.to_owned(), timeout, deadline: None, state });
+        out.tick = true;
+        Ok(())
     }
 
-    /// One that waits for the mailbox.
-    pub(super) fn wait(&mut self, id: String, timeout: Duration, ready: Ready) {
-        self.all.push(Call { id, timeout, ends_at: None, phase: Phase::Waiting(Box::new(ready)) });
-    }
-
-    /// One that was published.
-    pub(super) fn ask(&mut self, id: String, timeout: Duration, correlation: String) {
-        self.all.push(Call { id, timeout, ends_at: None, phase: Phase::Asked(correlation) });
-    }
-
-    /// Takes out those that wait for the mailbox.
-    pub(super) fn take_waiting(&mut self) -> Vec<(Call, Ready)> {
-        let (mut waiting, mut asked) = (Vec::new(), Vec::new());
-        for call in std::mem::take(&mut self.all) {
-            match call.phase {
-                Phase::Waiting(ready) => {
-                    let phase = Phase::Asked(String::new());
-                    waiting.push((Call { phase, ..call }, *ready));
+    /// Publishes the requests that were waiting for the reply queue.
+    pub(super) fn on_queue_opened(
+        &mut self,
+        consumer: ConsumerId,
+        result: Result<Reply, BrokerError>,
+        pipeline: &mut Pipeline,
+        out: &mut Outbound,
+    ) {
+        let Ok(Reply::Queue(queue)) = result else {
+            return self.fail_all(&result.err().unwrap_or(BrokerError::Stopping).into(), out);
+        };
+        self.queue = ReplyQueue::Open(consumer, queue.name);
+        for call in std::mem::take(&mut self.active) {
+            match call.state {
+                CallState::AwaitingQueue(event) => {
+                    if let Err(problem) = self.start(&call.id, call.timeout, *event, pipeline, out) {
+                        send(&error(Some(&call.id), None, &problem), out);
+                    }
                 }
-                Phase::Asked(_) => asked.push(call),
+                CallState::Published { .. } => self.active.push(call),
             }
         }
-        self.all = asked;
-        waiting
     }
 
-    /// Takes out the one that a correlation id belongs to.
-    pub(super) fn take(&mut self, correlation: &str) -> Option<Call> {
-        let is_it = |call: &Call| matches!(&call.phase, Phase::Asked(id) if id == correlation);
-        let at = self.all.iter().position(is_it)?;
-        Some(self.all.remove(at))
+    pub(super) fn is_reply(&self, delivery: &Delivery) -> bool {
+        matches!(self.queue, ReplyQueue::Opening(consumer) | ReplyQueue::Open(consumer, _) if consumer == delivery.consumer)
     }
 
-    /// Takes out all: the connection is another one, or ends.
-    pub(super) fn take_all(&mut self) -> Vec<Call> {
-        self.mailbox = Mailbox::None;
-        std::mem::take(&mut self.all)
-    }
-
-    /// Takes out those that have waited long enough, and says how long the next one has.
-    pub(super) fn expire(&mut self, now: Duration) -> (Vec<Call>, Duration) {
-        let (mut over, mut next) = (Vec::new(), Duration::MAX);
-        for mut call in std::mem::take(&mut self.all) {
-            let ends_at = *call.ends_at.get_or_insert(now + call.timeout);
-            if ends_at <= now {
-                over.push(call);
-            } else {
-                next = next.min(ends_at - now);
-                self.all.push(call);
-            }
+    /// Writes a reply. A message with an unknown correlation id is discarded.
+    pub(super) fn on_reply(
+        &mut self,
+        delivery: &Delivery,
+        codec: &Codec,
+        pipeline: &mut Pipeline,
+        out: &mut Outbound,
+    ) {
+        if let Some(token) = delivery.token {
+            let settle = Settle { lease: Lease::Token(token), outcome: Outcome::Ack, answer: false };
+            pipeline.submit_untracked(Request::Settle(settle), out);
         }
-        (over, next)
+        let Some(call) = self.take(delivery.frame.attr(EMCORRELATIONID).unwrap_or_default()) else { return };
+        let response = match codec.json(codec.delivery(delivery)) {
+            Ok(json) => with_raw_member(message("reply", Some(&call.id), None, ()), "event", &json),
+            Err(cause) => {
+                codec.counters.undeliverable.add(1);
+                error(Some(&call.id), None, &cause.into())
+            }
+        };
+        out.put_bytes(response.into());
+        out.end_packet();
+    }
+
+    pub(super) fn fail(&mut self, correlation_id: &str, problem: &Problem, out: &mut Outbound) {
+        if let Some(call) = self.take(correlation_id) {
+            send(&error(Some(&call.id), None, problem), out);
+        }
+    }
+
+    /// Fails every request and forgets the reply queue.
+    pub(super) fn fail_all(&mut self, problem: &Problem, out: &mut Outbound) {
+        for call in std::mem::take(self).active {
+            send(&error(Some(&call.id), None, problem), out);
+        }
+    }
+
+    /// Fails the requests that have timed out, and returns the time until the next deadline.
+    pub(super) fn expire(&mut self, now: Duration, out: &mut Outbound) -> Duration {
+        let mut next = Duration::MAX;
+        self.active.retain_mut(|call| {
+            let remaining = call.deadline.get_or_insert(now + call.timeout).saturating_sub(now);
+            if remaining.is_zero() {
+                send(&error(Some(&call.id), None, &timeout_error(call.timeout)), out);
+                return false;
+            }
+            next = next.min(remaining);
+            true
+        });
+        next
+    }
+
+    fn take(&mut self, id: &str) -> Option<Call> {
+        let index = self.active.iter().position(
+            |call| matches!(&call.state, CallState::Published { correlation_id } if correlation_id == id),
+        )?;
+        Some(self.active.remove(index))
     }
 }

@@ -1,53 +1,54 @@
-//! CloudEvents over WebSocket: the grammar `framegate.v1.json`, and the plain binding `cloudevents.json`.
+//! CloudEvents over WebSocket, with the subprotocols `framegate.v1.json` and `cloudevents.json`.
 
-mod answers;
 mod binding;
 mod calls;
 mod op;
-mod operate;
+mod pipeline;
 mod publish;
-mod request;
 mod session;
 mod source;
-mod subs;
+mod subscription;
+mod subscriptions;
 mod write;
 
+use framegate_adaptor_api::http::cors::Cors;
 use framegate_adaptor_api::{Credentials, Secret, Session, SessionContext, WebSocketRequest};
 
-use crate::http::cors::{Grant, grant};
-use crate::http::query::{PARAMETERS, Query};
+use self::binding::BindingSession;
+use self::session::JsonSession;
+use crate::codec::Codec;
+use crate::http::query::Query;
 use crate::settings::Settings;
-use binding::BindingSession;
-use session::JsonSession;
 
-/// Path of the endpoint.
 pub(crate) const PATH: &str = "/v1/ws";
-/// The grammar of operations; also what is spoken when no subprotocol was offered.
-const GRAMMAR: &str = "framegate.v1.json";
-/// The plain binding.
+/// The operation-based subprotocol, which is also used if the client offers none.
+const OPERATIONS: &str = "framegate.v1.json";
+/// The standard CloudEvents WebSocket binding.
 const BINDING: &str = "cloudevents.json";
-/// Preferred first.
-pub(crate) const SUBPROTOCOLS: &[&str] = &[GRAMMAR, BINDING];
+/// In order of preference.
+pub(crate) const SUBPROTOCOLS: &[&str] = &[OPERATIONS, BINDING];
 
-/// Opens a session for an upgrade request.
-///
-/// # Errors
-/// The page's origin is not allowed, or the query of the plain binding names nothing.
+/// Creates the session for an upgrade request. Fails if the origin is not allowed or the query is invalid.
 pub(crate) fn open(context: &SessionContext, request: &WebSocketRequest) -> Result<Box<dyn Session>, String> {
-    let settings = Settings::of(&context.settings);
-    if grant(&settings.cors_origins, request.origin.as_deref(), None) == Grant::Refused {
-        return Err("pages of this origin may not connect".to_owned());
+    let settings = Settings::from_validated(&context.settings);
+    if let Some(origin) = &request.origin
+        && !origin.parse().is_ok_and(|origin| Cors::new(&settings.cors_origins).allows(&origin))
+    {
+        return Err("the request's origin is not listed in cors_origins".to_owned());
     }
-    let query = Query(request.query.clone());
-    PARAMETERS.warn_about_names(query.0.iter().map(|(name, _)| name.as_str()));
+    let codec = Codec::new(&context.adaptors);
+    let query = Query(request.query.iter().cloned().collect());
+    query.warn_misspelled(&codec);
     let token = || query.get("access_token").map(|token| Credentials::Token(Secret(token.to_owned())));
     let credentials = request.credentials.clone().or_else(token);
     if request.subprotocol == Some(BINDING) {
-        let session = BindingSession::new(context, &query, credentials).map_err(|problem| problem.detail)?;
+        let session =
+            BindingSession::new(context, codec, &query, credentials).map_err(|problem| problem.detail)?;
         return Ok(Box::new(session));
     }
+    query.warn_unused(&codec, |_| false);
     let vhost = query.vhost().map_err(|problem| problem.detail)?;
-    Ok(Box::new(JsonSession::new(context, credentials, vhost)))
+    Ok(Box::new(JsonSession::new(context, codec, credentials, vhost)))
 }
 
 #[cfg(test)]

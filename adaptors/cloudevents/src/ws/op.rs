@@ -1,61 +1,63 @@
-//! Operations of the subprotocol `framegate.v1.json`, parsed: one JSON object per text message, or an array of them.
-//! Never checks whether a subscription exists.
+//! Parsing of `framegate.v1.json` operations. A message is one JSON object or an array of them.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::{Secret, read_object};
-use framegate_broker::{HistoryQuery, Name};
+use framegate_broker::Name;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::source::{place, source};
+use super::source::{position_text, source};
 use crate::filter::Filters;
-use crate::http::about;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::http::sse::Source;
+use crate::http::topic_info::HistoryRequest;
 use crate::limits::{
     ACK_WAIT, CALL_WAIT_DEFAULT, CREDIT_MAX, DELAY_MAX, OPS_MAX, POLL_WAIT_MAX, SUB_NAME_BYTES_MAX,
 };
+use crate::source::Source;
 
-/// An operation with the id of its answer, as JSON text.
+/// A parsed operation with the id that its response repeats.
 #[derive(Debug)]
-pub(crate) struct Asked {
-    pub(crate) id: Option<String>,
+pub(crate) struct Command {
+    pub(crate) id: Option<Box<RawValue>>,
     pub(crate) op: Result<Op, Problem>,
 }
 
-/// What a client asks for.
 #[derive(Debug)]
 pub(crate) enum Op {
     Hello { token: Option<Secret>, heartbeat_s: Option<u64> },
     Subscribe(Subscribe),
-    Unsubscribe { sub: String },
+    Control { sub: String, control: Control },
     Publish { topic: Option<String>, events: Vec<Bytes>, single: bool },
     Request { topic: Option<String>, event: Bytes, timeout: Duration },
-    History(Box<(HistoryQuery, bool)>),
+    History(Box<HistoryRequest>),
     Presence { topic: Name },
-    Ack { sub: String, which: Which },
-    Nack { sub: String, ack_ids: Vec<String>, delay_ms: u64, requeue: bool },
-    Extend { sub: String, ack_ids: Vec<String>, by_ms: u64 },
-    Credit { sub: String, add: u32 },
-    Pause { sub: String },
-    Resume { sub: String },
     Refresh { token: Secret },
     Ping,
     Pong,
 }
 
-/// Which deliveries an ack means.
+/// An operation on an existing subscription.
 #[derive(Debug)]
-pub(crate) enum Which {
+pub(crate) enum Control {
+    Unsubscribe,
+    Ack(AckTarget),
+    Nack { ack_ids: Vec<String>, delay_ms: u64, requeue: bool },
+    Extend { ack_ids: Vec<String>, by_ms: u64 },
+    Credit(u32),
+    Pause,
+    Resume,
+}
+
+#[derive(Debug)]
+pub(crate) enum AckTarget {
     Ids(Vec<String>),
-    /// All up to this cursor.
+    /// All deliveries up to and including this cursor.
     UpTo(String),
 }
 
-/// A subscription to be made.
 #[derive(Debug)]
 pub(crate) struct Subscribe {
     pub(crate) sub: String,
@@ -64,9 +66,10 @@ pub(crate) struct Subscribe {
     pub(crate) credit: u32,
     pub(crate) encoding: Encoding,
     pub(crate) filters: Filters,
+    /// The members that are present and apply only to some sources.
+    pub(crate) source_options: Vec<&'static str>,
 }
 
-/// How deliveries are settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AckMode {
     Auto,
@@ -74,18 +77,18 @@ pub(crate) enum AckMode {
     Cumulative,
 }
 
-/// What a delivery shows of its event.
+/// The representation of delivered events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Encoding {
     /// The whole event.
     Structured,
-    /// Only its data.
+    /// Only the event's data.
     Data,
 }
 
 const CREDIT_DEFAULT: u32 = 100;
 
-/// Members of all operations.
+/// The union of the members of all operations.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Members<'a> {
@@ -127,49 +130,50 @@ pub(super) struct Members<'a> {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Naming<'a> {
+struct Header<'a> {
     op: Option<String>,
     #[serde(borrow)]
     id: Option<&'a RawValue>,
 }
 
-/// Parses a message.
-///
-/// # Errors
-/// It is not JSON, or neither an object nor an array of them.
-pub(crate) fn parse(message: &[u8]) -> Result<Vec<Asked>, Problem> {
+/// Parses a message. Fails only if it is not JSON; an invalid operation carries its own error.
+pub(crate) fn parse(message: &[u8]) -> Result<Vec<Command>, Problem> {
     let invalid = |error: serde_json::Error| Problem::new(400, "invalid_json", format!("not JSON: {error}"));
     if message.iter().find(|byte| !byte.is_ascii_whitespace()) != Some(&b'[') {
-        let whole: &RawValue = serde_json::from_slice(message).map_err(invalid)?;
-        return Ok(vec![parse_one(whole)]);
+        let object: &RawValue = serde_json::from_slice(message).map_err(invalid)?;
+        return Ok(vec![parse_one(object)]);
     }
-    let all: Vec<&RawValue> = serde_json::from_slice(message).map_err(invalid)?;
-    if all.len() > OPS_MAX {
+    let objects: Vec<&RawValue> = serde_json::from_slice(message).map_err(invalid)?;
+    if objects.len() > OPS_MAX {
         let op = Err(Problem::new(
             413,
             "too_large",
-            format!("a message of {} ops is larger than {OPS_MAX}", all.len()),
+            format!("message of {} operations exceeds the limit of {OPS_MAX}", objects.len()),
         ));
-        return Ok(vec![Asked { id: None, op }]);
+        return Ok(vec![Command { id: None, op }]);
     }
-    Ok(all.into_iter().map(parse_one).collect())
+    Ok(objects.into_iter().map(parse_one).collect())
 }
 
-fn parse_one(object: &RawValue) -> Asked {
-    let naming: Naming<'_> = match read_object(object.get().as_bytes()) {
-        Ok(naming) => naming,
-        Err(error) => return Asked { id: None, op: Err(bad(format!("not an operation: {error}"))) },
+fn parse_one(object: &RawValue) -> Command {
+    let header: Header<'_> = match read_object(object.get().as_bytes()) {
+        Ok(header) => header,
+        Err(error) => {
+            return Command { id: None, op: Err(bad_request(format!("not an operation: {error}"))) };
+        }
     };
-    let id = match naming.id.map(RawValue::get).filter(|id| *id != "null") {
+    let id = match header.id {
         None => None,
-        Some(id) if is_id(id) => Some(id.to_owned()),
-        Some(_) => return Asked { id: None, op: Err(bad("id is neither a string nor an integer")) },
+        Some(id) if is_id(id.get()) => Some(id.to_owned()),
+        Some(_) => {
+            return Command { id: None, op: Err(bad_request("invalid id: expected a string or an integer")) };
+        }
     };
-    let Some(op) = naming.op else { return Asked { id, op: Err(bad("op is missing")) } };
+    let Some(op) = header.op else { return Command { id, op: Err(bad_request("op is missing")) } };
     let op = serde_json::from_str(object.get())
-        .map_err(|error| bad(format!("{}: {error}", shown(&op))))
+        .map_err(|error| bad_request(format!("{}: {error}", quote(&op))))
         .and_then(|members| read(&op, members));
-    Asked { id, op }
+    Command { id, op }
 }
 
 fn is_id(json: &str) -> bool {
@@ -178,136 +182,156 @@ fn is_id(json: &str) -> bool {
 
 fn read(op: &str, mut members: Members<'_>) -> Result<Op, Problem> {
     let (sub, ack_ids, token) = (members.sub.take(), members.ack_ids.take(), members.token.take());
-    let named = || match sub.as_deref() {
+    let sub_name = || match sub.as_deref() {
         Some(sub) if !sub.is_empty() && sub.len() <= SUB_NAME_BYTES_MAX => Ok(sub.to_owned()),
-        Some(_) => Err(bad(format!("sub has not 1 to {SUB_NAME_BYTES_MAX} bytes"))),
-        None => Err(bad("sub is missing")),
+        Some(_) => Err(bad_request(format!("invalid sub: expected 1 to {SUB_NAME_BYTES_MAX} bytes"))),
+        None => Err(bad_request("sub is missing")),
     };
     let ids = || match &ack_ids {
         Some(ids) if (1..=CREDIT_MAX as usize).contains(&ids.len()) => Ok(ids.clone()),
-        _ => Err(bad(format!("ackIds has not 1 to {CREDIT_MAX} elements"))),
+        _ => Err(bad_request(format!("invalid ackIds: expected 1 to {CREDIT_MAX} elements"))),
     };
+    let control = |control| sub_name().map(|sub| Op::Control { sub, control });
     Ok(match op {
         "hello" => Op::Hello { token: token.map(Secret), heartbeat_s: members.heartbeat },
         "subscribe" => {
             let filters = filters(members.filters)?;
             Op::Subscribe(Subscribe {
-                sub: named()?,
+                sub: sub_name()?,
                 ack: ack_mode(members.ack.as_deref(), members.mode.as_deref())?,
                 credit: credit(members.credit.unwrap_or(CREDIT_DEFAULT))?,
                 encoding: encoding(members.encoding.as_deref())?,
+                source_options: source_options(&members),
                 source: source(members, &filters)?,
                 filters,
             })
         }
-        "unsubscribe" => Op::Unsubscribe { sub: named()? },
+        "unsubscribe" => control(Control::Unsubscribe)?,
         "publish" => {
             let copy = |event: &RawValue| Bytes::copy_from_slice(event.get().as_bytes());
             let (events, single) = match (members.event, members.events) {
                 (Some(event), None) => (vec![copy(event)], true),
                 (None, Some(events)) => (events.into_iter().map(copy).collect(), false),
-                _ => return Err(bad("publish needs either event or events")),
+                _ => return Err(bad_request("publish requires either event or events")),
             };
             Op::Publish { topic: members.topic, events, single }
         }
         "request" => {
-            let event = members.event.ok_or_else(|| bad("event is missing"))?;
+            let event = members.event.ok_or_else(|| bad_request("event is missing"))?;
             let timeout =
                 Duration::from_millis(members.timeout.unwrap_or(CALL_WAIT_DEFAULT.as_millis() as u64));
             if timeout > POLL_WAIT_MAX {
-                return Err(bad(format!("timeout is more than {} s", POLL_WAIT_MAX.as_secs())));
+                return Err(bad_request(format!(
+                    "invalid timeout: expected at most {} s",
+                    POLL_WAIT_MAX.as_secs()
+                )));
             }
             let event = Bytes::copy_from_slice(event.get().as_bytes());
             Op::Request { topic: members.topic, event, timeout }
         }
         "history" => {
-            let topic = members.topic.take().ok_or_else(|| bad("topic is missing"))?;
-            let query = Query::of([
-                ("from", members.from.map(place).transpose()?),
+            let topic = members.topic.take().ok_or_else(|| bad_request("topic is missing"))?;
+            let query = Query::from_options([
+                ("from", members.from.map(position_text).transpose()?),
                 ("since", members.since),
                 ("before", members.before.map(|offset| offset.to_string())),
                 ("until", members.until),
                 ("limit", members.limit.map(|limit| limit.to_string())),
                 ("reverse", members.reverse.map(|reverse| reverse.to_string())),
             ]);
-            Op::History(Box::new(about::read(&topic, &query)?))
+            Op::History(Box::new(HistoryRequest::read(&topic, &query)?))
         }
-        "presence" => {
-            Op::Presence { topic: Name::topic(&members.topic.ok_or_else(|| bad("topic is missing"))?)? }
-        }
+        "presence" => Op::Presence {
+            topic: Name::topic(&members.topic.ok_or_else(|| bad_request("topic is missing"))?)?,
+        },
         "ack" => match (members.up_to, &ack_ids) {
-            (Some(cursor), None) => Op::Ack { sub: named()?, which: Which::UpTo(cursor) },
-            (None, Some(_)) => Op::Ack { sub: named()?, which: Which::Ids(ids()?) },
-            _ => return Err(bad("ack needs either ackIds or upTo")),
+            (Some(cursor), None) => control(Control::Ack(AckTarget::UpTo(cursor)))?,
+            (None, Some(_)) => control(Control::Ack(AckTarget::Ids(ids()?)))?,
+            _ => return Err(bad_request("ack requires either ackIds or upTo")),
         },
-        "nack" => Op::Nack {
-            sub: named()?,
+        "nack" => control(Control::Nack {
             ack_ids: ids()?,
-            delay_ms: wait("delay", members.delay.unwrap_or(0))?,
+            delay_ms: check_duration("delay", members.delay.unwrap_or(0))?,
             requeue: members.requeue.unwrap_or(true),
-        },
+        })?,
         "extend" => {
-            let by_ms = wait("by", members.by.unwrap_or(ACK_WAIT.as_millis() as u64))?;
-            Op::Extend { sub: named()?, ack_ids: ids()?, by_ms }
+            let by_ms = check_duration("by", members.by.unwrap_or(ACK_WAIT.as_millis() as u64))?;
+            control(Control::Extend { ack_ids: ids()?, by_ms })?
         }
         "credit" => {
-            Op::Credit { sub: named()?, add: credit(members.add.ok_or_else(|| bad("add is missing"))?)? }
+            control(Control::Credit(credit(members.add.ok_or_else(|| bad_request("add is missing"))?)?))?
         }
-        "pause" => Op::Pause { sub: named()? },
-        "resume" => Op::Resume { sub: named()? },
-        "refresh" => Op::Refresh { token: Secret(token.ok_or_else(|| bad("token is missing"))?) },
+        "pause" => control(Control::Pause)?,
+        "resume" => control(Control::Resume)?,
+        "refresh" => Op::Refresh { token: Secret(token.ok_or_else(|| bad_request("token is missing"))?) },
         "ping" => Op::Ping,
         "pong" => Op::Pong,
-        _ => return Err(Problem::new(400, "unknown_op", format!("there is no operation {}", shown(op)))),
+        _ => return Err(Problem::new(400, "unknown_op", format!("unknown operation {}", quote(op)))),
     })
+}
+
+fn source_options(members: &Members<'_>) -> Vec<&'static str> {
+    let options = [
+        ("from", members.from.is_some()),
+        ("since", members.since.is_some()),
+        ("member", members.member.is_some()),
+        ("distribution", members.distribution.is_some()),
+        ("slow", members.slow.is_some()),
+        ("buffer", members.buffer.is_some()),
+    ];
+    options.into_iter().filter_map(|(name, is_present)| is_present.then_some(name)).collect()
 }
 
 fn filters(json: Option<&RawValue>) -> Result<Filters, Problem> {
     let Some(json) = json else { return Ok(Filters::default()) };
-    let json = serde_json::from_str(json.get()).map_err(|error| bad(format!("filters: {error}")))?;
-    Filters::parse(&json).map_err(|error| bad(format!("filters{} {}", error.pointer, error.detail)))
+    let json = serde_json::from_str(json.get()).map_err(|error| bad_request(format!("filters: {error}")))?;
+    Filters::parse(&json).map_err(|error| bad_request(format!("filters{} {}", error.pointer, error.detail)))
 }
 
-/// Who pops from a group acks each event, unless it says otherwise.
-fn ack_mode(word: Option<&str>, mode: Option<&str>) -> Result<AckMode, Problem> {
-    match word {
+/// The default is `explicit` in `pop` mode and `auto` otherwise.
+fn ack_mode(value: Option<&str>, mode: Option<&str>) -> Result<AckMode, Problem> {
+    match value {
         None if mode == Some("pop") => Ok(AckMode::Explicit),
         None | Some("auto") => Ok(AckMode::Auto),
         Some("explicit") => Ok(AckMode::Explicit),
         Some("cumulative") => Ok(AckMode::Cumulative),
-        Some(_) => Err(bad("ack is neither auto, explicit nor cumulative")),
+        Some(other) => {
+            Err(bad_request(format!("invalid ack {}: expected auto, explicit or cumulative", quote(other))))
+        }
     }
 }
 
-fn encoding(word: Option<&str>) -> Result<Encoding, Problem> {
-    match word {
+fn encoding(value: Option<&str>) -> Result<Encoding, Problem> {
+    match value {
         None | Some("structured") => Ok(Encoding::Structured),
         Some("data") => Ok(Encoding::Data),
-        Some(_) => Err(bad("encoding is neither structured nor data")),
+        Some(other) => {
+            Err(bad_request(format!("invalid encoding {}: expected structured or data", quote(other))))
+        }
     }
 }
 
 fn credit(credit: u32) -> Result<u32, Problem> {
     if credit > CREDIT_MAX {
-        Err(bad(format!("credit {credit} is more than {CREDIT_MAX}")))
+        Err(bad_request(format!("invalid credit {credit}: expected at most {CREDIT_MAX}")))
     } else {
         Ok(credit)
     }
 }
 
-fn wait(name: &str, ms: u64) -> Result<u64, Problem> {
+fn check_duration(name: &str, ms: u64) -> Result<u64, Problem> {
     if Duration::from_millis(ms) > DELAY_MAX {
-        Err(bad(format!("{name} {ms} is more than a day")))
+        Err(bad_request(format!("invalid {name} {ms}: expected at most 86400000 ms")))
     } else {
         Ok(ms)
     }
 }
 
-pub(super) fn bad(detail: impl Into<String>) -> Problem {
+pub(super) fn bad_request(detail: impl Into<String>) -> Problem {
     Problem::new(400, "bad_request", detail)
 }
 
-pub(super) fn shown(word: &str) -> String {
-    let short: String = word.chars().take(40).collect();
+pub(super) fn quote(value: &str) -> String {
+    let short: String = value.chars().take(40).collect();
     format!("{short:?}")
 }

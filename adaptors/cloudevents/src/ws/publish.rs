@@ -1,37 +1,39 @@
-//! Events that a WebSocket publishes: the same rules and keys as over HTTP.
+//! Publishing over WebSocket, with the same validation and deduplication as over HTTP.
+
+use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
+use framegate_adaptor_api::{SessionContext, now_ms};
 
-use crate::event::read_event;
-use crate::http::now_ms;
+use crate::codec::Codec;
+use crate::event::{BatchError, read_event};
 use crate::http::problem::Problem;
-use crate::http::publish::{Head, Ready, ready, too_large};
+use crate::http::publish::{PreparedEvent, PublishContext, prepare};
 use crate::settings::Settings;
 
-/// Turns events into publishes.
 pub(crate) struct Publisher {
+    codec: Arc<Codec>,
     settings: Settings,
     headers: HeaderMap,
 }
 
 impl Publisher {
-    /// A publisher under these settings and the gateway's largest message.
-    pub(crate) fn new(mut settings: Settings, message_bytes_max: usize) -> Self {
-        settings.event_bytes_max = settings.event_bytes_max.min(message_bytes_max);
-        Self { settings, headers: HeaderMap::new() }
+    /// Creates a publisher whose event size is also limited by the server's `message_bytes_max`.
+    pub(crate) fn new(context: &SessionContext, codec: Arc<Codec>) -> Self {
+        let mut settings = Settings::from_validated(&context.settings);
+        settings.event_bytes_max = settings.event_bytes_max.min(context.message_bytes_max);
+        Self { codec, settings, headers: HeaderMap::new() }
     }
 
-    /// The settings in force.
     pub(crate) fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// Checks every event. Pointers start with the index unless it is a `single` event. Without `topic` each event's
-    /// subject is its topic.
+    /// Converts events, failing at the first invalid one.
     ///
-    /// # Errors
-    /// The first event that is not accepted.
+    /// Error pointers start with the event's index unless `single` is set. Without `topic`, each event's
+    /// subject is its topic.
     pub(crate) fn read(
         &self,
         topic: Option<&str>,
@@ -39,16 +41,26 @@ impl Publisher {
         single: bool,
         vhost: &str,
         user: &str,
-    ) -> Result<Vec<Ready>, Problem> {
+    ) -> Result<Vec<PreparedEvent>, Problem> {
         if events.len() > self.settings.batch_events_max {
-            return Err(too_large(events.len(), self.settings.batch_events_max));
+            let error = BatchError::TooMany { events: events.len(), max: self.settings.batch_events_max };
+            return Err(Problem::new(413, "too_large", error.to_string()));
         }
         let (settings, headers) = (&self.settings, &self.headers);
-        let head = Head { headers, topic, fallback: None, vhost, user, now_ms: now_ms(), settings };
+        let context = PublishContext {
+            codec: &self.codec,
+            headers,
+            topic,
+            fallback: None,
+            vhost,
+            user,
+            now_ms: now_ms(),
+            settings,
+        };
         let read = |(index, text): (usize, &Bytes)| {
             let prefix = if single { String::new() } else { format!("/{index}") };
-            let event = read_event(text).map_err(|error| Problem::from(error.under(&prefix)))?;
-            ready(&head, &event, &prefix)
+            let event = read_event(text).map_err(|error| Problem::from(error.with_prefix(&prefix)))?;
+            prepare(&context, &event, &prefix)
         };
         events.iter().enumerate().map(read).collect()
     }

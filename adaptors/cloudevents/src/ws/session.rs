@@ -1,396 +1,355 @@
-//! One WebSocket that speaks `framegate.v1.json`: operations in, answers and events out. No I/O and no clock; what a
-//! subscription holds is in `subs`, the order of answers in `answers`.
+//! The `framegate.v1.json` session: authentication and dispatch of operations. It performs no I/O.
 
-use std::collections::HashMap;
+use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::{
-    Credentials, Egress, Login, LoginError, Outbound, Progress, Secret, Session, SessionContext,
-    SessionError, Subscribed, Welcome,
+    Credentials, Login, LoginError, Outbound, Progress, Secret, Session, SessionContext, SessionError,
+    Subscribed, Welcome,
 };
 use framegate_broker::{
-    BrokerError, ConsumerId, Delivery, Effect, FeedItem, HeaderTable, Lease, Name, Outcome, Position, Reply,
-    Request, RequestId, Settle, Slow,
+    Answer, BrokerError, ConsumerId, Effect, FeedItem, Name, Publish, Query, Reply, Request,
 };
-use serde_json::{Value, json};
+use serde_json::json;
+use serde_json::value::RawValue;
 
-use super::answers::{Answers, Place};
-use super::calls::{Calls, Mailbox};
-use super::op::{Asked, Op, parse};
+use super::calls::Calls;
+use super::op::{Command, Op, bad_request, parse};
+use super::pipeline::{Pending, Pipeline, Ticket};
 use super::publish::Publisher;
-use super::subs::{Kind, Message, Sub};
-use super::write::{answer, error, event_json, listed, notice, ok, shared_json};
-use crate::http::about::{page, shown};
-use crate::http::call::unanswered;
+use super::subscriptions::Subscriptions;
+use super::write::{error, message, notice, send, with_raw_member};
+use crate::codec::Codec;
+use crate::event::join_batch;
 use crate::http::problem::Problem;
-use crate::limits::{INFLIGHT_MAX, INVALID_JSON_MAX, LOGIN_WAIT};
-use crate::metrics::{COUNTERS, Counters};
-use crate::settings::Settings;
+use crate::http::publish::PreparedEvent;
+use crate::http::topic_info::presence_json;
+use crate::limits::{INFLIGHT_MAX, INVALID_JSON_MAX, LOGIN_WAIT, SUBSCRIPTIONS_MAX};
 
-/// How long a client should wait before it comes back, in ms.
+/// The reconnection delay that the shutdown notice suggests.
 const RECONNECT_MS: u64 = 5000;
 
-/// Who the session acts for.
-#[derive(Debug)]
-pub(super) enum Phase {
-    /// Nobody yet: the first operation decides.
-    Fresh,
-    /// A login is under way; these operations wait for it.
-    LoggingIn(Vec<Asked>),
-    /// Somebody.
-    In(Welcome),
-    /// Closing.
-    Over,
+enum State {
+    /// Holds the upgrade request's credentials. Without any, the first operation determines the login.
+    Unauthenticated(Option<Credentials>),
+    /// Holds the operations that arrived before the login completed.
+    LoggingIn(Vec<Command>),
+    Authenticated(Welcome),
+    Closing,
 }
 
-/// What an answer of the broker is for.
-#[derive(Debug)]
-pub(super) enum Pending {
-    /// A publish of so many events; None: of one.
-    Publish(Place, Option<String>, Option<usize>),
-    /// A settlement for a subscription.
-    Settle(Place, Option<String>, String),
-    /// A consumer that starts, with the place of its `ok`.
-    Consume(Place, Option<String>, ConsumerId),
-    /// A consumer that starts again on a renewed connection.
-    Again(ConsumerId),
-    /// A look at the group that a subscription wants to join.
-    Look(Place, Option<String>, ConsumerId),
-    /// That group is made.
-    Define(Place, Option<String>, ConsumerId),
-    /// The mailbox for replies.
-    Mailbox(ConsumerId),
-    /// The publish of an event that waits for its reply, by its correlation id.
-    Call(String),
-    /// Who hears of a topic.
-    Presence(Place, Option<String>, Name),
-    /// A page of history, in reverse or not.
-    History(Place, Option<String>, bool),
+/// A login with a new token. It replaces the broker connection, so it waits for outstanding replies.
+struct Refresh {
+    ticket: Ticket,
+    /// Whether the response is `welcome` instead of `ok`.
+    is_hello: bool,
+    /// Taken when the login starts.
+    token: Option<Secret>,
 }
 
-/// A login again: its place, id, and whether a `welcome` answers it.
-#[derive(Debug)]
-pub(super) struct Renewal {
-    pub(super) place: Place,
-    pub(super) id: Option<String>,
-    pub(super) hello: bool,
-    pub(super) token: Option<Secret>,
-}
-
-/// See the top of the file.
-pub(crate) struct JsonSession {
-    pub(super) headers: HeaderTable,
-    pub(super) anonymous: bool,
-    pub(super) vhost: Name,
+pub(super) struct JsonSession {
+    codec: Arc<Codec>,
+    allows_anonymous: bool,
     /// The vhost that the upgrade request selected.
-    login_vhost: Option<String>,
-    pub(super) publisher: Publisher,
-    pub(super) credentials: Option<Credentials>,
-    pub(super) phase: Phase,
-    pub(super) answers: Answers,
-    pub(super) pending: HashMap<RequestId, Pending>,
-    pub(super) renewal: Option<Renewal>,
-    pub(super) subs: Vec<Sub>,
-    pub(super) calls: Calls,
-    pub(super) next_request: u64,
-    pub(super) next_consumer: u32,
-    pub(super) invalid: u32,
-    pub(super) draining: bool,
+    vhost: Option<Name>,
+    state: State,
+    refresh: Option<Refresh>,
+    publisher: Publisher,
+    pipeline: Pipeline,
+    subscriptions: Subscriptions,
+    calls: Calls,
+    malformed_messages: u32,
+    is_draining: bool,
 }
 
 impl JsonSession {
-    pub(crate) fn new(
+    pub(super) fn new(
         context: &SessionContext,
+        codec: Arc<Codec>,
         credentials: Option<Credentials>,
         vhost: Option<Name>,
     ) -> Self {
         Self {
-            publisher: Publisher::new(Settings::of(&context.settings), context.message_bytes_max),
-            headers: context.headers.clone(),
-            anonymous: context.anonymous,
-            vhost: context.vhost.clone(),
-            login_vhost: vhost.map(|vhost| vhost.to_string()),
-            credentials,
-            phase: Phase::Fresh,
-            answers: Answers::default(),
-            pending: HashMap::new(),
-            renewal: None,
-            subs: Vec::new(),
+            publisher: Publisher::new(context, Arc::clone(&codec)),
+            subscriptions: Subscriptions::new(Arc::clone(&codec)),
+            codec,
+            allows_anonymous: context.anonymous,
+            vhost,
+            state: State::Unauthenticated(credentials),
+            refresh: None,
+            pipeline: Pipeline::default(),
             calls: Calls::default(),
-            next_request: 0,
-            next_consumer: 0,
-            invalid: 0,
-            draining: false,
+            malformed_messages: 0,
+            is_draining: false,
         }
     }
 
-    /// Decides who the session acts for by its first operations.
-    fn first(&mut self, asked: Vec<Asked>, out: &mut Outbound) {
-        let token = match asked.first().map(|first| &first.op) {
-            Some(Ok(Op::Hello { token: Some(token), .. })) => Some(token.clone()),
-            _ => None,
+    fn log_in(&self, credentials: Credentials, out: &mut Outbound) {
+        out.login = Some(Login { credentials, vhost: self.vhost.as_ref().map(Name::to_string) });
+    }
+
+    fn on_first_message(&mut self, commands: Vec<Command>, out: &mut Outbound) {
+        let credentials = match commands.first() {
+            Some(Command { op: Ok(Op::Hello { token: Some(token), .. }), .. }) => {
+                Credentials::Token(token.clone())
+            }
+            _ if self.allows_anonymous => Credentials::Anonymous,
+            first => return self.close_unauthenticated(first.and_then(|command| command.id.as_deref()), out),
         };
-        let credentials = token.map(Credentials::Token).or_else(|| self.credentials.take());
-        if credentials.is_none() && !self.anonymous {
-            self.phase = Phase::Over;
-            let id = asked.first().and_then(|first| first.id.as_deref());
-            say(&error(id, None, &LoginError::Required.into()), out);
-            out.close(4401, "credentials are required");
-            return;
-        }
-        self.phase = Phase::LoggingIn(asked);
-        let credentials = credentials.unwrap_or(Credentials::Anonymous);
-        out.login = Some(Login { credentials, vhost: self.login_vhost.clone() });
+        self.state = State::LoggingIn(commands);
+        self.log_in(credentials, out);
     }
 
-    fn run(&mut self, asked: Vec<Asked>, out: &mut Outbound) {
-        for Asked { id, op } in asked {
-            if self.pending.len() >= INFLIGHT_MAX || self.answers.len() >= 2 * INFLIGHT_MAX {
-                let detail = format!("more than {INFLIGHT_MAX} answers are outstanding");
-                let place = self.answers.place();
-                let problem = Problem { retry_after_s: Some(1), ..Problem::new(429, "too_many", detail) };
-                self.answers.put(place, error(id.as_deref(), None, &problem));
-                continue;
-            }
-            let place = self.answers.place();
-            let sub = op.as_ref().ok().and_then(sub_of);
-            match op.and_then(|op| self.carry_out(op, place, id.as_deref(), out)) {
-                Ok(Some(text)) => self.answers.put(place, text),
-                Ok(None) => {}
-                Err(problem) => self.answers.put(place, error(id.as_deref(), sub.as_deref(), &problem)),
-            }
-        }
-        self.settle_down(out);
+    fn close_unauthenticated(&mut self, id: Option<&RawValue>, out: &mut Outbound) {
+        self.state = State::Closing;
+        send(&error(id, None, &LoginError::Required.into()), out);
+        out.close(4401, "credentials are required");
     }
 
-    /// Writes what can leave, starts a renewal when nothing else is under way, and ends a drained session.
-    fn settle_down(&mut self, out: &mut Outbound) {
-        self.answers.flush(out);
-        for entry in &mut self.subs {
-            if self.answers.has_left(entry.announced) {
-                entry.release(out);
+    fn on_login_failed(&mut self, cause: LoginError, out: &mut Outbound) {
+        let id = match mem::replace(&mut self.state, State::Closing) {
+            State::LoggingIn(commands) => commands.into_iter().next().and_then(|command| command.id),
+            _ => self.refresh.take().and_then(|refresh| refresh.ticket.id),
+        };
+        let (code, reason) = match &cause {
+            LoginError::Broker(BrokerError::Stopping) => (1012, "the server is stopping"),
+            LoginError::Broker(BrokerError::Limit { .. }) => (4429, "too many connections"),
+            LoginError::Broker(BrokerError::Forbidden { .. }) => (4403, "forbidden"),
+            LoginError::Broker(_) => (1013, "try later"),
+            _ => (4401, "login refused"),
+        };
+        send(&error(id.as_deref(), None, &cause.into()), out);
+        out.close(code, reason);
+    }
+
+    fn begin_refresh(&mut self, refresh: Refresh) {
+        if self.refresh.is_some() {
+            return self
+                .pipeline
+                .fail(refresh.ticket, Problem::new(409, "busy", "a login is already in progress"));
+        }
+        self.refresh = Some(refresh);
+    }
+
+    fn on_refreshed(&mut self, previous_user: &Name, out: &mut Outbound) {
+        let Some(Refresh { ticket, is_hello, .. }) = self.refresh.take() else { return };
+        if !matches!(&self.state, State::Authenticated(login) if login.user == *previous_user) {
+            let reason = "the token belongs to another user";
+            send(&error(ticket.id.as_deref(), None, &Problem::new(403, "forbidden", reason)), out);
+            return out.close(4403, reason);
+        }
+        if is_hello {
+            self.welcome(ticket, None);
+        } else {
+            self.pipeline.succeed(ticket, ());
+        }
+        // The reply queue and the consumers ended with the previous broker connection.
+        self.calls
+            .fail_all(&Problem::new(409, "busy", "a token refresh interrupted the request; retry it"), out);
+        self.subscriptions.resubscribe(&mut self.pipeline, out);
+        self.flush(out);
+    }
+
+    fn welcome(&mut self, ticket: Ticket, heartbeat_s: Option<u64>) {
+        if heartbeat_s.is_some() {
+            self.codec.warn_ignored("heartbeat", "ping_interval_ms sets the WebSocket ping interval");
+        }
+        let connection = if let State::Authenticated(login) = &self.state { login.connection.0 } else { 0 };
+        let settings = self.publisher.settings();
+        let members = json!({
+            "session": format!("s{connection}"),
+            "heartbeat": heartbeat_s.unwrap_or(settings.heartbeat_s).clamp(1, 3600),
+            "limits": {
+                "maxMessage": settings.event_bytes_max,
+                "maxInflight": INFLIGHT_MAX,
+                "maxSubs": SUBSCRIPTIONS_MAX,
+            },
+            "resumed": false,
+        });
+        self.pipeline.respond(ticket, "welcome", members);
+    }
+
+    fn execute_all(&mut self, commands: Vec<Command>, out: &mut Outbound) {
+        for Command { id, mut op } in commands {
+            if self.pipeline.is_full() {
+                let detail = format!("more than {INFLIGHT_MAX} operations are outstanding");
+                op = Err(Problem { retry_after_s: Some(1), ..Problem::new(429, "too_many", detail) });
+            }
+            let ticket = self.pipeline.reserve(id);
+            match op {
+                Ok(op) => self.execute(op, ticket, out),
+                Err(problem) => self.pipeline.fail(ticket, problem),
             }
         }
-        if self.pending.is_empty()
-            && let Some(token) = self.renewal.as_mut().and_then(|renewal| renewal.token.take())
+        self.flush(out);
+    }
+
+    fn execute(&mut self, op: Op, mut ticket: Ticket, out: &mut Outbound) {
+        let pipeline = &mut self.pipeline;
+        match op {
+            Op::Hello { token: None, heartbeat_s } => self.welcome(ticket, heartbeat_s),
+            Op::Hello { token, .. } => self.begin_refresh(Refresh { ticket, is_hello: true, token }),
+            Op::Refresh { token } => {
+                self.begin_refresh(Refresh { ticket, is_hello: false, token: Some(token) });
+            }
+            Op::Subscribe(request) => self.subscriptions.subscribe(request, ticket, pipeline, out),
+            Op::Control { sub, control } => {
+                match self.subscriptions.control(ticket.sub.insert(sub), control, pipeline, out) {
+                    Ok(Some(settle)) => {
+                        pipeline.submit(Request::Settle(settle), Pending::Settle(ticket), out)
+                    }
+                    Ok(None) => pipeline.succeed(ticket, ()),
+                    Err(problem) => pipeline.fail(ticket, problem),
+                }
+            }
+            Op::Publish { topic, events, single } => match self.prepare(topic.as_deref(), &events, single) {
+                Ok(events) if events.is_empty() => self.pipeline.succeed(ticket, json!({"accepted": 0})),
+                Ok(events) => {
+                    let pending = Pending::Publish { ticket, batch_len: (!single).then_some(events.len()) };
+                    self.pipeline.submit(publish_request(events), pending, out);
+                }
+                Err(problem) => self.pipeline.fail(ticket, problem),
+            },
+            Op::Request { topic, event, timeout } => {
+                match self.call(&ticket, topic.as_deref(), event, timeout, out) {
+                    // The reply is written out of order, so that it delays no other response.
+                    Ok(()) => self.pipeline.complete(ticket, Vec::new()),
+                    Err(problem) => self.pipeline.fail(ticket, problem),
+                }
+            }
+            Op::History(request) => {
+                let pending = Pending::History { ticket, reverse: request.reverse };
+                pipeline.submit(Request::Query(Query::History(request.query)), pending, out);
+            }
+            Op::Presence { topic } => {
+                let request = Request::Query(Query::Presence(topic.clone()));
+                pipeline.submit(request, Pending::Presence { ticket, topic }, out);
+            }
+            Op::Ping => pipeline.respond(ticket, "pong", ()),
+            Op::Pong => pipeline.complete(ticket, Vec::new()),
+        }
+    }
+
+    fn prepare(
+        &self,
+        topic: Option<&str>,
+        events: &[Bytes],
+        single: bool,
+    ) -> Result<Vec<PreparedEvent>, Problem> {
+        let State::Authenticated(login) = &self.state else { return Err(LoginError::Required.into()) };
+        self.publisher.read(topic, events, single, &login.vhost, &login.user)
+    }
+
+    fn call(
+        &mut self,
+        ticket: &Ticket,
+        topic: Option<&str>,
+        event: Bytes,
+        timeout: Duration,
+        out: &mut Outbound,
+    ) -> Result<(), Problem> {
+        let id = ticket.id.as_deref().ok_or_else(|| bad_request("request requires an id"))?;
+        self.prepare(topic, &[event], true)?
+            .into_iter()
+            .try_for_each(|event| self.calls.start(id, timeout, event, &mut self.pipeline, out))
+    }
+
+    fn on_reply(&mut self, pending: Pending, result: Result<Reply, BrokerError>, out: &mut Outbound) {
+        let (pipeline, codec) = (&mut self.pipeline, &self.codec);
+        match (pending, result) {
+            (Pending::Publish { ticket, batch_len: None }, Ok(Reply::Published(published))) => {
+                let offset = published.offset.map(|offset| offset.0.to_string());
+                let mut members = json!({"offset": offset, "duplicate": published.duplicate});
+                if let Some(cursor) = published.cursor {
+                    members["cursor"] = cursor.to_string().into();
+                }
+                pipeline.succeed(ticket, members);
+            }
+            (Pending::Publish { ticket, batch_len }, Ok(_)) => {
+                pipeline.succeed(ticket, json!({"accepted": batch_len.unwrap_or(1)}));
+            }
+            (Pending::Settle(ticket), Ok(_)) => pipeline.succeed(ticket, ()),
+            (Pending::Presence { ticket, topic }, Ok(Reply::Presence(presence))) => {
+                pipeline.respond(ticket, "ok", presence_json(&topic, &presence));
+            }
+            (Pending::History { ticket, reverse }, Ok(Reply::History(mut page))) => {
+                if reverse {
+                    page.events.reverse();
+                }
+                let events: Vec<_> =
+                    page.events.iter().filter_map(|event| codec.json(codec.feed_event(event)).ok()).collect();
+                let head =
+                    message("ok", ticket.id.as_deref(), None, json!({"next": page.next.map(|next| next.0)}));
+                pipeline.complete(ticket, with_raw_member(head, "events", &join_batch(events.iter())));
+            }
+            (
+                Pending::Publish { ticket, .. }
+                | Pending::Settle(ticket)
+                | Pending::Presence { ticket, .. }
+                | Pending::History { ticket, .. },
+                result,
+            ) => pipeline.fail(ticket, result.err().unwrap_or(BrokerError::Stopping)),
+            (Pending::Subscribe { ticket, consumer, step }, result) => {
+                self.subscriptions.on_subscribe_reply(consumer, step, result, ticket, pipeline, out);
+            }
+            (Pending::Resubscribe(consumer), Err(error)) => {
+                self.subscriptions.on_cancelled(consumer, &error.into(), out);
+            }
+            (Pending::ReplyQueue(consumer), result) => {
+                self.calls.on_queue_opened(consumer, result, pipeline, out);
+            }
+            (Pending::Call { correlation_id }, Err(error)) => {
+                self.calls.fail(&correlation_id, &error.into(), out);
+            }
+            (Pending::Resubscribe(_) | Pending::Call { .. }, Ok(_)) => {}
+        }
+    }
+
+    /// Writes completed responses, then starts a waiting refresh or closes a drained session.
+    fn flush(&mut self, out: &mut Outbound) {
+        self.pipeline.flush(out);
+        self.subscriptions.flush(&self.pipeline, out);
+        if self.pipeline.in_flight() == 0
+            && let Some(token) = self.refresh.as_mut().and_then(|refresh| refresh.token.take())
         {
-            out.login =
-                Some(Login { credentials: Credentials::Token(token), vhost: self.login_vhost.clone() });
+            self.log_in(Credentials::Token(token), out);
         }
-        if self.draining && self.answers.len() == 0 {
+        if self.is_draining && self.pipeline.is_flushed() {
             out.close(1001, "the server is stopping");
         }
-    }
-
-    fn replied(&mut self, id: RequestId, result: Result<Reply, BrokerError>, out: &mut Outbound) {
-        match self.pending.remove(&id) {
-            Some(Pending::Publish(place, id, count)) => {
-                let text = match (result, count) {
-                    (Err(refusal), _) => error(id.as_deref(), None, &refusal.into()),
-                    (Ok(Reply::Published(published)), None) => {
-                        let mut members = json!({
-                            "offset": published.offset.map(|offset| offset.0.to_string()),
-                            "duplicate": published.duplicate,
-                        });
-                        if let Some(cursor) = published.cursor {
-                            members["cursor"] = cursor.to_string().into();
-                        }
-                        ok(id.as_deref(), None, members)
-                    }
-                    (Ok(_), count) => ok(id.as_deref(), None, json!({"accepted": count.unwrap_or(1)})),
-                };
-                self.answers.put(place, text);
-            }
-            Some(Pending::Settle(place, id, sub)) => {
-                let text = match result {
-                    Ok(_) => ok(id.as_deref(), Some(&sub), Value::Null),
-                    Err(refusal) => error(id.as_deref(), Some(&sub), &refusal.into()),
-                };
-                self.answers.put(place, text);
-            }
-            Some(Pending::Consume(place, id, consumer)) => {
-                let started = result.map(|_| Value::Null);
-                self.started(consumer, place, id.as_deref(), started);
-            }
-            Some(Pending::Again(consumer)) => {
-                if let Err(refusal) = result {
-                    self.ended(consumer, &refusal.into(), out);
-                }
-            }
-            Some(Pending::Look(place, id, consumer)) => self.looked(consumer, (place, id), result, out),
-            Some(Pending::Define(place, id, consumer)) => match result {
-                Ok(_) => self.looked(consumer, (place, id), Ok(Reply::Done), out),
-                Err(refusal) => self.started(consumer, place, id.as_deref(), Err(refusal)),
-            },
-            Some(Pending::Mailbox(consumer)) => self.mailbox(consumer, result, out),
-            Some(Pending::Call(correlation)) => {
-                let refused =
-                    result.err().and_then(|refusal| Some((refusal, self.calls.take(&correlation)?)));
-                if let Some((refusal, call)) = refused {
-                    say(&error(Some(&call.id), None, &refusal.into()), out);
-                }
-            }
-            Some(Pending::Presence(place, id, topic)) => {
-                let text = match result {
-                    Ok(Reply::Presence(presence)) => {
-                        answer("ok", id.as_deref(), None, shown(&topic, &presence))
-                    }
-                    other => error(id.as_deref(), None, &unexpected(other)),
-                };
-                self.answers.put(place, text);
-            }
-            Some(Pending::History(place, id, reverse)) => {
-                let text = match result {
-                    Ok(Reply::History(history)) => {
-                        let events = page(&history, reverse, &self.headers);
-                        listed(id.as_deref(), &events, history.next.map(|next| next.0))
-                    }
-                    other => error(id.as_deref(), None, &unexpected(other)),
-                };
-                self.answers.put(place, text);
-            }
-            None => {}
-        }
-    }
-
-    /// A subscription is live, or was refused.
-    pub(super) fn started(
-        &mut self,
-        consumer: ConsumerId,
-        place: Place,
-        id: Option<&str>,
-        started: Result<Value, BrokerError>,
-    ) {
-        let name = self.subs.iter().find(|entry| entry.consumer == consumer).map(|entry| entry.name.clone());
-        let text = match started {
-            Ok(members) => ok(id, name.as_deref(), members),
-            Err(refusal) => {
-                self.subs.retain(|entry| entry.consumer != consumer);
-                error(id, name.as_deref(), &refusal.into())
-            }
-        };
-        self.answers.put(place, text);
-    }
-
-    /// A subscription was ended from outside.
-    fn ended(&mut self, consumer: ConsumerId, problem: &Problem, out: &mut Outbound) {
-        if let Some(at) = self.subs.iter().position(|entry| entry.consumer == consumer) {
-            let entry = self.subs.remove(at);
-            say(&error(None, Some(&entry.name), problem), out);
-        }
-    }
-
-    fn delivered(&mut self, delivery: &Delivery, out: &mut Outbound) {
-        if matches!(&self.calls.mailbox, Mailbox::Open(of, _) | Mailbox::Opening(of) if *of == delivery.consumer)
-        {
-            if let Some(token) = delivery.token {
-                let settle = Settle { lease: Lease::Token(token), outcome: Outcome::Ack, answer: false };
-                out.request(self.request_id(), Request::Settle(settle));
-            }
-            return self.replied_to(delivery, out);
-        }
-        let Position::Queue(seq) = delivery.position else { return };
-        let Some(entry) = self.subs.iter_mut().find(|entry| entry.consumer == delivery.consumer) else {
-            return; // unsubscribed meanwhile: it goes back with the rest
-        };
-        let headers = &self.headers;
-        let message = Egress {
-            envelope: &delivery.envelope,
-            frame: &delivery.frame,
-            origin: &delivery.origin,
-            headers,
-        };
-        // An auto-ack delivery with a token is leased until this session has encoded it.
-        let is_provisional = !entry.acks() && delivery.token.is_some();
-        let outcome = if let Some(json) = event_json(message) {
-            let cursor = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
-            let announced = self.answers.has_left(entry.announced);
-            let message = Message {
-                json,
-                frame: &delivery.frame,
-                cursor: &cursor,
-                position: Some(seq.0),
-                attempt: delivery.attempt,
-            };
-            entry.deliver(&message, announced, out);
-            is_provisional.then_some(Outcome::Ack)
-        } else {
-            Counters::add(&COUNTERS.undeliverable, 1);
-            (entry.acks() || is_provisional).then_some(Outcome::Undeliverable)
-        };
-        if let Some(outcome) = outcome {
-            let lease = Lease::Positions(delivery.consumer, vec![seq]);
-            let id = self.request_id();
-            out.request(id, Request::Settle(Settle { lease, outcome, answer: false }));
-        }
-    }
-
-    fn relogged(&mut self, renewal: &Renewal, before: &Welcome, out: &mut Outbound) {
-        let Phase::In(welcome) = &self.phase else { return };
-        if welcome.user != before.user {
-            say(
-                &error(
-                    renewal.id.as_deref(),
-                    None,
-                    &Problem::new(403, "forbidden", "the token is another user's"),
-                ),
-                out,
-            );
-            return out.close(4403, "the token is another user's");
-        }
-        let text = match renewal.hello {
-            true => self.welcome(renewal.id.as_deref(), None),
-            false => ok(renewal.id.as_deref(), None, Value::Null),
-        };
-        self.answers.put(renewal.place, text);
-        // The old connection is gone, and with it the consumers of what is leased, and the mailbox.
-        let renewed = Problem::new(409, "busy", "the login was renewed before there was a reply: ask again");
-        Self::give_up(self.calls.take_all(), &renewed, out);
-        let mut again = Vec::new();
-        for entry in &mut self.subs {
-            entry.forget_leases();
-            if let Kind::Leased(_) = &entry.kind {
-                again.push(entry.consumer);
-            }
-        }
-        for consumer in again {
-            self.consume(consumer, Pending::Again(consumer), out);
-        }
-        self.settle_down(out);
     }
 }
 
 impl Session for JsonSession {
     fn open(&mut self, out: &mut Outbound) {
-        if let Some(credentials) = self.credentials.take() {
-            self.phase = Phase::LoggingIn(Vec::new());
-            out.login = Some(Login { credentials, vhost: self.login_vhost.clone() });
+        if let State::Unauthenticated(credentials) = &mut self.state
+            && let Some(credentials) = credentials.take()
+        {
+            self.state = State::LoggingIn(Vec::new());
+            self.log_in(credentials, out);
         }
     }
 
     fn read(&mut self, input: &[u8], out: &mut Outbound) -> Result<Progress, SessionError> {
         let progress = Progress { consumed: input.len(), need: 0 };
-        if input.is_empty() || self.draining || matches!(self.phase, Phase::Over) {
+        if input.is_empty() || self.is_draining {
             return Ok(progress);
         }
-        let asked = match parse(input) {
-            Ok(asked) => asked,
-            Err(problem) => {
-                self.invalid += 1;
-                say(&error(None, None, &problem), out);
-                if self.invalid >= INVALID_JSON_MAX {
-                    self.phase = Phase::Over;
-                    out.close(4400, "too many messages are not JSON");
+        match (&mut self.state, parse(input)) {
+            (State::Closing, _) => {}
+            (State::Unauthenticated(_), Ok(commands)) => self.on_first_message(commands, out),
+            (State::LoggingIn(queued), Ok(commands)) => queued.extend(commands),
+            (State::Authenticated(_), Ok(commands)) => self.execute_all(commands, out),
+            (_, Err(problem)) => {
+                send(&error(None, None, &problem), out);
+                self.malformed_messages += 1;
+                if self.malformed_messages >= INVALID_JSON_MAX {
+                    self.state = State::Closing;
+                    out.close(4400, "too many malformed messages");
                 }
-                return Ok(progress);
             }
-        };
-        match &mut self.phase {
-            Phase::Fresh => self.first(asked, out),
-            Phase::LoggingIn(waiting) => waiting.extend(asked),
-            Phase::In(_) => self.run(asked, out),
-            Phase::Over => {}
         }
         Ok(progress)
     }
@@ -400,59 +359,51 @@ impl Session for JsonSession {
         result: Result<Welcome, LoginError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
-        let welcome = match result {
-            Ok(welcome) => welcome,
-            Err(refusal) => {
-                let renewal = self.renewal.take();
-                let waiting = match std::mem::replace(&mut self.phase, Phase::Over) {
-                    Phase::LoggingIn(waiting) => waiting,
-                    _ => Vec::new(),
-                };
-                let first = waiting.first().and_then(|asked| asked.id.as_deref());
-                let id = renewal.as_ref().and_then(|renewal| renewal.id.as_deref()).or(first);
-                let (code, reason) = match &refusal {
-                    LoginError::Broker(BrokerError::Stopping) => (1012, "the server is stopping"),
-                    LoginError::Broker(BrokerError::Limit { .. }) => (4429, "too many connections"),
-                    LoginError::Broker(BrokerError::Forbidden { .. }) => (4403, "forbidden"),
-                    LoginError::Broker(_) => (1013, "try later"),
-                    _ => (4401, "login refused"),
-                };
-                say(&error(id, None, &refusal.into()), out);
-                out.close(code, reason);
-                return Ok(());
-            }
-        };
-        match std::mem::replace(&mut self.phase, Phase::In(welcome)) {
-            Phase::LoggingIn(waiting) => {
-                let waiting = waiting.into_iter().map(without_token).collect();
-                self.run(waiting, out);
-            }
-            Phase::In(before) => {
-                if let Some(renewal) = self.renewal.take() {
-                    self.relogged(&renewal, &before, out);
+        match result.map(|login| mem::replace(&mut self.state, State::Authenticated(login))) {
+            Ok(State::LoggingIn(mut queued)) => {
+                // The token has been used, so it must not also trigger a refresh.
+                for command in &mut queued {
+                    if let Ok(Op::Hello { token, .. }) = &mut command.op {
+                        *token = None;
+                    }
                 }
+                self.execute_all(queued, out);
             }
-            Phase::Fresh | Phase::Over => {}
+            Ok(State::Authenticated(previous)) => self.on_refreshed(&previous.user, out),
+            Ok(State::Unauthenticated(_) | State::Closing) => {}
+            Err(error) => self.on_login_failed(error, out),
         }
         Ok(())
     }
 
     fn effect(&mut self, effect: Effect, out: &mut Outbound) -> Result<(), SessionError> {
         match effect {
-            Effect::Reply(id, result) => self.replied(id, result, out),
+            Effect::Reply(id, result) => {
+                if let Some(pending) = self.pipeline.take_pending(id) {
+                    self.on_reply(pending, result, out);
+                }
+            }
             Effect::Delivery(delivery) => {
-                self.delivered(&delivery, out);
+                if self.calls.is_reply(&delivery) {
+                    self.calls.on_reply(&delivery, &self.codec, &mut self.pipeline, out);
+                } else {
+                    self.subscriptions.on_delivery(&delivery, &mut self.pipeline, out);
+                }
                 return Ok(());
             }
             Effect::Cancelled { consumer, .. } => {
-                self.ended(consumer, &Problem::new(410, "gone", "the queue was deleted"), out);
+                self.subscriptions.on_cancelled(
+                    consumer,
+                    &Problem::new(410, "gone", "the queue was deleted"),
+                    out,
+                );
             }
-            Effect::Blocked(blocked) => {
-                say(&notice(if blocked { "blocked" } else { "unblocked" }, None, Value::Null), out);
+            Effect::Blocked(is_blocked) => {
+                send(&notice(None, &json!({"code": if is_blocked { "blocked" } else { "unblocked" }})), out);
             }
             Effect::Confirmed { .. } | Effect::Refused { .. } | Effect::Returned { .. } => {}
         }
-        self.settle_down(out);
+        self.flush(out);
         Ok(())
     }
 
@@ -462,15 +413,8 @@ impl Session for JsonSession {
         result: Result<Subscribed, BrokerError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
-        if let Some(Pending::Consume(place, id, _)) = self.pending.remove(&feed_key(consumer)) {
-            let slow = self.subs.iter().find(|entry| entry.consumer == consumer).map(|entry| entry.slow);
-            out.slow.extend(slow.filter(|slow| *slow != Slow::default()).map(|slow| (consumer, slow)));
-            let started = result.map(
-                |subscribed| json!({"cursor": subscribed.cursor.to_string(), "lost": !subscribed.exact}),
-            );
-            self.started(consumer, place, id.as_deref(), started);
-        }
-        self.settle_down(out);
+        self.subscriptions.on_feed_started(consumer, result, &mut self.pipeline, out);
+        self.flush(out);
         Ok(())
     }
 
@@ -480,66 +424,29 @@ impl Session for JsonSession {
         item: &FeedItem,
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
-        let Some(entry) = self.subs.iter_mut().find(|entry| entry.consumer == consumer) else {
-            return Ok(false);
-        };
-        let announced = self.answers.has_left(entry.announced);
-        match item {
-            FeedItem::Event(event) if !entry.filters.pass_event(event, &self.headers) => {}
-            FeedItem::Event(event) => {
-                let json: Bytes = shared_json(event, &self.headers);
-                if json.is_empty() {
-                    Counters::add(&COUNTERS.undeliverable, 1);
-                } else {
-                    Counters::add(&COUNTERS.delivered, 1);
-                    let message = Message {
-                        json,
-                        frame: &event.frame,
-                        cursor: &event.cursor,
-                        position: None,
-                        attempt: 1,
-                    };
-                    entry.deliver(&message, announced, out);
-                }
-            }
-            FeedItem::Lost { requested, resumed_from } => {
-                // The client heard `lost: true` when it subscribed; this is for a loss on the way.
-                if requested.is_none() {
-                    let from = resumed_from.to_string();
-                    let members = json!({"lost": true, "requested": null, "resumedFrom": from});
-                    say(&notice("lost", Some(&entry.name), members), out);
-                }
-            }
-        }
-        Ok(entry.wants_more(announced))
+        Ok(self.subscriptions.on_feed_item(consumer, item, &self.pipeline, out))
     }
 
     fn tick(&mut self, now: Duration, out: &mut Outbound) -> Result<Duration, SessionError> {
-        if self.anonymous || !matches!(self.phase, Phase::Fresh) {
-            let (over, next) = self.calls.expire(now);
-            for call in over {
-                say(&error(Some(&call.id), None, &unanswered(call.timeout)), out);
-            }
-            return Ok(next);
+        if self.allows_anonymous || !matches!(self.state, State::Unauthenticated(_)) {
+            return Ok(self.calls.expire(now, out));
         }
         if now >= LOGIN_WAIT {
-            self.phase = Phase::Over;
-            say(&error(None, None, &LoginError::Required.into()), out);
-            out.close(4401, "credentials are required");
+            self.close_unauthenticated(None, out);
         }
         Ok(LOGIN_WAIT)
     }
 
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
-        // Size is no obstacle, but frames that are not events are.
+        // Any size is deliverable, but a frame that is not an event may still fail to encode.
         Some((usize::MAX, usize::MAX))
     }
 
     fn drain(&mut self, out: &mut Outbound) {
-        self.draining = true;
-        say(&notice("draining", None, json!({"reconnectInMs": RECONNECT_MS})), out);
-        Self::give_up(self.calls.take_all(), &BrokerError::Stopping.into(), out);
-        self.settle_down(out);
+        self.is_draining = true;
+        send(&notice(None, &json!({"code": "draining", "reconnectInMs": RECONNECT_MS})), out);
+        self.calls.fail_all(&BrokerError::Stopping.into(), out);
+        self.flush(out);
     }
 
     fn ping_interval(&self) -> Option<Duration> {
@@ -551,43 +458,13 @@ impl Session for JsonSession {
     }
 }
 
-/// Key of a feed's start among the pending answers: requests never count that far.
-pub(super) fn feed_key(consumer: ConsumerId) -> RequestId {
-    RequestId(1 << 63 | u64::from(consumer.0))
-}
-
-/// The subscription that an operation is about.
-fn sub_of(op: &Op) -> Option<String> {
-    match op {
-        Op::Subscribe(subscribe) => Some(subscribe.sub.clone()),
-        Op::Unsubscribe { sub }
-        | Op::Ack { sub, .. }
-        | Op::Nack { sub, .. }
-        | Op::Extend { sub, .. }
-        | Op::Credit { sub, .. }
-        | Op::Pause { sub }
-        | Op::Resume { sub } => Some(sub.clone()),
-        _ => None,
-    }
-}
-
-/// The token of the `hello` that logged in is spent.
-fn without_token(asked: Asked) -> Asked {
-    match asked.op {
-        Ok(Op::Hello { heartbeat_s, .. }) => {
-            Asked { id: asked.id, op: Ok(Op::Hello { token: None, heartbeat_s }) }
+/// Several events are published atomically, with one reply for all of them.
+fn publish_request(events: Vec<PreparedEvent>) -> Request {
+    match <[PreparedEvent; 1]>::try_from(events) {
+        Ok([event]) => Request::Publish(event.publish),
+        Err(events) => {
+            let publishes = events.into_iter().map(|event| Publish { answer: Answer::None, ..event.publish });
+            Request::Atomic(publishes.map(Request::Publish).collect())
         }
-        _ => asked,
     }
-}
-
-/// A refusal as a problem; anything else is an answer to another question.
-fn unexpected(result: Result<Reply, BrokerError>) -> Problem {
-    result.err().unwrap_or(BrokerError::Stopping).into()
-}
-
-/// Writes a message at once, before the answers that wait for their turn.
-pub(super) fn say(text: &str, out: &mut Outbound) {
-    out.put(text.as_bytes());
-    out.end_packet();
 }

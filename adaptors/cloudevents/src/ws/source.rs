@@ -1,59 +1,62 @@
-//! Where the events of a subscription come from, as its operation says it: topics, a queue, or a group of a topic.
+//! Parses the source of a `subscribe` operation: a topic pattern, a queue or a consumer group.
 
 use framegate_broker::Name;
 use framegate_broker::feed::From as Start;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::op::{Members, bad, shown};
+use super::op::{Members, bad_request, quote};
 use crate::filter::Filters;
-use crate::http::group::Join;
-use crate::http::leased::Leased;
 use crate::http::problem::Problem;
 use crate::http::query::Query;
-use crate::http::resume;
-use crate::http::sse::{Source, slow};
 use crate::limits::REWIND_MAX;
+use crate::source::group::Membership;
+use crate::source::{Leased, Source, resume, slow};
 
-/// Where a subscription's events come from. `mode` `group` or `pop`, or a `group` alone: a member of a group.
+/// A `group` member selects a consumer group, with or without the mode `group` or `pop`.
 pub(super) fn source(members: Members<'_>, filters: &Filters) -> Result<Source, Problem> {
     let grouped = match (members.mode.as_deref(), &members.group) {
         (None, group) => group.is_some(),
         (Some("group" | "pop"), Some(_)) => true,
-        (Some("group" | "pop"), None) => return Err(bad("group is missing")),
+        (Some("group" | "pop"), None) => return Err(bad_request("group is missing")),
         (Some("broadcast"), None) => false,
-        (Some("broadcast"), Some(_)) => return Err(bad("a group is no broadcast")),
-        (Some(mode), _) => return Err(bad(format!("mode {} is not known", shown(mode)))),
+        (Some("broadcast"), Some(_)) => {
+            return Err(bad_request("group and mode broadcast are mutually exclusive"));
+        }
+        (Some(mode), _) => {
+            return Err(bad_request(format!(
+                "invalid mode {}: expected broadcast, group or pop",
+                quote(mode)
+            )));
+        }
     };
     match (members.topic, members.queue) {
         (Some(topic), None) if grouped => {
-            let query = Query::of([
+            let query = Query::from_options([
                 ("group", members.group),
                 ("member", members.member),
                 ("distribution", members.distribution),
-                ("from", members.from.map(place).transpose()?),
+                ("from", members.from.map(position_text).transpose()?),
             ]);
-            let join = Join::read(&topic, &query, filters.clone())?;
-            Ok(Source::Leased(Leased::Group(Box::new(join))))
+            let membership = Membership::read(&topic, &query, filters.clone())?;
+            Ok(Source::Leased(Leased::Group(Box::new(membership))))
         }
         (Some(topic), None) => {
             let buffer = members.buffer.map(|events| events.to_string());
-            let slow = slow(&Query::of([("slow", members.slow), ("buffer", buffer)]))?;
+            let slow = slow(&Query::from_options([("slow", members.slow), ("buffer", buffer)]))?;
             let from = members.from.map_or(Ok(Start::Latest), start)?;
             let patterns = vec![Name::declared(&topic)?];
             resume::check_topics(&from, &patterns)?;
             Ok(Source::Topics(patterns, from, slow))
         }
-        (None, Some(_)) if grouped => Err(bad("a queue has no groups: its consumers compete")),
-        (None, Some(_)) if !filters.is_empty() => {
-            Err(bad("filters are for topics: what a queue holds is consumed"))
-        }
+        (None, Some(_)) if grouped => Err(bad_request("queue and group are mutually exclusive")),
+        (None, Some(_)) if !filters.is_empty() => Err(bad_request("filters apply to topics, not to queues")),
         (None, Some(queue)) => Ok(Source::Leased(Leased::Queue(Name::declared(&queue)?))),
-        _ => Err(bad("subscribe needs either topic or queue")),
+        _ => Err(bad_request("subscribe requires either topic or queue")),
     }
 }
 
-/// A place as a client says it.
+/// The JSON forms of the `from` member.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum From {
@@ -65,19 +68,21 @@ enum From {
 /// `"latest"`, `"earliest"`, a cursor, `"offset:N"`, a time, `{"time": RFC 3339}` or `{"last": n}`.
 fn start(json: &RawValue) -> Result<Start, Problem> {
     match serde_json::from_str(json.get()) {
-        Ok(From::Text(text)) => resume::of_text(&text),
+        Ok(From::Text(text)) => resume::parse_position(&text),
         Ok(From::Time { time }) => {
-            resume::of_time(&time).ok_or_else(|| bad("from.time is not an RFC 3339 timestamp"))
+            resume::parse_time(&time).ok_or_else(|| bad_request("from.time is not an RFC 3339 timestamp"))
         }
         Ok(From::Last { last }) if last <= REWIND_MAX => Ok(Start::Last(last)),
-        _ => Err(bad("from is neither a cursor, 'latest', 'earliest', nor {\"time\"} or {\"last\"}")),
+        _ => Err(bad_request(
+            "invalid from: expected a cursor, 'latest', 'earliest', {\"time\"} or {\"last\"}",
+        )),
     }
 }
 
-/// A place in one topic, as text: `"latest"`, `"earliest"`, `"offset:N"`, a time or `{"time": RFC 3339}`.
-pub(super) fn place(json: &RawValue) -> Result<String, Problem> {
+/// Converts `from` to the string form that the HTTP query parameter uses.
+pub(super) fn position_text(json: &RawValue) -> Result<String, Problem> {
     match serde_json::from_str(json.get()) {
         Ok(From::Text(text) | From::Time { time: text }) => Ok(text),
-        _ => Err(bad("from is neither 'latest', 'earliest', 'offset:N' nor a time")),
+        _ => Err(bad_request("invalid from: expected 'latest', 'earliest', 'offset:N' or a time")),
     }
 }

@@ -1,114 +1,94 @@
-//! Messages of the subprotocol `framegate.v1.json` from server to client. Only text; never decides what is sent.
+//! Encoding of the server's `framegate.v1.json` messages.
 
-use std::fmt::Write as _;
-
-use bytes::Bytes;
-use framegate_adaptor_api::Egress;
+use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::Outbound;
 use framegate_broker::FeedEvent;
-use framegate_broker::HeaderTable;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
-use crate::event::write_event;
-use crate::http::problem::{Problem, fault_json};
-use crate::metrics::{COUNTERS, Counters};
+use crate::codec::Codec;
+use crate::http::problem::{Problem, violation_json};
 
-/// `{"op": op, "id": id` and more members; the id stands where it always does.
-pub(crate) fn answer(op: &str, id: Option<&str>, sub: Option<&str>, members: Value) -> String {
-    let mut text = format!("{{\"op\":\"{op}\"");
-    if let Some(id) = id {
-        let _ = write!(text, ",\"id\":{id}");
+#[derive(Serialize)]
+struct Envelope<'a, T> {
+    op: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sub: Option<&'a str>,
+    #[serde(flatten)]
+    members: T,
+}
+
+/// Encodes a message. `members` must serialize as an object, or be `()`.
+pub(super) fn message(
+    op: &str,
+    id: Option<&RawValue>,
+    sub: Option<&str>,
+    members: impl Serialize,
+) -> Vec<u8> {
+    serde_json::to_vec(&Envelope { op, id, sub, members }).expect("members are an object")
+}
+
+pub(super) fn error(id: Option<&RawValue>, sub: Option<&str>, problem: &Problem) -> Vec<u8> {
+    let mut members = json!({
+        "code": problem.code,
+        "status": problem.status,
+        "retryable": problem.retryable(),
+        "detail": problem.detail,
+    });
+    if !problem.violations.is_empty() {
+        members["errors"] = problem.violations.iter().map(violation_json).collect();
     }
-    if let Some(sub) = sub {
-        let _ = write!(text, ",\"sub\":{}", Value::from(sub));
-    }
-    if let Value::Object(members) = members {
-        for (name, value) in members {
-            let _ = write!(text, ",{}:{value}", Value::from(name));
+    message("error", id, sub, members)
+}
+
+pub(super) fn notice(sub: Option<&str>, members: &Value) -> Vec<u8> {
+    message("notice", None, sub, members)
+}
+
+/// Adds a member whose value is already encoded, without parsing it again.
+pub(super) fn with_raw_member(mut message: Vec<u8>, name: &str, json: &[u8]) -> Vec<u8> {
+    message.pop();
+    [&message, &b",\""[..], name.as_bytes(), b"\":", json, b"}"].concat()
+}
+
+/// Writes a message immediately, ahead of any queued responses.
+pub(super) fn send(message: &[u8], out: &mut Outbound) {
+    out.put(message);
+    out.end_packet();
+}
+
+/// The members of an `event` message that precede the event.
+pub(super) struct EventHeader<'a> {
+    /// The subscription name as a JSON string.
+    pub(super) sub: &'a str,
+    pub(super) cursor: &'a dyn std::fmt::Display,
+    pub(super) seq: u64,
+    pub(super) ack: Option<u64>,
+    pub(super) attempt: u32,
+}
+
+impl EventHeader<'_> {
+    /// Leaves the object open, so that the shared encoding of the event can follow without a copy.
+    pub(super) fn write(&self, out: &mut BytesMut) {
+        use std::fmt::Write as _;
+
+        let Self { sub, cursor, seq, ack, attempt } = self;
+        // Writing to memory cannot fail.
+        let _ = write!(out, r#"{{"op":"event","sub":{sub},"cursor":"{cursor}","seq":{seq}"#);
+        if let Some(ack) = ack {
+            let _ = write!(out, r#","ackId":"a{ack}""#);
         }
-    }
-    text.push('}');
-    text
-}
-
-/// `ok`, when somebody asked for it.
-pub(crate) fn ok(id: Option<&str>, sub: Option<&str>, members: Value) -> String {
-    if id.is_none() { String::new() } else { answer("ok", id, sub, members) }
-}
-
-/// `ok` with a page of events, and the offset to go on with.
-pub(crate) fn listed(id: Option<&str>, events: &[Vec<u8>], next: Option<u64>) -> String {
-    let mut text = answer("ok", id, None, json!({"next": next}));
-    text.pop();
-    text.push_str(",\"events\":[");
-    for (at, event) in events.iter().enumerate() {
-        text.push_str(if at > 0 { "," } else { "" });
-        text.push_str(&String::from_utf8_lossy(event));
-    }
-    text.push_str("]}");
-    text
-}
-
-/// `error`, asked for or not.
-pub(crate) fn error(id: Option<&str>, sub: Option<&str>, problem: &Problem) -> String {
-    let mut members = Map::new();
-    members.insert("code".into(), problem.code.into());
-    members.insert("status".into(), problem.status.into());
-    members.insert("retryable".into(), problem.retryable().into());
-    members.insert("detail".into(), problem.detail.as_str().into());
-    if !problem.faults.is_empty() {
-        members.insert("errors".into(), problem.faults.iter().map(fault_json).collect());
-    }
-    answer("error", id, sub, Value::Object(members))
-}
-
-/// `notice`.
-pub(crate) fn notice(code: &str, sub: Option<&str>, members: Value) -> String {
-    let mut all = json!({ "code": code });
-    if let (Value::Object(all), Value::Object(members)) = (&mut all, members) {
-        all.extend(members);
-    }
-    answer("notice", None, sub, all)
-}
-
-/// What stands before the event of a delivery.
-pub(crate) struct Lead<'a> {
-    /// Subscription, as JSON.
-    pub(crate) sub: &'a str,
-    pub(crate) cursor: &'a dyn std::fmt::Display,
-    pub(crate) seq: u64,
-    /// Number of the ack id, when deliveries are acked.
-    pub(crate) ack: Option<u64>,
-    pub(crate) attempt: u32,
-}
-
-impl Lead<'_> {
-    /// Appends the members of a delivery up to its event.
-    pub(crate) fn write(&self, out: &mut impl std::fmt::Write) {
-        let _ = write!(
-            out,
-            "{{\"op\":\"event\",\"sub\":{},\"cursor\":\"{}\",\"seq\":{}",
-            self.sub, self.cursor, self.seq
-        );
-        if let Some(ack) = self.ack {
-            let _ = write!(out, ",\"ackId\":\"a{ack}\"");
-        }
-        let _ = write!(out, ",\"attempt\":{}", self.attempt);
+        let _ = write!(out, r#","attempt":{attempt}"#);
     }
 }
 
-/// The JSON of a feed's event, shared by all WebSockets. Empty: it cannot be carried.
-pub(crate) fn shared_json(event: &FeedEvent, headers: &HeaderTable) -> Bytes {
+/// Returns the encoding that all WebSockets share. It is empty if the event is undeliverable.
+pub(super) fn shared_json(event: &FeedEvent, codec: &Codec) -> Bytes {
     event.encoded("cloudevents/json", |event| {
-        Counters::add(&COUNTERS.ws_encoded, 1);
-        let message =
-            Egress { envelope: &event.envelope, frame: &event.frame, origin: &event.origin, headers };
-        event_json(message).unwrap_or_default()
+        codec.counters.ws_encoded.add(1);
+        codec.json(codec.feed_event(event)).unwrap_or_default()
     })
-}
-
-/// The JSON of one message; None: it cannot be carried.
-pub(crate) fn event_json(message: Egress<'_>) -> Option<Bytes> {
-    let mut json = Vec::with_capacity(512 + message.frame.data().len());
-    write_event(message, &mut json).ok()?;
-    Some(json.into())
 }

@@ -44,6 +44,26 @@ impl<'a> Event<'a> {
 
     /// Like [`Self::put`], for data in several parts. A CRLF must not span two parts.
     pub fn put_parts(self, out: &mut impl BufMut, parts: &[&[u8]]) {
+        self.put_head(out);
+        for part in parts {
+            put_data(out, part);
+        }
+        out.put_slice(b"\n\n");
+    }
+
+    /// Encodes the event lazily, one chunk of data at a time. A CRLF must not span two chunks.
+    pub fn encode_chunks<I: Iterator<Item = Bytes>>(self, chunks: I) -> impl Iterator<Item = Bytes> + use<I> {
+        let mut head = Vec::new();
+        self.put_head(&mut head);
+        let data = chunks.map(|chunk| {
+            let mut out = Vec::with_capacity(chunk.len());
+            put_data(&mut out, &chunk);
+            Bytes::from(out)
+        });
+        std::iter::once(head.into()).chain(data).chain([Bytes::from_static(b"\n\n")])
+    }
+
+    fn put_head(self, out: &mut impl BufMut) {
         for (field, value) in [("id: ", self.id), ("event: ", self.name)] {
             let Some(value) = value else { continue };
             out.put_slice(field.as_bytes());
@@ -53,17 +73,17 @@ impl<'a> Event<'a> {
             out.put_u8(b'\n');
         }
         out.put_slice(b"data: ");
-        for mut rest in parts.iter().copied() {
-            while let Some(end) = rest.iter().position(|byte| matches!(byte, b'\r' | b'\n')) {
-                let (line, tail) = rest.split_at(end);
-                out.put_slice(line);
-                out.put_slice(b"\ndata: ");
-                rest = tail.strip_prefix(b"\r\n").or(tail.get(1..)).unwrap_or_default();
-            }
-            out.put_slice(rest);
-        }
-        out.put_slice(b"\n\n");
     }
+}
+
+fn put_data(out: &mut impl BufMut, mut rest: &[u8]) {
+    while let Some(end) = rest.iter().position(|byte| matches!(byte, b'\r' | b'\n')) {
+        let (line, tail) = rest.split_at(end);
+        out.put_slice(line);
+        out.put_slice(b"\ndata: ");
+        rest = tail.strip_prefix(b"\r\n").or(tail.get(1..)).unwrap_or_default();
+    }
+    out.put_slice(rest);
 }
 
 /// Appends a `retry` field, which sets the client's reconnection delay.

@@ -1,5 +1,6 @@
-//! Evaluation (spec sections 3.4 and 3.7). Every operation has a value even when it fails: the zero of its type, save where
-//! the specification says otherwise.
+//! Expression evaluation (CESQL sections 3.4 and 3.7).
+//!
+//! A failed operation still has a value: the zero of its type, unless the specification defines another.
 
 use super::Attributes;
 use super::parser::{Compare, Logic, Math, Node};
@@ -7,7 +8,6 @@ use super::value::{EvalError, Failure, Type, Value};
 
 type Outcome<'a> = Result<Value<'a>, Failure<'a>>;
 
-/// The value of a tree for an event.
 pub(super) fn evaluate<'a>(node: &'a Node, event: &'a dyn Attributes) -> Outcome<'a> {
     match node {
         Node::Literal(value) => Ok(value.clone()),
@@ -32,15 +32,15 @@ pub(super) fn evaluate<'a>(node: &'a Node, event: &'a dyn Attributes) -> Outcome
         Node::Compare(operator, left, right) => {
             compare(*operator, left, right, event).map(Value::Bool).map_err(|e| failure(Type::Bool, e))
         }
-        Node::Logic(before, last) => {
-            logic(before, last, event).map(Value::Bool).map_err(|e| failure(Type::Bool, e))
+        Node::Logic(leading, last) => {
+            logic(leading, last, event).map(Value::Bool).map_err(|e| failure(Type::Bool, e))
         }
         Node::Call(function, arguments) => {
-            let of = |error| failure(function.returns(), error);
+            let fail = |error| failure(function.returns(), error);
             let mut values = Vec::with_capacity(arguments.len());
-            for (at, argument) in arguments.iter().enumerate() {
-                let value = evaluate(argument, event).map_err(|f| of(f.error))?;
-                values.push(value.cast(function.argument(at)).map_err(of)?);
+            for (index, argument) in arguments.iter().enumerate() {
+                let value = evaluate(argument, event).map_err(|f| fail(f.error))?;
+                values.push(value.cast(function.argument(index)).map_err(fail)?);
             }
             function.call(values)
         }
@@ -57,8 +57,8 @@ fn operand_as_int<'a>(node: &'a Node, event: &'a dyn Attributes) -> Result<i32, 
     value.into_int().map_err(|error| failure(Type::Int, error))
 }
 
-/// A value that is no Boolean counts as false, so that NOT gives true beside the error; the public cases want that for an
-/// Integer too, although INT to BOOL is a legal cast elsewhere.
+/// A non-Boolean operand counts as false, so the result is true with a cast error. The conformance tests
+/// require this for integers too, although they can be cast to Boolean elsewhere.
 fn not<'a>(operand: &'a Node, event: &'a dyn Attributes) -> Outcome<'a> {
     match evaluate(operand, event) {
         Err(failed) => Err(failure(Type::Bool, failed.error)),
@@ -70,13 +70,13 @@ fn not<'a>(operand: &'a Node, event: &'a dyn Attributes) -> Outcome<'a> {
     }
 }
 
-/// Elements are cast to the type of what is looked for.
+/// Casts each element to the type of the left operand.
 fn is_in<'a>(operand: &'a Node, set: &'a [Node], event: &'a dyn Attributes) -> Outcome<'a> {
-    let of = |error| failure(Type::Bool, error);
-    let wanted = evaluate(operand, event).map_err(|f| of(f.error))?;
+    let fail = |error| failure(Type::Bool, error);
+    let needle = evaluate(operand, event).map_err(|f| fail(f.error))?;
     for element in set {
-        let element = evaluate(element, event).map_err(|f| of(f.error))?;
-        if element.cast(wanted.kind()).map_err(of)? == wanted {
+        let element = evaluate(element, event).map_err(|f| fail(f.error))?;
+        if element.cast(needle.kind()).map_err(fail)? == needle {
             return Ok(Value::Bool(true));
         }
     }
@@ -102,7 +102,7 @@ fn compare<'a>(
     let left = evaluate(left, event).map_err(|f| f.error)?;
     let right = evaluate(right, event).map_err(|f| f.error)?;
     if let Compare::Equal | Compare::NotEqual = operator {
-        // the right side says which equality is meant
+        // The right operand determines the type of the comparison.
         let left = left.cast(right.kind())?;
         return Ok((left == right) == (operator == Compare::Equal));
     }
@@ -115,15 +115,15 @@ fn compare<'a>(
     })
 }
 
-/// `first op (second op (...))`, without recursion: what comes later is negated by the XORs before it.
+/// Evaluates `first op (second op (...))` iteratively. Each XOR with a true operand negates the remainder.
 fn logic<'a>(
-    before: &'a [(Node, Logic)],
+    leading: &'a [(Node, Logic)],
     last: &'a Node,
     event: &'a dyn Attributes,
 ) -> Result<bool, EvalError> {
     let value = |node| evaluate(node, event).map_err(|f| f.error)?.into_bool();
     let mut negated = false;
-    for (operand, operator) in before {
+    for (operand, operator) in leading {
         match (operator, value(operand)?) {
             (Logic::And, false) => return Ok(negated),
             (Logic::Or, true) => return Ok(!negated),

@@ -4,10 +4,9 @@ use std::borrow::Cow;
 
 use super::value::{EvalError, Failure, Type, Value};
 
-/// Longest text that a function makes, in bytes: nested CONCATs of long attributes end there.
+/// Limits string results, so that nested `CONCAT` calls cannot exhaust memory.
 const TEXT_BYTES_MAX: usize = 64 * 1024;
 
-/// A function with its number of arguments settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Function {
     Length,
@@ -25,7 +24,7 @@ pub(super) enum Function {
     Text,
 }
 
-/// The function of a name in upper case that takes so many arguments.
+/// Looks up a function by its upper-case name and number of arguments.
 pub(super) fn find(name: &str, arguments: usize) -> Option<Function> {
     Some(match (name, arguments) {
         ("LENGTH", 1) => Function::Length,
@@ -46,7 +45,6 @@ pub(super) fn find(name: &str, arguments: usize) -> Option<Function> {
 }
 
 impl Function {
-    /// What it gives.
     pub(super) fn returns(self) -> Type {
         match self {
             Self::Length | Self::Abs | Self::Int => Type::Int,
@@ -55,26 +53,26 @@ impl Function {
         }
     }
 
-    /// What an argument is cast to, by its place.
-    pub(super) fn argument(self, at: usize) -> Type {
-        match (self, at) {
+    /// Returns the type to which an argument is cast.
+    pub(super) fn argument(self, index: usize) -> Type {
+        match (self, index) {
             (Self::Abs | Self::Int, _) | (Self::Left | Self::Right | Self::Substring, 1..) => Type::Int,
             (Self::Bool, _) => Type::Bool,
             _ => Type::Text,
         }
     }
 
-    /// Calls it with arguments of the types that it wants.
+    /// Calls the function with arguments that have already been cast.
     pub(super) fn call<'a>(self, mut arguments: Vec<Value<'a>>) -> Result<Value<'a>, Failure<'a>> {
-        let number = |at: usize| match arguments.get(at) {
+        let number = |index: usize| match arguments.get(index) {
             Some(Value::Int(number)) => Some(*number),
             _ => None,
         };
         let (second, third) = (number(1), number(2));
         let length = arguments.len();
         if matches!(self, Self::Concat | Self::ConcatWs) {
-            let texts = arguments.drain(..).map(Value::into_text).collect();
-            return concat(texts, self == Self::ConcatWs);
+            let strings = arguments.drain(..).map(Value::into_text).collect();
+            return concat(strings, self == Self::ConcatWs);
         }
         let Some(first) = arguments.into_iter().next() else { return Ok(self.returns().zero()) };
         let text = match (self, first) {
@@ -82,7 +80,7 @@ impl Function {
                 return Err(Failure { value: Value::Int(i32::MAX), error: EvalError::Math });
             }
             (Self::Abs, Value::Int(number)) => return Ok(Value::Int(number.abs())),
-            // casting the argument was all
+            // The caller's cast has produced the result.
             (Self::Int | Self::Bool | Self::Text, value) => return Ok(value),
             (_, value) => value.into_text(),
         };
@@ -91,20 +89,20 @@ impl Function {
             Self::Lower => bounded(text.to_lowercase()),
             Self::Upper => bounded(text.to_uppercase()),
             Self::Trim => Ok(Value::Text(map(text, |text| text.trim()))),
-            Self::Left => part(text, second, |text, count| &text[..byte_of(text, count)]),
-            Self::Right => part(text, second, |text, count| {
+            Self::Left => take_chars(text, second, |text, count| &text[..byte_offset(text, count)]),
+            Self::Right => take_chars(text, second, |text, count| {
                 let skipped = text.chars().count().saturating_sub(count);
-                &text[byte_of(text, skipped)..]
+                &text[byte_offset(text, skipped)..]
             }),
             _ => substring(text, second.unwrap_or(0), (length > 2).then_some(third.unwrap_or(0))),
         }
     }
 }
 
-fn concat<'a>(texts: Vec<Cow<'a, str>>, separated: bool) -> Result<Value<'a>, Failure<'a>> {
-    let (separator, parts) = match texts.split_first() {
+fn concat<'a>(strings: Vec<Cow<'a, str>>, separated: bool) -> Result<Value<'a>, Failure<'a>> {
+    let (separator, parts) = match strings.split_first() {
         Some((separator, parts)) if separated => (separator.as_ref(), parts),
-        _ => ("", texts.as_slice()),
+        _ => ("", strings.as_slice()),
     };
     let bytes: usize = parts.iter().map(|part| part.len() + separator.len()).sum();
     if bytes > TEXT_BYTES_MAX {
@@ -120,8 +118,8 @@ fn bounded<'a>(text: String) -> Result<Value<'a>, Failure<'a>> {
     Ok(Value::Text(text.into()))
 }
 
-/// The first or last so many characters; a negative count is an error that leaves the text as it is.
-fn part<'a>(
+/// Implements `LEFT` and `RIGHT`. A negative count is an error whose value is the unchanged string.
+fn take_chars<'a>(
     text: Cow<'a, str>,
     count: Option<i32>,
     cut: fn(&str, usize) -> &str,
@@ -132,7 +130,7 @@ fn part<'a>(
     }
 }
 
-/// Characters from `position` (1 is the first, -1 the last, 0 gives nothing), at most `count` of them.
+/// Returns up to `count` characters from `position`, where 1 is the first, -1 is the last and 0 is empty.
 fn substring<'a>(text: Cow<'a, str>, position: i32, count: Option<i32>) -> Result<Value<'a>, Failure<'a>> {
     let failed = || Err(Failure { value: Type::Text.zero(), error: EvalError::Function });
     let length = i64::try_from(text.chars().count()).unwrap_or(i64::MAX);
@@ -147,17 +145,16 @@ fn substring<'a>(text: Cow<'a, str>, position: i32, count: Option<i32>) -> Resul
     let skipped = usize::try_from(skipped).unwrap_or(0);
     let count = count.and_then(|count| usize::try_from(count).ok());
     Ok(Value::Text(map(text, |text| {
-        let rest = &text[byte_of(text, skipped)..];
-        count.map_or(rest, |count| &rest[..byte_of(rest, count)])
+        let rest = &text[byte_offset(text, skipped)..];
+        count.map_or(rest, |count| &rest[..byte_offset(rest, count)])
     })))
 }
 
-/// Where the character with that number begins.
-fn byte_of(text: &str, character: usize) -> usize {
-    text.char_indices().nth(character).map_or(text.len(), |(at, _)| at)
+fn byte_offset(text: &str, character: usize) -> usize {
+    text.char_indices().nth(character).map_or(text.len(), |(index, _)| index)
 }
 
-/// A part of a text, borrowed if the text is.
+/// Takes a substring, without copying a borrowed string.
 fn map<'a>(text: Cow<'a, str>, part: impl Fn(&str) -> &str) -> Cow<'a, str> {
     match text {
         Cow::Borrowed(text) => Cow::Borrowed(part(text)),

@@ -1,24 +1,22 @@
-//! Text to tokens (spec section 2). White space separates and means nothing else.
+//! The CESQL tokenizer (section 2).
 
 use super::ParseError;
 
-/// A token; words keep their spelling.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Token<'a> {
     /// `( ) , * / % + - = != <> < <= > >=`
-    Sign(&'static str),
-    /// Letters, digits, underscores; not digits alone.
+    Symbol(&'static str),
+    /// A keyword or identifier in its original case.
     Word(&'a str),
-    /// Digits.
     Digits(&'a str),
-    /// What stands between the quotes, escapes included, and the quote.
+    /// The still escaped content of a string literal, and its quote character.
     Quoted(&'a str, char),
 }
 
-/// Two characters first, so that `<=` is not `<` and `=`.
-const SIGNS: [&str; 15] = ["!=", "<>", "<=", ">=", "<", ">", "=", "(", ")", ",", "*", "/", "%", "+", "-"];
+/// Two-character symbols come first, so that `<=` is not split into `<` and `=`.
+const SYMBOLS: [&str; 15] = ["!=", "<>", "<=", ">=", "<", ">", "=", "(", ")", ",", "*", "/", "%", "+", "-"];
 
-/// Tokens with their byte offsets.
+/// Returns the tokens with their byte offsets.
 pub(super) fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, ParseError> {
     let mut tokens = Vec::new();
     let mut at = 0;
@@ -26,14 +24,14 @@ pub(super) fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, ParseError> 
         let rest = &text[at..];
         if matches!(character, ' ' | '\t' | '\r' | '\n') {
             at += 1;
-        } else if let Some(sign) = SIGNS.iter().find(|sign| rest.starts_with(**sign)) {
-            tokens.push((at, Token::Sign(sign)));
-            at += sign.len();
+        } else if let Some(symbol) = SYMBOLS.iter().find(|symbol| rest.starts_with(**symbol)) {
+            tokens.push((at, Token::Symbol(symbol)));
+            at += symbol.len();
         } else if matches!(character, '\'' | '"') {
             let inner = &rest[1..];
             let len = quoted_len(inner, character).ok_or_else(|| ParseError {
                 at,
-                reason: format!("the text that begins with {character} has no end"),
+                reason: format!("unterminated string: expected {character}"),
             })?;
             tokens.push((at, Token::Quoted(&inner[..len], character)));
             at += len + 2;
@@ -44,13 +42,13 @@ pub(super) fn tokens(text: &str) -> Result<Vec<(usize, Token<'_>)>, ParseError> 
             tokens.push((at, if is_number { Token::Digits(word) } else { Token::Word(word) }));
             at += len;
         } else {
-            return Err(ParseError { at, reason: format!("{character:?} has no meaning here") });
+            return Err(ParseError { at, reason: format!("unexpected character {character:?}") });
         }
     }
     Ok(tokens)
 }
 
-/// Bytes up to the closing quote; a backslash takes the next character with it.
+/// Returns the offset of the first unescaped `quote`.
 fn quoted_len(text: &str, quote: char) -> Option<usize> {
     let mut escaped = false;
     for (at, character) in text.char_indices() {
@@ -64,7 +62,7 @@ fn quoted_len(text: &str, quote: char) -> Option<usize> {
     None
 }
 
-/// A string literal's text: an escaped quote is that quote, every other backslash stands for itself.
+/// Unescapes quotes. Any other backslash is literal.
 pub(super) fn unquoted(text: &str, quote: char) -> String {
     let mut out = String::with_capacity(text.len());
     let mut characters = text.chars().peekable();

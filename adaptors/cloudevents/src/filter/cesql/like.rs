@@ -1,4 +1,5 @@
-//! Patterns of LIKE (spec section 3.4.3): `%` any text, `_` one character, `\%` and `\_` the characters themselves.
+//! `LIKE` patterns (CESQL section 3.4.3). `%` matches any string, `_` matches one character, and a backslash
+//! escapes either.
 
 /// A compiled pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -8,7 +9,7 @@ pub(super) struct Pattern(Vec<Part>);
 enum Part {
     Any,
     One,
-    Is(char),
+    Literal(char),
 }
 
 impl Pattern {
@@ -17,42 +18,42 @@ impl Pattern {
         let mut characters = text.chars().peekable();
         while let Some(character) = characters.next() {
             parts.push(match character {
-                '\\' => Part::Is(characters.next_if(|next| matches!(next, '%' | '_')).unwrap_or('\\')),
+                '\\' => Part::Literal(characters.next_if(|next| matches!(next, '%' | '_')).unwrap_or('\\')),
                 '%' if parts.last() == Some(&Part::Any) => continue,
                 '%' => Part::Any,
                 '_' => Part::One,
-                other => Part::Is(other),
+                other => Part::Literal(other),
             });
         }
         Self(parts)
     }
 
-    /// Whether all of a text matches. Goes back at most to the last `%`, so it takes at most text times pattern steps.
+    /// Matches the whole string. Backtracks only to the last `%`, so the cost is O(text * pattern).
     pub(super) fn matches(&self, text: &str) -> bool {
         let parts = &self.0;
         let (mut part, mut rest) = (0, text.chars());
-        // where the last `%` stood, and the text that it has not swallowed yet
-        let mut retry: Option<(usize, std::str::Chars<'_>)> = None;
+        // The pattern index after the last `%`, and the input that it has not consumed.
+        let mut backtrack: Option<(usize, std::str::Chars<'_>)> = None;
         loop {
             let before = rest.clone();
             match (parts.get(part), rest.next()) {
                 (Some(Part::Any), _) => {
                     part += 1;
                     rest = before;
-                    retry = Some((part, rest.clone()));
+                    backtrack = Some((part, rest.clone()));
                     continue;
                 }
                 (Some(Part::One), Some(_)) => part += 1,
-                (Some(Part::Is(wanted)), Some(found)) if *wanted == found => part += 1,
+                (Some(Part::Literal(expected)), Some(actual)) if *expected == actual => part += 1,
                 (None, None) => return true,
                 (Some(_), None) => return false,
                 _ => {
-                    let Some((after, swallowed)) = &mut retry else { return false };
-                    if swallowed.next().is_none() {
+                    let Some((after, remaining)) = &mut backtrack else { return false };
+                    if remaining.next().is_none() {
                         return false;
                     }
                     part = *after;
-                    rest = swallowed.clone();
+                    rest = remaining.clone();
                 }
             }
         }
@@ -65,21 +66,23 @@ mod tests {
 
     use super::*;
 
-    /// The definition, as it reads.
+    /// A recursive reference implementation.
     fn naive(pattern: &[Part], text: &[char]) -> bool {
         match (pattern.split_first(), text.split_first()) {
             (None, None) => true,
             (Some((Part::Any, rest)), None) => naive(rest, text),
             (Some((Part::Any, rest)), Some((_, tail))) => naive(rest, text) || naive(pattern, tail),
             (Some((Part::One, rest)), Some((_, tail))) => naive(rest, tail),
-            (Some((Part::Is(wanted), rest)), Some((found, tail))) => wanted == found && naive(rest, tail),
+            (Some((Part::Literal(expected), rest)), Some((actual, tail))) => {
+                expected == actual && naive(rest, tail)
+            }
             _ => false,
         }
     }
 
     proptest! {
         #[test]
-        fn matching_is_the_definition(pattern in "[ab%_\\\\é]{0,8}", text in "[ab%_\\\\é]{0,10}") {
+        fn agrees_with_the_reference_implementation(pattern in "[ab%_\\\\é]{0,8}", text in "[ab%_\\\\é]{0,10}") {
             let compiled = Pattern::new(&pattern);
             let characters: Vec<char> = text.chars().collect();
             prop_assert_eq!(compiled.matches(&text), naive(&compiled.0, &characters), "{} {}", pattern, text);
@@ -87,13 +90,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_that_goes_back_often_ends_soon() {
+    fn backtracking_is_not_exponential() {
         let (pattern, text) = (Pattern::new(&"%a_b".repeat(200)), "a".repeat(20_000));
         assert!(!pattern.matches(&text));
     }
 
     #[test]
-    fn a_backslash_before_anything_else_is_a_backslash() {
+    fn backslash_escapes_only_wildcards() {
         assert!(Pattern::new("ab\\c").matches("ab\\c"));
         assert!(Pattern::new("100\\%").matches("100%"));
         assert!(!Pattern::new("100\\%").matches("1000"));

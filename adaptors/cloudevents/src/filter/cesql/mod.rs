@@ -1,7 +1,6 @@
-//! The CloudEvents Expression Language, CESQL 1.0: an expression over the attributes of one event. Never looks at data.
+//! CloudEvents SQL (CESQL) 1.0, an expression language over an event's attributes.
 //!
-//! An evaluation stops at its first error (the specification's fail fast mode) and then gives that error beside the value
-//! that the failed operation has for it.
+//! Evaluation uses the specification's fail-fast mode: it stops at the first error.
 
 mod eval;
 mod functions;
@@ -14,36 +13,51 @@ pub use value::{EvalError, Failure, Value};
 
 use parser::Node;
 
-/// Longest expression, in bytes.
 const EXPRESSION_BYTES_MAX: usize = 4096;
 
-/// Where an expression finds attributes.
+/// The attributes of the event that an expression is evaluated against.
 pub trait Attributes {
-    /// The value of an attribute, by its lower-case name; None: the event has none.
+    /// Returns an attribute by its lower-case name.
     fn attribute(&self, name: &str) -> Option<Value<'_>>;
 }
 
-/// An expression that was read.
+/// A parsed CESQL expression.
+///
+/// ```
+/// use framegate_cloudevents::{Attributes, Expression, Value};
+///
+/// struct Order;
+///
+/// impl Attributes for Order {
+///     fn attribute(&self, name: &str) -> Option<Value<'_>> {
+///         (name == "amount").then_some(Value::Int(250))
+///     }
+/// }
+///
+/// assert!(Expression::parse("amount > 100")?.passes(&Order));
+/// # Ok::<(), framegate_cloudevents::ParseError>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expression(Node);
 
-/// Why text is no expression.
+/// A syntax error in an expression.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("at byte {at}: {reason}")]
 pub struct ParseError {
-    /// Byte offset in the text.
+    /// The byte offset of the error.
     pub at: usize,
-    /// What is wrong there.
+    /// A description of the error.
     pub reason: String,
 }
 
 impl Expression {
-    /// Reads an expression of at most 4,096 bytes (spec section 2). Keywords, functions and attribute names may be written
-    /// in any case. AND, OR and XOR have one precedence and group from the right, as in the published grammar.
+    /// Parses an expression of at most 4,096 bytes.
+    ///
+    /// Keywords and names are case-insensitive. As in the published grammar, `AND`, `OR` and `XOR` have equal
+    /// precedence and are right-associative.
     ///
     /// # Errors
-    /// The place and what is wrong there. Calling a function that does not exist is not an error here: see
-    /// `unknown_function`.
+    /// Fails on invalid syntax. Use [`Self::unknown_function`] to detect calls to undefined functions.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         if text.len() > EXPRESSION_BYTES_MAX {
             let reason = format!("the expression is longer than {EXPRESSION_BYTES_MAX} bytes");
@@ -52,21 +66,21 @@ impl Expression {
         parser::parse(text).map(Self)
     }
 
-    /// The first function that is called and does not exist with that number of arguments.
+    /// Describes the first call whose name and argument count match no function.
     #[must_use]
     pub fn unknown_function(&self) -> Option<String> {
         self.0.unknown_function()
     }
 
-    /// Evaluates it for an event.
+    /// Evaluates the expression against an event.
     ///
     /// # Errors
-    /// The first error, with the value that the expression has in spite of it.
+    /// Returns the first error with the fallback value that the specification defines.
     pub fn evaluate<'a>(&'a self, event: &'a dyn Attributes) -> Result<Value<'a>, Failure<'a>> {
         eval::evaluate(&self.0, event)
     }
 
-    /// Whether an event passes: the value is true, and nothing went wrong (spec section 1.2).
+    /// Returns whether the expression evaluates to true without an error (section 1.2).
     pub fn passes(&self, event: &dyn Attributes) -> bool {
         matches!(eval::evaluate(&self.0, event), Ok(Value::Bool(true)))
     }

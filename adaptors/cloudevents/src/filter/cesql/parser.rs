@@ -1,5 +1,7 @@
-//! Tokens to a tree. Precedence, high to low: function calls, NOT and `-`, LIKE and IN, `* / %`, `+ -`, comparisons, AND OR
-//! XOR (spec section 3.6 and the published grammar).
+//! A recursive-descent parser for CESQL (section 3.6).
+//!
+//! Precedence from high to low: function calls, `NOT` and unary `-`, `LIKE` and `IN`, `* / %`, `+ -`,
+//! comparisons, and `AND OR XOR`.
 
 use super::ParseError;
 use super::functions::{self, Function};
@@ -7,7 +9,7 @@ use super::lexer::{Token, tokens, unquoted};
 use super::like::Pattern;
 use super::value::Value;
 
-/// Deepest nesting: what recursion over a tree may cost is bounded by it.
+/// Bounds the stack depth of parsing and evaluation.
 const DEPTH_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,10 +23,10 @@ pub(super) enum Node {
     In(Box<Node>, Vec<Node>),
     Math(Math, Box<Node>, Box<Node>),
     Compare(Compare, Box<Node>, Box<Node>),
-    /// `first op (second op (third ...))`: each operator behind its left operand.
+    /// `first op (second op (third ...))`, with each operator stored after its left operand.
     Logic(Vec<(Node, Logic)>, Box<Node>),
     Call(Function, Vec<Node>),
-    /// A function that does not exist, with its number of arguments.
+    /// A call to an undefined function, with its argument count.
     Unknown(String, usize),
 }
 
@@ -58,7 +60,7 @@ pub(super) fn parse(text: &str) -> Result<Node, ParseError> {
     let mut parser = Parser { tokens: tokens(text)?, next: 0, end: text.len(), depth: 0 };
     let node = parser.expression()?;
     if parser.peek().is_some() {
-        return Err(parser.error("the expression should end here"));
+        return Err(parser.error("expected the end of the expression"));
     }
     Ok(node)
 }
@@ -80,20 +82,19 @@ impl<'a> Parser<'a> {
         ParseError { at, reason: reason.to_owned() }
     }
 
-    fn sign(&mut self, sign: &str) -> bool {
-        let found = matches!(self.peek(), Some(Token::Sign(found)) if found == sign);
-        self.next += usize::from(found);
-        found
+    fn eat_symbol(&mut self, symbol: &str) -> bool {
+        let matched = matches!(self.peek(), Some(Token::Symbol(token)) if token == symbol);
+        self.next += usize::from(matched);
+        matched
     }
 
-    fn keyword(&mut self, word: &str) -> bool {
-        let found = matches!(self.peek(), Some(Token::Word(found)) if found.eq_ignore_ascii_case(word));
-        self.next += usize::from(found);
-        found
+    fn eat_keyword(&mut self, word: &str) -> bool {
+        let matched = matches!(self.peek(), Some(Token::Word(token)) if token.eq_ignore_ascii_case(word));
+        self.next += usize::from(matched);
+        matched
     }
 
-    /// One level deeper, or a refusal.
-    fn deeper(&mut self) -> Result<(), ParseError> {
+    fn descend(&mut self) -> Result<(), ParseError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(self.error(&format!("nested deeper than {DEPTH_MAX}")));
@@ -102,23 +103,23 @@ impl<'a> Parser<'a> {
     }
 
     fn expression(&mut self) -> Result<Node, ParseError> {
-        self.deeper()?;
-        let mut before = Vec::new();
+        self.descend()?;
+        let mut leading = Vec::new();
         let last = loop {
             let operand = self.comparison()?;
-            let operator = if self.keyword("AND") {
+            let operator = if self.eat_keyword("AND") {
                 Logic::And
-            } else if self.keyword("OR") {
+            } else if self.eat_keyword("OR") {
                 Logic::Or
-            } else if self.keyword("XOR") {
+            } else if self.eat_keyword("XOR") {
                 Logic::Xor
             } else {
                 break operand;
             };
-            before.push((operand, operator));
+            leading.push((operand, operator));
         };
         self.depth -= 1;
-        Ok(if before.is_empty() { last } else { Node::Logic(before, Box::new(last)) })
+        Ok(if leading.is_empty() { last } else { Node::Logic(leading, Box::new(last)) })
     }
 
     fn comparison(&mut self) -> Result<Node, ParseError> {
@@ -147,7 +148,7 @@ impl<'a> Parser<'a> {
         self.chain(&OPERATORS, Self::postfix, Node::Math)
     }
 
-    /// Operators of one precedence, grouped from the left.
+    /// Parses left-associative operators of equal precedence.
     fn chain<O: Copy>(
         &mut self,
         operators: &[(&'static str, O)],
@@ -156,9 +157,9 @@ impl<'a> Parser<'a> {
     ) -> Result<Node, ParseError> {
         let mut left = operand(self)?;
         let depth = self.depth;
-        while let Some((_, operator)) = operators.iter().find(|(sign, _)| self.sign(sign)) {
-            // each operator makes the tree deeper on its left
-            self.deeper()?;
+        while let Some((_, operator)) = operators.iter().find(|(symbol, _)| self.eat_symbol(symbol)) {
+            // Each operator adds a level to the tree.
+            self.descend()?;
             let right = operand(self)?;
             left = node(*operator, Box::new(left), Box::new(right));
         }
@@ -171,16 +172,16 @@ impl<'a> Parser<'a> {
         let depth = self.depth;
         loop {
             let start = self.next;
-            let not = self.keyword("NOT");
-            let tested = if self.keyword("LIKE") {
+            let not = self.eat_keyword("NOT");
+            let tested = if self.eat_keyword("LIKE") {
                 let Some(Token::Quoted(text, quote)) = self.peek() else {
-                    return Err(self.error("LIKE needs a pattern in quotes"));
+                    return Err(self.error("expected a quoted pattern after LIKE"));
                 };
                 self.next += 1;
                 Node::Like(Box::new(node), Pattern::new(&unquoted(text, quote)))
-            } else if self.keyword("IN") {
-                if !self.sign("(") {
-                    return Err(self.error("IN needs a set in parentheses"));
+            } else if self.eat_keyword("IN") {
+                if !self.eat_symbol("(") {
+                    return Err(self.error("expected a parenthesized list after IN"));
                 }
                 Node::In(Box::new(node), self.list()?)
             } else {
@@ -188,24 +189,24 @@ impl<'a> Parser<'a> {
                 self.depth = depth;
                 return Ok(node);
             };
-            self.deeper()?;
+            self.descend()?;
             node = if not { Node::Not(Box::new(tested)) } else { tested };
         }
     }
 
     fn unary(&mut self) -> Result<Node, ParseError> {
-        self.deeper()?;
-        let node = if self.keyword("NOT") {
+        self.descend()?;
+        let node = if self.eat_keyword("NOT") {
             Node::Not(Box::new(self.unary()?))
-        } else if self.sign("-") {
+        } else if self.eat_symbol("-") {
             match self.peek() {
                 Some(Token::Digits(digits)) => self.integer(&format!("-{digits}"))?,
                 _ => Node::Minus(Box::new(self.unary()?)),
             }
-        } else if self.sign("+") {
+        } else if self.eat_symbol("+") {
             match self.peek() {
                 Some(Token::Digits(digits)) => self.integer(digits)?,
-                _ => return Err(self.error("+ stands before a number only")),
+                _ => return Err(self.error("expected a number after +")),
             }
         } else {
             self.primary()?
@@ -216,10 +217,10 @@ impl<'a> Parser<'a> {
 
     fn primary(&mut self) -> Result<Node, ParseError> {
         match self.peek() {
-            Some(Token::Sign("(")) => {
+            Some(Token::Symbol("(")) => {
                 self.next += 1;
                 let node = self.expression()?;
-                if !self.sign(")") {
+                if !self.eat_symbol(")") {
                     return Err(self.error("a closing parenthesis is missing"));
                 }
                 Ok(node)
@@ -230,14 +231,14 @@ impl<'a> Parser<'a> {
                 Ok(Node::Literal(Value::Text(unquoted(text, quote).into())))
             }
             Some(Token::Word(word)) => self.word(word),
-            _ => Err(self.error("a value should stand here")),
+            _ => Err(self.error("expected a value")),
         }
     }
 
     fn word(&mut self, word: &str) -> Result<Node, ParseError> {
         const RESERVED: [&str; 6] = ["AND", "OR", "XOR", "NOT", "LIKE", "IN"];
         if RESERVED.iter().any(|reserved| word.eq_ignore_ascii_case(reserved)) {
-            return Err(self.error("a value should stand here"));
+            return Err(self.error("expected a value"));
         }
         self.next += 1;
         if word.eq_ignore_ascii_case("TRUE") || word.eq_ignore_ascii_case("FALSE") {
@@ -245,15 +246,15 @@ impl<'a> Parser<'a> {
         }
         if word.eq_ignore_ascii_case("EXISTS") {
             let Some(Token::Word(name) | Token::Digits(name)) = self.peek() else {
-                return Err(self.error("EXISTS needs the name of an attribute"));
+                return Err(self.error("expected an attribute name after EXISTS"));
             };
             self.next += 1;
             return Ok(Node::Exists(self.attribute_name(name)?));
         }
-        if !self.sign("(") {
+        if !self.eat_symbol("(") {
             return Ok(Node::Attribute(self.attribute_name(word)?));
         }
-        let arguments = if self.sign(")") { Vec::new() } else { self.list()? };
+        let arguments = if self.eat_symbol(")") { Vec::new() } else { self.list()? };
         let name = word.to_ascii_uppercase();
         Ok(match functions::find(&name, arguments.len()) {
             Some(function) => Node::Call(function, arguments),
@@ -261,13 +262,13 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// Expressions up to the closing parenthesis, at least one.
+    /// Parses one or more expressions and the closing parenthesis.
     fn list(&mut self) -> Result<Vec<Node>, ParseError> {
         let mut nodes = vec![self.expression()?];
-        while self.sign(",") {
+        while self.eat_symbol(",") {
             nodes.push(self.expression()?);
         }
-        if !self.sign(")") {
+        if !self.eat_symbol(")") {
             return Err(self.error("a comma or a closing parenthesis is missing"));
         }
         Ok(nodes)
@@ -276,7 +277,7 @@ impl<'a> Parser<'a> {
     fn attribute_name(&self, word: &str) -> Result<String, ParseError> {
         if word.contains('_') {
             let at = self.tokens.get(self.next.saturating_sub(1)).map_or(self.end, |(at, _)| *at);
-            return Err(ParseError { at, reason: format!("no attribute can be named {word}") });
+            return Err(ParseError { at, reason: format!("invalid attribute name {word}") });
         }
         Ok(word.to_ascii_lowercase())
     }
@@ -289,22 +290,21 @@ impl<'a> Parser<'a> {
 }
 
 impl Node {
-    /// The first call of a function that does not exist.
     pub(super) fn unknown_function(&self) -> Option<String> {
-        let all = |nodes: &[Self]| nodes.iter().find_map(Self::unknown_function);
+        let search = |nodes: &[Self]| nodes.iter().find_map(Self::unknown_function);
         match self {
             Self::Unknown(name, arguments) => Some(format!("{name} with {arguments} arguments")),
             Self::Literal(_) | Self::Attribute(_) | Self::Exists(_) => None,
             Self::Not(node) | Self::Minus(node) | Self::Like(node, _) => node.unknown_function(),
-            Self::In(node, set) => node.unknown_function().or_else(|| all(set)),
+            Self::In(node, set) => node.unknown_function().or_else(|| search(set)),
             Self::Math(_, left, right) | Self::Compare(_, left, right) => {
                 left.unknown_function().or_else(|| right.unknown_function())
             }
-            Self::Logic(before, last) => before
+            Self::Logic(leading, last) => leading
                 .iter()
                 .find_map(|(node, _)| node.unknown_function())
                 .or_else(|| last.unknown_function()),
-            Self::Call(_, arguments) => all(arguments),
+            Self::Call(_, arguments) => search(arguments),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Each rule of the language by our own cases. The public cases are run by `tests/run --only cesql`.
+//! Unit tests of CESQL. `tests/run --only cesql` runs the specification's conformance tests.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,6 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// An event with these attributes.
 struct Event(BTreeMap<&'static str, Value<'static>>);
 
 impl Attributes for Event {
@@ -27,33 +26,33 @@ fn event() -> Event {
     ]))
 }
 
-/// What an expression gives: its value and error, as one text.
-fn shown(expression: &str) -> String {
+/// Evaluates an expression and formats its value and error.
+fn evaluate(expression: &str) -> String {
     let event = event();
     let parsed = match Expression::parse(expression) {
         Ok(parsed) => parsed,
         Err(error) => return format!("parse {error}"),
     };
-    let show = |value: &Value<'_>| match value {
+    let render = |value: &Value<'_>| match value {
         Value::Bool(value) => value.to_string(),
         Value::Int(value) => value.to_string(),
         Value::Text(text) => format!("'{text}'"),
     };
     match parsed.evaluate(&event) {
-        Ok(value) => show(&value),
-        Err(Failure { value, error }) => format!("{} {error:?}", show(&value)),
+        Ok(value) => render(&value),
+        Err(Failure { value, error }) => format!("{} {error:?}", render(&value)),
     }
 }
 
-fn all(cases: &[(&str, &str)]) {
-    for (expression, wanted) in cases {
-        assert_eq!(shown(expression), *wanted, "{expression}");
+fn assert_cases(cases: &[(&str, &str)]) {
+    for (expression, expected) in cases {
+        assert_eq!(evaluate(expression), *expected, "{expression}");
     }
 }
 
 #[test]
-fn literals_are_numbers_texts_and_booleans() {
-    all(&[
+fn parses_literals() {
+    assert_cases(&[
         ("2147483647", "2147483647"),
         ("-2147483648", "-2147483648"),
         ("+3", "3"),
@@ -65,8 +64,8 @@ fn literals_are_numbers_texts_and_booleans() {
 }
 
 #[test]
-fn attributes_keep_their_type_and_any_case_names_them() {
-    all(&[
+fn attributes_are_typed_and_case_insensitive() {
+    assert_cases(&[
         ("count", "7"),
         ("COUNT + 1", "8"),
         ("flag AND TRUE", "true"),
@@ -77,7 +76,7 @@ fn attributes_keep_their_type_and_any_case_names_them() {
 
 #[test]
 fn operators_bind_as_in_the_published_grammar() {
-    all(&[
+    assert_cases(&[
         ("1 + 2 * 3", "7"),
         ("(1 + 2) * 3", "9"),
         ("10 - 2 - 3", "5"),
@@ -96,8 +95,8 @@ fn operators_bind_as_in_the_published_grammar() {
 }
 
 #[test]
-fn logic_stops_where_the_result_is_certain() {
-    all(&[
+fn logical_operators_short_circuit() {
+    assert_cases(&[
         ("FALSE AND missing = 1", "false"),
         ("TRUE OR missing = 1", "true"),
         ("TRUE AND missing = 1", "false MissingAttribute"),
@@ -108,8 +107,8 @@ fn logic_stops_where_the_result_is_certain() {
 }
 
 #[test]
-fn the_right_side_says_which_equality_is_meant() {
-    all(&[
+fn equality_casts_to_the_type_of_the_right_operand() {
+    assert_cases(&[
         ("'5' = 5", "true"),
         ("5 = '5'", "true"),
         ("5 = '05'", "false"),
@@ -125,8 +124,8 @@ fn the_right_side_says_which_equality_is_meant() {
 }
 
 #[test]
-fn arithmetic_that_leaves_32_bits_is_an_error() {
-    all(&[
+fn integer_overflow_is_an_error() {
+    assert_cases(&[
         ("2147483647 + 1", "0 Math"),
         ("-2147483648 - 1", "0 Math"),
         ("-2147483648 / -1", "0 Math"),
@@ -140,8 +139,8 @@ fn arithmetic_that_leaves_32_bits_is_an_error() {
 }
 
 #[test]
-fn sets_are_cast_to_what_is_looked_for() {
-    all(&[
+fn set_elements_are_cast_to_the_operand_type() {
+    assert_cases(&[
         ("hop IN (1, 5)", "true"),
         ("count IN ('7')", "true"),
         ("count IN ('x', '7')", "false Cast"),
@@ -151,8 +150,8 @@ fn sets_are_cast_to_what_is_looked_for() {
 }
 
 #[test]
-fn like_takes_characters_not_bytes() {
-    all(&[
+fn like_matches_characters_not_bytes() {
+    assert_cases(&[
         ("source LIKE '/shop/_'", "true"),
         ("type LIKE 'com.%.created'", "true"),
         ("type NOT LIKE 'com.%'", "false"),
@@ -161,8 +160,8 @@ fn like_takes_characters_not_bytes() {
 }
 
 #[test]
-fn functions_count_characters_and_know_their_range() {
-    all(&[
+fn functions_count_characters_and_check_ranges() {
+    assert_cases(&[
         ("LENGTH(source)", "7"),
         ("RIGHT(source, 1)", "'é'"),
         ("LEFT('é!', 1)", "'é'"),
@@ -186,7 +185,7 @@ fn functions_count_characters_and_know_their_range() {
 }
 
 #[test]
-fn text_that_functions_make_has_a_bound() {
+fn string_results_are_limited() {
     let doubled = (0..17).fold("'x'".to_owned(), |inner, _| format!("CONCAT({inner}, {inner})"));
     assert!(doubled.len() > 4096, "longer than an expression may be, so concatenate an attribute instead");
     let event = Event(BTreeMap::from([("id", Value::Text("x".repeat(60_000).into()))]));
@@ -196,22 +195,22 @@ fn text_that_functions_make_has_a_bound() {
 }
 
 #[test]
-fn what_is_no_expression_is_refused_with_its_place() {
-    all(&[
-        ("", "parse at byte 0: a value should stand here"),
-        ("1 +", "parse at byte 3: a value should stand here"),
+fn syntax_errors_report_their_offset() {
+    assert_cases(&[
+        ("", "parse at byte 0: expected a value"),
+        ("1 +", "parse at byte 3: expected a value"),
         ("(1", "parse at byte 2: a closing parenthesis is missing"),
-        ("1 2", "parse at byte 2: the expression should end here"),
-        ("'abc", "parse at byte 0: the text that begins with ' has no end"),
-        ("id LIKE 5", "parse at byte 8: LIKE needs a pattern in quotes"),
-        ("id IN ()", "parse at byte 7: a value should stand here"),
-        ("id IN 5", "parse at byte 6: IN needs a set in parentheses"),
+        ("1 2", "parse at byte 2: expected the end of the expression"),
+        ("'abc", "parse at byte 0: unterminated string: expected '"),
+        ("id LIKE 5", "parse at byte 8: expected a quoted pattern after LIKE"),
+        ("id IN ()", "parse at byte 7: expected a value"),
+        ("id IN 5", "parse at byte 6: expected a parenthesized list after IN"),
         ("2147483648", "parse at byte 0: the number does not fit in 32 bits"),
-        ("my_ext = 1", "parse at byte 0: no attribute can be named my_ext"),
-        ("a ? b", "parse at byte 2: '?' has no meaning here"),
-        ("EXISTS (id)", "parse at byte 7: EXISTS needs the name of an attribute"),
-        ("AND", "parse at byte 0: a value should stand here"),
-        ("+'5'", "parse at byte 1: + stands before a number only"),
+        ("my_ext = 1", "parse at byte 0: invalid attribute name my_ext"),
+        ("a ? b", "parse at byte 2: unexpected character '?'"),
+        ("EXISTS (id)", "parse at byte 7: expected an attribute name after EXISTS"),
+        ("AND", "parse at byte 0: expected a value"),
+        ("+'5'", "parse at byte 1: expected a number after +"),
     ]);
 }
 
@@ -236,18 +235,18 @@ fn only_true_without_error_passes() {
 
 proptest! {
     #[test]
-    fn any_text_is_an_expression_or_a_refusal(text in "[ ()0-9a-cA-E'\"\\\\%_+*/<>=!,-]{0,40}|.{0,40}") {
+    fn arbitrary_input_never_panics(text in "[ ()0-9a-cA-E'\"\\\\%_+*/<>=!,-]{0,40}|.{0,40}") {
         if let Ok(expression) = Expression::parse(&text) {
             let _ = expression.evaluate(&event());
         }
     }
 
     #[test]
-    fn words_in_any_order_never_panic(words in prop::collection::vec(prop::sample::select(vec![
+    fn arbitrary_token_sequences_never_panic(tokens in prop::collection::vec(prop::sample::select(vec![
         "AND", "OR", "XOR", "NOT", "LIKE", "IN", "EXISTS", "TRUE", "id", "count", "5", "'a%'", "(", ")", ",", "-", "+",
         "*", "/", "%", "=", "<>", "<", "ABS", "CONCAT", "SUBSTRING",
     ]), 0..25)) {
-        if let Ok(expression) = Expression::parse(&words.join(" ")) {
+        if let Ok(expression) = Expression::parse(&tokens.join(" ")) {
             let _ = expression.evaluate(&event());
         }
     }

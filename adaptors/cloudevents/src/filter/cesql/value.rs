@@ -1,19 +1,18 @@
-//! Values of the language and how they are cast (spec sections 3.1, 3.3 and 3.7).
+//! CESQL values, errors and casts (sections 3.1, 3.3 and 3.7).
 
 use std::borrow::Cow;
 
-/// A value.
+/// The value of an attribute or an expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value<'a> {
-    /// True or false.
+    /// A Boolean.
     Bool(bool),
-    /// A whole number of 32 bits.
+    /// A 32-bit signed integer.
     Int(i32),
-    /// Text; URIs and timestamps too.
+    /// A string. URIs and timestamps are also strings.
     Text(Cow<'a, str>),
 }
 
-/// The types.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Type {
     Bool,
@@ -21,13 +20,13 @@ pub(super) enum Type {
     Text,
 }
 
-/// What went wrong.
+/// An evaluation error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum EvalError {
-    /// Division by zero, or a result beyond 32 bits.
+    /// Division by zero or integer overflow.
     #[error("the result of an operation is not a 32-bit integer")]
     Math,
-    /// A value cannot be what an operation needs.
+    /// A value cannot be cast to the required type.
     #[error("a value cannot be cast")]
     Cast,
     /// The event lacks the attribute.
@@ -36,17 +35,17 @@ pub enum EvalError {
     /// There is no such function with that number of arguments.
     #[error("a function does not exist")]
     MissingFunction,
-    /// A function cannot work with its arguments.
+    /// A function argument is out of range.
     #[error("a function was called with arguments out of its range")]
     Function,
 }
 
-/// An error, and the value that the operation has in spite of it.
+/// A failed evaluation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure<'a> {
-    /// The value.
+    /// The fallback value that the specification defines for the failed operation.
     pub value: Value<'a>,
-    /// The error.
+    /// The cause of the failure.
     pub error: EvalError,
 }
 
@@ -59,7 +58,6 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The same value as another type.
     pub(super) fn cast(self, to: Type) -> Result<Self, EvalError> {
         Ok(match to {
             Type::Bool => Self::Bool(self.into_bool()?),
@@ -96,7 +94,7 @@ impl<'a> Value<'a> {
 }
 
 impl Type {
-    /// What an operation of that type gives when it fails.
+    /// Returns the value of a failed operation of this type.
     pub(super) fn zero<'a>(self) -> Value<'a> {
         match self {
             Self::Bool => Value::Bool(false),

@@ -1,4 +1,4 @@
-//! Both subprotocols without a socket: operations in, messages, requests, subscriptions and close codes out.
+//! A harness that drives both subprotocols without a socket.
 
 use std::sync::Arc;
 
@@ -47,17 +47,17 @@ impl Harness {
         harness
     }
 
-    /// Logged in, nothing said yet.
+    /// Returns an authenticated session with no pending output.
     fn ready() -> Self {
         let mut harness = Self::open(true, &WebSocketRequest::default());
         harness.send(&json!({"op": "ping"}));
         harness.log_in("guest");
-        assert_eq!(harness.one()["op"], "pong");
+        assert_eq!(harness.message()["op"], "pong");
         harness
     }
 
     fn log_in(&mut self, user: &'static str) {
-        self.out.login.take().expect("a login was asked for");
+        self.out.login.take().expect("a login request");
         let welcome = Welcome {
             connection: ConnectionId(9),
             user: Name::from_static(user),
@@ -90,11 +90,11 @@ impl Harness {
                 }
             }
         }
-        assert!(text.is_empty(), "a message without an end");
+        assert!(text.is_empty(), "unterminated message");
         messages
     }
 
-    fn one(&mut self) -> Value {
+    fn message(&mut self) -> Value {
         let mut messages = self.messages();
         assert_eq!(messages.len(), 1, "{messages:?}");
         messages.remove(0)
@@ -105,26 +105,26 @@ impl Harness {
         self.out.requests.remove(0)
     }
 
-    fn subscribe_topic(&mut self, more: &Value) -> ConsumerId {
+    fn subscribe_topic(&mut self, extra: &Value) -> ConsumerId {
         let mut op = json!({"op": "subscribe", "id": 1, "sub": "s", "topic": "t.*"});
-        op.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        op.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
         self.send(&op);
         let (consumer, _) = self.out.subscribe.remove(0);
         self.session
             .subscribed(consumer, Ok(Subscribed { cursor: cursor(1), exact: true }), &mut self.out)
             .unwrap();
-        assert_eq!(self.one()["op"], "ok");
+        assert_eq!(self.message()["op"], "ok");
         consumer
     }
 
-    fn subscribe_queue(&mut self, more: &Value) -> ConsumerId {
+    fn subscribe_queue(&mut self, extra: &Value) -> ConsumerId {
         let mut op = json!({"op": "subscribe", "id": 1, "sub": "s", "queue": "q"});
-        op.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        op.as_object_mut().unwrap().extend(extra.as_object().unwrap().clone());
         self.send(&op);
         let (id, request) = self.request();
         let Request::Consume(consume) = request else { panic!("{request:?}") };
         self.effect(Effect::Reply(id, Ok(Reply::Done)));
-        assert_eq!(self.one()["op"], "ok");
+        assert_eq!(self.message()["op"], "ok");
         consume.consumer
     }
 
@@ -147,9 +147,9 @@ fn origin(seq: u64) -> Origin {
 }
 
 fn feed_event(n: u64) -> FeedEvent {
-    let kept = Some((TopicId(3), Offset(n)));
+    let position = Some((TopicId(3), Offset(n)));
     let frame = frame(&n.to_string(), n.to_string().as_bytes());
-    FeedEvent::new(Name::from_static("t.1"), kept, cursor(n), Envelope::default(), frame, origin(n))
+    FeedEvent::new(Name::from_static("t.1"), position, cursor(n), Envelope::default(), frame, origin(n))
 }
 
 fn delivery(consumer: ConsumerId, seq: u64) -> Effect {
@@ -165,7 +165,7 @@ fn delivery(consumer: ConsumerId, seq: u64) -> Effect {
     })
 }
 
-mod asks;
 mod flow;
 mod groups;
+mod requests;
 mod session;

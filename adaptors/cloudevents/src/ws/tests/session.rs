@@ -1,17 +1,20 @@
-//! Logins, publishes, mistakes, and the plain binding.
+//! Tests of authentication, publishing, error handling and the standard binding.
 
 use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{RngCore as _, SeedableRng as _};
 
 use super::*;
 
 #[test]
-fn the_first_operation_decides_who_logs_in() {
-    let mut c = Harness::open(false, &WebSocketRequest::default());
-    assert!(c.out.login.is_none(), "nobody is known yet");
-    c.send(&json!({"op": "hello", "id": "h", "token": "tok"}));
-    assert_eq!(c.out.login.as_ref().unwrap().credentials, Credentials::Token(Secret("tok".into())));
-    c.log_in("ann");
-    let welcome = c.one();
+fn hello_token_authenticates_the_session() {
+    let mut client = Harness::open(false, &WebSocketRequest::default());
+    assert!(client.out.login.is_none(), "no credentials yet");
+    client.send(&json!({"op": "hello", "id": "h", "token": "tok"}));
+    assert_eq!(client.out.login.as_ref().unwrap().credentials, Credentials::Token(Secret("tok".into())));
+    client.log_in("ann");
+    let welcome = client.message();
     assert_eq!(
         (&welcome["op"], &welcome["id"], &welcome["session"]),
         (&json!("welcome"), &json!("h"), &json!("s9"))
@@ -20,83 +23,90 @@ fn the_first_operation_decides_who_logs_in() {
 }
 
 #[test]
-fn credentials_of_the_upgrade_or_the_query_log_in_at_once() {
+fn upgrade_credentials_authenticate_immediately() {
     let token = Credentials::Token(Secret("tok".into()));
     let upgrade = WebSocketRequest { credentials: Some(token.clone()), ..WebSocketRequest::default() };
     let query = vec![("access_token".to_owned(), "tok".to_owned())];
     let by_query = WebSocketRequest { query, ..WebSocketRequest::default() };
     for request in [upgrade, by_query] {
-        let mut c = Harness::open(false, &request);
-        assert_eq!(c.out.login.as_ref().unwrap().credentials, token);
-        c.log_in("ann");
-        c.send(&json!({"op": "ping", "id": 1}));
-        assert_eq!(c.one(), json!({"op": "pong", "id": 1}));
+        let mut client = Harness::open(false, &request);
+        assert_eq!(client.out.login.as_ref().unwrap().credentials, token);
+        client.log_in("ann");
+        client.send(&json!({"op": "ping", "id": 1}));
+        assert_eq!(client.message(), json!({"op": "pong", "id": 1}));
     }
 }
 
 #[test]
-fn nobody_and_a_wrong_token_are_closed_with_4401() {
-    let mut c = Harness::open(false, &WebSocketRequest::default());
-    c.send(&json!({"op": "ping", "id": 1}));
-    assert_eq!(c.one()["code"], "unauthenticated");
-    assert_eq!(c.out.close.as_ref().unwrap().code, 4401);
-    let mut c = Harness::open(false, &WebSocketRequest::default());
-    c.send(&json!({"op": "hello", "id": 7, "token": "no"}));
-    c.session.logged_in(Err(LoginError::Refused), &mut c.out).unwrap();
-    let refused = c.one();
-    assert_eq!((&refused["id"], &refused["status"]), (&json!(7), &json!(401)));
-    assert_eq!(c.out.close.as_ref().unwrap().code, 4401);
+fn missing_or_invalid_credentials_close_with_4401() {
+    let mut client = Harness::open(false, &WebSocketRequest::default());
+    client.send(&json!({"op": "ping", "id": 1}));
+    assert_eq!(client.message()["code"], "unauthenticated");
+    assert_eq!(client.out.close.as_ref().unwrap().code, 4401);
+    let mut client = Harness::open(false, &WebSocketRequest::default());
+    client.send(&json!({"op": "hello", "id": 7, "token": "no"}));
+    client.session.logged_in(Err(LoginError::Refused), &mut client.out).unwrap();
+    let error = client.message();
+    assert_eq!((&error["id"], &error["status"]), (&json!(7), &json!(401)));
+    assert_eq!(client.out.close.as_ref().unwrap().code, 4401);
 }
 
 #[test]
-fn a_client_that_never_says_who_it_is_is_closed() {
-    let mut c = Harness::open(false, &WebSocketRequest::default());
-    let at = c.session.tick(Duration::ZERO, &mut c.out).unwrap();
-    assert!(c.out.close.is_none());
-    c.session.tick(at, &mut c.out).unwrap();
+fn unauthenticated_session_times_out() {
+    let mut client = Harness::open(false, &WebSocketRequest::default());
+    let at = client.session.tick(Duration::ZERO, &mut client.out).unwrap();
+    assert!(client.out.close.is_none());
+    client.session.tick(at, &mut client.out).unwrap();
     assert_eq!(
-        (c.one()["code"].clone(), c.out.close.as_ref().unwrap().code),
+        (client.message()["code"].clone(), client.out.close.as_ref().unwrap().code),
         (json!("unauthenticated"), 4401)
     );
-    let mut c = Harness::open(true, &WebSocketRequest::default());
-    assert_eq!(c.session.tick(at, &mut c.out).unwrap(), Duration::MAX, "anonymous clients may wait");
+    let mut client = Harness::open(true, &WebSocketRequest::default());
+    assert_eq!(
+        client.session.tick(at, &mut client.out).unwrap(),
+        Duration::MAX,
+        "anonymous clients may wait"
+    );
 }
 
 #[test]
-fn pages_of_other_origins_are_refused() {
+fn rejects_unlisted_origins() {
     let mut context = context(true);
     context.settings = Arc::new(json!({"cors_origins": ["https://a.example"]}));
     let from =
         |origin: &str| WebSocketRequest { origin: Some(origin.to_owned()), ..WebSocketRequest::default() };
     assert!(open(&context, &from("https://evil.example")).is_err());
     assert!(open(&context, &from("https://a.example")).is_ok());
-    assert!(open(&context, &WebSocketRequest::default()).is_ok(), "not from a page");
+    assert!(open(&context, &WebSocketRequest::default()).is_ok(), "not a browser request");
 }
 
 #[test]
-fn a_publish_is_answered_when_it_is_stored() {
-    let mut c = Harness::ready();
+fn publish_is_confirmed_after_it_is_stored() {
+    let mut client = Harness::ready();
     let event: Value = serde_json::from_str(EVENT).unwrap();
-    c.send(&json!({"op": "publish", "id": 3, "topic": "t", "event": event}));
-    assert!(c.messages().is_empty(), "not before it is stored");
-    let (id, request) = c.request();
+    client.send(&json!({"op": "publish", "id": 3, "topic": "t", "event": event}));
+    assert!(client.messages().is_empty(), "not before it is stored");
+    let (id, request) = client.request();
     let Request::Publish(publish) = request else { panic!("{request:?}") };
     assert!(publish.create_topic && publish.persistent && publish.dedup.is_some());
     assert_eq!(publish.keys[0], "t");
     let published = Published { offset: Some(Offset(5)), cursor: Some(cursor(9)), ..Published::default() };
-    c.effect(Effect::Reply(id, Ok(Reply::Published(published))));
-    assert_eq!(c.one(), json!({"op": "ok", "id": 3, "offset": "5", "duplicate": false, "cursor": "5.0:9"}));
-    c.send(&json!({"op": "publish", "id": 4, "topic": "t", "events": [event, event]}));
-    let (id, request) = c.request();
+    client.effect(Effect::Reply(id, Ok(Reply::Published(published))));
+    assert_eq!(
+        client.message(),
+        json!({"op": "ok", "id": 3, "offset": "5", "duplicate": false, "cursor": "5.0:9"})
+    );
+    client.send(&json!({"op": "publish", "id": 4, "topic": "t", "events": [event, event]}));
+    let (id, request) = client.request();
     assert!(matches!(&request, Request::Atomic(all) if all.len() == 2));
-    c.effect(Effect::Reply(id, Err(BrokerError::Conflict)));
-    let refused = c.one();
-    assert_eq!((&refused["code"], &refused["status"]), (&json!("conflict"), &json!(409)));
+    client.effect(Effect::Reply(id, Err(BrokerError::Conflict)));
+    let error = client.message();
+    assert_eq!((&error["code"], &error["status"]), (&json!("conflict"), &json!(409)));
 }
 
 #[test]
-fn mistakes_are_answered_with_a_code_and_the_connection_stays() {
-    let mut c = Harness::ready();
+fn invalid_operations_get_errors_without_closing() {
+    let mut client = Harness::ready();
     let cases = [
         (json!({"op": "jump", "id": 1}), "unknown_op", 400),
         (json!({"id": 1}), "bad_request", 400),
@@ -137,81 +147,77 @@ fn mistakes_are_answered_with_a_code_and_the_connection_stays() {
         (json!([[]]), "bad_request", 400),
     ];
     for (op, code, status) in cases {
-        c.send(&op);
-        let answer = c.one();
+        client.send(&op);
+        let response = client.message();
         assert_eq!(
-            (&answer["op"], &answer["code"], &answer["status"]),
+            (&response["op"], &response["code"], &response["status"]),
             (&json!("error"), &json!(code), &json!(status)),
             "{op}"
         );
-        assert!(c.out.close.is_none() && c.out.requests.is_empty(), "{op}");
+        assert!(client.out.close.is_none() && client.out.requests.is_empty(), "{op}");
     }
-    c.send(&json!({"op": "publish", "id": 1, "topic": "t", "events": [serde_json::from_str::<Value>(EVENT).unwrap(), {"id": "x"}]}));
-    assert_eq!(c.one()["errors"][0]["pointer"], "/1/specversion");
+    client.send(&json!({"op": "publish", "id": 1, "topic": "t", "events": [serde_json::from_str::<Value>(EVENT).unwrap(), {"id": "x"}]}));
+    assert_eq!(client.message()["errors"][0]["pointer"], "/1/specversion");
 }
 
 #[test]
-fn invalid_json_closes_at_the_third_time() {
-    let mut c = Harness::ready();
+fn third_malformed_message_closes_the_connection() {
+    let mut client = Harness::ready();
     for text in ["{", "[1,"] {
-        c.send_text(text);
-        assert_eq!(c.one()["code"], "invalid_json");
-        assert!(c.out.close.is_none());
+        client.send_text(text);
+        assert_eq!(client.message()["code"], "invalid_json");
+        assert!(client.out.close.is_none());
     }
-    c.send_text("no");
-    assert_eq!(c.out.close.as_ref().unwrap().code, 4400);
+    client.send_text("no");
+    assert_eq!(client.out.close.as_ref().unwrap().code, 4400);
 }
 
 #[test]
-fn a_list_of_values_is_no_operation() {
-    let mut c = Harness::ready();
-    c.send(&json!([["ping", 1]]));
-    assert_eq!(c.one()["detail"], "not an operation: not an object");
+fn nested_array_is_not_an_operation() {
+    let mut client = Harness::ready();
+    client.send(&json!([["ping", 1]]));
+    assert_eq!(client.message()["detail"], "not an operation: not an object");
 }
 
 #[test]
-fn an_array_is_answered_in_order() {
-    let mut c = Harness::ready();
+fn responses_keep_the_order_of_operations() {
+    let mut client = Harness::ready();
     let event: Value = serde_json::from_str(EVENT).unwrap();
-    c.send(&json!([{"op": "publish", "id": 1, "topic": "t", "event": event}, {"op": "ping", "id": 2}, {"op": "jump"}]));
-    assert!(c.messages().is_empty(), "the ping waits for the publish before it");
-    let (id, _) = c.request();
-    c.effect(Effect::Reply(id, Ok(Reply::Published(Published::default()))));
-    let ids: Vec<_> = c.messages().iter().map(|m| (m["op"].clone(), m["id"].clone())).collect();
+    client.send(&json!([{"op": "publish", "id": 1, "topic": "t", "event": event}, {"op": "ping", "id": 2}, {"op": "jump"}]));
+    assert!(client.messages().is_empty(), "the ping waits for the publish before it");
+    let (id, _) = client.request();
+    client.effect(Effect::Reply(id, Ok(Reply::Published(Published::default()))));
+    let ids: Vec<_> = client.messages().iter().map(|m| (m["op"].clone(), m["id"].clone())).collect();
     assert_eq!(ids, [(json!("ok"), json!(1)), (json!("pong"), json!(2)), (json!("error"), json!(null))]);
 }
 
 #[test]
-fn the_plain_binding_carries_events_both_ways() {
+fn standard_binding_publishes_and_consumes() {
     let query =
         vec![("topic".to_owned(), "pure".to_owned()), ("lastEventId".to_owned(), "earliest".to_owned())];
     let request =
         WebSocketRequest { query, subprotocol: Some("cloudevents.json"), ..WebSocketRequest::default() };
-    let mut c = Harness::open(true, &request);
-    c.log_in("guest");
-    let (consumer, what) = c.out.subscribe.remove(0);
-    assert_eq!((what.patterns[0].as_str(), what.from), ("pure", Start::Earliest));
-    c.send_text(EVENT);
-    let (_, request) = c.request();
+    let mut client = Harness::open(true, &request);
+    client.log_in("guest");
+    let (consumer, subscription) = client.out.subscribe.remove(0);
+    assert_eq!((subscription.patterns[0].as_str(), subscription.from), ("pure", Start::Earliest));
+    client.send_text(EVENT);
+    let (_, request) = client.request();
     let Request::Publish(publish) = request else { panic!("{request:?}") };
     assert_eq!(publish.keys[0], "pure");
-    assert!(c.feed(consumer, 1));
-    assert_eq!(c.one()["id"], "1");
-    c.send_text("{}");
-    assert_eq!(c.out.close.as_ref().unwrap().code, 1007);
-    let nothing = WebSocketRequest { subprotocol: Some("cloudevents.json"), ..WebSocketRequest::default() };
-    assert!(open(&context(true), &nothing).is_err());
+    assert!(client.feed(consumer, 1));
+    assert_eq!(client.message()["id"], "1");
+    client.send_text("{}");
+    assert_eq!(client.out.close.as_ref().unwrap().code, 1007);
+    let without_topic =
+        WebSocketRequest { subprotocol: Some("cloudevents.json"), ..WebSocketRequest::default() };
+    assert!(open(&context(true), &without_topic).is_err());
 }
 
 #[test]
 fn random_messages_never_break_a_session() {
-    let mut state = 0x1234_5678_9ABC_DEF0_u64;
-    let mut next = move || {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        state
-    };
+    let mut rng = SmallRng::seed_from_u64(0x1234_5678_9ABC_DEF0);
+    let mut next = || rng.next_u64();
     let seeds = [
         r#"{"op":"subscribe","id":1,"sub":"s","topic":"t","from":{"time":"2026-01-01T00:00:00Z"},"credit":5}"#,
         r#"[{"op":"publish","id":1,"topic":"t","event":{"specversion":"1.0","id":"1","source":"/","type":"t"}}]"#,
@@ -219,15 +225,15 @@ fn random_messages_never_break_a_session() {
         r#"{"op":"extend","id":"x","sub":"s","ackIds":["a1"],"by":18446744073709551615}"#,
     ];
     for _ in 0..5000 {
-        let mut c = Harness::ready();
+        let mut client = Harness::ready();
         for _ in 0..3 {
             let mut bytes = seeds[(next() % 4) as usize].as_bytes().to_vec();
             for _ in 0..(next() % 3) {
                 let at = (next() % bytes.len() as u64) as usize;
                 bytes[at] = next() as u8;
             }
-            c.session.read(&bytes, &mut c.out).unwrap();
+            client.session.read(&bytes, &mut client.out).unwrap();
         }
-        c.messages();
+        client.messages();
     }
 }

@@ -1,0 +1,111 @@
+//! The private attribute `~cloudevents`: hints for restoring an event's exact JSON representation.
+//! It is omitted if there are none.
+//!
+//! ```text
+//! flags *( ";" type name )
+//! flags  any of   j  no content type was given, data was a JSON value
+//!                 b  no content type was given, data was bytes
+//!                 t  data was a JSON string, though its media type is not textual
+//!                 e  data was present but empty
+//! type   i integer, b boolean; attributes that are not listed are text
+//! ```
+
+use super::media::{self, MediaClass};
+use super::model::{Data, Event, Scalar};
+
+/// The value of a `~cloudevents` attribute. The default represents a missing attribute.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Hints<'a>(&'a str);
+
+impl<'a> Hints<'a> {
+    pub(crate) fn new(text: &'a str) -> Self {
+        Self(text)
+    }
+
+    /// The data was a JSON value without a content type.
+    pub(crate) fn implied_json(self) -> bool {
+        self.flag('j')
+    }
+
+    /// The data was binary without a content type.
+    pub(crate) fn opaque(self) -> bool {
+        self.flag('b')
+    }
+
+    /// The data was a JSON string although its media type is not textual.
+    pub(crate) fn text(self) -> bool {
+        self.flag('t')
+    }
+
+    /// The data was present but empty.
+    pub(crate) fn empty(self) -> bool {
+        self.flag('e')
+    }
+
+    pub(crate) fn scalar(self, name: &str) -> Scalar {
+        for typed in self.0.split(';').skip(1) {
+            match typed.split_at_checked(1) {
+                Some(("i", other)) if other == name => return Scalar::Integer,
+                Some(("b", other)) if other == name => return Scalar::Boolean,
+                _ => {}
+            }
+        }
+        Scalar::Text
+    }
+
+    fn flag(self, flag: char) -> bool {
+        self.0.split(';').next().is_some_and(|flags| flags.contains(flag))
+    }
+}
+
+/// Encodes the hints for an event, or returns `None` if it needs none.
+pub(crate) fn write(event: &Event) -> Option<String> {
+    let mut text = String::new();
+    let class = event.content_type().map(media::classify);
+    match (&event.data, class) {
+        (Data::Absent, _) => {}
+        (Data::Json(_), None) => text.push('j'),
+        (Data::Binary(_), None) => text.push('b'),
+        (Data::Text(_), Some(MediaClass::Text)) => {}
+        (Data::Text(_), _) => text.push('t'),
+        (Data::Json(_) | Data::Binary(_), Some(_)) => {}
+    }
+    if !matches!(event.data, Data::Absent) && event.data.bytes().is_empty() {
+        text.push('e');
+    }
+    for attribute in &event.attributes {
+        let letter = match attribute.scalar {
+            Scalar::Text => continue,
+            Scalar::Integer => 'i',
+            Scalar::Boolean => 'b',
+        };
+        text.push(';');
+        text.push(letter);
+        text.push_str(&attribute.name);
+    }
+    (!text.is_empty()).then_some(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_flags_and_types() {
+        let text = Hints::new("je;icount;bflag;ib");
+        assert!(text.implied_json() && text.empty() && !text.opaque() && !text.text());
+        assert_eq!(text.scalar("count"), Scalar::Integer);
+        assert_eq!(text.scalar("flag"), Scalar::Boolean);
+        assert_eq!(text.scalar("b"), Scalar::Integer);
+        assert_eq!(text.scalar("coun"), Scalar::Text);
+    }
+
+    #[test]
+    fn ignores_malformed_hints() {
+        for text in ["", ";", ";;;", ";é", "é;ix", ";x"] {
+            let text = Hints::new(text);
+            assert!(!text.implied_json());
+            assert_eq!(text.scalar("count"), Scalar::Text);
+        }
+    }
+}

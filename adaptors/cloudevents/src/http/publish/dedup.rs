@@ -1,0 +1,87 @@
+//! Deduplication keys, which the broker remembers for a limited time.
+//!
+//! Each is a SHA-256 hash over length-prefixed parts, truncated to 16 bytes for the key and 8 bytes for the
+//! content.
+
+use framegate_broker::Dedup;
+use framegate_frame::names::{ID, SOURCE};
+use sha2::{Digest, Sha256};
+
+use crate::event::Event;
+
+/// Attributes that may change when a publisher retries.
+const PER_ATTEMPT: [&str; 2] = ["traceparent", "tracestate"];
+
+/// Identifies an event within a topic by its `source` and `id`.
+pub(crate) fn for_event(vhost: &str, topic: &str, event: &Event) -> Dedup {
+    let (source, id) = (event.get(SOURCE).unwrap_or_default(), event.get(ID).unwrap_or_default());
+    Dedup { key: key(&[vhost, topic, source, id]), content: content(event, true) }
+}
+
+/// Identifies a plain body by its `Idempotency-Key`. The generated id is not part of the content.
+pub(crate) fn for_plain_body(vhost: &str, topic: &str, idempotency_key: &str, event: &Event) -> Dedup {
+    Dedup { key: key(&["idempotency-key", vhost, topic, idempotency_key]), content: content(event, false) }
+}
+
+fn key(parts: &[&str]) -> [u8; 16] {
+    let mut hash = Sha256::new();
+    for part in parts {
+        add(&mut hash, part.as_bytes());
+    }
+    truncate(&hash.finalize())
+}
+
+fn content(event: &Event, with_id: bool) -> u64 {
+    let mut pairs: Vec<(&str, &str)> = event
+        .attributes
+        .iter()
+        .map(|attribute| (attribute.name.as_str(), attribute.value.as_str()))
+        .filter(|(name, _)| !PER_ATTEMPT.contains(name) && (with_id || *name != ID))
+        .collect();
+    pairs.sort_unstable();
+    let mut hash = Sha256::new();
+    for (name, value) in pairs {
+        add(&mut hash, name.as_bytes());
+        add(&mut hash, value.as_bytes());
+    }
+    add(&mut hash, event.data.bytes());
+    u64::from_be_bytes(truncate(&hash.finalize()))
+}
+
+fn add(hash: &mut Sha256, part: &[u8]) {
+    hash.update((part.len() as u64).to_be_bytes());
+    hash.update(part);
+}
+
+fn truncate<const N: usize>(hash: &[u8]) -> [u8; N] {
+    hash.first_chunk().copied().expect("a SHA-256 hash has 32 bytes")
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::event::read_event;
+
+    fn event(extra: &str) -> Event {
+        let json = format!(r#"{{"specversion":"1.0","id":"1","source":"/a","type":"t"{extra}}}"#);
+        read_event(&Bytes::from(json)).unwrap()
+    }
+
+    #[test]
+    fn key_covers_identity_and_content_covers_the_rest() {
+        let original = for_event("/", "t", &event(""));
+        assert_eq!(original, for_event("/", "t", &event(r#","traceparent":"00-1""#)));
+        let other = for_event("/", "t", &event(r#","data":1"#));
+        assert_eq!(original.key, other.key);
+        assert_ne!(original.content, other.content);
+        assert_ne!(original.key, for_event("/", "u", &event("")).key);
+        assert_ne!(original.key, for_event("v", "t", &event("")).key);
+    }
+
+    #[test]
+    fn part_boundaries_affect_the_key() {
+        assert_ne!(key(&["a", "bc"]), key(&["ab", "c"]));
+    }
+}

@@ -1,0 +1,289 @@
+//! Conversion of HTTP requests to publishes, and of the results to response bodies.
+
+mod dedup;
+mod header;
+pub(super) mod route;
+
+use axum::http::HeaderMap;
+use axum::http::header::CONTENT_TYPE;
+use bytes::Bytes;
+use framegate_adaptor_api::Inbound;
+use framegate_broker::{Answer, Name, Publish, Published};
+use framegate_frame::names::{DATACONTENTTYPE, ID, SOURCE, SPECVERSION, SUBJECT, TYPE};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Map, Value, json};
+use uuid::Uuid;
+
+use self::header::{BodyKind, header_of};
+use super::call::REPLY_PREFIX;
+use super::problem::Problem;
+use crate::codec::Codec;
+use crate::event::{
+    Attribute, BatchError, Data, Event, EventError, Location, Scalar, Violations, read_batch, read_event,
+};
+use crate::settings::Settings;
+
+/// The `Accept-Post` header of the publish routes.
+pub(crate) const ACCEPT_POST: &str = "application/cloudevents+json, application/cloudevents-batch+json, */*";
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
+
+/// The CloudEvents content mode of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Binary,
+    Structured,
+    Batched,
+}
+
+impl Mode {
+    /// Determines the mode from `Content-Type`. Fails with 415 for an event format other than JSON.
+    pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, Problem> {
+        let Some(value) = headers.get(CONTENT_TYPE) else { return Ok(Self::Binary) };
+        let text = String::from_utf8_lossy(value.as_bytes()).to_ascii_lowercase();
+        let essence = text.split(';').next().unwrap_or_default().trim();
+        // The batch prefix contains the structured one, so it is tested first.
+        let (mode, format) = if let Some(format) = essence.strip_prefix("application/cloudevents-batch") {
+            (Self::Batched, format)
+        } else if let Some(format) = essence.strip_prefix("application/cloudevents") {
+            (Self::Structured, format)
+        } else {
+            return Ok(Self::Binary);
+        };
+        if matches!(format, "+json" | "") {
+            return Ok(mode);
+        }
+        let excerpt: String = essence.chars().take(80).collect();
+        Err(Problem::new(
+            415,
+            "unsupported_format",
+            format!("event format {excerpt:?} is not supported, only +json is"),
+        ))
+    }
+
+    pub(crate) fn bytes_max(self, settings: &Settings) -> usize {
+        match self {
+            Self::Batched => settings.batch_bytes_max,
+            Self::Binary | Self::Structured => settings.event_bytes_max,
+        }
+    }
+}
+
+/// Everything except the body that is needed to prepare a publish.
+pub(crate) struct PublishContext<'a> {
+    pub(crate) codec: &'a Codec,
+    pub(crate) headers: &'a HeaderMap,
+    /// The topic in the path, which takes precedence over the event's `subject`.
+    pub(crate) topic: Option<&'a str>,
+    /// The topic for events without a `subject`.
+    pub(crate) fallback: Option<&'a str>,
+    pub(crate) vhost: &'a str,
+    pub(crate) user: &'a str,
+    pub(crate) now_ms: u64,
+    pub(crate) settings: &'a Settings,
+}
+
+/// A converted event, with the attributes that the response repeats.
+#[derive(Debug, Clone)]
+pub(crate) struct PreparedEvent {
+    pub(crate) id: String,
+    pub(crate) source: String,
+    pub(crate) publish: Publish,
+}
+
+/// The events in a request.
+#[derive(Debug)]
+pub(crate) enum Submission {
+    Single(Box<PreparedEvent>),
+    Batch(Vec<Result<PreparedEvent, Problem>>),
+}
+
+/// Parses a request body. An invalid event in a batch fails only its own element.
+pub(crate) fn read(context: &PublishContext<'_>, mode: Mode, body: Bytes) -> Result<Submission, Problem> {
+    match mode {
+        Mode::Structured => Ok(Submission::Single(Box::new(prepare(context, &read_event(&body)?, "")?))),
+        Mode::Binary => {
+            let strict = context.settings.strict_headers;
+            if header::classify(context.headers) == BodyKind::Plain {
+                return Ok(Submission::Single(Box::new(prepare_plain(context, body)?)));
+            }
+            let event = header::read_binary(context.codec, context.headers, body, strict)?;
+            Ok(Submission::Single(Box::new(prepare_at(context, &event, &header_of)?)))
+        }
+        Mode::Batched => {
+            let max = context.settings.batch_events_max;
+            let events = read_batch(&body, max).map_err(|error| match error {
+                BatchError::Text(error) => error.into(),
+                BatchError::TooMany { .. } => Problem::new(413, "too_large", error.to_string()),
+            })?;
+            let check = |(index, event): (usize, Result<Event, EventError>)| {
+                let event = event?;
+                let bytes = event.data.bytes().len();
+                if bytes > context.settings.event_bytes_max {
+                    return Err(too_large(bytes, context.settings.event_bytes_max));
+                }
+                prepare(context, &event, &format!("/{index}"))
+            };
+            Ok(Submission::Batch(events.into_iter().enumerate().map(check).collect()))
+        }
+    }
+}
+
+pub(crate) fn too_large(bytes: usize, max: usize) -> Problem {
+    Problem::new(413, "too_large", format!("size of {bytes} bytes exceeds the limit of {max}"))
+}
+
+/// Prepares a structured event. `prefix` is its JSON Pointer within a batch.
+pub(crate) fn prepare(
+    context: &PublishContext<'_>,
+    event: &Event,
+    prefix: &str,
+) -> Result<PreparedEvent, Problem> {
+    prepare_at(context, event, &|name| Location::member(prefix, name))
+}
+
+fn prepare_at(
+    context: &PublishContext<'_>,
+    event: &Event,
+    location: &dyn Fn(&str) -> Location,
+) -> Result<PreparedEvent, Problem> {
+    if context.headers.contains_key(IDEMPOTENCY_KEY) {
+        context.codec.warn_ignored("Idempotency-Key", "events are deduplicated by their source and id");
+    }
+    let topic = select_topic(context, event, location)?;
+    let mut prepared = build_publish(context, event, topic)?;
+    if !prefers(context.headers, "dedupe", "none") {
+        prepared.publish.dedup = Some(dedup::for_event(context.vhost, &prepared.publish.keys[0], event));
+    }
+    Ok(prepared)
+}
+
+/// Wraps a body without CloudEvents attributes in a generated event.
+fn prepare_plain(context: &PublishContext<'_>, body: Bytes) -> Result<PreparedEvent, Problem> {
+    let key =
+        context.headers.get(IDEMPOTENCY_KEY).map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned());
+    let user = utf8_percent_encode(context.user, NON_ALPHANUMERIC);
+    let mut violations = Violations::default();
+    let text = |name: &str, value: String| Attribute { name: name.to_owned(), value, scalar: Scalar::Text };
+    let mut list = vec![
+        text(SPECVERSION, "1.0".to_owned()),
+        text(ID, Uuid::now_v7().to_string()),
+        text(SOURCE, format!("/clients/{user}")),
+        text(TYPE, "framegate.plain".to_owned()),
+    ];
+    list.extend(
+        header::content_type(context.headers, &mut violations).map(|value| text(DATACONTENTTYPE, value)),
+    );
+    list.extend(header::read_attributes(
+        context.codec,
+        context.headers,
+        context.settings.strict_headers,
+        &mut violations,
+    ));
+    let data = if body.is_empty() { Data::Absent } else { Data::Binary(body) };
+    let mut event = Event::validate(list, data, &header_of, violations)?;
+    let topic = select_topic(context, &event, &header_of)?;
+    let dedup = key.map(|key| dedup::for_plain_body(context.vhost, &topic, &key, &event));
+    if let (Some(dedup), Some(id)) = (dedup, event.attributes.iter_mut().find(|a| a.name == ID)) {
+        // Deriving the id from the key lets the response to a duplicate name the stored event.
+        id.value = uuid::Builder::from_custom_bytes(dedup.key).into_uuid().to_string();
+    }
+    let mut prepared = build_publish(context, &event, topic)?;
+    prepared.publish.dedup = dedup.filter(|_| !prefers(context.headers, "dedupe", "none"));
+    Ok(prepared)
+}
+
+fn select_topic(
+    context: &PublishContext<'_>,
+    event: &Event,
+    location: &dyn Fn(&str) -> Location,
+) -> Result<Name, Problem> {
+    let topic = context.topic.or_else(|| event.get(SUBJECT)).or(context.fallback);
+    let Some(topic) = topic else {
+        return Err(Problem::at(location(SUBJECT), "is missing, and no topic is given in path or query"));
+    };
+    Name::topic(topic).map_err(Problem::from)
+}
+
+fn build_publish(context: &PublishContext<'_>, event: &Event, topic: Name) -> Result<PreparedEvent, Problem> {
+    let Inbound { frame, persistent, priority, ttl_ms, delay_ms, keys } =
+        context.codec.decode(event, context.now_ms)?;
+    let routed = match topic.starts_with(REPLY_PREFIX) {
+        // A reply goes directly to the caller's queue, and fails if that no longer exists.
+        true => {
+            let publish = Publish::new(Name::default(), topic, frame);
+            Publish { answer: Answer::Reply, needs_queue: true, ..publish }
+        }
+        false => Publish::to_topic(topic, frame),
+    };
+    let mut publish = Publish { persistent, priority, ttl_ms, delay_ms, ..routed };
+    publish.keys.extend(keys);
+    let text = |name| event.get(name).unwrap_or_default().to_owned();
+    Ok(PreparedEvent { id: text(ID), source: text(SOURCE), publish })
+}
+
+/// Returns whether a `Prefer` header (RFC 7240) contains `name=value`.
+pub(crate) fn prefers(headers: &HeaderMap, name: &str, value: &str) -> bool {
+    headers
+        .get_all("prefer")
+        .iter()
+        .filter_map(|header| header.to_str().ok())
+        .flat_map(|text| text.split(','))
+        .any(|preference| {
+            let pair = preference.split(';').next().unwrap_or_default();
+            pair.split_once('=').is_some_and(|(key, actual)| {
+                key.trim().eq_ignore_ascii_case(name)
+                    && actual.trim().trim_matches('"').eq_ignore_ascii_case(value)
+            })
+        })
+}
+
+/// Builds the body of the 202 response for one event.
+pub(crate) fn accepted(id: &str, source: &str, published: &Published) -> Value {
+    let mut body = Map::new();
+    body.insert("id".into(), id.into());
+    body.insert("source".into(), source.into());
+    body.insert("offset".into(), published.offset.map(|offset| offset.0).into());
+    body.insert("duplicate".into(), published.duplicate.into());
+    if let Some(cursor) = published.cursor {
+        body.insert("cursor".into(), cursor.to_string().into());
+    }
+    Value::Object(body)
+}
+
+/// Combines the errors of a batch. Returns `None` if every event is valid.
+pub(crate) fn batch_error(events: &[Result<PreparedEvent, Problem>]) -> Option<Problem> {
+    let first = events.iter().find_map(|event| event.as_ref().err())?;
+    let violations: Vec<_> = events
+        .iter()
+        .filter_map(|event| event.as_ref().err())
+        .flat_map(|p| p.violations.clone())
+        .take(100)
+        .collect();
+    let invalid = events.iter().filter(|event| event.is_err()).count();
+    let detail = format!(
+        "{invalid} of {} events are invalid, so the batch was rejected; first error: {}",
+        events.len(),
+        first.detail
+    );
+    Some(Problem { violations, detail, ..first.clone() })
+}
+
+/// Builds the response body for a partially accepted batch.
+pub(crate) fn partial(accepted: usize, rejected: &[(usize, Problem)]) -> Value {
+    let rejected: Vec<Value> = rejected
+        .iter()
+        .map(|(index, problem)| {
+            let mut entry = json!({
+                "index": index, "status": problem.status, "code": problem.code, "detail": problem.detail,
+            });
+            if !problem.violations.is_empty() {
+                entry["errors"] = problem.violations.iter().map(super::problem::violation_json).collect();
+            }
+            entry
+        })
+        .collect();
+    json!({"accepted": accepted, "rejected": rejected})
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,111 @@
+//! Handlers of the publish routes.
+
+use axum::body::Body;
+use axum::extract::Request as HttpRequest;
+use axum::http::{HeaderMap, Response, StatusCode};
+use framegate_adaptor_api::{Client, now_ms};
+use framegate_broker::Publish;
+use serde_json::{Value, json};
+
+use super::{Mode, PreparedEvent, PublishContext, Submission, accepted, batch_error, partial, prefers, read};
+use crate::http::problem::Problem;
+use crate::http::query::Query;
+use crate::http::response::json_response;
+use crate::http::{Context, body};
+
+/// Publishes the events in a request and responds once they are stored.
+pub(crate) async fn publish(
+    context: &Context,
+    client: &Client,
+    query: &Query,
+    request: HttpRequest,
+    topic: Option<&str>,
+) -> Result<Response<Body>, Problem> {
+    let (headers, submission) = read_request(context, client, query, request, topic).await?;
+    let (status, body) = match submission {
+        Submission::Single(prepared) => {
+            let published = client.publish(prepared.publish).await?;
+            (StatusCode::ACCEPTED, accepted(&prepared.id, &prepared.source, &published))
+        }
+        Submission::Batch(events) if prefers(&headers, "return", "representation") => {
+            publish_valid(client, events).await?
+        }
+        Submission::Batch(events) => publish_all(client, events).await?,
+    };
+    Ok(json_response(status, &body))
+}
+
+/// Reads and converts the request body. Also returns the request headers.
+pub(crate) async fn read_request(
+    context: &Context,
+    client: &Client,
+    query: &Query,
+    request: HttpRequest,
+    topic: Option<&str>,
+) -> Result<(HeaderMap, Submission), Problem> {
+    let (parts, body) = request.into_parts();
+    let mode = Mode::from_headers(&parts.headers)?;
+    let body =
+        body::read(&parts.headers, body, mode.bytes_max(&context.settings), &context.http.budget).await?;
+    let publish_context = PublishContext {
+        codec: &context.codec,
+        headers: &parts.headers,
+        topic,
+        fallback: query.get("topic"),
+        vhost: &client.vhost,
+        user: client.principal.name(),
+        now_ms: now_ms(),
+        settings: &context.settings,
+    };
+    let submission = read(&publish_context, mode, body)?;
+    Ok((parts.headers, submission))
+}
+
+/// Publishes a batch atomically.
+async fn publish_all(
+    client: &Client,
+    events: Vec<Result<PreparedEvent, Problem>>,
+) -> Result<(StatusCode, Value), Problem> {
+    if let Some(problem) = batch_error(&events) {
+        return Err(problem);
+    }
+    let count = events.len();
+    let publishes: Vec<Publish> = events.into_iter().flatten().map(|prepared| prepared.publish).collect();
+    client.publish_all(publishes).await?;
+    Ok((StatusCode::ACCEPTED, json!({"accepted": count})))
+}
+
+/// Publishes the valid events atomically or, if the broker rejects that, one at a time in order.
+async fn publish_valid(
+    client: &Client,
+    events: Vec<Result<PreparedEvent, Problem>>,
+) -> Result<(StatusCode, Value), Problem> {
+    let total = events.len();
+    let (mut valid, mut rejected) = (Vec::new(), Vec::new());
+    for (index, event) in events.into_iter().enumerate() {
+        match event {
+            Ok(prepared) => valid.push((index, prepared.publish)),
+            Err(problem) => rejected.push((index, problem)),
+        }
+    }
+    let mut accepted = valid.len();
+    if client.publish_all(valid.iter().map(|(_, publish)| publish.clone()).collect()).await.is_err() {
+        accepted = 0;
+        for (index, publish) in valid {
+            match client.publish(publish).await {
+                Ok(_) => accepted += 1,
+                Err(error) => rejected.push((index, error.into())),
+            }
+        }
+    }
+    if accepted == 0 && total > 0 {
+        let violations =
+            rejected.iter().flat_map(|(_, problem)| problem.violations.clone()).take(100).collect();
+        return Err(Problem {
+            violations,
+            ..Problem::new(422, "nothing_accepted", "no event of the batch was accepted")
+        });
+    }
+    rejected.sort_by_key(|(index, _)| *index);
+    Ok((StatusCode::OK, partial(accepted, &rejected)))
+}

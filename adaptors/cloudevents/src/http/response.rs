@@ -1,0 +1,38 @@
+//! Constructors for successful responses.
+
+use std::convert::Infallible;
+
+use axum::body::Body;
+use axum::http::{HeaderValue, Response, StatusCode, header};
+use bytes::Bytes;
+use serde_json::Value;
+
+use crate::codec::ChunkedEvent;
+use crate::event::join_batch;
+
+const BATCH: &str = "application/cloudevents-batch+json";
+
+pub(crate) fn typed_response(content_type: &'static str, body: impl Into<Body>) -> Response<Body> {
+    let mut response = Response::new(body.into());
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+pub(crate) fn json_response(status: StatusCode, body: &Value) -> Response<Body> {
+    let mut response = typed_response("application/json", body.to_string());
+    *response.status_mut() = status;
+    response
+}
+
+/// Returns events in the JSON batch format. The body is streamed if any of them is large.
+pub(crate) fn batch_response(events: Vec<ChunkedEvent>) -> Response<Body> {
+    if events.iter().all(|event| event.rest.is_none()) {
+        return typed_response(BATCH, join_batch(events.iter().map(|event| &event.head)));
+    }
+    let chunks = events.into_iter().enumerate().flat_map(|(index, event)| {
+        let separator = Bytes::from(if index == 0 { "[" } else { "," });
+        [separator, event.head].into_iter().chain(event.rest.into_iter().flatten())
+    });
+    let chunks = chunks.chain([Bytes::from("]")]).map(Ok::<_, Infallible>);
+    typed_response(BATCH, Body::from_stream(futures_util::stream::iter(chunks)))
+}

@@ -1,0 +1,126 @@
+//! The `presence` and `history` queries of a topic.
+
+use axum::body::Body;
+use axum::http::Response;
+use framegate_adaptor_api::Client;
+use framegate_broker::{
+    BrokerError, GroupStart, HistoryQuery, MemberInfo, MemberState, Name, Offset, Presence, Reply, Request,
+};
+use serde_json::{Value, json};
+
+use super::problem::Problem;
+use super::query::Query;
+use super::response::batch_response;
+use crate::codec::Codec;
+use crate::limits::{HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX};
+use crate::source::group::{START_POSITIONS, parse_start};
+
+/// The header with the offset of the next page. The last page has none.
+const NEXT: &str = "framegate-next";
+
+/// Returns the subscriber count and the consumer group members of a topic.
+pub(crate) async fn presence(client: &Client, topic: &str) -> Result<Value, Problem> {
+    let query = framegate_broker::Query::Presence(Name::topic(topic)?);
+    match client.call(Request::Query(query)).await? {
+        Reply::Presence(presence) => Ok(presence_json(topic, &presence)),
+        _ => Err(BrokerError::Stopping.into()),
+    }
+}
+
+pub(crate) fn presence_json(topic: &str, presence: &Presence) -> Value {
+    let member = |member: &MemberInfo| {
+        json!({
+            "group": member.group.as_str(),
+            "name": member.name.as_ref().map(Name::as_str),
+            "connection": member.connection.0,
+            "client": member.label,
+            "user": member.user.as_str(),
+            "since": member.since_ms,
+            "unacked": member.unacked,
+            "assigned": member.assigned,
+            "state": match member.state {
+                MemberState::Healthy => "healthy",
+                MemberState::Slow => "slow",
+            },
+        })
+    };
+    let members: Vec<Value> = presence.members.iter().map(member).collect();
+    json!({"topic": topic, "subscribers": presence.subscribers, "members": members})
+}
+
+#[derive(Debug)]
+pub(crate) struct HistoryRequest {
+    pub(crate) query: HistoryQuery,
+    /// Whether the page is returned newest first.
+    pub(crate) reverse: bool,
+}
+
+impl HistoryRequest {
+    pub(crate) fn read(topic: &str, query: &Query) -> Result<Self, Problem> {
+        let limit = query.number("limit", 1, u64::from(HISTORY_EVENTS_MAX))?;
+        let position = |name| {
+            query
+                .get(name)
+                .map(|text| parse_start(text).ok_or_else(|| query.invalid(name, START_POSITIONS)))
+                .transpose()
+        };
+        let from = position("from")?.or(position("since")?).unwrap_or(GroupStart::Earliest);
+        let until_ms = match query.get("until").map(parse_start) {
+            None => None,
+            Some(Some(GroupStart::Time(ms))) => Some(ms),
+            Some(_) => return Err(query.invalid("until", "an RFC 3339 time")),
+        };
+        let before = query.number("before", 0, u64::MAX)?.map(Offset);
+        let max = limit.and_then(|limit| u32::try_from(limit).ok()).unwrap_or(HISTORY_EVENTS_DEFAULT);
+        let reverse = match query.get("reverse") {
+            None | Some("false" | "0") => false,
+            Some("" | "true" | "1") => true,
+            Some(_) => return Err(query.invalid("reverse", "true or false")),
+        };
+        Ok(Self { query: HistoryQuery { topic: Name::topic(topic)?, from, before, until_ms, max }, reverse })
+    }
+}
+
+/// Returns a page of retained events, omitting those that CloudEvents cannot represent.
+pub(crate) async fn history(
+    client: &Client,
+    request: HistoryRequest,
+    codec: &Codec,
+) -> Result<Response<Body>, Problem> {
+    let reply = client.call(Request::Query(framegate_broker::Query::History(request.query))).await?;
+    let Reply::History(mut history) = reply else { return Err(BrokerError::Stopping.into()) };
+    if request.reverse {
+        history.events.reverse();
+    }
+    let events =
+        history.events.iter().filter_map(|event| codec.chunked_json(codec.feed_event(event), None).ok());
+    let mut response = batch_response(events.collect());
+    if let Some(next) = history.next {
+        response.headers_mut().insert(NEXT, next.0.into());
+    }
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_history_parameters() {
+        let parse = |text: &str| HistoryRequest::read("t", &Query::parse(Some(text)));
+        let HistoryRequest { query, reverse } = parse("").unwrap();
+        assert_eq!((query.from, query.max, reverse), (GroupStart::Earliest, HISTORY_EVENTS_DEFAULT, false));
+        let HistoryRequest { query, reverse } = parse("from=offset:7&before=9&limit=3&reverse").unwrap();
+        assert_eq!(
+            (query.from, query.before, query.max),
+            (GroupStart::Offset(Offset(7)), Some(Offset(9)), 3)
+        );
+        assert!(reverse);
+        let HistoryRequest { query, .. } =
+            parse("since=1970-01-01T00:00:01Z&until=1970-01-01T00:00:02Z").unwrap();
+        assert_eq!((query.from, query.until_ms), (GroupStart::Time(1000), Some(2000)));
+        for invalid in ["limit=0", "since=now", "until=latest", "from=offset:x", "before=x", "reverse=no"] {
+            assert_eq!(parse(invalid).unwrap_err().status, 400, "{invalid}");
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Warnings about options that are accepted but do not apply to the request that carries them.
+
+use crate::codec::Codec;
+use crate::source::{Leased, Source};
+
+/// Parameters that select and filter the source of a stream.
+const SOURCE: &[&str] = &["topic", "queue", "filter"];
+/// Parameters of a topic subscription without a group.
+const BROADCAST: &[&str] =
+    &["from", "since", "rewind", "lastEventId", "last-event-id", "last_event_id", "slow", "buffer"];
+const GROUP: &[&str] = &["group", "member", "distribution", "from"];
+
+/// Returns whether the parameter `name` has an effect on a stream from `source`.
+pub(crate) fn applies_to_source(source: &Source, name: &str) -> bool {
+    match source {
+        Source::Topics(..) => SOURCE.contains(&name) || BROADCAST.contains(&name),
+        Source::Leased(Leased::Group(_)) => SOURCE.contains(&name) || GROUP.contains(&name),
+        Source::Leased(Leased::Queue(_)) => name == "queue",
+    }
+}
+
+/// Logs one warning for each of `names` that is not used.
+pub(crate) fn warn_unused<'a>(
+    codec: &Codec,
+    names: impl IntoIterator<Item = &'a str>,
+    is_used: impl Fn(&str) -> bool,
+) {
+    for name in names.into_iter().filter(|name| !is_used(name)) {
+        codec.warn_ignored(name, "it does not apply to this kind of request or subscription");
+    }
+}

@@ -1,0 +1,265 @@
+//! The OpenAPI document for `/v1`, generated from the route tables.
+//!
+//! The matches are exhaustive, so a route without a description does not compile.
+
+mod schemas;
+mod webhook_schemas;
+mod webhooks;
+
+use framegate_adaptor_api::openapi::{Document, Operation, closed, number, one_of, schema, time};
+use serde_json::{Value, json};
+
+use crate::http::table::{Action, RESOURCES};
+use crate::limits::{
+    CREDIT_MAX, CURSOR_BYTES_MAX, DELAY_MAX, HISTORY_EVENTS_DEFAULT, HISTORY_EVENTS_MAX, PAD_BYTES_MAX,
+    POLL_EVENTS_DEFAULT, POLL_EVENTS_MAX, POLL_WAIT_MAX, REWIND_MAX, SLOW_EVENTS_MAX,
+};
+use crate::settings::Settings;
+use crate::ws;
+
+const DESCRIPTION: &str = "CloudEvents 1.0 over HTTP, Server-Sent Events and WebSocket. A topic is created by the first publish or subscription \
+    that names it. The query parameter `vhost` overrides the listener's vhost, except for webhook \
+    subscriptions. Errors are problem documents (RFC 9457).";
+/// Errors that any operation can return.
+const COMMON_ERRORS: &[u16] = &[400, 401, 403, 429, 503];
+const EVENT: &str = "application/cloudevents+json";
+const BATCH: &str = "application/cloudevents-batch+json";
+const JSON: &str = "application/json";
+
+/// Builds the document. `anonymous` is whether the listener accepts requests without credentials.
+pub(super) fn document(settings: &Settings, anonymous: bool) -> Document {
+    let token = json!({"type": "apiKey", "in": "query", "name": "access_token"});
+    let mut document = Document::new("framegate", DESCRIPTION)
+        .security(
+            [
+                ("bearer", json!({"type": "http", "scheme": "bearer"})),
+                ("basic", json!({"type": "http", "scheme": "basic"})),
+                ("query", token),
+            ],
+            anonymous,
+        )
+        .schemas([
+            ("Event", schemas::event(schemas::subject())),
+            ("AddressedEvent", schemas::event(schemas::topic_subject())),
+            ("Filter", schemas::filter("Filter", true)),
+            ("MemberFilter", schemas::filter("MemberFilter", false)),
+            ("Published", schemas::published()),
+            ("PartlyPublished", schemas::partly_published()),
+            ("Settle", schemas::settle()),
+            ("Problem", schemas::problem()),
+            ("Subscription", webhook_schemas::subscription()),
+            ("SubscriptionPatch", webhook_schemas::patch()),
+            ("SubscriptionView", webhook_schemas::view()),
+        ])
+        .error_response(
+            "Refused",
+            "The request failed; see the problem document",
+            "application/problem+json",
+            schema("Problem"),
+        );
+    for resource in RESOURCES {
+        for (method, action) in resource.actions {
+            document.add(method, resource.path, describe(*action, settings));
+        }
+    }
+    document.add("GET", ws::PATH, websocket());
+    webhooks::describe(&mut document);
+    document
+}
+
+fn describe(action: Action, settings: &Settings) -> Operation {
+    match action {
+        Action::Publish => publish("publish", "Publishes one event or a batch to a topic", "Event", settings)
+            .path("topic", "The topic; escaping slashes is optional", schemas::topic()),
+        Action::PublishBySubject => publish(
+            "publishBySubject",
+            "Publishes one event or a batch using each subject as the topic",
+            "AddressedEvent",
+            settings,
+        )
+        .query("topic", "The topic of events without a subject", schemas::topic()),
+        Action::Call => topic_operation("request", "Publishes one event and waits for its reply")
+            .header("Prefer", "`wait=30`: how many seconds to wait, at most 300", json!({"type": "string"}))
+            .body(false, [(EVENT, schema("Event")), ("*/*", json!({}))])
+            .response(200, "The reply", [(EVENT, schema("Event"))])
+            .error_responses("Refused", COMMON_ERRORS)
+            .error_responses("Refused", &[404, 409, 413, 415, 504]),
+        Action::Poll => poll_group(),
+        Action::PollQueue => poll(Operation::new("pollQueue", "Waits for messages of a queue")).path(
+            "queue",
+            "The queue; escaping slashes is optional",
+            schemas::name(),
+        ),
+        Action::Presence => topic_operation("presence", "Lists the current consumers of a topic")
+            .response(200, "The subscriber count and the consumer group members", [(JSON, presence())])
+            .error_responses("Refused", COMMON_ERRORS)
+            .error_responses("Refused", &[404]),
+        Action::History => history(),
+        Action::Settle => Operation::new("settle", "Settles deliveries from polls and streams")
+            .body(true, [(JSON, schema("Settle"))])
+            .response(200, "The number of settled deliveries and the unknown ids", [(JSON, settled())])
+            .error_responses("Refused", COMMON_ERRORS)
+            .error_responses("Refused", &[404, 413]),
+        Action::Stream => stream("stream", "Streams events from topics, a queue or a consumer group")
+            .response(200, "An event stream; control messages are named `framegate`", [(STREAM, json!({}))])
+            .error_responses("Refused", &[404, 409]),
+        Action::StreamHead => stream("streamHead", "Validates a stream request without subscribing")
+            .response(200, "The request is valid", []),
+        Action::Describe => Operation::new("describe", "This document")
+            .response(
+                200,
+                "OpenAPI 3.1",
+                [(JSON, json!({"type": "object", "required": ["openapi", "paths"]}))],
+            )
+            .error_responses("Refused", COMMON_ERRORS),
+    }
+}
+
+const STREAM: &str = "text/event-stream";
+
+fn topic_operation(id: &str, summary: &str) -> Operation {
+    Operation::new(id, summary).path("topic", "The topic; escaping slashes is optional", schemas::topic())
+}
+
+fn publish(id: &str, summary: &str, event: &str, settings: &Settings) -> Operation {
+    let batch = json!({"type": "array", "items": schema(event)});
+    Operation::new(id, summary)
+        .description(&format!(
+            "Binary mode has the attributes in headers: `ce-id`, `ce-source`, `ce-type`, `ce-specversion` and \
+             others. A body without these four becomes an event of type `framegate.plain`. A batch has at most {} \
+             events and is stored atomically, unless the request prefers `return=representation`.",
+            settings.batch_events_max
+        ))
+        .header("Prefer", "`return=representation`, `dedupe=none`", json!({"type": "string"}))
+        .header("Idempotency-Key", "Deduplicates retries of a body without attributes", json!({"type": "string"}))
+        .body(false, [(EVENT, schema(event)), (BATCH, batch), ("*/*", json!({}))])
+        .response(202, "Stored durably", [(JSON, schema("Published"))])
+        .response(200, "The result of a partially accepted batch", [(JSON, schema("PartlyPublished"))])
+        .error_responses("Refused", COMMON_ERRORS)
+        .error_responses("Refused", &[404, 409, 413, 415, 422])
+}
+
+fn poll_group() -> Operation {
+    poll(topic_operation("poll", "Waits for events as a member of a consumer group"))
+        .required_query("group", "The consumer group, created if it does not exist", schemas::name())
+        .query("member", "Member name; a sticky group assigns keys by this name", schemas::name())
+        .query("from", "Start position of a new group", schemas::start_position())
+        .query(
+            "distribution",
+            "How events are assigned to members",
+            one_of(&["balanced", "sticky", "filtered"]),
+        )
+        .json_query(
+            "filter",
+            "Delivers only matching events; makes the group `filtered`",
+            filters("MemberFilter"),
+        )
+}
+
+/// Adds the parameters and responses that all long polls share.
+fn poll(operation: Operation) -> Operation {
+    operation
+        .query(
+            "max",
+            "Maximum number of events",
+            with_default(number(1, POLL_EVENTS_MAX.into()), POLL_EVENTS_DEFAULT),
+        )
+        .query(
+            "wait",
+            "Seconds to wait for the first event",
+            with_default(number(0, POLL_WAIT_MAX.as_secs()), 0),
+        )
+        .query("lease", "Seconds until an unsettled event is redelivered", number(1, DELAY_MAX.as_secs()))
+        .query("ack", "`auto` acknowledges events on delivery", one_of(&["explicit", "auto"]))
+        .response(200, "Zero or more events; `framegateackid` settles each", [(BATCH, events())])
+        .error_responses("Refused", COMMON_ERRORS)
+        .error_responses("Refused", &[404, 409])
+}
+
+fn history() -> Operation {
+    let max = number(1, HISTORY_EVENTS_MAX.into());
+    topic_operation("history", "Reads a page of a topic's retained events")
+        .query("from", "Start position; `latest` selects the newest events", schemas::start_position())
+        .query("since", "Alias of `from`", schemas::start_position())
+        .query("before", "End offset (exclusive)", number(0, u64::MAX))
+        .query("until", "End time", time())
+        .query("limit", "Maximum number of events", with_default(max, HISTORY_EVENTS_DEFAULT))
+        .query("reverse", "Returns the page newest first", json!({"type": "boolean"}))
+        .response(200, "Zero or more events", [(BATCH, events())])
+        .response_header(
+            200,
+            "Framegate-Next",
+            "Offset of the next page; absent on the last page",
+            json!({"type": "integer"}),
+        )
+        .error_responses("Refused", COMMON_ERRORS)
+        .error_responses("Refused", &[404])
+}
+
+fn stream(id: &str, summary: &str) -> Operation {
+    let cursor = json!({"type": "string", "maxLength": CURSOR_BYTES_MAX});
+    let from = json!({"anyOf": [schemas::start_position(), {"type": "string", "pattern": "^[0-9a-z]+\\.0:[0-9a-z]+$"}]});
+    Operation::new(id, summary)
+        .description(
+            "Name topics (patterns have `*` for one word and `#` for any number) or a queue. `ack`, `credit`, \
+             `member` and `distribution` apply to a queue or group; `slow` and cursors apply to topics.",
+        )
+        .query("topic", "Names or patterns, at most 100", json!({"type": "array", "items": schemas::name()}))
+        .query("queue", "A queue to consume instead of topics", schemas::name())
+        .query("group", "A consumer group to join; requires exactly one topic", schemas::name())
+        .query("member", "Name of the member", schemas::name())
+        .query("distribution", "How events are assigned to members", one_of(&["balanced", "sticky", "filtered"]))
+        .query("from", "Start position of a subscription or a new group; a group takes no cursor", from)
+        .query("ack", "`explicit`: each event is settled by `/v1/acks`", one_of(&["auto", "explicit"]))
+        .query("credit", "Maximum number of unacknowledged events", number(1, CREDIT_MAX.into()))
+        .query("slow", "Slow consumer policy", one_of(&["disconnect", "drop_oldest", "latest_only"]))
+        .query("buffer", "Maximum backlog in events for `drop_oldest`", number(1, SLOW_EVENTS_MAX.into()))
+        .header("Last-Event-ID", "A cursor, `earliest` or `latest`; browsers send it when they reconnect", cursor.clone())
+        .query("lastEventId", "Alternative to the `Last-Event-ID` header", cursor)
+        .query("since", "A time to start at", time())
+        .query("rewind", "Number of past events to start with", number(0, REWIND_MAX.into()))
+        .query("event", "Name events by their type", one_of(&["type"]))
+        .query("pad", "Bytes of initial padding, for buffering proxies", number(0, PAD_BYTES_MAX as u64))
+        .query("errors", "Reports errors as events with status 200, for browsers", one_of(&["inband"]))
+        .json_query("filter", "Delivers only matching events", filters("Filter"))
+        .error_responses("Refused", COMMON_ERRORS)
+}
+
+fn websocket() -> Operation {
+    Operation::new("websocket", "Opens a WebSocket")
+        .description(
+            "Subprotocols: `framegate.v1.json` (operations) and `cloudevents.json` (one event per message).",
+        )
+        .response(101, "The connection was upgraded", [])
+        .error_responses("Refused", &[400, 403, 426, 503])
+}
+
+fn events() -> Value {
+    json!({"type": "array", "items": schema("Event")})
+}
+
+fn filters(name: &str) -> Value {
+    json!({"anyOf": [schema(name), {"type": "array", "items": schema(name)}]})
+}
+
+fn with_default(mut schema: Value, default: u32) -> Value {
+    schema["default"] = default.into();
+    schema
+}
+
+fn settled() -> Value {
+    let unknown = json!({"type": "array", "items": {"type": "string"}});
+    closed(&["settled", "unknown"], json!({"settled": {"type": "integer", "minimum": 1}, "unknown": unknown}))
+}
+
+fn presence() -> Value {
+    let (text, count) = (json!({"type": "string"}), json!({"type": "integer", "minimum": 0}));
+    let members = json!({
+        "group": text, "name": {"type": ["string", "null"]}, "connection": count, "client": text, "user": text, "since": count,
+        "unacked": count, "assigned": count, "state": one_of(&["healthy", "slow"]),
+    });
+    let member = closed(&["group", "name", "client", "user", "since", "unacked", "state"], members);
+    let properties =
+        json!({"topic": text, "subscribers": count, "members": {"type": "array", "items": member}});
+    closed(&["topic", "subscribers", "members"], properties)
+}

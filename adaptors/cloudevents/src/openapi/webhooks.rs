@@ -1,0 +1,111 @@
+//! OpenAPI operations of the webhook routes.
+
+use framegate_adaptor_api::openapi::{Document, Operation, closed, schema};
+use serde_json::{Value, json};
+
+use super::schemas::{start_position, topic};
+use super::{COMMON_ERRORS, JSON};
+use crate::webhook::table::{Action, RESOURCES};
+
+pub(crate) fn describe(document: &mut Document) {
+    for resource in RESOURCES {
+        for (method, action) in resource.actions {
+            document.add(method, resource.path, operation(*action, method));
+        }
+    }
+}
+
+fn operation(action: Action, method: &str) -> Operation {
+    let view = || [(JSON, schema("SubscriptionView"))];
+    match action {
+        Action::List => Operation::new(
+            "listSubscriptions",
+            "Lists the caller's webhook subscriptions, or all for an administrator",
+        )
+        .query("topic", "Filters by topic", topic())
+        .response(200, "Subscriptions", [(JSON, list_of("subscriptions", schema("SubscriptionView")))])
+        .error_responses("Refused", COMMON_ERRORS),
+        Action::Create => {
+            Operation::new("createSubscription", "Creates a webhook subscription if its receiver consents")
+                .body(true, [(JSON, schema("Subscription"))])
+                .response(201, "The subscription, including its secret if the server generated it", view())
+                .response_header(201, "Location", "The path of the subscription", json!({"type": "string"}))
+                .error_responses("Refused", COMMON_ERRORS)
+                .error_responses("Refused", &[409, 413, 422])
+        }
+        Action::Get => subscription_operation("getSubscription", "Returns a subscription").response(
+            200,
+            "The subscription",
+            view(),
+        ),
+        Action::Replace => subscription_operation(
+            "replaceSubscription",
+            "Replaces a subscription; `config` and `deadLetterTopic` are immutable",
+        )
+        .body(true, [(JSON, schema("Subscription"))])
+        .response(200, "The updated subscription", view())
+        .error_responses("Refused", &[409, 413, 422]),
+        Action::Patch => subscription_operation("changeSubscription", "Applies a JSON merge patch")
+            .body(true, [(JSON, schema("SubscriptionPatch"))])
+            .response(200, "The updated subscription", view())
+            .error_responses("Refused", &[409, 413, 422]),
+        Action::Delete => {
+            subscription_operation("deleteSubscription", "Deletes a subscription and its consumer group")
+                .response(204, "Deleted", [])
+        }
+        Action::Deliveries => subscription_operation(
+            "listDeliveries",
+            "Lists recent attempts since server startup, newest first",
+        )
+        .response(200, "Attempts", [(JSON, list_of("deliveries", attempt()))]),
+        Action::Test => subscription_operation("testSubscription", "Sends a test event")
+            .response(200, "The receiver's status code, or the error", [(JSON, test_result())])
+            .error_responses("Refused", &[409]),
+        Action::Pause => {
+            subscription_operation("pauseSubscription", "Pauses delivery without discarding events")
+                .response(200, "The updated subscription", view())
+                .error_responses("Refused", &[409])
+        }
+        Action::Enable => subscription_operation("enableSubscription", "Resumes delivery")
+            .response(200, "The updated subscription", view())
+            .error_responses("Refused", &[409, 422]),
+        Action::Replay => {
+            subscription_operation("replaySubscription", "Restarts delivery from a position in the topic")
+                .required_query("from", "The start position", start_position())
+                .response(202, "The position was reset", [])
+        }
+        Action::Consent => {
+            let id = if method == "GET" { "consentByGet" } else { "consent" };
+            subscription_operation(id, "Completes a deferred handshake")
+                .unauthenticated()
+                .path("token", "The token from the callback URL", json!({"type": "string"}))
+                .header("WebHook-Allowed-Rate", "Requests per minute, or `*`", json!({"type": "string"}))
+                .response(204, "The subscription is active", [])
+        }
+    }
+}
+
+fn subscription_operation(id: &str, summary: &str) -> Operation {
+    Operation::new(id, summary)
+        .path("id", "The subscription", json!({"type": "string", "minLength": 1}))
+        .error_responses("Refused", COMMON_ERRORS)
+        .error_responses("Refused", &[404])
+}
+
+fn list_of(name: &str, schema: Value) -> Value {
+    closed(&[name], json!({name: {"type": "array", "items": schema}}))
+}
+
+fn attempt() -> Value {
+    let (text, count) = (json!({"type": "string"}), json!({"type": "integer", "minimum": 0}));
+    let members = json!({
+        "id": text, "events": count, "attempt": count, "time": {"type": "string", "format": "date-time"}, "durationMs": count,
+        "outcome": text, "status": count, "error": text,
+    });
+    closed(&["id", "events", "attempt", "time", "durationMs", "outcome"], members)
+}
+
+fn test_result() -> Value {
+    let text = json!({"type": "string"});
+    closed(&["id"], json!({"id": text, "status": {"type": "integer"}, "error": text}))
+}

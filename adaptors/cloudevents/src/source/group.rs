@@ -1,0 +1,212 @@
+//! Consumer group membership. A group is created when its first member joins.
+
+use std::mem::discriminant;
+use std::sync::Arc;
+
+use framegate_adaptor_api::{Client, Egress};
+use framegate_broker::{
+    BrokerError, Define, Distribution, Envelope, Filter, GroupSpec, GroupStart, HeaderTable, KeySource, Kind,
+    Member, Name, Offset, Origin, Query as BrokerQuery, Reply, Request,
+};
+use framegate_frame::Frame;
+
+use crate::event::{Location, to_unix_ms};
+use crate::filter::Filters;
+use crate::http::problem::Problem;
+use crate::http::query::Query;
+use crate::limits::ACK_WAIT;
+
+/// The attribute by which a sticky group assigns events to members.
+const PARTITION_KEY: &str = "partitionkey";
+
+/// The values that [`parse_start`] accepts, for error messages.
+pub(crate) const START_POSITIONS: &str = "latest, earliest, offset:N or an RFC 3339 time";
+
+/// A client's request to join a consumer group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Membership {
+    pub(crate) topic: Name,
+    pub(crate) group: Name,
+    /// In a sticky group, a member that reconnects under the same name gets the same keys.
+    member: Option<Name>,
+    /// Applies only if the group is created.
+    start: GroupStart,
+    /// `None` accepts an existing group's distribution, and creates a balanced group.
+    distribution: Option<Distribution>,
+    filters: Filters,
+}
+
+impl Membership {
+    /// Parses the parameters `group`, `member`, `from` and `distribution`.
+    pub(crate) fn read(topic: &str, query: &Query, filters: Filters) -> Result<Self, Problem> {
+        let invalid = |name, detail| Err(Problem::at(Location::Query(name), detail));
+        let Some(group) = query.get("group") else { return invalid("group", "is missing") };
+        let Some(start) = query.get("from").map_or(Some(GroupStart::Latest), parse_start) else {
+            return Err(query.invalid("from", START_POSITIONS));
+        };
+        let distribution = match query.get("distribution") {
+            None if filters.is_empty() => None,
+            None | Some("filtered") => Some(Distribution::Filtered),
+            Some(_) if !filters.is_empty() => {
+                return invalid("distribution", "must be filtered when a member has filters");
+            }
+            Some("balanced") => Some(Distribution::LoadBalance),
+            Some("sticky") => {
+                Some(Distribution::Sticky(KeySource::Attribute(Name::from_static(PARTITION_KEY))))
+            }
+            Some(_) => return Err(query.invalid("distribution", "balanced, sticky or filtered")),
+        };
+        if filters.has_sql() {
+            return invalid("filter", "cannot use the sql dialect in a consumer group");
+        }
+        let member = query.get("member").map(Name::declared).transpose()?;
+        let (topic, group) = (Name::topic(topic)?, Name::declared(group)?);
+        Ok(Self { topic, group, member, start, distribution, filters })
+    }
+
+    /// Returns the query whose result [`Self::define_if_missing`] takes.
+    pub(crate) fn lookup(&self) -> Request {
+        Request::Query(BrokerQuery::Group { topic: self.topic.clone(), group: self.group.clone() })
+    }
+
+    /// Returns the request that creates the group, or `None` if it exists.
+    ///
+    /// Fails with `Inequivalent` if the existing group has a different distribution.
+    pub(crate) fn define_if_missing(
+        &self,
+        result: Result<Reply, BrokerError>,
+    ) -> Result<Option<Request>, BrokerError> {
+        let info = match result {
+            Ok(Reply::Group(info)) => info,
+            Ok(_) => return Ok(None),
+            Err(BrokerError::NotFound { .. }) => {
+                return Ok(Some(Request::Define(Define::Group(self.spec()))));
+            }
+            Err(error) => return Err(error),
+        };
+        let current = &info.spec.distribution;
+        match &self.distribution {
+            Some(requested) if discriminant(requested) != discriminant(current) => {
+                Err(BrokerError::Inequivalent {
+                    kind: Kind::Group,
+                    name: self.group.clone(),
+                    argument: "distribution".to_owned(),
+                    current: distribution_name(current).to_owned(),
+                    given: distribution_name(requested).to_owned(),
+                })
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// Creates the group if it does not exist.
+    pub(crate) async fn ensure(&self, client: &Client) -> Result<(), BrokerError> {
+        if let Some(define) = self.define_if_missing(client.call(self.lookup()).await)? {
+            client.call(define).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn member(&self, headers: &HeaderTable) -> Member {
+        let filter = (!self.filters.is_empty()).then(|| -> Arc<dyn Filter> {
+            let origin = Origin { vhost: Name::default(), name: self.topic.clone(), id: 0, seq: 0 };
+            Arc::new(MemberFilter { filters: self.filters.clone(), headers: headers.clone(), origin })
+        });
+        Member { group: self.group.clone(), name: self.member.clone(), filter }
+    }
+
+    fn spec(&self) -> GroupSpec {
+        GroupSpec {
+            start: self.start,
+            distribution: self.distribution.clone().unwrap_or_default(),
+            lease_ms: u64::try_from(ACK_WAIT.as_millis()).ok(),
+            ..GroupSpec::new(self.topic.clone(), self.group.clone())
+        }
+    }
+}
+
+fn distribution_name(distribution: &Distribution) -> &'static str {
+    match distribution {
+        Distribution::LoadBalance => "balanced",
+        Distribution::Sticky(_) => "sticky",
+        Distribution::Filtered => "filtered",
+    }
+}
+
+/// A member's filters, which the broker evaluates when it assigns an event.
+struct MemberFilter {
+    filters: Filters,
+    headers: HeaderTable,
+    /// A placeholder, because the broker does not pass the event's position to filters.
+    origin: Origin,
+}
+
+impl Filter for MemberFilter {
+    fn matches(&self, envelope: &Envelope, frame: &Frame) -> bool {
+        let (origin, headers) = (&self.origin, &self.headers);
+        self.filters.matches_message(Egress { envelope, frame, origin, headers })
+    }
+}
+
+/// Parses `latest`, `earliest`, `offset:N` or an RFC 3339 time.
+pub(crate) fn parse_start(text: &str) -> Option<GroupStart> {
+    Some(match (text, text.strip_prefix("offset:")) {
+        ("latest", _) => GroupStart::Latest,
+        ("earliest", _) => GroupStart::Earliest,
+        (_, Some(offset)) => GroupStart::Offset(Offset(offset.parse().ok()?)),
+        (time, None) => GroupStart::Time(u64::try_from(to_unix_ms(time)?).unwrap_or(0)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn join(query: &str, filters: &serde_json::Value) -> Result<Membership, Problem> {
+        Membership::read("t", &Query::parse(Some(query)), Filters::parse(filters).expect("filters"))
+    }
+
+    #[test]
+    fn parses_start_positions() {
+        assert_eq!(parse_start("earliest"), Some(GroupStart::Earliest));
+        assert_eq!(parse_start("latest"), Some(GroupStart::Latest));
+        assert_eq!(parse_start("offset:7"), Some(GroupStart::Offset(Offset(7))));
+        assert_eq!(parse_start("1970-01-01T00:00:01Z"), Some(GroupStart::Time(1000)));
+        for invalid in ["", "offset:", "offset:x", "last", "now"] {
+            assert_eq!(parse_start(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn filters_require_filtered_distribution() {
+        let kind = json!([{"exact": {"type": "a"}}]);
+        assert_eq!(join("group=g", &kind).unwrap().distribution, Some(Distribution::Filtered));
+        assert_eq!(join("group=g", &json!([])).unwrap().distribution, None);
+        for (query, filters) in [
+            ("", &json!([])),
+            ("group=g&distribution=sticky", &kind),
+            ("group=g&distribution=round", &json!([])),
+            ("group=g&from=x", &json!([])),
+            ("group=g", &json!([{"not": {"sql": "TRUE"}}])),
+        ] {
+            assert_eq!(join(query, filters).unwrap_err().status, 400, "{query}");
+        }
+    }
+
+    #[test]
+    fn defines_a_missing_group_and_propagates_other_errors() {
+        let sticky = join("group=g&distribution=sticky&from=earliest", &json!([])).unwrap();
+        let missing = BrokerError::NotFound {
+            kind: Kind::Group,
+            name: Name::from_static("g"),
+            vhost: Name::from_static("/"),
+        };
+        let request = sticky.define_if_missing(Err(missing)).unwrap();
+        let Some(Request::Define(Define::Group(spec))) = request else { panic!("{request:?}") };
+        assert_eq!((spec.start, spec.lease_ms), (GroupStart::Earliest, Some(30_000)));
+        assert!(matches!(spec.distribution, Distribution::Sticky(_)));
+        assert!(matches!(sticky.define_if_missing(Err(BrokerError::Stopping)), Err(BrokerError::Stopping)));
+    }
+}

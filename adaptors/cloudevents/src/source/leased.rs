@@ -1,0 +1,39 @@
+//! Sources with competing consumers.
+
+use framegate_adaptor_api::Client;
+use framegate_broker::{BrokerError, Consume, HeaderTable, Name, Request};
+
+use super::group::Membership;
+
+/// A source that leases each message to one consumer until it is settled.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Leased {
+    Queue(Name),
+    Group(Box<Membership>),
+}
+
+impl Leased {
+    /// Returns the name of the queue or topic.
+    pub(crate) fn name(&self) -> &Name {
+        match self {
+            Self::Queue(queue) => queue,
+            Self::Group(membership) => &membership.topic,
+        }
+    }
+
+    /// Returns the request that starts a consumer. `consume.queue` must be [`Self::name`].
+    pub(crate) fn start(&self, consume: Consume, headers: &HeaderTable) -> Request {
+        match self {
+            Self::Queue(_) => Request::Consume(consume),
+            Self::Group(membership) => Request::ConsumeGroup(consume, membership.member(headers)),
+        }
+    }
+
+    /// Creates a missing group. A queue must already exist.
+    pub(crate) async fn ensure(&self, client: &Client) -> Result<(), BrokerError> {
+        match self {
+            Self::Queue(_) => Ok(()),
+            Self::Group(membership) => membership.ensure(client).await,
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! What a client consumes: topics, a queue or a consumer group. Shared by polls, SSE and WebSocket.
+
+pub(crate) mod group;
+mod leased;
+pub(crate) mod resume;
+
+use axum::http::HeaderMap;
+use framegate_broker::feed::From as Start;
+use framegate_broker::{Name, Slow};
+
+use self::group::Membership;
+pub(crate) use self::leased::Leased;
+use crate::event::Location;
+use crate::filter::{FilterError, Filters};
+use crate::http::problem::Problem;
+use crate::http::query::Query;
+use crate::limits::{PATTERNS_MAX, SLOW_EVENTS_DEFAULT, SLOW_EVENTS_MAX};
+
+/// What a client consumes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// Topic patterns, whose events go to every subscriber.
+    Topics(Vec<Name>, Start, Slow),
+    Leased(Leased),
+}
+
+/// Parses the `filter` parameters. Each holds a JSON filter or an array of filters.
+pub(crate) fn filters(query: &Query) -> Result<Filters, Problem> {
+    let mut all = Vec::new();
+    for text in query.all("filter") {
+        match serde_json::from_str(text) {
+            Ok(serde_json::Value::Array(filters)) => all.extend(filters),
+            Ok(filter) => all.push(filter),
+            Err(error) => {
+                return Err(Problem::at(Location::Query("filter"), &format!("is not JSON: {error}")));
+            }
+        }
+    }
+    let invalid = |error: FilterError| {
+        let location =
+            if error.pointer.is_empty() { String::new() } else { format!(" at {}", error.pointer) };
+        Problem::at(Location::Query("filter"), &format!("is invalid{location}: {}", error.detail))
+    };
+    Filters::parse(&all.into()).map_err(invalid)
+}
+
+/// Parses the topics, queue or group to consume, and the start position.
+pub(crate) fn source(headers: Option<&HeaderMap>, query: &Query) -> Result<Source, Problem> {
+    let topics: Vec<&str> = query.all("topic").collect();
+    match (query.get("queue"), topics.is_empty()) {
+        (Some(_), false) => Err(Problem::at(Location::Query("queue"), "and topic are mutually exclusive")),
+        (Some(queue), true) => {
+            // A queue has no start position, but a malformed one is still an error.
+            resume::from_parameter(query)?;
+            Ok(Source::Leased(Leased::Queue(Name::declared(queue)?)))
+        }
+        (None, true) => {
+            Err(Problem::at(Location::Query("topic"), "is missing: expected a topic, a pattern or a queue"))
+        }
+        (None, false) if topics.len() > PATTERNS_MAX => {
+            Err(Problem::at(Location::Query("topic"), &format!("appears more than {PATTERNS_MAX} times")))
+        }
+        (None, false) if query.get("group").is_some() => match topics[..] {
+            [topic] => {
+                let membership = Membership::read(topic, query, filters(query)?)?;
+                Ok(Source::Leased(Leased::Group(Box::new(membership))))
+            }
+            _ => Err(Problem::at(Location::Query("group"), "requires exactly one topic")),
+        },
+        (None, false) => {
+            let patterns = topics.into_iter().map(Name::declared).collect::<Result<Vec<_>, _>>()?;
+            let from = resume::start(headers, query)?;
+            resume::check_topics(&from, &patterns)?;
+            Ok(Source::Topics(patterns, from, slow(query)?))
+        }
+    }
+}
+
+/// Parses the slow consumer policy from `slow` and `buffer`.
+pub(crate) fn slow(query: &Query) -> Result<Slow, Problem> {
+    let buffer =
+        query.number("buffer", 1, SLOW_EVENTS_MAX.into())?.and_then(|events| u32::try_from(events).ok());
+    match (query.get("slow"), buffer) {
+        (Some("drop_oldest"), buffer) => Ok(Slow::DropsOldest(buffer.unwrap_or(SLOW_EVENTS_DEFAULT))),
+        (_, Some(_)) => Err(Problem::at(Location::Query("buffer"), "requires slow=drop_oldest")),
+        (None | Some("disconnect"), None) => Ok(Slow::Waits),
+        (Some("latest_only"), None) => Ok(Slow::LatestOnly),
+        (Some(_), None) => Err(query.invalid("slow", "disconnect, drop_oldest or latest_only")),
+    }
+}

@@ -1,0 +1,137 @@
+//! The start position of a topic subscription. The broker decides whether a cursor is still valid.
+
+use axum::http::HeaderMap;
+use framegate_broker::feed::From;
+use framegate_broker::{Cursor, GroupStart, Name};
+
+use super::group::parse_start;
+use crate::event::{Location, to_unix_ms};
+use crate::http::problem::Problem;
+use crate::http::query::Query;
+use crate::limits::{CURSOR_BYTES_MAX, REWIND_MAX};
+
+/// Query parameters that substitute for the `Last-Event-ID` header.
+const CURSOR_PARAMETERS: [&str; 3] = ["lastEventId", "last-event-id", "last_event_id"];
+
+/// Returns the requested start position, which defaults to the latest event.
+///
+/// The precedence is `Last-Event-ID`, its query parameters, `from`, `since` and `rewind`.
+pub(crate) fn start(headers: Option<&HeaderMap>, query: &Query) -> Result<From, Problem> {
+    let from = from_parameter(query)?;
+    let header = headers
+        .and_then(|headers| headers.get("last-event-id"))
+        .map(|value| String::from_utf8_lossy(value.as_bytes()).trim().to_owned())
+        .filter(|value| !value.is_empty());
+    let parameter =
+        || CURSOR_PARAMETERS.iter().find_map(|name| query.get(name)).filter(|value| !value.is_empty());
+    if let Some(cursor) = header.as_deref().or_else(parameter) {
+        return parse_position(cursor);
+    }
+    if let Some(from) = from {
+        return Ok(from);
+    }
+    if let Some(since) = query.get("since") {
+        return parse_time(since).ok_or_else(|| query.invalid("since", "an RFC 3339 timestamp"));
+    }
+    let rewind = query.number("rewind", 0, REWIND_MAX.into())?;
+    Ok(match rewind.and_then(|events| u32::try_from(events).ok()) {
+        Some(events) => From::Last(events),
+        None => From::Latest,
+    })
+}
+
+/// Reads the parameter `from`. People type it, so unlike a resumed cursor a malformed value is an error.
+///
+/// # Errors
+/// 400 that names the value.
+pub(crate) fn from_parameter(query: &Query) -> Result<Option<From>, Problem> {
+    match query.get("from").map(parse_position).transpose()? {
+        Some(From::After(text)) if text.parse::<Cursor>().is_err() => Err(Problem::at(
+            Location::Query("from"),
+            &format!(
+                "{text:?} is invalid: expected latest, earliest, a cursor, offset:N or an RFC 3339 time"
+            ),
+        )),
+        from => Ok(from),
+    }
+}
+
+/// Checks that a start position suits the topics: each topic counts its own offsets.
+///
+/// # Errors
+/// 400 for an offset with several topics or a wildcard.
+pub(crate) fn check_topics(from: &From, patterns: &[Name]) -> Result<(), Problem> {
+    match from {
+        From::Offset(offset) if !matches!(patterns, [topic] if !topic.contains(['*', '#'])) => {
+            let detail = format!("\"offset:{}\" requires exactly one topic, without wildcards", offset.0);
+            Err(Problem::at(Location::Query("from"), &detail))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Parses `latest`, `earliest`, `offset:N` or a time. Any other text is treated as a cursor.
+///
+/// # Errors
+/// 400 for a cursor that is too long.
+pub(crate) fn parse_position(text: &str) -> Result<From, Problem> {
+    match parse_start(text) {
+        Some(GroupStart::Earliest) => Ok(From::Earliest),
+        Some(GroupStart::Latest) => Ok(From::Latest),
+        Some(GroupStart::Offset(offset)) => Ok(From::Offset(offset)),
+        Some(GroupStart::Time(ms)) => Ok(From::Time(ms)),
+        None if text.len() > CURSOR_BYTES_MAX => {
+            let detail = format!("a cursor of {} bytes is longer than {CURSOR_BYTES_MAX}", text.len());
+            Err(Problem::new(400, "bad_request", detail))
+        }
+        None => Ok(From::After(text.to_owned())),
+    }
+}
+
+/// Parses a timestamp. Times before 1970 select the earliest event.
+pub(crate) fn parse_time(text: &str) -> Option<From> {
+    Some(From::Time(u64::try_from(to_unix_ms(text)?).unwrap_or(0)))
+}
+
+/// Returns the value of the `X-Framegate-Resume` header.
+pub(crate) fn header_value(from: &From, exact: bool) -> &'static str {
+    match from {
+        From::Earliest => "earliest",
+        _ if exact => "exact",
+        _ => "gap",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn from(header: Option<&str>, query: &str) -> Result<From, u16> {
+        let headers = header
+            .map(|value| [("last-event-id".parse().unwrap(), value.parse().unwrap())].into_iter().collect());
+        start(headers.as_ref(), &Query::parse(Some(query))).map_err(|problem| problem.status)
+    }
+
+    #[test]
+    fn parameters_follow_their_precedence() {
+        let after = |text: &str| Ok(From::After(text.to_owned()));
+        assert_eq!(from(Some("h"), "lastEventId=q&since=2020-01-01T00:00:00Z"), after("h"));
+        assert_eq!(from(Some(""), "last-event-id=q"), after("q"));
+        assert_eq!(from(None, "last_event_id=q&rewind=2"), after("q"));
+        assert_eq!(from(None, "lastEventId=a&last_event_id=b"), after("a"));
+        assert_eq!(from(None, "since=1970-01-01T00:00:01Z&rewind=2"), Ok(From::Time(1000)));
+        assert_eq!(from(None, "since=1960-01-01T00:00:01Z"), Ok(From::Time(0)));
+        assert_eq!(from(None, "rewind=2"), Ok(From::Last(2)));
+        assert_eq!(from(None, ""), Ok(From::Latest));
+        assert_eq!(from(Some("earliest"), ""), Ok(From::Earliest));
+        assert_eq!(from(None, "lastEventId=latest"), Ok(From::Latest));
+    }
+
+    #[test]
+    fn rejects_malformed_positions() {
+        for query in ["since=yesterday", "rewind=x", "rewind=-1", "rewind=10001"] {
+            assert_eq!(from(None, query), Err(400), "{query}");
+        }
+        assert_eq!(from(Some(&"x".repeat(513)), ""), Err(400));
+    }
+}

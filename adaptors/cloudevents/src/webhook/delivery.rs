@@ -1,0 +1,248 @@
+//! Outbound requests of a subscription: the handshake, test events and the delivery worker.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::{HeaderMap, HeaderValue, Method, header};
+use bytes::Bytes;
+use framegate_adaptor_api::webhook::{
+    Batching, ConnectionPool, Endpoint, Handler, HttpClient, Payload, Report, SendError, Signature, Throttle,
+    Verdict, Worker,
+};
+use framegate_adaptor_api::{Client, Egress, now_ms};
+use framegate_broker::{Delivery, Envelope, GroupStart, HeaderTable, Name, Origin, Outcome, Principal};
+use framegate_frame::{Frame, FrameKind, names};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use super::handshake::{self, Consent, REQUEST_ORIGIN};
+use super::history::{Attempt, History};
+use super::payload::{self, Mode};
+use super::policy::retry_policy;
+use super::record::{Record, Status};
+use super::spec::Spec;
+use crate::event::EVENT_LIMITS;
+use crate::filter::Filters;
+use crate::http::Context;
+use crate::http::problem::Problem;
+use crate::limits::{WEBHOOK_BATCH_BYTES, WEBHOOK_HANDSHAKE_TIMEOUT};
+
+/// Called with the reason when a worker's subscription must be disabled.
+type Disable = Box<dyn Fn(Arc<Record>, &'static str) + Send + Sync>;
+
+pub(super) struct Dispatcher {
+    context: Arc<Context>,
+    client: HttpClient,
+}
+
+impl Dispatcher {
+    pub(super) fn new(context: Arc<Context>) -> Self {
+        let settings = &context.settings.webhooks;
+        let client = HttpClient::for_server(
+            &context.http,
+            settings.address_filter(),
+            Duration::from_millis(settings.timeout_ms),
+        );
+        Self { context, client }
+    }
+
+    /// Requests the receiver's consent. Returns the resulting status and the granted rate.
+    ///
+    /// Without consent, the subscription is pending if a callback URL is configured, and is rejected otherwise.
+    pub(super) async fn handshake(&self, id: &str, spec: &Spec) -> Result<(Status, Option<u32>), Problem> {
+        if !spec.handshake {
+            return Ok((Status::Active, None));
+        }
+        let settings = &self.context.settings.webhooks;
+        let token = Uuid::new_v4().simple().to_string();
+        let base = settings.callback_url.trim_end_matches('/');
+        let callback = (!base.is_empty()).then(|| format!("{base}/v1/subscriptions/{id}/consent/{token}"));
+        let mut headers = handshake::request_headers(&settings.origin, spec.rate, callback.as_deref());
+        headers.extend(spec.authorization()?.map(|value| (header::AUTHORIZATION, value)));
+        let (sink, pool) = (spec.sink(settings)?, ConnectionPool::default());
+        let request = self.client.send(&sink, Method::OPTIONS, &headers, Bytes::new(), &pool);
+        let reason = match timeout(WEBHOOK_HANDSHAKE_TIMEOUT, request).await {
+            Ok(Ok(response)) => match handshake::consent(&response.headers, &settings.origin, spec.rate) {
+                Ok(Consent { rate }) => return Ok((Status::Active, rate)),
+                Err(reason) => reason.to_owned(),
+            },
+            Ok(Err(error)) => record_error(&self.context, &error),
+            Err(_) => "the receiver did not respond in time".to_owned(),
+        };
+        if callback.is_some() {
+            return Ok((Status::Pending { token }, None));
+        }
+        self.context.codec.counters.webhook_refused_handshakes.add(1);
+        Err(Problem::new(422, "handshake_refused", format!("webhook handshake failed: {reason}")))
+    }
+
+    /// Sends a generated event directly to the receiver and returns the result as JSON.
+    pub(super) async fn send_test(&self, record: &Record) -> Result<Value, Problem> {
+        let (spec, codec) = (&record.spec, &self.context.codec);
+        let id = Uuid::now_v7().to_string();
+        let attributes = [
+            (names::SPECVERSION, "1.0"),
+            (names::ID, id.as_str()),
+            (names::SOURCE, "/v1/subscriptions"),
+            (names::TYPE, "framegate.webhook.test"),
+            (names::DATACONTENTTYPE, "application/json"),
+        ];
+        let data = json!({"subscription": record.id}).to_string();
+        let event = Egress {
+            envelope: &Envelope::default(),
+            frame: &Frame::build(FrameKind::Event, attributes, data.as_bytes(), &EVENT_LIMITS)?,
+            origin: &Origin { vhost: Name::default(), name: Name::default(), id: 0, seq: 0 },
+            headers: &codec.headers,
+        };
+        let mut payload = payload::encode(codec, event, spec.mode, spec.protocol_settings.header_encoding)?;
+        if spec.mode == Mode::Batched {
+            payload = payload::batch([event], &[payload]);
+        }
+        Ok(match self.endpoint(spec)?.post(&payload, &signature(&self.context, record)).await {
+            Ok(response) => json!({"id": payload.id, "status": response.status}),
+            Err(error) => json!({"id": payload.id, "error": record_error(&self.context, &error)}),
+        })
+    }
+
+    /// Starts a worker, which stops when the returned sender is dropped. The caller must authorize the owner.
+    pub(super) fn spawn_worker(
+        &self,
+        record: Arc<Record>,
+        history: Arc<History>,
+        disable: Disable,
+    ) -> Result<watch::Sender<bool>, Problem> {
+        let (spec, http) = (&record.spec, &self.context.http);
+        let handler = SubscriptionHandler {
+            context: Arc::clone(&self.context),
+            record: Arc::clone(&record),
+            filters: spec.filters()?,
+            history,
+            disable,
+        };
+        let mut worker = Worker::new(
+            record.group(GroupStart::Earliest)?,
+            self.endpoint(spec)?,
+            retry_policy(&spec.retry),
+            handler,
+        )
+        .concurrency(spec.inflight_max)
+        .throttle(Throttle::new(record.rate()));
+        if spec.mode == Mode::Batched {
+            let linger = Duration::from_millis(spec.batch_wait_ms);
+            worker = worker.batching(Batching::new(spec.batch_max, WEBHOOK_BATCH_BYTES, linger, combine));
+        }
+        let principal = Principal::unrestricted(Name::new(&record.owner)?);
+        let client = Client { broker: http.broker.clone(), principal, vhost: http.vhost.clone() };
+        let (cancel, cancelled) = watch::channel(false);
+        tokio::spawn(worker.run(client, format!("webhook {}", record.id), cancelled, http.stopping.clone()));
+        Ok(cancel)
+    }
+
+    fn endpoint(&self, spec: &Spec) -> Result<Endpoint, Problem> {
+        let settings = &self.context.settings.webhooks;
+        let mut headers = HeaderMap::from_iter(spec.headers()?);
+        headers.extend(spec.authorization()?.map(|value| (header::AUTHORIZATION, value)));
+        headers.extend(HeaderValue::try_from(&settings.origin).map(|origin| (REQUEST_ORIGIN, origin)));
+        Ok(Endpoint::new(self.client.clone(), spec.sink(settings)?).with_headers(headers))
+    }
+}
+
+fn combine(deliveries: &[Delivery], payloads: &[Payload]) -> Payload {
+    // The batch id depends only on `source` and `id`, which never come from protocol headers.
+    let headers = HeaderTable::default();
+    payload::batch(deliveries.iter().map(|delivery| Egress::from_delivery(delivery, &headers)), payloads)
+}
+
+fn signature(context: &Context, record: &Record) -> Signature {
+    Signature::Standard(record.secrets(context.http.broker_now_ms()))
+}
+
+/// Counts a blocked address and returns the message for the subscription's owner.
+fn record_error(context: &Context, error: &SendError) -> String {
+    if let SendError::Refused(_) = error {
+        context.codec.counters.webhook_refused_addresses.add(1);
+    }
+    error.to_string()
+}
+
+struct SubscriptionHandler {
+    context: Arc<Context>,
+    record: Arc<Record>,
+    filters: Filters,
+    history: Arc<History>,
+    disable: Disable,
+}
+
+impl SubscriptionHandler {
+    fn log_attempt(&self, report: &Report<'_>) {
+        let duration_ms = u64::try_from(report.attempt.duration.as_millis()).unwrap_or(u64::MAX);
+        self.history.push(Attempt {
+            id: report.id.to_owned(),
+            events: report.deliveries.len(),
+            number: report.deliveries.first().map_or(1, |delivery| delivery.attempt),
+            at_ms: now_ms().saturating_sub(duration_ms),
+            duration_ms,
+            response: report.attempt.status.clone().map_err(|error| record_error(&self.context, &error)),
+            outcome: match report.attempt.verdict {
+                Verdict::Delivered => "delivered",
+                Verdict::Reject => "rejected",
+                Verdict::Gone => "gone",
+                _ => "retry",
+            },
+        });
+    }
+}
+
+impl Handler for SubscriptionHandler {
+    fn encode(&self, delivery: &Delivery) -> Option<Payload> {
+        let (spec, codec) = (&self.record.spec, &self.context.codec);
+        payload::encode(codec, codec.delivery(delivery), spec.mode, spec.protocol_settings.header_encoding)
+            .ok()
+    }
+
+    fn signature(&self) -> Signature {
+        signature(&self.context, &self.record)
+    }
+
+    fn accepts(&self, delivery: &Delivery) -> bool {
+        let codec = &self.context.codec;
+        let is_match = self.filters.matches_message(codec.delivery(delivery));
+        codec.counters.webhook_filtered.add(u64::from(!is_match));
+        is_match
+    }
+
+    fn is_expired(&self, delivery: &Delivery) -> bool {
+        let age_ms = self.context.http.broker_now_ms().saturating_sub(delivery.envelope.time_ms);
+        self.record.spec.retry.age_ms_max.is_some_and(|max| age_ms > max)
+    }
+
+    fn on_request(&self) {
+        self.context.codec.counters.webhook_attempts.add(1);
+    }
+
+    fn on_report(&self, report: &Report<'_>) -> ControlFlow<()> {
+        self.log_attempt(report);
+        let counters = &self.context.codec.counters;
+        counters.webhook_throttled.add(report.is_throttled.into());
+        for outcome in report.outcomes {
+            match outcome {
+                Outcome::Ack => counters.webhook_delivered.add(1),
+                Outcome::Reject => counters.webhook_rejected.add(1),
+                _ => counters.webhook_retried.add(1),
+            }
+        }
+        let disable_after_s = self.context.settings.webhooks.disable_after_s;
+        let reason = if disable_after_s > 0 && report.failing_for.as_secs() >= disable_after_s {
+            "failing"
+        } else if report.attempt.verdict == Verdict::Gone {
+            "gone"
+        } else {
+            return ControlFlow::Continue(());
+        };
+        (self.disable)(Arc::clone(&self.record), reason);
+        ControlFlow::Break(())
+    }
+}

@@ -1,0 +1,260 @@
+//! The webhook subscriptions of one vhost. A change is stored before it takes effect.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use framegate_adaptor_api::webhook::owner_is_authorized;
+use framegate_adaptor_api::{HttpContext, now_ms};
+use framegate_broker::{BrokerError, Define, GroupStart, Name, Principal, Request};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::delivery::Dispatcher;
+use super::history::History;
+use super::record::{Record, Status};
+use super::store::Store;
+use crate::http::Context;
+use crate::http::problem::Problem;
+use crate::limits::{WEBHOOK_RELOAD_DELAY, WEBHOOK_STORE_TIMEOUT};
+
+pub(super) enum Change {
+    Create(Record),
+    /// Fails with 409 unless the version directly follows the current one.
+    Update(Record),
+    Delete(String),
+}
+
+struct Entry {
+    record: Arc<Record>,
+    history: Arc<History>,
+    /// Dropping this stops the worker once its requests in flight have completed.
+    _worker: Option<watch::Sender<bool>>,
+}
+
+pub(super) struct Webhooks {
+    context: Arc<Context>,
+    store: Store,
+    dispatcher: Dispatcher,
+    entries: Mutex<HashMap<String, Entry>>,
+    /// Serializes changes. Unlike `entries`, it is held while waiting for storage.
+    write_lock: Arc<tokio::sync::Mutex<()>>,
+    is_loaded: watch::Sender<bool>,
+}
+
+impl Webhooks {
+    /// Creates the service and loads its subscriptions in the background.
+    pub(super) fn start(context: Arc<Context>) -> Arc<Self> {
+        let service = Arc::new(Self {
+            store: Store::new(&context.http.broker, &context.http.vhost),
+            dispatcher: Dispatcher::new(Arc::clone(&context)),
+            context,
+            entries: Mutex::default(),
+            write_lock: Arc::default(),
+            is_loaded: watch::Sender::new(false),
+        });
+        tokio::spawn(Arc::clone(&service).load());
+        service
+    }
+
+    async fn load(self: Arc<Self>) {
+        let records = loop {
+            match self.store.load().await {
+                Ok(records) => break records,
+                Err(BrokerError::Stopping | BrokerError::StorageFailed) => return,
+                Err(error) => tracing::warn!(%error, "failed to load webhook subscriptions; retrying"),
+            }
+            sleep(WEBHOOK_RELOAD_DELAY).await;
+        };
+        let _guard = self.write_lock.lock().await;
+        for record in records {
+            if record.status != Status::Deleting {
+                self.install(record);
+            } else if let Err(problem) = self.finish_delete(&record).await {
+                tracing::warn!(webhook = record.id, error = problem.detail, "failed to delete webhook");
+            }
+        }
+        self.is_loaded.send_replace(true);
+    }
+
+    pub(super) async fn wait_until_loaded(&self) -> Result<(), Problem> {
+        let mut is_loaded = self.is_loaded.subscribe();
+        timeout(WEBHOOK_STORE_TIMEOUT, is_loaded.wait_for(|is_loaded| *is_loaded))
+            .await
+            .map(drop)
+            .map_err(|_| unavailable())
+    }
+
+    pub(super) fn dispatcher(&self) -> &Dispatcher {
+        &self.dispatcher
+    }
+
+    pub(super) fn get(&self, id: &str) -> Result<Arc<Record>, Problem> {
+        self.entries().get(id).map(|entry| Arc::clone(&entry.record)).ok_or_else(not_found)
+    }
+
+    pub(super) fn history(&self, id: &str) -> Arc<History> {
+        self.entries().get(id).map(|entry| Arc::clone(&entry.history)).unwrap_or_default()
+    }
+
+    /// Returns all subscriptions, oldest first.
+    pub(super) fn list(&self) -> Vec<Arc<Record>> {
+        let mut records: Vec<_> = self.entries().values().map(|entry| Arc::clone(&entry.record)).collect();
+        records.sort_by(|a, b| (a.created_ms, &a.id).cmp(&(b.created_ms, &b.id)));
+        records
+    }
+
+    /// Returns whether the current configuration still permits the owner to have this subscription.
+    pub(super) fn is_authorized(&self, record: &Record) -> bool {
+        let http = &self.context.http;
+        owner_is_authorized(http, &record.owner, |owner| {
+            record.spec.check_permissions(owner, &http.vhost).is_ok()
+        })
+    }
+
+    /// Applies a change and waits until it is durable.
+    ///
+    /// The change runs in its own task, so that a client that disconnects cannot leave it half done.
+    pub(super) async fn apply(self: &Arc<Self>, change: Change) -> Result<(), Problem> {
+        let service = Arc::clone(self);
+        let commit = async {
+            let guard = Arc::clone(&self.write_lock).lock_owned().await;
+            let task = tokio::spawn(async move {
+                let _guard = guard;
+                match change {
+                    Change::Create(record) => service.create(record).await,
+                    Change::Update(record) => service.update(record).await,
+                    Change::Delete(id) => service.delete(&id).await,
+                }
+            });
+            task.await.map_err(|_| unavailable())?
+        };
+        timeout(WEBHOOK_STORE_TIMEOUT, commit).await.map_err(|_| unavailable())?
+    }
+
+    /// Restarts delivery from a position in the topic.
+    pub(super) async fn seek(&self, record: &Record, to: GroupStart) -> Result<(), Problem> {
+        let group = record.group(to)?;
+        Ok(self.define(Define::SeekGroup { topic: group.topic, group: group.name, to }).await?)
+    }
+
+    async fn create(self: &Arc<Self>, record: Record) -> Result<(), Problem> {
+        let max = self.context.settings.webhooks.subscriptions_max;
+        if self.entries().len() >= max {
+            return Err(Problem::new(429, "limit", format!("limit of {max} webhook subscriptions reached")));
+        }
+        // The group is created first, so that a stored subscription never misses an event.
+        self.define(Define::Group(record.group(record.spec.start()?)?)).await?;
+        if let Err(error) = self.store.put(&record).await {
+            // The original error is the one to report.
+            let _ = self.delete_group(&record).await;
+            return Err(error.into());
+        }
+        self.install(record);
+        Ok(())
+    }
+
+    async fn update(self: &Arc<Self>, record: Record) -> Result<(), Problem> {
+        if !self.get(&record.id).is_ok_and(|current| current.version + 1 == record.version) {
+            return Err(Problem::new(409, "conflict", "the subscription was modified concurrently"));
+        }
+        self.store.put(&record).await?;
+        self.install(record);
+        Ok(())
+    }
+
+    /// Stores a tombstone first, because the record and the group cannot be deleted atomically.
+    async fn delete(&self, id: &str) -> Result<(), Problem> {
+        let tombstone = self.get(id)?.with_status(Status::Deleting);
+        self.store.put(&tombstone).await?;
+        self.entries().remove(id);
+        self.finish_delete(&tombstone).await
+    }
+
+    async fn finish_delete(&self, record: &Record) -> Result<(), Problem> {
+        self.delete_group(record).await?;
+        Ok(self.store.delete(&record.id).await?)
+    }
+
+    async fn delete_group(&self, record: &Record) -> Result<(), BrokerError> {
+        let group = record.group(GroupStart::Earliest)?;
+        match self.define(Define::DeleteGroup { topic: group.topic, group: group.name }).await {
+            Err(BrokerError::NotFound { .. }) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Has no effect if the subscription has changed since `record`, because it then has a new worker.
+    async fn disable(self: Arc<Self>, record: Arc<Record>, reason: &'static str) {
+        let _guard = self.write_lock.lock().await;
+        let status = Status::Disabled { reason: reason.to_owned(), at_ms: now_ms() };
+        if self.update(record.with_status(status)).await.is_ok() {
+            self.context.codec.counters.webhook_disabled.add(1);
+            tracing::warn!(webhook = record.id, reason, sink = record.spec.sink, "webhook disabled");
+        }
+    }
+
+    /// Makes a stored version current and replaces the subscription's worker.
+    fn install(self: &Arc<Self>, record: Record) {
+        let history = self.history(&record.id);
+        let record = Arc::new(record);
+        let worker = self.start_worker(&record, &history);
+        self.entries().insert(record.id.clone(), Entry { record, history, _worker: worker });
+    }
+
+    fn start_worker(
+        self: &Arc<Self>,
+        record: &Arc<Record>,
+        history: &Arc<History>,
+    ) -> Option<watch::Sender<bool>> {
+        if record.status != Status::Active {
+            return None;
+        }
+        if !self.is_authorized(record) {
+            tracing::warn!(
+                webhook = record.id,
+                owner = record.owner,
+                "webhook paused: its owner lacks permission"
+            );
+            return None;
+        }
+        let service = Arc::downgrade(self);
+        let disable = Box::new(move |record, reason| {
+            if let Some(service) = service.upgrade() {
+                tokio::spawn(service.disable(record, reason));
+            }
+        });
+        match self.dispatcher.spawn_worker(Arc::clone(record), Arc::clone(history), disable) {
+            Ok(cancel) => Some(cancel),
+            Err(problem) => {
+                tracing::warn!(
+                    webhook = record.id,
+                    error = problem.detail,
+                    "webhook not started: the configuration no longer allows it"
+                );
+                None
+            }
+        }
+    }
+
+    /// Manages a group as the server, because an owner needs only read permission on the topic.
+    async fn define(&self, define: Define) -> Result<(), BrokerError> {
+        let HttpContext { broker, vhost, .. } = &self.context.http;
+        let principal = Principal::internal(Name::from_static("framegate.webhooks"));
+        broker.call(&principal, vhost, Request::Define(define)).await.map(drop)
+    }
+
+    fn entries(&self) -> MutexGuard<'_, HashMap<String, Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn not_found() -> Problem {
+    Problem::new(404, "not_found", "webhook subscription not found")
+}
+
+fn unavailable() -> Problem {
+    Problem {
+        retry_after_s: Some(5),
+        ..Problem::new(503, "draining", "webhook subscriptions are temporarily unavailable")
+    }
+}

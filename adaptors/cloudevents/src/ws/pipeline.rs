@@ -1,0 +1,190 @@
+//! Operations in progress on one WebSocket.
+//!
+//! The broker may reply in any order, but responses are written in the order of their operations.
+
+use std::collections::{HashMap, VecDeque};
+
+use framegate_adaptor_api::Outbound;
+use framegate_broker::{ConsumerId, Name, Request, RequestId};
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+use super::write::{error, message, send};
+use crate::http::problem::Problem;
+use crate::limits::INFLIGHT_MAX;
+
+/// The position of a response in the output order.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Slot(u64);
+
+/// The obligation to respond to one operation. Later responses wait until it is completed.
+#[derive(Debug)]
+#[must_use]
+pub(super) struct Ticket {
+    pub(super) slot: Slot,
+    pub(super) id: Option<Box<RawValue>>,
+    /// The subscription that the response names.
+    pub(super) sub: Option<String>,
+}
+
+/// What to do with a broker reply.
+#[derive(Debug)]
+pub(super) enum Pending {
+    Publish {
+        ticket: Ticket,
+        batch_len: Option<usize>,
+    },
+    Settle(Ticket),
+    Presence {
+        ticket: Ticket,
+        topic: Name,
+    },
+    History {
+        ticket: Ticket,
+        reverse: bool,
+    },
+    /// A step in starting a subscription.
+    Subscribe {
+        ticket: Ticket,
+        consumer: ConsumerId,
+        step: SubscribeStep,
+    },
+    /// The restart of a consumer after a token refresh.
+    Resubscribe(ConsumerId),
+    ReplyQueue(ConsumerId),
+    /// The publish of a `request` operation.
+    Call {
+        correlation_id: String,
+    },
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum SubscribeStep {
+    FindGroup,
+    CreateGroup,
+    Consume,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Pipeline {
+    /// Responses from `first_slot` on. `None` is incomplete, and an empty response is skipped.
+    responses: VecDeque<Option<Vec<u8>>>,
+    first_slot: u64,
+    pending: HashMap<RequestId, Pending>,
+    /// Topic subscriptions that the driver is starting.
+    pending_feeds: HashMap<ConsumerId, Ticket>,
+    last_request: u64,
+    last_consumer: u32,
+}
+
+impl Pipeline {
+    pub(super) fn reserve(&mut self, id: Option<Box<RawValue>>) -> Ticket {
+        let slot = Slot(self.first_slot + self.responses.len() as u64);
+        self.responses.push_back(None);
+        Ticket { slot, id, sub: None }
+    }
+
+    /// Completes an operation with an encoded response, or with none if `response` is empty.
+    pub(super) fn complete(&mut self, ticket: Ticket, response: Vec<u8>) {
+        if let Some(slot) = self.responses.get_mut((ticket.slot.0 - self.first_slot) as usize) {
+            *slot = Some(response);
+        }
+    }
+
+    pub(super) fn respond(&mut self, ticket: Ticket, op: &str, members: impl Serialize) {
+        let response = message(op, ticket.id.as_deref(), ticket.sub.as_deref(), members);
+        self.complete(ticket, response);
+    }
+
+    /// Responds with `ok`, but only if the operation has an id.
+    pub(super) fn succeed(&mut self, ticket: Ticket, members: impl Serialize) {
+        if ticket.id.is_some() {
+            self.respond(ticket, "ok", members);
+        } else {
+            self.complete(ticket, Vec::new());
+        }
+    }
+
+    pub(super) fn fail(&mut self, ticket: Ticket, problem: impl Into<Problem>) {
+        let response = error(ticket.id.as_deref(), ticket.sub.as_deref(), &problem.into());
+        self.complete(ticket, response);
+    }
+
+    /// Writes the responses up to the first incomplete one.
+    pub(super) fn flush(&mut self, out: &mut Outbound) {
+        while let Some(Some(response)) = self.responses.front() {
+            if !response.is_empty() {
+                send(response, out);
+            }
+            self.responses.pop_front();
+            self.first_slot += 1;
+        }
+    }
+
+    pub(super) fn is_written(&self, slot: Slot) -> bool {
+        slot.0 < self.first_slot
+    }
+
+    pub(super) fn is_flushed(&self) -> bool {
+        self.responses.is_empty()
+    }
+
+    /// Returns the number of outstanding broker replies.
+    pub(super) fn in_flight(&self) -> usize {
+        self.pending.len() + self.pending_feeds.len()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.in_flight() >= INFLIGHT_MAX || self.responses.len() >= 2 * INFLIGHT_MAX
+    }
+
+    pub(super) fn submit(&mut self, request: Request, pending: Pending, out: &mut Outbound) {
+        self.submit_untracked(request, out);
+        self.pending.insert(RequestId(self.last_request), pending);
+    }
+
+    /// Submits a request whose reply is ignored.
+    pub(super) fn submit_untracked(&mut self, request: Request, out: &mut Outbound) {
+        self.last_request += 1;
+        out.request(RequestId(self.last_request), request);
+    }
+
+    pub(super) fn take_pending(&mut self, id: RequestId) -> Option<Pending> {
+        self.pending.remove(&id)
+    }
+
+    pub(super) fn track_feed(&mut self, consumer: ConsumerId, ticket: Ticket) {
+        self.pending_feeds.insert(consumer, ticket);
+    }
+
+    pub(super) fn take_feed(&mut self, consumer: ConsumerId) -> Option<Ticket> {
+        self.pending_feeds.remove(&consumer)
+    }
+
+    pub(super) fn next_consumer(&mut self) -> ConsumerId {
+        self.last_consumer += 1;
+        ConsumerId(self.last_consumer)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use framegate_adaptor_api::Chunk;
+
+    use super::*;
+
+    #[test]
+    fn responses_are_written_in_operation_order() {
+        let (mut pipeline, mut out) = (Pipeline::default(), Outbound::default());
+        let [first, second, third] = [(); 3].map(|()| pipeline.reserve(None));
+        let second_slot = second.slot;
+        pipeline.complete(second, b"b".into());
+        pipeline.flush(&mut out);
+        assert!(out.take_chunks().is_empty());
+        pipeline.succeed(first, ());
+        pipeline.flush(&mut out);
+        assert_eq!(out.take_chunks(), [Chunk::Bytes("b".into()), Chunk::EndPacket]);
+        assert!(pipeline.is_written(second_slot) && !pipeline.is_written(third.slot));
+        assert!(!pipeline.is_flushed());
+    }
+}

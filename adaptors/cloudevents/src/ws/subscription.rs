@@ -1,0 +1,201 @@
+//! The delivery state of one WebSocket subscription: credit, unacknowledged deliveries and buffered events.
+
+use std::collections::VecDeque;
+
+use bytes::{Bytes, BytesMut};
+use framegate_adaptor_api::Outbound;
+use framegate_broker::{ConsumerId, Seq, Slow};
+use serde_json::Value;
+
+use super::op::{AckMode, Encoding, Subscribe};
+use super::pipeline::Slot;
+use super::write::EventHeader;
+use crate::filter::Filters;
+use crate::http::problem::Problem;
+use crate::source::{Leased, Source};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Events are not leased, so acks only restore credit.
+    Topic,
+    /// A queue or a consumer group.
+    Leased(Leased),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Outstanding {
+    /// The number in the ack id: the queue position, or the delivery count for a topic.
+    ack: u64,
+    cursor: String,
+}
+
+#[derive(Debug)]
+pub(crate) struct Subscription {
+    pub(crate) name: String,
+    quoted_name: String,
+    pub(crate) consumer: ConsumerId,
+    pub(crate) kind: Kind,
+    pub(crate) ack: AckMode,
+    pub(crate) credit: u32,
+    pub(crate) encoding: Encoding,
+    pub(crate) paused: bool,
+    pub(crate) filters: Filters,
+    pub(crate) slow: Slow,
+    /// The `ok` response that must be written before the first event.
+    pub(crate) confirmation: Slot,
+    /// Whether the driver has stopped reading the feed and must be asked to resume.
+    is_suspended: bool,
+    seq: u64,
+    outstanding: VecDeque<Outstanding>,
+    buffered: Vec<BytesMut>,
+}
+
+impl Subscription {
+    pub(crate) fn new(request: Subscribe, consumer: ConsumerId, confirmation: Slot) -> Self {
+        let Subscribe { sub: name, source, ack, credit, encoding, filters, .. } = request;
+        let (kind, slow) = match source {
+            Source::Topics(_, _, slow) => (Kind::Topic, slow),
+            Source::Leased(leased) => (Kind::Leased(leased), Slow::default()),
+        };
+        Self {
+            quoted_name: Value::from(name.as_str()).to_string(),
+            name,
+            consumer,
+            kind,
+            ack,
+            credit,
+            encoding,
+            paused: false,
+            filters,
+            slow,
+            confirmation,
+            is_suspended: false,
+            seq: 0,
+            outstanding: VecDeque::new(),
+            buffered: Vec::new(),
+        }
+    }
+
+    /// Writes an event, or buffers it while the subscription is unconfirmed or its feed is paused.
+    pub(crate) fn deliver(&mut self, event: Message<'_>, is_confirmed: bool, out: &mut Outbound) {
+        self.seq += 1;
+        let ack = (self.ack != AckMode::Auto).then_some(event.position.unwrap_or(self.seq));
+        if let Some(ack) = ack {
+            self.outstanding.retain(|old| old.ack != ack);
+            self.outstanding.push_back(Outstanding { ack, cursor: event.cursor.to_string() });
+        }
+        let header = EventHeader {
+            sub: &self.quoted_name,
+            cursor: event.cursor,
+            seq: self.seq,
+            ack,
+            attempt: event.attempt,
+        };
+        let separator: &[u8] = match self.encoding {
+            Encoding::Structured => b",\"event\":",
+            Encoding::Data if event.json.is_empty() => b"",
+            Encoding::Data => b",",
+        };
+        if !is_confirmed || (self.paused && self.kind == Kind::Topic) {
+            let mut text = BytesMut::new();
+            header.write(&mut text);
+            for part in [separator, &event.json, b"}"] {
+                text.extend_from_slice(part);
+            }
+            self.buffered.push(text);
+            return;
+        }
+        header.write(out.buffer());
+        out.put(separator);
+        out.put_bytes(event.json);
+        out.put(b"}");
+        out.end_packet();
+    }
+
+    /// Writes buffered events and resumes the feed if there is credit.
+    pub(crate) fn release(&mut self, out: &mut Outbound) {
+        if self.paused && self.kind == Kind::Topic {
+            return;
+        }
+        for text in self.buffered.drain(..) {
+            out.put(&text);
+            out.end_packet();
+        }
+        if self.is_suspended && self.has_credit() {
+            self.is_suspended = false;
+            out.resume_feed.push(self.consumer);
+        }
+    }
+
+    /// Returns whether the feed may continue. If not, [`Self::release`] resumes it later.
+    pub(crate) fn wants_more(&mut self, is_confirmed: bool) -> bool {
+        let wants = is_confirmed && !self.paused && self.has_credit();
+        self.is_suspended = !wants;
+        wants
+    }
+
+    /// Returns the broker-side credit. Without acks, only the connection's window limits deliveries.
+    pub(crate) fn prefetch(&self) -> Option<u32> {
+        if self.paused || self.credit == 0 { Some(0) } else { self.requires_acks().then_some(self.credit) }
+    }
+
+    fn has_credit(&self) -> bool {
+        match self.ack {
+            AckMode::Auto => self.credit > 0,
+            AckMode::Explicit | AckMode::Cumulative => self.outstanding.len() < self.credit as usize,
+        }
+    }
+
+    /// Removes outstanding deliveries by ack id. Removes nothing if any id is unknown.
+    pub(crate) fn take(&mut self, ids: &[String]) -> Result<Vec<Seq>, Problem> {
+        let positions = self.resolve(ids)?;
+        self.outstanding.retain(|delivery| !positions.contains(&Seq(delivery.ack)));
+        Ok(positions)
+    }
+
+    /// Resolves ack ids to outstanding deliveries.
+    pub(crate) fn resolve(&self, ids: &[String]) -> Result<Vec<Seq>, Problem> {
+        let find = |id: &String| {
+            let ack = id.strip_prefix('a').and_then(|number| number.parse::<u64>().ok());
+            let outstanding = ack.filter(|ack| self.outstanding.iter().any(|delivery| delivery.ack == *ack));
+            outstanding.map(Seq).ok_or_else(|| unknown(id))
+        };
+        ids.iter().map(find).collect()
+    }
+
+    /// Removes the outstanding deliveries up to and including `cursor`.
+    pub(crate) fn take_up_to(&mut self, cursor: &str) -> Result<Vec<Seq>, Problem> {
+        let last = self.outstanding.iter().rposition(|delivery| delivery.cursor == cursor);
+        let count = last.ok_or_else(|| unknown(cursor))? + 1;
+        Ok(self.outstanding.drain(..count).map(|delivery| Seq(delivery.ack)).collect())
+    }
+
+    /// Called after the broker has requeued all of the subscription's deliveries.
+    pub(crate) fn forget_leases(&mut self) {
+        if matches!(self.kind, Kind::Leased(_)) {
+            self.outstanding.clear();
+        }
+    }
+
+    pub(crate) fn requires_acks(&self) -> bool {
+        self.ack != AckMode::Auto
+    }
+}
+
+fn unknown(id: &str) -> Problem {
+    let excerpt: String = id.chars().take(40).collect();
+    Problem::new(
+        404,
+        "unknown_delivery",
+        format!("{excerpt:?} is not an outstanding delivery of this subscription"),
+    )
+}
+
+pub(crate) struct Message<'a> {
+    /// The encoded event, or only its data member for [`Encoding::Data`].
+    pub(crate) json: Bytes,
+    pub(crate) cursor: &'a dyn std::fmt::Display,
+    /// The queue position. `None` for a topic.
+    pub(crate) position: Option<u64>,
+    pub(crate) attempt: u32,
+}

@@ -1,0 +1,323 @@
+//! The subscriptions of one WebSocket: their lifecycle, acknowledgements and deliveries.
+
+use std::sync::Arc;
+
+use framegate_adaptor_api::{Outbound, Subscribed};
+use framegate_broker::{
+    BrokerError, Consume, ConsumerId, Credit, Delivery, FeedItem, Lease, Outcome, Position, Reply, Request,
+    Settle, Slow,
+};
+use serde_json::json;
+
+use super::op::{AckTarget, Control, Encoding, Subscribe, bad_request};
+use super::pipeline::{Pending, Pipeline, SubscribeStep, Ticket};
+use super::subscription::{Kind, Message, Subscription};
+use super::write::{error, notice, send, shared_json};
+use crate::codec::Codec;
+use crate::event::DataFormat;
+use crate::http::problem::Problem;
+use crate::ignored::{applies_to_source, warn_unused};
+use crate::limits::{ACK_WAIT, CREDIT_MAX, SUBSCRIPTIONS_MAX};
+use crate::source::{Leased, Source};
+
+pub(super) struct Subscriptions {
+    codec: Arc<Codec>,
+    entries: Vec<Subscription>,
+}
+
+impl Subscriptions {
+    pub(super) fn new(codec: Arc<Codec>) -> Self {
+        Self { codec, entries: Vec::new() }
+    }
+
+    pub(super) fn subscribe(
+        &mut self,
+        request: Subscribe,
+        mut ticket: Ticket,
+        pipeline: &mut Pipeline,
+        out: &mut Outbound,
+    ) {
+        ticket.sub = Some(request.sub.clone());
+        if self.entries.iter().any(|entry| entry.name == request.sub) {
+            return pipeline
+                .fail(ticket, Problem::new(409, "exists", "a subscription with this name already exists"));
+        }
+        if self.entries.len() >= SUBSCRIPTIONS_MAX {
+            let max = SUBSCRIPTIONS_MAX as u64;
+            return pipeline.fail(ticket, BrokerError::Limit { what: "subscriptions of a connection", max });
+        }
+        let source = request.source.clone();
+        // Unlike the query parameter, the member `since` belongs only to `history`.
+        warn_unused(&self.codec, request.source_options.iter().copied(), |name| {
+            name != "since" && applies_to_source(&source, name)
+        });
+        let consumer = pipeline.next_consumer();
+        let entry = Subscription::new(request, consumer, ticket.slot);
+        let pending = |ticket, step| Pending::Subscribe { ticket, consumer, step };
+        match source {
+            Source::Topics(patterns, from, _) => {
+                out.subscribe.push((consumer, framegate_broker::Subscribe { patterns, from }));
+                pipeline.track_feed(consumer, ticket);
+            }
+            Source::Leased(Leased::Group(membership)) => {
+                pipeline.submit(membership.lookup(), pending(ticket, SubscribeStep::FindGroup), out);
+            }
+            Source::Leased(queue) => {
+                pipeline.submit(
+                    consume(&entry, &queue, &self.codec),
+                    pending(ticket, SubscribeStep::Consume),
+                    out,
+                );
+            }
+        }
+        self.entries.push(entry);
+    }
+
+    /// Continues starting a queue or group subscription after the broker has replied to `step`.
+    pub(super) fn on_subscribe_reply(
+        &mut self,
+        consumer: ConsumerId,
+        step: SubscribeStep,
+        result: Result<Reply, BrokerError>,
+        ticket: Ticket,
+        pipeline: &mut Pipeline,
+        out: &mut Outbound,
+    ) {
+        match self.next_step(consumer, step, result) {
+            Ok(Some((request, step))) => {
+                pipeline.submit(request, Pending::Subscribe { ticket, consumer, step }, out)
+            }
+            Ok(None) => pipeline.succeed(ticket, ()),
+            Err(problem) => {
+                self.remove(consumer);
+                pipeline.fail(ticket, problem);
+            }
+        }
+    }
+
+    fn next_step(
+        &self,
+        consumer: ConsumerId,
+        step: SubscribeStep,
+        result: Result<Reply, BrokerError>,
+    ) -> Result<Option<(Request, SubscribeStep)>, Problem> {
+        if let SubscribeStep::Consume = step {
+            return Ok(result.map(|_| None)?);
+        }
+        let entry = self.entries.iter().find(|entry| entry.consumer == consumer).ok_or_else(unsubscribed)?;
+        let Kind::Leased(group @ Leased::Group(membership)) = &entry.kind else { return Err(unsubscribed()) };
+        let define = match step {
+            SubscribeStep::FindGroup => membership.define_if_missing(result)?,
+            _ => result.map(|_| None)?,
+        };
+        Ok(Some(match define {
+            Some(define) => (define, SubscribeStep::CreateGroup),
+            None => (consume(entry, group, &self.codec), SubscribeStep::Consume),
+        }))
+    }
+
+    pub(super) fn on_feed_started(
+        &mut self,
+        consumer: ConsumerId,
+        result: Result<Subscribed, BrokerError>,
+        pipeline: &mut Pipeline,
+        out: &mut Outbound,
+    ) {
+        let Some(ticket) = pipeline.take_feed(consumer) else { return };
+        match result {
+            Ok(Subscribed { cursor, exact }) => {
+                if let Some(entry) = find(&mut self.entries, consumer)
+                    && entry.slow != Slow::default()
+                {
+                    out.slow.push((consumer, entry.slow));
+                }
+                pipeline.succeed(ticket, json!({"cursor": cursor.to_string(), "lost": !exact}));
+            }
+            Err(error) => {
+                self.remove(consumer);
+                pipeline.fail(ticket, error);
+            }
+        }
+    }
+
+    /// Applies an operation to the subscription `name`. Returns a settlement if the response depends on one.
+    pub(super) fn control(
+        &mut self,
+        name: &str,
+        control: Control,
+        pipeline: &mut Pipeline,
+        out: &mut Outbound,
+    ) -> Result<Option<Settle>, Problem> {
+        let entry = self
+            .entries
+            .iter_mut()
+            .find(|entry| entry.name == name)
+            .ok_or_else(|| Problem::new(404, "not_found", "subscription not found"))?;
+        let (consumer, is_leased) = (entry.consumer, entry.kind != Kind::Topic);
+        let settle = |positions, outcome| {
+            Ok(is_leased.then_some(Settle {
+                lease: Lease::Positions(consumer, positions),
+                outcome,
+                answer: true,
+            }))
+        };
+        match control {
+            Control::Unsubscribe => {
+                self.unsubscribe(consumer, pipeline, out);
+                return Ok(None);
+            }
+            Control::Ack(AckTarget::Ids(ids)) => return settle(entry.take(&ids)?, Outcome::Ack),
+            Control::Ack(AckTarget::UpTo(cursor)) => return settle(entry.take_up_to(&cursor)?, Outcome::Ack),
+            Control::Nack { .. } | Control::Extend { .. } if !is_leased => {
+                return Err(bad_request("nack and extend require a queue or a consumer group"));
+            }
+            Control::Nack { ack_ids, delay_ms, requeue } => {
+                if !requeue && delay_ms > 0 {
+                    self.codec.warn_ignored("delay", "requeue is false");
+                }
+                let outcome = if requeue { Outcome::Requeue { delay_ms } } else { Outcome::Reject };
+                return settle(entry.take(&ack_ids)?, outcome);
+            }
+            Control::Extend { ack_ids, by_ms } => {
+                return settle(entry.resolve(&ack_ids)?, Outcome::Extend { lease_ms: by_ms });
+            }
+            Control::Credit(add) => entry.credit = entry.credit.saturating_add(add).min(CREDIT_MAX),
+            Control::Pause => entry.paused = true,
+            Control::Resume => entry.paused = false,
+        }
+        if is_leased {
+            pipeline.submit_untracked(Request::Credit(Credit::Consumer(consumer, entry.prefetch())), out);
+        }
+        Ok(None)
+    }
+
+    fn unsubscribe(&mut self, consumer: ConsumerId, pipeline: &mut Pipeline, out: &mut Outbound) {
+        let Some(entry) = self.remove(consumer) else { return };
+        if entry.kind == Kind::Topic {
+            out.unsubscribe.push(consumer);
+            if let Some(ticket) = pipeline.take_feed(consumer) {
+                pipeline.fail(ticket, unsubscribed());
+            }
+        } else {
+            // Cancelling first keeps the requeued messages from returning to this consumer.
+            pipeline.submit_untracked(Request::Cancel(consumer), out);
+            pipeline.submit_untracked(Request::Recover(Some(consumer)), out);
+        }
+    }
+
+    /// Removes a subscription that the broker has ended, and notifies the client.
+    pub(super) fn on_cancelled(&mut self, consumer: ConsumerId, problem: &Problem, out: &mut Outbound) {
+        if let Some(entry) = self.remove(consumer) {
+            send(&error(None, Some(&entry.name), problem), out);
+        }
+    }
+
+    /// Restarts the queue and group consumers on a new broker connection.
+    pub(super) fn resubscribe(&mut self, pipeline: &mut Pipeline, out: &mut Outbound) {
+        for entry in &mut self.entries {
+            entry.forget_leases();
+            if let Kind::Leased(source) = &entry.kind {
+                pipeline.submit(
+                    consume(entry, source, &self.codec),
+                    Pending::Resubscribe(entry.consumer),
+                    out,
+                );
+            }
+        }
+    }
+
+    /// Writes the buffered events of confirmed subscriptions.
+    pub(super) fn flush(&mut self, pipeline: &Pipeline, out: &mut Outbound) {
+        for entry in self.entries.iter_mut().filter(|entry| pipeline.is_written(entry.confirmation)) {
+            entry.release(out);
+        }
+    }
+
+    pub(super) fn on_delivery(&mut self, delivery: &Delivery, pipeline: &mut Pipeline, out: &mut Outbound) {
+        let Position::Queue(seq) = delivery.position else { return };
+        // After an unsubscribe, the broker requeues the deliveries that were in flight.
+        let Some(entry) = find(&mut self.entries, delivery.consumer) else { return };
+        // An auto-ack delivery with a token is leased until this session has encoded it.
+        let is_provisional = !entry.requires_acks() && delivery.token.is_some();
+        let encoded = match entry.encoding {
+            Encoding::Structured => self.codec.json(self.codec.delivery(delivery)),
+            Encoding::Data => self.codec.encode(self.codec.delivery(delivery), &mut DataFormat),
+        };
+        let outcome = if let Ok(json) = encoded {
+            let cursor = format!("{}-{}", delivery.origin.id, delivery.origin.seq);
+            let message = Message { json, cursor: &cursor, position: Some(seq.0), attempt: delivery.attempt };
+            entry.deliver(message, pipeline.is_written(entry.confirmation), out);
+            is_provisional.then_some(Outcome::Ack)
+        } else {
+            self.codec.counters.undeliverable.add(1);
+            (entry.requires_acks() || is_provisional).then_some(Outcome::Undeliverable)
+        };
+        if let Some(outcome) = outcome {
+            let lease = Lease::Positions(delivery.consumer, vec![seq]);
+            pipeline.submit_untracked(Request::Settle(Settle { lease, outcome, answer: false }), out);
+        }
+    }
+
+    /// Writes a topic event or a loss notice. Returns whether the feed may continue.
+    pub(super) fn on_feed_item(
+        &mut self,
+        consumer: ConsumerId,
+        item: &FeedItem,
+        pipeline: &Pipeline,
+        out: &mut Outbound,
+    ) -> bool {
+        let codec = &self.codec;
+        let Some(entry) = find(&mut self.entries, consumer) else { return false };
+        let is_confirmed = pipeline.is_written(entry.confirmation);
+        match item {
+            FeedItem::Event(event) if !entry.filters.matches_message(codec.feed_event(event)) => {}
+            FeedItem::Event(event) => {
+                let encoded = match entry.encoding {
+                    Encoding::Structured => Some(shared_json(event, codec)).filter(|json| !json.is_empty()),
+                    Encoding::Data => codec.encode(codec.feed_event(event), &mut DataFormat).ok(),
+                };
+                if let Some(json) = encoded {
+                    codec.counters.delivered.add(1);
+                    entry.deliver(
+                        Message { json, cursor: &event.cursor, position: None, attempt: 1 },
+                        is_confirmed,
+                        out,
+                    );
+                } else {
+                    codec.counters.undeliverable.add(1);
+                }
+            }
+            // The response to `subscribe` has already reported this loss.
+            FeedItem::Lost { requested: Some(_), .. } => {}
+            FeedItem::Lost { requested: None, resumed_from } => {
+                let cursor = resumed_from.to_string();
+                let members = json!({"code": "lost", "lost": true, "requested": null, "resumedFrom": cursor});
+                send(&notice(Some(&entry.name), &members), out);
+            }
+        }
+        entry.wants_more(is_confirmed)
+    }
+
+    fn remove(&mut self, consumer: ConsumerId) -> Option<Subscription> {
+        let index = self.entries.iter().position(|entry| entry.consumer == consumer)?;
+        Some(self.entries.remove(index))
+    }
+}
+
+fn find(entries: &mut [Subscription], consumer: ConsumerId) -> Option<&mut Subscription> {
+    entries.iter_mut().find(|entry| entry.consumer == consumer)
+}
+
+fn consume(entry: &Subscription, source: &Leased, codec: &Codec) -> Request {
+    let consume = Consume {
+        prefetch: entry.prefetch(),
+        auto_ack: !entry.requires_acks(),
+        lease_ms: entry.requires_acks().then_some(ACK_WAIT.as_millis() as u64),
+        ..Consume::new(entry.consumer, source.name().clone())
+    };
+    source.start(consume, &codec.headers)
+}
+
+fn unsubscribed() -> Problem {
+    Problem::new(409, "unsubscribed", "the subscription was cancelled before it started")
+}
