@@ -1,5 +1,4 @@
-//! A receiver of web hooks: a plain HTTP server over sockets that notes what it is asked and answers as a test says, also in ways in
-//! which no server should.
+//! A mock webhook receiver that records requests and can misbehave on demand.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -10,187 +9,175 @@ use std::time::{Duration, Instant};
 
 use crate::wait::WAIT_MAX;
 
-/// A request that came.
+/// A recorded request.
 #[derive(Debug, Clone)]
 pub struct Asked {
-    /// `POST`, `OPTIONS`.
+    /// The HTTP method.
     pub method: String,
-    /// Path and query.
+    /// The path and query.
     pub path: String,
-    /// Names in lower case.
+    /// The headers, by lower-case name.
     pub headers: BTreeMap<String, String>,
-    /// Whole.
+    /// The complete body.
     pub body: Vec<u8>,
-    /// When its head was read.
+    /// When the headers were received.
     pub at: Instant,
 }
 
 impl Asked {
-    /// A header's value; empty when it is not there.
+    /// Returns a header, or an empty string if it is absent.
     #[must_use]
     pub fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", String::as_str)
     }
 
-    /// The body.
+    /// Parses the body as JSON.
     ///
     /// # Panics
-    /// When it is not JSON.
+    /// Panics if it is not valid JSON.
     #[must_use]
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_slice(&self.body).expect("JSON")
     }
 }
 
-/// What a receiver does with a request.
+/// How the receiver handles a request.
 #[derive(Debug, Clone)]
 pub enum Reaction {
-    /// A status, more header lines (each with its line end), a body.
+    /// Responds with a status, CRLF-terminated header lines and a body.
     Answer(u16, String, Vec<u8>),
-    /// Says nothing and keeps the connection open.
+    /// Keeps the connection open without responding.
     Hang,
-    /// Closes without a word.
+    /// Closes the connection without responding.
     Close,
     /// Resets the connection.
     Reset,
-    /// Sends these bytes one by one, for ever, until the other side has enough.
+    /// Repeats these bytes slowly, one at a time, until the peer disconnects.
     Drip(Vec<u8>),
-    /// A head, then a body that never ends.
+    /// Responds with this status and an endless body.
     Endless(u16),
-    /// These bytes, whatever they are, and then the end.
+    /// Sends these bytes verbatim and closes the connection.
     Raw(Vec<u8>),
 }
 
 impl Reaction {
-    /// An empty answer.
+    /// Responds with an empty body.
     #[must_use]
     pub fn status(status: u16) -> Self {
         Self::Answer(status, String::new(), Vec::new())
     }
 
-    /// An empty answer with one header.
+    /// Responds with one header and an empty body.
     #[must_use]
     pub fn with(status: u16, header: &str) -> Self {
         Self::Answer(status, format!("{header}\r\n"), Vec::new())
     }
 }
 
-type Decide = Box<dyn FnMut(&Asked) -> Reaction + Send>;
+type Handler = Box<dyn FnMut(&Asked) -> Reaction + Send>;
 
-/// A running receiver. Every `OPTIONS` is consented to, unless a test says otherwise.
+/// A running receiver. By default, it consents to every `OPTIONS` handshake.
 pub struct Receiver {
     address: String,
     posts: Channel<Asked>,
-    asked: Arc<Mutex<Vec<Asked>>>,
-    decide: Arc<Mutex<Decide>>,
+    requests: Arc<Mutex<Vec<Asked>>>,
+    handler: Arc<Mutex<Handler>>,
 }
 
 impl Receiver {
-    /// Starts one that takes everything.
-    ///
-    /// # Panics
-    /// Without a free port.
+    /// Starts a receiver that accepts every request.
     #[must_use]
     pub fn start() -> Self {
         Self::with(|_| Reaction::status(204))
     }
 
-    /// Starts one that answers each `POST` as `decide` says.
-    ///
-    /// # Panics
-    /// Without a free port.
+    /// Starts a receiver that passes all requests except `OPTIONS` to `handler`.
     #[must_use]
-    pub fn with(mut decide: impl FnMut(&Asked) -> Reaction + Send + 'static) -> Self {
-        Self::with_all(move |asked| match asked.method.as_str() {
+    pub fn with(mut handler: impl FnMut(&Asked) -> Reaction + Send + 'static) -> Self {
+        Self::with_all(move |request| match request.method.as_str() {
             "OPTIONS" => {
-                let rate = if asked.header("webhook-request-rate").is_empty() {
+                let rate = if request.header("webhook-request-rate").is_empty() {
                     ""
                 } else {
                     "WebHook-Allowed-Rate: *\r\n"
                 };
                 Reaction::Answer(200, format!("WebHook-Allowed-Origin: *\r\n{rate}"), Vec::new())
             }
-            _ => decide(asked),
+            _ => handler(request),
         })
     }
 
-    /// Starts one that answers everything as `decide` says.
+    /// Starts a receiver that passes every request to `handler`.
     ///
     /// # Panics
-    /// Without a free port.
+    /// Panics if no port is available.
     #[must_use]
-    pub fn with_all(decide: impl FnMut(&Asked) -> Reaction + Send + 'static) -> Self {
+    pub fn with_all(handler: impl FnMut(&Asked) -> Reaction + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
-        let (found, posts) = channel();
-        let asked: Arc<Mutex<Vec<Asked>>> = Arc::default();
-        let decide: Arc<Mutex<Decide>> = Arc::new(Mutex::new(Box::new(decide)));
-        let (shown, decides) = (Arc::clone(&asked), Arc::clone(&decide));
+        let (post_sender, posts) = channel();
+        let requests: Arc<Mutex<Vec<Asked>>> = Arc::default();
+        let handler: Arc<Mutex<Handler>> = Arc::new(Mutex::new(Box::new(handler)));
+        let (log, shared_handler) = (Arc::clone(&requests), Arc::clone(&handler));
         std::thread::spawn(move || {
             for socket in listener.incoming().flatten() {
-                let (found, shown, decides) = (found.clone(), Arc::clone(&shown), Arc::clone(&decides));
-                std::thread::spawn(move || serve(socket, &found, &shown, &decides));
+                let (post_sender, log, shared_handler) =
+                    (post_sender.clone(), Arc::clone(&log), Arc::clone(&shared_handler));
+                std::thread::spawn(move || serve(socket, &post_sender, &log, &shared_handler));
             }
         });
-        Self { address, posts, asked, decide }
+        Self { address, posts, requests, handler }
     }
 
-    /// Answers each `POST` as `decide` says from now on, and consents to everything.
-    ///
-    /// # Panics
-    /// Never.
-    pub fn react(&self, mut decide: impl FnMut(&Asked) -> Reaction + Send + 'static) {
-        *self.decide.lock().expect("unpoisoned") = Box::new(move |asked| match asked.method.as_str() {
+    /// Replaces the handler, and consents to all further handshakes.
+    pub fn react(&self, mut handler: impl FnMut(&Asked) -> Reaction + Send + 'static) {
+        *self.handler.lock().expect("unpoisoned") = Box::new(move |request| match request.method.as_str() {
             "OPTIONS" => Reaction::with(200, "WebHook-Allowed-Origin: *"),
-            _ => decide(asked),
+            _ => handler(request),
         });
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     #[must_use]
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Its URL.
+    /// Returns the URL to subscribe.
     #[must_use]
     pub fn url(&self) -> String {
         format!("http://{}/in?k=v", self.address)
     }
 
-    /// The next `POST`.
+    /// Waits for the next `POST`.
     ///
     /// # Panics
-    /// When none comes.
+    /// Panics on timeout.
     #[must_use]
     pub fn post(&self) -> Asked {
         self.posts.recv_timeout(WAIT_MAX).expect("a POST")
     }
 
-    /// A `POST` that came already.
+    /// Returns the next `POST` if one has already arrived.
     #[must_use]
     pub fn try_post(&self) -> Option<Asked> {
         self.posts.try_recv().ok()
     }
 
-    /// Every request so far.
-    ///
-    /// # Panics
-    /// Never.
+    /// Returns all requests so far.
     #[must_use]
     pub fn asked(&self) -> Vec<Asked> {
-        self.asked.lock().expect("unpoisoned").clone()
+        self.requests.lock().expect("unpoisoned").clone()
     }
 }
 
-fn serve(socket: TcpStream, found: &Sender<Asked>, shown: &Mutex<Vec<Asked>>, decide: &Mutex<Decide>) {
-    // several requests may come on one connection
+fn serve(socket: TcpStream, post_sender: &Sender<Asked>, log: &Mutex<Vec<Asked>>, handler: &Mutex<Handler>) {
     let mut reader = BufReader::new(socket.try_clone().expect("a second handle"));
-    while let Some(asked) = read(&mut reader) {
-        let reaction = (decide.lock().expect("unpoisoned"))(&asked);
-        shown.lock().expect("unpoisoned").push(asked.clone());
-        if asked.method == "POST" {
-            let _ = found.send(asked);
+    while let Some(request) = read(&mut reader) {
+        let reaction = (handler.lock().expect("unpoisoned"))(&request);
+        log.lock().expect("unpoisoned").push(request.clone());
+        if request.method == "POST" {
+            let _ = post_sender.send(request);
         }
         if !react(&socket, &mut reader, reaction) {
             return;
@@ -201,8 +188,8 @@ fn serve(socket: TcpStream, found: &Sender<Asked>, shown: &Mutex<Vec<Asked>>, de
 fn read(reader: &mut BufReader<TcpStream>) -> Option<Asked> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|bytes| *bytes > 0)?;
-    let mut words = line.split(' ');
-    let (method, path) = (words.next()?.to_owned(), words.next()?.to_owned());
+    let mut parts = line.split(' ');
+    let (method, path) = (parts.next()?.to_owned(), parts.next()?.to_owned());
     let mut headers = BTreeMap::new();
     loop {
         let mut raw = Vec::new();
@@ -218,7 +205,7 @@ fn read(reader: &mut BufReader<TcpStream>) -> Option<Asked> {
     Some(Asked { method, path, headers, body, at })
 }
 
-/// Whether the connection goes on.
+/// Returns whether the connection stays open.
 fn react(mut socket: &TcpStream, reader: &mut BufReader<TcpStream>, reaction: Reaction) -> bool {
     match reaction {
         Reaction::Answer(status, headers, body) => {
@@ -228,7 +215,7 @@ fn react(mut socket: &TcpStream, reader: &mut BufReader<TcpStream>, reaction: Re
             socket.write_all(&[head.as_bytes(), &body].concat()).is_ok()
         }
         Reaction::Hang => {
-            // until the other side has enough
+            // Blocks until the peer disconnects.
             let _ = reader.read(&mut [0]);
             false
         }
@@ -237,7 +224,7 @@ fn react(mut socket: &TcpStream, reader: &mut BufReader<TcpStream>, reaction: Re
             false
         }
         Reaction::Reset => {
-            // closed with a byte unread: the other side gets a reset
+            // A linger time of zero makes closing the socket send a reset.
             let _ = nix::sys::socket::setsockopt(
                 &socket,
                 nix::sys::socket::sockopt::Linger,
@@ -248,7 +235,7 @@ fn react(mut socket: &TcpStream, reader: &mut BufReader<TcpStream>, reaction: Re
         Reaction::Drip(bytes) => {
             socket.set_read_timeout(Some(Duration::from_millis(20))).expect("a timeout");
             for byte in bytes.iter().cycle() {
-                // the pause between two bytes is the wait for the other side's end
+                // The read timeout paces the bytes, and the read detects a disconnect.
                 let ended = matches!(reader.read(&mut [0]), Ok(0));
                 if ended || socket.write_all(&[*byte]).is_err() {
                     break;

@@ -1,26 +1,26 @@
-//! A Server-Sent Events client by the WHATWG rules (fields, multi-line data, comments, ids).
+//! A Server-Sent Events client that is independent of the server's parser.
 
 use std::collections::VecDeque;
 use std::io;
 
 use crate::http::{self, Stream};
 
-/// One dispatched event.
+/// A dispatched event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// Event name; `message` when none was given.
+    /// The event name, which defaults to `message`.
     pub name: String,
     /// Data lines joined by LF.
     pub data: String,
-    /// Last event id at that time.
+    /// The last event id when the event was dispatched.
     pub id: String,
 }
 
 impl Event {
-    /// Data as JSON.
+    /// Parses the data as JSON.
     ///
     /// # Panics
-    /// When it is not JSON.
+    /// Panics if it is not valid JSON.
     #[must_use]
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.data).unwrap_or_else(|e| panic!("{e} in {self:?}"))
@@ -29,9 +29,9 @@ impl Event {
 
 /// An open stream.
 pub struct Sse {
-    /// Headers of the answer.
+    /// The response headers.
     pub headers: Vec<(String, String)>,
-    /// Status of the answer.
+    /// The response status.
     pub status: u16,
     stream: Stream,
     line: Vec<u8>,
@@ -40,26 +40,26 @@ pub struct Sse {
     data: String,
     name: String,
     id: String,
-    /// Comment lines seen.
+    /// The number of comment lines received.
     pub comments: usize,
     /// Value of the last `retry:` field.
     pub retry: Option<u64>,
 }
 
 impl Sse {
-    /// Opens `/v1/sse` with a query (without `?`) and more headers, and waits for the answer's head.
+    /// Opens `/v1/sse?{query}` and waits for the response headers.
     ///
     /// # Panics
-    /// When the connection fails.
+    /// Panics if the connection fails.
     #[must_use]
     pub fn open(address: &str, query: &str, headers: &[(&str, &str)]) -> Self {
         Self::request(address, "GET", &format!("/v1/sse?{query}"), headers, b"")
     }
 
-    /// Opens the stream that a request is answered with.
+    /// Sends a request whose response is an event stream.
     ///
     /// # Panics
-    /// When the connection fails.
+    /// Panics if the connection fails.
     #[must_use]
     pub fn request(address: &str, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Self {
         let mut all = vec![("Accept", "text/event-stream")];
@@ -67,7 +67,7 @@ impl Sse {
         Self::of(http::open(address, method, path, &all, body).expect("stream opens"))
     }
 
-    /// The events of an answer.
+    /// Reads events from an open response.
     #[must_use]
     pub fn of(stream: Stream) -> Self {
         Self {
@@ -85,39 +85,39 @@ impl Sse {
         }
     }
 
-    /// First header of that (lower-case) name.
+    /// Returns the first header with the lower-case `name`.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
     }
 
-    /// The next event of the feed; control events (`framegate`) are passed over.
+    /// Returns the next event, skipping `framegate` control events.
     ///
     /// # Panics
-    /// When the stream ends.
+    /// Panics if the stream ends.
     pub fn next_event(&mut self) -> Event {
         loop {
-            let event = self.try_next().expect("stream goes on").expect("stream goes on");
+            let event = self.try_next().expect("read succeeds").expect("stream is open");
             if event.name != "framegate" {
                 return event;
             }
         }
     }
 
-    /// The next event of any kind; None at the end of the stream.
+    /// Returns the next event of any kind, or `None` at the end of the stream.
     ///
     /// # Errors
-    /// When the connection breaks.
+    /// Fails if the connection breaks.
     pub fn try_next(&mut self) -> io::Result<Option<Event>> {
         loop {
             if let Some(event) = self.pending.pop_front() {
                 return Ok(Some(event));
             }
-            let piece = self.stream.next_piece()?;
-            if piece.is_empty() {
+            let chunk = self.stream.next_piece()?;
+            if chunk.is_empty() {
                 return Ok(None);
             }
-            self.feed(&piece);
+            self.feed(&chunk);
         }
     }
 

@@ -1,4 +1,4 @@
-//! A WebSocket client of the `framegate.v1.json` grammar, over tungstenite.
+//! A blocking WebSocket client with helpers for `framegate.v1.json`.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -7,25 +7,25 @@ use serde_json::{Value, json};
 use tungstenite::client::IntoClientRequest;
 use tungstenite::{Message, WebSocket};
 
-/// One connection.
+/// A WebSocket connection.
 pub struct Ws {
     socket: WebSocket<TcpStream>,
     next_id: u64,
 }
 
 impl Ws {
-    /// Connects to `/v1/ws` with a query (with its `?`, or empty) and subprotocols.
+    /// Connects to `/v1/ws`. `query` is empty or starts with `?`.
     ///
     /// # Errors
-    /// What the handshake says.
+    /// Fails if the handshake is rejected.
     pub fn try_connect(address: &str, query: &str, protocols: &str) -> Result<Self, Box<tungstenite::Error>> {
         Self::try_open(address, &format!("/v1/ws{query}"), protocols)
     }
 
-    /// Connects to a path.
+    /// Connects to `path`, offering the comma-separated `protocols`.
     ///
     /// # Errors
-    /// What the handshake says.
+    /// Fails if the handshake is rejected.
     pub fn try_open(address: &str, path: &str, protocols: &str) -> Result<Self, Box<tungstenite::Error>> {
         let stream = TcpStream::connect(address).expect("websocket connects");
         stream.set_read_timeout(Some(Duration::from_secs(30))).expect("timeout set");
@@ -40,32 +40,32 @@ impl Ws {
         }
     }
 
-    /// Connects with the framegate grammar.
+    /// Connects with the `framegate.v1.json` subprotocol.
     ///
     /// # Panics
-    /// When it cannot.
+    /// Panics if the handshake fails.
     #[must_use]
     pub fn connect(address: &str) -> Self {
         Self::try_connect(address, "", "framegate.v1.json").expect("websocket")
     }
 
-    /// Sends one text message.
+    /// Sends a text message.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// Panics if the connection is closed.
     pub fn send_text(&mut self, text: &str) {
         self.socket.send(Message::text(text)).expect("message sent");
     }
 
-    /// Sends one binary message.
+    /// Sends a binary message.
     ///
     /// # Panics
-    /// When the connection is gone.
+    /// Panics if the connection is closed.
     pub fn send_binary(&mut self, bytes: &[u8]) {
         self.socket.send(Message::binary(bytes.to_vec())).expect("message sent");
     }
 
-    /// Sends an op with a new id and gives the id.
+    /// Sends an operation with a new id and returns the id.
     pub fn send(&mut self, mut op: Value) -> u64 {
         self.next_id += 1;
         op["id"] = json!(self.next_id);
@@ -73,10 +73,10 @@ impl Ws {
         self.next_id
     }
 
-    /// The next JSON message, or the close code.
+    /// Returns the next JSON message, or the close code.
     ///
     /// # Panics
-    /// When the connection breaks otherwise.
+    /// Panics on a transport error.
     pub fn receive(&mut self) -> Result<Value, u16> {
         loop {
             match self.socket.read() {
@@ -91,25 +91,25 @@ impl Ws {
         }
     }
 
-    /// The next JSON message.
+    /// Returns the next JSON message.
     ///
     /// # Panics
-    /// When the connection is closed.
+    /// Panics if the connection is closed.
     pub fn message(&mut self) -> Value {
         self.receive().expect("open")
     }
 
-    /// Sends an op and waits for its answer, which must be the next message.
+    /// Sends an operation and returns its response, which must be the next message.
     pub fn call(&mut self, op: Value) -> Value {
         let id = self.send(op);
-        let answer = self.message();
-        assert_eq!(answer["id"], id, "{answer}");
-        answer
+        let response = self.message();
+        assert_eq!(response["id"], id, "{response}");
+        response
     }
 
-    /// Subscribes to a topic from now on.
+    /// Subscribes to new events of a topic.
     pub fn subscribe(&mut self, sub: &str, topic: &str) {
-        let answer = self.call(json!({"op": "subscribe", "sub": sub, "topic": topic}));
-        assert_eq!(answer["op"], "ok", "{answer}");
+        let response = self.call(json!({"op": "subscribe", "sub": sub, "topic": topic}));
+        assert_eq!(response["op"], "ok", "{response}");
     }
 }

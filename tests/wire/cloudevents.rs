@@ -1,4 +1,4 @@
-//! CloudEvents over HTTP: every mode, route, header rule and error of cloudevents-http.md 2, 3 and 5, over a socket.
+//! Publishing CloudEvents over HTTP: content modes, routes, headers and errors.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -19,19 +19,19 @@ fn event(id: &str) -> Value {
     json!({"specversion": "1.0", "id": id, "source": "/t", "type": "t"})
 }
 
-/// Publishes a structured event with more members and gives what a subscriber sees.
-fn crossing(gateway: &Gateway, sse: &mut Sse, body: &str) -> String {
-    let answer = post(gateway, "/v1/topics/c/events", &[STRUCTURED], body.as_bytes());
-    assert_eq!(answer.status, 202, "{body}: {}", answer.text());
+/// Publishes a structured event and returns the JSON that a subscriber receives.
+fn round_trip(gateway: &Gateway, sse: &mut Sse, body: &str) -> String {
+    let response = post(gateway, "/v1/topics/c/events", &[STRUCTURED], body.as_bytes());
+    assert_eq!(response.status, 202, "{body}: {}", response.text());
     sse.next_event().data
 }
 
 #[test]
-fn the_answer_names_id_source_and_offset() {
+fn publish_response_contains_id_source_and_offset() {
     let gateway = Gateway::start();
-    let answer = http::publish(&gateway.address("http"), "t", &event("1"));
-    assert_eq!(answer.status, 202);
-    let body = answer.json();
+    let response = http::publish(&gateway.address("http"), "t", &event("1"));
+    assert_eq!(response.status, 202);
+    let body = response.json();
     assert_eq!(
         (&body["id"], &body["source"], &body["duplicate"]),
         (&json!("1"), &json!("/t"), &json!(false))
@@ -40,11 +40,12 @@ fn the_answer_names_id_source_and_offset() {
 }
 
 #[test]
-fn data_crosses_as_the_bytes_that_came() {
+fn data_is_delivered_byte_for_byte() {
     let gateway = Gateway::start();
     let mut sse = Sse::open(&gateway.address("http"), "topic=c", &[]);
-    let with =
-        |n: u32, more: &str| format!(r#"{{"specversion":"1.0","id":"{n}","source":"/t","type":"t",{more}}}"#);
+    let event_with = |n: u32, extra: &str| {
+        format!(r#"{{"specversion":"1.0","id":"{n}","source":"/t","type":"t",{extra}}}"#)
+    };
     let cases = [
         (
             r#""data":{"n":123456789012345678901234567890,"e":1e400,"a":1,"a":2}"#,
@@ -58,11 +59,11 @@ fn data_crosses_as_the_bytes_that_came() {
         (r#""number":5,"flag":true,"text":"5""#, r#""number":5"#),
     ];
     for (n, (sent, expected)) in (1..).zip(cases) {
-        let got = crossing(&gateway, &mut sse, &with(n, sent));
-        assert!(got.contains(expected), "sent {sent}, got {got}");
+        let received = round_trip(&gateway, &mut sse, &event_with(n, sent));
+        assert!(received.contains(expected), "sent {sent}, got {received}");
     }
-    let got = crossing(&gateway, &mut sse, &event("none").to_string());
-    assert!(!got.contains("\"data"), "no data stays no data: {got}");
+    let received = round_trip(&gateway, &mut sse, &event("none").to_string());
+    assert!(!received.contains("\"data"), "unexpected data member: {received}");
 }
 
 #[test]
@@ -79,9 +80,9 @@ fn binary_mode_decodes_headers_leniently() {
         head.extend_from_slice(b"\r\n\r\n{}");
         let mut socket = TcpStream::connect(gateway.address("http")).expect("connects");
         socket.write_all(&head).expect("sent");
-        let mut answer = String::new();
-        socket.read_to_string(&mut answer).expect("answer");
-        answer.split(' ').nth(1).expect("status").to_owned()
+        let mut response = String::new();
+        socket.read_to_string(&mut response).expect("a response");
+        response.split(' ').nth(1).expect("status").to_owned()
     };
     let cases: [(&[u8], &str); 9] = [
         (b"Euro%20%E2%82%AC%20%F0%9F%98%80", "Euro \u{20ac} \u{1f600}"),
@@ -102,7 +103,7 @@ fn binary_mode_decodes_headers_leniently() {
 }
 
 #[test]
-fn an_invalid_event_is_refused_with_a_pointer() {
+fn invalid_event_is_rejected_with_a_pointer() {
     let gateway = Gateway::start();
     let cases: Vec<(Value, &str)> = vec![
         (json!({"id": "1", "source": "/t", "type": "t"}), "/specversion"),
@@ -134,10 +135,10 @@ fn an_invalid_event_is_refused_with_a_pointer() {
         ),
     ];
     for (body, pointer) in cases {
-        let answer = post(&gateway, "/v1/topics/t/events", &[STRUCTURED], body.to_string().as_bytes());
-        assert_eq!(answer.status, 400, "{body}: {}", answer.text());
-        assert_eq!(answer.header("content-type"), Some("application/problem+json"));
-        let problem = answer.json();
+        let response = post(&gateway, "/v1/topics/t/events", &[STRUCTURED], body.to_string().as_bytes());
+        assert_eq!(response.status, 400, "{body}: {}", response.text());
+        assert_eq!(response.header("content-type"), Some("application/problem+json"));
+        let problem = response.json();
         assert_eq!(problem["errors"][0]["pointer"], pointer, "{body}: {problem}");
         assert!(problem["type"].as_str().expect("type").starts_with("urn:framegate:error:"), "{problem}");
         assert_eq!((&problem["status"], &problem["retryable"]), (&json!(400), &json!(false)));
@@ -154,10 +155,10 @@ fn an_invalid_event_is_refused_with_a_pointer() {
     }
     let both = r#"{"specversion":"1.0","id":"1","source":"/t","type":"t","data":1,"data_base64":"AA=="}"#;
     assert_eq!(post(&gateway, "/v1/topics/t/events", &[STRUCTURED], both.as_bytes()).status, 400);
-    let some = post(&gateway, "/v1/topics/t/events", &[("ce-id", "1"), ("ce-type", "t")], b"x");
-    assert_eq!(some.status, 400);
-    assert!(some.text().contains("ce-source"), "{}", some.text());
-    let twice = [
+    let incomplete = post(&gateway, "/v1/topics/t/events", &[("ce-id", "1"), ("ce-type", "t")], b"x");
+    assert_eq!(incomplete.status, 400);
+    assert!(incomplete.text().contains("ce-source"), "{}", incomplete.text());
+    let repeated = [
         ("ce-specversion", "1.0"),
         ("ce-id", "1"),
         ("ce-source", "/t"),
@@ -165,19 +166,19 @@ fn an_invalid_event_is_refused_with_a_pointer() {
         ("ce-x", "1"),
         ("ce-x", "2"),
     ];
-    assert_eq!(post(&gateway, "/v1/topics/t/events", &twice, b"x").status, 400);
+    assert_eq!(post(&gateway, "/v1/topics/t/events", &repeated, b"x").status, 400);
 }
 
 #[test]
-fn a_batch_is_all_or_nothing_unless_the_client_prefers_otherwise() {
+fn batch_is_atomic_unless_partial_results_are_preferred() {
     let gateway = Gateway::start();
     let path = "/v1/topics/b/events";
     let good = json!([event("1"), event("2"), event("3")]);
     assert_eq!(post(&gateway, path, &[BATCH], good.to_string().as_bytes()).status, 202);
     assert_eq!(post(&gateway, path, &[BATCH], b"[]").status, 202);
     let bad = json!([event("4"), {"specversion": "1.0", "id": "5", "type": "t"}, event("6")]);
-    let refused = post(&gateway, path, &[BATCH], bad.to_string().as_bytes());
-    assert_eq!((refused.status, &refused.json()["errors"][0]["pointer"]), (400, &json!("/1/source")));
+    let rejected = post(&gateway, path, &[BATCH], bad.to_string().as_bytes());
+    assert_eq!((rejected.status, &rejected.json()["errors"][0]["pointer"]), (400, &json!("/1/source")));
     let partial =
         post(&gateway, path, &[BATCH, ("Prefer", "return=representation")], bad.to_string().as_bytes());
     assert_eq!(partial.status, 200, "{}", partial.text());
@@ -185,9 +186,9 @@ fn a_batch_is_all_or_nothing_unless_the_client_prefers_otherwise() {
         (&partial.json()["accepted"], &partial.json()["rejected"][0]["index"]),
         (&json!(2), &json!(1))
     );
-    let none = json!([{"id": "x"}]).to_string();
+    let all_invalid = json!([{"id": "x"}]).to_string();
     let prefer = [BATCH, ("Prefer", "return=representation")];
-    assert_eq!(post(&gateway, path, &prefer, none.as_bytes()).status, 422);
+    assert_eq!(post(&gateway, path, &prefer, all_invalid.as_bytes()).status, 422);
     let mut sse = Sse::open(&gateway.address("http"), "topic=b&lastEventId=earliest", &[]);
     let ids: Vec<_> =
         (0..5).map(|_| sse.next_event().json()["id"].as_str().expect("id").to_owned()).collect();
@@ -195,7 +196,7 @@ fn a_batch_is_all_or_nothing_unless_the_client_prefers_otherwise() {
 }
 
 #[test]
-fn the_topic_comes_from_the_path_the_subject_or_the_query() {
+fn topic_comes_from_path_subject_or_query() {
     let gateway = Gateway::start();
     let mut sse = Sse::open(&gateway.address("http"), "topic=a/b&topic=from.subject&topic=from.query", &[]);
     assert_eq!(http::publish(&gateway.address("http"), "a/b", &event("path")).status, 202);
@@ -223,13 +224,13 @@ fn a_plain_body_becomes_an_event() {
         post(&gateway, "/v1/topics/p/events", &[("Content-Type", "text/plain")], b"hello").status,
         202
     );
-    let got = sse.next_event().json();
+    let received = sse.next_event().json();
     assert_eq!(
-        (&got["type"], &got["data"], &got["datacontenttype"]),
+        (&received["type"], &received["data"], &received["datacontenttype"]),
         (&json!("framegate.plain"), &json!("hello"), &json!("text/plain"))
     );
-    assert!(got["source"].as_str().expect("source").starts_with("/clients/"), "{got}");
-    assert_eq!(got["id"].as_str().expect("id").len(), 36);
+    assert!(received["source"].as_str().expect("source").starts_with("/clients/"), "{received}");
+    assert_eq!(received["id"].as_str().expect("id").len(), 36);
 }
 
 #[test]
@@ -242,18 +243,18 @@ fn reserved_attributes_of_a_client_are_dropped() {
     }
     sent["emttl"] = json!("60000");
     assert_eq!(http::publish(&gateway.address("http"), "r", &sent).status, 202);
-    let got = sse.next_event().json();
-    assert!(got.get("empopck").is_none() && got.get("emmqoffset").is_none(), "{got}");
-    assert_eq!(got["emttl"], "60000");
+    let received = sse.next_event().json();
+    assert!(received.get("empopck").is_none() && received.get("emmqoffset").is_none(), "{received}");
+    assert_eq!(received["emttl"], "60000");
 }
 
 #[test]
-fn sizes_formats_and_methods_that_are_not_taken() {
+fn rejects_unsupported_sizes_formats_and_methods() {
     let gateway = Gateway::start();
     let mut large = event("l");
     large["data"] = json!("x".repeat(1_100_000));
-    let answer = http::publish(&gateway.address("http"), "t", &large);
-    assert_eq!(answer.status, 413, "{}", answer.text());
+    let response = http::publish(&gateway.address("http"), "t", &large);
+    assert_eq!(response.status, 413, "{}", response.text());
     let avro =
         post(&gateway, "/v1/topics/t/events", &[("Content-Type", "application/cloudevents+avro")], b"x");
     assert_eq!(avro.status, 415);
@@ -263,20 +264,22 @@ fn sizes_formats_and_methods_that_are_not_taken() {
 }
 
 #[test]
-fn options_answers_web_hook_validation_and_cors_preflight() {
+fn options_handles_webhook_validation_and_cors_preflight() {
     let gateway = Gateway::start();
     let path = "/v1/topics/t/events";
-    let hook = http::request(
+    let handshake = http::request(
         &gateway.address("http"),
         "OPTIONS",
         path,
         &[("WebHook-Request-Origin", "events.example")],
         b"",
     );
-    assert!(hook.status == 200 || hook.status == 204, "{}", hook.status);
-    assert!(hook.header("allow").expect("allow").contains("POST"));
-    assert!(hook.header("webhook-allowed-origin").is_some(), "{:?}", hook.headers);
-    assert!(hook.header("accept-post").expect("accept-post").contains("application/cloudevents-batch+json"));
+    assert!(handshake.status == 200 || handshake.status == 204, "{}", handshake.status);
+    assert!(handshake.header("allow").expect("allow").contains("POST"));
+    assert!(handshake.header("webhook-allowed-origin").is_some(), "{:?}", handshake.headers);
+    assert!(
+        handshake.header("accept-post").expect("accept-post").contains("application/cloudevents-batch+json")
+    );
     let preflight = [
         ("Origin", "http://page.example"),
         ("Access-Control-Request-Method", "POST"),
@@ -300,8 +303,8 @@ fn credentials_are_checked_before_anything_is_published() {
     assert_eq!(post(&gateway, path, &[STRUCTURED], body.as_bytes()).status, 401);
     let bearer = ("Authorization", "Bearer tok");
     assert_eq!(post(&gateway, path, &[STRUCTURED, bearer], body.as_bytes()).status, 202);
-    let refused = post(&gateway, "/v1/topics/closed/events", &[STRUCTURED, bearer], body.as_bytes());
-    assert_eq!((refused.status, &refused.json()["code"]), (403, &json!("forbidden")));
+    let rejected = post(&gateway, "/v1/topics/closed/events", &[STRUCTURED, bearer], body.as_bytes());
+    assert_eq!((rejected.status, &rejected.json()["code"]), (403, &json!("forbidden")));
 }
 
 #[test]
@@ -316,10 +319,10 @@ fn expect_100_continue_is_answered() {
     );
     socket.write_all(head.as_bytes()).expect("sent");
     let mut interim = [0; 12];
-    socket.read_exact(&mut interim).expect("answer");
+    socket.read_exact(&mut interim).expect("a response");
     assert_eq!(&interim, b"HTTP/1.1 100");
     socket.write_all(body.as_bytes()).expect("sent");
     let mut rest = String::new();
-    socket.read_to_string(&mut rest).expect("answer");
+    socket.read_to_string(&mut rest).expect("a response");
     assert!(rest.contains("HTTP/1.1 202"), "{rest}");
 }

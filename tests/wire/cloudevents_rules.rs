@@ -1,4 +1,4 @@
-//! Rows of cloudevents-http.md that need no test of their own: spelling of attributes, what is a repetition, how a WebSocket closes.
+//! CloudEvents attribute rules, deduplication, WebSocket close codes and WebSocket queries.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -7,21 +7,21 @@ use std::time::Duration;
 use harness::http;
 use harness::sse::Sse;
 use harness::websocket::Ws;
-use harness::{Gateway, Options};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-fn event(id: &str, more: &Value) -> Value {
+fn event(id: &str, extra: &Value) -> Value {
     let mut event = json!({"specversion": "1.0", "id": id, "source": "/t", "type": "t"});
-    event.as_object_mut().expect("object").extend(more.as_object().expect("object").clone());
+    event.as_object_mut().expect("object").extend(extra.as_object().expect("object").clone());
     event
 }
 
 #[test]
-fn attributes_are_taken_and_given_as_they_are_spelled() {
+fn valid_attributes_are_preserved_verbatim() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     let mut sse = Sse::open(&address, "topic=t", &[]);
-    let taken = [
+    let accepted = [
         json!({"source": "urn:x"}),
         json!({"source": "1-555-123"}),
         json!({"dataschema": "https://a.example/s"}),
@@ -33,15 +33,15 @@ fn attributes_are_taken_and_given_as_they_are_spelled() {
         json!({"partitionkey": "k", "sequence": "00000000000000000007", "traceparent": "00-1"}),
         json!({"datacontenttype": "Application/Vnd.X+JSON; a=b", "data": {"a": 1}}),
     ];
-    for (n, more) in taken.iter().enumerate() {
-        let answer = http::publish(&address, "t", &event(&n.to_string(), more));
-        assert_eq!(answer.status, 202, "{more}: {}", answer.text());
-        let got = sse.next_event().json();
-        for (name, value) in more.as_object().expect("object") {
-            assert_eq!(got[name], *value, "{got}");
+    for (n, extra) in accepted.iter().enumerate() {
+        let response = http::publish(&address, "t", &event(&n.to_string(), extra));
+        assert_eq!(response.status, 202, "{extra}: {}", response.text());
+        let received = sse.next_event().json();
+        for (name, value) in extra.as_object().expect("object") {
+            assert_eq!(received[name], *value, "{received}");
         }
     }
-    let refused = [
+    let rejected = [
         json!({"source": ""}),
         json!({"type": ""}),
         json!({"ext": "a\u{1}"}),
@@ -51,13 +51,13 @@ fn attributes_are_taken_and_given_as_they_are_spelled() {
         json!({"under_score": "x"}),
         json!({"time": "2026-11-30T22:51:27"}),
     ];
-    for more in refused {
-        assert_eq!(http::publish(&address, "t", &event("x", &more)).status, 400, "{more}");
+    for extra in rejected {
+        assert_eq!(http::publish(&address, "t", &event("x", &extra)).status, 400, "{extra}");
     }
 }
 
 #[test]
-fn text_of_another_charset_stays_the_bytes_that_it_is() {
+fn text_in_another_charset_is_delivered_as_base64() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     let mut sse = Sse::open(&address, "topic=t", &[]);
@@ -67,12 +67,13 @@ fn text_of_another_charset_stays_the_bytes_that_it_is() {
 }
 
 #[test]
-fn a_repeated_event_is_one_event_and_another_of_its_id_a_conflict() {
+fn duplicates_are_stored_once_and_changed_content_conflicts() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     let first = http::publish(&address, "t", &event("1", &json!({"data": 1}))).json();
-    let again = http::publish(&address, "t", &event("1", &json!({"data": 1, "traceparent": "00-2"}))).json();
-    assert_eq!((&again["duplicate"], &again["offset"]), (&json!(true), &first["offset"]));
+    let duplicate =
+        http::publish(&address, "t", &event("1", &json!({"data": 1, "traceparent": "00-2"}))).json();
+    assert_eq!((&duplicate["duplicate"], &duplicate["offset"]), (&json!(true), &first["offset"]));
     let other = event("1", &json!({"data": 2}));
     let conflict = http::publish(&address, "t", &other);
     assert_eq!((conflict.status, &conflict.json()["code"]), (409, &json!("conflict")));
@@ -89,7 +90,7 @@ fn a_repeated_event_is_one_event_and_another_of_its_id_a_conflict() {
 }
 
 #[test]
-fn a_reply_that_nobody_waits_for_is_refused_however_it_is_published() {
+fn reply_without_a_waiting_caller_is_rejected() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     let reply = "framegate.reply.nobody";
@@ -98,29 +99,33 @@ fn a_reply_that_nobody_waits_for_is_refused_however_it_is_published() {
     let path = format!("/v1/topics/{reply}/events");
     let batch = [("Content-Type", "application/cloudevents-batch+json")];
     let two = json!([event, {"specversion": "1.0", "id": "2", "source": "/t", "type": "t"}]).to_string();
-    let refused = http::request(&address, "POST", &path, &batch, two.as_bytes());
-    assert_eq!((refused.status, &refused.json()["code"]), (404, &json!("not_found")));
-    let some = [batch[0], ("Prefer", "return=representation")];
-    assert_eq!(http::request(&address, "POST", &path, &some, two.as_bytes()).status, 422);
+    let rejected = http::request(&address, "POST", &path, &batch, two.as_bytes());
+    assert_eq!((rejected.status, &rejected.json()["code"]), (404, &json!("not_found")));
+    let partial = [batch[0], ("Prefer", "return=representation")];
+    assert_eq!(http::request(&address, "POST", &path, &partial, two.as_bytes()).status, 422);
     let mut ws = Ws::connect(&address);
     for op in [
         json!({"op": "publish", "topic": reply, "event": event}),
         json!({"op": "publish", "topic": reply, "events": [event, event]}),
     ] {
-        let answer = ws.call(op);
-        assert_eq!((&answer["code"], &answer["status"]), (&json!("not_found"), &json!(404)), "{answer}");
+        let response = ws.call(op);
+        assert_eq!(
+            (&response["code"], &response["status"]),
+            (&json!("not_found"), &json!(404)),
+            "{response}"
+        );
     }
 }
 
 #[test]
-fn a_websocket_says_by_its_close_code_why_it_ends() {
+fn websocket_close_code_identifies_the_error() {
     let config = "[[auth.tokens]]\nname = \"r\"\ntoken = \"tok\"\npermissions = [{ vhost = \"/\", read = \"open\" }]\n";
     let gateway = Gateway::start_with(Options::default().config(config));
     let address = gateway.address("http");
-    let closed = |query: &str, says: Option<&str>| {
+    let closed = |query: &str, message: Option<&str>| {
         let query = format!("?access_token=tok&{query}");
         let mut ws = Ws::try_connect(&address, &query, "cloudevents.json").expect("connected");
-        if let Some(text) = says {
+        if let Some(text) = message {
             ws.send_text(text);
         }
         ws.receive().expect_err("closed")
@@ -142,7 +147,7 @@ fn a_websocket_says_by_its_close_code_why_it_ends() {
 }
 
 #[test]
-fn a_websocket_that_answers_no_ping_is_closed_with_4408() {
+fn websocket_without_pongs_is_closed_with_4408() {
     let gateway =
         Gateway::start_with(Options::default().config("[protocols.cloudevents]\nping_interval_ms = 100\n"));
     let address = gateway.address("http");
@@ -152,46 +157,85 @@ fn a_websocket_that_answers_no_ping_is_closed_with_4408() {
         "GET /v1/ws HTTP/1.1\r\nHost: {address}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n{key}\r\n"
     );
     socket.write_all(upgrade.as_bytes()).expect("written");
-    // two pings, then the end
+    // The server sends two pings and then a close frame.
     socket.set_read_timeout(Some(Duration::from_secs(15))).expect("set");
-    let mut came = Vec::new();
-    socket.read_to_end(&mut came).expect("the server ends it");
-    let head = came.windows(4).position(|end| end == b"\r\n\r\n").expect("a head") + 4;
+    let mut received = Vec::new();
+    socket.read_to_end(&mut received).expect("the server closes the connection");
+    let head = received.windows(4).position(|end| end == b"\r\n\r\n").expect("a head") + 4;
     let close = [&[0x88, 16][..], &4408_u16.to_be_bytes(), b"heartbeat lost"].concat();
-    assert_eq!(came[head..], [&[0x89, 0, 0x89, 0][..], &close].concat());
+    assert_eq!(received[head..], [&[0x89, 0, 0x89, 0][..], &close].concat());
 }
 
 #[test]
-fn a_websocket_asks_and_is_answered() {
+fn websocket_supports_history_presence_and_requests() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     for id in ["1", "2", "3"] {
         assert_eq!(http::publish(&address, "t", &event(id, &json!({}))).status, 202);
     }
-    let mut asks = Ws::connect(&address);
-    let page = asks.call(json!({"op": "history", "topic": "t", "limit": 2}));
+    let mut caller = Ws::connect(&address);
+    let page = caller.call(json!({"op": "history", "topic": "t", "limit": 2}));
     assert_eq!((&page["events"][1]["id"], &page["next"]), (&json!("2"), &json!(2)));
     let last =
-        asks.call(json!({"op": "history", "topic": "t", "from": "latest", "limit": 2, "reverse": true}));
+        caller.call(json!({"op": "history", "topic": "t", "from": "latest", "limit": 2, "reverse": true}));
     assert_eq!((&last["events"][0]["id"], &last["next"]), (&json!("3"), &Value::Null));
-    let mut answers = Ws::connect(&address);
-    answers.subscribe("s", "calls");
-    let seen = asks.call(json!({"op": "presence", "topic": "calls"}));
-    assert_eq!((&seen["op"], &seen["subscribers"]), (&json!("ok"), &json!(1)));
+    let mut responder = Ws::connect(&address);
+    responder.subscribe("s", "calls");
+    let presence = caller.call(json!({"op": "presence", "topic": "calls"}));
+    assert_eq!((&presence["op"], &presence["subscribers"]), (&json!("ok"), &json!(1)));
     for round in ["first", "second"] {
-        let id = asks.send(json!({"op": "request", "topic": "calls", "event": event(round, &json!({}))}));
-        let asked = answers.message()["event"].clone();
-        assert_eq!(asked["id"], round);
-        assert_eq!(asks.call(json!({"op": "ping"}))["op"], "pong", "a request holds up nothing");
-        let reply = event("a", &json!({"emcorrelationid": asked["emcorrelationid"]}));
+        let id = caller.send(json!({"op": "request", "topic": "calls", "event": event(round, &json!({}))}));
+        let request = responder.message()["event"].clone();
+        assert_eq!(request["id"], round);
+        assert_eq!(caller.call(json!({"op": "ping"}))["op"], "pong", "a pending request must not block");
+        let reply = event("a", &json!({"emcorrelationid": request["emcorrelationid"]}));
         assert_eq!(
-            answers.call(json!({"op": "publish", "topic": asked["replyto"], "event": reply}))["op"],
+            responder.call(json!({"op": "publish", "topic": request["replyto"], "event": reply}))["op"],
             "ok"
         );
-        let got = asks.message();
-        assert_eq!((&got["op"], &got["id"], &got["event"]["id"]), (&json!("reply"), &json!(id), &json!("a")));
+        let received = caller.message();
+        assert_eq!(
+            (&received["op"], &received["id"], &received["event"]["id"]),
+            (&json!("reply"), &json!(id), &json!("a"))
+        );
     }
-    let late = asks
+    let timed_out = caller
         .call(json!({"op": "request", "topic": "calls", "timeout": 1, "event": event("late", &json!({}))}));
-    assert_eq!((&late["code"], &late["status"]), (&json!("timeout"), &json!(504)));
+    assert_eq!((&timed_out["code"], &timed_out["status"]), (&json!("timeout"), &json!(504)));
+}
+
+#[test]
+fn standard_binding_applies_filters() {
+    let gateway = Gateway::start();
+    let query = "?topic=t&from=earliest&filter=%7B%22exact%22:%7B%22id%22:%222%22%7D%7D";
+    let mut ws = Ws::try_connect(&gateway.address("http"), query, "cloudevents.json").expect("connected");
+    for id in ["1", "2"] {
+        ws.send_text(&event(id, &json!({})).to_string());
+    }
+    assert_eq!(ws.message()["id"], "2");
+}
+
+#[test]
+fn options_without_effect_are_logged_once() {
+    let gateway = Gateway::start();
+    let address = gateway.address("http");
+    for query in ["topic=t&member=m&slow=latest_only", "topic=t&member=m", "topic=t&group=g&rewind=1"] {
+        assert_eq!(Sse::open(&address, query, &[]).status, 200);
+    }
+    for path in ["events?group=g&ack=auto&lease=5", "history?filter=[]&limit=1"] {
+        assert_eq!(http::request(&address, "GET", &format!("/v1/topics/t/{path}"), &[], b"").status, 200);
+    }
+    assert_eq!(http::publish(&address, "t", &event("1", &json!({"emttl": "soon"}))).status, 202);
+    let mut ws = Ws::connect(&address);
+    ws.call(json!({"op": "hello", "heartbeat": 5}));
+    ws.call(json!({"op": "subscribe", "sub": "s", "topic": "t", "distribution": "sticky"}));
+
+    let expected = ["member", "rewind", "lease", "filter", "emttl", "heartbeat", "distribution"];
+    let log =
+        wait_until("the last warning", || Some(gateway.log()).filter(|log| log.contains("distribution")));
+    let warnings: Vec<_> = log.lines().filter(|line| line.contains("ignoring option")).collect();
+    assert_eq!(warnings.len(), expected.len(), "{log}");
+    for (warning, option) in warnings.iter().zip(expected) {
+        assert!(warning.contains(option), "{warning}");
+    }
 }

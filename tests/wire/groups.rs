@@ -1,4 +1,4 @@
-//! Consumer groups of topics over Server-Sent Events and WebSocket, and subscribers that do not keep up.
+//! Consumer groups and slow consumer policies over Server-Sent Events and WebSocket.
 
 use harness::http;
 use harness::sse::Sse;
@@ -6,53 +6,53 @@ use harness::websocket::Ws;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
-fn publish(gateway: &Gateway, topic: &str, id: &str, more: &Value) {
+fn publish(gateway: &Gateway, topic: &str, id: &str, extra: &Value) {
     let mut event = json!({"specversion": "1.0", "id": id, "source": "/t", "type": "t"});
-    event.as_object_mut().expect("object").extend(more.as_object().expect("object").clone());
-    let answer = http::publish(&gateway.address("http"), topic, &event);
-    assert_eq!(answer.status, 202, "{}", answer.text());
+    event.as_object_mut().expect("object").extend(extra.as_object().expect("object").clone());
+    let response = http::publish(&gateway.address("http"), topic, &event);
+    assert_eq!(response.status, 202, "{}", response.text());
 }
 
 fn id_of(event: &Value) -> String {
     event["id"].as_str().expect("an id").to_owned()
 }
 
-/// Members of the groups of `t`.
-fn members(gateway: &Gateway, count: usize) {
+/// Waits until the groups of topic `t` have `count` members in total.
+fn wait_for_members(gateway: &Gateway, count: usize) {
     wait_until("the members", || {
-        let answer = http::request(&gateway.address("http"), "GET", "/v1/topics/t/presence", &[], b"");
-        let members = answer.json()["members"].as_array().map(Vec::len);
+        let response = http::request(&gateway.address("http"), "GET", "/v1/topics/t/presence", &[], b"");
+        let members = response.json()["members"].as_array().map(Vec::len);
         (members == Some(count)).then_some(())
     });
 }
 
 #[test]
-fn streams_of_a_group_share_its_events_and_what_one_has_taken_does_not_come_again() {
+fn group_streams_share_events_and_resume() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
-    let mut both =
+    let mut streams =
         ["a", "b"].map(|member| Sse::open(&address, &format!("topic=t&group=g&member={member}"), &[]));
-    members(&gateway, 2);
+    wait_for_members(&gateway, 2);
     for n in 0..4 {
         publish(&gateway, "t", &n.to_string(), &json!({}));
     }
-    let mut seen: Vec<String> = both
+    let mut seen: Vec<String> = streams
         .iter_mut()
         .flat_map(|sse| [sse.next_event(), sse.next_event()])
         .map(|e| id_of(&e.json()))
         .collect();
     seen.sort_unstable();
     assert_eq!(seen, ["0", "1", "2", "3"], "each event goes to one of them, in turn");
-    drop(both);
-    members(&gateway, 0);
+    drop(streams);
+    wait_for_members(&gateway, 0);
     publish(&gateway, "t", "later", &json!({}));
-    // what was on its way when the streams ended may come again, and nothing before the group began
-    let mut again = Sse::open(&address, "topic=t&group=g&from=earliest", &[]);
-    while id_of(&again.next_event().json()) != "later" {}
+    // Events that were in flight when the streams closed may be redelivered first.
+    let mut resumed = Sse::open(&address, "topic=t&group=g&from=earliest", &[]);
+    while id_of(&resumed.next_event().json()) != "later" {}
 }
 
 #[test]
-fn a_stream_can_leave_the_acks_to_its_client() {
+fn stream_supports_explicit_acks() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     for id in ["1", "2"] {
@@ -64,25 +64,25 @@ fn a_stream_can_leave_the_acks_to_its_client() {
     let acks = json!({"acks": [first["framegateackid"]]}).to_string();
     let settled = http::request(&address, "POST", "/v1/acks", &[], acks.as_bytes());
     assert_eq!(settled.json()["settled"], 1);
-    assert_eq!(id_of(&sse.next_event().json()), "2", "the ack made room");
+    assert_eq!(id_of(&sse.next_event().json()), "2", "the ack restored credit");
     drop(sse);
     let mut next = Sse::open(&address, "topic=t&group=g&ack=explicit", &[]);
-    let again = next.next_event().json();
-    assert_eq!((id_of(&again), &again["framegateattempt"]), ("2".to_owned(), &json!(2)));
+    let resumed = next.next_event().json();
+    assert_eq!((id_of(&resumed), &resumed["framegateattempt"]), ("2".to_owned(), &json!(2)));
 }
 
 #[test]
-fn sticky_keys_stay_with_a_member_and_filters_choose_one() {
+fn sticky_and_filtered_groups_assign_events_consistently() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
-    let (saw, seen) = std::sync::mpsc::channel();
+    let (sender, seen) = std::sync::mpsc::channel();
     for member in ["a", "b"] {
         let query = format!("topic=t&group=s&distribution=sticky&member={member}");
-        let (mut sse, saw) = (Sse::open(&address, &query, &[]), saw.clone());
+        let (mut sse, sender) = (Sse::open(&address, &query, &[]), sender.clone());
         std::thread::spawn(move || {
             while let Ok(Some(event)) = sse.try_next() {
                 let key = event.json()["partitionkey"].as_str().map(str::to_owned);
-                if key.is_some_and(|key| saw.send((key, member)).is_err()) {
+                if key.is_some_and(|key| sender.send((key, member)).is_err()) {
                     break;
                 }
             }
@@ -95,29 +95,29 @@ fn sticky_keys_stay_with_a_member_and_filters_choose_one() {
         assert_eq!(ws.call(op)["op"], "ok");
         ws
     });
-    members(&gateway, 4);
+    wait_for_members(&gateway, 4);
     let keys: Vec<String> = (0..12).map(|n| format!("k{}", n % 6)).collect();
     for (n, key) in keys.iter().enumerate() {
         let colour = if n % 2 == 0 { "red" } else { "blue" };
         publish(&gateway, "t", &n.to_string(), &json!({"partitionkey": key, "colour": colour}));
     }
-    for (at, worker) in workers.iter_mut().enumerate() {
+    for (index, worker) in workers.iter_mut().enumerate() {
         for n in 0..6 {
-            assert_eq!(id_of(&worker.message()["event"]), (2 * n + at).to_string(), "in order, by filter");
+            assert_eq!(id_of(&worker.message()["event"]), (2 * n + index).to_string(), "in order, by filter");
         }
     }
-    let mut whose = std::collections::HashMap::new();
+    let mut owners = std::collections::HashMap::new();
     for (key, member) in seen.iter().take(keys.len()) {
-        assert_eq!(*whose.entry(key.clone()).or_insert(member), member, "{key} goes to one member");
+        assert_eq!(*owners.entry(key.clone()).or_insert(member), member, "{key} goes to one member");
     }
-    assert_eq!(whose.len(), 6);
+    assert_eq!(owners.len(), 6);
     let other = Ws::connect(&address)
         .call(json!({"op": "subscribe", "sub": "s", "topic": "t", "group": "f", "distribution": "balanced"}));
     assert_eq!((&other["code"], &other["status"]), (&json!("inequivalent"), &json!(409)));
 }
 
 #[test]
-fn a_websocket_member_acks_and_what_it_returns_goes_to_another() {
+fn unacked_events_of_a_closed_websocket_go_to_another_member() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     publish(&gateway, "t", "1", &json!({}));
@@ -125,14 +125,14 @@ fn a_websocket_member_acks_and_what_it_returns_goes_to_another() {
         json!({"op": "subscribe", "sub": "s", "topic": "t", "mode": "pop", "group": "g", "from": "earliest"});
     let mut first = Ws::connect(&address);
     assert_eq!(first.call(join.clone())["op"], "ok");
-    let taken = first.message();
-    assert_eq!((&taken["event"]["id"], &taken["attempt"]), (&json!("1"), &json!(1)));
+    let delivery = first.message();
+    assert_eq!((&delivery["event"]["id"], &delivery["attempt"]), (&json!("1"), &json!(1)));
     let mut second = Ws::connect(&address);
     assert_eq!(second.call(join)["op"], "ok");
     drop(first);
-    let again = second.message();
-    assert_eq!((&again["event"]["id"], &again["attempt"]), (&json!("1"), &json!(2)));
-    assert_eq!(second.call(json!({"op": "ack", "sub": "s", "ackIds": [again["ackId"]]}))["op"], "ok");
+    let resumed = second.message();
+    assert_eq!((&resumed["event"]["id"], &resumed["attempt"]), (&json!("1"), &json!(2)));
+    assert_eq!(second.call(json!({"op": "ack", "sub": "s", "ackIds": [resumed["ackId"]]}))["op"], "ok");
     let mut plain =
         Ws::try_connect(&address, "?topic=t&group=h&from=earliest&mode=consume", "cloudevents.json")
             .expect("connected");
@@ -140,7 +140,7 @@ fn a_websocket_member_acks_and_what_it_returns_goes_to_another() {
 }
 
 #[test]
-fn a_subscriber_that_does_not_keep_up_drops_the_oldest_or_all_but_the_latest_if_it_says_so() {
+fn slow_consumer_policies_drop_events_only_on_request() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     let mut oldest = Sse::open(&address, "topic=t&slow=drop_oldest&buffer=10", &[]);
@@ -148,7 +148,7 @@ fn a_subscriber_that_does_not_keep_up_drops_the_oldest_or_all_but_the_latest_if_
     let subscribe = json!({"op": "subscribe", "sub": "s", "topic": "t", "slow": "latest_only"});
     assert_eq!(latest.call(subscribe)["op"], "ok");
     let mut all = Sse::open(&address, "topic=t&slow=disconnect", &[]);
-    // more than the sockets of both ends hold
+    // The total exceeds the socket buffers of both ends.
     let data = json!({"data": "x".repeat(256 * 1024)});
     for n in 0..60 {
         publish(&gateway, "t", &n.to_string(), &data);
@@ -165,22 +165,22 @@ fn a_subscriber_that_does_not_keep_up_drops_the_oldest_or_all_but_the_latest_if_
         }
     }
     assert!(lost > 0 && seen < 60, "{seen} events, {lost} notices");
-    let mut few = 0;
+    let mut latest_count = 0;
     loop {
         let message = latest.message();
-        few += usize::from(message["op"] == "event");
+        latest_count += usize::from(message["op"] == "event");
         if message["event"]["id"] == "59" {
             break;
         }
     }
-    assert!(few < 60, "{few}");
+    assert!(latest_count < 60, "{latest_count}");
     for n in 0..60 {
-        assert_eq!(id_of(&all.next_event().json()), n.to_string(), "by default nothing is left out");
+        assert_eq!(id_of(&all.next_event().json()), n.to_string(), "the default policy drops nothing");
     }
 }
 
 #[test]
-fn a_wildcard_shows_the_topics_that_its_user_may_read_and_no_others() {
+fn wildcard_delivers_only_readable_topics() {
     let config = "[[auth.tokens]]\nname = \"r\"\ntoken = \"tok\"\npermissions = [{ vhost = \"/\", read = \"[^.]+\", write = \".*\" }]\n\
                   [[auth.tokens]]\nname = \"w\"\ntoken = \"none\"\npermissions = [{ vhost = \"/\", write = \".*\" }]\n";
     let gateway = Gateway::start_with(Options::default().config(config));
@@ -200,29 +200,29 @@ fn a_wildcard_shows_the_topics_that_its_user_may_read_and_no_others() {
     assert_eq!(id_of(&live.next_event().json()), "own");
     assert_eq!(["before", "own"].map(|_| id_of(&replayed.next_event().json())), ["before", "own"]);
     let named = http::request(&address, "GET", "/v1/sse?topic=own.secret", &bearer, b"");
-    let nothing =
+    let unreadable =
         http::request(&address, "GET", "/v1/sse?topic=%23", &[("Authorization", "Bearer none")], b"");
-    assert_eq!((named.status, nothing.status), (403, 403));
+    assert_eq!((named.status, unreadable.status), (403, 403));
 }
 
 #[test]
-fn a_poll_whose_caller_has_left_takes_no_event() {
+fn abandoned_poll_takes_no_event() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
-    let mut gone = std::net::TcpStream::connect(&address).expect("connected");
+    let mut abandoned = std::net::TcpStream::connect(&address).expect("connected");
     let poll = "GET /v1/topics/t/events?group=g&wait=300 HTTP/1.1\r\nHost: x\r\n\r\n";
-    std::io::Write::write_all(&mut gone, poll.as_bytes()).expect("sent");
-    members(&gateway, 1);
-    gone.shutdown(std::net::Shutdown::Both).expect("shut");
-    drop(gone);
-    members(&gateway, 0);
+    std::io::Write::write_all(&mut abandoned, poll.as_bytes()).expect("sent");
+    wait_for_members(&gateway, 1);
+    abandoned.shutdown(std::net::Shutdown::Both).expect("shut");
+    drop(abandoned);
+    wait_for_members(&gateway, 0);
     publish(&gateway, "t", "1", &json!({}));
-    let answer = http::request(&address, "GET", "/v1/topics/t/events?group=g&wait=60", &[], b"");
-    assert_eq!(answer.json()[0]["framegateattempt"], 1, "{}", answer.text());
+    let response = http::request(&address, "GET", "/v1/topics/t/events?group=g&wait=60", &[], b"");
+    assert_eq!(response.json()[0]["framegateattempt"], 1, "{}", response.text());
 }
 
 #[test]
-fn a_stream_that_nobody_reads_does_not_hold_a_stop_up() {
+fn unread_stream_does_not_delay_shutdown() {
     let config = "[shutdown]\ngrace_ms = 3600000\n";
     let mut gateway = Gateway::start_with(Options::default().config(config));
     let mut stuck = Sse::open(&gateway.address("http"), "topic=t", &[]);

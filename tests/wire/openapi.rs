@@ -1,5 +1,6 @@
-//! The OpenAPI documents that listeners serve: what they describe is there, and what they refer to as well. Whether answers have the
-//! shapes described is tested with random requests (`tests/interop/openapi`).
+//! Checks that the OpenAPI documents match the served routes and have no dangling references.
+//!
+//! `tests/interop/openapi` checks the response schemas with generated requests.
 
 use std::collections::BTreeSet;
 
@@ -9,36 +10,35 @@ use serde_json::Value;
 
 use crate::coverage::wire_tests;
 
-fn document(answer: &Response) -> Value {
-    assert_eq!((answer.status, answer.header("content-type")), (200, Some("application/json")));
-    answer.json()
+fn document(response: &Response) -> Value {
+    assert_eq!((response.status, response.header("content-type")), (200, Some("application/json")));
+    response.json()
 }
 
-/// Every `$ref` below a value.
-fn references<'a>(value: &'a Value, found: &mut BTreeSet<&'a str>) {
+/// Collects every `$ref` within `value`.
+fn references<'a>(value: &'a Value, targets: &mut BTreeSet<&'a str>) {
     match value {
         Value::Object(members) => {
-            found.extend(members.get("$ref").and_then(Value::as_str));
-            members.values().for_each(|member| references(member, found));
+            targets.extend(members.get("$ref").and_then(Value::as_str));
+            members.values().for_each(|member| references(member, targets));
         }
-        Value::Array(items) => items.iter().for_each(|item| references(item, found)),
+        Value::Array(items) => items.iter().for_each(|item| references(item, targets)),
         _ => {}
     }
 }
 
 fn check_references(document: &Value) {
-    let mut found = BTreeSet::new();
-    references(document, &mut found);
-    assert!(found.len() > 5, "{found:?}");
-    for reference in found {
-        let pointer =
-            reference.strip_prefix('#').unwrap_or_else(|| panic!("{reference} leaves the document"));
-        assert!(document.pointer(pointer).is_some(), "{reference} leads nowhere");
+    let mut targets = BTreeSet::new();
+    references(document, &mut targets);
+    assert!(targets.len() > 5, "{targets:?}");
+    for reference in targets {
+        let pointer = reference.strip_prefix('#').unwrap_or_else(|| panic!("{reference} is external"));
+        assert!(document.pointer(pointer).is_some(), "{reference} is dangling");
     }
 }
 
 #[test]
-fn paths_take_the_methods_that_the_document_describes() {
+fn documented_methods_match_the_allow_header() {
     let gateway = Gateway::start();
     let document = document(&http::request(&gateway.address("http"), "GET", "/v1/openapi.json", &[], b""));
     assert_eq!(document["openapi"], "3.1.0");
@@ -49,33 +49,33 @@ fn paths_take_the_methods_that_the_document_describes() {
         let described =
             operations.as_object().expect("operations").keys().map(|method| method.to_uppercase());
         let described: BTreeSet<String> = described.chain(["OPTIONS".to_owned()]).collect();
-        let answer =
+        let response =
             http::request(&gateway.address("http"), "OPTIONS", &path.replace(['{', '}'], ""), &[], b"");
-        let allowed = answer.header("allow").unwrap_or_else(|| panic!("{path}: {}", answer.status));
+        let allowed = response.header("allow").unwrap_or_else(|| panic!("{path}: {}", response.status));
         assert_eq!(allowed.split(", ").map(str::to_owned).collect::<BTreeSet<_>>(), described, "{path}");
     }
 }
 
-/// A path fits a described one, whose texts are in braces.
-fn fits(described: &str, path: &str) -> bool {
+/// Returns whether `path` matches an OpenAPI path template.
+fn matches_template(described: &str, path: &str) -> bool {
     let (described, path): (Vec<_>, Vec<_>) = (described.split('/').collect(), path.split('/').collect());
     described.len() == path.len()
-        && described.iter().zip(path).all(|(own, part)| own.starts_with('{') || *own == part)
+        && described.iter().zip(path).all(|(segment, part)| segment.starts_with('{') || *segment == part)
 }
 
-/// What was asked of the real server and what it answered.
+/// Returns the exchanges recorded from the original bunqueue server.
 fn recorded() -> Vec<Value> {
     serde_json::from_str(include_str!("../vectors/bunqueue/20-http.json")).expect("a list")
 }
 
-/// Method, in lower case, and path of a recorded request.
-fn asked(entry: &Value) -> (String, &str) {
-    let text = |name: &str| entry["request"][name].as_str().expect("a text");
+/// Returns the lower-case method and the path of a recorded request.
+fn method_and_path(entry: &Value) -> (String, &str) {
+    let text = |name: &str| entry["request"][name].as_str().expect("a string");
     (text("method").to_lowercase(), text("path").split('?').next().expect("a path"))
 }
 
 #[test]
-fn what_the_real_server_answers_over_http_is_described() {
+fn recorded_bunqueue_responses_are_documented() {
     let gateway = Gateway::start();
     let document =
         document(&http::request(&gateway.address("bunqueue-http"), "GET", "/openapi.json", &[], b""));
@@ -83,39 +83,46 @@ fn what_the_real_server_answers_over_http_is_described() {
     check_references(&document);
     let paths = document["paths"].as_object().expect("paths");
     for entry in recorded() {
-        let (method, path) = asked(&entry);
-        let operations = paths.iter().filter(|(described, _)| fits(described, path));
+        let (method, path) = method_and_path(&entry);
+        let operations = paths.iter().filter(|(described, _)| matches_template(described, path));
         let operation = operations.filter_map(|(_, operations)| operations.get(&method)).next();
         let is_served = method != "options" && entry["response_json"]["error"] != "Not found";
         assert_eq!(operation.is_some(), is_served, "{method} {path}");
-        let answers = operation.map(|operation| &operation["responses"][entry["status"].to_string()]);
-        assert!(answers.is_none_or(|answer| !answer.is_null()), "{method} {path}: {}", entry["status"]);
+        let documented = operation.map(|operation| &operation["responses"][entry["status"].to_string()]);
+        assert!(
+            documented.is_none_or(|response| !response.is_null()),
+            "{method} {path}: {}",
+            entry["status"]
+        );
     }
 }
 
 #[test]
-fn every_route_of_jobs_is_asked_for_by_a_test() {
+fn every_bunqueue_route_has_a_test() {
     let gateway = Gateway::start();
     let document =
         document(&http::request(&gateway.address("bunqueue-http"), "GET", "/openapi.json", &[], b""));
     let recorded = recorded();
-    // what is in no recording stands in a test
+    // A route that is not in the recording must appear in a wire test.
     let tests = wire_tests();
-    let texts: Vec<&str> = tests.split(['"', '?']).filter(|text| text.starts_with('/')).collect();
+    let literals: Vec<&str> = tests.split(['"', '?']).filter(|text| text.starts_with('/')).collect();
     let is_tested = |method: &str, path: &str| {
-        recorded.iter().map(asked).any(|(own, asked)| own == method && fits(path, asked))
-            || texts.iter().any(|text| fits(path, text))
+        recorded
+            .iter()
+            .map(method_and_path)
+            .any(|request| request.0 == method && matches_template(path, request.1))
+            || literals.iter().any(|text| matches_template(path, text))
     };
     let paths = document["paths"].as_object().expect("paths");
     let routes = paths.iter().flat_map(|(path, operations)| {
         operations.as_object().expect("operations").keys().map(move |method| (method, path))
     });
     let untested: Vec<_> = routes.filter(|(method, path)| !is_tested(method, path)).collect();
-    assert!(untested.is_empty(), "no test asks for {untested:?}");
+    assert!(untested.is_empty(), "untested routes: {untested:?}");
 }
 
 #[test]
-fn parameters_that_cannot_be_used_are_refused_wherever_they_stand() {
+fn invalid_parameters_are_rejected_on_every_route() {
     let gateway = Gateway::start();
     for (method, path) in [
         ("GET", "/v1/subscriptions?topic=a.%2A"),
@@ -125,7 +132,7 @@ fn parameters_that_cannot_be_used_are_refused_wherever_they_stand() {
     ] {
         let event = br#"{"specversion": "1.0", "id": "1", "source": "/s", "type": "t", "subject": "good"}"#;
         let headers = [("Content-Type", "application/cloudevents+json")];
-        let answer = http::request(&gateway.address("http"), method, path, &headers, event);
-        assert_eq!(answer.status, 400, "{method} {path}: {}", answer.text());
+        let response = http::request(&gateway.address("http"), method, path, &headers, event);
+        assert_eq!(response.status, 400, "{method} {path}: {}", response.text());
     }
 }

@@ -1,10 +1,10 @@
-//! The request-sized side of CloudEvents over HTTP: long poll and acks, request and reply, presence and history.
+//! Long polls, acks, request-reply, presence and history over HTTP.
 
 use std::thread;
 
 use harness::http::{self, Response};
 use harness::peers::amqp::{Amqp, args};
-use harness::{Gateway, wait_until};
+use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 fn call(gateway: &Gateway, method: &str, path: &str, body: &Value) -> Response {
@@ -14,12 +14,11 @@ fn call(gateway: &Gateway, method: &str, path: &str, body: &Value) -> Response {
 }
 
 fn get(gateway: &Gateway, path: &str) -> Value {
-    let answer = call(gateway, "GET", path, &Value::Null);
-    assert_eq!(answer.status, 200, "{path}: {}", answer.text());
-    answer.json()
+    let response = call(gateway, "GET", path, &Value::Null);
+    assert_eq!(response.status, 200, "{path}: {}", response.text());
+    response.json()
 }
 
-/// A poll of `topic`; gives its events.
 fn poll(gateway: &Gateway, topic: &str, query: &str) -> Vec<Value> {
     let path = format!("/v1/topics/{topic}/events?{query}");
     get(gateway, &path).as_array().expect("a batch").clone()
@@ -42,33 +41,34 @@ fn acks(gateway: &Gateway, body: &Value) -> Response {
 }
 
 #[test]
-fn a_poll_gives_events_to_one_of_its_group_until_they_are_acked() {
+fn poll_leases_events_until_they_are_acked() {
     let gateway = Gateway::start();
     publish(&gateway, "t", "1");
     publish(&gateway, "t", "2");
-    let taken = poll(&gateway, "t", "group=g&from=earliest&max=1");
-    assert_eq!((ids(&taken), &taken[0]["framegateattempt"]), (vec!["1"], &json!(1)));
-    assert_eq!(taken[0]["data"], json!({"n": "1"}));
+    let polled = poll(&gateway, "t", "group=g&from=earliest&max=1");
+    assert_eq!((ids(&polled), &polled[0]["framegateattempt"]), (vec!["1"], &json!(1)));
+    assert_eq!(polled[0]["data"], json!({"n": "1"}));
     let other = poll(&gateway, "t", "group=g");
     assert_eq!(ids(&other), ["2"]);
-    assert_eq!(ids(&poll(&gateway, "t", "group=h&from=earliest")), ["1", "2"], "another group has its own");
-    let (first, second) = (&taken[0]["framegateackid"], &other[0]["framegateackid"]);
+    assert_eq!(ids(&poll(&gateway, "t", "group=h&from=earliest")), ["1", "2"], "groups are independent");
+    let (first, second) = (&polled[0]["framegateackid"], &other[0]["framegateackid"]);
     let settled = acks(&gateway, &json!({"acks": [first], "nacks": [second]})).json();
     assert_eq!(settled, json!({"settled": 2, "unknown": []}));
-    let again = poll(&gateway, "t", "group=g&wait=10");
-    assert_eq!((ids(&again), &again[0]["framegateattempt"]), (vec!["2"], &json!(2)));
-    // the old id is void
+    let redelivered = poll(&gateway, "t", "group=g&wait=10");
+    assert_eq!((ids(&redelivered), &redelivered[0]["framegateattempt"]), (vec!["2"], &json!(2)));
+    // Redelivery invalidates the previous ack id.
     let stale = acks(&gateway, &json!({"acks": [second]}));
     assert_eq!((stale.status, &stale.json()["code"]), (404, &json!("unknown_delivery")));
-    let extended = acks(&gateway, &json!({"extends": [{"id": again[0]["framegateackid"], "by": 60_000}]}));
+    let extended =
+        acks(&gateway, &json!({"extends": [{"id": redelivered[0]["framegateackid"], "by": 60_000}]}));
     assert_eq!(extended.json()["settled"], 1);
-    acks(&gateway, &json!({"acks": [again[0]["framegateackid"]]}));
+    acks(&gateway, &json!({"acks": [redelivered[0]["framegateackid"]]}));
     let gateway = gateway.restart();
     assert_eq!(poll(&gateway, "t", "group=g"), Vec::<Value>::new(), "acks survive");
 }
 
 #[test]
-fn a_poll_waits_for_an_event_and_one_that_is_acked_at_once_does_not_come_again() {
+fn poll_waits_for_an_event_and_auto_ack_settles_it() {
     let gateway = Gateway::start();
     assert_eq!(poll(&gateway, "t", "group=g&ack=auto"), Vec::<Value>::new());
     let address = gateway.address("http");
@@ -80,17 +80,17 @@ fn a_poll_waits_for_an_event_and_one_that_is_acked_at_once_does_not_come_again()
         (presence["members"][0]["group"] == "g").then_some(())
     });
     publish(&gateway, "t", "1");
-    let answer = waiting.join().expect("answered");
-    assert_eq!(answer.header("content-type"), Some("application/cloudevents-batch+json"));
-    let events = answer.json();
+    let response = waiting.join().expect("a response");
+    assert_eq!(response.header("content-type"), Some("application/cloudevents-batch+json"));
+    let events = response.json();
     assert_eq!((&events[0]["id"], events[0].get("framegateackid")), (&json!("1"), None));
     assert_eq!(poll(&gateway, "t", "group=g&ack=auto"), Vec::<Value>::new());
 }
 
 #[test]
-fn what_was_asked_wrongly_is_named() {
+fn errors_name_the_invalid_parameter() {
     let gateway = Gateway::start();
-    for (path, word) in [
+    for (path, parameter) in [
         ("/v1/topics/t/events", "group"),
         ("/v1/topics/t/events?group=g&max=0", "max"),
         ("/v1/topics/t/events?group=g&max=1001", "max"),
@@ -103,8 +103,13 @@ fn what_was_asked_wrongly_is_named() {
         ("/v1/topics/t/history?until=latest", "until"),
         ("/v1/topics/t/history?before=x", "before"),
     ] {
-        let answer = call(&gateway, "GET", path, &Value::Null);
-        assert_eq!((answer.status, answer.text().contains(word)), (400, true), "{path}: {}", answer.text());
+        let response = call(&gateway, "GET", path, &Value::Null);
+        assert_eq!(
+            (response.status, response.text().contains(parameter)),
+            (400, true),
+            "{path}: {}",
+            response.text()
+        );
     }
     for body in [json!({}), json!({"acks": [1]}), json!({"acks": vec!["x"; 1001]}), json!({"ack": []})] {
         assert_eq!(acks(&gateway, &body).status, 400, "{body}");
@@ -118,21 +123,21 @@ fn what_was_asked_wrongly_is_named() {
         ("GET", "/v1/topics/t/request", "POST, OPTIONS"),
         ("GET", "/v1/acks", "POST, OPTIONS"),
     ] {
-        let answer = call(&gateway, method, path, &Value::Null);
-        assert_eq!((answer.status, answer.header("allow")), (405, Some(allowed)), "{method} {path}");
+        let response = call(&gateway, method, path, &Value::Null);
+        assert_eq!((response.status, response.header("allow")), (405, Some(allowed)), "{method} {path}");
     }
     for (path, allowed) in [
         ("/v1/topics/t/events", "GET, POST, OPTIONS"),
         ("/v1/topics/t/history", "GET, OPTIONS"),
         ("/v1/acks", "POST, OPTIONS"),
     ] {
-        let answer = call(&gateway, "OPTIONS", path, &Value::Null);
-        assert_eq!((answer.status, answer.header("allow")), (200, Some(allowed)), "{path}");
+        let response = call(&gateway, "OPTIONS", path, &Value::Null);
+        assert_eq!((response.status, response.header("allow")), (200, Some(allowed)), "{path}");
     }
 }
 
 #[test]
-fn presence_shows_who_hears_of_a_topic() {
+fn presence_counts_subscribers() {
     let gateway = Gateway::start();
     publish(&gateway, "t", "1");
     assert_eq!(
@@ -154,8 +159,8 @@ fn history_is_read_in_pages_in_either_order() {
         publish(&gateway, "t", id);
     }
     let page = |query: &str| call(&gateway, "GET", &format!("/v1/topics/t/history?{query}"), &Value::Null);
-    let events = |answer: &Response| {
-        let events = answer.json();
+    let events = |response: &Response| {
+        let events = response.json();
         events.as_array().expect("a batch").iter().map(|e| e["id"].to_string()).collect::<Vec<_>>()
     };
     let all = page("");
@@ -163,7 +168,7 @@ fn history_is_read_in_pages_in_either_order() {
     assert_eq!(all.header("framegate-next"), None);
     let first = page("limit=2");
     assert_eq!(events(&first), ["\"1\"", "\"2\""]);
-    let next = first.header("framegate-next").expect("there is more");
+    let next = first.header("framegate-next").expect("a next page");
     let second = page(&format!("limit=2&from=offset:{next}"));
     assert_eq!(events(&second), ["\"3\"", "\"4\""]);
     assert_eq!(events(&page("limit=3&reverse")), ["\"3\"", "\"2\"", "\"1\""]);
@@ -171,11 +176,11 @@ fn history_is_read_in_pages_in_either_order() {
     assert_eq!(events(&page("since=1970-01-01T00:00:00Z&until=1970-01-02T00:00:00Z")), Vec::<String>::new());
 }
 
-/// Answers one request as an AMQP application does: to `reply_to`, with the `correlation_id` it came with.
-fn answer_over_amqp(amqp: &mut Amqp, body: &[u8]) -> (String, String) {
+/// Replies to one request over AMQP. Returns its `correlation_id` and `reply_to`.
+fn reply_over_amqp(amqp: &mut Amqp, body: &[u8]) -> (String, String) {
     let (tag, _, content) = amqp.delivery();
     let correlation = content.text(0x0400).expect("a correlation id");
-    let reply_to = content.text(0x0200).expect("where the reply goes");
+    let reply_to = content.text(0x0200).expect("a reply address");
     let properties = args().short(0x0400).text(&correlation).0;
     amqp.publish(1, "", &reply_to, 0, &properties, body);
     amqp.ack(tag, false);
@@ -183,7 +188,7 @@ fn answer_over_amqp(amqp: &mut Amqp, body: &[u8]) -> (String, String) {
 }
 
 #[test]
-fn a_request_waits_for_the_reply_of_any_protocol() {
+fn request_receives_a_reply_over_amqp() {
     let gateway = Gateway::start();
     let mut amqp = Amqp::connect(&gateway.address("amqp"));
     amqp.declare("calls");
@@ -191,26 +196,26 @@ fn a_request_waits_for_the_reply_of_any_protocol() {
     amqp.expect(50, 21);
     amqp.consume("calls", "c", 0);
     let address = gateway.address("http");
-    let asked = thread::spawn(move || {
+    let caller = thread::spawn(move || {
         let headers = [("Content-Type", "application/cloudevents+json"), ("Prefer", "wait=60")];
         let body = event("q").to_string();
         http::request(&address, "POST", "/v1/topics/calls/request", &headers, body.as_bytes())
     });
-    let (correlation, reply_to) = answer_over_amqp(&mut amqp, b"42");
-    let reply = asked.join().expect("answered");
+    let (correlation, reply_to) = reply_over_amqp(&mut amqp, b"42");
+    let reply = caller.join().expect("a response");
     assert_eq!(reply.status, 200, "{}", reply.text());
     let reply = reply.json();
     assert_eq!(reply["emcorrelationid"], correlation.as_str());
     assert_eq!(reply["data"], 42);
-    // nobody waits there any more
-    wait_until("the end of the mailbox", || {
+    // The reply queue is deleted once the request completes.
+    wait_until("the deletion of the reply queue", || {
         let late = http::publish(&gateway.address("http"), &reply_to, &event("late"));
         (late.status == 404).then_some(())
     });
 }
 
 #[test]
-fn a_request_is_answered_over_http_and_given_up_in_time() {
+fn request_receives_a_reply_over_http_or_times_out() {
     let gateway = Gateway::start();
     let request = |seconds: &str| {
         let (address, wait) = (gateway.address("http"), format!("wait={seconds}"));
@@ -220,20 +225,20 @@ fn a_request_is_answered_over_http_and_given_up_in_time() {
             http::request(&address, "POST", "/v1/topics/calls/request", &headers, body.as_bytes())
         })
     };
-    let asked = request("60");
-    let taken = poll(&gateway, "calls", "group=workers&from=earliest&wait=60");
-    let taken = match taken.is_empty() {
-        // the topic was made just now
+    let caller = request("60");
+    let polled = poll(&gateway, "calls", "group=workers&from=earliest&wait=60");
+    let polled = match polled.is_empty() {
+        // The first poll may have raced with the creation of the topic.
         true => poll(&gateway, "calls", "group=workers&wait=60"),
-        false => taken,
+        false => polled,
     };
-    let mut answer = event("a");
-    answer["emcorrelationid"] = taken[0]["emcorrelationid"].clone();
-    let to = taken[0]["replyto"].as_str().expect("where the reply goes");
-    assert_eq!(http::publish(&gateway.address("http"), to, &answer).status, 202);
-    let reply = asked.join().expect("answered");
+    let mut response = event("a");
+    response["emcorrelationid"] = polled[0]["emcorrelationid"].clone();
+    let reply_to = polled[0]["replyto"].as_str().expect("a reply address");
+    assert_eq!(http::publish(&gateway.address("http"), reply_to, &response).status, 202);
+    let reply = caller.join().expect("a response");
     assert_eq!((reply.status, &reply.json()["id"]), (200, &json!("a")));
-    let late = request("0").join().expect("answered");
+    let late = request("0").join().expect("a response");
     assert_eq!((late.status, &late.json()["code"]), (504, &json!("timeout")), "{}", late.text());
     let headers = [("Content-Type", "application/cloudevents-batch+json")];
     let path = "/v1/topics/calls/request";
@@ -263,6 +268,34 @@ fn a_queue_poll_leases_exactly_the_requested_number() {
     post("/v1/acks", json!({"acks": [leased[0]["framegateackid"]], "nacks": [leased[1]["framegateackid"]]}));
     assert_eq!(depth(), json!([3, 0]));
 
-    let taken = get("/v1/queues/q/events?max=1&ack=auto&wait=5").json();
-    assert_eq!((&taken[0]["id"], taken[0].get("framegateackid"), depth()), (&ids[1], None, json!([2, 0])));
+    let polled = get("/v1/queues/q/events?max=1&ack=auto&wait=5").json();
+    assert_eq!((&polled[0]["id"], polled[0].get("framegateackid"), depth()), (&ids[1], None, json!([2, 0])));
+}
+
+#[test]
+fn poll_may_wait_longer_than_the_request_timeout() {
+    let gateway = Gateway::start_with(Options::default().config("[http]\nrequest_timeout_ms = 1900\n"));
+    assert!(poll(&gateway, "t", "group=g&wait=2").is_empty());
+}
+
+#[test]
+fn large_events_are_streamed_intact() {
+    let config = "[protocols.cloudevents]\nevent_bytes_max = 4000000\n";
+    let gateway = Gateway::start_with(Options::default().config(config));
+    let address = gateway.address("http");
+    let data = json!(["x".repeat(2_200_000), 1]);
+    for body in [format!("{data:#}"), "2".to_owned()] {
+        let headers = [("Content-Type", "application/json")];
+        assert_eq!(
+            http::request(&address, "POST", "/v1/topics/t/events", &headers, body.as_bytes()).status,
+            202
+        );
+    }
+    let polled = poll(&gateway, "t", "group=polled&from=earliest&wait=20");
+    assert!(polled[0]["data"] == data && polled[0]["framegateackid"].is_string());
+    for query in ["topic=t&from=earliest", "topic=t&from=earliest&group=streamed"] {
+        let mut stream = harness::sse::Sse::open(&address, query, &[]);
+        assert!(stream.next_event().json()["data"] == data, "{query}");
+        assert_eq!(stream.next_event().json()["data"], 2);
+    }
 }

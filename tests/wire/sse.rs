@@ -1,4 +1,4 @@
-//! Server-Sent Events over a socket: framing, headers, resume, heartbeat, lifetimes; fan-out encodes once.
+//! Server-Sent Events: framing, headers, resumption, heartbeats, filters and fan-out.
 
 use harness::messagex::MessageX;
 use harness::sse::Sse;
@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 fn publish(gateway: &Gateway, topic: &str, id: &str, data: &Value) {
     let event = json!({"specversion": "1.0", "id": id, "source": "/t", "type": "com.example", "data": data});
-    let answer = http::publish(&gateway.address("http"), topic, &event);
-    assert_eq!(answer.status, 202, "{}", answer.text());
+    let response = http::publish(&gateway.address("http"), topic, &event);
+    assert_eq!(response.status, 202, "{}", response.text());
 }
 
 #[test]
-fn the_stream_has_the_headers_that_keep_it_streaming() {
+fn response_headers_disable_caching_and_buffering() {
     let gateway = Gateway::start();
     let sse = Sse::open(&gateway.address("http"), "topic=t", &[("Origin", "http://localhost:3000")]);
     assert_eq!(sse.header("content-type"), Some("text/event-stream; charset=utf-8"));
@@ -44,7 +44,7 @@ fn every_event_has_an_id_and_lines_are_split() {
 }
 
 #[test]
-fn a_stream_without_a_cursor_begins_with_one() {
+fn new_stream_starts_with_its_cursor() {
     let gateway = Gateway::start();
     let mut sse = Sse::open(&gateway.address("http"), "topic=t", &[]);
     let start = sse.try_next().expect("open").expect("a control event");
@@ -63,7 +63,7 @@ fn the_event_name_can_be_the_type() {
 }
 
 #[test]
-fn every_source_of_a_cursor_is_read_and_every_start_is_known() {
+fn supports_every_cursor_source_and_start_position() {
     let gateway = Gateway::start();
     for n in 0..6 {
         publish(&gateway, "t", &n.to_string(), &json!(n));
@@ -85,7 +85,7 @@ fn every_source_of_a_cursor_is_read_and_every_start_is_known() {
 }
 
 #[test]
-fn an_unknown_cursor_gets_a_notice_then_everything_that_is_kept() {
+fn unknown_cursor_gets_a_loss_notice_and_all_retained_events() {
     let gateway = Gateway::start();
     publish(&gateway, "t", "1", &json!(1));
     for id in ["garbage", "zzz.0:1", "1"] {
@@ -108,7 +108,7 @@ fn a_heartbeat_is_a_comment_without_an_event() {
     let publisher = {
         let address = gateway.address("http");
         std::thread::spawn(move || {
-            wait_until("a heartbeat's time", || {
+            wait_until("the heartbeat interval", || {
                 let metrics = http::request(&address, "GET", "/metrics", &[], b"").text();
                 metrics
                     .lines()
@@ -142,7 +142,7 @@ fn bad_subscriptions_are_refused_with_a_reason() {
 }
 
 #[test]
-fn a_filter_lets_pass_what_matches_and_a_bad_one_is_refused_with_its_place() {
+fn filters_select_events_and_invalid_filters_are_rejected() {
     let gateway = Gateway::start();
     let query = |filter: &str| {
         let escaped: String = filter.bytes().map(|byte| format!("%{byte:02X}")).collect();
@@ -158,51 +158,53 @@ fn a_filter_lets_pass_what_matches_and_a_bad_one_is_refused_with_its_place() {
     let ids = |sse: &mut Sse| [sse.next_event(), sse.next_event()].map(|event| event.json()["data"].clone());
     assert_eq!(ids(&mut by_text), [3, 23]);
     assert_eq!(ids(&mut by_sql), [13, 23]);
-    for (filter, wanted) in [
+    for (filter, expected) in [
         ("x", "is not JSON"),
         (r#"{"near":{"id":"1"}}"#, "/0/near"),
         (r#"{"exact":{"id":5}}"#, "/0/exact/id"),
         (r#"{"sql":"id ="}"#, "at byte 4"),
-        (r#"{"sql":"SOUNDEX(id) = 'a'"}"#, "no function SOUNDEX"),
+        (r#"{"sql":"SOUNDEX(id) = 'a'"}"#, "unknown function SOUNDEX"),
     ] {
-        let answer = http::request(&address, "GET", &format!("/v1/sse?{}", query(filter)), &[], b"");
-        assert_eq!(answer.status, 400, "{filter}");
-        assert!(answer.text().contains(wanted), "{filter}: {}", answer.text());
+        let response = http::request(&address, "GET", &format!("/v1/sse?{}", query(filter)), &[], b"");
+        assert_eq!(response.status, 400, "{filter}");
+        assert!(response.text().contains(expected), "{filter}: {}", response.text());
     }
 }
 
 #[test]
-fn a_look_at_a_stream_has_its_head_and_changes_nothing() {
+fn head_request_has_no_side_effects() {
     let gateway = Gateway::start();
-    let look =
+    let head =
         |query: &str| http::request(&gateway.address("http"), "HEAD", &format!("/v1/sse?{query}"), &[], b"");
-    let answer = look("topic=t");
-    assert_eq!((answer.status, answer.body.len()), (200, 0));
-    assert_eq!(answer.header("content-type"), Some("text/event-stream; charset=utf-8"));
-    assert_eq!(answer.header("cache-control"), Some("no-store, no-transform"));
+    let response = head("topic=t");
+    assert_eq!((response.status, response.body.len()), (200, 0));
+    assert_eq!(response.header("content-type"), Some("text/event-stream; charset=utf-8"));
+    assert_eq!(response.header("cache-control"), Some("no-store, no-transform"));
     let topics = http::request(&gateway.address("http"), "GET", "/admin/v1/topics", &[], b"");
     assert_eq!((topics.status, topics.text().contains("\"t\"")), (200, false), "{}", topics.text());
-    assert_eq!((look("").status, look("topic=t.*&group=g").status), (400, 400));
+    assert_eq!((head("").status, head("topic=t.*&group=g").status), (400, 400));
     let other = http::request(&gateway.address("http"), "PUT", "/v1/sse?topic=t", &[], b"");
     assert_eq!((other.status, other.header("allow")), (405, Some("GET, HEAD, OPTIONS")));
 }
 
 #[test]
-fn a_queue_can_be_consumed_and_competes() {
+fn queue_stream_acknowledges_written_events() {
     let gateway = Gateway::start();
-    let mut c = MessageX::connect(&gateway.address("messagex"));
-    c.declare("q");
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    client.declare("q");
     let mut sse = Sse::open(&gateway.address("http"), "queue=q", &[]);
-    c.publish("q", &json!({"a": 1}));
+    client.publish("q", &json!({"a": 1}));
     let event = sse.next_event().json();
     assert_eq!((&event["data"], &event["type"]), (&json!({"a": 1}), &json!("framegate.message")));
     assert_eq!(event["source"], "///");
-    wait_until("the ack", || (c.ok("QUEUE_GET", json!({"name": "q"}))["unackedCount"] == 0).then_some(()));
-    assert_eq!(c.ok("QUEUE_GET", json!({"name": "q"}))["messageCount"], 0);
+    wait_until("the ack", || {
+        (client.ok("QUEUE_GET", json!({"name": "q"}))["unackedCount"] == 0).then_some(())
+    });
+    assert_eq!(client.ok("QUEUE_GET", json!({"name": "q"}))["messageCount"], 0);
 }
 
 #[test]
-fn an_event_is_encoded_once_per_format_however_many_subscribe() {
+fn fan_out_encodes_each_event_once_per_format() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     let mut plain: Vec<Sse> = (0..50).map(|_| Sse::open(&address, "topic=t", &[])).collect();

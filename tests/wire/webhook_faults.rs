@@ -1,85 +1,86 @@
-//! Receivers of web hooks that misbehave: they hang, drip, redirect, never end, reset, talk nonsense. Nothing is lost, and nobody
-//! else waits for them.
+//! Webhooks keep their events, and delay no others, when a receiver misbehaves or an owner loses access.
 
 use std::collections::BTreeSet;
 
 use harness::receiver::{Reaction, Receiver};
-use harness::{Gateway, wait_until};
+use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
-use crate::webhooks::{Kept, call, id_of, publish, quick, start, subscribe};
+use crate::webhooks::{HERE, TopicReader, call, id_of, publish, quick, start, subscribe};
 
 const EVENTS: usize = 6;
 
-/// Publishes to both topics: the good receiver has all of its events while the bad one still has none.
-fn the_others_do_not_wait(gateway: &Gateway, good: &Receiver) {
+/// Publishes to both topics and checks that the healthy receiver gets all of its events.
+fn assert_isolated(gateway: &Gateway, healthy: &Receiver) {
     for n in 0..EVENTS {
         publish(gateway, "bad", &n.to_string());
         publish(gateway, "good", &n.to_string());
     }
-    let seen: BTreeSet<String> = (0..EVENTS).map(|_| good.post().json()["id"].to_string()).collect();
+    let seen: BTreeSet<String> = (0..EVENTS).map(|_| healthy.post().json()["id"].to_string()).collect();
     assert_eq!(seen.len(), EVENTS);
 }
 
-/// Every event reaches the bad receiver once it behaves.
-fn nothing_is_lost(bad: &Receiver) {
-    while bad.try_post().is_some() {}
-    bad.react(|_| Reaction::status(204));
+/// Repairs the receiver and checks that every event reaches it.
+fn assert_recovers(faulty: &Receiver) {
+    while faulty.try_post().is_some() {}
+    faulty.react(|_| Reaction::status(204));
     let mut seen = BTreeSet::new();
     wait_until("every event", || {
-        while let Some(post) = bad.try_post() {
+        while let Some(post) = faulty.try_post() {
             seen.insert(post.json()["id"].to_string());
         }
         (seen.len() == EVENTS).then_some(())
     });
 }
 
-/// A receiver that reacts so to every POST delays nobody and loses nothing.
-fn survives(reaction: Reaction) {
+/// Checks isolation and recovery for a receiver that handles every POST with `reaction`.
+fn assert_tolerates(reaction: Reaction) {
     let gateway = start();
-    let (good, bad) = (Receiver::start(), Receiver::with(move |_| reaction.clone()));
-    subscribe(&gateway, &good, "good", &json!({}));
-    let made = subscribe(&gateway, &bad, "bad", &json!({"retry": quick(100)}));
-    the_others_do_not_wait(&gateway, &good);
-    let _ = bad.post();
+    let (healthy, faulty) = (Receiver::start(), Receiver::with(move |_| reaction.clone()));
+    subscribe(&gateway, &healthy, "good", &json!({}));
+    let created = subscribe(&gateway, &faulty, "bad", &json!({"retry": quick(100)}));
+    assert_isolated(&gateway, &healthy);
+    let _ = faulty.post();
     wait_until("a failed attempt", || {
-        let log = call(&gateway, "GET", &format!("{}/deliveries", id_of(&made)), &Value::Null).json();
+        let log = call(&gateway, "GET", &format!("{}/deliveries", id_of(&created)), &Value::Null).json();
         log["deliveries"].as_array()?.iter().any(|attempt| attempt["outcome"] == "retry").then_some(())
     });
-    nothing_is_lost(&bad);
+    assert_recovers(&faulty);
 }
 
 #[test]
-fn a_receiver_that_hangs() {
-    survives(Reaction::Hang);
+fn tolerates_a_hanging_receiver() {
+    assert_tolerates(Reaction::Hang);
 }
 
 #[test]
-fn a_receiver_that_answers_byte_by_byte() {
-    survives(Reaction::Drip(b"HTTP/1.1 200 OK\r\nX-Long: ".iter().copied().chain([b'x'; 4096]).collect()));
+fn tolerates_a_trickling_response() {
+    assert_tolerates(Reaction::Drip(
+        b"HTTP/1.1 200 OK\r\nX-Long: ".iter().copied().chain([b'x'; 4096]).collect(),
+    ));
 }
 
 #[test]
-fn a_receiver_that_closes_or_resets() {
-    survives(Reaction::Close);
-    survives(Reaction::Reset);
+fn tolerates_closed_and_reset_connections() {
+    assert_tolerates(Reaction::Close);
+    assert_tolerates(Reaction::Reset);
 }
 
 #[test]
-fn a_receiver_that_speaks_something_else() {
-    survives(Reaction::Raw(b"SSH-2.0-OpenSSH_9.9\r\n".to_vec()));
-    survives(Reaction::Raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5".to_vec()));
+fn tolerates_malformed_responses() {
+    assert_tolerates(Reaction::Raw(b"SSH-2.0-OpenSSH_9.9\r\n".to_vec()));
+    assert_tolerates(Reaction::Raw(b"HTTP/1.1 200 OK\r\nContent-Length: 5".to_vec()));
 }
 
 #[test]
-fn a_receiver_whose_head_never_ends() {
-    survives(Reaction::Raw(
+fn tolerates_oversized_response_headers() {
+    assert_tolerates(Reaction::Raw(
         b"HTTP/1.1 200 OK\r\n".iter().copied().chain(b"a: b\r\n".repeat(100_000)).collect(),
     ));
 }
 
 #[test]
-fn a_body_that_never_ends_is_not_waited_for() {
+fn endless_response_body_does_not_block_delivery() {
     let gateway = start();
     let receiver = Receiver::with(|_| Reaction::Endless(200));
     subscribe(&gateway, &receiver, "t", &json!({"retry": quick(100)}));
@@ -87,8 +88,8 @@ fn a_body_that_never_ends_is_not_waited_for() {
         publish(&gateway, "t", &n.to_string());
     }
     let seen: BTreeSet<String> = (0..EVENTS).map(|_| receiver.post().json()["id"].to_string()).collect();
-    assert_eq!(seen.len(), EVENTS, "a 200 is a 200, whatever comes behind it");
-    wait_until("all of them", || {
+    assert_eq!(seen.len(), EVENTS, "only the status matters");
+    wait_until("all deliveries", || {
         (gateway.metric("framegate_cloudevents_webhook_delivered_total") == EVENTS as f64).then_some(())
     });
     assert!(receiver.try_post().is_none(), "none was sent twice");
@@ -97,44 +98,44 @@ fn a_body_that_never_ends_is_not_waited_for() {
 #[test]
 fn a_redirect_is_not_followed() {
     let gateway = start();
-    let elsewhere = Receiver::start();
+    let redirect_target = Receiver::start();
     for status in [301, 302, 303, 307, 308] {
-        let location = format!("Location: {}", elsewhere.url());
+        let location = format!("Location: {}", redirect_target.url());
         let receiver = Receiver::with(move |_| Reaction::with(status, &location));
         let topic = format!("t{status}");
         subscribe(&gateway, &receiver, &topic, &json!({"deadLetterTopic": "dead"}));
         publish(&gateway, &topic, &status.to_string());
         let _ = receiver.post();
     }
-    let mut dead = Kept::of(&gateway, "dead");
+    let mut dead = TopicReader::of(&gateway, "dead");
     let seen: BTreeSet<String> = (0..5).map(|_| dead.next()).collect();
     assert_eq!(seen.len(), 5);
-    assert!(elsewhere.asked().is_empty(), "nobody went there");
+    assert!(redirect_target.asked().is_empty(), "the redirect was followed");
 }
 
 #[test]
-fn many_receivers_that_hang_hold_up_none_that_does_not() {
+fn hanging_receivers_do_not_delay_a_healthy_one() {
     let gateway = start();
     let hanging: Vec<Receiver> = (0..20).map(|_| Receiver::with(|_| Reaction::Hang)).collect();
     for receiver in &hanging {
         subscribe(&gateway, receiver, "t", &json!({"retry": quick(100)}));
     }
-    let good = Receiver::start();
-    subscribe(&gateway, &good, "t", &json!({}));
+    let healthy = Receiver::start();
+    subscribe(&gateway, &healthy, "t", &json!({}));
     for n in 0..EVENTS {
         publish(&gateway, "t", &n.to_string());
     }
     for receiver in &hanging {
         let _ = receiver.post();
     }
-    let seen: BTreeSet<String> = (0..EVENTS).map(|_| good.post().json()["id"].to_string()).collect();
+    let seen: BTreeSet<String> = (0..EVENTS).map(|_| healthy.post().json()["id"].to_string()).collect();
     assert_eq!(seen.len(), EVENTS);
-    // an orderly stop does not wait for them
+    // A graceful shutdown does not wait for the hanging requests.
     let _ = gateway.restart();
 }
 
 #[test]
-fn a_connection_is_used_again_and_one_that_was_closed_is_not() {
+fn connection_reuse_causes_no_failed_attempts() {
     let gateway = start();
     let receiver = Receiver::start();
     subscribe(&gateway, &receiver, "t", &json!({"maxInflight": 1}));
@@ -142,7 +143,6 @@ fn a_connection_is_used_again_and_one_that_was_closed_is_not() {
         publish(&gateway, "t", &n.to_string());
         assert_eq!(receiver.post().json()["id"], n.to_string());
     }
-    // one connection for all of them would be the best; what is asserted is that none of them failed
     assert_eq!(gateway.metric("framegate_cloudevents_webhook_attempts_total"), 20.0);
     let closing = Receiver::with(|_| Reaction::with(204, "Connection: close"));
     subscribe(&gateway, &closing, "u", &json!({"maxInflight": 1}));
@@ -151,4 +151,42 @@ fn a_connection_is_used_again_and_one_that_was_closed_is_not() {
         assert_eq!(closing.post().json()["id"], n.to_string());
     }
     assert_eq!(gateway.metric("framegate_cloudevents_webhook_retried_total"), 0.0);
+}
+
+#[test]
+fn webhook_pauses_while_its_owner_lacks_permission() {
+    let token = |name: &str, read: &str| {
+        format!(
+            "[[auth.tokens]]\nname = '{name}'\ntoken = '{name}'\ntags = ['administrator']\n\
+         permissions = [{{ vhost = '/', write = '.*', read = '{read}' }}]\n"
+        )
+    };
+    let options = |owner: &str| Options::default().config(HERE).config(&token("root", ".*")).config(owner);
+    let send = |gateway: &Gateway, user: &str, method: &str, path: &str, body: Value| {
+        let path = format!("/v1/{path}?access_token={user}");
+        http::request(&gateway.address("http"), method, &path, &[], body.to_string().as_bytes())
+    };
+    let mut gateway = Gateway::start_with(options(&token("ann", "t")));
+    let receiver = Receiver::start();
+    let spec = json!({"config": {"topic": "t"}, "sink": receiver.url(), "maxInflight": 1});
+    let path =
+        format!("subscriptions{}", id_of(&send(&gateway, "ann", "POST", "subscriptions", spec).json()));
+
+    // First the permission is removed, and then the owner.
+    let mut published = Vec::new();
+    for owner in [token("ann", "other"), String::new()] {
+        gateway = gateway.kill_and_restart_with(options(&owner));
+        let as_root = |method, path: &str| send(&gateway, "root", method, path, Value::Null);
+        let view = as_root("GET", &path).json();
+        assert_eq!([&view["status"], &view["reason"]], ["paused", "forbidden"]);
+        assert_eq!(as_root("POST", &format!("{path}/enable")).status, 403);
+        published.push(as_root("POST", "topics/t/events").json()["id"].take());
+        assert_eq!(as_root("GET", "topics/t/presence").json()["members"], json!([]));
+        assert!(receiver.try_post().is_none());
+    }
+
+    let _gateway = gateway.kill_and_restart_with(options(&token("ann", "t")));
+    for id in published {
+        assert_eq!(receiver.post().json()["id"], id);
+    }
 }

@@ -1,4 +1,4 @@
-//! WebSocket over a socket: both subprotocols, every op of the grammar, flow control, close codes.
+//! The CloudEvents WebSocket: both subprotocols, all operations, flow control and close codes.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -19,8 +19,8 @@ fn ws(gateway: &Gateway) -> Ws {
 #[test]
 fn hello_is_welcomed_with_limits() {
     let gateway = Gateway::start();
-    let mut c = ws(&gateway);
-    let welcome = c.call(json!({"op": "hello", "client": "test/1", "heartbeat": 20}));
+    let mut client = ws(&gateway);
+    let welcome = client.call(json!({"op": "hello", "client": "test/1", "heartbeat": 20}));
     assert_eq!(welcome["op"], "welcome");
     for key in ["maxMessage", "maxInflight", "maxSubs"] {
         assert!(welcome["limits"][key].is_u64(), "{welcome}");
@@ -31,36 +31,42 @@ fn hello_is_welcomed_with_limits() {
 #[test]
 fn publish_subscribe_unsubscribe_and_ping() {
     let gateway = Gateway::start();
-    let mut c = ws(&gateway);
-    c.subscribe("s", "t.*");
-    let answer = c.call(json!({"op": "subscribe", "sub": "s", "topic": "t"}));
-    assert_eq!(answer["op"], "error", "same sub twice: {answer}");
+    let mut client = ws(&gateway);
+    client.subscribe("s", "t.*");
+    let response = client.call(json!({"op": "subscribe", "sub": "s", "topic": "t"}));
+    assert_eq!(response["op"], "error", "same sub twice: {response}");
     let mut publisher = ws(&gateway);
     let ok = publisher.call(json!({"op": "publish", "topic": "t.1", "event": event("a", &json!(1))}));
     assert_eq!((&ok["op"], &ok["duplicate"]), (&json!("ok"), &json!(false)));
-    let got = c.message();
-    assert_eq!((&got["op"], &got["sub"], &got["event"]["data"]), (&json!("event"), &json!("s"), &json!(1)));
-    assert!(got["cursor"].is_string() && got["seq"].is_u64(), "{got}");
+    let received = client.message();
+    assert_eq!(
+        (&received["op"], &received["sub"], &received["event"]["data"]),
+        (&json!("event"), &json!("s"), &json!(1))
+    );
+    assert!(received["cursor"].is_string() && received["seq"].is_u64(), "{received}");
     let events = json!([event("b", &json!(2)), event("c", &json!(3))]);
     assert_eq!(publisher.call(json!({"op": "publish", "topic": "t.1", "events": events}))["op"], "ok");
     assert_eq!(
-        (c.message()["event"]["data"].clone(), c.message()["event"]["data"].clone()),
+        (client.message()["event"]["data"].clone(), client.message()["event"]["data"].clone()),
         (json!(2), json!(3))
     );
-    assert_eq!(c.call(json!({"op": "unsubscribe", "sub": "s"}))["op"], "ok");
-    c.send_text(r#"{"op":"ping"}"#);
-    assert_eq!(c.message()["op"], "pong");
-    c.send_text(r#"[{"op":"ping"},{"op":"ping"}]"#);
-    assert_eq!((c.message()["op"].clone(), c.message()["op"].clone()), (json!("pong"), json!("pong")));
+    assert_eq!(client.call(json!({"op": "unsubscribe", "sub": "s"}))["op"], "ok");
+    client.send_text(r#"{"op":"ping"}"#);
+    assert_eq!(client.message()["op"], "pong");
+    client.send_text(r#"[{"op":"ping"},{"op":"ping"}]"#);
+    assert_eq!(
+        (client.message()["op"].clone(), client.message()["op"].clone()),
+        (json!("pong"), json!("pong"))
+    );
 }
 
 #[test]
-fn filters_let_pass_what_matches_and_take_no_credit_for_the_rest() {
+fn filtered_events_consume_no_credit() {
     let gateway = Gateway::start();
-    let mut c = ws(&gateway);
+    let mut client = ws(&gateway);
     let filters = json!([{"any": [{"prefix": {"id": "a"}}, {"sql": "EXISTS vip AND vip"}]}]);
     let op = json!({"op": "subscribe", "sub": "s", "topic": "t", "ack": "explicit", "credit": 2, "filters": filters});
-    assert_eq!(c.call(op)["op"], "ok");
+    assert_eq!(client.call(op)["op"], "ok");
     let mut publisher = ws(&gateway);
     for (id, vip) in [("b1", false), ("a1", false), ("b2", false), ("b3", true)] {
         let mut event = event(id, &json!(id));
@@ -68,7 +74,7 @@ fn filters_let_pass_what_matches_and_take_no_credit_for_the_rest() {
         assert_eq!(publisher.call(json!({"op": "publish", "topic": "t", "event": event}))["op"], "ok");
     }
     assert_eq!(
-        (c.message()["event"]["id"].clone(), c.message()["event"]["id"].clone()),
+        (client.message()["event"]["id"].clone(), client.message()["event"]["id"].clone()),
         (json!("a1"), json!("b3"))
     );
     let code = |op: Value| ws(&gateway).call(op)["code"].clone();
@@ -79,7 +85,7 @@ fn filters_let_pass_what_matches_and_take_no_credit_for_the_rest() {
 }
 
 #[test]
-fn every_start_is_known_and_a_lost_cursor_is_said() {
+fn supports_every_start_position_and_reports_lost_cursors() {
     let gateway = Gateway::start();
     for n in 0..4 {
         assert_eq!(
@@ -87,18 +93,18 @@ fn every_start_is_known_and_a_lost_cursor_is_said() {
             202
         );
     }
-    let mut c = ws(&gateway);
+    let mut client = ws(&gateway);
     let mut start = |sub: &str, from: Value| {
-        let ok = c.call(json!({"op": "subscribe", "sub": sub, "topic": "t", "from": from}));
+        let ok = client.call(json!({"op": "subscribe", "sub": sub, "topic": "t", "from": from}));
         assert_eq!(ok["op"], "ok", "{ok}");
         let first = loop {
-            let message = c.message();
+            let message = client.message();
             if message["op"] == "event" && message["sub"] == sub {
                 break message;
             }
         };
-        let id = c.send(json!({"op": "unsubscribe", "sub": sub}));
-        while c.message()["id"] != id {}
+        let id = client.send(json!({"op": "unsubscribe", "sub": sub}));
+        while client.message()["id"] != id {}
         (ok, first)
     };
     let (ok, first) = start("a", json!("earliest"));
@@ -114,56 +120,56 @@ fn every_start_is_known_and_a_lost_cursor_is_said() {
 #[test]
 fn a_queue_is_consumed_with_credit_and_explicit_acks() {
     let gateway = Gateway::start();
-    let mut x = MessageX::connect(&gateway.address("messagex"));
-    x.declare("q");
+    let mut messagex = MessageX::connect(&gateway.address("messagex"));
+    messagex.declare("q");
     for n in 0..6 {
-        x.publish("q", &json!(n));
+        messagex.publish("q", &json!(n));
     }
-    let mut c = ws(&gateway);
+    let mut client = ws(&gateway);
     let subscribe = json!({"op": "subscribe", "sub": "s", "queue": "q", "ack": "explicit", "credit": 2});
-    assert_eq!(c.call(subscribe)["op"], "ok");
-    let (a, b) = (c.message(), c.message());
+    assert_eq!(client.call(subscribe)["op"], "ok");
+    let (a, b) = (client.message(), client.message());
     assert_eq!((&a["event"]["data"], &b["event"]["data"], &a["attempt"]), (&json!(0), &json!(1), &json!(1)));
-    let counts = x.ok("QUEUE_GET", json!({"name": "q"}));
+    let counts = messagex.ok("QUEUE_GET", json!({"name": "q"}));
     assert_eq!(
         (&counts["unackedCount"], &counts["messageCount"]),
         (&json!(2), &json!(4)),
         "credit is respected"
     );
-    c.send(json!({"op": "ack", "sub": "s", "ackIds": [a["ackId"]]}));
-    let mut answers = [c.message(), c.message()];
-    answers.sort_by_key(|m| m["op"] == "event");
-    assert_eq!((&answers[0]["op"], &answers[1]["event"]["data"]), (&json!("ok"), &json!(2)));
-    c.send(json!({"op": "nack", "sub": "s", "ackIds": [b["ackId"]], "reason": "again"}));
-    let mut answers = [c.message(), c.message()];
-    answers.sort_by_key(|m| m["op"] == "event");
-    assert_eq!((&answers[1]["event"]["data"], &answers[1]["attempt"]), (&json!(1), &json!(2)));
-    let extend = json!({"op": "extend", "sub": "s", "ackIds": [answers[1]["ackId"]], "by": 30000});
-    assert_eq!(c.call(extend)["op"], "ok");
-    assert_eq!(c.call(json!({"op": "pause", "sub": "s"}))["op"], "ok");
-    assert_eq!(c.call(json!({"op": "credit", "sub": "s", "add": 2}))["op"], "ok");
-    assert_eq!(c.call(json!({"op": "ping"}))["op"], "pong", "paused: nothing comes");
-    let id = c.send(json!({"op": "resume", "sub": "s"}));
-    let mut got = Vec::new();
-    while got.len() < 2 {
-        let message = c.message();
+    client.send(json!({"op": "ack", "sub": "s", "ackIds": [a["ackId"]]}));
+    let mut messages = [client.message(), client.message()];
+    messages.sort_by_key(|m| m["op"] == "event");
+    assert_eq!((&messages[0]["op"], &messages[1]["event"]["data"]), (&json!("ok"), &json!(2)));
+    client.send(json!({"op": "nack", "sub": "s", "ackIds": [b["ackId"]], "reason": "again"}));
+    let mut messages = [client.message(), client.message()];
+    messages.sort_by_key(|m| m["op"] == "event");
+    assert_eq!((&messages[1]["event"]["data"], &messages[1]["attempt"]), (&json!(1), &json!(2)));
+    let extend = json!({"op": "extend", "sub": "s", "ackIds": [messages[1]["ackId"]], "by": 30000});
+    assert_eq!(client.call(extend)["op"], "ok");
+    assert_eq!(client.call(json!({"op": "pause", "sub": "s"}))["op"], "ok");
+    assert_eq!(client.call(json!({"op": "credit", "sub": "s", "add": 2}))["op"], "ok");
+    assert_eq!(client.call(json!({"op": "ping"}))["op"], "pong", "no events while paused");
+    let id = client.send(json!({"op": "resume", "sub": "s"}));
+    let mut received = Vec::new();
+    while received.len() < 2 {
+        let message = client.message();
         if message["op"] == "event" {
-            got.push(message["event"]["data"].clone());
+            received.push(message["event"]["data"].clone());
         } else {
             assert_eq!(message["id"], id, "{message}");
         }
     }
-    assert_eq!(got, [json!(3), json!(4)]);
+    assert_eq!(received, [json!(3), json!(4)]);
 }
 
 #[test]
-fn mistakes_are_answered_and_the_connection_stays() {
+fn invalid_operations_get_errors_without_closing() {
     let gateway = Gateway::start();
-    let mut c = ws(&gateway);
+    let mut client = ws(&gateway);
     let mut code = |op: Value| {
-        let answer = c.call(op);
-        assert_eq!(answer["op"], "error", "{answer}");
-        answer["code"].as_str().expect("code").to_owned()
+        let response = client.call(op);
+        assert_eq!(response["op"], "error", "{response}");
+        response["code"].as_str().expect("code").to_owned()
     };
     assert_eq!(code(json!({"op": "jump"})), "unknown_op");
     assert_eq!(code(json!({"op": "subscribe", "sub": "s", "queue": "none"})), "not_found");
@@ -174,19 +180,19 @@ fn mistakes_are_answered_and_the_connection_stays() {
     for op in ["history", "presence"] {
         assert_eq!(code(json!({"op": op, "topic": "none"})), "not_found");
     }
-    c.send_binary(b"x");
-    assert_eq!(c.receive().expect_err("closed"), 1003);
+    client.send_binary(b"x");
+    assert_eq!(client.receive().expect_err("closed"), 1003);
 }
 
 #[test]
 fn invalid_json_three_times_closes() {
     let gateway = Gateway::start();
-    let mut c = ws(&gateway);
+    let mut client = ws(&gateway);
     for _ in 0..3 {
-        c.send_text("{");
+        client.send_text("{");
     }
     let code = loop {
-        match c.receive() {
+        match client.receive() {
             Ok(message) => assert_eq!(message["op"], "error", "{message}"),
             Err(code) => break code,
         }
@@ -195,46 +201,46 @@ fn invalid_json_three_times_closes() {
 }
 
 #[test]
-fn too_large_a_message_closes_with_1009() {
+fn oversized_message_closes_with_1009() {
     let gateway = Gateway::start();
-    let mut c = ws(&gateway);
-    c.send_text(&"x".repeat(1_200_000));
-    assert_eq!(c.receive().expect_err("closed"), 1009);
+    let mut client = ws(&gateway);
+    client.send_text(&"x".repeat(1_200_000));
+    assert_eq!(client.receive().expect_err("closed"), 1009);
 }
 
 #[test]
-fn the_pure_binding_publishes_and_consumes_events() {
+fn standard_binding_publishes_and_consumes_events() {
     let gateway = Gateway::start();
-    let mut c =
+    let mut client =
         Ws::try_connect(&gateway.address("http"), "?topic=pure", "cloudevents.json").expect("connected");
     let sent = event("1", &json!({"a": 1}));
-    c.send_text(&sent.to_string());
-    let got = c.message();
+    client.send_text(&sent.to_string());
+    let received = client.message();
     assert_eq!(
-        (&got["id"], &got["data"], &got["specversion"]),
+        (&received["id"], &received["data"], &received["specversion"]),
         (&json!("1"), &json!({"a": 1}), &json!("1.0"))
     );
 }
 
 #[test]
-fn tokens_come_in_the_subprotocol_list_the_query_or_hello_and_are_not_echoed() {
+fn accepts_tokens_in_subprotocol_query_or_hello() {
     let config = "[[auth.tokens]]\nname = \"r\"\ntoken = \"tok\"\npermissions = [{ vhost = \"/\", read = \"open\" }]\n";
     let gateway = Gateway::start_with(Options::default().config(config));
     let address = gateway.address("http");
     let mut by_protocol = Ws::try_connect(&address, "", "framegate.v1.json, bearer.tok").expect("connected");
     by_protocol.subscribe("s", "open");
-    let refused = by_protocol.call(json!({"op": "subscribe", "sub": "x", "topic": "closed"}));
-    assert_eq!((&refused["code"], &refused["status"]), (&json!("forbidden"), &json!(403)));
+    let rejected = by_protocol.call(json!({"op": "subscribe", "sub": "x", "topic": "closed"}));
+    assert_eq!((&rejected["code"], &rejected["status"]), (&json!("forbidden"), &json!(403)));
     let mut by_query =
         Ws::try_connect(&address, "?access_token=tok", "framegate.v1.json").expect("connected");
     by_query.subscribe("s", "open");
     let mut by_hello = Ws::try_connect(&address, "", "framegate.v1.json").expect("connected");
     assert_eq!(by_hello.call(json!({"op": "hello", "token": "tok"}))["op"], "welcome");
     by_hello.subscribe("s", "open");
-    let mut wrong = Ws::try_connect(&address, "", "framegate.v1.json").expect("connected");
-    wrong.send(json!({"op": "hello", "token": "no"}));
+    let mut unauthorized = Ws::try_connect(&address, "", "framegate.v1.json").expect("connected");
+    unauthorized.send(json!({"op": "hello", "token": "no"}));
     let code = loop {
-        if let Err(code) = wrong.receive() {
+        if let Err(code) = unauthorized.receive() {
             break code;
         }
     };
@@ -242,10 +248,10 @@ fn tokens_come_in_the_subprotocol_list_the_query_or_hello_and_are_not_echoed() {
 }
 
 #[test]
-fn refusals_before_the_upgrade_are_problem_documents() {
+fn upgrade_errors_are_problem_documents() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
-    let ask = |headers: &str| {
+    let upgrade = |headers: &str| {
         let mut socket = TcpStream::connect(&address).expect("connected");
         let key = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nUpgrade: websocket\r\n";
         let request = format!("GET /v1/ws HTTP/1.1\r\nHost: {address}\r\n{key}{headers}\r\n");
@@ -272,7 +278,7 @@ fn refusals_before_the_upgrade_are_problem_documents() {
         ),
     ];
     for (headers, status, code) in cases {
-        let (head, body) = ask(headers);
+        let (head, body) = upgrade(headers);
         assert!(head.starts_with(&format!("http/1.1 {status} ")), "{head}");
         assert!(head.contains("content-type: application/problem+json"), "{head}");
         assert_eq!(head.contains("sec-websocket-version: 13"), status == 426, "{head}");
