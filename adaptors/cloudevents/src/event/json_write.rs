@@ -18,6 +18,8 @@ use super::rules::check_value;
 
 /// Escaping and transcoding can multiply the size of data. Beyond this size, base64 is used instead.
 const EXPANDED_BYTES_MAX: usize = 128 << 20;
+/// The most JSON bytes that one byte of data can become, as in `\u0001` or `false,`.
+const EXPANSION_MAX: usize = 6;
 
 /// The extension attributes with which a client settles a delivery through `/v1/acks`.
 #[derive(Debug, Clone, Copy)]
@@ -167,6 +169,11 @@ impl<'a> Payload<'a> {
 }
 
 fn transcode(data: &[u8]) -> Option<Box<RawValue>> {
+    if data.len() > EXPANDED_BYTES_MAX / EXPANSION_MAX {
+        // The lossless conversion has no size limit, so measure the result first.
+        msgpack::to_json_lossy(msgpack::Raw::parse(data)?, EXPANDED_BYTES_MAX)?;
+    }
+
     RawValue::from_string(String::from_utf8(msgpack::to_json(data)?).ok()?).ok()
 }
 
@@ -176,7 +183,7 @@ pub(super) fn fits_when_escaped(text: &[u8], bytes_max: usize) -> bool {
         ..0x20 => 6,
         _ => 1,
     };
-    text.len() <= bytes_max / 6 || text.iter().map(escaped_len).sum::<usize>() <= bytes_max
+    text.len() <= bytes_max / EXPANSION_MAX || text.iter().map(escaped_len).sum::<usize>() <= bytes_max
 }
 
 enum DataMember<'a> {

@@ -30,3 +30,12 @@ pub(crate) struct Context {
     pub(crate) codec: Arc<Codec>,
     openapi: Bytes,
 }
+
+impl Context {
+    pub(crate) fn new(http: &HttpContext) -> Self {
+        let mut settings = Settings::from_validated(&http.settings);
+        settings.event_bytes_max = settings.event_bytes_max.min(http.message_bytes_max);
+        let openapi = crate::openapi::document(&settings, http.anonymous).json().to_string().into();
+        Self { http: http.clone(), settings, codec: Codec::new(&http.adaptors), openapi }
+    }
+}

@@ -21,17 +21,12 @@ use super::response::{json_response, typed_response};
 use super::table::{Action, RESOURCES};
 use super::topic_info::{HistoryRequest, history, presence};
 use super::{Context, acks, body, call, cors, poll};
-use crate::codec::Codec;
 use crate::limits::ACKS_BYTES_MAX;
 use crate::settings::Settings;
-use crate::{openapi, sse, webhook};
+use crate::{sse, webhook};
 
 pub(crate) fn router(http: &HttpContext) -> Router {
-    let mut settings = Settings::from_validated(&http.settings);
-    settings.event_bytes_max = settings.event_bytes_max.min(http.message_bytes_max);
-    let openapi = openapi::document(&settings, http.anonymous).json().to_string().into();
-    let context =
-        Arc::new(Context { http: http.clone(), settings, codec: Codec::new(&http.adaptors), openapi });
+    let context = Arc::new(Context::new(http));
     routes().with_state(Arc::clone(&context)).merge(webhook::router(context))
 }
 

@@ -246,3 +246,94 @@ impl Handler for SubscriptionHandler {
         ControlFlow::Break(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use framegate_adaptor_api::webhook::Secret;
+    use framegate_adaptor_api::{
+        Adaptors, Authenticator, Credentials, HttpContext, LoginError, UnfinishedBudget, Views,
+    };
+    use framegate_broker::{Broker, ConsumerId, Limits, Position, Seq, Startup, lost_records};
+    use framegate_storage::{Block, BlockFlags, ShardId, ShardStore};
+    use framegate_storage_memory::MemoryStore;
+    use futures_util::future::BoxFuture;
+
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    struct DenyAll;
+
+    impl Authenticator for DenyAll {
+        fn authenticate<'a>(
+            &'a self,
+            _: &'a Credentials,
+            _: bool,
+        ) -> BoxFuture<'a, Result<Principal, LoginError>> {
+            Box::pin(async { Err(LoginError::Refused) })
+        }
+    }
+
+    /// Starts a broker whose log ends at `time_ms`, from which broker time continues.
+    fn context_at(time_ms: u64) -> Arc<Context> {
+        let store = Arc::new(MemoryStore::new());
+        let claim = store.claim(ShardId(0), Box::new(drop)).unwrap();
+        let records = vec![lost_records(1, 3).unwrap().into()];
+        let block =
+            Block { first: claim.next, count: 1, time_ms, records, sync: true, flags: BlockFlags::default() };
+        store.append(&claim, block).unwrap();
+        store.shutdown().unwrap();
+        let vhost = Name::from_static("/");
+        let startup = Startup {
+            store,
+            limits: Limits::default(),
+            headers: HeaderTable::default(),
+            vhosts: vec![vhost.clone()],
+        };
+        Arc::new(Context::new(&HttpContext {
+            broker: Broker::start(startup).unwrap(),
+            authenticator: Arc::new(DenyAll),
+            adaptors: Adaptors::collect().unwrap(),
+            budget: UnfinishedBudget::default(),
+            vhost,
+            anonymous: false,
+            settings: Arc::default(),
+            message_bytes_max: 1 << 20,
+            stopping: watch::channel(false).1,
+            listeners: Arc::default(),
+            views: Views::default(),
+        }))
+    }
+
+    #[tokio::test]
+    async fn event_age_and_secret_rotation_ignore_a_clock_step() {
+        // The system clock has been set back by ten days.
+        let broker_ms = now_ms() + 10 * DAY_MS;
+        let secret = Secret::generate().unwrap().text();
+        let record = json!({
+            "id": "1", "version": 2, "owner": "ann", "created_ms": 0, "status": {"state": "active"},
+            "previous": {"secret": secret, "until_ms": broker_ms - DAY_MS},
+            "spec": {"config": {"topic": "t"}, "sink": "", "secret": secret, "retry": {"maxAgeMs": DAY_MS}},
+        });
+        let handler = SubscriptionHandler {
+            context: context_at(broker_ms),
+            record: Arc::new(serde_json::from_value(record).unwrap()),
+            filters: Filters::default(),
+            history: Arc::default(),
+            disable: Box::new(|_, _| {}),
+        };
+        let published_at = |time_ms| Delivery {
+            consumer: ConsumerId(1),
+            position: Position::Queue(Seq(1)),
+            token: None,
+            attempt: 1,
+            redelivered: false,
+            envelope: Envelope { time_ms, ..Envelope::default() },
+            frame: Frame::build(FrameKind::Event, [("id", "1")], b"", &EVENT_LIMITS).unwrap(),
+            origin: Origin { vhost: Name::default(), name: Name::default(), id: 0, seq: 0 },
+        };
+        assert!(!handler.is_expired(&published_at(broker_ms)));
+        assert!(handler.is_expired(&published_at(broker_ms - 2 * DAY_MS)));
+        assert!(matches!(handler.signature(), Signature::Standard(secrets) if secrets.len() == 1));
+    }
+}
