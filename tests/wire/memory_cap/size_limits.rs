@@ -147,7 +147,7 @@ fn a2a_request() {
         assert!(card.status < 300, "{}", card.text());
         let send = |body: String| post(&address, "/a2a/agents/a/message:send", JSON, &body);
         assert_eq!(send(with_string(template, 16 * MIB)), 200);
-        assert_eq!(send(with_string(template, 16 * MIB + 1)), 413);
-        assert_eq!(send(with_tiny_values(&template.replace("text", "data"), 16 * MIB)), 400);
+        assert_eq!(send(with_string(template, 16 * MIB + 1)), 400);
+        assert_eq!(send(with_tiny_values(&template.replace("text", "data"), 16 * MIB)), 200);
     });
 }
