@@ -2,7 +2,6 @@
 
 use crate::webhook;
 pub use crate::webhook::{Secret, SendError, Sink, sign};
-pub use crate::webhook::{limit_connections, retry_after};
 
 /// The former name of [`webhook::IpNetwork`].
 #[deprecated(note = "use `webhook::IpNetwork`")]

@@ -20,7 +20,7 @@ pub(super) struct Capacity {
 
 impl Default for Capacity {
     fn default() -> Self {
-        Self::new(DEFAULT_LIMIT.get().copied().unwrap_or(usize::MAX))
+        Self::new(usize::MAX)
     }
 }
 
@@ -39,12 +39,4 @@ impl Capacity {
     pub(super) fn allows_idle(&self) -> bool {
         self.permits.available_permits() > self.total / 2
     }
-}
-
-static DEFAULT_LIMIT: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
-
-/// Sets the limit for servers that do not call [`set_connection_limit`].
-#[deprecated(note = "use `webhook::set_connection_limit`")]
-pub fn limit_connections(max: usize) {
-    DEFAULT_LIMIT.get_or_init(|| max);
 }

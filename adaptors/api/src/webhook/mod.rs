@@ -24,7 +24,7 @@ mod throttle;
 mod worker;
 
 pub use batch::Batching;
-pub use capacity::{limit_connections, set_connection_limit};
+pub use capacity::set_connection_limit;
 pub use client::{ConnectionPool, HttpClient, Response};
 pub use endpoint::{Attempt, Endpoint, Payload};
 pub use error::SendError;

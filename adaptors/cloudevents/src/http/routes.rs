@@ -189,8 +189,8 @@ mod tests {
 
     #[test]
     fn handshake_accepts_only_listed_senders() {
-        let hook = [("webhook-request-origin", "events.example"), ("webhook-request-rate", "120")];
-        let response = options_headers(&hook, &Settings::default());
+        let handshake = [("webhook-request-origin", "events.example"), ("webhook-request-rate", "120")];
+        let response = options_headers(&handshake, &Settings::default());
         assert_eq!(
             (&response["webhook-allowed-origin"], &response["webhook-allowed-rate"]),
             (&HeaderValue::from_static("events.example"), &HeaderValue::from_static("*"))
@@ -200,13 +200,13 @@ mod tests {
             webhook_rate: 60,
             ..Settings::default()
         };
-        assert_eq!(options_headers(&hook, &listed)["webhook-allowed-rate"], "60");
+        assert_eq!(options_headers(&handshake, &listed)["webhook-allowed-rate"], "60");
         assert!(
-            !options_headers(&hook[..1], &listed).contains_key("webhook-allowed-rate"),
+            !options_headers(&handshake[..1], &listed).contains_key("webhook-allowed-rate"),
             "no rate was requested"
         );
         let none = Settings { webhook_origins: Vec::new(), ..Settings::default() };
-        assert!(!options_headers(&hook, &none).contains_key("webhook-allowed-origin"));
+        assert!(!options_headers(&handshake, &none).contains_key("webhook-allowed-origin"));
     }
 
     #[test]
