@@ -1,6 +1,8 @@
-//! Token streams of agents: each of many clients has a stream of chunks from one agent, which is on AMQP. The agent says the next chunk to
-//! everybody when everybody has the one before, so that no two chunks of a client share a write. Counts only when every client got
-//! every chunk once and in order. Several waves with tasks that are forgotten at once show whether memory grows.
+//! Streams chunks from one AMQP agent to many A2A clients.
+//!
+//! The agent sends the next chunk only after every client has received the previous one, so the server cannot
+//! batch a client's chunks into one write. A run fails unless every chunk arrives once and in order. Repeated
+//! waves with a short task retention show whether memory grows.
 
 use std::io;
 use std::sync::Arc;
@@ -11,52 +13,48 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
-use crate::amqp::wire::{Incoming, Link, ack_up_to, correlation_of, reply};
+use crate::amqp::wire::{Connection, Incoming, ack_up_to, parse_correlation_id, reply};
 use crate::fanout::Options;
 use crate::load::bodies;
-use crate::publisher::{Progress, answered};
-use crate::report::Figures;
+use crate::publisher::{Progress, read_response};
+use crate::report::Measurement;
 use crate::servers::Server;
-use crate::subscriber::{Hello, read};
+use crate::subscriber::{Handshake, read};
 
 const STREAMS: u64 = 1000;
 const CHUNKS: u64 = 100;
 const WAVES: u64 = 4;
-/// Requests that are under way at once while streams are opened.
+/// Maximum number of streams being opened concurrently.
 const OPENING_MAX: u64 = 64;
-/// Server CPU of a chunk in microseconds, at most.
-const CPU_AIM_US: f64 = 12.0;
-/// Memory after the last wave against that after the first, at most.
-const MEMORY_AIM: f64 = 1.1;
-/// Time between two looks whether tasks are forgotten.
-const LOOK: Duration = Duration::from_millis(50);
+/// Maximum server CPU time per chunk, in microseconds.
+const CPU_TARGET_US: f64 = 12.0;
+/// Maximum ratio of the memory after a wave to the memory after the first wave.
+const MEMORY_TARGET: f64 = 1.1;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const AGENT: &str = "/a2a/agents/bench";
 const REQUESTS: &str = "a2a/agents/bench/requests";
 const REPLIES: &str = "framegate.reply.a2a";
 
-/// All waves on one server.
-///
-/// # Errors
-/// The server does not start, or a run is not complete and in order.
+/// Runs all waves against one server.
 pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     let streams = options.subscribers.unwrap_or(if options.quick { 100 } else { STREAMS });
     let server = Server::framegate_with(&[("FRAMEGATE_PROTOCOLS__A2A__KEEP_S", "1")])?;
     runtime.block_on(register(&server.http))?;
     let mut resident = Vec::new();
     for wave in 1..=WAVES {
-        let mut figures = runtime.block_on(one(&server, wave, streams))?;
-        figures.path = format!("a2a-stream {streams} streams, wave {wave}");
-        figures.print();
+        let mut measurement = runtime.block_on(run_wave(&server, wave, streams))?;
+        measurement.path = format!("a2a-stream {streams} streams, wave {wave}");
+        measurement.print();
         resident.push(server.tree().rss_kib() as f64);
-        let (cpu, growth) = (figures.cpu_us(), resident[resident.len() - 1] / resident[0]);
+        let (cpu, growth) = (measurement.cpu_us(), resident[resident.len() - 1] / resident[0]);
         let met = |ok: bool| if ok { "met" } else { "missed" };
-        let (cpu_met, memory_met) = (met(cpu <= CPU_AIM_US), met(growth <= MEMORY_AIM));
+        let (cpu_met, memory_met) = (met(cpu <= CPU_TARGET_US), met(growth <= MEMORY_TARGET));
         println!(
             "{}",
-            json!({"path": figures.path, "cpu_aim_us": CPU_AIM_US, "cpu": cpu_met, "memory_growth": growth, "memory": memory_met})
+            json!({"path": measurement.path, "cpu_aim_us": CPU_TARGET_US, "cpu": cpu_met, "memory_growth": growth, "memory": memory_met})
         );
         eprintln!(
-            "{cpu:.1} us a chunk (aim {CPU_AIM_US}: {cpu_met}), memory {growth:.2} of the first wave's (aim {MEMORY_AIM}: {memory_met})"
+            "{cpu:.1} us per chunk (target {CPU_TARGET_US}: {cpu_met}), memory {growth:.2}x the first wave (target {MEMORY_TARGET}: {memory_met})"
         );
     }
     Ok(())
@@ -70,30 +68,35 @@ async fn register(address: &str) -> io::Result<()> {
         card.len()
     );
     socket.write_all(format!("{head}{card}").as_bytes()).await?;
-    answered(&mut socket, &mut Vec::new()).await.map(drop)
+    read_response(&mut socket, &mut Vec::new()).await.map(drop)
 }
 
-fn hello(wave: u64, number: u64) -> Hello {
+fn handshake(wave: u64, number: u64) -> Handshake {
     let message =
         json!({"messageId": format!("{wave}-{number}"), "role": "ROLE_USER", "parts": [{"text": "go"}]});
     let request = json!({"jsonrpc": "2.0", "id": number, "method": "SendStreamingMessage", "params": {"message": message}});
     let request = request.to_string();
     let head = format!("POST {AGENT} HTTP/1.1\r\nHost: bench\r\nContent-Length: {}\r\n\r\n", request.len());
-    Hello { request: head + &request, first: "\r\n\r\n", then: Vec::new(), ready: "\r\n\r\n" }
+    Handshake {
+        request: head + &request,
+        head_marker: "\r\n\r\n",
+        subscribe_message: Vec::new(),
+        ready_marker: "\r\n\r\n",
+    }
 }
 
-async fn one(server: &Server, wave: u64, streams: u64) -> io::Result<Figures> {
+async fn run_wave(server: &Server, wave: u64, streams: u64) -> io::Result<Measurement> {
     let progress = Arc::new(Progress::new(streams, CHUNKS));
     let bodies = bodies(CHUNKS);
-    let mut agent = Link::open(&server.amqp).await?;
+    let mut agent = Connection::open(&server.amqp).await?;
     agent.consume(REQUESTS, "agent", Some(u16::MAX)).await?;
     let mut readers = Vec::new();
     for number in 0..streams {
-        let hello = Arc::new(hello(wave, number));
-        let socket = hello.connect(&server.http).await?;
+        let handshake = Arc::new(handshake(wave, number));
+        let socket = handshake.connect(&server.http).await?;
         readers.push(tokio::spawn(read(
             socket,
-            hello,
+            handshake,
             Arc::clone(&progress),
             Arc::clone(&bodies),
             number % 16 == 0,
@@ -101,13 +104,15 @@ async fn one(server: &Server, wave: u64, streams: u64) -> io::Result<Figures> {
         progress.ready((number + 1).saturating_sub(OPENING_MAX)).await?;
     }
     progress.ready(streams).await?;
-    let mut calls = Vec::new();
-    while calls.len() < streams as usize {
+    let mut correlation_ids = Vec::new();
+    while correlation_ids.len() < streams as usize {
         agent
             .read(|incoming| {
                 if let Incoming::Header { properties, .. } = incoming {
-                    let call = correlation_of(properties);
-                    calls.push(call.ok_or_else(|| io::Error::other("a request without a correlation id"))?);
+                    let correlation_id = parse_correlation_id(properties);
+                    correlation_ids.push(
+                        correlation_id.ok_or_else(|| io::Error::other("request has no correlation id"))?,
+                    );
                 }
                 Ok(())
             })
@@ -116,10 +121,10 @@ async fn one(server: &Server, wave: u64, streams: u64) -> io::Result<Figures> {
     let (cpu, started) = (server.tree().cpu_seconds(), Instant::now());
     let mut out = Vec::new();
     for (number, body) in bodies.iter().enumerate() {
-        progress.everybody_has(number as u64).await?;
+        progress.wait_for_deliveries(number as u64).await?;
         out.clear();
-        for call in &calls {
-            out.extend(reply(REPLIES, call, "text/plain", body));
+        for correlation_id in &correlation_ids {
+            out.extend(reply(REPLIES, correlation_id, "text/plain", body));
         }
         progress.published(number);
         agent.write(&out).await?;
@@ -131,33 +136,33 @@ async fn one(server: &Server, wave: u64, streams: u64) -> io::Result<Figures> {
     let (seconds, cpu_seconds) = (started.elapsed().as_secs_f64(), server.tree().cpu_seconds() - cpu);
     let end = br#"{"statusUpdate":{"status":{"state":"TASK_STATE_COMPLETED"}}}"#;
     out.clear();
-    for call in &calls {
-        out.extend(reply(REPLIES, call, "application/json", end));
+    for correlation_id in &correlation_ids {
+        out.extend(reply(REPLIES, correlation_id, "application/json", end));
     }
     out.extend(ack_up_to(0));
     agent.write(&out).await?;
-    finished(&server.http).await?;
-    Ok(Figures {
+    wait_for_task_expiry(&server.http).await?;
+    Ok(Measurement {
         server: server.name,
         count: streams * CHUNKS,
         seconds,
         cpu_seconds,
         peak_kib: server.tree().peak_kib(),
         latencies_us,
-        ..Figures::default()
+        ..Measurement::default()
     })
 }
 
-/// Waits until the gateway has forgotten every task.
-async fn finished(address: &str) -> io::Result<()> {
+/// Waits until the gateway has expired every task.
+async fn wait_for_task_expiry(address: &str) -> io::Result<()> {
     for _ in 0..600 {
         let mut socket = TcpStream::connect(address).await?;
         socket.write_all(b"GET /admin/v1/views HTTP/1.1\r\nHost: localhost\r\n\r\n").await?;
-        let answer = answered(&mut socket, &mut Vec::new()).await?;
-        if answer.contains(r#""total":0"#) {
+        let response = read_response(&mut socket, &mut Vec::new()).await?;
+        if response.contains(r#""total":0"#) {
             return Ok(());
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(io::Error::other("the gateway keeps tasks that have ended"))
+    Err(io::Error::other("completed tasks did not expire"))
 }

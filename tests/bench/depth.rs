@@ -1,67 +1,65 @@
-//! A deep queue: memory, disk, rate of draining it, and how long a start takes after `kill -9`.
+//! Benchmarks of a deep queue.
 //!
-//! ```text
-//! depth    256-byte bodies, then 1 KiB: fill, memory and disk, drain, disk again
-//! recover  fill, kill, start to ready; with the snapshots of the default settings, and without any
-//! ```
+//! - `depth` fills and drains a queue with 256 B and then 1 KiB bodies, and measures memory, disk usage and
+//!   rates.
+//! - `recover` measures the time to become ready after `kill -9`, with and without a snapshot.
 
 use std::io;
 
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use crate::amqp::Deep;
+use crate::amqp::DeepQueue;
 use crate::fanout::Options;
-use crate::servers::{Server, wait};
+use crate::servers::{Server, poll_until};
 
 const COUNT: u64 = 1_000_000;
 const QUICK_COUNT: u64 = 50_000;
 const SMALL_BYTES: usize = 256;
 const LARGE_BYTES: usize = 1024;
-/// Messages of a short queue.
+/// Length of the short queue that serves as the latency baseline.
 const SHORT: u64 = 10;
-/// At most, for a million small messages.
-const RSS_AIM_MIB: f64 = 150.0;
-const DISK_AIM_BYTES: f64 = 330.0;
-/// Of larger bodies against small ones, at most.
-const RSS_RATIO_AIM: f64 = 1.2;
-/// Messages a second, at least.
-const DRAIN_AIM: f64 = 187_000.0;
-/// Of a segment's bytes, once nothing is left.
+/// Maximum RSS for a million small messages.
+const RSS_TARGET_MIB: f64 = 150.0;
+const DISK_TARGET_BYTES: f64 = 330.0;
+/// Maximum RSS with large bodies relative to small bodies.
+const RSS_RATIO_TARGET: f64 = 1.2;
+/// Minimum drain rate in messages per second.
+const DRAIN_TARGET: f64 = 187_000.0;
+/// The default segment size, which is the unit of disk usage after draining.
 const SEGMENT_BYTES: f64 = (64 << 20) as f64;
-const SEGMENTS_AIM: f64 = 3.0;
-/// Seconds from the start of the process to ready, with and without a snapshot.
-const RESTART_AIM_S: f64 = 2.5;
-const REPLAY_AIM_S: f64 = 5.0;
+const SEGMENTS_TARGET: f64 = 3.0;
+/// Maximum seconds from process start to readiness, with and without a snapshot.
+const RESTART_TARGET_S: f64 = 2.5;
+const REPLAY_TARGET_S: f64 = 5.0;
 
-/// Prints one figure, and whether it is at its aim.
-fn figure(path: &str, what: &str, value: f64, aim: Option<(f64, bool)>) {
-    let result = aim.map(|(_, met)| if met { "met" } else { "missed" });
+/// Prints a metric with its target and whether the target was met.
+fn print_metric(path: &str, metric: &str, value: f64, target: Option<(f64, bool)>) {
+    let result = target.map(|(_, met)| if met { "met" } else { "missed" });
     let object = json!({
-        "path": path, "figure": what, "value": value, "aim": aim.map(|(aim, _)| aim), "result": result,
+        "path": path, "figure": metric, "value": value, "aim": target.map(|(target, _)| target), "result": result,
     });
     println!("{object}");
-    let aim = aim.zip(result).map_or_else(String::new, |((aim, _), result)| format!(", aim {aim}: {result}"));
-    eprintln!("{path}: {what}: {value:.2}{aim}");
+    let target = target
+        .zip(result)
+        .map_or_else(String::new, |((target, _), result)| format!(", target {target}: {result}"));
+    eprintln!("{path}: {metric}: {value:.2}{target}");
 }
 
 fn count(options: &Options) -> u64 {
     options.count.unwrap_or(if options.quick { QUICK_COUNT } else { COUNT })
 }
 
-/// Figures of a queue of `--count` messages.
-///
-/// # Errors
-/// A message is not confirmed, or does not come back once, whole and in order.
+/// Fills and drains a queue of `--count` messages.
 pub(crate) fn depth(runtime: &Runtime, options: &Options) -> io::Result<()> {
     let count = count(options);
-    // the aims are for a million messages, and not for a peer
-    let full = count == COUNT && options.peer.is_none();
-    let small = one_depth(runtime, options, Deep { count, body_bytes: SMALL_BYTES }, full)?;
-    let large = one_depth(runtime, options, Deep { count, body_bytes: LARGE_BYTES }, false)?;
+    // The targets apply only to framegate with a million messages.
+    let has_targets = count == COUNT && options.peer.is_none();
+    let small = measure_depth(runtime, options, DeepQueue { count, body_bytes: SMALL_BYTES }, has_targets)?;
+    let large = measure_depth(runtime, options, DeepQueue { count, body_bytes: LARGE_BYTES }, false)?;
     let ratio = large / small;
-    let aim = full.then_some((RSS_RATIO_AIM, ratio <= RSS_RATIO_AIM));
-    figure("depth 1 KiB", "RSS against 256 B", ratio, aim);
+    let target = has_targets.then_some((RSS_RATIO_TARGET, ratio <= RSS_RATIO_TARGET));
+    print_metric("depth 1 KiB", "RSS relative to 256 B", ratio, target);
     Ok(())
 }
 
@@ -69,82 +67,87 @@ fn start(peer: Option<&str>, environment: &[(&str, &str)]) -> io::Result<Server>
     match peer {
         None => Server::framegate_with(environment),
         Some("rabbitmq") => Server::rabbitmq(),
-        Some(other) => Err(io::Error::other(format!("'{other}' is no peer here; rabbitmq"))),
+        Some(other) => Err(io::Error::other(format!("invalid peer {other:?}: expected rabbitmq"))),
     }
 }
 
-/// Gives the resident memory in MiB.
-fn one_depth(runtime: &Runtime, options: &Options, deep: Deep, aims: bool) -> io::Result<f64> {
+/// Measures one body size. Returns the RSS with a full queue, in MiB.
+fn measure_depth(
+    runtime: &Runtime,
+    options: &Options,
+    deep: DeepQueue,
+    has_targets: bool,
+) -> io::Result<f64> {
     let peer = options.peer.as_deref();
-    // a drained disk is looked at within seconds instead of minutes
+    // Frequent snapshots reclaim disk space within seconds instead of minutes.
     let server = start(peer, &[("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "5000")])?;
     let path = format!("depth {} x {} B, {}", deep.count, deep.body_bytes, server.name);
-    let short = Deep { count: SHORT, ..deep };
+    let short = DeepQueue { count: SHORT, ..deep };
     runtime.block_on(short.fill(&server.amqp))?;
-    let of_short = runtime.block_on(short.pull_us(&server.amqp))?;
+    let short_pull_us = runtime.block_on(short.pull_us(&server.amqp))?;
     runtime.block_on(short.drain(&server.amqp))?;
     let seconds = runtime.block_on(deep.fill(&server.amqp))?;
-    figure(&path, "fill, messages a second", deep.count as f64 / seconds, None);
+    print_metric(&path, "fill, messages per second", deep.count as f64 / seconds, None);
     let rss = server.tree().rss_kib() as f64 / 1024.0;
-    let met = |aim: f64, ok: bool| aims.then_some((aim, ok));
-    figure(&path, "RSS MiB", rss, met(RSS_AIM_MIB, rss <= RSS_AIM_MIB));
-    figure(&path, "peak RSS MiB", server.tree().peak_kib() as f64 / 1024.0, None);
+    let met = |target: f64, ok: bool| has_targets.then_some((target, ok));
+    print_metric(&path, "RSS MiB", rss, met(RSS_TARGET_MIB, rss <= RSS_TARGET_MIB));
+    print_metric(&path, "peak RSS MiB", server.tree().peak_kib() as f64 / 1024.0, None);
     let disk = server.disk_bytes() as f64 / deep.count as f64;
-    figure(&path, "disk bytes a message", disk, met(DISK_AIM_BYTES, disk <= DISK_AIM_BYTES));
-    let of_deep = runtime.block_on(deep.pull_us(&server.amqp))?;
-    figure(&path, "pull from the head, us", of_deep, None);
-    figure(&path, "pull from the head, against ten messages", of_deep / of_short, None);
+    print_metric(&path, "disk bytes per message", disk, met(DISK_TARGET_BYTES, disk <= DISK_TARGET_BYTES));
+    let deep_pull_us = runtime.block_on(deep.pull_us(&server.amqp))?;
+    print_metric(&path, "pull from the head, us", deep_pull_us, None);
+    print_metric(&path, "pull from the head, relative to ten messages", deep_pull_us / short_pull_us, None);
     let cpu = server.tree().cpu_seconds();
     let seconds = runtime.block_on(deep.drain(&server.amqp))?;
     let rate = deep.count as f64 / seconds;
-    figure(&path, "drain, messages a second", rate, met(DRAIN_AIM, rate >= DRAIN_AIM));
+    print_metric(&path, "drain, messages per second", rate, met(DRAIN_TARGET, rate >= DRAIN_TARGET));
     let cpu_us = (server.tree().cpu_seconds() - cpu) * 1e6 / deep.count as f64;
-    figure(&path, "drain, CPU us a message", cpu_us, None);
+    print_metric(&path, "drain, CPU us per message", cpu_us, None);
     let peak = server.tree().peak_kib() as f64 / 1024.0;
-    figure(&path, "peak RSS MiB after draining", peak, None);
+    print_metric(&path, "peak RSS MiB after draining", peak, None);
     if peer.is_none() {
         let small = || {
             let segments = server.disk_bytes() as f64 / SEGMENT_BYTES;
-            (segments < SEGMENTS_AIM).then_some(segments)
+            (segments < SEGMENTS_TARGET).then_some(segments)
         };
-        let segments = wait(small).unwrap_or_else(|| server.disk_bytes() as f64 / SEGMENT_BYTES);
-        let aim = Some((SEGMENTS_AIM, segments < SEGMENTS_AIM));
-        figure(&path, "disk after draining, segments", segments, aim);
+        let segments = poll_until(small).unwrap_or_else(|| server.disk_bytes() as f64 / SEGMENT_BYTES);
+        let target = Some((SEGMENTS_TARGET, segments < SEGMENTS_TARGET));
+        print_metric(&path, "disk after draining, segments", segments, target);
     }
     Ok(rss)
 }
 
-/// Figures of a start after `kill -9`.
-///
-/// # Errors
-/// A start finds another number of messages, or a message does not come back.
+/// Measures recovery after `kill -9` and checks that every message survives.
 pub(crate) fn recover(runtime: &Runtime, options: &Options) -> io::Result<()> {
     let count = count(options);
-    let deep = Deep { count, body_bytes: SMALL_BYTES };
-    // the usual length of log, or less when there are few messages
+    let deep = DeepQueue { count, body_bytes: SMALL_BYTES };
+    // Scale the snapshot threshold down for small runs.
     let log_bytes = (256 * count).min(256 << 20).to_string();
-    let usual = [("FRAMEGATE_LIMITS__SNAPSHOT_LOG_BYTES", log_bytes.as_str())];
-    let none = [
+    let with_snapshot = [("FRAMEGATE_LIMITS__SNAPSHOT_LOG_BYTES", log_bytes.as_str())];
+    let without_snapshot = [
         ("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "0"),
         ("FRAMEGATE_LIMITS__SNAPSHOT_LOG_BYTES", "1099511627776"),
     ];
-    for (name, environment, aim) in
-        [("with a snapshot", &usual[..], RESTART_AIM_S), ("without a snapshot", &none[..], REPLAY_AIM_S)]
-    {
+    for (name, environment, target) in [
+        ("with a snapshot", &with_snapshot[..], RESTART_TARGET_S),
+        ("without a snapshot", &without_snapshot[..], REPLAY_TARGET_S),
+    ] {
         let mut server = Server::framegate_with(environment)?;
         let path = format!("recover {count} x {SMALL_BYTES} B, {name}");
         runtime.block_on(deep.fill(&server.amqp))?;
-        if environment.len() == usual.len() {
-            // it is written beside the load
-            server.wait_for_file("snap-").ok_or_else(|| io::Error::other("no snapshot is written"))?;
+        if environment.len() == with_snapshot.len() {
+            // The snapshot is written in the background.
+            server
+                .wait_for_file("snap-")
+                .ok_or_else(|| io::Error::other("timed out waiting for a snapshot"))?;
         }
         let (seconds, cpu_seconds) = server.kill_and_restart(environment)?;
-        figure(&path, "start to ready, seconds", seconds, Some((aim, seconds <= aim)));
-        figure(&path, "CPU seconds of it", cpu_seconds, None);
-        figure(&path, "peak RSS MiB of it", server.tree().peak_kib() as f64 / 1024.0, None);
+        print_metric(&path, "start to ready, seconds", seconds, Some((target, seconds <= target)));
+        print_metric(&path, "CPU seconds during recovery", cpu_seconds, None);
+        print_metric(&path, "peak RSS MiB during recovery", server.tree().peak_kib() as f64 / 1024.0, None);
         let ready = runtime.block_on(deep.ready(&server.amqp))?;
         if ready != count {
-            return Err(io::Error::other(format!("{ready} messages are there after the start")));
+            return Err(io::Error::other(format!("recovered {ready} messages, expected {count}")));
         }
         runtime.block_on(deep.drain(&server.amqp))?;
     }

@@ -1,5 +1,5 @@
-//! EventMesh over TCP: one publisher with a window of unacked messages and one member of a group that acks each push, over one topic, beside
-//! 10 and 10,000 other subscriptions. Counts only when every body came back once and in order.
+//! EventMesh TCP benchmark: a pipelining publisher and an acknowledging group member on one topic, with 10
+//! and with 10,000 unrelated subscriptions. A run fails unless every message arrives once and in order.
 
 use std::io;
 use std::sync::Arc;
@@ -9,34 +9,31 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
-use crate::load::{Body, Finder, bodies};
-use crate::report::Figures;
+use crate::load::{Body, BodyVerifier, bodies};
+use crate::report::Measurement;
 use crate::servers::Server;
 
-/// Messages on their way.
+/// Maximum number of unacknowledged publishes.
 const WINDOW: u64 = 256;
-/// What the length of a package counts beside header and body.
+/// Bytes that the length field counts in addition to the header and the body.
 const OVERHEAD: usize = 13;
-/// Magic, version, two lengths.
+/// Size of the magic, the version and the two length fields.
 const PREFIX: usize = 21;
-/// Topics that the other subscriptions are spread over; also those of one connection.
+/// Number of unrelated topics, and the maximum number of subscriptions per connection.
 const TOPICS: usize = 1000;
 
-/// Every path once.
-///
-/// # Errors
-/// A run is not complete and in order, or a publish costs more comparisons the more subscriptions there are.
+/// Runs both sizes. Fails if the binding comparisons per publish depend on the number of subscriptions.
 pub(crate) fn run(runtime: &Runtime, quick: bool) -> io::Result<()> {
     let count = if quick { 5_000 } else { 100_000 };
     let mut comparisons = Vec::new();
-    for others in [10, 10_000] {
+    for unrelated in [10, 10_000] {
         let server = Server::framegate()?;
-        let (figures, compared) = runtime.block_on(flow(&server, others, count))?;
-        figures.print();
-        println!("{}", serde_json::json!({"path": figures.path, "comparisons_per_publish": compared}));
-        comparisons.push(compared);
+        let (measurement, per_publish) = runtime.block_on(measure(&server, unrelated, count))?;
+        measurement.print();
+        println!("{}", serde_json::json!({"path": measurement.path, "comparisons_per_publish": per_publish}));
+        comparisons.push(per_publish);
     }
-    match comparisons.iter().all(|compared| *compared == comparisons[0]) {
+    match comparisons.iter().all(|per_publish| *per_publish == comparisons[0]) {
         true => Ok(()),
         false => Err(io::Error::other(format!("comparisons grow with subscriptions: {comparisons:?}"))),
     }
@@ -53,113 +50,118 @@ fn package(command: &str, seq: u64, body: &str) -> Vec<u8> {
     package
 }
 
-/// A connection, and what was read of packages that are not whole.
+/// A connection and its read buffer.
 struct Client {
     socket: TcpStream,
     buffer: Vec<u8>,
 }
 
 impl Client {
-    async fn hello(address: &str, purpose: &str) -> io::Result<Self> {
+    async fn connect(address: &str, purpose: &str) -> io::Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         let mut client = Self { socket, buffer: Vec::new() };
         let agent = format!(r#"{{"version":"2.1","group":"bench","purpose":"{purpose}","unack":1000}}"#);
-        client.ask("HELLO_REQUEST", &agent).await?;
+        client.call("HELLO_REQUEST", &agent).await?;
         Ok(client)
     }
 
-    async fn ask(&mut self, command: &str, body: &str) -> io::Result<()> {
+    async fn call(&mut self, command: &str, body: &str) -> io::Result<()> {
         self.socket.write_all(&package(command, 0, body)).await?;
-        let mut answered = Ok(());
-        let refused = |header: &[u8]| io::Error::other(String::from_utf8_lossy(header).into_owned());
+        let mut result = Ok(());
+        let to_error = |header: &[u8]| io::Error::other(String::from_utf8_lossy(header).into_owned());
         while self
             .read(|header, _| {
-                if !is_good(header) {
-                    answered = Err(refused(header));
+                if !is_success(header) {
+                    result = Err(to_error(header));
                 }
             })
             .await?
             == 0
         {}
-        answered
+        result
     }
 
     async fn subscribe(&mut self, topics: impl Iterator<Item = String>) -> io::Result<()> {
         let items: Vec<String> = topics
             .map(|topic| format!(r#"{{"topic":"{topic}","mode":"CLUSTERING","type":"ASYNC"}}"#))
             .collect();
-        self.ask("SUBSCRIBE_REQUEST", &format!(r#"{{"topicList":[{}]}}"#, items.join(","))).await?;
-        self.ask("LISTEN_REQUEST", "").await
+        self.call("SUBSCRIBE_REQUEST", &format!(r#"{{"topicList":[{}]}}"#, items.join(","))).await?;
+        self.call("LISTEN_REQUEST", "").await
     }
 
-    /// Reads once; gives the number of whole packages.
-    async fn read(&mut self, mut each: impl FnMut(&[u8], &[u8])) -> io::Result<u64> {
+    /// Reads once and calls `handle` with the header and body of each complete package. Returns their number.
+    async fn read(&mut self, mut handle: impl FnMut(&[u8], &[u8])) -> io::Result<u64> {
         use tokio::io::AsyncReadExt as _;
         self.buffer.reserve(64 * 1024);
         if self.socket.read_buf(&mut self.buffer).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let (mut at, mut count) = (0, 0);
-        while let Some(prefix) = self.buffer.get(at..at + PREFIX) {
-            let number = |at: usize| {
-                u32::from_be_bytes([prefix[at], prefix[at + 1], prefix[at + 2], prefix[at + 3]]) as usize
+        let (mut offset, mut count) = (0, 0);
+        while let Some(prefix) = self.buffer.get(offset..offset + PREFIX) {
+            let number = |offset: usize| {
+                u32::from_be_bytes([
+                    prefix[offset],
+                    prefix[offset + 1],
+                    prefix[offset + 2],
+                    prefix[offset + 3],
+                ]) as usize
             };
             let (rest, header) = (number(13) - OVERHEAD, number(17));
-            let Some(package) = self.buffer.get(at + PREFIX..at + PREFIX + rest) else { break };
-            each(&package[..header], &package[header..]);
-            at += PREFIX + rest;
+            let Some(package) = self.buffer.get(offset + PREFIX..offset + PREFIX + rest) else { break };
+            handle(&package[..header], &package[header..]);
+            offset += PREFIX + rest;
             count += 1;
         }
-        self.buffer.drain(..at);
+        self.buffer.drain(..offset);
         Ok(count)
     }
 }
 
-fn is_good(header: &[u8]) -> bool {
+fn is_success(header: &[u8]) -> bool {
     header.windows(8).any(|w| w == br#""code":0"#)
 }
 
-async fn flow(server: &Server, others: usize, count: u64) -> io::Result<(Figures, f64)> {
+async fn measure(server: &Server, unrelated: usize, count: u64) -> io::Result<(Measurement, f64)> {
     let address = &server.eventmesh;
-    let mut crowd = Vec::new();
-    for first in (0..others).step_by(TOPICS) {
-        let mut client = Client::hello(address, "sub").await?;
-        let topics = (first..others.min(first + TOPICS)).map(|n| format!("other.{}", n % TOPICS));
+    let mut idle_clients = Vec::new();
+    for first in (0..unrelated).step_by(TOPICS) {
+        let mut client = Client::connect(address, "sub").await?;
+        let topics = (first..unrelated.min(first + TOPICS)).map(|n| format!("other.{}", n % TOPICS));
         client.subscribe(topics).await?;
-        crowd.push(client);
+        idle_clients.push(client);
     }
-    let mut subscriber = Client::hello(address, "sub").await?;
+    let mut subscriber = Client::connect(address, "sub").await?;
     subscriber.subscribe(std::iter::once("bench".to_owned())).await?;
-    let publisher = Client::hello(address, "pub").await?;
+    let publisher = Client::connect(address, "pub").await?;
     let bodies = bodies(count);
     let before = comparisons(server)?;
     let (cpu, started) = (server.tree().cpu_seconds(), Instant::now());
     let consumed = tokio::spawn(consume(subscriber, Arc::clone(&bodies)));
     let latencies_us = publish(publisher, &bodies).await?;
     consumed.await.map_err(io::Error::other)??;
-    let figures = Figures {
-        path: format!("eventmesh publish to push, {others} others"),
+    let measurement = Measurement {
+        path: format!("eventmesh publish to push, {unrelated} others"),
         server: server.name,
         count,
         seconds: started.elapsed().as_secs_f64(),
         cpu_seconds: server.tree().cpu_seconds() - cpu,
         peak_kib: server.tree().peak_kib(),
         latencies_us,
-        ..Figures::default()
+        ..Measurement::default()
     };
-    Ok((figures, (comparisons(server)? - before) / count as f64))
+    Ok((measurement, (comparisons(server)? - before) / count as f64))
 }
 
-/// Bindings that publishes were compared with so far.
+/// Returns the server's count of binding comparisons.
 fn comparisons(server: &Server) -> io::Result<f64> {
     let text = server.metrics()?;
     let line = text.lines().find(|line| line.starts_with("framegate_binding_comparisons_total"));
     let value = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
-    value.ok_or_else(|| io::Error::other("no counter of comparisons"))
+    value.ok_or_else(|| io::Error::other("missing metric framegate_binding_comparisons_total"))
 }
 
-/// Gives the time from publish to ack, in microseconds.
+/// Publishes all bodies and returns the ack latencies in microseconds.
 async fn publish(mut client: Client, bodies: &[Body]) -> io::Result<Vec<u32>> {
     let message = |(body, seq): (&Body, u64)| {
         let body = String::from_utf8_lossy(body);
@@ -183,7 +185,7 @@ async fn publish(mut client: Client, bodies: &[Body]) -> io::Result<Vec<u32>> {
         client.socket.write_all(&out).await?;
         out.clear();
         let mut failed = false;
-        let acks = client.read(|header, _| failed |= !is_good(header)).await?;
+        let acks = client.read(|header, _| failed |= !is_success(header)).await?;
         if failed {
             return Err(io::Error::other("a publish failed"));
         }
@@ -193,15 +195,15 @@ async fn publish(mut client: Client, bodies: &[Body]) -> io::Result<Vec<u32>> {
     Ok(latencies_us)
 }
 
-/// Takes everything and acks each push by its sequence.
+/// Receives all bodies and acknowledges each push by its sequence number.
 async fn consume(mut client: Client, bodies: Arc<Vec<Body>>) -> io::Result<()> {
-    let mut finder = Finder::new(bodies);
-    while !finder.done() {
-        let (mut acks, mut wrong) = (Vec::new(), None);
+    let mut verifier = BodyVerifier::new(bodies);
+    while !verifier.done() {
+        let (mut acks, mut first_error) = (Vec::new(), None);
         client
             .read(|header, body| {
-                if let Err(error) = finder.take(body, |_| {}) {
-                    wrong = wrong.take().or(Some(error));
+                if let Err(error) = verifier.feed(body, |_| {}) {
+                    first_error = first_error.take().or(Some(error));
                 }
                 acks.extend(
                     seq(header)
@@ -210,7 +212,7 @@ async fn consume(mut client: Client, bodies: Arc<Vec<Body>>) -> io::Result<()> {
                 );
             })
             .await?;
-        if let Some(error) = wrong {
+        if let Some(error) = first_error {
             return Err(error);
         }
         client.socket.write_all(&acks).await?;
@@ -220,7 +222,7 @@ async fn consume(mut client: Client, bodies: Arc<Vec<Body>>) -> io::Result<()> {
 
 fn seq(header: &[u8]) -> Option<u64> {
     let key = br#""seq":""#;
-    let at = header.windows(key.len()).position(|w| w == key)? + key.len();
-    let end = header[at..].iter().position(|b| *b == b'"')? + at;
-    std::str::from_utf8(&header[at..end]).ok()?.parse().ok()
+    let offset = header.windows(key.len()).position(|w| w == key)? + key.len();
+    let end = header[offset..].iter().position(|b| *b == b'"')? + offset;
+    std::str::from_utf8(&header[offset..end]).ok()?.parse().ok()
 }

@@ -1,5 +1,5 @@
-//! Fan-out: every subscriber gets every event, in order. Ours, a peer and a server without logic in turns, medians of
-//! three.
+//! SSE and WebSocket fan-out, in which every subscriber must receive every event in order. Alternates between
+//! framegate, a peer and the null server, and reports the median of three runs.
 
 use std::io;
 use std::sync::Arc;
@@ -10,36 +10,35 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
 use crate::load::bodies;
-use crate::publisher::{Progress, answered, publish};
-use crate::report::{Figures, compare, median};
+use crate::publisher::{Progress, publish, read_response};
+use crate::report::{Measurement, RatioTargets, compare, median};
 use crate::servers::Server;
-use crate::subscriber::{Hello, read, text_message, upgrade};
+use crate::subscriber::{Handshake, read, text_message, upgrade};
 
 const REPETITIONS: usize = 3;
-/// Subscribers whose requests are under way at once.
+/// Maximum number of subscribers connecting concurrently.
 const CONNECTING_MAX: u64 = 64;
-/// A run that takes longer counts as failed.
-const RUN_MAX: Duration = Duration::from_secs(90);
-/// Server CPU of a delivery against the peer's, at most.
-const CPU_AIM: f64 = 0.8;
-/// Rate against the peer's, at least: with many subscribers, and with few.
-const RATE_AIM_MANY: f64 = 1.2;
-const RATE_AIM_FEW: f64 = 1.0;
-/// Subscribers from which the stricter aim holds.
+const RUN_TIMEOUT: Duration = Duration::from_secs(90);
+/// Maximum CPU time per delivery relative to the peer.
+const CPU_TARGET: f64 = 0.8;
+/// Minimum throughput relative to the peer, with many and with few subscribers.
+const RATE_TARGET_MANY: f64 = 1.2;
+const RATE_TARGET_FEW: f64 = 1.0;
+/// Subscriber count from which the stricter target applies.
 const MANY: u64 = 5000;
 
-/// What the command line asks for.
+/// Command-line options.
 #[derive(Debug)]
 pub(crate) struct Options {
     pub(crate) peer: Option<String>,
     pub(crate) quick: bool,
-    /// Only rows with this in their name.
+    /// Runs only the workloads whose name contains this string.
     pub(crate) only: Option<String>,
-    /// Only this number of subscribers.
+    /// Overrides the subscriber counts.
     pub(crate) subscribers: Option<u64>,
-    /// Events on the way to the slowest subscriber. With one, no server can send several in one write.
+    /// Maximum number of events in flight. A window of one prevents servers from batching writes.
     pub(crate) window: u64,
-    /// Messages of a deep queue.
+    /// Overrides the number of messages or jobs.
     pub(crate) count: Option<u64>,
 }
 
@@ -54,19 +53,18 @@ impl Default for Options {
 pub(crate) enum Transport {
     /// Server-Sent Events.
     Sse,
-    /// WebSocket: `framegate.v1.json` with us.
+    /// WebSocket. framegate uses the `framegate.v1.json` subprotocol.
     WebSocket,
 }
 
-/// The servers of a comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ServerKind {
     Framegate,
     Nchan,
     Null,
 }
 
-impl Kind {
+impl ServerKind {
     fn start(self) -> io::Result<Server> {
         match self {
             Self::Framegate => Server::framegate(),
@@ -79,93 +77,99 @@ impl Kind {
         if self == Self::Framegate { "/v1/topics/bench/events" } else { "/pub?id=bench" }
     }
 
-    fn hello(self, transport: Transport) -> Hello {
+    fn handshake(self, transport: Transport) -> Handshake {
         match (self, transport) {
             (Self::Framegate, Transport::Sse) => {
-                Hello::get("/v1/sse?topic=bench", "Accept: text/event-stream\r\n")
+                Handshake::get("/v1/sse?topic=bench", "Accept: text/event-stream\r\n")
             }
             (Self::Framegate, Transport::WebSocket) => {
-                let hello = Hello::get("/v1/ws", &upgrade("Sec-WebSocket-Protocol: framegate.v1.json\r\n"));
+                let handshake =
+                    Handshake::get("/v1/ws", &upgrade("Sec-WebSocket-Protocol: framegate.v1.json\r\n"));
                 let subscribe =
                     r#"{"op":"subscribe","id":1,"sub":"s","topic":"bench","ack":"auto","credit":1000}"#;
-                Hello { then: text_message(subscribe), ready: r#""op":"ok""#, ..hello }
+                Handshake {
+                    subscribe_message: text_message(subscribe),
+                    ready_marker: r#""op":"ok""#,
+                    ..handshake
+                }
             }
-            (_, Transport::Sse) => Hello::get("/sub?id=bench", "Accept: text/event-stream\r\n"),
-            (_, Transport::WebSocket) => Hello::get("/sub?id=bench", &upgrade("")),
+            (_, Transport::Sse) => Handshake::get("/sub?id=bench", "Accept: text/event-stream\r\n"),
+            (_, Transport::WebSocket) => Handshake::get("/sub?id=bench", &upgrade("")),
         }
     }
 }
 
-/// All sizes.
-///
-/// # Errors
-/// A server does not start, or a run is not complete and in order.
+/// Runs the benchmark for each subscriber count.
 pub(crate) fn run(runtime: &Runtime, transport: Transport, options: &Options) -> io::Result<()> {
-    let peers: &[Kind] = match options.peer.as_deref() {
+    let peers: &[ServerKind] = match options.peer.as_deref() {
         None => &[],
-        Some("null") => &[Kind::Null],
-        Some("nchan") => &[Kind::Nchan, Kind::Null],
+        Some("null") => &[ServerKind::Null],
+        Some("nchan") => &[ServerKind::Nchan, ServerKind::Null],
         Some(other) => {
-            return Err(io::Error::other(format!("there is no peer '{other}'; there are: nchan, null")));
+            return Err(io::Error::other(format!("invalid peer {other:?}: expected nchan or null")));
         }
     };
-    let kinds: Vec<Kind> = std::iter::once(Kind::Framegate).chain(peers.iter().copied()).collect();
+    let kinds: Vec<ServerKind> =
+        std::iter::once(ServerKind::Framegate).chain(peers.iter().copied()).collect();
     let sizes = if options.quick { vec![100] } else { vec![100, 1000, MANY] };
-    for subscribers in options.subscribers.map_or(sizes, |one| vec![one]) {
-        // about as many deliveries at each size
+    for subscribers in options.subscribers.map_or(sizes, |size| vec![size]) {
+        // Keep the total number of deliveries roughly constant.
         let events = if options.quick { 500 } else { (500_000 / subscribers).clamp(100, 5000) };
         let mut runs = vec![Vec::new(); kinds.len()];
         for repetition in 0..REPETITIONS {
             for turn in 0..kinds.len() {
-                let at = (turn + repetition) % kinds.len();
-                let server = kinds[at].start()?;
-                let one = one(&server, kinds[at], transport, subscribers, events, options.window);
-                let limited = async { tokio::time::timeout(RUN_MAX, one).await };
-                let figures = runtime
-                    .block_on(limited)
-                    .map_err(|_| io::Error::other(format!("{}: not done after {RUN_MAX:?}", server.name)))?;
-                match figures {
-                    Ok(figures) => runs[at].push(figures),
-                    // a peer that loses events is no comparison, but no reason to stop either
-                    Err(error) if kinds[at] != Kind::Framegate => eprintln!("{}: {error}", server.name),
+                let index = (turn + repetition) % kinds.len();
+                let server = kinds[index].start()?;
+                let run = measure(&server, kinds[index], transport, subscribers, events, options.window);
+                let limited = async { tokio::time::timeout(RUN_TIMEOUT, run).await };
+                let measurement = runtime.block_on(limited).map_err(|_| {
+                    io::Error::other(format!("{}: timed out after {RUN_TIMEOUT:?}", server.name))
+                })?;
+                match measurement {
+                    Ok(measurement) => runs[index].push(measurement),
+                    // Discard a peer's failed run, but continue with the others.
+                    Err(error) if kinds[index] != ServerKind::Framegate => {
+                        eprintln!("{}: {error}", server.name)
+                    }
                     Err(error) => return Err(error),
                 }
             }
         }
-        let medians: Vec<Option<Figures>> = runs.into_iter().map(median).collect();
-        medians.iter().flatten().for_each(Figures::print);
+        let medians: Vec<Option<Measurement>> = runs.into_iter().map(median).collect();
+        medians.iter().flatten().for_each(Measurement::print);
         let Some(Some(ours)) = medians.first() else { continue };
         for peer in medians[1..].iter().flatten() {
-            let rate_aim = if subscribers >= MANY { RATE_AIM_MANY } else { RATE_AIM_FEW };
-            let aims = (peer.server == "nchan").then_some((CPU_AIM, rate_aim));
-            compare(ours, peer, aims);
+            let rate_target = if subscribers >= MANY { RATE_TARGET_MANY } else { RATE_TARGET_FEW };
+            let targets = (peer.server == "nchan")
+                .then_some(RatioTargets { cpu_max: CPU_TARGET, rate_min: rate_target });
+            compare(ours, peer, targets);
         }
     }
     Ok(())
 }
 
-async fn one(
+async fn measure(
     server: &Server,
-    kind: Kind,
+    kind: ServerKind,
     transport: Transport,
     subscribers: u64,
     events: u64,
     window: u64,
-) -> io::Result<Figures> {
+) -> io::Result<Measurement> {
     let progress = Arc::new(Progress::new(subscribers, events));
-    let (bodies, hello) = (bodies(events), Arc::new(kind.hello(transport)));
+    let (bodies, handshake) = (bodies(events), Arc::new(kind.handshake(transport)));
     let empty_kib = server.tree().rss_kib();
     let mut readers = Vec::new();
     for n in 0..subscribers {
-        let socket = hello.connect(&server.http).await?;
-        let (hello, bodies) = (Arc::clone(&hello), Arc::clone(&bodies));
-        readers.push(tokio::spawn(read(socket, hello, Arc::clone(&progress), bodies, n % 16 == 0)));
-        // no listen queue and no limit of requests at once runs over
+        let socket = handshake.connect(&server.http).await?;
+        let (handshake, bodies) = (Arc::clone(&handshake), Arc::clone(&bodies));
+        readers.push(tokio::spawn(read(socket, handshake, Arc::clone(&progress), bodies, n % 16 == 0)));
+        // Avoid overflowing the listen backlog or the limit on concurrent requests.
         progress.ready((n + 1).saturating_sub(CONNECTING_MAX)).await?;
     }
     progress.ready(subscribers).await?;
-    if kind == Kind::Nchan {
-        joined(&server.http, subscribers).await?;
+    if kind == ServerKind::Nchan {
+        wait_for_nchan_subscribers(&server.http, subscribers).await?;
     }
     let idle_kib = server.tree().rss_kib();
     let cpu = server.tree().cpu_seconds();
@@ -177,7 +181,7 @@ async fn one(
     }
     let seconds = started.elapsed().as_secs_f64();
     let name = if transport == Transport::Sse { "sse" } else { "ws" };
-    Ok(Figures {
+    Ok(Measurement {
         path: format!("{name} {subscribers} subscribers, window {window}"),
         server: server.name,
         count: subscribers * events,
@@ -189,17 +193,17 @@ async fn one(
     })
 }
 
-/// nchan answers before a subscriber is in its channel: waits until it counts all of them.
-async fn joined(address: &str, subscribers: u64) -> io::Result<()> {
-    let mut answer = Vec::new();
+/// Waits until nchan counts all subscribers. It responds before a subscriber has joined its channel.
+async fn wait_for_nchan_subscribers(address: &str, subscribers: u64) -> io::Result<()> {
+    let mut buffer = Vec::new();
     for _ in 0..500 {
         let mut socket = TcpStream::connect(address).await?;
         socket.write_all(b"GET /pub?id=bench HTTP/1.1\r\nHost: bench\r\n\r\n").await?;
-        let text = answered(&mut socket, &mut answer).await.unwrap_or_default();
+        let text = read_response(&mut socket, &mut buffer).await.unwrap_or_default();
         if text.contains(&format!("active subscribers: {subscribers}")) {
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    Err(io::Error::other(format!("nchan does not count {subscribers} subscribers")))
+    Err(io::Error::other(format!("nchan never reached {subscribers} subscribers")))
 }

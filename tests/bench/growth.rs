@@ -10,8 +10,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
 use crate::fanout::Options;
-use crate::jobs::wire::{Link, Request, field, items, text};
-use crate::publisher::answered;
+use crate::jobs::wire::{Connection, Request, decode};
+use crate::publisher::read_response;
 use crate::servers::Server;
 
 /// Names and base sizes.
@@ -34,16 +34,16 @@ pub(crate) async fn run(options: &Options) -> io::Result<()> {
         for scale in [1, 10] {
             let count = base * scale / if options.quick { 10 } else { 1 };
             let server = Server::framegate()?;
-            let mut link = Link::open(&server.own).await?;
-            let mut figures = match name {
-                "logs" => logs(&server, &mut link, count).await,
-                "listing" => listing(&server, &mut link, count).await,
-                "results" => results(&server, &mut link, count).await,
+            let mut connection = Connection::open(&server.native_address).await?;
+            let mut measurement = match name {
+                "logs" => logs(&server, &mut connection, count).await,
+                "listing" => listing(&server, &mut connection, count).await,
+                "results" => results(&server, &mut connection, count).await,
                 _ => tasks(&server, count).await,
             }?;
-            figures["path"] = format!("growth {name} {scale}x").into();
-            figures["count"] = count.into();
-            println!("{figures}");
+            measurement["path"] = format!("growth {name} {scale}x").into();
+            measurement["count"] = count.into();
+            println!("{measurement}");
         }
     }
     Ok(())
@@ -65,14 +65,14 @@ async fn measure(server: &Server, work: impl Future<Output = io::Result<()>>) ->
 }
 
 /// Adds lines of 1 KB to one job.
-async fn logs(server: &Server, link: &mut Link, count: usize) -> io::Result<Value> {
-    push(link, 0..1).await?;
+async fn logs(server: &Server, connection: &mut Connection, count: usize) -> io::Result<Value> {
+    push(connection, 0..1).await?;
     measure(server, async {
         for _ in 0..count {
             let mut request = Request::new("AddLog", 2);
             request.text("id", "0");
             request.text("message", &"x".repeat(1000));
-            call(link, request).await?;
+            call(connection, request).await?;
         }
         Ok(())
     })
@@ -80,16 +80,19 @@ async fn logs(server: &Server, link: &mut Link, count: usize) -> io::Result<Valu
 }
 
 /// Lists all jobs of a queue.
-async fn listing(server: &Server, link: &mut Link, count: usize) -> io::Result<Value> {
+async fn listing(server: &Server, connection: &mut Connection, count: usize) -> io::Result<Value> {
     for first in (0..count).step_by(PAGE) {
-        push(link, first..first + PAGE).await?;
+        push(connection, first..first + PAGE).await?;
     }
     measure(server, async {
         for offset in (0..count).step_by(PAGE) {
             let mut request = on_queue("GetJobs", 2);
             request.number("offset", offset as u32);
             request.number("limit", PAGE as u32);
-            if !job_ids(&call(link, request).await?).eq((offset..offset + PAGE).map(|id| id.to_string())) {
+            if !decode(&call(connection, request).await?)?
+                .job_ids()
+                .eq((offset..offset + PAGE).map(|id| id.to_string()))
+            {
                 return Err(io::Error::other(format!("wrong page at offset {offset}")));
             }
         }
@@ -99,41 +102,42 @@ async fn listing(server: &Server, link: &mut Link, count: usize) -> io::Result<V
 }
 
 /// Completes jobs with results of 10 KB, then obliterates their queue.
-async fn results(server: &Server, link: &mut Link, count: usize) -> io::Result<Value> {
+async fn results(server: &Server, connection: &mut Connection, count: usize) -> io::Result<Value> {
     let result = "x".repeat(10_000);
-    let mut figures = measure(server, async {
+    let mut measurement = measure(server, async {
         for first in (0..count).step_by(BATCH) {
-            push(link, first..first + BATCH).await?;
+            push(connection, first..first + BATCH).await?;
             let mut pull = on_queue("PULLB", 1);
             pull.number("count", BATCH as u32);
-            let pulled = call(link, pull).await?;
-            if job_ids(&pulled).count() != BATCH {
+            let reply = call(connection, pull).await?;
+            let pulled = decode(&reply)?;
+            if pulled.job_ids().count() != BATCH {
                 return Err(io::Error::other("incomplete batch"));
             }
             let mut ack = Request::new("ACKB", 2);
             ack.list("ids", BATCH);
-            job_ids(&pulled).for_each(|id| ack.put(id));
+            pulled.job_ids().for_each(|id| ack.put(id));
             ack.list("results", BATCH);
             (0..BATCH).for_each(|_| ack.put(&result));
-            call(link, ack).await?;
+            call(connection, ack).await?;
         }
         Ok(())
     })
     .await?;
     tokio::time::sleep(GAUGE_DELAY).await;
-    figures["index_bytes"] = metric(server, "framegate_index_bytes").await?.into();
-    call(link, on_queue("Obliterate", 0)).await?;
+    measurement["index_bytes"] = metric(server, "framegate_index_bytes").await?.into();
+    call(connection, on_queue("Obliterate", 0)).await?;
     tokio::time::sleep(GAUGE_DELAY).await;
-    figures["index_bytes_after_obliterate"] = metric(server, "framegate_index_bytes").await?.into();
-    figures["rss_kib_after_obliterate"] = server.tree().rss_kib().into();
-    Ok(figures)
+    measurement["index_bytes_after_obliterate"] = metric(server, "framegate_index_bytes").await?.into();
+    measurement["rss_kib_after_obliterate"] = server.tree().rss_kib().into();
+    Ok(measurement)
 }
 
 /// Opens tasks of 100 KB that no agent answers. Tasks above the server's budget are refused.
 async fn tasks(server: &Server, count: usize) -> io::Result<Value> {
     http(server, "PUT /a2a/agents/bench/card?via=queue", r#"{"name":"bench"}"#).await?;
     let (mut accepted, mut refusal) = (0, None);
-    let mut figures = measure(server, async {
+    let mut measurement = measure(server, async {
         let send = |id: usize| async move {
             let parts = [json!({"text": "x".repeat(100_000)})];
             let message = json!({"messageId": id.to_string(), "role": "ROLE_USER", "parts": parts});
@@ -157,8 +161,8 @@ async fn tasks(server: &Server, count: usize) -> io::Result<Value> {
     if accepted == 0 {
         return Err(io::Error::other(format!("no task was accepted: {refusal:?}")));
     }
-    (figures["accepted"], figures["refusal"]) = (accepted.into(), refusal.into());
-    Ok(figures)
+    (measurement["accepted"], measurement["refusal"]) = (accepted.into(), refusal.into());
+    Ok(measurement)
 }
 
 fn on_queue(command: &str, more_fields: u8) -> Request {
@@ -167,12 +171,12 @@ fn on_queue(command: &str, more_fields: u8) -> Request {
     request
 }
 
-async fn call(link: &mut Link, request: Request) -> io::Result<Vec<u8>> {
-    link.send(&request.packet()).await?;
-    link.reply().await
+async fn call(connection: &mut Connection, request: Request) -> io::Result<Vec<u8>> {
+    connection.send(&request.packet()).await?;
+    connection.reply().await
 }
 
-async fn push(link: &mut Link, ids: std::ops::Range<usize>) -> io::Result<()> {
+async fn push(connection: &mut Connection, ids: std::ops::Range<usize>) -> io::Result<()> {
     let mut request = on_queue("PUSHB", 1);
     request.list("jobs", ids.len());
     for id in ids {
@@ -180,11 +184,7 @@ async fn push(link: &mut Link, ids: std::ops::Range<usize>) -> io::Result<()> {
         request.text("customId", &id.to_string());
         request.number("data", 1);
     }
-    call(link, request).await.map(drop)
-}
-
-fn job_ids(reply: &[u8]) -> impl Iterator<Item = &str> {
-    field(reply, "jobs").into_iter().flat_map(items).filter_map(|job| text(field(job, "id")?))
+    call(connection, request).await.map(drop)
 }
 
 async fn http(server: &Server, target: &str, body: &str) -> io::Result<String> {
@@ -192,7 +192,7 @@ async fn http(server: &Server, target: &str, body: &str) -> io::Result<String> {
     let request =
         format!("{target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     socket.write_all(request.as_bytes()).await?;
-    answered(&mut socket, &mut Vec::new()).await
+    read_response(&mut socket, &mut Vec::new()).await
 }
 
 async fn metric(server: &Server, name: &str) -> io::Result<u64> {

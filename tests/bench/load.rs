@@ -1,17 +1,15 @@
-//! What the load shares: numbered bodies, and the check that each reader got every body once, whole and in order.
+//! Generates numbered message bodies and verifies that they arrive once, intact and in order.
 
 use std::io;
 use std::sync::Arc;
 
-/// Length of a body in bytes.
 pub(crate) const BODY_BYTES: usize = 256;
-/// Begins each body. Nothing else that a server writes holds these three letters in a row.
-const MARK: &[u8] = b"EVT";
+/// The prefix of every body. It occurs nowhere else in a server's output.
+const MARKER: &[u8] = b"EVT";
 
-/// A body.
 pub(crate) type Body = [u8; BODY_BYTES];
 
-/// The body of a message: mark, ten digits, filling. Safe inside JSON.
+/// Returns the marker, a ten-digit number and padding. The result needs no escaping in JSON.
 pub(crate) fn body(number: u64) -> Body {
     let mut body = [b'x'; BODY_BYTES];
     let head = format!("EVT{number:010}");
@@ -19,69 +17,68 @@ pub(crate) fn body(number: u64) -> Body {
     body
 }
 
-/// All bodies of a run, made before it starts.
+/// Generates all bodies up front, so that their cost is not measured.
 pub(crate) fn bodies(count: u64) -> Arc<Vec<Body>> {
     Arc::new((0..count).map(body).collect())
 }
 
-/// Finds the bodies in a byte stream, however it is cut, without copying it.
+/// Verifies the bodies in an arbitrarily fragmented byte stream, without copying it.
 #[derive(Debug)]
-pub(crate) struct Finder {
+pub(crate) struct BodyVerifier {
     bodies: Arc<Vec<Body>>,
-    /// Number that comes next.
+    /// Number of the next expected body.
     pub(crate) next: u64,
-    /// Bytes of it seen so far.
-    seen: usize,
+    /// Bytes of that body matched so far.
+    matched: usize,
 }
 
-impl Finder {
-    /// Expects these bodies.
+impl BodyVerifier {
     pub(crate) fn new(bodies: Arc<Vec<Body>>) -> Self {
-        Self { bodies, next: 0, seen: 0 }
+        Self { bodies, next: 0, matched: 0 }
     }
 
-    /// Whether every body came.
+    /// Returns whether all bodies have arrived.
     pub(crate) fn done(&self) -> bool {
         self.next == self.bodies.len() as u64
     }
 
-    /// Takes what was read. Calls `found` with the number of each whole body.
+    /// Scans `bytes` and calls `on_body` with the number of each completed body.
     ///
     /// # Errors
-    /// A body is missing, doubled, damaged or out of order.
-    pub(crate) fn take(&mut self, bytes: &[u8], mut found: impl FnMut(u64)) -> io::Result<()> {
+    /// A body is missing, duplicated, corrupt or out of order.
+    pub(crate) fn feed(&mut self, bytes: &[u8], mut on_body: impl FnMut(u64)) -> io::Result<()> {
         let mut rest = bytes;
         while !rest.is_empty() {
-            if self.seen == 0 {
-                let Some(at) = rest.iter().position(|b| *b == MARK[0]) else { return Ok(()) };
-                rest = &rest[at..];
+            if self.matched == 0 {
+                let Some(offset) = rest.iter().position(|b| *b == MARKER[0]) else { return Ok(()) };
+                rest = &rest[offset..];
             }
-            if self.seen < MARK.len() {
-                if rest[0] != MARK[self.seen] {
-                    // not a body; this byte may begin one
-                    self.seen = 0;
-                    if rest[0] != MARK[0] {
+            if self.matched < MARKER.len() {
+                if rest[0] != MARKER[self.matched] {
+                    // The marker did not match, but this byte may start another one.
+                    self.matched = 0;
+                    if rest[0] != MARKER[0] {
                         rest = &rest[1..];
                     }
                     continue;
                 }
-                self.seen += 1;
+                self.matched += 1;
                 rest = &rest[1..];
                 continue;
             }
-            let wanted = self.bodies.get(self.next as usize).map(|body| &body[self.seen..]);
-            let len = rest.len().min(BODY_BYTES - self.seen);
-            if wanted.is_none_or(|wanted| wanted[..len] != rest[..len]) {
+            let expected = self.bodies.get(self.next as usize).map(|body| &body[self.matched..]);
+            let len = rest.len().min(BODY_BYTES - self.matched);
+            if expected.is_none_or(|expected| expected[..len] != rest[..len]) {
                 return Err(io::Error::other(format!(
-                    "message {} is missing, doubled, damaged or out of order",
+                    "message {} is missing, duplicated, corrupt or out of order",
                     self.next
                 )));
             }
-            self.seen += len;
+            self.matched += len;
             rest = &rest[len..];
-            if self.seen == BODY_BYTES {
-                found(self.next);
-                (self.next, self.seen) = (self.next + 1, 0);
+            if self.matched == BODY_BYTES {
+                on_body(self.next);
+                (self.next, self.matched) = (self.next + 1, 0);
             }
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! Figures, never tests: starts the release binary and, when asked, a peer and a server without logic, drives all with
-//! the same client, and prints one JSON object per path. Loopback only, bounded in count and time.
+//! Benchmark driver. Starts the release binary and optionally a peer, loads them with the same client over
+//! loopback, and prints the results as JSON lines.
 
 mod a2a_stream;
 mod amqp;
@@ -28,11 +28,11 @@ const USAGE: &str = "usage: framegate-bench sse|ws|a2a-stream|messagex|eventmesh
      [--quick] [--only TEXT] [--subscribers N] [--window N] [--count N]";
 
 fn main() -> ExitCode {
-    let Some((group, options)) = read(std::env::args().skip(1)) else {
+    let Some((group, options)) = parse_args(std::env::args().skip(1)) else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
-    // thousands of sockets on both sides
+    // Both the client and the server open thousands of sockets.
     let _ = rlimit::increase_nofile_limit(u64::MAX);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let Ok(runtime) = runtime else { return ExitCode::FAILURE };
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn read(mut arguments: impl Iterator<Item = String>) -> Option<(String, Options)> {
+fn parse_args(mut arguments: impl Iterator<Item = String>) -> Option<(String, Options)> {
     let mut group = None;
     let mut options = Options::default();
     while let Some(argument) = arguments.next() {

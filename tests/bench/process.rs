@@ -1,42 +1,42 @@
-//! What a server costs: CPU seconds and memory of its whole process tree, from /proc.
+//! Reads the CPU time and memory of a process tree from `/proc`.
 
 use std::fs;
 
-/// Clock ticks of /proc/PID/stat a second; fixed by Linux for user space.
+/// `USER_HZ`, the unit of the times in `/proc/PID/stat`.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// A server's processes: a parent and all below it.
+/// A process and all its descendants.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Tree(pub(crate) u32);
+pub(crate) struct ProcessTree(pub(crate) u32);
 
-impl Tree {
+impl ProcessTree {
     fn pids(self) -> Vec<u32> {
         let mut pids = vec![self.0];
-        let mut at = 0;
-        while let Some(pid) = pids.get(at) {
+        let mut index = 0;
+        while let Some(pid) = pids.get(index) {
             pids.extend(children(*pid));
-            at += 1;
+            index += 1;
         }
         pids
     }
 
-    /// User and system seconds so far.
+    /// Returns the total user and system time.
     pub(crate) fn cpu_seconds(self) -> f64 {
-        self.pids().iter().filter_map(|pid| cpu_of(*pid)).sum()
+        self.pids().iter().filter_map(|pid| read_cpu_seconds(*pid)).sum()
     }
 
-    /// Resident memory now, in KiB.
+    /// Returns the current resident memory.
     pub(crate) fn rss_kib(self) -> u64 {
-        self.pids().iter().filter_map(|pid| status_of(*pid, "VmRSS:")).sum()
+        self.pids().iter().filter_map(|pid| read_status_field(*pid, "VmRSS:")).sum()
     }
 
-    /// Peak resident memory, in KiB.
+    /// Returns the peak resident memory.
     pub(crate) fn peak_kib(self) -> u64 {
-        self.pids().iter().filter_map(|pid| status_of(*pid, "VmHWM:")).sum()
+        self.pids().iter().filter_map(|pid| read_status_field(*pid, "VmHWM:")).sum()
     }
 }
 
-/// A child belongs to the thread that started it.
+/// Returns the children of all threads, because Linux lists them per thread.
 fn children(pid: u32) -> Vec<u32> {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let lists = threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
@@ -45,15 +45,15 @@ fn children(pid: u32) -> Vec<u32> {
         .collect()
 }
 
-fn cpu_of(pid: u32) -> Option<f64> {
+fn read_cpu_seconds(pid: u32) -> Option<f64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // behind the command in parentheses: state is field 3, user and system ticks are fields 14 and 15
+    // The fields after the parenthesised command start at number 3. `utime` and `stime` are 14 and 15.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks = fields.get(11)?.parse::<f64>().ok()? + fields.get(12)?.parse::<f64>().ok()?;
     Some(ticks / TICKS_PER_SECOND)
 }
 
-fn status_of(pid: u32, key: &str) -> Option<u64> {
+fn read_status_field(pid: u32, key: &str) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     status.lines().find_map(|l| l.strip_prefix(key))?.split_whitespace().next()?.parse().ok()
 }

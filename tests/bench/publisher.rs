@@ -1,4 +1,4 @@
-//! One publisher over HTTP/1.1 keep-alive. Keeps a window of events that not every subscriber has yet.
+//! An HTTP/1.1 keep-alive publisher that limits the number of events that are not yet fully delivered.
 
 use std::io;
 use std::sync::OnceLock;
@@ -11,13 +11,13 @@ use tokio::sync::Notify;
 
 use crate::load::Body;
 
-/// What publisher and subscribers tell each other.
+/// State shared by the publisher and the subscribers.
 pub(crate) struct Progress {
-    /// Deliveries of all subscribers.
+    /// Total deliveries across all subscribers.
     delivered: AtomicU64,
-    /// Subscribers that can miss nothing.
+    /// Number of active subscriptions.
     ready: AtomicU64,
-    /// Why a subscriber failed: nobody waits for the others any more.
+    /// The first subscriber error, which aborts all waits.
     failed: OnceLock<String>,
     changed: Notify,
     started: Instant,
@@ -38,55 +38,49 @@ impl Progress {
         }
     }
 
-    /// A subscriber can miss nothing from now on.
+    /// Records that a subscription is active.
     pub(crate) fn subscribed(&self) {
         self.ready.fetch_add(1, Ordering::AcqRel);
         self.changed.notify_one();
     }
 
-    /// A subscriber has failed.
+    /// Records a subscriber error.
     pub(crate) fn fail(&self, error: &io::Error) {
-        // the first failure is the cause of the others
+        // Later errors are consequences of the first.
         let _ = self.failed.set(error.to_string());
         self.changed.notify_one();
     }
 
-    /// A subscriber got so many events.
+    /// Records `count` deliveries.
     pub(crate) fn deliver(&self, count: u64) {
-        let all = self.delivered.fetch_add(count, Ordering::AcqRel) + count;
-        if all / self.subscribers != (all - count) / self.subscribers {
+        let total = self.delivered.fetch_add(count, Ordering::AcqRel) + count;
+        if total / self.subscribers != (total - count) / self.subscribers {
             self.changed.notify_one();
         }
     }
 
-    /// Microseconds since an event was published.
+    /// Returns the microseconds since event `number` was published.
     pub(crate) fn age_us(&self, number: u64) -> u32 {
         let published = self.published_ns[number as usize].load(Ordering::Acquire);
         (self.now_ns().saturating_sub(published) / 1000) as u32
     }
 
-    /// Waits until so many have subscribed.
-    ///
-    /// # Errors
-    /// One failed.
+    /// Waits until `count` subscriptions are active or a subscriber fails.
     pub(crate) async fn ready(&self, count: u64) -> io::Result<()> {
-        self.until(|| self.ready.load(Ordering::Acquire) >= count).await
+        self.wait_until(|| self.ready.load(Ordering::Acquire) >= count).await
     }
 
-    /// Waits until every subscriber has so many events.
-    ///
-    /// # Errors
-    /// One failed.
-    pub(crate) async fn everybody_has(&self, events: u64) -> io::Result<()> {
-        self.until(|| self.delivered.load(Ordering::Acquire) >= events * self.subscribers).await
+    /// Waits until `events` events per subscriber have been delivered or a subscriber fails.
+    pub(crate) async fn wait_for_deliveries(&self, events: u64) -> io::Result<()> {
+        self.wait_until(|| self.delivered.load(Ordering::Acquire) >= events * self.subscribers).await
     }
 
-    /// An event is published now.
+    /// Records the publish time of an event.
     pub(crate) fn published(&self, number: usize) {
         self.published_ns[number].store(self.now_ns(), Ordering::Release);
     }
 
-    async fn until(&self, reached: impl Fn() -> bool) -> io::Result<()> {
+    async fn wait_until(&self, reached: impl Fn() -> bool) -> io::Result<()> {
         while !reached() {
             if let Some(error) = self.failed.get() {
                 return Err(io::Error::other(error.clone()));
@@ -101,10 +95,7 @@ impl Progress {
     }
 }
 
-/// Publishes everything.
-///
-/// # Errors
-/// The server refuses an event, or a subscriber failed.
+/// Publishes all bodies, with at most `window` events in flight.
 pub(crate) async fn publish(
     address: &str,
     path: &str,
@@ -114,10 +105,10 @@ pub(crate) async fn publish(
 ) -> io::Result<()> {
     let mut socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
-    let mut answer = Vec::with_capacity(4096);
+    let mut buffer = Vec::with_capacity(4096);
     let mut request = Vec::with_capacity(1024);
     for (number, body) in bodies.iter().enumerate() {
-        progress.everybody_has((number as u64 + 1).saturating_sub(window)).await?;
+        progress.wait_for_deliveries((number as u64 + 1).saturating_sub(window)).await?;
         request.clear();
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: bench\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n",
@@ -127,19 +118,19 @@ pub(crate) async fn publish(
         request.extend_from_slice(body);
         progress.published(number);
         socket.write_all(&request).await?;
-        answered(&mut socket, &mut answer).await?;
+        read_response(&mut socket, &mut buffer).await?;
     }
     Ok(())
 }
 
-/// Reads one answer with a length; anything but 2xx is an error.
-pub(crate) async fn answered(socket: &mut TcpStream, answer: &mut Vec<u8>) -> io::Result<String> {
-    answer.clear();
+/// Reads a response with a `Content-Length` and returns its body. Fails unless the status is a success.
+pub(crate) async fn read_response(socket: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<String> {
+    buffer.clear();
     loop {
-        if socket.read_buf(answer).await? == 0 {
+        if socket.read_buf(buffer).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let text = String::from_utf8_lossy(answer);
+        let text = String::from_utf8_lossy(buffer);
         let Some((head, rest)) = text.split_once("\r\n\r\n") else { continue };
         let lower = head.to_ascii_lowercase();
         let length =
@@ -148,7 +139,7 @@ pub(crate) async fn answered(socket: &mut TcpStream, answer: &mut Vec<u8>) -> io
             continue;
         }
         if !head.starts_with("HTTP/1.1 20") {
-            return Err(io::Error::other(format!("publish: {text}")));
+            return Err(io::Error::other(format!("request failed: {text}")));
         }
         return Ok(rest.to_owned());
     }

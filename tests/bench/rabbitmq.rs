@@ -1,16 +1,16 @@
-//! RabbitMQ as a peer: a node of its own on free loopback ports, stopped with its port mapper.
+//! Runs a private RabbitMQ node on free loopback ports.
 
 use std::fs;
 use std::io;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::servers::{Server, free_port, wait};
+use crate::servers::{Server, free_port, poll_until};
 
-/// The inner script: the outer one changes the user and writes its own logs.
+/// The actual start script. Debian's wrapper would switch users and redirect the logs.
 const SCRIPT: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 
-/// Erlang's port mapper, which the node starts by itself and leaves behind.
+/// Stops `epmd` on drop. The node starts it and leaves it running.
 #[derive(Debug)]
 pub(crate) struct PortMapper(u16);
 
@@ -22,7 +22,7 @@ impl Drop for PortMapper {
 }
 
 impl Server {
-    /// RabbitMQ, as Debian packages it.
+    /// Starts Debian's RabbitMQ.
     pub(crate) fn rabbitmq() -> io::Result<Self> {
         if !Path::new(SCRIPT).exists() {
             return Err(io::Error::other("RabbitMQ is not installed (Debian package rabbitmq-server)"));
@@ -52,7 +52,7 @@ impl Server {
             .spawn()?;
         let out = dir.join("out");
         let mut server = Self::started(child, home, "rabbitmq", Some(PortMapper(mapper)));
-        wait(|| fs::read_to_string(&out).ok()?.contains("completed with").then_some(()))
+        poll_until(|| fs::read_to_string(&out).ok()?.contains("completed with").then_some(()))
             .ok_or_else(|| io::Error::other("RabbitMQ did not start"))?;
         server.amqp = format!("127.0.0.1:{amqp}");
         Ok(server)

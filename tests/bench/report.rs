@@ -1,59 +1,55 @@
-//! One JSON object per path on standard output, one line for people on standard error.
+//! Prints results as JSON lines on standard output and as text on standard error.
 
 use serde_json::json;
 
-/// What one run of one path gave.
+/// The result of one run of a workload.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Figures {
-    /// What was measured.
+pub(crate) struct Measurement {
+    /// The workload name.
     pub(crate) path: String,
-    /// Which server.
     pub(crate) server: &'static str,
-    /// Messages or deliveries.
+    /// Number of messages or deliveries.
     pub(crate) count: u64,
-    /// Seconds it took.
+    /// Elapsed wall-clock time.
     pub(crate) seconds: f64,
     /// CPU seconds of the server.
     pub(crate) cpu_seconds: f64,
     /// Peak memory of the server in KiB.
     pub(crate) peak_kib: u64,
-    /// Memory that the server gained for each connection before anything was sent, in KiB.
+    /// Server memory per idle connection, in KiB.
     pub(crate) idle_kib_each: Option<f64>,
     /// Latencies in microseconds, unsorted.
     pub(crate) latencies_us: Vec<u32>,
 }
 
-impl Figures {
-    /// Messages a second.
+impl Measurement {
+    /// Returns the throughput in messages per second.
     pub(crate) fn rate(&self) -> f64 {
         self.count as f64 / self.seconds
     }
 
-    /// Server CPU of one message in microseconds.
+    /// Returns the server CPU time per message, in microseconds.
     pub(crate) fn cpu_us(&self) -> f64 {
         self.cpu_seconds * 1e6 / self.count as f64
     }
 
-    /// Median latency in microseconds.
     pub(crate) fn p50_us(&self) -> f64 {
         f64::from(self.latency(0.5))
     }
 
-    /// 99 of 100 are at most this, in microseconds.
     pub(crate) fn p99_us(&self) -> f64 {
         f64::from(self.latency(0.99))
     }
 
-    fn latency(&self, share: f64) -> u32 {
+    fn latency(&self, quantile: f64) -> u32 {
         let mut sorted = self.latencies_us.clone();
         sorted.sort_unstable();
         sorted
-            .get(((sorted.len() as f64 * share) as usize).min(sorted.len().saturating_sub(1)))
+            .get(((sorted.len() as f64 * quantile) as usize).min(sorted.len().saturating_sub(1)))
             .copied()
             .unwrap_or(0)
     }
 
-    /// Prints it.
     pub(crate) fn print(&self) {
         let max = self.latencies_us.iter().max().copied().unwrap_or(0);
         let (p50, p99) = (self.latency(0.5), self.latency(0.99));
@@ -69,24 +65,31 @@ impl Figures {
     }
 }
 
-/// The run with the median CPU.
-pub(crate) fn median(mut runs: Vec<Figures>) -> Option<Figures> {
+/// Returns the run with the median CPU time.
+pub(crate) fn median(mut runs: Vec<Measurement>) -> Option<Measurement> {
     runs.sort_by(|a, b| a.cpu_us().total_cmp(&b.cpu_us()));
     let middle = runs.len() / 2;
     (!runs.is_empty()).then(|| runs.swap_remove(middle))
 }
 
-/// Prints ours against a peer's. `aims`: CPU ratio at most, rate ratio at least.
-pub(crate) fn compare(ours: &Figures, peer: &Figures, aims: Option<(f64, f64)>) {
+/// Performance targets relative to a peer.
+#[derive(Clone, Copy)]
+pub(crate) struct RatioTargets {
+    pub(crate) cpu_max: f64,
+    pub(crate) rate_min: f64,
+}
+
+/// Prints framegate's CPU time and throughput relative to a peer.
+pub(crate) fn compare(ours: &Measurement, peer: &Measurement, targets: Option<RatioTargets>) {
     let (cpu, rate) = (ours.cpu_us() / peer.cpu_us(), ours.rate() / peer.rate());
     let mut object = json!({"path": ours.path, "peer": peer.server, "cpu_ratio": cpu, "rate_ratio": rate});
     let mut line = format!("{} against {}: cpu ratio {cpu:.2}, rate ratio {rate:.2}", ours.path, peer.server);
-    if let Some((cpu_aim, rate_aim)) = aims {
+    if let Some(RatioTargets { cpu_max, rate_min }) = targets {
         let met = |ok: bool| if ok { "met" } else { "missed" };
-        let (cpu_met, rate_met) = (met(cpu <= cpu_aim), met(rate >= rate_aim));
-        object["cpu_aim"] = json!({"at_most": cpu_aim, "result": cpu_met});
-        object["rate_aim"] = json!({"at_least": rate_aim, "result": rate_met});
-        line += &format!(" (aims: cpu at most {cpu_aim} {cpu_met}, rate at least {rate_aim} {rate_met})");
+        let (cpu_met, rate_met) = (met(cpu <= cpu_max), met(rate >= rate_min));
+        object["cpu_aim"] = json!({"at_most": cpu_max, "result": cpu_met});
+        object["rate_aim"] = json!({"at_least": rate_min, "result": rate_met});
+        line += &format!(" (targets: cpu at most {cpu_max} {cpu_met}, rate at least {rate_min} {rate_met})");
     }
     println!("{object}");
     eprintln!("{line}");

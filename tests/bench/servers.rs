@@ -1,4 +1,4 @@
-//! The servers under load: ours, and peers installed on the machine. Each in a folder of its own, killed on drop.
+//! Starts framegate and locally installed peers, each in a temporary directory, and stops them on drop.
 
 use std::fs;
 use std::io::{self, BufRead as _, Read as _, Write as _};
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-use crate::process::Tree;
+use crate::process::ProcessTree;
 use crate::rabbitmq::PortMapper;
 
-/// The data directory and the ports file in a server's folder.
+/// Names of the data directory and the ports file.
 const DATA: &str = "data";
 const PORTS: &str = "ports";
 
@@ -20,7 +20,7 @@ const PORTS: &str = "ports";
 pub(crate) struct Server {
     child: Child,
     home: TempDir,
-    /// Name in the figures.
+    /// The name shown in the results.
     pub(crate) name: &'static str,
     /// `host:port` of its HTTP listener.
     pub(crate) http: String,
@@ -30,30 +30,30 @@ pub(crate) struct Server {
     pub(crate) amqp: String,
     /// `host:port` of its EventMesh listener, if it has one.
     pub(crate) eventmesh: String,
-    /// `host:port` of a peer that speaks a protocol of its own, or of our listener for jobs.
-    pub(crate) own: String,
-    /// Ends after the server.
+    /// `host:port` of its Redis, NATS or bunqueue listener.
+    pub(crate) native_address: String,
+    /// Dropped after the server has stopped.
     _mapper: Option<PortMapper>,
 }
 
 impl Server {
-    /// A server whose addresses are not known yet.
+    /// Wraps a process whose addresses are not known yet.
     pub(crate) fn started(
         child: Child,
         home: TempDir,
         name: &'static str,
         mapper: Option<PortMapper>,
     ) -> Self {
-        let [http, messagex, amqp, eventmesh, own] = [const { String::new() }; 5];
-        Self { child, home, name, http, messagex, amqp, eventmesh, own, _mapper: mapper }
+        let [http, messagex, amqp, eventmesh, native_address] = [const { String::new() }; 5];
+        Self { child, home, name, http, messagex, amqp, eventmesh, native_address, _mapper: mapper }
     }
 
-    /// The release binary.
+    /// Starts the release binary.
     pub(crate) fn framegate() -> io::Result<Self> {
         Self::framegate_with(&[])
     }
 
-    /// The same with these in its environment.
+    /// Starts the release binary with additional environment variables.
     pub(crate) fn framegate_with(environment: &[(&str, &str)]) -> io::Result<Self> {
         let home = tempfile::tempdir()?;
         let child = spawn(home.path(), environment)?;
@@ -62,20 +62,21 @@ impl Server {
         Ok(server)
     }
 
-    /// Waits for the file in which the server says where it listens.
+    /// Waits for the ports file and reads the listener addresses from it.
     fn find_addresses(&mut self) -> io::Result<()> {
         let ports = self.home.path().join(PORTS);
-        let addresses: serde_json::Value = wait(|| serde_json::from_slice(&fs::read(&ports).ok()?).ok())
-            .ok_or_else(|| io::Error::other("not started"))?;
+        let addresses: serde_json::Value =
+            poll_until(|| serde_json::from_slice(&fs::read(&ports).ok()?).ok())
+                .ok_or_else(|| io::Error::other("framegate did not start"))?;
         let address = |name: &str| addresses[name].as_str().unwrap_or_default().to_owned();
         (self.http, self.messagex, self.amqp) = (address("http"), address("messagex"), address("amqp"));
         self.eventmesh = address("eventmesh");
-        self.own = address("bunqueue");
+        self.native_address = address("bunqueue");
         Ok(())
     }
 
-    /// `kill -9`, then the same binary on the same data. Gives the seconds from the start of the process until it says
-    /// that it is ready, and the CPU seconds it took for that.
+    /// Kills the server and restarts it on the same data. Returns the wall-clock and CPU seconds until it is
+    /// ready.
     pub(crate) fn kill_and_restart(&mut self, environment: &[(&str, &str)]) -> io::Result<(f64, f64)> {
         self.child.kill()?;
         self.child.wait()?;
@@ -83,26 +84,27 @@ impl Server {
         let started = Instant::now();
         self.child = spawn(self.home.path(), environment)?;
         self.find_addresses()?;
-        wait(|| is_ready(&self.http).then_some(())).ok_or_else(|| io::Error::other("not ready"))?;
+        poll_until(|| is_ready(&self.http).then_some(()))
+            .ok_or_else(|| io::Error::other("framegate did not become ready"))?;
         Ok((started.elapsed().as_secs_f64(), self.tree().cpu_seconds()))
     }
 
-    /// Bytes that its files take on the disk.
+    /// Returns the disk space allocated to the server's files.
     pub(crate) fn disk_bytes(&self) -> u64 {
-        bytes_below(self.home.path())
+        disk_usage(self.home.path())
     }
 
-    /// Waits until the data directory has a file whose name begins so.
+    /// Waits until the data directory has a complete file whose name starts with `prefix`.
     pub(crate) fn wait_for_file(&self, prefix: &str) -> Option<()> {
         let data = self.home.path().join(DATA);
-        wait(|| {
+        poll_until(|| {
             let mut names = fs::read_dir(&data).ok()?.flatten().map(|e| e.file_name().into_string());
-            let is_it = |name: &String| name.starts_with(prefix) && !name.ends_with(".tmp");
-            names.any(|name| name.is_ok_and(|name| is_it(&name))).then_some(())
+            let is_match = |name: &String| name.starts_with(prefix) && !name.ends_with(".tmp");
+            names.any(|name| name.is_ok_and(|name| is_match(&name))).then_some(())
         })
     }
 
-    /// nginx with nchan, two workers.
+    /// Starts nginx with nchan and two workers.
     pub(crate) fn nchan() -> io::Result<Self> {
         let module = "/usr/lib/nginx/modules/ngx_nchan_module.so";
         if !Path::new(module).exists() {
@@ -134,14 +136,14 @@ impl Server {
             .stderr(fs::File::create(home.path().join("log"))?)
             .spawn()?;
         let http = format!("127.0.0.1:{port}");
-        wait(|| std::net::TcpStream::connect(&http).ok())
+        poll_until(|| std::net::TcpStream::connect(&http).ok())
             .ok_or_else(|| io::Error::other("nginx did not start"))?;
         let mut server = Self::started(child, home, "nchan", None);
         server.http = http;
         Ok(server)
     }
 
-    /// This program as the null server.
+    /// Starts this executable as the null server.
     pub(crate) fn null() -> io::Result<Self> {
         let mut child =
             Command::new(std::env::current_exe()?).arg("null-server").stdout(Stdio::piped()).spawn()?;
@@ -154,26 +156,25 @@ impl Server {
         Ok(server)
     }
 
-    /// Its counters, as `/metrics` says them.
+    /// Returns the response to `GET /metrics`.
     pub(crate) fn metrics(&self) -> io::Result<String> {
         get(&self.http, "/metrics")
     }
 
-    /// Its processes.
-    pub(crate) fn tree(&self) -> Tree {
-        Tree(self.child.id())
+    pub(crate) fn tree(&self) -> ProcessTree {
+        ProcessTree(self.child.id())
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // nginx's workers end with their master when it is asked, not when it is killed
+        // Use SIGTERM, because SIGKILL would orphan the nginx workers.
         let _ = Command::new("kill").arg(self.child.id().to_string()).status();
         let _ = self.child.wait();
     }
 }
 
-/// Starts the release binary in a folder, all listeners on free ports.
+/// Spawns the release binary with all listeners on free ports.
 fn spawn(home: &Path, environment: &[(&str, &str)]) -> io::Result<Child> {
     let binary = std::env::var_os("FRAMEGATE_BIN").map(PathBuf::from);
     let binary = binary.unwrap_or_else(|| PathBuf::from("target/release/framegate"));
@@ -190,38 +191,37 @@ fn spawn(home: &Path, environment: &[(&str, &str)]) -> io::Result<Child> {
         .spawn()
 }
 
-/// Whether `/readyz` answers with 200.
 fn is_ready(http: &str) -> bool {
-    get(http, "/readyz").is_ok_and(|answer| answer.starts_with("HTTP/1.1 200"))
+    get(http, "/readyz").is_ok_and(|response| response.starts_with("HTTP/1.1 200"))
 }
 
-/// A whole answer, head and body.
+/// Returns the raw response, including its head.
 fn get(http: &str, path: &str) -> io::Result<String> {
     let mut socket = std::net::TcpStream::connect(http)?;
     write!(socket, "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    socket.read_to_string(&mut response)?;
+    Ok(response)
 }
 
-/// What the files below a folder take on the disk. Those that go meanwhile do not count.
-fn bytes_below(dir: &Path) -> u64 {
-    let of = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path()),
+/// Returns the disk space allocated under `dir`, ignoring files that are deleted during the scan.
+fn disk_usage(dir: &Path) -> u64 {
+    let entry_size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => disk_usage(&entry.path()),
         Ok(metadata) => metadata.blocks() * 512,
         Err(_) => 0,
     };
-    fs::read_dir(dir).into_iter().flatten().flatten().map(of).sum()
+    fs::read_dir(dir).into_iter().flatten().flatten().map(entry_size).sum()
 }
 
-/// The listeners that a binary starts by itself, as its effective configuration says: none may take a fixed port here.
+/// Returns the listeners that are enabled by default, so that each can be moved to a free port.
 fn listener_names(binary: &Path) -> io::Result<Vec<String>> {
-    let shown = Command::new(binary).arg("--check").output().map_err(|e| {
+    let output = Command::new(binary).arg("--check").output().map_err(|e| {
         io::Error::other(format!("{}: {e}; build it with cargo build --release", binary.display()))
     })?;
-    let shown = String::from_utf8_lossy(&shown.stdout).into_owned();
+    let output = String::from_utf8_lossy(&output.stdout).into_owned();
     let mut names = Vec::new();
-    let mut lines = shown.lines();
+    let mut lines = output.lines();
     while let Some(line) = lines.next() {
         let name = line.strip_prefix("[listeners.").and_then(|line| line.strip_suffix(']'));
         if let (Some(name), false) = (name, name.is_some() && lines.next() == Some("addr = \"off\"")) {
@@ -231,16 +231,13 @@ fn listener_names(binary: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
-/// A port that nobody has right now.
+/// Returns a port that is currently unused.
 pub(crate) fn free_port() -> io::Result<u16> {
     Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "another process's state cannot be awaited, only looked at again"
-)]
-pub(crate) fn wait<T>(mut probe: impl FnMut() -> Option<T>) -> Option<T> {
+#[expect(clippy::disallowed_methods, reason = "the state of another process can only be polled")]
+pub(crate) fn poll_until<T>(mut probe: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = Instant::now() + Duration::from_secs(60);
     while Instant::now() < deadline {
         if let Some(value) = probe() {

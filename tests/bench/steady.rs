@@ -1,4 +1,4 @@
-//! Latency at a steady rate that no server finds hard: from publish to delivery, over framed JSON.
+//! Measures MessageX latency from publish to delivery at a low, constant rate.
 
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,26 +10,26 @@ use tokio::net::TcpStream;
 use tokio::time::MissedTickBehavior;
 
 use crate::load::bodies;
-use crate::messagex::{Packets, Promise, consume, declare, publish_command, start_consumer, succeeded};
-use crate::report::Figures;
+use crate::messagex::{Durability, Packets, consume, declare, publish_command, start_consumer, succeeded};
+use crate::report::Measurement;
 use crate::servers::Server;
 
-/// Each tick of a millisecond publishes so many: 2,000 a second.
+/// Publishes per tick, for 2,000 per second.
 const PER_TICK: usize = 2;
 const TICK: Duration = Duration::from_millis(1);
 
-/// Publishes `count` messages and measures how long each takes to its consumer.
-pub(crate) async fn run(server: &Server, promise: Promise, count: u64) -> io::Result<Figures> {
-    declare(&server.messagex, promise).await?;
+/// Publishes `count` messages and records their delivery latencies.
+pub(crate) async fn run(server: &Server, durability: Durability, count: u64) -> io::Result<Measurement> {
+    declare(&server.messagex, durability).await?;
     let bodies = bodies(count);
-    let consumer = start_consumer(&server.messagex, promise).await?;
+    let consumer = start_consumer(&server.messagex, durability).await?;
     let started = Instant::now();
     let sent_ns: Arc<Vec<AtomicU64>> = Arc::new((0..count).map(|_| AtomicU64::new(0)).collect());
     let latencies = Arc::new(Mutex::new(Vec::with_capacity(bodies.len())));
-    let (sent, found) = (Arc::clone(&sent_ns), Arc::clone(&latencies));
-    let consumed = tokio::spawn(consume(consumer, promise, Arc::clone(&bodies), move |number| {
+    let (sent, samples) = (Arc::clone(&sent_ns), Arc::clone(&latencies));
+    let consumed = tokio::spawn(consume(consumer, durability, Arc::clone(&bodies), move |number| {
         let age = started.elapsed().as_nanos() as u64 - sent[number as usize].load(Ordering::Acquire);
-        found.lock().unwrap_or_else(PoisonError::into_inner).push((age / 1000) as u32);
+        samples.lock().unwrap_or_else(PoisonError::into_inner).push((age / 1000) as u32);
     }));
     let cpu = server.tree().cpu_seconds();
     let (mut confirms, mut socket) = {
@@ -38,21 +38,21 @@ pub(crate) async fn run(server: &Server, promise: Promise, count: u64) -> io::Re
         socket.into_split()
     };
     let confirmed = tokio::spawn(async move {
-        let (mut packets, mut seen, mut failed) = (Packets::default(), 0, false);
-        while seen < count {
-            seen += packets.read(&mut confirms, |packet| failed |= !succeeded(packet)).await?;
+        let (mut packets, mut received, mut failed) = (Packets::default(), 0, false);
+        while received < count {
+            received += packets.read(&mut confirms, |packet| failed |= !succeeded(packet)).await?;
         }
         if failed { Err(io::Error::other("a publish failed")) } else { Ok(()) }
     });
     let mut ticks = tokio::time::interval(TICK);
-    // a late tick is not made up for: a burst would measure itself
+    // Catching up on missed ticks would cause bursts that distort the latency.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for (tick, chunk) in bodies.chunks(PER_TICK).enumerate() {
         ticks.tick().await;
         let mut out = Vec::new();
         for (n, body) in chunk.iter().enumerate() {
             let number = tick * PER_TICK + n;
-            out.extend(publish_command(number as u64 + 1, promise, body));
+            out.extend(publish_command(number as u64 + 1, durability, body));
             sent_ns[number].store(started.elapsed().as_nanos() as u64, Ordering::Release);
         }
         socket.write_all(&out).await?;
@@ -60,14 +60,14 @@ pub(crate) async fn run(server: &Server, promise: Promise, count: u64) -> io::Re
     confirmed.await.map_err(io::Error::other)??;
     consumed.await.map_err(io::Error::other)??;
     let latencies_us = std::mem::take(&mut *latencies.lock().unwrap_or_else(PoisonError::into_inner));
-    Ok(Figures {
-        path: format!("messagex {}, 2,000/s, to delivery", promise.name()),
+    Ok(Measurement {
+        path: format!("messagex {}, 2,000/s, to delivery", durability.name()),
         server: server.name,
         count,
         seconds: started.elapsed().as_secs_f64(),
         cpu_seconds: server.tree().cpu_seconds() - cpu,
         peak_kib: server.tree().peak_kib(),
         latencies_us,
-        ..Figures::default()
+        ..Measurement::default()
     })
 }

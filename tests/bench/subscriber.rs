@@ -1,4 +1,4 @@
-//! One subscriber over Server-Sent Events or WebSocket. Never answers: runs are shorter than any heartbeat's patience.
+//! An SSE or WebSocket subscriber. It ignores pings, because runs are shorter than the heartbeat timeouts.
 
 use std::io;
 use std::sync::Arc;
@@ -6,28 +6,27 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::load::{Body, Finder};
+use crate::load::{Body, BodyVerifier};
 use crate::publisher::Progress;
 
-/// What one subscriber reads at once, in bytes.
 const READ_BYTES: usize = 8 * 1024;
 
-/// How a server is asked for events, and what it says when the subscriber can miss nothing.
+/// The exchange that establishes a subscription.
 #[derive(Debug, Clone)]
-pub(crate) struct Hello {
+pub(crate) struct Handshake {
     pub(crate) request: String,
-    /// First text that the server must send; then `then` is sent.
-    pub(crate) first: &'static str,
-    pub(crate) then: Vec<u8>,
-    /// Text after which nothing is missed.
-    pub(crate) ready: &'static str,
+    /// The string to wait for before sending `subscribe_message`.
+    pub(crate) head_marker: &'static str,
+    pub(crate) subscribe_message: Vec<u8>,
+    /// The string that signals that the subscription is active.
+    pub(crate) ready_marker: &'static str,
 }
 
-impl Hello {
-    /// `GET path`, with more header lines.
+impl Handshake {
+    /// Builds a `GET` request with additional header lines.
     pub(crate) fn get(path: &str, headers: &str) -> Self {
         let request = format!("GET {path} HTTP/1.1\r\nHost: bench\r\n{headers}\r\n");
-        Self { request, first: "\r\n\r\n", then: Vec::new(), ready: "\r\n\r\n" }
+        Self { request, head_marker: "\r\n\r\n", subscribe_message: Vec::new(), ready_marker: "\r\n\r\n" }
     }
 
     /// Connects and sends the request.
@@ -38,20 +37,20 @@ impl Hello {
         Ok(socket)
     }
 
-    /// Goes on until nothing can be missed.
+    /// Completes the handshake.
     pub(crate) async fn subscribe(&self, socket: &mut TcpStream) -> io::Result<()> {
         let mut text = Vec::new();
-        wait_for(socket, &mut text, self.first).await?;
+        wait_for(socket, &mut text, self.head_marker).await?;
         if !text.starts_with(b"HTTP/1.1 200") && !text.starts_with(b"HTTP/1.1 101") {
             return Err(io::Error::other(format!("subscribe: {}", String::from_utf8_lossy(&text))));
         }
-        socket.write_all(&self.then).await?;
-        wait_for(socket, &mut text, self.ready).await
+        socket.write_all(&self.subscribe_message).await?;
+        wait_for(socket, &mut text, self.ready_marker).await
     }
 }
 
-async fn wait_for(socket: &mut TcpStream, text: &mut Vec<u8>, wanted: &str) -> io::Result<()> {
-    while !text.windows(wanted.len()).any(|w| w == wanted.as_bytes()) {
+async fn wait_for(socket: &mut TcpStream, text: &mut Vec<u8>, expected: &str) -> io::Result<()> {
+    while !text.windows(expected.len()).any(|w| w == expected.as_bytes()) {
         if socket.read_buf(text).await? == 0 {
             return Err(io::Error::other(format!("subscribe: {}", String::from_utf8_lossy(text))));
         }
@@ -59,7 +58,7 @@ async fn wait_for(socket: &mut TcpStream, text: &mut Vec<u8>, wanted: &str) -> i
     Ok(())
 }
 
-/// Headers that turn a request into a WebSocket.
+/// Returns the headers of a WebSocket upgrade request.
 pub(crate) fn upgrade(subprotocol: &str) -> String {
     format!(
         "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n\
@@ -67,25 +66,22 @@ pub(crate) fn upgrade(subprotocol: &str) -> String {
     )
 }
 
-/// A client's text message of at most 125 bytes; its mask is zero, so the text stays as it is.
+/// Encodes a client text frame of at most 125 bytes. The zero mask leaves the payload unchanged.
 pub(crate) fn text_message(text: &str) -> Vec<u8> {
     let mut message = vec![0x81, 0x80 | text.len() as u8, 0, 0, 0, 0];
     message.extend_from_slice(text.as_bytes());
     message
 }
 
-/// Reads until every body came. Gives latencies, if it is to sample them.
-///
-/// # Errors
-/// The stream ends early, or a body is not the next one.
+/// Subscribes and verifies all bodies. Returns their latencies if `sample` is set.
 pub(crate) async fn read(
     mut socket: TcpStream,
-    hello: Arc<Hello>,
+    handshake: Arc<Handshake>,
     progress: Arc<Progress>,
     bodies: Arc<Vec<Body>>,
     sample: bool,
 ) -> io::Result<Vec<u32>> {
-    let result = read_all(&mut socket, &hello, &progress, bodies, sample).await;
+    let result = read_all(&mut socket, &handshake, &progress, bodies, sample).await;
     if let Err(error) = &result {
         progress.fail(error);
     }
@@ -94,28 +90,28 @@ pub(crate) async fn read(
 
 async fn read_all(
     socket: &mut TcpStream,
-    hello: &Hello,
+    handshake: &Handshake,
     progress: &Progress,
     bodies: Arc<Vec<Body>>,
     sample: bool,
 ) -> io::Result<Vec<u32>> {
-    hello.subscribe(socket).await?;
+    handshake.subscribe(socket).await?;
     progress.subscribed();
-    let mut finder = Finder::new(bodies);
+    let mut verifier = BodyVerifier::new(bodies);
     let mut latencies = Vec::new();
     let mut buffer = [0; READ_BYTES];
-    while !finder.done() {
+    while !verifier.done() {
         let n = socket.read(&mut buffer).await?;
         if n == 0 {
-            return Err(io::Error::other(format!("the stream ended after {} events", finder.next)));
+            return Err(io::Error::other(format!("the stream ended after {} events", verifier.next)));
         }
-        let before = finder.next;
-        finder.take(&buffer[..n], |number| {
+        let before = verifier.next;
+        verifier.feed(&buffer[..n], |number| {
             if sample {
                 latencies.push(progress.age_us(number));
             }
         })?;
-        progress.deliver(finder.next - before);
+        progress.deliver(verifier.next - before);
     }
     Ok(latencies)
 }

@@ -23,7 +23,7 @@ pub fn wait_until<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
 /// The one pause between two looks at another process's state.
 #[expect(
     clippy::disallowed_methods,
-    reason = "another process's state cannot be awaited, only looked at again"
+    reason = "the state of another process can only be polled"
 )]
 fn pause() {
     std::thread::sleep(Duration::from_millis(5));

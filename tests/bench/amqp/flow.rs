@@ -1,5 +1,7 @@
-//! One publisher and one consumer over one queue at the same time. Counts only when every body came back once, whole
-//! and in order, every publish was confirmed and the queue is empty at the end.
+//! Runs one publisher and one consumer concurrently on one queue.
+//!
+//! A run fails unless every message arrives once, intact and in order, all requested confirms arrive, and the
+//! queue ends up empty.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,116 +12,115 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 
-use super::wire::{Incoming, Link, ack_up_to, publish};
+use super::wire::{Connection, Incoming, ack_up_to, publish};
 
-/// Unacked messages at a consumer that acks.
+/// Prefetch count of a consumer with manual acks.
 pub(super) const PREFETCH: u16 = 1000;
-/// Deliveries of one ack. Fewer would let a peer confirm a message because it is acked already, without a sync.
+/// Deliveries per ack. With fewer, a peer could confirm an already acknowledged message without syncing it.
 const ACK_EVERY: u64 = 100;
-/// Messages on the way when nothing confirms them.
+/// Maximum number of messages in flight when confirms are disabled.
 pub(super) const UNCONFIRMED_MAX: u64 = 10_000;
-/// Bytes that one write sends at most.
+/// Size at which the write buffer is flushed.
 pub(super) const WRITE_BYTES: usize = 64 * 1024;
-/// Digits of the number that begins a body.
+/// Length of the decimal sequence number at the start of each body.
 pub(super) const DIGITS: usize = 10;
-/// Publishes of each millisecond at the steady rate: 2,000 a second.
+/// Publishes per millisecond at the steady rate.
 const PER_TICK: u64 = 2;
 
-/// How the publisher goes on.
+/// What limits the publish rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pace {
-    /// So many unconfirmed messages at most.
+    /// At most `window` unconfirmed messages.
     Confirmed { window: u64 },
-    /// As fast as the consumer takes them.
+    /// The speed of the consumer.
     Unconfirmed,
-    /// 2,000 a second, unconfirmed.
+    /// A fixed 2,000 messages per second, without confirms.
     Steady,
 }
 
-/// A load on one queue.
+/// The workload for one queue.
 #[derive(Debug, Clone)]
 pub(crate) struct Load {
     pub(crate) queue: String,
     pub(crate) consumer_tag: &'static str,
     pub(crate) count: u64,
     pub(crate) body_bytes: usize,
-    /// Durable queue, persistent messages, manual acks; else transient ones, acked by being sent.
+    /// Selects a durable queue, persistent messages and manual acks instead of transient messages and
+    /// auto-ack.
     pub(crate) persistent: bool,
     pub(crate) pace: Pace,
 }
 
-/// What both ends share.
+/// State shared by the publisher and the consumer.
 #[derive(Debug)]
 pub(super) struct Progress {
     started: Instant,
     pub(super) consumed: AtomicU64,
-    pub(super) more: Notify,
-    /// When each message was sent at the steady rate, in nanoseconds.
+    pub(super) advanced: Notify,
+    /// Send time of each message in nanoseconds since `started`. Only used at the steady rate.
     sent_ns: Vec<AtomicU64>,
 }
 
 impl Progress {
-    /// Nothing is done. `steady`: messages whose time of sending is kept.
-    pub(super) fn start(steady: u64) -> Self {
+    /// Starts the clock and allocates `samples` send times.
+    pub(super) fn start(samples: u64) -> Self {
         Self {
             started: Instant::now(),
             consumed: AtomicU64::new(0),
-            more: Notify::new(),
-            sent_ns: (0..steady).map(|_| AtomicU64::new(0)).collect(),
+            advanced: Notify::new(),
+            sent_ns: (0..samples).map(|_| AtomicU64::new(0)).collect(),
         }
     }
 }
 
-/// Runs it. Gives latencies in microseconds: to the confirm, or at the steady rate to the delivery.
-///
-/// # Errors
-/// The run is not complete, in order and whole.
+/// Runs the workload. Returns the confirm latencies in microseconds, or the delivery latencies for
+/// [`Pace::Steady`].
 pub(crate) async fn run(address: &str, load: Load) -> io::Result<Vec<u32>> {
-    let mut consumer = Link::open(address).await?;
+    let mut consumer = Connection::open(address).await?;
     consumer.declare(&load.queue, load.persistent, false).await?;
     let prefetch = load.persistent.then_some(PREFETCH);
     consumer.consume(&load.queue, load.consumer_tag, prefetch).await?;
-    let mut publisher = Link::open(address).await?;
+    let mut publisher = Connection::open(address).await?;
     if let Pace::Confirmed { .. } = load.pace {
         publisher.select_confirms().await?;
     }
-    let steady = if load.pace == Pace::Steady { load.count } else { 0 };
-    let progress = Arc::new(Progress::start(steady));
+    let samples = if load.pace == Pace::Steady { load.count } else { 0 };
+    let progress = Arc::new(Progress::start(samples));
     let consumed = tokio::spawn(consume(consumer, load.clone(), Arc::clone(&progress)));
-    let to_confirm = match load.pace {
-        Pace::Confirmed { window } => confirmed(&mut publisher, &load, window).await?,
-        Pace::Unconfirmed => unconfirmed(&mut publisher, &load, &progress).await?,
-        Pace::Steady => steadily(&mut publisher, &load, &progress).await?,
+    let confirm_latencies = match load.pace {
+        Pace::Confirmed { window } => publish_confirmed(&mut publisher, &load, window).await?,
+        Pace::Unconfirmed => publish_unconfirmed(&mut publisher, &load, &progress).await?,
+        Pace::Steady => publish_steady(&mut publisher, &load, &progress).await?,
     };
-    let (mut consumer, to_delivery) = consumed.await.map_err(io::Error::other)??;
+    let (mut consumer, delivery_latencies) = consumed.await.map_err(io::Error::other)??;
     let ready = consumer.declare(&load.queue, load.persistent, true).await?;
     if ready != 0 {
-        return Err(io::Error::other(format!("{ready} messages are left in {}", load.queue)));
+        return Err(io::Error::other(format!("{ready} messages remain in {}", load.queue)));
     }
     consumer.delete(&load.queue).await?;
-    Ok(if load.pace == Pace::Steady { to_delivery } else { to_confirm })
+    Ok(if load.pace == Pace::Steady { delivery_latencies } else { confirm_latencies })
 }
 
-/// Publishes, one after the other, from one encoded message whose number is written anew.
+/// Encodes publishes by patching the sequence number into a template.
 pub(super) struct Encoder {
     message: Vec<u8>,
-    number_at: usize,
+    body_offset: usize,
 }
 
 impl Encoder {
     fn new(load: &Load) -> Self {
         let message = publish(&load.queue, load.persistent, &vec![b'x'; load.body_bytes]);
-        let number_at = message.len() - 1 - load.body_bytes;
-        Self { message, number_at }
+        let body_offset = message.len() - 1 - load.body_bytes;
+        Self { message, body_offset }
     }
 
-    /// Of any protocol's message; the body begins at `number_at`.
-    pub(super) fn of(message: Vec<u8>, number_at: usize) -> Self {
-        Self { message, number_at }
+    /// Uses an encoded message of any protocol whose body starts at `body_offset`.
+    pub(super) fn from_template(message: Vec<u8>, body_offset: usize) -> Self {
+        Self { message, body_offset }
     }
 
     pub(super) fn write(&mut self, number: u64, out: &mut Vec<u8>) {
-        self.message[self.number_at..self.number_at + DIGITS].copy_from_slice(&digits(number));
+        self.message[self.body_offset..self.body_offset + DIGITS].copy_from_slice(&digits(number));
         out.extend_from_slice(&self.message);
     }
 }
@@ -133,44 +134,48 @@ fn digits(mut number: u64) -> [u8; DIGITS] {
     out
 }
 
-pub(super) async fn confirmed(publisher: &mut Link, load: &Load, window: u64) -> io::Result<Vec<u32>> {
+pub(super) async fn publish_confirmed(
+    publisher: &mut Connection,
+    load: &Load,
+    window: u64,
+) -> io::Result<Vec<u32>> {
     let mut encoder = Encoder::new(load);
-    let (mut sent, mut open, mut first) = (0, 0, 1);
-    // from the tag `first` on: when it was sent, nothing once it is confirmed
-    let mut waiting: VecDeque<Option<Instant>> = VecDeque::new();
+    let (mut sent, mut in_flight, mut first_tag) = (0, 0, 1);
+    // Send times, starting at delivery tag `first_tag`. Confirmed entries are `None`.
+    let mut pending: VecDeque<Option<Instant>> = VecDeque::new();
     let mut latencies_us = Vec::with_capacity(load.count as usize);
     let mut out = Vec::new();
-    while sent < load.count || open > 0 {
-        while sent < load.count && open < window && out.len() < WRITE_BYTES {
+    while sent < load.count || in_flight > 0 {
+        while sent < load.count && in_flight < window && out.len() < WRITE_BYTES {
             encoder.write(sent, &mut out);
-            waiting.push_back(Some(Instant::now()));
-            (sent, open) = (sent + 1, open + 1);
+            pending.push_back(Some(Instant::now()));
+            (sent, in_flight) = (sent + 1, in_flight + 1);
         }
         publisher.write(&out).await?;
         out.clear();
-        if sent < load.count && open < window {
+        if sent < load.count && in_flight < window {
             continue;
         }
         publisher
             .read(|incoming| {
                 let Incoming::Ack { tag, multiple } = incoming else {
-                    return Err(io::Error::other(format!("a confirm is expected, there came {incoming:?}")));
+                    return Err(io::Error::other(format!("expected a confirm, got {incoming:?}")));
                 };
-                let last = tag.checked_sub(first).map(|last| last as usize);
-                let last = last.filter(|last| *last < waiting.len());
+                let last = tag.checked_sub(first_tag).map(|last| last as usize);
+                let last = last.filter(|last| *last < pending.len());
                 let Some(last) = last else {
-                    return Err(io::Error::other(format!("confirm of {tag}, which is not open")));
+                    return Err(io::Error::other(format!("confirm for unknown delivery tag {tag}")));
                 };
                 let from = if multiple { 0 } else { last };
-                for at in waiting.range_mut(from..=last) {
-                    if let Some(at) = at.take() {
-                        latencies_us.push(at.elapsed().as_micros() as u32);
-                        open -= 1;
+                for sent_at in pending.range_mut(from..=last) {
+                    if let Some(sent_at) = sent_at.take() {
+                        latencies_us.push(sent_at.elapsed().as_micros() as u32);
+                        in_flight -= 1;
                     }
                 }
-                while waiting.front().is_some_and(Option::is_none) {
-                    waiting.pop_front();
-                    first += 1;
+                while pending.front().is_some_and(Option::is_none) {
+                    pending.pop_front();
+                    first_tag += 1;
                 }
                 Ok(())
             })
@@ -179,15 +184,19 @@ pub(super) async fn confirmed(publisher: &mut Link, load: &Load, window: u64) ->
     Ok(latencies_us)
 }
 
-async fn unconfirmed(publisher: &mut Link, load: &Load, progress: &Progress) -> io::Result<Vec<u32>> {
+async fn publish_unconfirmed(
+    publisher: &mut Connection,
+    load: &Load,
+    progress: &Progress,
+) -> io::Result<Vec<u32>> {
     let mut encoder = Encoder::new(load);
     let mut out = Vec::new();
     let mut sent = 0;
     while sent < load.count {
-        let more = progress.more.notified();
+        let advanced = progress.advanced.notified();
         let limit = load.count.min(progress.consumed.load(Ordering::Acquire) + UNCONFIRMED_MAX);
         if sent >= limit {
-            more.await;
+            advanced.await;
             continue;
         }
         while sent < limit && out.len() < WRITE_BYTES {
@@ -200,10 +209,14 @@ async fn unconfirmed(publisher: &mut Link, load: &Load, progress: &Progress) -> 
     Ok(Vec::new())
 }
 
-async fn steadily(publisher: &mut Link, load: &Load, progress: &Progress) -> io::Result<Vec<u32>> {
+async fn publish_steady(
+    publisher: &mut Connection,
+    load: &Load,
+    progress: &Progress,
+) -> io::Result<Vec<u32>> {
     let mut encoder = Encoder::new(load);
     let mut ticks = tokio::time::interval(Duration::from_millis(1));
-    // a late tick is not made up for: a burst would measure itself
+    // Catching up on missed ticks would cause bursts that distort the latency.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut out = Vec::new();
     let mut sent = 0;
@@ -222,11 +235,11 @@ async fn steadily(publisher: &mut Link, load: &Load, progress: &Progress) -> io:
 }
 
 pub(super) async fn consume(
-    mut consumer: Link,
+    mut consumer: Connection,
     load: Load,
     progress: Arc<Progress>,
-) -> io::Result<(Link, Vec<u32>)> {
-    let filling = vec![b'x'; load.body_bytes - DIGITS];
+) -> io::Result<(Connection, Vec<u32>)> {
+    let padding = vec![b'x'; load.body_bytes - DIGITS];
     let mut body = Vec::new();
     let (mut next, mut acked, mut newest_tag) = (0, 0, 0);
     let mut latencies_us = Vec::with_capacity(progress.sent_ns.len());
@@ -238,20 +251,18 @@ pub(super) async fn consume(
                     Incoming::Deliver { tag } => newest_tag = tag,
                     Incoming::Header { size, .. } if size == load.body_bytes as u64 => body.clear(),
                     Incoming::Body(part) if part.len() == load.body_bytes => {
-                        whole(part, next, &filling)?;
+                        check_body(part, next, &padding)?;
                         next += 1;
                     }
                     Incoming::Body(part) => {
                         body.extend_from_slice(part);
                         if body.len() >= load.body_bytes {
-                            whole(&body, next, &filling)?;
+                            check_body(&body, next, &padding)?;
                             next += 1;
                         }
                     }
                     other => {
-                        return Err(io::Error::other(format!(
-                            "a delivery is expected, there came {other:?}"
-                        )));
+                        return Err(io::Error::other(format!("expected a delivery, got {other:?}")));
                     }
                 }
                 Ok(())
@@ -264,20 +275,21 @@ pub(super) async fn consume(
             }
         }
         if load.persistent && (next - acked >= ACK_EVERY || next == load.count) {
-            // the content of the newest delivery may still be on its way: its tag is one too many then
+            // The body of the newest delivery may be incomplete, in which case its tag must not be
+            // acknowledged.
             acked = next.min(newest_tag);
             consumer.write(&ack_up_to(acked)).await?;
         }
         progress.consumed.store(next, Ordering::Release);
-        progress.more.notify_one();
+        progress.advanced.notify_one();
     }
     Ok((consumer, latencies_us))
 }
 
-/// Whether a body is the one of that number.
-pub(super) fn whole(body: &[u8], number: u64, filling: &[u8]) -> io::Result<()> {
-    if body[..DIGITS] == digits(number) && body[DIGITS..] == *filling {
+/// Checks that `body` is message `number` and is intact.
+pub(super) fn check_body(body: &[u8], number: u64, padding: &[u8]) -> io::Result<()> {
+    if body[..DIGITS] == digits(number) && body[DIGITS..] == *padding {
         return Ok(());
     }
-    Err(io::Error::other(format!("message {number} is missing, doubled, damaged or out of order")))
+    Err(io::Error::other(format!("message {number} is missing, duplicated, corrupt or out of order")))
 }

@@ -1,8 +1,9 @@
-//! What badly behaved clients cost the others: the 99th percentile of the others' latency with them and without, in many short
-//! rounds of one server that take turns. The binary is the one with storage faults, since one of the kinds needs a full disk.
+//! Measures how misbehaving clients affect the p99 latency of other clients. Needs a server built with fault
+//! injection, because one scenario simulates a full disk.
 //!
-//! A round is without, with, without. What the machine does meanwhile reaches neighbours alike, so
-//! each round has a ratio of its own, and the two turns without tell how far a ratio is off by chance.
+//! Each short round takes three samples: without, with and again without the misbehaving clients. Background
+//! load affects adjacent samples alike, so the ratio is computed per round, and the two baselines give an
+//! estimate of the noise.
 
 use std::fs;
 use std::io;
@@ -13,107 +14,116 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 
 use super::flow::{self, Load, Pace};
-use super::wire::{CHANNELS_MAX, Link, open_channel, publish, publish_mandatory};
-use super::{line, p99_us};
+use super::wire::{CHANNELS_MAX, Connection, open_channel, publish, publish_mandatory};
+use super::{p99_us, print_metric};
 use crate::servers::Server;
 
 const ROUNDS: usize = 31;
-/// What the others do in a turn: half a second of it.
-const TURN: u64 = 1000;
-/// With the hostile clients against without, at most.
-const RATIO_AIM: f64 = 1.3;
-/// Hostile connections at one time.
+/// Operations per sample: half a second at the steady publish rate.
+const SAMPLE_SIZE: u64 = 1000;
+/// Maximum ratio of the latency with misbehaving clients to the baseline.
+const RATIO_TARGET: f64 = 1.3;
+/// Number of concurrent misbehaving clients.
 const CLIENTS: usize = 4;
-/// Body of a message that a hostile client sends.
 const BODY_BYTES: usize = 16 * 1024;
-/// Between two attempts of one client.
-const PAUSE: Duration = Duration::from_millis(50);
-/// A confirm that has not come by then does not come.
-const NO_CONFIRM: Duration = Duration::from_millis(500);
+/// Delay before a misbehaving client reconnects.
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+/// Time without a confirm after which publishers are considered blocked.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    /// Has messages returned to it and reads none of them.
+enum Scenario {
+    /// Publishes unroutable mandatory messages and never reads the returns.
     NeverReads,
-    /// Publishes on while the disk is full.
+    /// Keeps publishing while the disk is full.
     FloodsWhileBlocked,
-    /// Opens every channel that it negotiated and one more, again and again.
-    EveryChannelAndOne,
+    /// Repeatedly opens one channel more than it negotiated.
+    TooManyChannels,
 }
 
-impl Kind {
-    const ALL: [Self; 3] = [Self::NeverReads, Self::FloodsWhileBlocked, Self::EveryChannelAndOne];
+impl Scenario {
+    const ALL: [Self; 3] = [Self::NeverReads, Self::FloodsWhileBlocked, Self::TooManyChannels];
 
     fn name(self) -> &'static str {
         match self {
             Self::NeverReads => "hostile-amqp never reads",
             Self::FloodsWhileBlocked => "hostile-amqp floods while publishers are blocked",
-            Self::EveryChannelAndOne => "hostile-amqp opens every channel and one more",
+            Self::TooManyChannels => "hostile-amqp opens every channel and one more",
         }
     }
 }
 
-/// A line for each kind. `only`: kinds with this in their name.
-///
-/// # Errors
-/// A server does not start, or what the others do fails.
+/// Runs the scenarios whose name contains `only`.
 pub(crate) fn run(runtime: &Runtime, quick: bool, only: Option<&str>) -> io::Result<()> {
     let rounds = if quick { 3 } else { ROUNDS };
-    for kind in Kind::ALL.into_iter().filter(|kind| only.is_none_or(|only| kind.name().contains(only))) {
-        let folder = tempfile::tempdir()?;
-        let full = folder.path().join("full");
+    for scenario in
+        Scenario::ALL.into_iter().filter(|scenario| only.is_none_or(|only| scenario.name().contains(only)))
+    {
+        let dir = tempfile::tempdir()?;
+        let full = dir.path().join("full");
         let server =
             Server::framegate_with(&[("FRAMEGATE_FAULTS", &format!("full-when={}", full.display()))])?;
-        let turns = runtime.block_on(async {
-            let held = match kind {
-                Kind::FloodsWhileBlocked => Some(fill_disk(&server.amqp, &full).await?),
+        let samples = runtime.block_on(async {
+            let blocked_publisher = match scenario {
+                Scenario::FloodsWhileBlocked => Some(fill_disk(&server.amqp, &full).await?),
                 _ => None,
             };
-            let mut turns = Vec::new();
+            let mut samples = Vec::new();
             for _ in 0..rounds {
-                let before = turn(kind, &server.amqp, false).await?;
-                let with = turn(kind, &server.amqp, true).await?;
-                turns.push([before, with, turn(kind, &server.amqp, false).await?]);
+                let before = sample(scenario, &server.amqp, false).await?;
+                let loaded = sample(scenario, &server.amqp, true).await?;
+                samples.push([before, loaded, sample(scenario, &server.amqp, false).await?]);
             }
-            drop(held);
-            Ok::<_, io::Error>(turns)
+            drop(blocked_publisher);
+            Ok::<_, io::Error>(samples)
         })?;
-        let of = |each: fn(&[f64; 3]) -> f64| quartiles(turns.iter().map(each).collect());
-        let ratio = of(|[before, with, after]| with / before.midpoint(*after));
-        let chance = of(|[before, _, after]| after / before);
-        let name = kind.name();
-        line(name, "p99 us without", of(|[before, _, after]| before.midpoint(*after))[1], None, None);
-        line(name, "p99 us with", of(|[_, with, _]| *with)[1], None, None);
-        line(name, "ratio of a round", ratio[1], None, Some((RATIO_AIM, ratio[1] <= RATIO_AIM)));
+        let quartiles_by = |metric: fn(&[f64; 3]) -> f64| quartiles(samples.iter().map(metric).collect());
+        let ratio = quartiles_by(|[before, loaded, after]| loaded / before.midpoint(*after));
+        let noise = quartiles_by(|[before, _, after]| after / before);
+        let name = scenario.name();
+        print_metric(
+            name,
+            "p99 us without",
+            quartiles_by(|[before, _, after]| before.midpoint(*after))[1],
+            None,
+            None,
+        );
+        print_metric(name, "p99 us with", quartiles_by(|[_, loaded, _]| *loaded)[1], None, None);
+        print_metric(
+            name,
+            "median ratio per round",
+            ratio[1],
+            None,
+            Some((RATIO_TARGET, ratio[1] <= RATIO_TARGET)),
+        );
         eprintln!(
-            "{name}: ratio of half the rounds {:.2} to {:.2}; by chance {:.2} to {:.2}",
-            ratio[0], ratio[2], chance[0], chance[2]
+            "{name}: interquartile range of the ratio {:.2} to {:.2}; noise {:.2} to {:.2}",
+            ratio[0], ratio[2], noise[0], noise[2]
         );
     }
     Ok(())
 }
 
-/// The others' 99th percentile in one turn.
-async fn turn(kind: Kind, address: &str, is_hostile: bool) -> io::Result<f64> {
+/// Returns the p99 latency of the well-behaved clients in one sample.
+async fn sample(scenario: Scenario, address: &str, is_hostile: bool) -> io::Result<f64> {
     let mut clients = JoinSet::new();
     for _ in 0..if is_hostile { CLIENTS } else { 0 } {
-        clients.spawn(attack(kind, address.to_owned()));
+        clients.spawn(misbehave(scenario, address.to_owned()));
     }
-    let latencies = others(kind, address, TURN).await?;
+    let latencies = run_well_behaved(scenario, address, SAMPLE_SIZE).await?;
     clients.shutdown().await;
     Ok(p99_us(latencies))
 }
 
-/// A quarter, half and three quarters of the values are below.
 fn quartiles(mut values: Vec<f64>) -> [f64; 3] {
     values.sort_by(f64::total_cmp);
     [1, 2, 3].map(|quarter| values.get(values.len() * quarter / 4).copied().unwrap_or(0.0))
 }
 
-/// What well behaved clients do meanwhile; their latencies in microseconds. Messages at a steady rate, or while nothing can be
-/// published a question and its answer.
-async fn others(kind: Kind, address: &str, count: u64) -> io::Result<Vec<u32>> {
-    if kind != Kind::FloodsWhileBlocked {
+/// Runs the well-behaved clients and returns their latencies in microseconds. They publish at a steady rate,
+/// or send passive declares if publishing is blocked.
+async fn run_well_behaved(scenario: Scenario, address: &str, count: u64) -> io::Result<Vec<u32>> {
+    if scenario != Scenario::FloodsWhileBlocked {
         let load = Load {
             queue: "others".to_owned(),
             consumer_tag: "others",
@@ -124,64 +134,64 @@ async fn others(kind: Kind, address: &str, count: u64) -> io::Result<Vec<u32>> {
         };
         return flow::run(address, load).await;
     }
-    let mut link = Link::open(address).await?;
+    let mut connection = Connection::open(address).await?;
     let mut ticks = tokio::time::interval(Duration::from_millis(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut latencies = Vec::with_capacity(count as usize);
-    link.declare("asked", false, false).await?;
+    connection.declare("probe", false, false).await?;
     for _ in 0..count {
         ticks.tick().await;
-        let asked = Instant::now();
-        link.declare("asked", false, true).await?;
-        latencies.push(asked.elapsed().as_micros() as u32);
+        let started = Instant::now();
+        connection.declare("probe", false, true).await?;
+        latencies.push(started.elapsed().as_micros() as u32);
     }
     Ok(latencies)
 }
 
-/// From here on nothing is confirmed. The publisher that waits for its confirm.
-async fn fill_disk(address: &str, full: &std::path::Path) -> io::Result<Link> {
-    let mut publisher = Link::open(address).await?;
+/// Simulates a full disk. Returns the publisher whose confirm is now pending.
+async fn fill_disk(address: &str, full: &std::path::Path) -> io::Result<Connection> {
+    let mut publisher = Connection::open(address).await?;
     publisher.declare("full", true, false).await?;
     publisher.select_confirms().await?;
     fs::write(full, "")?;
     publisher.write(&publish("full", true, &[b'x'; 256])).await?;
-    match timeout(NO_CONFIRM, publisher.read(|_| Ok(()))).await {
+    match timeout(CONFIRM_TIMEOUT, publisher.read(|_| Ok(()))).await {
         Err(_) => Ok(publisher),
         Ok(_) => Err(io::Error::other(
-            "the disk is full and a message was confirmed; FRAMEGATE_BIN must name the binary with faults",
+            "got a confirm on a full disk; FRAMEGATE_BIN must be built with the `faults` feature",
         )),
     }
 }
 
-/// One hostile client, until it is stopped.
-async fn attack(kind: Kind, address: String) {
+/// Runs one misbehaving client until its task is aborted.
+async fn misbehave(scenario: Scenario, address: String) {
     loop {
-        // whatever the server makes of it, it comes again
-        let _ = match kind {
-            Kind::NeverReads => {
+        // Errors are expected: the client simply reconnects.
+        let _ = match scenario {
+            Scenario::NeverReads => {
                 write_only(&address, &publish_mandatory("nobody", &vec![b'x'; BODY_BYTES])).await
             }
-            Kind::FloodsWhileBlocked => {
+            Scenario::FloodsWhileBlocked => {
                 write_only(&address, &publish("full", true, &vec![b'x'; BODY_BYTES])).await
             }
-            Kind::EveryChannelAndOne => open_too_many(&address).await,
+            Scenario::TooManyChannels => open_too_many(&address).await,
         };
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RECONNECT_DELAY).await;
     }
 }
 
 async fn write_only(address: &str, message: &[u8]) -> io::Result<()> {
-    let mut link = Link::open(address).await?;
+    let mut connection = Connection::open(address).await?;
     loop {
-        link.write(message).await?;
+        connection.write(message).await?;
     }
 }
 
 async fn open_too_many(address: &str) -> io::Result<()> {
-    let mut link = Link::connect(address).await?;
+    let mut connection = Connection::connect(address).await?;
     let opens: Vec<u8> = (1..=CHANNELS_MAX + 1).flat_map(open_channel).collect();
-    link.write(&opens).await?;
+    connection.write(&opens).await?;
     loop {
-        link.read(|_| Ok(())).await?;
+        connection.read(|_| Ok(())).await?;
     }
 }

@@ -1,5 +1,5 @@
-//! AMQP 0-9-1: each path that the budgets name, ours and a peer's in turns with the same load, and whether the aims are
-//! met.
+//! AMQP 0-9-1 benchmarks. Runs each workload alternately against framegate and a peer, and compares the
+//! results with the performance targets.
 
 mod deep;
 mod flow;
@@ -8,7 +8,7 @@ mod nats;
 mod redis;
 pub(crate) mod wire;
 
-pub(crate) use deep::Deep;
+pub(crate) use deep::DeepQueue;
 pub(crate) use hostile::run as hostile;
 
 use std::io;
@@ -17,43 +17,42 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use tokio::runtime::Runtime;
 
-use crate::report::{Figures, median};
+use crate::report::{Measurement, median};
 use crate::servers::Server;
 use flow::{Load, Pace};
-use wire::Link;
+use wire::Connection;
 
 const REPETITIONS: usize = 3;
-/// A run that takes longer counts as failed.
-const RUN_MAX: Duration = Duration::from_secs(120);
+const RUN_TIMEOUT: Duration = Duration::from_secs(120);
 const IDLE_CONNECTIONS: u64 = 1000;
-/// KiB of an idle connection, at most.
-const IDLE_KIB_AIM: f64 = 10.0;
+/// Maximum memory per idle connection, in KiB.
+const IDLE_KIB_TARGET: f64 = 10.0;
 
-/// What a row is to reach.
+/// The performance targets of a workload.
 #[derive(Debug, Clone, Copy, Default)]
-struct Aims {
-    /// Rate against the peer's, at least.
+struct Targets {
+    /// Minimum throughput relative to the peer.
     rate_ratio: Option<f64>,
-    /// CPU of a message against the peer's, at most.
+    /// Maximum CPU time per message relative to the peer.
     cpu_ratio: Option<f64>,
-    /// CPU of a message in microseconds, at most.
+    /// Maximum CPU time per message, in microseconds.
     cpu_us: Option<f64>,
-    /// Median latency in microseconds, at most.
+    /// Maximum median latency, in microseconds.
     p50_us: Option<f64>,
 }
 
-struct Row {
+struct Workload {
     name: &'static str,
     load: Load,
-    /// Queues, each with a publisher and a consumer of its own.
+    /// Number of queues, each with its own publisher and consumer.
     queues: u64,
-    aims: Aims,
+    targets: Targets,
 }
 
-/// Which rows mean the same at a peer.
-type Comparable = fn(&Row) -> bool;
+/// Selects the workloads for which a peer offers the same guarantees.
+type Comparable = fn(&Workload) -> bool;
 
-fn rows(quick: bool) -> Vec<Row> {
+fn workloads(quick: bool) -> Vec<Workload> {
     let scale = if quick { 10 } else { 1 };
     let load = |count: u64, persistent, pace| Load {
         queue: "bench".to_owned(),
@@ -65,79 +64,79 @@ fn rows(quick: bool) -> Vec<Row> {
     };
     let window = |window| Pace::Confirmed { window };
     vec![
-        Row {
+        Workload {
             name: "amqp persistent, confirms, window 1000, manual ack",
             load: load(100_000, true, window(1000)),
             queues: 1,
-            aims: Aims {
+            targets: Targets {
                 rate_ratio: Some(8.0),
                 cpu_ratio: Some(1.0 / 15.0),
                 cpu_us: Some(5.5),
-                ..Aims::default()
+                ..Targets::default()
             },
         },
-        Row {
+        Workload {
             name: "amqp persistent, confirms, window 1",
             load: load(3_000, true, window(1)),
             queues: 1,
-            aims: Aims { rate_ratio: Some(4.0), p50_us: Some(600.0), ..Aims::default() },
+            targets: Targets { rate_ratio: Some(4.0), p50_us: Some(600.0), ..Targets::default() },
         },
-        Row {
+        Workload {
             name: "amqp persistent, confirms, 16 KiB",
             load: Load { body_bytes: 16 * 1024, ..load(20_000, true, window(1000)) },
             queues: 1,
-            aims: Aims { rate_ratio: Some(3.0), cpu_ratio: Some(1.0 / 6.0), ..Aims::default() },
+            targets: Targets { rate_ratio: Some(3.0), cpu_ratio: Some(1.0 / 6.0), ..Targets::default() },
         },
-        Row {
+        Workload {
             name: "amqp transient, auto-ack",
             load: load(300_000, false, Pace::Unconfirmed),
             queues: 1,
-            aims: Aims { rate_ratio: Some(8.0), cpu_us: Some(2.1), ..Aims::default() },
+            targets: Targets { rate_ratio: Some(8.0), cpu_us: Some(2.1), ..Targets::default() },
         },
-        Row {
+        Workload {
             name: "amqp 2,000/s, to delivery",
             load: load(10_000, false, Pace::Steady),
             queues: 1,
-            aims: Aims { p50_us: Some(300.0), cpu_ratio: Some(0.2), ..Aims::default() },
+            targets: Targets { p50_us: Some(300.0), cpu_ratio: Some(0.2), ..Targets::default() },
         },
-        Row {
+        Workload {
             name: "amqp two connections, one consumer tag",
             load: load(20_000, true, window(1000)),
             queues: 2,
-            aims: Aims::default(),
+            targets: Targets::default(),
         },
     ]
 }
 
-/// Every row, then the memory of idle connections. `only`: rows with this in their name.
-///
-/// # Errors
-/// A run is not complete and in order, or a server does not start.
+/// Runs the workloads whose name contains `only`. Without a filter, also measures idle connections.
 pub(crate) fn run(runtime: &Runtime, peer: Option<&str>, quick: bool, only: Option<&str>) -> io::Result<()> {
     let (start, comparable): (fn() -> io::Result<Server>, Comparable) = match peer {
         None | Some("rabbitmq") => (Server::rabbitmq, |_| true),
-        // other protocols, so only what means the same there
-        Some("redis") => (Server::redis, |row| row.load.persistent && row.queues == 1),
-        Some("nats") => (Server::nats, |row| row.load.pace == Pace::Unconfirmed),
+        // These peers use their own protocols, which can express only some of the workloads.
+        Some("redis") => (Server::redis, |workload| workload.load.persistent && workload.queues == 1),
+        Some("nats") => (Server::nats, |workload| workload.load.pace == Pace::Unconfirmed),
         Some(other) => {
-            return Err(io::Error::other(format!("'{other}' is no peer; rabbitmq, redis, nats")));
+            return Err(io::Error::other(format!(
+                "invalid peer {other:?}: expected rabbitmq, redis or nats"
+            )));
         }
     };
     let repetitions = if quick { 1 } else { REPETITIONS };
-    // one for all rows: it takes long to start, and each row leaves it empty
+    // The peer is slow to start, so it is reused. Each workload leaves it empty.
     let theirs = peer.map(|_| start()).transpose()?;
-    let chosen = |row: &Row| comparable(row) && only.is_none_or(|only| row.name.contains(only));
-    for row in rows(quick).into_iter().filter(chosen) {
+    let is_selected =
+        |workload: &Workload| comparable(workload) && only.is_none_or(|only| workload.name.contains(only));
+    for workload in workloads(quick).into_iter().filter(is_selected) {
         let ours = Server::framegate()?;
         let (mut our_runs, mut their_runs) = (Vec::new(), Vec::new());
         for repetition in 0..repetitions {
-            let mut turns = vec![(&ours, &mut our_runs)];
-            turns.extend(theirs.as_ref().map(|server| (server, &mut their_runs)));
+            let mut order = vec![(&ours, &mut our_runs)];
+            order.extend(theirs.as_ref().map(|server| (server, &mut their_runs)));
             if repetition % 2 == 1 {
-                turns.reverse();
+                order.reverse();
             }
-            for (server, runs) in turns {
-                runs.push(runtime.block_on(measure(server, &row))?);
+            for (server, runs) in order {
+                runs.push(runtime.block_on(measure(server, &workload))?);
             }
         }
         let Some(ours) = median(our_runs) else { continue };
@@ -146,9 +145,13 @@ pub(crate) fn run(runtime: &Runtime, peer: Option<&str>, quick: bool, only: Opti
         if let Some(theirs) = &theirs {
             theirs.print();
         }
-        // the aims of a comparison are against RabbitMQ
-        let absolute = Aims { rate_ratio: None, cpu_ratio: None, ..row.aims };
-        judge(&ours, theirs.as_ref(), if peer == Some("rabbitmq") { row.aims } else { absolute });
+        // Relative targets apply only to RabbitMQ.
+        let absolute = Targets { rate_ratio: None, cpu_ratio: None, ..workload.targets };
+        report_targets(
+            &ours,
+            theirs.as_ref(),
+            if peer == Some("rabbitmq") { workload.targets } else { absolute },
+        );
     }
     drop(theirs);
     match peer {
@@ -157,98 +160,104 @@ pub(crate) fn run(runtime: &Runtime, peer: Option<&str>, quick: bool, only: Opti
     }
 }
 
-async fn measure(server: &Server, row: &Row) -> io::Result<Figures> {
+async fn measure(server: &Server, workload: &Workload) -> io::Result<Measurement> {
     let (cpu, started) = (server.tree().cpu_seconds(), Instant::now());
-    let mut running = Vec::new();
-    for number in 0..row.queues {
-        let load = Load { queue: format!("{}-{number}", row.load.queue), ..row.load.clone() };
-        let (name, amqp, own) = (server.name, server.amqp.clone(), server.own.clone());
-        running.push(tokio::spawn(async move {
+    let mut tasks = Vec::new();
+    for number in 0..workload.queues {
+        let load = Load { queue: format!("{}-{number}", workload.load.queue), ..workload.load.clone() };
+        let (name, amqp, native_address) = (server.name, server.amqp.clone(), server.native_address.clone());
+        tasks.push(tokio::spawn(async move {
             match name {
-                "redis" => redis::run(&own, load).await,
-                "nats" => nats::run(&own, load).await,
+                "redis" => redis::run(&native_address, load).await,
+                "nats" => nats::run(&native_address, load).await,
                 _ => flow::run(&amqp, load).await,
             }
         }));
     }
     let mut latencies_us = Vec::new();
-    for one in running {
-        let ended = tokio::time::timeout(RUN_MAX, one).await;
-        let ended = ended.map_err(|_| io::Error::other(format!("{}: took {RUN_MAX:?}", row.name)))?;
-        latencies_us.extend(ended.map_err(io::Error::other)??);
+    for task in tasks {
+        let result = tokio::time::timeout(RUN_TIMEOUT, task).await;
+        let result = result
+            .map_err(|_| io::Error::other(format!("{}: timed out after {RUN_TIMEOUT:?}", workload.name)))?;
+        latencies_us.extend(result.map_err(io::Error::other)??);
     }
-    Ok(Figures {
-        path: row.name.to_owned(),
+    Ok(Measurement {
+        path: workload.name.to_owned(),
         server: server.name,
-        count: row.load.count * row.queues,
+        count: workload.load.count * workload.queues,
         seconds: started.elapsed().as_secs_f64(),
         cpu_seconds: server.tree().cpu_seconds() - cpu,
         peak_kib: server.tree().peak_kib(),
         latencies_us,
-        ..Figures::default()
+        ..Measurement::default()
     })
 }
 
-/// Prints a line per aim: ours, the peer's, the ratio, the aim, met or missed.
-fn judge(ours: &Figures, peer: Option<&Figures>, aims: Aims) {
+/// Prints each metric with its target and whether the target was met.
+fn report_targets(ours: &Measurement, peer: Option<&Measurement>, targets: Targets) {
     let path = &ours.path;
     if let Some(peer) = peer {
         let (rate, cpu) = (ours.rate() / peer.rate(), ours.cpu_us() / peer.cpu_us());
-        line(
+        print_metric(
             path,
-            "rate a second",
+            "rate per second",
             ours.rate(),
             Some(peer.rate()),
-            aims.rate_ratio.map(|aim| (aim, rate >= aim)),
+            targets.rate_ratio.map(|target| (target, rate >= target)),
         );
-        line(path, "cpu us", ours.cpu_us(), Some(peer.cpu_us()), aims.cpu_ratio.map(|aim| (aim, cpu <= aim)));
+        print_metric(
+            path,
+            "cpu us",
+            ours.cpu_us(),
+            Some(peer.cpu_us()),
+            targets.cpu_ratio.map(|target| (target, cpu <= target)),
+        );
     }
-    if let Some(aim) = aims.cpu_us {
-        line(path, "cpu us, absolute", ours.cpu_us(), None, Some((aim, ours.cpu_us() <= aim)));
+    if let Some(target) = targets.cpu_us {
+        print_metric(path, "cpu us, absolute", ours.cpu_us(), None, Some((target, ours.cpu_us() <= target)));
     }
-    if let Some(aim) = aims.p50_us {
+    if let Some(target) = targets.p50_us {
         let p50 = ours.p50_us();
-        line(path, "p50 us", p50, peer.map(Figures::p50_us), Some((aim, p50 <= aim)));
+        print_metric(path, "p50 us", p50, peer.map(Measurement::p50_us), Some((target, p50 <= target)));
     }
 }
 
-/// The 99th percentile of latencies.
 fn p99_us(latencies_us: Vec<u32>) -> f64 {
-    Figures { latencies_us, ..Figures::default() }.p99_us()
+    Measurement { latencies_us, ..Measurement::default() }.p99_us()
 }
 
-fn line(path: &str, what: &str, ours: f64, peer: Option<f64>, aim: Option<(f64, bool)>) {
+fn print_metric(path: &str, metric: &str, ours: f64, peer: Option<f64>, target: Option<(f64, bool)>) {
     let ratio = peer.map(|peer| ours / peer);
-    let result = aim.map(|(_, met)| if met { "met" } else { "missed" });
+    let result = target.map(|(_, met)| if met { "met" } else { "missed" });
     let object = json!({
-        "path": path, "figure": what, "ours": ours, "peer": peer, "ratio": ratio,
-        "aim": aim.map(|(aim, _)| aim), "result": result,
+        "path": path, "figure": metric, "ours": ours, "peer": peer, "ratio": ratio,
+        "aim": target.map(|(target, _)| target), "result": result,
     });
     println!("{object}");
     let peer = peer.map_or_else(String::new, |peer| format!(", peer {peer:.1}, ratio {:.3}", ours / peer));
-    let aim = aim.map_or_else(String::new, |(aim, met)| {
-        format!(", aim {aim:.3}: {}", if met { "met" } else { "missed" })
+    let target = target.map_or_else(String::new, |(target, met)| {
+        format!(", target {target:.3}: {}", if met { "met" } else { "missed" })
     });
-    eprintln!("{path}: {what}: ours {ours:.1}{peer}{aim}");
+    eprintln!("{path}: {metric}: ours {ours:.1}{peer}{target}");
 }
 
 fn idle(runtime: &Runtime, with_peer: bool) -> io::Result<()> {
     let ours = idle_kib(runtime, &Server::framegate()?)?;
     let peer = if with_peer { Some(idle_kib(runtime, &Server::rabbitmq()?)?) } else { None };
-    line("amqp idle connection", "KiB", ours, peer, Some((IDLE_KIB_AIM, ours <= IDLE_KIB_AIM)));
+    print_metric("amqp idle connection", "KiB", ours, peer, Some((IDLE_KIB_TARGET, ours <= IDLE_KIB_TARGET)));
     Ok(())
 }
 
 fn idle_kib(runtime: &Runtime, server: &Server) -> io::Result<f64> {
     let before = server.tree().rss_kib();
-    let links = runtime.block_on(async {
-        let mut links = Vec::new();
+    let connections = runtime.block_on(async {
+        let mut connections = Vec::new();
         for _ in 0..IDLE_CONNECTIONS {
-            links.push(Link::connect(&server.amqp).await?);
+            connections.push(Connection::connect(&server.amqp).await?);
         }
-        Ok::<_, io::Error>(links)
+        Ok::<_, io::Error>(connections)
     })?;
-    let grown = server.tree().rss_kib().saturating_sub(before);
-    drop(links);
-    Ok(grown as f64 / IDLE_CONNECTIONS as f64)
+    let growth_kib = server.tree().rss_kib().saturating_sub(before);
+    drop(connections);
+    Ok(growth_kib as f64 / IDLE_CONNECTIONS as f64)
 }

@@ -1,7 +1,7 @@
-//! Redis as a peer of the persistent rows: one stream with one consumer group, `appendfsync always`. An XADD is answered behind a
-//! sync, so its answer is the confirm; XACK is the ack. What was acked stays in the stream until the run deletes it.
+//! Redis as a peer for the persistent workloads: one stream, one consumer group and `appendfsync always`.
 //!
-//! answers (RESP 2): `+text`, `-error`, `:number`, `$length` and as many bytes, `*count` and as many answers
+//! Redis replies to `XADD` after the sync, so the reply acts as the confirm, and `XACK` as the ack.
+//! Acknowledged entries stay in the stream until the run deletes it. The client speaks RESP2.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,15 +11,15 @@ use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::flow::{Encoder, Load, Pace, WRITE_BYTES, whole};
-use crate::servers::{Server, free_port, wait};
+use super::flow::{Encoder, Load, Pace, WRITE_BYTES, check_body};
+use crate::servers::{Server, free_port, poll_until};
 
-/// Messages of one read, acked together.
+/// Messages per `XREADGROUP` and `XACK`.
 const READ_COUNT: &str = "100";
 const READ_BYTES: usize = 256 * 1024;
 
 impl Server {
-    /// Redis, as Debian packages it.
+    /// Starts Debian's Redis server.
     pub(crate) fn redis() -> io::Result<Self> {
         let home = tempfile::tempdir()?;
         let port = free_port()?;
@@ -32,24 +32,21 @@ impl Server {
             .spawn()
             .map_err(|e| io::Error::other(format!("redis-server: {e} (Debian package redis-server)")))?;
         let mut server = Self::started(child, home, "redis", None);
-        server.own = format!("127.0.0.1:{port}");
-        wait(|| std::net::TcpStream::connect(&server.own).ok())
+        server.native_address = format!("127.0.0.1:{port}");
+        poll_until(|| std::net::TcpStream::connect(&server.native_address).ok())
             .ok_or_else(|| io::Error::other("redis-server did not start"))?;
         Ok(server)
     }
 }
 
-/// Runs a load of a confirmed pace. Gives latencies to the confirm in microseconds.
-///
-/// # Errors
-/// The run is not complete, in order and whole.
+/// Runs a [`Pace::Confirmed`] workload. Returns the confirm latencies in microseconds.
 pub(super) async fn run(address: &str, load: Load) -> io::Result<Vec<u32>> {
     let Pace::Confirmed { window } = load.pace else {
         return Err(io::Error::other("redis is measured with confirms only"));
     };
-    let mut consumer = Link::open(address).await?;
+    let mut consumer = Connection::open(address).await?;
     consumer.call(&[b"XGROUP", b"CREATE", load.queue.as_bytes(), b"g", b"0", b"MKSTREAM"]).await?;
-    let mut publisher = Link::open(address).await?;
+    let mut publisher = Connection::open(address).await?;
     let consumed = tokio::spawn(consume(consumer, load.clone()));
     let latencies_us = publish(&mut publisher, &load, window).await?;
     let mut consumer = consumed.await.map_err(io::Error::other)??;
@@ -61,31 +58,31 @@ pub(super) async fn run(address: &str, load: Load) -> io::Result<Vec<u32>> {
     Ok(latencies_us)
 }
 
-async fn publish(publisher: &mut Link, load: &Load, window: u64) -> io::Result<Vec<u32>> {
+async fn publish(publisher: &mut Connection, load: &Load, window: u64) -> io::Result<Vec<u32>> {
     let body = vec![b'x'; load.body_bytes];
     let message = command(&[b"XADD", load.queue.as_bytes(), b"*", b"b", &body]);
-    let number_at = message.len() - 2 - load.body_bytes;
-    let mut encoder = Encoder::of(message, number_at);
-    let mut waiting: VecDeque<Instant> = VecDeque::new();
+    let body_offset = message.len() - 2 - load.body_bytes;
+    let mut encoder = Encoder::from_template(message, body_offset);
+    let mut pending: VecDeque<Instant> = VecDeque::new();
     let mut latencies_us = Vec::with_capacity(load.count as usize);
     let (mut sent, mut out) = (0, Vec::new());
-    while sent < load.count || !waiting.is_empty() {
-        while sent < load.count && (waiting.len() as u64) < window && out.len() < WRITE_BYTES {
+    while sent < load.count || !pending.is_empty() {
+        while sent < load.count && (pending.len() as u64) < window && out.len() < WRITE_BYTES {
             encoder.write(sent, &mut out);
-            waiting.push_back(Instant::now());
+            pending.push_back(Instant::now());
             sent += 1;
         }
         publisher.socket.write_all(&out).await?;
         out.clear();
-        if sent < load.count && (waiting.len() as u64) < window {
+        if sent < load.count && (pending.len() as u64) < window {
             continue;
         }
         publisher
-            .read(|answer| {
-                let (Answer::Bytes(_), Some(at)) = (&answer, waiting.pop_front()) else {
-                    return Err(io::Error::other(format!("an id is expected, there came {answer:?}")));
+            .read(|reply| {
+                let (Reply::BulkString(_), Some(sent_at)) = (&reply, pending.pop_front()) else {
+                    return Err(io::Error::other(format!("expected an entry id, got {reply:?}")));
                 };
-                latencies_us.push(at.elapsed().as_micros() as u32);
+                latencies_us.push(sent_at.elapsed().as_micros() as u32);
                 Ok(())
             })
             .await?;
@@ -93,8 +90,8 @@ async fn publish(publisher: &mut Link, load: &Load, window: u64) -> io::Result<V
     Ok(latencies_us)
 }
 
-async fn consume(mut consumer: Link, load: Load) -> io::Result<Link> {
-    let filling = vec![b'x'; load.body_bytes - super::flow::DIGITS];
+async fn consume(mut consumer: Connection, load: Load) -> io::Result<Connection> {
+    let padding = vec![b'x'; load.body_bytes - super::flow::DIGITS];
     let stream = load.queue.as_bytes();
     let read: &[&[u8]] = &[
         b"XREADGROUP",
@@ -115,32 +112,32 @@ async fn consume(mut consumer: Link, load: Load) -> io::Result<Link> {
     let mut ids: Vec<Vec<u8>> = Vec::new();
     while next < load.count {
         consumer.socket.write_all(&out).await?;
-        // stream, count of messages, then each: id, field, body
-        let (mut heads, mut left) = (0, None);
-        while left != Some(0) {
+        // The third array header has the message count. Each message is an id, a field name and a body.
+        let (mut array_headers, mut remaining) = (0, None);
+        while remaining != Some(0) {
             consumer
-                .read(|answer| {
-                    match answer {
-                        Answer::Number(_) => {}
-                        // nothing came in time
-                        Answer::Many(-1) => left = Some(0),
-                        Answer::Many(count) => {
-                            heads += 1;
-                            if heads == 3 {
-                                left = Some(count);
+                .read(|reply| {
+                    match reply {
+                        Reply::Integer(_) => {}
+                        // The blocking read timed out.
+                        Reply::Array(-1) => remaining = Some(0),
+                        Reply::Array(count) => {
+                            array_headers += 1;
+                            if array_headers == 3 {
+                                remaining = Some(count);
                             }
                         }
-                        Answer::Bytes(body) if body.len() == load.body_bytes => {
-                            whole(body, next, &filling)?;
+                        Reply::BulkString(body) if body.len() == load.body_bytes => {
+                            check_body(body, next, &padding)?;
                             next += 1;
-                            left = left.map(|left| left - 1);
+                            remaining = remaining.map(|remaining| remaining - 1);
                         }
-                        Answer::Bytes(id) if id.contains(&b'-') && left.is_some() => ids.push(id.to_vec()),
-                        Answer::Bytes(_) => {}
+                        Reply::BulkString(id) if id.contains(&b'-') && remaining.is_some() => {
+                            ids.push(id.to_vec())
+                        }
+                        Reply::BulkString(_) => {}
                         other => {
-                            return Err(io::Error::other(format!(
-                                "messages are expected, there came {other:?}"
-                            )));
+                            return Err(io::Error::other(format!("expected messages, got {other:?}")));
                         }
                     }
                     Ok(())
@@ -162,8 +159,8 @@ async fn consume(mut consumer: Link, load: Load) -> io::Result<Link> {
     let mut acked = false;
     while !acked {
         consumer
-            .read(|answer| {
-                acked = matches!(answer, Answer::Number(_));
+            .read(|reply| {
+                acked = matches!(reply, Reply::Integer(_));
                 Ok(())
             })
             .await?;
@@ -171,17 +168,17 @@ async fn consume(mut consumer: Link, load: Load) -> io::Result<Link> {
     Ok(consumer)
 }
 
-/// One answer, or the beginning of several.
+/// A RESP2 scalar or array header.
 #[derive(Debug)]
-enum Answer<'a> {
-    Text,
-    Number(i64),
-    Bytes(&'a [u8]),
-    Nothing,
-    Many(i64),
+enum Reply<'a> {
+    SimpleString,
+    Integer(i64),
+    BulkString(&'a [u8]),
+    Null,
+    Array(i64),
 }
 
-struct Link {
+struct Connection {
     socket: TcpStream,
     input: Vec<u8>,
 }
@@ -196,21 +193,21 @@ fn command(parts: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-impl Link {
+impl Connection {
     async fn open(address: &str) -> io::Result<Self> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         Ok(Self { socket, input: Vec::new() })
     }
 
-    /// A command; its first number, 0 without one.
+    /// Sends a command. Returns the first scalar of the reply if it is an integer, and 0 otherwise.
     async fn call(&mut self, parts: &[&[u8]]) -> io::Result<i64> {
         self.socket.write_all(&command(parts)).await?;
         let mut number = None;
         while number.is_none() {
-            self.read(|answer| {
-                let found = if let Answer::Number(found) = answer { found } else { 0 };
-                number = number.or((!matches!(answer, Answer::Many(_))).then_some(found));
+            self.read(|reply| {
+                let value = if let Reply::Integer(value) = reply { value } else { 0 };
+                number = number.or((!matches!(reply, Reply::Array(_))).then_some(value));
                 Ok(())
             })
             .await?;
@@ -218,43 +215,43 @@ impl Link {
         Ok(number.unwrap_or(0))
     }
 
-    /// Waits for one read; `each` gets every whole answer.
-    async fn read(&mut self, mut each: impl FnMut(Answer<'_>) -> io::Result<()>) -> io::Result<()> {
+    /// Reads from the socket once and calls `handle` for each complete value.
+    async fn read(&mut self, mut handle: impl FnMut(Reply<'_>) -> io::Result<()>) -> io::Result<()> {
         self.input.reserve(READ_BYTES);
         if self.socket.read_buf(&mut self.input).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        let mut at = 0;
-        while let Some((answer, next)) = cut(&self.input, at)? {
-            each(answer)?;
-            at = next;
+        let mut offset = 0;
+        while let Some((reply, next)) = parse_reply(&self.input, offset)? {
+            handle(reply)?;
+            offset = next;
         }
-        self.input.drain(..at);
+        self.input.drain(..offset);
         Ok(())
     }
 }
 
-fn cut(input: &[u8], at: usize) -> io::Result<Option<(Answer<'_>, usize)>> {
-    let rest = input.get(at..).unwrap_or_default();
+fn parse_reply(input: &[u8], offset: usize) -> io::Result<Option<(Reply<'_>, usize)>> {
+    let rest = input.get(offset..).unwrap_or_default();
     let Some(end) = rest.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
-    let (line, next) = (&rest[..end], at + end + 2);
-    let Some((kind, text)) = line.split_first() else { return Err(io::Error::other("an empty answer")) };
+    let (line, next) = (&rest[..end], offset + end + 2);
+    let Some((kind, text)) = line.split_first() else { return Err(io::Error::other("empty RESP line")) };
     let number = || {
         let text = std::str::from_utf8(text).ok().and_then(|text| text.parse::<i64>().ok());
-        text.ok_or_else(|| io::Error::other("an answer without a number"))
+        text.ok_or_else(|| io::Error::other("invalid RESP integer"))
     };
     Ok(Some(match kind {
-        b'+' => (Answer::Text, next),
+        b'+' => (Reply::SimpleString, next),
         b'-' => return Err(io::Error::other(String::from_utf8_lossy(text).into_owned())),
-        b':' => (Answer::Number(number()?), next),
-        b'*' => (Answer::Many(number()?), next),
+        b':' => (Reply::Integer(number()?), next),
+        b'*' => (Reply::Array(number()?), next),
         b'$' => match usize::try_from(number()?) {
-            Err(_) => (Answer::Nothing, next),
+            Err(_) => (Reply::Null, next),
             Ok(length) => match input.get(next..next + length + 2) {
                 None => return Ok(None),
-                Some(bytes) => (Answer::Bytes(&bytes[..length]), next + length + 2),
+                Some(bytes) => (Reply::BulkString(&bytes[..length]), next + length + 2),
             },
         },
-        _ => return Err(io::Error::other("an answer of an unknown kind")),
+        _ => return Err(io::Error::other("unknown RESP type")),
     }))
 }

@@ -1,4 +1,4 @@
-//! The loads: how long each takes. Every job has to be completed, once.
+//! The job workloads. Each one completes every job exactly once and returns the elapsed seconds.
 
 use std::io;
 use std::sync::Arc;
@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-use super::wire::{Link, Request, field, items, text};
+use super::wire::{Connection, Request, Stats, decode};
 
 const QUEUE: &str = "bench";
 const DATA_BYTES: usize = 256;
 const WINDOW: u64 = 64;
 const BATCH: usize = 100;
-/// Batches on their way, and connections that take them.
+/// Number of batches in flight, and of worker connections.
 const BATCHES: usize = 4;
 
 fn push_one(number: u64) -> Vec<u8> {
@@ -25,21 +25,21 @@ fn push_one(number: u64) -> Vec<u8> {
     request.packet()
 }
 
-/// PUSH, with a window.
+/// Times pipelined `PUSH` commands.
 pub(crate) async fn push(address: &str, count: u64) -> io::Result<f64> {
-    let mut link = Link::open(address).await?;
+    let mut connection = Connection::open(address).await?;
     let packets: Vec<Vec<u8>> = (0..count).map(push_one).collect();
     let started = Instant::now();
-    let (mut sent, mut answered) = (0, 0);
-    while answered < count {
-        let upto = (answered + WINDOW).min(count);
-        if sent < upto {
-            link.send(&packets[sent as usize..upto as usize].concat()).await?;
-            sent = upto;
+    let (mut sent, mut replies) = (0, 0);
+    while replies < count {
+        let limit = (replies + WINDOW).min(count);
+        if sent < limit {
+            connection.send(&packets[sent as usize..limit as usize].concat()).await?;
+            sent = limit;
         }
-        link.read().await?;
-        while link.next()?.is_some() {
-            answered += 1;
+        connection.read().await?;
+        while connection.next()?.is_some() {
+            replies += 1;
         }
     }
     let seconds = started.elapsed().as_secs_f64();
@@ -59,7 +59,7 @@ fn push_batch() -> Vec<u8> {
     request.packet()
 }
 
-/// How long a pull waits for jobs, in ms.
+/// Long-poll timeout of a batch pull.
 const WAIT_MS: u32 = 5000;
 
 fn pull_batch() -> Vec<u8> {
@@ -72,74 +72,75 @@ fn pull_batch() -> Vec<u8> {
     request.packet()
 }
 
-/// Takes and completes so many jobs in batches, over several connections.
+/// Pulls and completes `count` jobs in batches, over several connections.
 async fn drain(address: &str, count: u64) -> io::Result<()> {
     let done = Arc::new(AtomicU64::new(0));
     let mut workers = JoinSet::new();
-    (0..BATCHES).for_each(|_| drop(workers.spawn(work(address.to_owned(), Arc::clone(&done), count))));
-    // who completes the last one ends first; the others wait for more
+    (0..BATCHES).for_each(|_| drop(workers.spawn(run_worker(address.to_owned(), Arc::clone(&done), count))));
+    // The worker that completes the last job returns first. The others are still polling and get aborted.
     workers.join_next().await.transpose().map_err(io::Error::other)?.unwrap_or(Ok(()))
 }
 
-/// One of them, until all are done.
-async fn work(address: String, done: Arc<AtomicU64>, count: u64) -> io::Result<()> {
-    let mut link = Link::open(&address).await?;
+/// Pulls and acknowledges batches until the workers have completed `count` jobs in total.
+async fn run_worker(address: String, done: Arc<AtomicU64>, count: u64) -> io::Result<()> {
+    let mut connection = Connection::open(&address).await?;
     let pull = pull_batch();
     loop {
-        link.send(&pull).await?;
-        let reply = link.reply().await?;
-        let list = |name| field(&reply, name).into_iter().flat_map(items);
-        let ids: Vec<&str> = list("jobs").filter_map(|job| text(field(job, "id")?)).collect();
-        let tokens: Vec<&str> = list("tokens").filter_map(text).collect();
+        connection.send(&pull).await?;
+        let reply = connection.reply().await?;
+        let reply = decode(&reply)?;
+        let ids: Vec<&str> = reply.job_ids().collect();
+        let tokens = reply.tokens;
         if ids.is_empty() || ids.len() != tokens.len() {
             return Err(io::Error::other(format!(
-                "{} jobs and {} tokens after {}",
+                "invalid batch of {} jobs and {} tokens after {} completions",
                 ids.len(),
                 tokens.len(),
                 done.load(Relaxed)
             )));
         }
         let mut request = Request::new("ACKB", 3);
-        for (name, texts) in [("ids", &ids), ("tokens", &tokens)] {
-            request.list(name, texts.len());
-            texts.iter().for_each(|text| request.put(text));
+        for (name, values) in [("ids", &ids), ("tokens", &tokens)] {
+            request.list(name, values.len());
+            values.iter().for_each(|text| request.put(text));
         }
         request.number("reqId", 3);
-        let own = ids.len() as u64;
-        link.send(&request.packet()).await?;
-        link.reply().await?;
-        if done.fetch_add(own, Relaxed) + own >= count {
+        let batch_size = ids.len() as u64;
+        connection.send(&request.packet()).await?;
+        connection.reply().await?;
+        if done.fetch_add(batch_size, Relaxed) + batch_size >= count {
             return Ok(());
         }
     }
 }
 
-/// PUSHB, and PULLB with ACKB beside it.
+/// Times `PUSHB` with concurrent `PULLB` and `ACKB`.
 pub(crate) async fn batches(address: &str, count: u64) -> io::Result<f64> {
-    let mut link = Link::open(address).await?;
-    let (packet, wanted) = (push_batch(), count as usize / BATCH);
+    let mut connection = Connection::open(address).await?;
+    let (packet, batch_count) = (push_batch(), count as usize / BATCH);
     let started = Instant::now();
-    let own = address.to_owned();
-    let drained = tokio::spawn(async move { drain(&own, count).await });
-    let (mut sent, mut answered) = (0, 0);
-    while answered < wanted {
-        let upto = (answered + BATCHES).min(wanted);
-        if sent < upto {
-            link.send(&packet.repeat(upto - sent)).await?;
-            sent = upto;
+    let address = address.to_owned();
+    let drained = tokio::spawn(async move { drain(&address, count).await });
+    let (mut sent, mut replies) = (0, 0);
+    while replies < batch_count {
+        let limit = (replies + BATCHES).min(batch_count);
+        if sent < limit {
+            connection.send(&packet.repeat(limit - sent)).await?;
+            sent = limit;
         }
-        link.read().await?;
-        while link.next()?.is_some() {
-            answered += 1;
+        connection.read().await?;
+        while connection.next()?.is_some() {
+            replies += 1;
         }
     }
     drained.await.map_err(io::Error::other)??;
     Ok(started.elapsed().as_secs_f64())
 }
 
-/// 500 jobs a second; seconds, and microseconds of each from its PUSH to the answer to its ACK.
+/// Pushes 500 jobs per second. Also returns each job's latency from `PUSH` to the `ACK` reply, in
+/// microseconds.
 pub(crate) async fn steady(address: &str, count: u64) -> io::Result<(f64, Vec<u32>)> {
-    let (mut producer, mut worker) = (Link::open(address).await?, Link::open(address).await?);
+    let (mut producer, mut worker) = (Connection::open(address).await?, Connection::open(address).await?);
     let (sent, mut sent_at) = tokio::sync::mpsc::unbounded_channel::<Instant>();
     let completed = tokio::spawn(async move {
         let mut pull = Request::new("PULL", 4);
@@ -152,19 +153,22 @@ pub(crate) async fn steady(address: &str, count: u64) -> io::Result<(f64, Vec<u3
         while latencies.len() < count as usize {
             worker.send(&pull).await?;
             let reply = worker.reply().await?;
-            let id = field(&reply, "job").and_then(|job| text(field(job, "id")?));
-            let (Some(id), Some(token)) = (id, field(&reply, "token").and_then(text)) else {
+            let reply = decode(&reply)?;
+            let (Some(job), Some(token)) = (reply.job, reply.token) else {
                 return Err(io::Error::other("no job within 10 s"));
             };
             let mut ack = Request::new("ACK", 3);
-            ack.text("id", id);
+            ack.text("id", job.id);
             ack.text("token", token);
             ack.number("reqId", 2);
             worker.send(&ack.packet()).await?;
             worker.reply().await?;
-            // one worker takes them in the order in which they came
-            let at = sent_at.recv().await.ok_or_else(|| io::Error::other("a job that nobody pushed"))?;
-            latencies.push(at.elapsed().as_micros() as u32);
+            // A single worker receives the jobs in push order.
+            let pushed_at = sent_at
+                .recv()
+                .await
+                .ok_or_else(|| io::Error::other("received a job that was never pushed"))?;
+            latencies.push(pushed_at.elapsed().as_micros() as u32);
         }
         Ok(latencies)
     });
@@ -182,18 +186,15 @@ pub(crate) async fn steady(address: &str, count: u64) -> io::Result<(f64, Vec<u3
     Ok((started.elapsed().as_secs_f64(), latencies))
 }
 
-/// A run counts only when nothing is left.
-pub(crate) async fn is_empty(address: &str) -> io::Result<()> {
-    let mut link = Link::open(address).await?;
+/// Fails if the server still has unfinished or dead jobs.
+pub(crate) async fn check_drained(address: &str) -> io::Result<()> {
+    let mut connection = Connection::open(address).await?;
     let mut request = Request::new("Stats", 1);
     request.number("reqId", 1);
-    link.send(&request.packet()).await?;
-    let reply = link.reply().await?;
-    for name in ["waiting", "active", "delayed", "dlq"] {
-        let left = field(&reply, "stats").and_then(|stats| field(stats, name));
-        if left != Some(&[0]) {
-            return Err(io::Error::other(format!("jobs that are {name} are left: {left:?}")));
-        }
+    connection.send(&request.packet()).await?;
+    let reply = connection.reply().await?;
+    match decode(&reply)?.stats {
+        Some(Stats { waiting: 0, active: 0, delayed: 0, dlq: 0 }) => Ok(()),
+        stats => Err(io::Error::other(format!("jobs remain after the run: {stats:?}"))),
     }
-    Ok(())
 }

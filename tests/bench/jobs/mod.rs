@@ -1,5 +1,5 @@
-//! Jobs over MessagePack: ours and the original server, on its SQLite file and in memory, in turns with the same load. The load generator is
-//! raw packets; one row is the published worker.
+//! bunqueue protocol benchmarks. Alternates between framegate and the bunqueue server, on SQLite and in
+//! memory. One workload uses the npm worker, and the others send raw packets.
 
 mod load;
 pub(crate) mod wire;
@@ -12,92 +12,129 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::fanout::Options;
-use crate::report::{Figures, compare, median};
-use crate::servers::{Server, free_port, wait};
+use crate::report::{Measurement, RatioTargets, compare, median};
+use crate::servers::{Server, free_port, poll_until};
 
 const REPETITIONS: usize = 3;
 const ON_DISK: &str = "bunqueue disk";
 const IN_MEMORY: &str = "bunqueue memory";
 
-/// What is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Path {
-    /// PUSH, 64 on their way.
+enum WorkloadKind {
+    /// `PUSH` with 64 requests in flight.
     Push,
-    /// PUSHB of 100, and PULLB and ACKB of as many beside it.
+    /// `PUSHB` of 100 jobs, with concurrent `PULLB` and `ACKB`.
     Batches,
-    /// 500 a second, from PUSH to the answer to ACK.
+    /// 500 jobs per second, timed from `PUSH` to the `ACK` reply.
     Steady,
-    /// The published worker with 50 jobs at once.
+    /// The npm worker with a concurrency of 50.
     Worker,
 }
 
-/// Path, its name, jobs, and what is to be reached against the disk and in memory: CPU ratio at most, rate ratio at least.
-type Row = (Path, &'static str, u64, Option<(f64, f64)>, Option<(f64, f64)>);
+struct Workload {
+    kind: WorkloadKind,
+    name: &'static str,
+    jobs: u64,
+    disk_targets: Option<RatioTargets>,
+    memory_targets: Option<RatioTargets>,
+}
 
-const ROWS: [Row; 4] = [
-    (Path::Push, "jobs, PUSH one by one", 20_000, Some((1.0 / 15.0, 10.0)), Some((1.0, 1.0))),
-    (Path::Batches, "jobs, PUSHB 100 + PULLB/ACKB", 50_000, Some((1.0 / 15.0, 15.0)), None),
-    (Path::Steady, "jobs, 500/s, add to complete", 2500, None, None),
-    (Path::Worker, "jobs, npm worker, concurrency 50", 10_000, Some((1.0, 1.0)), Some((1.0, 1.0))),
+const PARITY: RatioTargets = RatioTargets { cpu_max: 1.0, rate_min: 1.0 };
+const WORKLOADS: [Workload; 4] = [
+    Workload {
+        kind: WorkloadKind::Push,
+        name: "jobs, PUSH one by one",
+        jobs: 20_000,
+        disk_targets: Some(RatioTargets { cpu_max: 1.0 / 15.0, rate_min: 10.0 }),
+        memory_targets: Some(PARITY),
+    },
+    Workload {
+        kind: WorkloadKind::Batches,
+        name: "jobs, PUSHB 100 + PULLB/ACKB",
+        jobs: 50_000,
+        disk_targets: Some(RatioTargets { cpu_max: 1.0 / 15.0, rate_min: 15.0 }),
+        memory_targets: None,
+    },
+    Workload {
+        kind: WorkloadKind::Steady,
+        name: "jobs, 500/s, add to complete",
+        jobs: 2500,
+        disk_targets: None,
+        memory_targets: None,
+    },
+    Workload {
+        kind: WorkloadKind::Worker,
+        name: "jobs, npm worker, concurrency 50",
+        jobs: 10_000,
+        disk_targets: Some(PARITY),
+        memory_targets: Some(PARITY),
+    },
 ];
 
-/// CPU of a job in batches, in microseconds, at most.
+/// Maximum CPU time per job in the batch workload, in microseconds.
 const BATCH_CPU_US: f64 = 10.0;
 
-/// Where the published client and its runtime are installed.
-fn home() -> Option<PathBuf> {
+/// Returns the directory in which bunqueue and Bun are installed.
+fn install_dir() -> Option<PathBuf> {
     std::env::var_os("FRAMEGATE_INTEROP")
         .map(PathBuf::from)
         .filter(|home| home.join("node_modules/.bin/bun").exists())
 }
 
-/// Runs every row on every server.
+/// Runs the selected workloads against each server.
 pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     let servers: &[&'static str] = match options.peer.as_deref() {
         None => &["framegate"],
-        Some("bunqueue") if home().is_some() => &["framegate", ON_DISK, IN_MEMORY],
+        Some("bunqueue") if install_dir().is_some() => &["framegate", ON_DISK, IN_MEMORY],
         Some("bunqueue") => {
             return Err(io::Error::other(
                 "FRAMEGATE_INTEROP has no bunqueue: run tests/bench/run jobs --peer bunqueue",
             ));
         }
-        Some(other) => return Err(io::Error::other(format!("no jobs at '{other}'"))),
+        Some(other) => return Err(io::Error::other(format!("invalid peer {other:?}: expected bunqueue"))),
     };
-    for row in
-        ROWS.iter().filter(|row| options.only.as_ref().is_none_or(|only| row.1.contains(only.as_str())))
+    for workload in WORKLOADS
+        .iter()
+        .filter(|workload| options.only.as_ref().is_none_or(|only| workload.name.contains(only.as_str())))
     {
-        if row.0 == Path::Worker && home().is_none() {
+        if workload.kind == WorkloadKind::Worker && install_dir().is_none() {
             continue;
         }
-        let count = options.count.unwrap_or(if options.quick { row.2 / 10 } else { row.2 });
-        let mut runs: Vec<Vec<Figures>> = servers.iter().map(|_| Vec::new()).collect();
+        let count = options.count.unwrap_or(if options.quick { workload.jobs / 10 } else { workload.jobs });
+        let mut runs: Vec<Vec<Measurement>> = servers.iter().map(|_| Vec::new()).collect();
         for _ in 0..if options.quick { 1 } else { REPETITIONS } {
             for (server, runs) in servers.iter().zip(&mut runs) {
-                runs.push(once(runtime, row, server, count)?);
+                runs.push(measure(runtime, workload, server, count)?);
             }
         }
-        let medians: Vec<Figures> = runs.into_iter().filter_map(median).collect();
-        medians.iter().for_each(Figures::print);
+        let medians: Vec<Measurement> = runs.into_iter().filter_map(median).collect();
+        medians.iter().for_each(Measurement::print);
         let Some((ours, peers)) = medians.split_first() else { continue };
         for peer in peers {
-            compare(ours, peer, if peer.server == ON_DISK { row.3 } else { row.4 });
+            compare(
+                ours,
+                peer,
+                if peer.server == ON_DISK { workload.disk_targets } else { workload.memory_targets },
+            );
         }
-        judge(row.0, ours, peers);
+        report_targets(workload.kind, ours, peers);
     }
     Ok(())
 }
 
-/// Aims that are no ratio of CPU or rate.
-fn judge(path: Path, ours: &Figures, peers: &[Figures]) {
-    let print = |what: &str, is: f64, aim: f64| {
-        let result = if is <= aim { "met" } else { "missed" };
-        println!("{}", json!({"path": ours.path, "aim": what, "is": is, "at_most": aim, "result": result}));
-        eprintln!("{}: {what} {is:.1} (aim: at most {aim:.1} {result})", ours.path);
+/// Reports the targets that are not CPU or throughput ratios.
+fn report_targets(kind: WorkloadKind, ours: &Measurement, peers: &[Measurement]) {
+    let print = |metric: &str, value: f64, target: f64| {
+        let result = if value <= target { "met" } else { "missed" };
+        println!(
+            "{}",
+            json!({"path": ours.path, "aim": metric, "is": value, "at_most": target, "result": result})
+        );
+        eprintln!("{}: {metric} {value:.1} (target: at most {target:.1} {result})", ours.path);
     };
-    match path {
-        Path::Batches => print("cpu_us_per_message", ours.cpu_us(), BATCH_CPU_US),
-        Path::Steady => {
+    match kind {
+        WorkloadKind::Batches => print("cpu_us_per_message", ours.cpu_us(), BATCH_CPU_US),
+        WorkloadKind::Steady => {
             if let Some(memory) = peers.iter().find(|peer| peer.server == IN_MEMORY) {
                 print("p50_us", ours.p50_us(), memory.p50_us());
             }
@@ -106,29 +143,35 @@ fn judge(path: Path, ours: &Figures, peers: &[Figures]) {
     }
 }
 
-fn once(runtime: &Runtime, row: &Row, name: &'static str, count: u64) -> io::Result<Figures> {
-    let server = if name == "framegate" { Server::framegate()? } else { original(name)? };
-    let mut figures = Figures { path: row.1.to_owned(), server: name, count, ..Figures::default() };
+fn measure(
+    runtime: &Runtime,
+    workload: &Workload,
+    name: &'static str,
+    count: u64,
+) -> io::Result<Measurement> {
+    let server = if name == "framegate" { Server::framegate()? } else { start_bunqueue(name)? };
+    let mut measurement =
+        Measurement { path: workload.name.to_owned(), server: name, count, ..Measurement::default() };
     let cpu = server.tree().cpu_seconds();
-    figures.seconds = match row.0 {
-        Path::Push => runtime.block_on(load::push(&server.own, count))?,
-        Path::Batches => runtime.block_on(load::batches(&server.own, count))?,
-        Path::Steady => {
-            let (seconds, latencies) = runtime.block_on(load::steady(&server.own, count))?;
-            figures.latencies_us = latencies;
+    measurement.seconds = match workload.kind {
+        WorkloadKind::Push => runtime.block_on(load::push(&server.native_address, count))?,
+        WorkloadKind::Batches => runtime.block_on(load::batches(&server.native_address, count))?,
+        WorkloadKind::Steady => {
+            let (seconds, latencies) = runtime.block_on(load::steady(&server.native_address, count))?;
+            measurement.latencies_us = latencies;
             seconds
         }
-        Path::Worker => worker(&server.own, count)?,
+        WorkloadKind::Worker => run_npm_worker(&server.native_address, count)?,
     };
-    figures.cpu_seconds = server.tree().cpu_seconds() - cpu;
-    figures.peak_kib = server.tree().peak_kib();
-    runtime.block_on(load::is_empty(&server.own))?;
-    Ok(figures)
+    measurement.cpu_seconds = server.tree().cpu_seconds() - cpu;
+    measurement.peak_kib = server.tree().peak_kib();
+    runtime.block_on(load::check_drained(&server.native_address))?;
+    Ok(measurement)
 }
 
-/// The original server in a folder of its own.
-fn original(name: &'static str) -> io::Result<Server> {
-    let installed = home().ok_or_else(|| io::Error::other("bunqueue is not installed"))?;
+/// Starts the bunqueue server in a temporary directory.
+fn start_bunqueue(name: &'static str) -> io::Result<Server> {
+    let installed = install_dir().ok_or_else(|| io::Error::other("bunqueue is not installed"))?;
     let home = tempfile::tempdir()?;
     let (port, http) = (free_port()?, free_port()?);
     let mut command = Command::new(installed.join("node_modules/.bin/bun"));
@@ -144,16 +187,16 @@ fn original(name: &'static str) -> io::Result<Server> {
         command.arg("--data-path").arg(home.path().join("jobs.db"));
     }
     let mut server = Server::started(command.spawn()?, home, name, None);
-    server.own = format!("127.0.0.1:{port}");
-    wait(|| std::net::TcpStream::connect(&server.own).ok())
+    server.native_address = format!("127.0.0.1:{port}");
+    poll_until(|| std::net::TcpStream::connect(&server.native_address).ok())
         .ok_or_else(|| io::Error::other("bunqueue did not start"))?;
     Ok(server)
 }
 
-/// The published worker: how long it took from its first job to its last.
-fn worker(address: &str, count: u64) -> io::Result<f64> {
-    let installed = home().ok_or_else(|| io::Error::other("bunqueue is not installed"))?;
-    // its imports are looked up from where it stands
+/// Runs the npm worker and returns the seconds from its first job to its last.
+fn run_npm_worker(address: &str, count: u64) -> io::Result<f64> {
+    let installed = install_dir().ok_or_else(|| io::Error::other("bunqueue is not installed"))?;
+    // Bun resolves imports relative to the script.
     let script = installed.join("bench-worker.ts");
     std::fs::write(&script, include_str!("worker.ts"))?;
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "6789"));
@@ -166,5 +209,5 @@ fn worker(address: &str, count: u64) -> io::Result<f64> {
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     let seconds = text.lines().last().and_then(|line| line.trim().parse().ok());
-    seconds.ok_or_else(|| io::Error::other(format!("the worker says {text:?}")))
+    seconds.ok_or_else(|| io::Error::other(format!("unexpected worker output: {text:?}")))
 }
