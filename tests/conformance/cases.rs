@@ -1,52 +1,51 @@
-//! Which function is which id, for the cases that go through the core. A panic is a failed row.
+//! Maps ids to the cases that run through the broker. A panic fails the case.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use framegate_storage::conformance::{Outcome, Row};
 
-use crate::home::Home;
-use crate::{counts, crashes, depth, determinism, groups, jobs, leases, priorities, queues, times, topics};
+use crate::fixture::Fixture;
+use crate::{counts, crashes, depth, determinism, expiry, groups, jobs, leases, priorities, queues, topics};
 
-/// Ids in the order of the table.
+/// The case ids in report order.
 pub(crate) const IDS: &[&str] = &[
     "Q1", "Q2", "Q3", "Q4", "Q5", "Q6", "Q7", "Q8", "Q9", "Q10", "Q11", "Q12", "T1", "T2", "T3", "F1", "F7",
 ];
 
-/// A case that waits for something that does not come ends then.
-const DEADLINE: Duration = Duration::from_secs(120);
+const CASE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Runs one case; the row, and what it says beside.
-pub(crate) fn run(id: &'static str, home: &mut Home) -> (Row, String) {
-    let backend = home.backend().to_owned();
+/// Runs one case and returns its report row and an optional note.
+pub(crate) fn run(id: &'static str, fixture: &mut Fixture) -> (Row, String) {
+    let backend = fixture.backend().to_owned();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_time().build();
     let runtime = runtime.expect("a runtime");
     let attempt = catch_unwind(AssertUnwindSafe(|| {
         runtime.block_on(async {
             let case = async {
                 match id {
-                    "Q1" => Box::pin(queues::q1_order_and_dead_letters(home)).await,
-                    "Q2" => Box::pin(leases::q2_lost_connections(home)).await,
-                    "Q3" => Box::pin(leases::q3_prefetch_and_settling(home)).await,
-                    "Q4" => Box::pin(priorities::q4_priorities(home)).await,
-                    "Q5" => Box::pin(times::q5_delays(home)).await,
-                    "Q6" => Box::pin(times::q6_times_to_live_and_limits(home)).await,
-                    "Q7" => Box::pin(jobs::q7_states_attempts_and_locks(home)).await,
-                    "Q8" => Box::pin(jobs::q8_ids_and_what_stays(home)).await,
-                    "Q9" => Box::pin(queues::q9_purge_and_delete(home)).await,
-                    "Q10" => Box::pin(jobs::q10_schedules(home)).await,
-                    "Q11" => Box::pin(counts::q11_counts(home)).await,
-                    "Q12" => Box::pin(depth::q12_deep_queue(home)).await,
-                    "T1" => Box::pin(topics::t1_offsets_and_retention(home)).await,
-                    "T2" => Box::pin(groups::t2_groups(home)).await,
-                    "T3" => Box::pin(topics::t3_resume(home)).await,
-                    "F1" => Box::pin(crashes::f1_kills(home)).await,
-                    "F7" => Box::pin(determinism::f7_same_log_same_state(home)).await,
-                    other => panic!("no case has the id {other}"),
+                    "Q1" => Box::pin(queues::q1_order_and_dead_letters(fixture)).await,
+                    "Q2" => Box::pin(leases::q2_lost_connections(fixture)).await,
+                    "Q3" => Box::pin(leases::q3_prefetch_and_settling(fixture)).await,
+                    "Q4" => Box::pin(priorities::q4_priorities(fixture)).await,
+                    "Q5" => Box::pin(expiry::q5_delays(fixture)).await,
+                    "Q6" => Box::pin(expiry::q6_ttls_and_limits(fixture)).await,
+                    "Q7" => Box::pin(jobs::q7_states_attempts_and_locks(fixture)).await,
+                    "Q8" => Box::pin(jobs::q8_custom_ids_and_results(fixture)).await,
+                    "Q9" => Box::pin(queues::q9_purge_and_delete(fixture)).await,
+                    "Q10" => Box::pin(jobs::q10_schedules(fixture)).await,
+                    "Q11" => Box::pin(counts::q11_counts(fixture)).await,
+                    "Q12" => Box::pin(depth::q12_deep_queue(fixture)).await,
+                    "T1" => Box::pin(topics::t1_offsets_and_retention(fixture)).await,
+                    "T2" => Box::pin(groups::t2_groups(fixture)).await,
+                    "T3" => Box::pin(topics::t3_resume(fixture)).await,
+                    "F1" => Box::pin(crashes::f1_kills(fixture)).await,
+                    "F7" => Box::pin(determinism::f7_same_log_same_state(fixture)).await,
+                    other => panic!("unknown case id {other}"),
                 }
             };
-            let note = tokio::time::timeout(DEADLINE, Box::pin(case)).await.expect("it ends in time");
-            home.end().await;
+            let note = tokio::time::timeout(CASE_TIMEOUT, Box::pin(case)).await.expect("case timed out");
+            fixture.stop().await;
             note
         })
     }));

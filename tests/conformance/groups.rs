@@ -7,7 +7,7 @@ use framegate_broker::{
     Query, Reply, Request, Retry, TopicSpec,
 };
 
-use crate::home::Home;
+use crate::fixture::Fixture;
 use crate::queues::{deliveries, texts};
 use crate::support::{Client, consumer, name, text};
 use crate::topics;
@@ -35,73 +35,82 @@ fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
     range.map(|n| n.to_string()).collect()
 }
 
-/// T2.
-pub(crate) async fn t2_groups(home: &mut Home) -> String {
-    let broker = home.fresh().await;
-    let mut c = Client::new(&broker);
+pub(crate) async fn t2_groups(fixture: &mut Fixture) -> String {
+    let broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
     for n in 0..20 {
-        topics::post(&mut c, "t", &n.to_string()).await;
+        topics::publish_event(&mut client, "t", &n.to_string()).await;
     }
-    declare(&mut c, "one", Distribution::LoadBalance).await;
-    declare(&mut c, "two", Distribution::LoadBalance).await;
-    join(&mut c, 1, "one", Some(12)).await;
-    let of_one = deliveries(&mut c, 12).await;
-    assert_eq!(texts(&of_one), numbers(0..12));
-    // settled out of order: a floor and what is settled above it
-    let acked: Vec<&Delivery> = [0, 1, 2, 5, 8].iter().map(|at| &of_one[*at]).collect();
-    c.settle(&acked, Outcome::Ack).await.expect("acked");
-    assert_eq!(texts(&deliveries(&mut c, 5).await), numbers(12..17), "as many as were settled");
-    let (one, two) = (info(&mut c, "one").await, info(&mut c, "two").await);
-    assert_eq!((one.floor.0, one.settled_above, one.lag), (3, 2, 15), "{one:?}");
-    assert_eq!((two.floor.0, two.settled_above, two.lag), (0, 0, 20), "the other group saw nothing of it");
-    join(&mut c, 2, "two", None).await;
-    let of_two = deliveries(&mut c, 20).await;
-    assert_eq!(texts(&of_two), numbers(0..20));
-    c.settle(&of_two[..18].iter().collect::<Vec<_>>(), Outcome::Ack).await.expect("acked");
-    // makes the acks safe
-    topics::post(&mut c, "t", "20").await;
-    drop(c);
-    let broker = home.crash().await;
-    let mut c = Client::new(&broker);
-    join(&mut c, 1, "one", None).await;
-    let left = [3, 4, 6, 7].into_iter().chain(9..21).map(|n: u32| n.to_string()).collect::<Vec<_>>();
-    assert_eq!(texts(&deliveries(&mut c, left.len()).await), left, "what was settled does not come back");
-    join(&mut c, 2, "two", None).await;
-    assert_eq!(texts(&deliveries(&mut c, 3).await), numbers(18..21));
-    drop(c);
-    sticky(home).await
+    declare(&mut client, "one", Distribution::LoadBalance).await;
+    declare(&mut client, "two", Distribution::LoadBalance).await;
+    join(&mut client, 1, "one", Some(12)).await;
+    let first_deliveries = deliveries(&mut client, 12).await;
+    assert_eq!(texts(&first_deliveries), numbers(0..12));
+    // Out-of-order acks leave gaps above the ack floor.
+    let acked: Vec<&Delivery> = [0, 1, 2, 5, 8].iter().map(|index| &first_deliveries[*index]).collect();
+    client.settle(&acked, Outcome::Ack).await.expect("acked");
+    assert_eq!(texts(&deliveries(&mut client, 5).await), numbers(12..17), "each ack frees one prefetch slot");
+    let (first, second) = (info(&mut client, "one").await, info(&mut client, "two").await);
+    assert_eq!((first.floor.0, first.settled_above, first.lag), (3, 2, 15), "{first:?}");
+    assert_eq!((second.floor.0, second.settled_above, second.lag), (0, 0, 20), "groups are independent");
+    join(&mut client, 2, "two", None).await;
+    let second_deliveries = deliveries(&mut client, 20).await;
+    assert_eq!(texts(&second_deliveries), numbers(0..20));
+    client.settle(&second_deliveries[..18].iter().collect::<Vec<_>>(), Outcome::Ack).await.expect("acked");
+    // A confirmed publish makes the earlier acks durable.
+    topics::publish_event(&mut client, "t", "20").await;
+    drop(client);
+    let broker = fixture.crash().await;
+    let mut client = Client::new(&broker);
+    join(&mut client, 1, "one", None).await;
+    let remaining = [3, 4, 6, 7].into_iter().chain(9..21).map(|n: u32| n.to_string()).collect::<Vec<_>>();
+    assert_eq!(
+        texts(&deliveries(&mut client, remaining.len()).await),
+        remaining,
+        "settled events are not redelivered"
+    );
+    join(&mut client, 2, "two", None).await;
+    assert_eq!(texts(&deliveries(&mut client, 3).await), numbers(18..21));
+    drop(client);
+    sticky_assignment(fixture).await
 }
 
-/// Each key is one member's; the keys of one that leaves go to those that stay, and no others move.
-async fn sticky(home: &mut Home) -> String {
+/// Each key is assigned to one member. When a member leaves, only its keys are reassigned.
+async fn sticky_assignment(fixture: &mut Fixture) -> String {
     const KEYS: u32 = 40;
-    let broker = home.fresh().await;
-    let mut c = Client::new(&broker);
+    let broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
     let spec = TopicSpec { name: name("t"), age_ms_max: None, bytes_max: None };
-    c.call(Request::Define(Define::Topic(spec))).await.expect("declared");
-    declare(&mut c, "keys", Distribution::Sticky(KeySource::Attribute(name("datacontenttype")))).await;
+    client.call(Request::Define(Define::Topic(spec))).await.expect("declared");
+    declare(&mut client, "keys", Distribution::Sticky(KeySource::Attribute(name("datacontenttype")))).await;
     let mut members: Vec<Client> = (0..3).map(|_| Client::new(&broker)).collect();
-    for (at, client) in members.iter_mut().enumerate() {
-        let member = Member { name: Some(name(&format!("m{at}"))), ..Member::of(name("keys")) };
-        let id = u32::try_from(at).expect("few");
+    for (index, client) in members.iter_mut().enumerate() {
+        let member = Member { name: Some(name(&format!("m{index}"))), ..Member::of(name("keys")) };
+        let id = u32::try_from(index).expect("consumer id");
         client.call(Request::ConsumeGroup(consumer(id, "t", None), member)).await.expect("joined");
     }
-    let before = round(&mut c, &mut members, KEYS).await;
-    let gone = members.len() - 1;
-    let left = members.pop().expect("three");
-    drop(left);
-    while info(&mut c, "keys").await.members.len() > gone {}
-    let after = round(&mut c, &mut members, KEYS).await;
+    let before = key_owners(&mut client, &mut members, KEYS).await;
+    let departed = members.len() - 1;
+    drop(members.pop());
+    while info(&mut client, "keys").await.members.len() > departed {}
+    let after = key_owners(&mut client, &mut members, KEYS).await;
     for (key, member) in &before {
-        assert!(*member == gone || after[key] == *member, "key {key} moved from {member} to {}", after[key]);
+        assert!(
+            *member == departed || after[key] == *member,
+            "key {key} moved from {member} to {}",
+            after[key]
+        );
     }
-    let of = |member: usize| before.values().filter(|m| **m == member).count();
-    assert!((0..3).all(|member| of(member) > 0), "every member has keys: {before:?}");
-    format!("two groups, gaps over a kill; {KEYS} keys to 3 members, {} moved when one left", of(gone))
+    let key_count = |member: usize| before.values().filter(|m| **m == member).count();
+    assert!((0..3).all(|member| key_count(member) > 0), "every member has keys: {before:?}");
+    format!(
+        "two groups, ack gaps survive a kill; {KEYS} keys to 3 members, {} moved when one left",
+        key_count(departed)
+    )
 }
 
-/// Publishes three events of each key; which member got each key.
-async fn round(c: &mut Client, members: &mut [Client], keys: u32) -> BTreeMap<u32, usize> {
+/// Publishes three events per key and returns the member that received each key.
+async fn key_owners(client: &mut Client, members: &mut [Client], keys: u32) -> BTreeMap<u32, usize> {
     for n in 0..keys * 3 {
         let key = n % keys;
         let mime = format!("text/k{key}");
@@ -115,26 +124,26 @@ async fn round(c: &mut Client, members: &mut [Client], keys: u32) -> BTreeMap<u3
             &limits,
         )
         .expect("a frame");
-        c.call(Request::Publish(Publish::to_topic(name("t"), frame))).await.expect("published");
+        client.call(Request::Publish(Publish::to_topic(name("t"), frame))).await.expect("published");
     }
     let mut owners: BTreeMap<u32, BTreeSet<usize>> = BTreeMap::new();
-    let mut left = keys * 3;
-    while left > 0 {
-        for (at, client) in members.iter_mut().enumerate() {
+    let mut remaining = keys * 3;
+    while remaining > 0 {
+        for (index, client) in members.iter_mut().enumerate() {
             if client.pending() == 0 {
                 tokio::task::yield_now().await;
                 continue;
             }
             let delivery = client.delivery().await;
             let key = text(&delivery.frame).parse().expect("a key");
-            owners.entry(key).or_default().insert(at);
+            owners.entry(key).or_default().insert(index);
             client.settle(&[&delivery], Outcome::Ack).await.expect("acked");
-            left -= 1;
+            remaining -= 1;
         }
     }
-    let one = |(key, owners): (u32, BTreeSet<usize>)| {
+    let sole_owner = |(key, owners): (u32, BTreeSet<usize>)| {
         assert_eq!(owners.len(), 1, "key {key} went to several members: {owners:?}");
-        (key, owners.into_iter().next().expect("one"))
+        (key, owners.into_iter().next().expect("owner"))
     };
-    owners.into_iter().map(one).collect()
+    owners.into_iter().map(sole_owner).collect()
 }

@@ -1,4 +1,4 @@
-//! What cases of jobs ask the engine, and their terms.
+//! Request helpers for the job cases.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -9,15 +9,15 @@ use framegate_broker::{
 
 use crate::support::{Client, frame, name};
 
-/// A lock that no case sees the end of.
+/// A duration that never elapses during a test.
 pub(crate) const LONG_MS: u64 = 600_000;
 
 pub(crate) fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
-    u64::try_from(now.as_millis()).expect("not that late")
+    u64::try_from(now.as_millis()).expect("timestamp fits in u64")
 }
 
-pub(crate) fn terms() -> JobTerms {
+pub(crate) fn job_options() -> JobTerms {
     JobTerms {
         max_attempts: 2,
         backoff: JobBackoff { delay_ms: 20, growth: JobGrowth::Fixed },
@@ -25,7 +25,7 @@ pub(crate) fn terms() -> JobTerms {
     }
 }
 
-pub(crate) fn new(id: Option<&str>, delay_ms: u64) -> NewJob {
+pub(crate) fn new_job(id: Option<&str>, delay_ms: u64) -> NewJob {
     let (queue, frame) = (name("q"), frame("job"));
     NewJob {
         queue,
@@ -33,28 +33,28 @@ pub(crate) fn new(id: Option<&str>, delay_ms: u64) -> NewJob {
         frame,
         delay_ms,
         created_ms: None,
-        terms: terms(),
+        terms: job_options(),
         ties: Default::default(),
         group: None,
     }
 }
 
-pub(crate) async fn ask(c: &mut Client, request: JobRequest) -> Result<JobReply, BrokerError> {
-    match c.call(Request::Job(Box::new(request))).await? {
+pub(crate) async fn call(client: &mut Client, request: JobRequest) -> Result<JobReply, BrokerError> {
+    match client.call(Request::Job(Box::new(request))).await? {
         Reply::Job(reply) => Ok(reply),
-        other => panic!("not of a job: {other:?}"),
+        other => panic!("expected a job reply: {other:?}"),
     }
 }
 
-pub(crate) async fn push(c: &mut Client, job: NewJob) -> JobId {
-    match ask(c, JobRequest::Push(vec![job])).await {
+pub(crate) async fn push(client: &mut Client, job: NewJob) -> JobId {
+    match call(client, JobRequest::Push(vec![job])).await {
         Ok(JobReply::Pushed(ids)) => ids[0].clone(),
         other => panic!("{other:?}"),
     }
 }
 
-/// Waits for a job and takes it.
-pub(crate) async fn pull(c: &mut Client, lock_ms: u64) -> (JobInfo, Token) {
+/// Waits for a job and locks it.
+pub(crate) async fn pull(client: &mut Client, lock_ms: u64) -> (JobInfo, Token) {
     let (consumer, queue) = (ConsumerId(1), name("q"));
     let pull = JobPull {
         consumer,
@@ -65,10 +65,10 @@ pub(crate) async fn pull(c: &mut Client, lock_ms: u64) -> (JobInfo, Token) {
         detach: true,
         choice: Default::default(),
     };
-    match ask(c, JobRequest::Pull(pull)).await {
+    match call(client, JobRequest::Pull(pull)).await {
         Ok(JobReply::Pulled(mut jobs)) => {
-            let job = jobs.pop().expect("somebody waits for a job until there is one");
-            c.connection.written(job.window_bytes());
+            let job = jobs.pop().expect("pull timed out");
+            client.connection.written(job.window_bytes());
             let token = job.token.expect("a lock has a token");
             (job, token)
         }
@@ -76,37 +76,37 @@ pub(crate) async fn pull(c: &mut Client, lock_ms: u64) -> (JobInfo, Token) {
     }
 }
 
-pub(crate) async fn get(c: &mut Client, id: &str) -> Option<JobInfo> {
-    match ask(c, JobRequest::Get(JobId::from(id))).await {
+pub(crate) async fn get(client: &mut Client, id: &str) -> Option<JobInfo> {
+    match call(client, JobRequest::Get(JobId::from(id))).await {
         Ok(JobReply::Jobs(mut jobs)) => jobs.pop(),
         Err(BrokerError::Job(JobError::Unknown(_))) => None,
         other => panic!("{other:?}"),
     }
 }
 
-pub(crate) async fn state(c: &mut Client, id: &str) -> JobState {
-    get(c, id).await.expect("there").state
+pub(crate) async fn state(client: &mut Client, id: &str) -> JobState {
+    get(client, id).await.expect("job exists").state
 }
 
 pub(crate) async fn ack(
-    c: &mut Client,
+    client: &mut Client,
     id: &str,
     token: Token,
     result: &'static [u8],
 ) -> Result<JobReply, BrokerError> {
     let (id, result) = (JobId::from(id), Some(bytes::Bytes::from_static(result)));
-    ask(c, JobRequest::Ack(vec![JobAck { id, token: Some(token), result, remove: None }])).await
+    call(client, JobRequest::Ack(vec![JobAck { id, token: Some(token), result, remove: None }])).await
 }
 
-pub(crate) async fn fail(c: &mut Client, id: &str, token: Token) -> Result<JobReply, BrokerError> {
+pub(crate) async fn fail(client: &mut Client, id: &str, token: Token) -> Result<JobReply, BrokerError> {
     let (id, error) = (JobId::from(id), Some("no".into()));
     let token = Some(token);
     let fail = JobFail { id, token, error, stack: Vec::new(), is_final: false, remove: None };
-    ask(c, JobRequest::Fail(fail)).await
+    call(client, JobRequest::Fail(fail)).await
 }
 
-pub(crate) async fn counts(c: &mut Client) -> JobCounts {
-    match ask(c, JobRequest::Counts(name("q"))).await {
+pub(crate) async fn counts(client: &mut Client) -> JobCounts {
+    match call(client, JobRequest::Counts(name("q"))).await {
         Ok(JobReply::Counts(counts)) => counts,
         other => panic!("{other:?}"),
     }

@@ -1,4 +1,4 @@
-//! Q7, Q8 and Q10: jobs with their states, attempts and locks, jobs with ids of their own, and jobs that the clock makes.
+//! Q7, Q8 and Q10: job states, attempts and locks; custom job ids; schedules.
 
 use std::time::Duration;
 
@@ -6,178 +6,194 @@ use framegate_broker::{
     BrokerError, JobError, JobId, JobReply, JobRequest, JobState, NewSchedule, Schedule, Timing, Token,
 };
 
-use crate::home::Home;
-use crate::job_client::{LONG_MS, ack, ask, counts, fail, get, new, now_ms, pull, push, state, terms};
+use crate::fixture::Fixture;
+use crate::job_client::{
+    LONG_MS, ack, call, counts, fail, get, job_options, new_job, now_ms, pull, push, state,
+};
 use crate::support::{Client, frame, name};
 
-/// Q7. Every state is seen, before a kill and after it.
-pub(crate) async fn q7_states_attempts_and_locks(home: &mut Home) -> String {
-    let broker = home.fresh().await;
-    let mut c = Client::new(&broker);
-    push(&mut c, new(Some("first"), 0)).await;
-    push(&mut c, new(Some("later"), LONG_MS)).await;
-    assert_eq!(state(&mut c, "first").await, JobState::Waiting);
-    assert_eq!(state(&mut c, "later").await, JobState::Delayed);
-    let (job, token) = pull(&mut c, LONG_MS).await;
-    assert_eq!((&*job.job.id, state(&mut c, "first").await), ("first", JobState::Active));
-    let wrong = ack(&mut c, "first", Token(token.0 ^ 1), b"1").await;
-    assert!(matches!(wrong, Err(BrokerError::Job(JobError::WrongToken(_)))), "{wrong:?}");
-    // the first attempt fails and the second waits; it fails too
-    fail(&mut c, "first", token).await.expect("failed");
-    let waits = get(&mut c, "first").await.expect("there");
-    assert_eq!(waits.job.attempts, 1);
-    let (job, token) = pull(&mut c, LONG_MS).await;
-    assert!(now_ms() >= waits.job.run_ms, "not before its backoff");
+/// Puts a job in each state and checks the states before and after a kill.
+pub(crate) async fn q7_states_attempts_and_locks(fixture: &mut Fixture) -> String {
+    let broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
+    push(&mut client, new_job(Some("first"), 0)).await;
+    push(&mut client, new_job(Some("later"), LONG_MS)).await;
+    assert_eq!(state(&mut client, "first").await, JobState::Waiting);
+    assert_eq!(state(&mut client, "later").await, JobState::Delayed);
+    let (job, token) = pull(&mut client, LONG_MS).await;
+    assert_eq!((&*job.job.id, state(&mut client, "first").await), ("first", JobState::Active));
+    let result = ack(&mut client, "first", Token(token.0 ^ 1), b"1").await;
+    assert!(matches!(result, Err(BrokerError::Job(JobError::WrongToken(_)))), "{result:?}");
+    // Both attempts fail, with a backoff between them.
+    fail(&mut client, "first", token).await.expect("failed");
+    let retrying = get(&mut client, "first").await.expect("job exists");
+    assert_eq!(retrying.job.attempts, 1);
+    let (job, token) = pull(&mut client, LONG_MS).await;
+    assert!(now_ms() >= retrying.job.run_ms, "retried before the backoff elapsed");
     assert_eq!((&*job.job.id, job.job.attempts), ("first", 1));
-    fail(&mut c, "first", token).await.expect("failed");
-    assert_eq!(state(&mut c, "first").await, JobState::Failed);
-    // somebody who says nothing loses the job, and cannot end it any more
-    push(&mut c, new(Some("stalls"), 0)).await;
-    let (_, silent) = pull(&mut c, 30).await;
-    let (job, token) = pull(&mut c, LONG_MS).await;
+    fail(&mut client, "first", token).await.expect("failed");
+    assert_eq!(state(&mut client, "first").await, JobState::Failed);
+    // A worker whose lock expires loses the job and can no longer complete it.
+    push(&mut client, new_job(Some("stalls"), 0)).await;
+    let (_, expired_token) = pull(&mut client, 30).await;
+    let (job, token) = pull(&mut client, LONG_MS).await;
     assert_eq!((&*job.job.id, job.job.stalls), ("stalls", 1));
-    let late = ack(&mut c, "stalls", silent, b"1").await;
-    assert!(matches!(&late, Ok(JobReply::Ignored(at)) if *at == [0]), "{late:?}");
-    assert_eq!(state(&mut c, "stalls").await, JobState::Active, "it is the other one's");
-    ack(&mut c, "stalls", token, b"1").await.expect("completed");
-    push(&mut c, new(Some("held"), 0)).await;
-    let (_, held) = pull(&mut c, LONG_MS).await;
-    push(&mut c, new(Some("waits"), 0)).await;
-    let before = counts(&mut c).await;
-    drop(c);
-    let broker = home.crash().await;
-    let mut c = Client::new(&broker);
-    assert_eq!(counts(&mut c).await, before, "all states come back");
-    for (id, wanted) in [
+    let late = ack(&mut client, "stalls", expired_token, b"1").await;
+    assert!(matches!(&late, Ok(JobReply::Ignored(indices)) if *indices == [0]), "{late:?}");
+    assert_eq!(state(&mut client, "stalls").await, JobState::Active, "the second worker holds the lock");
+    ack(&mut client, "stalls", token, b"1").await.expect("completed");
+    push(&mut client, new_job(Some("active"), 0)).await;
+    let (_, active_token) = pull(&mut client, LONG_MS).await;
+    push(&mut client, new_job(Some("waiting"), 0)).await;
+    let before = counts(&mut client).await;
+    drop(client);
+    let broker = fixture.crash().await;
+    let mut client = Client::new(&broker);
+    assert_eq!(counts(&mut client).await, before, "all states are recovered");
+    for (id, expected) in [
         ("first", JobState::Failed),
         ("later", JobState::Delayed),
         ("stalls", JobState::Completed),
-        ("held", JobState::Active),
-        ("waits", JobState::Waiting),
+        ("active", JobState::Active),
+        ("waiting", JobState::Waiting),
     ] {
-        assert_eq!(state(&mut c, id).await, wanted, "{id}");
+        assert_eq!(state(&mut client, id).await, expected, "{id}");
     }
-    ack(&mut c, "held", held, b"1").await.expect("the lock outlives the server");
+    ack(&mut client, "active", active_token, b"1").await.expect("the lock survives a kill");
     format!("{} jobs in 5 states", before.waiting + before.delayed + before.active + 2)
 }
 
-/// Q8. Ids that clients give, and what is known of a job when all is over.
-pub(crate) async fn q8_ids_and_what_stays(home: &mut Home) -> String {
-    let broker = home.fresh().await;
-    let mut c = Client::new(&broker);
+/// Custom ids deduplicate unfinished jobs. Results, progress and logs survive restarts.
+pub(crate) async fn q8_custom_ids_and_results(fixture: &mut Fixture) -> String {
+    let broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
     for delay_ms in [0, LONG_MS] {
-        assert_eq!(&*push(&mut c, new(Some("order-1"), delay_ms)).await, "order-1");
+        assert_eq!(&*push(&mut client, new_job(Some("order-1"), delay_ms)).await, "order-1");
     }
-    assert_eq!((counts(&mut c).await.waiting, counts(&mut c).await.delayed), (1, 0), "one while it lives");
-    let (_, token) = pull(&mut c, LONG_MS).await;
-    assert_eq!(&*push(&mut c, new(Some("order-1"), 0)).await, "order-1");
-    assert_eq!(counts(&mut c).await.waiting, 0, "an active one lives");
+    assert_eq!(
+        (counts(&mut client).await.waiting, counts(&mut client).await.delayed),
+        (1, 0),
+        "the duplicate is ignored"
+    );
+    let (_, token) = pull(&mut client, LONG_MS).await;
+    assert_eq!(&*push(&mut client, new_job(Some("order-1"), 0)).await, "order-1");
+    assert_eq!(counts(&mut client).await.waiting, 0, "an active job still reserves its id");
     let id = JobId::from("order-1");
     let progress = JobRequest::Progress { id: id.clone(), progress: 42.5, message: Some("half".into()) };
-    ask(&mut c, progress).await.expect("noted");
+    call(&mut client, progress).await.expect("recorded");
     for (level, text) in [(0, "begun"), (2, "trouble")] {
-        ask(&mut c, JobRequest::Log { id: id.clone(), level, text: text.into() }).await.expect("noted");
+        call(&mut client, JobRequest::Log { id: id.clone(), level, text: text.into() })
+            .await
+            .expect("recorded");
     }
-    ack(&mut c, "order-1", token, b"\xa4done").await.expect("completed");
-    for round in ["as it was", "after a restart", "after a kill"] {
-        let job = get(&mut c, "order-1").await.unwrap_or_else(|| panic!("{round}: gone")).job;
+    ack(&mut client, "order-1", token, b"\xa4done").await.expect("completed");
+    for round in ["initially", "after a restart", "after a kill"] {
+        let job = get(&mut client, "order-1").await.unwrap_or_else(|| panic!("{round}: job is missing")).job;
         assert_eq!(job.result.as_deref(), Some(&b"\xa4done"[..]), "{round}");
         assert_eq!((job.progress, job.progress_message.as_deref()), (42.5, Some("half")), "{round}");
         let lines: Vec<_> = job.logs.iter().map(|line| (line.level, &*line.text)).collect();
         assert_eq!(lines, [(0, "begun"), (2, "trouble")], "{round}");
-        drop(c);
-        let broker = if round == "as it was" { home.restart().await } else { home.crash().await };
-        c = Client::new(&broker);
+        drop(client);
+        let broker = if round == "initially" { fixture.restart().await } else { fixture.crash().await };
+        client = Client::new(&broker);
     }
-    // an id that has ended may be given again, and is another job
-    assert_eq!(&*push(&mut c, new(Some("order-1"), 0)).await, "order-1");
-    let job = get(&mut c, "order-1").await.expect("there");
+    // Reusing the id of a finished job creates a new job.
+    assert_eq!(&*push(&mut client, new_job(Some("order-1"), 0)).await, "order-1");
+    let job = get(&mut client, "order-1").await.expect("job exists");
     assert_eq!((job.state, job.job.result.is_none(), job.job.logs.len()), (JobState::Waiting, true, 0));
-    let all = counts(&mut c).await;
-    assert_eq!((all.waiting, all.completed), (1, 0));
+    let totals = counts(&mut client).await;
+    assert_eq!((totals.waiting, totals.completed), (1, 0));
     String::new()
 }
 
-async fn schedule(c: &mut Client, id: &str, every_ms: u64, skips_missed: bool) -> Schedule {
-    let what = NewSchedule {
+async fn schedule(client: &mut Client, id: &str, every_ms: u64, skips_missed: bool) -> Schedule {
+    let definition = NewSchedule {
         queue: name("q"),
         frame: frame(id),
         delay_ms: 0,
-        terms: terms(),
+        terms: job_options(),
         timing: Timing::Every(every_ms),
         runs_max: None,
         skips_missed,
         needs_worker: false,
     };
-    let request = JobRequest::Schedule { name: id.into(), what: Box::new(what), at_once: false };
-    one(ask(c, request).await)
+    let request = JobRequest::Schedule { name: id.into(), what: Box::new(definition), at_once: false };
+    expect_schedule(call(client, request).await)
 }
 
-fn one(reply: Result<JobReply, BrokerError>) -> Schedule {
+fn expect_schedule(reply: Result<JobReply, BrokerError>) -> Schedule {
     match reply {
-        Ok(JobReply::Schedules(found)) => (*found[0]).clone(),
+        Ok(JobReply::Schedules(schedules)) => (*schedules[0]).clone(),
         other => panic!("{other:?}"),
     }
 }
 
-async fn known(c: &mut Client, id: &str) -> Schedule {
-    one(ask(c, JobRequest::Schedules(Some(id.into()))).await)
+async fn get_schedule(client: &mut Client, id: &str) -> Schedule {
+    expect_schedule(call(client, JobRequest::Schedules(Some(id.into()))).await)
 }
 
-async fn wait_until(at_ms: u64) {
+async fn sleep_until(at_ms: u64) {
     tokio::time::sleep(Duration::from_millis(at_ms.saturating_sub(now_ms()) + 1)).await;
 }
 
-/// Q10. One job for each time, whatever is killed; and what was missed.
-pub(crate) async fn q10_schedules(home: &mut Home) -> String {
+/// A schedule creates exactly one job per run, even across kills.
+pub(crate) async fn q10_schedules(fixture: &mut Fixture) -> String {
     const EVERY_MS: u64 = 100;
-    let broker = home.fresh().await;
-    let mut c = Client::new(&broker);
-    let first = schedule(&mut c, "often", EVERY_MS, true).await.next_ms;
+    let broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
+    let first = schedule(&mut client, "often", EVERY_MS, true).await.next_ms;
     for round in 0..6 {
-        let next_ms = known(&mut c, "often").await.next_ms;
-        wait_until(next_ms + 30 * (round % 3)).await;
-        drop(c);
-        c = Client::new(&home.crash().await);
-        let (often, all) = loop {
-            // between two times of it
-            let (before, all) = (known(&mut c, "often").await, counts(&mut c).await);
-            let after = known(&mut c, "often").await;
+        let next_ms = get_schedule(&mut client, "often").await.next_ms;
+        sleep_until(next_ms + 30 * (round % 3)).await;
+        drop(client);
+        client = Client::new(&fixture.crash().await);
+        let (current, totals) = loop {
+            // Retry if the schedule fired between the queries.
+            let (before, totals) = (get_schedule(&mut client, "often").await, counts(&mut client).await);
+            let after = get_schedule(&mut client, "often").await;
             if before == after {
-                break (after, all);
+                break (after, totals);
             }
         };
-        assert_eq!(all.waiting, often.runs, "round {round}: a job for each run");
-        assert_eq!((often.next_ms - first) % EVERY_MS, 0, "round {round}: the grid is kept");
-        assert!(often.runs <= (often.next_ms - first) / EVERY_MS, "round {round}: no time twice");
+        assert_eq!(totals.waiting, current.runs, "round {round}: a job for each run");
+        assert_eq!((current.next_ms - first) % EVERY_MS, 0, "round {round}: the schedule drifted");
+        assert!(current.runs <= (current.next_ms - first) / EVERY_MS, "round {round}: a run was repeated");
     }
-    let runs = known(&mut c, "often").await.runs;
-    missed(home).await;
-    format!("{runs} times over 6 kills")
+    let runs = get_schedule(&mut client, "often").await.runs;
+    missed_runs(fixture).await;
+    format!("{runs} runs across 6 kills")
 }
 
-/// Two schedules, and nobody there at their first time: one makes a job for it all the same.
-async fn missed(home: &mut Home) {
+/// The broker is down when two schedules are first due. Only the one without `skips_missed` catches up.
+async fn missed_runs(fixture: &mut Fixture) {
     const EVERY_MS: u64 = 1000;
-    let mut c = Client::new(&home.fresh().await);
-    let skips = schedule(&mut c, "skips", EVERY_MS, true).await.next_ms;
-    let makes_up = schedule(&mut c, "makes up", EVERY_MS, false).await.next_ms;
-    drop(c);
-    home.kill().await;
-    // longer ago than half of the time to the next one
-    wait_until(makes_up + EVERY_MS / 2 + 50).await;
-    let mut c = Client::new(&home.reopen());
+    let (skip_due, catch_up_due) = loop {
+        let mut client = Client::new(&fixture.fresh().await);
+        let skip_due = schedule(&mut client, "skips", EVERY_MS, true).await.next_ms;
+        let catch_up_due = schedule(&mut client, "catches up", EVERY_MS, false).await.next_ms;
+        drop(client);
+        fixture.kill().await;
+        // Repeat the setup if it was so slow that a schedule may have fired.
+        if now_ms() < skip_due {
+            break (skip_due, catch_up_due);
+        }
+    };
+    // A run counts as missed once it is more than half an interval late.
+    sleep_until(catch_up_due + EVERY_MS / 2 + 50).await;
+    let mut client = Client::new(&fixture.reopen());
     loop {
-        // between the times of both, however long the start took
-        let (before, all) = (both(&mut c).await, counts(&mut c).await);
-        if before == both(&mut c).await && before.1.next_ms == before.0.next_ms + (makes_up - skips) {
-            assert_eq!(before.1.runs, before.0.runs + 1, "one job for what was missed");
-            assert_eq!(all.waiting, before.0.runs + before.1.runs);
+        // Retry until both schedules are in the same period, however long the restart took.
+        let (before, totals) = (get_both_schedules(&mut client).await, counts(&mut client).await);
+        if before == get_both_schedules(&mut client).await
+            && before.1.next_ms == before.0.next_ms + (catch_up_due - skip_due)
+        {
+            assert_eq!(before.1.runs, before.0.runs + 1, "one job for the missed run");
+            assert_eq!(totals.waiting, before.0.runs + before.1.runs);
             return;
         }
     }
 }
 
-async fn both(c: &mut Client) -> (Schedule, Schedule) {
-    (known(c, "skips").await, known(c, "makes up").await)
+async fn get_both_schedules(client: &mut Client) -> (Schedule, Schedule) {
+    (get_schedule(client, "skips").await, get_schedule(client, "catches up").await)
 }

@@ -1,139 +1,150 @@
-//! Q2 and Q3: who holds what, how much of it, and what becomes of it when the holder goes.
+//! Q2 and Q3: leases, prefetch limits and redelivery after a disconnect.
 
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Credit, Lease, Outcome, PoolId, Query, Reply, Request, Seq, Settle,
 };
 
-use crate::home::Home;
+use crate::fixture::Fixture;
 use crate::queues::{counts, deliveries, texts};
 use crate::support::{Client, consumer, name, seq, text};
 
-/// Everything decided so far has arrived: a reply stands behind it.
-async fn nothing_waits(client: &mut Client, why: &str) {
+/// Asserts that no delivery is pending. The round trip flushes everything that the broker decided earlier.
+async fn assert_no_delivery(client: &mut Client, context: &str) {
     client.call(Request::Query(Query::Stats)).await.expect("stats");
-    assert_eq!(client.pending(), 0, "{why}");
+    assert_eq!(client.pending(), 0, "{context}");
 }
 
-/// Q2.
-pub(crate) async fn q2_lost_connections(home: &mut Home) -> String {
-    let broker = home.fresh().await;
-    let mut a = Client::new(&broker);
-    a.declare("q").await;
-    let (mut b, mut c) = (Client::new(&broker), Client::new(&broker));
-    b.consume(1, "q", Some(5)).await;
-    b.consume(2, "q", Some(5)).await;
-    c.consume(1, "q", Some(10)).await;
+pub(crate) async fn q2_lost_connections(fixture: &mut Fixture) -> String {
+    let broker = fixture.fresh().await;
+    let mut publisher = Client::new(&broker);
+    publisher.declare("q").await;
+    let (mut doomed, mut client) = (Client::new(&broker), Client::new(&broker));
+    doomed.consume(1, "q", Some(5)).await;
+    doomed.consume(2, "q", Some(5)).await;
+    client.consume(1, "q", Some(10)).await;
     for n in 0..30 {
-        a.put("q", &format!("{n:02}")).await;
+        publisher.put("q", &format!("{n:02}")).await;
     }
-    let of_b = deliveries(&mut b, 10).await;
-    let of_c = deliveries(&mut c, 10).await;
-    assert_eq!(counts(&mut a, "q").await, (10, 20));
-    let first = |d: &&framegate_broker::Delivery| d.consumer == ConsumerId(1);
-    let acked = of_b.iter().find(first).expect("a delivery of the first consumer");
-    b.settle(&[acked], Outcome::Ack).await.expect("acked");
-    let more = b.delivery().await;
-    drop(b);
-    let mut lost: Vec<String> = texts(&of_b).into_iter().filter(|t| *t != text(&acked.frame)).collect();
-    lost.push(text(&more.frame));
+    let lost_leases = deliveries(&mut doomed, 10).await;
+    let surviving_leases = deliveries(&mut client, 10).await;
+    assert_eq!(counts(&mut publisher, "q").await, (10, 20));
+    let is_first_consumer = |delivery: &&framegate_broker::Delivery| delivery.consumer == ConsumerId(1);
+    let acked = lost_leases.iter().find(is_first_consumer).expect("a delivery of the first consumer");
+    doomed.settle(&[acked], Outcome::Ack).await.expect("acked");
+    let refill = doomed.delivery().await;
+    drop(doomed);
+    let mut lost: Vec<String> =
+        texts(&lost_leases).into_iter().filter(|t| *t != text(&acked.frame)).collect();
+    lost.push(text(&refill.frame));
     lost.sort();
     let returned = lost.len() as u64;
-    while counts(&mut a, "q").await != (9 + returned, 10) {}
-    // the other connection keeps what it holds and gets what returned first, in order
-    c.settle(&of_c.iter().collect::<Vec<_>>(), Outcome::Ack).await.expect("acked");
-    let got = deliveries(&mut c, 10).await;
-    assert_eq!(texts(&got), lost, "all of the lost connection, in order");
-    assert!(got.iter().all(|d| d.redelivered && d.attempt == 2), "marked");
-    c.settle(&got.iter().collect::<Vec<_>>(), Outcome::Ack).await.expect("acked");
-    let fresh = deliveries(&mut c, 9).await;
-    assert!(fresh.iter().all(|d| !d.redelivered), "never seen before");
-    drop(c);
-    drop(a);
-    let broker = home.crash().await;
-    let mut a = Client::new(&broker);
-    a.consume(1, "q", None).await;
-    let (ready, unacked) = counts(&mut a, "q").await;
-    let again = deliveries(&mut a, (ready + unacked) as usize).await;
-    assert!(texts(&again).is_sorted(), "in order after a kill: {:?}", texts(&again));
-    assert!(texts(&again).ends_with(&texts(&fresh)), "none of the unacked is lost");
+    while counts(&mut publisher, "q").await != (9 + returned, 10) {}
+    // The other connection keeps its leases and receives the requeued messages first, in order.
+    client.settle(&surviving_leases.iter().collect::<Vec<_>>(), Outcome::Ack).await.expect("acked");
+    let requeued = deliveries(&mut client, 10).await;
+    assert_eq!(texts(&requeued), lost, "the closed connection's messages, in order");
+    assert!(
+        requeued.iter().all(|delivery| delivery.redelivered && delivery.attempt == 2),
+        "marked as redelivered"
+    );
+    client.settle(&requeued.iter().collect::<Vec<_>>(), Outcome::Ack).await.expect("acked");
+    let fresh = deliveries(&mut client, 9).await;
+    assert!(fresh.iter().all(|delivery| !delivery.redelivered), "first deliveries");
+    drop(client);
+    drop(publisher);
+    let broker = fixture.crash().await;
+    let mut publisher = Client::new(&broker);
+    publisher.consume(1, "q", None).await;
+    let (ready, unacked) = counts(&mut publisher, "q").await;
+    let recovered = deliveries(&mut publisher, (ready + unacked) as usize).await;
+    assert!(texts(&recovered).is_sorted(), "in order after a kill: {:?}", texts(&recovered));
+    assert!(texts(&recovered).ends_with(&texts(&fresh)), "no unacked message is lost");
     String::new()
 }
 
-/// Q3.
-pub(crate) async fn q3_prefetch_and_settling(home: &mut Home) -> String {
-    let broker = home.fresh().await;
-    let mut c = Client::new(&broker);
-    c.declare("q").await;
+pub(crate) async fn q3_prefetch_and_settling(fixture: &mut Fixture) -> String {
+    let broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
     for n in 0..40 {
-        c.put("q", &n.to_string()).await;
+        client.put("q", &n.to_string()).await;
     }
-    prefetch(&mut c).await;
-    pools(&mut c).await;
-    settling(&mut c, &mut Client::new(&broker)).await;
+    prefetch(&mut client).await;
+    pools(&mut client).await;
+    settling(&mut client, &mut Client::new(&broker)).await;
     String::new()
 }
 
-async fn prefetch(c: &mut Client) {
-    c.consume(1, "q", Some(4)).await;
-    let held = deliveries(c, 4).await;
-    nothing_waits(c, "the prefetch is used up").await;
-    c.settle(&[&held[0], &held[1]], Outcome::Ack).await.expect("acked");
-    let more = deliveries(c, 2).await;
-    nothing_waits(c, "two for two").await;
-    c.call(Request::Credit(Credit::Consumer(ConsumerId(1), Some(6)))).await.expect("set");
-    let wider = deliveries(c, 2).await;
-    nothing_waits(c, "two more").await;
-    c.call(Request::Credit(Credit::Consumer(ConsumerId(1), Some(1)))).await.expect("set");
-    c.settle(&[&held[2], &held[3], &more[0], &more[1], &wider[0]], Outcome::Ack).await.expect("acked");
-    nothing_waits(c, "one is held, one is allowed").await;
-    c.call(Request::Cancel(ConsumerId(1))).await.expect("cancelled");
-    c.settle(&[&wider[1]], Outcome::Ack).await.expect("a cancelled consumer settles what it holds");
-    assert_eq!(counts(c, "q").await, (32, 0));
+async fn prefetch(client: &mut Client) {
+    client.consume(1, "q", Some(4)).await;
+    let leased = deliveries(client, 4).await;
+    assert_no_delivery(client, "the prefetch is exhausted").await;
+    client.settle(&[&leased[0], &leased[1]], Outcome::Ack).await.expect("acked");
+    let refill = deliveries(client, 2).await;
+    assert_no_delivery(client, "two acks free two slots").await;
+    client.call(Request::Credit(Credit::Consumer(ConsumerId(1), Some(6)))).await.expect("set");
+    let extra = deliveries(client, 2).await;
+    assert_no_delivery(client, "the raised limit is exhausted").await;
+    client.call(Request::Credit(Credit::Consumer(ConsumerId(1), Some(1)))).await.expect("set");
+    client
+        .settle(&[&leased[2], &leased[3], &refill[0], &refill[1], &extra[0]], Outcome::Ack)
+        .await
+        .expect("acked");
+    assert_no_delivery(client, "the lowered limit is exhausted").await;
+    client.call(Request::Cancel(ConsumerId(1))).await.expect("cancelled");
+    client
+        .settle(&[&extra[1]], Outcome::Ack)
+        .await
+        .expect("a cancelled consumer can still settle its leases");
+    assert_eq!(counts(client, "q").await, (32, 0));
 }
 
-async fn pools(c: &mut Client) {
-    c.call(Request::Credit(Credit::Pool(PoolId(1), Some(3)))).await.expect("set");
+async fn pools(client: &mut Client) {
+    client.call(Request::Credit(Credit::Pool(PoolId(1), Some(3)))).await.expect("set");
     for id in [2, 3] {
         let consume = Consume { pool: Some(PoolId(1)), ..consumer(id, "q", Some(2)) };
-        c.call(Request::Consume(consume)).await.expect("consuming");
+        client.call(Request::Consume(consume)).await.expect("consuming");
     }
-    let held = deliveries(c, 3).await;
-    nothing_waits(c, "the pool is used up").await;
-    assert!(held.iter().filter(|d| d.consumer == ConsumerId(2)).count() <= 2, "the consumer's own limit");
-    c.settle(&[&held[0]], Outcome::Ack).await.expect("acked");
-    let more = c.delivery().await;
-    nothing_waits(c, "one for one").await;
-    for d in held[1..].iter().chain([&more]) {
-        c.call(Request::Cancel(d.consumer)).await.ok();
-        c.settle(&[d], Outcome::Ack).await.expect("acked");
+    let leased = deliveries(client, 3).await;
+    assert_no_delivery(client, "the pool is exhausted").await;
+    assert!(
+        leased.iter().filter(|delivery| delivery.consumer == ConsumerId(2)).count() <= 2,
+        "the consumer's own limit"
+    );
+    client.settle(&[&leased[0]], Outcome::Ack).await.expect("acked");
+    let refill = client.delivery().await;
+    assert_no_delivery(client, "one ack frees one slot").await;
+    for delivery in leased[1..].iter().chain([&refill]) {
+        client.call(Request::Cancel(delivery.consumer)).await.ok();
+        client.settle(&[delivery], Outcome::Ack).await.expect("acked");
     }
-    c.call(Request::Cancel(ConsumerId(2))).await.ok();
-    c.call(Request::Cancel(ConsumerId(3))).await.ok();
-    c.call(Request::Recover(None)).await.expect("what came meanwhile is returned");
-    c.pending();
+    client.call(Request::Cancel(ConsumerId(2))).await.ok();
+    client.call(Request::Cancel(ConsumerId(3))).await.ok();
+    client.call(Request::Recover(None)).await.expect("requeue remaining leases");
+    client.pending();
 }
 
-async fn settling(c: &mut Client, other: &mut Client) {
-    let (ready, unacked) = counts(c, "q").await;
+async fn settling(client: &mut Client, other: &mut Client) {
+    let (ready, unacked) = counts(client, "q").await;
     assert_eq!(unacked, 0, "everything is settled or returned");
     other.consume(4, "q", Some(6)).await;
-    let held = deliveries(other, 6).await;
-    let positions: Vec<Seq> = held.iter().map(seq).collect();
+    let leased = deliveries(other, 6).await;
+    let positions: Vec<Seq> = leased.iter().map(seq).collect();
     let settle = |consumer, positions: Vec<Seq>| {
         let lease = Lease::Positions(ConsumerId(consumer), positions);
         Request::Settle(Settle { lease, outcome: Outcome::Ack, answer: true })
     };
     let mut unknown = positions.clone();
     unknown.push(Seq(9999));
-    let refused = |result| assert!(matches!(result, Err(BrokerError::UnknownDelivery)), "{result:?}");
-    refused(other.call(settle(4, unknown)).await);
-    assert_eq!(counts(c, "q").await, (ready - 6, 6), "all or nothing");
-    refused(other.call(settle(5, positions.clone())).await);
-    refused(c.call(settle(4, positions.clone())).await);
-    refused(c.call(settle(2, positions.clone())).await);
-    let done = other.call(settle(4, positions.clone())).await;
-    assert!(matches!(done, Ok(Reply::Settled { count: 6 })), "several at once: {done:?}");
-    refused(other.call(settle(4, positions)).await);
+    let assert_unknown = |result| assert!(matches!(result, Err(BrokerError::UnknownDelivery)), "{result:?}");
+    assert_unknown(other.call(settle(4, unknown)).await);
+    assert_eq!(counts(client, "q").await, (ready - 6, 6), "settlement is atomic");
+    assert_unknown(other.call(settle(5, positions.clone())).await);
+    assert_unknown(client.call(settle(4, positions.clone())).await);
+    assert_unknown(client.call(settle(2, positions.clone())).await);
+    let result = other.call(settle(4, positions.clone())).await;
+    assert!(matches!(result, Ok(Reply::Settled { count: 6 })), "batch ack: {result:?}");
+    assert_unknown(other.call(settle(4, positions)).await);
     let next = deliveries(other, 6).await;
-    assert_eq!(seq(&next[0]).0, seq(&held[5]).0 + 1, "on {}", name("q"));
+    assert_eq!(seq(&next[0]).0, seq(&leased[5]).0 + 1, "on {}", name("q"));
 }

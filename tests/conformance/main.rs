@@ -1,5 +1,5 @@
-//! The conformance suite of the whole tree: every listed id on every listed backend, one table, one row each. Owns the
-//! run and the comparison with `ids.txt`; the cases are in the modules, those of the log in the storage interface.
+//! Runs every case of `ids.txt` on each of its backends and prints the results as a table. The broker cases
+//! are in this crate, and the log cases in `framegate_storage::conformance`.
 
 #[path = "../../storage/journal/tests/factory/mod.rs"]
 mod journal;
@@ -12,10 +12,11 @@ mod cases;
 mod counts;
 mod crashes;
 mod depth;
+mod detachable;
 mod determinism;
-mod gate;
+mod expiry;
+mod fixture;
 mod groups;
-mod home;
 mod job_client;
 mod job_queues;
 mod jobs;
@@ -25,20 +26,19 @@ mod list;
 mod priorities;
 mod queues;
 mod replica;
-mod times;
 mod topics;
 
+use fixture::{Backend, Fixture};
 use framegate_storage::conformance::{Outcome, Row, table};
-use home::{Backend, Home};
 use journal::{Real, Simulated};
 use memory::Memory;
 
-/// Settings that the broker expects of a store: a block may be as large as a pass makes it.
+/// Large enough for any block that the broker writes in one pass.
 const BLOCK_BYTES_MAX: usize = 160 << 20;
 
-fn homes() -> Vec<Home> {
+fn fixtures() -> Vec<Fixture> {
     let memory = Memory::new(framegate_storage_memory::MemoryOptions::default());
-    // a kill takes what is not synced
+    // A kill discards unsynced writes.
     let journal = Real::new(true, |options| {
         options.block_bytes_max = BLOCK_BYTES_MAX;
         options.segment_bytes = 64 << 20;
@@ -46,25 +46,25 @@ fn homes() -> Vec<Home> {
     });
     let simulated = Simulated::new("journal-sim", |options| options.block_bytes_max = BLOCK_BYTES_MAX);
     vec![
-        Home::new("memory", Backend::Any(Box::new(memory))),
-        Home::new("journal", Backend::Any(Box::new(journal))),
-        Home::new("journal-sim", Backend::Simulated(Box::new(simulated))),
+        Fixture::new("memory", Backend::Any(Box::new(memory))),
+        Fixture::new("journal", Backend::Any(Box::new(journal))),
+        Fixture::new("journal-sim", Backend::Simulated(Box::new(simulated))),
     ]
 }
 
-/// The cases of the log, by the suite of the storage interface.
+/// Runs the log cases of the storage crate.
 fn log_rows() -> Vec<(Row, String)> {
     let mut rows = framegate_storage::conformance::run(&mut Memory::small());
     rows.extend(framegate_storage::conformance::run(&mut Simulated::new("journal-sim", |_| {})));
     let mut rows: Vec<_> = rows.into_iter().map(|row| (row, String::new())).collect();
-    // the power of real files cannot be cut: what needs that runs with unsynced bytes held back in the process
-    let files = framegate_storage::conformance::run(&mut Real::new(false, |_| {}));
-    let held = framegate_storage::conformance::run(&mut Real::new(true, |_| {}));
-    for (files, held) in files.into_iter().zip(held) {
-        let cut = matches!(files.outcome, Outcome::NotApplicable(_));
-        let failed = matches!(held.outcome, Outcome::Failed(_));
-        let note = if held.outcome == Outcome::Passed { "unsynced bytes held back" } else { "" };
-        let (row, note) = if cut || failed { (held, note) } else { (files, "") };
+    // Power loss on real files is simulated by buffering unsynced writes in the process.
+    let direct = framegate_storage::conformance::run(&mut Real::new(false, |_| {}));
+    let buffered = framegate_storage::conformance::run(&mut Real::new(true, |_| {}));
+    for (direct, buffered) in direct.into_iter().zip(buffered) {
+        let needs_power_loss = matches!(direct.outcome, Outcome::NotApplicable(_));
+        let failed = matches!(buffered.outcome, Outcome::Failed(_));
+        let note = if buffered.outcome == Outcome::Passed { "unsynced writes buffered" } else { "" };
+        let (row, note) = if needs_power_loss || failed { (buffered, note) } else { (direct, "") };
         rows.push((Row { backend: "journal".to_owned(), ..row }, note.to_owned()));
     }
     rows
@@ -74,41 +74,41 @@ fn log_rows() -> Vec<(Row, String)> {
 fn every_listed_id_passes_on_every_listed_backend() {
     let listed = list::read();
     let log = std::thread::spawn(log_rows);
-    let mut core = Vec::new();
-    for home in &mut homes() {
+    let mut broker_rows = Vec::new();
+    for fixture in &mut fixtures() {
         for id in cases::IDS {
-            if listed.runs(id, home.backend()) {
-                core.push(cases::run(id, home));
+            if listed.runs(id, fixture.backend()) {
+                broker_rows.push(cases::run(id, fixture));
             }
         }
     }
-    let mut rows = log.join().expect("the cases of the log end");
-    rows.extend(core);
+    let mut rows = log.join().expect("log cases");
+    rows.extend(broker_rows);
     let line = |row: &Row| table(std::slice::from_ref(row)).trim_end().to_owned();
     for (row, note) in &rows {
         println!("{}", format!("{:<30} {note}", line(row)).trim_end());
     }
-    for (id, reason) in &listed.later {
+    for (id, reason) in &listed.deferred {
         println!("{id:<4} {:<16} later   {reason}", "-");
     }
-    let mut wrong: Vec<String> = rows
+    let mut failures: Vec<String> = rows
         .iter()
         .filter(|(row, _)| matches!(row.outcome, Outcome::Failed(_)))
         .map(|(row, _)| line(row))
         .collect();
-    wrong.extend(listed.differences(rows.iter().map(|(row, _)| row)));
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    failures.extend(listed.differences(rows.iter().map(|(row, _)| row)));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// The suite would notice: on a journal that confirms before the sync, confirmed messages are lost.
+/// Negative control: the suite must detect the loss of confirmed messages.
 #[test]
 fn a_journal_that_confirms_before_the_sync_fails() {
     let broken = Simulated::new("broken", |options| {
         options.block_bytes_max = BLOCK_BYTES_MAX;
         options.faults.confirm_before_sync = true;
     });
-    let mut home = Home::new("broken", Backend::Simulated(Box::new(broken)));
-    // a kill must fall between confirm and sync, so it may take more than one round
-    let failed = (0..10).any(|_| matches!(cases::run("F1", &mut home).0.outcome, Outcome::Failed(_)));
+    let mut fixture = Fixture::new("broken", Backend::Simulated(Box::new(broken)));
+    // The kill has to land between a confirm and its sync, which may take several rounds.
+    let failed = (0..10).any(|_| matches!(cases::run("F1", &mut fixture).0.outcome, Outcome::Failed(_)));
     assert!(failed, "no round of kills lost a confirmed message");
 }

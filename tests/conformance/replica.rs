@@ -1,5 +1,5 @@
-//! A log that was read from some store, as a store of its own with the same positions: records refer to bodies by
-//! position, so a copy must keep them. What is appended stays in memory and is durable at once.
+//! An in-memory copy of another store's log. It preserves block positions, because records refer to bodies by
+//! position. Appended blocks are reported as durable immediately.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -10,10 +10,9 @@ use framegate_storage::{
     Snapshot, StoreError, StoredBlock, Usage,
 };
 
-/// Positions of appended blocks begin this far above the last one that was read.
+/// Distance between an appended block and its predecessor.
 const GAP: u64 = 1 << 40;
 
-/// See the module.
 pub(crate) struct Replica {
     caps: Caps,
     inner: Mutex<Inner>,
@@ -25,7 +24,6 @@ struct Inner {
 }
 
 impl Replica {
-    /// Of these blocks.
     pub(crate) fn new(caps: Caps, log: &[StoredBlock]) -> Self {
         let blocks = log.iter().map(|block| (block.pos, block.clone())).collect();
         Self { caps, inner: Mutex::new(Inner { blocks, report: None }) }
@@ -41,11 +39,11 @@ impl Inner {
         self.blocks.values().next_back().map_or(1, |last| last.first.0 + u64::from(last.count))
     }
 
-    fn body(&self, at: &BodyRef) -> Option<Bytes> {
-        let from = at.offset as usize;
-        let block = self.blocks.get(&at.block)?;
-        let inside = from + at.len as usize <= block.records.len();
-        inside.then(|| block.records.slice(from..from + at.len as usize))
+    fn body(&self, location: &BodyRef) -> Option<Bytes> {
+        let from = location.offset as usize;
+        let block = self.blocks.get(&location.block)?;
+        let in_bounds = from + location.len as usize <= block.records.len();
+        in_bounds.then(|| block.records.slice(from..from + location.len as usize))
     }
 }
 
@@ -68,7 +66,7 @@ impl ShardStore for Replica {
 
     fn append(&self, claim: &Claim, block: Block) -> Result<Pos, StoreError> {
         let mut inner = self.inner();
-        assert_eq!(block.first.0, inner.next_lsn(), "blocks follow each other");
+        assert_eq!(block.first.0, inner.next_lsn(), "LSNs must be contiguous");
         let pos = Pos(inner.blocks.keys().next_back().map_or(0, |last| last.0) + GAP);
         let upto = block.last();
         let stored = StoredBlock {
@@ -95,9 +93,12 @@ impl ShardStore for Replica {
         Ok(Pos(pos.0 + 1))
     }
 
-    fn fetch(&self, _: ShardId, at: &[BodyRef]) -> Vec<Result<Bytes, StoreError>> {
+    fn fetch(&self, _: ShardId, locations: &[BodyRef]) -> Vec<Result<Bytes, StoreError>> {
         let inner = self.inner();
-        at.iter().map(|at| inner.body(at).ok_or(StoreError::NotFound { pos: at.block })).collect()
+        locations
+            .iter()
+            .map(|location| inner.body(location).ok_or(StoreError::NotFound { pos: location.block }))
+            .collect()
     }
 
     fn release(&self, _: &Claim, _: &[Pos]) -> Result<(), StoreError> {

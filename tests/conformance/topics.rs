@@ -1,4 +1,4 @@
-//! T1 and T3: offsets, replay from any place, retention, and the cursor that a client resumes with.
+//! T1 and T3: offsets, replay, retention and resuming from a cursor.
 
 use std::time::Duration;
 
@@ -8,12 +8,11 @@ use framegate_broker::{
     TopicSpec,
 };
 
-use crate::home::Home;
+use crate::fixture::Fixture;
 use crate::support::{Client, anyone, frame, name, text};
 
-/// An event as a subscriber sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct Event {
     pub(crate) topic: String,
     pub(crate) offset: u64,
     pub(crate) time_ms: u64,
@@ -21,16 +20,15 @@ pub(crate) struct Seen {
     pub(crate) text: String,
 }
 
-/// Publishes to a topic and waits until it is safe; its offset.
-pub(crate) async fn post(client: &mut Client, topic: &str, body: &str) -> u64 {
+/// Publishes an event, waits until it is durable and returns its offset.
+pub(crate) async fn publish_event(client: &mut Client, topic: &str, body: &str) -> u64 {
     let publish = Publish::to_topic(name(topic), frame(body));
     match client.call(Request::Publish(publish)).await {
-        Ok(Reply::Published(published)) => published.offset.expect("the topic keeps it").0,
+        Ok(Reply::Published(published)) => published.offset.expect("offset").0,
         other => panic!("{topic}: {other:?}"),
     }
 }
 
-/// A topic as it is now.
 pub(crate) async fn topic(client: &mut Client, topic: &str) -> TopicInfo {
     match client.call(Request::Query(Query::Topic(name(topic)))).await {
         Ok(Reply::Topic(info)) => info,
@@ -39,20 +37,20 @@ pub(crate) async fn topic(client: &mut Client, topic: &str) -> TopicInfo {
 }
 
 async fn subscribe(broker: &Broker, pattern: &str, from: From) -> Subscription {
-    let what = Subscribe { patterns: vec![name(pattern)], from };
-    broker.subscribe(&anyone(), &name("/"), what).await.expect("subscribed")
+    let request = Subscribe { patterns: vec![name(pattern)], from };
+    broker.subscribe(&anyone(), &name("/"), request).await.expect("subscribed")
 }
 
-/// The next items, until there are so many events; losses are counted.
-async fn take(subscription: &mut Subscription, n: usize) -> (Vec<Seen>, usize) {
+/// Reads at least `n` events. Also returns the number of loss notices.
+async fn receive(subscription: &mut Subscription, n: usize) -> (Vec<Event>, usize) {
     let (mut events, mut lost, mut items) = (Vec::new(), 0, Vec::new());
     while events.len() < n {
-        assert!(subscription.next(&mut items, 64).await, "the broker runs");
+        assert!(subscription.next(&mut items, 64).await, "broker stopped");
         for item in items.drain(..) {
             match item {
-                FeedItem::Event(event) => events.push(Seen {
+                FeedItem::Event(event) => events.push(Event {
                     topic: event.topic.to_string(),
-                    offset: event.kept.expect("a topic keeps it").1.0,
+                    offset: event.kept.expect("retained event").1.0,
                     time_ms: event.envelope.time_ms,
                     cursor: event.cursor.to_string(),
                     text: text(&event.frame),
@@ -64,21 +62,21 @@ async fn take(subscription: &mut Subscription, n: usize) -> (Vec<Seen>, usize) {
     (events, lost)
 }
 
-/// Exactly these events come from a start, and then what is published next.
-async fn check(broker: &Broker, pattern: &str, from: From, expected: &[Seen], lost: usize) {
-    let what = format!("{pattern} from {from:?}");
+/// Asserts that a subscription starting at `from` receives `expected` and `lost` loss notices.
+async fn assert_replay(broker: &Broker, pattern: &str, from: From, expected: &[Event], lost: usize) {
+    let context = format!("{pattern} from {from:?}");
     let mut subscription = subscribe(broker, pattern, from).await;
-    assert_eq!(subscription.resumed_exactly(), lost == 0, "{what}");
-    let (seen, losses) = take(&mut subscription, expected.len()).await;
-    assert_eq!(seen, expected, "{what}");
+    assert_eq!(subscription.resumed_exactly(), lost == 0, "{context}");
+    let (received, losses) = receive(&mut subscription, expected.len()).await;
+    assert_eq!(received, expected, "{context}");
     if !expected.is_empty() {
-        assert_eq!(losses, lost, "{what}");
+        assert_eq!(losses, lost, "{context}");
     }
 }
 
-/// Everything that is kept of a pattern; `n` events.
-pub(crate) async fn replay(broker: &Broker, pattern: &str, n: usize) -> Vec<Seen> {
-    take(&mut subscribe(broker, pattern, From::Earliest).await, n).await.0
+/// Returns the `n` retained events that match `pattern`.
+pub(crate) async fn replay(broker: &Broker, pattern: &str, n: usize) -> Vec<Event> {
+    receive(&mut subscribe(broker, pattern, From::Earliest).await, n).await.0
 }
 
 async fn declare(client: &mut Client, topic: &str, age_ms_max: Option<u64>, bytes_max: Option<u64>) {
@@ -86,150 +84,167 @@ async fn declare(client: &mut Client, topic: &str, age_ms_max: Option<u64>, byte
     client.call(Request::Define(Define::Topic(spec))).await.expect("declared");
 }
 
-/// Looks again until the topic is as wanted.
-async fn until(client: &mut Client, of: &str, what: &str, wanted: impl Fn(&TopicInfo) -> bool) -> TopicInfo {
-    let mut looks = tokio::time::interval(Duration::from_millis(20));
+/// Polls a topic until `condition` holds.
+async fn wait_for_topic(
+    client: &mut Client,
+    topic_name: &str,
+    context: &str,
+    condition: impl Fn(&TopicInfo) -> bool,
+) -> TopicInfo {
+    let mut interval = tokio::time::interval(Duration::from_millis(20));
     for _ in 0..1500 {
-        let info = topic(client, of).await;
-        if wanted(&info) {
+        let info = topic(client, topic_name).await;
+        if condition(&info) {
             return info;
         }
-        looks.tick().await;
+        interval.tick().await;
     }
-    panic!("gave up waiting until {what}");
+    panic!("gave up waiting until {context}");
 }
 
-/// T1.
-pub(crate) async fn t1_offsets_and_retention(home: &mut Home) -> String {
-    let mut broker = home.fresh().await;
-    let mut c = Client::new(&broker);
+pub(crate) async fn t1_offsets_and_retention(fixture: &mut Fixture) -> String {
+    let mut broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
     for n in 0..60 {
-        assert_eq!(post(&mut c, "t", &format!("t {n}")).await, n, "dense");
+        assert_eq!(publish_event(&mut client, "t", &format!("t {n}")).await, n, "offsets are contiguous");
         if n % 4 == 0 {
-            assert_eq!(post(&mut c, "other", &format!("other {n}")).await, n / 4, "dense beside it");
+            assert_eq!(
+                publish_event(&mut client, "other", &format!("other {n}")).await,
+                n / 4,
+                "offsets are per topic"
+            );
         }
     }
-    let all = replay(&broker, "t", 60).await;
-    assert_eq!(all.iter().map(|e| e.text.clone()).collect::<Vec<_>>(), texts("t", 0..60));
-    for life in 0..2 {
+    let events = replay(&broker, "t", 60).await;
+    assert_eq!(events.iter().map(|event| event.text.clone()).collect::<Vec<_>>(), texts("t", 0..60));
+    for run in 0..2 {
         for offset in 0..60 {
-            check(&broker, "t", From::Offset(Offset(offset)), &all[offset as usize..], 0).await;
+            assert_replay(&broker, "t", From::Offset(Offset(offset)), &events[offset as usize..], 0).await;
         }
-        let times = all.iter().flat_map(|e| [e.time_ms - 1, e.time_ms, e.time_ms + 1]);
+        let times = events.iter().flat_map(|event| [event.time_ms - 1, event.time_ms, event.time_ms + 1]);
         for time in times.step_by(5).chain([0]) {
-            let first = all.iter().position(|e| e.time_ms >= time).unwrap_or(60);
-            check(&broker, "t", From::Time(time), &all[first..], 0).await;
+            let first = events.iter().position(|event| event.time_ms >= time).unwrap_or(60);
+            assert_replay(&broker, "t", From::Time(time), &events[first..], 0).await;
         }
-        check(&broker, "t", From::Last(7), &all[53..], 0).await;
-        if life == 0 {
-            drop(c);
-            broker = home.crash().await;
-            c = Client::new(&broker);
+        assert_replay(&broker, "t", From::Last(7), &events[53..], 0).await;
+        if run == 0 {
+            drop(client);
+            broker = fixture.crash().await;
+            client = Client::new(&broker);
         }
     }
-    assert_eq!(post(&mut c, "t", "t 60").await, 60, "dense after a kill");
-    by_size(home).await;
-    by_age(home).await;
+    assert_eq!(publish_event(&mut client, "t", "t 60").await, 60, "offsets continue after a kill");
+    size_retention(fixture).await;
+    age_retention(fixture).await;
     String::new()
 }
 
-fn texts(of: &str, range: std::ops::Range<u64>) -> Vec<String> {
-    range.map(|n| format!("{of} {n}")).collect()
+fn texts(topic_name: &str, range: std::ops::Range<u64>) -> Vec<String> {
+    range.map(|n| format!("{topic_name} {n}")).collect()
 }
 
-async fn by_size(home: &mut Home) {
-    let broker = home.fresh().await;
-    let mut c = Client::new(&broker);
+async fn size_retention(fixture: &mut Fixture) {
+    let broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
     let bytes = frame("s 10").as_bytes().len() as u64;
-    declare(&mut c, "s", None, Some(3 * bytes + 1)).await;
+    declare(&mut client, "s", None, Some(3 * bytes + 1)).await;
     for n in 10..30 {
-        post(&mut c, "s", &format!("s {n}")).await;
+        publish_event(&mut client, "s", &format!("s {n}")).await;
     }
-    let info = until(&mut c, "s", "the topic is small", |t| t.bytes <= 3 * bytes + 1).await;
-    assert_eq!((info.first, info.next, info.bytes), (Offset(17), Offset(20), 3 * bytes), "the newest stay");
-    let kept = replay(&broker, "s", 3).await;
-    assert_eq!(kept.iter().map(|e| e.text.clone()).collect::<Vec<_>>(), texts("s", 27..30));
-    check(&broker, "s", From::Offset(Offset(2)), &kept, 0).await;
-    check(&broker, "s", From::Offset(Offset(18)), &kept[1..], 0).await;
-    post(&mut c, "s", "s 99").await;
-    drop(c);
-    let broker = home.crash().await;
-    let mut c = Client::new(&broker);
-    let info = until(&mut c, "s", "it is small again", |t| t.first == Offset(18)).await;
+    let info = wait_for_topic(&mut client, "s", "the topic is trimmed", |t| t.bytes <= 3 * bytes + 1).await;
+    assert_eq!(
+        (info.first, info.next, info.bytes),
+        (Offset(17), Offset(20), 3 * bytes),
+        "the newest events are retained"
+    );
+    let retained = replay(&broker, "s", 3).await;
+    assert_eq!(retained.iter().map(|event| event.text.clone()).collect::<Vec<_>>(), texts("s", 27..30));
+    assert_replay(&broker, "s", From::Offset(Offset(2)), &retained, 0).await;
+    assert_replay(&broker, "s", From::Offset(Offset(18)), &retained[1..], 0).await;
+    publish_event(&mut client, "s", "s 99").await;
+    drop(client);
+    let broker = fixture.crash().await;
+    let mut client = Client::new(&broker);
+    let info =
+        wait_for_topic(&mut client, "s", "the topic is trimmed again", |t| t.first == Offset(18)).await;
     assert_eq!((info.next, info.bytes), (Offset(21), 3 * bytes), "after a kill");
 }
 
-async fn by_age(home: &mut Home) {
-    let broker = home.fresh().await;
-    let mut c = Client::new(&broker);
-    declare(&mut c, "young", Some(1), None).await;
-    declare(&mut c, "old", Some(3_600_000), None).await;
+async fn age_retention(fixture: &mut Fixture) {
+    let broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
+    declare(&mut client, "young", Some(1), None).await;
+    declare(&mut client, "old", Some(3_600_000), None).await;
     for n in 0..5 {
-        post(&mut c, "young", &format!("young {n}")).await;
-        post(&mut c, "old", &format!("old {n}")).await;
+        publish_event(&mut client, "young", &format!("young {n}")).await;
+        publish_event(&mut client, "old", &format!("old {n}")).await;
     }
-    let info = until(&mut c, "young", "all are too old", |t| t.first == t.next).await;
+    let info = wait_for_topic(&mut client, "young", "all events have expired", |t| t.first == t.next).await;
     assert_eq!((info.next, info.bytes), (Offset(5), 0));
-    assert_eq!(topic(&mut c, "old").await.first, Offset(0), "only what is too old goes");
-    assert_eq!(post(&mut c, "young", "young 5").await, 5, "numbers go on");
+    assert_eq!(topic(&mut client, "old").await.first, Offset(0), "recent events are retained");
+    assert_eq!(publish_event(&mut client, "young", "young 5").await, 5, "offsets are not reused");
 }
 
-/// T3.
-pub(crate) async fn t3_resume(home: &mut Home) -> String {
-    let mut broker = home.fresh().await;
-    let mut c = Client::new(&broker);
+pub(crate) async fn t3_resume(fixture: &mut Fixture) -> String {
+    let mut broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
     for n in 0..40 {
-        post(&mut c, ["a.x", "a.y", "b"][n % 3], &format!("{n}")).await;
+        publish_event(&mut client, ["a.x", "a.y", "b"][n % 3], &format!("{n}")).await;
     }
-    let of_a = replay(&broker, "a.*", 27).await;
+    let wildcard_events = replay(&broker, "a.*", 27).await;
     let numbers = (0..40).filter(|n| n % 3 != 2).map(|n| n.to_string()).collect::<Vec<_>>();
-    assert_eq!(of_a.iter().map(|e| e.text.clone()).collect::<Vec<_>>(), numbers, "merged by position");
-    let of_x: Vec<_> = of_a.iter().filter(|e| e.topic == "a.x").cloned().collect();
-    for life in 0..2 {
-        for (n, event) in of_a.iter().enumerate() {
-            check(&broker, "a.*", From::After(event.cursor.clone()), &of_a[n + 1..], 0).await;
-            // a cursor is a place in the log, whatever was subscribed to
-            let place = of_x.iter().filter(|x| of_a[..=n].contains(x)).count();
-            check(&broker, "a.x", From::After(event.cursor.clone()), &of_x[place..], 0).await;
+    assert_eq!(
+        wildcard_events.iter().map(|event| event.text.clone()).collect::<Vec<_>>(),
+        numbers,
+        "merged by position"
+    );
+    let exact_events: Vec<_> = wildcard_events.iter().filter(|event| event.topic == "a.x").cloned().collect();
+    for run in 0..2 {
+        for (n, event) in wildcard_events.iter().enumerate() {
+            assert_replay(&broker, "a.*", From::After(event.cursor.clone()), &wildcard_events[n + 1..], 0)
+                .await;
+            // A cursor is a log position, so it is valid for any pattern.
+            let start = exact_events.iter().filter(|x| wildcard_events[..=n].contains(x)).count();
+            assert_replay(&broker, "a.x", From::After(event.cursor.clone()), &exact_events[start..], 0).await;
         }
-        for wrong in ["", "nonsense", "zz.0:1", "1.1:1"] {
-            check(&broker, "a.*", From::After(wrong.to_owned()), &of_a, 1).await;
+        for invalid in ["", "nonsense", "zz.0:1", "1.1:1"] {
+            assert_replay(&broker, "a.*", From::After(invalid.to_owned()), &wildcard_events, 1).await;
         }
-        if life == 0 {
-            drop(c);
-            broker = home.crash().await;
-            c = Client::new(&broker);
+        if run == 0 {
+            drop(client);
+            broker = fixture.crash().await;
+            client = Client::new(&broker);
         }
     }
-    live(&broker, &mut c, &of_a).await;
-    below_retention(home).await;
+    replay_then_live(&broker, &mut client, &wildcard_events).await;
+    below_retention(fixture).await;
     String::new()
 }
 
-/// A replay goes on with what is published meanwhile, each event once.
-async fn live(broker: &Broker, c: &mut Client, of_a: &[Seen]) {
-    let mut subscription = subscribe(broker, "a.*", From::After(of_a[20].cursor.clone())).await;
+/// A replay continues with live events, without gaps or duplicates.
+async fn replay_then_live(broker: &Broker, client: &mut Client, wildcard_events: &[Event]) {
+    let mut subscription = subscribe(broker, "a.*", From::After(wildcard_events[20].cursor.clone())).await;
     for n in 40..60 {
-        post(c, ["a.x", "a.y", "b"][n % 3], &format!("{n}")).await;
+        publish_event(client, ["a.x", "a.y", "b"][n % 3], &format!("{n}")).await;
     }
-    let (seen, lost) = take(&mut subscription, 6 + 13).await;
+    let (received, lost) = receive(&mut subscription, 6 + 13).await;
     let numbers = (0..60).filter(|n| n % 3 != 2).map(|n| n.to_string()).skip(21).collect::<Vec<_>>();
-    assert_eq!(seen.iter().map(|e| e.text.clone()).collect::<Vec<_>>(), numbers[..19]);
+    assert_eq!(received.iter().map(|event| event.text.clone()).collect::<Vec<_>>(), numbers[..19]);
     assert_eq!(lost, 0);
 }
 
-async fn below_retention(home: &mut Home) {
-    let broker = home.fresh().await;
-    let mut c = Client::new(&broker);
+async fn below_retention(fixture: &mut Fixture) {
+    let broker = fixture.fresh().await;
+    let mut client = Client::new(&broker);
     let bytes = frame("r 10").as_bytes().len() as u64;
-    declare(&mut c, "r", None, Some(4 * bytes)).await;
-    post(&mut c, "r", "r 10").await;
+    declare(&mut client, "r", None, Some(4 * bytes)).await;
+    publish_event(&mut client, "r", "r 10").await;
     let first = replay(&broker, "r", 1).await;
     for n in 11..20 {
-        post(&mut c, "r", &format!("r {n}")).await;
+        publish_event(&mut client, "r", &format!("r {n}")).await;
     }
-    until(&mut c, "r", "the topic is small", |t| t.first == Offset(6)).await;
-    let kept = replay(&broker, "r", 4).await;
-    check(&broker, "r", From::After(first[0].cursor.clone()), &kept, 1).await;
-    check(&broker, "r", From::After(kept[1].cursor.clone()), &kept[2..], 0).await;
+    wait_for_topic(&mut client, "r", "the topic is trimmed", |t| t.first == Offset(6)).await;
+    let retained = replay(&broker, "r", 4).await;
+    assert_replay(&broker, "r", From::After(first[0].cursor.clone()), &retained, 1).await;
+    assert_replay(&broker, "r", From::After(retained[1].cursor.clone()), &retained[2..], 0).await;
 }

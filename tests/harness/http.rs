@@ -1,37 +1,37 @@
-//! A plain HTTP/1.1 client over a socket: one request a connection, chunked and sized bodies.
+//! A minimal blocking HTTP/1.1 client that uses one connection per request.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// A whole answer.
+/// A complete response.
 #[derive(Debug, Clone)]
 pub struct Response {
     /// Status code.
     pub status: u16,
-    /// Header lines, names in lower case.
+    /// Headers with lower-case names.
     pub headers: Vec<(String, String)>,
     /// Body bytes.
     pub body: Vec<u8>,
 }
 
 impl Response {
-    /// First header of that (lower-case) name.
+    /// Returns the first header with the given lower-case name.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
     }
 
-    /// Body as text.
+    /// Returns the body as a string.
     #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// Body as JSON.
+    /// Parses the body as JSON.
     ///
     /// # Panics
-    /// When it is not JSON.
+    /// Panics if the body is not valid JSON.
     #[must_use]
     pub fn json(&self) -> serde_json::Value {
         serde_json::from_slice(&self.body)
@@ -43,17 +43,17 @@ impl Response {
 pub struct Stream {
     /// Status code.
     pub status: u16,
-    /// Header lines, names in lower case.
+    /// Headers with lower-case names.
     pub headers: Vec<(String, String)>,
     reader: BufReader<TcpStream>,
     chunked: bool,
-    left: usize,
+    remaining: usize,
 }
 
-/// Sends a request and gives the answer once its head is there.
+/// Sends a request and returns once the response head has arrived.
 ///
 /// # Errors
-/// When the connection fails or the answer is not HTTP.
+/// The connection fails or the status line is invalid.
 pub fn open(
     address: &str,
     method: &str,
@@ -74,10 +74,10 @@ pub fn open(
     socket.write_all(head.as_bytes())?;
     socket.write_all(body)?;
     let mut reader = BufReader::new(socket);
-    let bad = |line: &str| io::Error::other(format!("not an HTTP answer: {line:?}"));
+    let invalid = |line: &str| io::Error::other(format!("invalid HTTP status line: {line:?}"));
     let mut line = String::new();
     reader.read_line(&mut line)?;
-    let status = line.split(' ').nth(1).and_then(|s| s.parse().ok()).ok_or_else(|| bad(&line))?;
+    let status = line.split(' ').nth(1).and_then(|s| s.parse().ok()).ok_or_else(|| invalid(&line))?;
     let mut headers = Vec::new();
     loop {
         line.clear();
@@ -87,16 +87,16 @@ pub fn open(
     }
     let value = |name: &str| headers.iter().find(|(n, _)| n == name).map(|(_, v)| v.clone());
     let chunked = value("transfer-encoding").is_some_and(|v| v.contains("chunked"));
-    let left =
+    let remaining =
         value("content-length").and_then(|v| v.parse().ok()).unwrap_or(if chunked { 0 } else { usize::MAX });
-    Ok(Stream { status, headers, reader, chunked, left })
+    Ok(Stream { status, headers, reader, chunked, remaining })
 }
 
 impl Stream {
-    /// The next piece of the body; empty at its end.
+    /// Reads the next part of the body, which is empty at the end.
     ///
     /// # Errors
-    /// When the connection fails or ends inside a chunk.
+    /// The connection fails or closes within a chunk.
     pub fn next_piece(&mut self) -> io::Result<Vec<u8>> {
         if self.chunked {
             let mut line = String::new();
@@ -104,38 +104,38 @@ impl Stream {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             let size = usize::from_str_radix(line.trim(), 16).map_err(io::Error::other)?;
-            let mut piece = vec![0; size + 2];
-            self.reader.read_exact(&mut piece)?;
-            piece.truncate(size);
-            return Ok(piece);
+            let mut chunk = vec![0; size + 2];
+            self.reader.read_exact(&mut chunk)?;
+            chunk.truncate(size);
+            return Ok(chunk);
         }
-        let mut piece = vec![0; self.left.min(16 * 1024)];
-        let n = self.reader.read(&mut piece)?;
-        self.left -= n;
-        piece.truncate(n);
-        Ok(piece)
+        let mut chunk = vec![0; self.remaining.min(16 * 1024)];
+        let n = self.reader.read(&mut chunk)?;
+        self.remaining -= n;
+        chunk.truncate(n);
+        Ok(chunk)
     }
 
-    /// The whole body.
+    /// Reads the rest of the body.
     ///
     /// # Errors
-    /// As `next_piece`.
+    /// See [`Self::next_piece`].
     pub fn finish(mut self) -> io::Result<Response> {
         let mut body = Vec::new();
         loop {
-            let piece = self.next_piece()?;
-            if piece.is_empty() {
+            let chunk = self.next_piece()?;
+            if chunk.is_empty() {
                 return Ok(Response { status: self.status, headers: self.headers, body });
             }
-            body.extend(piece);
+            body.extend(chunk);
         }
     }
 }
 
-/// One request and its whole answer.
+/// Sends a request and reads the complete response.
 ///
 /// # Errors
-/// As `open`.
+/// The connection fails or the response is invalid.
 pub fn try_request(
     address: &str,
     method: &str,
@@ -146,19 +146,19 @@ pub fn try_request(
     open(address, method, path, headers, body)?.finish()
 }
 
-/// One request and its whole answer.
+/// Sends a request and reads the complete response.
 ///
 /// # Panics
-/// When the connection fails.
+/// Panics if [`try_request`] fails.
 #[must_use]
 pub fn request(address: &str, method: &str, path: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
     try_request(address, method, path, headers, body).unwrap_or_else(|e| panic!("{method} {path}: {e}"))
 }
 
-/// Publishes one structured CloudEvent to a topic.
+/// Publishes a structured CloudEvent to a topic.
 ///
 /// # Panics
-/// When the connection fails.
+/// Panics if the connection fails.
 #[must_use]
 pub fn publish(address: &str, topic: &str, event: &serde_json::Value) -> Response {
     let body = event.to_string();

@@ -1,6 +1,6 @@
-//! Starts the binary, talks to it with clients that share no code with the server's codecs, kills it.
+//! Runs the server as a child process and provides clients that share no code with its codecs.
 
-// linked for its registry: which protocols there are
+// Links the protocols into the plugin registry.
 use framegate as _;
 
 pub mod bunqueue;

@@ -1,11 +1,11 @@
-//! Rules about crates: direction, rights, versions, licences, plugins.
+//! Checks the crate graph: layering, restricted dependencies, versions, licences and plugins.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::workspace::{Package, built, packages, root};
 
-/// Position in the import line: a crate may import crates with a smaller number (and the few pairs below).
-fn rank(name: &str) -> Option<u32> {
+/// Returns the layer of a workspace crate. A crate may only depend on lower layers.
+fn layer(name: &str) -> Option<u32> {
     Some(match name {
         "framegate-frame" => 0,
         "framegate-storage" => 1,
@@ -25,13 +25,13 @@ fn members(packages: &BTreeMap<String, Package>) -> impl Iterator<Item = &Packag
 }
 
 #[test]
-fn imports_go_one_way_only() {
+fn crates_depend_only_on_lower_layers() {
     let packages = packages();
     for package in members(&packages) {
-        let own =
-            rank(&package.name).unwrap_or_else(|| panic!("{} has no place in the import line", package.name));
-        for import in package.dependencies.iter().filter_map(|d| Some((d, rank(d)?))) {
-            assert!(import.1 < own, "{} must not import {}", package.name, import.0);
+        let own_layer =
+            layer(&package.name).unwrap_or_else(|| panic!("{} is not assigned to a layer", package.name));
+        for import in package.dependencies.iter().filter_map(|d| Some((d, layer(d)?))) {
+            assert!(import.1 < own_layer, "{} must not import {}", package.name, import.0);
         }
         let backends = ["framegate-storage-memory", "framegate-storage-journal"];
         if package.name != "framegate" {
@@ -42,25 +42,25 @@ fn imports_go_one_way_only() {
 }
 
 #[test]
-fn no_protocol_reaches_another_protocol() {
+fn protocols_do_not_depend_on_each_other() {
     let packages = packages();
     let plugins: BTreeSet<String> = plugin_folders().into_iter().map(|f| format!("framegate-{f}")).collect();
     for (id, package) in packages.iter().filter(|(_, p)| plugins.contains(&p.name)) {
         let mut closure = BTreeSet::new();
-        let mut open = vec![id.clone()];
-        while let Some(id) = open.pop() {
+        let mut pending = vec![id.clone()];
+        while let Some(id) = pending.pop() {
             if closure.insert(id.clone()) {
-                open.extend(packages[&id].resolved.iter().cloned());
+                pending.extend(packages[&id].resolved.iter().cloned());
             }
         }
         for other in closure.iter().map(|id| &packages[id].name).filter(|n| plugins.contains(*n)) {
-            assert_eq!(other, &package.name, "{} must not reach {other}", package.name);
+            assert_eq!(other, &package.name, "{} must not depend on {other}", package.name);
         }
     }
 }
 
-/// Third-party crates that only some may use.
-const RIGHTS: &[(&str, &[&str])] = &[
+/// Third-party crates and the workspace crates that may use them.
+const RESTRICTED: &[(&str, &[&str])] = &[
     (
         "axum",
         &[
@@ -74,7 +74,7 @@ const RIGHTS: &[(&str, &[&str])] = &[
             "framegate",
         ],
     ),
-    // the server's connections, and the client of web hooks
+    // Used by the listeners and the webhook client.
     ("hyper", &["framegate", "framegate-adaptor-api"]),
     ("hyper-util", &["framegate", "framegate-adaptor-api"]),
     ("rustls", &["framegate", "framegate-adaptor-api"]),
@@ -89,10 +89,10 @@ const RIGHTS: &[(&str, &[&str])] = &[
 ];
 
 #[test]
-fn each_crate_uses_only_what_it_has_a_right_to() {
+fn restricted_dependencies_are_used_only_where_allowed() {
     let packages = packages();
     for package in members(&packages) {
-        for (dependency, users) in RIGHTS {
+        for (dependency, users) in RESTRICTED {
             let uses = package.dependencies.contains(*dependency);
             assert!(
                 !uses || users.contains(&package.name.as_str()),
@@ -129,7 +129,7 @@ fn only_one_version_of_each_crate_is_built() {
 }
 
 #[test]
-fn licences_are_ones_that_can_be_shipped() {
+fn dependencies_have_permissive_licences() {
     let allowed = [
         "MIT",
         "Apache-2.0",
@@ -143,20 +143,20 @@ fn licences_are_ones_that_can_be_shipped() {
         "BSL-1.0",
         "0BSD",
         "MIT-0",
-        // of data: the authorities that ureq's TLS brings along
+        // Covers the root certificates that ureq's TLS support bundles.
         "CDLA-Permissive-2.0",
     ];
     for package in packages().values() {
         let expression = package.license.replace(['(', ')'], " ").replace('/', " OR ");
-        // every AND-part needs one allowed alternative
-        let fine = expression.split(" AND ").all(|part| {
+        // Each AND operand needs one allowed alternative.
+        let is_allowed = expression.split(" AND ").all(|part| {
             part.split(" OR ").any(|l| allowed.contains(&l.trim().trim_end_matches(" WITH LLVM-exception")))
         });
-        assert!(fine, "{} {} has licence '{}'", package.name, package.version, package.license);
+        assert!(is_allowed, "{} {} has licence '{}'", package.name, package.version, package.license);
     }
 }
 
-/// Folders under `adaptors/` that hold a protocol.
+/// Returns the names of the protocol directories under `adaptors/`.
 fn plugin_folders() -> Vec<String> {
     let mut folders: Vec<String> = std::fs::read_dir(root().join("adaptors"))
         .expect("adaptors")

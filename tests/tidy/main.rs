@@ -1,7 +1,6 @@
-//! The architecture as tests: import direction, dependency rights, one version of each crate, licences, the list of
-//! plugins, file headers and words that must not appear.
+//! Enforces the architecture and the source conventions of the workspace.
 
-// linked for its registry: which protocols there are
+// Links the protocols into the plugin registry.
 use harness as _;
 
 mod crates;

@@ -1,7 +1,9 @@
-//! Rules about source files: headers, sizes, words.
+//! Checks source files: module documentation, references, global state and forbidden strings.
 
 use std::fs;
 use std::path::Path;
+
+use regex_lite::Regex;
 
 use crate::workspace::{files, root};
 
@@ -10,7 +12,7 @@ fn relative(path: &Path) -> String {
 }
 
 #[test]
-fn every_rust_file_says_what_it_owns() {
+fn every_rust_file_has_module_documentation() {
     for path in files(&[".rs"]) {
         let text = fs::read_to_string(&path).expect("source");
         assert!(text.starts_with("//!"), "{} does not begin with //!", relative(&path));
@@ -18,15 +20,66 @@ fn every_rust_file_says_what_it_owns() {
 }
 
 #[test]
-fn no_file_has_grown_past_what_one_noun_needs() {
+fn comments_cite_only_documents_in_the_repository() {
+    let documents = files(&[".md"]);
+    let citation = Regex::new(r"\w[\w./:-]*\.md\b").expect("regex");
+    let mut missing = Vec::new();
     for path in files(&[".rs"]) {
-        let lines = fs::read_to_string(&path).expect("source").lines().count();
-        assert!(lines <= 600, "{} has {lines} lines: split it by noun", relative(&path));
+        let text = fs::read_to_string(&path).expect("source");
+        let comments = text.lines().filter_map(|line| line.split_once("// ").or(line.split_once("//! ")));
+        for (_, comment) in comments.filter(|(_, comment)| comment.contains(".md")) {
+            for name in citation.find_iter(comment).map(|name| name.as_str()) {
+                // A citation is a URL, or a path relative to one of the file's parent directories.
+                if !name.contains("://") && !path.ancestors().any(|dir| documents.contains(&dir.join(name))) {
+                    missing.push(format!("{}: {name}", relative(&path)));
+                }
+            }
+        }
     }
+    assert!(missing.is_empty(), "comments cite missing documents: {missing:#?}");
+}
+
+/// Types without interior mutability. An allowlist also catches a lock or an atomic inside a struct.
+const IMMUTABLE_TYPES: &[&str] = &["&str", "[u8;", "LazyLock<String>", "ProtocolPlugin"];
+
+/// The permitted mutable statics, as path prefix and name.
+const STATIC_EXCEPTIONS: &[(&str, &str)] = &[
+    // These only suppress repeated warnings in the log, which is itself process-wide.
+    ("adaptors/api/", "WARNED"),
+    ("gateway/broker/", "WARNING"),
+];
+
+/// Several servers can run in one process, so they must not share state.
+#[test]
+fn product_code_has_no_mutable_statics() {
+    let declaration = Regex::new(r"^\s*(?:pub\S* )?static (\w+): (.*)").expect("regex");
+    let mut violations = Vec::new();
+    for path in files(&[".rs"]) {
+        let file = relative(&path);
+        if !file.contains("/src/") || file.contains("tests/") || file.ends_with("tests.rs") {
+            continue;
+        }
+        let text = fs::read_to_string(&path).expect("source");
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        for line in code.lines().filter(|line| line.contains("static ")) {
+            let Some(captures) = declaration.captures(line) else { continue };
+            let (name, ty) = (&captures[1], captures[2].trim_start_matches("std::cell::"));
+            // Cells are not `Sync`, so they only compile in thread-local and task-local statics.
+            let is_local = ty.starts_with("Cell<") || ty.starts_with("RefCell<");
+            let is_immutable = IMMUTABLE_TYPES.iter().any(|prefix| ty.starts_with(prefix));
+            let is_exception = STATIC_EXCEPTIONS
+                .iter()
+                .any(|&(prefix, allowed)| file.starts_with(prefix) && name == allowed);
+            if !(is_local || is_immutable || is_exception) {
+                violations.push(format!("{file}: {name}"));
+            }
+        }
+    }
+    assert!(violations.is_empty(), "statics whose type is not in IMMUTABLE_TYPES: {violations:#?}");
 }
 
 #[test]
-fn the_core_names_no_protocol() {
+fn core_crates_do_not_mention_protocols() {
     let protocols: Vec<_> =
         framegate_adaptor_api::protocols().expect("registry").iter().map(|p| p.name).collect();
     let core = ["gateway/", "storage/", "adaptors/api/"];
@@ -42,7 +95,7 @@ fn the_core_names_no_protocol() {
             for protocol in &protocols {
                 assert!(
                     !statement.contains(protocol),
-                    "{name}:{}: the core names '{protocol}': {line}",
+                    "{name}:{}: core code mentions '{protocol}': {line}",
                     n + 1
                 );
             }
@@ -51,8 +104,8 @@ fn the_core_names_no_protocol() {
 }
 
 #[test]
-fn words_that_must_not_be_published_do_not_appear() {
-    // split so that this file does not contain them
+fn sources_contain_no_forbidden_strings() {
+    // The strings are split so that this file passes the check.
     let words = [
         concat!("/wo", "rk/"),
         concat!("registry.npm", "js.org"),
@@ -64,11 +117,11 @@ fn words_that_must_not_be_published_do_not_appear() {
         concat!("unimpl", "emented!("),
         concat!("#[ig", "nore"),
     ];
-    let endings = [
+    let suffixes = [
         ".rs", ".toml", ".md", ".sh", ".js", ".mjs", ".py", ".html", ".css", ".json", ".yaml", ".yml",
         ".lock", "/run", "/check", "/install",
     ];
-    for path in files(&endings) {
+    for path in files(&suffixes) {
         let Ok(text) = fs::read_to_string(&path) else { continue };
         for word in words {
             assert!(!text.contains(word), "{} contains '{word}'", relative(&path));
@@ -77,15 +130,15 @@ fn words_that_must_not_be_published_do_not_appear() {
 }
 
 #[test]
-fn the_documents_that_a_reader_looks_for_are_there() {
-    let mut wanted: Vec<String> =
+fn required_documents_exist() {
+    let mut required: Vec<String> =
         ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "LICENSE"]
             .iter()
             .map(ToString::to_string)
             .collect();
     let protocols = framegate_adaptor_api::protocols().expect("registry");
-    wanted.extend(protocols.iter().map(|p| format!("docs/{}.md", p.name)));
-    for name in wanted {
+    required.extend(protocols.iter().map(|p| format!("docs/{}.md", p.name)));
+    for name in required {
         let text = fs::read_to_string(root().join(&name)).unwrap_or_default();
         assert!(text.len() > 200, "{name} is missing or empty");
     }

@@ -1,4 +1,4 @@
-//! What `cargo metadata` and the folders say about the workspace.
+//! Queries the packages and files of the workspace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -6,9 +6,9 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// The root of the workspace.
+/// Returns the workspace root.
 pub(crate) fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests lies in the workspace").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("workspace root").to_owned()
 }
 
 /// One package of the dependency graph.
@@ -19,13 +19,13 @@ pub(crate) struct Package {
     pub(crate) member: bool,
     /// Names of normal dependencies (not dev, not build).
     pub(crate) dependencies: BTreeSet<String>,
-    /// Features asked of each normal dependency.
+    /// Features enabled on each normal dependency.
     pub(crate) features: BTreeMap<String, Vec<String>>,
     /// Ids of resolved normal dependencies.
     pub(crate) resolved: BTreeSet<String>,
 }
 
-/// The graph, by package id.
+/// Returns all packages by id.
 pub(crate) fn packages() -> BTreeMap<String, Package> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let target = "x86_64-unknown-linux-gnu";
@@ -65,7 +65,7 @@ pub(crate) fn packages() -> BTreeMap<String, Package> {
     packages
 }
 
-/// Name and version of every package that is built for the platform, with tests and build scripts.
+/// Returns the name and version of every package built for Linux, including dev and build dependencies.
 pub(crate) fn built() -> BTreeSet<(String, String)> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let target = "x86_64-unknown-linux-gnu";
@@ -90,9 +90,9 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Every tracked or new source file below the root with one of these endings, without build output.
-pub(crate) fn files(endings: &[&str]) -> Vec<PathBuf> {
-    let mut found = Vec::new();
+/// Returns the files whose path ends with one of `suffixes`, excluding build output and test vectors.
+pub(crate) fn files(suffixes: &[&str]) -> Vec<PathBuf> {
+    let mut paths = Vec::new();
     let mut folders = vec![root()];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).expect("folder").flatten() {
@@ -103,11 +103,11 @@ pub(crate) fn files(endings: &[&str]) -> Vec<PathBuf> {
                 {
                     folders.push(path);
                 }
-            } else if endings.iter().any(|e| name.ends_with(e)) {
-                found.push(path);
+            } else if suffixes.iter().any(|suffix| path.to_string_lossy().ends_with(suffix)) {
+                paths.push(path);
             }
         }
     }
-    found.sort();
-    found
+    paths.sort();
+    paths
 }

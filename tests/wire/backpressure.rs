@@ -1,4 +1,4 @@
-//! A slow or blocked part holds up only itself.
+//! A slow client or a stalled disk must not block unrelated work.
 
 use std::fs;
 
@@ -7,17 +7,17 @@ use harness::sse::Sse;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
 
-/// A server whose disk stops syncing while the file exists.
+/// Starts a server whose syncs block while the returned file exists.
 fn with_blockable_disk() -> (Gateway, tempfile::TempDir, std::path::PathBuf) {
-    let dir = tempfile::tempdir().expect("folder");
-    let switch = dir.path().join("blocked");
-    let faults = format!("block-sync-while={}", switch.display());
-    (Gateway::start_with(Options::default().env("FRAMEGATE_FAULTS", &faults)), dir, switch)
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let fault_file = dir.path().join("blocked");
+    let faults = format!("block-sync-while={}", fault_file.display());
+    (Gateway::start_with(Options::default().env("FRAMEGATE_FAULTS", &faults)), dir, fault_file)
 }
 
 #[test]
-fn while_the_disk_is_blocked_acks_and_cancels_complete_and_a_dead_consumers_leases_return() {
-    let (gateway, _dir, switch) = with_blockable_disk();
+fn acks_cancels_and_requeues_proceed_while_the_disk_is_stalled() {
+    let (gateway, _dir, fault_file) = with_blockable_disk();
     let address = gateway.address("messagex");
     let mut setup = MessageX::connect(&address);
     setup.declare("work");
@@ -29,20 +29,20 @@ fn while_the_disk_is_blocked_acks_and_cancels_complete_and_a_dead_consumers_leas
     let tag = worker.consume("work", 2);
     let mut victim = MessageX::connect(&address);
     victim.consume("work", 2);
-    let held = [worker.delivery(), worker.delivery()];
+    let unacked = [worker.delivery(), worker.delivery()];
     let _ = (victim.delivery(), victim.delivery());
 
-    fs::write(&switch, "").expect("switch");
-    // publishers wait, more of them than the admission budget holds
-    let big = "x".repeat(900 * 1024);
+    fs::write(&fault_file, "").expect("toggle fault");
+    // Publish more than the admission budget allows.
+    let large_body = "x".repeat(900 * 1024);
     let publishers: Vec<_> = (0..4)
         .map(|_| {
-            let (address, big) = (address.clone(), big.clone());
+            let (address, large_body) = (address.clone(), large_body.clone());
             std::thread::spawn(move || {
                 let mut publisher = MessageX::connect(&address);
                 let ids: Vec<_> = (0..15)
                     .map_while(|_| {
-                        let payload = json!({"routingKey": "flood", "body": big, "persistent": true});
+                        let payload = json!({"routingKey": "flood", "body": large_body, "persistent": true});
                         publisher.try_send("PUBLISH", payload).ok()
                     })
                     .collect();
@@ -55,28 +55,29 @@ fn while_the_disk_is_blocked_acks_and_cancels_complete_and_a_dead_consumers_leas
     });
 
     worker.ok("CANCEL", json!({"consumerTag": tag}));
-    worker.ack(&held[0]);
+    worker.ack(&unacked[0]);
     drop(victim);
-    let mut heir = MessageX::connect(&address);
-    heir.consume("work", 10);
-    let mut got: Vec<i64> = (0..4).map(|_| heir.delivery()["body"].as_i64().expect("number")).collect();
-    got.sort_unstable();
+    let mut successor = MessageX::connect(&address);
+    successor.consume("work", 10);
+    let mut received: Vec<i64> =
+        (0..4).map(|_| successor.delivery()["body"].as_i64().expect("number")).collect();
+    received.sort_unstable();
     let mut expected: Vec<i64> = (0..6).collect();
-    for d in &held {
-        expected.retain(|n| Some(*n) != d["body"].as_i64());
+    for delivery in &unacked {
+        expected.retain(|n| Some(*n) != delivery["body"].as_i64());
     }
-    assert_eq!(got, expected);
+    assert_eq!(received, expected);
 
-    fs::remove_file(&switch).expect("switch");
+    fs::remove_file(&fault_file).expect("toggle fault");
     let confirmed: usize = publishers.into_iter().map(|p| p.join().expect("publisher")).sum();
-    assert_eq!(confirmed, 60, "every waiting publish is confirmed once the disk is back");
+    assert_eq!(confirmed, 60, "every waiting publish is confirmed once syncs resume");
 }
 
 #[test]
-fn a_subscriber_that_never_reads_does_not_hold_up_the_others() {
+fn subscriber_that_never_reads_does_not_block_others() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
-    let _stuck = Sse::open(&address, "topic=t", &[]);
+    let _stalled = Sse::open(&address, "topic=t", &[]);
     let mut reader = Sse::open(&address, "topic=t", &[]);
     let data = "y".repeat(64 * 1024);
     for n in 0..300 {
@@ -88,28 +89,31 @@ fn a_subscriber_that_never_reads_does_not_hold_up_the_others() {
 }
 
 #[test]
-fn a_consumer_that_never_reads_is_paused_by_its_window_and_others_get_the_rest() {
+fn consumer_that_never_reads_is_limited_by_its_window() {
     let gateway = Gateway::start();
     let address = gateway.address("messagex");
-    let mut stuck = MessageX::connect(&address);
-    stuck.declare("q");
-    stuck.consume("q", 0);
+    let mut stalled = MessageX::connect(&address);
+    stalled.declare("q");
+    stalled.consume("q", 0);
     let mut publisher = MessageX::connect(&address);
     let body = json!("z".repeat(64 * 1024));
     for _ in 0..200 {
         publisher.publish("q", &body);
     }
     let info = publisher.ok("QUEUE_GET", json!({"name": "q"}));
-    assert!(info["messageCount"].as_u64().expect("count") > 50, "the window holds the rest back: {info}");
+    assert!(
+        info["messageCount"].as_u64().expect("count") > 50,
+        "messages beyond the window stay queued: {info}"
+    );
     let mut other = MessageX::connect(&address);
     other.consume("q", 1);
-    let d = other.delivery();
-    other.ack(&d);
-    drop(stuck);
-    let mut rest = 0;
-    while rest < 199 {
-        let d = other.delivery();
-        other.ack(&d);
-        rest += 1;
+    let delivery = other.delivery();
+    other.ack(&delivery);
+    drop(stalled);
+    let mut drained = 0;
+    while drained < 199 {
+        let delivery = other.delivery();
+        other.ack(&delivery);
+        drained += 1;
     }
 }

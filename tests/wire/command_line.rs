@@ -1,13 +1,13 @@
-//! What a user sees who starts it wrongly: exit code 2 and one message with the way out.
+//! Command-line behaviour. A usage or configuration error exits with code 2 and suggests a fix.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 
 use harness::gateway::run;
 use harness::{Gateway, Options, http};
 use serde_json::json;
 
-/// No listener has its usual port, which something else on the machine may have.
-const QUIET: [&str; 12] = [
+/// Avoids the default ports, which may be in use on this machine.
+const NO_DEFAULT_PORTS: [&str; 12] = [
     "--listen",
     "http=127.0.0.1:0",
     "--listen",
@@ -23,12 +23,12 @@ const QUIET: [&str; 12] = [
 ];
 
 #[test]
-fn a_taken_port_names_listener_address_and_the_way_out() {
-    let dir = tempfile::tempdir().expect("folder");
-    let taken = TcpListener::bind("127.0.0.1:0").expect("port");
-    let address = taken.local_addr().expect("address").to_string();
+fn port_in_use_error_names_the_listener_and_suggests_a_fix() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let occupied = TcpListener::bind("127.0.0.1:0").expect("port");
+    let address = occupied.local_addr().expect("address").to_string();
     let listen = format!("messagex={address}");
-    let (code, _, err) = run(&[&QUIET[..], &["--listen", &listen]].concat(), &[], dir.path());
+    let (code, _, err) = run(&[&NO_DEFAULT_PORTS[..], &["--listen", &listen]].concat(), &[], dir.path());
     assert_eq!(code, Some(2), "{err}");
     let expected =
         format!("messagex: {address} is in use; stop the other program, or pass --listen messagex=");
@@ -36,8 +36,8 @@ fn a_taken_port_names_listener_address_and_the_way_out() {
 }
 
 #[test]
-fn an_unknown_key_a_bad_value_and_a_bad_environment_name_file_key_value_and_what_is_allowed() {
-    let dir = tempfile::tempdir().expect("folder");
+fn configuration_errors_name_the_source_key_and_value() {
+    let dir = tempfile::tempdir().expect("temporary directory");
     let file = dir.path().join("c.toml");
     let cases = [
         ("[storage]\nsynk = \"group\"\n", vec!["c.toml", "synk", "sync"]),
@@ -46,12 +46,12 @@ fn an_unknown_key_a_bad_value_and_a_bad_environment_name_file_key_value_and_what
         ("[listeners.nosuch]\naddr = \"127.0.0.1:1\"\n", vec!["c.toml", "nosuch"]),
         ("not toml", vec!["c.toml"]),
     ];
-    for (text, words) in cases {
+    for (text, fragments) in cases {
         std::fs::write(&file, text).expect("config");
         let (code, _, err) = run(&["--config", "c.toml", "--check"], &[], dir.path());
         assert_eq!(code, Some(2), "{text}: {err}");
-        for word in words {
-            assert!(err.contains(word), "{text}: {word} is not in: {err}");
+        for fragment in fragments {
+            assert!(err.contains(fragment), "{text}: {fragment} is not in: {err}");
         }
     }
     let (code, _, err) = run(&["--check"], &[("FRAMEGATE_STORAGE__SYNC", "never")], dir.path());
@@ -62,11 +62,11 @@ fn an_unknown_key_a_bad_value_and_a_bad_environment_name_file_key_value_and_what
 #[test]
 fn a_data_directory_in_use_is_refused() {
     let gateway = Gateway::start();
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let data = gateway.home().join("data");
     let data = data.to_str().expect("path");
     let (code, _, err) = run(
-        &[&QUIET[..], &["--data-dir", data, "--listen", "messagex=127.0.0.1:0"]].concat(),
+        &[&NO_DEFAULT_PORTS[..], &["--data-dir", data, "--listen", "messagex=127.0.0.1:0"]].concat(),
         &[],
         dir.path(),
     );
@@ -75,16 +75,17 @@ fn a_data_directory_in_use_is_refused() {
 }
 
 #[test]
-fn an_open_address_without_credentials_is_refused() {
-    let dir = tempfile::tempdir().expect("folder");
-    let (code, _, err) = run(&[&QUIET[..], &["--listen", "messagex=0.0.0.0:0"]].concat(), &[], dir.path());
+fn public_address_without_credentials_is_refused() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (code, _, err) =
+        run(&[&NO_DEFAULT_PORTS[..], &["--listen", "messagex=0.0.0.0:0"]].concat(), &[], dir.path());
     assert_eq!(code, Some(2), "{err}");
     assert!(err.contains("--allow-anonymous") && err.contains("messagex"), "{err}");
 }
 
 #[test]
-fn a_wrong_command_gets_a_suggestion() {
-    let dir = tempfile::tempdir().expect("folder");
+fn misspelt_command_gets_a_suggestion() {
+    let dir = tempfile::tempdir().expect("temporary directory");
     let (code, _, err) = run(&["statsu"], &[], dir.path());
     assert_eq!(code, Some(2), "{err}");
     assert!(err.contains("status"), "{err}");
@@ -92,7 +93,7 @@ fn a_wrong_command_gets_a_suggestion() {
 
 #[test]
 fn check_prints_the_effective_configuration_without_secrets() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let text = "[[auth.users]]\nname = \"ann\"\npassword = \"hunter2\"\ntags = [\"monitoring\"]\n";
     std::fs::write(dir.path().join("c.toml"), text).expect("config");
     let (code, out, err) = run(&["--config", "c.toml", "--check"], &[], dir.path());
@@ -104,7 +105,7 @@ fn check_prints_the_effective_configuration_without_secrets() {
 fn pub_sub_status_and_queues_work_against_a_running_server() {
     let gateway = Gateway::start();
     let url = format!("http://{}", gateway.address("http"));
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("temporary directory");
     let (code, out, err) = run(
         &["pub", "news", r#"{"n":1}"#, "--content-type", "application/json", "--url", &url],
         &[],
@@ -125,16 +126,16 @@ fn pub_sub_status_and_queues_work_against_a_running_server() {
     let list = |args: &[&str]| {
         let (code, out, err) = run(&[args, &["--json", "--url", &url]].concat(), &[], dir.path());
         assert_eq!(code, Some(0), "{args:?}: {err}");
-        let answer: serde_json::Value = serde_json::from_str(&out).expect("JSON");
-        let rows = answer[args[0]].as_array().expect("a list").clone();
+        let response: serde_json::Value = serde_json::from_str(&out).expect("JSON");
+        let rows = response[args[0]].as_array().expect("a list").clone();
         rows.iter().map(|row| row["name"].as_str().expect("a name").to_owned()).collect::<Vec<_>>()
     };
-    let mut x = harness::messagex::MessageX::connect(&gateway.address("messagex"));
+    let mut client = harness::messagex::MessageX::connect(&gateway.address("messagex"));
     for queue in ["orders.eu", "orders.us", "mail"] {
-        x.declare(queue);
+        client.declare(queue);
     }
-    x.publish("orders.us", &json!(1));
-    x.consume("mail", 1);
+    client.publish("orders.us", &json!(1));
+    client.consume("mail", 1);
     assert_eq!(list(&["queues"]), ["mail", "orders.eu", "orders.us"]);
     assert_eq!(list(&["queues", "orders*"]), ["orders.eu", "orders.us"]);
     assert_eq!(list(&["queues", "*.us", "--nonempty"]), ["orders.us"]);
@@ -145,13 +146,17 @@ fn pub_sub_status_and_queues_work_against_a_running_server() {
     let (code, out, _) = run(&["exchanges", "amq.m*", "--url", &url], &[], dir.path());
     assert_eq!(code, Some(0));
     assert!(out.lines().count() == 2 && out.contains("amq.match") && out.contains("headers"), "{out}");
-    let (code, _, err) = run(&["status", "--url", "http://127.0.0.1:1"], &[], dir.path());
+
+    // The local port of a client socket is reserved for this test and refuses connections.
+    let socket = TcpStream::connect(gateway.address("http")).expect("connect");
+    let closed = socket.local_addr().expect("address").to_string();
+    let (code, _, err) = run(&["status", "--url", &format!("http://{closed}")], &[], dir.path());
     assert_eq!(code, Some(1));
-    assert!(err.contains("127.0.0.1:1"), "{err}");
+    assert!(err.contains(&closed), "{err}");
 }
 
 #[test]
-fn users_and_tokens_of_the_configuration_decide_who_may_do_what() {
+fn configured_users_and_tokens_control_access() {
     let config = r#"
 [[auth.users]]
 name = "ann"
@@ -168,7 +173,8 @@ permissions = [{ vhost = "/", read = "open\\..*" }]
     let get = |query: &str, token: Option<&str>| {
         let value = token.map(|t| format!("Bearer {t}")).unwrap_or_default();
         let headers: Vec<(&str, &str)> = token.iter().map(|_| ("Authorization", value.as_str())).collect();
-        let stream = http::open(&address, "GET", &format!("/v1/sse?{query}"), &headers, b"").expect("answer");
+        let stream =
+            http::open(&address, "GET", &format!("/v1/sse?{query}"), &headers, b"").expect("response");
         (stream.status, stream.headers)
     };
     let (status, headers) = get("topic=open.a", None);
@@ -178,12 +184,12 @@ permissions = [{ vhost = "/", read = "open\\..*" }]
     assert_eq!(get("topic=open.a", Some("t0ken")).0, 200);
     assert_eq!(get("topic=closed", Some("t0ken")).0, 403);
 
-    let mut x = harness::messagex::MessageX::connect(&gateway.address("messagex"));
-    assert_eq!(x.fails("QUEUE_LIST", json!({})), "UNAUTHORIZED");
-    assert_eq!(x.fails("AUTH", json!({"username": "ann", "password": "no"})), "AUTH_FAILED");
-    x.ok("AUTH", json!({"username": "ann", "password": "secret"}));
-    x.declare("q");
-    let mut x = harness::messagex::MessageX::connect(&gateway.address("messagex"));
-    x.ok("AUTH", json!({"token": "t0ken"}));
-    assert_eq!(x.fails("QUEUE_DECLARE", json!({"name": "other", "durable": true})), "FORBIDDEN");
+    let mut client = harness::messagex::MessageX::connect(&gateway.address("messagex"));
+    assert_eq!(client.fails("QUEUE_LIST", json!({})), "UNAUTHORIZED");
+    assert_eq!(client.fails("AUTH", json!({"username": "ann", "password": "no"})), "AUTH_FAILED");
+    client.ok("AUTH", json!({"username": "ann", "password": "secret"}));
+    client.declare("q");
+    let mut client = harness::messagex::MessageX::connect(&gateway.address("messagex"));
+    client.ok("AUTH", json!({"token": "t0ken"}));
+    assert_eq!(client.fails("QUEUE_DECLARE", json!({"name": "other", "durable": true})), "FORBIDDEN");
 }

@@ -1,4 +1,4 @@
-//! The compliance suite on whatever is registered.
+//! Runs the compliance suite on all registered plugins.
 
 #[test]
 fn every_registered_adaptor_and_session_complies() {

@@ -1,15 +1,14 @@
-//! The check of the checks: every command, alias, event, route and error code in the documents' tables is named by a
-//! wire test.
+//! Checks that every command, alias, event, route and error code documented as tested appears in a wire test.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests lies in the workspace").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("workspace root").to_owned()
 }
 
-/// The text of every wire test but this one, and of what they read.
+/// Returns the concatenated source of the other wire tests and their inputs.
 pub(crate) fn wire_tests() -> String {
     let mut paths = vec![root().join("tests/wire")];
     let mut text = String::new();
@@ -24,17 +23,17 @@ pub(crate) fn wire_tests() -> String {
             text.push_str(&fs::read_to_string(path).expect("source"));
         }
     }
-    // the client that checks deliveries, and a recording that is replayed word by word
-    for read in ["tests/harness/messagex.rs", "tests/vectors/bunqueue/21-sse.json"] {
-        text.push_str(&fs::read_to_string(root().join(read)).expect("a file"));
+    // The MessageX client checks deliveries itself, and the recording is replayed verbatim.
+    for input in ["tests/harness/messagex.rs", "tests/vectors/bunqueue/21-sse.json"] {
+        text.push_str(&fs::read_to_string(root().join(input)).expect("a file"));
     }
     text
 }
 
-/// The words in code quotes in the first column of every table under a heading marked `(tested)`.
+/// Returns the code spans in the first column of each table under a heading that ends in `(tested)`.
 fn documented(page: &str) -> BTreeSet<String> {
     let text = fs::read_to_string(root().join("docs").join(page)).expect("page");
-    let mut words = BTreeSet::new();
+    let mut names = BTreeSet::new();
     let mut tested = false;
     for line in text.lines() {
         if line.starts_with('#') {
@@ -43,35 +42,35 @@ fn documented(page: &str) -> BTreeSet<String> {
         let Some(cell) = line.strip_prefix('|').and_then(|l| l.split('|').next()).filter(|_| tested) else {
             continue;
         };
-        words.extend(cell.split('`').skip(1).step_by(2).map(str::to_owned));
+        names.extend(cell.split('`').skip(1).step_by(2).map(str::to_owned));
     }
-    words
+    names
 }
 
 fn check(page: &str, at_least: usize) {
     let tests = wire_tests();
-    let words = documented(page);
-    assert!(words.len() >= at_least, "{page} documents only {} words", words.len());
-    let missing: Vec<_> = words.iter().filter(|w| !tests.contains(w.as_str())).collect();
-    assert!(missing.is_empty(), "{page}: no wire test names {missing:?}");
+    let names = documented(page);
+    assert!(names.len() >= at_least, "{page} documents only {} names", names.len());
+    let missing: Vec<_> = names.iter().filter(|name| !tests.contains(name.as_str())).collect();
+    assert!(missing.is_empty(), "{page}: no wire test mentions {missing:?}");
 }
 
 #[test]
-fn every_word_of_the_messagex_tables_is_named_by_a_wire_test() {
+fn documented_messagex_names_are_tested() {
     check("messagex.md", 65);
 }
 
 #[test]
-fn every_word_of_the_cloudevents_tables_is_named_by_a_wire_test() {
+fn documented_cloudevents_names_are_tested() {
     check("cloudevents.md", 40);
 }
 
 #[test]
-fn every_name_of_bunqueue_news_is_named_by_a_wire_test() {
+fn documented_bunqueue_names_are_tested() {
     check("bunqueue.md", 60);
 }
 
 #[test]
-fn every_word_of_the_eventmesh_tables_is_named_by_a_wire_test() {
+fn documented_eventmesh_names_are_tested() {
     check("eventmesh.md", 40);
 }

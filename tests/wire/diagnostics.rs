@@ -1,4 +1,4 @@
-//! What the server prints for its operator: warnings about misspelt settings, and no secrets.
+//! Operator diagnostics: warnings about misspelt settings, and masking of secrets.
 
 use harness::gateway::run;
 use harness::{Gateway, Options, http, wait_until};

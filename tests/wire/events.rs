@@ -1,5 +1,5 @@
-//! Broker events over real sockets: the whole ordered list of what a client does, the same from every protocol that watches, and
-//! nothing built when nobody watches.
+//! Broker events: their order and content, their delivery over several protocols, and that none are built
+//! without a binding.
 
 use harness::Gateway;
 use harness::http;
@@ -9,86 +9,95 @@ use serde_json::{Value, json};
 
 const EVENTS: &str = "amq.framegate.event";
 
+struct Event {
+    key: String,
+    subject: String,
+    body: Value,
+}
+
 fn connect(gateway: &Gateway) -> MessageX {
     MessageX::connect(&gateway.address("messagex"))
 }
 
-/// A durable queue for events, and who consumes it.
+/// Connects and binds the durable queue `events` to the given event keys.
 fn watch(gateway: &Gateway, keys: &[&str]) -> MessageX {
-    let mut c = connect(gateway);
-    c.declare("events");
+    let mut client = connect(gateway);
+    client.declare("events");
     for key in keys {
-        c.ok("QUEUE_BIND", json!({"queueName": "events", "exchangeName": EVENTS, "routingKey": key}));
+        client.ok("QUEUE_BIND", json!({"queueName": "events", "exchangeName": EVENTS, "routingKey": key}));
     }
-    c
+    client
 }
 
-/// The next event, checked for what every event has: key, subject and body.
-fn next(c: &mut MessageX) -> (String, String, Value) {
-    let delivery = c.delivery();
-    c.ack(&delivery);
+/// Receives the next event and checks the properties that all events share.
+fn next_event(client: &mut MessageX) -> Event {
+    let delivery = client.delivery();
+    client.ack(&delivery);
     let key = delivery["routingKey"].as_str().expect("a key").to_owned();
     assert_eq!((&delivery["exchangeName"], &delivery["properties"]["type"]), (&json!(EVENTS), &json!(key)));
     assert!(delivery["properties"]["timestamp"].as_u64().expect("a time") > 1_600_000_000_000, "{delivery}");
     let subject = delivery["headers"]["cloudEvents:subject"].as_str().unwrap_or_default().to_owned();
-    (key, subject, delivery["body"].clone())
+    Event { key, subject, body: delivery["body"].clone() }
 }
 
-/// Events until one of that key, that one included.
-fn until(c: &mut MessageX, last: &str) -> Vec<(String, String, Value)> {
-    let mut all = Vec::new();
+/// Receives events up to and including the one with the key `last`.
+fn events_until(client: &mut MessageX, last: &str) -> Vec<Event> {
+    let mut events = Vec::new();
     loop {
-        let event = next(c);
-        let is_last = event.0 == last;
-        all.push(event);
+        let event = next_event(client);
+        let is_last = event.key == last;
+        events.push(event);
         if is_last {
-            return all;
+            return events;
         }
     }
 }
 
-fn keys(events: &[(String, String, Value)]) -> Vec<&str> {
-    events.iter().map(|(key, ..)| key.as_str()).collect()
+fn keys(events: &[Event]) -> Vec<&str> {
+    events.iter().map(|event| event.key.as_str()).collect()
 }
 
 #[test]
-fn all_that_a_client_does_is_told_in_order_up_to_the_stop() {
+fn client_activity_and_restarts_emit_events_in_order() {
     let gateway = Gateway::start();
     let mut watcher = watch(&gateway, &["#"]);
     watcher.consume("events", 100);
-    // its own: the binding that made it hear, and its consumer
-    assert_eq!(keys(&until(&mut watcher, "consumer.created")), ["binding.created", "consumer.created"]);
+    // The watcher first sees its own binding and consumer.
+    assert_eq!(
+        keys(&events_until(&mut watcher, "consumer.created")),
+        ["binding.created", "consumer.created"]
+    );
 
-    let mut c = connect(&gateway);
-    c.ok("EXCHANGE_DECLARE", json!({"name": "shop", "type": "direct", "durable": true}));
-    c.declare("orders");
-    c.ok("QUEUE_BIND", json!({"queueName": "orders", "exchangeName": "shop", "routingKey": "new"}));
-    c.ok("CONSUME", json!({"queueName": "orders", "consumerTag": "worker"}));
+    let mut client = connect(&gateway);
+    client.ok("EXCHANGE_DECLARE", json!({"name": "shop", "type": "direct", "durable": true}));
+    client.declare("orders");
+    client.ok("QUEUE_BIND", json!({"queueName": "orders", "exchangeName": "shop", "routingKey": "new"}));
+    client.ok("CONSUME", json!({"queueName": "orders", "consumerTag": "worker"}));
     let publish = |id: &str, key: &str| {
         json!({"exchangeName": "shop", "routingKey": key, "body": id, "persistent": true, "mandatory": true,
             "properties": {"messageId": id}})
     };
     let mut tags = Vec::new();
     for id in ["m1", "m2", "m3"] {
-        c.ok("PUBLISH", publish(id, "new"));
-        tags.push(c.delivery()["deliveryTag"].clone());
+        client.ok("PUBLISH", publish(id, "new"));
+        tags.push(client.delivery()["deliveryTag"].clone());
     }
-    c.ok("ACK", json!({"deliveryTag": tags[0]}));
-    c.ok("NACK", json!({"deliveryTag": tags[1], "requeue": false}));
-    c.ok("REJECT", json!({"deliveryTag": tags[2], "requeue": true}));
-    let again = c.delivery();
-    c.ack(&again);
-    assert_eq!(c.fails("PUBLISH", publish("m4", "nobody")), "UNROUTABLE");
-    c.ok("PUBLISH", json!({"queueName": "orders", "body": "m5"}));
-    c.delivery();
-    c.ok("QUEUE_PURGE", json!({"name": "orders"}));
-    c.ok("QUEUE_UNBIND", json!({"queueName": "orders", "exchangeName": "shop", "routingKey": "new"}));
-    c.ok("CANCEL", json!({"consumerTag": "worker"}));
-    c.ok("QUEUE_DELETE", json!({"name": "orders"}));
-    c.ok("EXCHANGE_DELETE", json!({"name": "shop"}));
-    c.ok("DISCONNECT", json!({}));
+    client.ok("ACK", json!({"deliveryTag": tags[0]}));
+    client.ok("NACK", json!({"deliveryTag": tags[1], "requeue": false}));
+    client.ok("REJECT", json!({"deliveryTag": tags[2], "requeue": true}));
+    let redelivery = client.delivery();
+    client.ack(&redelivery);
+    assert_eq!(client.fails("PUBLISH", publish("m4", "nobody")), "UNROUTABLE");
+    client.ok("PUBLISH", json!({"queueName": "orders", "body": "m5"}));
+    client.delivery();
+    client.ok("QUEUE_PURGE", json!({"name": "orders"}));
+    client.ok("QUEUE_UNBIND", json!({"queueName": "orders", "exchangeName": "shop", "routingKey": "new"}));
+    client.ok("CANCEL", json!({"consumerTag": "worker"}));
+    client.ok("QUEUE_DELETE", json!({"name": "orders"}));
+    client.ok("EXCHANGE_DELETE", json!({"name": "shop"}));
+    client.ok("DISCONNECT", json!({}));
 
-    let events = until(&mut watcher, "connection.close");
+    let events = events_until(&mut watcher, "connection.close");
     let mut expected = vec!["connection.open", "exchange.created", "queue.created", "binding.created"];
     expected.push("consumer.created");
     for _ in 0..3 {
@@ -100,98 +109,105 @@ fn all_that_a_client_does_is_told_in_order_up_to_the_stop() {
     expected.extend(["consumer.cancelled", "queue.deleted", "exchange.deleted", "connection.close"]);
     assert_eq!(keys(&events), expected);
 
-    let of =
-        |key: &str| -> Vec<&(String, String, Value)> { events.iter().filter(|(k, ..)| k == key).collect() };
-    let connection = of("connection.open")[0].2["connection"].clone();
-    let fields = |key: &str, place: usize, expected: Value| {
-        let (_, subject, body) = of(key)[place];
+    let with_key = |key: &str| -> Vec<&Event> { events.iter().filter(|event| event.key == key).collect() };
+    let connection = with_key("connection.open")[0].body["connection"].clone();
+    let assert_fields = |key: &str, index: usize, expected: Value| {
+        let Event { subject, body, .. } = with_key(key)[index];
         for (name, value) in expected.as_object().expect("an object") {
-            let got = if name == "subject" { &json!(subject) } else { &body[name] };
-            assert_eq!(got, value, "{name} of {key}: {body}");
+            let actual = if name == "subject" { &json!(subject) } else { &body[name] };
+            assert_eq!(actual, value, "{name} of {key}: {body}");
         }
     };
-    assert!(of("connection.open")[0].2["label"].as_str().expect("a label").starts_with("messagex "));
-    fields(
+    assert!(with_key("connection.open")[0].body["label"].as_str().expect("a label").starts_with("messagex "));
+    assert_fields(
         "exchange.created",
         0,
         json!({"subject": "shop", "exchange": "shop", "type": "direct", "durable": true}),
     );
-    fields(
+    assert_fields(
         "queue.created",
         0,
         json!({"subject": "orders", "queue": "orders", "durable": true, "exclusive": false}),
     );
-    fields("binding.created", 0, json!({"exchange": "shop", "queue": "orders", "routing_key": "new"}));
-    fields("consumer.created", 0, json!({"subject": "orders", "queue": "orders", "connection": connection}));
-    fields(
+    assert_fields("binding.created", 0, json!({"exchange": "shop", "queue": "orders", "routing_key": "new"}));
+    assert_fields(
+        "consumer.created",
+        0,
+        json!({"subject": "orders", "queue": "orders", "connection": connection}),
+    );
+    assert_fields(
         "message.published",
         0,
         json!({"subject": "m1", "message": "m1", "exchange": "shop", "routing_key": "new"}),
     );
-    fields("message.routed", 0, json!({"message": "m1", "queues": ["orders"]}));
-    fields(
+    assert_fields("message.routed", 0, json!({"message": "m1", "queues": ["orders"]}));
+    assert_fields(
         "message.delivered",
         0,
         json!({"message": "m1", "queue": "orders", "tag": 1, "redelivered": false}),
     );
-    fields("message.delivered", 3, json!({"message": "m3", "tag": 3, "redelivered": true}));
-    fields("message.acked", 0, json!({"queue": "orders", "tag": 1, "count": 1, "multiple": false}));
-    fields("message.nacked", 0, json!({"queue": "orders", "tag": 2, "requeue": false}));
-    fields("message.rejected", 0, json!({"queue": "orders", "tag": 3, "requeue": true}));
-    fields(
+    assert_fields("message.delivered", 3, json!({"message": "m3", "tag": 3, "redelivered": true}));
+    assert_fields("message.acked", 0, json!({"queue": "orders", "tag": 1, "count": 1, "multiple": false}));
+    assert_fields("message.nacked", 0, json!({"queue": "orders", "tag": 2, "requeue": false}));
+    assert_fields("message.rejected", 0, json!({"queue": "orders", "tag": 3, "requeue": true}));
+    assert_fields(
         "message.returned",
         0,
         json!({"message": "m4", "code": 312, "text": "NO_ROUTE", "routing_key": "nobody"}),
     );
-    fields("queue.purged", 0, json!({"queue": "orders", "count": 0}));
-    fields("queue.deleted", 0, json!({"queue": "orders", "messages": 1}));
-    fields("exchange.deleted", 0, json!({"exchange": "shop"}));
-    fields("connection.close", 0, json!({"connection": connection, "reason": "closed by the session"}));
+    assert_fields("queue.purged", 0, json!({"queue": "orders", "count": 0}));
+    assert_fields("queue.deleted", 0, json!({"queue": "orders", "messages": 1}));
+    assert_fields("exchange.deleted", 0, json!({"exchange": "shop"}));
+    assert_fields(
+        "connection.close",
+        0,
+        json!({"connection": connection, "reason": "closed by the session"}),
+    );
 
-    // the stop is the last that the old process tells, the start the first that the new one does
+    // `broker.stopped` is the last event of the old process, and `broker.started` the first of the new one.
     let gateway = gateway.restart();
     let mut watcher = connect(&gateway);
     watcher.consume("events", 100);
-    let (stopped, started) = (next(&mut watcher), next(&mut watcher));
-    assert_eq!((stopped.0.as_str(), started.0.as_str()), ("broker.stopped", "broker.started"));
-    let http = started.2["listeners"]["http"].as_str().expect("its address");
+    let (stopped, started) = (next_event(&mut watcher), next_event(&mut watcher));
+    assert_eq!((stopped.key.as_str(), started.key.as_str()), ("broker.stopped", "broker.started"));
+    let http = started.body["listeners"]["http"].as_str().expect("its address");
     assert_eq!(http, gateway.address("http"));
-    assert_eq!(next(&mut watcher).0, "connection.open");
+    assert_eq!(next_event(&mut watcher).key, "connection.open");
 }
 
 #[test]
-fn nothing_is_built_when_nobody_is_bound_for_it() {
+fn events_without_a_binding_are_not_built() {
     let gateway = Gateway::start();
-    let mut c = watch(&gateway, &["queue.purged", "broker.*"]);
-    c.declare("q");
+    let mut client = watch(&gateway, &["queue.purged", "broker.*"]);
+    client.declare("q");
     for n in 0..10 {
-        c.publish("q", &json!(n));
-        c.get("q").expect("a message");
+        client.publish("q", &json!(n));
+        client.get("q").expect("a message");
     }
     assert!(gateway.metric("framegate_events_total") < 0.5);
-    c.ok("QUEUE_PURGE", json!({"name": "q"}));
+    client.ok("QUEUE_PURGE", json!({"name": "q"}));
     assert!((gateway.metric("framegate_events_total") - 1.0).abs() < 0.5);
-    let kept = http::request(&gateway.address("http"), "GET", "/admin/v1/events?after=0", &[], b"");
-    let kept: Value = serde_json::from_str(&kept.text()).expect("JSON");
-    let event = &kept["events"][0];
-    assert_eq!((&event["type"], &event["subject"]), (&json!("queue.purged"), &json!("q")), "{kept}");
+    let history = http::request(&gateway.address("http"), "GET", "/admin/v1/events?after=0", &[], b"");
+    let history: Value = serde_json::from_str(&history.text()).expect("JSON");
+    let event = &history["events"][0];
+    assert_eq!((&event["type"], &event["subject"]), (&json!("queue.purged"), &json!("q")), "{history}");
     assert_eq!(event["data"], json!({"queue": "q", "count": 0}));
 }
 
 #[test]
-fn a_browser_sees_events_when_their_exchange_is_bound_to_the_topics() {
+fn websocket_receives_events_through_an_exchange_binding() {
     let gateway = Gateway::start();
-    let mut c = connect(&gateway);
-    c.ok(
+    let mut client = connect(&gateway);
+    client.ok(
         "EXCHANGE_BIND",
         json!({"destinationExchange": "amq.topic", "exchangeName": EVENTS, "routingKey": "queue.*"}),
     );
     let mut ws = Ws::connect(&gateway.address("http"));
     ws.subscribe("s", "queue.*");
-    c.declare("q");
+    client.declare("q");
     let message = ws.message();
     assert_eq!(message["event"]["type"], "queue.created", "{message}");
     assert_eq!(message["event"]["subject"], "q", "{message}");
-    let refused = json!({"exchangeName": EVENTS, "routingKey": "queue.created", "body": 1});
-    assert_eq!(c.fails("PUBLISH", refused), "RESOURCE_RESERVED");
+    let forged = json!({"exchangeName": EVENTS, "routingKey": "queue.created", "body": 1});
+    assert_eq!(client.fails("PUBLISH", forged), "RESOURCE_RESERVED");
 }

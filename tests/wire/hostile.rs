@@ -1,4 +1,4 @@
-//! Hostile peers on every listener: each gets its protocol's refusal, none costs memory or other clients' answers.
+//! Malformed input on every listener is rejected without exhausting memory or affecting other clients.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -8,11 +8,19 @@ use std::time::Duration;
 
 use harness::messagex::MessageX;
 use harness::{Gateway, wait_until};
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 
-/// First bytes of every protocol, and junk.
+/// How long to wait for a response that is only printed.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Generous, but shorter than the handshake timeouts, which would also close the connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the opening bytes of each protocol and some invalid inputs.
 fn inputs() -> Vec<(&'static str, Vec<u8>)> {
-    let garbage: Vec<u8> = (0_u32..4096).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
+    let garbage: Vec<u8> = StdRng::seed_from_u64(1).random_iter().take(4096).collect();
     vec![
         ("garbage", garbage),
         ("zeros", vec![0; 64]),
@@ -29,44 +37,44 @@ fn inputs() -> Vec<(&'static str, Vec<u8>)> {
             vec![0, 0, 0, 10, 0x81, 0xa3, b'c', b'm', b'd', 0xa4, b'P', b'i', b'n', b'g'],
         ),
         ("EventMesh package", b"EventMesh\x00\x00\x00\x00\x01\x00\x00\x00\x01".to_vec()),
-        ("lying length", vec![0xff, 0xff, 0xff, 0xff, b'{']),
+        ("maximum length", vec![0xff, 0xff, 0xff, 0xff, b'{']),
         ("oversize length", vec![0x00, 0x10, 0x00, 0x01, b'{', b'"']),
         ("huge header", [b"GET / HTTP/1.1\r\nX: ".to_vec(), vec![b'a'; 256 * 1024]].concat()),
     ]
 }
 
-/// How the server answered: the first bytes, as text, and whether it closed.
-fn refusal(socket: &mut TcpStream) -> String {
-    socket.set_read_timeout(Some(Duration::from_millis(300))).expect("timeout");
-    let mut seen = Vec::new();
+/// Describes the start of the server's response and whether it closed the connection within `timeout`.
+fn describe_response(socket: &mut TcpStream, timeout: Duration) -> String {
+    socket.set_read_timeout(Some(timeout)).expect("timeout");
+    let mut response = Vec::new();
     let mut buffer = [0; 2048];
     loop {
         match socket.read(&mut buffer) {
-            Ok(0) => return format!("{} | closed", short(&seen)),
-            Ok(n) => seen.extend_from_slice(&buffer[..n]),
+            Ok(0) => return format!("{} | closed", summarize(&response)),
+            Ok(n) => response.extend_from_slice(&buffer[..n]),
             Err(e) if matches!(e.kind(), std::io::ErrorKind::WouldBlock | std::io::ErrorKind::TimedOut) => {
-                return format!("{} | open", short(&seen));
+                return format!("{} | open", summarize(&response));
             }
-            Err(_) => return format!("{} | reset", short(&seen)),
+            Err(_) => return format!("{} | reset", summarize(&response)),
         }
-        if seen.len() > 64 * 1024 {
-            return format!("{} | open", short(&seen));
+        if response.len() > 64 * 1024 {
+            return format!("{} | open", summarize(&response));
         }
     }
 }
 
-fn short(bytes: &[u8]) -> String {
+fn summarize(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let line: String = text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     let line = line.trim();
     line.split("error\":").last().unwrap_or(line).chars().take(70).collect()
 }
 
-/// A client that goes on asking; every question must be answered.
-fn well_behaved(
+/// Spawns a client that publishes and fetches until `stop` is set. It panics if a request fails.
+fn spawn_well_behaved_client(
     address: String,
     stop: Arc<AtomicBool>,
-    answers: Arc<AtomicU64>,
+    round_trips: Arc<AtomicU64>,
 ) -> std::thread::JoinHandle<()> {
     std::thread::spawn(move || {
         let mut client = MessageX::connect(&address);
@@ -74,7 +82,7 @@ fn well_behaved(
         while !stop.load(Ordering::Relaxed) {
             client.publish("good", &json!(1));
             assert!(client.get("good").is_some());
-            answers.fetch_add(1, Ordering::Relaxed);
+            round_trips.fetch_add(1, Ordering::Relaxed);
         }
     })
 }
@@ -83,9 +91,10 @@ fn well_behaved(
 fn every_listener_refuses_hostile_input_and_keeps_serving() {
     let gateway = Gateway::start();
     let stop = Arc::new(AtomicBool::new(false));
-    let answers = Arc::new(AtomicU64::new(0));
-    let good = well_behaved(gateway.address("messagex"), Arc::clone(&stop), Arc::clone(&answers));
-    wait_until("the good client", || (answers.load(Ordering::Relaxed) > 10).then_some(()));
+    let round_trips = Arc::new(AtomicU64::new(0));
+    let client_thread =
+        spawn_well_behaved_client(gateway.address("messagex"), Arc::clone(&stop), Arc::clone(&round_trips));
+    wait_until("the first round trips", || (round_trips.load(Ordering::Relaxed) > 10).then_some(()));
 
     println!("{:<14} {:<22} refusal", "listener", "input");
     let mut rows = 0;
@@ -93,7 +102,7 @@ fn every_listener_refuses_hostile_input_and_keeps_serving() {
         for (name, bytes) in inputs() {
             let mut socket = TcpStream::connect(address).expect("connects");
             let _ = socket.write_all(&bytes);
-            println!("{listener:<14} {name:<22} {}", refusal(&mut socket));
+            println!("{listener:<14} {name:<22} {}", describe_response(&mut socket, REPORT_TIMEOUT));
             rows += 1;
         }
         let mut slow = TcpStream::connect(address).expect("connects");
@@ -103,21 +112,25 @@ fn every_listener_refuses_hostile_input_and_keeps_serving() {
                 break;
             }
         }
-        println!("{listener:<14} {:<22} {}", "a byte at a time", refusal(&mut slow));
+        println!(
+            "{listener:<14} {:<22} {}",
+            "a byte at a time",
+            describe_response(&mut slow, REPORT_TIMEOUT)
+        );
         let mut half = TcpStream::connect(address).expect("connects");
         let _ = half.write_all(&[0, 0]);
         half.shutdown(Shutdown::Write).expect("half-closed");
-        let seen = refusal(&mut half);
-        println!("{listener:<14} {:<22} {seen}", "half-closed");
-        assert!(!seen.ends_with("| open"), "{listener}: a half-closed connection is closed");
+        let response = describe_response(&mut half, CLOSE_TIMEOUT);
+        println!("{listener:<14} {:<22} {response}", "half-closed");
+        assert!(!response.ends_with("| open"), "{listener}: a half-closed connection is closed");
         rows += 2;
     }
     assert!(rows >= gateway.listeners().len() * (inputs().len() + 2));
 
-    let before = answers.load(Ordering::Relaxed);
-    wait_until("answers after it", || (answers.load(Ordering::Relaxed) > before + 50).then_some(()));
+    let before = round_trips.load(Ordering::Relaxed);
+    wait_until("further round trips", || (round_trips.load(Ordering::Relaxed) > before + 50).then_some(()));
     stop.store(true, Ordering::Relaxed);
-    good.join().expect("the good client got every answer");
+    client_thread.join().expect("well-behaved client");
     assert!(!gateway.log().contains("panicked"), "{}", gateway.log());
 }
 
@@ -126,15 +139,16 @@ fn hostile_connections_that_stay_open_cost_at_most_64_kib_each() {
     const CONNECTIONS: u64 = 1000;
     let gateway = Gateway::start();
     let stop = Arc::new(AtomicBool::new(false));
-    let answers = Arc::new(AtomicU64::new(0));
-    let good = well_behaved(gateway.address("messagex"), Arc::clone(&stop), Arc::clone(&answers));
-    wait_until("the good client", || (answers.load(Ordering::Relaxed) > 100).then_some(()));
+    let round_trips = Arc::new(AtomicU64::new(0));
+    let client_thread =
+        spawn_well_behaved_client(gateway.address("messagex"), Arc::clone(&stop), Arc::clone(&round_trips));
+    wait_until("the first round trips", || (round_trips.load(Ordering::Relaxed) > 100).then_some(()));
     for (listener, address) in gateway.listeners() {
         let before = gateway.rss_kib();
-        let mut open = Vec::new();
+        let mut sockets = Vec::new();
         for n in 0..CONNECTIONS {
             let mut socket = TcpStream::connect(address).expect("connects");
-            // silent, or announcing the largest packet and sending none of it, or never reading
+            // Stay silent, announce a maximum-size packet without sending it, or never read the responses.
             match n % 3 {
                 0 => {}
                 1 => socket.write_all(&[0x00, 0x10, 0x00, 0x00]).expect("written"),
@@ -145,15 +159,17 @@ fn hostile_connections_that_stay_open_cost_at_most_64_kib_each() {
                     let _ = socket.write_all(&frame.repeat(20));
                 }
             }
-            open.push(socket);
+            sockets.push(socket);
         }
-        let seen = answers.load(Ordering::Relaxed);
-        wait_until("the good client goes on", || (answers.load(Ordering::Relaxed) > seen + 20).then_some(()));
-        let grown = gateway.rss_kib().saturating_sub(before);
-        println!("{listener}: {grown} KiB for {CONNECTIONS} hostile connections");
-        assert!(grown <= CONNECTIONS * 64, "{listener}: {grown} KiB");
+        let baseline = round_trips.load(Ordering::Relaxed);
+        wait_until("further round trips", || {
+            (round_trips.load(Ordering::Relaxed) > baseline + 20).then_some(())
+        });
+        let growth_kib = gateway.rss_kib().saturating_sub(before);
+        println!("{listener}: {growth_kib} KiB for {CONNECTIONS} hostile connections");
+        assert!(growth_kib <= CONNECTIONS * 64, "{listener}: {growth_kib} KiB");
     }
     stop.store(true, Ordering::Relaxed);
-    good.join().expect("the good client got every answer");
+    client_thread.join().expect("well-behaved client");
     assert!(!gateway.log().contains("panicked"), "{}", gateway.log());
 }

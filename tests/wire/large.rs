@@ -1,14 +1,14 @@
-//! The largest message through the whole binary: one copy of it on its way in, none on its way out.
+//! A maximum-size message is stored once and delivered without copying its body.
 
 use harness::Gateway;
 use harness::peers::amqp::{Amqp, args};
 
 const BODY_BYTES: usize = 64 << 20;
-/// Heads of packets, and everything else that the sessions say.
-const SMALL_BYTES: f64 = (1 << 20) as f64;
+/// Allowance for frame headers and other protocol traffic.
+const OVERHEAD_BYTES: f64 = (1 << 20) as f64;
 
 #[test]
-fn a_message_of_64_mib_reaches_two_queues_whole_and_is_written_from_where_it_is() {
+fn a_message_of_64_mib_reaches_two_queues_without_copies() {
     let gateway = Gateway::start();
     let address = gateway.address("amqp");
     let mut publisher = Amqp::connect(&address);
@@ -20,28 +20,28 @@ fn a_message_of_64_mib_reaches_two_queues_whole_and_is_written_from_where_it_is(
         publisher.send(1, 50, 20, binding);
         publisher.expect(50, 21);
     }
-    let body: Vec<u8> = (0..BODY_BYTES).map(|at| (at / 5) as u8).collect();
-    // persistent
+    let body: Vec<u8> = (0..BODY_BYTES).map(|index| (index / 5) as u8).collect();
+    // The properties set `delivery-mode` to persistent.
     publisher.publish(1, "amq.fanout", "", 0, &[0x10, 0, 2], &body);
     publisher.expect(60, 80);
     for queue in ["one", "two"] {
         let mut consumer = Amqp::connect(&address);
         consumer.consume(queue, "c", 0);
         let (tag, _, content) = consumer.delivery();
-        assert!(content.body == body, "{queue}: it is whole");
+        assert!(content.body == body, "{queue}: body is corrupt");
         consumer.ack(tag, false);
-        // a reply says that the ack was read
+        // The round trip ensures that the server has read the ack.
         consumer.declare(queue);
     }
     let written = gateway.metric("framegate_listener_bytes_out_total");
     let copied = gateway.metric("framegate_listener_bytes_copied_total");
     assert!(
-        written > 2.0 * BODY_BYTES as f64 && copied < SMALL_BYTES,
+        written > 2.0 * BODY_BYTES as f64 && copied < OVERHEAD_BYTES,
         "{copied} of {written} bytes were copied"
     );
     let logged = gateway.metric("framegate_storage_disk_bytes");
     assert!(
         logged > BODY_BYTES as f64 && logged < 1.9 * BODY_BYTES as f64,
-        "one copy for both: {logged} bytes"
+        "expected one stored copy for both queues: {logged} bytes"
     );
 }

@@ -1,5 +1,5 @@
-//! Nothing confirmed is lost, nothing is invented, whatever moment the process is killed at. The ledger is the
-//! client's own.
+//! Crash recovery, checked against the client's own records: no confirmed message is lost, and no unsent
+//! message appears.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,34 +11,35 @@ use harness::sse::Sse;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
 
-/// What a client knows: sequence number sent, and whether it was confirmed.
+/// The highest sequence numbers that the client has sent and seen confirmed.
 #[derive(Default)]
-struct Ledger {
+struct Progress {
     sent: u64,
     confirmed: u64,
 }
 
-/// Publishes numbered messages, pipelined, until the connection breaks. Confirms come in order.
-fn publish_until_broken(address: &str, ledger: &Mutex<Ledger>, confirmed: &AtomicU64, stop: &AtomicBool) {
+/// Pipelines numbered publishes until the connection breaks. Confirms arrive in order.
+fn publish_until_broken(address: &str, progress: &Mutex<Progress>, confirmed: &AtomicU64, stop: &AtomicBool) {
     let mut client = MessageX::connect(address);
-    let mut waiting = std::collections::VecDeque::new();
+    let mut pending = std::collections::VecDeque::new();
     while !stop.load(Ordering::Relaxed) {
-        while waiting.len() < 32 {
+        while pending.len() < 32 {
             let n = {
-                let mut ledger = ledger.lock().expect("ledger");
-                ledger.sent += 1;
-                ledger.sent
+                let mut progress = progress.lock().expect("lock");
+                progress.sent += 1;
+                progress.sent
             };
-            match client.try_send("PUBLISH", json!({"routingKey": "ledger", "body": n, "persistent": true})) {
-                Ok(id) => waiting.push_back((id, n)),
+            match client.try_send("PUBLISH", json!({"routingKey": "numbers", "body": n, "persistent": true}))
+            {
+                Ok(id) => pending.push_back((id, n)),
                 Err(_) => return,
             }
         }
-        let (id, n) = waiting.pop_front().expect("32 wait");
+        let (id, n) = pending.pop_front().expect("pending publish");
         match client.try_response(&id) {
             Ok(Ok(_)) => {
-                let mut ledger = ledger.lock().expect("ledger");
-                ledger.confirmed = n;
+                let mut progress = progress.lock().expect("lock");
+                progress.confirmed = n;
                 confirmed.fetch_add(1, Ordering::Relaxed);
             }
             _ => return,
@@ -46,46 +47,47 @@ fn publish_until_broken(address: &str, ledger: &Mutex<Ledger>, confirmed: &Atomi
     }
 }
 
-/// Empties the queue and checks it against the ledger; gives the messages seen, or what is wrong.
-fn check(gateway: &Gateway, ledger: &Ledger, from: u64) -> Result<u64, String> {
+/// Drains the queue and checks it against `progress`. Returns the number of messages.
+fn check(gateway: &Gateway, progress: &Progress, from: u64) -> Result<u64, String> {
     let mut client = MessageX::connect(&gateway.address("messagex"));
     let mut seen: Vec<u64> = Vec::new();
-    while let Some(message) = client.get("ledger") {
+    while let Some(message) = client.get("numbers") {
         seen.push(message["body"].as_u64().expect("number"));
     }
     if !seen.is_sorted_by(|a, b| a < b) {
         return Err(format!("order: {seen:?}"));
     }
-    if let Some(invented) = seen.iter().find(|n| **n > ledger.sent || **n <= from) {
-        return Err(format!("message {invented} was never sent since {from} (sent {})", ledger.sent));
+    if let Some(unexpected) = seen.iter().find(|n| **n > progress.sent || **n <= from) {
+        return Err(format!("message {unexpected} was never sent since {from} (sent {})", progress.sent));
     }
-    let missing = (from + 1..=ledger.confirmed).find(|n| !seen.contains(n));
+    let missing = (from + 1..=progress.confirmed).find(|n| !seen.contains(n));
     match missing {
-        Some(n) => Err(format!("confirmed message {n} is lost (confirmed up to {})", ledger.confirmed)),
+        Some(n) => Err(format!("confirmed message {n} is lost (confirmed up to {})", progress.confirmed)),
         None => Ok(seen.len() as u64),
     }
 }
 
-/// `block`: a file that keeps the disk from syncing while it exists; each kill then comes after a confirm that came
-/// while it was there.
+/// Repeatedly kills the server under load. If `block` is set, that file stalls syncs, and each kill waits for
+/// a confirm that arrives during the stall.
 fn kill_rounds(rounds: u32, options: &Options, block: Option<&Path>) -> Result<u64, String> {
     let mut gateway = Gateway::start_with(options.clone());
-    MessageX::connect(&gateway.address("messagex")).declare("ledger");
-    let ledger = Arc::new(Mutex::new(Ledger::default()));
+    MessageX::connect(&gateway.address("messagex")).declare("numbers");
+    let progress = Arc::new(Mutex::new(Progress::default()));
     let mut total = 0;
     for _ in 0..rounds {
-        let from = ledger.lock().expect("ledger").sent;
-        ledger.lock().expect("ledger").confirmed = from;
+        let from = progress.lock().expect("lock").sent;
+        progress.lock().expect("lock").confirmed = from;
         let confirmed = Arc::new(AtomicU64::new(0));
         let stop = Arc::new(AtomicBool::new(false));
         let address = gateway.address("messagex");
         let publisher = {
-            let (ledger, confirmed, stop) = (Arc::clone(&ledger), Arc::clone(&confirmed), Arc::clone(&stop));
-            std::thread::spawn(move || publish_until_broken(&address, &ledger, &confirmed, &stop))
+            let (progress, confirmed, stop) =
+                (Arc::clone(&progress), Arc::clone(&confirmed), Arc::clone(&stop));
+            std::thread::spawn(move || publish_until_broken(&address, &progress, &confirmed, &stop))
         };
         wait_until("100 confirms", || (confirmed.load(Ordering::Relaxed) >= 100).then_some(()));
         if let Some(block) = block {
-            std::fs::write(block, "").expect("switch");
+            std::fs::write(block, "").expect("toggle fault");
             let before = confirmed.load(Ordering::Relaxed);
             wait_until("one more confirm", || (confirmed.load(Ordering::Relaxed) > before).then_some(()));
         }
@@ -94,23 +96,23 @@ fn kill_rounds(rounds: u32, options: &Options, block: Option<&Path>) -> Result<u
         stop.store(true, Ordering::Relaxed);
         publisher.join().expect("publisher ends");
         gateway = gateway.kill_and_restart();
-        let ledger = ledger.lock().expect("ledger");
-        assert!(ledger.sent > ledger.confirmed, "the kill came while a publish was unanswered");
-        total += check(&gateway, &ledger, from)?;
+        let progress = progress.lock().expect("lock");
+        assert!(progress.sent > progress.confirmed, "the kill must interrupt a publish");
+        total += check(&gateway, &progress, from)?;
     }
     Ok(total)
 }
 
 #[test]
-fn fifty_kills_lose_no_confirmed_message_and_invent_none() {
+fn fifty_kills_neither_lose_nor_fabricate_messages() {
     let rounds = std::env::var("KILL_ROUNDS").ok().and_then(|n| n.parse().ok()).unwrap_or(50);
     let total = kill_rounds(rounds, &Options::default(), None).expect("no loss");
     println!("kill rounds: {rounds}, messages checked: {total}");
 }
 
 #[test]
-fn the_kill_test_notices_a_server_that_confirms_before_the_sync() {
-    let dir = tempfile::tempdir().expect("folder");
+fn kill_test_detects_confirms_before_the_sync() {
+    let dir = tempfile::tempdir().expect("temporary directory");
     let block = dir.path().join("blocked");
     let faults = format!("confirm-before-sync,hold-unsynced,block-sync-while={}", block.display());
     let result = kill_rounds(10, &Options::default().env("FRAMEGATE_FAULTS", &faults), Some(&block));
@@ -119,49 +121,49 @@ fn the_kill_test_notices_a_server_that_confirms_before_the_sync() {
 }
 
 #[test]
-fn an_acked_message_does_not_come_back_and_an_unacked_one_does() {
+fn only_unacked_messages_are_recovered() {
     let gateway = Gateway::start();
-    let mut c = MessageX::connect(&gateway.address("messagex"));
-    c.declare("q");
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    client.declare("q");
     for n in 0..10 {
-        c.publish("q", &json!(n));
+        client.publish("q", &json!(n));
     }
-    c.consume("q", 10);
+    client.consume("q", 10);
     for n in 0..10 {
-        let d = c.delivery();
+        let delivery = client.delivery();
         if n % 2 == 0 {
-            c.ack(&d);
+            client.ack(&delivery);
         }
     }
-    // a later confirmed publish covers the acks before it in the same log
-    c.publish("q", &json!(10));
+    // A confirmed publish makes the earlier acks durable.
+    client.publish("q", &json!(10));
     let gateway = gateway.kill_and_restart();
-    let mut c = MessageX::connect(&gateway.address("messagex"));
-    let mut left = Vec::new();
-    while let Some(m) = c.get("q") {
-        left.push((m["body"].as_i64().expect("number"), m["redelivered"] == true));
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    let mut recovered = Vec::new();
+    while let Some(message) = client.get("q") {
+        recovered.push((message["body"].as_i64().expect("number"), message["redelivered"] == true));
     }
-    assert_eq!(left.iter().map(|l| l.0).collect::<Vec<_>>(), [1, 3, 5, 7, 9, 10]);
+    assert_eq!(recovered.iter().map(|l| l.0).collect::<Vec<_>>(), [1, 3, 5, 7, 9, 10]);
 }
 
 #[test]
-fn transient_messages_and_queues_do_not_survive_and_durable_ones_do() {
+fn only_durable_queues_and_persistent_messages_are_recovered() {
     let gateway = Gateway::start();
-    let mut c = MessageX::connect(&gateway.address("messagex"));
-    c.declare("durable");
-    c.ok("QUEUE_DECLARE", json!({"name": "volatile"}));
-    c.ok("PUBLISH", json!({"routingKey": "durable", "body": "transient"}));
-    c.publish("durable", &json!("persistent"));
-    c.publish("volatile", &json!("persistent"));
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    client.declare("durable");
+    client.ok("QUEUE_DECLARE", json!({"name": "volatile"}));
+    client.ok("PUBLISH", json!({"routingKey": "durable", "body": "transient"}));
+    client.publish("durable", &json!("persistent"));
+    client.publish("volatile", &json!("persistent"));
     let gateway = gateway.kill_and_restart();
-    let mut c = MessageX::connect(&gateway.address("messagex"));
-    assert_eq!(c.fails("QUEUE_GET", json!({"name": "volatile"})), "QUEUE_NOT_FOUND");
-    assert_eq!(c.get("durable").expect("kept")["body"], "persistent");
-    assert!(c.get("durable").is_none());
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    assert_eq!(client.fails("QUEUE_GET", json!({"name": "volatile"})), "QUEUE_NOT_FOUND");
+    assert_eq!(client.get("durable").expect("recovered message")["body"], "persistent");
+    assert!(client.get("durable").is_none());
 }
 
 #[test]
-fn a_restart_resumes_a_cursor_exactly_and_a_new_store_says_that_it_cannot() {
+fn cursor_resumes_after_a_restart_and_reports_loss_on_another_store() {
     let gateway = Gateway::start();
     for n in 0..5 {
         let event =
@@ -187,7 +189,7 @@ fn a_restart_resumes_a_cursor_exactly_and_a_new_store_says_that_it_cannot() {
 }
 
 #[test]
-fn after_a_cut_of_unsynced_data_no_offset_or_id_that_was_seen_names_another_event() {
+fn cursors_and_ids_are_not_reused_after_losing_unsynced_data() {
     let options = Options::default().env("FRAMEGATE_FAULTS", "hold-unsynced");
     let mut gateway = Gateway::start_with(options);
     let mut seen: BTreeMap<String, (String, u64)> = BTreeMap::new();
@@ -213,8 +215,8 @@ fn after_a_cut_of_unsynced_data_no_offset_or_id_that_was_seen_names_another_even
             let event = sse.next_event();
             let value = event.json();
             let data = value["data"].as_str().expect("text").to_owned();
-            let known = seen.insert(event.id.clone(), (data.clone(), round));
-            assert!(known.is_none(), "cursor {} named {known:?} and now {data}", event.id);
+            let previous = seen.insert(event.id.clone(), (data.clone(), round));
+            assert!(previous.is_none(), "cursor {} referred to {previous:?} and now to {data}", event.id);
             assert!(
                 ids.insert(value["id"].as_str().expect("id").to_owned()),
                 "generated id repeats: {value}"
@@ -224,11 +226,11 @@ fn after_a_cut_of_unsynced_data_no_offset_or_id_that_was_seen_names_another_even
         publisher.join().expect("publisher ends");
         gateway = gateway.kill_and_restart();
         let mut replay = Sse::open(&gateway.address("http"), "topic=t&lastEventId=earliest", &[]);
-        let mut wanted: BTreeMap<_, _> = seen.iter().filter(|(_, (_, r))| *r == round).collect();
-        while !wanted.is_empty() {
+        let mut expected: BTreeMap<_, _> = seen.iter().filter(|(_, (_, r))| *r == round).collect();
+        while !expected.is_empty() {
             let event = replay.next_event();
-            if let Some((data, _)) = wanted.remove(&event.id) {
-                assert_eq!(event.json()["data"], *data, "what was seen is still there");
+            if let Some((data, _)) = expected.remove(&event.id) {
+                assert_eq!(event.json()["data"], *data, "a delivered event changed");
             }
         }
     }

@@ -1,58 +1,58 @@
-//! What a queue and a topic promise, seen from outside.
+//! Queue and topic semantics as observed by clients.
 
 use harness::messagex::MessageX;
 use harness::sse::Sse;
 use harness::{Gateway, http, wait_until};
 use serde_json::{Value, json};
 
-fn bodies(client: &mut MessageX, n: usize) -> Vec<(i64, bool, Value)> {
+fn receive(client: &mut MessageX, n: usize) -> Vec<(i64, bool, Value)> {
     (0..n)
         .map(|_| {
-            let d = client.delivery();
-            (d["body"].as_i64().expect("number"), d["redelivered"] == true, d)
+            let delivery = client.delivery();
+            (delivery["body"].as_i64().expect("number"), delivery["redelivered"] == true, delivery)
         })
         .collect()
 }
 
 #[test]
-fn requeued_message_keeps_its_place_and_is_marked() {
+fn requeued_message_keeps_its_position_and_is_marked_redelivered() {
     let gateway = Gateway::start();
-    let mut a = MessageX::connect(&gateway.address("messagex"));
-    a.declare("q");
+    let mut consumer = MessageX::connect(&gateway.address("messagex"));
+    consumer.declare("q");
     for n in 1..=5 {
-        a.publish("q", &json!(n));
+        consumer.publish("q", &json!(n));
     }
-    a.consume("q", 3);
-    let first = bodies(&mut a, 3);
-    assert_eq!(first.iter().map(|b| b.0).collect::<Vec<_>>(), [1, 2, 3]);
-    a.ok("NACK", json!({"deliveryTag": first[1].2["deliveryTag"], "requeue": true}));
-    let again = bodies(&mut a, 1);
-    assert_eq!((again[0].0, again[0].1), (2, true));
-    assert_eq!(again[0].2["deliveryCount"], 2);
+    consumer.consume("q", 3);
+    let first = receive(&mut consumer, 3);
+    assert_eq!(first.iter().map(|entry| entry.0).collect::<Vec<_>>(), [1, 2, 3]);
+    consumer.ok("NACK", json!({"deliveryTag": first[1].2["deliveryTag"], "requeue": true}));
+    let redelivered = receive(&mut consumer, 1);
+    assert_eq!((redelivered[0].0, redelivered[0].1), (2, true));
+    assert_eq!(redelivered[0].2["deliveryCount"], 2);
 }
 
 #[test]
-fn a_lost_connection_returns_what_it_held_in_order() {
+fn disconnect_requeues_unacked_messages_in_order() {
     let gateway = Gateway::start();
-    let mut a = MessageX::connect(&gateway.address("messagex"));
-    a.declare("q");
+    let mut consumer = MessageX::connect(&gateway.address("messagex"));
+    consumer.declare("q");
     for n in 1..=6 {
-        a.publish("q", &json!(n));
+        consumer.publish("q", &json!(n));
     }
-    let mut b = MessageX::connect(&gateway.address("messagex"));
-    b.consume("q", 4);
-    let held = bodies(&mut b, 4);
-    b.ack(&held[1].2);
-    let fifth = b.delivery();
-    assert_eq!(fifth["body"], 5, "the ack made room for one more");
-    drop(b);
-    wait_until("the loss to be noticed", || {
-        (a.ok("QUEUE_GET", json!({"name": "q"}))["unackedCount"] == 0).then_some(())
+    let mut other_consumer = MessageX::connect(&gateway.address("messagex"));
+    other_consumer.consume("q", 4);
+    let unacked = receive(&mut other_consumer, 4);
+    other_consumer.ack(&unacked[1].2);
+    let fifth = other_consumer.delivery();
+    assert_eq!(fifth["body"], 5, "the ack frees a prefetch slot");
+    drop(other_consumer);
+    wait_until("the messages to be requeued", || {
+        (consumer.ok("QUEUE_GET", json!({"name": "q"}))["unackedCount"] == 0).then_some(())
     });
-    a.consume("q", 10);
-    let got = bodies(&mut a, 5);
+    consumer.consume("q", 10);
+    let received = receive(&mut consumer, 5);
     let expected = [(1, true), (3, true), (4, true), (5, true), (6, false)];
-    assert_eq!(got.iter().map(|g| (g.0, g.1)).collect::<Vec<_>>(), expected);
+    assert_eq!(received.iter().map(|entry| (entry.0, entry.1)).collect::<Vec<_>>(), expected);
 }
 
 #[test]
@@ -60,19 +60,19 @@ fn two_consumers_share_a_queue() {
     let gateway = Gateway::start();
     let mut publisher = MessageX::connect(&gateway.address("messagex"));
     publisher.declare("q");
-    let mut a = MessageX::connect(&gateway.address("messagex"));
-    let mut b = MessageX::connect(&gateway.address("messagex"));
-    a.consume("q", 1);
-    b.consume("q", 1);
+    let mut consumer = MessageX::connect(&gateway.address("messagex"));
+    let mut other_consumer = MessageX::connect(&gateway.address("messagex"));
+    consumer.consume("q", 1);
+    other_consumer.consume("q", 1);
     for n in 0..10 {
         publisher.publish("q", &json!(n));
     }
     let mut seen = Vec::new();
     for _ in 0..5 {
-        for client in [&mut a, &mut b] {
-            let d = client.delivery();
-            seen.push(d["body"].as_i64().expect("number"));
-            client.ack(&d);
+        for client in [&mut consumer, &mut other_consumer] {
+            let delivery = client.delivery();
+            seen.push(delivery["body"].as_i64().expect("number"));
+            client.ack(&delivery);
         }
     }
     seen.sort_unstable();
@@ -82,15 +82,15 @@ fn two_consumers_share_a_queue() {
 #[test]
 fn exchanges_route_by_their_kind() {
     let gateway = Gateway::start();
-    let mut c = MessageX::connect(&gateway.address("messagex"));
+    let mut client = MessageX::connect(&gateway.address("messagex"));
     for queue in ["d", "f1", "f2", "t", "h"] {
-        c.declare(queue);
+        client.declare(queue);
     }
     for (name, kind) in [("xd", "direct"), ("xf", "fanout"), ("xt", "topic"), ("xh", "headers")] {
-        c.ok("EXCHANGE_DECLARE", json!({"name": name, "type": kind, "durable": true}));
+        client.ok("EXCHANGE_DECLARE", json!({"name": name, "type": kind, "durable": true}));
     }
     let mut bind = |exchange: &str, queue: &str, key: &str, arguments: Value| {
-        c.ok(
+        client.ok(
             "QUEUE_BIND",
             json!({"queueName": queue, "exchangeName": exchange, "routingKey": key, "arguments": arguments}),
         );
@@ -101,7 +101,10 @@ fn exchanges_route_by_their_kind() {
     bind("xt", "t", "a.*.#", json!({}));
     bind("xh", "h", "", json!({"x-match": "all", "n": 1, "s": "x"}));
     let mut publish = |exchange: &str, key: &str, headers: Value| {
-        c.ok("PUBLISH", json!({"exchangeName": exchange, "routingKey": key, "body": 1, "headers": headers}))["queues"]
+        client.ok(
+            "PUBLISH",
+            json!({"exchangeName": exchange, "routingKey": key, "body": 1, "headers": headers}),
+        )["queues"]
             .as_u64()
             .expect("count")
     };
@@ -118,28 +121,28 @@ fn exchanges_route_by_their_kind() {
 #[test]
 fn a_rejected_message_goes_to_the_dead_letter_exchange() {
     let gateway = Gateway::start();
-    let mut c = MessageX::connect(&gateway.address("messagex"));
-    c.declare("dead");
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    client.declare("dead");
     let arguments = json!({"deadLetterExchange": "", "deadLetterRoutingKey": "dead"});
-    c.ok("QUEUE_DECLARE", json!({"name": "q", "durable": true, "arguments": arguments}));
-    c.publish("q", &json!("poison"));
-    c.consume("q", 1);
-    let d = c.delivery();
-    c.ok("REJECT", json!({"deliveryTag": d["deliveryTag"], "requeue": false}));
-    let got = wait_until("the dead letter", || c.get("dead"));
-    assert_eq!(got["body"], "poison");
+    client.ok("QUEUE_DECLARE", json!({"name": "q", "durable": true, "arguments": arguments}));
+    client.publish("q", &json!("poison"));
+    client.consume("q", 1);
+    let delivery = client.delivery();
+    client.ok("REJECT", json!({"deliveryTag": delivery["deliveryTag"], "requeue": false}));
+    let received = wait_until("the dead letter", || client.get("dead"));
+    assert_eq!(received["body"], "poison");
 }
 
 #[test]
-fn a_topic_keeps_events_and_replays_them_from_any_place() {
+fn topic_replays_retained_events_from_any_position() {
     let gateway = Gateway::start();
     let http_address = gateway.address("http");
     for n in 0..10 {
         let event =
             json!({"specversion": "1.0", "id": format!("e{n}"), "source": "/t", "type": "t", "data": n});
-        let answer = http::publish(&http_address, "kept", &event);
-        assert_eq!(answer.status, 202, "{}", answer.text());
-        assert_eq!(answer.json()["offset"].to_string().trim_matches('"').parse::<u64>().ok(), Some(n));
+        let response = http::publish(&http_address, "kept", &event);
+        assert_eq!(response.status, 202, "{}", response.text());
+        assert_eq!(response.json()["offset"].to_string().trim_matches('"').parse::<u64>().ok(), Some(n));
     }
     let mut sse = Sse::open(&http_address, "topic=kept&lastEventId=earliest", &[]);
     let mut cursors = Vec::new();
@@ -156,12 +159,12 @@ fn a_topic_keeps_events_and_replays_them_from_any_place() {
 }
 
 #[test]
-fn a_wildcard_sees_what_no_topic_keeps_and_replays_what_one_does() {
+fn wildcard_receives_all_live_events_and_replays_retained_ones() {
     let gateway = Gateway::start();
     let address = gateway.address("http");
     let mut live = Sse::open(&address, "topic=orders.%23", &[]);
-    let mut c = MessageX::connect(&gateway.address("messagex"));
-    let reply = c.ok(
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    let reply = client.ok(
         "PUBLISH",
         json!({"exchangeName": "amq.topic", "routingKey": "orders.eu.1", "body": "live only"}),
     );
@@ -177,17 +180,17 @@ fn a_wildcard_sees_what_no_topic_keeps_and_replays_what_one_does() {
 #[test]
 fn an_exact_subscription_creates_its_topic_and_a_broker_publish_does_not() {
     let gateway = Gateway::start();
-    let mut c = MessageX::connect(&gateway.address("messagex"));
+    let mut client = MessageX::connect(&gateway.address("messagex"));
     let publish = json!({"exchangeName": "amq.topic", "routingKey": "t1", "body": 1});
-    assert_eq!(c.ok("PUBLISH", publish.clone())["routed"], false);
+    assert_eq!(client.ok("PUBLISH", publish.clone())["routed"], false);
     let topics = |gateway: &Gateway| {
-        let answer = http::request(&gateway.address("http"), "GET", "/admin/v1/topics", &[], b"").json();
-        answer["topics"].as_array().expect("topics").len()
+        let response = http::request(&gateway.address("http"), "GET", "/admin/v1/topics", &[], b"").json();
+        response["topics"].as_array().expect("topics").len()
     };
     assert_eq!(topics(&gateway), 0);
     let mut sse = Sse::open(&gateway.address("http"), "topic=t1", &[]);
     assert_eq!(topics(&gateway), 1);
-    assert_eq!(c.ok("PUBLISH", publish)["routed"], true);
+    assert_eq!(client.ok("PUBLISH", publish)["routed"], true);
     assert_eq!(sse.next_event().json()["data"], 1);
 }
 
@@ -198,10 +201,10 @@ fn publishing_the_same_event_again_stores_it_once() {
     let event =
         |data: i64| json!({"specversion": "1.0", "id": "same", "source": "/t", "type": "t", "data": data});
     let first = http::publish(&address, "dedup", &event(1));
-    let again = http::publish(&address, "dedup", &event(1));
+    let redelivered = http::publish(&address, "dedup", &event(1));
     let other = http::publish(&address, "dedup", &event(2));
-    assert_eq!((first.status, again.status, other.status), (202, 202, 409), "{}", other.text());
+    assert_eq!((first.status, redelivered.status, other.status), (202, 202, 409), "{}", other.text());
     assert_eq!(first.json()["duplicate"], false);
-    assert_eq!(again.json()["duplicate"], true);
-    assert_eq!(again.json()["offset"], first.json()["offset"]);
+    assert_eq!(redelivered.json()["duplicate"], true);
+    assert_eq!(redelivered.json()["offset"], first.json()["offset"]);
 }

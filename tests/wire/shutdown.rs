@@ -1,4 +1,4 @@
-//! An orderly stop says goodbye in each protocol's words and loses nothing; a failed disk ends the process loudly.
+//! Graceful shutdown notifies clients and preserves confirmed messages. A disk failure exits with an error.
 
 use std::fs;
 
@@ -9,16 +9,16 @@ use harness::{Gateway, Options};
 use serde_json::json;
 
 #[test]
-fn a_stop_says_goodbye_everywhere_keeps_what_was_confirmed_and_exits_with_0() {
+fn graceful_shutdown_notifies_clients_and_keeps_confirmed_messages() {
     let mut gateway = Gateway::start();
-    let mut x = MessageX::connect(&gateway.address("messagex"));
-    x.declare("q");
-    x.publish("q", &json!("kept"));
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    client.declare("q");
+    client.publish("q", &json!("kept"));
     let mut sse = Sse::open(&gateway.address("http"), "topic=t", &[]);
     let mut ws = Ws::connect(&gateway.address("http"));
     ws.subscribe("s", "t");
     gateway.terminate();
-    assert_eq!(x.event()["event"], "SERVER_SHUTDOWN");
+    assert_eq!(client.event()["event"], "SERVER_SHUTDOWN");
     assert_eq!(ws.message()["code"], "draining");
     assert_eq!(ws.receive().expect_err("closed"), 1001);
     while let Some(event) = sse.try_next().expect("ends cleanly") {
@@ -26,57 +26,59 @@ fn a_stop_says_goodbye_everywhere_keeps_what_was_confirmed_and_exits_with_0() {
     }
     assert_eq!(gateway.wait().code(), Some(0), "{}", gateway.log());
     let gateway = gateway.kill_and_restart();
-    let mut x = MessageX::connect(&gateway.address("messagex"));
-    assert_eq!(x.get("q").expect("kept")["body"], "kept");
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    assert_eq!(client.get("q").expect("recovered message")["body"], "kept");
 }
 
 #[test]
-fn a_failed_sync_confirms_nothing_more_names_the_file_and_exits_with_70() {
-    let dir = tempfile::tempdir().expect("folder");
-    let switch = dir.path().join("failing");
-    let faults = format!("fail-sync-when={}", switch.display());
+fn sync_failure_stops_confirms_and_exits_with_70() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let fault_file = dir.path().join("failing");
+    let faults = format!("fail-sync-when={}", fault_file.display());
     let mut gateway = Gateway::start_with(Options::default().env("FRAMEGATE_FAULTS", &faults));
-    let mut x = MessageX::connect(&gateway.address("messagex"));
-    x.declare("q");
-    x.publish("q", &json!("before"));
-    fs::write(&switch, "").expect("switch");
-    let id =
-        x.try_send("PUBLISH", json!({"routingKey": "q", "body": "after", "persistent": true})).expect("sent");
-    assert!(!matches!(x.try_response(&id), Ok(Ok(_))), "no confirm after a failed sync");
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    client.declare("q");
+    client.publish("q", &json!("before"));
+    fs::write(&fault_file, "").expect("toggle fault");
+    let id = client
+        .try_send("PUBLISH", json!({"routingKey": "q", "body": "after", "persistent": true}))
+        .expect("sent");
+    assert!(!matches!(client.try_response(&id), Ok(Ok(_))), "no confirm after a failed sync");
     assert_eq!(gateway.wait().code(), Some(70), "{}", gateway.log());
     assert!(gateway.log().contains("seg-"), "the log names the file: {}", gateway.log());
-    fs::remove_file(&switch).expect("switch");
+    fs::remove_file(&fault_file).expect("toggle fault");
     let gateway = gateway.kill_and_restart_with(Options::default());
-    let mut x = MessageX::connect(&gateway.address("messagex"));
-    assert_eq!(x.get("q").expect("kept")["body"], "before");
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    assert_eq!(client.get("q").expect("recovered message")["body"], "before");
 }
 
 #[test]
-fn a_full_disk_holds_publishers_and_lets_them_go_on_when_there_is_room() {
-    let dir = tempfile::tempdir().expect("folder");
-    let switch = dir.path().join("full");
-    let faults = format!("full-when={}", switch.display());
+fn full_disk_blocks_publishers_until_space_is_freed() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let fault_file = dir.path().join("full");
+    let faults = format!("full-when={}", fault_file.display());
     let gateway = Gateway::start_with(Options::default().env("FRAMEGATE_FAULTS", &faults));
-    let mut x = MessageX::connect(&gateway.address("messagex"));
-    x.ok("AUTH", json!({"username": "guest", "password": "guest", "returnEvents": true}));
-    x.declare("q");
-    x.publish("q", &json!(1));
-    fs::write(&switch, "").expect("switch");
-    let id = x.try_send("PUBLISH", json!({"routingKey": "q", "body": 2, "persistent": true})).expect("sent");
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    client.ok("AUTH", json!({"username": "guest", "password": "guest", "returnEvents": true}));
+    client.declare("q");
+    client.publish("q", &json!(1));
+    fs::write(&fault_file, "").expect("toggle fault");
+    let id =
+        client.try_send("PUBLISH", json!({"routingKey": "q", "body": 2, "persistent": true})).expect("sent");
     let mut other = MessageX::connect(&gateway.address("messagex"));
     other.consume("q", 10);
-    let d = other.delivery();
-    other.ack(&d);
-    assert_eq!(x.event()["event"], "CONNECTION_BLOCKED");
-    fs::remove_file(&switch).expect("switch");
-    assert_eq!(x.event()["event"], "CONNECTION_UNBLOCKED");
-    assert!(x.try_response(&id).expect("connection stays").is_ok());
+    let delivery = other.delivery();
+    other.ack(&delivery);
+    assert_eq!(client.event()["event"], "CONNECTION_BLOCKED");
+    fs::remove_file(&fault_file).expect("toggle fault");
+    assert_eq!(client.event()["event"], "CONNECTION_UNBLOCKED");
+    assert!(client.try_response(&id).expect("connection stays open").is_ok());
     let gateway = gateway.kill_and_restart();
-    let mut x = MessageX::connect(&gateway.address("messagex"));
-    let mut kept = x.get("q").expect("kept");
-    if kept["body"] == 1 {
-        // its ack waited for nothing, so it may not have reached the disk
-        kept = x.get("q").expect("kept");
+    let mut client = MessageX::connect(&gateway.address("messagex"));
+    let mut recovered = client.get("q").expect("recovered message");
+    if recovered["body"] == 1 {
+        // Acks do not wait for a sync, so this one may have been lost.
+        recovered = client.get("q").expect("recovered message");
     }
-    assert_eq!(kept["body"], 2);
+    assert_eq!(recovered["body"], 2);
 }

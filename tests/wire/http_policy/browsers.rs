@@ -86,14 +86,14 @@ fn listed_hosts_and_origins_are_served() {
         "[http]\nallowed_hosts = ['Broker.example']\nallowed_origins = ['https://app.example']\n\
          [protocols.bunqueue]\ncors_origins = ['https://jobs.example']\n",
     );
-    let own = [("Host", "broker.example:81"), ("Origin", "http://broker.example:81")];
+    let same_origin = [("Host", "broker.example:81"), ("Origin", "http://broker.example:81")];
     let jobs = [("Origin", "https://jobs.example")];
-    assert_eq!(status(&gateway, "http GET /admin/v1/queues", &own), 200);
+    assert_eq!(status(&gateway, "http GET /admin/v1/queues", &same_origin), 200);
     assert_eq!(status(&gateway, "http GET /a2a/tasks", &[("Origin", "https://app.example")]), 200);
     assert_eq!(status(&gateway, "bunqueue-http GET /queues", &jobs), 200);
     assert_eq!(status(&gateway, PUBLISH, &jobs), 403, "listed for another listener");
     assert_eq!(status(&gateway, PUBLISH, &[("Origin", "http://app.example")]), 403, "another scheme");
-    assert_eq!(status(&gateway, PUBLISH, &[own[0], ("Sec-Fetch-Site", "same-site")]), 403);
+    assert_eq!(status(&gateway, PUBLISH, &[same_origin[0], ("Sec-Fetch-Site", "same-site")]), 403);
 }
 
 #[test]

@@ -40,11 +40,11 @@ fn get_http2(gateway: &Gateway, listener: &str, path: &str, headers: Headers<'_>
 #[test]
 fn the_http2_authority_counts_as_the_host() {
     let gateway = start("[protocols.cloudevents]\ncors_origins = ['https://app.example']");
-    let own = [(":authority", "localhost:7"), ("origin", "http://localhost:7")];
-    assert!(get_http2(&gateway, "http", "/admin/v1/queues", &own)["queues"].is_array());
-    assert_eq!(get_http2(&gateway, "http", "/v1/topics/t/events?group=g", &own), json!([]));
-    assert_eq!(get_http2(&gateway, "eventmesh-http", "/events/poll?clientId=c", &own), json!([]));
-    assert_eq!(get_http2(&gateway, "http", "/a2a", &own)["url"], "http://localhost:7/a2a");
+    let same_origin = [(":authority", "localhost:7"), ("origin", "http://localhost:7")];
+    assert!(get_http2(&gateway, "http", "/admin/v1/queues", &same_origin)["queues"].is_array());
+    assert_eq!(get_http2(&gateway, "http", "/v1/topics/t/events?group=g", &same_origin), json!([]));
+    assert_eq!(get_http2(&gateway, "eventmesh-http", "/events/poll?clientId=c", &same_origin), json!([]));
+    assert_eq!(get_http2(&gateway, "http", "/a2a", &same_origin)["url"], "http://localhost:7/a2a");
     let foreign = [(":authority", "a.example"), ("origin", "http://a.example")];
     assert_eq!(get_http2(&gateway, "http", "/admin/v1/queues", &foreign[..1])["status"], 403);
     assert_eq!(get_http2(&gateway, "http", "/a2a/tasks", &foreign)["code"], "host_refused");

@@ -1,4 +1,5 @@
-//! What applications of lapin do, one connection for each check; prints the totals that the caller reads.
+//! Interoperability checks with the lapin client. Each check has its own connection, and the runner parses
+//! the totals.
 
 use std::error::Error;
 use std::future::Future;
@@ -12,8 +13,8 @@ use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProper
 
 type Outcome = Result<(), Box<dyn Error + Send + Sync>>;
 
-fn equal<T: PartialEq + std::fmt::Debug>(got: T, wanted: T) -> Outcome {
-    if got == wanted { Ok(()) } else { Err(format!("got {got:?}, expected {wanted:?}").into()) }
+fn check_eq<T: PartialEq + std::fmt::Debug>(actual: T, expected: T) -> Outcome {
+    if actual == expected { Ok(()) } else { Err(format!("got {actual:?}, expected {expected:?}").into()) }
 }
 
 async fn connect() -> Result<Connection, lapin::Error> {
@@ -26,18 +27,18 @@ async fn queue(channel: &Channel, arguments: FieldTable) -> Result<String, lapin
     Ok(channel.queue_declare("".into(), options, arguments).await?.name().to_string())
 }
 
-async fn put(channel: &Channel, exchange: &str, key: &str, body: &[u8], properties: BasicProperties) -> Result<Confirmation, lapin::Error> {
+async fn publish(channel: &Channel, exchange: &str, key: &str, body: &[u8], properties: BasicProperties) -> Result<Confirmation, lapin::Error> {
     channel.basic_publish(exchange.into(), key.into(), BasicPublishOptions { mandatory: true, ..Default::default() }, body, properties).await?.await
 }
 
-async fn take(channel: &Channel, queue: &str) -> Result<Delivery, Box<dyn Error + Send + Sync>> {
+async fn wait_for_message(channel: &Channel, queue: &str) -> Result<Delivery, Box<dyn Error + Send + Sync>> {
     for _ in 0..300 {
-        if let Some(got) = channel.basic_get(queue.into(), BasicGetOptions { no_ack: true }).await? {
-            return Ok(got.delivery);
+        if let Some(message) = channel.basic_get(queue.into(), BasicGetOptions { no_ack: true }).await? {
+            return Ok(message.delivery);
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    Err(format!("nothing came to {queue}").into())
+    Err(format!("no message arrived in {queue}").into())
 }
 
 fn arguments(pairs: &[(&str, AMQPValue)]) -> FieldTable {
@@ -60,11 +61,11 @@ async fn confirms_and_consumes(channel: Channel) -> Outcome {
         confirms.push(channel.basic_publish("".into(), queue.as_str().into(), BasicPublishOptions::default(), &n.to_be_bytes(), properties).await?);
     }
     for confirm in confirms {
-        equal(matches!(confirm.await?, Confirmation::Ack(_)), true)?;
+        check_eq(matches!(confirm.await?, Confirmation::Ack(_)), true)?;
     }
     for n in 0..300_u32 {
         let delivery = consumer.next().await.ok_or("the consumer ended")??;
-        equal(delivery.data.to_vec(), n.to_be_bytes().to_vec())?;
+        check_eq(delivery.data.to_vec(), n.to_be_bytes().to_vec())?;
         delivery.ack(BasicAckOptions::default()).await?;
     }
     Ok(())
@@ -94,20 +95,20 @@ async fn header_types(channel: Channel) -> Outcome {
         ("p", AMQPValue::ShortUInt(60_000)),
     ]);
     let sent = BasicProperties::default().with_headers(headers).with_message_id("m".into()).with_priority(3).with_timestamp(1_700_000_000);
-    put(&channel, "", &queue, b"x", sent.clone()).await?;
-    equal(take(&channel, &queue).await?.properties, sent)
+    publish(&channel, "", &queue, b"x", sent.clone()).await?;
+    check_eq(wait_for_message(&channel, &queue).await?.properties, sent)
 }
 
 async fn returns_and_nacks(channel: Channel) -> Outcome {
     channel.confirm_select(ConfirmSelectOptions::default()).await?;
-    let Confirmation::Ack(Some(returned)) = put(&channel, "", "nobody-listens", b"x", BasicProperties::default()).await? else {
-        return Err("a mandatory message without a queue did not come back".into());
+    let Confirmation::Ack(Some(returned)) = publish(&channel, "", "nobody-listens", b"x", BasicProperties::default()).await? else {
+        return Err("an unroutable mandatory message was not returned".into());
     };
-    equal((returned.reply_code, returned.reply_text.to_string()), (312, "NO_ROUTE".to_owned()))?;
+    check_eq((returned.reply_code, returned.reply_text.to_string()), (312, "NO_ROUTE".to_owned()))?;
     let full = arguments(&[("x-max-length", AMQPValue::LongInt(1)), ("x-overflow", AMQPValue::LongString("reject-publish".into()))]);
     let queue = queue(&channel, full).await?;
-    equal(matches!(put(&channel, "", &queue, b"1", BasicProperties::default()).await?, Confirmation::Ack(None)), true)?;
-    equal(matches!(put(&channel, "", &queue, b"2", BasicProperties::default()).await?, Confirmation::Nack(_)), true)
+    check_eq(matches!(publish(&channel, "", &queue, b"1", BasicProperties::default()).await?, Confirmation::Ack(None)), true)?;
+    check_eq(matches!(publish(&channel, "", &queue, b"2", BasicProperties::default()).await?, Confirmation::Nack(_)), true)
 }
 
 async fn exchanges(channel: Channel) -> Outcome {
@@ -118,9 +119,9 @@ async fn exchanges(channel: Channel) -> Outcome {
         channel.exchange_declare(name.into(), kind, ExchangeDeclareOptions::default(), FieldTable::default()).await?;
         let queue = queue(&channel, FieldTable::default()).await?;
         channel.queue_bind(queue.as_str().into(), name.into(), pattern.into(), QueueBindOptions::default(), FieldTable::default()).await?;
-        put(&channel, name, key, b"x", BasicProperties::default()).await?;
-        let got = take(&channel, &queue).await?;
-        equal((got.exchange.to_string(), got.routing_key.to_string()), (name.to_owned(), key.to_owned()))?;
+        publish(&channel, name, key, b"x", BasicProperties::default()).await?;
+        let actual = wait_for_message(&channel, &queue).await?;
+        check_eq((actual.exchange.to_string(), actual.routing_key.to_string()), (name.to_owned(), key.to_owned()))?;
         channel.exchange_delete(name.into(), ExchangeDeleteOptions::default()).await?;
     }
     Ok(())
@@ -129,34 +130,34 @@ async fn exchanges(channel: Channel) -> Outcome {
 async fn refusal_closes_the_channel(channel: Channel) -> Outcome {
     let passive = QueueDeclareOptions { passive: true, ..Default::default() };
     let Err(error) = channel.queue_declare("lapin-missing".into(), passive, FieldTable::default()).await else {
-        return Err("there is no such queue".into());
+        return Err("passive declare of a missing queue succeeded".into());
     };
-    equal(error.to_string().contains("NOT_FOUND - no queue 'lapin-missing' in vhost '/'"), true)
+    check_eq(error.to_string().contains("NOT_FOUND - no queue 'lapin-missing' in vhost '/'"), true)
 }
 
 async fn dead_letters(channel: Channel) -> Outcome {
     let dead = queue(&channel, FieldTable::default()).await?;
-    let to_dead = arguments(&[
+    let dead_letter_arguments = arguments(&[
         ("x-dead-letter-exchange", AMQPValue::LongString("".into())),
         ("x-dead-letter-routing-key", AMQPValue::LongString(dead.as_str().into())),
         ("x-message-ttl", AMQPValue::LongInt(20)),
     ]);
-    let queue = queue(&channel, to_dead).await?;
-    put(&channel, "", &queue, b"x", BasicProperties::default()).await?;
-    let properties = take(&channel, &dead).await?.properties;
+    let queue = queue(&channel, dead_letter_arguments).await?;
+    publish(&channel, "", &queue, b"x", BasicProperties::default()).await?;
+    let properties = wait_for_message(&channel, &dead).await?.properties;
     let headers = properties.headers().as_ref().ok_or("no headers")?;
     let Some(AMQPValue::FieldArray(deaths)) = headers.inner().get("x-death") else { return Err("no x-death".into()) };
-    let Some(AMQPValue::FieldTable(death)) = deaths.as_slice().first() else { return Err("no death".into()) };
-    equal(death.inner().get("count"), Some(&AMQPValue::LongLongInt(1)))?;
-    equal(death.inner().get("reason"), Some(&AMQPValue::LongString("expired".into())))
+    let Some(AMQPValue::FieldTable(death)) = deaths.as_slice().first() else { return Err("empty x-death".into()) };
+    check_eq(death.inner().get("count"), Some(&AMQPValue::LongLongInt(1)))?;
+    check_eq(death.inner().get("reason"), Some(&AMQPValue::LongString("expired".into())))
 }
 
 async fn large_bodies(channel: Channel) -> Outcome {
     let queue = queue(&channel, FieldTable::default()).await?;
     for size in [0, 1, 131_064, 131_065, 2_000_000] {
         let body = vec![size as u8; size];
-        put(&channel, "", &queue, &body, BasicProperties::default()).await?;
-        equal(take(&channel, &queue).await?.data == body, true)?;
+        publish(&channel, "", &queue, &body, BasicProperties::default()).await?;
+        check_eq(wait_for_message(&channel, &queue).await?.data == body, true)?;
     }
     Ok(())
 }
@@ -169,24 +170,24 @@ struct Totals {
 
 impl Totals {
     async fn check<F: Future<Output = Outcome>>(&mut self, name: &str, run: impl FnOnce(Channel) -> F) {
-        let whole = async {
+        let check = async {
             let connection = connect().await?;
-            // held until the end: the last handle of a channel closes it
+            // Keep a handle until the end, because dropping the last one closes the channel.
             let channel = connection.create_channel().await?;
             run(channel.clone()).await?;
             connection.close(200, "done".into()).await?;
             Ok::<_, Box<dyn Error + Send + Sync>>(())
         };
-        match tokio::time::timeout(Duration::from_secs(30), whole).await {
+        match tokio::time::timeout(Duration::from_secs(30), check).await {
             Ok(Ok(())) => self.passed += 1,
             Ok(Err(error)) => self.fail(name, &error.to_string()),
-            Err(_) => self.fail(name, "took 30 s"),
+            Err(_) => self.fail(name, "timed out after 30 s"),
         }
     }
 
-    fn fail(&mut self, name: &str, why: &str) {
+    fn fail(&mut self, name: &str, reason: &str) {
         self.failed += 1;
-        println!("FAILED {name}: {why}");
+        println!("FAILED {name}: {reason}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Where a broker lives during a case: one backend, its store behind a gate, and the ways to start, stop and kill it.
+//! Starts, stops and kills a broker on one storage backend.
 
 use std::sync::Arc;
 
@@ -6,15 +6,15 @@ use framegate_broker::{Broker, HeaderTable, Limits, Startup};
 use framegate_storage::ShardStore;
 use framegate_storage::conformance::{Factory, Loss};
 
-use crate::gate::Gate;
+use crate::detachable::DetachableStore;
 use crate::journal::Simulated;
 use crate::support::name;
 
 /// A backend under test.
 pub(crate) enum Backend {
-    /// Nothing is lost but what a kill between two calls loses.
+    /// A backend that can only be killed between two store calls.
     Any(Box<dyn Factory>),
-    /// Simulated files can die at any change.
+    /// Simulated files, which can crash at any file operation.
     Simulated(Box<Simulated>),
 }
 
@@ -27,103 +27,102 @@ impl Backend {
     }
 }
 
-/// See the module.
-pub(crate) struct Home {
+/// A storage backend and the broker that currently runs on it.
+pub(crate) struct Fixture {
     backend: &'static str,
     factory: Backend,
-    running: Option<(Broker, Arc<Gate>)>,
+    running: Option<(Broker, Arc<DetachableStore>)>,
     kills: u64,
-    /// Bounds of the next start.
+    /// The limits for the next start.
     pub(crate) limits: Limits,
 }
 
-impl Home {
-    /// Nothing runs.
+impl Fixture {
     pub(crate) fn new(backend: &'static str, factory: Backend) -> Self {
         Self { backend, factory, running: None, kills: 0, limits: Limits::default() }
     }
 
-    /// Name for the table.
+    /// Returns the backend name shown in the report.
     pub(crate) fn backend(&self) -> &'static str {
         self.backend
     }
 
-    /// A broker over a new, empty store with the default bounds.
+    /// Starts a broker with default limits on an empty store.
     pub(crate) async fn fresh(&mut self) -> Broker {
         self.limits = Limits::default();
         self.fresh_with_limits().await
     }
 
-    /// A broker over a new, empty store.
+    /// Starts a broker with `self.limits` on an empty store.
     pub(crate) async fn fresh_with_limits(&mut self) -> Broker {
-        self.end().await;
+        self.stop().await;
         let store = self.factory.factory().create().expect("a new store opens");
         self.start(store)
     }
 
-    /// Stops in order and starts again.
+    /// Restarts the broker gracefully.
     pub(crate) async fn restart(&mut self) -> Broker {
-        let (broker, gate) = self.running.take().expect("a broker runs");
+        let (broker, detachable) = self.running.take().expect("running broker");
         broker.stop().await.expect("a clean stop");
-        drop(gate.take());
+        drop(detachable.detach());
         self.reopen()
     }
 
-    /// Kills and starts again. What the kill takes is chosen by the number of the kill.
+    /// Kills and restarts the broker. The kill count seeds the data loss.
     pub(crate) async fn crash(&mut self) -> Broker {
         self.kill().await;
         self.reopen()
     }
 
-    /// Kills: the store is gone between two calls, with whatever was under way. When this returns nothing of the
-    /// broker runs, and everything that left it is in the outboxes.
+    /// Detaches and kills the store. On return, the broker has stopped and all its output is in the outboxes.
     pub(crate) async fn kill(&mut self) {
-        let (broker, gate) = self.running.take().expect("a broker runs");
+        let (broker, detachable) = self.running.take().expect("running broker");
         self.kills += 1;
         let power = Loss::Power { seed: self.kills };
         let process = self.kills.is_multiple_of(2) && self.backend != "journal";
         let loss = if process { Loss::Process } else { power };
-        if let Some(store) = gate.take() {
-            self.factory.factory().kill(store, loss).expect("the backend has such kills");
+        if let Some(store) = detachable.detach() {
+            self.factory.factory().kill(store, loss).expect("backend supports this loss mode");
         }
         let _ = broker.stop().await;
     }
 
-    /// Lets the store die within so many changes of its files, where that can be had; what lives on is the broker.
-    pub(crate) fn die_after(&mut self, changes: u64) {
+    /// Crashes simulated files after `changes` operations while the broker keeps running. Has no effect on
+    /// other backends.
+    pub(crate) fn crash_after(&mut self, changes: u64) {
         if let Backend::Simulated(factory) = &self.factory {
             factory.crash_after(changes);
         }
     }
 
-    /// Starts over what the last life left.
+    /// Starts a broker on the existing data.
     pub(crate) fn reopen(&mut self) -> Broker {
-        let store = self.factory.factory().open().expect("what was left opens");
+        let store = self.factory.factory().open().expect("reopen store");
         self.start(store)
     }
 
-    /// The store of the running broker.
+    /// Returns the store of the running broker.
     pub(crate) fn store(&self) -> &dyn ShardStore {
-        &*self.running.as_ref().expect("a broker runs").1
+        &*self.running.as_ref().expect("running broker").1
     }
 
-    /// Ends what runs, if something does.
-    pub(crate) async fn end(&mut self) {
-        if let Some((broker, gate)) = self.running.take() {
+    /// Stops the broker if it is running.
+    pub(crate) async fn stop(&mut self) {
+        if let Some((broker, detachable)) = self.running.take() {
             let _ = broker.stop().await;
-            drop(gate.take());
+            drop(detachable.detach());
         }
     }
 
     fn start(&mut self, store: Arc<dyn ShardStore>) -> Broker {
-        let gate = Gate::new(store);
-        let broker = start(Arc::clone(&gate) as _, self.limits.clone());
-        self.running = Some((broker.clone(), gate));
+        let detachable = DetachableStore::new(store);
+        let broker = start(Arc::clone(&detachable) as _, self.limits.clone());
+        self.running = Some((broker.clone(), detachable));
         broker
     }
 }
 
-/// Starts a broker over any store.
+/// Starts a broker on any store.
 pub(crate) fn start(store: Arc<dyn ShardStore>, limits: Limits) -> Broker {
     let headers = HeaderTable::default();
     Broker::start(Startup { store, limits, headers, vhosts: vec![name("/")] }).expect("the broker starts")
