@@ -12,7 +12,7 @@ RUN cargo build --release --locked -p framegate --features full
 
 FROM debian:bookworm-slim
 COPY --from=build /src/target/release/framegate /usr/local/bin/framegate
-# Receivers of web hooks are trusted by these.
+# Root certificates for verifying webhook receivers.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY deploy/framegate.toml /etc/framegate/framegate.toml
 RUN install -d -o 10001 -g 10001 -m 0700 /var/lib/framegate
@@ -20,8 +20,8 @@ USER 10001:10001
 VOLUME /var/lib/framegate
 ENV FRAMEGATE_CONFIG=/etc/framegate/framegate.toml
 ENV FRAMEGATE_DATA_DIR=/var/lib/framegate
-# Inside a container loopback reaches nobody. Without users or tokens in the configuration the start is then refused,
-# unless --allow-anonymous is passed.
+# Published ports cannot reach the container's loopback interface, so listen on all addresses. The server then
+# refuses to start unless users or tokens are configured or --allow-anonymous is passed.
 ENV FRAMEGATE_LISTENERS__HTTP__ADDR=0.0.0.0:8080
 ENV FRAMEGATE_LISTENERS__MESSAGEX__ADDR=0.0.0.0:5678
 ENV FRAMEGATE_LISTENERS__AMQP__ADDR=0.0.0.0:5672

@@ -1,5 +1,5 @@
-# For a first look: docker compose -f deploy/compose.yaml up. Ports are published on this machine's loopback only, which is
-# why clients without credentials are let in; configure [auth] and drop the flag before you publish them wider.
+# Local trial: docker compose -f deploy/compose.yaml up. Anonymous access is enabled because the ports are
+# published on loopback only. Configure [auth] and remove the flag before exposing them.
 services:
   framegate:
     build:
