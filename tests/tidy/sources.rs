@@ -40,7 +40,7 @@ fn comments_cite_only_documents_in_the_repository() {
 }
 
 /// Types without interior mutability. An allowlist also catches a lock or an atomic inside a struct.
-const IMMUTABLE_TYPES: &[&str] = &["&str", "[u8;", "LazyLock<String>", "ProtocolPlugin"];
+const IMMUTABLE_TYPES: &[&str] = &["&str", "[u8;", "KnownParameters", "LazyLock<String>"];
 
 /// The permitted mutable statics, as path prefix and name.
 const STATIC_EXCEPTIONS: &[(&str, &str)] = &[

@@ -201,10 +201,10 @@ fn publishing_the_same_event_again_stores_it_once() {
     let event =
         |data: i64| json!({"specversion": "1.0", "id": "same", "source": "/t", "type": "t", "data": data});
     let first = http::publish(&address, "dedup", &event(1));
-    let redelivered = http::publish(&address, "dedup", &event(1));
+    let duplicate = http::publish(&address, "dedup", &event(1));
     let other = http::publish(&address, "dedup", &event(2));
-    assert_eq!((first.status, redelivered.status, other.status), (202, 202, 409), "{}", other.text());
+    assert_eq!((first.status, duplicate.status, other.status), (202, 202, 409), "{}", other.text());
     assert_eq!(first.json()["duplicate"], false);
-    assert_eq!(redelivered.json()["duplicate"], true);
-    assert_eq!(redelivered.json()["offset"], first.json()["offset"]);
+    assert_eq!(duplicate.json()["duplicate"], true);
+    assert_eq!(duplicate.json()["offset"], first.json()["offset"]);
 }
