@@ -4,5 +4,6 @@
 use harness as _;
 
 mod crates;
+mod layers;
 mod sources;
 mod workspace;

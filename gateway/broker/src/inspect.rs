@@ -2,9 +2,9 @@
 
 use framegate_storage::{Extent, Lsn, Pos, ShardId, ShardStore};
 
-use crate::handle::StartError;
 pub use crate::record::lost_records;
-use crate::shard::{Loaded, Survey, check_bodies, go_on, load};
+use crate::shard::log::recovery::{Recovered, StartError, check_bodies, load, replay_from};
+use crate::shard::log::segment_usage::SegmentUsage;
 use crate::types::name::Name;
 
 /// A summary of a log. Message counts cover only persistent messages in durable queues.
@@ -82,8 +82,8 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
     check_bodies(&loaded.state, store, shard)?;
     let (extents, bodies) = (store.extents(shard), store.bodies(shard));
     let frozen = loaded.state.freeze();
-    let survey = Survey::new(&extents, &[&frozen]);
-    let apart = Survey::new(&bodies, &[&frozen]);
+    let usage = SegmentUsage::new(&extents, &[&frozen]);
+    let blob_usage = SegmentUsage::new(&bodies, &[&frozen]);
     let state = &loaded.state;
     let queues = state.queues().map(|queue| FoundQueue {
         vhost: queue.vhost.clone(),
@@ -107,9 +107,9 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
         next: loaded.next,
         time_ms: loaded.time_ms,
         log_bytes: loaded.log_bytes,
-        live_bytes: survey.live_bytes,
-        extents: survey.live(&extents),
-        bodies: apart.live(&bodies),
+        live_bytes: usage.live_bytes,
+        extents: usage.live(&extents),
+        bodies: blob_usage.live(&bodies),
         queues: queues.collect(),
         topics: topics.collect(),
         exchanges: state.exchanges.len(),
@@ -128,7 +128,7 @@ pub fn fingerprint(store: &dyn ShardStore) -> Result<u64, StartError> {
 
 /// An incremental [`fingerprint`], for tests that compare many prefixes of one log.
 #[derive(Default)]
-pub struct Fingerprints(Option<Loaded>);
+pub struct Fingerprints(Option<Recovered>);
 
 impl Fingerprints {
     /// Replays the blocks at and after `from` on top of the current state. This method blocks.
@@ -136,15 +136,17 @@ impl Fingerprints {
     /// # Errors
     /// See [`inspect`].
     pub fn go_on(&mut self, store: &dyn ShardStore, from: Pos) -> Result<(), StartError> {
-        let loaded = self.0.get_or_insert_with(|| Loaded::from(Lsn(1)));
+        let loaded = self.0.get_or_insert_with(|| Recovered::empty(Lsn(1)));
         loaded.from = loaded.next;
-        go_on(store, ShardId(0), from, loaded)
+        replay_from(store, ShardId(0), from, loaded)
     }
 
     /// Returns the hash of the state replayed so far.
     #[must_use]
     pub fn hash(&self) -> u64 {
-        self.0.as_ref().map_or_else(|| Loaded::from(Lsn(1)).state.content_hash(), |l| l.state.content_hash())
+        self.0
+            .as_ref()
+            .map_or_else(|| Recovered::empty(Lsn(1)).state.content_hash(), |l| l.state.content_hash())
     }
 }
 

@@ -1,8 +1,23 @@
-//! Routing, queues and topics: one state machine over one log.
+//! The message broker: exchanges, queues, topics and jobs, as one state machine over one log.
 //!
-//! The broker names no protocol, no codec and no socket. It sees frames, envelopes, names and positions.
-//! Sessions hand it batches of requests and hear effects, in the order in which they were decided.
+//! The broker is independent of protocols and does no network I/O. A protocol session submits [`Request`]s
+//! through a [`Connection`] and receives [`Effect`]s from its [`Outbox`]. See [`Broker`] for an example.
+//!
+//! # Layers
+//!
+//! A module imports only from those listed before it.
+//!
+//! | modules | responsibility |
+//! |---|---|
+//! | `limits`, `metrics`, `clock`, `types` | configuration and plain data |
+//! | `schedule`, `routing`, `feed` | cron patterns, exchange matching and subscriber buffers |
+//! | `record`, `state` | the log format, and the state that records produce |
+//! | `shared` | what client tasks share with the shard |
+//! | `shard` | the state machine: components, and the handlers that coordinate them |
+//! | `runtime` | the threads that run the shard |
+//! | `handle`, `inspect` | the public entry points |
 
+mod clock;
 pub mod feed;
 mod handle;
 mod inspect;
@@ -10,16 +25,17 @@ pub mod limits;
 mod metrics;
 mod record;
 mod routing;
+mod runtime;
 mod schedule;
 mod shard;
+mod shared;
 mod state;
+#[cfg(test)]
+mod tests;
 mod types;
 
-#[cfg(test)]
-use shard::tests;
-
 pub use feed::{Cursor, FeedEvent, FeedItem, Slow, Subscribe, Subscription};
-pub use handle::{Broker, Connection, KvStore, Outbox, StartError, Startup};
+pub use handle::{Broker, Connection, KvStore, Outbox, Startup};
 pub use inspect::{
     Fingerprints, FoundQueue, FoundTopic, Inspection, discarded_bodies, fingerprint, inspect, lost_records,
     unreadable,
@@ -27,6 +43,7 @@ pub use inspect::{
 pub use limits::Limits;
 pub use metrics::Metrics;
 pub use schedule::{NewSchedule, PatternError, Schedule, Timing};
+pub use shard::log::recovery::StartError;
 pub use types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue,
     Overflow, PriorityMode, QueueProperties, QueueSpec, TopicSpec,

@@ -1,13 +1,16 @@
-//! One client's connection: the way in, and the way out.
+//! A client's connection to the broker, and the outbox from which it receives effects.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::{Semaphore, oneshot};
 
-use super::{Alive, Shared, permissions, route};
-use crate::shard::command::{Batch, Command, Window};
+use super::{ShutdownGuard, blob, permissions, route};
+use crate::limits::BATCHES_UNTAKEN_MAX;
+use crate::runtime::Executor;
+use crate::shard::command::{Batch, Command, NewConnection, Peer, Task};
+use crate::shared::Window;
 use crate::types::error::BrokerError;
 use crate::types::event::Happening;
 use crate::types::ids::{ConnectionId, RequestId};
@@ -16,139 +19,95 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Effect, Request};
 
-/// One client's connection. Dropping it sends the disconnect on a path that is never full: its consumers end, what it
-/// holds returns to the queues, its exclusive queues are deleted.
+/// Submits the requests of one client. Created by [`Broker::connect`](crate::Broker::connect).
+///
+/// Dropping the connection cancels its consumers, requeues its unsettled messages and deletes its exclusive
+/// queues. That never blocks.
+///
+/// # Examples
+///
+/// ```
+/// use framegate_broker::{Broker, BrokerError, Effect, Name, Principal, Query, Request, RequestId};
+///
+/// # async fn example(broker: &Broker, user: &Principal) -> Result<(), BrokerError> {
+/// let (connection, mut outbox) = broker.connect(user, &Name::from_static("/"), "example")?;
+/// connection.submit(vec![(RequestId(1), Request::Query(Query::Queues))]).await?;
+///
+/// let effects = outbox.recv().await.unwrap_or_default();
+/// assert!(matches!(effects[..], [Effect::Reply(RequestId(1), Ok(_))]));
+/// # Ok(())
+/// # }
+/// ```
 pub struct Connection {
-    id: ConnectionId,
-    vhost: Name,
-    principal: Principal,
-    /// The same principal, shared with the outbox.
+    submitter: Submitter,
+    /// The current principal, shared with the outbox.
     outbox_principal: Arc<ArcSwap<Principal>>,
-    shared: Arc<Shared>,
     window: Arc<Window>,
-    untaken: Arc<Semaphore>,
-    /// The broker lives as long as somebody is connected.
-    _alive: Option<Arc<Alive>>,
+    _guard: Arc<ShutdownGuard>,
 }
 
 impl Connection {
-    pub(super) fn new(
-        id: ConnectionId,
-        vhost: Name,
-        principal: Principal,
-        shared: Arc<Shared>,
-        window: Arc<Window>,
-        untaken: Arc<Semaphore>,
-    ) -> Self {
+    pub(super) fn open(
+        executor: Arc<Executor>,
+        guard: Arc<ShutdownGuard>,
+        principal: &Principal,
+        vhost: &Name,
+        label: &str,
+    ) -> Result<(Self, Outbox), BrokerError> {
+        let id = executor.shared().admission.open_connection()?;
+        let (sender, effects) = unbounded_channel();
+        let window = Arc::new(Window::new(executor.shared().limits.window_bytes));
+        let peer = Peer { vhost: vhost.clone(), user: principal.name().clone(), label: label.to_owned() };
+        let new = NewConnection { id, peer, outbox: sender, window: Arc::clone(&window) };
+        executor.send(Command::Connect(Box::new(new)));
+
         let outbox_principal = Arc::new(ArcSwap::from_pointee(principal.clone()));
-        Self { id, vhost, principal, outbox_principal, shared, window, untaken, _alive: None }
+        let outbox = Outbox { effects, principal: Arc::clone(&outbox_principal), vhost: vhost.clone() };
+        let slots = Arc::new(Semaphore::new(BATCHES_UNTAKEN_MAX));
+        let submitter = Submitter { id, vhost: vhost.clone(), principal: principal.clone(), executor, slots };
+        Ok((Self { submitter, outbox_principal, window, _guard: guard }, outbox))
     }
 
-    pub(super) fn keep_alive(&mut self, alive: Arc<Alive>) {
-        self._alive = Some(alive);
-    }
-
-    /// Its id.
+    /// Returns the connection's id.
     #[must_use]
     pub fn id(&self) -> ConnectionId {
-        self.id
+        self.submitter.id
     }
 
-    /// The vhost it is in.
+    /// Returns the connection's vhost.
     #[must_use]
     pub fn vhost(&self) -> &Name {
-        &self.vhost
+        &self.submitter.vhost
     }
 
-    /// The user it acts for.
+    /// Returns the authenticated user.
     #[must_use]
     pub fn principal(&self) -> &Principal {
-        &self.principal
+        &self.submitter.principal
     }
 
-    /// Replaces the principal (renewed credentials).
+    /// Replaces the principal, for example after the client has renewed its credentials.
     pub fn set_principal(&mut self, principal: Principal) {
         self.outbox_principal.store(Arc::new(principal.clone()));
-        self.principal = principal;
+        self.submitter.principal = principal;
     }
 
-    /// Hands over requests, in order. Checks permissions and routes publishes on the calling task. The future resolves
-    /// when the fold has room for the next batch: at most 4 batches untaken, publishes within the admission
-    /// budget and not while publishers are held, nothing behind a definition before its snapshot is out, nor behind a large body
-    /// before that is stored. It must be polled
-    /// to the end before the next `submit`; meanwhile the session goes on writing. Dropping it drops the requests not yet handed over.
+    /// Submits requests in order. Permission checks and routing run on the calling task.
+    ///
+    /// The future applies backpressure. It waits while four batches are queued, while the admission budget
+    /// is exhausted or publishers are blocked, for a definition to take effect, and for a large body to be
+    /// stored. Keep writing effects to the client meanwhile, and complete the future before the next call.
+    ///
+    /// # Cancel safety
+    /// Dropping the future discards the requests that have not reached the shard.
     ///
     /// # Errors
-    /// `Stopping` or `StorageFailed` when the fold has ended. Refusals of single requests are effects.
+    /// `Stopping` or `StorageFailed` if the broker has stopped. Errors of single requests arrive as effects.
     pub fn submit(
         &self,
         requests: Vec<(RequestId, Request)>,
     ) -> impl Future<Output = Result<(), BrokerError>> + Send + 'static {
-        let (id, vhost, principal) = (self.id, self.vhost.clone(), self.principal.clone());
-        let (shared, untaken) = (Arc::clone(&self.shared), Arc::clone(&self.untaken));
-        async move {
-            if shared.has_failed() {
-                return Err(BrokerError::StorageFailed);
-            }
-            let mut requests = requests.into_iter();
-            while requests.len() > 0 {
-                // up to and including the first definition: what follows is routed by the topology after it
-                let mut tasks = Vec::with_capacity(requests.len());
-                let mut defines = false;
-                let mut bytes = 0;
-                while let Some((_, next)) = requests.as_slice().first() {
-                    // what stands before a publish that is held, or before a large one, does not wait for it
-                    let held = route::waits(next) && shared.gate.closed_for().is_some();
-                    let is_large = shared.is_large(next);
-                    if (held || is_large) && !tasks.is_empty() {
-                        break;
-                    }
-                    if held {
-                        shared.send(Command::Waits(id));
-                        shared.gate.pass().await;
-                    }
-                    let Some((request, what)) = requests.next() else { break };
-                    defines = matches!(what, Request::Define(_) | Request::Mailbox { .. });
-                    let mut task = route::route(&shared, &principal, &vhost, what);
-                    if is_large {
-                        if let Some(hold) = shared.gate.closed_for() {
-                            route::refuse_held(&mut task, hold);
-                        }
-                        shared.store_apart(&vhost, &mut task).await?;
-                    }
-                    bytes += route::bytes(&task);
-                    tasks.push((request, task));
-                    if defines {
-                        break;
-                    }
-                }
-                if bytes > 0
-                    && let Some(hold) = shared.gate.closed_for()
-                {
-                    tasks.iter_mut().for_each(|(_, task)| route::refuse_held(task, hold));
-                    bytes = tasks.iter().map(|(_, task)| route::bytes(task)).sum();
-                    if bytes > 0 {
-                        // it was closed meanwhile
-                        shared.send(Command::Waits(id));
-                        shared.gate.pass().await;
-                    }
-                }
-                let permit = shared.admit(bytes).await?;
-                let slot = Arc::clone(&untaken).acquire_owned().await.map_err(|_| shared.why_ended())?;
-                let (applied, known) = oneshot::channel();
-                let wait = defines && requests.len() > 0;
-                let batch =
-                    Batch { connection: id, tasks, permit, untaken: slot, applied: wait.then_some(applied) };
-                let requests = batch.tasks.len();
-                if !shared.hand_over(Command::Batch(batch), requests, bytes) {
-                    return Err(shared.why_ended());
-                }
-                if wait {
-                    known.await.map_err(|_| shared.why_ended())?;
-                }
-            }
-            Ok(())
-        }
+        self.submitter.clone().submit(requests)
     }
 
     /// Submits a write batch, which may settle this connection's deliveries. Once the batch is durable or
@@ -157,49 +116,136 @@ impl Connection {
     /// # Errors
     /// `Stopping` or `StorageFailed` if the broker has stopped.
     pub async fn commit(&self, id: RequestId, batch: WriteBatch) -> Result<(), BrokerError> {
-        let shared = &self.shared;
-        let task = route::route_batch(shared, &self.principal, &self.vhost, batch).await?;
-        let bytes = route::bytes(&task);
-        let permit = shared.admit(bytes).await?;
-        let untaken = Arc::clone(&self.untaken).acquire_owned().await.map_err(|_| shared.why_ended())?;
-        let batch = Batch { connection: self.id, tasks: vec![(id, task)], permit, untaken, applied: None };
-        if shared.hand_over(Command::Batch(batch), 1, bytes) { Ok(()) } else { Err(shared.why_ended()) }
+        let task =
+            route::route_batch(&self.submitter.executor, self.principal(), self.vhost(), batch).await?;
+        let bytes = route::admission_bytes(&task);
+        self.submitter.send_batch(vec![(id, task)], bytes, None).await
     }
 
-    /// Tells of something that happened on the connection, for broker events. Never waits; what was submitted before comes
-    /// before it.
-    pub fn report(&self, what: Happening) {
-        self.shared.send(Command::Happened(self.id, what));
+    /// Reports a protocol event, which is ordered after the requests submitted so far. Never blocks.
+    pub fn report(&self, event: Happening) {
+        self.submitter.executor.send(Command::ConnectionEvent(self.id(), event));
     }
 
-    /// Gives window bytes back after deliveries were written to the peer.
+    /// Returns bytes to the delivery window after they have been written to the client.
     pub fn written(&self, bytes: usize) {
-        if self.window.give_back(bytes) {
-            self.shared.send(Command::Resume(self.id));
+        if self.window.release(bytes) {
+            self.submitter.executor.send(Command::Resume(self.id()));
         }
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.shared.close_connection();
-        self.shared.send(Command::Disconnect(self.id));
+        let executor = &self.submitter.executor;
+        executor.shared().admission.close_connection();
+        executor.send(Command::Disconnect(self.id()));
     }
 }
 
-/// The way out of a connection.
+/// The part of a connection that a `submit` future owns.
+#[derive(Clone)]
+struct Submitter {
+    id: ConnectionId,
+    vhost: Name,
+    principal: Principal,
+    executor: Arc<Executor>,
+    /// Limits the batches that are queued for the shard.
+    slots: Arc<Semaphore>,
+}
+
+impl Submitter {
+    async fn submit(self, requests: Vec<(RequestId, Request)>) -> Result<(), BrokerError> {
+        let shared = self.executor.shared();
+        if shared.has_failed() {
+            return Err(BrokerError::StorageFailed);
+        }
+        let mut requests = requests.into_iter();
+        while requests.len() > 0 {
+            let mut tasks = Vec::with_capacity(requests.len());
+            let mut bytes = 0;
+            // A definition ends the batch, because later requests must be routed with the new topology.
+            let mut has_definition = false;
+            while !has_definition && let Some((_, next)) = requests.as_slice().first() {
+                let is_blocked = route::waits_when_blocked(next) && shared.gate.closed_for().is_some();
+                let is_large = blob::is_large(&self.executor, next);
+                if (is_blocked || is_large) && !tasks.is_empty() {
+                    // Earlier requests do not wait for this one.
+                    break;
+                }
+                if is_blocked {
+                    self.wait_until_unblocked().await;
+                }
+                let Some((id, request)) = requests.next() else { break };
+                has_definition = matches!(request, Request::Define(_) | Request::Mailbox { .. });
+                let mut task = route::route(shared, &self.principal, &self.vhost, request);
+                if is_large {
+                    if let Some(reason) = shared.gate.closed_for() {
+                        route::reject_blocked(&mut task, reason);
+                    }
+                    blob::store(&self.executor, &self.vhost, &mut task).await?;
+                }
+                bytes += route::admission_bytes(&task);
+                tasks.push((id, task));
+            }
+            if bytes > 0
+                && let Some(reason) = shared.gate.closed_for()
+            {
+                tasks.iter_mut().for_each(|(_, task)| route::reject_blocked(task, reason));
+                bytes = tasks.iter().map(|(_, task)| route::admission_bytes(task)).sum();
+                if bytes > 0 {
+                    // Publishers became blocked while the batch was being routed.
+                    self.wait_until_unblocked().await;
+                }
+            }
+            let (notify, applied) = (has_definition && requests.len() > 0).then(oneshot::channel).unzip();
+            self.send_batch(tasks, bytes, notify).await?;
+            if let Some(applied) = applied {
+                applied.await.map_err(|_| shared.closed_error())?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait_until_unblocked(&self) {
+        self.executor.send(Command::PublisherBlocked(self.id));
+        self.executor.shared().gate.pass().await;
+    }
+
+    async fn send_batch(
+        &self,
+        tasks: Vec<(RequestId, Task)>,
+        bytes: usize,
+        applied: Option<oneshot::Sender<()>>,
+    ) -> Result<(), BrokerError> {
+        let shared = self.executor.shared();
+        let permit = shared.admit(bytes).await?;
+        let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(|_| shared.closed_error())?;
+        let requests = tasks.len();
+        let batch = Batch { connection: self.id, tasks, permit, slot, applied };
+        self.executor.submit(Command::Batch(batch), requests, bytes)
+    }
+}
+
+/// Receives the replies, confirms and deliveries of a [`Connection`].
 pub struct Outbox {
-    effects: mpsc::UnboundedReceiver<Vec<Effect>>,
+    effects: UnboundedReceiver<Vec<Effect>>,
     principal: Arc<ArcSwap<Principal>>,
     vhost: Name,
 }
 
 impl Outbox {
-    pub(super) fn new(effects: mpsc::UnboundedReceiver<Vec<Effect>>, connection: &Connection) -> Self {
-        Self { effects, principal: Arc::clone(&connection.outbox_principal), vhost: connection.vhost.clone() }
+    /// Receives the next batch of effects, or `None` if the broker has stopped. Cancel-safe.
+    pub async fn recv(&mut self) -> Option<Vec<Effect>> {
+        self.effects.recv().await.map(|effects| self.filter_lists(effects))
     }
 
-    /// Filters lists on the receiving task, which keeps pattern matching off the state machine's thread.
+    /// Receives the next batch of effects if one is available.
+    pub fn try_recv(&mut self) -> Option<Vec<Effect>> {
+        self.effects.try_recv().ok().map(|effects| self.filter_lists(effects))
+    }
+
+    /// Filters lists on the receiving task, which keeps pattern matching off the shard's thread.
     fn filter_lists(&self, mut effects: Vec<Effect>) -> Vec<Effect> {
         let principal = self.principal.load();
         for effect in &mut effects {
@@ -208,15 +254,5 @@ impl Outbox {
             }
         }
         effects
-    }
-
-    /// The effects of one pass, in order; None when the broker has stopped. Cancel-safe.
-    pub async fn recv(&mut self) -> Option<Vec<Effect>> {
-        self.effects.recv().await.map(|effects| self.filter_lists(effects))
-    }
-
-    /// Effects that are there now.
-    pub fn try_recv(&mut self) -> Option<Vec<Effect>> {
-        self.effects.try_recv().ok().map(|effects| self.filter_lists(effects))
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::{Shared, route};
+use super::route;
+use crate::runtime::Executor;
 use crate::shard::command::{Command, KvRead};
 use crate::types::error::BrokerError;
 use crate::types::kv::{KeyRange, KvEntry, ScopedKey, WriteBatch};
@@ -32,14 +33,14 @@ use crate::types::request::Reply;
 /// ```
 #[derive(Clone)]
 pub struct KvStore {
-    shared: Arc<Shared>,
+    executor: Arc<Executor>,
     vhost: Name,
     namespace: Name,
 }
 
 impl KvStore {
-    pub(super) fn new(shared: Arc<Shared>, vhost: Name, namespace: Name) -> Self {
-        Self { shared, vhost, namespace }
+    pub(super) fn new(executor: Arc<Executor>, vhost: Name, namespace: Name) -> Self {
+        Self { executor, vhost, namespace }
     }
 
     /// Returns the vhost that the store belongs to.
@@ -111,19 +112,18 @@ impl KvStore {
     /// The first refusal of any part, in which case nothing is written; `Held` if the batch publishes while
     /// publishers are blocked; `Stopping` or `StorageFailed` if the broker has stopped.
     pub async fn commit(&self, principal: &Principal, batch: WriteBatch) -> Result<Reply, BrokerError> {
-        let task = Box::new(route::route_batch(&self.shared, principal, &self.vhost, batch).await?);
-        let bytes = route::bytes(&task);
-        let permit = self.shared.admit(bytes).await?;
+        let task = Box::new(route::route_batch(&self.executor, principal, &self.vhost, batch).await?);
+        let bytes = route::admission_bytes(&task);
+        let permit = self.executor.shared().admit(bytes).await?;
         let (reply, result) = oneshot::channel();
-        // If the shard has stopped, the command is dropped and the channel closes.
-        self.shared.hand_over(Command::Call { vhost: self.vhost.clone(), task, permit, reply }, 1, bytes);
-        result.await.map_err(|_| self.shared.why_ended())?
+        self.executor.submit(Command::Call { vhost: self.vhost.clone(), task, permit, reply }, 1, bytes)?;
+        result.await.map_err(|_| self.executor.shared().closed_error())?
     }
 
     async fn read(&self, range: KeyRange) -> Result<Vec<KvEntry>, BrokerError> {
         let (reply, result) = oneshot::channel();
-        self.shared.send(Command::KvRead(Box::new(KvRead { range, reply })));
-        result.await.map_err(|_| self.shared.why_ended())?
+        self.executor.send(Command::KvRead(Box::new(KvRead { range, reply })));
+        result.await.map_err(|_| self.executor.shared().closed_error())?
     }
 
     fn scoped(&self, key: &str) -> ScopedKey {

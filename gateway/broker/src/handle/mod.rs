@@ -1,152 +1,172 @@
-//! The broker's handle: connections, detached calls, subscriptions, start and stop. Everything here runs on the
-//! caller's task; decisions are the fold's.
+//! The public handles of a broker. They authorize, route and admit requests on the caller's task, and then
+//! submit them to the shard.
 
-mod apart;
-mod awaited;
+mod blob;
 mod connection;
 mod kv;
+mod pending_call;
 mod permissions;
 mod route;
-mod shared;
 mod startup;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use framegate_storage::{Generation, ShardStore, StoreError};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
-use awaited::Awaited;
+use self::pending_call::PendingCall;
+use crate::feed::{Reader, Subscribe, Subscription};
+use crate::metrics::Metrics;
+use crate::runtime::Executor;
+use crate::shard::command::Command;
+use crate::shard::log::recovery::StartError;
+use crate::shared::Shared;
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::name::Name;
+use crate::types::principal::{Principal, Reads};
+use crate::types::removal::MessageCounters;
+use crate::types::request::{Reply, Request};
+
 pub use connection::{Connection, Outbox};
 pub use kv::KvStore;
 #[cfg(test)]
 pub(crate) use route::route as route_request;
-pub(crate) use shared::Shared;
-pub use startup::{StartError, Startup};
+pub use startup::Startup;
 
-use crate::feed::{Reader, Subscribe, Subscription};
-use crate::limits::BATCHES_UNTAKEN_MAX;
-use crate::metrics::Metrics;
-use crate::shard::command::{Command, Opened, Window};
-use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::name::Name;
-use crate::types::principal::{Principal, Reads};
-use crate::types::request::{Reply, Request};
+const PATTERNS_PER_SUBSCRIPTION_MAX: usize = 100;
 
-/// Patterns of one subscription at most.
-const PATTERNS_MAX: usize = 100;
-
-/// The broker. Cheap to clone; all clones are one broker.
+/// A handle to a running broker. Clones are cheap and refer to the same broker.
+///
+/// Call [`stop`](Self::stop) for a clean shutdown. Dropping every handle and connection stops the broker as
+/// if the process had been killed.
+///
+/// # Examples
+///
+/// ```
+/// use std::sync::Arc;
+///
+/// use framegate_broker::{Broker, Define, Name, Principal, QueueSpec, Reply, Request, Startup};
+/// use framegate_storage_memory::MemoryStore;
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let vhost = Name::from_static("/");
+/// let broker = Broker::start(Startup {
+///     store: Arc::new(MemoryStore::new()),
+///     limits: Default::default(),
+///     headers: Default::default(),
+///     vhosts: vec![vhost.clone()],
+/// })?;
+///
+/// let user = Principal::unrestricted(Name::from_static("admin"));
+/// let spec = QueueSpec { name: Name::from_static("orders"), ..QueueSpec::default() };
+/// let reply = broker.call(&user, &vhost, Request::Define(Define::Queue(spec))).await?;
+/// assert!(matches!(reply, Reply::Queue(queue) if queue.ready == 0));
+///
+/// broker.stop().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Broker {
-    shared: Arc<Shared>,
+    executor: Arc<Executor>,
     store: Arc<dyn ShardStore>,
-    alive: Arc<Alive>,
+    guard: Arc<ShutdownGuard>,
 }
 
-/// Held by every handle: the last one that goes without `stop` ends the fold as a kill would.
-pub(crate) struct Alive(Arc<Shared>);
+/// Stops the shard when the last `Broker` or `Connection` is dropped.
+struct ShutdownGuard(Arc<Executor>);
 
-impl Drop for Alive {
+impl Drop for ShutdownGuard {
     fn drop(&mut self) {
-        // after an orderly stop nobody hears it
         self.0.send(Command::Abandon);
     }
 }
 
 impl Broker {
-    /// Claims the shard, recovers, builds the topology and starts the fold. Blocks until recovered.
+    /// Claims the store, recovers its state and starts the broker. Blocks until recovery is complete.
     ///
     /// # Errors
-    /// See `StartError`.
+    /// See [`StartError`].
     pub fn start(startup: Startup) -> Result<Self, StartError> {
-        startup::start(startup)
+        let store = Arc::clone(&startup.store);
+        let executor = startup::start(startup)?;
+        Ok(Self { guard: Arc::new(ShutdownGuard(Arc::clone(&executor))), executor, store })
     }
 
-    /// Opens a connection. `label` is shown to operators (protocol and peer). Never waits.
+    /// Opens a connection. `label` describes the protocol and peer to operators. Never blocks.
     ///
     /// # Errors
-    /// `Limit` when there are too many, `NotFound` for an unknown vhost, `Forbidden` when the principal has no grant there.
+    /// `Limit` if there are too many connections, `NotFound` if the vhost does not exist, and `Forbidden` if
+    /// the principal has no access to it.
     pub fn connect(
         &self,
         principal: &Principal,
         vhost: &Name,
         label: &str,
     ) -> Result<(Connection, Outbox), BrokerError> {
-        self.enter(principal, vhost)?;
-        let id = self.shared.open_connection()?;
-        let (outbox, receiver) = mpsc::unbounded_channel();
-        let window = Arc::new(Window::new(self.shared.limits.window_bytes));
-        let opened = Opened {
-            id,
-            vhost: vhost.clone(),
-            user: principal.name().clone(),
-            label: label.to_owned(),
-            outbox,
-            window: Arc::clone(&window),
-        };
-        self.shared.send(Command::Connect(Box::new(opened)));
-        let untaken = Arc::new(Semaphore::new(BATCHES_UNTAKEN_MAX));
-        let shared = Arc::clone(&self.shared);
-        let mut connection = Connection::new(id, vhost.clone(), principal.clone(), shared, window, untaken);
-        connection.keep_alive(Arc::clone(&self.alive));
-        let outbox = Outbox::new(receiver, &connection);
-        Ok((connection, outbox))
+        self.check_vhost(principal, vhost)?;
+        Connection::open(Arc::clone(&self.executor), Arc::clone(&self.guard), principal, vhost, label)
     }
 
-    /// One request without a connection. Pulled messages are settled by token. Waits for admission and the answer. Who drops the
-    /// future ends a pull's wait, and what it would have got is as if it had never been given.
+    /// Makes one request without a connection. Messages pulled this way are settled by token.
+    ///
+    /// # Cancel safety
+    /// Dropping the future cancels a pull. Its messages are requeued without counting a delivery attempt.
     ///
     /// # Errors
-    /// What the broker answers; `Held` at once for a publish while publishers are held.
+    /// The request's own error. A publish fails immediately with `Held` while publishers are blocked.
     pub async fn call(
         &self,
         principal: &Principal,
         vhost: &Name,
         request: Request,
     ) -> Result<Reply, BrokerError> {
-        self.enter(principal, vhost)?;
-        let is_large = self.shared.is_large(&request);
-        let mut task = route::route(&self.shared, principal, vhost, request);
-        if route::bytes(&task) > 0
-            && let Some(hold) = self.shared.gate.closed_for()
+        self.check_vhost(principal, vhost)?;
+        let is_large = blob::is_large(&self.executor, &request);
+        let mut task = route::route(self.shared(), principal, vhost, request);
+        if route::admission_bytes(&task) > 0
+            && let Some(hold) = self.shared().gate.closed_for()
         {
             return Err(BrokerError::Held { hold });
         }
         if is_large {
-            self.shared.store_apart(vhost, &mut task).await?;
+            blob::store(&self.executor, vhost, &mut task).await?;
         }
-        let bytes = route::bytes(&task);
-        let permit = self.shared.admit(bytes).await?;
-        let (reply, answer) = oneshot::channel();
+        let bytes = route::admission_bytes(&task);
+        let permit = self.shared().admit(bytes).await?;
+        let (reply, response) = oneshot::channel();
         let call = Command::Call { vhost: vhost.clone(), task: Box::new(task), permit, reply };
-        if !self.shared.hand_over(call, 1, bytes) {
-            return Err(self.shared.why_ended());
-        }
-        let mut reply = Awaited { shared: &self.shared, answer: Some(answer) }.answer().await?;
+        self.executor.submit(call, 1, bytes)?;
+        let mut reply = PendingCall::new(&self.executor, response).wait().await?;
         permissions::filter_list(principal, vhost, &mut reply);
         Ok(reply)
     }
 
-    /// Subscribes to topics. Waits until exact topics exist and the subscription is live. Of what a pattern matches it shows the
-    /// topics that the principal may read.
+    /// Subscribes to topics, and returns once the subscription is live.
+    ///
+    /// A name without wildcards creates its topic. A pattern matches only topics that the principal may read.
     ///
     /// # Errors
-    /// `Forbidden`, `Invalid` names, `Limit`.
+    /// `Forbidden`, `Invalid` for a malformed name, or `Limit` if a topic cannot be created.
     pub async fn subscribe(
         &self,
         principal: &Principal,
         vhost: &Name,
-        what: Subscribe,
+        request: Subscribe,
     ) -> Result<Subscription, BrokerError> {
-        self.enter(principal, vhost)?;
-        if what.patterns.is_empty() || what.patterns.len() > PATTERNS_MAX {
-            let value = what.patterns.len().to_string();
-            return Err(BrokerError::Invalid { what: "number of topics", value, reason: "is not 1 to 100" });
+        self.check_vhost(principal, vhost)?;
+        if !(1..=PATTERNS_PER_SUBSCRIPTION_MAX).contains(&request.patterns.len()) {
+            return Err(BrokerError::Invalid {
+                what: "number of topics",
+                value: request.patterns.len().to_string(),
+                reason: "must be between 1 and 100",
+            });
         }
         let reads = principal.reads(vhost);
         let mut reader = None;
-        for pattern in &what.patterns {
+        for pattern in &request.patterns {
             Name::declared(pattern)?;
             if reads == Reads::Nothing || !pattern.contains(['*', '#']) {
                 principal.check(Access::Read, Kind::Topic, pattern, vhost)?;
@@ -154,88 +174,95 @@ impl Broker {
                 reader = Some(Reader::new(principal.clone(), vhost.clone()));
             }
         }
-        let (reply, answer) = oneshot::channel();
-        if !self.shared.send(Command::Subscribe { vhost: vhost.clone(), what, reply }) {
-            return Err(self.shared.why_ended());
-        }
-        let parts = answer.await.unwrap_or_else(|_| Err(self.shared.why_ended()))?;
+        let (reply, response) = oneshot::channel();
+        self.executor.send(Command::Subscribe { vhost: vhost.clone(), request, reply });
+        let parts = response.await.map_err(|_| self.shared().closed_error())??;
         Ok(Subscription::new(parts).read_by(reader))
     }
 
-    /// Wakes the subscribers of busy topics from the task that runs this: run it once, on the runtime that they live on.
-    /// Without it the fold wakes them itself. Never ends.
+    /// Returns a future that wakes the subscribers of busy topics, which the shard otherwise does itself.
+    ///
+    /// Spawn it once, on the subscribers' runtime. It never completes.
     pub fn wake_subscribers(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.shared.hub.clone().run()
+        self.shared().hub.clone().run()
     }
 
     /// Returns the key-value store of a plugin in a vhost. `namespace` is normally the plugin's name.
     #[must_use]
     pub fn kv_store(&self, vhost: &Name, namespace: &'static str) -> KvStore {
-        KvStore::new(Arc::clone(&self.shared), vhost.clone(), Name::from_static(namespace))
+        KvStore::new(Arc::clone(&self.executor), vhost.clone(), Name::from_static(namespace))
     }
 
-    /// Names the store.
+    /// Returns the identifier of the store.
     #[must_use]
     pub fn generation(&self) -> Generation {
-        self.shared.generation
+        self.shared().generation
     }
 
-    /// Counters.
+    /// Returns the broker's counters and gauges.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
-        let held = self.shared.admission_held();
-        self.shared.metrics.admission_bytes.store(held, Ordering::Relaxed);
-        &self.shared.metrics
+        let shared = self.shared();
+        shared.metrics.admission_bytes.store(shared.admission.reserved_bytes(), Ordering::Relaxed);
+        &shared.metrics
     }
 
-    /// The number of queues, consumer groups and topics that hold a message whose body cannot be read.
+    /// Returns the counts of messages added and removed since startup.
+    #[must_use]
+    pub fn message_counters(&self) -> &MessageCounters {
+        &self.shared().messages
+    }
+
+    /// Returns the number of queues, consumer groups and topics that have an unreadable message body.
     #[must_use]
     pub fn read_alarms(&self) -> usize {
-        self.shared.read_alarm.count()
+        self.shared().read_alarm.count()
     }
 
-    /// Broker time minus system time, in ms. It is not zero after the system clock has stepped.
+    /// Returns broker time minus system time. It is not zero after the system clock has stepped.
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
-        self.shared.clock_offset_ms.load(Ordering::Relaxed)
+        self.shared().clock_offset_ms.load(Ordering::Relaxed)
     }
 
-    /// Turns to the storage error when the shard has failed: listeners close, the process exits with 70.
+    /// Watches for a fatal storage error, after which the broker must be restarted.
     #[must_use]
     pub fn failure(&self) -> watch::Receiver<Option<StoreError>> {
-        self.shared.failure()
+        self.shared().failure()
     }
 
-    /// All listeners are bound, by name and address: `broker.started` is published. Never waits.
+    /// Emits the `broker.started` event with the name and address of each listener. Never blocks.
     pub fn announce(&self, listeners: Vec<(String, String)>) {
-        self.shared.send(Command::Started(listeners));
+        self.executor.send(Command::Started(listeners));
     }
 
-    /// Refuses publishes from now on; acks, cancels and queries go on.
+    /// Rejects all further publishes, including blocked ones. Other requests continue to work.
     pub fn refuse_publishes(&self) {
-        self.shared.stopping.store(true, Ordering::Release);
-        // those who wait are refused
-        self.shared.gate.open_for_good();
+        self.shared().stopping.store(true, Ordering::Release);
+        self.shared().gate.open_for_good();
     }
 
-    /// Ends the fold: last block with the clean-shutdown flag, sync, storage shutdown. Waits.
+    /// Shuts down cleanly: writes and syncs a final block, and then closes the store.
     ///
     /// # Errors
-    /// The storage error that kept the stop from being clean.
+    /// The storage error that prevented a clean shutdown.
     pub async fn stop(&self) -> Result<(), StoreError> {
         self.refuse_publishes();
-        let (reply, done) = oneshot::channel();
-        if self.shared.send(Command::Stop(reply)) {
-            let _ = done.await;
-        }
-        if let Some(error) = self.shared.failure().borrow().clone() {
+        let (notify, stopped) = oneshot::channel();
+        self.executor.send(Command::Stop(notify));
+        let _ = stopped.await;
+        if let Some(error) = self.failure().borrow().clone() {
             return Err(error);
         }
         self.store.shutdown()
     }
 
-    fn enter(&self, principal: &Principal, vhost: &Name) -> Result<(), BrokerError> {
-        if !self.shared.vhosts.contains(vhost) {
+    fn shared(&self) -> &Shared {
+        self.executor.shared()
+    }
+
+    fn check_vhost(&self, principal: &Principal, vhost: &Name) -> Result<(), BrokerError> {
+        if !self.shared().vhosts.contains(vhost) {
             return Err(BrokerError::NotFound {
                 kind: Kind::Vhost,
                 name: vhost.clone(),

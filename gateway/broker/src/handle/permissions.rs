@@ -1,6 +1,6 @@
 //! Permission checks for requests, and filters for lists.
 //!
-//! Job requests are checked in the state machine, which can resolve a job id to its queue.
+//! Job requests are checked in the shard, which can resolve a job id to its queue.
 
 use crate::routing::is_predeclared;
 use crate::types::definition::BindTarget;
@@ -40,88 +40,90 @@ pub(super) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
 
 /// Checks a request other than a publish or a job request.
 pub(super) fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
-    let may = |access, kind, name: &Name| principal.check(access, kind, name, vhost);
-    let may_see = |kind, name: &Name| match is_visible(principal, kind, name, vhost) {
+    let require = |access, kind, name: &Name| principal.check(access, kind, name, vhost);
+    let require_visible = |kind, name: &Name| match is_visible(principal, kind, name, vhost) {
         true => Ok(()),
         false => Err(principal.forbidden(Access::Read, kind, name, vhost)),
     };
     match request {
-        Request::Fetch(fetch) => may(Access::Read, Kind::Queue, &fetch.queue),
-        Request::Browse(browse) => may(Access::Read, Kind::Queue, &browse.queue),
-        Request::Consume(consume) => may(Access::Read, Kind::Queue, &consume.queue),
-        Request::ConsumeGroup(consume, _) => may(Access::Read, Kind::Topic, &consume.queue),
-        Request::FetchGroup(fetch, _) => may(Access::Read, Kind::Topic, &fetch.queue),
+        Request::Fetch(fetch) => require(Access::Read, Kind::Queue, &fetch.queue),
+        Request::Browse(browse) => require(Access::Read, Kind::Queue, &browse.queue),
+        Request::Consume(consume) => require(Access::Read, Kind::Queue, &consume.queue),
+        Request::ConsumeGroup(consume, _) => require(Access::Read, Kind::Topic, &consume.queue),
+        Request::FetchGroup(fetch, _) => require(Access::Read, Kind::Topic, &fetch.queue),
         Request::Define(define) => match define {
             Define::Exchange(spec) => {
-                may(Access::Configure, Kind::Exchange, &spec.name)?;
+                require(Access::Configure, Kind::Exchange, &spec.name)?;
                 match &spec.alternate {
-                    Some(alternate) => may(Access::Write, Kind::Exchange, alternate),
+                    Some(alternate) => require(Access::Write, Kind::Exchange, alternate),
                     None => Ok(()),
                 }
             }
-            Define::DeleteExchange { name, .. } => may(Access::Configure, Kind::Exchange, name),
+            Define::DeleteExchange { name, .. } => require(Access::Configure, Kind::Exchange, name),
             Define::Queue(spec) => {
-                // of a name that the broker makes only the beginning is known
-                let made = spec.name.is_empty().then(|| Name::from_static(spec.prefix));
-                let name = made.as_ref().unwrap_or(&spec.name);
-                may(Access::Configure, Kind::Queue, name)?;
+                // Only the prefix of a generated name is known.
+                let prefix = spec.name.is_empty().then(|| Name::from_static(spec.prefix));
+                let name = prefix.as_ref().unwrap_or(&spec.name);
+                require(Access::Configure, Kind::Queue, name)?;
                 match &spec.properties.dead_letter_exchange {
                     Some(exchange) => {
-                        may(Access::Read, Kind::Queue, name)?;
+                        require(Access::Read, Kind::Queue, name)?;
                         if let Some(key) = &spec.properties.dead_letter_key
                             && exchange.is_empty()
                             && internal::is_private(key)
                         {
-                            may(Access::Write, Kind::Queue, key)?;
+                            require(Access::Write, Kind::Queue, key)?;
                         }
-                        may(Access::Write, Kind::Exchange, exchange)
+                        require(Access::Write, Kind::Exchange, exchange)
                     }
                     None => Ok(()),
                 }
             }
-            Define::DeleteQueue { name, .. } => may(Access::Configure, Kind::Queue, name),
-            Define::Purge(name) => may(Access::Read, Kind::Queue, name),
+            Define::DeleteQueue { name, .. } => require(Access::Configure, Kind::Queue, name),
+            Define::Purge(name) => require(Access::Read, Kind::Queue, name),
             Define::Bind(binding) | Define::Unbind(binding) => {
                 let (kind, target) = binding_target(&binding.target);
-                may(Access::Write, kind, target)?;
-                may(Access::Read, Kind::Exchange, &binding.exchange)
+                require(Access::Write, kind, target)?;
+                require(Access::Read, Kind::Exchange, &binding.exchange)
             }
-            Define::Topic(spec) => may(Access::Configure, Kind::Topic, &spec.name),
-            Define::DeleteTopic(name) => may(Access::Configure, Kind::Topic, name),
+            Define::Topic(spec) => require(Access::Configure, Kind::Topic, &spec.name),
+            Define::DeleteTopic(name) => require(Access::Configure, Kind::Topic, name),
             Define::Group(spec) => {
-                may(Access::Configure, Kind::Topic, &spec.topic)?;
+                require(Access::Configure, Kind::Topic, &spec.topic)?;
                 match &spec.dead_letter_topic {
-                    Some(dead) => {
-                        may(Access::Read, Kind::Topic, &spec.topic)?;
-                        may(Access::Write, Kind::Topic, dead)
+                    Some(dead_letter_topic) => {
+                        require(Access::Read, Kind::Topic, &spec.topic)?;
+                        require(Access::Write, Kind::Topic, dead_letter_topic)
                     }
                     None => Ok(()),
                 }
             }
             Define::DeleteGroup { topic, .. } | Define::SeekGroup { topic, .. } => {
-                may(Access::Configure, Kind::Topic, topic)
+                require(Access::Configure, Kind::Topic, topic)
             }
-            Define::ExchangePassive(name) => may_see(Kind::Exchange, name),
+            Define::ExchangePassive(name) => require_visible(Kind::Exchange, name),
             Define::QueuePassive(name) => {
                 // A publisher may check that its destination exists.
                 let may_publish = principal.allows(Access::Write, Kind::Queue, name, vhost)
                     || (!internal::is_private(name)
                         && principal.allows(Access::Write, Kind::Exchange, "", vhost));
-                if may_publish { Ok(()) } else { may_see(Kind::Queue, name) }
+                if may_publish { Ok(()) } else { require_visible(Kind::Queue, name) }
             }
         },
         Request::Query(query) => match query {
-            Query::Presence(topic) => may(Access::Read, Kind::Topic, topic),
-            Query::History(query) => may(Access::Read, Kind::Topic, &query.topic),
-            Query::Queue(name) => may_see(Kind::Queue, name),
+            Query::Presence(topic) => require(Access::Read, Kind::Topic, topic),
+            Query::History(query) => require(Access::Read, Kind::Topic, &query.topic),
+            Query::Queue(name) => require_visible(Kind::Queue, name),
             Query::Topic(topic) | Query::Groups(Some(topic)) | Query::Group { topic, .. } => {
-                may_see(Kind::Topic, topic)
+                require_visible(Kind::Topic, topic)
             }
             Query::Connections | Query::Events { .. } if principal.may_monitor() => Ok(()),
             Query::Connections => {
                 Err(principal.forbidden(Access::Read, Kind::Vhost, &Name::from_static("connections"), vhost))
             }
-            Query::Events { .. } => may(Access::Read, Kind::Exchange, &Name::from_static(crate::AMQ_EVENT)),
+            Query::Events { .. } => {
+                require(Access::Read, Kind::Exchange, &Name::from_static(crate::AMQ_EVENT))
+            }
             // Lists go through `filter_list`, and totals contain no names.
             Query::Queues
             | Query::Exchanges
@@ -149,7 +151,7 @@ mod tests {
     use crate::types::principal::Grant;
 
     #[test]
-    fn the_default_exchange_and_queues_without_a_name_have_names_for_patterns() {
+    fn patterns_match_the_default_exchange_and_generated_queue_names() {
         let pattern = |text: &str| regex_lite::Regex::new(&format!("^(?:{text})$")).ok();
         let user = |configure, write| {
             let vhost = Name::from_static("/");

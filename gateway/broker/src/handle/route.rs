@@ -1,13 +1,15 @@
-//! Before the fold: permissions and routing, on the caller's task, by the current topology.
+//! Authorizes and routes requests on the caller's task, using the last published topology.
 
 use std::sync::atomic::Ordering;
 
-use super::{Shared, permissions};
+use super::{blob, permissions};
 use crate::metrics::Metrics;
 use crate::routing::{Parts, Targets};
-use crate::shard::PARK;
-use crate::shard::command::Task;
-use crate::types::definition::ExchangeKind;
+use crate::runtime::Executor;
+use crate::shard::command::{RoutedPublish, Task};
+use crate::shard::queue::DELAYED_QUEUE;
+use crate::shared::Shared;
+use crate::types::definition::{ExchangeKind, HeaderValue};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::hold::Hold;
 use crate::types::internal;
@@ -16,8 +18,7 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Answer, Define, JobRequest, NewJob, Publish, Request};
 
-/// Checks a request and routes it when it is a publish. A refusal goes through the fold, so that answers keep their
-/// order.
+/// Turns a request into a task. Rejections become tasks too, so that replies stay in order.
 pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, request: Request) -> Task {
     match request {
         Request::Publish(publish) => route_publish(shared, principal, vhost, publish),
@@ -27,12 +28,12 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, reques
         }
         Request::Atomic(requests) => {
             let tasks = requests.into_iter().map(|r| route(shared, principal, vhost, r)).collect();
-            within_a_block(shared, Task::Atomic(tasks))
+            check_atomic_size(shared, Task::Atomic(tasks))
         }
         Request::Job(request) => {
-            let is_whole = matches!(*request, JobRequest::PushFlow(_) | JobRequest::Restore(_));
+            let is_atomic = matches!(*request, JobRequest::PushFlow(_) | JobRequest::Restore(_));
             let task = Task::Job(request, Box::new(principal.clone()), Vec::new());
-            if is_whole { within_a_block(shared, task) } else { task }
+            if is_atomic { check_atomic_size(shared, task) } else { task }
         }
         // Many clients declare a reply address before they publish to it; that must not create or change it.
         Request::Define(Define::Queue(spec))
@@ -47,26 +48,27 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, reques
     }
 }
 
-/// All of an atomic request goes into one block: together it may be as large as one message or the admission budget.
-fn within_a_block(shared: &Shared, task: Task) -> Task {
+/// Limits a request that must fit into one block to the larger of the message limit and the admission budget.
+fn check_atomic_size(shared: &Shared, task: Task) -> Task {
     let max = shared.limits.message_bytes_max.max(shared.limits.admission_bytes_max) as u64;
-    let bytes = bytes(&task) as u64;
+    let bytes = admission_bytes(&task) as u64;
     if bytes > max { Task::Refused(BrokerError::TooLarge { bytes, max }) } else { task }
 }
 
-/// A request that waits while publishers are held.
-pub(super) fn waits(request: &Request) -> bool {
+/// Returns whether a request waits, rather than fails or proceeds, while publishers are blocked.
+pub(super) fn waits_when_blocked(request: &Request) -> bool {
     match request {
         Request::Publish(publish) => !publish.refuse_held,
-        Request::Atomic(requests) => requests.iter().any(waits),
+        Request::Atomic(requests) => requests.iter().any(waits_when_blocked),
         _ => false,
     }
 }
 
-/// Refuses a task that does not wait while publishers are held. Who pushes jobs may have some that are to be settled.
-pub(super) fn refuse_held(task: &mut Task, hold: Hold) {
+/// Rejects a task that must not wait for flow control. Job pushes never wait, because the same connection may
+/// have jobs to settle.
+pub(super) fn reject_blocked(task: &mut Task, hold: Hold) {
     let refused = match task {
-        Task::Publish(publish) => publish.0.refuse_held,
+        Task::Publish(routed) => routed.publish.refuse_held,
         Task::Job(request, ..) => {
             matches!(**request, JobRequest::Push(_) | JobRequest::PushFlow(_) | JobRequest::Restore(_))
         }
@@ -77,18 +79,18 @@ pub(super) fn refuse_held(task: &mut Task, hold: Hold) {
     }
 }
 
-/// Bytes that a task takes from the admission budget.
-pub(super) fn bytes(task: &Task) -> usize {
+/// Returns how much of the admission budget a task needs.
+pub(super) fn admission_bytes(task: &Task) -> usize {
     match task {
-        // a stored body waits for nothing
-        Task::Publish(publish) if publish.2.is_some() => 1,
-        Task::Publish(publish) => publish.0.frame.as_bytes().len().max(1),
+        // A blob is already durable.
+        Task::Publish(routed) if routed.blob.is_some() => 1,
+        Task::Publish(routed) => routed.publish.frame.as_bytes().len().max(1),
         Task::KvWrite(write, None) => write.value.as_ref().map_or(0, |frame| frame.as_bytes().len()),
-        Task::Atomic(tasks) => tasks.iter().map(bytes).sum(),
-        Task::Job(request, _, stored) => match &**request {
+        Task::Atomic(tasks) => tasks.iter().map(admission_bytes).sum(),
+        Task::Job(request, _, blobs) => match &**request {
             JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
-                let is_stored = |at: usize| stored.get(at).is_some_and(Option::is_some);
-                let bytes = |(at, job): (usize, &NewJob)| match is_stored(at) {
+                let is_stored = |index: usize| blobs.get(index).is_some_and(Option::is_some);
+                let bytes = |(index, job): (usize, &NewJob)| match is_stored(index) {
                     true => 1,
                     false => job.frame.as_bytes().len().max(1),
                 };
@@ -114,7 +116,7 @@ fn route_publish(shared: &Shared, principal: &Principal, vhost: &Name, mut publi
     match find_targets(shared, principal, vhost, &publish, &mut targets) {
         Ok(()) => {
             Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons);
-            Task::Publish((publish, targets, None))
+            Task::Publish(RoutedPublish { publish, targets, blob: None })
         }
         Err(error) if watermark => Task::RefusedPublish(error),
         Err(error) => Task::Refused(error),
@@ -144,7 +146,9 @@ fn find_targets(
             Name::declared(key)?;
             // Only the gateway creates an internal queue, with the properties that it needs.
             let is_missing = || shared.topology.load().queue(vhost, key).is_none();
-            if key == PARK || (internal::is_internal(key) && !principal.is_internal() && is_missing()) {
+            if key == DELAYED_QUEUE
+                || (internal::is_internal(key) && !principal.is_internal() && is_missing())
+            {
                 return Err(BrokerError::Reserved { kind: Kind::Queue, name: key.clone() });
             }
             principal.check(Access::Write, Kind::Queue, key, vhost)?;
@@ -156,7 +160,7 @@ fn find_targets(
     if entrance.is_internal() {
         return Err(BrokerError::Reserved { kind: Kind::Exchange, name: publish.exchange.clone() });
     }
-    let headers = |visit: &mut dyn FnMut(&str, crate::types::definition::HeaderValue<'_>)| {
+    let headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
         shared.headers.read(&publish.frame, visit);
     };
     let property = |property| crate::types::headers::property(&publish.frame, property);
@@ -183,16 +187,17 @@ fn find_targets(
 /// Flow control refuses only batches that publish. A plugin must be able to record its progress while
 /// publishers are blocked, because that may be what drains the backlog.
 pub(super) async fn route_batch(
-    shared: &Shared,
+    executor: &Executor,
     principal: &Principal,
     vhost: &Name,
     batch: WriteBatch,
 ) -> Result<Task, BrokerError> {
+    let shared = executor.shared();
     let (writes, requests) = batch.into_parts();
     let mut tasks: Vec<Task> =
         requests.into_iter().map(|request| route(shared, principal, vhost, request)).collect();
     if let Some(hold) = shared.gate.closed_for()
-        && tasks.iter().any(|task| bytes(task) > 0)
+        && tasks.iter().any(|task| admission_bytes(task) > 0)
     {
         return Ok(Task::Refused(BrokerError::Held { hold }));
     }
@@ -200,6 +205,6 @@ pub(super) async fn route_batch(
         writes.into_iter().map(|write| write.map_or_else(Task::Refused, |write| Task::KvWrite(write, None))),
     );
     let mut task = Task::Atomic(tasks);
-    shared.store_apart(vhost, &mut task).await?;
+    blob::store(executor, vhost, &mut task).await?;
     Ok(task)
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub use crate::types::schedule::{NewSchedule, PatternError, Schedule, Timing};
 pub(crate) use pattern::Pattern;
 
-use crate::shard::ClockOffset;
+use crate::clock::ClockOffset;
 
 /// The longest delay after which a run still counts as late rather than missed. Half the schedule's period
 /// applies instead if that is shorter.

@@ -1,224 +1,229 @@
-//! What reaches the fold: batches, calls, subscriptions, reports of the store, bodies that were read.
+//! The commands that a shard handles, and the channel that carries them.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::mpsc::{Receiver, Sender};
+use std::sync::{Arc, OnceLock};
+use std::thread::Thread;
 
 use bytes::Bytes;
 use framegate_storage::{Lsn, Report, StoreError, StoredBody};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::AnswerTo;
-use super::bodies::Put;
-use super::keeper::Kept;
-use crate::feed::{Page, Parts, Subscribe};
+use super::ids::AnswerTo;
+use super::log::segment_usage::LiveBody;
+use crate::feed::{Page, Subscribe};
 use crate::routing::Targets;
+use crate::shared::Window;
+use crate::state::JobEntry;
 use crate::types::error::BrokerError;
 use crate::types::event::Happening;
 use crate::types::group::History;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq, Token, WatchId};
+use crate::types::job::JobState;
 use crate::types::kv::{KeyRange, KvEntry, KvWrite};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Browsed, Effect, JobRequest, Publish, Reply, Request};
 
-/// Where answers to a call go.
-pub(crate) type ReplyTo = oneshot::Sender<Result<Reply, BrokerError>>;
+/// The sending half of a one-off reply.
+pub(crate) type ReplyTo<T = Reply> = oneshot::Sender<Result<T, BrokerError>>;
 
-/// A publish, where it goes, and where its body stands if it is stored already.
-pub(crate) type Routed = (Publish, Targets, Option<StoredBody>);
+/// The result of reading one body from the store.
+pub(crate) type FetchedBody = Result<Bytes, StoreError>;
 
-/// One message to the fold.
+/// An input to the shard, from a client task, the store or a background thread.
 pub(crate) enum Command {
-    /// Requests of a connection.
     Batch(Batch),
-    /// A request without a connection.
+    /// A request made without a connection. `permit` is its share of the admission budget.
     Call {
-        /// Where.
         vhost: Name,
-        /// What.
         task: Box<Task>,
-        /// Its share of the admission budget.
         permit: Option<OwnedSemaphorePermit>,
-        /// Who hears of it.
         reply: ReplyTo,
     },
-    /// A caller does not wait for its answer any more.
-    Left {
-        /// Deliveries of an answer that came too late to be read.
+    /// A caller stopped waiting. `unread` lists the deliveries in a reply that it never read.
+    CallCancelled {
         unread: Vec<Token>,
     },
-    /// A protocol reports what happened on a connection.
-    Happened(ConnectionId, Happening),
-    /// All listeners are bound, by name and address.
+    /// A protocol session reports an event on its connection.
+    ConnectionEvent(ConnectionId, Happening),
+    /// All listeners are bound. Holds their names and addresses.
     Started(Vec<(String, String)>),
-    /// A connection opened.
-    Connect(Box<Opened>),
-    /// A connection is gone.
+    Connect(Box<NewConnection>),
     Disconnect(ConnectionId),
-    /// A connection's publish waits: publishers are held.
-    Waits(ConnectionId),
-    /// The disk was looked at.
-    Looked {
-        /// Bytes free on it, if known.
+    /// A connection's publish is blocked by flow control.
+    PublisherBlocked(ConnectionId),
+    /// The disk monitor measured the free bytes, if the store can report them.
+    DiskChecked {
         free: Option<u64>,
     },
-    /// A connection's window has room again.
+    /// A connection's window has space again.
     Resume(ConnectionId),
-    /// What the store says.
+    /// The store reports progress or an error.
     Report(Report),
-    /// Bodies that were read back.
-    Loaded {
-        /// Of which queue.
+    /// A read-ahead has finished.
+    BodiesRead {
         queue: QueueId,
-        /// Frames as bytes, or why they cannot be had.
-        bodies: Vec<(Seq, Result<Bytes, StoreError>)>,
-        /// Bytes that were asked for.
-        asked: usize,
+        bodies: Vec<(Seq, FetchedBody)>,
+        requested_bytes: usize,
     },
-    /// Messages to show, read.
+    /// The bodies for a browse or, if `jobs` is set, a job query have been read.
     Browsed {
-        /// Who asked.
         to: AnswerTo,
-        /// Those that could be read.
         messages: Vec<Browsed>,
-        /// There are more.
         more: bool,
-        /// The jobs that these are the messages of.
-        jobs: Option<Vec<super::jobs::JobHead>>,
+        jobs: Option<Vec<JobHead>>,
     },
-    /// Kept events that were asked for, read.
+    /// The events for a history query have been read.
     History {
-        /// Who asked.
         to: AnswerTo,
-        /// What there is.
         history: History,
     },
-    /// A large body is to be stored apart.
-    Put(Put),
-    /// Reads a page of the key-value store.
+    WriteBlob(BlobWrite),
     KvRead(Box<KvRead>),
-    /// A subscription starts.
     Subscribe {
-        /// Where.
         vhost: Name,
-        /// To what.
-        what: Subscribe,
-        /// Who hears of it.
-        reply: oneshot::Sender<Result<Parts, BrokerError>>,
+        request: Subscribe,
+        reply: ReplyTo<crate::feed::Parts>,
     },
-    /// A snapshot is written, or failed; or bodies that are to be written again were read.
-    Kept(Kept),
-    /// A subscription ended.
-    Unwatch(WatchId),
-    /// A subscription reads what is kept.
-    Page {
-        /// Whose patterns.
-        watch: WatchId,
-        /// Above which position.
-        after: Lsn,
-        /// Up to which record its losses are told.
-        told: Lsn,
-        /// Events at most.
-        events_max: usize,
-        /// Frame bytes at most.
-        bytes_max: usize,
-        /// Who hears of it.
-        reply: oneshot::Sender<Result<Page, BrokerError>>,
-    },
-    /// Every handle is gone: the end, at once, as after a kill.
+    Unsubscribe(WatchId),
+    Page(PageRequest),
+    SnapshotWritten(Result<SnapshotReport, StoreError>),
+    /// The bodies that compaction relocates next have been read.
+    RelocationRead(Vec<(LiveBody, FetchedBody)>),
+    /// Every handle was dropped. The shard stops immediately, as if the process had been killed.
     Abandon,
-    /// The end: last block, then the answer.
+    /// Requests a clean shutdown. The sender is notified when it is complete.
     Stop(oneshot::Sender<()>),
 }
 
-/// Requests of one connection, routed.
+/// Requests from one connection, in order.
 pub(crate) struct Batch {
-    /// Whose.
     pub(crate) connection: ConnectionId,
-    /// In order.
     pub(crate) tasks: Vec<(RequestId, Task)>,
-    /// Share of the admission budget of its publishes.
+    /// The batch's share of the admission budget.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
-    /// One of the connection's few untaken batches; given back when the fold takes it.
-    pub(crate) untaken: OwnedSemaphorePermit,
-    /// Told when the batch was applied and its definitions can be routed by.
+    /// Bounds the connection's queued batches. Released when the shard starts on this one.
+    pub(crate) slot: OwnedSemaphorePermit,
+    /// Notified once the batch's definitions are in the published topology.
     pub(crate) applied: Option<oneshot::Sender<()>>,
 }
 
-/// One request, routed where it needs to be.
+/// A request after authorization and routing.
 #[derive(Debug, Clone)]
 pub(crate) enum Task {
-    /// A publish with its targets.
-    Publish(Routed),
-    /// All or nothing.
+    Publish(RoutedPublish),
     Atomic(Vec<Task>),
     /// A write to the key-value store, with the blob that holds a large value.
     KvWrite(KvWrite, Option<StoredBody>),
-    /// Refused before the fold; answered in its order.
+    /// A rejected request. It passes through the shard so that replies stay in order.
     Refused(BrokerError),
-    /// A publish with watermark that was refused before the fold.
+    /// Like `Refused`, for a publish that is confirmed by watermark.
     RefusedPublish(BrokerError),
-    /// A request to the job engine, who asks, and which of its messages stand where already, in their order.
+    /// A job request with its principal and, for each of its jobs, the blob that holds the body.
     Job(Box<JobRequest>, Box<Principal>, Vec<Option<StoredBody>>),
-    /// Anything else.
     Request(Request),
 }
 
-/// A connection as the fold meets it.
-pub(crate) struct Opened {
-    /// Its id.
-    pub(crate) id: ConnectionId,
-    /// Where.
+/// A publish and its destinations.
+#[derive(Debug, Clone)]
+pub(crate) struct RoutedPublish {
+    pub(crate) publish: Publish,
+    pub(crate) targets: Targets,
+    /// Set if the body was already stored as a blob.
+    pub(crate) blob: Option<StoredBody>,
+}
+
+/// Describes the client of a connection.
+pub(crate) struct Peer {
     pub(crate) vhost: Name,
-    /// User, for operators.
     pub(crate) user: Name,
-    /// Protocol and peer, for operators.
+    /// The protocol and remote address, for operators.
     pub(crate) label: String,
-    /// Its way out.
-    pub(crate) outbox: mpsc::UnboundedSender<Vec<Effect>>,
-    /// Bytes that may be on that way.
+}
+
+/// A connection to register with the shard.
+pub(crate) struct NewConnection {
+    pub(crate) id: ConnectionId,
+    pub(crate) peer: Peer,
+    pub(crate) outbox: UnboundedSender<Vec<Effect>>,
     pub(crate) window: Arc<Window>,
 }
 
-/// How many bytes may still be sent to a connection, shared with its driver.
-#[derive(Debug)]
-pub(crate) struct Window {
-    left: AtomicI64,
-    paused: AtomicBool,
+/// A request to store a large frame outside the log.
+pub(crate) struct BlobWrite {
+    pub(crate) body: Bytes,
+    /// Receives `None` if the disk is full. The body is then written with its record, which waits for space.
+    pub(crate) reply: oneshot::Sender<Option<StoredBody>>,
 }
 
-impl Window {
-    /// So many bytes.
-    pub(crate) fn new(bytes: usize) -> Self {
-        let left = AtomicI64::new(i64::try_from(bytes).unwrap_or(i64::MAX));
-        Self { left, paused: AtomicBool::new(false) }
-    }
-
-    /// There is room, or the connection is marked as paused and `give_back` will say so. Mark and look here, change and
-    /// look there: only one order for all threads makes sure that one of the two sees the other.
-    pub(crate) fn has_room(&self) -> bool {
-        if self.left.load(Ordering::SeqCst) > 0 {
-            return true;
-        }
-        self.paused.store(true, Ordering::SeqCst);
-        // room that came between the look and the mark is seen here
-        self.left.load(Ordering::SeqCst) > 0
-    }
-
-    /// Takes bytes; a message larger than the window passes alone.
-    pub(crate) fn take(&self, bytes: usize) {
-        self.left.fetch_sub(i64::try_from(bytes).unwrap_or(i64::MAX), Ordering::AcqRel);
-    }
-
-    /// Gives bytes back; true when the fold waits to hear of it.
-    pub(crate) fn give_back(&self, bytes: usize) -> bool {
-        let left = self.left.fetch_add(i64::try_from(bytes).unwrap_or(i64::MAX), Ordering::SeqCst);
-        left + i64::try_from(bytes).unwrap_or(i64::MAX) > 0 && self.paused.swap(false, Ordering::SeqCst)
-    }
+/// A subscription's request for the retained events that follow the position `after`.
+pub(crate) struct PageRequest {
+    pub(crate) watch: WatchId,
+    pub(crate) after: Lsn,
+    /// Losses up to this record have already been reported to the subscriber.
+    pub(crate) reported: Lsn,
+    pub(crate) events_max: usize,
+    pub(crate) bytes_max: usize,
+    pub(crate) reply: ReplyTo<Page>,
 }
 
-/// A read of the key-value store.
+/// A request for one page of the key-value store.
 pub(crate) struct KvRead {
     pub(crate) range: KeyRange,
-    pub(crate) reply: oneshot::Sender<Result<Vec<KvEntry>, BrokerError>>,
+    pub(crate) reply: ReplyTo<Vec<KvEntry>>,
+}
+
+/// A job's state at the time of a query, carried along while its body is read.
+pub(crate) struct JobHead {
+    pub(crate) entry: JobEntry,
+    pub(crate) state: JobState,
+    pub(crate) active_ms: Option<u64>,
+    pub(crate) heartbeat_ms: Option<u64>,
+}
+
+/// The result of writing a snapshot and releasing unused segments.
+#[derive(Default)]
+pub(crate) struct SnapshotReport {
+    pub(crate) entries: u64,
+    pub(crate) live_bytes: u64,
+    /// The completion time in milliseconds since the Unix epoch.
+    pub(crate) time_ms: u64,
+    pub(crate) released_segments: u64,
+    pub(crate) release_failures: u64,
+    /// Whether some released space is only freed by the next snapshot.
+    pub(crate) needs_follow_up: bool,
+    pub(crate) to_relocate: Vec<LiveBody>,
+}
+
+/// Sends commands to a shard and unparks its thread.
+#[derive(Clone)]
+pub(crate) struct CommandSender {
+    sender: Sender<Command>,
+    thread: Arc<OnceLock<Thread>>,
+}
+
+impl CommandSender {
+    pub(crate) fn channel() -> (Self, Receiver<Command>) {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        (Self { sender, thread: Arc::default() }, receiver)
+    }
+
+    /// Queues a command. Returns `false` if the shard has stopped.
+    pub(crate) fn send(&self, command: Command) -> bool {
+        let sent = self.sender.send(command).is_ok();
+        self.wake();
+        sent
+    }
+
+    /// Registers the thread to unpark when a command arrives.
+    pub(crate) fn register(&self, thread: Thread) {
+        let _ = self.thread.set(thread);
+    }
+
+    pub(crate) fn wake(&self) {
+        if let Some(thread) = self.thread.get() {
+            thread.unpark();
+        }
+    }
 }

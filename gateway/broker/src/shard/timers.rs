@@ -1,58 +1,62 @@
-//! What becomes due: leases, waits, requeue delays, and the sweeps of topics.
+//! The shard's timer heap. All times are monotonic milliseconds.
 
 use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
-use std::collections::{BinaryHeap, HashMap};
 
-use super::Shard;
+use super::ids::{IdMap, PullId};
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId};
 
-/// Something that becomes due. What has been settled meanwhile is passed over.
+/// The heap is rebuilt only if it has at least this many stale timers.
+const STALE_MIN: usize = 64;
+
+/// A scheduled action. Timers are not cancelled individually, so a handler must check that its timer still
+/// applies. Timers with the same deadline fire in the order of these variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Timer {
-    /// A lease of a holder runs out.
+pub(crate) enum Timer {
+    /// A consumer's earliest lease expires.
     Lease(ConnectionId, ConsumerId),
-    /// An attempt of a job takes too long: which place, and when it began.
+    /// A job attempt times out. Holds the queue, the sequence number and the attempt's start time.
     JobTimeout(QueueId, u64, u64),
-    /// The worker of an attempt may have been silent for too long: which place, and when it began.
-    JobSilence(QueueId, u64, u64),
-    /// Dead jobs of a queue are looked at.
+    /// A job attempt may have stalled. Holds the same values as `JobTimeout`.
+    JobStall(QueueId, u64, u64),
+    /// A queue's failed jobs are due for retry or removal.
     DeadJobs(QueueId),
-    /// Schedules may be due.
+    /// A job schedule may be due.
     Schedules,
-    /// A minute in which jobs ended is over.
+    /// A minute of job statistics is complete.
     JobMinute,
-    /// A queue may hand out one more.
-    Look(QueueId),
-    /// Somebody has waited long enough for a job.
+    /// A rate limit or retry interval of a queue ends.
+    Dispatch(QueueId),
+    /// A wait for a job's result times out.
     JobWait(u64),
-    /// A pull has waited long enough.
-    Wait(u64),
-    /// The time of a queue's message may have come.
-    Later(QueueId),
-    /// An early message's time has come for its exchange.
-    Parked(QueueId, u64),
-    /// Failed events of a group are tried again.
+    /// A pull times out.
+    Pull(PullId),
+    /// A queue's earliest delayed message becomes ready.
+    Delayed(QueueId),
+    /// A message for a delayed exchange is due for routing.
+    DelayedExchange(QueueId, u64),
+    /// A consumer group retries failed events.
     Retry(QueueId),
-    /// Bodies that could not be read are read again.
+    /// A failed body read is retried.
     Reload(QueueId),
-    /// A queue may have been unused for long enough.
+    /// An unused queue expires.
     Unused(QueueId),
-    /// A message of a queue expires.
+    /// The message at the head of a queue expires.
     Expire(QueueId),
-    /// How far queues have been delivered is noted.
-    Mark,
-    /// The shard may have become idle.
+    /// Delivery progress is due to be logged.
+    DeliveryMarks,
+    /// The log may have become idle.
     Idle,
-    /// Topics are looked at for events that are no longer kept, and failed reads are retried.
-    Sweep,
+    /// Topic retention runs, and paused subscriptions retry their reads.
+    Retention,
     /// A snapshot is due.
     Snapshot,
-    /// The next survivors are written again.
-    Move,
+    /// Compaction relocates the next batch of bodies.
+    Relocation,
 }
 
-/// What timers are of, and what they go with.
+/// The queue or connection whose removal cancels a timer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Owner {
     Queue(QueueId),
@@ -62,161 +66,133 @@ enum Owner {
 impl Timer {
     fn owner(self) -> Option<Owner> {
         match self {
-            Self::Later(queue)
-            | Self::Parked(queue, _)
+            Self::Delayed(queue)
+            | Self::DelayedExchange(queue, _)
             | Self::Retry(queue)
             | Self::Reload(queue)
             | Self::Unused(queue)
             | Self::Expire(queue)
-            | Self::Look(queue)
+            | Self::Dispatch(queue)
             | Self::DeadJobs(queue)
-            | Self::JobSilence(queue, ..)
+            | Self::JobStall(queue, ..)
             | Self::JobTimeout(queue, ..) => Some(Owner::Queue(queue)),
             Self::Lease(connection, _) => Some(Owner::Connection(connection)),
             Self::Schedules
             | Self::JobMinute
             | Self::JobWait(_)
-            | Self::Wait(_)
-            | Self::Mark
+            | Self::Pull(_)
+            | Self::DeliveryMarks
             | Self::Idle
-            | Self::Sweep
+            | Self::Retention
             | Self::Snapshot
-            | Self::Move => None,
+            | Self::Relocation => None,
         }
     }
 }
 
-/// The timers of one life of an owner.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Entry {
+    due_ms: u64,
+    timer: Timer,
+    generation: u64,
+}
+
 #[derive(Debug)]
-struct Life {
-    /// Unlike that of any other.
-    number: u64,
+struct Registration {
+    /// Distinguishes this owner from earlier ones with the same id.
+    generation: u64,
     timers: usize,
 }
 
-/// Timers by monotonic time in ms. Those of an owner that is gone are passed over, and cleared away when they are half of
-/// all: an id that is given again has nothing to do with them.
+/// A min-heap of timers. Cancelled timers are skipped, and dropped once they make up half of the heap.
 #[derive(Debug, Default)]
-pub(super) struct Timers {
-    /// Time, what is due, and its owner's life.
-    heap: BinaryHeap<Reverse<(u64, Timer, u64)>>,
-    lives: HashMap<Owner, Life>,
-    /// Lives so far.
-    count: u64,
-    /// Timers of lives that are over.
+pub(crate) struct Timers {
+    heap: BinaryHeap<Reverse<Entry>>,
+    owners: IdMap<Owner, Registration>,
+    last_generation: u64,
     stale: usize,
 }
 
-/// Timers that one pass handles.
-const DUE_MAX: usize = 1024;
-/// Stale timers that are worth clearing away.
-const STALE_MIN: usize = 64;
-
 impl Timers {
-    /// Adds one.
-    pub(super) fn add(&mut self, due_ms: u64, timer: Timer) {
-        let life = timer.owner().map_or(0, |owner| {
-            let life = self.lives.entry(owner).or_insert_with(|| {
-                self.count += 1;
-                Life { number: self.count, timers: 0 }
+    pub(crate) fn add(&mut self, due_ms: u64, timer: Timer) {
+        let generation = timer.owner().map_or(0, |owner| {
+            let registration = self.owners.entry(owner).or_insert_with(|| {
+                self.last_generation += 1;
+                Registration { generation: self.last_generation, timers: 0 }
             });
-            life.timers += 1;
-            life.number
+            registration.timers += 1;
+            registration.generation
         });
-        self.heap.push(Reverse((due_ms, timer, life)));
+        self.heap.push(Reverse(Entry { due_ms, timer, generation }));
     }
 
-    /// The next one that is due by then.
-    fn pop_due(&mut self, now_ms: u64) -> Option<Timer> {
-        while let Some(due) = self.heap.peek_mut().filter(|t| t.0.0 <= now_ms) {
-            let Reverse((_, timer, number)) = PeekMut::pop(due);
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
+        self.heap.peek().map(|Reverse(entry)| entry.due_ms)
+    }
+
+    pub(crate) fn pop_due(&mut self, now_ms: u64) -> Option<Timer> {
+        while let Some(entry) = self.heap.peek_mut().filter(|entry| entry.0.due_ms <= now_ms) {
+            let Reverse(Entry { timer, generation, .. }) = PeekMut::pop(entry);
             let Some(owner) = timer.owner() else { return Some(timer) };
-            let Some(life) = self.lives.get_mut(&owner).filter(|life| life.number == number) else {
+            let Some(registration) = self.owners.get_mut(&owner).filter(|r| r.generation == generation)
+            else {
                 self.stale -= 1;
                 continue;
             };
-            life.timers -= 1;
-            if life.timers == 0 {
-                self.lives.remove(&owner);
+            registration.timers -= 1;
+            if registration.timers == 0 {
+                self.owners.remove(&owner);
             }
             return Some(timer);
         }
         None
     }
 
-    /// A queue is gone.
-    pub(super) fn forget(&mut self, queue: QueueId) {
-        self.end(Owner::Queue(queue));
+    pub(crate) fn cancel_queue(&mut self, queue: QueueId) {
+        self.cancel(Owner::Queue(queue));
     }
 
-    /// A connection is gone.
-    pub(super) fn forget_connection(&mut self, connection: ConnectionId) {
-        self.end(Owner::Connection(connection));
+    pub(crate) fn cancel_connection(&mut self, connection: ConnectionId) {
+        self.cancel(Owner::Connection(connection));
     }
 
-    fn end(&mut self, owner: Owner) {
-        self.stale += self.lives.remove(&owner).map_or(0, |life| life.timers);
+    fn cancel(&mut self, owner: Owner) {
+        self.stale += self.owners.remove(&owner).map_or(0, |registration| registration.timers);
         if self.stale >= STALE_MIN && self.stale * 2 >= self.heap.len() {
-            let lives = &self.lives;
-            let lives_on = |timer: Timer, number: u64| {
-                timer.owner().is_none_or(|owner| lives.get(&owner).is_some_and(|life| life.number == number))
-            };
-            self.heap.retain(|Reverse((_, timer, number))| lives_on(*timer, *number));
+            self.heap.retain(|Reverse(entry)| {
+                let is_current =
+                    |owner| self.owners.get(&owner).is_some_and(|r| r.generation == entry.generation);
+                entry.timer.owner().is_none_or(is_current)
+            });
             self.stale = 0;
         }
     }
 
-    /// How many wait.
     #[cfg(test)]
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.heap.len()
     }
 }
 
-impl Shard {
-    /// Monotonic time in ms at which `timer` wants to be called.
-    pub(crate) fn next_timer(&self) -> Option<u64> {
-        self.timers.heap.peek().map(|t| t.0.0)
+/// Tracks the earliest of many deadlines, so that they share one timer.
+#[derive(Debug, Default)]
+pub(crate) struct Deadline(Option<u64>);
+
+impl Deadline {
+    /// Schedules `timer`, unless it is already scheduled for `due_ms` or earlier.
+    pub(crate) fn arm(&mut self, due_ms: u64, timer: Timer, timers: &mut Timers) {
+        if self.0.is_none_or(|armed_ms| due_ms < armed_ms) {
+            self.0 = Some(due_ms);
+            timers.add(due_ms, timer);
+        }
     }
 
-    /// Handles what is due, a slice of it.
-    pub(crate) fn timer(&mut self, now: super::Now) {
-        self.advance(now);
-        let mut waits = Vec::new();
-        for _ in 0..DUE_MAX {
-            let Some(timer) = self.timers.pop_due(self.now.mono_ms) else { break };
-            match timer {
-                Timer::Lease(id, consumer) => self.expire_leases(id, consumer),
-                Timer::JobTimeout(queue, seq, began_ms) => self.job_timeout(queue, seq, began_ms),
-                Timer::JobSilence(queue, seq, began_ms) => self.job_silent(queue, seq, began_ms),
-                Timer::Schedules => self.schedules_due(),
-                Timer::DeadJobs(queue) => self.dead_jobs_due(queue),
-                Timer::JobMinute => self.job_minute_over(),
-                Timer::Look(queue) => self.mark_dirty(queue),
-                Timer::JobWait(number) => self.job_wait_over(number),
-                Timer::Wait(waiter) => waits.push(waiter),
-                Timer::Reload(queue) => self.reload(queue),
-                Timer::Parked(queue, seq) => self.park_due(queue, seq),
-                Timer::Retry(group) => self.retry_due(group),
-                Timer::Later(queue) => self.later_due(queue),
-                Timer::Unused(queue) => self.expire_queue(queue),
-                Timer::Expire(queue) => self.expire_head(queue),
-                Timer::Mark => {
-                    self.mark_timer = false;
-                    self.mark_delivered();
-                }
-                Timer::Idle => self.maybe_idle(),
-                Timer::Sweep => {
-                    self.sweep_topics();
-                    self.retry_unreadable();
-                }
-                Timer::Snapshot => self.snapshot_due(),
-                Timer::Move => self.move_next(),
-            }
-        }
-        // what became due in the same moment comes before an empty answer
-        for waiter in waits {
-            self.wait_over(waiter);
-        }
+    pub(crate) fn is_armed(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Disarms the deadline if it has passed. Returns `false` if the timer that fired was superseded.
+    pub(crate) fn take_due(&mut self, now_ms: u64) -> bool {
+        self.0.take_if(|due_ms| *due_ms <= now_ms).is_some()
     }
 }

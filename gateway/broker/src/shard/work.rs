@@ -1,123 +1,118 @@
-//! Long passes in slices: what would hold up the inbox goes on a slice a pass.
+//! Long operations, which run one slice per pass so that they do not delay other commands.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
+use std::mem;
 
-use framegate_storage::Lsn;
-
-use super::Shard;
-use super::jobs::Sweep;
-use super::live::Held;
+use super::consumer::{Consumers, Leases};
 use crate::limits::SLICE_MESSAGES_MAX;
-use crate::record::{Record, SeqSet};
-use crate::state::VOLATILE_BIT;
+use crate::record::SeqSet;
+use crate::shard::job::BulkOperation;
+use crate::state::QueueState;
 use crate::types::ids::{QueueId, Seq};
-use crate::types::removal::RemovalReason;
 
-/// Something that goes on.
-#[derive(Debug)]
-pub(super) enum Work {
-    /// Purged messages are taken out. The log knows of it already, and nobody sees them any more.
-    Purge {
-        /// Which queue.
-        queue: QueueId,
-        /// From here.
-        from: u64,
-        /// What was purged.
-        seqs: SeqSet,
-    },
-    /// Leases of a lost connection return.
-    GiveBack {
-        /// Which queue.
-        queue: QueueId,
-        /// What is left of them.
-        held: BTreeMap<u64, Held>,
-    },
-    /// Many jobs of a queue change.
-    Jobs(Box<Sweep>),
+/// A purge that is logged and hidden from clients, but not yet fully applied to the state.
+pub(crate) struct Purge {
+    queue: QueueId,
+    seqs: SeqSet,
+    /// The sequence number at which the next slice starts, or `None` after the last slice.
+    next: Option<u64>,
 }
 
-impl Shard {
-    /// Removes all ready messages of a queue: from now on nobody gets them and nobody counts them. One record says so; the
-    /// memory follows in slices. Gives how many.
-    pub(super) fn purge(&mut self, queue: QueueId) -> u64 {
-        let count = self.ready_count(queue);
-        let (Some(live), Some(state)) = (self.live.get(&queue), self.state(queue).queue(queue)) else {
-            return 0;
-        };
-        let (seqs, next) = (live.ready.all(state), state.slots.next());
-        let Some(live) = self.live.get_mut(&queue).filter(|_| !seqs.is_empty()) else { return 0 };
-        live.ready.clear(next);
-        live.purging += count;
-        if queue.0 & VOLATILE_BIT == 0 {
-            self.log_unapplied(&Record::Ack { queue, seqs: seqs.clone() });
-        }
-        self.purge_on(queue, 0, seqs);
-        count
+impl Purge {
+    pub(crate) fn new(queue: QueueId, seqs: SeqSet) -> Self {
+        Self { queue, seqs, next: Some(0) }
     }
 
-    /// One slice of the oldest work.
-    pub(super) fn step_work(&mut self) {
-        match self.work.pop_front() {
-            Some(Work::Purge { queue, from, seqs }) => self.purge_on(queue, from, seqs),
-            Some(Work::GiveBack { queue, held }) => self.give_back(queue, held),
-            Some(Work::Jobs(sweep)) => self.sweep_on(*sweep),
-            None => {}
-        }
+    pub(crate) fn queue(&self) -> QueueId {
+        self.queue
     }
 
-    /// What goes on with a queue ends: it is gone, or none of its leases is to return.
-    pub(super) fn void_work(&mut self, of: QueueId) {
-        let tokens = &mut self.tokens;
-        self.work.retain(|work| match work {
-            Work::GiveBack { queue, held } if *queue == of => {
-                for token in held.values().filter_map(|h| h.token) {
-                    tokens.remove(&token);
-                }
-                false
-            }
-            Work::Purge { queue, .. } => *queue != of,
-            Work::GiveBack { .. } | Work::Jobs(_) => true,
-        });
+    pub(crate) fn is_done(&self) -> bool {
+        self.next.is_none()
     }
 
-    /// Work that has begun is not done.
-    pub(super) fn has_work(&self) -> bool {
-        !self.work.is_empty()
-    }
-
-    fn purge_on(&mut self, queue: QueueId, from: u64, seqs: SeqSet) {
-        let Some(state) = self.state(queue).queue(queue) else { return };
-        let mut slice = SeqSet::default();
-        let mut taken = 0;
-        let mut end = None;
-        'runs: for (first, len) in seqs.runs() {
-            let mut at = (*first).max(from);
-            while let Some((seq, _)) = state.slots.at_or_after(at).filter(|(seq, _)| *seq < first + len) {
-                if taken == SLICE_MESSAGES_MAX {
-                    end = Some(seq);
-                    break 'runs;
+    /// Returns the next slice of purged messages that are still in the state.
+    pub(crate) fn next_slice(&mut self, state: &QueueState) -> SeqSet {
+        let (mut slice, mut count) = (SeqSet::default(), 0);
+        let Some(start) = self.next.take() else { return slice };
+        for (first, len) in self.seqs.runs() {
+            let mut cursor = start.max(*first);
+            while let Some((seq, _)) = state.slots.at_or_after(cursor).filter(|(seq, _)| *seq < first + len) {
+                if count == SLICE_MESSAGES_MAX {
+                    self.next = Some(seq);
+                    return slice;
                 }
                 slice.push(Seq(seq));
-                taken += 1;
-                at = seq + 1;
+                count += 1;
+                cursor = seq + 1;
             }
         }
-        for seq in slice.iter() {
-            self.forget_message(queue, seq);
-        }
-        self.apply_removal(Record::Ack { queue, seqs: slice }, false, RemovalReason::Purged);
-        if let Some(live) = self.live.get_mut(&queue) {
-            live.purging = live.purging.saturating_sub(taken as u64);
-        }
-        if let Some(from) = end {
-            self.work.push_front(Work::Purge { queue, from, seqs });
-        }
+        slice
+    }
+}
+
+pub(crate) enum Work {
+    Purge(Purge),
+    /// Leases of a closed connection that have yet to be requeued.
+    Requeue(QueueId, Leases),
+    Bulk(Box<BulkOperation>),
+}
+
+#[derive(Default)]
+pub(crate) struct WorkQueue {
+    pending: VecDeque<Work>,
+}
+
+impl WorkQueue {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
     }
 
-    /// Writes a record whose effect on the state comes later.
-    fn log_unapplied(&mut self, record: &Record) -> Lsn {
-        self.encoder.put(record, None, 0, "");
-        crate::metrics::Metrics::add(&self.shared.metrics.records, 1);
-        self.newest()
+    pub(crate) fn pop(&mut self) -> Option<Work> {
+        self.pending.pop_front()
+    }
+
+    /// Schedules a purge ahead of other work, because the state lags behind the log until it finishes.
+    pub(crate) fn push_purge(&mut self, purge: Purge) {
+        self.pending.push_front(Work::Purge(purge));
+    }
+
+    pub(crate) fn push_requeue(&mut self, queue: QueueId, leases: Leases) {
+        self.pending.push_back(Work::Requeue(queue, leases));
+    }
+
+    pub(crate) fn push_bulk(&mut self, operation: BulkOperation) {
+        self.pending.push_back(Work::Bulk(Box::new(operation)));
+    }
+
+    /// Removes and returns the bulk job operations on a queue.
+    pub(crate) fn take_bulk(&mut self, queue: QueueId) -> Vec<BulkOperation> {
+        let mut operations = Vec::new();
+        for work in mem::take(&mut self.pending) {
+            match work {
+                Work::Bulk(operation) if operation.queue() == queue => operations.push(*operation),
+                other => self.pending.push_back(other),
+            }
+        }
+        operations
+    }
+
+    /// Returns whether an unfinished purge covers a message.
+    pub(crate) fn is_purged(&self, queue: QueueId, seq: Seq) -> bool {
+        self.pending.iter().any(
+            |work| matches!(work, Work::Purge(purge) if purge.queue == queue && purge.seqs.contains(seq)),
+        )
+    }
+
+    /// Cancels a queue's purges and requeues.
+    pub(crate) fn cancel(&mut self, queue: QueueId, consumers: &mut Consumers) {
+        self.pending.retain(|work| match work {
+            Work::Requeue(id, leases) if *id == queue => {
+                consumers.revoke_tokens(leases);
+                false
+            }
+            Work::Purge(purge) => purge.queue != queue,
+            Work::Requeue(..) | Work::Bulk(_) => true,
+        });
     }
 }

@@ -42,8 +42,8 @@ pub(crate) use topic::{Event, Reader, Topic};
 use framegate_frame::Frame;
 
 use self::told::field;
+use crate::clock::Now;
 use crate::limits::Limits;
-use crate::shard::Now;
 use crate::types::definition::{BindTarget, Overflow, QueueSpec, TopicSpec};
 use crate::types::event::{EventInfo, EventKind};
 use crate::types::ids::ConnectionId;

@@ -6,7 +6,7 @@ use framegate_frame::Frame;
 
 use super::Gate;
 use super::jobs::{Bucket, GroupUsage};
-use crate::shard::skipped::Recipient;
+use crate::shard::queue::Recipient;
 use crate::types::definition::{PriorityMode, QueueSpec};
 use crate::types::ids::{ConnectionId, ConsumerId, Seq, Token};
 use crate::types::job_group::JobGroup;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use super::queue::{buried, may_enter};
 use super::{Message, Model, Place, Queue, Waiter};
-use crate::shard::skipped::Recipient;
+use crate::shard::queue::Recipient;
 use crate::types::ids::{ConnectionId, ConsumerId};
 use crate::types::message::DeathReason;
 use crate::types::name::Name;

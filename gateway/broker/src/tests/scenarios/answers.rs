@@ -259,8 +259,8 @@ fn a_volatile_dead_letter_queue_can_be_read_after_the_body_left_the_cache() {
     rig.call(&mut peer, queue("q", properties)).expect("declared");
     rig.put(&mut peer, message("q", "a"));
     rig.call(&mut peer, pull(1, "q", 1, 0, false)).expect("pulled");
-    let id = rig.core.durable.queues().next().expect("the durable queue").id;
-    rig.core.uncache(id, Seq(1));
+    let id = rig.core.durable().queues().next().expect("the durable queue").id;
+    rig.core.bodies_mut().remove(id, Seq(1));
     rig.call(&mut peer, Request::Settle(settlement(1, &[Seq(1)], Outcome::Reject))).expect("rejected");
     rig.send(&mut peer, vec![Request::Consume(consumer(2, "dead", None))]);
     rig.pass();

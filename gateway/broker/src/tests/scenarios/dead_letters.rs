@@ -6,8 +6,8 @@ use super::rig::{
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage_memory::MemoryStore;
 
+use crate::clock::Now;
 use crate::limits::Limits;
-use crate::shard::Now;
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue, QueueProperties,
 };

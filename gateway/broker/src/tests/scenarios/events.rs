@@ -174,8 +174,8 @@ fn protocol_reports_and_settlement_details_appear_in_events() {
         .expect("settled");
     rig.disconnect(peer);
     let failing = rig.connect();
-    rig.core.take(
-        crate::shard::command::Command::Happened(failing.id, Happening::Failed("odd byte".to_owned())),
+    rig.core.handle(
+        crate::shard::command::Command::ConnectionEvent(failing.id, Happening::Failed("odd byte".to_owned())),
         rig.now,
     );
     rig.disconnect(failing);
@@ -261,7 +261,7 @@ fn start_and_stop_emit_events_and_the_stop_event_is_durable() {
     rig.call(&mut watcher, queue("log", QueueProperties::default())).expect("declared");
     define(&mut rig, &mut watcher, Define::Bind(binding(AMQ_EVENT, "log", "broker.*")));
     let listeners = vec![("http".to_owned(), "127.0.0.1:1".to_owned())];
-    rig.core.take(crate::shard::command::Command::Started(listeners), rig.now);
+    rig.core.handle(crate::shard::command::Command::Started(listeners), rig.now);
     rig.settle();
     let Ok(Reply::Fetched { messages, .. }) = rig.call(&mut watcher, pull(1, "log", 9, 0, true)) else {
         panic!("pulled")
@@ -282,8 +282,8 @@ fn a_topic_subscriber_sees_events_when_their_exchange_is_bound_to_the_topics() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let (reply, mut parts) = tokio::sync::oneshot::channel();
-    let what = Subscribe { patterns: vec![name("queue.*"), name("queue.deleted")], from: From::Latest };
-    rig.core.take(crate::shard::command::Command::Subscribe { vhost: name("/"), what, reply }, rig.now);
+    let request = Subscribe { patterns: vec![name("queue.*"), name("queue.deleted")], from: From::Latest };
+    rig.core.handle(crate::shard::command::Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
     rig.settle();
     let _parts = parts.try_recv().expect("answered").expect("subscribed");
     let bridge = BindingSpec {

@@ -20,8 +20,8 @@ impl Wake for ChannelWaker {
 
 fn subscribe(rig: &mut Rig, from: From) -> Subscription {
     let (reply, mut parts) = tokio::sync::oneshot::channel();
-    let what = Subscribe { patterns: vec![name("short"), name("long")], from };
-    rig.core.take(Command::Subscribe { vhost: name("/"), what, reply }, rig.now);
+    let request = Subscribe { patterns: vec![name("short"), name("long")], from };
+    rig.core.handle(Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
     Subscription::new(parts.try_recv().expect("answered").expect("subscribed"))
 }
 

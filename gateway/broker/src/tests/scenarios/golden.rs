@@ -18,11 +18,11 @@ use framegate_storage_journal::{Journal, Options};
 use super::golden_script::{self, Script};
 use super::rig::{Rig, name};
 use super::store::Store;
+use crate::clock::Now;
 use crate::handle::{Broker, Startup};
 use crate::limits::Limits;
 use crate::record::{Joiner, RecordKind};
-use crate::shard::Now;
-use crate::shard::load::{load, load_log};
+use crate::shard::log::recovery::{load, load_log};
 use crate::state::State;
 use crate::types::headers::HeaderTable;
 use crate::types::principal::Principal;
@@ -126,7 +126,7 @@ async fn golden_journals_recover_the_expected_state() {
         let claim = store.claim(ShardId(0), Box::new(drop)).expect("claimed");
         assert!(claim.clean, "{journal}");
 
-        let expected = Transcript::of(&rig.core.durable, &*rig.store);
+        let expected = Transcript::of(&rig.core.durable(), &*rig.store);
         let loaded = load(&*store, claim.shard).expect("replay");
         assert!(loaded.from.0 > 1, "{journal}: expected a snapshot");
         Transcript::of(&loaded.state, &*store).expect(&expected, journal);
@@ -160,7 +160,8 @@ async fn golden_journals_recover_the_expected_state() {
         else {
             panic!("{journal}: expected queue info");
         };
-        let work = rig.core.durable.queues().find(|queue| *queue.spec.name == *"work").expect("queue exists");
+        let work =
+            rig.core.durable().queues().find(|queue| *queue.spec.name == *"work").expect("queue exists");
         assert_eq!(info.bytes, work.bytes, "{journal}");
         broker.stop().await.expect("stops");
     }

@@ -137,7 +137,7 @@ fn seek_revokes_leases_that_are_still_being_returned() {
         rig.settle();
     }
     assert_eq!(info(&mut rig, &mut peer, "g").unacked, 3000);
-    rig.core.take(crate::shard::command::Command::Disconnect(lost.id), rig.now);
+    rig.core.handle(crate::shard::command::Command::Disconnect(lost.id), rig.now);
     let to = GroupStart::Offset(Offset(2000));
     let seek = Define::SeekGroup { topic: name("orders"), group: name("g"), to };
     rig.call(&mut peer, Request::Define(seek)).expect("set");

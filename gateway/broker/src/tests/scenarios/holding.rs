@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use framegate_storage_memory::MemoryStore;
 
 use super::rig::{Peer, Rig, consumer, message, queue, seq, settlement};
+use crate::clock::Now;
 use crate::limits::Limits;
-use crate::shard::Now;
 use crate::shard::command::Command;
 use crate::types::definition::QueueProperties;
 use crate::types::hold::Hold;
@@ -24,7 +24,7 @@ fn rig(limits: Limits) -> (Rig, Peer) {
 }
 
 fn report_free_space(rig: &mut Rig, free: Option<u64>) {
-    rig.core.take(Command::Looked { free }, rig.now);
+    rig.core.handle(Command::DiskChecked { free }, rig.now);
     rig.pass();
 }
 
@@ -45,7 +45,7 @@ fn low_disk_space_blocks_publishers_with_hysteresis() {
         (vec![true], Some(Hold::DiskLow))
     );
     report_free_space(&mut rig, Some(1249));
-    assert_eq!(blocked_notices(&mut peer), [], "still below the resume threshold");
+    assert!(blocked_notices(&mut peer).is_empty(), "still below the resume threshold");
     report_free_space(&mut rig, Some(1250));
     assert_eq!((blocked_notices(&mut peer), rig.shared().gate.closed_for()), (vec![false], None));
     let metrics = &rig.shared().metrics;
@@ -96,7 +96,7 @@ fn write_backlog_blocks_publishers_until_it_halves() {
     rig.store.release(1);
     rig.pass();
     rig.pass();
-    assert_eq!(blocked_notices(&mut peer), [], "more than half still waits");
+    assert!(blocked_notices(&mut peer).is_empty(), "more than half still waits");
     rig.settle();
     assert_eq!((blocked_notices(&mut peer), rig.shared().gate.closed_for()), (vec![false], None));
     assert_eq!(rig.shared().metrics.log_queue_bytes.load(Ordering::Relaxed), 0);
@@ -108,7 +108,7 @@ fn only_publishers_are_notified_and_only_once() {
     let (mut second, mut third) = (rig.connect(), rig.connect());
     report_free_space(&mut rig, Some(0));
     for _ in 0..2 {
-        rig.core.take(Command::Waits(second.id), rig.now);
+        rig.core.handle(Command::PublisherBlocked(second.id), rig.now);
         rig.pass();
     }
     assert_eq!((blocked_notices(&mut second), blocked_notices(&mut third)), (vec![true], vec![]));

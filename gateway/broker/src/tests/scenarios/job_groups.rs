@@ -157,7 +157,7 @@ fn pull_can_select_one_group_or_ungrouped_jobs() {
 
 #[test]
 fn uncached_group_is_served_behind_a_long_paused_group() {
-    let now = crate::shard::Now { wall_ms: 1_000_000, mono_ms: 10 };
+    let now = crate::clock::Now { wall_ms: 1_000_000, mono_ms: 10 };
     let limits = Limits { cache_bytes_max: 0, ..Limits::default() };
     let mut rig = Rig::start(&framegate_storage_memory::MemoryStore::paused(), now, limits);
     rig.settle();

@@ -83,8 +83,9 @@ fn concurrency_limit_counts_jobs_that_were_already_active() {
     rig.wait(30_000);
     rig.settle();
     assert_eq!(pull(&mut rig, &mut peer).len(), 3);
-    let state = &rig.core.durable;
-    let loaded = crate::shard::load::of_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
+    let state = &rig.core.durable();
+    let loaded =
+        crate::shard::log::recovery::load_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
     assert_eq!(loaded.state.content_hash(), state.content_hash(), "the snapshot matches");
     let queue = loaded.state.queues().find(|queue| queue.spec.name == *"q").expect("exists").id;
     let rules = JobRules { rate: None, concurrency: Some(3) };

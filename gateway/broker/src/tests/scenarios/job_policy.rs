@@ -135,8 +135,9 @@ fn dlq_jobs_expire_across_a_restart() {
     assert_eq!(state(&mut rig, &mut peer, "b"), Some(JobState::Failed));
     advance(&mut rig, 1000);
     assert_eq!(state(&mut rig, &mut peer, "b"), None);
-    let stored = &rig.core.durable;
-    let loaded = crate::shard::load::of_pages(crate::state::Export::new(stored.freeze(), 0)).expect("pages");
+    let stored = &rig.core.durable();
+    let loaded = crate::shard::log::recovery::load_pages(crate::state::Export::new(stored.freeze(), 0))
+        .expect("pages");
     assert_eq!(loaded.state.content_hash(), stored.content_hash(), "the snapshot matches");
     set_policy(&mut rig, &mut peer, JobCareChange { dead_ms: Some(None), ..JobCareChange::default() });
     fill_dlq(&mut rig, &mut peer, &["c"]);

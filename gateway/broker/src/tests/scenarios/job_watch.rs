@@ -3,7 +3,7 @@
 use super::jobs::{ack, assert_replay_matches, call, new_job, pull, push, setup};
 use super::rig::{Peer, Rig, name};
 use crate::limits::{JOB_WATCH_AGAIN_MS, JOB_WORKER_MS};
-use crate::shard::delayed::KEPT;
+use crate::shard::queue::JOB_ARCHIVE_QUEUE;
 use crate::types::request::{
     Effect, JobChange, JobHistory, JobReply, JobRequest, JobWatch, JobWorker, Reply, Request,
 };
@@ -143,12 +143,12 @@ fn history_of_past_minutes_survives_a_kill() {
     let mut peer = rig.connect();
     let recovered = history(&mut rig, &mut peer);
     assert_eq!((recovered.total, recovered.minutes), (2, vec![2]), "the current minute is lost");
-    let jobs = &rig.core.durable.jobs;
+    let jobs = &rig.core.durable().jobs;
     let archive = rig
         .core
-        .durable
+        .durable()
         .queues()
-        .find(|queue| queue.spec.name == KEPT)
+        .find(|queue| queue.spec.name == JOB_ARCHIVE_QUEUE)
         .map(|queue| queue.id)
         .expect("created");
     let surplus = |max| {

@@ -3,7 +3,8 @@
 use framegate_storage::{Lsn, ShardId, ShardStore};
 
 use super::rig::{Rig, consumer, message, name, queue, seq};
-use crate::shard::{Now, replay};
+use crate::clock::Now;
+use crate::shard::log::recovery;
 use crate::types::definition::QueueProperties;
 use crate::types::request::{Answer, Publish, Request};
 
@@ -61,7 +62,7 @@ fn failed_shard_sends_and_buffers_nothing() {
     rig.send(&mut peer, vec![publish()]);
     rig.settle();
     assert!(peer.effects().is_empty());
-    assert_eq!(rig.core.open_bytes(), 0);
+    assert_eq!(rig.core.log().open_bytes(), 0);
     assert!(rig.shared().has_failed());
 }
 
@@ -80,7 +81,7 @@ fn an_unknown_record_stops_the_start_unless_it_may_be_skipped() {
         };
         store.append(&claim, block).expect("appended");
         store.release(1);
-        assert_eq!(replay(&store, &claim).is_ok(), starts);
+        assert_eq!(recovery::load(&store, claim.shard).is_ok(), starts);
         if starts {
             let _ = Rig::on(&store, Now::default());
         }

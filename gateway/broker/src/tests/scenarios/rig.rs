@@ -1,8 +1,8 @@
-//! A core over a paused store, driven pass by pass.
+//! A test fixture that drives a shard pass by pass, on a store whose writes complete only on request.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::Receiver;
 use std::task::{Context, Poll, Wake, Waker};
 
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
@@ -11,12 +11,14 @@ use framegate_storage_memory::MemoryStore;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use super::store::Store;
+use crate::clock::Now;
 use crate::feed::{FeedItem, Subscribe, Subscription};
-use crate::handle::{Shared, route_request};
+use crate::handle::route_request;
 use crate::limits::Limits;
-use crate::routing::TopologyEditor;
-use crate::shard::command::{Batch, Command, Opened, Window};
-use crate::shard::{Now, Shard, replay};
+use crate::shard::Shard;
+use crate::shard::command::{self, Batch, Command, CommandSender, NewConnection};
+use crate::shard::log::recovery;
+use crate::shared::{Shared, Window};
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::headers::HeaderTable;
@@ -28,30 +30,30 @@ use crate::types::request::{
     Consume, Define, Effect, Fetch, Lease, Outcome, Publish, Query, QueueInfo, Reply, Request, Settle,
 };
 
-/// See the module.
+/// A shard with its store, command queue and injected time.
 pub(crate) struct Rig {
     pub(crate) store: Store,
     pub(crate) core: Shard,
     pub(crate) claim: Claim,
     pub(crate) now: Now,
-    inbox: Receiver<Command>,
+    commands: Receiver<Command>,
     shared: Arc<Shared>,
     next_connection: u64,
-    /// What the store reported as durable.
+    /// The last LSN that the store reported as durable.
     reported: Arc<AtomicU64>,
 }
 
-/// A connection's end.
+/// The client side of a connection.
 pub(crate) struct Peer {
     pub(crate) id: ConnectionId,
     outbox: mpsc::UnboundedReceiver<Vec<Effect>>,
     window: Arc<Window>,
     next: u64,
-    kept: Vec<Effect>,
+    buffered: Vec<Effect>,
 }
 
 pub(crate) fn name(text: &str) -> Name {
-    Name::new(text).expect("short")
+    Name::new(text).expect("invalid name")
 }
 
 pub(crate) fn frame(text: &str) -> Frame {
@@ -66,11 +68,11 @@ pub(crate) fn text(delivery: &Delivery) -> String {
 pub(crate) fn seq(delivery: &Delivery) -> Seq {
     match delivery.position {
         Position::Queue(seq) => seq,
-        Position::Topic(..) => panic!("not of a queue"),
+        Position::Topic(..) => panic!("expected a queue position"),
     }
 }
 
-/// A persistent message to a queue.
+/// Builds a persistent publish to a queue.
 pub(crate) fn message(queue: &str, body: &str) -> Publish {
     Publish { persistent: true, ..Publish::new(name(""), name(queue), frame(body)) }
 }
@@ -94,8 +96,8 @@ pub(crate) fn pull(holder: u32, queue: &str, max: u32, wait_ms: u64, auto_ack: b
     Request::Fetch(Fetch { consumer, queue, max, wait_ms, auto_ack, lease_ms: None, tokens: false })
 }
 
-pub(crate) fn queue(name_: &str, properties: QueueProperties) -> Request {
-    let spec = QueueSpec { name: name(name_), durable: true, properties, ..QueueSpec::default() };
+pub(crate) fn queue(queue_name: &str, properties: QueueProperties) -> Request {
+    let spec = QueueSpec { name: name(queue_name), durable: true, properties, ..QueueSpec::default() };
     Request::Define(Define::Queue(spec))
 }
 
@@ -103,7 +105,7 @@ pub(crate) fn settlement(consumer: u32, seqs: &[Seq], outcome: Outcome) -> Settl
     Settle { lease: Lease::Positions(ConsumerId(consumer), seqs.to_vec()), outcome, answer: true }
 }
 
-/// Dead letters go to a queue by the default exchange.
+/// Returns properties that dead-letter to the queue `key` through the default exchange.
 pub(crate) fn dead_to(key: &str) -> QueueProperties {
     QueueProperties {
         dead_letter_exchange: Some(name("")),
@@ -119,7 +121,7 @@ pub(crate) fn info(rig: &mut Rig, peer: &mut Peer, queue: &str) -> QueueInfo {
     }
 }
 
-/// Texts and newest deaths of what is in a queue, taken out.
+/// Drains a queue, and returns each message's body with the reason and count of its latest death.
 pub(crate) fn corpses(rig: &mut Rig, peer: &mut Peer, queue: &str) -> Vec<(String, DeathReason, u64)> {
     let mut all = Vec::new();
     while info(rig, peer, queue).ready > 0 {
@@ -134,17 +136,17 @@ impl Rig {
         Self::on(&MemoryStore::paused(), Now { wall_ms: 1_000_000, mono_ms: 10 })
     }
 
-    /// Starts over what a store holds.
+    /// Recovers a shard from a store and runs it until it is idle.
     pub(crate) fn on(store: impl Into<Store>, now: Now) -> Self {
         let mut rig = Self::start(store, now, Limits::default());
         rig.settle();
         rig
     }
 
-    /// Starts, and does nothing yet.
+    /// Recovers a shard without running a pass.
     pub(crate) fn start(store: impl Into<Store>, now: Now, limits: Limits) -> Self {
         let store: Store = store.into();
-        let (sender, inbox) = channel();
+        let (sender, commands) = CommandSender::channel();
         let reports = sender.clone();
         let reported = Arc::new(AtomicU64::new(0));
         let durable = Arc::clone(&reported);
@@ -155,71 +157,68 @@ impl Rig {
             let _ = reports.send(Command::Report(report));
         });
         let claim = store.claim(ShardId(0), report).expect("claimed");
-        let (state, _) = replay(&*store, &claim).expect("replayed");
+        let state = recovery::load(&*store, claim.shard).expect("recovery failed").state;
         let vhosts = vec![name("/")];
-        let topology = TopologyEditor::new(&vhosts).publish().unwrap_or_default();
         let generation = claim.generation;
         reported.store(claim.next.0 - 1, Ordering::SeqCst);
-        let shared = Shared::new(limits, HeaderTable::default(), vhosts, generation, topology, sender);
-        let core = Shard::new(state, claim, store.shared(), Arc::clone(&shared), now).expect("core");
-        Self { store, core, claim, now, inbox, shared, next_connection: 0, reported }
+        let shared = Shared::new(limits, HeaderTable::default(), vhosts, generation);
+        let core = Shard::new(state, claim, store.shared(), Arc::clone(&shared), &sender, now)
+            .expect("failed to start");
+        Self { store, core, claim, now, commands, shared, next_connection: 0, reported }
     }
 
-    /// Position up to which the store said that the log is durable.
+    /// Returns the last LSN that the store reported as durable.
     pub(crate) fn reported(&self) -> u64 {
         self.reported.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
 
-    /// Takes what waits in the inbox.
+    /// Handles all queued commands.
     pub(crate) fn take_inbox(&mut self) {
-        while let Ok(message) = self.inbox.try_recv() {
-            self.core.take(message, self.now);
+        while let Ok(message) = self.commands.try_recv() {
+            self.core.handle(message, self.now);
         }
     }
 
-    /// Takes the next message, when it comes.
+    /// Blocks until a background thread sends a command, and handles it.
     pub(crate) fn take_next(&mut self) {
-        let message = self.inbox.recv().expect("the readers live");
-        self.core.take(message, self.now);
+        let command = self.commands.recv().expect("the shard holds a sender");
+        self.core.handle(command, self.now);
     }
 
-    /// One pass over what waits.
+    /// Runs one pass.
     pub(crate) fn pass(&mut self) {
         self.take_inbox();
-        self.core.timer(self.now);
+        self.core.run_timers(self.now);
         self.core.end_pass();
     }
 
-    /// Waits for bodies that are being read; false when none are.
+    /// Waits for a pending body read. Returns `false` if there is none.
     pub(crate) fn load(&mut self) -> bool {
-        let loading = self.core.is_loading();
+        let loading = self.core.bodies().has_pending_reads();
         if loading {
-            let message = self.inbox.recv().expect("the readers live");
-            self.core.take(message, self.now);
+            self.take_next();
         }
         loading
     }
 
-    /// Waits for a snapshot that is being written.
+    /// Waits until no snapshot is being written.
     pub(crate) fn until_kept(&mut self) {
-        while self.core.keeper.is_running() {
-            let message = self.inbox.recv().expect("the keeper lives");
-            self.core.take(message, self.now);
+        while self.core.is_snapshot_running() {
+            self.take_next();
         }
     }
 
-    /// A subscription.
-    pub(crate) fn subscribe(&mut self, what: Subscribe) -> Result<Subscription, BrokerError> {
+    pub(crate) fn subscribe(&mut self, request: Subscribe) -> Result<Subscription, BrokerError> {
         let (reply, mut answer) = oneshot::channel();
-        self.core.take(Command::Subscribe { vhost: name("/"), what, reply }, self.now);
-        answer.try_recv().expect("an answer at once").map(Subscription::new)
+        self.core.handle(Command::Subscribe { vhost: name("/"), request, reply }, self.now);
+        answer.try_recv().expect("no immediate reply").map(Subscription::new)
     }
 
-    /// Everything that a subscription can be told now.
+    /// Returns all items that are available to a subscription.
     pub(crate) fn read(&mut self, subscription: &mut Subscription) -> Vec<FeedItem> {
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
         let mut context = Context::from_waker(&waker);
@@ -237,23 +236,22 @@ impl Rig {
         }
     }
 
-    /// Passes until nothing is left to do, everything is durable and no body is being read.
+    /// Runs passes until the shard is idle, all records are durable and no read is pending.
     pub(crate) fn settle(&mut self) {
         loop {
             self.pass();
             if self.store.release(usize::MAX) > 0 || self.core.has_more() {
                 continue;
             }
-            if !self.core.is_loading() {
+            if !self.core.bodies().has_pending_reads() {
                 break;
             }
-            let message = self.inbox.recv().expect("the readers live");
-            self.core.take(message, self.now);
+            self.take_next();
         }
         self.pass();
     }
 
-    /// Lets time go by.
+    /// Advances the clock.
     pub(crate) fn wait(&mut self, ms: u64) {
         self.now.wall_ms += ms;
         self.now.mono_ms += ms;
@@ -263,29 +261,26 @@ impl Rig {
         self.connect_with(1 << 40)
     }
 
-    /// A connection with so many bytes on its way out.
+    /// Opens a connection with a delivery window of `window` bytes.
     pub(crate) fn connect_with(&mut self, window: usize) -> Peer {
         self.next_connection += 1;
         let (sender, outbox) = mpsc::unbounded_channel();
         let window = Arc::new(Window::new(window));
         let id = ConnectionId(self.next_connection);
-        let opened = Opened {
+        let connection = NewConnection {
             id,
-            vhost: name("/"),
-            user: name("test"),
-            label: "test".to_owned(),
+            peer: command::Peer { vhost: name("/"), user: name("test"), label: "test".to_owned() },
             outbox: sender,
             window: Arc::clone(&window),
         };
-        self.core.take(Command::Connect(Box::new(opened)), self.now);
-        Peer { id, outbox, window, next: 0, kept: Vec::new() }
+        self.core.handle(Command::Connect(Box::new(connection)), self.now);
+        Peer { id, outbox, window, next: 0, buffered: Vec::new() }
     }
 
-    /// Hands over requests as one batch, without a pass.
+    /// Submits requests as one batch, without ending the pass.
     pub(crate) fn send(&mut self, peer: &mut Peer, requests: Vec<Request>) -> Vec<RequestId> {
         let (user, vhost) = (Principal::unrestricted(name("test")), name("/"));
-        let untaken =
-            Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a new semaphore has its permit");
+        let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a new semaphore has its permit");
         let mut ids = Vec::new();
         let mut tasks = Vec::new();
         for request in requests {
@@ -293,84 +288,83 @@ impl Rig {
             ids.push(RequestId(peer.next));
             tasks.push((RequestId(peer.next), route_request(&self.shared, &user, &vhost, request)));
         }
-        let batch = Batch { connection: peer.id, tasks, permit: None, untaken, applied: None };
-        self.core.take(Command::Batch(batch), self.now);
+        let batch = Batch { connection: peer.id, tasks, permit: None, slot, applied: None };
+        self.core.handle(Command::Batch(batch), self.now);
         ids
     }
 
-    /// One request to its end.
+    /// Submits a request and returns its reply.
     pub(crate) fn call(&mut self, peer: &mut Peer, request: Request) -> Result<Reply, BrokerError> {
         let id = self.send(peer, vec![request])[0];
         self.settle();
         let mut answer = None;
         for effect in peer.effects() {
             match effect {
-                Effect::Reply(of, result) if of == id => answer = Some(result),
-                other => peer.kept.push(other),
+                Effect::Reply(request_id, result) if request_id == id => answer = Some(result),
+                other => peer.buffered.push(other),
             }
         }
-        answer.expect("an answer")
+        answer.expect("no reply")
     }
 
-    /// Publishes to a queue, safe.
+    /// Publishes a message and makes it durable.
     pub(crate) fn put(&mut self, peer: &mut Peer, publish: Publish) {
         self.send(peer, vec![Request::Publish(publish)]);
         self.settle();
     }
 
-    /// The next deliveries, when a reader has to read their bodies first.
+    /// Waits for deliveries whose bodies must be read first.
     pub(crate) fn until(&mut self, peer: &mut Peer) -> Vec<Delivery> {
         loop {
             let deliveries = peer.deliveries();
             if !deliveries.is_empty() {
                 return deliveries;
             }
-            let message = self.inbox.recv().expect("the readers live");
-            self.core.take(message, self.now);
+            self.take_next();
             self.pass();
         }
     }
 
-    /// The answer to a pull, whose bodies a reader may have to read first.
+    /// Waits for the reply to a pull.
     pub(crate) fn until_fetched(&mut self, peer: &mut Peer) -> Vec<Delivery> {
         loop {
             self.settle();
             for effect in peer.effects() {
                 match effect {
                     Effect::Reply(_, Ok(Reply::Fetched { messages, .. })) => return messages,
-                    other => peer.kept.push(other),
+                    other => peer.buffered.push(other),
                 }
             }
         }
     }
 
-    /// The answer to a browse whose bodies a reader has to read first.
+    /// Waits for the reply to a browse.
     pub(crate) fn until_browsed(&mut self, peer: &mut Peer) -> Vec<crate::types::request::Browsed> {
         loop {
             self.pass();
             for effect in peer.effects() {
                 match effect {
                     Effect::Reply(_, Ok(Reply::Browsed { messages, .. })) => return messages,
-                    other => peer.kept.push(other),
+                    other => peer.buffered.push(other),
                 }
             }
-            let message = self.inbox.recv().expect("the readers live");
-            self.core.take(message, self.now);
+            self.take_next();
         }
     }
 
-    /// The answer to a history query: a reader reads the bodies first.
+    /// Waits for the reply to a history query.
     pub(super) fn until_history(&mut self, peer: &mut Peer, id: RequestId) -> crate::types::group::History {
         loop {
             self.pass();
             for effect in peer.effects() {
                 match effect {
-                    Effect::Reply(of, Ok(Reply::History(history))) if of == id => return history,
-                    other => peer.kept.push(other),
+                    Effect::Reply(request_id, Ok(Reply::History(history))) if request_id == id => {
+                        return history;
+                    }
+                    other => peer.buffered.push(other),
                 }
             }
-            let message = self.inbox.recv().expect("the readers live");
-            self.core.take(message, self.now);
+            self.take_next();
         }
     }
 
@@ -379,36 +373,36 @@ impl Rig {
         self.settle();
     }
 
-    /// A connection is lost, without a pass.
+    /// Closes a connection without ending the pass.
     pub(crate) fn drop_connection(&mut self, id: ConnectionId) {
-        self.core.take(Command::Disconnect(id), self.now);
+        self.core.handle(Command::Disconnect(id), self.now);
     }
 
-    /// The driver of a connection has sent so many bytes.
+    /// Returns bytes to a connection's delivery window.
     pub(crate) fn give_back(&mut self, peer: &Peer, bytes: usize) {
-        if peer.window.give_back(bytes) {
-            self.core.take(Command::Resume(peer.id), self.now);
+        if peer.window.release(bytes) {
+            self.core.handle(Command::Resume(peer.id), self.now);
         }
     }
 
-    /// What a reader of the log would know now, and what this core knows.
+    /// Returns the hashes of the state recovered from the store and of the state in memory.
     pub(crate) fn hashes(&self) -> (u64, u64) {
-        let (state, _) = replay(&*self.store, &self.claim).expect("replayed");
-        (state.content_hash(), self.core.durable.content_hash())
+        let state = recovery::load(&*self.store, self.claim.shard).expect("recovery failed").state;
+        (state.content_hash(), self.core.durable().content_hash())
     }
 }
 
 impl Peer {
-    /// Everything that is there.
+    /// Takes all received effects.
     pub(crate) fn effects(&mut self) -> Vec<Effect> {
-        let mut all = std::mem::take(&mut self.kept);
+        let mut all = std::mem::take(&mut self.buffered);
         while let Ok(more) = self.outbox.try_recv() {
             all.extend(more);
         }
         all
     }
 
-    /// Deliveries that are there; other effects are passed over.
+    /// Takes the received deliveries, and discards other effects.
     pub(crate) fn deliveries(&mut self) -> Vec<Delivery> {
         let delivery = |e| if let Effect::Delivery(d) = e { Some(d) } else { None };
         self.effects().into_iter().filter_map(delivery).collect()
@@ -419,17 +413,11 @@ impl Peer {
     }
 }
 
-/// Wakes the thread that waits for a page.
+/// Wakes the thread that is waiting for a page.
 struct Unpark(std::thread::Thread);
 
 impl Wake for Unpark {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
-    }
-}
-
-impl Shard {
-    fn is_loading(&self) -> bool {
-        self.live.values().any(|l| l.loading && !l.rests)
     }
 }

@@ -3,8 +3,8 @@
 
 use super::jobs::{assert_replay_matches, call, counts, ids, options, pull, setup};
 use super::rig::{Peer, Rig, frame, name};
+use crate::clock::ClockOffset;
 use crate::schedule::{NewSchedule, PatternError, Schedule, Timing};
-use crate::shard::ClockOffset;
 use crate::types::error::BrokerError;
 use crate::types::job::{JobTerms, JobUnique};
 use crate::types::request::{JobAck, JobError, JobReply, JobRequest, JobWorker};
@@ -216,7 +216,7 @@ fn simultaneous_runs_are_spread_over_several_passes() {
     rig.settle();
     rig.wait(1000);
     let mut passes = 0;
-    while rig.core.durable.queues().map(|queue| queue.count).sum::<u64>() < 3000 {
+    while rig.core.durable().queues().map(|queue| queue.count).sum::<u64>() < 3000 {
         rig.pass();
         rig.wait(1);
         passes += 1;
@@ -254,8 +254,9 @@ fn snapshot_preserves_schedules() {
     upsert(&mut rig, &mut peer, "c", NewSchedule { timing: machine, ..every(1) });
     wait(&mut rig, 1000);
     assert_replay_matches(&mut rig);
-    let state = &rig.core.durable;
-    let loaded = crate::shard::load::of_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
+    let state = &rig.core.durable();
+    let loaded =
+        crate::shard::log::recovery::load_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
     assert_eq!(loaded.state.content_hash(), state.content_hash());
     assert_eq!(loaded.state.schedules.of(&name("/")), state.schedules.of(&name("/")));
     assert_eq!(ids(&pull(&mut rig, &mut peer)).len(), 1);
@@ -283,7 +284,7 @@ fn patterns_follow_a_clock_step_and_intervals_ignore_it() {
         let (mut rig, mut peer) = setup();
         upsert(&mut rig, &mut peer, "interval", every(100_000));
         upsert(&mut rig, &mut peer, "minute", NewSchedule { timing: pattern("* * * * *"), ..every(1) });
-        rig.core.clock_stepped(rig.now, ClockOffset(-step_ms));
+        rig.core.set_clock_offset(rig.now, ClockOffset(-step_ms));
         wait(&mut rig, wait_ms - 1);
         assert_eq!(counts(&mut rig, &mut peer).waiting, 0, "{step_ms}");
         wait(&mut rig, 1);

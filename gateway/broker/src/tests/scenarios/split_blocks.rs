@@ -4,7 +4,7 @@ use framegate_storage_memory::{MemoryOptions, MemoryStore};
 
 use super::jobs::{ack, assert_replay_matches, call, counts, get, new_job, pull, push};
 use super::rig::{Peer, Rig, corpses, dead_to, frame, message, queue};
-use crate::shard::Now;
+use crate::clock::Now;
 use crate::types::definition::QueueProperties;
 use crate::types::request::{JobAck, JobRequest, Request};
 
@@ -37,10 +37,10 @@ fn a_split_block_is_confirmed_and_recovered_only_as_a_whole() {
         rig.pass();
         let parts = rig.store.waiting();
         assert!(parts > 3, "{parts} parts");
-        let (is_complete, durable_before) = (written == parts, rig.core.durable_to);
+        let (is_complete, durable_before) = (written == parts, rig.core.log().durable_lsn());
         rig.store.release(written);
         rig.pass();
-        assert_eq!(rig.core.durable_to > durable_before, is_complete);
+        assert_eq!(rig.core.log().durable_lsn() > durable_before, is_complete);
         assert_eq!(peer.effects().len(), usize::from(is_complete));
 
         let (mut rig, mut peer) = crash(rig);

@@ -92,14 +92,14 @@ impl Life {
     ) -> Vec<(RequestId, Observed)> {
         let received = stream.into_iter().flatten();
         let received = received.filter_map(|h| if let Observed::Effect(e) = h { Some(e) } else { None });
-        let waits = self.rig.core.connections.get(&id).map(|c| c.gated.iter().map(|g| &g.1));
+        let waits = self.rig.core.outboxes().gated_effects(id);
         let mut served = Vec::new();
         for effect in received.chain(waits.into_iter().flatten()) {
             if let Effect::Reply(request, Ok(Reply::Job(JobReply::Pulled(jobs)))) = effect
                 && !self.model.is_decided(id, *request)
             {
                 let queue =
-                    jobs.first().and_then(|info| self.rig.core.editor.current().queue("/", &info.job.queue));
+                    jobs.first().and_then(|info| self.rig.core.topology().queue("/", &info.job.queue));
                 let is_cold = queue.is_some_and(|queue| is_cold(&self.rig.core, queue));
                 served.push((*request, Observed::Pulled(*request, jobs.clone(), is_cold)));
             }
@@ -120,20 +120,15 @@ impl Life {
     /// Adopts the LSN that the shard chose for each transient message in a `deliver_durable` queue.
     pub(super) fn resolve_gates(&mut self) {
         let (core, pass) = (&self.rig.core, self.model.pass());
-        self.model.wait_for_turn(core.gated_feed.len());
+        self.model.wait_for_turn(core.topics().gated_count());
         for (name, queue) in &mut self.model.world.queues {
             if !queue.messages.iter().any(|m| m.gate == Gate::Behind(pass)) {
                 continue;
             }
-            let Some(id) = core.editor.current().queue("/", name) else { continue };
-            let Some(state) = core.state(id).queue(id) else { continue };
+            let Some(id) = core.topology().queue("/", name) else { continue };
+            let Some(state) = core.log().queue(id) else { continue };
             let seqs: Vec<u64> = state.slots.iter().map(|(seq, _)| seq).collect();
-            let waits = |at: usize| {
-                let waiting = |v: &&(framegate_storage::Lsn, crate::types::ids::QueueId, u64)| {
-                    v.1 == id && Some(&v.2) == seqs.get(at)
-                };
-                core.gated_visible.iter().find(waiting).map(|v| v.0.0)
-            };
+            let waits = |at: usize| core.queues().gate_of(id, *seqs.get(at)?).map(|gate| gate.0);
             std::rc::Rc::make_mut(queue).resolve(pass, waits);
         }
     }
@@ -172,16 +167,16 @@ impl Life {
         self.compare_topics()?;
         self.compare_messages()?;
         self.compare_jobs()?;
-        self.rig.core.check_counters();
+        self.rig.core.check_invariants();
         Ok(())
     }
 
     fn compare_messages(&mut self) -> Result<(), String> {
         let core = &self.rig.core;
         for (name, queue) in &self.model.world.queues {
-            let id = core.editor.current().queue("/", name).ok_or(format!("{name} does not exist"))?;
-            let state = core.state(id).queue(id).ok_or(format!("{name} has no state"))?;
-            let live = core.live.get(&id).ok_or(format!("{name} is not live"))?;
+            let id = core.topology().queue("/", name).ok_or(format!("{name} does not exist"))?;
+            let state = core.log().queue(id).ok_or(format!("{name} has no state"))?;
+            core.queues().get(id).ok_or(format!("{name} is not live"))?;
             let seqs: Vec<u64> = state.slots.iter().map(|(seq, _)| seq).collect();
             if seqs.len() != queue.messages.len() {
                 return Err(format!("{name} has {seqs:?}, not {} messages", queue.messages.len()));
@@ -196,13 +191,13 @@ impl Life {
                     return Err(format!("'{text}' of {name} has {envelope:?}, not {:?}", message.shown()));
                 }
                 let stored = state.slots.get(seq).and_then(|slot| slot.body());
-                let stored = stored.map(|at| core.store.fetch(ShardId(0), &[at]).remove(0));
+                let stored = stored.map(|at| core.log().store().fetch(ShardId(0), &[at]).remove(0));
                 if let Some(stored) = stored
                     && stored.as_ref().ok() != Some(message.frame.as_bytes())
                 {
                     return Err(format!("'{text}' of {name} is stored as {stored:?}"));
                 }
-                let cached = live.frames.get(&seq);
+                let cached = core.bodies().frame(id, seq);
                 if cached.is_some_and(|frame| frame.as_bytes() != message.frame.as_bytes()) {
                     return Err(format!("'{text}' of {name} differs in the cache"));
                 }
@@ -268,8 +263,9 @@ impl Life {
 
 /// Returns whether any of the queue's bodies is not cached.
 fn is_cold(core: &Shard, id: QueueId) -> bool {
-    let queue = core.live.get(&id).and_then(|live| Some((live, core.state(id).queue(id)?)));
-    queue.is_some_and(|(live, state)| state.slots.iter().any(|(seq, _)| !live.frames.contains_key(&seq)))
+    core.log()
+        .queue(id)
+        .is_some_and(|state| state.slots.iter().any(|(seq, _)| !core.bodies().contains(id, seq)))
 }
 
 fn accept(model: &mut super::super::Model, id: ConnectionId, observed: &Observed) -> Result<(), String> {

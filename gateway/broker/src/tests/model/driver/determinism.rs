@@ -7,7 +7,7 @@ use super::ROOMS;
 use super::commands::{ModelCommand, Random};
 use super::life::Life;
 use crate::record::Reader;
-use crate::shard::replay;
+use crate::shard::log::recovery;
 use crate::state::{At, State};
 
 const COMMANDS_PER_RUN: usize = 1500;
@@ -32,7 +32,7 @@ fn block_by_block(life: &Life) -> u64 {
 }
 
 fn replayed_hash(life: &Life) -> u64 {
-    replay(&*life.rig.store, &life.rig.claim).expect("replayed").0.content_hash()
+    recovery::load(&*life.rig.store, life.rig.claim.shard).expect("replayed").state.content_hash()
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn replay_is_deterministic() {
                 }
                 assert_eq!(
                     replayed_hash(&life),
-                    life.rig.core.durable.content_hash(),
+                    life.rig.core.durable().content_hash(),
                     "seed {seed}, command {at}"
                 );
             }

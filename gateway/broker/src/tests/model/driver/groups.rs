@@ -202,7 +202,7 @@ impl Life {
             let key = (g.spec.topic.clone(), g.spec.name.clone());
             (key, StoredGroup { floor: g.floor(), settled, failed, counts: g.counts })
         };
-        self.rig.core.durable.groups().map(observe).collect()
+        self.rig.core.durable().groups().map(observe).collect()
     }
 
     /// Adopts the group dead letters written in this pass.
@@ -210,8 +210,8 @@ impl Life {
         let mut letters = Vec::new();
         for topic in DEAD.map(name) {
             let core = &self.rig.core;
-            let id = core.editor.current().topic("/", &topic);
-            let Some(state) = id.and_then(|id| core.durable.topic(id)) else { continue };
+            let id = core.topology().topic("/", &topic);
+            let Some(state) = id.and_then(|id| core.durable().topic(id)) else { continue };
             let next_offset = self.model.world.topics.get(&topic).map_or(0, |t| t.next);
             let entries = state.entries.iter().filter(|(offset, _)| *offset >= next_offset);
             let to_letter = |(o, entry): (u64, &crate::state::TopicEntry)| {
@@ -225,7 +225,7 @@ impl Life {
         let mut bodies = BTreeMap::new();
         for (key, group) in &self.model.world.groups {
             let core = &self.rig.core;
-            let topic = core.editor.current().topic("/", &key.0).and_then(|id| core.durable.topic(id));
+            let topic = core.topology().topic("/", &key.0).and_then(|id| core.durable().topic(id));
             for offset in group.dead_letters.keys() {
                 if let Some(entry) = topic.and_then(|t| t.entries.get(*offset)) {
                     bodies.insert((key.clone(), *offset), entry.body());

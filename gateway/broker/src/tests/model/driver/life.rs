@@ -8,9 +8,9 @@ use super::super::Model;
 use super::super::jobs::COMPLETED_MAX;
 use super::commands::{ModelCommand, PEERS, Part};
 use super::requests;
+use crate::clock::Now;
 use crate::feed::{From, Subscribe, Subscription};
 use crate::limits::Limits;
-use crate::shard::Now;
 use crate::tests::scenarios::rig::{Peer, Rig, name};
 use crate::tests::scenarios::store::Store;
 use crate::types::definition::QueueSpec;
@@ -97,7 +97,7 @@ impl Life {
     }
 
     fn begin(&mut self) {
-        self.begin_at(self.rig.core.newest().0);
+        self.begin_at(self.rig.core.log().last_lsn().0);
     }
 
     fn begin_at(&mut self, newest: u64) {
@@ -166,7 +166,7 @@ impl Life {
             self.judge_news()?;
             self.resolve_gates();
             self.adopt_groups()?;
-            self.model.end(self.rig.core.newest().0);
+            self.model.end(self.rig.core.log().last_lsn().0);
             if !more && !self.rig.core.has_more() {
                 return self.model.settled();
             }
@@ -187,13 +187,13 @@ impl Life {
         self.rig.core.finish();
         self.adopt_events();
         self.model.tell_stopped()?;
-        self.model.end(self.rig.core.newest().0);
+        self.model.end(self.rig.core.log().last_lsn().0);
         self.release(usize::MAX);
         self.begin();
         self.model.closes();
         self.rig.pass();
         self.judge()?;
-        self.model.end(self.rig.core.newest().0);
+        self.model.end(self.rig.core.log().last_lsn().0);
         self.model.all_answered()?;
         self.restart(self.synced.1, true)
     }
@@ -318,7 +318,7 @@ impl Life {
     /// Passes the shard's new broker events to the model.
     fn adopt_events(&mut self) {
         loop {
-            let events = self.rig.core.kept_events(&name("/"), self.last_event, 1000);
+            let events = self.rig.core.events().recent(&name("/"), self.last_event, 1000);
             let Some(last) = events.last() else { return };
             self.last_event = last.seq;
             self.model.adopt_events(events);
@@ -328,9 +328,10 @@ impl Life {
     /// Counts the messages held by delayed exchanges.
     fn parked(&self) -> usize {
         let core = &self.rig.core;
-        let message_count =
-            |id: &crate::types::ids::QueueId| core.durable.queue(*id).map_or(0, |queue| queue.count as usize);
-        core.parks.keys().map(message_count).sum()
+        let message_count = |id: &crate::types::ids::QueueId| {
+            core.durable().queue(*id).map_or(0, |queue| queue.count as usize)
+        };
+        core.queues().delayed_exchange_queue(&name("/"), core.log()).iter().map(message_count).sum()
     }
 
     /// Declares an exclusive server-named queue, publishes to it and pulls one message.
@@ -478,7 +479,7 @@ fn definition(command: &ModelCommand, is_cold: bool) -> Option<(u64, Define)> {
 
 fn rig(store: &Store, now: Now, limits: Limits) -> Rig {
     let mut rig = Rig::start(store, now, limits);
-    rig.core.completed_max = COMPLETED_MAX;
+    rig.core.limit_completed_jobs(COMPLETED_MAX);
     rig
 }
 

@@ -7,7 +7,8 @@ use super::super::{Place, Queue};
 use super::compare::text;
 use super::life::Life;
 use super::requests::{queue_name, topic_spec};
-use crate::shard::{AnswerTo, Shard};
+use crate::shard::Shard;
+use crate::shard::ids::AnswerTo;
 use crate::tests::scenarios::rig::name;
 use crate::types::error::BrokerError;
 use crate::types::group::{GroupStart, HistoryQuery};
@@ -19,10 +20,8 @@ impl Life {
     pub(super) fn ask(&mut self, query: impl FnOnce(&mut Shard, AnswerTo)) -> Result<Reply, BrokerError> {
         let (reply, mut answer) = oneshot::channel();
         let core = &mut self.rig.core;
-        core.next_call += 1;
-        let call = core.next_call;
-        core.calls.insert(call, reply);
-        query(core, AnswerTo::Call(call));
+        let to = core.register_call(reply);
+        query(core, to);
         loop {
             if let Ok(answer) = answer.try_recv() {
                 return answer;
@@ -85,7 +84,7 @@ impl Life {
     pub(super) fn history(&mut self, topic: u64, max: u64, from: u64, at: u64) -> Result<(), String> {
         let topic = topic_spec(topic, false).name;
         // The reply could be deferred until the open block is closed.
-        if self.rig.core.encoder.count() > 0 {
+        if self.rig.core.log().open_records() > 0 {
             return Ok(());
         }
         let modelled = self.model.world.topics.get(&topic).map(|t| (t.first(), t.next));

@@ -5,7 +5,6 @@
 
 mod commands;
 mod compare;
-mod counters;
 mod crashes;
 mod determinism;
 mod flows;

@@ -46,7 +46,7 @@ impl Model {
     }
 
     /// Checks the order and content of a delivery, then applies it.
-    pub(crate) fn accept_group_delivery(
+    pub(in crate::tests::model) fn accept_group_delivery(
         &mut self,
         key: &GroupKey,
         member_key: MemberKey,

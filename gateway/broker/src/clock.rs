@@ -1,0 +1,153 @@
+//! Broker time: the system clock with its steps removed.
+//!
+//! Deadlines are stored as broker time, so TTLs, delays and intervals keep their length when the system clock
+//! is set. Calendar times, such as those of cron patterns, are converted with the current `ClockOffset`.
+
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use rustix::time::{ClockId, clock_gettime};
+
+/// Broker time follows smaller changes of the system clock.
+const STEP_MS_MIN: i64 = 1000;
+
+/// A clock that cannot be set and, unlike `Instant`, counts the time that the machine is suspended.
+#[cfg(target_os = "linux")]
+const UPTIME: ClockId = ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const UPTIME: ClockId = ClockId::Monotonic;
+
+/// The time of a pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct Now {
+    /// Broker time in milliseconds since the Unix epoch.
+    pub(crate) wall_ms: u64,
+    /// Monotonic milliseconds since startup.
+    pub(crate) mono_ms: u64,
+}
+
+/// Broker time minus system time, in ms.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) struct ClockOffset(pub(crate) i64);
+
+impl ClockOffset {
+    /// Rounds an offset below the step threshold to zero.
+    fn significant(ms: i64) -> Self {
+        Self(if ms.abs() < STEP_MS_MIN { 0 } else { ms })
+    }
+
+    pub(crate) fn to_broker(self, system_ms: u64) -> u64 {
+        system_ms.saturating_add_signed(self.0)
+    }
+
+    pub(crate) fn to_system(self, broker_ms: u64) -> u64 {
+        broker_ms.saturating_add_signed(-self.0)
+    }
+}
+
+/// Derives the offset from readings of the system clock and the uptime.
+#[derive(Debug)]
+struct StepDetector {
+    /// System time minus uptime at the last reading. It changes only when the system clock is set.
+    boot_ms: i64,
+    offset: ClockOffset,
+}
+
+impl StepDetector {
+    /// Resumes at the log's last time if the system clock is earlier. A later clock counts as downtime.
+    fn new(log_ms: u64, system_ms: u64, uptime_ms: u64) -> Self {
+        let offset = ClockOffset::significant(log_ms.saturating_sub(system_ms).cast_signed());
+        if offset.0 != 0 {
+            tracing::warn!(
+                offset_ms = offset.0,
+                "the system clock is behind the journal; broker time continues from the journal"
+            );
+        }
+        Self { boot_ms: system_ms.cast_signed() - uptime_ms.cast_signed(), offset }
+    }
+
+    /// Returns broker time.
+    fn observe(&mut self, system_ms: u64, uptime_ms: u64) -> u64 {
+        let boot_ms = system_ms.cast_signed() - uptime_ms.cast_signed();
+        let step_ms = boot_ms - std::mem::replace(&mut self.boot_ms, boot_ms);
+        if step_ms.abs() >= STEP_MS_MIN {
+            self.offset = ClockOffset::significant(self.offset.0 - step_ms);
+            tracing::warn!(
+                step_ms,
+                offset_ms = self.offset.0,
+                "the system clock stepped; broker time continues without the step"
+            );
+        }
+        self.offset.to_broker(system_ms)
+    }
+}
+
+/// Reads broker time and monotonic time.
+pub(crate) struct Clock {
+    started: Instant,
+    /// Aligns the two clocks' milliseconds, so that a timer is never early by broker time.
+    phase: Duration,
+    steps: StepDetector,
+}
+
+impl Clock {
+    /// Starts monotonic time at zero, and broker time no earlier than `log_ms`.
+    pub(crate) fn start(log_ms: u64) -> (Self, Now) {
+        let (started, system) = (Instant::now(), system_time());
+        let phase = Duration::from_nanos(u64::from(system.subsec_nanos() % 1_000_000));
+        let steps = StepDetector::new(log_ms, millis(system), uptime_ms());
+        (Self { started, phase, steps }, Now { wall_ms: log_ms.max(millis(system)), mono_ms: 0 })
+    }
+
+    pub(crate) fn offset(&self) -> ClockOffset {
+        self.steps.offset
+    }
+
+    /// Reads the time, and updates the offset if the system clock has stepped.
+    pub(crate) fn read(&mut self) -> Now {
+        let wall_ms = self.steps.observe(system_time_ms(), uptime_ms());
+        Now { wall_ms, mono_ms: millis(self.started.elapsed() + self.phase) }
+    }
+}
+
+/// Returns the system time in milliseconds since the Unix epoch.
+pub(crate) fn system_time_ms() -> u64 {
+    millis(system_time())
+}
+
+fn system_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+fn uptime_ms() -> u64 {
+    millis(clock_gettime(UPTIME).try_into().unwrap_or_default())
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: u64 = 86_400_000;
+    const START: u64 = 100 * DAY;
+
+    #[test]
+    fn broker_time_runs_evenly_through_a_step_and_its_correction() {
+        for wrong in [START + DAY, START - DAY] {
+            let mut steps = StepDetector::new(0, START, 0);
+            assert_eq!(steps.observe(wrong + 100, 100), START + 100);
+            assert_eq!(steps.observe(wrong + 600, 600), START + 600);
+            assert_eq!(steps.offset.to_system(START), wrong);
+            assert_eq!(steps.observe(START + 903, 900), START + 903);
+            assert_eq!(steps.offset, ClockOffset(0));
+        }
+    }
+
+    #[test]
+    fn a_restart_resumes_from_the_log_or_counts_downtime() {
+        assert_eq!(StepDetector::new(START + DAY, START, 0).observe(START + 500, 500), START + DAY + 500);
+        assert_eq!(StepDetector::new(START - DAY, START, 0).observe(START + 500, 500), START + 500);
+    }
+}

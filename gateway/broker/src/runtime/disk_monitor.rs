@@ -1,0 +1,65 @@
+//! A thread that measures free disk space, so that the shard never calls into the file system.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use framegate_storage::{ShardId, ShardStore};
+
+use super::executor::Executor;
+use crate::shard::command::Command;
+use crate::shard::log::ShardLog;
+
+/// Checks become more frequent once free space is below this multiple of the minimum, because messages
+/// that were already accepted still have to be written.
+const NEAR_LIMIT_FACTOR: u64 = 8;
+const NEAR_LIMIT_SPEEDUP: u64 = 20;
+
+/// Stops and joins its thread when dropped.
+pub(super) struct DiskMonitor {
+    stop: Sender<()>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl DiskMonitor {
+    pub(super) fn start(log: &ShardLog, executor: Arc<Executor>) -> io::Result<Self> {
+        let (store, shard) = (Arc::clone(log.store()), log.claim().shard);
+        let (stop, stopped) = channel();
+        let thread = std::thread::Builder::new()
+            .name("disk-monitor".to_owned())
+            .spawn(move || run(&*store, shard, &executor, &stopped))?;
+        Ok(Self { stop, thread: Some(thread) })
+    }
+}
+
+impl Drop for DiskMonitor {
+    fn drop(&mut self) {
+        let _ = self.stop.send(());
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+fn run(store: &dyn ShardStore, shard: ShardId, executor: &Executor, stopped: &Receiver<()>) {
+    let shared = executor.shared();
+    let free_min = shared.limits.disk_free_min_bytes;
+    let mut last_records = None;
+    loop {
+        let free = store.usage(shard).free_bytes;
+        let records = shared.metrics.records.load(Ordering::Relaxed);
+        let has_written = last_records.replace(records) != Some(records);
+        // An idle shard with enough space is not woken.
+        if has_written || free.is_some_and(|free| free < free_min) || shared.gate.closed_for().is_some() {
+            executor.send(Command::DiskChecked { free });
+        }
+        let is_near_limit = free.is_some_and(|free| free / NEAR_LIMIT_FACTOR < free_min);
+        let interval_ms = shared.limits.look_every_ms / if is_near_limit { NEAR_LIMIT_SPEEDUP } else { 1 };
+        if stopped.recv_timeout(Duration::from_millis(interval_ms.max(1))) != Err(RecvTimeoutError::Timeout) {
+            return;
+        }
+    }
+}

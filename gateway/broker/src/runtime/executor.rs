@@ -1,0 +1,214 @@
+//! Runs the passes of a shard, on one thread at a time.
+//!
+//! If the shard is idle, a small command runs inline on the submitting thread, which avoids a context
+//! switch. Otherwise it is queued for the shard thread. Only that thread ever blocks on the shard's lock.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex};
+use std::thread::Thread;
+use std::time::Duration;
+
+use framegate_storage::Report;
+use tokio::sync::oneshot;
+
+use crate::clock::{Clock, Now};
+use crate::limits::{OWN_PASS_BYTES_MAX, OWN_PASS_REQUESTS_MAX, PASS_REQUESTS_MAX};
+use crate::shard::Shard;
+use crate::shard::command::{Command, CommandSender};
+use crate::shared::Shared;
+use crate::types::error::BrokerError;
+
+/// What the shard thread does after a pass.
+pub(crate) enum PassOutcome {
+    /// Runs another pass.
+    Again,
+    /// Parks until it is woken, or for at most this long.
+    Idle(Option<Duration>),
+    /// Shuts down cleanly and then notifies the sender.
+    Stop(oneshot::Sender<()>),
+    /// Exits without a final block.
+    Abandon,
+}
+
+/// A shard together with its clock and command queue.
+pub(crate) struct ShardDriver {
+    pub(super) shard: Shard,
+    pub(super) commands: Receiver<Command>,
+    clock: Clock,
+    /// A command that `is_idle` received, and that must be handled first.
+    peeked: Option<Command>,
+}
+
+impl ShardDriver {
+    pub(crate) fn new(shard: Shard, clock: Clock, commands: Receiver<Command>) -> Self {
+        Self { shard, commands, clock, peeked: None }
+    }
+
+    fn next_command(&mut self) -> Option<Command> {
+        self.peeked.take().or_else(|| self.commands.try_recv().ok())
+    }
+
+    fn is_idle(&mut self) -> bool {
+        self.peeked = self.next_command();
+        self.peeked.is_none() && !self.shard.has_more()
+    }
+
+    fn read_clock(&mut self) -> Now {
+        let now = self.clock.read();
+        self.shard.set_clock_offset(now, self.clock.offset());
+        now
+    }
+
+    /// Runs a pass with a single command and no timers.
+    pub(super) fn run_command(&mut self, command: Command) {
+        let now = self.read_clock();
+        self.shard.handle(command, now);
+        self.shard.end_pass();
+    }
+
+    fn run_pass(&mut self) -> PassOutcome {
+        let now = self.read_clock();
+        let next_timer = self.shard.next_timer();
+        if self.is_idle() && next_timer.is_none_or(|due_ms| due_ms > now.mono_ms) {
+            return PassOutcome::Idle(next_timer.map(|due_ms| Duration::from_millis(due_ms - now.mono_ms)));
+        }
+        let mut outcome = PassOutcome::Again;
+        let mut requests = 0;
+        while let Some(command) = self.next_command() {
+            requests += match command {
+                Command::Stop(done) => {
+                    outcome = PassOutcome::Stop(done);
+                    break;
+                }
+                Command::Abandon => return PassOutcome::Abandon,
+                Command::Batch(ref batch) => batch.tasks.len(),
+                _ => 1,
+            };
+            self.shard.handle(command, now);
+            if requests >= PASS_REQUESTS_MAX || self.shard.log().is_pass_full() {
+                break;
+            }
+        }
+        self.shard.run_timers(now);
+        self.shard.end_pass();
+        outcome
+    }
+}
+
+/// The thread-safe entry point to a shard.
+pub(crate) struct Executor {
+    shared: Arc<Shared>,
+    commands: CommandSender,
+    /// `None` before startup and after shutdown.
+    driver: Mutex<Option<ShardDriver>>,
+    /// The monotonic time at which the shard thread wakes by itself. Zero if it is not parked.
+    wakes_at_ms: AtomicU64,
+    /// Bodies of at least this size are stored as blobs.
+    blob_bytes_min: usize,
+}
+
+impl Executor {
+    pub(crate) fn new(shared: Arc<Shared>, commands: CommandSender, blob_bytes_min: usize) -> Self {
+        Self { shared, commands, driver: Mutex::new(None), wakes_at_ms: AtomicU64::new(0), blob_bytes_min }
+    }
+
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
+    pub(crate) fn blob_bytes_min(&self) -> usize {
+        self.blob_bytes_min
+    }
+
+    /// Installs the shard and registers the thread to unpark when work arrives.
+    pub(crate) fn install(&self, driver: ShardDriver, thread: Thread) {
+        self.commands.register(thread);
+        if let Ok(mut slot) = self.driver.lock() {
+            *slot = Some(driver);
+        }
+    }
+
+    /// Queues a command for the shard thread. Returns `false` if the shard has stopped.
+    pub(crate) fn send(&self, command: Command) -> bool {
+        self.commands.send(command)
+    }
+
+    /// Submits a command with this many requests and frame bytes, and runs it inline if it is small.
+    pub(crate) fn submit(&self, command: Command, requests: usize, bytes: usize) -> Result<(), BrokerError> {
+        let is_small = requests <= OWN_PASS_REQUESTS_MAX && bytes <= OWN_PASS_BYTES_MAX;
+        let pending = if is_small { self.try_run(command, |_| true) } else { Some(command) };
+        if pending.is_none_or(|command| self.send(command)) {
+            Ok(())
+        } else {
+            Err(self.shared.closed_error())
+        }
+    }
+
+    /// Submits a report from the store. The store's thread sends confirms itself if it has nothing to write.
+    pub(crate) fn report(&self, report: Report) {
+        let is_durable = matches!(report, Report::Durable { .. });
+        let run_inline = |shard: &Shard| is_durable && shard.log().blocks_in_flight() <= 1;
+        if let Some(command) = self.try_run(Command::Report(report), run_inline) {
+            self.send(command);
+        }
+    }
+
+    /// Runs a command on this thread if the shard is idle and `condition` holds. Otherwise returns it.
+    pub(crate) fn try_run(
+        &self,
+        command: Command,
+        condition: impl FnOnce(&Shard) -> bool,
+    ) -> Option<Command> {
+        // A poisoned lock is left to the shard thread.
+        let Ok(mut slot) = self.driver.try_lock() else { return Some(command) };
+        let Some(driver) = slot.as_mut() else { return Some(command) };
+        if !driver.is_idle() || !condition(&driver.shard) {
+            return Some(command);
+        }
+        let _guard = WakeOnPanic(&self.commands);
+        driver.run_command(command);
+        let wakes_at_ms = self.wakes_at_ms.load(Ordering::Acquire);
+        let needs_thread =
+            driver.shard.next_timer().is_some_and(|due_ms| due_ms < wakes_at_ms) || !driver.is_idle();
+        drop(slot);
+        if needs_thread {
+            self.commands.wake();
+        }
+        None
+    }
+
+    /// Runs a pass on the shard thread. Returns `None` if there is no shard any more.
+    ///
+    /// If the shard must stop, this also uninstalls and returns it.
+    pub(crate) fn run_pass(&self) -> Option<(PassOutcome, Option<ShardDriver>)> {
+        let mut slot = match self.driver.lock() {
+            Ok(slot) => slot,
+            Err(poisoned) => {
+                // A pass panicked, so the state is inconsistent. Dropping the shard disconnects all clients.
+                *poisoned.into_inner() = None;
+                return None;
+            }
+        };
+        let driver = slot.as_mut()?;
+        let outcome = driver.run_pass();
+        let wakes_at_ms = match outcome {
+            PassOutcome::Idle(_) => driver.shard.next_timer().unwrap_or(u64::MAX),
+            _ => 0,
+        };
+        self.wakes_at_ms.store(wakes_at_ms, Ordering::Release);
+        let stopped = slot.take_if(|_| matches!(outcome, PassOutcome::Stop(_) | PassOutcome::Abandon));
+        Some((outcome, stopped))
+    }
+}
+
+/// Wakes the shard thread if an inline pass panics.
+struct WakeOnPanic<'a>(&'a CommandSender);
+
+impl Drop for WakeOnPanic<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.wake();
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Runs a shard: decides which thread executes each pass, and supplies the time and disk measurements.
+
+mod disk_monitor;
+pub(crate) mod executor;
+mod thread;
+
+pub(crate) use executor::Executor;
+pub(crate) use thread::spawn;

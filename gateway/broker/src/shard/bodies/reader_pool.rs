@@ -1,0 +1,309 @@
+//! Threads that read bodies from the store, so that the shard never blocks on the disk.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::{io, mem};
+
+use framegate_frame::{Frame, Limits};
+use framegate_storage::{BodyRef, BodyStatus, Lsn, ShardId, ShardStore};
+
+use super::read_ahead::ReadBatch;
+use crate::feed::Page;
+use crate::shard::command::{Command, CommandSender, FetchedBody, JobHead, KvRead, PageRequest};
+use crate::shard::ids::{AnswerTo, IdMap};
+use crate::shard::log::ShardLog;
+use crate::shard::worker::WorkerPool;
+use crate::shared::{BodySource, Shared};
+use crate::state::StoredValue;
+use crate::types::cursor::Cursor;
+use crate::types::error::BrokerError;
+use crate::types::feed_event::FeedEvent;
+use crate::types::group::History;
+use crate::types::ids::{Offset, QueueId, Seq, TopicId};
+use crate::types::kv::KvEntry;
+use crate::types::message::{Envelope, Origin, SharedEvent};
+use crate::types::request::Browsed;
+
+/// The limit for queued reads on behalf of clients. Read-aheads are limited to one per queue.
+const QUERIES_MAX: usize = 65_536;
+/// Dropping fewer frames than this is cheap enough for the shard's thread.
+const BACKGROUND_DROP_MIN: usize = 1024;
+
+/// A retained event whose body has yet to be read.
+pub(crate) struct StoredEvent {
+    pub(crate) body: BodyRef,
+    pub(crate) cursor: Cursor,
+    pub(crate) envelope: Envelope,
+    pub(crate) origin: Origin,
+}
+
+/// The events to read for a subscription. `page` has everything else of the reply.
+pub(crate) struct PageRead {
+    pub(crate) events: Vec<StoredEvent>,
+    pub(crate) page: Page,
+}
+
+/// The events to read for a history query, and the offset at which the query can continue.
+pub(crate) struct HistoryRead {
+    pub(crate) events: Vec<StoredEvent>,
+    pub(crate) next: Option<Offset>,
+}
+
+/// A message selected by a browse or a job query.
+pub(crate) struct BrowseItem {
+    /// The cached frame, or else its location in the store.
+    pub(crate) frame: Result<Frame, BodyRef>,
+    pub(crate) envelope: Envelope,
+    pub(crate) origin: Origin,
+    pub(crate) held: bool,
+    pub(crate) redelivered: bool,
+}
+
+impl BrowseItem {
+    /// Returns the complete message if its frame is in memory.
+    pub(crate) fn into_browsed(self) -> Option<Browsed> {
+        let Self { frame, envelope, origin, held, redelivered } = self;
+        Some(Browsed { seq: Seq(origin.seq), held, redelivered, envelope, frame: frame.ok()?, origin })
+    }
+}
+
+/// A browse or job query with bodies that are not cached.
+pub(crate) struct BrowseRead {
+    pub(crate) to: AnswerTo,
+    pub(crate) items: Vec<BrowseItem>,
+    pub(crate) more: bool,
+    /// For a job query, the job of each item.
+    pub(crate) jobs: Option<Vec<JobHead>>,
+}
+
+/// The outcome of reading and parsing a body.
+pub(super) enum BodyRead {
+    Frame(Frame),
+    /// A repair discarded the body permanently.
+    Discarded,
+    /// The body may become readable again. Holds the cause.
+    Failed(String),
+}
+
+impl BodyRead {
+    pub(super) fn new(
+        fetched: FetchedBody,
+        location: BodyRef,
+        store: &dyn ShardStore,
+        shard: ShardId,
+    ) -> Self {
+        let limits = Limits::gateway(Limits::GATEWAY_DATA_BYTES_CEILING);
+        let error = match fetched.map(|bytes| Frame::parse(bytes, &limits)) {
+            Ok(Ok(frame)) => return Self::Frame(frame),
+            Ok(Err(error)) => error.to_string(),
+            Err(error) => error.to_string(),
+        };
+        match store.body_status(shard, location) {
+            BodyStatus::Discarded => Self::Discarded,
+            BodyStatus::Missing(cause) => Self::Failed(cause.to_string()),
+            _ => Self::Failed(error),
+        }
+    }
+}
+
+enum Task {
+    ReadAhead(QueueId, ReadBatch),
+    Page(PageRequest, PageRead),
+    Browse(BrowseRead),
+    Values(KvRead, Vec<StoredValue>),
+    History(AnswerTo, HistoryRead),
+    Drop(IdMap<u64, Frame>),
+}
+
+/// Queues reads. Pages and values go directly to the requester; other results return as commands.
+pub(crate) struct ReaderPool {
+    workers: WorkerPool<Task>,
+    reader: Arc<Reader>,
+}
+
+impl ReaderPool {
+    pub(super) fn start(log: &ShardLog, shared: Arc<Shared>, commands: CommandSender) -> io::Result<Self> {
+        let reader = Arc::new(Reader {
+            store: Arc::clone(log.store()),
+            shard: log.claim().shard,
+            shared,
+            commands,
+            queries: AtomicUsize::new(0),
+            failed_pages: Mutex::default(),
+        });
+        let worker = Arc::clone(&reader);
+        let workers = WorkerPool::spawn(&["reader-0", "reader-1"], move |task| worker.run(task))?;
+        Ok(Self { workers, reader })
+    }
+
+    pub(super) fn read_ahead(&self, queue: QueueId, batch: ReadBatch) {
+        self.workers.send(Task::ReadAhead(queue, batch));
+    }
+
+    pub(crate) fn page(&self, request: PageRequest, read: PageRead) {
+        if read.events.is_empty() {
+            let _ = request.reply.send(Ok(read.page));
+        } else if let Err(error) = self.reserve_query() {
+            let _ = request.reply.send(Err(error));
+        } else {
+            self.workers.send(Task::Page(request, read));
+        }
+    }
+
+    pub(crate) fn browse(&self, read: BrowseRead) -> Result<(), BrokerError> {
+        self.reserve_query()?;
+        self.workers.send(Task::Browse(read));
+        Ok(())
+    }
+
+    pub(crate) fn history(&self, to: AnswerTo, read: HistoryRead) -> Result<(), BrokerError> {
+        self.reserve_query()?;
+        self.workers.send(Task::History(to, read));
+        Ok(())
+    }
+
+    pub(crate) fn values(&self, request: KvRead, values: Vec<StoredValue>) {
+        if let Err(error) = self.reserve_query() {
+            let _ = request.reply.send(Err(error));
+        } else {
+            self.workers.send(Task::Values(request, values));
+        }
+    }
+
+    fn reserve_query(&self) -> Result<(), BrokerError> {
+        if self.reader.queries.fetch_add(1, Ordering::AcqRel) < QUERIES_MAX {
+            return Ok(());
+        }
+        self.reader.queries.fetch_sub(1, Ordering::AcqRel);
+        Err(BrokerError::Limit { what: "pending reads", max: QUERIES_MAX as u64 })
+    }
+
+    /// Takes the page requests whose first event was unreadable, so that they can be retried.
+    pub(crate) fn take_failed_pages(&self) -> Vec<PageRequest> {
+        mem::take(&mut self.reader.failed_pages.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn drop_in_background(&self, frames: IdMap<u64, Frame>) {
+        if frames.len() >= BACKGROUND_DROP_MIN {
+            self.workers.send(Task::Drop(frames));
+        }
+    }
+}
+
+#[derive(Default)]
+struct ReadEvents {
+    events: Vec<SharedEvent>,
+    /// Whether an event that a repair discarded was left out.
+    skipped: bool,
+    /// The unreadable event that ended the read.
+    failed_at: Option<(Offset, Lsn)>,
+}
+
+/// The state that the reader threads share.
+struct Reader {
+    store: Arc<dyn ShardStore>,
+    shard: ShardId,
+    shared: Arc<Shared>,
+    commands: CommandSender,
+    queries: AtomicUsize,
+    /// At most one request per subscription.
+    failed_pages: Mutex<Vec<PageRequest>>,
+}
+
+impl Reader {
+    fn run(&self, task: Task) {
+        if !matches!(task, Task::ReadAhead(..) | Task::Drop(_)) {
+            self.queries.fetch_sub(1, Ordering::AcqRel);
+        }
+        match task {
+            Task::ReadAhead(queue, batch) => {
+                let locations: Vec<_> = batch.bodies.iter().map(|(_, location)| *location).collect();
+                let seqs = batch.bodies.iter().map(|(seq, _)| *seq);
+                let bodies = seqs.zip(self.store.fetch(self.shard, &locations)).collect();
+                self.commands.send(Command::BodiesRead { queue, bodies, requested_bytes: batch.bytes });
+            }
+            Task::Page(request, read) => self.read_page(request, read),
+            Task::Browse(read) => self.read_browse(read),
+            Task::History(to, read) => {
+                let ReadEvents { events, failed_at, .. } = self.read_events(read.events);
+                let next = failed_at.map(|(offset, _)| offset).or(read.next);
+                self.commands.send(Command::History { to, history: History { events, next } });
+            }
+            Task::Values(request, values) => {
+                let _ = request.reply.send(self.read_values(values));
+            }
+            Task::Drop(frames) => drop(frames),
+        }
+    }
+
+    fn read_browse(&self, read: BrowseRead) {
+        let BrowseRead { to, mut items, more, jobs } = read;
+        let locations: Vec<_> = items.iter().filter_map(|item| item.frame.as_ref().err().copied()).collect();
+        let results = self.store.fetch(self.shard, &locations).into_iter().zip(locations);
+        for (item, (result, location)) in items.iter_mut().filter(|item| item.frame.is_err()).zip(results) {
+            if let BodyRead::Frame(frame) = BodyRead::new(result, location, &*self.store, self.shard) {
+                item.frame = Ok(frame);
+            }
+        }
+        let messages = items.into_iter().filter_map(BrowseItem::into_browsed).collect();
+        self.commands.send(Command::Browsed { to, messages, more, jobs });
+    }
+
+    fn read_values(&self, values: Vec<StoredValue>) -> Result<Vec<KvEntry>, BrokerError> {
+        let locations: Vec<_> = values.iter().map(|value| value.body).collect();
+        let results = self.store.fetch(self.shard, &locations);
+        let mut entries = Vec::with_capacity(values.len());
+        for (StoredValue { key, body }, result) in values.into_iter().zip(results) {
+            match BodyRead::new(result, body, &*self.store, self.shard) {
+                BodyRead::Frame(frame) => entries.push(KvEntry { key: key.key, value: frame.data_bytes() }),
+                BodyRead::Discarded => {}
+                BodyRead::Failed(cause) => {
+                    let key = format!("{}:{}", key.namespace, key.key);
+                    return Err(BrokerError::UnreadableValue { key, cause });
+                }
+            }
+        }
+        Ok(entries)
+    }
+
+    fn read_page(&self, request: PageRequest, read: PageRead) {
+        let ReadEvents { events, skipped, failed_at } = self.read_events(read.events);
+        if events.is_empty() && !skipped {
+            return self.failed_pages.lock().unwrap_or_else(PoisonError::into_inner).push(request);
+        }
+        let mut page = Page { events, ..read.page };
+        if let Some((_, position)) = failed_at {
+            page.complete_to = Lsn(position.0 - 1);
+        }
+        if skipped {
+            page.gone_to.get_or_insert(request.after);
+        }
+        let _ = request.reply.send(Ok(page));
+    }
+
+    /// Reads events up to the first unreadable one.
+    fn read_events(&self, events: Vec<StoredEvent>) -> ReadEvents {
+        let locations: Vec<_> = events.iter().map(|event| event.body).collect();
+        let alarm = &self.shared.read_alarm;
+        let mut read = ReadEvents::default();
+        for (event, result) in events.into_iter().zip(self.store.fetch(self.shard, &locations)) {
+            let StoredEvent { body, cursor, envelope, origin } = event;
+            let (topic, offset) = (TopicId(origin.id), Offset(origin.seq));
+            match BodyRead::new(result, body, &*self.store, self.shard) {
+                BodyRead::Frame(frame) => {
+                    alarm.clear(BodySource::Topic(topic), offset.0);
+                    let name = origin.name.clone();
+                    let event = FeedEvent::new(name, Some((topic, offset)), cursor, envelope, frame, origin);
+                    read.events.push(Arc::new(event));
+                }
+                BodyRead::Discarded => read.skipped = true,
+                BodyRead::Failed(error) => {
+                    alarm.raise(BodySource::Topic(topic), offset.0, &origin.vhost, &origin.name, &error);
+                    read.failed_at = Some((offset, cursor.position));
+                    break;
+                }
+            }
+        }
+        read
+    }
+}

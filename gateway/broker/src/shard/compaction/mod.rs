@@ -1,0 +1,262 @@
+//! Schedules snapshots and reclaims disk space.
+//!
+//! The shard freezes its state, and a background thread writes the snapshot and releases unused segments.
+//! The store deletes a released segment once it precedes the older of its two snapshots. Mostly unused
+//! segments are emptied by relocating their live bodies to the end of the log.
+
+mod relocation;
+mod snapshot;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+use std::{io, mem};
+
+use framegate_storage::{Lsn, Pos, StoreError};
+
+use self::snapshot::Snapshot;
+use crate::metrics::Metrics;
+use crate::record::Record;
+use crate::shard::command::{Command, CommandSender, FetchedBody, SnapshotReport};
+use crate::shard::context::Context;
+use crate::shard::log::segment_usage::LiveBody;
+use crate::shard::log::{ClosedBlock, ShardLog};
+use crate::shard::timers::{Deadline, Timer};
+use crate::shard::worker::WorkerPool;
+
+/// A follow-up snapshot, which frees released segments, is taken after this fraction of the interval.
+const FOLLOW_UP_DIVISOR: u64 = 10;
+/// A clean shutdown takes a snapshot once the log has grown by this fraction of the usual threshold.
+const SHUTDOWN_LOG_DIVISOR: u64 = 64;
+/// With more messages and events than this, a snapshot would delay shutdown for too long.
+const SHUTDOWN_ENTRIES_MAX: u64 = 200_000;
+/// The longest time between snapshots while disk space is low.
+const LOW_DISK_INTERVAL_MS: u64 = 5000;
+/// The number of records that an idle shard writes after a snapshot.
+const IDLE_RECORDS: u64 = 2;
+/// The pause between relocation batches. It limits compaction to 8 MiB/s.
+const RELOCATION_INTERVAL_MS: u64 = 32;
+
+enum Task {
+    Snapshot(Box<Snapshot>),
+    Read(Vec<LiveBody>),
+}
+
+/// Decides when to take snapshots and relocate bodies. It never waits for its thread while the shard runs.
+pub(crate) struct Compactor {
+    worker: WorkerPool<Task>,
+    /// The newest block of this run.
+    last_block: Option<Pos>,
+    bytes_since_snapshot: u64,
+    /// The first record that the newest snapshot does not cover.
+    snapshot_end: Lsn,
+    deadline: Deadline,
+    snapshot_requested: bool,
+    snapshot_running: bool,
+    to_relocate: VecDeque<LiveBody>,
+    /// Whether a relocation batch is waiting for its timer or being read.
+    batch_pending: bool,
+}
+
+impl Compactor {
+    pub(crate) fn start(log: &ShardLog, commands: CommandSender) -> io::Result<Self> {
+        let (store, claim) = (Arc::clone(log.store()), log.claim());
+        let mut previous = None;
+        let worker = WorkerPool::spawn(&["compactor"], move |task| {
+            commands.send(match task {
+                Task::Snapshot(snapshot) => {
+                    Command::SnapshotWritten(snapshot.write(&*store, &claim, &mut previous))
+                }
+                Task::Read(batch) => {
+                    let locations: Vec<_> = batch.iter().map(|live| live.body).collect();
+                    let bodies = store.fetch(claim.shard, &locations);
+                    Command::RelocationRead(batch.into_iter().zip(bodies).collect())
+                }
+            });
+        })?;
+        Ok(Self {
+            worker,
+            last_block: None,
+            bytes_since_snapshot: 0,
+            snapshot_end: Lsn(0),
+            deadline: Deadline::default(),
+            snapshot_requested: false,
+            snapshot_running: false,
+            to_relocate: VecDeque::new(),
+            batch_pending: false,
+        })
+    }
+
+    pub(crate) fn on_block_closed(&mut self, block: &ClosedBlock) {
+        self.last_block = Some(block.pos);
+        self.bytes_since_snapshot += block.bytes as u64;
+    }
+
+    pub(crate) fn on_blob_stored(&mut self, bytes: u32) {
+        self.bytes_since_snapshot += u64::from(bytes);
+    }
+
+    pub(crate) fn is_snapshot_running(&self) -> bool {
+        self.snapshot_running
+    }
+
+    /// Starts a snapshot if one is due. All appended records must have been applied in full.
+    pub(crate) fn snapshot_if_due(&mut self, log: &ShardLog, ctx: &Context) {
+        if self.snapshot_requested || self.bytes_since_snapshot >= ctx.shared.limits.snapshot_log_bytes {
+            self.start_snapshot(log, ctx);
+        }
+    }
+
+    /// Starts a final snapshot if it is quick to write and shortens the next startup.
+    pub(crate) fn snapshot_for_shutdown(&mut self, log: &ShardLog, ctx: &Context) {
+        let messages = log.durable().queues().map(|queue| queue.count);
+        let events = log.durable().topics().map(|topic| topic.entries.next() - topic.entries.first());
+        if self.bytes_since_snapshot >= ctx.shared.limits.snapshot_log_bytes / SHUTDOWN_LOG_DIVISOR
+            && messages.chain(events).sum::<u64>() <= SHUTDOWN_ENTRIES_MAX
+        {
+            self.start_snapshot(log, ctx);
+        }
+    }
+
+    fn start_snapshot(&mut self, log: &ShardLog, ctx: &Context) {
+        let Some(last_block) = self.last_block else { return };
+        if self.snapshot_running || log.has_failed() || log.open_records() > 0 {
+            return;
+        }
+        self.snapshot_requested = false;
+        if log.open_lsn() <= self.snapshot_end {
+            return;
+        }
+        let started = Instant::now();
+        let snapshot = Snapshot::freeze(log, last_block, ctx.now.wall_ms);
+        let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
+        ctx.shared.metrics.snapshot_freeze_us.store(micros, Ordering::Relaxed);
+        self.snapshot_running = self.worker.send(Task::Snapshot(Box::new(snapshot)));
+        self.snapshot_end = log.open_lsn();
+        self.bytes_since_snapshot = 0;
+    }
+
+    /// Schedules the periodic snapshot if the log has grown since the last one.
+    pub(crate) fn schedule_periodic(&mut self, log: &ShardLog, ctx: &mut Context) {
+        let interval_ms = ctx.shared.limits.snapshot_every_ms;
+        if !self.deadline.is_armed() && log.open_lsn() > self.snapshot_end && interval_ms > 0 {
+            self.schedule_within(interval_ms, ctx);
+        }
+    }
+
+    /// Schedules an early snapshot, which frees the segments that were released or emptied.
+    pub(crate) fn schedule_follow_up(&mut self, ctx: &mut Context) {
+        let interval_ms = ctx.shared.limits.snapshot_every_ms;
+        if interval_ms > 0 {
+            self.schedule_within(interval_ms / FOLLOW_UP_DIVISOR, ctx);
+        }
+    }
+
+    /// Schedules an early snapshot, so that consumed messages free their disk space soon.
+    pub(crate) fn on_low_disk(&mut self, log: &ShardLog, ctx: &mut Context) {
+        if log.open_lsn().0 > self.snapshot_end.0 + IDLE_RECORDS {
+            self.schedule_follow_up(ctx);
+            self.schedule_within(LOW_DISK_INTERVAL_MS, ctx);
+        }
+    }
+
+    pub(crate) fn schedule_within(&mut self, delay_ms: u64, ctx: &mut Context) {
+        self.deadline.arm(ctx.now.mono_ms + delay_ms.max(1), Timer::Snapshot, &mut ctx.timers);
+    }
+
+    pub(crate) fn on_snapshot_timer(&mut self, log: &mut ShardLog, ctx: &Context) {
+        if !log.is_writable() || !self.deadline.take_due(ctx.now.mono_ms) {
+            return;
+        }
+        if log.open_lsn() == self.snapshot_end {
+            // Snapshots are identified by LSN, so a new one needs a new record.
+            log.append(Record::Tick);
+        }
+        self.snapshot_requested = true;
+    }
+
+    pub(crate) fn on_snapshot_written(
+        &mut self,
+        result: Result<SnapshotReport, StoreError>,
+        log: &ShardLog,
+        ctx: &mut Context,
+    ) {
+        self.snapshot_running = false;
+        let metrics = &ctx.shared.metrics;
+        let report = match result {
+            Ok(report) => report,
+            Err(error) => {
+                Metrics::add(&metrics.snapshot_failures, 1);
+                if log.is_writable() {
+                    tracing::warn!(%error, "failed to write a snapshot; keeping the log");
+                }
+                return;
+            }
+        };
+        Metrics::add(&metrics.snapshots, 1);
+        metrics.snapshot_entries.store(report.entries, Ordering::Relaxed);
+        metrics.snapshot_time_ms.store(report.time_ms, Ordering::Relaxed);
+        metrics.live_bytes.store(report.live_bytes, Ordering::Relaxed);
+        Metrics::add(&metrics.extents_released, report.released_segments);
+        Metrics::add(&metrics.release_failures, report.release_failures);
+        if report.needs_follow_up && !log.is_closing() {
+            self.schedule_follow_up(ctx);
+        }
+        self.relocate(report.to_relocate, ctx);
+    }
+
+    /// Replaces the list of bodies to relocate.
+    pub(crate) fn relocate(&mut self, bodies: Vec<LiveBody>, ctx: &mut Context) {
+        self.to_relocate = bodies.into();
+        self.schedule_batch(ctx);
+    }
+
+    fn schedule_batch(&mut self, ctx: &mut Context) {
+        if !self.to_relocate.is_empty() && !mem::replace(&mut self.batch_pending, true) {
+            ctx.schedule_after(RELOCATION_INTERVAL_MS, Timer::Relocation);
+        }
+    }
+
+    /// Skips one relocation interval.
+    pub(crate) fn postpone_batch(&mut self, ctx: &mut Context) {
+        self.batch_pending = false;
+        self.schedule_batch(ctx);
+    }
+
+    /// Starts reading the next batch of bodies to relocate.
+    pub(crate) fn read_batch(&mut self, log: &ShardLog) {
+        self.batch_pending = false;
+        if log.is_writable() {
+            let batch = relocation::next_batch(&mut self.to_relocate, log);
+            self.batch_pending = !batch.is_empty() && self.worker.send(Task::Read(batch));
+        }
+    }
+
+    pub(crate) fn on_batch_read(
+        &mut self,
+        batch: Vec<(LiveBody, FetchedBody)>,
+        log: &mut ShardLog,
+        ctx: &mut Context,
+    ) {
+        self.batch_pending = false;
+        if !log.is_writable() {
+            return;
+        }
+        relocation::rewrite(batch, log, &ctx.shared.metrics);
+        if self.to_relocate.is_empty() {
+            self.schedule_follow_up(ctx);
+        }
+        self.schedule_batch(ctx);
+    }
+
+    /// Detaches the thread. On a full disk it blocks until the store shuts down, so it cannot be joined.
+    pub(crate) fn detach(&mut self) {
+        self.worker.detach();
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_relocating(&self) -> bool {
+        self.batch_pending || !self.to_relocate.is_empty()
+    }
+}

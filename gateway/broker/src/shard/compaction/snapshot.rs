@@ -1,0 +1,80 @@
+//! Writes a snapshot and releases the segments and blobs that it no longer refers to.
+
+use framegate_storage::{Claim, Extent, Lsn, Pos, ShardStore, StoreError};
+
+use crate::clock::system_time_ms;
+use crate::shard::command::SnapshotReport;
+use crate::shard::log::ShardLog;
+use crate::shard::log::segment_usage::SegmentUsage;
+use crate::state::{Export, Frozen};
+
+/// A frozen state that the compactor thread can write while the shard continues.
+pub(super) struct Snapshot {
+    durable: Frozen,
+    /// Not written, but the bodies that it refers to must be retained.
+    volatile: Frozen,
+    /// Listed when the state was frozen, so that the state holds every reference to them.
+    blobs: Vec<Extent>,
+    end: Lsn,
+    last_block: Pos,
+    time_ms: u64,
+}
+
+impl Snapshot {
+    pub(super) fn freeze(log: &ShardLog, last_block: Pos, time_ms: u64) -> Self {
+        Self {
+            durable: log.durable().freeze(),
+            volatile: log.volatile().freeze(),
+            blobs: log.store().bodies(log.claim().shard),
+            end: log.open_lsn(),
+            last_block,
+            time_ms,
+        }
+    }
+
+    /// Writes the snapshot. `previous` is the replay position of the last snapshot, and is updated.
+    pub(super) fn write(
+        self,
+        store: &dyn ShardStore,
+        claim: &Claim,
+        previous: &mut Option<Pos>,
+    ) -> Result<SnapshotReport, StoreError> {
+        let replay_from = store.next_pos(claim.shard, self.last_block)?;
+        store.put_snapshot(
+            claim,
+            self.end,
+            replay_from,
+            &mut Export::new(self.durable.clone(), self.time_ms),
+        )?;
+
+        let states = [&self.durable, &self.volatile];
+        let segments = store.extents(claim.shard);
+        let usage = SegmentUsage::new(&segments, &states);
+        let mut report = SnapshotReport {
+            entries: usage.entries,
+            live_bytes: usage.live_bytes,
+            ..SnapshotReport::default()
+        };
+        for segment in usage.unused(&segments, replay_from) {
+            // The snapshot is valid even if this fails.
+            if let Err(error) = store.release_extent(claim, segment) {
+                tracing::warn!(%error, "failed to release an unused log segment; will retry");
+                report.release_failures += 1;
+                continue;
+            }
+            report.released_segments += 1;
+            report.needs_follow_up |= previous.is_some_and(|previous| segment.end > previous);
+        }
+        if !self.blobs.is_empty() {
+            let blobs = SegmentUsage::new(&self.blobs, &states).live(&self.blobs);
+            for (blob, _) in blobs.iter().filter(|(_, live_bytes)| *live_bytes == 0) {
+                report.release_failures += u64::from(store.release_extent(claim, blob).is_err());
+                report.needs_follow_up = true;
+            }
+        }
+        report.to_relocate = usage.select_for_relocation(&segments, replay_from, &states);
+        report.time_ms = system_time_ms();
+        *previous = Some(replay_from);
+        Ok(report)
+    }
+}

@@ -1,0 +1,231 @@
+//! The consumers of one connection, and the limits on what they receive: prefetch, pools and the window.
+
+use std::collections::BTreeSet;
+use std::mem;
+use std::sync::Arc;
+
+use framegate_frame::Frame;
+
+use super::delivery::{DeliveryMode, Outgoing, SafeSize};
+use super::lease::{LeaseEntry, LeaseSet, lease_deadline};
+use crate::metrics::Metrics;
+use crate::shard::context::Context;
+use crate::shard::ids::{ConsumerKey, IdMap};
+use crate::shard::log::QueueKind;
+use crate::shared::Window;
+use crate::types::ids::{ConsumerId, PoolId, QueueId, Token};
+use crate::types::message::Envelope;
+use crate::types::request::{Consume, Credit};
+
+/// A prefetch limit that several consumers share.
+#[derive(Debug, Default)]
+struct Pool {
+    limit: Option<u32>,
+    used: usize,
+    /// Counts deliveries, to order the members by how recently they were served.
+    deliveries: u64,
+}
+
+/// A push consumer, or the holder of pulled messages.
+#[derive(Debug)]
+pub(super) struct Consumer {
+    pub(super) queue: QueueId,
+    pub(super) priority: i32,
+    pub(super) leases: LeaseSet,
+    /// Whether this is a push consumer that has not been cancelled.
+    pub(super) is_active: bool,
+    /// Whether the reply that confirms the consumer has been sent, so that deliveries may follow.
+    pub(super) is_confirmed: bool,
+    /// Whether the consumer is in its queue's wait list.
+    pub(super) is_waiting: bool,
+    pub(super) pending_pulls: u32,
+    pub(super) pool: Option<PoolId>,
+    mode: DeliveryMode,
+    prefetch: Option<u32>,
+    /// The pool's delivery count when this consumer was last served.
+    last_served: u64,
+}
+
+impl Consumer {
+    /// Creates a consumer that only holds leases.
+    pub(super) fn holder(queue: QueueId) -> Self {
+        Self {
+            queue,
+            priority: 0,
+            leases: LeaseSet::default(),
+            is_active: false,
+            is_confirmed: false,
+            is_waiting: false,
+            pending_pulls: 0,
+            pool: None,
+            mode: DeliveryMode::BY_TOKEN,
+            prefetch: None,
+            last_served: 0,
+        }
+    }
+
+    /// Returns whether the consumer has no further purpose and can be removed.
+    pub(super) fn is_idle(&self) -> bool {
+        !self.is_active && self.pending_pulls == 0 && self.leases.len() == 0
+    }
+
+    fn has_credit(&self, pools: &IdMap<PoolId, Pool>) -> bool {
+        if self.mode.auto_ack {
+            // Nothing is leased, so only a limit of zero has an effect.
+            return self.prefetch != Some(0);
+        }
+        let pool = self.pool.and_then(|id| pools.get(&id));
+        self.prefetch.is_none_or(|limit| self.leases.len() < limit as usize)
+            && pool.is_none_or(|pool| pool.limit.is_none_or(|limit| pool.used < limit as usize))
+    }
+}
+
+pub(super) struct ConnectionConsumers {
+    pub(super) consumers: IdMap<ConsumerId, Consumer>,
+    pub(super) window: Arc<Window>,
+    /// Set if the connection's protocol cannot carry every message.
+    pub(super) safe_size: Option<SafeSize>,
+    /// Whether some queue may be skipping a message for this connection.
+    pub(super) has_refused: bool,
+    pools: IdMap<PoolId, Pool>,
+    /// Consumers that have credit but are waiting for space in the window.
+    paused: BTreeSet<ConsumerId>,
+}
+
+impl ConnectionConsumers {
+    pub(super) fn new(window: Arc<Window>) -> Self {
+        Self {
+            consumers: IdMap::default(),
+            window,
+            safe_size: None,
+            has_refused: false,
+            pools: IdMap::default(),
+            paused: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, queue: QueueId, request: &Consume) {
+        let Consume { priority, pool, prefetch, auto_ack, lease_ms, tokens, .. } = *request;
+        if let Some(pool) = pool {
+            self.pools.entry(pool).or_default();
+        }
+        let mode = DeliveryMode { auto_ack, lease_ms, tokens };
+        let consumer =
+            Consumer { priority, pool, prefetch, mode, is_active: true, ..Consumer::holder(queue) };
+        self.consumers.insert(request.consumer, consumer);
+    }
+
+    pub(super) fn set_credit(&mut self, credit: &Credit) {
+        match *credit {
+            Credit::Consumer(id, prefetch) => {
+                if let Some(consumer) = self.consumers.get_mut(&id) {
+                    consumer.prefetch = prefetch;
+                }
+            }
+            Credit::Join(id, pool) => {
+                if let Some(consumer) = self.consumers.get_mut(&id)
+                    && consumer.pool.replace(pool).is_none()
+                {
+                    self.pools.entry(pool).or_default().used += consumer.leases.len();
+                }
+            }
+            Credit::Pool(pool, limit) => self.pools.entry(pool).or_default().limit = limit,
+        }
+    }
+
+    pub(super) fn is_out_of_credit(&self, id: ConsumerId) -> bool {
+        self.consumers.get(&id).is_some_and(|consumer| !consumer.has_credit(&self.pools))
+    }
+
+    /// Returns the consumer if it has credit but is not in its queue's wait list.
+    pub(super) fn wakeable(&mut self, id: ConsumerId) -> Option<&mut Consumer> {
+        self.consumers
+            .get_mut(&id)
+            .filter(|c| c.is_active && c.is_confirmed && !c.is_waiting && c.has_credit(&self.pools))
+    }
+
+    pub(super) fn can_receive(&mut self, id: ConsumerId, metrics: &Metrics) -> bool {
+        let Some(consumer) = self.consumers.get_mut(&id).filter(|consumer| consumer.is_active) else {
+            return false;
+        };
+        if consumer.has_credit(&self.pools) {
+            if self.window.has_space() {
+                return true;
+            }
+            if self.paused.insert(id) {
+                Metrics::add(&metrics.paused_busy, 1);
+            }
+        }
+        consumer.is_waiting = false;
+        false
+    }
+
+    pub(super) fn take_paused(&mut self) -> BTreeSet<ConsumerId> {
+        mem::take(&mut self.paused)
+    }
+
+    pub(super) fn pool_wake_order(&self, pool: PoolId) -> Vec<(ConsumerId, QueueId)> {
+        let members = || self.consumers.iter().filter(|(_, c)| c.pool == Some(pool) && c.is_active);
+        if members().all(|(_, consumer)| consumer.is_waiting) {
+            return Vec::new();
+        }
+        let mut order: Vec<_> = members().map(|(id, c)| (c.last_served, *id, c.queue)).collect();
+        order.sort_unstable();
+        order.into_iter().map(|(_, id, queue)| (id, queue)).collect()
+    }
+
+    /// Returns the credit of `count` ended leases to a pool.
+    pub(super) fn refund(&mut self, pool: Option<PoolId>, count: usize) {
+        if let Some(pool) = pool.and_then(|id| self.pools.get_mut(&id)) {
+            pool.used = pool.used.saturating_sub(count);
+        }
+    }
+
+    pub(super) fn acks_on_delivery(&self, id: ConsumerId, envelope: &Envelope, frame: &Frame) -> bool {
+        self.consumers.get(&id).is_some_and(|consumer| consumer.mode.auto_ack)
+            && self.safe_size.is_none_or(|size| size.covers(envelope, frame))
+    }
+
+    /// Leases a message unless it is acknowledged on delivery. Returns the effective mode and the token.
+    pub(super) fn lease(
+        &mut self,
+        key: ConsumerKey,
+        mode: Option<DeliveryMode>,
+        kind: QueueKind,
+        message: &Outgoing,
+        ctx: &mut Context,
+    ) -> Option<(DeliveryMode, Option<Token>)> {
+        let consumer = self.consumers.get_mut(&key.1)?;
+        let mut mode = mode.unwrap_or(consumer.mode);
+        if mode.auto_ack {
+            if kind == QueueKind::Group
+                || self.safe_size.is_none_or(|size| size.covers(&message.envelope, &message.frame))
+            {
+                return Some((mode, None));
+            }
+            // The session acknowledges the message once it has encoded it.
+            mode = DeliveryMode::BY_TOKEN;
+        }
+        let token = mode.tokens.then(|| match kind {
+            // Job clients see their lock tokens as version 7 UUIDs.
+            QueueKind::Job => Token(ctx.ids.uuid_v7(ctx.now.wall_ms).as_u128()),
+            QueueKind::Plain | QueueKind::Group => Token(ctx.ids.uuid_v4().as_u128()),
+        });
+        let deadline_ms = mode.lease_ms.map_or(0, |lease_ms| lease_deadline(lease_ms, ctx));
+        consumer.leases.insert(key, message.origin.seq, LeaseEntry { deadline_ms, token }, ctx);
+        if let Some(pool) = consumer.pool.and_then(|id| self.pools.get_mut(&id)) {
+            pool.used += 1;
+            pool.deliveries += 1;
+            consumer.last_served = pool.deliveries;
+        }
+        Some((mode, token))
+    }
+
+    #[cfg(test)]
+    pub(super) fn check_pools(&self) {
+        for (id, pool) in &self.pools {
+            let members = self.consumers.values().filter(|consumer| consumer.pool == Some(*id));
+            assert_eq!(pool.used, members.map(|consumer| consumer.leases.len()).sum::<usize>(), "pool {id}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Leases: the messages that a consumer has received and not yet settled.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use crate::limits::SLICE_MESSAGES_MAX;
+use crate::shard::context::Context;
+use crate::shard::ids::ConsumerKey;
+use crate::shard::timers::{Deadline, Timer};
+use crate::types::ids::{Seq, Token};
+
+/// The lease of one message.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LeaseEntry {
+    /// The monotonic time at which the message is requeued, or zero for never.
+    pub(crate) deadline_ms: u64,
+    /// Allows any connection to settle the message.
+    pub(crate) token: Option<Token>,
+}
+
+/// Leases by sequence number.
+pub(crate) type Leases = BTreeMap<u64, LeaseEntry>;
+
+/// The leases of one consumer. They share a timer, which is set for the earliest deadline.
+#[derive(Debug, Default)]
+pub(super) struct LeaseSet {
+    leases: Leases,
+    deadline: Deadline,
+}
+
+impl LeaseSet {
+    pub(super) fn entries(&self) -> &Leases {
+        &self.leases
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.leases.len()
+    }
+
+    pub(super) fn insert(&mut self, key: ConsumerKey, seq: u64, lease: LeaseEntry, ctx: &mut Context) {
+        self.leases.insert(seq, lease);
+        if lease.deadline_ms != 0 {
+            self.arm(key, lease.deadline_ms, ctx);
+        }
+    }
+
+    pub(super) fn remove(&mut self, seq: Seq) -> Option<LeaseEntry> {
+        self.leases.remove(&seq.0)
+    }
+
+    pub(super) fn take_all(&mut self) -> Leases {
+        mem::take(&mut self.leases)
+    }
+
+    pub(super) fn extend(&mut self, key: ConsumerKey, seqs: &[Seq], lease_ms: u64, ctx: &mut Context) {
+        let deadline_ms = lease_deadline(lease_ms, ctx);
+        for seq in seqs {
+            if let Some(lease) = self.leases.get_mut(&seq.0) {
+                lease.deadline_ms = deadline_ms;
+            }
+        }
+        self.arm(key, deadline_ms, ctx);
+    }
+
+    /// Returns up to a slice of expired leases, and sets the timer for the rest.
+    pub(super) fn expired(&mut self, key: ConsumerKey, ctx: &mut Context) -> Vec<Seq> {
+        if !self.deadline.take_due(ctx.now.mono_ms) {
+            return Vec::new();
+        }
+        let (mut expired, mut next_ms) = (Vec::new(), u64::MAX);
+        for (seq, lease) in self.leases.iter().filter(|(_, lease)| lease.deadline_ms != 0) {
+            if lease.deadline_ms <= ctx.now.mono_ms && expired.len() < SLICE_MESSAGES_MAX {
+                expired.push(Seq(*seq));
+            } else {
+                next_ms = next_ms.min(lease.deadline_ms);
+            }
+        }
+        if next_ms != u64::MAX {
+            self.arm(key, next_ms, ctx);
+        }
+        expired
+    }
+
+    fn arm(&mut self, (connection, consumer): ConsumerKey, due_ms: u64, ctx: &mut Context) {
+        self.deadline.arm(due_ms, Timer::Lease(connection, consumer), &mut ctx.timers);
+    }
+}
+
+/// Returns the deadline of a lease that starts now. It is never zero.
+pub(super) fn lease_deadline(lease_ms: u64, ctx: &Context) -> u64 {
+    ctx.now.mono_ms.saturating_add(lease_ms).max(1)
+}

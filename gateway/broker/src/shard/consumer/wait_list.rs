@@ -1,0 +1,125 @@
+//! The consumers of one queue, and the order in which they receive messages.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::single_active::SingleActive;
+use crate::shard::ids::{ConsumerKey, PullId};
+use crate::types::error::{BrokerError, Kind};
+use crate::types::properties::QueueProperties;
+use crate::types::request::Consume;
+
+/// A receiver that is waiting for a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Waiter {
+    Consumer(ConsumerKey),
+    Pull(PullId),
+}
+
+/// An entry of a wait list. It keeps the priority, so that the waiter can be put back.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Turn {
+    pub(crate) waiter: Waiter,
+    priority: i32,
+}
+
+impl Turn {
+    pub(super) fn consumer(key: ConsumerKey, priority: i32) -> Self {
+        Self { waiter: Waiter::Consumer(key), priority }
+    }
+
+    pub(super) fn pull(id: PullId) -> Self {
+        Self { waiter: Waiter::Pull(id), priority: 0 }
+    }
+}
+
+/// Serves waiters by descending priority, and round-robin within a priority.
+#[derive(Debug, Default)]
+pub(super) struct WaitList {
+    /// All consumers of the queue, including those that only hold leases or have a pending pull.
+    pub(super) holders: BTreeSet<ConsumerKey>,
+    waiters: BTreeMap<Reverse<i32>, VecDeque<Waiter>>,
+    active_count: u32,
+    exclusive: Option<ConsumerKey>,
+    single_active: Option<Box<SingleActive>>,
+}
+
+impl WaitList {
+    pub(super) fn new(properties: Option<&QueueProperties>) -> Self {
+        Self {
+            single_active: properties.is_some_and(|p| p.single_active).then(Box::default),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn active_count(&self) -> u32 {
+        self.active_count
+    }
+
+    /// Registers a push consumer, unless that conflicts with exclusive access.
+    pub(super) fn register(&mut self, key: ConsumerKey, request: &Consume) -> Result<(), BrokerError> {
+        let locked =
+            |reason| Err(BrokerError::Locked { kind: Kind::Queue, name: request.queue.clone(), reason });
+        if request.exclusive {
+            if self.active_count > 0 {
+                return locked("it has consumers");
+            }
+            if self.single_active.is_some() {
+                return locked("it uses a single active consumer");
+            }
+            self.exclusive = Some(key);
+        } else if self.exclusive.is_some() {
+            return locked("it has an exclusive consumer");
+        }
+        if let Some(single_active) = &mut self.single_active {
+            single_active.join(request.priority, key);
+        }
+        self.active_count += 1;
+        self.holders.insert(key);
+        Ok(())
+    }
+
+    /// Unregisters a push consumer. Returns the standby consumer that takes over, if any.
+    pub(super) fn unregister(&mut self, key: ConsumerKey, priority: i32) -> Option<ConsumerKey> {
+        self.remove(Turn::consumer(key, priority));
+        self.active_count -= 1;
+        self.exclusive.take_if(|exclusive| *exclusive == key);
+        self.single_active.as_mut()?.leave(key)
+    }
+
+    pub(super) fn is_standby(&self, key: ConsumerKey) -> bool {
+        self.single_active.as_ref().is_some_and(|single| !single.is_active(key))
+    }
+
+    pub(super) fn push_back(&mut self, turn: Turn) {
+        self.waiters.entry(Reverse(turn.priority)).or_default().push_back(turn.waiter);
+    }
+
+    pub(super) fn push_front(&mut self, turn: Turn) {
+        self.waiters.entry(Reverse(turn.priority)).or_default().push_front(turn.waiter);
+    }
+
+    pub(super) fn pop(&mut self) -> Option<Turn> {
+        // An emptied list keeps its allocation, because the waiter is usually put back.
+        self.waiters
+            .iter_mut()
+            .find_map(|(priority, list)| Some(Turn { waiter: list.pop_front()?, priority: priority.0 }))
+    }
+
+    pub(super) fn remove(&mut self, turn: Turn) {
+        if let Some(list) = self.waiters.get_mut(&Reverse(turn.priority)) {
+            list.retain(|waiter| *waiter != turn.waiter);
+            // The list for the default priority is likely to be needed again.
+            if list.is_empty() && turn.priority != 0 {
+                self.waiters.remove(&Reverse(turn.priority));
+            }
+        }
+    }
+
+    pub(super) fn pulls(&self) -> impl Iterator<Item = PullId> {
+        self.waiters.values().flatten().filter_map(|waiter| match waiter {
+            Waiter::Pull(id) => Some(*id),
+            Waiter::Consumer(_) => None,
+        })
+    }
+}

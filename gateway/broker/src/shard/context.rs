@@ -1,0 +1,61 @@
+//! Services that every component may use: time, timers, ids, limits and metrics.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::ids::IdGenerator;
+use super::timers::{Timer, Timers};
+use crate::clock::{ClockOffset, Now};
+use crate::shared::Shared;
+
+const WARNING_INTERVAL_MS: u64 = 1000;
+
+/// Lent to a component for the duration of a call.
+pub(crate) struct Context {
+    pub(crate) now: Now,
+    pub(crate) timers: Timers,
+    pub(crate) ids: IdGenerator,
+    pub(crate) shared: Arc<Shared>,
+    next_warning_ms: HashMap<&'static str, u64>,
+}
+
+impl Context {
+    pub(crate) fn new(shared: Arc<Shared>, now: Now) -> Self {
+        Self {
+            now,
+            timers: Timers::default(),
+            ids: IdGenerator::default(),
+            shared,
+            next_warning_ms: HashMap::new(),
+        }
+    }
+
+    /// Sets the time. Broker time pauses through a backward change that is too small to count as a step.
+    pub(crate) fn advance(&mut self, now: Now) {
+        self.now = Now { wall_ms: now.wall_ms.max(self.now.wall_ms), mono_ms: now.mono_ms };
+    }
+
+    pub(crate) fn clock_offset(&self) -> ClockOffset {
+        ClockOffset(self.shared.clock_offset_ms.load(Ordering::Relaxed))
+    }
+
+    /// Converts a deadline in broker time to monotonic time. A past deadline is due now.
+    pub(crate) fn to_monotonic(&self, wall_ms: u64) -> u64 {
+        self.now.mono_ms.saturating_add(wall_ms.saturating_sub(self.now.wall_ms))
+    }
+
+    pub(crate) fn schedule_after(&mut self, delay_ms: u64, timer: Timer) {
+        self.timers.add(self.now.mono_ms.saturating_add(delay_ms), timer);
+    }
+
+    /// Limits per-message warnings to one of each kind per second. The metrics have the exact counts.
+    pub(crate) fn should_warn(&mut self, kind: &'static str) -> bool {
+        let next_ms = self.next_warning_ms.entry(kind).or_default();
+        let is_due = *next_ms <= self.now.mono_ms;
+        if is_due {
+            *next_ms = self.now.mono_ms + WARNING_INTERVAL_MS;
+        }
+        is_due
+    }
+}

@@ -1,0 +1,275 @@
+//! The delivery state of one consumer group.
+//!
+//! Every unsettled offset is in exactly one of these states:
+//!
+//! | Stored in | State |
+//! |---|---|
+//! | at or above `cursor`, not in `retries` | not delivered since startup or the last seek |
+//! | `requeued` | ready again |
+//! | `retries` | waiting for its next attempt |
+//! | `members` | assigned to a member, waiting for credit |
+//! | `dead_letters` | dead-lettered as soon as its body has been read |
+//! | a consumer's leases | delivered and unacknowledged |
+//!
+//! Offsets in `retries` and `dead_letters` are *withheld*. The group's queue counts them as not ready, so the
+//! methods that add or remove them report the change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::members::Members;
+use super::retry::RetryQueue;
+use super::view::GroupView;
+use crate::clock::Now;
+use crate::limits::{GROUP_GAP_MAX, SLICE_MESSAGES_MAX};
+use crate::shard::context::Context;
+use crate::shard::ids::ConsumerKey;
+use crate::shard::log::ShardLog;
+use crate::state::GroupState;
+use crate::types::group::{Distribution, Member};
+use crate::types::ids::QueueId;
+use crate::types::message::DeathReason;
+
+/// How many events beyond the cursor are cached on arrival, or read ahead at once.
+const READ_AHEAD_MAX: u64 = 4096;
+
+/// Tracks which events of a group are ready, and for which member.
+#[derive(Default)]
+pub(crate) struct Group {
+    id: QueueId,
+    is_load_balanced: bool,
+    cursor: u64,
+    requeued: BTreeSet<u64>,
+    retries: RetryQueue,
+    members: Members,
+    dead_letters: BTreeMap<u64, DeathReason>,
+    /// Offsets below this may have been delivered before the last restart or seek.
+    redelivered_below: u64,
+    /// The highest position that delivery has reached since startup, regardless of seeks.
+    high_water: u64,
+    /// The number of events lost to retention that have been logged and counted.
+    reported_lost: u64,
+}
+
+impl Group {
+    pub(super) fn new(stored: &GroupState) -> Self {
+        Self {
+            id: stored.id,
+            is_load_balanced: stored.spec.distribution == Distribution::LoadBalance,
+            cursor: stored.floor(),
+            redelivered_below: stored.seen,
+            reported_lost: stored.counts.lost,
+            ..Self::default()
+        }
+    }
+
+    /// Whether any member may take the next event, without an assignment.
+    pub(crate) fn is_load_balanced(&self) -> bool {
+        self.is_load_balanced
+    }
+
+    pub(crate) fn members(&self) -> &Members {
+        &self.members
+    }
+
+    /// Adds a member and rebalances the assigned events. Returns false if it was already a member.
+    pub(crate) fn join(&mut self, key: ConsumerKey, member: Member, now: Now) -> bool {
+        let is_new = self.members.insert(key, member, now);
+        if is_new && !self.is_load_balanced {
+            self.members.unassign_all(&mut self.requeued);
+        }
+        is_new
+    }
+
+    /// Removes a member and makes its assigned events available to the others.
+    pub(crate) fn leave(&mut self, key: ConsumerKey) {
+        self.requeued.extend(self.members.remove(key));
+    }
+
+    /// Records that a member is out of credit. It is reported as slow if that lasts.
+    pub(crate) fn mark_blocked(&mut self, key: ConsumerKey, now: Now) {
+        self.members.mark_blocked(key, now);
+    }
+
+    pub(super) fn mark_unblocked(&mut self, key: ConsumerKey) {
+        self.members.mark_unblocked(key);
+    }
+
+    /// Returns the next ready, unassigned offset. New events are not ready until they are durable, nor while
+    /// they are too far above the group's floor.
+    pub(crate) fn next_ready(&self, log: &ShardLog) -> Option<u64> {
+        let GroupView { group, topic } = GroupView::new(log.durable(), self.id)?;
+        if let Some(offset) = self.requeued.first() {
+            return Some(*offset);
+        }
+        let mut offset = group.next_open(self.cursor);
+        while self.retries.contains(offset) {
+            offset = group.next_open(offset + 1);
+        }
+        if offset >= group.floor() + GROUP_GAP_MAX {
+            return None;
+        }
+        (topic.entries.get(offset)?.lsn <= log.durable_lsn().0).then_some(offset)
+    }
+
+    /// Takes the offset that `next_ready` returned. Returns whether the cursor advanced.
+    pub(crate) fn take_ready(&mut self, offset: u64) -> bool {
+        if self.requeued.remove(&offset) {
+            return false;
+        }
+        self.cursor = offset + 1;
+        self.high_water = self.high_water.max(self.cursor);
+        true
+    }
+
+    /// Assigns the offset that `next_ready` returned. The caller also takes it with `take_ready`.
+    pub(crate) fn assign(&mut self, key: ConsumerKey, offset: u64) {
+        self.members.assign(key, offset);
+    }
+
+    /// Returns the next offset to deliver to a member.
+    pub(crate) fn next_for(&self, key: ConsumerKey, log: &ShardLog) -> Option<u64> {
+        if self.is_load_balanced { self.next_ready(log) } else { self.members.next_assigned(key) }
+    }
+
+    /// Takes the offset that `next_for` returned. Returns whether the cursor advanced.
+    pub(crate) fn take_for(&mut self, key: ConsumerKey, offset: u64) -> bool {
+        if self.is_load_balanced {
+            return self.take_ready(offset);
+        }
+        self.members.unassign(key, offset);
+        false
+    }
+
+    /// Makes an offset whose lease has ended ready again.
+    pub(crate) fn requeue(&mut self, offset: u64) {
+        self.requeued.insert(offset);
+    }
+
+    /// Withholds an offset until the broker time `due_ms`. Returns false if it was already waiting.
+    pub(crate) fn retry_at(&mut self, offset: u64, due_ms: u64, ctx: &mut Context) -> bool {
+        let deadline_ms = ctx.now.mono_ms.saturating_add(due_ms.saturating_sub(ctx.now.wall_ms));
+        let is_new = self.retries.insert(offset, deadline_ms);
+        self.retries.arm_timer(self.id, &mut ctx.timers);
+        is_new
+    }
+
+    /// Makes a slice of due retries ready and returns their number, or `None` if the timer was superseded.
+    pub(crate) fn release_due_retries(&mut self, ctx: &mut Context) -> Option<u64> {
+        if !self.retries.take_timer(ctx.now) {
+            return None;
+        }
+        let mut released = 0;
+        while released < SLICE_MESSAGES_MAX as u64
+            && let Some(offset) = self.retries.pop_due(ctx.now)
+        {
+            released += 1;
+            // The cursor will reach the other offsets by itself.
+            if offset < self.cursor {
+                self.requeued.insert(offset);
+            }
+        }
+        self.retries.arm_timer(self.id, &mut ctx.timers);
+        Some(released)
+    }
+
+    pub(crate) fn retry_count(&self) -> u64 {
+        self.retries.len()
+    }
+
+    /// Withholds an offset until it can be dead-lettered. Returns false if it was already waiting.
+    pub(crate) fn add_dead_letter(&mut self, offset: u64, reason: DeathReason) -> bool {
+        self.dead_letters.insert(offset, reason).is_none()
+    }
+
+    /// Returns the next slice of offsets to dead-letter.
+    pub(crate) fn pending_dead_letters(&self) -> Vec<(u64, DeathReason)> {
+        self.dead_letters.iter().take(SLICE_MESSAGES_MAX).map(|(offset, reason)| (*offset, *reason)).collect()
+    }
+
+    /// Returns whether the offset was waiting to be dead-lettered.
+    pub(crate) fn remove_dead_letter(&mut self, offset: u64) -> bool {
+        self.dead_letters.remove(&offset).is_some()
+    }
+
+    /// Drops an offset whose body no longer exists. Returns whether it was withheld.
+    pub(crate) fn discard(&mut self, offset: u64) -> bool {
+        self.requeued.remove(&offset);
+        self.members.discard(offset);
+        self.remove_dead_letter(offset)
+    }
+
+    /// Drops all offsets below `floor`. Returns how many of them were withheld.
+    pub(crate) fn discard_below(&mut self, floor: u64) -> u64 {
+        let withheld = self.withheld();
+        self.cursor = self.cursor.max(floor);
+        self.requeued = self.requeued.split_off(&floor);
+        self.retries.remove_below(floor);
+        self.dead_letters = self.dead_letters.split_off(&floor);
+        self.members.discard_below(floor);
+        withheld - self.withheld()
+    }
+
+    /// Drops all pending offsets and restarts delivery at `floor`.
+    pub(crate) fn seek(&mut self, floor: u64) {
+        self.redelivered_below = self.delivery_mark();
+        self.discard_below(u64::MAX);
+        self.cursor = floor;
+    }
+
+    /// Returns the number of events lost to retention since the last call.
+    pub(crate) fn take_unreported_losses(&mut self, stored: &GroupState) -> u64 {
+        stored.counts.lost.saturating_sub(std::mem::replace(&mut self.reported_lost, stored.counts.lost))
+    }
+
+    /// Returns the offset below which events may have been delivered. Seeking backwards does not lower it.
+    pub(crate) fn delivery_mark(&self) -> u64 {
+        self.high_water.max(self.redelivered_below)
+    }
+
+    /// Whether an event may have been delivered before the last restart or seek.
+    pub(crate) fn is_redelivery(&self, offset: u64) -> bool {
+        offset < self.redelivered_below
+    }
+
+    /// Whether new events are held back because an event far behind the cursor is still unsettled.
+    pub(crate) fn is_paused(&self, stored: &GroupState) -> bool {
+        stored.next_open(self.cursor) >= stored.floor() + GROUP_GAP_MAX
+    }
+
+    /// Whether a new event will be delivered soon enough to keep its frame in memory.
+    pub(crate) fn should_cache(&self, offset: u64) -> bool {
+        !self.members.is_empty() && offset < self.cursor.saturating_add(READ_AHEAD_MAX)
+    }
+
+    /// Returns the offsets whose bodies are needed next, most urgent first. Each member's first event comes
+    /// early, so that a member with credit does not wait behind the backlog of one without.
+    pub(crate) fn read_order(&self, stored: &GroupState) -> impl Iterator<Item = u64> {
+        let first = stored.next_open(self.cursor);
+        let undelivered = std::iter::successors(Some(first), |offset| Some(stored.next_open(offset + 1)));
+        self.dead_letters
+            .keys()
+            .copied()
+            .chain(self.members.heads())
+            .chain(self.requeued.iter().copied())
+            .chain(self.members.tails())
+            .chain(undelivered.take(READ_AHEAD_MAX as usize))
+    }
+
+    fn withheld(&self) -> u64 {
+        self.retries.len() + self.dead_letters.len() as u64
+    }
+
+    /// Panics if an offset is in two states. Returns the number of withheld offsets.
+    #[cfg(test)]
+    pub(crate) fn check_invariants(&self, stored: &GroupState, leased: &BTreeSet<u64>) -> u64 {
+        let id = self.id;
+        let mut offsets = self.members.checked_offsets();
+        offsets.extend(self.retries.checked_offsets());
+        offsets.extend(self.requeued.iter().chain(self.dead_letters.keys()));
+        assert!(offsets.iter().all(|offset| stored.is_open(*offset)), "group {id} tracks a settled offset");
+        offsets.extend(leased);
+        let distinct: BTreeSet<_> = offsets.iter().collect();
+        assert_eq!(offsets.len(), distinct.len(), "group {id} tracks an offset twice");
+        self.withheld()
+    }
+}

@@ -1,0 +1,108 @@
+//! In-memory state of consumer groups.
+//!
+//! A group has a queue id and the in-memory state of a queue, so it shares the code for consumers, credit,
+//! leases, tokens and pulls. Its messages are the offsets of its topic.
+
+mod delivery;
+mod members;
+mod retry;
+mod sticky;
+mod view;
+
+pub(crate) use delivery::Group;
+pub(crate) use retry::RetryDelay;
+pub(crate) use view::GroupView;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use framegate_storage::Lsn;
+
+use crate::shard::ids::ConsumerKey;
+use crate::state::{GroupState, TopicState};
+use crate::types::ids::{Offset, QueueId, TopicId};
+use crate::types::name::Name;
+
+/// All consumer groups of a shard.
+#[derive(Default)]
+pub(crate) struct Groups {
+    by_id: BTreeMap<QueueId, Group>,
+    by_topic: BTreeMap<TopicId, Vec<QueueId>>,
+    /// The number of groups that use each dead-letter topic, by vhost and topic name.
+    dead_letter_topics: BTreeMap<(Name, Name), usize>,
+    /// Topics whose groups are dispatched once the log is durable up to the LSN.
+    awaiting_durable: VecDeque<(Lsn, TopicId)>,
+}
+
+impl Groups {
+    /// Adds a newly declared or recovered group.
+    pub(crate) fn insert(&mut self, stored: &GroupState) -> &mut Group {
+        self.by_topic.entry(stored.topic).or_default().push(stored.id);
+        if let Some(topic) = stored.spec.dead_letter_topic.clone() {
+            *self.dead_letter_topics.entry((stored.vhost.clone(), topic)).or_default() += 1;
+        }
+        self.by_id.entry(stored.id).or_insert_with(|| Group::new(stored))
+    }
+
+    pub(crate) fn remove(&mut self, stored: &GroupState) {
+        self.by_id.remove(&stored.id);
+        if let Some(ids) = self.by_topic.get_mut(&stored.topic) {
+            ids.retain(|id| *id != stored.id);
+            if ids.is_empty() {
+                self.by_topic.remove(&stored.topic);
+            }
+        }
+        let Some(topic) = stored.spec.dead_letter_topic.clone() else { return };
+        let key = (stored.vhost.clone(), topic);
+        if let Some(count) = self.dead_letter_topics.get_mut(&key) {
+            *count -= 1;
+            if *count == 0 {
+                self.dead_letter_topics.remove(&key);
+            }
+        }
+    }
+
+    pub(crate) fn get(&self, id: QueueId) -> Option<&Group> {
+        self.by_id.get(&id)
+    }
+
+    pub(crate) fn get_mut(&mut self, id: QueueId) -> Option<&mut Group> {
+        self.by_id.get_mut(&id)
+    }
+
+    /// Whether a topic has any groups.
+    pub(crate) fn has_topic(&self, topic: TopicId) -> bool {
+        self.by_topic.contains_key(&topic)
+    }
+
+    pub(crate) fn of_topic(&self, topic: TopicId) -> &[QueueId] {
+        self.by_topic.get(&topic).map_or(&[], Vec::as_slice)
+    }
+
+    /// Whether an event is a dead letter in a dead-letter topic. Dead-lettering it again could loop.
+    pub(crate) fn is_dead_letter(&self, topic: &TopicState, offset: u64) -> bool {
+        self.dead_letter_topics.contains_key(&(topic.vhost.clone(), topic.spec.name.clone()))
+            && !topic.envelope(Offset(offset)).deaths.is_empty()
+    }
+
+    /// Records that a member has credit again. Does nothing if `id` is an ordinary queue.
+    pub(crate) fn mark_unblocked(&mut self, id: QueueId, member: ConsumerKey) {
+        if let Some(group) = self.get_mut(id) {
+            group.mark_unblocked(member);
+        }
+    }
+
+    /// Records an event appended at `lsn`, in the block that starts at `block_start`.
+    pub(crate) fn await_durable(&mut self, topic: TopicId, lsn: Lsn, block_start: Lsn) {
+        match self.awaiting_durable.back_mut() {
+            // A block becomes durable as a whole, so one entry is enough.
+            Some((gate, last)) if *last == topic && *gate >= block_start => *gate = lsn,
+            _ => self.awaiting_durable.push_back((lsn, topic)),
+        }
+    }
+
+    /// Returns the groups of the next topic whose new events have become durable.
+    pub(crate) fn pop_durable(&mut self, durable: Lsn) -> Option<&[QueueId]> {
+        let (_, topic) = self.awaiting_durable.pop_front_if(|(gate, _)| *gate <= durable)?;
+        Some(self.of_topic(topic))
+    }
+}

@@ -1,0 +1,107 @@
+//! Atomic requests: publishes, settlements and key-value writes that take effect together or not at all.
+//!
+//! There is no rollback. Every part is validated first, and then all parts are applied in one block.
+
+use std::collections::{BTreeSet, HashMap};
+
+use framegate_storage::Lsn;
+
+use super::{Shard, kv, overflow, publish, reply, request};
+use crate::shard::command::{RoutedPublish, Task};
+use crate::shard::ids::{AnswerTo, IdMap};
+use crate::types::error::BrokerError;
+use crate::types::ids::ConnectionId;
+use crate::types::name::Name;
+use crate::types::request::{Outcome, Publish, Reply, Request};
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    mut tasks: Vec<Task>,
+) {
+    if let Err(error) = validate(shard, connection, &tasks)
+        .and_then(|()| create_targets(shard, connection, vhost, &mut tasks))
+    {
+        return reply::ungated(shard, to, Err(error));
+    }
+    let mut gate = Lsn(0);
+    let mut published = Vec::new();
+    for task in tasks {
+        match task {
+            Task::Publish(mut routed) => {
+                if let Ok(outcome) = publish::apply(shard, to, connection, vhost, &mut routed) {
+                    gate = gate.max(outcome.gate);
+                    published.push(outcome.published);
+                }
+            }
+            Task::KvWrite(write, blob) => gate = gate.max(kv::write(shard, write, blob.as_ref())),
+            Task::Request(request) => request::handle(shard, AnswerTo::Nobody, connection, vhost, request),
+            _ => {}
+        }
+    }
+    reply::send(shard, to, gate, Ok(Reply::Atomic(published)));
+}
+
+fn validate(shard: &mut Shard, connection: ConnectionId, tasks: &[Task]) -> Result<(), BrokerError> {
+    let mut settled = BTreeSet::new();
+    let mut content_by_key = HashMap::new();
+    let mut reservations = IdMap::default();
+    for task in tasks {
+        match task {
+            Task::Refused(error) | Task::RefusedPublish(error) => return Err(error.clone()),
+            Task::Publish(RoutedPublish { publish, targets, .. }) => {
+                let original = original_content(shard, publish);
+                if original.is_none() {
+                    overflow::reserve(shard, targets, &publish.frame, &mut reservations)?;
+                }
+                let Some(dedup) = &publish.dedup else { continue };
+                let earlier = content_by_key.insert(dedup.key, dedup.content).or(original);
+                if earlier.is_some_and(|content| content != dedup.content) {
+                    return Err(BrokerError::Conflict);
+                }
+            }
+            Task::Request(Request::Settle(settle) | Request::SettleAs(settle, _)) => {
+                let (key, seqs) = shard.consumers.resolve_lease(connection, &settle.lease)?;
+                // A delivery that one part settles cannot be settled or extended by a later part.
+                let is_unsettled = |seq| match settle.outcome {
+                    Outcome::Extend { .. } => !settled.contains(&(key, seq)),
+                    _ => settled.insert((key, seq)),
+                };
+                if !seqs.into_iter().all(is_unsettled) {
+                    return Err(BrokerError::UnknownDelivery);
+                }
+            }
+            Task::KvWrite(..) => {}
+            Task::Request(_) | Task::Atomic(_) | Task::Job(..) => {
+                let what = "an operation other than publish or settle in an atomic request";
+                return Err(BrokerError::NotSupported { what });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Creates missing queues and topics in advance, because a limit can make that fail.
+fn create_targets(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    tasks: &mut [Task],
+) -> Result<(), BrokerError> {
+    for task in tasks {
+        if let Task::Publish(RoutedPublish { publish, targets, .. }) = task
+            && original_content(shard, publish).is_none()
+        {
+            publish::create_targets(shard, connection, vhost, publish, targets)?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the content hash of an earlier publish with the same deduplication key.
+fn original_content(shard: &Shard, publish: &Publish) -> Option<u64> {
+    let key = &publish.dedup.as_ref()?.key;
+    shard.log.durable().dedups.get(key, shard.ctx.now.wall_ms).map(|original| original.content)
+}

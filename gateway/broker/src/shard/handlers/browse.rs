@@ -1,0 +1,98 @@
+//! Lists the messages of a queue without consuming them.
+
+use super::{Shard, define, dispatch, job, reply};
+use crate::limits::{BROWSE_BYTES_MAX, BROWSE_MESSAGES_MAX};
+use crate::shard::bodies::{BrowseItem, BrowseRead};
+use crate::shard::command::JobHead;
+use crate::shard::ids::AnswerTo;
+use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::name::Name;
+use crate::types::request::{Browse, Browsed, Reply};
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    request: &Browse,
+) {
+    match define::resolve_queue(shard, connection, vhost, &request.queue) {
+        Ok(queue) => {
+            let (items, more) = select_page(shard, queue, request);
+            read(shard, to, items, more, None);
+        }
+        Err(error) => reply::ungated(shard, to, Err(error)),
+    }
+}
+
+/// Returns one page of messages, and whether more follow.
+fn select_page(shard: &Shard, id: QueueId, request: &Browse) -> (Vec<BrowseItem>, bool) {
+    let mut items = Vec::new();
+    let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get(id)) else {
+        return (items, false);
+    };
+    let max = request.max.clamp(1, BROWSE_MESSAGES_MAX) as usize;
+    let bytes_max = request.bytes_max.min(BROWSE_BYTES_MAX);
+    let mut bytes = 0;
+    let mut next = request.after.map_or(0, |after| after.0.saturating_add(1));
+    while let Some((seq, slot)) = state.slots.at_or_after(next).filter(|(seq, _)| *seq <= queue.visible()) {
+        next = seq + 1;
+        if queue.is_purging() && shard.work.is_purged(id, Seq(seq)) {
+            continue;
+        }
+        bytes += u64::from(slot.len);
+        if items.len() == max || (bytes > bytes_max && !items.is_empty()) {
+            return (items, true);
+        }
+        items.extend(select(shard, id, Seq(seq)).map(|item| BrowseItem {
+            held: !queue.ready().is_ready(seq, state.weight(Seq(seq))),
+            redelivered: queue.was_delivered(seq) || item.envelope.attempts > 0,
+            ..item
+        }));
+    }
+    (items, false)
+}
+
+/// Describes one message, without its delivery status.
+pub(super) fn select(shard: &Shard, queue: QueueId, seq: Seq) -> Option<BrowseItem> {
+    let state = shard.log.queue(queue)?;
+    let frame = match shard.bodies.frame(queue, seq.0) {
+        Some(frame) => Ok(frame.clone()),
+        None => Err(shard.log.body_location(queue, seq.0)?),
+    };
+    Some(BrowseItem {
+        frame,
+        envelope: state.envelope(seq)?,
+        origin: dispatch::origin(state, seq.0),
+        held: false,
+        redelivered: false,
+    })
+}
+
+/// Replies with `items`, after reading the bodies that are not cached.
+pub(super) fn read(
+    shard: &mut Shard,
+    to: AnswerTo,
+    items: Vec<BrowseItem>,
+    more: bool,
+    jobs: Option<Vec<JobHead>>,
+) {
+    if items.iter().all(|item| item.frame.is_ok()) {
+        on_read(shard, to, items.into_iter().filter_map(BrowseItem::into_browsed).collect(), more, jobs);
+    } else if let Err(error) = shard.bodies.readers().browse(BrowseRead { to, items, more, jobs }) {
+        reply::ungated(shard, to, Err(error));
+    }
+}
+
+pub(super) fn on_read(
+    shard: &mut Shard,
+    to: AnswerTo,
+    messages: Vec<Browsed>,
+    more: bool,
+    jobs: Option<Vec<JobHead>>,
+) {
+    match jobs {
+        Some(heads) => job::on_bodies_read(shard, to, heads, messages),
+        None => reply::ungated(shard, to, Ok(Reply::Browsed { messages, more })),
+    }
+}

@@ -1,0 +1,109 @@
+//! Opens and closes connections, and handles the events that their sessions report.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{Shard, consume, define, job, pull, settle, undeliverable};
+use crate::limits::SLICE_MESSAGES_MAX;
+use crate::record::SeqSet;
+use crate::shard::command::{NewConnection, Peer};
+use crate::shard::consumer::{Leases, SafeSize};
+use crate::shard::ids::DETACHED;
+use crate::shared::Window;
+use crate::types::event::{EventKind, Happening};
+use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
+
+pub(super) fn open(shard: &mut Shard, NewConnection { id, peer, outbox, window }: NewConnection) {
+    shard.outboxes.add_connection(id, peer, (!shard.log.has_failed()).then_some(outbox));
+    shard.consumers.add_connection(id, window);
+    shard.emit().connection_opened(id);
+}
+
+/// Registers the [`DETACHED`] connection.
+pub(super) fn open_detached(shard: &mut Shard) {
+    let vhost = shard.ctx.shared.vhosts.first().cloned().unwrap_or(Name::from_static("/"));
+    let peer = Peer { vhost, user: Name::default(), label: "calls".to_owned() };
+    shard.outboxes.add_connection(DETACHED, peer, None);
+    shard.consumers.add_connection(DETACHED, Arc::new(Window::new(usize::MAX / 2)));
+}
+
+/// Resumes deliveries after the connection's window has drained.
+pub(super) fn resume(shard: &mut Shard, id: ConnectionId) {
+    for consumer in shard.consumers.take_paused(id) {
+        consume::wake(shard, (id, consumer));
+    }
+    job::send_events(shard, id);
+}
+
+pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: Happening) {
+    match event {
+        Happening::ChannelOpened(channel) => shard.emit().channel(EventKind::ChannelOpen, id, channel.into()),
+        Happening::ChannelClosed(channel) => {
+            shard.emit().channel(EventKind::ChannelClose, id, channel.into());
+        }
+        Happening::ChannelFlow { channel, active } => shard.emit().channel_flow(id, channel.into(), active),
+        Happening::Failed(error) => {
+            shard.emit().connection_failed(id, &error);
+            shard.outboxes.set_close_reason(id, error);
+        }
+        Happening::Closing(reason) => {
+            if shard.outboxes.close_reason(id).is_none() {
+                shard.outboxes.set_close_reason(id, reason);
+            }
+        }
+        Happening::SafeDeliverySize { data_bytes, attribute_bytes } => {
+            shard.consumers.set_safe_size(id, SafeSize { data_bytes, attribute_bytes });
+        }
+        Happening::EventSkipped { topic } => undeliverable::report(shard, id, &topic, 1),
+    }
+}
+
+/// Cancels a connection's pulls and consumers, requeues its messages and deletes its exclusive queues.
+pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
+    if id == DETACHED || shard.outboxes.peer(id).is_none() {
+        return;
+    }
+    for pull in shard.consumers.find_pulls(|pull| pull.key.0 == id) {
+        pull::reply_empty(shard, pull);
+    }
+    // Cancel every consumer before requeueing, so that an auto-delete queue takes all its messages with it.
+    // Merging the leases keeps messages in order if they exceed a delivery limit and are dead-lettered.
+    let mut by_queue = BTreeMap::<QueueId, Leases>::new();
+    for key in shard.consumers.keys(id) {
+        let Some((queue, leases)) = shard.consumers.take_leases(key) else { continue };
+        by_queue.entry(queue).or_default().extend(job::detach_leases(shard, queue, leases));
+        consume::cancel(shard, key);
+    }
+    for (queue, leases) in by_queue {
+        requeue_leases(shard, queue, leases);
+    }
+    for queue in shard.queues.take_exclusive(id) {
+        define::remove_queue(shard, queue, RemovalReason::QueueAutoDeleted);
+    }
+    if shard.consumers.has_refused(id) {
+        for queue in shard.queues.ids() {
+            shard.queues.forget_recipient(queue, (id, None));
+        }
+    }
+    shard.emit().connection_closed(id);
+    shard.ctx.timers.cancel_connection(id);
+    shard.jobs.remove_connection(id, shard.ctx.now);
+    shard.consumers.remove_connection(id);
+    shard.outboxes.remove_connection(id);
+}
+
+/// Requeues one slice of a closed connection's leases, and schedules the rest for later passes.
+pub(super) fn requeue_leases(shard: &mut Shard, id: QueueId, mut leases: Leases) {
+    job::on_returned(shard, id, leases.keys().copied());
+    if shard.queues.contains(id)
+        && let Some(&split) = leases.keys().nth(SLICE_MESSAGES_MAX)
+    {
+        shard.work.push_requeue(id, leases.split_off(&split));
+    }
+    shard.consumers.revoke_tokens(&leases);
+    let Some(queue) = shard.queues.get_mut(id) else { return };
+    queue.end_leases(leases.len() as u64);
+    settle::requeue(shard, id, &SeqSet::from_unsorted(leases.into_keys().map(Seq).collect()));
+}

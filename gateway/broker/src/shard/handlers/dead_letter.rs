@@ -1,0 +1,209 @@
+//! Routes rejected, expired and overflowing messages to their queue's dead-letter exchange.
+
+use std::cell::Cell;
+
+use smallvec::SmallVec;
+
+use super::{Shard, bodies, enqueue, group, overflow, publish, removal, undeliverable};
+use crate::metrics::Metrics;
+use crate::record::SeqSet;
+use crate::routing::{Parts, Targets};
+use crate::shard::queue::death_history::{is_cycle, is_death_header, visit_death_headers};
+use crate::shard::queue::{Accepted, DeadLetter};
+use crate::state::is_group;
+use crate::types::definition::HeaderValue;
+use crate::types::headers;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::message::DeathReason;
+use crate::types::properties::{Overflow, QueueProperties};
+use crate::types::removal::RemovalReason;
+
+/// A dead letter cannot be routed or stored until its frame is in memory.
+struct NeedsFrame;
+
+/// Dead-letters messages that are no longer in the delivery order, or discards them if there is no target.
+///
+/// A message leaves its queue in the same block that stores its copies. If its body must be read first,
+/// both happen later.
+pub(super) fn handle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason) {
+    if is_group(id) {
+        return group::dead_letter(shard, id, seqs, reason);
+    }
+    let Some(properties) = shard.log.properties(id) else { return };
+    if properties.dead_letter_exchange.is_none() {
+        return discard(shard, id, seqs, reason);
+    }
+    let is_undeliverable = reason == DeathReason::Undeliverable;
+    let at_least_once = properties.dead_letters_at_least_once() && !is_undeliverable;
+    let now_ms = shard.ctx.now.wall_ms;
+    let mut finished = Vec::new();
+    for seq in seqs.iter() {
+        let Some(letter) = DeadLetter::stored(id, seq, reason, &shard.log, &shard.bodies, now_ms) else {
+            continue;
+        };
+        let mut accepted =
+            shard.queues.get(id).filter(|_| at_least_once).map(|queue| queue.accepted_targets(seq));
+        match (send(shard, letter, accepted.as_mut()), accepted) {
+            (Err(NeedsFrame), _) => {
+                if let Some(queue) = shard.queues.get_mut(id) {
+                    queue.await_body(seq, reason);
+                }
+                bodies::load(shard, id);
+            }
+            (Ok(RemovalReason::DeadLettered), _) => finished.push((RemovalReason::DeadLettered, seq)),
+            (Ok(_), Some(accepted)) => {
+                if let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) {
+                    queue.defer_dead_letter(state, seq, reason, accepted, &mut shard.ctx);
+                }
+            }
+            (Ok(_), None) if is_undeliverable => undeliverable::keep(shard, id, &SeqSet::one(seq)),
+            (Ok(failure), None) => finished.push((failure, seq)),
+        }
+    }
+    Metrics::add(&shard.ctx.shared.metrics.dead_lettered, finished.len() as u64);
+    for run in finished.chunk_by(|a, b| a.0 == b.0) {
+        let seqs = SeqSet::from_unsorted(run.iter().map(|(_, seq)| *seq).collect());
+        removal::remove(shard, id, &seqs, run[0].0);
+    }
+}
+
+fn discard(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, reason: DeathReason) {
+    let reason = match reason {
+        DeathReason::Rejected => RemovalReason::Rejected,
+        DeathReason::Expired => RemovalReason::Expired,
+        DeathReason::MaxLen => RemovalReason::MaxLength,
+        DeathReason::DeliveryLimit => RemovalReason::DeliveryLimit,
+        DeathReason::Undeliverable => return undeliverable::keep(shard, queue, seqs),
+    };
+    removal::remove(shard, queue, seqs, reason);
+}
+
+/// Continues with the dead letters that were waiting for their bodies.
+pub(super) fn on_bodies_read(shard: &mut Shard, id: QueueId) {
+    let Some(queue) = shard.queues.get_mut(id) else { return };
+    for (seq, reason) in queue.take_loaded_dead_letters(&shard.bodies) {
+        handle(shard, id, &SeqSet::one(Seq(seq)), reason);
+    }
+}
+
+/// Runs a round of at-least-once retries if one is due.
+pub(super) fn retry_deferred(shard: &mut Shard, id: QueueId) {
+    let Some(round) = shard.queues.get_mut(id).and_then(|queue| queue.take_retry_round(&mut shard.ctx))
+    else {
+        return;
+    };
+    for (seq, reason) in round {
+        if let Some(queue) = shard.queues.get_mut(id) {
+            queue.end_withholding(1);
+        }
+        handle(shard, id, &SeqSet::one(Seq(seq)), reason);
+    }
+    shard.queues.mark_dirty(id);
+}
+
+/// Dead-letters a publish that a full queue rejected. Its frame is always in memory.
+pub(super) fn send_rejected(shard: &mut Shard, letter: DeadLetter) {
+    let _ = send(shard, letter, None);
+    Metrics::add(&shard.ctx.shared.metrics.dead_lettered, 1);
+}
+
+/// Returns the targets of a dead letter, or `None` if its exchange does not exist.
+fn route(shard: &Shard, letter: &DeadLetter) -> Result<Option<Targets>, NeedsFrame> {
+    let DeadLetter { vhost, envelope, frame, .. } = letter;
+    let is_frame_missing = Cell::new(false);
+    let frame = || {
+        is_frame_missing.set(frame.is_none());
+        frame.as_ref()
+    };
+    let visit_headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
+        let Some(frame) = frame() else { return };
+        shard.ctx.shared.headers.read(frame, &mut |name, value| {
+            if !is_death_header(name) {
+                visit(name, value);
+            }
+        });
+        visit_death_headers(&envelope.deaths, visit);
+    };
+    let property = |property| headers::property(frame()?, property);
+    let parts = Parts { keys: &envelope.keys, headers: &visit_headers, property: &property, delayed: false };
+    let mut targets = Targets::default();
+    match shard.topology.current().route_parts(vhost, &envelope.exchange, &parts, &mut targets) {
+        Err(_) => Ok(None),
+        Ok(_) if is_frame_missing.get() => Err(NeedsFrame),
+        Ok(_) => Ok(Some(targets)),
+    }
+}
+
+/// Sends a dead letter. Returns `DeadLettered`, or the reason why that failed.
+///
+/// Without `accepted`, one target is enough. With it, every target must take the message, and those that
+/// do are recorded there.
+fn send(
+    shard: &mut Shard,
+    letter: DeadLetter,
+    accepted: Option<&mut Accepted>,
+) -> Result<RemovalReason, NeedsFrame> {
+    let Some(mut targets) = route(shard, &letter)? else { return Ok(RemovalReason::NoRoute) };
+    let had_queues = !targets.queues.is_empty();
+    targets.queues.retain(|id| {
+        shard.log.queue(*id).is_some_and(|state| !is_cycle(&state.spec.name, &letter.envelope.deaths))
+    });
+    if letter.frame.is_none() && letter.needs_frame(&targets, &shard.log) {
+        return Err(NeedsFrame);
+    }
+    // `distribute` does this too, but not every dead letter reaches it.
+    if targets.watches.is_empty() {
+        shard.topics.note_unretained(&letter.vhost, &letter.envelope, &targets, &mut shard.log);
+    }
+    // Live subscribers store nothing, so they do not satisfy at-least-once.
+    let has_other_target = !targets.topics.is_empty() || (accepted.is_none() && !targets.watches.is_empty());
+    if targets.queues.is_empty() && !has_other_target {
+        Metrics::add(&shard.ctx.shared.metrics.unroutable, u64::from(accepted.is_none()));
+        return Ok(if had_queues { RemovalReason::DeadLetterCycle } else { RemovalReason::NoRoute });
+    }
+    let is_done = match accepted {
+        Some(accepted) => store_in_remaining(shard, letter, targets, accepted),
+        None => store(shard, letter, &targets).len() < targets.queues.len() || has_other_target,
+    };
+    Ok(if is_done { RemovalReason::DeadLettered } else { RemovalReason::TargetFull })
+}
+
+/// Stores a dead letter in the targets that lack it. Returns whether all of them now have it.
+fn store_in_remaining(
+    shard: &mut Shard,
+    letter: DeadLetter,
+    mut targets: Targets,
+    accepted: &mut Accepted,
+) -> bool {
+    targets.queues.retain(|queue| !accepted.queues.contains(queue));
+    if accepted.topics {
+        targets.topics.clear();
+        targets.watches.clear();
+    }
+    let mut to_retry = store(shard, letter, &targets);
+    // A queue that dead-letters what it rejects would do so again on every retry.
+    let forwards = |p: &QueueProperties| {
+        p.overflow == Overflow::RejectPublishDeadLetter && p.dead_letter_exchange.is_some()
+    };
+    to_retry.retain(|queue| !shard.log.properties(*queue).is_some_and(forwards));
+    accepted.queues.extend(targets.queues.iter().filter(|queue| !to_retry.contains(queue)));
+    accepted.topics |= !targets.topics.is_empty() || !targets.watches.is_empty();
+    to_retry.is_empty()
+}
+
+/// Stores a dead letter in its targets, and returns the queues that rejected it.
+fn store(shard: &mut Shard, letter: DeadLetter, targets: &Targets) -> SmallVec<[QueueId; 2]> {
+    let DeadLetter { vhost, envelope, frame, mut body, len } = letter;
+    if let Some(frame) = frame {
+        return publish::distribute(shard, &vhost, envelope, &frame, body, targets).rejected_by;
+    }
+    let mut rejected_by = SmallVec::new();
+    for &queue in &targets.queues {
+        if overflow::rejects_by_length(shard, queue) {
+            rejected_by.push(queue);
+        } else {
+            (_, _, body) = enqueue::enqueue(shard, queue, envelope.clone(), None, body, len);
+        }
+    }
+    rejected_by
+}

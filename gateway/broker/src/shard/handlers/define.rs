@@ -1,0 +1,238 @@
+//! Handles definition requests, and creates and deletes queues.
+
+use framegate_storage::Lsn;
+
+use super::{Shard, consume, exchange, group, job, not_found, query, removal, reply, topic};
+use crate::record::Record;
+use crate::shard::ids::{AnswerTo, is_volatile};
+use crate::shard::queue::Queue;
+use crate::state::GROUP_BIT;
+use crate::types::definition::QueueSpec;
+use crate::types::error::{BrokerError, Kind};
+use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::name::Name;
+use crate::types::properties::compare_specs;
+use crate::types::removal::RemovalReason;
+use crate::types::request::{Define, Reply};
+
+/// Clients cannot declare queues or exchanges whose names have this prefix.
+pub(super) const RESERVED_PREFIX: &str = "amq.";
+
+pub(super) const IDS_EXHAUSTED: BrokerError =
+    BrokerError::Limit { what: "durable queues, topics or groups of the shard", max: GROUP_BIT as u64 };
+
+/// Applies a definition, and replies when the records that it wrote are durable.
+pub(super) fn handle(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    request: Define,
+) {
+    let before = shard.log.last_lsn();
+    let result = apply(shard, connection, vhost, request);
+    if shard.log.last_lsn() == before {
+        return reply::ungated(shard, to, result);
+    }
+    shard.log.request_sync();
+    reply::send(shard, to, shard.log.last_lsn(), result);
+}
+
+fn apply(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    request: Define,
+) -> Result<Reply, BrokerError> {
+    match request {
+        Define::Exchange(spec) => exchange::declare(shard, vhost, &spec),
+        Define::ExchangePassive(name) => query::exchange_reply(shard, vhost, &name),
+        Define::DeleteExchange { name, if_unused } => exchange::delete(shard, vhost, &name, if_unused),
+        Define::Queue(spec) => {
+            declare_queue(shard, connection, vhost, spec).map(|queue| query::queue_reply(shard, queue))
+        }
+        Define::QueuePassive(name) => {
+            let queue = resolve_queue(shard, connection, vhost, &name)?;
+            shard.queues.touch(queue, &mut shard.ctx);
+            Ok(query::queue_reply(shard, queue))
+        }
+        Define::DeleteQueue { name, if_unused, if_empty } => {
+            let queue = resolve_queue(shard, connection, vhost, &name)?;
+            if if_unused && shard.consumers.active_count(queue) > 0 {
+                return Err(BrokerError::InUse { kind: Kind::Queue, name });
+            }
+            let messages = shard.queues.ready_count(queue, &shard.log);
+            if if_empty && messages > 0 {
+                return Err(BrokerError::NotEmpty { name, messages });
+            }
+            remove_queue(shard, queue, RemovalReason::QueueDeleted);
+            Ok(Reply::Removed { messages })
+        }
+        Define::Purge(name) => {
+            let messages = removal::purge(shard, resolve_queue(shard, connection, vhost, &name)?);
+            shard.emit().queue_purged(vhost, &name, messages);
+            Ok(Reply::Removed { messages })
+        }
+        Define::Bind(binding) => exchange::bind(shard, connection, vhost, binding),
+        Define::Unbind(binding) => exchange::unbind(shard, connection, vhost, binding),
+        Define::Topic(spec) => topic::declare(shard, vhost, spec),
+        Define::DeleteTopic(name) => {
+            topic::remove(shard, topic::resolve(shard, vhost, &name)?.id);
+            Ok(Reply::Done)
+        }
+        Define::Group(spec) => group::declare(shard, vhost, spec),
+        Define::DeleteGroup { topic, group } => group::delete(shard, vhost, &topic, &group),
+        Define::SeekGroup { topic, group, to } => group::seek(shard, vhost, &topic, &group, to),
+    }
+}
+
+/// Makes changed definitions visible to the tasks that route publishes.
+pub(super) fn publish_topology(shard: &mut Shard) {
+    if let Some(topology) = shard.topology.publish() {
+        shard.ctx.shared.topology.store(topology);
+    }
+}
+
+/// Looks up a queue that the connection may use.
+pub(super) fn resolve_queue(
+    shard: &Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    name: &Name,
+) -> Result<QueueId, BrokerError> {
+    check_access(shard, connection, vhost, name, shard.topology.current().queue(vhost, name))
+}
+
+/// Checks that a lookup found a queue, and that it is not exclusive to another connection.
+pub(super) fn check_access(
+    shard: &Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    name: &Name,
+    id: Option<QueueId>,
+) -> Result<QueueId, BrokerError> {
+    let queue = id.and_then(|id| shard.queues.get(id)).ok_or_else(|| not_found(Kind::Queue, name, vhost))?;
+    if queue.owner().is_some_and(|owner| owner != connection) {
+        let reason = "it is exclusive to another connection";
+        return Err(BrokerError::Locked { kind: Kind::Queue, name: name.clone(), reason });
+    }
+    Ok(queue.id())
+}
+
+fn declare_queue(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    mut spec: QueueSpec,
+) -> Result<QueueId, BrokerError> {
+    if spec.name.is_empty() {
+        spec.name = shard.ctx.ids.queue_name(spec.prefix)?;
+    } else if let Some(id) = shard.topology.current().queue(vhost, &spec.name) {
+        check_access(shard, connection, vhost, &spec.name, Some(id))?;
+        redeclare_queue(shard, id, spec)?;
+        return Ok(id);
+    } else if spec.name.starts_with(RESERVED_PREFIX) {
+        return Err(BrokerError::Reserved { kind: Kind::Queue, name: spec.name });
+    }
+    Name::declared(&spec.name)?;
+    spec.properties.check()?;
+    create_queue(shard, connection, vhost, spec)
+}
+
+fn redeclare_queue(shard: &mut Shard, id: QueueId, requested: QueueSpec) -> Result<(), BrokerError> {
+    let Some(current) = shard.log.queue(id).map(|state| &state.spec) else { return Ok(()) };
+    compare_specs(current, &requested).map_err(|mismatch| BrokerError::Inequivalent {
+        kind: Kind::Queue,
+        name: requested.name.clone(),
+        argument: mismatch.argument,
+        current: mismatch.current,
+        given: mismatch.given,
+    })?;
+    // Redeclaring enables at-least-once dead-lettering for a queue that was stored without it.
+    if !is_volatile(id)
+        && requested.properties.dead_letters_at_least_once()
+        && !current.properties.dead_letters_at_least_once()
+    {
+        let mut spec = Box::new(current.clone());
+        spec.properties.arguments = requested.properties.arguments;
+        shard.log.append_synced(Record::UpdateQueue { id, spec });
+    }
+    shard.queues.touch(id, &mut shard.ctx);
+    Ok(())
+}
+
+/// Creates a queue. The caller has checked that the name is valid and unused.
+pub(super) fn create_queue(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    spec: QueueSpec,
+) -> Result<QueueId, BrokerError> {
+    let max = shard.ctx.shared.limits.queues_max;
+    if shard.topology.counts(vhost).queues >= max && !job::reclaim_obliterated_queue(shard, vhost) {
+        return Err(BrokerError::Limit { what: "queues of a vhost", max: max as u64 });
+    }
+    let (name, owner) = (spec.name.clone(), spec.exclusive.then_some(connection));
+    let is_durable = spec.durable && !spec.exclusive;
+    let record = |id| Record::DefineQueue { id, vhost: vhost.clone(), spec: Box::new(spec) };
+    let (id, opens_at) = if is_durable {
+        let id = shard.log.durable().next_queue().ok_or(IDS_EXHAUSTED)?;
+        (id, shard.log.append_synced(record(id)))
+    } else {
+        let (id, first_seq) = shard.queues.allocate_volatile(&shard.log)?;
+        shard.log.apply_unlogged(id, record(id));
+        shard.log.skip_to(id, first_seq);
+        (id, Lsn(0))
+    };
+    shard.topology.add_queue(vhost, name, id);
+    let queue = Queue::new(id, opens_at, &shard.log).declared(owner, shard.topology.version(), &shard.log);
+    register(shard, queue);
+    shard.queues.touch(id, &mut shard.ctx);
+    shard.emit().queue_created(id);
+    Ok(id)
+}
+
+/// Creates a durable queue that is absent from the topology. Returns `None` if no id is left.
+pub(super) fn create_hidden_queue(shard: &mut Shard, vhost: &Name, name: &'static str) -> Option<QueueId> {
+    let id = shard.log.durable().next_queue()?;
+    let spec = Box::new(QueueSpec { name: Name::from_static(name), durable: true, ..QueueSpec::default() });
+    shard.log.append_synced(Record::DefineQueue { id, vhost: vhost.clone(), spec });
+    register(shard, Queue::new(id, Lsn(0), &shard.log));
+    Some(id)
+}
+
+/// Deletes a queue with its messages, bindings and consumers.
+pub(super) fn remove_queue(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
+    let Some(state) = shard.log.queue(queue) else { return };
+    let (vhost, name, messages) = (state.vhost.clone(), state.spec.name.clone(), state.count);
+    job::remove_archived(shard, queue, reason);
+    unregister(shard, queue);
+    shard.log.delete_queue(queue, reason);
+    let removed = shard.topology.remove_queue(&vhost, &name);
+    shard.emit().bindings_deleted(&vhost, &removed.bindings);
+    shard.emit().queue_deleted(&vhost, &name, messages);
+    exchange::remove_unused(shard, &vhost, removed);
+}
+
+/// Adds a queue to every component that keeps per-queue state.
+pub(super) fn register(shard: &mut Shard, queue: Queue) {
+    shard.bodies.add_queue(queue.id());
+    shard.consumers.add_queue(queue.id(), &shard.log);
+    shard.queues.insert(queue, &shard.log);
+}
+
+/// Registers a consumer group, which delivers nothing until `opens_at` is durable.
+pub(super) fn register_group(shard: &mut Shard, id: QueueId, opens_at: Lsn) {
+    register(shard, Queue::new(id, opens_at, &shard.log));
+}
+
+/// Removes a queue or group from every component, so that its id can be reused.
+pub(super) fn unregister(shard: &mut Shard, id: QueueId) {
+    consume::cancel_all(shard, id);
+    shard.bodies.remove_queue(id);
+    shard.ctx.timers.cancel_queue(id);
+    shard.work.cancel(id, &mut shard.consumers);
+    job::on_queue_deleted(shard, id);
+    shard.consumers.remove_queue(id);
+    shard.queues.remove(id);
+}

@@ -1,0 +1,184 @@
+//! Matches the ready messages of a queue with its waiting consumers and pulls.
+
+use super::{Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, pull, settle, undeliverable};
+use crate::limits::SLICE_MESSAGES_MAX;
+use crate::record::SeqSet;
+use crate::shard::consumer::{DeliveryMode, Outgoing, Turn, Waiter};
+use crate::shard::ids::ConsumerKey;
+use crate::shard::log::QueueKind;
+use crate::shard::queue::Queue;
+use crate::state::QueueState;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::job_group::JobChoice;
+use crate::types::message::{Delivery, Origin};
+use crate::types::request::Effect;
+
+/// Dispatches every queue that has changed, or that was waiting for read budget.
+pub(super) fn run_pending(shard: &mut Shard) {
+    for queue in shard.queues.take_dirty() {
+        shard.queues.clear_dirty(queue);
+        run(shard, queue);
+    }
+    while let Some(queue) = shard.bodies.next_unblocked() {
+        run(shard, queue);
+    }
+}
+
+/// Delivers up to a slice of messages. A queue with more to deliver continues in the next pass.
+pub(super) fn run(shard: &mut Shard, queue: QueueId) {
+    if !shard.queues.is_open(queue, &shard.log) {
+        return;
+    }
+    if shard.queues.is_delayed_exchange(queue) {
+        return delayed_exchange::route_due(shard, queue);
+    }
+    match shard.log.kind(queue) {
+        QueueKind::Group => group::dispatch(shard, queue),
+        kind => run_queue(shard, queue, kind),
+    }
+}
+
+fn run_queue(shard: &mut Shard, id: QueueId, kind: QueueKind) {
+    expiry::expire_skipped(shard, id);
+    dead_letter::retry_deferred(shard, id);
+    if !shard.log.durable().jobs.is_paused(id) {
+        if shard.queues.get(id).is_some_and(Queue::is_selective) {
+            deliver_selectively(shard, id, kind);
+        } else {
+            deliver_in_order(shard, id, kind);
+        }
+    }
+    let Some(queue) = shard.queues.get_mut(id) else { return };
+    queue.end_dispatch();
+    let may_expire = queue.may_expire();
+    if queue.pending_dead_letters() > 0 {
+        bodies::load(shard, id);
+    }
+    if may_expire {
+        expiry::watch_head(shard, id);
+    }
+}
+
+fn deliver_in_order(shard: &mut Shard, queue: QueueId, kind: QueueKind) {
+    for _ in 0..SLICE_MESSAGES_MAX {
+        let Some(seq) = expiry::next_unexpired(shard, queue) else { return };
+        if !job::may_deliver(shard, queue) {
+            return;
+        }
+        let Some(turn) = shard.consumers.next_turn(queue) else { return };
+        if !can_receive(shard, turn.waiter) {
+            continue;
+        }
+        if !shard.bodies.contains(queue, seq) {
+            shard.consumers.push_front(queue, turn);
+            bodies::load(shard, queue);
+            return;
+        }
+        serve(shard, queue, kind, Seq(seq), turn);
+    }
+    shard.queues.mark_dirty(queue);
+}
+
+/// Dispatches a queue with job groups or skipped messages, where the next message depends on the receiver.
+/// Waiters that receive nothing keep their positions.
+fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
+    if shard.queues.ready_count(id, &shard.log) == 0 {
+        return;
+    }
+    let mut unserved = Vec::new();
+    let mut served = 0;
+    while served < SLICE_MESSAGES_MAX
+        && let Some(turn) = shard.consumers.next_turn(id)
+    {
+        if !can_receive(shard, turn.waiter) {
+            continue;
+        }
+        undeliverable::reveal_for(shard, id, turn.waiter);
+        let choice = match turn.waiter {
+            Waiter::Pull(pull) => shard.jobs.pulls.choice(pull),
+            Waiter::Consumer(_) => JobChoice::default(),
+        };
+        let Some(seq) = job::next_message(shard, id, &choice) else {
+            unserved.push(turn);
+            continue;
+        };
+        if !job::may_deliver(shard, id) {
+            unserved.push(turn);
+            break;
+        }
+        if !shard.bodies.contains(id, seq) {
+            if let Some(queue) = shard.queues.get_mut(id) {
+                queue.prioritize_read(seq, shard.log.weight(id, Seq(seq)));
+            }
+            bodies::load(shard, id);
+            unserved.push(turn);
+            break;
+        }
+        serve(shard, id, kind, Seq(seq), turn);
+        served += 1;
+    }
+    for turn in unserved.into_iter().rev() {
+        shard.consumers.push_front(id, turn);
+    }
+    if served == SLICE_MESSAGES_MAX {
+        shard.queues.mark_dirty(id);
+    }
+}
+
+fn can_receive(shard: &mut Shard, waiter: Waiter) -> bool {
+    match waiter {
+        Waiter::Consumer(key) => shard.consumers.can_receive(key, &shard.ctx),
+        Waiter::Pull(id) => pull::is_waiting(shard, id),
+    }
+}
+
+fn serve(shard: &mut Shard, queue: QueueId, kind: QueueKind, seq: Seq, turn: Turn) {
+    match turn.waiter {
+        Waiter::Consumer(key) => {
+            if let Some(delivery) = deliver(shard, queue, kind, seq, key, None) {
+                shard.outboxes.push(key.0, Effect::Delivery(delivery));
+            }
+            shard.consumers.push_back(queue, turn);
+        }
+        Waiter::Pull(id) => pull::serve(shard, id, kind),
+    }
+}
+
+/// Leases the next message to a consumer, or acknowledges it. `mode` overrides the consumer's own mode.
+///
+/// Returns `None`, and leaves the message ready, if its body is not cached or the consumer is gone.
+pub(super) fn deliver(
+    shard: &mut Shard,
+    id: QueueId,
+    kind: QueueKind,
+    seq: Seq,
+    key: ConsumerKey,
+    mode: Option<DeliveryMode>,
+) -> Option<Delivery> {
+    let (state, queue) = (shard.log.queue(id)?, shard.queues.get_mut(id)?);
+    let message = Outgoing {
+        frame: shard.bodies.frame(id, seq.0)?.clone(),
+        envelope: state.envelope(seq)?,
+        origin: origin(state, seq.0),
+        seen_before: queue.was_delivered(seq.0),
+    };
+    let (delivery, mode) = shard.consumers.deliver(key, mode, kind, message, &mut shard.ctx)?;
+    queue.take(seq.0, state.weight(seq));
+    if !mode.auto_ack {
+        queue.add_lease();
+        shard.bodies.mark_delivered(id, seq.0);
+    }
+    shard.queues.note_delivery(id);
+    shard.emit().message_delivered(key.0, &delivery);
+    if kind == QueueKind::Job {
+        job::on_delivered(shard, id, seq, key.0, &delivery, mode.lease_ms);
+    }
+    if mode.auto_ack {
+        settle::acknowledge(shard, id, kind, SeqSet::one(seq));
+    }
+    Some(delivery)
+}
+
+pub(super) fn origin(state: &QueueState, seq: u64) -> Origin {
+    Origin { vhost: state.vhost.clone(), name: state.spec.name.clone(), id: state.id.0, seq }
+}

@@ -1,0 +1,115 @@
+//! Adds a message to one queue.
+
+use framegate_frame::Frame;
+use framegate_storage::Lsn;
+
+use super::{Shard, dispatch, overflow};
+use crate::record::{Body, Record};
+use crate::shard::consumer::Outgoing;
+use crate::shard::ids::{ConsumerKey, is_volatile};
+use crate::shard::log::{QueueKind, frame_len, is_in_open_block, open_block_reference};
+use crate::state::{Times, Weight};
+use crate::types::event::EventKind;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::message::Envelope;
+use crate::types::removal::RemovalReason;
+use crate::types::request::Effect;
+
+/// Delivers a message directly if possible, and enqueues it otherwise.
+///
+/// Returns the LSN and body location as [`enqueue`] does.
+pub(super) fn deliver_or_enqueue(
+    shard: &mut Shard,
+    queue: QueueId,
+    envelope: Envelope,
+    frame: &Frame,
+    body: Option<Body>,
+) -> (Lsn, Option<Body>) {
+    if let Some(key) = direct_consumer(shard, queue, &envelope, frame) {
+        deliver_directly(shard, queue, key, envelope, frame);
+        return (Lsn(0), body);
+    }
+    let (_, lsn, body) = enqueue(shard, queue, envelope, Some(frame), body, frame_len(frame));
+    (lsn, body)
+}
+
+/// Stores a message of `len` bytes in a queue. `body` is set if its frame is already stored.
+///
+/// Returns the sequence number, the LSN (zero if the message is not logged), and the body location that
+/// further copies of the message can share.
+pub(super) fn enqueue(
+    shard: &mut Shard,
+    queue: QueueId,
+    mut envelope: Envelope,
+    frame: Option<&Frame>,
+    body: Option<Body>,
+    len: u32,
+) -> (Seq, Lsn, Option<Body>) {
+    let Some(state) = shard.log.queue(queue) else { return (Seq(0), Lsn(0), body) };
+    let (seq, properties) = (Seq(state.slots.next()), &state.spec.properties);
+    if let Some(ttl_ms) = properties.message_ttl_ms {
+        let deadline_ms = shard.ctx.now.wall_ms.max(envelope.deliver_at_ms).saturating_add(ttl_ms).max(1);
+        if envelope.expires_at_ms == 0 || deadline_ms < envelope.expires_at_ms {
+            envelope.expires_at_ms = deadline_ms;
+        }
+    }
+    envelope.data_bytes =
+        if properties.bytes_max.is_some() { frame.map_or(len, overflow::data_bytes) } else { 0 };
+    let times = Times::of(&envelope);
+
+    shard.ctx.shared.messages.count_added(1);
+    let (lsn, written) = if !is_volatile(queue) && (envelope.persistent || properties.is_quorum()) {
+        let body = body.unwrap_or(Body::Memory { len });
+        shard.log.write(Record::Enqueue { queue, seq, envelope, body }, frame, true)
+    } else {
+        // A transient message refers to a stored body only if its frame is not in memory.
+        let stored = body.filter(|body| frame.is_none() && !is_in_open_block(*body));
+        let body = stored.unwrap_or(Body::Memory { len });
+        shard.log.apply_unlogged(queue, Record::Enqueue { queue, seq, envelope, body });
+        (Lsn(0), None)
+    };
+    if let Some(frame) = frame {
+        shard.bodies.insert(queue, seq, frame.clone());
+    }
+    if let Some(state) = shard.log.queue(queue) {
+        shard.queues.on_enqueued(state, seq, times, &shard.log, &mut shard.ctx);
+    }
+    (seq, lsn, written.map(open_block_reference).or(body))
+}
+
+/// Selects the consumer for a message that can bypass the queue and the cache.
+///
+/// This fast path applies only when clients cannot observe it: the message is not logged, no other message
+/// is ahead of it, and the next consumer acknowledges on delivery.
+fn direct_consumer(
+    shard: &mut Shard,
+    queue: QueueId,
+    envelope: &Envelope,
+    frame: &Frame,
+) -> Option<ConsumerKey> {
+    if (envelope.persistent && !is_volatile(queue))
+        || Times::of(envelope) != Times::default()
+        || shard.topology.wants(EventKind::MessageDelivered)
+        || shard.log.kind(queue) != QueueKind::Plain
+        || !shard.queues.get_mut(queue)?.allows_direct_delivery(shard.log.queue(queue)?, &shard.log)
+    {
+        return None;
+    }
+    shard.consumers.next_auto_ack(queue, envelope, frame, &shard.ctx)
+}
+
+fn deliver_directly(shard: &mut Shard, id: QueueId, key: ConsumerKey, envelope: Envelope, frame: &Frame) {
+    let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) else { return };
+    let seq = state.slots.next();
+    let message =
+        Outgoing { envelope, frame: frame.clone(), origin: dispatch::origin(state, seq), seen_before: false };
+    queue.take(seq, Weight::default());
+    shard.log.skip_to(id, seq + 1);
+    shard.queues.note_delivery(id);
+    shard.ctx.shared.messages.count_added(1);
+    shard.ctx.shared.messages.count_removed(RemovalReason::Acked, 1);
+    if let Some((delivery, _)) = shard.consumers.deliver(key, None, QueueKind::Plain, message, &mut shard.ctx)
+    {
+        shard.outboxes.push(key.0, Effect::Delivery(delivery));
+    }
+}

@@ -1,0 +1,55 @@
+//! Expires messages at the head of a queue, and queues that are no longer used.
+
+use super::{Shard, dead_letter, define, job};
+use crate::record::SeqSet;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::message::DeathReason;
+use crate::types::removal::RemovalReason;
+
+/// Returns the next message to deliver, after dead-lettering the expired ones before it.
+pub(super) fn next_unexpired(shard: &mut Shard, queue: QueueId) -> Option<u64> {
+    let mut expired = Vec::new();
+    let next = shard.queues.next_unexpired(shard.log.queue(queue)?, shard.ctx.now.wall_ms, &mut expired);
+    if !expired.is_empty() {
+        expire(shard, queue, expired);
+    }
+    next
+}
+
+/// Reports and dead-letters expired messages that have been taken out of the delivery order.
+pub(super) fn expire(shard: &mut Shard, queue: QueueId, seqs: Vec<Seq>) {
+    job::on_expired(shard, queue, &seqs);
+    shard.emit().messages_expired(queue, &seqs);
+    dead_letter::handle(shard, queue, &SeqSet::from_unsorted(seqs), DeathReason::Expired);
+}
+
+pub(super) fn expire_skipped(shard: &mut Shard, id: QueueId) {
+    let Some(queue) = shard.queues.get_mut(id) else { return };
+    let expired = queue.take_expired_skipped(&mut shard.ctx);
+    if !expired.is_empty() {
+        expire(shard, id, expired);
+    }
+}
+
+/// Schedules a dispatch for when the head expires. Later messages expire once they reach the head.
+pub(super) fn watch_head(shard: &mut Shard, id: QueueId) {
+    if let Some(seq) = next_unexpired(shard, id)
+        && let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id))
+    {
+        queue.arm_expiry_timer(state.times(Seq(seq)).expires_at_ms, &mut shard.ctx);
+    }
+}
+
+/// Deletes a queue that has had no consumer, pull or declaration for its expiry period. A restart resets
+/// that period.
+pub(super) fn on_unused_timer(shard: &mut Shard, id: QueueId) {
+    if shard.consumers.pulls_of(id).next().is_some() {
+        shard.queues.touch(id, &mut shard.ctx);
+    }
+    // A queue with consumers needs no timer: cancelling one counts as a use and sets a new timer.
+    if shard.queues.get_mut(id).is_some_and(|queue| queue.poll_unused(&mut shard.ctx))
+        && shard.consumers.active_count(id) == 0
+    {
+        define::remove_queue(shard, id, RemovalReason::QueueAutoDeleted);
+    }
+}

@@ -1,0 +1,87 @@
+//! Moves a group's failed events to its dead-letter topic.
+
+use super::bodies::load_bodies;
+use super::settlement::settle;
+use crate::metrics::Metrics;
+use crate::record::{Body, SeqSet, Settled};
+use crate::shard::group::{Group, GroupView};
+use crate::shard::handlers::{Shard, publish, topic};
+use crate::shard::queue::death_history::record_death;
+use crate::types::ids::{Offset, QueueId, Seq};
+use crate::types::message::DeathReason;
+use crate::types::name::Name;
+
+/// Dead-letters events as soon as their bodies are cached, which the target topic's subscribers require.
+pub(crate) fn dead_letter(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason) {
+    let Some(stored) = shard.log.durable().group(id) else { return };
+    let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) else { return };
+    for seq in seqs.iter().filter(|seq| stored.is_open(seq.0)) {
+        queue.withhold(group.add_dead_letter(seq.0, reason).into());
+    }
+    flush_dead_letters(shard, id);
+}
+
+/// Handles one slice of pending dead letters. Each copy is in the same block as the settlement of its
+/// original.
+pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
+    let Some(pending) = shard.groups.get(id).map(Group::pending_dead_letters) else { return };
+    if pending.is_empty() {
+        return;
+    }
+    let (mut moved, mut nested, mut dropped) = (SeqSet::default(), SeqSet::default(), SeqSet::default());
+    let mut needs_bodies = false;
+    for (offset, reason) in pending {
+        let Some(view) = GroupView::new(shard.log.durable(), id) else { return };
+        if shard.groups.is_dead_letter(view.topic, offset) {
+            nested.push(Seq(offset));
+        } else if view.group.spec.dead_letter_topic.is_some() && !shard.bodies.contains(id, offset) {
+            needs_bodies = true;
+            continue;
+        } else if publish_copy(shard, id, offset, reason).is_some() {
+            moved.push(Seq(offset));
+        } else {
+            dropped.push(Seq(offset));
+        }
+        if let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) {
+            queue.end_withholding(group.remove_dead_letter(offset).into());
+        }
+    }
+    settle(shard, id, &moved, Settled::DeadLettered);
+    settle(shard, id, &nested, Settled::DroppedNested);
+    settle(shard, id, &dropped, Settled::Dropped);
+    if needs_bodies {
+        load_bodies(shard, id);
+    }
+}
+
+/// Publishes an event to the group's dead-letter topic, creating the topic if necessary. Returns `None` if
+/// the group has no such topic or it cannot be created.
+fn publish_copy(shard: &mut Shard, id: QueueId, offset: u64, reason: DeathReason) -> Option<()> {
+    let GroupView { group, topic: source } = GroupView::new(shard.log.durable(), id)?;
+    let target_name = group.spec.dead_letter_topic.clone()?;
+    let (vhost, group_name) = (group.vhost.clone(), group.spec.name.clone());
+    let body = Body::At(source.entries.get(offset)?.body());
+    let frame = shard.bodies.frame(id, offset)?.clone();
+
+    let mut envelope = source.envelope(Offset(offset));
+    record_death(&mut envelope, &group_name, reason, shard.ctx.now.wall_ms);
+    envelope.exchange = Name::from_static(crate::AMQ_TOPIC);
+    envelope.keys = smallvec::smallvec![target_name.clone()];
+    envelope.attempts = group.attempts(offset).saturating_add(1);
+
+    let target = match topic::find_or_create(shard, &vhost, &target_name) {
+        Ok(target) => target,
+        Err(error) => {
+            tracing::warn!(group = %group_name, topic = %target_name, %error, "dropping dead letter");
+            return None;
+        }
+    };
+    // If the exchange does not exist, only the topic receives the event.
+    let mut targets = publish::route(shard, &vhost, &envelope, &frame).unwrap_or_default();
+    if !targets.topics.contains(&target) {
+        targets.topics.insert(0, target);
+    }
+    publish::distribute(shard, &vhost, envelope, &frame, Some(body), &targets);
+    Metrics::add(&shard.ctx.shared.metrics.dead_lettered, 1);
+    Some(())
+}

@@ -1,0 +1,124 @@
+//! Declares, recovers, seeks and deletes consumer groups.
+
+use framegate_storage::Lsn;
+
+use super::query::info_reply;
+use crate::limits::GROUPS_MAX;
+use crate::record::Record;
+use crate::shard::group::GroupView;
+use crate::shard::handlers::{Shard, consume, define, not_found, settle, topic};
+use crate::shard::topic::offset_at;
+use crate::types::error::{BrokerError, Kind};
+use crate::types::group::{GroupSpec, GroupStart};
+use crate::types::ids::{Offset, QueueId, TopicId};
+use crate::types::name::Name;
+use crate::types::request::Reply;
+
+/// Looks up a group by topic and name.
+pub(crate) fn find(shard: &Shard, vhost: &Name, topic: &Name, name: &Name) -> Result<QueueId, BrokerError> {
+    let has_name =
+        |id: &QueueId| shard.log.durable().group(*id).is_some_and(|group| group.spec.name == *name);
+    let topic = shard.topology.current().topic(vhost, topic);
+    topic
+        .and_then(|topic| shard.groups.of_topic(topic).iter().copied().find(has_name))
+        .ok_or_else(|| not_found(Kind::Group, name, vhost))
+}
+
+/// Creates a group, and its topic if necessary. An existing group must have an equivalent definition.
+pub(crate) fn declare(shard: &mut Shard, vhost: &Name, spec: GroupSpec) -> Result<Reply, BrokerError> {
+    spec.check()?;
+    if let Ok(id) = find(shard, vhost, &spec.topic, &spec.name) {
+        if let Some(existing) = shard.log.durable().group(id) {
+            existing.spec.check_equal(&spec)?;
+        }
+        return Ok(info_reply(shard, id));
+    }
+    if shard.log.durable().groups().filter(|group| group.vhost == *vhost).count() >= GROUPS_MAX {
+        return Err(BrokerError::Limit { what: "groups of a vhost", max: GROUPS_MAX as u64 });
+    }
+
+    let topic = topic::find_or_create(shard, vhost, &spec.topic)?;
+    let floor = shard.log.durable().topic(topic).map_or(0, |topic| offset_at(topic, spec.start));
+    let id = shard.log.durable().next_group().ok_or(define::IDS_EXHAUSTED)?;
+    let spec = Box::new(GroupSpec { start: GroupStart::Offset(Offset(floor)), ..spec });
+    let lsn = shard.log.append_synced(Record::DefineGroup { id, topic, vhost: vhost.clone(), spec, floor });
+    // Older events may already be durable, but delivery waits until the group itself is.
+    activate(shard, id, lsn);
+    Ok(info_reply(shard, id))
+}
+
+/// Builds the in-memory state of all stored groups.
+pub(crate) fn recover(shard: &mut Shard) {
+    let ids: Vec<_> = shard.log.durable().groups().map(|group| group.id).collect();
+    for id in ids {
+        activate(shard, id, Lsn(0));
+    }
+}
+
+/// Creates a group's in-memory state and schedules its stored retries.
+fn activate(shard: &mut Shard, id: QueueId, opens_at: Lsn) {
+    define::register_group(shard, id, opens_at);
+    let (Some(stored), Some(queue)) = (shard.log.durable().group(id), shard.queues.get_mut(id)) else {
+        return;
+    };
+    let group = shard.groups.insert(stored);
+    let now_ms = shard.ctx.now.wall_ms;
+    for (offset, failure) in stored.failed().filter(|(_, failure)| failure.due_ms > now_ms) {
+        queue.withhold(group.retry_at(offset, failure.due_ms, &mut shard.ctx).into());
+    }
+}
+
+/// Deletes a group. The reply is the number of events that it had not settled.
+pub(crate) fn delete(
+    shard: &mut Shard,
+    vhost: &Name,
+    topic: &Name,
+    name: &Name,
+) -> Result<Reply, BrokerError> {
+    let id = find(shard, vhost, topic, name)?;
+    let lag = shard.log.message_count(id);
+    deactivate(shard, id);
+    shard.log.append_synced(Record::DeleteGroup { id });
+    Ok(Reply::Removed { messages: lag })
+}
+
+/// Drops the in-memory state of a topic's groups. The record that deletes the topic also deletes them.
+pub(crate) fn on_topic_deleted(shard: &mut Shard, topic: TopicId) {
+    let ids = shard.groups.of_topic(topic).to_vec();
+    for id in ids {
+        deactivate(shard, id);
+    }
+}
+
+fn deactivate(shard: &mut Shard, id: QueueId) {
+    define::unregister(shard, id);
+    if let Some(stored) = shard.log.durable().group(id) {
+        shard.groups.remove(stored);
+    }
+}
+
+/// Restarts a group at `position`. All leases are revoked, so settling one of them fails as an unknown
+/// delivery.
+pub(crate) fn seek(
+    shard: &mut Shard,
+    vhost: &Name,
+    topic: &Name,
+    name: &Name,
+    position: GroupStart,
+) -> Result<Reply, BrokerError> {
+    let id = find(shard, vhost, topic, name)?;
+    let floor = GroupView::new(shard.log.durable(), id).map_or(0, |view| offset_at(view.topic, position));
+    shard.log.append_synced(Record::SeekGroup { id, floor });
+    let holders = settle::revoke_all(shard, id);
+    shard.bodies.clear(id);
+    shard.queues.note_delivery(id);
+    if let Some(group) = shard.groups.get_mut(id) {
+        group.seek(floor);
+    }
+    for holder in holders {
+        consume::wake(shard, holder);
+        shard.consumers.remove_if_idle(holder);
+    }
+    shard.queues.mark_dirty(id);
+    Ok(info_reply(shard, id))
+}

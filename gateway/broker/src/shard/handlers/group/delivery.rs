@@ -1,0 +1,192 @@
+//! Assigns and delivers a group's events to its members.
+//!
+//! Events that expire or match no filter are settled without a delivery, with one record per slice.
+
+use framegate_storage::Lsn;
+
+use super::bodies::load_bodies;
+use super::dead_letters::flush_dead_letters;
+use super::settlement::settle;
+use crate::limits::SLICE_MESSAGES_MAX;
+use crate::record::{Record, SeqSet, Settled};
+use crate::shard::consumer::{DeliveryMode, Outgoing, Pull, Waiter};
+use crate::shard::group::{Group, GroupView};
+use crate::shard::handlers::{Shard, pull, reply};
+use crate::shard::ids::{ConsumerKey, PullId};
+use crate::shard::log::QueueKind;
+use crate::types::ids::{Offset, QueueId, Seq};
+use crate::types::message::{Delivery, Envelope, Origin};
+use crate::types::request::{Effect, Reply};
+
+/// Delivers one slice of ready events to the members that can receive them.
+pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
+    flush_dead_letters(shard, id);
+    let Some(is_load_balanced) = shard.groups.get(id).map(Group::is_load_balanced) else { return };
+    if !is_load_balanced {
+        assign_events(shard, id);
+    }
+
+    let (mut idle, mut expired) = (Vec::new(), Vec::new());
+    let mut is_drained = false;
+    for _ in 0..SLICE_MESSAGES_MAX {
+        // Members of a load-balanced group share the next event, so if one has to wait, all do.
+        let turn = if is_load_balanced && !idle.is_empty() { None } else { shard.consumers.next_turn(id) };
+        let Some(turn) = turn else {
+            is_drained = true;
+            break;
+        };
+        let Some(key) = shard.consumers.key_of(turn.waiter) else { continue };
+        let Some(offset) = next_offset(shard, id, key) else {
+            idle.push(turn);
+            continue;
+        };
+        if !can_receive(shard, id, turn.waiter) {
+            continue;
+        }
+        if is_expired(shard, id, offset) {
+            take_offset(shard, id, key, offset);
+            expired.push(Seq(offset));
+            shard.consumers.push_front(id, turn);
+        } else if !shard.bodies.contains(id, offset) {
+            idle.push(turn);
+            load_bodies(shard, id);
+        } else if let Waiter::Pull(pull_id) = turn.waiter {
+            serve_pull(shard, id, pull_id);
+        } else {
+            if let Some(delivery) = deliver(shard, id, offset, key, None) {
+                shard.outboxes.push(key.0, Effect::Delivery(delivery));
+            }
+            shard.consumers.push_back(id, turn);
+        }
+    }
+    for turn in idle.into_iter().rev() {
+        shard.consumers.push_front(id, turn);
+    }
+
+    let can_assign_more = !is_load_balanced && !expired.is_empty();
+    settle(shard, id, &SeqSet::from_unsorted(expired), Settled::Expired);
+    if !is_drained || can_assign_more {
+        shard.queues.mark_dirty(id);
+    }
+}
+
+/// Assigns one slice of ready events to members, until their backlog is full.
+fn assign_events(shard: &mut Shard, id: QueueId) {
+    let state = shard.log.durable();
+    let (Some(view), Some(group)) = (GroupView::new(state, id), shard.groups.get_mut(id)) else { return };
+    let (mut unmatched, mut expired) = (Vec::new(), Vec::new());
+    for _ in 0..SLICE_MESSAGES_MAX {
+        if !group.members().can_assign() {
+            break;
+        }
+        let Some(offset) = group.next_ready(&shard.log) else { break };
+        if view.is_expired(offset, shard.ctx.now) {
+            expired.push(Seq(offset));
+        } else if let Some(frame) = shard.bodies.frame(id, offset) {
+            let envelope = view.topic.envelope(Offset(offset));
+            let (distribution, headers) = (&view.group.spec.distribution, &shard.ctx.shared.headers);
+            match group.members().select(distribution, &envelope, frame, headers, &shard.consumers) {
+                Some(key) => group.assign(key, offset),
+                None => unmatched.push(Seq(offset)),
+            }
+        } else {
+            load_bodies(shard, id);
+            break;
+        }
+        if group.take_ready(offset) {
+            shard.queues.note_delivery(id);
+        }
+    }
+    // Settling schedules another dispatch, which assigns the events behind these.
+    settle(shard, id, &SeqSet::from_unsorted(unmatched), Settled::Skipped);
+    settle(shard, id, &SeqSet::from_unsorted(expired), Settled::Expired);
+}
+
+/// Whether a member can receive an event now. Records when a consumer runs out of credit.
+fn can_receive(shard: &mut Shard, id: QueueId, waiter: Waiter) -> bool {
+    match waiter {
+        Waiter::Pull(pull_id) => pull::is_waiting(shard, pull_id),
+        Waiter::Consumer(key) if shard.consumers.can_receive(key, &shard.ctx) => true,
+        Waiter::Consumer(key) => {
+            if shard.consumers.is_out_of_credit(key)
+                && let Some(group) = shard.groups.get_mut(id)
+            {
+                group.mark_blocked(key, shard.ctx.now);
+            }
+            false
+        }
+    }
+}
+
+/// Replies to a pull with as many cached events as it asked for.
+fn serve_pull(shard: &mut Shard, id: QueueId, pull_id: PullId) {
+    let Some(Pull { to, key, max, mode, .. }) = shard.consumers.take_pull(pull_id) else { return };
+    let (mut messages, mut expired) = (Vec::new(), Vec::new());
+    while messages.len() < max
+        && let Some(offset) = next_offset(shard, id, key)
+    {
+        if is_expired(shard, id, offset) {
+            if expired.len() >= SLICE_MESSAGES_MAX {
+                break;
+            }
+            take_offset(shard, id, key, offset);
+            expired.push(Seq(offset));
+        } else {
+            let Some(delivery) = deliver(shard, id, offset, key, Some(mode)) else { break };
+            messages.push(delivery);
+        }
+    }
+    settle(shard, id, &SeqSet::from_unsorted(expired), Settled::Expired);
+    let remaining = shard.queues.ready_count(id, &shard.log);
+    pull::finish(shard, key);
+    reply::send(shard, to, Lsn(0), Ok(Reply::Fetched { messages, remaining }));
+}
+
+/// Leases an event to a member, or settles it if the member acknowledges automatically. `mode` overrides the
+/// member's own. Returns `None` if the body is not cached or the member is gone.
+fn deliver(
+    shard: &mut Shard,
+    id: QueueId,
+    offset: u64,
+    key: ConsumerKey,
+    mode: Option<DeliveryMode>,
+) -> Option<Delivery> {
+    let frame = shard.bodies.frame(id, offset)?.clone();
+    let GroupView { group, topic } = GroupView::new(shard.log.durable(), id)?;
+    let envelope = Envelope { attempts: group.attempts(offset), ..topic.envelope(Offset(offset)) };
+    let origin =
+        Origin { vhost: topic.vhost.clone(), name: topic.spec.name.clone(), id: group.topic.0, seq: offset };
+    let seen_before = shard.groups.get(id)?.is_redelivery(offset);
+    let outgoing = Outgoing { envelope, frame, origin, seen_before };
+    let (delivery, mode) = shard.consumers.deliver(key, mode, QueueKind::Group, outgoing, &mut shard.ctx)?;
+    take_offset(shard, id, key, offset);
+    shard.bodies.mark_delivered(id, offset);
+    if mode.auto_ack {
+        settle(shard, id, &SeqSet::one(Seq(offset)), Settled::Acked);
+    } else {
+        shard.queues.get_mut(id)?.add_lease();
+    }
+    Some(delivery)
+}
+
+fn next_offset(shard: &Shard, id: QueueId, key: ConsumerKey) -> Option<u64> {
+    shard.groups.get(id)?.next_for(key, &shard.log)
+}
+
+fn take_offset(shard: &mut Shard, id: QueueId, key: ConsumerKey, offset: u64) {
+    if shard.groups.get_mut(id).is_some_and(|group| group.take_for(key, offset)) {
+        shard.queues.note_delivery(id);
+    }
+}
+
+fn is_expired(shard: &Shard, id: QueueId, offset: u64) -> bool {
+    GroupView::new(shard.log.durable(), id).is_some_and(|view| view.is_expired(offset, shard.ctx.now))
+}
+
+/// Logs how far a group has delivered, so that those events are flagged as redelivered after a restart.
+pub(crate) fn write_delivery_mark(shard: &mut Shard, id: QueueId) {
+    let mark = shard.groups.get(id).map_or(0, Group::delivery_mark);
+    if shard.log.durable().group(id).is_some_and(|stored| mark > stored.seen) {
+        shard.log.append(Record::Delivered { queue: id, upto: Seq(mark - 1) });
+    }
+}

@@ -1,0 +1,65 @@
+//! Adds consumers and pulls to a group, and removes them.
+
+use framegate_storage::Lsn;
+
+use super::definition::find;
+use crate::shard::handlers::{Shard, consume, pull, reply};
+use crate::shard::ids::{AnswerTo, ConsumerKey};
+use crate::types::error::BrokerError;
+use crate::types::group::Member;
+use crate::types::ids::{ConnectionId, ConsumerId, QueueId};
+use crate::types::name::Name;
+use crate::types::request::{Consume, Fetch, Reply};
+
+/// Starts a consumer as a member of a group. `request.queue` names the topic.
+pub(crate) fn consume(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    mut request: Consume,
+    member: Member,
+) -> Result<Reply, BrokerError> {
+    let id = find(shard, vhost, &request.queue, &member.group)?;
+    request.lease_ms = request.lease_ms.or(default_lease_ms(shard, id));
+    let key = (connection, request.consumer);
+    let reply = consume::start(shard, connection, id, &request)?;
+    join(shard, id, key, member);
+    Ok(reply)
+}
+
+/// Starts a pull, which is a member for as long as it waits. `request.queue` names the topic.
+pub(crate) fn fetch(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    mut request: Fetch,
+    member: Member,
+) {
+    match find(shard, vhost, &request.queue, &member.group) {
+        Ok(id) => {
+            request.lease_ms = request.lease_ms.or(default_lease_ms(shard, id));
+            pull::start(shard, to, connection, id, request, Some(member));
+        }
+        Err(error) => reply::send(shard, to, Lsn(0), Err(error)),
+    }
+}
+
+fn default_lease_ms(shard: &Shard, id: QueueId) -> Option<u64> {
+    shard.log.durable().group(id)?.spec.lease_ms
+}
+
+/// Adds a member and schedules dispatch.
+pub(crate) fn join(shard: &mut Shard, id: QueueId, key: ConsumerKey, member: Member) {
+    if shard.groups.get_mut(id).is_some_and(|group| group.join(key, member, shard.ctx.now)) {
+        shard.queues.mark_dirty(id);
+    }
+}
+
+/// Removes a member and schedules dispatch. Does nothing if `id` is an ordinary queue.
+pub(crate) fn leave(shard: &mut Shard, id: QueueId, connection: ConnectionId, consumer: ConsumerId) {
+    if let Some(group) = shard.groups.get_mut(id) {
+        group.leave((connection, consumer));
+        shard.queues.mark_dirty(id);
+    }
+}

@@ -1,0 +1,76 @@
+//! Read-only queries on consumer groups and their members.
+
+use super::definition::find;
+use crate::shard::handlers::{Shard, not_found, topic};
+use crate::state::GroupState;
+use crate::types::error::{BrokerError, Kind};
+use crate::types::group::{GroupInfo, MemberInfo, Presence};
+use crate::types::ids::{Offset, QueueId};
+use crate::types::name::Name;
+use crate::types::request::Reply;
+
+/// Lists the groups of a vhost or of one topic, ordered by topic and name.
+pub(crate) fn list(shard: &Shard, vhost: &Name, topic_name: Option<&Name>) -> Result<Reply, BrokerError> {
+    if let Some(name) = topic_name {
+        topic::find(shard, vhost, name).ok_or_else(|| not_found(Kind::Topic, name, vhost))?;
+    }
+    let matches = |group: &&GroupState| {
+        group.vhost == *vhost && topic_name.is_none_or(|name| group.spec.topic == *name)
+    };
+    let mut groups: Vec<_> = shard
+        .log
+        .durable()
+        .groups()
+        .filter(matches)
+        .filter_map(|group| group_info(shard, group.id))
+        .collect();
+    groups.sort_by(|a, b| (&a.spec.topic, &a.spec.name).cmp(&(&b.spec.topic, &b.spec.name)));
+    Ok(Reply::Groups(groups))
+}
+
+/// Describes one group.
+pub(crate) fn describe(shard: &Shard, vhost: &Name, topic: &Name, name: &Name) -> Result<Reply, BrokerError> {
+    find(shard, vhost, topic, name).map(|id| info_reply(shard, id))
+}
+
+/// Reports the subscribers and group members of a topic.
+pub(crate) fn presence(shard: &Shard, vhost: &Name, name: &Name) -> Result<Reply, BrokerError> {
+    let topic =
+        shard.topology.current().topic(vhost, name).ok_or_else(|| not_found(Kind::Topic, name, vhost))?;
+    let members = shard.groups.of_topic(topic).iter().flat_map(|id| member_infos(shard, *id)).collect();
+    Ok(Reply::Presence(Presence { subscribers: shard.topology.subscribers(vhost, name), members }))
+}
+
+pub(super) fn info_reply(shard: &Shard, id: QueueId) -> Reply {
+    group_info(shard, id).map_or(Reply::Done, |info| Reply::Group(Box::new(info)))
+}
+
+fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
+    let (stored, group) = (shard.log.durable().group(id)?, shard.groups.get(id)?);
+    Some(GroupInfo {
+        spec: stored.spec.clone(),
+        floor: Offset(stored.floor()),
+        settled_above: stored.settled().len(),
+        gaps: stored.settled().run_count() as u64,
+        lag: shard.log.message_count(id),
+        unacked: shard.queues.get(id)?.leased(),
+        waiting: group.retry_count(),
+        paused: group.is_paused(stored),
+        counts: stored.counts,
+        members: member_infos(shard, id),
+    })
+}
+
+fn member_infos(shard: &Shard, id: QueueId) -> Vec<MemberInfo> {
+    let (Some(stored), Some(group)) = (shard.log.durable().group(id), shard.groups.get(id)) else {
+        return Vec::new();
+    };
+    group.members().describe(&stored.spec.name, &shard.consumers, &shard.outboxes, shard.ctx.now)
+}
+
+/// Panics if a group's state is inconsistent. Returns the number of events that are neither ready nor leased.
+#[cfg(test)]
+pub(crate) fn check_invariants(shard: &Shard, id: QueueId, leased: &std::collections::BTreeSet<u64>) -> u64 {
+    let stored = shard.log.durable().group(id).expect("group is stored");
+    shard.groups.get(id).expect("group is active").check_invariants(stored, leased)
+}

@@ -1,0 +1,51 @@
+//! Updates a topic's groups when events are appended, become durable, or are removed by retention.
+
+use framegate_frame::Frame;
+use framegate_storage::Lsn;
+
+use crate::metrics::Metrics;
+use crate::shard::handlers::Shard;
+use crate::types::ids::{Offset, Seq, TopicId};
+
+/// Caches a new event for the groups that will deliver it soon. The others read it back from the log.
+pub(crate) fn on_append(shard: &mut Shard, topic: TopicId, offset: Offset, lsn: Lsn, frame: &Frame) {
+    let ids = shard.groups.of_topic(topic);
+    if ids.is_empty() {
+        return;
+    }
+    for &id in ids {
+        if shard.groups.get(id).is_some_and(|group| group.should_cache(offset.0)) {
+            shard.bodies.insert(id, Seq(offset.0), frame.clone());
+        }
+    }
+    shard.groups.await_durable(topic, lsn, shard.log.open_lsn());
+}
+
+/// Schedules dispatch for the groups whose new events are now durable.
+pub(crate) fn on_durable(shard: &mut Shard, lsn: Lsn) {
+    while let Some(ids) = shard.groups.pop_durable(lsn) {
+        for &id in ids {
+            shard.queues.mark_dirty(id);
+        }
+    }
+}
+
+/// Advances a topic's groups past the events that retention has removed, and reports the unsettled ones as
+/// lost.
+pub(crate) fn on_retention(shard: &mut Shard, topic: TopicId) {
+    let ids = shard.groups.of_topic(topic).to_vec();
+    for id in ids {
+        let Some(stored) = shard.log.durable().group(id) else { continue };
+        let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) else {
+            continue;
+        };
+        queue.end_withholding(group.discard_below(stored.floor()));
+        shard.bodies.remove_below(id, stored.floor());
+        let lost = group.take_unreported_losses(stored);
+        if lost > 0 {
+            Metrics::add(&shard.ctx.shared.metrics.group_lost, lost);
+            tracing::warn!(group = %stored.spec.name, events = lost, "retention removed unsettled events");
+        }
+        shard.queues.mark_dirty(id);
+    }
+}

@@ -1,0 +1,95 @@
+//! Runs bulk operations on the jobs of a queue, one slice per pass. The reply follows the last slice.
+
+use super::dlq::rerun_job;
+use super::locks::release_job;
+use super::query::job_state;
+use super::queues::find_queue;
+use super::response::Response;
+use super::settings::reset_settings;
+use super::storage::{remove_job, requeue_job};
+use crate::limits::SLICE_MESSAGES_MAX;
+use crate::record::SeqSet;
+use crate::shard::handlers::{Shard, removal};
+use crate::shard::ids::AnswerTo;
+use crate::shard::job::BulkOperation;
+use crate::shard::job::bulk::{BulkAction, BulkSpec};
+use crate::types::ids::QueueId;
+use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
+
+/// Starts a bulk operation and runs its first slice.
+pub(super) fn start_bulk(shard: &mut Shard, to: AnswerTo, vhost: &Name, name: &Name, spec: BulkSpec) {
+    let Some(queue) = find_queue(shard, vhost, name) else {
+        return Response::immediate(spec.reply(0, Vec::new())).send(shard, to);
+    };
+    let end_seq = shard.log.queue(queue).map_or(0, |state| state.slots.next());
+    let operation = BulkOperation::new(to, queue, spec, end_seq);
+    if operation.action() == BulkAction::Obliterate {
+        reset_settings(shard, queue);
+        shard.jobs.stats.obliterate(queue, &mut shard.log);
+    }
+    continue_bulk(shard, operation);
+}
+
+/// Runs the next slice, then either replies or schedules the rest.
+pub(crate) fn continue_bulk(shard: &mut Shard, mut operation: BulkOperation) {
+    let mut is_done = run_slice(shard, &mut operation);
+    // The next phase starts in the same pass, so that its jobs are not delivered in between.
+    while is_done && operation.next_phase() {
+        is_done = run_slice(shard, &mut operation);
+    }
+    let purge_end = operation.purges_below().filter(|_| is_done);
+    let purged = purge_end.map_or(0, |end_seq| purge_plain_messages(shard, operation.queue(), end_seq));
+    // Each slice may be in a different block, and the reply confirms all of them.
+    shard.log.request_sync();
+    if is_done {
+        let (to, reply) = operation.finish(purged);
+        Response::after_writes(shard, reply).send(shard, to);
+    } else {
+        shard.work.push_bulk(operation);
+    }
+}
+
+/// Returns whether the current phase is finished.
+fn run_slice(shard: &mut Shard, operation: &mut BulkOperation) -> bool {
+    let (action, now) = (operation.action(), shard.ctx.now);
+    let keys = operation.next_slice(shard.log.durable());
+    for (index, &key) in keys.iter().enumerate() {
+        // Only requeueing rewrites job records; a removal takes a few bytes.
+        if index > 0 && matches!(action, BulkAction::Promote | BulkAction::Retry) && shard.log.is_pass_full()
+        {
+            return false;
+        }
+        if !operation.advance(key) {
+            return true;
+        }
+        let Some(entry) = shard.log.durable().jobs.listed(operation.queue(), key) else { continue };
+        if !operation.select(shard.log.durable(), &entry, job_state(shard, &entry), now) {
+            continue;
+        }
+        match action {
+            BulkAction::Remove => remove_job(shard, &entry, RemovalReason::JobDeleted),
+            BulkAction::Obliterate => {
+                release_job(shard, &entry);
+                remove_job(shard, &entry, RemovalReason::JobDeleted);
+            }
+            BulkAction::Promote => requeue_job(shard, &entry, entry.job.clone(), now.wall_ms),
+            BulkAction::Retry => rerun_job(shard, &entry, 0),
+        }
+    }
+    keys.len() < SLICE_MESSAGES_MAX
+}
+
+/// Removes the ready messages below `end_seq` that are not jobs, and returns their number.
+fn purge_plain_messages(shard: &mut Shard, id: QueueId, end_seq: u64) -> u64 {
+    let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) else { return 0 };
+    let is_plain = |seq: u64| state.slots.get(seq).is_some() && !shard.log.durable().jobs.is_job(id, seq);
+    let mut seqs = SeqSet::default();
+    for seq in queue.ready().all(state).iter().filter(|seq| seq.0 < end_seq && is_plain(seq.0)) {
+        queue.remove_ready(seq.0, state.weight(seq));
+        seqs.push(seq);
+    }
+    shard.queues.mark_dirty(id);
+    removal::remove(shard, id, &seqs, RemovalReason::Purged);
+    seqs.len()
+}

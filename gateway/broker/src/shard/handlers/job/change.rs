@@ -1,0 +1,182 @@
+//! Requests that change one job: its state, priority, data, progress or log.
+
+use std::sync::Arc;
+
+use framegate_storage::StoredBody;
+
+use super::dlq::rerun_job;
+use super::events::emit;
+use super::fail::discard_job;
+use super::flows::suspend_job;
+use super::locks::release_job;
+use super::query::{find_job, job_state};
+use super::queues::find_queue;
+use super::response::{JobResult, Response};
+use super::storage::{remove_job, replace_data, requeue_job, update_job};
+use crate::limits::JOB_LOG_LINES_MAX;
+use crate::record::Record;
+use crate::shard::handlers::{Shard, publish};
+use crate::shard::job::{lifecycle, repeat};
+use crate::state::JobEntry;
+use crate::types::error::BrokerError;
+use crate::types::ids::Token;
+use crate::types::job::{Job, JobId, JobLogLine, JobPhase, JobState};
+use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
+use crate::types::request::{JobChange, JobError, JobEventKind, JobReply};
+
+/// All logs together may use this fraction of `Limits::index_bytes_max`, so that they alone never block
+/// publishers.
+const LOG_INDEX_DIVISOR: u64 = 4;
+
+/// Applies a change if the job's state allows it. Taking a locked job from its worker requires the token.
+pub(super) fn change_job(
+    shard: &mut Shard,
+    vhost: &Name,
+    id: &JobId,
+    token: Option<Token>,
+    change: JobChange,
+    blobs: &[Option<StoredBody>],
+) -> JobResult {
+    let mut entry = find_job(shard, vhost, id)?;
+    if matches!(change, JobChange::Message(_)) {
+        entry = repeat::update_target(shard.log.durable(), entry);
+    }
+    let ends_attempt = matches!(
+        change,
+        JobChange::Requeue | JobChange::Delay(_) | JobChange::Discard | JobChange::AwaitChildren
+    );
+    if ends_attempt && let Some(attempt) = shard.jobs.attempts.get(entry.place) {
+        attempt.check_token(id, token)?;
+    }
+
+    let now_ms = shard.ctx.now.wall_ms;
+    let state = job_state(shard, &entry);
+    let is_ready = matches!(state, JobState::Waiting | JobState::Prioritized);
+    let is_queued = entry.job.phase == JobPhase::Queued;
+    match change {
+        JobChange::Cancel if shard.jobs.attempts.is_pending(&entry) => {
+            remove_job(shard, &entry, RemovalReason::JobDeleted);
+            emit(shard, &entry, JobEventKind::Removed);
+        }
+        JobChange::Promote if state == JobState::Delayed => {
+            requeue_job(shard, &entry, entry.job.clone(), now_ms);
+        }
+        JobChange::Requeue if is_ready => {}
+        JobChange::Requeue if state == JobState::Failed => rerun_job(shard, &entry, 0),
+        JobChange::Requeue if is_queued => {
+            let job = interrupt(shard, &entry);
+            requeue_job(shard, &entry, job, now_ms);
+        }
+        JobChange::Delay(ms) if is_queued => {
+            let job = interrupt(shard, &entry);
+            requeue_job(shard, &entry, job, now_ms.saturating_add(ms));
+            if state == JobState::Active {
+                emit(shard, &entry, JobEventKind::Delayed(ms));
+            }
+        }
+        JobChange::Discard if is_queued => discard_job(shard, &entry),
+        JobChange::Priority { priority, newest_first } if is_ready || state == JobState::Delayed => {
+            let mut job = entry.job.clone();
+            job.terms.priority = priority;
+            job.terms.newest_first = newest_first.unwrap_or(job.terms.newest_first);
+            requeue_job(shard, &entry, job, entry.job.run_ms);
+        }
+        JobChange::AwaitChildren if state == JobState::Active => {
+            let job = interrupt(shard, &entry);
+            suspend_job(shard, &entry, job);
+            emit(shard, &entry, JobEventKind::Dependent);
+        }
+        JobChange::Message(frame) if entry.job.phase.is_open() => {
+            let body = publish::blob_reference(shard, blobs.first().and_then(Option::as_ref));
+            replace_data(shard, entry.place, frame, body);
+        }
+        _ => return Err(JobError::WrongState { id: JobId::clone(id), state }.into()),
+    }
+    Ok(Response::after_writes(shard, JobReply::Done))
+}
+
+/// Ends the job's attempt, if any, without counting it as a failure. Returns the updated job.
+fn interrupt(shard: &mut Shard, entry: &JobEntry) -> Job {
+    let mut job = entry.job.clone();
+    lifecycle::record_attempt(&mut job, release_job(shard, entry));
+    job
+}
+
+/// Queues one completed or failed job again.
+pub(super) fn retry_finished(
+    shard: &mut Shard,
+    vhost: &Name,
+    queue: &Name,
+    phase: JobPhase,
+    id: &JobId,
+) -> Response {
+    let entry = find_in_phase(shard, vhost, queue, phase, id);
+    if let Some(entry) = &entry {
+        rerun_job(shard, entry, 0);
+    }
+    Response::after_writes(shard, JobReply::Count(entry.is_some().into()))
+}
+
+/// Removes one job from the dead-letter queue.
+pub(super) fn purge_failed(shard: &mut Shard, vhost: &Name, queue: &Name, id: &JobId) -> Response {
+    let entry = find_in_phase(shard, vhost, queue, JobPhase::Failed, id);
+    if let Some(entry) = &entry {
+        remove_job(shard, entry, RemovalReason::JobDeleted);
+    }
+    Response::after_writes(shard, JobReply::Count(entry.is_some().into()))
+}
+
+fn find_in_phase(shard: &Shard, vhost: &Name, queue: &Name, phase: JobPhase, id: &JobId) -> Option<JobEntry> {
+    let queue = find_queue(shard, vhost, queue)?;
+    shard.log.durable().jobs.get(vhost, id).filter(|entry| entry.home == queue && entry.job.phase == phase)
+}
+
+/// Records the progress of an active job. This also counts as a heartbeat.
+pub(super) fn set_progress(
+    shard: &mut Shard,
+    vhost: &Name,
+    id: &JobId,
+    progress: f64,
+    message: Option<Arc<str>>,
+) -> JobResult {
+    let entry = find_job(shard, vhost, id)?;
+    let state = job_state(shard, &entry);
+    if state != JobState::Active {
+        return Err(JobError::WrongState { id: JobId::clone(id), state }.into());
+    }
+    shard.jobs.attempts.heartbeat(entry.place, shard.ctx.now);
+    update_job(&mut shard.log, &entry, |job| {
+        job.progress = progress;
+        job.progress_message = message.clone().or(job.progress_message.take());
+    });
+    emit(shard, &entry, JobEventKind::Progress(progress, message));
+    Ok(Response::after_writes(shard, JobReply::Done))
+}
+
+/// Appends a line to a job's log, dropping the oldest line if the log is full.
+pub(super) fn append_log(
+    shard: &mut Shard,
+    vhost: &Name,
+    id: &JobId,
+    level: u8,
+    text: Arc<str>,
+) -> JobResult {
+    let jobs = &shard.log.durable().jobs;
+    let ((queue, seq), _) = jobs.find(vhost, id).ok_or_else(|| JobError::Unknown(JobId::clone(id)))?;
+    let max = shard.ctx.shared.limits.index_bytes_max as u64 / LOG_INDEX_DIVISOR;
+    if jobs.logs.bytes() + text.len() as u64 > max {
+        return Err(BrokerError::Limit { what: "bytes of job logs", max });
+    }
+    let line = Some(JobLogLine { at_ms: shard.ctx.now.wall_ms, level, text });
+    let record = Record::JobLog { queue, seq, keep: JOB_LOG_LINES_MAX as u32 - 1, line };
+    Ok(Response::after(shard.log.append_synced(record), JobReply::Done))
+}
+
+/// Removes all but the newest `keep` lines of a job's log.
+pub(super) fn clear_log(shard: &mut Shard, vhost: &Name, id: &JobId, keep: u32) -> Response {
+    let Some(((queue, seq), _)) = shard.log.durable().jobs.find(vhost, id) else {
+        return Response::immediate(JobReply::Done);
+    };
+    Response::after(shard.log.append_synced(Record::JobLog { queue, seq, keep, line: None }), JobReply::Done)
+}

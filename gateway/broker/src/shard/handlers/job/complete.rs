@@ -1,0 +1,189 @@
+//! Completes jobs, replies to the clients that wait for them, and evicts old results.
+
+use bytes::Bytes;
+
+use super::dedup::yield_key_if_held;
+use super::events::{emit, emit_pushed};
+use super::flows::resolve_dependents;
+use super::locks::{release_attempts, release_job, settle_released};
+use super::response::{JobResult, Response, send_error};
+use super::storage::{JobMessage, archive_job, insert_job, new_job_id, remove_job, remove_vacated};
+use crate::record::SeqSet;
+use crate::shard::handlers::{Shard, removal, reply};
+use crate::shard::ids::AnswerTo;
+use crate::shard::job::flows::job_key;
+use crate::shard::job::{Attempt, CompletionWait, Location, flows, lifecycle, repeat};
+use crate::shard::timers::Timer;
+use crate::state::JobEntry;
+use crate::types::error::{Access, Kind};
+use crate::types::ids::QueueId;
+use crate::types::job::{Job, JobId, JobPhase};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::removal::RemovalReason;
+use crate::types::request::{JobAck, JobError, JobEventKind, JobReply, Reply};
+
+/// Completes the jobs that are still active. A wrong token refuses the whole batch; an unknown job does so
+/// only if no other job in the batch can be completed.
+pub(super) fn ack_jobs(shard: &mut Shard, vhost: &Name, acks: Vec<JobAck>) -> JobResult {
+    let mut attempts = Vec::with_capacity(acks.len());
+    let mut unknown = None;
+    for ack in &acks {
+        attempts.push(
+            match shard.jobs.attempts.validate_lock(shard.log.durable(), vhost, &ack.id, ack.token) {
+                Err(error @ JobError::Unknown(_)) => {
+                    unknown.get_or_insert(error);
+                    None
+                }
+                result => result?,
+            },
+        );
+    }
+    if let Some(error) = unknown.filter(|_| attempts.iter().all(Option::is_none)) {
+        return Err(error.into());
+    }
+
+    release_attempts(shard, attempts.iter().flatten());
+    let (mut ignored, mut vacated) = (Vec::new(), Vec::with_capacity(attempts.len()));
+    for (index, (ack, attempt)) in acks.into_iter().zip(attempts).enumerate() {
+        let Some(((queue, seq), attempt)) = attempt else {
+            ignored.push(index);
+            continue;
+        };
+        // A job that appears twice in the batch has already moved.
+        if let Some(entry) = shard.log.durable().jobs.at(queue, seq.0) {
+            vacated.extend(complete(shard, entry, Some(attempt), ack.result, ack.remove));
+        }
+    }
+    remove_vacated(shard, &vacated);
+    trim_completed(shard, vhost);
+    Ok(Response::after_writes(shard, JobReply::Ignored(ignored)))
+}
+
+/// Completes the jobs among messages that a consumer acknowledged. Returns the other messages.
+pub(crate) fn on_acked(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> SeqSet {
+    if !shard.log.durable().jobs.has(queue) {
+        return seqs;
+    }
+    let mut vacated = Vec::new();
+    let plain = settle_released(shard, queue, seqs, |shard, entry, attempt| {
+        release_job(shard, &entry);
+        vacated.extend(complete(shard, entry, attempt, None, None));
+    });
+    remove_vacated(shard, &vacated);
+    if let Some(vhost) = shard.log.queue(queue).map(|state| state.vhost.clone()) {
+        trim_completed(shard, &vhost);
+    }
+    plain
+}
+
+/// Completes a released job. `remove` overrides its `remove_on_complete` option. Returns the location that
+/// the job vacated if it was archived.
+fn complete(
+    shard: &mut Shard,
+    mut entry: JobEntry,
+    attempt: Option<Attempt>,
+    result: Option<Bytes>,
+    remove: Option<bool>,
+) -> Option<Location> {
+    let successor = prepare_successor(shard, &entry);
+    lifecycle::record_completion(&mut entry.job, attempt, result, shard.ctx.now.wall_ms);
+    if let (Some((next, _)), Some(series)) = (&successor, &mut entry.job.terms.repeat) {
+        series.successor = Some(JobId::clone(&next.id));
+    }
+
+    let remove = remove.unwrap_or(entry.job.terms.remove_on_complete || entry.job.is_passing);
+    // A parent that is pushed later has to find its child completed.
+    let vacated = if remove && !flows::awaits_parent(shard.log.durable(), &entry) {
+        remove_job(shard, &entry, RemovalReason::Acked);
+        shard.jobs.dependencies.record_removed(job_key(&entry));
+        None
+    } else {
+        archive_job(shard, &entry, &entry.job)
+    };
+
+    if let Some((job, message)) = successor {
+        push_successor(shard, &entry, job, message);
+    }
+    resolve_dependents(shard, &entry);
+    emit(shard, &entry, JobEventKind::Completed(entry.job.result.clone()));
+    reply_to_waits(shard, &entry);
+    vacated
+}
+
+/// Builds the next job of a repeating series. This must happen before the current job's message is removed.
+fn prepare_successor(shard: &mut Shard, entry: &JobEntry) -> Option<(Job, JobMessage)> {
+    let now_ms = shard.ctx.now.wall_ms;
+    let run_ms = repeat::next_run_ms(&entry.job, now_ms, shard.ctx.clock_offset())?;
+    let mut message = JobMessage::existing(shard, entry.place, JobPhase::Queued)?;
+    message.envelope.deliver_at_ms = run_ms;
+    message.envelope.attempts = 0;
+    message.envelope.time_ms = now_ms;
+    message.envelope.expires_at_ms = lifecycle::expires_at_ms(&entry.job.terms, now_ms);
+    Some((repeat::successor(&entry.job, new_job_id(&mut shard.ctx), run_ms, now_ms), message))
+}
+
+fn push_successor(shard: &mut Shard, previous: &JobEntry, mut job: Job, message: JobMessage) {
+    let queue = previous.home;
+    yield_key_if_held(shard.log.durable(), queue, &mut job);
+    let location = message.enqueue(shard, queue);
+    let entry = JobEntry { vhost: previous.vhost.clone(), home: queue, place: location, job };
+    insert_job(&mut shard.log, &entry);
+    emit_pushed(shard, &entry);
+}
+
+/// Removes the oldest completed jobs of a vhost that has too many.
+pub(super) fn remove_surplus(shard: &mut Shard, vhost: &Name) {
+    if let Some((archive, seqs)) = shard.jobs.archive.surplus(shard.log.durable(), vhost) {
+        removal::remove(shard, archive, &seqs, RemovalReason::JobRetention);
+    }
+}
+
+/// Applies the count limit and the memory budget for completed jobs.
+fn trim_completed(shard: &mut Shard, vhost: &Name) {
+    remove_surplus(shard, vhost);
+    let index_bytes_max = shard.ctx.shared.limits.index_bytes_max;
+    while let Some((archive, seq)) = shard.jobs.archive.next_eviction(shard.log.durable(), index_bytes_max) {
+        removal::remove(shard, archive, &SeqSet::one(seq), RemovalReason::JobRetention);
+    }
+}
+
+/// Replies when a job completes, or after `timeout_ms`.
+pub(super) fn wait_for_completion(
+    shard: &mut Shard,
+    to: AnswerTo,
+    vhost: &Name,
+    id: JobId,
+    timeout_ms: u64,
+    principal: &Principal,
+) {
+    let Some(entry) = shard.log.durable().jobs.get(vhost, &id) else {
+        return send_error(shard, to, JobError::Unknown(id));
+    };
+    if entry.job.phase == JobPhase::Completed {
+        return Response::immediate(JobReply::Waited(Some(entry.job.result))).send(shard, to);
+    }
+    let wait = CompletionWait { to, job: (vhost.clone(), id), principal: principal.clone() };
+    let deadline_ms = shard.ctx.now.mono_ms.saturating_add(timeout_ms);
+    match shard.jobs.waits.insert(wait, shard.ctx.shared.limits.waiters_max) {
+        Ok(wait_id) => shard.ctx.timers.add(deadline_ms, Timer::JobWait(wait_id)),
+        Err(error) => send_error(shard, to, error),
+    }
+}
+
+fn reply_to_waits(shard: &mut Shard, entry: &JobEntry) {
+    let gate = shard.log.last_lsn();
+    for wait in shard.jobs.waits.take_for_job(entry) {
+        // The id may have been reused in another queue since the wait began.
+        let allowed = wait.principal.check(Access::Read, Kind::Queue, &entry.job.queue, &entry.vhost);
+        let result = allowed.map(|()| Reply::Job(JobReply::Waited(Some(entry.job.result.clone()))));
+        reply::send(shard, wait.to, gate, result);
+    }
+}
+
+/// Sends an empty reply to a wait that is still pending at its deadline.
+pub(crate) fn on_wait_timeout(shard: &mut Shard, wait_id: u64) {
+    if let Some(wait) = shard.jobs.waits.remove(wait_id) {
+        Response::immediate(JobReply::Waited(None)).send(shard, wait.to);
+    }
+}

@@ -1,0 +1,117 @@
+//! The dead-letter queue (DLQ) of a job queue: its length limit, expiry and automatic retries.
+
+use super::dedup::yield_key_if_held;
+use super::events::notify;
+use super::storage::{archive_job, remove_job, remove_vacated, requeue_job};
+use crate::limits::{JOB_DEAD_LOOK_MS, SLICE_MESSAGES_MAX};
+use crate::record::SeqSet;
+use crate::shard::handlers::{Shard, dead_letter};
+use crate::shard::job::{dlq, lifecycle};
+use crate::state::{JobEntry, QueueState};
+use crate::types::ids::QueueId;
+use crate::types::job::{Job, JobCare, JobPhase};
+use crate::types::message::DeathReason;
+use crate::types::removal::RemovalReason;
+use crate::types::request::JobAside;
+
+/// Stores a failed job. A message from another protocol goes to its queue's dead-letter exchange, if there is
+/// one.
+pub(super) fn move_to_dlq(shard: &mut Shard, entry: &JobEntry, job: &Job) {
+    let (queue, seq) = entry.place;
+    let has_exchange = |state: &QueueState| state.spec.properties.dead_letter_exchange.is_some();
+    if job.is_passing && shard.log.queue(queue).is_some_and(has_exchange) {
+        shard.queues.withdraw(queue, seq, &shard.log);
+        dead_letter::handle(shard, queue, &SeqSet::one(seq), DeathReason::Rejected);
+    } else if let Some(vacated) = archive_job(shard, entry, job) {
+        on_dlq_insert(shard, entry.home);
+        remove_vacated(shard, &[vacated]);
+    }
+}
+
+/// Evicts the oldest job if the DLQ is too long, and schedules the scan that will retry or expire the new
+/// one.
+pub(super) fn on_dlq_insert(shard: &mut Shard, queue: QueueId) {
+    let state = shard.log.durable();
+    let policy = state.jobs.care(queue);
+    let is_full = state.jobs.count(queue, JobPhase::Failed) > policy.dead_max.into();
+    let oldest = if is_full { dlq::entries(state, queue).next() } else { None };
+    if let Some(oldest) = oldest {
+        remove_job(shard, &oldest, RemovalReason::JobRetention);
+    }
+    if let Some(delay_ms) = retry_interval_ms(&policy).into_iter().chain(policy.dead_ms).min() {
+        shard.jobs.dlq.schedule(queue, delay_ms, &mut shard.ctx);
+    }
+}
+
+/// Starts the retention of completed and failed jobs after recovery.
+pub(crate) fn start_retention(shard: &mut Shard) {
+    let state = shard.log.durable();
+    shard.jobs.archive.allow_stored_results(state);
+    for queue in state.jobs.queues().filter(|queue| state.jobs.count(*queue, JobPhase::Failed) > 0) {
+        shard.jobs.dlq.schedule(queue, 0, &mut shard.ctx);
+    }
+}
+
+/// Scans one slice of a DLQ, removing surplus and expired jobs and retrying those that are due.
+pub(crate) fn on_dlq_timer(shard: &mut Shard, queue: QueueId) {
+    let Some(scan) = shard.jobs.dlq.due(queue, shard.ctx.now) else { return };
+    let (jobs, now_ms) = (&shard.log.durable().jobs, shard.ctx.now.wall_ms);
+    let policy = jobs.care(queue);
+    let mut surplus = jobs.count(queue, JobPhase::Failed).saturating_sub(policy.dead_max.into());
+    let slice: Vec<_> =
+        jobs.ended(queue, JobPhase::Failed, scan.resume_after).take(SLICE_MESSAGES_MAX).collect();
+
+    let mut next_due_ms = u64::MAX;
+    let mut interrupted_at = None;
+    for key in &slice {
+        let Some(entry) = shard.log.durable().jobs.listed(queue, *key) else { continue };
+        let expiry_ms = policy.removal_ms(&entry.job).unwrap_or(u64::MAX);
+        let retry_ms = policy.revival_ms(&entry.job).unwrap_or(u64::MAX);
+        if surplus > 0 || expiry_ms <= now_ms {
+            surplus = surplus.saturating_sub(1);
+            remove_job(shard, &entry, RemovalReason::JobRetention);
+        } else if retry_ms <= now_ms {
+            rerun_job(shard, &entry, entry.job.revivals.saturating_add(1));
+            notify(shard, &entry, JobAside::Revived);
+            if shard.log.is_pass_full() {
+                interrupted_at = Some(*key);
+                break;
+            }
+        } else {
+            next_due_ms = next_due_ms.min(expiry_ms).min(retry_ms);
+            if !policy.revives {
+                // The remaining jobs failed later, so they also expire later.
+                break;
+            }
+        }
+    }
+
+    let has_deadline = next_due_ms != u64::MAX;
+    let is_last_slice = slice.len() < SLICE_MESSAGES_MAX || (!policy.revives && has_deadline);
+    let resume_after = interrupted_at.or(slice.last().copied().filter(|_| !is_last_slice));
+    shard.jobs.dlq.finish_slice(queue, resume_after);
+    if resume_after.is_some() {
+        // The delay lets the shard handle commands between slices.
+        shard.jobs.dlq.schedule(queue, 1, &mut shard.ctx);
+    } else if has_deadline || (policy.revives && shard.log.durable().jobs.count(queue, JobPhase::Failed) > 0)
+    {
+        // The retry times seen in earlier slices are not remembered, so the scan repeats periodically.
+        let interval_ms = retry_interval_ms(&policy).unwrap_or(u64::MAX);
+        let delay_ms = next_due_ms.saturating_sub(now_ms).clamp(1, interval_ms);
+        shard.jobs.dlq.schedule(queue, delay_ms, &mut shard.ctx);
+    }
+}
+
+/// Returns the time between scans if automatic retries are enabled.
+fn retry_interval_ms(policy: &JobCare) -> Option<u64> {
+    policy.revives.then_some(policy.revive_ms.clamp(1, JOB_DEAD_LOOK_MS))
+}
+
+/// Queues a finished job again with all of its attempts. `auto_retries` is 0 for a manual retry.
+pub(super) fn rerun_job(shard: &mut Shard, entry: &JobEntry, auto_retries: u32) {
+    let now_ms = shard.ctx.now.wall_ms;
+    let mut job = entry.job.clone();
+    lifecycle::reset(&mut job, auto_retries, now_ms);
+    yield_key_if_held(shard.log.durable(), entry.home, &mut job);
+    requeue_job(shard, entry, job, now_ms);
+}

@@ -1,0 +1,137 @@
+//! Failed attempts. The job is retried after a backoff, or moves to the dead-letter queue (DLQ).
+
+use super::dlq::move_to_dlq;
+use super::events::{emit, emit_with_frame, frame_if_watched, notify};
+use super::flows::{ParentFailure, on_child_failed};
+use super::locks::{release_job, settle_released};
+use super::response::{JobResult, Response};
+use super::storage::{remove_job, requeue_job};
+use crate::record::SeqSet;
+use crate::shard::handlers::Shard;
+use crate::shard::job::flows::job_key;
+use crate::shard::job::lifecycle::Failure;
+use crate::shard::job::{Attempt, dlq, lifecycle};
+use crate::state::JobEntry;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::job::{Job, JobFailure, JobId, JobPhase, JobReason, JobState, JobStep};
+use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
+use crate::types::request::{JobAside, JobEventKind, JobFail, JobReply};
+
+/// Fails an attempt at its worker's request.
+pub(super) fn fail_job(shard: &mut Shard, vhost: &Name, request: JobFail) -> JobResult {
+    let state = shard.log.durable();
+    let current = shard.jobs.attempts.validate_lock(state, vhost, &request.id, request.token)?;
+    let Some(entry) = current.and_then(|((queue, seq), _)| state.jobs.at(queue, seq.0)) else {
+        return Ok(Response::immediate(JobReply::Ignored(vec![0])));
+    };
+    let JobFail { error, stack, is_final, remove, .. } = request;
+    let stack = Some(stack).filter(|lines| !lines.is_empty());
+    let failure = Failure { reason: JobReason::Attempts, error, stack, is_final, remove };
+    fail_attempt(shard, &entry, current.map(|(_, attempt)| attempt), failure);
+    Ok(Response::after_writes(shard, JobReply::Ignored(Vec::new())))
+}
+
+/// Fails the jobs among messages that a consumer rejected. Returns the other messages.
+pub(crate) fn on_rejected(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> SeqSet {
+    settle_released(shard, queue, seqs, |shard, entry, attempt| {
+        fail_attempt(shard, &entry, attempt, Failure::new(JobReason::Attempts, "rejected"));
+    })
+}
+
+/// Fails the attempt that began at `started_ms` if it is still running.
+pub(crate) fn on_timeout(shard: &mut Shard, queue: QueueId, seq: u64, started_ms: u64) {
+    let Some(attempt) = shard.jobs.attempts.started_at((queue, Seq(seq)), started_ms) else { return };
+    let Some(entry) = shard.log.durable().jobs.at(queue, seq) else { return };
+    shard.jobs.attempts.retire_token(Some(attempt));
+    fail_attempt(shard, &entry, Some(attempt), Failure::new(JobReason::Timeout, "Job timeout exceeded"));
+}
+
+fn fail_attempt(shard: &mut Shard, entry: &JobEntry, attempt: Option<Attempt>, mut failure: Failure) {
+    release_job(shard, entry);
+    let now_ms = shard.ctx.now.wall_ms;
+    let started_ms = attempt.map(|attempt| attempt.started_ms);
+    let mut job = entry.job.clone();
+    job.attempts = job.attempts.saturating_add(1);
+    let will_retry = !failure.is_final && job.attempts < job.terms.max_attempts;
+    if will_retry && failure.reason == JobReason::Attempts {
+        failure.reason = JobReason::Explicit;
+    }
+    lifecycle::record_attempt(&mut job, attempt);
+    lifecycle::record_failure(&mut job, &failure, started_ms, now_ms);
+    if !will_retry {
+        job.started_ms = started_ms;
+        return fail_permanently(shard, entry, job, failure);
+    }
+
+    let frame = frame_if_watched(shard, entry);
+    shard.jobs.attempts.retire_token(attempt);
+    job.started_ms = None;
+    let waiting = JobStep { attempt: Some(job.attempts + 1), ..lifecycle::step(JobState::Waiting, now_ms) };
+    lifecycle::record_step(&mut job, waiting);
+    requeue_with_backoff(shard, entry, job);
+    emit_with_frame(shard, entry, JobEventKind::Failed { error: failure.error, is_final: false }, frame);
+    emit(shard, entry, JobEventKind::Retried);
+}
+
+pub(super) fn requeue_with_backoff(shard: &mut Shard, entry: &JobEntry, job: Job) {
+    let delay_ms = lifecycle::backoff_ms(&job, shard.ctx.ids.next_u64());
+    requeue_job(shard, entry, job, shard.ctx.now.wall_ms.saturating_add(delay_ms));
+}
+
+/// Finishes a released job whose last failure has been recorded, and emits its `Failed` event.
+pub(super) fn fail_permanently(shard: &mut Shard, entry: &JobEntry, job: Job, failure: Failure) {
+    let frame = frame_if_watched(shard, entry);
+    let remove = failure.remove.unwrap_or(job.terms.remove_on_fail);
+    let parent = finish_failed(shard, entry, job, remove);
+    fail_ancestors(shard, parent);
+    emit_with_frame(shard, entry, JobEventKind::Failed { error: failure.error, is_final: true }, frame);
+}
+
+/// Moves a queued or active job to the DLQ, regardless of its remaining attempts and of `remove_on_fail`.
+pub(super) fn discard_job(shard: &mut Shard, entry: &JobEntry) {
+    let now_ms = shard.ctx.now.wall_ms;
+    let attempt = release_job(shard, entry);
+    let mut job = entry.job.clone();
+    lifecycle::record_attempt(&mut job, attempt);
+    job.started_ms = attempt.map(|attempt| attempt.started_ms);
+    job.failures.push(JobFailure {
+        attempt: job.attempts,
+        started_ms: job.started_ms.unwrap_or(now_ms),
+        failed_ms: now_ms,
+        reason: JobReason::Discarded,
+        error: None,
+    });
+    let parent = finish_failed(shard, entry, job, false);
+    fail_ancestors(shard, parent);
+}
+
+/// Propagates a failure up a flow. This is a loop because flows can be arbitrarily deep.
+pub(super) fn fail_ancestors(shard: &mut Shard, mut next: Option<ParentFailure>) {
+    while let Some(ParentFailure { parent, failure }) = next {
+        let mut job = Job { started_ms: None, ..parent.job.clone() };
+        lifecycle::record_failure(&mut job, &failure, None, shard.ctx.now.wall_ms);
+        let frame = frame_if_watched(shard, &parent);
+        next = finish_failed(shard, &parent, job, parent.job.terms.remove_on_fail);
+        emit_with_frame(shard, &parent, JobEventKind::Failed { error: failure.error, is_final: true }, frame);
+    }
+}
+
+/// Removes a failed job or moves it to the DLQ. Returns its parent if that has to fail too.
+fn finish_failed(shard: &mut Shard, entry: &JobEntry, mut job: Job, remove: bool) -> Option<ParentFailure> {
+    // Removing the job also removes its links.
+    let links = shard.log.durable().jobs.flows.get(&job_key(entry)).cloned();
+    job.phase = JobPhase::Failed;
+    job.finished_ms = Some(shard.ctx.now.wall_ms);
+    if remove {
+        remove_job(shard, entry, RemovalReason::Rejected);
+    } else {
+        move_to_dlq(shard, entry, &job);
+        notify(shard, entry, JobAside::Dead(dlq::failure_reason(&job)));
+    }
+    let (links, error) = (links?, lifecycle::last_error(&job));
+    if let Some((parent, _)) = &links.parent {
+        notify(shard, entry, JobAside::ChildDied(JobId::clone(parent), error.clone()));
+    }
+    on_child_failed(shard, entry, &links, error.as_deref())
+}

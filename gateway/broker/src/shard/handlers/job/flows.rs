@@ -1,0 +1,164 @@
+//! Suspends jobs that have dependencies, and updates them when a dependency completes or fails.
+
+use super::events::notify_if_children_done;
+use super::queues::ensure_archive;
+use super::storage::{relocate, remove_vacated, requeue_job};
+use crate::limits::JOB_NEEDS_MAX;
+use crate::record::Record;
+use crate::shard::handlers::Shard;
+use crate::shard::job::flows::job_key;
+use crate::shard::job::lifecycle::Failure;
+use crate::shard::job::{flows, lifecycle};
+use crate::shard::log::ShardLog;
+use crate::state::{JobEntry, JobKey, Need, Ties};
+use crate::types::error::BrokerError;
+use crate::types::flow::{ChildDeath, ChildOutcome};
+use crate::types::job::{Job, JobId, JobPhase, JobReason, JobState};
+use crate::types::name::Name;
+use crate::types::request::JobError;
+
+/// A parent that has to fail because its child did.
+pub(super) struct ParentFailure {
+    pub(super) parent: JobEntry,
+    pub(super) failure: Failure,
+}
+
+/// Replaces all links of a job.
+pub(super) fn write_links(log: &mut ShardLog, entry: &JobEntry, links: Ties) {
+    log.append_synced(Record::JobTies { key: job_key(entry), ties: Box::new(links) });
+}
+
+/// Sets or removes the link from a job to one child or dependency.
+pub(super) fn write_link(log: &mut ShardLog, from: JobKey, to: &JobId, link: Option<Need>) {
+    log.append_synced(Record::JobNeed { key: from, whom: JobId::clone(to), need: link.map(Box::new) });
+}
+
+fn update_link(shard: &mut Shard, from: &JobKey, to: &JobId, update: impl FnOnce(&mut Need)) {
+    let (state, (vhost, id)) = (shard.log.durable(), from);
+    let existing = flows::find_link(state, vhost, id, to).cloned();
+    let mut link = existing.unwrap_or_else(|| shard.jobs.dependencies.resolve(state, vhost, to));
+    update(&mut link);
+    write_link(&mut shard.log, from.clone(), to, Some(link));
+}
+
+/// Returns a job if it can accept another child.
+pub(super) fn linkable_parent(shard: &Shard, vhost: &Name, id: &JobId) -> Result<JobEntry, BrokerError> {
+    let state = shard.log.durable();
+    let entry = state.jobs.get(vhost, id).ok_or_else(|| JobError::NoParent(JobId::clone(id)))?;
+    if flows::links_of(state, vhost, id).is_some_and(|links| links.needs.len() >= JOB_NEEDS_MAX) {
+        return Err(flows::TOO_MANY_DEPENDENCIES);
+    }
+    if !shard.jobs.attempts.is_pending(&entry) {
+        return Err(JobError::NotLinkable(JobId::clone(id)).into());
+    }
+    Ok(entry)
+}
+
+/// Adds a child to a job, and suspends the job unless the child has already completed.
+pub(super) fn link_child(shard: &mut Shard, parent: &JobEntry, child: &JobId) {
+    let state = shard.log.durable();
+    let links = flows::links_of(state, &parent.vhost, &parent.job.id);
+    let number = links.and_then(|links| links.needs.values().map(|link| link.number + 1).max()).unwrap_or(0);
+    let resolved = shard.jobs.dependencies.resolve(state, &parent.vhost, child);
+    let must_wait = !resolved.is_over;
+    let link = Need { number, is_child: true, is_awaited: true, ..resolved };
+    write_link(&mut shard.log, job_key(parent), child, Some(link));
+    if must_wait && parent.job.phase == JobPhase::Queued {
+        suspend_job(shard, parent, parent.job.clone());
+    }
+}
+
+/// Moves an unleased job to the archive, where it waits for its dependencies.
+pub(super) fn suspend_job(shard: &mut Shard, entry: &JobEntry, mut job: Job) {
+    let Ok(archive) = ensure_archive(shard, &entry.vhost) else { return };
+    job.phase = JobPhase::Dependent;
+    lifecycle::record_step(&mut job, lifecycle::step(JobState::Dependent, shard.ctx.now.wall_ms));
+    relocate(shard, entry, &job, archive);
+    remove_vacated(shard, &[entry.place]);
+}
+
+/// Queues a suspended job if it has no outstanding dependencies.
+pub(super) fn resume_if_ready(shard: &mut Shard, key: &JobKey) {
+    let (jobs, (vhost, id)) = (&shard.log.durable().jobs, key);
+    if jobs.flows.get(key).is_some_and(|links| links.awaited() > 0) {
+        return;
+    }
+    let Some(entry) = jobs.get(vhost, id).filter(|entry| entry.job.phase == JobPhase::Dependent) else {
+        return;
+    };
+    let mut job = entry.job.clone();
+    let (now_ms, run_ms) = (shard.ctx.now.wall_ms, job.run_ms);
+    let state = if run_ms > now_ms { JobState::Delayed } else { lifecycle::ready_state(job.terms.priority) };
+    lifecycle::record_step(&mut job, lifecycle::step(state, now_ms));
+    requeue_job(shard, &entry, job, run_ms);
+}
+
+/// Updates every job that depends on a completed job.
+pub(super) fn resolve_dependents(shard: &mut Shard, completed: &JobEntry) {
+    let job = &completed.job;
+    for dependent in shard.log.durable().jobs.flows.needing(&job_key(completed)) {
+        let key = (completed.vhost.clone(), dependent);
+        update_link(shard, &key, &job.id, |link| {
+            // Only a parent can ask for the result, so other dependents get no copy.
+            let result = job.result.clone().filter(|_| link.is_child);
+            link.is_over = true;
+            link.end = result.map(|result| (job.queue.clone(), ChildOutcome::Result(result)));
+        });
+        resume_if_ready(shard, &key);
+        notify_if_children_done(shard, &key);
+    }
+}
+
+/// Applies a failed child's policy to its parent. Returns the parent if it has to fail too.
+pub(super) fn on_child_failed(
+    shard: &mut Shard,
+    child: &JobEntry,
+    links: &Ties,
+    error: Option<&str>,
+) -> Option<ParentFailure> {
+    let parent = pending_parent(shard, child, links)?;
+    let (key, id) = (job_key(&parent), &child.job.id);
+    let error = error.unwrap_or("unknown error");
+    match links.on_death {
+        ChildDeath::Unheard => return None,
+        ChildDeath::FailsParent => {
+            let failure = Failure::new(JobReason::Discarded, flows::parent_error(id, error));
+            return Some(ParentFailure { parent, failure });
+        }
+        ChildDeath::FreesParent => {
+            update_link(shard, &key, id, |link| {
+                link.is_over = true;
+                link.end = Some((child.job.queue.clone(), ChildOutcome::Death(error.into())));
+            });
+            stop_waiting(&mut shard.log, &parent);
+        }
+        ChildDeath::Excused | ChildDeath::Forgotten => update_link(shard, &key, id, |link| {
+            let keeps_error = links.on_death == ChildDeath::Excused;
+            link.is_over = true;
+            link.is_awaited = false;
+            link.end = keeps_error.then(|| (child.job.queue.clone(), ChildOutcome::Excused(error.into())));
+        }),
+    }
+    resume_if_ready(shard, &key);
+    None
+}
+
+/// Returns a child's parent if the child's failure may affect it.
+fn pending_parent(shard: &Shard, child: &JobEntry, links: &Ties) -> Option<JobEntry> {
+    let state = shard.log.durable();
+    let (id, named_queue) = links.parent.as_ref().filter(|_| links.on_death != ChildDeath::Unheard)?;
+    let parent = state.jobs.get(&child.vhost, id).filter(|parent| shard.jobs.attempts.is_pending(parent))?;
+    // Another user may have taken the parent's id since the child was authorized.
+    let authorized = [Some(&child.job.queue), named_queue.as_ref(), links.authorized_queue.as_ref()];
+    let is_listed = flows::find_link(state, &child.vhost, id, &child.job.id).is_some();
+    (is_listed || authorized.contains(&Some(&parent.job.queue))).then_some(parent)
+}
+
+/// Marks all links of a parent as not awaited. Only the first call rewrites the list.
+fn stop_waiting(log: &mut ShardLog, parent: &JobEntry) {
+    let links = flows::links_of(log.durable(), &parent.vhost, &parent.job.id);
+    if let Some(mut links) = links.filter(|links| links.needs.values().any(|link| link.is_awaited)).cloned() {
+        links.wait_for_none();
+        write_links(log, parent, links);
+    }
+}

@@ -1,0 +1,201 @@
+//! Renews, releases and recovers the leases and locks of jobs.
+//!
+//! Locks are logged, so a worker that outlives a server crash keeps its job: it can renew the lock and settle
+//! with its token, and no other worker receives the job until the lock expires. A lock is written before the
+//! job is sent, but not synced, so it may not survive a power loss. A job pulled without a lock is ready
+//! again after a restart.
+
+use std::collections::BTreeMap;
+
+use framegate_storage::Lsn;
+
+use super::response::Response;
+use super::storage::update_job;
+use crate::clock::Now;
+use crate::record::{Record, SeqSet};
+use crate::shard::consumer::{LeaseEntry, Leases};
+use crate::shard::handlers::{Shard, consume, settle};
+use crate::shard::ids::ConsumerKey;
+use crate::shard::job::{Attempt, Location, lifecycle};
+use crate::shard::log::ShardLog;
+use crate::shard::timers::Timer;
+use crate::state::JobEntry;
+use crate::types::ids::{ConsumerId, QueueId, Seq};
+use crate::types::job::JobLock;
+use crate::types::name::Name;
+use crate::types::request::{JobExtend, JobReply};
+
+/// Logs an attempt's lock. Returns its LSN, or 0 if the attempt has no lock.
+pub(super) fn write_lock(log: &mut ShardLog, (queue, seq): Location, attempt: &Attempt) -> Lsn {
+    attempt.lock().map_or(Lsn(0), |lock| log.append(Record::JobLock { queue, seq, lock: Some(lock) }))
+}
+
+/// Removes the stored locks of messages that return to their queue without moving.
+pub(crate) fn clear_locks(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
+    if !shard.log.durable().jobs.has(queue) {
+        return;
+    }
+    for seq in seqs.iter() {
+        if shard.log.durable().jobs.lock_of(queue, seq.0).is_some() {
+            shard.log.append(Record::JobLock { queue, seq, lock: None });
+        }
+    }
+}
+
+/// Records heartbeats and renews locks. The reply is the number of accepted requests.
+pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend]) -> Response {
+    let (mut gate, mut count) = (Lsn(0), 0);
+    for request in requests {
+        let Some((location, _)) = shard.log.durable().jobs.find(vhost, &request.id) else { continue };
+        let Some(renewal) = shard.jobs.attempts.renew(location, request, shard.ctx.now) else { continue };
+        count += 1;
+        if let Some(lease_ms) = renewal.lease_ms {
+            shard.consumers.extend_leases(renewal.attempt.holder, &[location.1], lease_ms, &mut shard.ctx);
+            gate = gate.max(write_lock(&mut shard.log, location, &renewal.attempt));
+        }
+    }
+    Response::after(gate, JobReply::Count(count))
+}
+
+/// Ends a job's lease, if it has one, and returns the attempt. The caller then decides the job's next state.
+pub(super) fn release_job(shard: &mut Shard, entry: &JobEntry) -> Option<Attempt> {
+    let attempt = shard.jobs.attempts.get(entry.place)?;
+    release_leases(shard, attempt.holder, vec![entry.place.1]);
+    Some(attempt)
+}
+
+/// Like `release_job` for many attempts, with one release per consumer.
+pub(super) fn release_attempts<'a>(
+    shard: &mut Shard,
+    attempts: impl Iterator<Item = &'a (Location, Attempt)>,
+) {
+    let mut by_holder: BTreeMap<_, Vec<Seq>> = BTreeMap::new();
+    for ((_, seq), attempt) in attempts {
+        by_holder.entry(attempt.holder).or_default().push(*seq);
+    }
+    for (holder, seqs) in by_holder {
+        release_leases(shard, holder, seqs);
+    }
+}
+
+fn release_leases(shard: &mut Shard, holder: ConsumerKey, seqs: Vec<Seq>) {
+    if settle::release(shard, holder, seqs).is_some() {
+        consume::wake(shard, holder);
+        shard.consumers.remove_if_idle(holder);
+    }
+}
+
+/// Ends the attempts of released messages, and schedules dispatch if that frees a concurrency slot.
+pub(crate) fn on_leases_released(shard: &mut Shard, queue: QueueId, seqs: &[Seq]) {
+    if shard.log.durable().jobs.rules(queue).is_some_and(|rules| rules.concurrency.is_some()) {
+        shard.queues.mark_dirty(queue);
+    }
+    shard.jobs.attempts.begin_release();
+    for &seq in seqs {
+        if let Some(attempt) = end_attempt(shard, queue, seq) {
+            shard.jobs.attempts.add_released((queue, seq), attempt);
+        }
+    }
+}
+
+/// Ends the attempt on a message, if it is an active job.
+pub(crate) fn end_attempt(shard: &mut Shard, queue: QueueId, seq: Seq) -> Option<Attempt> {
+    let attempt = shard.jobs.end_attempt((queue, seq), shard.ctx.now)?;
+    if attempt.group.is_some() {
+        // A pull may be waiting for the group's concurrency slot.
+        shard.queues.mark_dirty(queue);
+    }
+    Some(attempt)
+}
+
+/// Calls `settle_job` for each job among messages that were just released. Returns the other messages.
+pub(super) fn settle_released(
+    shard: &mut Shard,
+    queue: QueueId,
+    seqs: SeqSet,
+    mut settle_job: impl FnMut(&mut Shard, JobEntry, Option<Attempt>),
+) -> SeqSet {
+    if !shard.log.durable().jobs.has(queue) {
+        return seqs;
+    }
+    let mut plain = SeqSet::default();
+    shard.jobs.attempts.begin_settling();
+    for seq in seqs.iter() {
+        let attempt = shard.jobs.attempts.take_settling((queue, seq));
+        if let Some(entry) = shard.log.durable().jobs.at(queue, seq.0) {
+            settle_job(shard, entry, attempt);
+        } else {
+            plain.push(seq);
+        }
+    }
+    shard.jobs.attempts.finish_settling();
+    plain
+}
+
+/// Ends the attempts that a closed connection abandoned, and adds them to the timelines of their jobs.
+pub(crate) fn on_returned(shard: &mut Shard, queue: QueueId, seqs: impl Iterator<Item = u64>) {
+    if !shard.log.durable().jobs.has(queue) {
+        return;
+    }
+    for seq in seqs {
+        let attempt = end_attempt(shard, queue, Seq(seq));
+        let Some(entry) = shard.log.durable().jobs.at(queue, seq) else { continue };
+        update_job(&mut shard.log, &entry, |job| {
+            lifecycle::record_attempt(job, attempt);
+            job.heartbeat_ms = shard.ctx.now.wall_ms;
+        });
+    }
+}
+
+/// Moves the leases that outlive a closing connection to the detached connection. Returns the other leases.
+pub(crate) fn detach_leases(shard: &mut Shard, queue: QueueId, mut leases: Leases) -> Leases {
+    let attempts = &mut shard.jobs.attempts;
+    let seqs: Vec<u64> =
+        leases.keys().copied().filter(|seq| attempts.outlives_connection((queue, Seq(*seq)))).collect();
+    if !seqs.is_empty() {
+        let detached = seqs.iter().filter_map(|seq| leases.remove_entry(seq)).collect();
+        let consumer = shard.consumers.adopt_leases(queue, detached, &mut shard.ctx);
+        for seq in seqs {
+            attempts.detach((queue, Seq(seq)), consumer);
+        }
+    }
+    leases
+}
+
+/// Turns stored locks into leases of the detached connection, which last until they are settled or expire.
+pub(crate) fn recover_locks(shard: &mut Shard) {
+    let now = shard.ctx.now;
+    let locks: Vec<_> = shard.log.durable().jobs.locks().collect();
+    for run in locks.chunk_by(|((a, _), _), ((b, _), _)| a == b) {
+        let ((queue, _), _) = run[0];
+        let leases = run.iter().map(|((_, seq), lock)| {
+            let deadline_ms = monotonic_deadline(lock.heard_ms, lock.lock_ms, now);
+            (*seq, LeaseEntry { deadline_ms, token: Some(lock.token) })
+        });
+        let consumer = shard.consumers.adopt_leases(queue, leases.collect(), &mut shard.ctx);
+        for ((_, seq), lock) in run {
+            recover_attempt(shard, (queue, Seq(*seq)), *lock, consumer);
+        }
+    }
+}
+
+fn recover_attempt(shard: &mut Shard, (id, seq): Location, lock: JobLock, consumer: ConsumerId) {
+    let now = shard.ctx.now;
+    if let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) {
+        queue.restore_lease(state, seq.0);
+    }
+    let attempt = Attempt::recovered(consumer, lock, shard.log.weight(id, seq).group);
+    shard.jobs.start_attempt((id, seq), attempt, now);
+    if let Some(timeout_ms) =
+        shard.log.durable().jobs.at(id, seq.0).and_then(|entry| entry.job.terms.timeout_ms)
+    {
+        let due_ms = monotonic_deadline(attempt.started_ms, timeout_ms, now);
+        shard.ctx.timers.add(due_ms, Timer::JobTimeout(id, seq.0, attempt.started_ms));
+    }
+}
+
+/// Returns the monotonic end of a period that began at the broker time `start_ms`.
+fn monotonic_deadline(start_ms: u64, duration_ms: u64, now: Now) -> u64 {
+    let remaining_ms = start_ms.saturating_add(duration_ms).saturating_sub(now.wall_ms).min(duration_ms);
+    now.mono_ms.saturating_add(remaining_ms).max(1)
+}

@@ -1,0 +1,43 @@
+//! Handles job requests and job timers, and the delivery and settlement of messages that are jobs.
+
+mod bulk;
+mod change;
+mod children;
+mod complete;
+mod dedup;
+mod dlq;
+mod events;
+mod fail;
+mod flows;
+mod locks;
+mod pull;
+mod push;
+mod query;
+mod queues;
+mod request;
+mod response;
+mod restore;
+mod schedules;
+mod settings;
+mod stalls;
+mod stats;
+mod storage;
+mod throttle;
+
+pub(crate) use bulk::continue_bulk;
+pub(crate) use complete::{on_acked, on_wait_timeout};
+pub(crate) use dlq::{on_dlq_timer, start_retention};
+pub(crate) use events::{on_expired, send_events};
+pub(crate) use fail::{on_rejected, on_timeout};
+pub(crate) use locks::{
+    clear_locks, detach_leases, end_attempt, on_leases_released, on_returned, recover_locks,
+};
+pub(crate) use pull::{on_delivered, reply_to_pull};
+pub(crate) use query::on_bodies_read;
+pub(crate) use queues::{on_queue_deleted, reclaim_obliterated_queue, remove_archived};
+pub(crate) use request::handle_request;
+pub(crate) use schedules::{on_schedule_timer, realign_schedules, start_schedules};
+pub(crate) use stalls::{on_leases_expired, on_stall_timer};
+pub(crate) use stats::{flush_history, on_history_timer};
+pub(crate) use storage::remove_orphans;
+pub(crate) use throttle::{count_group_delivery, may_deliver, next_message};

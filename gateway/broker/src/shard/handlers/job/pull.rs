@@ -1,0 +1,125 @@
+//! Job pulls, and the start of an attempt when a job is delivered.
+
+use framegate_storage::Lsn;
+
+use super::events::emit_for_queue;
+use super::locks::write_lock;
+use super::query::describe_job;
+use super::queues::ensure_queue;
+use super::response::{Response, send_error};
+use super::stalls::arm_stall_timer;
+use super::storage::{insert_job, new_job_id};
+use crate::shard::handlers::{Shard, pull};
+use crate::shard::ids::AnswerTo;
+use crate::shard::job::{Attempt, Location, lifecycle};
+use crate::shard::timers::Timer;
+use crate::state::JobEntry;
+use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::job_group::JobSource;
+use crate::types::message::{Delivery, Origin, Position};
+use crate::types::name::Name;
+use crate::types::request::{Fetch, JobEventKind, JobPull, JobReply};
+
+/// Starts a pull. The queue is created if necessary, so that a worker can wait for its first job.
+pub(super) fn start_pull(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    request: JobPull,
+) {
+    let id = match ensure_queue(shard, connection, vhost, &request.queue) {
+        Ok(id) => id,
+        Err(error) => return send_error(shard, to, error),
+    };
+    let fetch = Fetch {
+        consumer: request.consumer,
+        queue: request.queue.clone(),
+        max: request.max,
+        wait_ms: request.wait_ms,
+        auto_ack: false,
+        lease_ms: request.lock_ms,
+        tokens: request.lock_ms.is_some(),
+    };
+    if let JobSource::Group(_) = request.choice.from
+        && let Some(queue) = shard.queues.get_mut(id)
+    {
+        // Plain dispatch would offer this pull jobs from outside its group.
+        queue.enable_job_groups();
+    }
+    // The options are registered first, because the pull may be served immediately.
+    let pull_id = shard.consumers.next_pull_id();
+    shard.jobs.pulls.insert(pull_id, request);
+    pull::start(shard, to, connection, id, fetch, None);
+    if shard.consumers.pull(pull_id).is_none() {
+        shard.jobs.pulls.remove(pull_id);
+    }
+}
+
+/// Charges a delivery from a job queue to its rate limit, and starts an attempt if the message is a job.
+pub(crate) fn on_delivered(
+    shard: &mut Shard,
+    queue: QueueId,
+    seq: Seq,
+    connection: ConnectionId,
+    delivery: &Delivery,
+    lock_ms: Option<u64>,
+) {
+    shard.jobs.rate_limits.take_token(queue, shard.ctx.now);
+    start_attempt(shard, (queue, seq), connection, delivery, lock_ms);
+}
+
+fn start_attempt(
+    shard: &mut Shard,
+    (queue, seq): Location,
+    connection: ConnectionId,
+    delivery: &Delivery,
+    lock_ms: Option<u64>,
+) {
+    let (jobs, now) = (&shard.log.durable().jobs, shard.ctx.now);
+    let Some(has_timeout) = jobs.has_timeout(queue, seq.0) else { return };
+    shard.jobs.start_attempt((queue, seq), Attempt::new(connection, delivery, lock_ms, now), now);
+    let Origin { vhost, name, .. } = &delivery.origin;
+    // Decoding the job is unnecessary in the common case.
+    let needs_entry = has_timeout || shard.jobs.events.is_queue_watched(vhost, name, now);
+    let entry = if needs_entry { jobs.at(queue, seq.0) } else { None };
+    if let Some(timeout_ms) = entry.as_ref().and_then(|entry| entry.job.terms.timeout_ms) {
+        let due_ms = now.mono_ms.saturating_add(timeout_ms);
+        shard.ctx.timers.add(due_ms, Timer::JobTimeout(queue, seq.0, now.wall_ms));
+    }
+    emit_for_queue(shard, vhost, name, entry.as_ref().map(|entry| &entry.job.id), JobEventKind::Pulled, None);
+}
+
+/// Sends a job pull its deliveries. A message that another protocol published becomes a job here.
+pub(crate) fn reply_to_pull(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    queue: QueueId,
+    request: &JobPull,
+    deliveries: Vec<Delivery>,
+) {
+    let mut jobs = Vec::with_capacity(deliveries.len());
+    let mut gate = Lsn(0);
+    for delivery in deliveries {
+        let Position::Queue(seq) = delivery.position else { continue };
+        let location = (queue, seq);
+        if !shard.log.durable().jobs.is_job(queue, seq.0) {
+            gate = gate.max(convert_to_job(shard, location, &delivery));
+            start_attempt(shard, location, connection, &delivery, request.lock_ms);
+        }
+        let Some(entry) = shard.log.durable().jobs.at(queue, seq.0) else { continue };
+        if let Some(attempt) = shard.jobs.attempts.mark_pulled(location, request) {
+            arm_stall_timer(shard, location, &attempt);
+            gate = gate.max(write_lock(&mut shard.log, location, &attempt));
+        }
+        jobs.push(describe_job(shard, entry, delivery.frame, delivery.token));
+    }
+    Response::after(gate, JobReply::Pulled(jobs)).send(shard, to);
+}
+
+fn convert_to_job(shard: &mut Shard, location: Location, delivery: &Delivery) -> Lsn {
+    let Origin { vhost, name, .. } = &delivery.origin;
+    let job = lifecycle::from_message(new_job_id(&mut shard.ctx), name.clone(), &delivery.envelope);
+    insert_job(&mut shard.log, &JobEntry { vhost: vhost.clone(), home: location.0, place: location, job })
+}

@@ -1,0 +1,212 @@
+//! Creates jobs, individually or as a flow.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use framegate_storage::StoredBody;
+
+use super::dedup::deduplicate;
+use super::events::emit_pushed;
+use super::flows::{link_child, linkable_parent, write_links};
+use super::query::describe_job;
+use super::queues::{ensure_archive, ensure_queue};
+use super::response::{JobResult, Response};
+use super::storage::{JobMessage, insert_job, new_job_id, remove_job};
+use super::throttle::job_groups;
+use crate::limits::{JOB_BATCH_RECORD_BYTES_MAX, JOB_NEEDS_MAX};
+use crate::record::Body;
+use crate::shard::handlers::{Shard, overflow, publish};
+use crate::shard::job::{flows, lifecycle, validate};
+use crate::state::JobEntry;
+use crate::types::error::BrokerError;
+use crate::types::flow::NewTies;
+use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::job::{Job, JobId, JobPhase, JobState};
+use crate::types::job_group::{JobGroup, NewGroup};
+use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
+use crate::types::request::{JobError, JobReply, NewJob};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PushMode {
+    /// The job links itself to its parent and emits its event immediately.
+    Single,
+    /// Parents list their own children, and no event is emitted until the whole flow exists.
+    Flow,
+}
+
+/// Creates jobs in order. The first refused job ends the batch; the jobs before it remain.
+pub(super) fn push_batch(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    jobs: Vec<NewJob>,
+    blobs: &[Option<StoredBody>],
+) -> JobResult {
+    check_links(shard, vhost, &jobs, PushMode::Single)?;
+    let mut ids = Vec::with_capacity(jobs.len());
+    let start_bytes = shard.log.open_bytes();
+    for (index, job) in jobs.into_iter().enumerate() {
+        // A small job can rewrite a large one by extending its deduplication key.
+        let written = shard.log.open_bytes() - start_bytes;
+        validate::check_size("batch", written, "bytes written", JOB_BATCH_RECORD_BYTES_MAX)?;
+        let body = publish::blob_reference(shard, blobs.get(index).and_then(Option::as_ref));
+        ids.push(push_job(shard, connection, vhost, job, body, PushMode::Single)?);
+    }
+    Ok(Response::after_writes(shard, JobReply::Pushed(ids)))
+}
+
+/// Creates the jobs of a flow atomically.
+pub(super) fn push_flow(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    jobs: Vec<NewJob>,
+    blobs: &[Option<StoredBody>],
+) -> JobResult {
+    let mut ids = jobs.iter().filter_map(|job| job.id.as_ref());
+    if let Some(id) = ids.find(|id| shard.log.durable().jobs.find(vhost, id).is_some()) {
+        return Err(JobError::Exists(JobId::clone(id)).into());
+    }
+    check_links(shard, vhost, &jobs, PushMode::Flow)?;
+
+    let mut created = Vec::with_capacity(jobs.len());
+    for (index, job) in jobs.into_iter().enumerate() {
+        let frame = job.frame.clone();
+        let body = publish::blob_reference(shard, blobs.get(index).and_then(Option::as_ref));
+        match push_job(shard, connection, vhost, job, body, PushMode::Flow) {
+            Ok(id) => created.push((id, frame)),
+            Err(error) => {
+                // The rollback is in the same block, so a partial flow is never durable.
+                for (id, _) in created {
+                    if let Some(entry) = shard.log.durable().jobs.get(vhost, &id) {
+                        remove_job(shard, &entry, RemovalReason::JobDeleted);
+                    }
+                }
+                return Err(error);
+            }
+        }
+    }
+
+    let mut infos = Vec::with_capacity(created.len());
+    for (id, frame) in created {
+        if let Some(entry) = shard.log.durable().jobs.get(vhost, &id) {
+            emit_pushed(shard, &entry);
+            infos.push(describe_job(shard, entry, frame, None));
+        }
+    }
+    Ok(Response::after_writes(shard, JobReply::Jobs(infos)))
+}
+
+/// Checks that every dependency exists or is in the batch, and that every named parent can accept a child.
+fn check_links(shard: &Shard, vhost: &Name, jobs: &[NewJob], mode: PushMode) -> Result<(), BrokerError> {
+    if jobs.iter().all(|job| job.ties == NewTies::default()) {
+        return Ok(());
+    }
+    let batch: HashSet<&JobId> = jobs.iter().filter_map(|job| job.id.as_ref()).collect();
+    let exists =
+        |id: &JobId| batch.contains(id) || shard.jobs.dependencies.exists(shard.log.durable(), vhost, id);
+    for (index, job) in jobs.iter().enumerate() {
+        let links = &job.ties;
+        if links.needs.len().max(links.children.len()) > JOB_NEEDS_MAX {
+            return Err(flows::TOO_MANY_DEPENDENCIES);
+        }
+        if let Some(id) = links.needs.iter().find(|id| !exists(id)) {
+            return Err(JobError::NoNeed { at: index, id: JobId::clone(id) }.into());
+        }
+        if let (Some(parent), Some(expected), PushMode::Single) = (&links.parent, &links.parent_queue, mode) {
+            let Job { id, queue, .. } = linkable_parent(shard, vhost, parent)?.job;
+            if queue != *expected {
+                return Err(JobError::Elsewhere { id, queue, wanted: expected.clone() }.into());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Creates a job whose links have been checked. Returns its id, or that of the job it duplicates. `body` is
+/// set if the frame is already stored.
+pub(super) fn push_job(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    mut new: NewJob,
+    body: Option<Body>,
+    mode: PushMode,
+) -> Result<JobId, BrokerError> {
+    if let Some(existing) = new.id.as_ref().and_then(|id| shard.log.durable().jobs.get(vhost, id)) {
+        if existing.job.phase.is_open() {
+            return Ok(existing.job.id);
+        }
+        remove_job(shard, &existing, RemovalReason::JobReplaced);
+    }
+    let queue = ensure_queue(shard, connection, vhost, &new.queue)?;
+    let needs_ordering = new.terms.priority != 0 || new.terms.newest_first || new.group.is_some();
+    if needs_ordering && let Some(state) = shard.log.queue(queue) {
+        shard.jobs.warn_if_unordered(&state.spec);
+    }
+    if let Some(unique) = &mut new.terms.unique {
+        if let Some(holder) = deduplicate(shard, queue, unique, &new.ties.needs)? {
+            return Ok(holder);
+        }
+        unique.until_ms = unique.ttl_ms.map(|ttl_ms| shard.ctx.now.wall_ms.saturating_add(ttl_ms));
+    }
+    if let Some(NewGroup { name, max: Some(max) }) = &new.group
+        && job_groups(shard, queue).is_some_and(|groups| groups.count(JobGroup::named(name)) >= *max)
+    {
+        return Err(JobError::GroupFull { name: Arc::clone(name), max: *max }.into());
+    }
+    store_new(shard, vhost, queue, new, body, mode)
+}
+
+/// Stores a new job in its queue, or in the archive if it has to wait for dependencies.
+fn store_new(
+    shard: &mut Shard,
+    vhost: &Name,
+    queue: QueueId,
+    new: NewJob,
+    body: Option<Body>,
+    mode: PushMode,
+) -> Result<JobId, BrokerError> {
+    let links = shard.jobs.dependencies.resolve_links(shard.log.durable(), vhost, &new.ties);
+    let is_dependent = links.as_ref().is_some_and(|links| links.awaited() > 0);
+    let target = if is_dependent { ensure_archive(shard, vhost)? } else { queue };
+
+    let now_ms = shard.ctx.now.wall_ms;
+    let created_ms = new.created_ms.map_or(now_ms, |ms| shard.ctx.clock_offset().to_broker(ms));
+    let run_ms = created_ms.saturating_add(new.delay_ms);
+    let group = new.group.as_ref().map(|group| JobGroup::named(&group.name));
+    let mut envelope = lifecycle::envelope(&new.queue, &new.terms, group, created_ms, run_ms, now_ms);
+    if let Some(name) = overflow::rejects(shard, queue, &envelope, &new.frame) {
+        return Err(BrokerError::QueueFull { name });
+    }
+    let (phase, state) = if is_dependent {
+        (envelope.deliver_at_ms, envelope.expires_at_ms) = (0, 0);
+        (JobPhase::Dependent, JobState::Dependent)
+    } else if run_ms > now_ms {
+        (JobPhase::Queued, JobState::Delayed)
+    } else {
+        (JobPhase::Queued, lifecycle::ready_state(new.terms.priority))
+    };
+
+    let is_named = new.id.is_some() && mode == PushMode::Single;
+    let id = new.id.unwrap_or_else(|| new_job_id(&mut shard.ctx));
+    let job = lifecycle::new_job(id, new.queue, new.terms, created_ms, lifecycle::step(state, now_ms));
+    let job = Job { phase, is_named, run_ms, ..job };
+    let location = JobMessage::new(envelope, new.frame, body).enqueue(shard, target);
+    let entry = JobEntry { vhost: vhost.clone(), home: queue, place: location, job };
+    insert_job(&mut shard.log, &entry);
+    if let Some(links) = links {
+        write_links(&mut shard.log, &entry, links);
+    }
+
+    if mode == PushMode::Single {
+        if let (Some(parent), Some(_)) = (&new.ties.parent, &new.ties.parent_queue)
+            && let Some(parent) = shard.log.durable().jobs.get(vhost, parent)
+        {
+            link_child(shard, &parent, &entry.job.id);
+        }
+        emit_pushed(shard, &entry);
+    }
+    Ok(entry.job.id)
+}

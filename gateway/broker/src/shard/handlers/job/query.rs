@@ -1,0 +1,120 @@
+//! Looks up and lists jobs. Bodies that are not cached are read by the reader pool before the reply is sent.
+
+use framegate_frame::Frame;
+
+use super::queues::find_queue;
+use super::response::{Response, send_error};
+use super::stats::count_jobs;
+use crate::shard::command::JobHead;
+use crate::shard::handlers::{Shard, browse};
+use crate::shard::ids::AnswerTo;
+use crate::shard::job::{dlq, flows, paging};
+use crate::state::{JobEntry, State};
+use crate::types::ids::Token;
+use crate::types::job::{Job, JobId, JobState};
+use crate::types::name::Name;
+use crate::types::request::{Browsed, DeadList, JobError, JobInfo, JobList, JobReply};
+
+pub(super) fn find_job(shard: &Shard, vhost: &Name, id: &JobId) -> Result<JobEntry, JobError> {
+    shard.log.durable().jobs.get(vhost, id).ok_or_else(|| JobError::Unknown(JobId::clone(id)))
+}
+
+/// Returns a job's state as clients see it.
+pub(super) fn job_state(shard: &Shard, entry: &JobEntry) -> JobState {
+    shard.jobs.attempts.job_state(&shard.queues, entry.job.phase, entry.place, || entry.job.terms.priority)
+}
+
+/// Describes a job whose frame is in memory.
+pub(super) fn describe_job(shard: &Shard, entry: JobEntry, frame: Frame, token: Option<Token>) -> JobInfo {
+    to_info(shard.log.durable(), capture_head(shard, entry), frame, token)
+}
+
+/// Captures the in-memory state of a job, which may change while its body is read.
+fn capture_head(shard: &Shard, entry: JobEntry) -> JobHead {
+    let attempt = shard.jobs.attempts.get(entry.place);
+    JobHead {
+        state: job_state(shard, &entry),
+        active_ms: attempt.map(|attempt| attempt.started_ms),
+        heartbeat_ms: attempt.map(|attempt| attempt.heartbeat_ms),
+        entry,
+    }
+}
+
+fn to_info(state: &State, head: JobHead, frame: Frame, token: Option<Token>) -> JobInfo {
+    JobInfo {
+        state: head.state,
+        active_ms: head.active_ms,
+        heartbeat_ms: head.heartbeat_ms,
+        token,
+        care: state.jobs.care(head.entry.home),
+        ties: flows::describe_links(state, &head.entry),
+        job: head.entry.job,
+        frame,
+    }
+}
+
+/// Returns a job without its data.
+pub(super) fn peek_job(shard: &Shard, vhost: &Name, id: &JobId) -> Option<Box<(Job, JobState)>> {
+    let entry = shard.log.durable().jobs.get(vhost, id)?;
+    let state = job_state(shard, &entry);
+    Some(Box::new((entry.job, state)))
+}
+
+/// Replies with one job and its data.
+pub(super) fn get_job(shard: &mut Shard, to: AnswerTo, vhost: &Name, id: &JobId) {
+    match find_job(shard, vhost, id) {
+        Ok(entry) => send_jobs(shard, to, vec![entry]),
+        Err(error) => send_error(shard, to, error),
+    }
+}
+
+/// Replies with one page of a queue's jobs, ordered by creation.
+pub(super) fn list_jobs(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &JobList) {
+    let page = find_queue(shard, vhost, &list.queue).map(|queue| {
+        let source = paging::PageSource {
+            state: shard.log.durable(),
+            queues: &shard.queues,
+            attempts: &shard.jobs.attempts,
+        };
+        if !list.held_back && list.states == [JobState::Active] {
+            return source.active_page(queue, list);
+        }
+        let counts = count_jobs(shard, queue);
+        shard.jobs.pages.read_page(source, queue, list, counts)
+    });
+    send_jobs(shard, to, page.unwrap_or_default());
+}
+
+/// Replies with one page of a dead-letter queue, oldest failure first.
+pub(super) fn list_dlq(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &DeadList) {
+    let (state, now) = (shard.log.durable(), shard.ctx.now);
+    let page = find_queue(shard, vhost, &list.queue).map(|queue| {
+        let matching =
+            dlq::entries(state, queue).filter(|entry| dlq::matches_filter(state, entry, &list.filter, now));
+        paging::take_page(state, matching.skip(list.offset as usize), list.max)
+    });
+    send_jobs(shard, to, page.unwrap_or_default());
+}
+
+fn send_jobs(shard: &mut Shard, to: AnswerTo, entries: Vec<JobEntry>) {
+    let select = |entry: JobEntry| {
+        let (queue, seq) = entry.place;
+        Some((browse::select(shard, queue, seq)?, capture_head(shard, entry)))
+    };
+    let (items, heads) = entries.into_iter().filter_map(select).unzip();
+    browse::read(shard, to, items, false, Some(heads));
+}
+
+/// Sends the reply to a query. Jobs whose body could not be read are omitted.
+pub(crate) fn on_bodies_read(shard: &mut Shard, to: AnswerTo, heads: Vec<JobHead>, messages: Vec<Browsed>) {
+    let mut messages = messages.into_iter().peekable();
+    let mut jobs = Vec::with_capacity(heads.len());
+    for head in heads {
+        let (queue, seq) = head.entry.place;
+        if let Some(message) = messages.next_if(|message| message.origin.id == queue.0 && message.seq == seq)
+        {
+            jobs.push(to_info(shard.log.durable(), head, message.frame, None));
+        }
+    }
+    Response::immediate(JobReply::Jobs(jobs)).send(shard, to);
+}

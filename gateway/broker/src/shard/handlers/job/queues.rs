@@ -1,0 +1,110 @@
+//! Finds, creates and cleans up job queues and the archive queue.
+
+use std::collections::BTreeMap;
+
+use super::response::Response;
+use crate::record::SeqSet;
+use crate::shard::handlers::{Shard, define, removal};
+use crate::shard::queue::{DELAYED_QUEUE, JOB_ARCHIVE_QUEUE};
+use crate::state::{QueueState, VOLATILE_BIT};
+use crate::types::definition::QueueSpec;
+use crate::types::error::{BrokerError, Kind};
+use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::job::{JobCare, JobPhase};
+use crate::types::name::Name;
+use crate::types::properties::{PriorityMode, QueueProperties};
+use crate::types::removal::RemovalReason;
+
+pub(super) fn find_queue(shard: &Shard, vhost: &Name, name: &Name) -> Option<QueueId> {
+    shard.topology.current().queue(vhost, name)
+}
+
+/// Returns a queue that the connection may use for jobs, creating it if necessary.
+pub(super) fn ensure_queue(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    name: &Name,
+) -> Result<QueueId, BrokerError> {
+    match find_queue(shard, vhost, name) {
+        Some(id) if id.0 & VOLATILE_BIT != 0 => {
+            Err(BrokerError::NotSupported { what: "a job in a queue that is not durable" })
+        }
+        Some(id) => define::check_access(shard, connection, vhost, name, Some(id)),
+        None if *name == JOB_ARCHIVE_QUEUE || *name == DELAYED_QUEUE => {
+            Err(BrokerError::Reserved { kind: Kind::Queue, name: name.clone() })
+        }
+        None => define::create_queue(shard, connection, vhost, default_spec(name)),
+    }
+}
+
+/// A job queue is durable, orders by priority, and delivers a message only once it is durable.
+fn default_spec(name: &Name) -> QueueSpec {
+    let properties =
+        QueueProperties { deliver_durable: true, priority: PriorityMode::Full, ..QueueProperties::default() };
+    QueueSpec { name: name.clone(), durable: true, properties, ..QueueSpec::default() }
+}
+
+/// Returns the vhost's archive queue, creating it if necessary. Fails if queue ids are exhausted.
+pub(super) fn ensure_archive(shard: &mut Shard, vhost: &Name) -> Result<QueueId, BrokerError> {
+    if let Some(id) = shard.jobs.archive.queue(vhost) {
+        return Ok(id);
+    }
+    let is_archive = |queue: &&QueueState| queue.spec.name == JOB_ARCHIVE_QUEUE && queue.vhost == *vhost;
+    let stored = shard.log.durable().queues().find(is_archive).map(|queue| queue.id);
+    let id = stored
+        .or_else(|| define::create_hidden_queue(shard, vhost, JOB_ARCHIVE_QUEUE))
+        .ok_or(BrokerError::Limit { what: "queues", max: 0 })?;
+    shard.jobs.archive.register(vhost.clone(), id);
+    Ok(id)
+}
+
+/// Removes the archived jobs of a queue that is about to be deleted.
+pub(crate) fn remove_archived(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
+    if !shard.log.durable().jobs.has(queue) {
+        return;
+    }
+    let mut by_archive: BTreeMap<QueueId, Vec<Seq>> = BTreeMap::new();
+    for (archive, seq) in shard.log.durable().jobs.places_of_kept(queue) {
+        by_archive.entry(archive).or_default().push(seq);
+    }
+    for (archive, seqs) in by_archive {
+        removal::remove(shard, archive, &SeqSet::from_unsorted(seqs), reason);
+    }
+}
+
+/// Drops the job state of a deleted queue. Its bulk operations reply with their progress so far.
+pub(crate) fn on_queue_deleted(shard: &mut Shard, queue: QueueId) {
+    for operation in shard.work.take_bulk(queue) {
+        let (to, reply) = operation.finish(0);
+        Response::after_writes(shard, reply).send(shard, to);
+    }
+    shard.jobs.remove_queue(queue);
+}
+
+/// Deletes one obliterated, unused queue so that a new one fits within the limit. Returns whether there was
+/// one.
+///
+/// `Obliterate` does not delete the queue itself, because clients of other protocols may still publish to it.
+pub(crate) fn reclaim_obliterated_queue(shard: &mut Shard, vhost: &Name) -> bool {
+    let unused = shard.log.durable().jobs.obliterated().find(|queue| is_unused(shard, vhost, *queue));
+    let Some(queue) = unused else { return false };
+    define::remove_queue(shard, queue, RemovalReason::QueueDeleted);
+    true
+}
+
+fn is_unused(shard: &Shard, vhost: &Name, id: QueueId) -> bool {
+    let Some(queue) = shard.log.queue(id) else { return false };
+    let jobs = &shard.log.durable().jobs;
+    let phases = [JobPhase::Dependent, JobPhase::Completed, JobPhase::Failed];
+    queue.vhost == *vhost
+        && queue.count == 0
+        && queue.spec == default_spec(&queue.spec.name)
+        && !shard.consumers.has_holders(id)
+        && phases.into_iter().all(|phase| jobs.count(id, phase) == 0)
+        && !jobs.is_paused(id)
+        && jobs.rules(id).is_none()
+        && jobs.care(id) == JobCare::default()
+        && shard.topology.bindings(vhost, None, Some(&queue.spec.name)).is_empty()
+        && jobs.ruled_groups().all(|(queue, _)| queue != id)
+}

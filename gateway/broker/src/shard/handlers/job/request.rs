@@ -1,0 +1,197 @@
+//! Routes each job request to its handler.
+
+use framegate_storage::StoredBody;
+
+use super::bulk::start_bulk;
+use super::change::{append_log, change_job, clear_log, purge_failed, retry_finished, set_progress};
+use super::children::{attach_child, detach_child, remove_pending_children};
+use super::complete::{ack_jobs, wait_for_completion};
+use super::dedup::{key_holder, release_key, release_key_of};
+use super::events::set_watch;
+use super::fail::fail_job;
+use super::locks::renew_locks;
+use super::pull::start_pull;
+use super::push::{push_batch, push_flow};
+use super::query::{get_job, list_dlq, list_jobs, peek_job};
+use super::queues::find_queue;
+use super::response::{Response, send_error};
+use super::restore::restore_jobs;
+use super::schedules::{list_schedules, remove_schedule, restore_schedule, upsert_schedule};
+use super::settings::{set_paused, set_rate, update_group, update_limits, update_policy};
+use super::stats::{count_by_priority, count_grouped, count_jobs, list_queues, list_workers, vhost_stats};
+use super::throttle::{describe_group, describe_limits};
+use crate::shard::handlers::Shard;
+use crate::shard::ids::AnswerTo;
+use crate::shard::job::bulk::BulkSpec;
+use crate::shard::job::{Finish, authorize, dlq, flows, validate};
+use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::job::JobPhase;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::{JobReply, JobRequest};
+
+/// Authorizes, validates and executes a job request. `blobs` has the large bodies that are already stored.
+pub(crate) fn handle_request(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    request: JobRequest,
+    principal: &Principal,
+    blobs: &[Option<StoredBody>],
+) {
+    let (state, now) = (shard.log.durable(), shard.ctx.now);
+    let authorized = authorize(state, &shard.jobs.workers, vhost, &request, principal);
+    if let Err(error) = authorized.and_then(|()| validate::check_request(state, vhost, &request)) {
+        return send_error(shard, to, error);
+    }
+    let immediate = |reply| Ok(Response::immediate(reply));
+    let result = match request {
+        // Producers.
+        JobRequest::Push(jobs) => push_batch(shard, connection, vhost, jobs, blobs),
+        JobRequest::PushFlow(jobs) => push_flow(shard, connection, vhost, jobs, blobs),
+        JobRequest::Restore(jobs) => restore_jobs(shard, connection, vhost, jobs),
+        JobRequest::Wait(id, ms) => return wait_for_completion(shard, to, vhost, id, ms, principal),
+
+        // Workers.
+        JobRequest::Pull(request) => return start_pull(shard, to, connection, vhost, request),
+        JobRequest::Ack(acks) => ack_jobs(shard, vhost, acks),
+        JobRequest::Fail(request) => fail_job(shard, vhost, request),
+        // A renewal does not need to survive a power loss, so it is not synced.
+        JobRequest::Extend(requests) => return renew_locks(shard, vhost, &requests).send(shard, to),
+        JobRequest::Progress { id, progress, message } => set_progress(shard, vhost, &id, progress, message),
+        JobRequest::Log { id, level, text } => append_log(shard, vhost, &id, level, text),
+        JobRequest::Register(worker) => {
+            let registered = shard.jobs.workers.register(connection, vhost, worker, principal, &shard.ctx);
+            registered.and_then(|worker| immediate(JobReply::Workers(vec![worker])))
+        }
+        JobRequest::Beat(id, counts) => {
+            immediate(JobReply::Count(shard.jobs.workers.heartbeat(vhost, id, counts, now).into()))
+        }
+        JobRequest::Unregister(id) => {
+            immediate(JobReply::Count(shard.jobs.workers.unregister(vhost, id).into()))
+        }
+
+        // Changes to one job.
+        JobRequest::Change(id, token, change) => change_job(shard, vhost, &id, token, change, blobs),
+        JobRequest::ClearLog { id, keep } => Ok(clear_log(shard, vhost, &id, keep)),
+        JobRequest::Adopt { child, parent } => attach_child(shard, vhost, &child, &parent),
+        JobRequest::Disown(child) => detach_child(shard, vhost, &child),
+        JobRequest::RemoveChildren(parent) => Ok(remove_pending_children(shard, vhost, &parent)),
+        JobRequest::FreeKey(queue, key) => Ok(release_key(shard, key_holder(shard, vhost, &queue, &key))),
+        JobRequest::FreeKeyOf(id) => Ok(release_key_of(shard, vhost, &id)),
+        JobRequest::RetryDead { queue, id: Some(id), .. } => {
+            Ok(retry_finished(shard, vhost, &queue, JobPhase::Failed, &id))
+        }
+        JobRequest::RetryCompleted { queue, id: Some(id), .. } => {
+            Ok(retry_finished(shard, vhost, &queue, JobPhase::Completed, &id))
+        }
+        JobRequest::PurgeDead { queue, id: Some(id) } => Ok(purge_failed(shard, vhost, &queue, &id)),
+
+        // Bulk operations.
+        JobRequest::Drain(queue) => return start_bulk(shard, to, vhost, &queue, BulkSpec::drain()),
+        JobRequest::Obliterate(queue) => return start_bulk(shard, to, vhost, &queue, BulkSpec::obliterate()),
+        JobRequest::PromoteAll(queue, max) => {
+            return start_bulk(shard, to, vhost, &queue, BulkSpec::promote(max));
+        }
+        JobRequest::Clean { queue, grace_ms, state, max } => {
+            let cutoff_ms = now.wall_ms.saturating_sub(grace_ms);
+            return start_bulk(shard, to, vhost, &queue, BulkSpec::clean(state, cutoff_ms, max));
+        }
+        JobRequest::RetryDead { queue, id: None, max, filter } => {
+            return start_bulk(shard, to, vhost, &queue, BulkSpec::retry_failed(filter, max));
+        }
+        JobRequest::RetryCompleted { queue, id: None, until_ms, max } => {
+            return start_bulk(shard, to, vhost, &queue, BulkSpec::retry_completed(until_ms, max));
+        }
+        JobRequest::PurgeDead { queue, id: None } => {
+            return start_bulk(shard, to, vhost, &queue, BulkSpec::purge_dlq());
+        }
+        JobRequest::Compact => {
+            shard.log.compact_job_indexes();
+            immediate(JobReply::Done)
+        }
+
+        // Queue settings.
+        JobRequest::Pause(queue, paused) => set_paused(shard, connection, vhost, &queue, paused),
+        JobRequest::SetRate(queue, rate) => set_rate(shard, connection, vhost, &queue, rate),
+        JobRequest::SetConcurrency(queue, max) => {
+            update_limits(shard, connection, vhost, &queue, |rules| rules.concurrency = max)
+        }
+        JobRequest::SetCare(queue, change) => update_policy(shard, connection, vhost, &queue, &change),
+        JobRequest::ChangeGroup(queue, group, change) => {
+            update_group(shard, connection, vhost, &queue, group, change)
+        }
+
+        // Schedules.
+        JobRequest::Schedule { name, what: spec, at_once } => {
+            upsert_schedule(shard, vhost, name, *spec, at_once)
+        }
+        JobRequest::RestoreSchedule(schedule) => restore_schedule(shard, vhost, *schedule),
+        JobRequest::Unschedule(name) => Ok(remove_schedule(shard, vhost, name)),
+        JobRequest::Schedules(name) => {
+            immediate(JobReply::Schedules(list_schedules(state, vhost, name, principal)))
+        }
+
+        // Events.
+        JobRequest::Watch(watch) => return set_watch(shard, to, connection, vhost, watch, principal),
+        JobRequest::TrimEvents(queue, max) => {
+            immediate(JobReply::Count(shard.jobs.events.trim(vhost, &queue, max)))
+        }
+
+        // Queries.
+        JobRequest::Get(id) => return get_job(shard, to, vhost, &id),
+        JobRequest::List(list) => return list_jobs(shard, to, vhost, &list),
+        JobRequest::Dead(list) => return list_dlq(shard, to, vhost, &list),
+        JobRequest::Peek(id) => immediate(JobReply::Job(peek_job(shard, vhost, &id))),
+        JobRequest::Children(id) => {
+            immediate(JobReply::Children(flows::child_outcomes(state, vhost, &id, principal)))
+        }
+        JobRequest::KeyHolder(queue, key) => {
+            immediate(JobReply::Holder(key_holder(shard, vhost, &queue, &key).map(|entry| entry.job.id)))
+        }
+        JobRequest::Queues => immediate(JobReply::Queues(list_queues(state, vhost, principal))),
+        JobRequest::Workers => immediate(JobReply::Workers(list_workers(shard, vhost, principal))),
+        JobRequest::Figures => immediate(JobReply::Figures(Box::new(vhost_stats(shard, vhost, principal)))),
+        JobRequest::Counts(queue) => immediate(JobReply::Counts(inspect(shard, vhost, &queue, count_jobs))),
+        JobRequest::Priorities(queue) => {
+            immediate(JobReply::Priorities(inspect(shard, vhost, &queue, count_by_priority)))
+        }
+        JobRequest::CountGrouped(queue) => {
+            immediate(JobReply::Count(inspect(shard, vhost, &queue, count_grouped)))
+        }
+        JobRequest::Limits(queue) => {
+            immediate(JobReply::Limits(inspect(shard, vhost, &queue, describe_limits)))
+        }
+        JobRequest::Care(queue) => {
+            immediate(JobReply::Care(inspect(shard, vhost, &queue, |_, id| state.jobs.care(id))))
+        }
+        JobRequest::Group(queue, group) => {
+            let info = inspect(shard, vhost, &queue, |shard, id| describe_group(shard, id, group));
+            immediate(JobReply::Group(info))
+        }
+        JobRequest::DeadFigures(queue) => {
+            let stats = inspect(shard, vhost, &queue, |_, id| dlq::summarize(state, id, now));
+            immediate(JobReply::DeadFigures(stats))
+        }
+        JobRequest::History(queue, completed) => {
+            let finish = if completed { Finish::Completed } else { Finish::Failed };
+            let history = inspect(shard, vhost, &queue, |_, id| shard.jobs.stats.history(state, id, finish));
+            immediate(JobReply::History(history))
+        }
+    };
+    match result {
+        Ok(response) => response.send_synced(shard, to),
+        Err(error) => send_error(shard, to, error),
+    }
+}
+
+/// Runs a query on a queue. A queue that does not exist is reported like an empty one.
+fn inspect<T: Default>(
+    shard: &Shard,
+    vhost: &Name,
+    name: &Name,
+    query: impl FnOnce(&Shard, QueueId) -> T,
+) -> T {
+    find_queue(shard, vhost, name).map(|queue| query(shard, queue)).unwrap_or_default()
+}

@@ -1,0 +1,97 @@
+//! Imports jobs from another server in the state that they had there. Existing jobs are not changed, and no
+//! events are emitted.
+
+use super::complete::remove_surplus;
+use super::dedup::yield_key_if_held;
+use super::dlq::on_dlq_insert;
+use super::flows::{resume_if_ready, write_links};
+use super::queues::{ensure_archive, ensure_queue};
+use super::response::{JobResult, Response};
+use super::storage::{JobMessage, insert_job};
+use crate::limits::JOB_NEEDS_MAX;
+use crate::shard::handlers::Shard;
+use crate::shard::job::flows::job_key;
+use crate::shard::job::{flows, lifecycle};
+use crate::state::{JobEntry, Need, Ties};
+use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::job::JobPhase;
+use crate::types::job_group::JobGroup;
+use crate::types::name::Name;
+use crate::types::request::{JobReply, RestoredJob};
+
+/// Imports a batch atomically. The reply lists the indexes of jobs that were skipped because their id exists.
+pub(super) fn restore_jobs(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    jobs: Vec<RestoredJob>,
+) -> JobResult {
+    // Everything that can fail happens before the first job is written.
+    if jobs.iter().any(|restored| restored.needs.len() > JOB_NEEDS_MAX) {
+        return Err(flows::TOO_MANY_DEPENDENCIES);
+    }
+    let archive = ensure_archive(shard, vhost)?;
+    for restored in &jobs {
+        ensure_queue(shard, connection, vhost, &restored.job.queue)?;
+    }
+
+    let mut skipped = Vec::new();
+    for (index, restored) in jobs.into_iter().enumerate() {
+        if shard.log.durable().jobs.find(vhost, &restored.job.id).is_some() {
+            skipped.push(index);
+            continue;
+        }
+        let queue = ensure_queue(shard, connection, vhost, &restored.job.queue)?;
+        restore_job(shard, vhost, queue, archive, restored);
+    }
+    Ok(Response::after_writes(shard, JobReply::Ignored(skipped)))
+}
+
+fn restore_job(shard: &mut Shard, vhost: &Name, queue: QueueId, archive: QueueId, restored: RestoredJob) {
+    let RestoredJob { mut job, frame, group, parent, on_death, needs: dependencies } = restored;
+    let (phase, now_ms) = (job.phase, shard.ctx.now.wall_ms);
+    lifecycle::trim_history(&mut job);
+    if phase.is_open() {
+        yield_key_if_held(shard.log.durable(), queue, &mut job);
+    }
+    let group = group.map(|group| JobGroup::named(&group));
+    let mut envelope = lifecycle::envelope(&job.queue, &job.terms, group, job.created_ms, job.run_ms, now_ms);
+    let target = if phase == JobPhase::Queued { queue } else { archive };
+    if target == archive {
+        (envelope.deliver_at_ms, envelope.expires_at_ms, envelope.ttl_ms) = (0, 0, None);
+    }
+    let location = JobMessage::new(envelope, frame, None).enqueue(shard, target);
+    let entry = JobEntry { vhost: vhost.clone(), home: queue, place: location, job };
+    insert_job(&mut shard.log, &entry);
+
+    // A dependency that was pending on the other server may have completed on this one.
+    let mut completed_locally = false;
+    if parent.is_some() || !dependencies.is_empty() {
+        let mut links = Ties::new(parent, on_death);
+        for (number, imported) in (0..).zip(dependencies) {
+            let local = shard.jobs.dependencies.resolve(shard.log.durable(), vhost, &imported.id);
+            completed_locally |= local.is_over && !imported.is_over;
+            let link = Need {
+                number,
+                is_child: imported.is_child,
+                is_awaited: imported.is_awaited,
+                is_over: imported.is_over || local.is_over,
+                // A finished job does not keep the results of its children.
+                end: imported.end.or(local.end).filter(|_| phase.is_open()),
+            };
+            links.put(imported.id, Some(link));
+        }
+        write_links(&mut shard.log, &entry, links);
+    }
+
+    match phase {
+        JobPhase::Failed => {
+            on_dlq_insert(shard, queue);
+            // The job may already be due for expiry or a retry.
+            shard.jobs.dlq.schedule(queue, 0, &mut shard.ctx);
+        }
+        JobPhase::Completed => remove_surplus(shard, vhost),
+        JobPhase::Dependent if completed_locally => resume_if_ready(shard, &job_key(&entry)),
+        JobPhase::Queued | JobPhase::Dependent => {}
+    }
+}

@@ -1,0 +1,181 @@
+//! Creates, lists and runs schedules.
+//!
+//! A run's job and the schedule's next time are written in one block, so a crash neither repeats nor loses a
+//! run.
+
+use std::sync::Arc;
+
+use super::events::notify_schedule_run;
+use super::push::{PushMode, push_job};
+use super::response::{JobResult, Response};
+use crate::limits::{SCHEDULE_FRAME_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX, SCHEDULES_MAX, SLICE_MESSAGES_MAX};
+use crate::record::Record;
+use crate::schedule::{Clock, NewSchedule, PatternError, Schedule};
+use crate::shard::context::Context;
+use crate::shard::handlers::Shard;
+use crate::shard::ids::DETACHED;
+use crate::state::State;
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::flow::NewTies;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::{JobDue, JobError, JobReply, NewJob};
+
+/// How long a stored schedule is postponed if its timing cannot be evaluated.
+const INVALID_TIMING_DELAY_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// Creates or replaces a schedule. A replaced schedule keeps its run count, and its next time if the timing
+/// is unchanged. `run_now` applies only to a new schedule.
+pub(super) fn upsert_schedule(
+    shard: &mut Shard,
+    vhost: &Name,
+    name: Arc<str>,
+    mut spec: NewSchedule,
+    run_now: bool,
+) -> JobResult {
+    let schedules = &shard.log.durable().schedules;
+    let previous = schedules.get(&(vhost.clone(), Arc::clone(&name)));
+    if let Some(previous) = previous {
+        spec.timing.inherit_day_rule(&previous.what.timing);
+    }
+    let clock = check_schedule(&name, &spec, schedules.len() + usize::from(previous.is_none()), &shard.ctx)?;
+    let now_ms = shard.ctx.now.wall_ms;
+    let next_ms = match previous {
+        Some(previous) if previous.what.timing == spec.timing => previous.next_ms,
+        None if run_now => now_ms,
+        _ => clock.first(now_ms).ok_or(JobError::Pattern(PatternError::Never))?,
+    };
+    let (number, runs) =
+        previous.map_or((schedules.next_number(), 0), |previous| (previous.number, previous.runs));
+    let schedule = Schedule { name, what: spec, number, next_ms, runs };
+    let gate = shard.jobs.scheduler.upsert(vhost, schedule.clone(), &mut shard.log);
+    shard.jobs.scheduler.arm_timer(&mut shard.ctx);
+    Ok(Response::after(gate, JobReply::Schedules(vec![Arc::new(schedule)])))
+}
+
+/// Imports a schedule from another server, unless its name is taken.
+pub(super) fn restore_schedule(shard: &mut Shard, vhost: &Name, mut schedule: Schedule) -> JobResult {
+    let schedules = &shard.log.durable().schedules;
+    let key = (vhost.clone(), Arc::clone(&schedule.name));
+    if schedules.get(&key).is_some() {
+        return Ok(Response::immediate(JobReply::Ignored(vec![0])));
+    }
+    check_schedule(&schedule.name, &schedule.what, schedules.len() + 1, &shard.ctx)?;
+    schedule.number = schedules.next_number();
+    shard.log.append_synced(Record::Schedule { vhost: vhost.clone(), schedule: Box::new(schedule.clone()) });
+    shard.jobs.scheduler.resume(key, &schedule, &mut shard.log, &shard.ctx);
+    shard.jobs.scheduler.arm_timer(&mut shard.ctx);
+    Ok(Response::after_writes(shard, JobReply::Ignored(Vec::new())))
+}
+
+/// Checks the limits and parses the timing. `total` is the number of schedules including this one.
+fn check_schedule(name: &str, spec: &NewSchedule, total: usize, ctx: &Context) -> Result<Clock, BrokerError> {
+    let limits = [
+        ("bytes per schedule name", name.len(), SCHEDULE_NAME_BYTES_MAX),
+        ("bytes per schedule message", spec.frame.as_bytes().len(), SCHEDULE_FRAME_BYTES_MAX),
+        ("schedules", total, SCHEDULES_MAX),
+    ];
+    if let Some((limit, _, max)) = limits.into_iter().find(|(_, actual, max)| actual > max) {
+        return Err(BrokerError::Limit { what: limit, max: max as u64 });
+    }
+    Ok(spec.timing.clock_at(ctx.clock_offset()).map_err(JobError::Pattern)?)
+}
+
+/// Returns one schedule or all of them, omitting those whose queue the principal may not read.
+pub(super) fn list_schedules(
+    state: &State,
+    vhost: &Name,
+    name: Option<Arc<str>>,
+    principal: &Principal,
+) -> Vec<Arc<Schedule>> {
+    let mut schedules = match name {
+        Some(name) => state.schedules.get(&(vhost.clone(), name)).cloned().into_iter().collect(),
+        None => state.schedules.of(vhost),
+    };
+    schedules
+        .retain(|schedule| principal.check(Access::Read, Kind::Queue, &schedule.what.queue, vhost).is_ok());
+    schedules
+}
+
+pub(super) fn remove_schedule(shard: &mut Shard, vhost: &Name, name: Arc<str>) -> Response {
+    match shard.jobs.scheduler.remove((vhost.clone(), name), &mut shard.log) {
+        Some(gate) => Response::after(gate, JobReply::Count(1)),
+        None => Response::immediate(JobReply::Count(0)),
+    }
+}
+
+/// Resumes the stored schedules after recovery.
+pub(crate) fn start_schedules(shard: &mut Shard) {
+    let stored = shard.log.durable().schedules.iter();
+    let stored: Vec<_> = stored.map(|(key, schedule)| (key.clone(), Arc::clone(schedule))).collect();
+    for (key, schedule) in stored {
+        shard.jobs.scheduler.resume(key, &schedule, &mut shard.log, &shard.ctx);
+    }
+    // The stored times may have been computed with another clock offset.
+    realign_schedules(shard, 0);
+}
+
+/// Recomputes the next runs after the system clock has stepped by `step_ms`.
+pub(crate) fn realign_schedules(shard: &mut Shard, step_ms: i64) {
+    shard.jobs.scheduler.realign(step_ms, &mut shard.log, &shard.ctx);
+    shard.jobs.scheduler.arm_timer(&mut shard.ctx);
+}
+
+/// Runs one slice of the schedules that are due.
+pub(crate) fn on_schedule_timer(shard: &mut Shard) {
+    if !shard.jobs.scheduler.take_timer(shard.ctx.now) {
+        return;
+    }
+    for _ in 0..SLICE_MESSAGES_MAX {
+        let Some(key) = shard.jobs.scheduler.pop_due(shard.ctx.now) else {
+            return shard.jobs.scheduler.arm_timer(&mut shard.ctx);
+        };
+        if let Some(schedule) = shard.log.durable().schedules.get(&key).cloned() {
+            let (next_ms, runs) = run_schedule(shard, &key.0, &schedule);
+            shard.jobs.scheduler.reschedule(key, next_ms, runs, &mut shard.log);
+        }
+        if shard.log.is_pass_full() {
+            break;
+        }
+    }
+    shard.jobs.scheduler.yield_now(&mut shard.ctx);
+}
+
+/// Pushes a schedule's job. Returns the time of the next run, if any, and the new run count.
+fn run_schedule(shard: &mut Shard, vhost: &Name, schedule: &Schedule) -> (Option<u64>, u64) {
+    let (spec, now) = (&schedule.what, shard.ctx.now);
+    let mut runs = schedule.runs;
+    let next_ms = match spec.timing.clock_at(shard.ctx.clock_offset()) {
+        Ok(clock) => clock.next(schedule.next_ms, now.wall_ms),
+        // The schedule may use syntax from another release, or a time zone that this machine lacks.
+        Err(error) => {
+            tracing::warn!(name = %schedule.name, %error, "invalid schedule timing; retrying in one day");
+            return (Some(now.wall_ms.saturating_add(INVALID_TIMING_DELAY_MS)), runs);
+        }
+    };
+    if spec.needs_worker && !shard.jobs.workers.has_live_worker(vhost, &spec.queue, now) {
+        notify_schedule_run(shard, vhost, schedule, JobDue::Unserved);
+        return (next_ms, runs);
+    }
+    let job = NewJob {
+        queue: spec.queue.clone(),
+        id: None,
+        frame: spec.frame.clone(),
+        delay_ms: spec.delay_ms,
+        created_ms: None,
+        terms: spec.terms.clone(),
+        ties: NewTies::default(),
+        group: None,
+    };
+    match push_job(shard, DETACHED, vhost, job, None, PushMode::Single) {
+        Ok(_) => {
+            runs = runs.saturating_add(1);
+            notify_schedule_run(shard, vhost, schedule, JobDue::Made);
+        }
+        Err(error) => {
+            notify_schedule_run(shard, vhost, schedule, JobDue::Refused(error.to_string()));
+            tracing::warn!(name = %schedule.name, queue = %spec.queue, %error, "failed to push scheduled job");
+        }
+    }
+    (next_ms.filter(|_| spec.runs_max.is_none_or(|max| runs < max)), runs)
+}

@@ -1,0 +1,82 @@
+//! Stalled jobs, whose lock expired or whose worker stopped sending heartbeats.
+//!
+//! Missed heartbeats never stall a locked job, so a job cannot run twice while its lock is valid.
+
+use super::events::{emit, notify};
+use super::fail::{fail_permanently, requeue_with_backoff};
+use super::locks::{release_job, settle_released};
+use super::storage::requeue_job;
+use crate::record::SeqSet;
+use crate::shard::handlers::Shard;
+use crate::shard::job::lifecycle::Failure;
+use crate::shard::job::{Attempt, Location, lifecycle};
+use crate::shard::timers::Timer;
+use crate::state::JobEntry;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::job::{Job, JobReason};
+use crate::types::request::{JobAside, JobEventKind};
+
+/// Schedules the heartbeat check of an attempt, if stall detection applies to it.
+pub(super) fn arm_stall_timer(shard: &mut Shard, (queue, seq): Location, attempt: &Attempt) {
+    let Some(deadline_ms) = attempt.stall_deadline(shard.log.durable(), (queue, seq)) else { return };
+    let now = shard.ctx.now;
+    let due_ms = now.mono_ms.saturating_add(deadline_ms.saturating_sub(now.wall_ms)).max(1);
+    shard.ctx.timers.add(due_ms, Timer::JobStall(queue, seq.0, attempt.started_ms));
+}
+
+/// Stalls the attempt that began at `started_ms`, unless a heartbeat has moved its deadline.
+pub(crate) fn on_stall_timer(shard: &mut Shard, queue: QueueId, seq: u64, started_ms: u64) {
+    let location = (queue, Seq(seq));
+    let Some(attempt) = shard.jobs.attempts.started_at(location, started_ms) else { return };
+    let Some(deadline_ms) = attempt.stall_deadline(shard.log.durable(), location) else { return };
+    if deadline_ms > shard.ctx.now.wall_ms {
+        return arm_stall_timer(shard, location, &attempt);
+    }
+    let Some(entry) = shard.log.durable().jobs.at(queue, seq) else { return };
+    release_job(shard, &entry);
+    let mut job = entry.job.clone();
+    if count_stall(shard, &entry, &mut job, Some(attempt)) {
+        return requeue_with_backoff(shard, &entry, job);
+    }
+    let failure = Failure::new(JobReason::Stalled, format!("Job stalled {} times", job.stalls));
+    fail_stalled(shard, &entry, job, failure, Some(started_ms));
+}
+
+/// Stalls the jobs among messages whose leases expired. They are retried without a backoff. Returns the other
+/// messages.
+pub(crate) fn on_leases_expired(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> SeqSet {
+    settle_released(shard, queue, seqs, |shard, entry, attempt| {
+        shard.jobs.attempts.retire_token(attempt);
+        notify(shard, &entry, JobAside::LockOver);
+        let mut job = entry.job.clone();
+        if count_stall(shard, &entry, &mut job, attempt) {
+            return requeue_job(shard, &entry, job, shard.ctx.now.wall_ms);
+        }
+        let failure = if job.attempts >= job.terms.max_attempts {
+            Failure::new(JobReason::Attempts, format!("Lock expired at max attempts ({})", job.attempts))
+        } else {
+            Failure::new(JobReason::Stalled, "Job stalled")
+        };
+        fail_stalled(shard, &entry, job, failure, None);
+    })
+}
+
+/// Records a stall in `job` and emits the event. Returns whether the job may be retried.
+fn count_stall(shard: &mut Shard, entry: &JobEntry, job: &mut Job, attempt: Option<Attempt>) -> bool {
+    let policy = shard.log.durable().jobs.care(entry.home);
+    let will_retry = lifecycle::record_stall(job, attempt, &policy, shard.ctx.now.wall_ms);
+    emit(shard, entry, JobEventKind::Stalled { count: job.stalls, goes_on: will_retry });
+    will_retry
+}
+
+fn fail_stalled(
+    shard: &mut Shard,
+    entry: &JobEntry,
+    mut job: Job,
+    failure: Failure,
+    started_ms: Option<u64>,
+) {
+    lifecycle::record_failure(&mut job, &failure, started_ms, shard.ctx.now.wall_ms);
+    job.started_ms = None;
+    fail_permanently(shard, entry, job, failure);
+}

@@ -1,0 +1,104 @@
+//! Job counts and statistics of queues and vhosts.
+
+use std::collections::HashSet;
+
+use super::schedules::list_schedules;
+use super::throttle::job_groups;
+use crate::shard::handlers::Shard;
+use crate::shard::job::Finish;
+use crate::shard::queue::RoundRobin;
+use crate::state::{QueueState, State};
+use crate::types::error::{Access, Kind};
+use crate::types::ids::QueueId;
+use crate::types::job::JobPhase;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::{JobCounts, JobFigures, JobQueueFigures, JobWorker};
+
+/// Counts a queue's jobs by state. Messages from other protocols count as jobs, which they become when
+/// pulled.
+pub(super) fn count_jobs(shard: &Shard, id: QueueId) -> JobCounts {
+    let Some(queue) = shard.queues.get(id) else { return JobCounts::default() };
+    let jobs = &shard.log.durable().jobs;
+    let prioritized = queue.ready().prioritized_count();
+    JobCounts {
+        is_paused: jobs.is_paused(id),
+        waiting: shard.queues.ready_count(id, &shard.log).saturating_sub(prioritized),
+        prioritized,
+        delayed: queue.withheld(),
+        active: queue.leased(),
+        dependent: jobs.count(id, JobPhase::Dependent),
+        completed: jobs.count(id, JobPhase::Completed),
+        failed: jobs.count(id, JobPhase::Failed),
+    }
+}
+
+/// Counts ready and delayed jobs by ascending priority. The cost is linear in priorities and delayed jobs.
+pub(super) fn count_by_priority(shard: &Shard, id: QueueId) -> Vec<(i32, u64)> {
+    let (Some(queue), Some(state)) = (shard.queues.get(id), shard.log.queue(id)) else { return Vec::new() };
+    queue.ready().by_priority(state, shard.queues.ready_count(id, &shard.log))
+}
+
+/// Counts the ready and delayed jobs that belong to a group.
+pub(super) fn count_grouped(shard: &Shard, queue: QueueId) -> u64 {
+    job_groups(shard, queue).map_or(0, RoundRobin::count_all)
+}
+
+/// Returns the queues that have been used for jobs and that the principal may read.
+fn readable_queues<'a>(
+    state: &'a State,
+    vhost: &Name,
+    principal: &Principal,
+) -> impl Iterator<Item = &'a QueueState> {
+    state.jobs.queues().filter_map(|id| state.queue(id)).filter(|queue| {
+        queue.vhost == *vhost && principal.check(Access::Read, Kind::Queue, &queue.spec.name, vhost).is_ok()
+    })
+}
+
+pub(super) fn list_queues(state: &State, vhost: &Name, principal: &Principal) -> Vec<Name> {
+    readable_queues(state, vhost, principal).map(|queue| queue.spec.name.clone()).collect()
+}
+
+pub(super) fn list_workers(shard: &mut Shard, vhost: &Name, principal: &Principal) -> Vec<JobWorker> {
+    shard.jobs.workers.list(vhost, principal, &shard.ctx)
+}
+
+/// Collects a vhost's statistics. Queues, workers, schedules and locks are filtered by read permission.
+pub(super) fn vhost_stats(shard: &mut Shard, vhost: &Name, principal: &Principal) -> JobFigures {
+    let [totals, per_second] = shard.jobs.stats.totals_and_rates(vhost, shard.ctx.now);
+    let workers = list_workers(shard, vhost, principal);
+    let state = shard.log.durable();
+    let mut queues: Vec<_> = readable_queues(state, vhost, principal).collect();
+    queues.sort_unstable_by_key(|queue| &queue.spec.name);
+    let visible: HashSet<QueueId> = queues.iter().map(|queue| queue.id).collect();
+    JobFigures {
+        uptime_ms: shard.ctx.now.mono_ms,
+        totals,
+        per_second,
+        queues: queues.into_iter().map(|queue| queue_stats(shard, queue)).collect(),
+        workers,
+        schedules: list_schedules(state, vhost, None, principal),
+        locks: state.jobs.locks().filter(|((queue, _), _)| visible.contains(queue)).count() as u64,
+        full_since_ms: shard.flow_control.disk_full_since_ms(),
+    }
+}
+
+fn queue_stats(shard: &Shard, queue: &QueueState) -> JobQueueFigures {
+    let total = |finish| shard.jobs.stats.history(shard.log.durable(), queue.id, finish).total;
+    JobQueueFigures {
+        name: queue.spec.name.clone(),
+        counts: count_jobs(shard, queue.id),
+        pushed: shard.jobs.stats.pushed(queue.id),
+        ended: [Finish::Completed, Finish::Failed].map(total),
+    }
+}
+
+/// Logs the history of the minute that has just ended.
+pub(crate) fn on_history_timer(shard: &mut Shard) {
+    shard.jobs.stats.on_timer(&mut shard.log, &mut shard.ctx);
+}
+
+/// Logs the history of the current minute before shutdown.
+pub(crate) fn flush_history(shard: &mut Shard) {
+    shard.jobs.stats.flush(&mut shard.log);
+}

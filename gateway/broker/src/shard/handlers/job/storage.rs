@@ -1,0 +1,142 @@
+//! Stores, moves and removes jobs together with their messages.
+//!
+//! The caller must release a job's lease before moving or removing it.
+
+use framegate_frame::Frame;
+use framegate_storage::Lsn;
+
+use super::queues::ensure_archive;
+use crate::record::{Body, PackedJob, Record, SeqSet};
+use crate::shard::context::Context;
+use crate::shard::handlers::{Shard, enqueue, removal};
+use crate::shard::job::{Location, lifecycle};
+use crate::shard::log::ShardLog;
+use crate::state::JobEntry;
+use crate::types::ids::QueueId;
+use crate::types::job::{Job, JobId, JobPhase};
+use crate::types::message::Envelope;
+use crate::types::removal::RemovalReason;
+
+/// A job's message, ready to be enqueued.
+pub(super) struct JobMessage {
+    pub(super) envelope: Envelope,
+    frame: Option<Frame>,
+    /// Where the frame is already stored.
+    body: Option<Body>,
+    frame_len: u32,
+}
+
+impl JobMessage {
+    pub(super) fn new(envelope: Envelope, frame: Frame, body: Option<Body>) -> Self {
+        Self { envelope, frame_len: frame_len(&frame), frame: Some(frame), body }
+    }
+
+    /// Refers to the stored message of a job that is entering `phase`.
+    pub(super) fn existing(shard: &Shard, (queue, seq): Location, phase: JobPhase) -> Option<Self> {
+        let state = shard.log.durable().queue(queue)?;
+        let (envelope, frame_len) = (state.envelope(seq)?, state.slots.get(seq.0)?.len);
+        let body = shard.log.body_reference(queue, seq);
+        // An archived job is rarely read, so its frame is not cached if the log has it.
+        let needs_frame = phase == JobPhase::Queued || !envelope.persistent || body.is_none();
+        let frame = if needs_frame { shard.bodies.frame(queue, seq.0).cloned() } else { None };
+        Some(Self { envelope, frame, body, frame_len })
+    }
+
+    pub(super) fn enqueue(self, shard: &mut Shard, queue: QueueId) -> Location {
+        let (seq, ..) =
+            enqueue::enqueue(shard, queue, self.envelope, self.frame.as_ref(), self.body, self.frame_len);
+        (queue, seq)
+    }
+}
+
+fn frame_len(frame: &Frame) -> u32 {
+    u32::try_from(frame.as_bytes().len()).unwrap_or(u32::MAX)
+}
+
+pub(super) fn new_job_id(ctx: &mut Context) -> JobId {
+    let mut buffer = [0; uuid::fmt::Hyphenated::LENGTH];
+    JobId::from(&*ctx.ids.uuid_v7(ctx.now.wall_ms).hyphenated().encode_lower(&mut buffer))
+}
+
+pub(super) fn insert_job(log: &mut ShardLog, entry: &JobEntry) -> Lsn {
+    log.append_synced(Record::Job(PackedJob::from(entry)))
+}
+
+/// Changes a job without moving its message.
+pub(super) fn update_job(log: &mut ShardLog, entry: &JobEntry, update: impl FnOnce(&mut Job)) -> Lsn {
+    let mut job = entry.job.clone();
+    update(&mut job);
+    log.append_synced(Record::Job(PackedJob::at(entry.place, entry, &job)))
+}
+
+/// Replaces a job's data in place. A worker that already has the job keeps the old data.
+pub(super) fn replace_data(shard: &mut Shard, (queue, seq): Location, frame: Frame, body: Option<Body>) {
+    let body = body.unwrap_or(Body::Memory { len: frame_len(&frame) });
+    shard.log.write(Record::Move { queue, seq, body }, Some(&frame), true);
+    shard.bodies.replace(queue, seq, frame);
+}
+
+pub(super) fn remove_job(shard: &mut Shard, entry: &JobEntry, reason: RemovalReason) {
+    let (queue, seq) = entry.place;
+    shard.queues.withdraw(queue, seq, &shard.log);
+    removal::remove(shard, queue, &SeqSet::one(seq), reason);
+}
+
+/// Stores `job` at the tail of its queue, ready at `run_ms`.
+pub(super) fn requeue_job(shard: &mut Shard, entry: &JobEntry, mut job: Job, run_ms: u64) {
+    job.phase = JobPhase::Queued;
+    job.run_ms = run_ms;
+    relocate(shard, entry, &job, entry.home);
+    remove_vacated(shard, &[entry.place]);
+}
+
+/// Moves a finished job to the archive. Returns its old location, which the caller passes to
+/// `remove_vacated`. If the archive cannot be created, the job is removed instead.
+pub(super) fn archive_job(shard: &mut Shard, entry: &JobEntry, job: &Job) -> Option<Location> {
+    let Ok(archive) = ensure_archive(shard, &entry.vhost) else {
+        remove_job(shard, entry, RemovalReason::JobRetention);
+        return None;
+    };
+    relocate(shard, entry, job, archive);
+    Some(entry.place)
+}
+
+/// Enqueues the job's message in `target` and stores `job` there. The old message remains until
+/// `remove_vacated`.
+pub(super) fn relocate(shard: &mut Shard, entry: &JobEntry, job: &Job, target: QueueId) {
+    let Some(mut message) = JobMessage::existing(shard, entry.place, job.phase) else { return };
+    let is_queued = job.phase == JobPhase::Queued;
+    let envelope = &mut message.envelope;
+    envelope.priority = Some(job.terms.priority).filter(|priority| *priority != 0);
+    envelope.newest_first = job.terms.newest_first;
+    envelope.deliver_at_ms = if is_queued && job.run_ms > shard.ctx.now.wall_ms { job.run_ms } else { 0 };
+    envelope.attempts = 0;
+    if !is_queued {
+        (envelope.expires_at_ms, envelope.ttl_ms) = (0, None);
+    } else if entry.job.phase == JobPhase::Dependent {
+        envelope.expires_at_ms = lifecycle::expires_at_ms(&job.terms, job.created_ms);
+        envelope.ttl_ms = job.terms.ttl_ms;
+    }
+    let (source, seq) = entry.place;
+    shard.queues.withdraw(source, seq, &shard.log);
+    let location = message.enqueue(shard, target);
+    shard.log.append_synced(Record::Job(PackedJob::at(location, entry, job)));
+}
+
+/// Removes the old messages of relocated jobs, with one record for consecutive locations in the same queue.
+pub(super) fn remove_vacated(shard: &mut Shard, locations: &[Location]) {
+    for run in locations.chunk_by(|a, b| a.0 == b.0) {
+        let (queue, _) = run[0];
+        let seqs = SeqSet::from_unsorted(run.iter().map(|(_, seq)| *seq).collect());
+        removal::remove(shard, queue, &seqs, RemovalReason::Moved);
+    }
+}
+
+/// Removes jobs and locks whose message did not survive the restart.
+pub(crate) fn remove_orphans(shard: &mut Shard) {
+    let state = shard.log.durable();
+    let has_message = |queue, seq| state.queue(queue).is_some_and(|queue| queue.slots.get(seq).is_some());
+    for (queue, seq) in state.jobs.lost(has_message) {
+        shard.log.append(Record::Ack { queue, seqs: SeqSet::one(seq) });
+    }
+}

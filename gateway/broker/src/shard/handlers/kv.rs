@@ -1,0 +1,58 @@
+//! Reads and writes of the plugins' key-value store.
+
+use framegate_storage::{BodyStatus, Lsn, StoredBody};
+
+use super::{Shard, publish};
+use crate::limits::{KV_PAGE_BYTES, KV_PAGE_ENTRIES_MAX};
+use crate::record::{Body, Record};
+use crate::shard::bodies::DeferredRead;
+use crate::shard::command::KvRead;
+use crate::shard::log::frame_len;
+use crate::state::OPEN_BLOCK;
+use crate::types::kv::KvWrite;
+
+/// Applies a put or a delete, and returns the LSN at which it is durable.
+pub(super) fn write(shard: &mut Shard, KvWrite { key, value }: KvWrite, blob: Option<&StoredBody>) -> Lsn {
+    let record = match &value {
+        Some(frame) => {
+            let body = publish::blob_reference(shard, blob).unwrap_or(Body::Memory { len: frame_len(frame) });
+            Record::Put { key, body }
+        }
+        None => Record::Delete { key },
+    };
+    shard.log.write(record, value.as_ref(), true).0
+}
+
+/// Selects one page of a range and passes it to the reader pool.
+pub(super) fn read(shard: &mut Shard, request: KvRead) {
+    let log = &mut shard.log;
+    if !log.is_writable() {
+        let _ = request.reply.send(Err(shard.ctx.shared.closed_error()));
+        return;
+    }
+    let (mut page, mut discarded, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for value in log.durable().kv.range(&request.range) {
+        if page.len() == KV_PAGE_ENTRIES_MAX || bytes >= KV_PAGE_BYTES {
+            break;
+        }
+        if value.body.block.0 != OPEN_BLOCK
+            && matches!(log.store().body_status(log.claim().shard, value.body), BodyStatus::Discarded)
+        {
+            discarded.push(value.key.clone());
+        } else {
+            bytes += value.body.len as usize;
+            page.push(value.clone());
+        }
+    }
+    for key in discarded {
+        tracing::warn!(?key, "deleting a plugin key whose value was discarded by a repair");
+        log.append(Record::Delete { key });
+    }
+    if page.iter().all(|value| value.body.block.0 != OPEN_BLOCK) {
+        shard.bodies.readers().values(request, page);
+    } else if let Err(error) = shard.deferred_reads.check_capacity() {
+        let _ = request.reply.send(Err(error));
+    } else {
+        shard.deferred_reads.push(DeferredRead::Kv(request));
+    }
+}

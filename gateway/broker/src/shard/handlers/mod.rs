@@ -1,0 +1,202 @@
+//! The [`Shard`] and its handlers: the functions that coordinate several components.
+//!
+//! The struct is defined here so that only handlers can access its fields. Handlers keep no state, and act
+//! on a component's result immediately, so that all records of one operation are in the same block.
+//!
+//! A queued message passes through `request`, `publish`, `enqueue`, `dispatch`, `settle` and `removal`.
+
+mod atomic;
+mod bodies;
+mod browse;
+mod connection;
+mod consume;
+mod dead_letter;
+mod define;
+mod delayed_exchange;
+mod dispatch;
+mod enqueue;
+mod exchange;
+mod expiry;
+mod group;
+mod job;
+mod kv;
+mod overflow;
+mod pass;
+mod publish;
+mod pull;
+mod query;
+mod removal;
+mod reply;
+mod request;
+mod settle;
+mod startup;
+mod storage;
+#[cfg(test)]
+mod testing;
+mod topic;
+mod undeliverable;
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use framegate_storage::{Claim, Lsn, ShardStore};
+
+use crate::clock::{ClockOffset, Now};
+use crate::routing::TopologyEditor;
+use crate::shard::bodies::{BlobWriter, BodyCache, DeferredReads};
+use crate::shard::command::{Command, CommandSender};
+use crate::shard::compaction::Compactor;
+use crate::shard::consumer::Consumers;
+use crate::shard::context::Context;
+use crate::shard::events::{Emitter, Events};
+use crate::shard::flow_control::FlowControl;
+use crate::shard::group::Groups;
+use crate::shard::job::Jobs;
+use crate::shard::log::ShardLog;
+use crate::shard::outbox::Outboxes;
+use crate::shard::queue::Queues;
+use crate::shard::topic::Topics;
+use crate::shard::work::WorkQueue;
+use crate::shared::Shared;
+use crate::state::State;
+use crate::types::error::{BrokerError, Kind};
+use crate::types::name::Name;
+
+/// The state machine of one shard.
+pub(crate) struct Shard {
+    ctx: Context,
+    log: ShardLog,
+    topology: TopologyEditor,
+    queues: Queues,
+    consumers: Consumers,
+    bodies: BodyCache,
+    deferred_reads: DeferredReads,
+    blobs: BlobWriter,
+    outboxes: Outboxes,
+    topics: Topics,
+    groups: Groups,
+    jobs: Jobs,
+    events: Events,
+    work: WorkQueue,
+    flow_control: FlowControl,
+    compactor: Compactor,
+}
+
+impl Shard {
+    /// Builds a shard from recovered state. Its background threads report back through `commands`.
+    pub(crate) fn new(
+        state: State,
+        claim: Claim,
+        store: Arc<dyn ShardStore>,
+        shared: Arc<Shared>,
+        commands: &CommandSender,
+        now: Now,
+    ) -> io::Result<Self> {
+        startup::recover(
+            ShardLog::new(state, store, claim, Arc::clone(&shared)),
+            Context::new(shared, now),
+            commands,
+        )
+    }
+
+    /// Handles one command. Its records and effects are buffered until [`end_pass`](Self::end_pass).
+    pub(crate) fn handle(&mut self, command: Command, now: Now) {
+        self.ctx.advance(now);
+        request::handle_command(self, command);
+    }
+
+    /// Runs a bounded number of the timers that are due.
+    pub(crate) fn run_timers(&mut self, now: Now) {
+        self.ctx.advance(now);
+        pass::run_timers(self);
+    }
+
+    /// Dispatches messages, hands the open block to the store and flushes effects.
+    pub(crate) fn end_pass(&mut self) {
+        pass::end(self);
+    }
+
+    /// Returns the monotonic time of the next timer.
+    pub(crate) fn next_timer(&self) -> Option<u64> {
+        self.ctx.timers.next_deadline()
+    }
+
+    /// Returns whether another pass is needed even without a command or timer.
+    pub(crate) fn has_more(&self) -> bool {
+        self.queues.has_dirty() || self.has_unfinished_work()
+    }
+
+    fn has_unfinished_work(&self) -> bool {
+        !self.work.is_empty() || self.queues.has_pending_overflow()
+    }
+
+    pub(crate) fn log(&self) -> &ShardLog {
+        &self.log
+    }
+
+    /// Updates the clock offset. If it changed, the system clock has stepped and schedules are realigned.
+    pub(crate) fn set_clock_offset(&mut self, now: Now, offset: ClockOffset) {
+        let step_ms = self.ctx.clock_offset().0 - offset.0;
+        if step_ms == 0 {
+            return;
+        }
+        self.ctx.advance(now);
+        self.ctx.shared.clock_offset_ms.store(offset.0, Ordering::Relaxed);
+        if self.log.is_writable() {
+            job::realign_schedules(self, step_ms);
+        }
+    }
+
+    /// Runs passes until no operation is partly applied.
+    pub(crate) fn complete_work(&mut self) {
+        while self.has_unfinished_work() && !self.log.has_failed() {
+            self.end_pass();
+        }
+    }
+
+    /// Appends the final block of a clean shutdown, and returns its last LSN.
+    pub(crate) fn finish(&mut self) -> Lsn {
+        storage::close_log(self)
+    }
+
+    /// Returns whether `lsn` is durable, or never will be.
+    pub(crate) fn is_settled(&self, lsn: Lsn) -> bool {
+        self.log.has_failed() || self.log.durable_lsn() >= lsn
+    }
+
+    pub(crate) fn snapshot_for_shutdown(&mut self) {
+        if self.work.is_empty() {
+            self.compactor.snapshot_for_shutdown(&self.log, &self.ctx);
+        }
+    }
+
+    pub(crate) fn is_snapshot_running(&self) -> bool {
+        self.compactor.is_snapshot_running()
+    }
+
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.flow_control.is_disk_full()
+    }
+
+    /// Gives up on the writes that are waiting for disk space.
+    pub(crate) fn abandon_writes(&mut self) {
+        let records = self.log.last_lsn().0.saturating_sub(self.log.durable_lsn().0);
+        tracing::error!(records, "stopping with a full disk; unconfirmed records were not written");
+        self.compactor.detach();
+    }
+
+    /// Ends all subscriptions and joins the background threads.
+    pub(crate) fn close(mut self) {
+        self.topics.close();
+    }
+
+    fn emit(&mut self) -> Emitter<'_> {
+        let Self { events, topology, log, bodies, outboxes, ctx, .. } = self;
+        Emitter { events, topology, log, bodies, outboxes, ctx }
+    }
+}
+
+fn not_found(kind: Kind, name: &Name, vhost: &Name) -> BrokerError {
+    BrokerError::NotFound { kind, name: name.clone(), vhost: vhost.clone() }
+}

@@ -1,0 +1,114 @@
+//! Enforces the length and byte limits of queues. Only ready messages count against them.
+
+use framegate_frame::Frame;
+
+use super::{Shard, dead_letter, dispatch};
+use crate::limits::SLICE_MESSAGES_MAX;
+use crate::record::SeqSet;
+use crate::routing::Targets;
+use crate::shard::ids::IdMap;
+use crate::types::error::BrokerError;
+use crate::types::ids::QueueId;
+use crate::types::message::{DeathReason, Envelope};
+use crate::types::name::Name;
+use crate::types::properties::Overflow;
+
+/// What the parts of an atomic request will add to one queue.
+#[derive(Default)]
+pub(super) struct Reservation {
+    messages: u64,
+    bytes: u64,
+}
+
+/// Returns the size with which a message counts against a byte limit.
+pub(super) fn data_bytes(frame: &Frame) -> u32 {
+    u32::try_from(frame.data().len()).unwrap_or(u32::MAX)
+}
+
+/// Returns whether the additions would exceed the queue's limits, even after delivering what it can.
+fn is_full(shard: &mut Shard, queue: QueueId, messages: u64, bytes: u64) -> bool {
+    if !shard.queues.exceeds_limit(queue, messages, bytes, &shard.log) {
+        return false;
+    }
+    if shard.queues.begin_drain() {
+        dispatch::run(shard, queue);
+        shard.queues.end_drain();
+    }
+    shard.queues.exceeds_limit(queue, messages, bytes, &shard.log)
+}
+
+fn rejects_when_full(shard: &Shard, queue: QueueId) -> bool {
+    shard
+        .log
+        .queue(queue)
+        .is_some_and(|state| state.is_limited() && state.spec.properties.overflow != Overflow::DropHead)
+}
+
+/// Returns the queue's name if it rejects a message, and dead-letters the message if its policy says so.
+pub(super) fn rejects(shard: &mut Shard, queue: QueueId, envelope: &Envelope, frame: &Frame) -> Option<Name> {
+    if !rejects_when_full(shard, queue) || !is_full(shard, queue, 1, data_bytes(frame).into()) {
+        return None;
+    }
+    let state = shard.log.queue(queue)?;
+    if state.spec.properties.overflow == Overflow::RejectPublishDeadLetter {
+        shard.queues.push_rejected(state, envelope, frame, shard.ctx.now.wall_ms);
+    }
+    Some(state.spec.name.clone())
+}
+
+/// Returns whether a queue's length limit rejects a message whose frame is not in memory.
+pub(super) fn rejects_by_length(shard: &mut Shard, queue: QueueId) -> bool {
+    rejects_when_full(shard, queue) && is_full(shard, queue, 1, 0)
+}
+
+/// Adds one publish of an atomic request to `reservations`, and fails if a target would reject it.
+pub(super) fn reserve(
+    shard: &mut Shard,
+    targets: &Targets,
+    frame: &Frame,
+    reservations: &mut IdMap<QueueId, Reservation>,
+) -> Result<(), BrokerError> {
+    for &queue in &targets.queues {
+        if rejects_when_full(shard, queue) {
+            let reservation = reservations.entry(queue).or_default();
+            reservation.messages += 1;
+            reservation.bytes += u64::from(data_bytes(frame));
+            if is_full(shard, queue, reservation.messages, reservation.bytes) {
+                return Err(full_error(shard, queue));
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn full_error(shard: &Shard, queue: QueueId) -> BrokerError {
+    BrokerError::QueueFull {
+        name: shard.log.queue(queue).map(|state| state.spec.name.clone()).unwrap_or_default(),
+    }
+}
+
+/// Dead-letters rejected publishes and trims drop-head queues. Queues that overflow as a result join the
+/// same list, so a chain of full queues causes no recursion.
+pub(super) fn enforce_limits(shard: &mut Shard) {
+    for _ in 0..SLICE_MESSAGES_MAX {
+        if let Some(letter) = shard.queues.pop_rejected() {
+            dead_letter::send_rejected(shard, letter);
+            continue;
+        }
+        let Some(queue) = shard.queues.pop_overfull() else { return };
+        if is_full(shard, queue, 0, 0) {
+            drop_head(shard, queue);
+        }
+    }
+}
+
+fn drop_head(shard: &mut Shard, id: QueueId) {
+    let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) else { return };
+    let excess = queue.take_excess(state);
+    if !excess.is_empty() {
+        dead_letter::handle(shard, id, &SeqSet::from_unsorted(excess), DeathReason::MaxLen);
+        shard.queues.check_overflow(id, &shard.log);
+        // The new head may have expired, or need an expiry timer.
+        shard.queues.mark_dirty(id);
+    }
+}

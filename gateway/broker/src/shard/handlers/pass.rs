@@ -1,0 +1,88 @@
+//! The work that follows the commands of a pass: timers, dispatch, logging and flushing.
+
+use std::sync::atomic::Ordering;
+
+use super::{
+    Shard, bodies, connection, define, dispatch, expiry, group, job, overflow, publish, pull, removal,
+    settle, storage, topic,
+};
+use crate::metrics::Metrics;
+use crate::shard::timers::Timer;
+use crate::shard::work::Work;
+
+const TIMERS_PER_PASS: usize = 1024;
+
+pub(super) fn run_timers(shard: &mut Shard) {
+    let mut pulls = Vec::new();
+    for _ in 0..TIMERS_PER_PASS {
+        let Some(timer) = shard.ctx.timers.pop_due(shard.ctx.now.mono_ms) else { break };
+        match timer {
+            Timer::Lease(connection, consumer) => settle::on_lease_timer(shard, (connection, consumer)),
+            Timer::JobTimeout(queue, seq, started_ms) => job::on_timeout(shard, queue, seq, started_ms),
+            Timer::JobStall(queue, seq, started_ms) => job::on_stall_timer(shard, queue, seq, started_ms),
+            Timer::DeadJobs(queue) => job::on_dlq_timer(shard, queue),
+            Timer::Schedules => job::on_schedule_timer(shard),
+            Timer::JobMinute => job::on_history_timer(shard),
+            Timer::Dispatch(queue) => shard.queues.mark_dirty(queue),
+            Timer::JobWait(id) => job::on_wait_timeout(shard, id),
+            Timer::Pull(id) => pulls.push(id),
+            Timer::Delayed(queue) => shard.queues.on_delay_timer(queue, &shard.log, &mut shard.ctx),
+            Timer::DelayedExchange(queue, seq) => shard.queues.mark_due(queue, seq),
+            Timer::Retry(id) => group::on_retry_timer(shard, id),
+            Timer::Reload(queue) => bodies::resume(shard, queue),
+            Timer::Unused(queue) => expiry::on_unused_timer(shard, queue),
+            Timer::Expire(queue) => shard.queues.on_expiry_timer(queue, &shard.ctx),
+            Timer::DeliveryMarks => poll_delivery_marks(shard),
+            Timer::Idle => shard.log.on_idle_timer(&mut shard.ctx),
+            Timer::Retention => {
+                topic::apply_retention(shard);
+                bodies::retry_unreadable(shard);
+            }
+            Timer::Snapshot => shard.compactor.on_snapshot_timer(&mut shard.log, &shard.ctx),
+            // Relocation needs disk space before it frees any.
+            Timer::Relocation if shard.is_disk_full() => shard.compactor.postpone_batch(&mut shard.ctx),
+            Timer::Relocation => shard.compactor.read_batch(&shard.log),
+        }
+    }
+    // Pulls time out last, so that they receive messages that became ready at the same time.
+    for id in pulls {
+        pull::on_timeout(shard, id);
+    }
+}
+
+pub(super) fn end(shard: &mut Shard) {
+    // After the final block, the only remaining work is to flush effects.
+    if !shard.log.is_closing() {
+        pull::end_abandoned(shard);
+        continue_work(shard);
+        dispatch::run_pending(shard);
+        publish::flush_events(shard);
+        overflow::enforce_limits(shard);
+        define::publish_topology(shard);
+        poll_delivery_marks(shard);
+        shard.bodies.evict(&mut shard.log);
+    }
+    if shard.log.is_writable() {
+        storage::commit(shard);
+    }
+    shard.topics.release_up_to(shard.log.durable_lsn(), &shard.topology, &shard.ctx.shared);
+    let metrics = &shard.ctx.shared.metrics;
+    metrics.slots_looked_at.store(shard.queues.slots_scanned(), Ordering::Relaxed);
+    shard.outboxes.flush();
+    Metrics::add(&metrics.passes, 1);
+}
+
+fn continue_work(shard: &mut Shard) {
+    match shard.work.pop() {
+        Some(Work::Purge(purge)) => removal::continue_purge(shard, purge),
+        Some(Work::Requeue(queue, leases)) => connection::requeue_leases(shard, queue, leases),
+        Some(Work::Bulk(operation)) => job::continue_bulk(shard, *operation),
+        None => {}
+    }
+}
+
+fn poll_delivery_marks(shard: &mut Shard) {
+    if !shard.log.has_failed() && shard.queues.poll_delivery_marks(&mut shard.ctx) {
+        storage::write_delivery_marks(shard);
+    }
+}

@@ -1,0 +1,280 @@
+//! Distributes a routed message to its queues, topics and subscribers, and confirms it.
+
+use framegate_frame::Frame;
+use framegate_storage::{Lsn, StoredBody};
+use smallvec::SmallVec;
+
+use super::{Shard, define, delayed_exchange, enqueue, group, overflow, reply, topic};
+use crate::metrics::Metrics;
+use crate::record::{Body, Record};
+use crate::routing::{Parts, Targets};
+use crate::shard::command::RoutedPublish;
+use crate::shard::ids::AnswerTo;
+use crate::shard::log::frame_len;
+use crate::types::definition::QueueSpec;
+use crate::types::error::BrokerError;
+use crate::types::headers;
+use crate::types::ids::{ConnectionId, Offset, QueueId};
+use crate::types::message::Envelope;
+use crate::types::name::Name;
+use crate::types::request::{Answer, Effect, Publish, Published, Reply};
+
+/// The result of distributing a message.
+#[derive(Default)]
+pub(super) struct PublishOutcome {
+    pub(super) published: Published,
+    /// The message is safe once the log is durable up to here.
+    pub(super) gate: Lsn,
+    /// The queues that rejected the message because they are full.
+    pub(super) rejected_by: SmallVec<[QueueId; 2]>,
+}
+
+impl PublishOutcome {
+    pub(super) fn is_stored(&self) -> bool {
+        self.published.queues > 0 || self.published.offset.is_some()
+    }
+}
+
+pub(super) fn handle(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    routed: &mut RoutedPublish,
+) {
+    shard.outboxes.register_publisher(connection, &shard.flow_control);
+    // A call always waits for a reply.
+    let answer = if matches!(to, AnswerTo::Call(_)) { Answer::Reply } else { routed.publish.answer };
+    let outcome = match apply(shard, to, connection, vhost, routed) {
+        Ok(outcome) => outcome,
+        Err(error) if answer == Answer::Watermark => return reply::refuse_publish(shard, to, error),
+        Err(error) => return reply::ungated(shard, to, Err(error)),
+    };
+    match (answer, outcome.rejected_by.first()) {
+        (Answer::Reply, None) => {
+            reply::send(shard, to, outcome.gate, Ok(Reply::Published(outcome.published)));
+        }
+        (Answer::Reply, Some(&queue)) => reply::ungated(shard, to, Err(overflow::full_error(shard, queue))),
+        (Answer::Watermark, None) => {
+            if let AnswerTo::Request(_, upto) = to {
+                shard.outboxes.push_ordered(connection, outcome.gate, Effect::Confirmed { upto }, &shard.log);
+            }
+        }
+        (Answer::Watermark, Some(&queue)) => {
+            reply::refuse_publish(shard, to, overflow::full_error(shard, queue));
+        }
+        _ => {}
+    }
+}
+
+/// Publishes a message unless it is a duplicate. An unroutable mandatory message is returned to its sender.
+pub(super) fn apply(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    routed: &mut RoutedPublish,
+) -> Result<PublishOutcome, BrokerError> {
+    let RoutedPublish { publish, targets, blob } = routed;
+    let now_ms = shard.ctx.now.wall_ms;
+    if let Some(dedup) = &publish.dedup
+        && let Some(original) = shard.log.durable().dedups.get(&dedup.key, now_ms)
+    {
+        if original.content != dedup.content {
+            return Err(BrokerError::Conflict);
+        }
+        let cursor = original.offset.map(|_| shard.topics.cursor(original.lsn));
+        let published =
+            Published { queues: 0, offset: original.offset, cursor, duplicate: true, routed: true };
+        return Ok(PublishOutcome { published, gate: original.lsn, rejected_by: SmallVec::new() });
+    }
+    create_targets(shard, connection, vhost, publish, targets)?;
+    Metrics::add(&shard.ctx.shared.metrics.published, 1);
+    Metrics::add(&shard.ctx.shared.metrics.published_bytes, publish.frame.as_bytes().len() as u64);
+    shard.emit().message_published(vhost, publish);
+
+    let body = blob_reference(shard, blob.as_ref());
+    let outcome = distribute(shard, vhost, build_envelope(publish, now_ms), &publish.frame, body, targets);
+    if outcome.is_stored() {
+        shard.emit().message_routed(vhost, publish, targets);
+    }
+    if publish.mandatory
+        && !outcome.published.routed
+        && let AnswerTo::Request(_, id) = to
+    {
+        shard.emit().message_returned(vhost, publish);
+        let envelope = Box::new(build_envelope(publish, now_ms));
+        let effect = Effect::Returned { id, envelope, frame: publish.frame.clone() };
+        shard.outboxes.push_ordered(connection, Lsn(0), effect, &shard.log);
+    }
+    Ok(outcome)
+}
+
+fn build_envelope(publish: &Publish, now_ms: u64) -> Envelope {
+    Envelope {
+        newest_first: false,
+        job_group: None,
+        exchange: publish.exchange.clone(),
+        keys: publish.keys.clone(),
+        persistent: publish.persistent,
+        priority: publish.priority,
+        deliver_at_ms: if publish.delay_ms == 0 { 0 } else { now_ms.saturating_add(publish.delay_ms) },
+        expires_at_ms: publish.ttl_ms.map_or(0, |ttl_ms| now_ms.saturating_add(ttl_ms).max(1)),
+        ttl_ms: publish.ttl_ms,
+        data_bytes: 0,
+        time_ms: now_ms,
+        dedup: publish.dedup,
+        publisher: publish.publisher.clone(),
+        attempts: 0,
+        deaths: Vec::new(),
+    }
+}
+
+/// Returns a reference to a body that was stored as a blob, and counts it towards the next snapshot.
+pub(super) fn blob_reference(shard: &mut Shard, blob: Option<&StoredBody>) -> Option<Body> {
+    let location = blob?.at;
+    shard.compactor.on_blob_stored(location.len);
+    Some(Body::At(location))
+}
+
+/// Creates the topic or queue named by the routing key if the publish asks for that, and updates `targets`.
+pub(super) fn create_targets(
+    shard: &mut Shard,
+    connection: ConnectionId,
+    vhost: &Name,
+    publish: &Publish,
+    targets: &mut Targets,
+) -> Result<(), BrokerError> {
+    let Some(key) = publish.keys.first() else { return Ok(()) };
+    if publish.create_topic {
+        let topic = topic::find_or_create(shard, vhost, key)?;
+        if !targets.topics.contains(&topic) {
+            targets.topics.insert(0, topic);
+        }
+    }
+    shard.queues.remove_stale_targets(targets);
+    if publish.create_queue && targets.queues.is_empty() && targets.topics.is_empty() {
+        let queue = match shard.topology.current().queue(vhost, key) {
+            Some(queue) => queue,
+            None => {
+                let spec = QueueSpec { name: key.clone(), durable: true, ..QueueSpec::default() };
+                define::create_queue(shard, connection, vhost, spec)?
+            }
+        };
+        targets.queues.push(queue);
+    }
+    Ok(())
+}
+
+/// Routes a message that the broker republishes. Returns `None` if its exchange does not exist.
+pub(super) fn route(shard: &Shard, vhost: &Name, envelope: &Envelope, frame: &Frame) -> Option<Targets> {
+    let parts = Parts {
+        keys: &envelope.keys,
+        headers: &|visit| shard.ctx.shared.headers.read(frame, visit),
+        property: &|property| headers::property(frame, property),
+        delayed: false,
+    };
+    let mut targets = Targets::default();
+    shard.topology.current().route_parts(vhost, &envelope.exchange, &parts, &mut targets).ok()?;
+    Some(targets)
+}
+
+/// Adds a message to each target that still exists. All copies share one stored body.
+pub(super) fn distribute(
+    shard: &mut Shard,
+    vhost: &Name,
+    mut envelope: Envelope,
+    frame: &Frame,
+    mut body: Option<Body>,
+    targets: &Targets,
+) -> PublishOutcome {
+    shard.topics.note_unretained(vhost, &envelope, targets, &mut shard.log);
+    let mut outcome = PublishOutcome::default();
+    for &queue in &targets.queues {
+        if overflow::rejects(shard, queue, &envelope, frame).is_some() {
+            outcome.rejected_by.push(queue);
+        }
+    }
+    if !outcome.rejected_by.is_empty() {
+        // The publisher will retry, and the retry must not be discarded as a duplicate.
+        envelope.dedup = None;
+    } else if let Some(queue) = targets.only_queue().filter(|queue| shard.queues.contains(*queue)) {
+        // The most common case needs no copy of the envelope.
+        (outcome.gate, _) = enqueue::deliver_or_enqueue(shard, queue, envelope, frame, body);
+        (outcome.published.queues, outcome.published.routed) = (1, true);
+        return outcome;
+    }
+
+    outcome.published.routed = !targets.watches.is_empty() || !targets.parked.is_empty();
+    for &queue in &targets.queues {
+        if !shard.queues.contains(queue) {
+            continue;
+        }
+        outcome.published.routed = true;
+        if !outcome.rejected_by.contains(&queue) {
+            let (lsn, stored) = enqueue::deliver_or_enqueue(shard, queue, envelope.clone(), frame, body);
+            (outcome.gate, body) = (outcome.gate.max(lsn), stored);
+            outcome.published.queues += 1;
+        }
+    }
+    for exchange in &targets.parked {
+        if let Some((lsn, stored)) = delayed_exchange::store(shard, vhost, exchange, &envelope, frame, body) {
+            (outcome.gate, body) = (outcome.gate.max(lsn), stored);
+        }
+    }
+    publish_to_topics(shard, vhost, envelope, frame, body, targets, &mut outcome);
+    if !outcome.published.routed {
+        Metrics::add(&shard.ctx.shared.metrics.unroutable, 1);
+    }
+    outcome
+}
+
+fn publish_to_topics(
+    shard: &mut Shard,
+    vhost: &Name,
+    envelope: Envelope,
+    frame: &Frame,
+    mut body: Option<Body>,
+    targets: &Targets,
+    outcome: &mut PublishOutcome,
+) {
+    let mut is_retained_under_key = false;
+    for &topic in &targets.topics {
+        let Some(state) = shard.log.durable().topic(topic) else { continue };
+        let offset = Offset(state.entries.next());
+        is_retained_under_key |= state.spec.name == *envelope.key();
+        // Retention and time queries use the time of the append, which is later for a dead letter.
+        let envelope = Envelope { time_ms: shard.ctx.now.wall_ms, ..envelope.clone() };
+        let record = Record::Append {
+            topic,
+            offset,
+            envelope: envelope.clone(),
+            body: body.unwrap_or(Body::Memory { len: frame_len(frame) }),
+        };
+        let (lsn, written) = shard.log.write(record, Some(frame), true);
+        body = written.or(body);
+        shard.ctx.shared.messages.count_added(1);
+        group::on_append(shard, topic, offset, lsn, frame);
+        if let Some(state) = shard.log.durable().topic(topic) {
+            shard.topics.push_retained(state, offset, lsn, envelope, frame.clone());
+        }
+
+        outcome.gate = outcome.gate.max(lsn);
+        outcome.published.routed = true;
+        if outcome.published.offset.is_none() {
+            outcome.published.offset = Some(offset);
+            outcome.published.cursor = Some(shard.topics.cursor(lsn));
+        }
+    }
+    // If the topic named by the key retains the event, subscribers of that key already receive it.
+    if !targets.watches.is_empty() && !is_retained_under_key {
+        shard.topics.push_unretained(vhost.clone(), envelope, frame.clone(), &shard.log);
+    }
+}
+
+/// Publishes the broker events that were emitted since the last call.
+pub(super) fn flush_events(shard: &mut Shard) {
+    while let Some(event) = shard.events.pop_pending() {
+        distribute(shard, &event.vhost, event.envelope, &event.frame, None, &event.targets);
+    }
+}

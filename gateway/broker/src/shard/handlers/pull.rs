@@ -1,0 +1,136 @@
+//! Pulls: requests that wait for messages until a timeout, and receive them in one reply.
+
+use super::{Shard, dispatch, group, job, reply, settle};
+use crate::shard::consumer::Pull;
+use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED, PullId};
+use crate::shard::log::QueueKind;
+use crate::shard::timers::Timer;
+use crate::shared::BodySource;
+use crate::types::group::Member;
+use crate::types::ids::{ConnectionId, QueueId, Seq, Token};
+use crate::types::request::{Fetch, JobReply, Lease, Reply};
+
+/// How often a pull that has timed out checks whether its message has been read from disk.
+const LOADING_POLL_MS: u64 = 5;
+
+/// Pulls from a queue or, as `member`, from a consumer group.
+pub(super) fn start(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    queue: QueueId,
+    fetch: Fetch,
+    member: Option<Member>,
+) {
+    shard.queues.touch(queue, &mut shard.ctx);
+    let id = match shard.consumers.add_pull(to, connection, queue, &fetch, &shard.ctx) {
+        Ok(id) => id,
+        Err(error) => return reply::ungated(shard, to, Err(error)),
+    };
+    if let Some(member) = member
+        && let Some(pull) = shard.consumers.pull(id)
+    {
+        group::join(shard, queue, pull.key, member);
+    }
+    dispatch::run(shard, queue);
+    if fetch.wait_ms == 0 {
+        on_timeout(shard, id);
+    } else if shard.consumers.pull(id).is_some() {
+        shard.ctx.schedule_after(fetch.wait_ms, Timer::Pull(id));
+    }
+}
+
+/// Answers a pull with as many ready messages as it asked for and as are cached.
+pub(super) fn serve(shard: &mut Shard, id: PullId, kind: QueueKind) {
+    let choice = shard.jobs.pulls.choice(id);
+    let Some(Pull { to, key, queue, max, mode }) = shard.consumers.take_pull(id) else { return };
+    let ready = usize::try_from(shard.queues.ready_count(queue, &shard.log)).unwrap_or(max);
+    let mut messages = Vec::with_capacity(max.min(ready));
+    while messages.len() < max
+        && let Some(seq) = job::next_message(shard, queue, &choice)
+        && job::may_deliver(shard, queue)
+        && let Some(delivery) = dispatch::deliver(shard, queue, kind, Seq(seq), key, Some(mode))
+    {
+        job::count_group_delivery(shard, queue, &delivery, &choice);
+        messages.push(delivery);
+    }
+    let remaining = shard.queues.ready_count(queue, &shard.log);
+    shard.queues.touch(queue, &mut shard.ctx);
+    finish(shard, key);
+    match shard.jobs.pulls.remove(id) {
+        Some(pull) => job::reply_to_pull(shard, to, key.0, queue, &pull, messages),
+        None => reply::ungated(shard, to, Ok(Reply::Fetched { messages, remaining })),
+    }
+}
+
+/// Ends a pull whose time is up, unless a ready message is about to become deliverable.
+pub(super) fn on_timeout(shard: &mut Shard, id: PullId) {
+    let Some(queue) = shard.consumers.pull(id).map(|pull| pull.queue) else { return };
+    if shard.queues.clear_dirty(queue) {
+        dispatch::run(shard, queue);
+        if shard.consumers.pull(id).is_none() {
+            return;
+        }
+    }
+    let is_busy = !shard.queues.is_open(queue, &shard.log)
+        || shard.bodies.is_loading(queue)
+        || shard.queues.is_dirty(queue);
+    if is_busy
+        && shard.queues.ready_count(queue, &shard.log) > 0
+        && !shard.ctx.shared.read_alarm.is_raised(BodySource::Queue(queue))
+    {
+        shard.ctx.schedule_after(LOADING_POLL_MS, Timer::Pull(id));
+    } else {
+        reply_empty(shard, id);
+    }
+}
+
+pub(super) fn reply_empty(shard: &mut Shard, id: PullId) {
+    let Some(Pull { to, key, queue, .. }) = shard.consumers.cancel_pull(id) else { return };
+    let remaining = shard.queues.ready_count(queue, &shard.log);
+    shard.queues.touch(queue, &mut shard.ctx);
+    finish(shard, key);
+    let reply = match shard.jobs.pulls.remove(id) {
+        Some(_) => Reply::Job(JobReply::Pulled(Vec::new())),
+        None => Reply::Fetched { messages: Vec::new(), remaining },
+    };
+    reply::ungated(shard, to, Ok(reply));
+}
+
+/// Updates the consumer of an answered pull. It leaves its group unless it still expects messages.
+pub(super) fn finish(shard: &mut Shard, key: ConsumerKey) {
+    if let Some(queue) = shard.consumers.finish_pull(key) {
+        group::leave(shard, queue, key.0, key.1);
+    }
+}
+
+/// Returns whether a pull's caller is still waiting, and ends the pull if not.
+pub(super) fn is_waiting(shard: &mut Shard, id: PullId) -> bool {
+    let is_waiting = shard.consumers.pull(id).is_some_and(|pull| shard.outboxes.is_caller_waiting(pull.to));
+    if !is_waiting {
+        reply_empty(shard, id);
+    }
+    is_waiting
+}
+
+/// Requeues the messages that a cancelled call never read, without counting a delivery attempt.
+pub(super) fn on_call_cancelled(shard: &mut Shard, unread: Vec<Token>) {
+    shard.outboxes.note_cancelled_call();
+    for token in unread {
+        if let Ok((key, seqs)) = shard.consumers.resolve_lease(DETACHED, &Lease::Token(token))
+            && let Some((queue, seqs)) = settle::release(shard, key, seqs)
+        {
+            settle::undo_delivery(shard, queue, &seqs);
+            shard.consumers.remove_if_idle(key);
+        }
+    }
+}
+
+/// Ends the pulls of all calls that were cancelled in this pass, with a single scan.
+pub(super) fn end_abandoned(shard: &mut Shard) {
+    if shard.outboxes.take_cancelled_flag() {
+        for id in shard.consumers.find_pulls(|pull| !shard.outboxes.is_caller_waiting(pull.to)) {
+            reply_empty(shard, id);
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Read-only queries about definitions, connections and totals.
+
+use std::sync::atomic::Ordering;
+
+use super::{Shard, exchange, group, not_found, topic};
+use crate::shard::command::Peer;
+use crate::shard::consumer::Consumers;
+use crate::shard::queue::{Queue, is_hidden};
+use crate::state::TopicState;
+use crate::types::definition::ExchangeSpec;
+use crate::types::error::{BrokerError, Kind};
+use crate::types::ids::{ConnectionId, Offset, QueueId};
+use crate::types::internal::is_internal;
+use crate::types::name::Name;
+use crate::types::request::{ConnectionInfo, ExchangeInfo, Query, QueueInfo, Reply, Stats, TopicInfo};
+
+pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply, BrokerError> {
+    Ok(match query {
+        Query::Queues => {
+            let states = shard.log.queues().filter(|state| state.vhost == *vhost && !is_hidden(state));
+            let mut queues: Vec<_> = states.filter_map(|state| queue_info(shard, state.id)).collect();
+            queues.sort_by(|a, b| a.name.cmp(&b.name));
+            Reply::Queues(queues)
+        }
+        Query::Queue(name) => {
+            let info = shard.topology.current().queue(vhost, &name).and_then(|id| queue_info(shard, id));
+            Reply::Queue(info.ok_or_else(|| not_found(Kind::Queue, &name, vhost))?)
+        }
+        Query::Exchanges => {
+            let mut exchanges: Vec<_> =
+                shard.topology.exchanges(vhost).into_iter().map(exchange_info).collect();
+            exchanges.sort_by(|a, b| a.name.cmp(&b.name));
+            Reply::Exchanges(exchanges)
+        }
+        Query::Bindings { exchange, queue } => {
+            Reply::Bindings(shard.topology.bindings(vhost, exchange.as_deref(), queue.as_ref()))
+        }
+        Query::Topics => {
+            let states = shard.log.durable().topics().filter(|topic| topic.vhost == *vhost);
+            let mut topics: Vec<_> = states.map(|topic| topic_info(shard, topic)).collect();
+            topics.sort_by(|a, b| a.name.cmp(&b.name));
+            Reply::Topics(topics)
+        }
+        Query::Topic(name) => Reply::Topic(topic_info(shard, topic::resolve(shard, vhost, &name)?)),
+        Query::Events { after, max } => Reply::Events(shard.events.recent(vhost, after, max as usize)),
+        Query::Groups(topic) => group::list(shard, vhost, topic.as_ref())?,
+        Query::Group { topic, group } => group::describe(shard, vhost, &topic, &group)?,
+        Query::Presence(topic) => group::presence(shard, vhost, &topic)?,
+        // History needs disk reads, so `topic::read_history` handles it.
+        Query::History(_) => return Err(BrokerError::NotSupported { what: "a synchronous history query" }),
+        Query::Connections => {
+            let mut connections: Vec<_> = shard
+                .outboxes
+                .peers()
+                .map(|(id, peer)| connection_info(&shard.consumers, id, peer))
+                .collect();
+            connections.sort_by_key(|connection| connection.id);
+            Reply::Connections(connections)
+        }
+        Query::Stats => Reply::Stats(stats(shard)),
+    })
+}
+
+fn stats(shard: &Shard) -> Stats {
+    let shared = &shard.ctx.shared;
+    let mut stats = Stats {
+        connections: shard.outboxes.client_count() as u64,
+        topics: shard.log.durable().topics().count() as u64,
+        subscriptions: shared.subscriptions.load(Ordering::Relaxed),
+        exchanges: shared.vhosts.iter().map(|vhost| shard.topology.exchanges(vhost).len() as u64).sum(),
+        ..Stats::default()
+    };
+    for state in shard.log.queues().filter(|state| !is_hidden(state) && !is_internal(&state.spec.name)) {
+        stats.queues += 1;
+        stats.ready += shard.queues.ready_count(state.id, &shard.log);
+        stats.unacked += shard.queues.get(state.id).map_or(0, Queue::leased);
+        stats.consumers += u64::from(shard.consumers.active_count(state.id));
+    }
+    stats
+}
+
+pub(super) fn queue_reply(shard: &Shard, id: QueueId) -> Reply {
+    queue_info(shard, id).map_or(Reply::Done, Reply::Queue)
+}
+
+fn queue_info(shard: &Shard, id: QueueId) -> Option<QueueInfo> {
+    let state = shard.log.queue(id)?;
+    Some(QueueInfo {
+        name: state.spec.name.clone(),
+        durable: state.spec.durable,
+        exclusive: state.spec.exclusive,
+        auto_delete: state.spec.auto_delete,
+        properties: state.spec.properties.clone(),
+        ready: shard.queues.ready_count(id, &shard.log),
+        unacked: shard.queues.get(id)?.leased(),
+        bytes: state.bytes,
+        consumers: shard.consumers.active_count(id),
+    })
+}
+
+pub(super) fn exchange_reply(shard: &Shard, vhost: &Name, name: &Name) -> Result<Reply, BrokerError> {
+    exchange::resolve(shard, vhost, name).map(exchange_info).map(Reply::Exchange)
+}
+
+fn exchange_info(spec: &ExchangeSpec) -> ExchangeInfo {
+    ExchangeInfo {
+        name: spec.name.clone(),
+        kind: spec.kind.clone(),
+        durable: spec.durable,
+        auto_delete: spec.auto_delete,
+        internal: spec.internal,
+        alternate: spec.alternate.clone(),
+    }
+}
+
+fn topic_info(shard: &Shard, topic: &TopicState) -> TopicInfo {
+    let limits = &shard.ctx.shared.limits;
+    TopicInfo {
+        name: topic.spec.name.clone(),
+        first: Offset(topic.entries.first()),
+        next: Offset(topic.entries.next()),
+        bytes: topic.bytes,
+        subscribers: shard.topology.subscribers(&topic.vhost, &topic.spec.name),
+        age_ms_max: topic.spec.age_ms_max.unwrap_or(limits.topic_age_ms_max),
+        bytes_max: topic.spec.bytes_max.unwrap_or(limits.topic_bytes_max),
+    }
+}
+
+fn connection_info(consumers: &Consumers, id: ConnectionId, peer: &Peer) -> ConnectionInfo {
+    let keys = consumers.keys(id);
+    ConnectionInfo {
+        id,
+        label: peer.label.clone(),
+        user: peer.user.clone(),
+        vhost: peer.vhost.clone(),
+        consumers: keys.iter().map(|key| u32::from(consumers.is_active(*key))).sum(),
+        unacked: keys.iter().map(|key| consumers.lease_count(*key) as u64).sum(),
+    }
+}

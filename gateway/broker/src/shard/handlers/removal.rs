@@ -1,0 +1,63 @@
+//! Removes messages from queues. Every removal has a reason and is counted.
+
+use super::Shard;
+use crate::record::{Record, SeqSet};
+use crate::shard::ids::is_volatile;
+use crate::shard::work::Purge;
+use crate::types::ids::QueueId;
+use crate::types::removal::RemovalReason;
+
+/// Removes messages that are no longer in the delivery order.
+pub(super) fn remove(shard: &mut Shard, queue: QueueId, seqs: &SeqSet, reason: RemovalReason) {
+    forget(shard, queue, seqs);
+    shard.log.remove_messages(queue, seqs, reason);
+    // These usually mean a mistake in the topology rather than a limit that the user chose.
+    if matches!(reason, RemovalReason::NoRoute | RemovalReason::TargetFull | RemovalReason::DeadLetterCycle)
+        && shard.ctx.should_warn(reason.as_str())
+        && let Some((vhost, queue)) = shard.log.source_name(queue)
+    {
+        let (reason, count) = (reason.as_str(), seqs.len());
+        tracing::warn!(?vhost, ?queue, reason, count, "discarding messages that no target accepted");
+    }
+}
+
+fn forget(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
+    let Some(queue) = shard.queues.get_mut(id) else { return };
+    for seq in seqs.iter() {
+        shard.bodies.remove(id, seq);
+        queue.forget_message(seq.0);
+    }
+}
+
+/// Removes all ready messages and deferred dead letters, and returns their number.
+///
+/// The purge is logged and visible to clients immediately, but is applied to the state in slices.
+pub(super) fn purge(shard: &mut Shard, id: QueueId) -> u64 {
+    let ready = shard.queues.ready_count(id, &shard.log);
+    let (Some(state), Some(queue)) = (shard.log.queue(id), shard.queues.get_mut(id)) else { return 0 };
+    let dead_letters = queue.deferred_dead_letters();
+    let mut count = dead_letters.len();
+    if let Some(seqs) = queue.begin_purge(state) {
+        count += ready;
+        if !is_volatile(id) {
+            shard.log.append_unapplied(&Record::Ack { queue: id, seqs: seqs.clone() });
+        }
+        continue_purge(shard, Purge::new(id, seqs));
+    }
+    remove(shard, id, &dead_letters, RemovalReason::Purged);
+    count
+}
+
+pub(super) fn continue_purge(shard: &mut Shard, mut purge: Purge) {
+    let id = purge.queue();
+    let Some(state) = shard.log.queue(id) else { return };
+    let slice = purge.next_slice(state);
+    forget(shard, id, &slice);
+    if let Some(queue) = shard.queues.get_mut(id) {
+        queue.on_purged(slice.len());
+    }
+    shard.log.apply_purge(id, slice);
+    if !purge.is_done() {
+        shard.work.push_purge(purge);
+    }
+}

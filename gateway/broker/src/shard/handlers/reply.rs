@@ -1,0 +1,43 @@
+//! Sends replies to connections and callers.
+
+use framegate_storage::Lsn;
+
+use super::{Shard, define, pull};
+use crate::shard::ids::AnswerTo;
+use crate::types::error::BrokerError;
+use crate::types::request::{Effect, Reply};
+
+/// Replies once the log is durable up to `gate`.
+pub(super) fn send(shard: &mut Shard, to: AnswerTo, gate: Lsn, result: Result<Reply, BrokerError>) {
+    match to {
+        AnswerTo::Request(connection, id) => {
+            shard.outboxes.push_ordered(connection, gate, Effect::Reply(id, result), &shard.log);
+        }
+        AnswerTo::Call(call) if gate > shard.log.durable_lsn() => {
+            shard.outboxes.complete_call_after(call, gate, result);
+        }
+        AnswerTo::Call(call) => {
+            // The caller may publish to a new definition as soon as it has the reply.
+            define::publish_topology(shard);
+            if let Some(Reply::Fetched { messages, .. }) = shard.outboxes.complete_call(call, result) {
+                pull::on_call_cancelled(shard, messages.iter().filter_map(|message| message.token).collect());
+            }
+        }
+        AnswerTo::Nobody => {}
+    }
+}
+
+/// Sends a reply that promises no durability. It still follows the connection's earlier replies.
+pub(super) fn ungated(shard: &mut Shard, to: AnswerTo, result: Result<Reply, BrokerError>) {
+    send(shard, to, Lsn(0), result);
+}
+
+/// Rejects a publish that would have been confirmed by watermark.
+pub(super) fn refuse_publish(shard: &mut Shard, to: AnswerTo, error: BrokerError) {
+    match to {
+        AnswerTo::Request(connection, id) => {
+            shard.outboxes.push_ordered(connection, Lsn(0), Effect::Refused { id, error }, &shard.log);
+        }
+        _ => ungated(shard, to, Err(error)),
+    }
+}

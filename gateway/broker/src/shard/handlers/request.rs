@@ -1,0 +1,147 @@
+//! Passes each command, task and request to its handler.
+
+use super::{
+    Shard, atomic, bodies, browse, connection, consume, define, group, job, kv, not_found, overflow, publish,
+    pull, query, reply, settle, storage, topic,
+};
+use crate::shard::command::{Batch, Command, Task};
+use crate::shard::ids::{AnswerTo, DETACHED};
+use crate::types::error::{BrokerError, Kind};
+use crate::types::ids::ConnectionId;
+use crate::types::name::Name;
+use crate::types::request::{Query, Reply, Request};
+
+pub(super) fn handle_command(shard: &mut Shard, command: Command) {
+    match command {
+        // After a storage failure, sessions end because their outboxes are closed.
+        Command::Batch(_) if shard.log.has_failed() => {}
+        Command::Batch(batch) => handle_batch(shard, batch),
+        Command::Call { reply, .. } if shard.log.has_failed() => {
+            let _ = reply.send(Err(BrokerError::StorageFailed));
+        }
+        Command::Call { vhost, task, permit, reply } => {
+            let before = shard.log.last_lsn();
+            let to = shard.outboxes.register_call(reply);
+            handle_task(shard, to, DETACHED, &vhost, *task);
+            shard.log.hold_permit(permit, before);
+        }
+        Command::CallCancelled { unread } => pull::on_call_cancelled(shard, unread),
+        Command::ConnectionEvent(id, event) => connection::on_event(shard, id, event),
+        Command::Started(listeners) => shard.emit().broker_started(&listeners),
+        Command::Connect(new) => connection::open(shard, *new),
+        Command::Disconnect(id) => connection::close(shard, id),
+        Command::PublisherBlocked(id) => shard.outboxes.register_publisher(id, &shard.flow_control),
+        Command::DiskChecked { free } => storage::check_resources(shard, free),
+        Command::Resume(id) => connection::resume(shard, id),
+        Command::Report(report) => storage::on_report(shard, report),
+        Command::BodiesRead { queue, bodies, requested_bytes } => {
+            bodies::on_read(shard, queue, bodies, requested_bytes);
+        }
+        Command::Browsed { to, messages, more, jobs } => browse::on_read(shard, to, messages, more, jobs),
+        Command::History { to, history } => reply::ungated(shard, to, Ok(Reply::History(history))),
+        Command::WriteBlob(request) => shard.blobs.write(request),
+        Command::KvRead(request) => kv::read(shard, *request),
+        Command::Subscribe { vhost, request, reply } => topic::subscribe(shard, &vhost, &request, reply),
+        Command::Unsubscribe(watch) => shard.topics.unsubscribe(watch, &mut shard.topology),
+        Command::Page(request) => topic::read_page(shard, request),
+        Command::SnapshotWritten(result) => {
+            shard.compactor.on_snapshot_written(result, &shard.log, &mut shard.ctx);
+        }
+        Command::RelocationRead(batch) => {
+            shard.compactor.on_batch_read(batch, &mut shard.log, &mut shard.ctx);
+        }
+        // The executor intercepts these.
+        Command::Stop(_) | Command::Abandon => {}
+    }
+}
+
+fn handle_batch(shard: &mut Shard, batch: Batch) {
+    let Batch { connection, tasks, permit, slot, applied } = batch;
+    drop(slot);
+    let before = shard.log.last_lsn();
+    if let Some(vhost) = shard.outboxes.peer(connection).map(|peer| peer.vhost.clone()) {
+        for (id, task) in tasks {
+            handle_task(shard, AnswerTo::Request(connection, id), connection, &vhost, task);
+        }
+    }
+    shard.log.hold_permit(permit, before);
+    if let Some(applied) = applied {
+        shard.outboxes.notify_on_flush(applied);
+    }
+}
+
+pub(super) fn handle_task(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    task: Task,
+) {
+    match task {
+        Task::Publish(mut routed) => publish::handle(shard, to, connection, vhost, &mut routed),
+        Task::Atomic(tasks) => atomic::handle(shard, to, connection, vhost, tasks),
+        Task::KvWrite(..) => atomic::handle(shard, to, connection, vhost, vec![task]),
+        Task::Refused(error) => reply::ungated(shard, to, Err(error)),
+        Task::RefusedPublish(error) => reply::refuse_publish(shard, to, error),
+        Task::Job(request, principal, blobs) => {
+            job::handle_request(shard, to, connection, vhost, *request, &principal, &blobs);
+        }
+        Task::Request(request) => handle(shard, to, connection, vhost, request),
+    }
+    overflow::enforce_limits(shard);
+}
+
+/// Handles a request that needs no routing.
+pub(super) fn handle(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    vhost: &Name,
+    request: Request,
+) {
+    match request {
+        Request::Consume(request) => {
+            let key = (connection, request.consumer);
+            let result = define::resolve_queue(shard, connection, vhost, &request.queue)
+                .and_then(|queue| consume::start(shard, connection, queue, &request));
+            consume::reply_to_start(shard, to, key, result);
+        }
+        Request::ConsumeGroup(request, member) => {
+            let key = (connection, request.consumer);
+            let result = group::consume(shard, connection, vhost, request, member);
+            consume::reply_to_start(shard, to, key, result);
+        }
+        Request::Mailbox { consumer, prefix } => {
+            let result = consume::open_reply_queue(shard, (connection, consumer), vhost, prefix);
+            consume::reply_to_start(shard, to, (connection, consumer), result);
+        }
+        Request::Fetch(fetch) => match define::resolve_queue(shard, connection, vhost, &fetch.queue) {
+            Ok(queue) => pull::start(shard, to, connection, queue, fetch, None),
+            Err(error) => reply::ungated(shard, to, Err(error)),
+        },
+        Request::FetchGroup(fetch, member) => group::fetch(shard, to, connection, vhost, fetch, member),
+        Request::Credit(credit) => {
+            consume::set_credit(shard, connection, credit);
+            reply::ungated(shard, to, Ok(Reply::Done));
+        }
+        Request::Cancel(consumer) if shard.consumers.is_active((connection, consumer)) => {
+            consume::cancel(shard, (connection, consumer));
+            reply::ungated(shard, to, Ok(Reply::Done));
+        }
+        Request::Cancel(_) => {
+            reply::ungated(shard, to, Err(not_found(Kind::Consumer, &Name::default(), vhost)));
+        }
+        Request::Settle(request) => settle::handle(shard, to, connection, request, None),
+        Request::SettleAs(request, details) => settle::handle(shard, to, connection, request, Some(details)),
+        Request::Recover(consumer) => settle::recover(shard, to, connection, consumer),
+        Request::Report(event) => connection::on_event(shard, connection, event),
+        Request::Browse(request) => browse::handle(shard, to, connection, vhost, &request),
+        Request::Define(request) => define::handle(shard, to, connection, vhost, request),
+        Request::Query(Query::History(query)) => topic::read_history(shard, to, vhost, query),
+        Request::Query(query) => reply::ungated(shard, to, query::handle(shard, vhost, query)),
+        // Routing turns these into other kinds of task.
+        Request::Publish(_) | Request::Atomic(_) | Request::Job(_) => {
+            reply::ungated(shard, to, Err(BrokerError::NotSupported { what: "an unrouted publish" }));
+        }
+    }
+}

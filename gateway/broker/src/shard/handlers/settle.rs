@@ -1,0 +1,199 @@
+//! Ends leases by acknowledgement, rejection, requeueing or timeout.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use framegate_storage::Lsn;
+
+use super::{Shard, consume, dead_letter, group, job, removal, reply, undeliverable};
+use crate::metrics::Metrics;
+use crate::record::{SeqSet, Settled};
+use crate::shard::consumer::Released;
+use crate::shard::group::RetryDelay;
+use crate::shard::ids::{AnswerTo, ConsumerKey};
+use crate::shard::log::QueueKind;
+use crate::state::is_group;
+use crate::types::event::Said;
+use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq};
+use crate::types::message::DeathReason;
+use crate::types::removal::RemovalReason;
+use crate::types::request::{Outcome, Reply, Settle};
+
+/// Settles all the deliveries that a request names, or none if any of them is unknown.
+pub(super) fn handle(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    request: Settle,
+    details: Option<Said>,
+) {
+    let (key, seqs) = match shard.consumers.resolve_lease(connection, &request.lease) {
+        Ok(lease) => lease,
+        Err(error) => return reply::ungated(shard, to, Err(error)),
+    };
+    let count = seqs.len() as u64;
+    if let Outcome::Extend { lease_ms } = request.outcome {
+        shard.consumers.extend_leases(key, &seqs, lease_ms, &mut shard.ctx);
+    } else if let Some((queue, seqs)) = release(shard, key, seqs) {
+        shard.emit().messages_settled(key, queue, &seqs, request.outcome, details);
+        apply_outcome(shard, key, queue, seqs, request.outcome);
+        wake_or_remove(shard, key);
+    }
+    if request.answer {
+        // A gated reply would delay all later replies on a connection, so only calls wait for the log.
+        let gate = if matches!(to, AnswerTo::Call(_)) { shard.log.last_lsn() } else { Lsn(0) };
+        reply::send(shard, to, gate, Ok(Reply::Settled { count }));
+    }
+}
+
+fn apply_outcome(shard: &mut Shard, key: ConsumerKey, queue: QueueId, seqs: SeqSet, outcome: Outcome) {
+    let kind = shard.log.kind(queue);
+    match outcome {
+        Outcome::Ack => {
+            Metrics::add(&shard.ctx.shared.metrics.acked, seqs.len());
+            acknowledge(shard, queue, kind, seqs);
+        }
+        Outcome::Reject => {
+            Metrics::add(&shard.ctx.shared.metrics.rejected, seqs.len());
+            let seqs = if kind == QueueKind::Job { job::on_rejected(shard, queue, seqs) } else { seqs };
+            dead_letter::handle(shard, queue, &seqs, DeathReason::Rejected);
+        }
+        Outcome::Requeue { delay_ms } => match (kind, delay_ms) {
+            (QueueKind::Group, 0) => group::retry(shard, queue, &seqs, RetryDelay::Backoff),
+            (QueueKind::Group, _) => group::retry(shard, queue, &seqs, RetryDelay::Fixed(delay_ms)),
+            (_, 0) => requeue(shard, queue, &seqs),
+            _ => requeue_after(shard, queue, &seqs, delay_ms),
+        },
+        Outcome::Undeliverable => undeliverable::handle(shard, key, queue, &seqs),
+        Outcome::Extend { .. } => {}
+    }
+}
+
+pub(super) fn acknowledge(shard: &mut Shard, queue: QueueId, kind: QueueKind, seqs: SeqSet) {
+    match kind {
+        QueueKind::Plain => removal::remove(shard, queue, &seqs, RemovalReason::Acked),
+        QueueKind::Job => {
+            let plain_messages = job::on_acked(shard, queue, seqs);
+            removal::remove(shard, queue, &plain_messages, RemovalReason::Acked);
+        }
+        QueueKind::Group => group::settle(shard, queue, &seqs, Settled::Acked),
+    }
+}
+
+/// Ends leases. The messages are neither leased nor ready until the caller requeues or removes them.
+pub(super) fn release(shard: &mut Shard, key: ConsumerKey, seqs: Vec<Seq>) -> Option<(QueueId, SeqSet)> {
+    let Released { queue: id, count, pool } = shard.consumers.release(key, &seqs)?;
+    if let Some(queue) = shard.queues.get_mut(id) {
+        queue.end_leases(count as u64);
+    }
+    if is_group(id) {
+        shard.groups.mark_unblocked(id, key);
+    } else {
+        job::on_leases_released(shard, id, &seqs);
+    }
+    if let Some(pool) = pool {
+        consume::wake_pool(shard, key.0, pool);
+    }
+    Some((id, SeqSet::from_unsorted(seqs)))
+}
+
+fn wake_or_remove(shard: &mut Shard, key: ConsumerKey) {
+    consume::wake(shard, key);
+    shard.consumers.remove_if_idle(key);
+}
+
+pub(super) fn on_lease_timer(shard: &mut Shard, key: ConsumerKey) {
+    let expired = shard.consumers.expired_leases(key, &mut shard.ctx);
+    if !expired.is_empty()
+        && let Some((queue, seqs)) = release(shard, key, expired)
+    {
+        let plain_messages = job::on_leases_expired(shard, queue, seqs);
+        requeue(shard, queue, &plain_messages);
+        wake_or_remove(shard, key);
+    }
+}
+
+/// Counts a failed delivery, and makes the messages ready again at their original positions.
+pub(super) fn requeue(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
+    if is_group(queue) {
+        return group::retry(shard, queue, seqs, RetryDelay::None);
+    }
+    let seqs = count_failure(shard, queue, seqs);
+    shard.queues.requeue(queue, &seqs, &shard.log);
+}
+
+fn requeue_after(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay_ms: u64) {
+    let seqs = count_failure(shard, id, seqs);
+    let Some(queue) = shard.queues.get_mut(id) else { return };
+    let due_ms = shard.ctx.now.mono_ms.saturating_add(delay_ms);
+    for seq in seqs.iter() {
+        queue.delay(seq.0, shard.log.weight(id, seq), due_ms, &mut shard.ctx);
+    }
+}
+
+/// Requeues messages that never reached a client, without counting a failed delivery.
+pub(super) fn undo_delivery(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
+    if is_group(queue) {
+        return group::undo_delivery(shard, queue, seqs);
+    }
+    job::clear_locks(shard, queue, seqs);
+    shard.queues.requeue(queue, seqs, &shard.log);
+}
+
+/// Counts a failed delivery, dead-letters the messages that exceed the delivery limit and returns the rest.
+fn count_failure<'a>(shard: &mut Shard, queue: QueueId, seqs: &'a SeqSet) -> Cow<'a, SeqSet> {
+    job::clear_locks(shard, queue, seqs);
+    shard.log.record_failed_deliveries(queue, seqs);
+    Metrics::add(&shard.ctx.shared.metrics.requeued, seqs.len());
+    let Some(state) = shard.log.queue(queue) else { return Cow::Borrowed(seqs) };
+    let Some(limit) = state.spec.properties.delivery_limit else { return Cow::Borrowed(seqs) };
+    let (mut remaining, mut exhausted) = (SeqSet::default(), SeqSet::default());
+    for seq in seqs.iter() {
+        if state.slots.get(seq.0).is_some_and(|slot| u32::from(slot.attempts) > limit) {
+            exhausted.push(seq);
+        } else {
+            remaining.push(seq);
+        }
+    }
+    if !exhausted.is_empty() {
+        dead_letter::handle(shard, queue, &exhausted, DeathReason::DeliveryLimit);
+    }
+    Cow::Owned(remaining)
+}
+
+/// Requeues all unsettled messages of a connection, or of one of its consumers.
+pub(super) fn recover(
+    shard: &mut Shard,
+    to: AnswerTo,
+    connection: ConnectionId,
+    consumer: Option<ConsumerId>,
+) {
+    let keys = consumer.map_or_else(|| shard.consumers.keys(connection), |id| vec![(connection, id)]);
+    let count = keys.iter().map(|key| shard.consumers.lease_count(*key) as u64).sum();
+    reply::ungated(shard, to, Ok(Reply::Settled { count }));
+    // Merging the leases keeps messages in order if they exceed a delivery limit and are dead-lettered.
+    let mut by_queue = BTreeMap::<QueueId, Vec<Seq>>::new();
+    for &key in &keys {
+        if let Some((queue, seqs)) = release(shard, key, shard.consumers.leased_seqs(key)) {
+            by_queue.entry(queue).or_default().extend(seqs.iter());
+        }
+    }
+    for (queue, seqs) in by_queue {
+        requeue(shard, queue, &SeqSet::from_unsorted(seqs));
+    }
+    for key in keys {
+        wake_or_remove(shard, key);
+    }
+}
+
+/// Invalidates all leases of a consumer group, and returns the consumers that held any.
+pub(super) fn revoke_all(shard: &mut Shard, id: QueueId) -> Vec<ConsumerKey> {
+    shard.work.cancel(id, &mut shard.consumers);
+    let mut revoked = shard.consumers.revoke_leases(id);
+    revoked.retain(|entry| !entry.leases.is_empty());
+    consume::wake_pools(shard, &revoked);
+    if let Some(queue) = shard.queues.get_mut(id) {
+        queue.reset();
+    }
+    revoked.iter().map(|entry| entry.key).collect()
+}

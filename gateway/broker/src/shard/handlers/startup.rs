@@ -1,0 +1,82 @@
+//! Builds the components of a shard from its recovered state.
+
+use std::io;
+use std::sync::Arc;
+
+use framegate_storage::Lsn;
+
+use super::{Shard, connection, define, group, job};
+use crate::record::Record;
+use crate::routing::TopologyEditor;
+use crate::shard::bodies::{BlobWriter, BodyCache};
+use crate::shard::command::CommandSender;
+use crate::shard::compaction::Compactor;
+use crate::shard::context::Context;
+use crate::shard::log::ShardLog;
+use crate::shard::queue::{Queue, is_hidden};
+use crate::shard::topic::Topics;
+use crate::state::State;
+use crate::types::name::Name;
+
+pub(super) fn recover(mut log: ShardLog, mut ctx: Context, commands: &CommandSender) -> io::Result<Shard> {
+    ctx.shared.messages.count_added(log.stored_messages());
+    // Also logged after a clean stop. Otherwise, if this run's records were lost, the next run would start
+    // as clean too and reuse sequence numbers.
+    log.append_synced(Record::Start { clean: log.claim().clean });
+    let mut shard = Shard {
+        topology: build_topology(log.durable(), &ctx.shared.vhosts),
+        bodies: BodyCache::start(&log, Arc::clone(&ctx.shared), commands.clone())?,
+        blobs: BlobWriter::start(&log, commands.clone())?,
+        compactor: Compactor::start(&log, commands.clone())?,
+        topics: Topics::start(&mut log, commands.clone(), &mut ctx),
+        queues: Default::default(),
+        consumers: Default::default(),
+        deferred_reads: Default::default(),
+        outboxes: Default::default(),
+        groups: Default::default(),
+        jobs: Default::default(),
+        events: Default::default(),
+        work: Default::default(),
+        flow_control: Default::default(),
+        log,
+        ctx,
+    };
+    connection::open_detached(&mut shard);
+    recover_queues(&mut shard);
+    group::recover(&mut shard);
+    job::start_retention(&mut shard);
+    job::start_schedules(&mut shard);
+    define::publish_topology(&mut shard);
+    Ok(shard)
+}
+
+fn build_topology(state: &State, vhosts: &[Name]) -> TopologyEditor {
+    let mut topology = TopologyEditor::new(vhosts);
+    for ((vhost, _), spec) in &state.exchanges {
+        topology.declare_exchange(vhost, spec.clone());
+    }
+    for queue in state.queues().filter(|queue| !is_hidden(queue)) {
+        topology.add_queue(&queue.vhost, queue.spec.name.clone(), queue.id);
+    }
+    for topic in state.topics() {
+        topology.add_topic(&topic.vhost, topic.spec.name.clone(), topic.id);
+    }
+    for (vhost, binding) in &state.bindings {
+        topology.bind(vhost, binding);
+    }
+    topology
+}
+
+fn recover_queues(shard: &mut Shard) {
+    let ids: Vec<_> = shard.log.queues().map(|queue| queue.id).collect();
+    for &id in &ids {
+        define::register(shard, Queue::new(id, Lsn(0), &shard.log));
+    }
+    job::remove_orphans(shard);
+    shard.queues.recover(&shard.log, &mut shard.ctx);
+    job::recover_locks(shard);
+    // Messages that were leased are ready again, and may exceed a length limit.
+    for id in ids {
+        shard.queues.check_overflow(id, &shard.log);
+    }
+}

@@ -1,0 +1,129 @@
+//! Hands blocks to the store, and reacts to durability, resource shortages and failure.
+
+use framegate_storage::{Lsn, Report, StoreError};
+
+use super::{Shard, bodies, consume, group, job, publish};
+use crate::record::Record;
+use crate::shard::flow_control::FlowChange;
+use crate::state::is_group;
+use crate::types::error::BrokerError;
+use crate::types::ids::Seq;
+
+/// Closes the open block if the store can accept it, and starts a snapshot if one is due.
+pub(super) fn commit(shard: &mut Shard) {
+    if shard.log.should_close_block() {
+        close_block(shard, shard.log.store().caps().block_bytes_max);
+    }
+    let change = shard.flow_control.check_log_backlog(&shard.log, &shard.ctx.shared);
+    announce(shard, change);
+    // During a purge the state lags behind the log, so a snapshot would be inconsistent.
+    if shard.work.is_empty() {
+        shard.compactor.snapshot_if_due(&shard.log, &shard.ctx);
+    }
+    shard.compactor.schedule_periodic(&shard.log, &mut shard.ctx);
+}
+
+pub(super) fn close_block(shard: &mut Shard, bytes_max: usize) {
+    match shard.log.close_block(bytes_max, &mut shard.ctx) {
+        Ok(block) => {
+            shard.compactor.on_block_closed(&block);
+            bodies::on_block_closed(shard, &block);
+        }
+        Err(error) => fail(shard, error),
+    }
+}
+
+/// Appends the final block of a clean shutdown, and returns its last LSN.
+pub(super) fn close_log(shard: &mut Shard) -> Lsn {
+    job::flush_history(shard);
+    shard.emit().broker_stopped();
+    publish::flush_events(shard);
+    write_delivery_marks(shard);
+    shard.log.begin_close();
+    if !shard.log.has_failed() {
+        close_block(shard, shard.log.store().caps().block_bytes_max);
+    }
+    Lsn(shard.log.open_lsn().0 - 1)
+}
+
+/// Logs how far each queue and group has delivered, so that a restart can flag redeliveries.
+pub(super) fn write_delivery_marks(shard: &mut Shard) {
+    for id in shard.queues.take_unmarked() {
+        if is_group(id) {
+            group::write_delivery_mark(shard, id);
+            continue;
+        }
+        let last = shard.queues.get(id).map_or(0, |queue| queue.ready().cursor().saturating_sub(1));
+        if shard.log.queue(id).is_some_and(|state| last > state.delivered) {
+            shard.log.append(Record::Delivered { queue: id, upto: Seq(last) });
+        }
+    }
+}
+
+pub(super) fn on_report(shard: &mut Shard, report: Report) {
+    match report {
+        Report::Durable { .. } if shard.log.has_failed() => {}
+        Report::Durable { upto } => on_durable(shard, upto),
+        Report::Full(error) => {
+            tracing::debug!(%error, "a write failed because the disk is full");
+            let change = shard.flow_control.set_disk_full(true, &shard.ctx);
+            announce(shard, change);
+        }
+        Report::Room => {
+            let change = shard.flow_control.set_disk_full(false, &shard.ctx);
+            announce(shard, change);
+        }
+        Report::Failed(error) => fail(shard, error),
+    }
+}
+
+fn on_durable(shard: &mut Shard, reported: Lsn) {
+    let was_started = shard.log.is_started();
+    shard.log.mark_durable(reported);
+    if !was_started && shard.log.is_started() {
+        shard.queues.mark_all_dirty();
+    }
+    let lsn = shard.log.durable_lsn();
+    shard.queues.release_up_to(lsn);
+    group::on_durable(shard, lsn);
+    for key in shard.outboxes.release_up_to(lsn) {
+        consume::confirm(shard, key);
+    }
+}
+
+fn fail(shard: &mut Shard, error: StoreError) {
+    if shard.log.has_failed() {
+        return;
+    }
+    tracing::error!(%error, "storage failed: no further writes are confirmed; restart the process");
+    shard.log.mark_failed();
+    shard.outboxes.fail_all();
+    shard.topics.close();
+    drop(shard.deferred_reads.take_all());
+    shard.ctx.shared.fail(error);
+}
+
+/// Checks free disk space and index memory against their limits.
+pub(super) fn check_resources(shard: &mut Shard, free_bytes: Option<u64>) {
+    if shard.log.has_failed() {
+        return;
+    }
+    let change = free_bytes.and_then(|bytes| shard.flow_control.check_disk(bytes, &shard.ctx.shared));
+    announce(shard, change);
+    let change = shard.flow_control.check_index(&shard.log, &shard.ctx.shared);
+    announce(shard, change);
+    if shard.flow_control.needs_disk_space() {
+        shard.compactor.on_low_disk(&shard.log, &mut shard.ctx);
+    }
+}
+
+/// Reports a flow control change to publishers and as a broker event.
+fn announce(shard: &mut Shard, change: Option<FlowChange>) {
+    let Some(FlowChange { raised, blocked }) = change else { return };
+    if let Some(hold) = raised {
+        shard.emit().broker_error(&BrokerError::Held { hold });
+    }
+    if let Some(blocked) = blocked {
+        shard.outboxes.notify_publishers(blocked);
+    }
+}

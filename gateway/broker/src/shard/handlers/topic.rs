@@ -1,0 +1,170 @@
+//! Declares and deletes topics, starts subscriptions and reads retained events.
+
+use std::sync::atomic::Ordering;
+
+use super::{Shard, define, exchange, group, not_found, query, reply};
+use crate::feed::{Parts, Subscribe};
+use crate::record::Record;
+use crate::shard::bodies::DeferredRead;
+use crate::shard::command::{PageRequest, ReplyTo};
+use crate::shard::ids::AnswerTo;
+use crate::state::TopicState;
+use crate::types::definition::TopicSpec;
+use crate::types::error::{BrokerError, Kind};
+use crate::types::group::HistoryQuery;
+use crate::types::ids::TopicId;
+use crate::types::name::Name;
+use crate::types::request::{Query, Reply};
+
+pub(super) fn find<'a>(shard: &'a Shard, vhost: &Name, name: &Name) -> Option<&'a TopicState> {
+    shard.log.durable().topic(shard.topology.current().topic(vhost, name)?)
+}
+
+pub(super) fn resolve<'a>(
+    shard: &'a Shard,
+    vhost: &Name,
+    name: &Name,
+) -> Result<&'a TopicState, BrokerError> {
+    find(shard, vhost, name).ok_or_else(|| not_found(Kind::Topic, name, vhost))
+}
+
+/// Looks up a topic, or creates it implicitly with the default retention.
+pub(super) fn find_or_create(shard: &mut Shard, vhost: &Name, name: &Name) -> Result<TopicId, BrokerError> {
+    match shard.topology.current().topic(vhost, name) {
+        Some(id) => Ok(id),
+        None => create(shard, vhost, TopicSpec { name: name.clone(), age_ms_max: None, bytes_max: None }),
+    }
+}
+
+fn create(shard: &mut Shard, vhost: &Name, spec: TopicSpec) -> Result<TopicId, BrokerError> {
+    Name::topic(&spec.name)?;
+    let max = shard.ctx.shared.limits.topics_max;
+    if shard.topology.counts(vhost).topics >= max {
+        return Err(BrokerError::Limit { what: "topics of a vhost", max: max as u64 });
+    }
+    let id = shard.log.durable().next_topic().ok_or(define::IDS_EXHAUSTED)?;
+    shard.topology.add_topic(vhost, spec.name.clone(), id);
+    shard.log.append_synced(Record::DefineTopic { id, vhost: vhost.clone(), spec });
+    Ok(id)
+}
+
+/// Declares a topic explicitly, so that it is never deleted for being idle.
+pub(super) fn declare(shard: &mut Shard, vhost: &Name, mut spec: TopicSpec) -> Result<Reply, BrokerError> {
+    let name = spec.name.clone();
+    if let Some(current) = find(shard, vhost, &name) {
+        check_equivalent(&current.spec, &spec)?;
+        if !current.declared {
+            spec.age_ms_max = current.spec.age_ms_max.or(spec.age_ms_max);
+            spec.bytes_max = current.spec.bytes_max.or(spec.bytes_max);
+            shard.log.append_synced(Record::DeclareTopic { id: current.id, spec });
+        }
+    } else {
+        let id = create(shard, vhost, spec.clone())?;
+        shard.log.append_synced(Record::DeclareTopic { id, spec });
+    }
+    query::handle(shard, vhost, Query::Topic(name))
+}
+
+fn check_equivalent(current: &TopicSpec, requested: &TopicSpec) -> Result<(), BrokerError> {
+    let describe = |limit: Option<u64>| match limit {
+        None => "default".to_owned(),
+        Some(TopicSpec::UNLIMITED) => "none".to_owned(),
+        Some(limit) => limit.to_string(),
+    };
+    for (argument, old, new) in [
+        ("age_ms_max", current.age_ms_max, requested.age_ms_max),
+        ("bytes_max", current.bytes_max, requested.bytes_max),
+    ] {
+        if old != new && new.is_some_and(|limit| limit != TopicSpec::UNLIMITED) {
+            return Err(BrokerError::Inequivalent {
+                kind: Kind::Topic,
+                name: requested.name.clone(),
+                argument: argument.to_owned(),
+                current: describe(old),
+                given: describe(new),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Deletes a topic with its events, bindings and consumer groups.
+pub(super) fn remove(shard: &mut Shard, id: TopicId) {
+    let Some(topic) = shard.log.durable().topic(id) else { return };
+    let (vhost, name) = (topic.vhost.clone(), topic.spec.name.clone());
+    group::on_topic_deleted(shard, id);
+    shard.log.delete_topic(id);
+    shard.topics.on_topic_deleted(id);
+    let removed = shard.topology.remove_topic(&vhost, &name);
+    shard.emit().bindings_deleted(&vhost, &removed.bindings);
+    exchange::remove_unused(shard, &vhost, removed);
+}
+
+pub(super) fn apply_retention(shard: &mut Shard) {
+    let in_use = |topic: &TopicState| {
+        shard.groups.has_topic(topic.id)
+            || shard.topology.is_bound(&topic.vhost, &topic.spec.name)
+            || shard.topology.subscribers(&topic.vhost, &topic.spec.name) > 0
+    };
+    let plan = shard.topics.plan_retention(&shard.log, in_use, &mut shard.ctx);
+    for (topic, first) in plan.truncate {
+        shard.log.truncate_topic(topic, first);
+        group::on_retention(shard, topic);
+    }
+    for topic in plan.delete {
+        remove(shard, topic);
+    }
+}
+
+pub(super) fn subscribe(shard: &mut Shard, vhost: &Name, request: &Subscribe, reply: ReplyTo<Parts>) {
+    if let Err(Ok(parts)) = reply.send(start_subscription(shard, vhost, request)) {
+        // The caller is gone, so no `Subscription` will exist to unsubscribe when it is dropped.
+        shard.ctx.shared.subscriptions.fetch_sub(1, Ordering::Relaxed);
+        shard.topics.unsubscribe(parts.watch.id(), &mut shard.topology);
+    }
+}
+
+fn start_subscription(shard: &mut Shard, vhost: &Name, request: &Subscribe) -> Result<Parts, BrokerError> {
+    if shard.log.has_failed() {
+        return Err(BrokerError::StorageFailed);
+    }
+    for name in request.patterns.iter().filter(|pattern| !pattern.contains(['*', '#'])) {
+        find_or_create(shard, vhost, name)?;
+    }
+    let parts = shard.topics.subscribe(vhost, request, &mut shard.topology, &shard.log, &shard.ctx);
+    // The caller may publish to its subscription as soon as it has the reply.
+    define::publish_topology(shard);
+    Ok(parts)
+}
+
+pub(super) fn read_page(shard: &mut Shard, request: PageRequest) {
+    let topics = shard.topology.topics_of(request.watch);
+    if let Some(read) = shard.topics.replay(&shard.log).page(&topics, &request) {
+        shard.bodies.readers().page(request, read);
+    } else if let Err(error) = shard.deferred_reads.check_capacity() {
+        let _ = request.reply.send(Err(error));
+    } else {
+        shard.deferred_reads.push(DeferredRead::Page(request));
+    }
+}
+
+pub(super) fn read_history(shard: &mut Shard, to: AnswerTo, vhost: &Name, query: HistoryQuery) {
+    if let Err(error) = start_history(shard, to, vhost, query) {
+        reply::ungated(shard, to, Err(error));
+    }
+}
+
+fn start_history(
+    shard: &mut Shard,
+    to: AnswerTo,
+    vhost: &Name,
+    query: HistoryQuery,
+) -> Result<(), BrokerError> {
+    let topic = resolve(shard, vhost, &query.topic)?;
+    if let Some(read) = shard.topics.replay(&shard.log).history(topic, &query) {
+        return shard.bodies.readers().history(to, read);
+    }
+    shard.deferred_reads.check_capacity()?;
+    shard.deferred_reads.push(DeferredRead::History { to, vhost: vhost.clone(), query });
+    Ok(())
+}

@@ -1,0 +1,71 @@
+//! Messages that a consumer's protocol cannot carry.
+//!
+//! They are dead-lettered if the queue has a target, and otherwise stay in the queue for other consumers.
+
+use super::{Shard, dead_letter, job, settle};
+use crate::record::SeqSet;
+use crate::shard::consumer::Waiter;
+use crate::shard::ids::ConsumerKey;
+use crate::state::is_group;
+use crate::types::ids::{ConnectionId, QueueId};
+use crate::types::message::DeathReason;
+use crate::types::name::Name;
+
+/// Handles messages that a consumer settled as undeliverable.
+pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &SeqSet) {
+    let Some(name) = shard.log.source_name(id).map(|(_, name)| name.clone()) else { return };
+    report(shard, key.0, &name, seqs.len());
+    let Some(queue) = shard.queues.get_mut(id) else { return };
+    // Before a message is dead-lettered, retries give other consumers a chance.
+    let dead_letters =
+        is_group(id) || shard.log.properties(id).is_some_and(|p| p.dead_letter_exchange.is_some());
+    let (mut retried, mut refused) = (SeqSet::default(), SeqSet::default());
+    for seq in seqs.iter() {
+        if dead_letters && queue.retry_undeliverable(seq.0) {
+            retried.push(seq);
+        } else {
+            refused.push(seq);
+        }
+    }
+    if !refused.is_empty() {
+        if let Some(state) = shard.log.queue(id) {
+            queue.refuse(state, &refused, shard.consumers.recipient(key));
+            shard.consumers.note_refusal(key.0);
+        }
+        dead_letter::handle(shard, id, &refused, DeathReason::Undeliverable);
+    }
+    if !retried.is_empty() {
+        settle::requeue(shard, id, &retried);
+    }
+}
+
+/// Counts and logs failed deliveries from the queue or topic `source`.
+pub(super) fn report(shard: &mut Shard, id: ConnectionId, source: &Name, count: u64) {
+    shard.ctx.shared.messages.count_undeliverable(count);
+    if shard.ctx.should_warn("undeliverable") {
+        let connection = shard.outboxes.peer(id).map(|peer| peer.label.as_str());
+        tracing::warn!(?source, connection, count, "the consumer's protocol cannot carry a message");
+    }
+}
+
+/// Requeues messages for the consumers that have not refused them. This does not count against the
+/// delivery limit, because no client saw them.
+pub(super) fn keep(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
+    job::clear_locks(shard, queue, seqs);
+    shard.queues.requeue_skipped(queue, seqs, &shard.log);
+}
+
+/// Puts the skipped messages that `waiter` may receive next into the delivery order.
+pub(super) fn reveal_for(shard: &mut Shard, id: QueueId, waiter: Waiter) {
+    let Some(queue) = shard.queues.get_mut(id).filter(|queue| queue.has_skipped()) else { return };
+    match waiter {
+        Waiter::Consumer(key) => queue.reveal_skipped(Some(shard.consumers.recipient(key)), 1),
+        Waiter::Pull(pull_id) => {
+            let Some(pull) = shard.consumers.pull(pull_id) else { return };
+            // A job pull can carry any message.
+            let recipient =
+                (!shard.jobs.pulls.contains(pull_id)).then(|| shard.consumers.recipient(pull.key));
+            queue.reveal_skipped(recipient, pull.max);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Authorization of job requests.
+//!
+//! Job ids, schedule names and worker ids are shared by all users of a vhost. Permissions are therefore
+//! checked on the queue of the stored object that a name resolves to, as well as on the queue that the
+//! request names.
+
+use std::sync::Arc;
+
+use super::flows::links_of;
+use super::repeat;
+use super::workers::WorkerRegistry;
+use crate::state::State;
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::job::JobId;
+use crate::types::name::Name;
+use crate::types::principal::{Principal, Reads};
+use crate::types::request::{JobChange, JobRequest, JobWatch};
+
+/// Checks every queue, job, schedule and worker that the request names or would change.
+pub(crate) fn authorize(
+    state: &State,
+    workers: &WorkerRegistry,
+    vhost: &Name,
+    request: &JobRequest,
+    principal: &Principal,
+) -> Result<(), BrokerError> {
+    let check_queue = |access, queue: &Name| principal.check(access, Kind::Queue, queue, vhost);
+    let may_read_all = principal.reads(vhost) == Reads::Everything;
+    let check_job = |access, id: &JobId| match state.jobs.find(vhost, id) {
+        Some((_, queue)) => check_queue(access, queue),
+        None => Ok(()),
+    };
+    let check_schedule = |name: &Arc<str>| match state.schedules.get(&(vhost.clone(), Arc::clone(name))) {
+        Some(schedule) => check_queue(Access::Write, &schedule.what.queue),
+        None => Ok(()),
+    };
+
+    match request {
+        JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => jobs.iter().try_for_each(|job| {
+            let links = &job.ties;
+            check_queue(Access::Write, &job.queue)?;
+            links.parent_queue.iter().try_for_each(|queue| check_queue(Access::Write, queue))?;
+            job.id.iter().chain(&links.parent).try_for_each(|id| check_job(Access::Write, id))?;
+            // A write-only producer may chain its own jobs. Reading or removing a child is checked on use.
+            let mut linked = links.needs.iter().chain(&links.children);
+            linked.try_for_each(|id| check_job(Access::Write, id).or_else(|_| check_job(Access::Read, id)))
+        }),
+        JobRequest::RemoveChildren(parent) => {
+            check_job(Access::Write, parent)?;
+            let links = links_of(state, vhost, parent).into_iter().flat_map(|links| &links.needs);
+            links.filter(|(_, link)| link.is_child).try_for_each(|(id, _)| check_job(Access::Write, id))
+        }
+        JobRequest::Disown(child) => {
+            check_job(Access::Write, child)?;
+            let parent = links_of(state, vhost, child).and_then(|links| links.parent.as_ref());
+            parent.map_or(Ok(()), |(parent, _)| check_job(Access::Write, parent))
+        }
+        JobRequest::Change(id, _, JobChange::Message(_)) => {
+            check_job(Access::Write, id)?;
+            // Updating a completed repeating job changes its successor.
+            let target = state.jobs.get(vhost, id).map(|entry| repeat::update_target(state, entry));
+            target.map_or(Ok(()), |entry| check_queue(Access::Write, &entry.job.queue))
+        }
+        JobRequest::Adopt { child, parent } => {
+            check_job(Access::Write, child).and_then(|()| check_job(Access::Write, parent))
+        }
+        JobRequest::Pull(pull) => check_queue(Access::Read, &pull.queue),
+        JobRequest::Ack(_) if may_read_all => Ok(()),
+        JobRequest::Ack(acks) => acks.iter().try_for_each(|ack| check_job(Access::Read, &ack.id)),
+        JobRequest::Fail(fail) => check_job(Access::Read, &fail.id),
+        JobRequest::Extend(extends) => {
+            extends.iter().try_for_each(|extend| check_job(Access::Read, &extend.id))
+        }
+        JobRequest::Progress { id, .. }
+        | JobRequest::Log { id, .. }
+        | JobRequest::Get(id)
+        | JobRequest::Peek(id)
+        | JobRequest::Children(id)
+        | JobRequest::Wait(id, _) => check_job(Access::Read, id),
+        JobRequest::Counts(queue)
+        | JobRequest::Priorities(queue)
+        | JobRequest::KeyHolder(queue, _)
+        | JobRequest::Limits(queue)
+        | JobRequest::Group(queue, _)
+        | JobRequest::CountGrouped(queue)
+        | JobRequest::Care(queue)
+        | JobRequest::DeadFigures(queue)
+        | JobRequest::History(queue, _)
+        | JobRequest::Watch(Some(JobWatch { queue: Some(queue), .. })) => check_queue(Access::Read, queue),
+        JobRequest::Dead(list) => check_queue(Access::Read, &list.queue),
+        JobRequest::List(list) => check_queue(Access::Read, &list.queue),
+        JobRequest::Restore(jobs) => jobs.iter().try_for_each(|restored| {
+            check_queue(Access::Configure, &restored.job.queue)?;
+            check_job(Access::Configure, &restored.job.id)?;
+            if let Some((parent, queue)) = &restored.parent {
+                check_job(Access::Configure, parent)?;
+                queue.iter().try_for_each(|queue| check_queue(Access::Configure, queue))?;
+            }
+            restored.needs.iter().try_for_each(|link| check_job(Access::Configure, &link.id))
+        }),
+        JobRequest::Schedule { name, what: spec, .. } => {
+            check_queue(Access::Write, &spec.queue).and(check_schedule(name))
+        }
+        JobRequest::RestoreSchedule(schedule) => {
+            check_queue(Access::Write, &schedule.what.queue).and(check_schedule(&schedule.name))
+        }
+        JobRequest::Unschedule(name) => check_schedule(name),
+        JobRequest::Register(worker) => {
+            let mut queues = worker.queues.iter().filter_map(|queue| Name::new(queue).ok());
+            queues.try_for_each(|queue| check_queue(Access::Read, &queue))?;
+            workers.authorize_change(vhost, &worker.id, principal)
+        }
+        JobRequest::Beat(id, _) | JobRequest::Unregister(id) => {
+            workers.authorize_change(vhost, id, principal)
+        }
+        // The replies are filtered by read permission.
+        JobRequest::Queues
+        | JobRequest::Schedules(_)
+        | JobRequest::Watch(_)
+        | JobRequest::Figures
+        | JobRequest::Workers => Ok(()),
+        JobRequest::Compact => Ok(()),
+        JobRequest::Pause(queue, _)
+        | JobRequest::Drain(queue)
+        | JobRequest::Obliterate(queue)
+        | JobRequest::Clean { queue, .. }
+        | JobRequest::PromoteAll(queue, _)
+        | JobRequest::FreeKey(queue, _)
+        | JobRequest::TrimEvents(queue, _)
+        | JobRequest::SetRate(queue, _)
+        | JobRequest::SetConcurrency(queue, _)
+        | JobRequest::ChangeGroup(queue, ..)
+        | JobRequest::SetCare(queue, _)
+        | JobRequest::RetryDead { queue, .. }
+        | JobRequest::RetryCompleted { queue, .. }
+        | JobRequest::PurgeDead { queue, .. } => check_queue(Access::Configure, queue),
+        JobRequest::ClearLog { id, .. } | JobRequest::Change(id, ..) | JobRequest::FreeKeyOf(id) => {
+            check_job(Access::Write, id)
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Dependencies between jobs: validation of new links, and queries on existing ones.
+
+use super::recent::RecentSet;
+use crate::limits::JOB_NEEDS_MAX;
+use crate::state::{JobEntry, JobKey, Need, State, Ties};
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::flow::{ChildEnd, ChildOutcome, JobTies, NewTies};
+use crate::types::job::{JobId, JobPhase};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+
+/// The prefix of the error that a parent inherits from a failed child.
+const CHILD_ERROR_PREFIX: &str = "Child job ";
+/// Bytes kept from each end of a long error that has already been passed up a flow.
+const INHERITED_ERROR_END_BYTES: usize = 512;
+
+pub(crate) const TOO_MANY_DEPENDENCIES: BrokerError =
+    BrokerError::Limit { what: "dependencies per job", max: JOB_NEEDS_MAX as u64 };
+
+/// Determines whether the jobs that another job depends on have completed.
+#[derive(Default)]
+pub(crate) struct DependencyResolver {
+    /// Jobs that were removed on completion. New jobs may still name them as dependencies.
+    removed: RecentSet<JobKey>,
+}
+
+impl DependencyResolver {
+    /// Remembers a job that was removed on completion.
+    pub(crate) fn record_removed(&mut self, key: JobKey) {
+        self.removed.insert(key);
+    }
+
+    /// Whether a new job may depend on this id.
+    pub(crate) fn exists(&self, state: &State, vhost: &Name, id: &JobId) -> bool {
+        state.jobs.find(vhost, id).is_some() || self.was_removed(vhost, id)
+    }
+
+    /// Returns the current state of a dependency, including its result if it has completed.
+    pub(crate) fn resolve(&self, state: &State, vhost: &Name, id: &JobId) -> Need {
+        let dependency = self.resolve_without_result(state, vhost, id);
+        let completed = dependency.is_over.then(|| state.jobs.get(vhost, id)).flatten();
+        let end =
+            completed.and_then(|entry| Some((entry.job.queue, ChildOutcome::Result(entry.job.result?))));
+        Need { end, ..dependency }
+    }
+
+    /// Resolves the links of a new job. Returns `None` if it has none.
+    pub(crate) fn resolve_links(&self, state: &State, vhost: &Name, requested: &NewTies) -> Option<Ties> {
+        if *requested == NewTies::default() {
+            return None;
+        }
+        let parent = requested.parent.as_ref().map(|id| (JobId::clone(id), requested.parent_queue.clone()));
+        let mut links = Ties::new(parent, requested.on_death);
+        if let Some((parent, None)) = &links.parent {
+            links.authorized_queue = state.jobs.find(vhost, parent).map(|(_, queue)| queue.clone());
+        }
+        let awaited = requested.needs.iter().map(|id| (id, true));
+        let children = requested.children.iter().map(|id| (id, false));
+        for (number, (id, is_awaited)) in (0..).zip(awaited.chain(children)) {
+            let existing = links.needs.get(id).cloned();
+            // A job in both lists takes its position from the list of children.
+            let number = existing.as_ref().filter(|_| is_awaited).map_or(number, |existing| existing.number);
+            let mut dependency = existing.unwrap_or_else(|| self.resolve_without_result(state, vhost, id));
+            if !is_awaited {
+                dependency.end = self.resolve(state, vhost, id).end;
+            }
+            dependency.number = number;
+            dependency.is_awaited |= is_awaited;
+            dependency.is_child |= !is_awaited;
+            links.put(JobId::clone(id), Some(dependency));
+        }
+        Some(links)
+    }
+
+    fn resolve_without_result(&self, state: &State, vhost: &Name, id: &JobId) -> Need {
+        let is_over = match state.jobs.find(vhost, id) {
+            Some((location, _)) => state.jobs.is_completed(location),
+            None => self.was_removed(vhost, id),
+        };
+        Need { number: 0, is_child: false, is_awaited: false, is_over, end: None }
+    }
+
+    fn was_removed(&self, vhost: &Name, id: &JobId) -> bool {
+        self.removed.contains(&(vhost.clone(), JobId::clone(id)))
+    }
+}
+
+pub(crate) fn job_key(entry: &JobEntry) -> JobKey {
+    (entry.vhost.clone(), JobId::clone(&entry.job.id))
+}
+
+/// Returns the parent, children and dependencies of a job, if it has any.
+pub(crate) fn links_of<'a>(state: &'a State, vhost: &Name, id: &JobId) -> Option<&'a Ties> {
+    state.jobs.flows.get(&(vhost.clone(), JobId::clone(id))).map(|links| &**links)
+}
+
+/// Returns the link from the job `from` to its child or dependency `to`.
+pub(crate) fn find_link<'a>(state: &'a State, vhost: &Name, from: &JobId, to: &JobId) -> Option<&'a Need> {
+    links_of(state, vhost, from)?.needs.get(to)
+}
+
+/// Whether a job names a parent that has not been pushed yet.
+pub(crate) fn awaits_parent(state: &State, entry: &JobEntry) -> bool {
+    let parent = links_of(state, &entry.vhost, &entry.job.id).and_then(|links| links.parent.as_ref());
+    parent.is_some_and(|(id, queue)| queue.is_none() && state.jobs.find(&entry.vhost, id).is_none())
+}
+
+/// Returns a job's links as clients see them.
+pub(crate) fn describe_links(state: &State, entry: &JobEntry) -> Option<Box<JobTies>> {
+    let links = links_of(state, &entry.vhost, &entry.job.id)?;
+    let (parent, parent_queue) = links.parent.clone().unzip();
+    Some(Box::new(JobTies {
+        parent,
+        parent_queue: parent_queue.flatten(),
+        on_death: links.on_death,
+        needs: links.ids(|link| link.is_awaited),
+        children: links.ids(|link| link.is_child),
+        is_changed: links.is_changed,
+    }))
+}
+
+/// Returns the outcomes of a job's children, in order, omitting those in queues that the principal may not
+/// read.
+pub(crate) fn child_outcomes(
+    state: &State,
+    vhost: &Name,
+    id: &JobId,
+    principal: &Principal,
+) -> Vec<ChildEnd> {
+    let Some(links) = links_of(state, vhost, id) else { return Vec::new() };
+    let outcome_of = |child: JobId| {
+        let link = links.needs.get(&child)?;
+        let (queue, outcome) = match &link.end {
+            Some((_, ChildOutcome::Result(_))) | None if !link.is_child => return None,
+            Some(stored) => stored.clone(),
+            None => {
+                // A finished parent drops its copies of the results, but the child may still exist.
+                let entry =
+                    state.jobs.get(vhost, &child).filter(|entry| entry.job.phase == JobPhase::Completed)?;
+                (entry.job.queue, ChildOutcome::Result(entry.job.result?))
+            }
+        };
+        principal.check(Access::Read, Kind::Queue, &queue, vhost).ok()?;
+        Some(ChildEnd { id: child, queue, outcome })
+    };
+    links.ids(|_| true).into_iter().filter_map(outcome_of).collect()
+}
+
+/// Builds a parent's error from its child's. Without shortening, a deep flow would store a quadratic amount
+/// of text.
+pub(crate) fn parent_error(child: &str, error: &str) -> String {
+    if !error.starts_with(CHILD_ERROR_PREFIX) || error.len() <= 2 * INHERITED_ERROR_END_BYTES {
+        return format!("{CHILD_ERROR_PREFIX}{child} failed: {error}");
+    }
+    let head = &error[..error.floor_char_boundary(INHERITED_ERROR_END_BYTES)];
+    let tail = &error[error.ceil_char_boundary(error.len() - INHERITED_ERROR_END_BYTES)..];
+    format!("{CHILD_ERROR_PREFIX}{child} failed: {head} ... {tail}")
+}

@@ -1,0 +1,108 @@
+//! In-memory job state, and the rules that apply to jobs.
+//!
+//! A job is a message in an ordinary queue plus an entry in the durable job table. To move a job, the shard
+//! enqueues its message again with the same body and removes the old one. Finished jobs and jobs that wait
+//! for dependencies are stored in the archive, a hidden queue of their vhost.
+
+mod archive;
+mod attempts;
+mod authorize;
+pub(super) mod bulk;
+pub(super) mod dlq;
+mod events;
+pub(super) mod flows;
+mod group_limits;
+pub(super) mod lifecycle;
+pub(super) mod paging;
+mod pulls;
+mod rate_limit;
+mod recent;
+pub(super) mod repeat;
+mod scheduler;
+mod stats;
+pub(super) mod validate;
+mod waits;
+mod workers;
+
+pub(crate) use attempts::Attempt;
+pub(crate) use authorize::authorize;
+pub(crate) use bulk::BulkOperation;
+pub(crate) use rate_limit::effective_rate;
+pub(crate) use stats::Finish;
+pub(crate) use waits::CompletionWait;
+
+use crate::clock::Now;
+use crate::types::definition::QueueSpec;
+use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::properties::PriorityMode;
+
+/// The queue and sequence number of a job's message.
+pub(crate) type Location = (QueueId, Seq);
+
+/// The job components of a shard. None of their state is persisted.
+#[derive(Default)]
+pub(crate) struct Jobs {
+    pub(crate) archive: archive::Archive,
+    pub(super) attempts: attempts::Attempts,
+    pub(super) dependencies: flows::DependencyResolver,
+    pub(super) dlq: dlq::DlqScanner,
+    pub(super) events: events::JobEvents,
+    pub(super) group_limits: group_limits::GroupLimiter,
+    pub(super) pages: paging::PageCursors,
+    pub(super) pulls: pulls::PendingPulls,
+    pub(super) rate_limits: rate_limit::RateLimiter,
+    pub(super) scheduler: scheduler::Scheduler,
+    pub(super) stats: stats::Stats,
+    pub(super) waits: waits::CompletionWaits,
+    pub(super) workers: workers::WorkerRegistry,
+    has_warned_unordered: bool,
+}
+
+impl Jobs {
+    /// Marks a job as active and counts it against its group's concurrency limit.
+    pub(crate) fn start_attempt(&mut self, location: Location, attempt: Attempt, now: Now) {
+        let (queue, _) = location;
+        if let Some(group) = attempt.group {
+            self.group_limits.acquire_slot(queue, group, now);
+        }
+        self.pages.invalidate(queue);
+        self.attempts.start(location, attempt);
+    }
+
+    /// Ends a job's attempt, if it has one, and frees its slot in its group.
+    pub(crate) fn end_attempt(&mut self, location: Location, now: Now) -> Option<Attempt> {
+        let attempt = self.attempts.end(location)?;
+        if let Some(group) = attempt.group {
+            self.group_limits.release_slot(location.0, group, now);
+        }
+        Some(attempt)
+    }
+
+    /// Drops all state of a deleted queue.
+    pub(crate) fn remove_queue(&mut self, queue: QueueId) {
+        self.attempts.remove_queue(queue);
+        self.dlq.remove_queue(queue);
+        self.group_limits.remove_queue(queue);
+        self.pages.invalidate(queue);
+        self.rate_limits.reset(queue);
+        self.stats.remove_queue(queue);
+    }
+
+    /// Drops the event watch and the workers of a closed connection.
+    pub(crate) fn remove_connection(&mut self, connection: ConnectionId, now: Now) {
+        self.events.unwatch(connection, now);
+        self.workers.remove_connection(connection);
+    }
+
+    /// Warns, once per shard, that a queue declared without priorities ignores a job's ordering options.
+    pub(crate) fn warn_if_unordered(&mut self, spec: &QueueSpec) {
+        if spec.properties.priority == PriorityMode::default() && !self.has_warned_unordered {
+            self.has_warned_unordered = true;
+            let queue = spec.name.as_str();
+            tracing::warn!(
+                queue,
+                "job priority, lifo and group have no effect in a queue without priorities"
+            );
+        }
+    }
+}

@@ -1,0 +1,515 @@
+//! The write-ahead log and the state that its records produce.
+//!
+//! Other components can read the state, but change it only by passing records to [`ShardLog`]. A record is
+//! applied immediately; effects that depend on it wait until its block is durable.
+
+mod block;
+pub(crate) mod recovery;
+pub(crate) mod segment_usage;
+
+use std::collections::VecDeque;
+use std::mem;
+use std::ops::Range;
+use std::sync::Arc;
+
+use framegate_frame::Frame;
+use framegate_storage::{Block, BlockFlags, BodyRef, Claim, Lsn, Pos, ShardStore, StoreError};
+use tokio::sync::OwnedSemaphorePermit;
+
+use self::block::OpenBlock;
+use crate::limits::PASS_BYTES_MAX;
+use crate::metrics::Metrics;
+use crate::record::{Body, PartMap, Record, SeqSet, plan_parts, split_block};
+use crate::shard::context::Context;
+use crate::shard::ids::is_volatile;
+use crate::shard::timers::Timer;
+use crate::shared::Shared;
+use crate::state::{
+    At, GroupState, NO_BLOCK, OPEN_BLOCK, Placed, QueueState, State, TopicState, Weight, is_group,
+};
+use crate::types::ids::{Offset, QueueId, Seq, TopicId};
+use crate::types::name::Name;
+use crate::types::properties::QueueProperties;
+use crate::types::removal::RemovalReason;
+
+pub(crate) use block::{frame_len, is_in_open_block, open_block_reference};
+
+/// The log counts as idle after this long without an append.
+const IDLE_MS: u64 = 1000;
+
+/// Selects the rules for delivering and settling the messages of a [`QueueId`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QueueKind {
+    Plain,
+    /// A queue in which some messages may be jobs.
+    Job,
+    /// A consumer group, whose messages are the offsets of a topic.
+    Group,
+}
+
+/// A block that the store has accepted.
+pub(crate) struct ClosedBlock {
+    pub(crate) pos: Pos,
+    pub(crate) bytes: usize,
+    /// The messages and events whose bodies can now be read from the store.
+    pub(crate) bodies: Vec<Placed>,
+}
+
+/// A block that is not durable yet.
+struct InFlight {
+    first: Lsn,
+    last: Lsn,
+    bytes: u64,
+    _permits: Vec<OwnedSemaphorePermit>,
+}
+
+/// Writes and applies records, and tracks their durability.
+pub(crate) struct ShardLog {
+    durable: State,
+    /// Exclusive and non-durable queues.
+    volatile: State,
+    store: Arc<dyn ShardStore>,
+    claim: Claim,
+    shared: Arc<Shared>,
+    block: OpenBlock,
+    open_lsn: Lsn,
+    durable_lsn: Lsn,
+    in_flight: VecDeque<InFlight>,
+    in_flight_bytes: u64,
+    failed: bool,
+    closing: bool,
+    /// While the idle timer is pending, the last LSN at the time it was set.
+    idle_since: Option<Lsn>,
+    last_idle_tick: Lsn,
+}
+
+impl ShardLog {
+    pub(crate) fn new(state: State, store: Arc<dyn ShardStore>, claim: Claim, shared: Arc<Shared>) -> Self {
+        Self {
+            durable: state,
+            volatile: State::default(),
+            store,
+            claim,
+            shared,
+            block: OpenBlock::default(),
+            open_lsn: claim.next,
+            durable_lsn: Lsn(claim.next.0 - 1),
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+            failed: false,
+            closing: false,
+            idle_since: None,
+            last_idle_tick: Lsn(0),
+        }
+    }
+
+    pub(crate) fn store(&self) -> &Arc<dyn ShardStore> {
+        &self.store
+    }
+
+    pub(crate) fn claim(&self) -> Claim {
+        self.claim
+    }
+
+    /// Returns the state that survives a restart, including records that are not durable yet.
+    pub(crate) fn durable(&self) -> &State {
+        &self.durable
+    }
+
+    pub(crate) fn volatile(&self) -> &State {
+        &self.volatile
+    }
+
+    fn state(&self, queue: QueueId) -> &State {
+        if is_volatile(queue) { &self.volatile } else { &self.durable }
+    }
+
+    fn state_mut(&mut self, queue: QueueId) -> &mut State {
+        if is_volatile(queue) { &mut self.volatile } else { &mut self.durable }
+    }
+
+    /// Returns a durable or volatile queue.
+    pub(crate) fn queue(&self, queue: QueueId) -> Option<&QueueState> {
+        self.state(queue).queue(queue)
+    }
+
+    pub(crate) fn queues(&self) -> impl Iterator<Item = &QueueState> {
+        self.durable.queues().chain(self.volatile.queues())
+    }
+
+    pub(crate) fn kind(&self, queue: QueueId) -> QueueKind {
+        if is_group(queue) {
+            QueueKind::Group
+        } else if self.durable.jobs.has(queue) {
+            QueueKind::Job
+        } else {
+            QueueKind::Plain
+        }
+    }
+
+    pub(crate) fn properties(&self, queue: QueueId) -> Option<&QueueProperties> {
+        self.queue(queue).map(|state| &state.spec.properties)
+    }
+
+    fn group_and_topic(&self, id: QueueId) -> Option<(&GroupState, &TopicState)> {
+        let group = self.durable.group(id)?;
+        Some((group, self.durable.topic(group.topic)?))
+    }
+
+    /// Returns the vhost and name of a queue, or of the topic that a consumer group reads.
+    pub(crate) fn source_name(&self, queue: QueueId) -> Option<(&Name, &Name)> {
+        if is_group(queue) {
+            return self.group_and_topic(queue).map(|(_, topic)| (&topic.vhost, &topic.spec.name));
+        }
+        self.queue(queue).map(|state| (&state.vhost, &state.spec.name))
+    }
+
+    /// Returns the number of messages in a queue, or of events that a consumer group has not settled.
+    pub(crate) fn message_count(&self, queue: QueueId) -> u64 {
+        if !is_group(queue) {
+            return self.queue(queue).map_or(0, |state| state.count);
+        }
+        let Some((group, topic)) = self.group_and_topic(queue) else { return 0 };
+        topic.entries.next().saturating_sub(group.floor()).saturating_sub(group.settled().len())
+    }
+
+    /// Returns the number of messages in all queues and topics.
+    pub(crate) fn stored_messages(&self) -> u64 {
+        self.queues().map(|queue| queue.count).chain(self.durable.topics().map(|topic| topic.count)).sum()
+    }
+
+    pub(crate) fn contains(&self, queue: QueueId, seq: u64) -> bool {
+        self.queue(queue).is_some_and(|state| state.slots.get(seq).is_some())
+    }
+
+    pub(crate) fn weight(&self, queue: QueueId, seq: Seq) -> Weight {
+        self.queue(queue).map_or(Weight::default(), |state| state.weight(seq))
+    }
+
+    /// Returns where the body of a message, or of a group's unsettled event, can be read from the store.
+    pub(crate) fn body_location(&self, queue: QueueId, seq: u64) -> Option<BodyRef> {
+        if !is_group(queue) {
+            return self.queue(queue)?.slots.get(seq)?.body();
+        }
+        let (group, topic) = self.group_and_topic(queue)?;
+        let entry = topic.entries.get(seq).filter(|entry| entry.lsn <= self.durable_lsn.0)?;
+        (group.is_open(seq) && entry.block != OPEN_BLOCK).then(|| entry.body())
+    }
+
+    /// Returns a reference by which a new record can share a message's body, even within the open block.
+    pub(crate) fn body_reference(&self, queue: QueueId, seq: Seq) -> Option<Body> {
+        let slot = self.queue(queue)?.slots.get(seq.0)?;
+        let location = BodyRef { block: Pos(slot.block), offset: slot.offset, len: slot.len };
+        (slot.block != NO_BLOCK).then_some(Body::At(location))
+    }
+
+    /// Appends and applies a record that need not be synced.
+    pub(crate) fn append(&mut self, record: Record) -> Lsn {
+        self.write(record, None, false).0
+    }
+
+    /// Appends and applies a record, and makes the store sync its block.
+    pub(crate) fn append_synced(&mut self, record: Record) -> Lsn {
+        self.write(record, None, true).0
+    }
+
+    /// Appends and applies a record. Returns its LSN and, if `frame` was written, the frame's location.
+    pub(crate) fn write(
+        &mut self,
+        mut record: Record,
+        frame: Option<&Frame>,
+        sync: bool,
+    ) -> (Lsn, Option<Body>) {
+        let written = self.block.push(&mut record, frame, &self.durable);
+        self.block.sync |= sync;
+        Metrics::add(&self.shared.metrics.records, 1);
+        let lsn = self.last_lsn();
+        let position = At { lsn, block: OPEN_BLOCK, logged: true };
+        match record {
+            Record::Spill { queue, .. } => self.state_mut(queue).apply(record, position),
+            Record::Put { ref key, body } if is_in_open_block(body) => {
+                let key = key.clone();
+                self.durable.apply(record, position);
+                self.block.bodies.extend(self.durable.kv.id(&key).map(Placed::Value));
+            }
+            _ => self.durable.apply(record, position),
+        }
+        (lsn, written)
+    }
+
+    /// Appends a record that the caller applies later, in slices.
+    pub(crate) fn append_unapplied(&mut self, record: &Record) {
+        self.block.encoder.put(record, None, 0, "");
+        Metrics::add(&self.shared.metrics.records, 1);
+    }
+
+    /// Applies a record without writing it.
+    pub(crate) fn apply_unlogged(&mut self, queue: QueueId, record: Record) {
+        self.state_mut(queue).apply(record, At { lsn: Lsn(0), block: NO_BLOCK, logged: false });
+    }
+
+    /// Makes `next` the sequence number of the queue's next message.
+    pub(crate) fn skip_to(&mut self, queue: QueueId, next: u64) {
+        if let Some(state) = self.state_mut(queue).queue_mut(queue) {
+            state.slots.skip_to(next);
+        }
+    }
+
+    /// Releases unused memory of the job indexes. This does not change their content.
+    pub(crate) fn compact_job_indexes(&mut self) {
+        self.durable.jobs.compact();
+    }
+
+    /// Increments the failed-delivery count of each message.
+    pub(crate) fn record_failed_deliveries(&mut self, queue: QueueId, seqs: &SeqSet) {
+        let (logged, unlogged) = self.partition_logged(queue, seqs);
+        if !logged.is_empty() {
+            self.append(Record::Return { queue, seqs: logged });
+        }
+        if !unlogged.is_empty() {
+            self.apply_unlogged(queue, Record::Return { queue, seqs: unlogged });
+        }
+    }
+
+    /// Removes messages from a queue and counts them under `reason`.
+    pub(crate) fn remove_messages(&mut self, queue: QueueId, seqs: &SeqSet, reason: RemovalReason) {
+        let (logged, unlogged) = self.partition_logged(queue, seqs);
+        let before = self.message_count(queue);
+        if !logged.is_empty() {
+            self.append(Record::Ack { queue, seqs: logged });
+        }
+        if !unlogged.is_empty() {
+            self.apply_unlogged(queue, Record::Ack { queue, seqs: unlogged });
+        }
+        self.shared.messages.count_removed(reason, before - self.message_count(queue));
+    }
+
+    /// Applies one slice of a purge whose record is already in the log.
+    pub(crate) fn apply_purge(&mut self, queue: QueueId, seqs: SeqSet) {
+        let before = self.message_count(queue);
+        self.apply_unlogged(queue, Record::Ack { queue, seqs });
+        self.shared.messages.count_removed(RemovalReason::Purged, before - self.message_count(queue));
+    }
+
+    pub(crate) fn delete_queue(&mut self, id: QueueId, reason: RemovalReason) {
+        self.shared.messages.count_removed(reason, self.message_count(id));
+        if is_volatile(id) {
+            self.apply_unlogged(id, Record::DeleteQueue { id });
+        } else {
+            self.append_synced(Record::DeleteQueue { id });
+        }
+    }
+
+    /// Removes a topic's events before `first`.
+    pub(crate) fn truncate_topic(&mut self, topic: TopicId, first: Offset) {
+        let before = self.event_count(topic);
+        self.append(Record::Retain { topic, first });
+        self.shared.messages.count_removed(RemovalReason::Retention, before - self.event_count(topic));
+    }
+
+    pub(crate) fn delete_topic(&mut self, id: TopicId) {
+        self.shared.messages.count_removed(RemovalReason::TopicDeleted, self.event_count(id));
+        self.append_synced(Record::DeleteTopic { id });
+    }
+
+    fn event_count(&self, topic: TopicId) -> u64 {
+        self.durable.topic(topic).map_or(0, |topic| topic.count)
+    }
+
+    /// Splits messages into those that have log records and those that do not. Omits removed messages.
+    fn partition_logged(&self, queue: QueueId, seqs: &SeqSet) -> (SeqSet, SeqSet) {
+        let (mut logged, mut unlogged) = (SeqSet::default(), SeqSet::default());
+        let state = self.queue(queue);
+        for seq in seqs.iter() {
+            let Some(slot) = state.and_then(|state| state.slots.get(seq.0)) else { continue };
+            // A job has records even if its message is transient.
+            if !is_volatile(queue) && (!slot.is_transient() || self.durable.jobs.knows(queue, seq.0)) {
+                logged.push(seq);
+            } else {
+                unlogged.push(seq);
+            }
+        }
+        (logged, unlogged)
+    }
+
+    /// Returns the LSN of the newest record, which may be in the open block.
+    pub(crate) fn last_lsn(&self) -> Lsn {
+        Lsn(self.open_lsn.0 + u64::from(self.open_records()) - 1)
+    }
+
+    /// Returns the LSN at which the open block starts.
+    pub(crate) fn open_lsn(&self) -> Lsn {
+        self.open_lsn
+    }
+
+    pub(crate) fn durable_lsn(&self) -> Lsn {
+        self.durable_lsn
+    }
+
+    /// Returns whether this run's first record, `Start`, is durable. Nothing is delivered before that,
+    /// because a crash could otherwise reuse sequence numbers that clients have seen.
+    pub(crate) fn is_started(&self) -> bool {
+        self.durable_lsn >= self.claim.next
+    }
+
+    pub(crate) fn open_records(&self) -> u32 {
+        self.block.encoder.count()
+    }
+
+    pub(crate) fn open_bytes(&self) -> usize {
+        self.block.encoder.len()
+    }
+
+    /// Returns the size of all records that are not durable yet.
+    pub(crate) fn pending_bytes(&self) -> u64 {
+        self.in_flight_bytes + self.open_bytes() as u64
+    }
+
+    pub(crate) fn blocks_in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
+    /// Returns whether further work should wait for the next pass.
+    pub(crate) fn is_pass_full(&self) -> bool {
+        self.open_bytes() >= PASS_BYTES_MAX
+    }
+
+    /// Makes the store sync the open block, if it has records.
+    pub(crate) fn request_sync(&mut self) {
+        self.block.sync |= self.open_records() > 0;
+    }
+
+    /// Holds a permit until the open block is durable, if any record was appended after `since`.
+    pub(crate) fn hold_permit(&mut self, permit: Option<OwnedSemaphorePermit>, since: Lsn) {
+        if self.last_lsn() != since {
+            self.block.permits.extend(permit);
+        }
+    }
+
+    /// Returns whether the open block has records and the store can accept another block.
+    pub(crate) fn should_close_block(&self) -> bool {
+        self.open_records() > 0 && self.in_flight.len() < self.store.caps().pipelining
+    }
+
+    /// Hands the open block to the store, in parts if it exceeds `bytes_max`.
+    pub(crate) fn close_block(
+        &mut self,
+        bytes_max: usize,
+        ctx: &mut Context,
+    ) -> Result<ClosedBlock, StoreError> {
+        let plan = (self.open_bytes() > bytes_max).then(|| self.plan_split(bytes_max));
+        let flags = BlockFlags { clean_shutdown: self.closing };
+        let block = self.block.seal(self.open_lsn, ctx.now.wall_ms, flags);
+        let (first, last, bytes) = (block.first, block.last(), block.len());
+        let mut parts = PartMap::default();
+        let pos = match plan {
+            Some(plan) => self.append_parts(block, &plan, &mut parts)?,
+            None => self.store.append(&self.claim, block)?,
+        };
+
+        let bodies = mem::take(&mut self.block.bodies);
+        for &owner in &bodies {
+            let state = match owner {
+                Placed::Queue(queue, _) => self.state_mut(queue),
+                Placed::Topic(..) | Placed::Value(_) => &mut self.durable,
+            };
+            state.set_block(owner, |offset| parts.locate(offset).unwrap_or((pos, offset)));
+        }
+        let permits = mem::take(&mut self.block.permits);
+        self.in_flight.push_back(InFlight { first, last, bytes: bytes as u64, _permits: permits });
+        self.in_flight_bytes += bytes as u64;
+        self.open_lsn = Lsn(last.0 + 1);
+        self.arm_idle_timer(last, ctx);
+        Metrics::add(&self.shared.metrics.blocks, 1);
+        Ok(ClosedBlock { pos, bytes, bodies })
+    }
+
+    fn plan_split(&mut self, bytes_max: usize) -> Vec<Range<usize>> {
+        let range = |owner: &Placed| match owner {
+            Placed::Queue(queue, _) => self.state(*queue).open_body(*owner),
+            Placed::Topic(..) | Placed::Value(_) => self.durable.open_body(*owner),
+        };
+        let mut bodies: Vec<_> = self.block.bodies.iter().filter_map(range).collect();
+        bodies.sort_unstable_by_key(|body| body.start);
+        loop {
+            let plan = plan_parts(self.open_bytes(), bytes_max, &bodies);
+            if plan.len() <= self.open_records() as usize {
+                return plan;
+            }
+            // Every part needs an LSN.
+            self.append(Record::Tick);
+        }
+    }
+
+    /// Appends a block in parts and returns the position of the last one.
+    fn append_parts(
+        &self,
+        block: Block,
+        plan: &[Range<usize>],
+        parts: &mut PartMap,
+    ) -> Result<Pos, StoreError> {
+        let mut pos = Pos(0);
+        for (part, range) in split_block(block, plan).into_iter().zip(plan) {
+            let header_bytes = part.len() - range.len();
+            pos = self.store.append(&self.claim, part)?;
+            parts.push(range.start, pos, header_bytes);
+        }
+        Ok(pos)
+    }
+
+    fn arm_idle_timer(&mut self, last: Lsn, ctx: &mut Context) {
+        if last != self.last_idle_tick && self.idle_since.is_none() {
+            self.idle_since = Some(last);
+            ctx.schedule_after(IDLE_MS, Timer::Idle);
+        }
+    }
+
+    /// Appends one more block to an idle log. It proves to recovery that the blocks before it were durable.
+    pub(crate) fn on_idle_timer(&mut self, ctx: &mut Context) {
+        let last = Lsn(self.open_lsn.0 - 1);
+        let is_unchanged = self.idle_since.take() == Some(last);
+        if !self.is_writable() || last == self.last_idle_tick {
+            return;
+        }
+        if is_unchanged && self.in_flight.is_empty() && self.open_records() == 0 {
+            self.last_idle_tick = self.append_synced(Record::Tick);
+        } else {
+            self.arm_idle_timer(last, ctx);
+        }
+    }
+
+    /// Records the store's progress. A split block is durable only once its last part is.
+    pub(crate) fn mark_durable(&mut self, lsn: Lsn) {
+        while let Some(block) = self.in_flight.pop_front_if(|block| block.last <= lsn) {
+            self.in_flight_bytes -= block.bytes;
+        }
+        let lsn = self.in_flight.front().map_or(lsn, |block| lsn.min(Lsn(block.first.0 - 1)));
+        self.durable_lsn = self.durable_lsn.max(lsn);
+    }
+
+    /// Makes the open block the last one. It will carry the clean-shutdown flag.
+    pub(crate) fn begin_close(&mut self) {
+        self.closing = true;
+        self.append_synced(Record::Tick);
+    }
+
+    /// Abandons all pending blocks after a fatal storage error.
+    pub(crate) fn mark_failed(&mut self) {
+        self.failed = true;
+        self.block.permits.clear();
+        self.in_flight.clear();
+        self.in_flight_bytes = 0;
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed
+    }
+
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closing
+    }
+
+    pub(crate) fn is_writable(&self) -> bool {
+        !self.failed && !self.closing
+    }
+}

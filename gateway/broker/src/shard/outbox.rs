@@ -1,0 +1,263 @@
+//! Outgoing effects and replies.
+//!
+//! An effect can have a *gate*: the LSN that must be durable before it is sent. Replies and confirms of one
+//! connection stay in order, so a gated one delays those after it. Deliveries bypass that order.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::mem;
+
+use framegate_storage::Lsn;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::oneshot;
+
+use super::command::{Peer, ReplyTo};
+use super::flow_control::FlowControl;
+use super::ids::{AnswerTo, ConsumerKey, DETACHED, IdMap};
+use super::log::ShardLog;
+use crate::types::error::BrokerError;
+use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
+use crate::types::request::{Effect, Reply};
+
+struct ConnectionOutbox {
+    peer: Peer,
+    /// `None` for the detached connection, and after a storage failure.
+    sender: Option<UnboundedSender<Vec<Effect>>>,
+    /// Sent at the end of the pass.
+    ready: Vec<Effect>,
+    gated: VecDeque<(Lsn, Effect)>,
+    /// Consumers whose start is confirmed by a reply in `gated`.
+    starting: Vec<(RequestId, ConsumerId)>,
+    /// Only publishers receive flow control notifications.
+    has_published: bool,
+    close_reason: Option<String>,
+}
+
+impl ConnectionOutbox {
+    /// Adds an effect to this pass's batch. Consecutive confirms merge, because they are cumulative.
+    fn push(&mut self, id: ConnectionId, effect: Effect, to_flush: &mut Vec<ConnectionId>) {
+        if self.ready.is_empty() {
+            to_flush.push(id);
+        }
+        match (&effect, self.ready.last_mut()) {
+            (Effect::Confirmed { upto }, Some(Effect::Confirmed { upto: last })) => *last = *upto,
+            _ => self.ready.push(effect),
+        }
+    }
+}
+
+struct GatedReply {
+    gate: Lsn,
+    call: u64,
+    result: Result<Reply, BrokerError>,
+}
+
+/// The outboxes of all connections and pending calls.
+#[derive(Default)]
+pub(crate) struct Outboxes {
+    connections: IdMap<ConnectionId, ConnectionOutbox>,
+    to_flush: Vec<ConnectionId>,
+    /// Connections that have gated effects.
+    gated: BTreeSet<ConnectionId>,
+    calls: IdMap<u64, ReplyTo>,
+    last_call: u64,
+    has_cancelled_calls: bool,
+    gated_replies: VecDeque<GatedReply>,
+    flush_listeners: Vec<oneshot::Sender<()>>,
+}
+
+impl Outboxes {
+    pub(crate) fn add_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: Peer,
+        sender: Option<UnboundedSender<Vec<Effect>>>,
+    ) {
+        let outbox = ConnectionOutbox {
+            peer,
+            sender,
+            ready: Vec::new(),
+            gated: VecDeque::new(),
+            starting: Vec::new(),
+            has_published: false,
+            close_reason: None,
+        };
+        self.connections.insert(id, outbox);
+    }
+
+    pub(crate) fn remove_connection(&mut self, id: ConnectionId) {
+        self.connections.remove(&id);
+        self.gated.remove(&id);
+    }
+
+    pub(crate) fn peer(&self, id: ConnectionId) -> Option<&Peer> {
+        self.connections.get(&id).map(|outbox| &outbox.peer)
+    }
+
+    /// Returns all client connections, in arbitrary order.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = (ConnectionId, &Peer)> {
+        self.connections.iter().filter(|(id, _)| **id != DETACHED).map(|(id, outbox)| (*id, &outbox.peer))
+    }
+
+    pub(crate) fn client_count(&self) -> usize {
+        self.connections.len() - usize::from(self.connections.contains_key(&DETACHED))
+    }
+
+    pub(crate) fn close_reason(&self, id: ConnectionId) -> Option<&str> {
+        self.connections.get(&id)?.close_reason.as_deref()
+    }
+
+    pub(crate) fn set_close_reason(&mut self, id: ConnectionId, reason: String) {
+        if let Some(outbox) = self.connections.get_mut(&id) {
+            outbox.close_reason = Some(reason);
+        }
+    }
+
+    /// Sends an effect at the end of this pass, ahead of any gated effects.
+    pub(crate) fn push(&mut self, id: ConnectionId, effect: Effect) {
+        if let Some(outbox) = self.connections.get_mut(&id) {
+            outbox.push(id, effect, &mut self.to_flush);
+        }
+    }
+
+    /// Sends an effect once `gate` is durable and all earlier gated effects have been sent.
+    pub(crate) fn push_ordered(&mut self, id: ConnectionId, gate: Lsn, effect: Effect, log: &ShardLog) {
+        let Some(outbox) = self.connections.get_mut(&id) else { return };
+        if gate <= log.durable_lsn() && outbox.gated.is_empty() {
+            return outbox.push(id, effect, &mut self.to_flush);
+        }
+        // A block becomes durable as a whole, so merging its confirms delays none of them.
+        if let Effect::Confirmed { upto } = &effect
+            && let Some((last_gate, Effect::Confirmed { upto: last })) = outbox.gated.back_mut()
+            && *last_gate >= gate.min(log.open_lsn())
+        {
+            *last = *upto;
+            *last_gate = gate.max(*last_gate);
+            return;
+        }
+        outbox.gated.push_back((gate, effect));
+        self.gated.insert(id);
+    }
+
+    /// Returns `true` if the reply to `to` will be gated. `release_up_to` then reports when the consumer may
+    /// start, so that no delivery overtakes that reply.
+    pub(crate) fn defer_consumer_start(&mut self, to: AnswerTo, consumer: ConsumerId) -> bool {
+        let AnswerTo::Request(id, request) = to else { return false };
+        let Some(outbox) = self.connections.get_mut(&id).filter(|outbox| !outbox.gated.is_empty()) else {
+            return false;
+        };
+        outbox.starting.push((request, consumer));
+        true
+    }
+
+    /// Subscribes a connection to flow control notifications, and sends the first one if it applies.
+    pub(crate) fn register_publisher(&mut self, id: ConnectionId, flow_control: &FlowControl) {
+        if let Some(outbox) = self.connections.get_mut(&id)
+            && !mem::replace(&mut outbox.has_published, true)
+            && flow_control.is_blocked()
+        {
+            outbox.push(id, Effect::Blocked(true), &mut self.to_flush);
+        }
+    }
+
+    pub(crate) fn notify_publishers(&mut self, blocked: bool) {
+        for (id, outbox) in self.connections.iter_mut().filter(|(_, outbox)| outbox.has_published) {
+            outbox.push(*id, Effect::Blocked(blocked), &mut self.to_flush);
+        }
+    }
+
+    pub(crate) fn register_call(&mut self, reply: ReplyTo) -> AnswerTo {
+        self.last_call += 1;
+        self.calls.insert(self.last_call, reply);
+        AnswerTo::Call(self.last_call)
+    }
+
+    /// Replies to a call now. Returns the reply if the caller has stopped waiting.
+    pub(crate) fn complete_call(&mut self, call: u64, result: Result<Reply, BrokerError>) -> Option<Reply> {
+        self.calls.remove(&call)?.send(result).err()?.ok()
+    }
+
+    /// Replies to a call once `gate` is durable.
+    pub(crate) fn complete_call_after(&mut self, call: u64, gate: Lsn, result: Result<Reply, BrokerError>) {
+        self.gated_replies.push_back(GatedReply { gate, call, result });
+    }
+
+    /// Returns whether a reply would be received. A connection counts as waiting until it disconnects.
+    pub(crate) fn is_caller_waiting(&self, to: AnswerTo) -> bool {
+        match to {
+            AnswerTo::Call(call) => self.calls.get(&call).is_some_and(|reply| !reply.is_closed()),
+            AnswerTo::Request(..) | AnswerTo::Nobody => true,
+        }
+    }
+
+    pub(crate) fn note_cancelled_call(&mut self) {
+        self.has_cancelled_calls = true;
+    }
+
+    /// Returns whether a call was cancelled since the last time this was asked.
+    pub(crate) fn take_cancelled_flag(&mut self) -> bool {
+        mem::take(&mut self.has_cancelled_calls)
+    }
+
+    /// Releases the effects whose gates are durable. Returns the consumers that may now start.
+    pub(crate) fn release_up_to(&mut self, lsn: Lsn) -> Vec<ConsumerKey> {
+        while let Some(reply) = self.gated_replies.pop_front_if(|reply| reply.gate <= lsn) {
+            self.complete_call(reply.call, reply.result);
+        }
+        let mut started = Vec::new();
+        self.gated.retain(|&id| {
+            let Some(outbox) = self.connections.get_mut(&id) else { return false };
+            while let Some((_, effect)) = outbox.gated.pop_front_if(|(gate, _)| *gate <= lsn) {
+                if let Effect::Reply(request, _) = &effect
+                    && let Some(index) = outbox.starting.iter().position(|(start, _)| start == request)
+                {
+                    started.push((id, outbox.starting.swap_remove(index).1));
+                }
+                outbox.push(id, effect, &mut self.to_flush);
+            }
+            !outbox.gated.is_empty()
+        });
+        started
+    }
+
+    pub(crate) fn notify_on_flush(&mut self, listener: oneshot::Sender<()>) {
+        self.flush_listeners.push(listener);
+    }
+
+    /// Sends each connection the effects of this pass as one batch.
+    pub(crate) fn flush(&mut self) {
+        for id in self.to_flush.drain(..) {
+            let Some(outbox) = self.connections.get_mut(&id) else { continue };
+            let effects = mem::take(&mut outbox.ready);
+            if let Some(sender) = &outbox.sender {
+                // If the receiver was dropped, a disconnect command follows.
+                let _ = sender.send(effects);
+            }
+        }
+        for listener in self.flush_listeners.drain(..) {
+            let _ = listener.send(());
+        }
+    }
+
+    /// Discards all effects, closes every connection's channel and fails every call.
+    pub(crate) fn fail_all(&mut self) {
+        for outbox in self.connections.values_mut() {
+            outbox.sender = None;
+            outbox.ready.clear();
+            outbox.gated.clear();
+        }
+        for (_, reply) in self.calls.drain() {
+            let _ = reply.send(Err(BrokerError::StorageFailed));
+        }
+        self.gated_replies.clear();
+    }
+
+    #[cfg(test)]
+    pub(crate) fn ready_effects(&self, id: ConnectionId) -> &[Effect] {
+        self.connections.get(&id).map_or(&[], |outbox| &outbox.ready)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn gated_effects(&self, id: ConnectionId) -> Option<impl Iterator<Item = &Effect>> {
+        self.connections.get(&id).map(|outbox| outbox.gated.iter().map(|(_, effect)| effect))
+    }
+}

@@ -1,0 +1,110 @@
+//! At-least-once dead-lettering: a dead letter stays in its source queue until every target has accepted it.
+//!
+//! The retry state is in memory only. After a restart the message is ready in its source queue again.
+
+use std::collections::BTreeMap;
+
+use crate::record::SeqSet;
+use crate::shard::context::Context;
+use crate::shard::ids::IdMap;
+use crate::shard::timers::Timer;
+use crate::state::QueueState;
+use crate::types::ids::{QueueId, Seq};
+use crate::types::message::DeathReason;
+
+const RETRY_INTERVAL_MS: u64 = 1000;
+/// Dead letters per round. Bounds the work, and the bodies read, while a target stays unavailable.
+const ROUND_MAX: usize = 64;
+
+/// The targets that already have a dead letter, so that a retry does not duplicate it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Accepted {
+    pub(crate) queues: Vec<QueueId>,
+    /// Topics never reject a message, so one flag covers all of them.
+    pub(crate) topics: bool,
+}
+
+/// The unfinished dead letters of one queue.
+#[derive(Debug, Default)]
+pub(super) struct DeadLetterRetries {
+    /// The progress and size of each dead letter, including those being retried now.
+    unfinished: IdMap<u64, (Accepted, u32)>,
+    /// Dead letters that await a round.
+    waiting: BTreeMap<u64, DeathReason>,
+    bytes: u64,
+    /// Where the next round starts, so that unroutable messages do not block the others.
+    cursor: u64,
+    next_round_ms: u64,
+    /// Whether a dead letter has succeeded since the last round, so that the next one need not wait.
+    progressed: bool,
+}
+
+impl DeadLetterRetries {
+    pub(super) fn start(state: &QueueState, ctx: &mut Context) -> Self {
+        tracing::warn!(
+            vhost = ?state.vhost, queue = ?state.spec.name,
+            "dead-letter target is full or missing; keeping the messages and retrying"
+        );
+        let mut retries = Self::default();
+        retries.schedule_round(state.id, ctx);
+        retries
+    }
+
+    fn schedule_round(&mut self, queue: QueueId, ctx: &mut Context) {
+        self.next_round_ms = ctx.now.mono_ms + RETRY_INTERVAL_MS;
+        ctx.timers.add(self.next_round_ms, Timer::Dispatch(queue));
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.unfinished.len() as u64
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn accepted(&self, seq: Seq) -> Option<Accepted> {
+        self.unfinished.get(&seq.0).map(|(accepted, _)| accepted.clone())
+    }
+
+    pub(super) fn waiting(&self) -> SeqSet {
+        SeqSet::from_unsorted(self.waiting.keys().copied().map(Seq).collect())
+    }
+
+    pub(super) fn defer(&mut self, seq: Seq, reason: DeathReason, accepted: Accepted, bytes: u32) {
+        if self.unfinished.insert(seq.0, (accepted, bytes)).is_none() {
+            self.bytes += u64::from(bytes);
+        }
+        self.waiting.insert(seq.0, reason);
+    }
+
+    /// Forgets a message that leaves the queue. Returns whether it was awaiting a round.
+    pub(super) fn remove(&mut self, seq: u64) -> bool {
+        if let Some((_, bytes)) = self.unfinished.remove(&seq) {
+            self.bytes -= u64::from(bytes);
+            self.progressed = true;
+        }
+        self.waiting.remove(&seq).is_some()
+    }
+
+    /// Takes the dead letters of the next round, if it is due.
+    pub(super) fn take_round(
+        &mut self,
+        queue: QueueId,
+        ctx: &mut Context,
+    ) -> Option<Vec<(u64, DeathReason)>> {
+        if self.next_round_ms <= ctx.now.mono_ms {
+            self.schedule_round(queue, ctx);
+        } else if !self.progressed {
+            return None;
+        }
+        let order = self.waiting.range(self.cursor..).chain(self.waiting.range(..self.cursor));
+        let round: Vec<_> = order.take(ROUND_MAX).map(|(seq, reason)| (*seq, *reason)).collect();
+        for (seq, _) in &round {
+            self.waiting.remove(seq);
+        }
+        self.cursor = round.last().filter(|_| !self.waiting.is_empty()).map_or(0, |(seq, _)| seq + 1);
+        self.progressed = false;
+        Some(round)
+    }
+}

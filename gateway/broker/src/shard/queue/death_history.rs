@@ -1,0 +1,145 @@
+//! The death history of a dead letter: recording it, detecting cycles, and exposing it to routing.
+
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
+use crate::limits::DEATHS_MAX;
+use crate::types::definition::HeaderValue;
+use crate::types::message::{Death, DeathReason, Envelope};
+use crate::types::name::Name;
+
+/// Whether the message died in `queue` and no consumer has rejected it since. `deaths` are newest first.
+pub(crate) fn is_cycle(queue: &Name, deaths: &[Death]) -> bool {
+    deaths.iter().take_while(|death| death.reason != DeathReason::Rejected).any(|death| death.queue == *queue)
+}
+
+/// Whether the broker sets this header on dead letters, replacing the publisher's value.
+pub(crate) fn is_death_header(name: &str) -> bool {
+    name.starts_with("x-first-death-") || name.starts_with("x-last-death-")
+}
+
+/// Visits the death headers that a binding can match.
+pub(crate) fn visit_death_headers(deaths: &[Death], visit: &mut dyn FnMut(&str, HeaderValue<'_>)) {
+    let (Some(first), Some(last)) = (Death::first(deaths), deaths.first()) else { return };
+    for (name, value) in [
+        ("x-first-death-reason", first.reason.as_str()),
+        ("x-first-death-queue", first.queue.as_str()),
+        ("x-first-death-exchange", first.exchange.as_str()),
+        ("x-last-death-reason", last.reason.as_str()),
+        ("x-last-death-queue", last.queue.as_str()),
+        ("x-last-death-exchange", last.exchange.as_str()),
+    ] {
+        visit(name, HeaderValue::Text(value.into()));
+    }
+}
+
+/// Chooses the entry to drop from an overfull history: the oldest one that is not needed.
+///
+/// The first death and the latest rejection are needed. So is each queue whose name hashes lower than those
+/// of all newer entries: the lowest queue of a cycle then stays until the message returns to it, however
+/// long the cycle is (Nivasch's stack algorithm).
+fn entry_to_evict(deaths: &[Death]) -> usize {
+    let first = Death::first(deaths);
+    let rejection = deaths.iter().position(|death| death.reason == DeathReason::Rejected);
+    let mut lowest = u64::MAX;
+    let candidates = deaths.iter().enumerate().filter_map(|(index, death)| {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(&death.queue);
+        let is_redundant = hash >= lowest;
+        lowest = lowest.min(hash);
+        (Some(death) != first && Some(index) != rejection).then_some((is_redundant, index))
+    });
+    candidates.max().map_or(DEATHS_MAX, |(_, index)| index)
+}
+
+/// Records a death and resets the delivery state. The history has one entry per queue and reason, newest
+/// first.
+pub(crate) fn record_death(envelope: &mut Envelope, queue: &Name, reason: DeathReason, now_ms: u64) {
+    let existing = envelope.deaths.iter().position(|d| d.queue == *queue && d.reason == reason);
+    let mut death = match existing {
+        Some(index) => envelope.deaths.remove(index),
+        None => Death {
+            queue: queue.clone(),
+            reason,
+            exchange: envelope.exchange.clone(),
+            keys: envelope.keys.clone(),
+            count: 0,
+            time_ms: now_ms,
+            ttl_ms: envelope.ttl_ms,
+        },
+    };
+    death.count += 1;
+    envelope.deaths.insert(0, death);
+    if envelope.deaths.len() > DEATHS_MAX {
+        envelope.deaths.remove(entry_to_evict(&envelope.deaths));
+    }
+    envelope.expires_at_ms = 0;
+    envelope.ttl_ms = None;
+    envelope.deliver_at_ms = 0;
+    envelope.attempts = 0;
+    // A dead letter is not a new publish, so it must not be deduplicated.
+    envelope.dedup = None;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deaths(entries: &[(&'static str, DeathReason)]) -> Vec<Death> {
+        let mut envelope = Envelope::default();
+        for (queue, reason) in entries {
+            record_death(&mut envelope, &Name::from_static(queue), *reason, 1);
+        }
+        envelope.deaths
+    }
+
+    #[test]
+    fn returning_to_a_queue_is_a_cycle_unless_rejected_since() {
+        use DeathReason::{DeliveryLimit, Expired, MaxLen, Rejected, Undeliverable};
+        let a = Name::from_static("a");
+        for reason in [Expired, MaxLen, DeliveryLimit, Undeliverable] {
+            assert!(is_cycle(&a, &deaths(&[("a", reason)])), "{reason:?}");
+            assert!(is_cycle(&a, &deaths(&[("a", Expired), ("b", reason)])));
+            assert!(is_cycle(&a, &deaths(&[("b", Rejected), ("a", reason)])), "rejected before, not since");
+            assert!(!is_cycle(&a, &deaths(&[("a", reason), ("b", Rejected)])));
+            assert!(!is_cycle(&a, &deaths(&[("b", reason)])), "it never died there");
+        }
+        assert!(!is_cycle(&a, &deaths(&[("a", Rejected)])));
+    }
+
+    #[test]
+    fn long_chain_is_not_a_cycle_and_keeps_its_first_death() {
+        let mut envelope = Envelope::default();
+        for hop in 0..100 {
+            let queue = Name::new(&format!("q{hop}")).unwrap();
+            assert!(!is_cycle(&queue, &envelope.deaths));
+            record_death(&mut envelope, &queue, DeathReason::Expired, hop);
+        }
+        assert_eq!(envelope.deaths.len(), DEATHS_MAX);
+        assert_eq!(envelope.deaths[0].queue, "q99");
+        assert_eq!(Death::first(&envelope.deaths).unwrap().queue, "q0");
+    }
+
+    #[test]
+    fn cycle_longer_than_the_history_ends_within_two_laps_unless_a_consumer_rejects() {
+        for (length, rejects) in [(17, false), (200, false), (17, true), (200, true)] {
+            let mut envelope =
+                Envelope { deaths: deaths(&[("entry", DeathReason::Expired)]), ..Envelope::default() };
+            let detected = (0..2 * length).any(|hop| {
+                let queue = Name::new(&format!("q{}", hop % length)).unwrap();
+                let detected = is_cycle(&queue, &envelope.deaths);
+                let reason =
+                    if rejects && hop % length == 3 { DeathReason::Rejected } else { DeathReason::Expired };
+                record_death(&mut envelope, &queue, reason, 2 + hop);
+                detected
+            });
+            assert_eq!(detected, !rejects, "{length} queues");
+        }
+    }
+
+    #[test]
+    fn repeated_death_increments_the_count_and_moves_to_the_front() {
+        use DeathReason::{Expired, Rejected};
+        let history = deaths(&[("a", Expired), ("b", Rejected), ("a", Expired)]);
+        let summary: Vec<_> = history.iter().map(|d| (d.queue.to_string(), d.reason, d.count)).collect();
+        assert_eq!(summary, [("a".to_owned(), Expired, 2), ("b".to_owned(), Rejected, 1)]);
+    }
+}

@@ -1,0 +1,557 @@
+//! The delivery state of one queue.
+
+use std::collections::BTreeMap;
+
+use framegate_storage::Lsn;
+
+use super::dead_letter_retry::{Accepted, DeadLetterRetries};
+use super::ready::Ready;
+use super::skipped::{Recipient, Skipped};
+use crate::limits::{SLICE_MESSAGES_MAX, UNDELIVERABLE_MAX};
+use crate::record::SeqSet;
+use crate::shard::bodies::BodyCache;
+use crate::shard::context::Context;
+use crate::shard::ids::{IdMap, is_volatile};
+use crate::shard::log::ShardLog;
+use crate::shard::timers::{Deadline, Timer};
+use crate::state::{QueueState, Timed, Weight};
+use crate::types::ids::{ConnectionId, QueueId, Seq};
+use crate::types::message::DeathReason;
+use crate::types::properties::{Overflow, PriorityMode};
+
+/// Tracks which of a queue's messages can be delivered, and in what order.
+///
+/// Each message is *ready*, *leased* to a consumer, or *withheld* because it is delayed or about to be
+/// dead-lettered. A consumer group has a `Queue` for these counts, but keeps its own order.
+#[derive(Debug)]
+pub(crate) struct Queue {
+    id: QueueId,
+    /// The connection that owns an exclusive queue.
+    owner: Option<ConnectionId>,
+    /// The LSN of the queue's definition, if it was created in this run.
+    opens_at: Lsn,
+    /// The first topology version that contains the queue.
+    since_version: u64,
+    ready: Ready,
+    /// The highest sequence number that may be delivered, or `u64::MAX` if delivery is not gated.
+    visible: u64,
+    /// Messages up to this one may have been delivered before the restart.
+    delivered_before: u64,
+    leased: u64,
+    withheld: u64,
+    /// The number of purged messages that are still in the state.
+    purging: u64,
+    /// Delayed messages by monotonic deadline.
+    delayed: Timed,
+    delay_deadline: Deadline,
+    may_expire: bool,
+    expiry_deadline: Deadline,
+    /// The first message with a TTL of zero that has not been through a dispatch yet.
+    immediate_from: u64,
+    /// The queue is deleted after being unused for this long.
+    unused_ms_max: Option<u64>,
+    last_used_ms: u64,
+    unused_deadline: Deadline,
+    /// How often each message was settled as undeliverable.
+    undeliverable: IdMap<u64, u32>,
+    skipped: Option<Box<Skipped>>,
+    /// Messages to dead-letter once their bodies have been read.
+    awaiting_body: BTreeMap<u64, DeathReason>,
+    retries: Option<Box<DeadLetterRetries>>,
+    /// Whether the queue is in the dirty list of `Queues`.
+    pub(super) is_dirty: bool,
+    /// Whether the queue is in the overfull list of `Queues`.
+    pub(super) is_overfull: bool,
+}
+
+impl Queue {
+    /// Creates the delivery state for a queue or consumer group that is defined in `log`.
+    pub(crate) fn new(id: QueueId, opens_at: Lsn, log: &ShardLog) -> Self {
+        let (state, properties) = (log.queue(id), log.properties(id));
+        let first = state.map_or(0, |state| state.slots.first());
+        Self {
+            id,
+            owner: None,
+            opens_at,
+            since_version: 0,
+            ready: Ready::new(first, properties.map_or(PriorityMode::None, |p| p.priority)),
+            visible: u64::MAX,
+            delivered_before: state.map_or(0, |state| state.delivered),
+            leased: 0,
+            withheld: 0,
+            purging: 0,
+            delayed: Timed::default(),
+            delay_deadline: Deadline::default(),
+            may_expire: false,
+            expiry_deadline: Deadline::default(),
+            immediate_from: u64::MAX,
+            unused_ms_max: properties.and_then(|p| p.expires_ms),
+            last_used_ms: 0,
+            unused_deadline: Deadline::default(),
+            undeliverable: IdMap::default(),
+            skipped: None,
+            awaiting_body: BTreeMap::new(),
+            retries: None,
+            is_dirty: false,
+            is_overfull: false,
+        }
+    }
+
+    /// Completes a queue that a client declared, and that first appears in topology `version`.
+    pub(crate) fn declared(mut self, owner: Option<ConnectionId>, version: u64, log: &ShardLog) -> Self {
+        (self.owner, self.since_version) = (owner, version);
+        if let Some(state) = log.queue(self.id) {
+            self.start(state, log);
+        }
+        self
+    }
+
+    /// Starts at the first stored message, and gates later messages on durability if that is required.
+    pub(super) fn start(&mut self, state: &QueueState, log: &ShardLog) {
+        self.ready.start_at(state.slots.first());
+        if !is_volatile(self.id) && (state.spec.properties.deliver_durable || log.store().caps().shared) {
+            self.visible = state.slots.next().saturating_sub(1);
+        }
+    }
+
+    pub(crate) fn id(&self) -> QueueId {
+        self.id
+    }
+
+    pub(crate) fn owner(&self) -> Option<ConnectionId> {
+        self.owner
+    }
+
+    pub(super) fn opens_at(&self) -> Lsn {
+        self.opens_at
+    }
+
+    pub(super) fn existed_in(&self, topology_version: u64) -> bool {
+        self.since_version <= topology_version
+    }
+
+    pub(crate) fn ready(&self) -> &Ready {
+        &self.ready
+    }
+
+    pub(crate) fn visible(&self) -> u64 {
+        self.visible
+    }
+
+    pub(super) fn is_gated(&self) -> bool {
+        self.visible != u64::MAX
+    }
+
+    pub(super) fn set_visible(&mut self, seq: u64) {
+        self.visible = seq;
+    }
+
+    /// Returns whether a message may have been delivered before the restart.
+    pub(crate) fn was_delivered(&self, seq: u64) -> bool {
+        seq <= self.delivered_before
+    }
+
+    pub(crate) fn leased(&self) -> u64 {
+        self.leased
+    }
+
+    pub(crate) fn withheld(&self) -> u64 {
+        self.withheld
+    }
+
+    /// Returns the number of stored messages that are not ready.
+    pub(super) fn unavailable(&self) -> u64 {
+        self.leased + self.withheld + self.purging
+    }
+
+    pub(crate) fn add_lease(&mut self) {
+        self.leased += 1;
+    }
+
+    pub(crate) fn end_leases(&mut self, count: u64) {
+        self.leased -= count;
+    }
+
+    /// Restores the lease of a locked job at startup. Must be called in ascending order of `seq`.
+    pub(crate) fn restore_lease(&mut self, state: &QueueState, seq: u64) {
+        self.ready.exclude(state, seq);
+        self.add_lease();
+    }
+
+    pub(crate) fn withhold(&mut self, count: u64) {
+        self.withheld += count;
+    }
+
+    pub(crate) fn end_withholding(&mut self, count: u64) {
+        self.withheld -= count;
+    }
+
+    /// Resets the counts of a consumer group that moves to another offset.
+    pub(crate) fn reset(&mut self) {
+        self.undeliverable.clear();
+        (self.leased, self.withheld) = (0, 0);
+    }
+
+    pub(super) fn add_ready(&mut self, seq: u64, weight: Weight) {
+        self.ready.insert(seq, weight);
+    }
+
+    /// Returns the next message outside any job group, and adds the slots examined to `scanned`.
+    pub(super) fn peek(&mut self, state: &QueueState, scanned: &mut u64) -> Option<u64> {
+        let start = self.ready.cursor();
+        let next = self.ready.next(state, self.visible);
+        *scanned += next.map_or(1, |next| self.ready.scan_length(start, next));
+        next
+    }
+
+    /// Returns messages in the order in which their bodies will be needed.
+    pub(super) fn upcoming<'a>(&'a self, state: &'a QueueState) -> impl Iterator<Item = u64> {
+        self.awaiting_body.keys().copied().chain(self.ready.upcoming(state))
+    }
+
+    /// Takes the next message out of the order.
+    pub(crate) fn take(&mut self, seq: u64, weight: Weight) {
+        self.ready.take(seq, weight);
+    }
+
+    /// Takes a ready message out of the order, wherever it is.
+    pub(crate) fn remove_ready(&mut self, seq: u64, weight: Weight) {
+        self.ready.remove(seq, weight);
+    }
+
+    pub(super) fn withdraw(&mut self, seq: u64, weight: Weight) {
+        let withheld =
+            u64::from(self.ready.is_delayed(seq)) + u64::from(self.awaiting_body.remove(&seq).is_some());
+        self.withheld = self.withheld.saturating_sub(withheld);
+        self.ready.remove(seq, weight);
+    }
+
+    pub(super) fn requeue(&mut self, state: &QueueState, seqs: &SeqSet) {
+        for seq in seqs.iter().filter(|seq| state.slots.get(seq.0).is_some()) {
+            self.ready.put_back(seq.0, state.weight(seq));
+        }
+    }
+
+    /// Drops what is recorded about a message that is being removed.
+    pub(crate) fn forget_message(&mut self, seq: u64) {
+        if !self.undeliverable.is_empty() {
+            self.undeliverable.remove(&seq);
+        }
+        if let Some(skipped) = &mut self.skipped {
+            skipped.remove(seq);
+        }
+        if let Some(retries) = &mut self.retries {
+            self.withheld -= u64::from(retries.remove(seq));
+        }
+    }
+
+    /// Returns whether the next message depends on who receives it.
+    pub(crate) fn is_selective(&self) -> bool {
+        self.ready.job_groups().is_some() || self.ready.has_hidden()
+    }
+
+    pub(crate) fn enable_job_groups(&mut self) {
+        self.ready.job_groups_mut();
+    }
+
+    /// Makes the next read-ahead start with a message, if it is in a job group.
+    pub(crate) fn prioritize_read(&mut self, seq: u64, weight: Weight) {
+        if weight.group.is_some() {
+            self.ready.job_groups_mut().set_urgent(seq);
+        }
+    }
+
+    /// Returns whether a new message would be next, and no rule of the queue could delay or drop it.
+    pub(crate) fn allows_direct_delivery(&mut self, state: &QueueState, log: &ShardLog) -> bool {
+        let properties = &state.spec.properties;
+        let is_open = !self.is_gated() && log.is_started() && self.opens_at <= log.durable_lsn();
+        let is_plain = !state.has_weights() && !state.is_limited() && !properties.is_quorum();
+        let has_ttl = self.may_expire || properties.message_ttl_ms.is_some();
+        is_open
+            && is_plain
+            && !has_ttl
+            && !self.ready.has_hidden()
+            && self.ready.next(state, u64::MAX).is_none()
+    }
+
+    /// Takes all ready messages out of the order. They count as gone while the state catches up.
+    pub(crate) fn begin_purge(&mut self, state: &QueueState) -> Option<SeqSet> {
+        let seqs = Some(self.ready.all(state)).filter(|seqs| !seqs.is_empty())?;
+        self.ready.clear(state.slots.next());
+        self.purging += state.count.saturating_sub(self.unavailable());
+        Some(seqs)
+    }
+
+    pub(crate) fn on_purged(&mut self, count: u64) {
+        self.purging = self.purging.saturating_sub(count);
+    }
+
+    pub(crate) fn is_purging(&self) -> bool {
+        self.purging > 0
+    }
+
+    pub(super) fn exceeds_limit(&self, state: &QueueState, mut messages: u64, mut bytes: u64) -> bool {
+        let properties = &state.spec.properties;
+        // Dead letters that await a retry count too, so that a stuck target slows publishers down.
+        if let Some(retries) = self.retries.as_ref().filter(|_| properties.overflow != Overflow::DropHead) {
+            messages += retries.count();
+            bytes += retries.bytes();
+        }
+        properties
+            .length_max
+            .is_some_and(|max| state.count.saturating_sub(self.unavailable()) + messages > max)
+            || properties.bytes_max.is_some_and(|max| self.ready.bytes() + bytes > max)
+    }
+
+    /// Takes up to a slice of messages from the head, until the queue is within its limits.
+    pub(crate) fn take_excess(&mut self, state: &QueueState) -> Vec<Seq> {
+        let properties = &state.spec.properties;
+        let ready = state.count.saturating_sub(self.unavailable());
+        let excess = properties.length_max.map_or(0, |max| ready.saturating_sub(max));
+        let bytes_max = properties.bytes_max.unwrap_or(u64::MAX);
+        let mut seqs = Vec::new();
+        while seqs.len() < SLICE_MESSAGES_MAX
+            && ((seqs.len() as u64) < excess || self.ready.bytes() > bytes_max)
+        {
+            self.reveal_skipped(None, 1);
+            let next = self.ready.next(state, u64::MAX);
+            let Some(seq) = next.or_else(|| self.ready.job_groups()?.next(u64::MAX, |_| true)) else { break };
+            self.ready.take(seq, state.weight(Seq(seq)));
+            seqs.push(Seq(seq));
+        }
+        self.conceal_skipped();
+        seqs
+    }
+
+    /// Withholds a message until the monotonic time `due_ms`.
+    pub(crate) fn delay(&mut self, seq: u64, weight: Weight, due_ms: u64, ctx: &mut Context) {
+        self.ready.delay(seq, weight);
+        self.withheld += 1;
+        self.delayed.insert((due_ms, seq));
+        self.arm_delay_timer(ctx);
+    }
+
+    fn arm_delay_timer(&mut self, ctx: &mut Context) {
+        if let Some((due_ms, _)) = self.delayed.first() {
+            self.delay_deadline.arm(due_ms, Timer::Delayed(self.id), &mut ctx.timers);
+        }
+    }
+
+    /// Releases one delayed message per timer, for fairness between queues. Returns whether one was due.
+    pub(super) fn release_delayed(&mut self, log: &ShardLog, ctx: &mut Context) -> bool {
+        if !self.delay_deadline.take_due(ctx.now.mono_ms) {
+            return false;
+        }
+        let due = self.delayed.first().filter(|(due_ms, _)| *due_ms <= ctx.now.mono_ms);
+        if let Some(entry) = due {
+            self.delayed.remove(entry);
+        }
+        self.arm_delay_timer(ctx);
+        // The message may have been withdrawn in the meantime.
+        let Some((_, seq)) = due.filter(|(_, seq)| self.ready.is_delayed(*seq)) else { return false };
+        self.withheld = self.withheld.saturating_sub(1);
+        if log.contains(self.id, seq) {
+            self.ready.release_delayed(seq, log.weight(self.id, Seq(seq)));
+        }
+        true
+    }
+
+    /// Returns whether the queue has held a message with a TTL.
+    pub(crate) fn may_expire(&self) -> bool {
+        self.may_expire
+    }
+
+    pub(super) fn enable_expiry(&mut self) {
+        self.may_expire = true;
+    }
+
+    /// Gives a message with a TTL of zero one chance to be delivered, until `end_dispatch`.
+    pub(super) fn allow_immediate_delivery(&mut self, seq: u64) {
+        self.immediate_from = self.immediate_from.min(seq);
+    }
+
+    /// Ends the exceptions that apply during a dispatch: revealed messages and those with a TTL of zero.
+    pub(crate) fn end_dispatch(&mut self) {
+        self.conceal_skipped();
+        self.immediate_from = u64::MAX;
+    }
+
+    pub(super) fn has_expired(&self, state: &QueueState, seq: u64, now_ms: u64) -> bool {
+        if !self.may_expire {
+            return false;
+        }
+        let expires_ms = state.times(Seq(seq)).expires_at_ms;
+        expires_ms != 0 && (expires_ms < now_ms || (expires_ms == now_ms && seq < self.immediate_from))
+    }
+
+    /// Schedules a dispatch for the broker time `expires_ms`, unless that is zero.
+    pub(crate) fn arm_expiry_timer(&mut self, expires_ms: u64, ctx: &mut Context) {
+        if expires_ms != 0 {
+            self.expiry_deadline.arm(ctx.to_monotonic(expires_ms), Timer::Expire(self.id), &mut ctx.timers);
+        }
+    }
+
+    pub(super) fn take_expiry_deadline(&mut self, ctx: &Context) -> bool {
+        self.expiry_deadline.take_due(ctx.now.mono_ms)
+    }
+
+    pub(super) fn touch(&mut self, ctx: &mut Context) {
+        if let Some(unused_ms) = self.unused_ms_max {
+            self.last_used_ms = ctx.now.mono_ms;
+            let due_ms = self.last_used_ms.saturating_add(unused_ms);
+            self.unused_deadline.arm(due_ms, Timer::Unused(self.id), &mut ctx.timers);
+        }
+    }
+
+    /// Handles [`Timer::Unused`]. Returns `true` if the last use is too long ago, and rearms otherwise.
+    pub(crate) fn poll_unused(&mut self, ctx: &mut Context) -> bool {
+        let Some(unused_ms) = self.unused_ms_max else { return false };
+        self.unused_deadline = Deadline::default();
+        let due_ms = self.last_used_ms.saturating_add(unused_ms);
+        if due_ms > ctx.now.mono_ms {
+            self.unused_deadline.arm(due_ms, Timer::Unused(self.id), &mut ctx.timers);
+        }
+        due_ms <= ctx.now.mono_ms
+    }
+
+    /// Counts an undeliverable attempt. Returns whether the message should be offered again.
+    pub(crate) fn retry_undeliverable(&mut self, seq: u64) -> bool {
+        let attempts = self.undeliverable.entry(seq).or_default();
+        *attempts += 1;
+        let retry = *attempts < UNDELIVERABLE_MAX;
+        if !retry {
+            self.undeliverable.remove(&seq);
+        }
+        retry
+    }
+
+    /// Records that `recipient` cannot carry these messages.
+    pub(crate) fn refuse(&mut self, state: &QueueState, seqs: &SeqSet, recipient: Recipient) {
+        let skipped = self.skipped.get_or_insert_default();
+        for seq in seqs.iter() {
+            skipped.refuse(seq.0, recipient, state.weight(seq), state.times(seq).expires_at_ms);
+        }
+    }
+
+    pub(super) fn requeue_skipped(&mut self, state: &QueueState, seqs: &SeqSet) {
+        for seq in seqs.iter() {
+            if !self.skipped.as_mut().is_some_and(|skipped| skipped.hide(&mut self.ready, seq.0)) {
+                self.ready.put_back(seq.0, state.weight(seq));
+            }
+        }
+    }
+
+    pub(crate) fn has_skipped(&self) -> bool {
+        self.skipped.is_some()
+    }
+
+    /// Puts the first `count` skipped messages that `recipient` has not refused into the order.
+    pub(crate) fn reveal_skipped(&mut self, recipient: Option<Recipient>, count: usize) {
+        if let Some(skipped) = &mut self.skipped {
+            skipped.reveal(&mut self.ready, recipient, count);
+        }
+    }
+
+    /// Undoes `reveal_skipped` for the messages that were not taken.
+    fn conceal_skipped(&mut self) {
+        if let Some(skipped) = &mut self.skipped {
+            skipped.conceal(&mut self.ready);
+        }
+    }
+
+    /// Takes expired skipped messages, which would never reach the head of the queue.
+    pub(crate) fn take_expired_skipped(&mut self, ctx: &mut Context) -> Vec<Seq> {
+        self.skipped.take_if(|skipped| skipped.is_empty());
+        let Some(skipped) = &mut self.skipped else { return Vec::new() };
+        let expired = std::iter::from_fn(|| skipped.pop_expired(&mut self.ready, ctx.now.wall_ms));
+        let expired = expired.take(SLICE_MESSAGES_MAX).map(Seq).collect();
+        if let Some(expires_ms) = skipped.next_expiry() {
+            self.arm_expiry_timer(expires_ms, ctx);
+        }
+        expired
+    }
+
+    /// Returns whether messages may have become deliverable.
+    pub(super) fn forget_recipient(&mut self, recipient: Recipient) -> bool {
+        let Some(skipped) = &mut self.skipped else { return false };
+        skipped.forget_recipient(&mut self.ready, recipient);
+        true
+    }
+
+    /// Withholds a message that can be dead-lettered only after its body has been read.
+    pub(crate) fn await_body(&mut self, seq: Seq, reason: DeathReason) {
+        self.withheld += u64::from(self.awaiting_body.insert(seq.0, reason).is_none());
+    }
+
+    /// Returns the number of dead letters that are waiting for their bodies.
+    pub(crate) fn pending_dead_letters(&self) -> usize {
+        self.awaiting_body.len()
+    }
+
+    /// Takes the pending dead letters whose bodies are now cached.
+    pub(crate) fn take_loaded_dead_letters(&mut self, bodies: &BodyCache) -> Vec<(u64, DeathReason)> {
+        let loaded: Vec<_> =
+            self.awaiting_body.extract_if(.., |seq, _| bodies.contains(self.id, *seq)).collect();
+        self.withheld -= loaded.len() as u64;
+        loaded
+    }
+
+    /// Returns the targets that accepted a dead letter in earlier attempts.
+    pub(crate) fn accepted_targets(&self, seq: Seq) -> Accepted {
+        self.retries.as_ref().and_then(|retries| retries.accepted(seq)).unwrap_or_default()
+    }
+
+    /// Withholds a dead letter for a later attempt.
+    pub(crate) fn defer_dead_letter(
+        &mut self,
+        state: &QueueState,
+        seq: Seq,
+        reason: DeathReason,
+        accepted: Accepted,
+        ctx: &mut Context,
+    ) {
+        let retries = self.retries.get_or_insert_with(|| Box::new(DeadLetterRetries::start(state, ctx)));
+        retries.defer(seq, reason, accepted, state.weight(seq).bytes);
+        self.withheld += 1;
+    }
+
+    /// Takes the dead letters to retry, if a round is due. They remain withheld.
+    pub(crate) fn take_retry_round(&mut self, ctx: &mut Context) -> Option<Vec<(u64, DeathReason)>> {
+        self.retries.take_if(|retries| retries.count() == 0);
+        self.retries.as_mut()?.take_round(self.id, ctx)
+    }
+
+    pub(crate) fn deferred_dead_letters(&self) -> SeqSet {
+        self.retries.as_ref().map(|retries| retries.waiting()).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+impl Queue {
+    pub(crate) fn has_undeliverable_counts(&self) -> bool {
+        !self.undeliverable.is_empty()
+    }
+
+    /// Panics unless every message is in exactly one state and the counters agree.
+    pub(crate) fn check_invariants(&self, state: &QueueState, leases: &std::collections::BTreeSet<u64>) {
+        let id = self.id;
+        let (mut not_ready, mut ready_bytes) = (0, 0);
+        for (seq, _) in state.slots.iter() {
+            let weight = state.weight(Seq(seq));
+            let is_ready = self.ready.is_ready(seq, weight);
+            ready_bytes += if is_ready { u64::from(weight.bytes) } else { 0 };
+            not_ready += u64::from(!is_ready);
+            let states = [is_ready, leases.contains(&seq), self.awaiting_body.contains_key(&seq)];
+            assert!(states.into_iter().filter(|s| *s).count() <= 1, "{seq} of {id} is in several states");
+        }
+        assert_eq!(self.leased + self.withheld, not_ready, "messages not ready in {id}");
+        assert_eq!(self.ready.bytes(), ready_bytes, "ready bytes in {id}");
+        assert!(self.ready.upcoming(state).all(|seq| state.slots.get(seq).is_some()), "stale order in {id}");
+        let properties = &state.spec.properties;
+        if properties.overflow == Overflow::DropHead
+            && properties.length_max.is_some_and(|max| state.count - not_ready > max)
+        {
+            assert!(self.is_overfull, "{id} exceeds its limit but is not scheduled for trimming");
+        }
+    }
+}

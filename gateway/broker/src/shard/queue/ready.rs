@@ -1,0 +1,386 @@
+//! The delivery order of a queue's ready messages.
+//!
+//! A FIFO queue needs only a cursor and the set of requeued messages before it. A priority queue has one lane
+//! per priority.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::bit_set::BitSet;
+use super::round_robin::RoundRobin;
+use crate::record::SeqSet;
+use crate::state::{QueueState, Weight};
+use crate::types::ids::Seq;
+use crate::types::job_group::JobGroup;
+use crate::types::properties::PriorityMode;
+
+/// Messages of one priority.
+#[derive(Debug, Default)]
+struct Lane {
+    /// LIFO messages, which are delivered before the others.
+    newest_first: BitSet,
+    oldest_first: BitSet,
+}
+
+impl Lane {
+    /// Returns the next message with a sequence number of at most `visible`.
+    fn first_visible(&self, visible: u64) -> Option<u64> {
+        let newest = self.newest_first.last_at_most(visible);
+        newest.or_else(|| self.oldest_first.first().filter(|seq| *seq <= visible))
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    fn len(&self) -> u64 {
+        self.newest_first.len() + self.oldest_first.len()
+    }
+
+    fn contains(&self, seq: u64) -> bool {
+        self.newest_first.contains(seq) || self.oldest_first.contains(seq)
+    }
+
+    fn insert(&mut self, seq: u64, weight: Weight) {
+        if weight.newest_first { &mut self.newest_first } else { &mut self.oldest_first }.insert(seq);
+    }
+
+    fn remove(&mut self, seq: u64) {
+        if !self.oldest_first.remove(seq) {
+            self.newest_first.remove(seq);
+        }
+    }
+
+    /// Returns all messages in delivery order.
+    fn iter(&self) -> impl Iterator<Item = u64> + '_ {
+        self.newest_first.iter().rev().chain(self.oldest_first.iter())
+    }
+}
+
+/// The ready and delayed messages of one queue.
+#[derive(Debug)]
+pub(crate) struct Ready {
+    /// One past the highest sequence number that was taken.
+    cursor: u64,
+    /// The ready messages before the cursor in a FIFO queue.
+    requeued: BTreeSet<u64>,
+    delayed: BitSet,
+    /// The non-empty lanes of a priority queue.
+    lanes: Option<BTreeMap<Reverse<i32>, Lane>>,
+    /// Messages in job groups, which follow all others. Only priority queues have them.
+    job_groups: Option<Box<RoundRobin>>,
+    /// Messages that count as ready but are out of the order, because some consumer cannot carry them.
+    hidden: BTreeMap<u64, Weight>,
+    /// The size of the ready messages, if the queue has a byte limit.
+    bytes: u64,
+}
+
+impl Ready {
+    /// In a FIFO queue, all messages from `first` are ready. A priority queue needs each one inserted.
+    pub(super) fn new(first: u64, priority: PriorityMode) -> Self {
+        Self {
+            cursor: first,
+            requeued: BTreeSet::new(),
+            delayed: BitSet::default(),
+            lanes: (priority != PriorityMode::None).then(BTreeMap::new),
+            job_groups: None,
+            hidden: BTreeMap::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Returns the sequence number from which no message has been delivered.
+    pub(crate) fn cursor(&self) -> u64 {
+        self.cursor
+    }
+
+    /// Moves the cursor. No message may have been taken yet.
+    pub(super) fn start_at(&mut self, first: u64) {
+        self.cursor = first;
+    }
+
+    /// Returns the order between job groups, if the queue has ever used them.
+    pub(crate) fn job_groups(&self) -> Option<&RoundRobin> {
+        self.job_groups.as_deref()
+    }
+
+    pub(super) fn job_groups_mut(&mut self) -> &mut RoundRobin {
+        self.job_groups.get_or_insert_default()
+    }
+
+    /// Returns the number of ready messages with a priority above zero.
+    pub(crate) fn prioritized_count(&self) -> u64 {
+        let above = self.lanes.iter().flat_map(|lanes| lanes.range(..Reverse(0)));
+        let in_groups = self
+            .job_groups
+            .iter()
+            .flat_map(|job_groups| job_groups.by_priority())
+            .filter(|(rank, _)| *rank > 0);
+        let hidden = self.hidden.values().filter(|weight| weight.rank > 0).count() as u64;
+        hidden
+            + above.map(|(_, lane)| lane.len()).sum::<u64>()
+            + in_groups.map(|(_, count)| count).sum::<u64>()
+    }
+
+    /// Counts ready and delayed messages by priority. A FIFO queue takes its ready count from `ready`.
+    pub(crate) fn by_priority(&self, queue: &QueueState, ready: u64) -> Vec<(i32, u64)> {
+        let mut counts = BTreeMap::new();
+        match &self.lanes {
+            None => *counts.entry(0).or_default() += ready,
+            Some(lanes) => {
+                for (rank, lane) in lanes {
+                    counts.insert(rank.0, lane.len());
+                }
+                for weight in self.hidden.values() {
+                    *counts.entry(weight.rank).or_default() += 1;
+                }
+            }
+        }
+        for (rank, count) in self.job_groups.iter().flat_map(|job_groups| job_groups.by_priority()) {
+            *counts.entry(rank).or_default() += count;
+        }
+        for seq in self.delayed.iter() {
+            *counts.entry(queue.weight(Seq(seq)).rank).or_default() += 1;
+        }
+        counts.retain(|_, count| *count > 0);
+        counts.into_iter().collect()
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Returns the next ungrouped message up to `visible`, and advances the cursor past delayed ones.
+    pub(super) fn next(&mut self, queue: &QueueState, visible: u64) -> Option<u64> {
+        if let Some(lanes) = &self.lanes {
+            return lanes.values().find_map(|lane| lane.first_visible(visible));
+        }
+        if let Some(seq) = self.requeued.first() {
+            return (*seq <= visible).then_some(*seq);
+        }
+        loop {
+            let (seq, _) = queue.slots.at_or_after(self.cursor)?;
+            if self.delayed.is_empty() || !self.delayed.contains(seq) {
+                return (seq <= visible).then_some(seq);
+            }
+            self.cursor = seq + 1;
+        }
+    }
+
+    /// Returns how many slots were examined to find `next` when the cursor was at `from`.
+    pub(crate) fn scan_length(&self, from: u64, next: u64) -> u64 {
+        if self.lanes.is_some() { 1 } else { next.saturating_sub(from) + 1 }
+    }
+
+    /// Takes the next message out of the order.
+    pub(super) fn take(&mut self, seq: u64, weight: Weight) {
+        self.unhide(seq);
+        self.bytes = self.bytes.saturating_sub(weight.bytes.into());
+        if self.lanes.is_some() {
+            if let (Some(job_groups), Some(group)) = (&mut self.job_groups, weight.group) {
+                job_groups.end_turn(group);
+            }
+            self.remove_from_lane(seq, weight);
+            self.cursor = self.cursor.max(seq + 1);
+            return;
+        }
+        if !self.requeued.remove(&seq) {
+            self.cursor = seq + 1;
+        }
+    }
+
+    /// Advances past a message that is still leased after a restart, and keeps earlier ones ready. Must be
+    /// called in ascending order.
+    pub(super) fn exclude(&mut self, queue: &QueueState, seq: u64) {
+        if self.lanes.is_none() {
+            let mut position = self.cursor;
+            while let Some((earlier, _)) =
+                queue.slots.at_or_after(position).filter(|(earlier, _)| *earlier < seq)
+            {
+                if !self.delayed.contains(earlier) {
+                    self.requeued.insert(earlier);
+                }
+                position = earlier + 1;
+            }
+        }
+        self.cursor = self.cursor.max(seq + 1);
+    }
+
+    /// Adds a new message.
+    pub(super) fn insert(&mut self, seq: u64, weight: Weight) {
+        self.bytes += u64::from(weight.bytes);
+        if let Some(group) = self.group_of(weight) {
+            self.job_groups_mut().insert(group, weight.rank, seq);
+        } else if let Some(lanes) = &mut self.lanes {
+            lanes.entry(Reverse(weight.rank)).or_default().insert(seq, weight);
+        }
+    }
+
+    /// Returns a message to its original position.
+    pub(super) fn put_back(&mut self, seq: u64, weight: Weight) {
+        self.bytes += u64::from(weight.bytes);
+        if let Some(group) = self.group_of(weight) {
+            return self.job_groups_mut().insert(group, weight.rank, seq);
+        }
+        match &mut self.lanes {
+            Some(lanes) => lanes.entry(Reverse(weight.rank)).or_default().insert(seq, weight),
+            None => {
+                self.requeued.insert(seq);
+            }
+        }
+    }
+
+    /// Makes a message that was taken out ready again, without offering it to anyone.
+    pub(super) fn hide(&mut self, seq: u64, weight: Weight) {
+        self.hidden.insert(seq, weight);
+        self.bytes += u64::from(weight.bytes);
+        if let Some(group) = self.group_of(weight) {
+            self.job_groups_mut().delay(group);
+        }
+    }
+
+    /// Returns a message to its place in the order if it is hidden.
+    pub(super) fn unhide(&mut self, seq: u64) {
+        let Some(weight) = self.hidden.remove(&seq) else { return };
+        self.bytes -= u64::from(weight.bytes);
+        self.put_back(seq, weight);
+        if let Some(group) = self.group_of(weight) {
+            self.job_groups_mut().end_delay(group);
+        }
+    }
+
+    pub(crate) fn has_hidden(&self) -> bool {
+        !self.hidden.is_empty()
+    }
+
+    pub(crate) fn is_delayed(&self, seq: u64) -> bool {
+        self.delayed.contains(seq)
+    }
+
+    /// Marks a message as delayed.
+    pub(super) fn delay(&mut self, seq: u64, weight: Weight) {
+        let is_new = self.delayed.insert(seq);
+        if let (Some(group), true) = (self.group_of(weight), is_new) {
+            self.job_groups_mut().delay(group);
+        }
+    }
+
+    /// Returns whether the message was delayed.
+    fn end_delay(&mut self, seq: u64, weight: Weight) -> bool {
+        let was_delayed = self.delayed.remove(seq);
+        if let (Some(job_groups), Some(group), true) = (&mut self.job_groups, weight.group, was_delayed) {
+            job_groups.end_delay(group);
+        }
+        was_delayed
+    }
+
+    fn group_of(&self, weight: Weight) -> Option<JobGroup> {
+        weight.group.filter(|_| self.lanes.is_some())
+    }
+
+    /// Makes a delayed message ready.
+    pub(super) fn release_delayed(&mut self, seq: u64, weight: Weight) {
+        let was_delayed = self.end_delay(seq, weight);
+        if was_delayed && self.lanes.is_none() && seq >= self.cursor {
+            // The cursor has yet to reach it.
+            self.bytes += u64::from(weight.bytes);
+        } else {
+            self.put_back(seq, weight);
+        }
+    }
+
+    /// Removes a message from any position.
+    pub(super) fn remove(&mut self, seq: u64, weight: Weight) {
+        self.unhide(seq);
+        if self.is_ready(seq, weight) {
+            self.bytes = self.bytes.saturating_sub(weight.bytes.into());
+        }
+        self.end_delay(seq, weight);
+        self.requeued.remove(&seq);
+        self.remove_from_lane(seq, weight);
+    }
+
+    fn remove_from_lane(&mut self, seq: u64, weight: Weight) {
+        if let (Some(job_groups), Some(group)) = (&mut self.job_groups, weight.group) {
+            return job_groups.remove(group, weight.rank, seq);
+        }
+        let Some(lanes) = &mut self.lanes else { return };
+        if let Some(lane) = lanes.get_mut(&Reverse(weight.rank)) {
+            lane.remove(seq);
+            if lane.is_empty() {
+                lanes.remove(&Reverse(weight.rank));
+            }
+        }
+    }
+
+    /// Returns whether a stored message is ready, rather than leased or withheld.
+    pub(crate) fn is_ready(&self, seq: u64, weight: Weight) -> bool {
+        if self.hidden.contains_key(&seq) {
+            return true;
+        }
+        if let (Some(job_groups), Some(group)) = (&self.job_groups, weight.group) {
+            return job_groups.contains(group, weight.rank, seq);
+        }
+        match &self.lanes {
+            Some(lanes) => lanes.get(&Reverse(weight.rank)).is_some_and(|lane| lane.contains(seq)),
+            None => (seq >= self.cursor && !self.delayed.contains(seq)) || self.requeued.contains(&seq),
+        }
+    }
+
+    /// Removes all ready messages before `next`. Delayed messages stay.
+    pub(super) fn clear(&mut self, next: u64) {
+        while let Some((&seq, _)) = self.hidden.first_key_value() {
+            self.unhide(seq);
+        }
+        self.cursor = next;
+        self.requeued.clear();
+        if let Some(lanes) = &mut self.lanes {
+            lanes.clear();
+        }
+        if let Some(job_groups) = &mut self.job_groups {
+            job_groups.clear();
+        }
+        self.bytes = 0;
+    }
+
+    /// Returns all ready messages. For a FIFO queue, the result may include removed messages.
+    pub(crate) fn all(&self, queue: &QueueState) -> SeqSet {
+        if let Some(lanes) = &self.lanes {
+            return SeqSet::from_unsorted(
+                self.in_lanes(lanes).chain(self.hidden.keys().copied()).map(Seq).collect(),
+            );
+        }
+        let mut seqs = SeqSet::from_unsorted(
+            self.requeued.iter().chain(self.hidden.keys()).map(|seq| Seq(*seq)).collect(),
+        );
+        let mut first = self.cursor;
+        for end in self.delayed.iter_from(first).chain([queue.slots.next()]) {
+            if queue.slots.at_or_after(first).is_some_and(|(seq, _)| seq < end) {
+                seqs.extend_run(first, end - first);
+            }
+            first = end + 1;
+        }
+        seqs
+    }
+
+    fn in_lanes<'a>(&'a self, lanes: &'a BTreeMap<Reverse<i32>, Lane>) -> impl Iterator<Item = u64> + 'a {
+        let job_groups = self.job_groups.as_deref();
+        let urgent = job_groups.and_then(RoundRobin::urgent).into_iter();
+        let in_groups = job_groups.into_iter().flat_map(RoundRobin::upcoming);
+        urgent.chain(lanes.values().flat_map(Lane::iter)).chain(in_groups)
+    }
+
+    /// Returns the ready messages in delivery order.
+    pub(crate) fn upcoming<'a>(&'a self, queue: &'a QueueState) -> Box<dyn Iterator<Item = u64> + 'a> {
+        if let Some(lanes) = &self.lanes {
+            return Box::new(self.in_lanes(lanes));
+        }
+        let mut position = self.cursor;
+        let undelivered = std::iter::from_fn(move || {
+            let (seq, _) = queue.slots.at_or_after(position)?;
+            position = seq + 1;
+            Some(seq)
+        });
+        Box::new(self.requeued.iter().copied().chain(undelivered))
+    }
+}

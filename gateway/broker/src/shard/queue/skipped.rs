@@ -1,0 +1,157 @@
+//! Index of the messages in a queue that some consumers cannot carry.
+//!
+//! Such messages are hidden from the ready order, so they block nothing and cost nothing per delivery. While
+//! another consumer has its turn, the first ones that it has not refused are revealed, and the usual rules
+//! for order, expiry and loading apply to them.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ready::Ready;
+use crate::shard::ids::IdMap;
+use crate::state::Weight;
+use crate::types::ids::{ConnectionId, ConsumerId};
+use crate::types::job_group::JobGroup;
+
+/// A consumer, or with `None` all pulls of a connection, whose holder ids do not outlive their leases.
+pub(crate) type Recipient = (ConnectionId, Option<ConsumerId>);
+
+/// Sorts like the ready order. The last element is the sequence number.
+type OrderKey = (i64, Reverse<Option<u64>>, u64);
+
+/// Who refused a message, and its job group. Each group has its own order and may be paused.
+type Class = (BTreeSet<Recipient>, Option<JobGroup>);
+
+#[derive(Debug)]
+struct Entry {
+    refused_by: BTreeSet<Recipient>,
+    weight: Weight,
+    expires_at_ms: u64,
+}
+
+impl Entry {
+    fn key(&self, seq: u64) -> OrderKey {
+        let rank = i64::from(self.weight.rank);
+        match self.weight.group {
+            Some(_) => (rank, Reverse(None), seq),
+            None => (-rank, Reverse(self.weight.newest_first.then_some(seq)), seq),
+        }
+    }
+
+    fn class(&self) -> Class {
+        (self.refused_by.clone(), self.weight.group)
+    }
+}
+
+/// The refused messages of one queue.
+#[derive(Debug, Default)]
+pub(crate) struct Skipped {
+    /// Includes messages that are leased to another consumer, which may refuse them too.
+    entries: IdMap<u64, Entry>,
+    hidden: BTreeMap<Class, BTreeSet<OrderKey>>,
+    /// Hidden messages by expiry time.
+    expiring: BTreeSet<(u64, u64)>,
+    revealed: Vec<u64>,
+}
+
+impl Skipped {
+    /// Records that `recipient` cannot carry a message whose lease has just ended.
+    pub(super) fn refuse(&mut self, seq: u64, recipient: Recipient, weight: Weight, expires_at_ms: u64) {
+        let entry = Entry { refused_by: BTreeSet::new(), weight, expires_at_ms };
+        self.entries.entry(seq).or_insert(entry).refused_by.insert(recipient);
+    }
+
+    /// Hides a message that is out of the ready order. Returns false if no current recipient refused it.
+    pub(super) fn hide(&mut self, ready: &mut Ready, seq: u64) -> bool {
+        let Some(entry) = self.entries.get(&seq) else { return false };
+        ready.hide(seq, entry.weight);
+        self.hidden.entry(entry.class()).or_default().insert(entry.key(seq));
+        if entry.expires_at_ms != 0 {
+            self.expiring.insert((entry.expires_at_ms, seq));
+        }
+        true
+    }
+
+    /// Reveals at least the first `count` messages that `recipient` has not refused, until the next call
+    /// of this method or of `conceal`.
+    pub(super) fn reveal(&mut self, ready: &mut Ready, recipient: Option<Recipient>, count: usize) {
+        self.conceal(ready);
+        let eligible = self.hidden.iter().filter(|((by, _), _)| recipient.is_none_or(|r| !by.contains(&r)));
+        let seqs: Vec<u64> =
+            eligible.flat_map(|(_, keys)| keys.iter().take(count)).map(|key| key.2).collect();
+        for seq in seqs {
+            self.reveal_one(ready, seq);
+        }
+    }
+
+    fn reveal_one(&mut self, ready: &mut Ready, seq: u64) {
+        if self.unindex(seq) {
+            ready.unhide(seq);
+            self.revealed.push(seq);
+        }
+    }
+
+    /// Hides the revealed messages that were not taken.
+    pub(super) fn conceal(&mut self, ready: &mut Ready) {
+        while let Some(seq) = self.revealed.pop() {
+            if let Some(entry) = self.entries.get(&seq).filter(|entry| ready.is_ready(seq, entry.weight)) {
+                ready.remove(seq, entry.weight);
+                self.hide(ready, seq);
+            }
+        }
+    }
+
+    /// The earliest expiry time of a hidden message.
+    pub(super) fn next_expiry(&self) -> Option<u64> {
+        self.expiring.first().map(|(at_ms, _)| *at_ms)
+    }
+
+    /// Takes an expired hidden message out of the ready messages.
+    pub(super) fn pop_expired(&mut self, ready: &mut Ready, now_ms: u64) -> Option<u64> {
+        loop {
+            let (_, seq) = *self.expiring.first().filter(|(at_ms, _)| *at_ms <= now_ms)?;
+            let weight = self.entries.get(&seq)?.weight;
+            self.remove(seq);
+            // A purge in progress has taken it already otherwise.
+            if ready.is_ready(seq, weight) {
+                ready.remove(seq, weight);
+                return Some(seq);
+            }
+        }
+    }
+
+    /// Forgets a recipient. Messages that no other recipient refused return to the ready order.
+    pub(super) fn forget_recipient(&mut self, ready: &mut Ready, recipient: Recipient) {
+        let refused = self.entries.iter().filter(|(_, entry)| entry.refused_by.contains(&recipient));
+        for seq in refused.map(|(seq, _)| *seq).collect::<Vec<_>>() {
+            self.reveal_one(ready, seq);
+        }
+        self.entries.retain(|_, entry| {
+            entry.refused_by.remove(&recipient);
+            !entry.refused_by.is_empty()
+        });
+        self.conceal(ready);
+    }
+
+    /// Forgets a message that leaves the queue.
+    pub(super) fn remove(&mut self, seq: u64) {
+        self.unindex(seq);
+        self.entries.remove(&seq);
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Returns whether the message was hidden.
+    fn unindex(&mut self, seq: u64) -> bool {
+        let Some(entry) = self.entries.get(&seq) else { return false };
+        self.expiring.remove(&(entry.expires_at_ms, seq));
+        let Some(keys) = self.hidden.get_mut(&entry.class()) else { return false };
+        let was_hidden = keys.remove(&entry.key(seq));
+        if keys.is_empty() {
+            self.hidden.remove(&entry.class());
+        }
+        was_hidden
+    }
+}

@@ -1,0 +1,118 @@
+//! Issues cursors, and decides whether a subscriber that resumes at one has missed anything.
+//!
+//! Unretained events of the current run are tracked exactly, in memory. The log only notes once per run
+//! that a name had some, so a cursor from an earlier run gets a loss notice if it might have missed one.
+
+use framegate_storage::{Generation, Lsn};
+
+use crate::feed::{MarkKey, Marks, NAMES_MAX, Run, Runs};
+use crate::record::{FeedRecord, Record};
+use crate::shard::context::Context;
+use crate::shard::log::ShardLog;
+use crate::types::cursor::Cursor;
+use crate::types::name::Name;
+
+/// Names of unretained events that one run tracks individually, at the cost of one log record each.
+const UNRETAINED_NAMES_MAX: usize = NAMES_MAX / 4;
+
+#[derive(Debug)]
+pub(super) struct Cursors {
+    runs: Runs,
+    /// Subscribers can see the events up to this LSN.
+    visible: Lsn,
+    /// Increases with every unretained event of this run.
+    ordinal: u64,
+    /// The ordinal and position of the latest unretained event, by name.
+    unretained: Marks<(u64, Lsn)>,
+}
+
+impl Cursors {
+    /// Gives this run its own cursors, unless it is the log's first.
+    pub(super) fn start_run(log: &mut ShardLog, ctx: &mut Context) -> Self {
+        let claim = log.claim();
+        if claim.next > Lsn(1) {
+            let run = Run { id: Generation(ctx.ids.next_u64()), first: claim.next };
+            log.append_synced(Record::Feed(FeedRecord::Run(run)));
+        }
+        let runs = Runs::new(claim.generation, &log.durable().feeds.restarts);
+        Self { runs, visible: log.durable_lsn(), ordinal: 0, unretained: Marks::default() }
+    }
+
+    pub(super) fn runs(&self) -> &Runs {
+        &self.runs
+    }
+
+    pub(super) fn visible(&self) -> Lsn {
+        self.visible
+    }
+
+    pub(super) fn at(&self, position: Lsn) -> Cursor {
+        self.runs.cursor(position)
+    }
+
+    /// Returns the cursor after every visible event, retained or not.
+    pub(super) fn live(&self) -> Cursor {
+        self.runs.live_cursor(self.visible, self.ordinal)
+    }
+
+    /// Makes a retained event visible, and returns its cursor.
+    pub(super) fn advance(&mut self, position: Lsn) -> Cursor {
+        self.visible = position;
+        self.at(position)
+    }
+
+    /// Counts an unretained event that becomes visible, and returns its cursor.
+    pub(super) fn advance_unretained(&mut self, vhost: &Name, name: &Name) -> Cursor {
+        self.mark(self.key(vhost, name), self.visible);
+        self.live()
+    }
+
+    /// Records an unretained event that follows all visible events and those up to `pending`.
+    pub(super) fn record_gap(&mut self, vhost: &Name, name: &Name, pending: Lsn, log: &mut ShardLog) {
+        let key = self.key(vhost, name);
+        if self.mark(key.clone(), self.visible.max(pending)) {
+            log.append(Record::Feed(FeedRecord::Unretained(key, log.open_lsn())));
+        }
+    }
+
+    fn key(&self, vhost: &Name, name: &Name) -> MarkKey {
+        let key = Some((vhost.clone(), name.clone()));
+        let has_space = self.unretained.iter().len() < UNRETAINED_NAMES_MAX;
+        if has_space || self.unretained.get(&key).is_some() { key } else { None }
+    }
+
+    /// Returns whether this is the key's first mark.
+    fn mark(&mut self, key: MarkKey, position: Lsn) -> bool {
+        self.ordinal += 1;
+        let previous = self.unretained.get(&key);
+        self.unretained.raise(key, (self.ordinal, previous.map_or(position, |(_, lsn)| lsn.max(position))));
+        previous.is_none()
+    }
+
+    /// Returns whether events after `cursor` were unretained or deleted with their topic, or `None` if the
+    /// cursor is not from this log.
+    pub(super) fn has_gap(
+        &self,
+        vhost: &Name,
+        patterns: &[Name],
+        cursor: Cursor,
+        log: &ShardLog,
+    ) -> Option<bool> {
+        let (run, ordinal) = self.runs.resolve(cursor)?;
+        let is_current = run == self.runs.current();
+        if cursor.position > self.visible || (is_current && ordinal > self.ordinal) {
+            return None;
+        }
+        let history = &log.durable().feeds;
+        Some(patterns.iter().any(|pattern| match history.deleted.matching(vhost, pattern).max() {
+            Some(last) if last > cursor.position => true,
+            // Subscribing to a plain name creates its topic, which retains everything until it is deleted.
+            None if !pattern.contains(['*', '#']) => false,
+            _ if is_current => {
+                let mut marks = self.unretained.matching(vhost, pattern);
+                marks.any(|(latest, position)| latest > ordinal && position >= cursor.position)
+            }
+            _ => history.unretained.matching(vhost, pattern).any(|position| position >= run.first),
+        }))
+    }
+}

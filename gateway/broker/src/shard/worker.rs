@@ -1,0 +1,51 @@
+//! Background threads that do blocking I/O on behalf of the shard.
+
+use std::io;
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+
+/// Threads that process tasks from one channel. Dropping the pool finishes the tasks and joins the threads.
+pub(crate) struct WorkerPool<T> {
+    tasks: Option<Sender<T>>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl<T: Send + 'static> WorkerPool<T> {
+    /// Spawns one thread per name, each with its own clone of `handler`.
+    pub(crate) fn spawn(names: &[&str], handler: impl FnMut(T) + Clone + Send + 'static) -> io::Result<Self> {
+        let (tasks, receiver) = channel();
+        let receiver = Arc::new(Mutex::new(receiver));
+        let mut threads = Vec::new();
+        for &name in names {
+            let (receiver, mut handler) = (Arc::clone(&receiver), handler.clone());
+            threads.push(std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+                // The closure releases the lock before the task runs.
+                let next = || receiver.lock().unwrap_or_else(PoisonError::into_inner).recv();
+                while let Ok(task) = next() {
+                    handler(task);
+                }
+            })?);
+        }
+        Ok(Self { tasks: Some(tasks), threads })
+    }
+
+    /// Queues a task. Returns `false` if every thread has panicked.
+    pub(crate) fn send(&self, task: T) -> bool {
+        self.tasks.as_ref().is_some_and(|tasks| tasks.send(task).is_ok())
+    }
+
+    /// Lets the threads outlive the pool.
+    pub(crate) fn detach(&mut self) {
+        self.threads.clear();
+    }
+}
+
+impl<T> Drop for WorkerPool<T> {
+    fn drop(&mut self) {
+        self.tasks = None;
+        for thread in self.threads.drain(..) {
+            let _ = thread.join();
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! State that the shard shares with client tasks: limits, metrics, the routing topology and health.
+
+mod admission;
+mod read_alarm;
+mod window;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+
+use arc_swap::ArcSwap;
+use framegate_storage::{Generation, StoreError};
+use tokio::sync::{OwnedSemaphorePermit, watch};
+
+use crate::feed::Hub;
+use crate::limits::Limits;
+use crate::metrics::Metrics;
+use crate::routing::{Topology, TopologyEditor};
+use crate::types::error::BrokerError;
+use crate::types::headers::HeaderTable;
+use crate::types::hold::Gate;
+use crate::types::name::Name;
+use crate::types::removal::MessageCounters;
+
+pub(crate) use admission::Admission;
+pub(crate) use read_alarm::{BodySource, ReadAlarm};
+pub(crate) use window::Window;
+
+/// The thread-safe state of one broker.
+pub(crate) struct Shared {
+    pub(crate) limits: Limits,
+    pub(crate) headers: HeaderTable,
+    pub(crate) vhosts: Vec<Name>,
+    pub(crate) generation: Generation,
+    /// The topology that the shard published last.
+    pub(crate) topology: ArcSwap<Topology>,
+    pub(crate) metrics: Metrics,
+    pub(crate) messages: MessageCounters,
+    /// Set once the broker rejects new publishes.
+    pub(crate) stopping: AtomicBool,
+    pub(crate) admission: Admission,
+    /// Publishers wait here while flow control blocks them.
+    pub(crate) gate: Gate,
+    pub(crate) hub: Hub,
+    pub(crate) read_alarm: ReadAlarm,
+    /// Broker time minus system time.
+    pub(crate) clock_offset_ms: AtomicI64,
+    /// The number of live topic subscriptions.
+    pub(crate) subscriptions: AtomicU64,
+    /// Mirrors `failure`, so that the publish path takes no lock.
+    failed: AtomicBool,
+    failure: watch::Sender<Option<StoreError>>,
+}
+
+impl Shared {
+    pub(crate) fn new(
+        limits: Limits,
+        headers: HeaderTable,
+        vhosts: Vec<Name>,
+        generation: Generation,
+    ) -> Arc<Self> {
+        let metrics = Metrics::default();
+        for (gauge, budget) in [
+            (&metrics.admission_bytes_max, limits.admission_bytes_max),
+            (&metrics.cache_bytes_max, limits.cache_bytes_max),
+            (&metrics.read_ahead_bytes_max, limits.read_ahead_bytes_max),
+        ] {
+            gauge.store(budget as u64, Ordering::Relaxed);
+        }
+        Arc::new(Self {
+            topology: ArcSwap::new(TopologyEditor::new(&vhosts).publish().unwrap_or_default()),
+            admission: Admission::new(&limits),
+            limits,
+            headers,
+            vhosts,
+            generation,
+            metrics,
+            messages: MessageCounters::default(),
+            stopping: AtomicBool::new(false),
+            gate: Gate::default(),
+            hub: Hub::default(),
+            read_alarm: ReadAlarm::default(),
+            clock_offset_ms: AtomicI64::new(0),
+            subscriptions: AtomicU64::new(0),
+            failed: AtomicBool::new(false),
+            failure: watch::channel(None).0,
+        })
+    }
+
+    /// Waits until `bytes` fit into the admission budget. Zero bytes need no permit.
+    pub(crate) async fn admit(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, BrokerError> {
+        if bytes == 0 {
+            return Ok(None);
+        }
+        self.admission.reserve(bytes).await.map(Some).map_err(|_| self.closed_error())
+    }
+
+    /// Wakes all waiting publishers, so that they notice that the shard has stopped.
+    pub(crate) fn close(&self) {
+        self.admission.close();
+        self.gate.open_for_good();
+    }
+
+    /// Records a fatal storage error.
+    pub(crate) fn fail(&self, error: StoreError) {
+        self.failed.store(true, Ordering::Release);
+        self.close();
+        self.failure.send_replace(Some(error));
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn failure(&self) -> watch::Receiver<Option<StoreError>> {
+        self.failure.subscribe()
+    }
+
+    /// Returns the error for a request that the shard can no longer handle.
+    pub(crate) fn closed_error(&self) -> BrokerError {
+        if self.has_failed() { BrokerError::StorageFailed } else { BrokerError::Stopping }
+    }
+}

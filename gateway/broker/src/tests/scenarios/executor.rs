@@ -1,0 +1,58 @@
+//! Tests for the choice between inline passes and the shard thread.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use super::rig::Rig;
+use crate::clock::Clock;
+use crate::runtime::Executor;
+use crate::runtime::executor::{PassOutcome, ShardDriver};
+use crate::shard::command::{Command, CommandSender};
+use crate::types::ids::WatchId;
+
+fn idle_executor() -> Executor {
+    let (commands, receiver) = CommandSender::channel();
+    let rig = Rig::new();
+    let executor = Executor::new(Arc::clone(rig.shared()), commands, usize::MAX);
+    executor.install(ShardDriver::new(rig.core, Clock::start(0).0, receiver), std::thread::current());
+    while matches!(executor.run_pass(), Some((PassOutcome::Again, _))) {}
+    executor
+}
+
+fn no_op() -> Command {
+    Command::Unsubscribe(WatchId(1))
+}
+
+fn runs_inline(executor: &Executor) -> bool {
+    executor.try_run(no_op(), |_| true).is_none()
+}
+
+#[test]
+fn command_runs_inline_only_when_the_shard_is_idle() {
+    let executor = idle_executor();
+    assert!(runs_inline(&executor));
+    assert!(executor.try_run(no_op(), |_| false).is_some(), "the condition was ignored");
+    assert!(executor.send(no_op()));
+    assert!(!runs_inline(&executor), "a queued command was overtaken");
+    assert!(matches!(executor.run_pass(), Some((PassOutcome::Again, None))), "the queued command was lost");
+    assert!(runs_inline(&executor));
+}
+
+#[test]
+fn submitting_does_not_block_on_a_running_pass() {
+    let executor = idle_executor();
+    let pending = executor.try_run(no_op(), |_| {
+        assert!(!std::thread::scope(|scope| scope.spawn(|| runs_inline(&executor)).join().unwrap()));
+        true
+    });
+    assert!(pending.is_none());
+}
+
+#[test]
+fn panic_during_a_pass_stops_the_shard() {
+    let executor = idle_executor();
+    assert!(catch_unwind(AssertUnwindSafe(|| executor.try_run(no_op(), |_| panic!("injected")))).is_err());
+    assert!(!runs_inline(&executor));
+    assert!(executor.run_pass().is_none(), "the shard thread should exit");
+    assert!(!runs_inline(&executor) && executor.run_pass().is_none());
+}
