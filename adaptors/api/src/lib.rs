@@ -22,7 +22,6 @@
 mod compat;
 mod driver;
 pub mod http;
-mod ignored;
 mod json;
 pub mod msgpack;
 mod plugin;
@@ -45,7 +44,6 @@ pub use http::clocks::{Clocks, Tick};
 pub use http::openapi;
 pub use http::problem::problem;
 pub use http::websocket::{is_origin_allowed, websocket_router};
-pub use ignored::warn_ignored;
 pub use inventory;
 pub use json::compact::CompactJson;
 pub use json::object::read_object;

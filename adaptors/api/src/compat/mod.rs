@@ -1,4 +1,5 @@
 //! Items of version 0.1.0 that have been renamed or replaced.
+#![allow(deprecated)]
 
 mod openapi;
 pub mod post;

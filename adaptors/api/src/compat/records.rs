@@ -10,6 +10,7 @@ use framegate_frame::Frame;
 ///
 /// Register the name as an [`InternalQueue`](framegate_broker::InternalQueue) to keep clients out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[deprecated(note = "use `Broker::kv_store`")]
 pub struct RecordQueue(pub &'static str);
 
 impl RecordQueue {

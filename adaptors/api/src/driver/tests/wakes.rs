@@ -145,8 +145,8 @@ async fn output_does_not_poll_for_input() {
         fixture.expect(&format!("{n}\n")).await;
     }
     assert_eq!(fixture.state(|state| state.read_polls), read_polls);
-    fixture.arrive("echo heard\n");
-    fixture.expect("heard\n").await;
+    fixture.arrive("echo input\n");
+    fixture.expect("input\n").await;
 }
 
 #[tokio::test(start_paused = true)]
