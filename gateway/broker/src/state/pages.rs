@@ -1,7 +1,7 @@
 //! A densely numbered sequence stored in copy-on-write pages.
 //!
 //! The front advances past removed entries. Emptied pages in the middle release their memory, so one
-//! long-lived entry does not pin the space of later ones.
+//! long-lived entry does not pin the space of later ones. Pages that are skipped entirely are never created.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,13 +19,11 @@ pub(crate) trait Vacant: Clone {
 /// A page of entries. Unless it is the last page, its buffer is freed when it becomes empty.
 #[derive(Debug, Clone)]
 struct Page<T> {
+    /// The number of the first entry; a multiple of the page size.
+    start: u64,
     entries: Vec<T>,
     /// The number of occupied entries.
     live: usize,
-}
-
-impl<T> Page<T> {
-    const EMPTY: Self = Self { entries: Vec::new(), live: 0 };
 }
 
 /// An append-only sequence from which any entry can be removed.
@@ -65,13 +63,15 @@ impl<T: Vacant> Pages<T> {
             self.base = number / SIZE * SIZE;
             self.first = number;
         }
-        if self.base + self.pages.len() as u64 * SIZE <= number
-            && let Some(last) = self.pages.back_mut().filter(|last| last.live == 0)
-        {
-            *last = Arc::new(Page::EMPTY);
-        }
-        while self.base + self.pages.len() as u64 * SIZE <= number {
-            self.pages.push_back(Arc::new(Page::EMPTY));
+        if self.is_past_last_page(number) {
+            if let Some(last) = self.pages.back_mut().filter(|last| last.live == 0) {
+                *last = Arc::new(Page { start: last.start, entries: Vec::new(), live: 0 });
+            }
+            self.pages.push_back(Arc::new(Page {
+                start: number / SIZE * SIZE,
+                entries: Vec::new(),
+                live: 0,
+            }));
         }
         let page = Arc::make_mut(self.pages.back_mut().expect("a page for the number was pushed"));
         if page.entries.capacity() == 0 {
@@ -90,37 +90,50 @@ impl<T: Vacant> Pages<T> {
         self.next = self.next.max(number);
         if is_empty {
             self.first = self.next;
-            if self.base + self.pages.len() as u64 * SIZE <= self.next {
+            if self.is_past_last_page(self.next) {
                 self.pages.clear();
             }
         }
     }
 
+    fn is_past_last_page(&self, number: u64) -> bool {
+        self.pages.back().is_none_or(|last| last.start < number / SIZE * SIZE)
+    }
+
+    /// Returns the index of the page for `number`, or else that of the next page. Searches only after a gap.
+    #[inline]
+    fn find_page(&self, number: u64) -> Result<usize, usize> {
+        let start = number / SIZE * SIZE;
+        let index = (number.saturating_sub(self.base) / SIZE) as usize;
+        if self.pages.get(index).is_some_and(|page| page.start == start) {
+            return Ok(index);
+        }
+        self.pages.binary_search_by_key(&start, |page| page.start)
+    }
+
     pub(crate) fn get(&self, number: u64) -> Option<&T> {
-        let offset = number.checked_sub(self.base)?;
-        self.pages
-            .get((offset / SIZE) as usize)?
-            .entries
-            .get((offset % SIZE) as usize)
-            .filter(|e| !e.is_vacant())
+        let page = &self.pages[self.find_page(number).ok()?];
+        page.entries.get((number % SIZE) as usize).filter(|e| !e.is_vacant())
     }
 
     pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut T> {
-        let offset = number.checked_sub(self.base)?;
-        let page = self.pages.get_mut((offset / SIZE) as usize)?;
-        Arc::make_mut(page).entries.get_mut((offset % SIZE) as usize).filter(|e| !e.is_vacant())
+        let index = self.find_page(number).ok()?;
+        Arc::make_mut(&mut self.pages[index])
+            .entries
+            .get_mut((number % SIZE) as usize)
+            .filter(|e| !e.is_vacant())
     }
 
     /// Removes an entry, advancing the front if it was the first.
     pub(crate) fn take(&mut self, number: u64) -> Option<T> {
         let removed = std::mem::replace(self.get_mut(number)?, T::vacant());
-        let at = ((number - self.base) / SIZE) as usize;
+        let at = self.find_page(number).ok()?;
         let is_last = at + 1 == self.pages.len();
         if let Some(page) = self.pages.get_mut(at) {
             let page = Arc::make_mut(page);
             page.live -= 1;
             if page.live == 0 && !is_last {
-                *page = Page::EMPTY;
+                page.entries = Vec::new();
             }
         }
         if number == self.first {
@@ -131,17 +144,16 @@ impl<T: Vacant> Pages<T> {
 
     /// Returns the first entry at or after `number`.
     pub(crate) fn at_or_after(&self, number: u64) -> Option<(u64, &T)> {
-        let mut number = number.max(self.first);
-        while number < self.next {
-            let offset = number - self.base;
-            let page = &self.pages.get((offset / SIZE) as usize)?.entries;
-            let from = (offset % SIZE) as usize;
-            if let Some(index) = page.get(from..).and_then(|rest| rest.iter().position(|e| !e.is_vacant())) {
-                return Some((number + index as u64, &page[from + index]));
-            }
-            number = (number / SIZE + 1) * SIZE;
+        let number = number.max(self.first);
+        if number >= self.next {
+            return None;
         }
-        None
+        let (Ok(first_page) | Err(first_page)) = self.find_page(number);
+        self.pages.range(first_page..).find_map(|page| {
+            let from = number.saturating_sub(page.start) as usize;
+            let index = from + page.entries.get(from..)?.iter().position(|e| !e.is_vacant())?;
+            Some((page.start + index as u64, &page.entries[index]))
+        })
     }
 
     /// Returns the memory used, in bytes.
@@ -162,11 +174,9 @@ impl<T: Vacant> Pages<T> {
 
     fn advance(&mut self) {
         self.first = self.at_or_after(self.first).map_or(self.next, |(number, _)| number);
-        while self.first >= self.base + SIZE && self.pages.pop_front().is_some() {
-            self.base += SIZE;
-        }
-        if self.pages.is_empty() {
-            self.base = self.first / SIZE * SIZE;
+        let start = self.first / SIZE * SIZE;
+        while self.base < start && self.pages.pop_front().is_some() {
+            self.base = self.pages.front().map_or(start, |page| page.start);
         }
         // Keep an empty last page while later entries can still be appended to it.
         if self.first == self.next && self.next.is_multiple_of(SIZE) {
@@ -210,6 +220,22 @@ mod tests {
         assert_eq!(pages.take(50 * SIZE), None);
         assert_eq!(pages.take(1), Some(Cell(1)));
         assert_eq!(pages.first(), 100 * SIZE - 1);
+    }
+
+    #[test]
+    fn gap_allocates_no_pages() {
+        let mut pages = Pages::starting_at(1);
+        let numbers = [1, 1 << 30, 1 << 60];
+        for number in numbers {
+            pages.put(number, Cell(number));
+        }
+        assert_eq!(pages.pages.len(), 3);
+        assert_eq!(pages.iter().map(|(n, _)| n).collect::<Vec<_>>(), numbers);
+        assert_eq!(pages.get(SIZE), None);
+        for number in numbers {
+            assert_eq!(pages.first(), number);
+            assert_eq!(pages.take(number), Some(Cell(number)));
+        }
     }
 
     proptest::proptest! {
