@@ -79,15 +79,14 @@ pub(crate) async fn poll(
     mut stopping: watch::Receiver<bool>,
 ) -> Result<Response<Body>, Problem> {
     poll.source.ensure(&client).await?;
-    // A queue holds the only copy of a message, so it is acknowledged only once it has been converted.
-    let ack_on_fetch = poll.auto_ack && matches!(poll.source, Leased::Group(_));
+    // Even with `ack=auto`, a message is leased first, so that it is not lost if it cannot be converted.
     let fetch = Fetch {
         consumer: ConsumerId(0),
         queue: poll.source.name().clone(),
         max: poll.max,
         wait_ms: poll.wait_ms,
-        auto_ack: ack_on_fetch,
-        lease_ms: (!ack_on_fetch).then_some(poll.lease_ms),
+        auto_ack: false,
+        lease_ms: Some(poll.lease_ms),
         tokens: true,
     };
     let request = match &poll.source {
@@ -103,7 +102,7 @@ pub(crate) async fn poll(
     let mut acks = Vec::new();
     for mut delivery in messages {
         let token = delivery.token;
-        let to_ack = delivery.token.take_if(|_| poll.auto_ack && !ack_on_fetch);
+        let to_ack = delivery.token.take_if(|_| poll.auto_ack);
         match codec.chunked_json(codec.delivery(&delivery), Receipt::for_delivery(&delivery)) {
             Ok(json) => {
                 events.push(json);
