@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, header};
 use framegate_adaptor_api::http::{UnlistedHosts, host_name};
-use framegate_adaptor_api::{Client, HttpContext, origin_may_ask};
+use framegate_adaptor_api::{Client, HttpContext, is_origin_allowed};
 use framegate_broker::Name;
 
 use crate::problem::Problem;
@@ -52,7 +52,7 @@ pub(crate) fn check_site(request: &Request, anonymous: bool) -> Result<(), Probl
             None => headers.get_all(header::HOST).iter().try_for_each(check_host)?,
         }
     }
-    if origin_may_ask(request.uri(), headers, &serde_json::Value::Null) {
+    if is_origin_allowed(request.uri(), headers, &serde_json::Value::Null) {
         return Ok(());
     }
     let origin = headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
