@@ -156,3 +156,17 @@ fn oversized_webhook_fields_are_refused() {
     assert_eq!(error(4097, 1), "Webhook secret too long: 4097 bytes (max 4096)");
     assert_eq!(error(1, 101), "Too many webhook events: 101 (max 100)");
 }
+
+#[test]
+fn refusal_of_a_request_by_id_does_not_name_another_users_queue() {
+    let fixture = Fixture::populated();
+    for route in [
+        "GET /jobs/alice.job",
+        "DELETE /jobs/alice.job",
+        "DELETE /crons/alice.cron",
+        "DELETE /workers/alice.worker",
+    ] {
+        let text = fixture.open("bob", JOBS, route, &Value::Null).finish().expect("response").text();
+        assert!(text.contains("refused for user 'bob'") && !text.contains("alice.jobs"), "{route}: {text}");
+    }
+}

@@ -170,6 +170,22 @@ impl Principal {
         }
     }
 
+    /// Checks access to a queue that a request reaches through a job, schedule or worker without naming it.
+    /// The error reveals the queue's name only to a user who may read the queue.
+    pub(crate) fn check_indirect(
+        &self,
+        access: Access,
+        queue: &Name,
+        vhost: &Name,
+    ) -> Result<(), BrokerError> {
+        if self.allows(access, Kind::Queue, queue, vhost) {
+            return Ok(());
+        }
+        let is_visible = self.allows(Access::Read, Kind::Queue, queue, vhost);
+        let name = if is_visible { queue } else { &Name::from_static("<hidden>") };
+        Err(self.forbidden(access, Kind::Queue, name, vhost))
+    }
+
     pub(crate) fn allows(&self, access: Access, kind: Kind, name: &str, vhost: &str) -> bool {
         if kind == Kind::Queue && !self.is_internal && internal::denies(name, access) {
             return false;

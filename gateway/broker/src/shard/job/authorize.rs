@@ -25,13 +25,14 @@ pub(crate) fn authorize(
     principal: &Principal,
 ) -> Result<(), BrokerError> {
     let check_queue = |access, queue: &Name| principal.check(access, Kind::Queue, queue, vhost);
+    let check_stored = |access, queue: &Name| principal.check_indirect(access, queue, vhost);
     let may_read_all = principal.reads(vhost) == Reads::Everything;
     let check_job = |access, id: &JobId| match state.jobs.find(vhost, id) {
-        Some((_, queue)) => check_queue(access, queue),
+        Some((_, queue)) => check_stored(access, queue),
         None => Ok(()),
     };
     let check_schedule = |name: &Arc<str>| match state.schedules.get(&(vhost.clone(), Arc::clone(name))) {
-        Some(schedule) => check_queue(Access::Write, &schedule.what.queue),
+        Some(schedule) => check_stored(Access::Write, &schedule.what.queue),
         None => Ok(()),
     };
 
@@ -59,7 +60,7 @@ pub(crate) fn authorize(
             check_job(Access::Write, id)?;
             // Updating a completed repeating job changes its successor.
             let target = state.jobs.get(vhost, id).map(|entry| repeat::update_target(state, entry));
-            target.map_or(Ok(()), |entry| check_queue(Access::Write, &entry.job.queue))
+            target.map_or(Ok(()), |entry| check_stored(Access::Write, &entry.job.queue))
         }
         JobRequest::Adopt { child, parent } => {
             check_job(Access::Write, child).and_then(|()| check_job(Access::Write, parent))

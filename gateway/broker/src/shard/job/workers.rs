@@ -55,7 +55,7 @@ impl WorkerRegistry {
             return Ok(());
         };
         let mut queues = entry.worker.queues.iter().filter_map(|queue| Name::new(queue).ok());
-        queues.try_for_each(|queue| principal.check(access, Kind::Queue, &queue, vhost))?;
+        queues.try_for_each(|queue| principal.check_indirect(access, &queue, vhost))?;
         let (name, user) = (vhost.clone(), principal.name().clone());
         Err(BrokerError::Forbidden { kind: Kind::Vhost, name, vhost: vhost.clone(), user, access })
     }

@@ -15,7 +15,7 @@ use crate::shard::job::flows::job_key;
 use crate::shard::job::{Attempt, CompletionWait, Location, flows, lifecycle, repeat};
 use crate::shard::timers::Timer;
 use crate::state::JobEntry;
-use crate::types::error::{Access, Kind};
+use crate::types::error::Access;
 use crate::types::ids::QueueId;
 use crate::types::job::{Job, JobId, JobPhase};
 use crate::types::name::Name;
@@ -175,7 +175,7 @@ fn reply_to_waits(shard: &mut Shard, entry: &JobEntry) {
     let gate = shard.log.last_lsn();
     for wait in shard.jobs.waits.take_for_job(entry) {
         // The id may have been reused in another queue since the wait began.
-        let allowed = wait.principal.check(Access::Read, Kind::Queue, &entry.job.queue, &entry.vhost);
+        let allowed = wait.principal.check_indirect(Access::Read, &entry.job.queue, &entry.vhost);
         let result = allowed.map(|()| Reply::Job(JobReply::Waited(Some(entry.job.result.clone()))));
         reply::send(shard, wait.to, gate, result);
     }
