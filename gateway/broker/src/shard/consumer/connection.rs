@@ -198,9 +198,7 @@ impl ConnectionConsumers {
         let consumer = self.consumers.get_mut(&key.1)?;
         let mut mode = mode.unwrap_or(consumer.mode);
         if mode.auto_ack {
-            if kind == QueueKind::Group
-                || self.safe_size.is_none_or(|size| size.covers(&message.envelope, &message.frame))
-            {
+            if self.safe_size.is_none_or(|size| size.covers(&message.envelope, &message.frame)) {
                 return Some((mode, None));
             }
             // The session acknowledges the message once it has encoded it.

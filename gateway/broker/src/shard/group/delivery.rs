@@ -8,6 +8,7 @@
 //! | `requeued` | ready again |
 //! | `retries` | waiting for its next attempt |
 //! | `members` | assigned to a member, waiting for credit |
+//! | `refusals` | parked for a member whose protocol can carry it |
 //! | `dead_letters` | dead-lettered as soon as its body has been read |
 //! | a consumer's leases | delivered and unacknowledged |
 //!
@@ -16,21 +17,37 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use framegate_frame::Frame;
+
 use super::members::Members;
+use super::refusals::Refusals;
 use super::retry::RetryQueue;
 use super::view::GroupView;
 use crate::clock::Now;
 use crate::limits::{GROUP_GAP_MAX, SLICE_MESSAGES_MAX};
+use crate::shard::consumer::Consumers;
 use crate::shard::context::Context;
 use crate::shard::ids::ConsumerKey;
 use crate::shard::log::ShardLog;
+use crate::shard::queue::Recipient;
 use crate::state::GroupState;
 use crate::types::group::{Distribution, Member};
+use crate::types::headers::HeaderTable;
+use crate::types::ids::Offset;
 use crate::types::ids::QueueId;
 use crate::types::message::DeathReason;
 
 /// How many events beyond the cursor are cached on arrival, or read ahead at once.
 const READ_AHEAD_MAX: u64 = 4096;
+
+/// The result of offering an event to the members of a sticky or filtered group.
+pub(crate) enum Assignment {
+    Assigned,
+    /// The event was refused before, and no other member can take it yet.
+    Parked,
+    /// No member's filter matches the event.
+    Unmatched,
+}
 
 /// Tracks which events of a group are ready, and for which member.
 #[derive(Default)]
@@ -41,6 +58,7 @@ pub(crate) struct Group {
     requeued: BTreeSet<u64>,
     retries: RetryQueue,
     members: Members,
+    refusals: Refusals,
     dead_letters: BTreeMap<u64, DeathReason>,
     /// Offsets below this may have been delivered before the last restart or seek.
     redelivered_below: u64,
@@ -72,10 +90,11 @@ impl Group {
     }
 
     /// Adds a member and rebalances the assigned events. Returns false if it was already a member.
-    pub(crate) fn join(&mut self, key: ConsumerKey, member: Member, now: Now) -> bool {
+    pub(crate) fn join(&mut self, key: ConsumerKey, recipient: Recipient, member: Member, now: Now) -> bool {
         let is_new = self.members.insert(key, member, now);
         if is_new && !self.is_load_balanced {
             self.members.unassign_all(&mut self.requeued);
+            self.requeued.extend(self.refusals.unpark_for(recipient));
         }
         is_new
     }
@@ -105,7 +124,7 @@ impl Group {
         while self.retries.contains(offset) {
             offset = group.next_open(offset + 1);
         }
-        if offset >= group.floor() + GROUP_GAP_MAX {
+        if offset >= self.refusals.floor(group) + GROUP_GAP_MAX {
             return None;
         }
         (topic.entries.get(offset)?.lsn <= log.durable_lsn().0).then_some(offset)
@@ -122,19 +141,50 @@ impl Group {
     }
 
     /// Assigns the offset that `next_ready` returned. The caller also takes it with `take_ready`.
-    pub(crate) fn assign(&mut self, key: ConsumerKey, offset: u64) {
-        self.members.assign(key, offset);
+    pub(crate) fn assign(
+        &mut self,
+        view: GroupView<'_>,
+        offset: u64,
+        frame: &Frame,
+        headers: &HeaderTable,
+        consumers: &Consumers,
+    ) -> Assignment {
+        let refused_by = self.refusals.recipients(offset);
+        let is_eligible = |key| refused_by.is_none_or(|set| !set.contains(&consumers.recipient(key)));
+        let (distribution, envelope) = (&view.group.spec.distribution, view.topic.envelope(Offset(offset)));
+        if let Some(key) =
+            self.members.select(distribution, &envelope, frame, headers, consumers, is_eligible)
+        {
+            self.members.assign(key, offset);
+            Assignment::Assigned
+        } else if self.refusals.park(offset) {
+            Assignment::Parked
+        } else {
+            Assignment::Unmatched
+        }
     }
 
     /// Returns the next offset to deliver to a member.
-    pub(crate) fn next_for(&self, key: ConsumerKey, log: &ShardLog) -> Option<u64> {
-        if self.is_load_balanced { self.next_ready(log) } else { self.members.next_assigned(key) }
+    pub(crate) fn next_for(&self, key: ConsumerKey, log: &ShardLog, consumers: &Consumers) -> Option<u64> {
+        if !self.is_load_balanced {
+            return self.members.next_assigned(key);
+        }
+        let ready = self.next_ready(log);
+        if self.refusals.is_empty() {
+            return ready;
+        }
+        ready.into_iter().chain(self.refusals.next_for(consumers.recipient(key))).min()
+    }
+
+    /// Whether `next_for` returns the same offset for every member.
+    pub(crate) fn members_share_next(&self) -> bool {
+        self.is_load_balanced && self.refusals.is_empty()
     }
 
     /// Takes the offset that `next_for` returned. Returns whether the cursor advanced.
     pub(crate) fn take_for(&mut self, key: ConsumerKey, offset: u64) -> bool {
         if self.is_load_balanced {
-            return self.take_ready(offset);
+            return !self.refusals.unpark(offset) && self.take_ready(offset);
         }
         self.members.unassign(key, offset);
         false
@@ -142,7 +192,39 @@ impl Group {
 
     /// Makes an offset whose lease has ended ready again.
     pub(crate) fn requeue(&mut self, offset: u64) {
-        self.requeued.insert(offset);
+        // The other distributions check refusals when they assign the event.
+        if !(self.is_load_balanced && self.refusals.park(offset)) {
+            self.requeued.insert(offset);
+        }
+    }
+
+    /// Like `requeue`, but the event is not offered to `recipient` again.
+    pub(crate) fn refuse(&mut self, offset: u64, recipient: Recipient) {
+        self.refusals.insert(offset, recipient);
+        self.requeue(offset);
+    }
+
+    /// Drops the refusals of a cancelled consumer or closed connection. Returns whether dispatch is needed.
+    pub(crate) fn forget_recipient(&mut self, recipient: Recipient) -> bool {
+        if self.refusals.is_empty() {
+            return false;
+        }
+        // A cancelled consumer with a waiting pull remains a member, but as a different recipient.
+        self.members.unassign_all(&mut self.requeued);
+        for offset in self.refusals.remove_recipient(recipient) {
+            self.requeue(offset);
+        }
+        true
+    }
+
+    /// Drops the refusals of a settled event.
+    pub(crate) fn forget_refusals(&mut self, offset: u64) {
+        self.refusals.remove(offset);
+    }
+
+    /// Exempts refused events from the limit on how far delivery may run ahead of the floor.
+    pub(crate) fn advance_past_refusals(&mut self, stored: &GroupState) {
+        self.refusals.advance_floor(stored);
     }
 
     /// Withholds an offset until the broker time `due_ms`. Returns false if it was already waiting.
@@ -165,7 +247,7 @@ impl Group {
             released += 1;
             // The cursor will reach the other offsets by itself.
             if offset < self.cursor {
-                self.requeued.insert(offset);
+                self.requeue(offset);
             }
         }
         self.retries.arm_timer(self.id, &mut ctx.timers);
@@ -204,6 +286,7 @@ impl Group {
         self.cursor = self.cursor.max(floor);
         self.requeued = self.requeued.split_off(&floor);
         self.retries.remove_below(floor);
+        self.refusals.remove_below(floor);
         self.dead_letters = self.dead_letters.split_off(&floor);
         self.members.discard_below(floor);
         withheld - self.withheld()
@@ -212,6 +295,7 @@ impl Group {
     /// Drops all pending offsets and restarts delivery at `floor`.
     pub(crate) fn seek(&mut self, floor: u64) {
         self.redelivered_below = self.delivery_mark();
+        self.refusals = Refusals::default();
         self.discard_below(u64::MAX);
         self.cursor = floor;
     }
@@ -233,7 +317,7 @@ impl Group {
 
     /// Whether new events are held back because an event far behind the cursor is still unsettled.
     pub(crate) fn is_paused(&self, stored: &GroupState) -> bool {
-        stored.next_open(self.cursor) >= stored.floor() + GROUP_GAP_MAX
+        stored.next_open(self.cursor) >= self.refusals.floor(stored) + GROUP_GAP_MAX
     }
 
     /// Whether a new event will be delivered soon enough to keep its frame in memory.
@@ -243,12 +327,20 @@ impl Group {
 
     /// Returns the offsets whose bodies are needed next, most urgent first. Each member's first event comes
     /// early, so that a member with credit does not wait behind the backlog of one without.
-    pub(crate) fn read_order(&self, stored: &GroupState) -> impl Iterator<Item = u64> {
+    pub(crate) fn read_order(
+        &self,
+        stored: &GroupState,
+        blocked_on: Option<u64>,
+    ) -> impl Iterator<Item = u64> {
+        // Parked events are read on demand only, so that they do not use up the read-ahead budget.
+        let parked =
+            blocked_on.filter(|offset| self.is_load_balanced && self.refusals.recipients(*offset).is_some());
         let first = stored.next_open(self.cursor);
         let undelivered = std::iter::successors(Some(first), |offset| Some(stored.next_open(offset + 1)));
         self.dead_letters
             .keys()
             .copied()
+            .chain(parked)
             .chain(self.members.heads())
             .chain(self.requeued.iter().copied())
             .chain(self.members.tails())
@@ -264,7 +356,7 @@ impl Group {
     pub(crate) fn check_invariants(&self, stored: &GroupState, leased: &BTreeSet<u64>) -> u64 {
         let id = self.id;
         let mut offsets = self.members.checked_offsets();
-        offsets.extend(self.retries.checked_offsets());
+        offsets.extend(self.retries.checked_offsets().chain(self.refusals.parked()));
         offsets.extend(self.requeued.iter().chain(self.dead_letters.keys()));
         assert!(offsets.iter().all(|offset| stored.is_open(*offset)), "group {id} tracks a settled offset");
         offsets.extend(leased);

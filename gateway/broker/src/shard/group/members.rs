@@ -75,17 +75,19 @@ impl Members {
         !self.is_empty() && self.backlog < GROUP_ASSIGNED_MAX
     }
 
-    /// Selects the member for an event, or `None` if no member's filter matches. Without a sticky key, the
+    /// Selects the member for an event, or `None` if no eligible member matches. Without a sticky key, the
     /// least loaded member wins.
-    pub(crate) fn select(
+    pub(super) fn select(
         &self,
         distribution: &Distribution,
         envelope: &Envelope,
         frame: &Frame,
         headers: &HeaderTable,
         consumers: &Consumers,
+        is_eligible: impl Fn(ConsumerKey) -> bool,
     ) -> Option<ConsumerKey> {
-        let candidates = self.by_key.iter().map(|(key, member)| (*key, member));
+        let candidates =
+            self.by_key.iter().map(|(key, member)| (*key, member)).filter(|(key, _)| is_eligible(*key));
         if let Distribution::Sticky(source) = distribution
             && let Some(hash) = sticky::key_hash(source, envelope, frame, headers)
         {

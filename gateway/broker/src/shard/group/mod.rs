@@ -5,11 +5,12 @@
 
 mod delivery;
 mod members;
+mod refusals;
 mod retry;
 mod sticky;
 mod view;
 
-pub(crate) use delivery::Group;
+pub(crate) use delivery::{Assignment, Group};
 pub(crate) use retry::RetryDelay;
 pub(crate) use view::GroupView;
 

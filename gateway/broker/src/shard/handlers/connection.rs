@@ -84,7 +84,7 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
     }
     if shard.consumers.has_refused(id) {
         for queue in shard.queues.ids() {
-            shard.queues.forget_recipient(queue, (id, None));
+            undeliverable::forget_recipient(shard, queue, (id, None));
         }
     }
     shard.emit().connection_closed(id);

@@ -1,11 +1,12 @@
 //! Messages that a consumer's protocol cannot carry.
 //!
-//! They are dead-lettered if the queue has a target, and otherwise stay in the queue for other consumers.
+//! They are dead-lettered if the queue or group has a target, and otherwise stay for other consumers.
 
-use super::{Shard, dead_letter, job, settle};
+use super::{Shard, dead_letter, group, job, settle};
 use crate::record::SeqSet;
 use crate::shard::consumer::Waiter;
 use crate::shard::ids::ConsumerKey;
+use crate::shard::queue::Recipient;
 use crate::state::is_group;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::message::DeathReason;
@@ -15,6 +16,12 @@ use crate::types::name::Name;
 pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &SeqSet) {
     let Some(name) = shard.log.source_name(id).map(|(_, name)| name.clone()) else { return };
     report(shard, key.0, &name, seqs.len());
+    if is_group(id)
+        && shard.log.durable().group(id).is_some_and(|group| group.spec.dead_letter_topic.is_none())
+    {
+        shard.consumers.note_refusal(key.0);
+        return group::refuse(shard, id, seqs, shard.consumers.recipient(key));
+    }
     let Some(queue) = shard.queues.get_mut(id) else { return };
     // Before a message is dead-lettered, retries give other consumers a chance.
     let dead_letters =
@@ -53,6 +60,12 @@ pub(super) fn report(shard: &mut Shard, id: ConnectionId, source: &Name, count: 
 pub(super) fn keep(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
     job::clear_locks(shard, queue, seqs);
     shard.queues.requeue_skipped(queue, seqs, &shard.log);
+}
+
+/// Drops the refusals of a cancelled consumer, or of the pulls of a closed connection.
+pub(super) fn forget_recipient(shard: &mut Shard, id: QueueId, recipient: Recipient) {
+    shard.queues.forget_recipient(id, recipient);
+    group::forget_recipient(shard, id, recipient);
 }
 
 /// Puts the skipped messages that `waiter` may receive next into the delivery order.

@@ -10,7 +10,7 @@ use crate::types::message::DeathReason;
 use crate::types::name::Name;
 
 impl Model {
-    fn recipient(&self, id: ConnectionId, consumer: ConsumerId) -> Recipient {
+    pub(super) fn recipient(&self, id: ConnectionId, consumer: ConsumerId) -> Recipient {
         let entry = self.connections.get(&id).and_then(|c| c.consumers.get(&consumer));
         (id, entry.is_some_and(|entry| entry.active).then_some(consumer))
     }
@@ -68,6 +68,7 @@ impl Model {
     }
 
     pub(super) fn forget_recipient(&mut self, recipient: Recipient) {
+        self.forget_group_refusals(recipient);
         let has_refused = |queue: &Queue| queue.messages.iter().any(|m| m.refused_by.contains(&recipient));
         for queue in self.world.queues.values_mut().filter(|queue| has_refused(queue)) {
             for message in &mut std::rc::Rc::make_mut(queue).messages {

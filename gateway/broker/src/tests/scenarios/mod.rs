@@ -16,6 +16,7 @@ mod golden;
 mod golden_script;
 mod group_modes;
 mod group_positions;
+mod group_refusals;
 mod groups;
 mod holding;
 mod ids;

@@ -50,7 +50,7 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
     settle(shard, id, &nested, Settled::DroppedNested);
     settle(shard, id, &dropped, Settled::Dropped);
     if needs_bodies {
-        load_bodies(shard, id);
+        load_bodies(shard, id, None);
     }
 }
 

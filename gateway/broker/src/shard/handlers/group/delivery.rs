@@ -10,7 +10,7 @@ use super::settlement::settle;
 use crate::limits::SLICE_MESSAGES_MAX;
 use crate::record::{Record, SeqSet, Settled};
 use crate::shard::consumer::{DeliveryMode, Outgoing, Pull, Waiter};
-use crate::shard::group::{Group, GroupView};
+use crate::shard::group::{Assignment, Group, GroupView};
 use crate::shard::handlers::{Shard, pull, reply};
 use crate::shard::ids::{ConsumerKey, PullId};
 use crate::shard::log::QueueKind;
@@ -21,7 +21,11 @@ use crate::types::request::{Effect, Reply};
 /// Delivers one slice of ready events to the members that can receive them.
 pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
     flush_dead_letters(shard, id);
-    let Some(is_load_balanced) = shard.groups.get(id).map(Group::is_load_balanced) else { return };
+    let (Some(stored), Some(group)) = (shard.log.durable().group(id), shard.groups.get_mut(id)) else {
+        return;
+    };
+    group.advance_past_refusals(stored);
+    let (is_load_balanced, share_next) = (group.is_load_balanced(), group.members_share_next());
     if !is_load_balanced {
         assign_events(shard, id);
     }
@@ -29,8 +33,8 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
     let (mut idle, mut expired) = (Vec::new(), Vec::new());
     let mut is_drained = false;
     for _ in 0..SLICE_MESSAGES_MAX {
-        // Members of a load-balanced group share the next event, so if one has to wait, all do.
-        let turn = if is_load_balanced && !idle.is_empty() { None } else { shard.consumers.next_turn(id) };
+        // If the members share the next event and one has to wait, all do.
+        let turn = if share_next && !idle.is_empty() { None } else { shard.consumers.next_turn(id) };
         let Some(turn) = turn else {
             is_drained = true;
             break;
@@ -49,7 +53,7 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
             shard.consumers.push_front(id, turn);
         } else if !shard.bodies.contains(id, offset) {
             idle.push(turn);
-            load_bodies(shard, id);
+            load_bodies(shard, id, Some(offset));
         } else if let Waiter::Pull(pull_id) = turn.waiter {
             serve_pull(shard, id, pull_id);
         } else {
@@ -83,14 +87,14 @@ fn assign_events(shard: &mut Shard, id: QueueId) {
         if view.is_expired(offset, shard.ctx.now) {
             expired.push(Seq(offset));
         } else if let Some(frame) = shard.bodies.frame(id, offset) {
-            let envelope = view.topic.envelope(Offset(offset));
-            let (distribution, headers) = (&view.group.spec.distribution, &shard.ctx.shared.headers);
-            match group.members().select(distribution, &envelope, frame, headers, &shard.consumers) {
-                Some(key) => group.assign(key, offset),
-                None => unmatched.push(Seq(offset)),
+            match group.assign(view, offset, frame, &shard.ctx.shared.headers, &shard.consumers) {
+                Assignment::Assigned => {}
+                // Parked events may fill the whole slice.
+                Assignment::Parked => shard.queues.mark_dirty(id),
+                Assignment::Unmatched => unmatched.push(Seq(offset)),
             }
         } else {
-            load_bodies(shard, id);
+            load_bodies(shard, id, None);
             break;
         }
         if group.take_ready(offset) {
@@ -170,7 +174,7 @@ fn deliver(
 }
 
 fn next_offset(shard: &Shard, id: QueueId, key: ConsumerKey) -> Option<u64> {
-    shard.groups.get(id)?.next_for(key, &shard.log)
+    shard.groups.get(id)?.next_for(key, &shard.log, &shard.consumers)
 }
 
 fn take_offset(shard: &mut Shard, id: QueueId, key: ConsumerKey, offset: u64) {

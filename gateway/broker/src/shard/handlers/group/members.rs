@@ -5,6 +5,7 @@ use framegate_storage::Lsn;
 use super::definition::find;
 use crate::shard::handlers::{Shard, consume, pull, reply};
 use crate::shard::ids::{AnswerTo, ConsumerKey};
+use crate::shard::queue::Recipient;
 use crate::types::error::BrokerError;
 use crate::types::group::Member;
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId};
@@ -51,7 +52,15 @@ fn default_lease_ms(shard: &Shard, id: QueueId) -> Option<u64> {
 
 /// Adds a member and schedules dispatch.
 pub(crate) fn join(shard: &mut Shard, id: QueueId, key: ConsumerKey, member: Member) {
-    if shard.groups.get_mut(id).is_some_and(|group| group.join(key, member, shard.ctx.now)) {
+    let recipient = shard.consumers.recipient(key);
+    if shard.groups.get_mut(id).is_some_and(|group| group.join(key, recipient, member, shard.ctx.now)) {
+        shard.queues.mark_dirty(id);
+    }
+}
+
+/// Drops a recipient's refusals. Does nothing if `id` is an ordinary queue.
+pub(crate) fn forget_recipient(shard: &mut Shard, id: QueueId, recipient: Recipient) {
+    if shard.groups.get_mut(id).is_some_and(|group| group.forget_recipient(recipient)) {
         shard.queues.mark_dirty(id);
     }
 }

@@ -13,9 +13,9 @@ pub(crate) use bodies::on_bodies_discarded;
 pub(crate) use dead_letters::dead_letter;
 pub(crate) use definition::{declare, delete, on_topic_deleted, recover, seek};
 pub(crate) use delivery::{dispatch, write_delivery_mark};
-pub(crate) use members::{consume, fetch, join, leave};
+pub(crate) use members::{consume, fetch, forget_recipient, join, leave};
 #[cfg(test)]
 pub(crate) use query::check_invariants;
 pub(crate) use query::{describe, list, presence};
-pub(crate) use settlement::{on_retry_timer, retry, settle, undo_delivery};
+pub(crate) use settlement::{on_retry_timer, refuse, retry, settle, undo_delivery};
 pub(crate) use topic_events::{on_append, on_durable, on_retention};

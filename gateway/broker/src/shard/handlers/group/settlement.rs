@@ -5,6 +5,7 @@ use crate::metrics::Metrics;
 use crate::record::{Record, SeqSet, Settled};
 use crate::shard::group::RetryDelay;
 use crate::shard::handlers::Shard;
+use crate::shard::queue::Recipient;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::message::DeathReason;
 
@@ -16,10 +17,12 @@ pub(crate) fn settle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, outcome: Set
     let (Some(stored), Some(queue)) = (shard.log.durable().group(id), shard.queues.get_mut(id)) else {
         return;
     };
+    let Some(group) = shard.groups.get_mut(id) else { return };
     let mut offsets = SeqSet::default();
     for seq in seqs.iter() {
         shard.bodies.remove(id, seq);
         queue.forget_message(seq.0);
+        group.forget_refusals(seq.0);
         if stored.is_open(seq.0) {
             offsets.push(seq);
         }
@@ -69,6 +72,17 @@ pub(crate) fn undo_delivery(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
     };
     for seq in seqs.iter().filter(|seq| stored.is_open(seq.0)) {
         group.requeue(seq.0);
+    }
+    shard.queues.mark_dirty(id);
+}
+
+/// Keeps events that `recipient` cannot carry for the other members, without counting an attempt.
+pub(crate) fn refuse(shard: &mut Shard, id: QueueId, seqs: &SeqSet, recipient: Recipient) {
+    let (Some(stored), Some(group)) = (shard.log.durable().group(id), shard.groups.get_mut(id)) else {
+        return;
+    };
+    for seq in seqs.iter().filter(|seq| stored.is_open(seq.0)) {
+        group.refuse(seq.0, recipient);
     }
     shard.queues.mark_dirty(id);
 }

@@ -184,6 +184,7 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "an empty pull of a group",
     "an empty pull",
     "group event redelivered",
+    "group event refused",
     "an event came by a binding",
     "group event delivered",
     "an event was dead-lettered",

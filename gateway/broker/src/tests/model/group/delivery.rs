@@ -27,17 +27,21 @@ impl Model {
         old || (event.expires_at_ms != 0 && event.expires_at_ms <= now)
     }
 
+    fn has_refused(&self, group: &Group, (connection, consumer): MemberKey, offset: u64) -> bool {
+        group.refusals.contains(&(offset, self.recipient(connection, consumer)))
+    }
+
     fn key_of(&self, group: &Group, offset: u64) -> Option<String> {
         let index = self.event_index(&group.spec.topic, offset)?;
         self.events[index].frame.attr(group.attribute()?).map(str::to_owned)
     }
 
     /// Whether the filter of any of these members matches an event.
-    pub(super) fn matches_any_filter<'member>(
+    pub(super) fn matches_any_filter<'a>(
         &self,
         group: &Group,
         offset: u64,
-        members: impl Iterator<Item = &'member super::ModelMember>,
+        members: impl Iterator<Item = &'a super::ModelMember>,
     ) -> bool {
         let Some(index) = self.event_index(&group.spec.topic, offset) else { return false };
         let event = &self.events[index];
@@ -98,6 +102,9 @@ impl Model {
         if !group.pass_members.contains_key(&member_key) {
             return Err("the recipient is not a member".to_owned());
         }
+        if self.has_refused(&group, member_key, offset) {
+            return Err(format!("event {offset} was delivered to a member that refused it"));
+        }
         self.check_distribution(&group, member_key, offset)?;
         let (sticky, pass) = (self.key_of(&group, offset), self.pass());
         let deadline_ms = terms.lease_ms.map(|lease| now.mono_ms + lease);
@@ -105,7 +112,7 @@ impl Model {
             Lease { connection: member_key.0, consumer: member_key.1, deadline_ms, token: delivery.token };
         let redelivered = delivery.redelivered;
         let Some(group) = self.group_mut(key) else { return Ok(()) };
-        if let Some(sticky) = sticky {
+        if let Some(sticky) = sticky.filter(|_| !group.is_refused(offset)) {
             let joins = group.joins;
             group.owners.insert(sticky, (member_key, joins, pass));
         }
@@ -141,7 +148,7 @@ impl Model {
         let group = &self.world.groups[key];
         let timed_out = messages.is_empty() && waiter.deadline_ms < self.now.mono_ms;
         let fewer = messages.len() < fetch.max as usize && group.is_balanced() && !timed_out;
-        let error = match self.deliverable_event(group) {
+        let error = match self.deliverable_event(group, |member| *member == (id, fetch.consumer)) {
             Some(offset) if fewer && self.is_open() && (messages.is_empty() || !is_cold) => {
                 Some(format!("the pull omitted ready event {offset}"))
             }
@@ -169,21 +176,25 @@ impl Model {
         member_key: MemberKey,
         offset: u64,
     ) -> Result<(), String> {
-        let ready =
-            |other: &u64| group.is_ready(*other, self.now.wall_ms) && !self.is_event_expired(group, *other);
+        let ready = |other: &u64| {
+            group.is_ready(*other, self.now.wall_ms)
+                && !self.is_event_expired(group, *other)
+                && !self.has_refused(group, member_key, *other)
+        };
         match &group.spec.distribution {
             Distribution::LoadBalance => {
                 if let Some(first) = (group.floor..offset).find(ready) {
                     return Err(format!("event {offset}, {first} is first"));
                 }
             }
+            // A refused event may go to a member that does not own its key.
+            Distribution::Sticky(_) if group.is_refused(offset) => {}
             Distribution::Sticky(_) => {
                 let Some(key) = self.key_of(group, offset) else { return Ok(()) };
                 let same = |offset: &u64| self.key_of(group, *offset).as_deref() == Some(key.as_str());
-                if let Some(first) = (group.floor..offset)
-                    .filter(same)
-                    .find(|offset| group.attempts(*offset) == 0 && ready(offset))
-                {
+                if let Some(first) = (group.floor..offset).filter(same).find(|offset| {
+                    group.attempts(*offset) == 0 && ready(offset) && !group.is_refused(*offset)
+                }) {
                     return Err(format!("event {offset} of key {key}, {first} is first"));
                 }
                 // A pull may have been served before the other deliveries observed in this pass.
@@ -211,8 +222,12 @@ impl Model {
         Ok(())
     }
 
-    /// Returns an event that must be delivered now if every member has credit.
-    pub(crate) fn deliverable_event(&self, group: &Group) -> Option<u64> {
+    /// Returns an event that must be delivered now to one of the available members.
+    pub(crate) fn deliverable_event(
+        &self,
+        group: &Group,
+        is_available: impl Fn(&MemberKey) -> bool,
+    ) -> Option<u64> {
         let topic =
             self.world.topics.get(&group.spec.topic).filter(|_| self.hi(group.gate) <= self.durable)?;
         let end = topic.next.min(group.floor + GROUP_GAP_MAX);
@@ -220,9 +235,17 @@ impl Model {
             let index = self.event_index(&group.spec.topic, *offset);
             index.is_some_and(|index| self.hi(self.events[index].gate) <= self.durable)
         };
-        let has_recipient = |offset: &u64| match group.spec.distribution {
-            Distribution::Filtered => self.matches_any_filter(group, *offset, group.members.values()),
-            _ => true,
+        let has_recipient = |offset: &u64| {
+            let eligible = group
+                .members
+                .iter()
+                .filter(|(key, _)| is_available(key) && !self.has_refused(group, **key, *offset));
+            match group.spec.distribution {
+                Distribution::Filtered => {
+                    self.matches_any_filter(group, *offset, eligible.map(|(_, member)| member))
+                }
+                _ => eligible.count() > 0,
+            }
         };
         let ready = |offset: &u64| {
             group.is_ready(*offset, self.now.wall_ms)
@@ -259,7 +282,7 @@ impl Model {
                 true => group.members.keys().any(is_available),
                 false => !group.members.is_empty() && group.members.keys().all(is_available),
             };
-            if let Some(offset) = enough.then(|| self.deliverable_event(group)).flatten() {
+            if let Some(offset) = enough.then(|| self.deliverable_event(group, is_available)).flatten() {
                 return Err(format!("event {offset} of {key:?} is ready and members can take it: {group:?}"));
             }
         }

@@ -13,6 +13,7 @@ pub(crate) use reconcile::StoredGroup;
 
 use super::topic::Topic;
 use super::{Answered, Gate, Lease, Model, Waiter};
+use crate::shard::queue::Recipient;
 use crate::types::group::{Distribution, Filter, GroupCounts, GroupSpec, GroupStart, KeySource, Member};
 use crate::types::ids::{ConnectionId, ConsumerId};
 use crate::types::message::DeathReason;
@@ -69,6 +70,8 @@ pub(crate) struct Group {
     /// Events that are dead-lettered once the broker has read their bodies.
     pub(crate) dead_letters: BTreeMap<u64, DeathReason>,
     undeliverable: BTreeMap<u64, u32>,
+    /// The recipients that cannot carry each event, in a group without a dead-letter topic.
+    refusals: BTreeSet<(u64, Recipient)>,
     pub(crate) members: BTreeMap<MemberKey, ModelMember>,
     /// Every consumer that was a member at some point in this pass.
     pass_members: BTreeMap<MemberKey, ModelMember>,
@@ -96,6 +99,7 @@ impl Group {
             leases: BTreeMap::new(),
             dead_letters: BTreeMap::new(),
             undeliverable: BTreeMap::new(),
+            refusals: BTreeSet::new(),
             members: BTreeMap::new(),
             pass_members: BTreeMap::new(),
             joins: 0,
@@ -166,9 +170,14 @@ impl Group {
         self.leases.clear();
         self.dead_letters.clear();
         self.undeliverable.clear();
+        self.refusals.clear();
         self.members.clear();
         self.pass_members.clear();
         self.owners.clear();
+    }
+
+    fn is_refused(&self, offset: u64) -> bool {
+        self.refusals.iter().any(|(refused, _)| *refused == offset)
     }
 
     fn is_balanced(&self) -> bool {
@@ -272,6 +281,7 @@ impl Model {
         group.leases.clear();
         group.dead_letters.clear();
         group.undeliverable.clear();
+        group.refusals.clear();
         group.owners.clear();
         group.redelivered_below = group.redelivered_below.max(group.delivered_below);
         self.forget_holders();
@@ -361,6 +371,12 @@ impl Model {
             if let Some(group) = self.group_mut(&key) {
                 group.members.remove(&member_key);
             }
+        }
+    }
+
+    pub(super) fn forget_group_refusals(&mut self, recipient: Recipient) {
+        for group in self.world.groups.values_mut().filter(|group| !group.refusals.is_empty()) {
+            Rc::make_mut(group).refusals.retain(|(_, other)| *other != recipient);
         }
     }
 

@@ -72,6 +72,9 @@ impl Model {
             }
             Outcome::Requeue { delay_ms: 0 } => self.fail_group(key, offsets, None),
             Outcome::Requeue { delay_ms } => self.fail_group(key, offsets, Some(delay_ms)),
+            Outcome::Undeliverable if group.spec.dead_letter_topic.is_none() => {
+                offsets.iter().for_each(|offset| self.refuse_event(key, *offset));
+            }
             Outcome::Undeliverable => {
                 let (mut retried, mut exhausted) = (Vec::new(), Vec::new());
                 for offset in offsets {
@@ -90,6 +93,16 @@ impl Model {
             Outcome::Extend { .. } => {}
         }
         Ok(count)
+    }
+
+    /// Makes a leased event ready for every member except its holder.
+    fn refuse_event(&mut self, key: &GroupKey, offset: u64) {
+        let lease = &self.world.groups[key].leases[&offset];
+        let recipient = self.recipient(lease.connection, lease.consumer);
+        let group = self.group_mut(key).expect("group exists");
+        group.leases.remove(&offset);
+        group.refusals.insert((offset, recipient));
+        self.met("group event refused");
     }
 
     /// Counts failed deliveries. The events wait for `wait_ms` or, if it is `None`, for the group's backoff.
