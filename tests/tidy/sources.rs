@@ -46,7 +46,6 @@ const IMMUTABLE_TYPES: &[&str] = &["&str", "[u8;", "KnownParameters", "LazyLock<
 const STATIC_EXCEPTIONS: &[(&str, &str)] = &[
     // These only suppress repeated warnings in the log, which is itself process-wide.
     ("adaptors/api/", "WARNED"),
-    ("gateway/broker/", "WARNING"),
 ];
 
 /// Several servers can run in one process, so they must not share state.
