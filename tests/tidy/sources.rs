@@ -44,8 +44,8 @@ const IMMUTABLE_TYPES: &[&str] = &["&str", "[u8;", "KnownParameters", "LazyLock<
 
 /// The permitted mutable statics, as path prefix and name.
 const STATIC_EXCEPTIONS: &[(&str, &str)] = &[
-    // These only suppress repeated warnings in the log, which is itself process-wide.
-    ("adaptors/api/", "WARNED"),
+    // The released `counters()` reports on the whole process.
+    ("adaptors/api/src/compat/", "SERVERS"),
 ];
 
 /// Several servers can run in one process, so they must not share state.

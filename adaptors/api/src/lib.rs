@@ -35,7 +35,7 @@ pub mod webhook;
 
 pub use compat::post;
 #[allow(deprecated)]
-pub use compat::{RecordQueue, origin_may_ask};
+pub use compat::{RecordQueue, counters, origin_may_ask};
 pub use driver::{DriverDeps, DriverMetrics, drive_stream, drive_websocket};
 pub use http::body::{BodyError, read_body};
 pub use http::call::{Call, CallError, preferred_wait};
@@ -48,7 +48,7 @@ pub use inventory;
 pub use json::compact::CompactJson;
 pub use json::object::read_object;
 pub use plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, encode_with_to_wire};
-pub use plugin::counters::{CounterPlugin, ServerCounterPlugin, counters, server_counters};
+pub use plugin::counters::{CounterPlugin, ServerCounterPlugin, server_counters};
 pub use plugin::import::{AskBroker, Import, ImportPlugin, OpenImport, imports};
 pub use plugin::partial::{InboundOptions, PartialInbound};
 pub use plugin::per_vhost::PerVhost;

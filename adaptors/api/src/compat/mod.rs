@@ -1,12 +1,15 @@
 //! Items of version 0.1.0 that have been renamed or replaced.
 #![allow(deprecated)]
 
+mod counters;
 mod openapi;
 pub mod post;
 mod records;
 
 use axum::http::{HeaderMap, Uri};
 
+pub use counters::counters;
+pub(crate) use counters::register_server;
 pub use records::RecordQueue;
 
 /// The former name of [`is_origin_allowed`](crate::is_origin_allowed).

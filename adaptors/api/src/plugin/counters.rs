@@ -29,24 +29,24 @@ impl ServerCounterPlugin {
 inventory::collect!(CounterPlugin);
 inventory::collect!(ServerCounterPlugin);
 
-/// Returns the counters of every [`CounterPlugin`] as sorted `(protocol, counter, value)`.
+type Sample = (&'static str, &'static str, u64);
+
+/// Returns the counters of one server, and of every [`CounterPlugin`], as sorted `(protocol, counter, value)`.
 #[must_use]
-pub fn counters() -> Vec<(&'static str, &'static str, u64)> {
-    let mut all: Vec<_> = inventory::iter::<CounterPlugin>
-        .into_iter()
-        .flat_map(|plugin| (plugin.read)().into_iter().map(|(name, value)| (plugin.name, name, value)))
-        .collect();
-    all.sort_unstable();
-    all
+pub fn server_counters(state: &ServerState) -> Vec<Sample> {
+    let mut samples: Vec<_> = process_counters().chain(state_counters(state)).collect();
+    samples.sort_unstable();
+    samples
 }
 
-/// Returns [`counters`] together with one server's values of every [`ServerCounterPlugin`].
-#[must_use]
-pub fn server_counters(state: &ServerState) -> Vec<(&'static str, &'static str, u64)> {
-    let mut all = counters();
-    for plugin in inventory::iter::<ServerCounterPlugin> {
-        all.extend((plugin.read)(state).into_iter().map(|(name, value)| (plugin.protocol, name, value)));
-    }
-    all.sort_unstable();
-    all
+pub(crate) fn process_counters() -> impl Iterator<Item = Sample> {
+    inventory::iter::<CounterPlugin>
+        .into_iter()
+        .flat_map(|plugin| (plugin.read)().into_iter().map(|(name, value)| (plugin.name, name, value)))
+}
+
+pub(crate) fn state_counters(state: &ServerState) -> impl Iterator<Item = Sample> {
+    inventory::iter::<ServerCounterPlugin>.into_iter().flat_map(|plugin| {
+        (plugin.read)(state).into_iter().map(|(name, value)| (plugin.protocol, name, value))
+    })
 }

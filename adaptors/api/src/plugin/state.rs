@@ -3,7 +3,7 @@
 use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use crate::time::SteadyClock;
 
@@ -36,7 +36,20 @@ struct Inner {
     clock: SteadyClock,
 }
 
+/// A reference that does not keep a server's state alive.
+pub(crate) struct WeakServerState(Weak<Inner>);
+
+impl WeakServerState {
+    pub(crate) fn upgrade(&self) -> Option<ServerState> {
+        self.0.upgrade().map(ServerState)
+    }
+}
+
 impl ServerState {
+    pub(crate) fn downgrade(&self) -> WeakServerState {
+        WeakServerState(Arc::downgrade(&self.0))
+    }
+
     /// Returns the server's `T`, creating the default on first use.
     #[must_use]
     pub fn get<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
