@@ -131,11 +131,15 @@ fn webhook_is_suspended_while_its_owner_cannot_read_the_queue() {
         jobs
     };
     let (gateway, receiver) = (Gateway::start_with(options(".*")), Receiver::start());
-    add(&mut log_in(&gateway), &receiver, &["job.pushed"]);
+    let id = add(&mut log_in(&gateway), &receiver, &["job.pushed"]);
 
     let gateway = gateway.kill_and_restart_with(options("framegate/webhooks/jobs"));
     log_in(&gateway).ok("PUSH", [("queue", "q".into()), ("jobId", "hidden".into())]);
     wait_until("the warning", || gateway.log().contains("suspending job webhook").then_some(()));
+    let mut jobs = log_in(&gateway);
+    assert_eq!(*find_webhook(&mut jobs, &id).get("enabled"), false.into());
+    let error = jobs.fails("SetWebhookEnabled", [("id", id.as_str().into()), ("enabled", true.into())]);
+    assert!(error.contains("suspended"), "{error}");
 
     let gateway = gateway.kill_and_restart_with(options(".*"));
     log_in(&gateway).ok("PUSH", [("queue", "q".into()), ("jobId", "visible".into())]);

@@ -78,6 +78,13 @@ struct Registration {
     deliveries: Option<DeliveryQueue>,
 }
 
+impl Registration {
+    /// A suspension is not stored, so it ends when the owner regains access.
+    fn is_enabled(&self) -> bool {
+        self.webhook.enabled && self.deliveries.is_some()
+    }
+}
+
 struct Service {
     context: HttpContext,
     client: Client,
@@ -157,7 +164,7 @@ impl Service {
 
     /// Watches jobs only while a webhook is enabled, because producing job events costs the broker CPU time.
     async fn update_watch(&mut self, connection: &Connection) -> Result<(), BrokerError> {
-        let enabled = self.webhooks.values().filter(|entry| entry.webhook.enabled).count();
+        let enabled = self.webhooks.values().filter(|entry| entry.is_enabled()).count();
         if self.is_watching != (enabled > 0) {
             self.is_watching = enabled > 0;
             let watch = JobRequest::Watch(self.is_watching.then(JobWatch::default));
@@ -212,10 +219,11 @@ impl Service {
                     .webhooks
                     .values()
                     .filter(|entry| entry.webhook.is_managed_by(principal, &self.client.vhost));
-                let stats = |entry: &Registration| {
-                    entry.deliveries.as_ref().map(DeliveryQueue::stats).unwrap_or_default()
+                let describe = |entry: &Registration| {
+                    let stats = entry.deliveries.as_ref().map(DeliveryQueue::stats).unwrap_or_default();
+                    (Webhook { enabled: entry.is_enabled(), ..entry.webhook.clone() }, stats)
                 };
-                Ok(WebhookReply::List(visible.map(|entry| (entry.webhook.clone(), stats(entry))).collect()))
+                Ok(WebhookReply::List(visible.map(describe).collect()))
             }
             WebhookCommand::Remove { id } => {
                 let webhook = self.find_for_update(principal, &id)?;
@@ -226,6 +234,9 @@ impl Service {
             }
             WebhookCommand::SetEnabled { id, enabled } => {
                 let webhook = Webhook { enabled, ..self.find_for_update(principal, &id)? };
+                if enabled && self.webhooks.get(&id).is_some_and(|entry| entry.deliveries.is_none()) {
+                    return Err("Webhook is suspended: its owner lacks access or its URL is invalid".into());
+                }
                 self.store.put(&webhook).await?;
                 let event = if enabled { "webhook:enabled" } else { "webhook:disabled" };
                 self.emit(&webhook, event, json!({"webhookId": id}));
