@@ -81,6 +81,7 @@ pub struct Worker<H> {
     batching: Option<Batching>,
     throttle: Option<Throttle>,
     accepts_existing_group: bool,
+    limits_bytes: bool,
 }
 
 impl<H: Handler> Worker<H> {
@@ -95,6 +96,7 @@ impl<H: Handler> Worker<H> {
             batching: None,
             throttle: None,
             accepts_existing_group: false,
+            limits_bytes: false,
         }
     }
 
@@ -113,6 +115,13 @@ impl<H: Handler> Worker<H> {
     /// With a throttle, `Retry-After` delays all requests. Without one, it delays only the failed event.
     pub fn throttle(self, throttle: Throttle) -> Self {
         Self { throttle: Some(throttle), ..self }
+    }
+
+    /// Also limits unsettled events to the connection's flow-control window.
+    ///
+    /// This bounds the memory of large batches, but reduces the concurrency for large events.
+    pub fn limit_unsettled_bytes(self) -> Self {
+        Self { limits_bytes: true, ..self }
     }
 
     /// Joins an existing group even if the broker rejects this worker's definition of it.
@@ -282,6 +291,11 @@ impl<H: Handler> Session<'_, H> {
         let mut filtered = Vec::new();
         let mut exit = None;
         for effect in effects {
+            if let Effect::Delivery(delivery) = &effect
+                && !self.worker.limits_bytes
+            {
+                self.connection.written(delivery.window_bytes());
+            }
             match effect {
                 Effect::Reply(DEFINE, Err(_)) if self.worker.accepts_existing_group => {}
                 Effect::Reply(DEFINE | CONSUME, Err(error)) => return Err(error),
@@ -348,7 +362,7 @@ impl<H: Handler> Session<'_, H> {
         deliveries.iter().map(outcome).collect()
     }
 
-    /// Settles deliveries and returns their bytes to the connection's flow-control window.
+    /// Settles deliveries, with one request per run of equal outcomes.
     async fn settle(
         &mut self,
         deliveries: &[Delivery],
@@ -371,7 +385,9 @@ impl<H: Handler> Session<'_, H> {
             let settle = Settle { lease: Lease::Positions(CONSUMER, vec![seq]), outcome, answer: false };
             requests.push((self.last_request, Request::Settle(settle)));
         }
-        self.connection.written(deliveries.iter().map(Delivery::window_bytes).sum());
+        if self.worker.limits_bytes {
+            self.connection.written(deliveries.iter().map(Delivery::window_bytes).sum());
+        }
         self.connection.submit(requests).await
     }
 }

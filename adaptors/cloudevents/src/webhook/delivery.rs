@@ -129,6 +129,7 @@ impl Dispatcher {
             handler,
         )
         .concurrency(spec.inflight_max)
+        .limit_unsettled_bytes()
         .throttle(Throttle::new(record.rate()));
         if spec.mode == Mode::Batched {
             let linger = Duration::from_millis(spec.batch_wait_ms);
