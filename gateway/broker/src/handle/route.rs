@@ -22,10 +22,6 @@ use crate::types::request::{Answer, Define, JobRequest, NewJob, Publish, Request
 pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, request: Request) -> Task {
     match request {
         Request::Publish(publish) => route_publish(shared, principal, vhost, publish),
-        // See `Request::internal_job`.
-        Request::Atomic(mut requests) if matches!(requests[..], [Request::Job(_)]) => {
-            route(shared, &principal.with_internal_access(), vhost, requests.remove(0))
-        }
         Request::Atomic(requests) => {
             let tasks = requests.into_iter().map(|r| route(shared, principal, vhost, r)).collect();
             check_atomic_size(shared, Task::Atomic(tasks))

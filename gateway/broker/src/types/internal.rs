@@ -1,7 +1,6 @@
 //! Internal queues: queues in which plugins store their own state, and which clients cannot reach.
 
 use crate::types::error::Access;
-use crate::types::request::{JobRequest, Request};
 
 /// Reserves a queue name, in every vhost, for [`Principal::internal`](crate::Principal::internal).
 ///
@@ -45,14 +44,4 @@ pub(crate) fn is_private(queue: &str) -> bool {
 /// Whether `access` to the queue is denied to clients, whatever their permissions.
 pub(crate) fn denies(queue: &str, access: Access) -> bool {
     find(queue).is_some_and(|internal| !(internal.accepts_publishes && access == Access::Write))
-}
-
-impl Request {
-    /// A job request that may reach an [`InternalQueue`] on behalf of the connection's user, whose permission
-    /// patterns still apply. The adaptor must choose the queue itself and filter the reply.
-    #[must_use]
-    pub fn internal_job(request: JobRequest) -> Self {
-        // `Request` is exhaustive, so this uses a shape that is otherwise invalid instead of a new variant.
-        Self::Atomic(vec![Self::Job(Box::new(request))])
-    }
 }

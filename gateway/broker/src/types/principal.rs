@@ -79,7 +79,7 @@ impl Principal {
     /// The gateway itself: unrestricted, and with access to [internal queues](crate::InternalQueue).
     #[must_use]
     pub fn internal(name: Name) -> Self {
-        Self::unrestricted(name).with_internal_access()
+        Self { is_internal: true, ..Self::unrestricted(name) }
     }
 
     /// Restores a stored [`read_pattern`](Self::read_pattern) as a read-only principal. An invalid pattern
@@ -88,10 +88,6 @@ impl Principal {
     pub fn reader(name: Name, vhost: Name, pattern: &str) -> Self {
         let read = regex_lite::Regex::new(pattern).ok();
         Self::new(name, Vec::new(), vec![Grant { vhost, configure: None, write: None, read }])
-    }
-
-    pub(crate) fn with_internal_access(&self) -> Self {
-        Self { is_internal: true, ..self.clone() }
     }
 
     pub(crate) fn is_internal(&self) -> bool {
