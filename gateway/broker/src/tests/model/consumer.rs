@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::broker_events::field;
 use super::expect::Expected;
-use super::told::field;
-use super::{Answered, Gate, Lease, Message, Model, Place, Queue, What};
+use super::{ExpectedEffect, ExpectedReply, Gate, Lease, Message, MessageStatus, Model, Queue};
 use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, ConsumerId, PoolId, RequestId, Seq};
 use crate::types::job::JobId;
@@ -19,7 +19,7 @@ pub(crate) struct Connection {
     pub(super) pools: BTreeMap<PoolId, Option<u32>>,
     pub(super) expected: VecDeque<Expected>,
     /// Pulls whose reply is still queued, with the pass that served them and the positions delivered.
-    pub(super) decided: BTreeMap<RequestId, (usize, Vec<Position>)>,
+    pub(super) served: BTreeMap<RequestId, (usize, Vec<Position>)>,
     /// Job pulls whose reply is still queued.
     pub(super) pulled: BTreeMap<RequestId, (usize, Vec<JobId>)>,
 }
@@ -27,7 +27,7 @@ pub(crate) struct Connection {
 impl Connection {
     /// Returns whether queued pull replies occupy the connection's window.
     pub(super) fn awaits_pulls(&self) -> bool {
-        !(self.decided.is_empty() && self.pulled.is_empty())
+        !(self.served.is_empty() && self.pulled.is_empty())
     }
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct Consumer {
     pub(super) incarnation: u64,
     pub(super) prefetch: Option<u32>,
     pub(super) pool: Option<PoolId>,
-    pub(super) terms: Terms,
+    pub(super) options: DeliveryOptions,
     pub(super) priority: i32,
     pub(crate) active: bool,
     /// Whether the client has received the reply to its consume request.
@@ -46,14 +46,14 @@ pub(crate) struct Consumer {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct DeliveryOptions {
     pub(super) auto_ack: bool,
     pub(super) lease_ms: Option<u64>,
     pub(super) tokens: bool,
 }
 
-pub(super) fn terms_of(fetch: &Fetch) -> Terms {
-    Terms { auto_ack: fetch.auto_ack, lease_ms: fetch.lease_ms, tokens: fetch.tokens }
+pub(super) fn options_of(fetch: &Fetch) -> DeliveryOptions {
+    DeliveryOptions { auto_ack: fetch.auto_ack, lease_ms: fetch.lease_ms, tokens: fetch.tokens }
 }
 
 /// A waiting pull.
@@ -69,7 +69,7 @@ pub(crate) struct Waiter {
     /// Whether the queue was deleted, in which case the reply must be empty.
     pub(super) orphan: bool,
     /// When the deadline was first observed to have passed.
-    pub(super) over_ms: Option<u64>,
+    pub(super) overdue_since_ms: Option<u64>,
 }
 
 impl Waiter {
@@ -89,7 +89,7 @@ impl Waiter {
 impl Model {
     pub(crate) fn connect(&mut self, id: ConnectionId) {
         self.connections.insert(id, Connection::default());
-        self.tell(EventKind::ConnectionOpen, &id.to_string(), &[field("connection", id.0)]);
+        self.expect_event(EventKind::ConnectionOpen, &id.to_string(), &[field("connection", id.0)]);
     }
 
     /// Closes a connection, requeueing its leases and deleting its exclusive queues.
@@ -108,18 +108,18 @@ impl Model {
             let held = |m: &&Message| m.lease().is_some_and(|l| l.connection == id);
             let failed: Vec<u64> = queue.messages.iter().filter(held).map(|m| m.uid).collect();
             if !failed.is_empty() {
-                self.met("leases of a lost connection");
+                self.cover("leases of a lost connection");
                 self.fail(&name, &failed, 0);
             }
         }
         self.return_group_leases(id, None);
         for name in self.names() {
-            if self.world.queues.get(&name).is_some_and(|q| q.owner == Some(id)) {
+            if self.state.queues.get(&name).is_some_and(|q| q.owner == Some(id)) {
                 self.drop_queue(&name);
-                self.met("an exclusive queue went");
+                self.cover("exclusive queue deleted");
             }
         }
-        self.tell(EventKind::ConnectionClose, &id.to_string(), &[field("connection", id.0)]);
+        self.expect_event(EventKind::ConnectionClose, &id.to_string(), &[field("connection", id.0)]);
         self.forget_recipient((id, None));
         self.connections.remove(&id);
         self.remove_idle_members();
@@ -137,31 +137,31 @@ impl Model {
         for message in queue.messages.iter_mut().filter(|m| uids.contains(&m.uid)) {
             message.attempts += 1;
             message.skipped = false;
-            message.place = if delay_ms == 0 { Place::Ready } else { Place::Delayed(due) };
+            message.status = if delay_ms == 0 { MessageStatus::Ready } else { MessageStatus::Delayed(due) };
             if message.attempts > limit {
                 dead.push(message.uid);
             }
         }
         if !dead.is_empty() {
-            self.met("delivered too often");
+            self.cover("delivered too often");
             self.dead_letter(name, &dead, DeathReason::DeliveryLimit);
         }
     }
 
     pub(super) fn names(&self) -> Vec<Name> {
-        self.world.queues.keys().cloned().collect()
+        self.state.queues.keys().cloned().collect()
     }
 
     /// Looks up a queue, checking that it is not exclusive to another connection.
     pub(super) fn usable(&self, id: ConnectionId, name: &Name) -> Result<&Queue, &'static str> {
-        let queue = self.world.queues.get(name).ok_or("not found")?;
+        let queue = self.state.queues.get(name).ok_or("not found")?;
         if queue.owner.is_some_and(|owner| owner != id) { Err("locked") } else { Ok(queue) }
     }
 
     pub(super) fn holds(&self, id: ConnectionId, consumer: ConsumerId) -> usize {
         let held = |l: &Lease| l.connection == id && l.consumer == consumer;
-        let queues = self.world.queues.values();
-        let groups = self.world.groups.values().flat_map(|g| g.leases.values());
+        let queues = self.state.queues.values();
+        let groups = self.state.groups.values().flat_map(|g| g.leases.values());
         queues.flat_map(|q| &q.messages).filter_map(|m| m.lease()).chain(groups).filter(|l| held(l)).count()
     }
 
@@ -170,7 +170,7 @@ impl Model {
         id: ConnectionId,
     ) -> Vec<(ConsumerId, Seq, Option<crate::types::ids::Token>)> {
         let mut held = Vec::new();
-        for queue in self.world.queues.values() {
+        for queue in self.state.queues.values() {
             for message in &queue.messages {
                 if let (Some(lease), Some(number)) = (message.lease(), queue.number(message))
                     && lease.connection == id
@@ -189,7 +189,7 @@ impl Model {
     }
 
     /// Removes inactive consumers that have no leases and no waiting pulls.
-    pub(super) fn forget_holders(&mut self) {
+    pub(super) fn remove_idle_holders(&mut self) {
         let mut idle = Vec::new();
         for (id, connection) in &self.connections {
             for (consumer, entry) in &connection.consumers {
@@ -205,23 +205,23 @@ impl Model {
         self.remove_idle_members();
     }
 
-    pub(super) fn consume(&mut self, id: ConnectionId, consume: &Consume) -> Answered {
+    pub(super) fn consume(&mut self, id: ConnectionId, consume: &Consume) -> ExpectedReply {
         let queue = match self.usable(id, &consume.queue) {
             Ok(queue) => queue,
-            Err(error) => return Answered::Because(error),
+            Err(error) => return ExpectedReply::Error(error),
         };
         let (incarnation, count, has_exclusive) =
             (queue.incarnation, self.consumers(queue), queue.exclusive_consumer.is_some());
         let single = queue.spec.properties.single_active;
         if self.connections.get(&id).is_some_and(|c| c.consumers.contains_key(&consume.consumer)) {
-            return Answered::Because("consumer exists");
+            return ExpectedReply::Error("consumer exists");
         }
         if has_exclusive || (consume.exclusive && (count > 0 || single)) {
-            return Answered::Because("locked");
+            return ExpectedReply::Error("locked");
         }
         let reply = self.start_consumer(id, consume, incarnation);
-        if reply == Answered::Done {
-            self.tell_consumer(EventKind::ConsumerCreated, id, consume.consumer, &consume.queue);
+        if reply == ExpectedReply::Done {
+            self.expect_consumer_event(EventKind::ConsumerCreated, id, consume.consumer, &consume.queue);
         }
         if let Some(queue) = self.queue_mut(&consume.queue) {
             queue.join(consume.priority, (id, consume.consumer));
@@ -238,10 +238,10 @@ impl Model {
         id: ConnectionId,
         consume: &Consume,
         incarnation: u64,
-    ) -> Answered {
-        let Some(connection) = self.connections.get_mut(&id) else { return Answered::Refused };
+    ) -> ExpectedReply {
+        let Some(connection) = self.connections.get_mut(&id) else { return ExpectedReply::Refused };
         if connection.consumers.contains_key(&consume.consumer) {
-            return Answered::Because("consumer exists");
+            return ExpectedReply::Error("consumer exists");
         }
         if let Some(pool) = consume.pool {
             connection.pools.entry(pool).or_default();
@@ -254,13 +254,13 @@ impl Model {
                 incarnation,
                 prefetch: consume.prefetch,
                 pool: consume.pool,
-                terms: Terms { auto_ack, lease_ms, tokens },
+                options: DeliveryOptions { auto_ack, lease_ms, tokens },
                 priority: consume.priority,
                 active: true,
                 announced: false,
             },
         );
-        Answered::Done
+        ExpectedReply::Done
     }
 
     pub(super) fn credit(&mut self, id: ConnectionId, credit: Credit) {
@@ -280,14 +280,14 @@ impl Model {
         }
     }
 
-    pub(super) fn cancel(&mut self, id: ConnectionId, consumer: ConsumerId) -> Answered {
+    pub(super) fn cancel(&mut self, id: ConnectionId, consumer: ConsumerId) -> ExpectedReply {
         let entry = self.connections.get(&id).and_then(|c| c.consumers.get(&consumer));
         if !entry.is_some_and(|c| c.active) {
-            return Answered::Because("not found");
+            return ExpectedReply::Error("not found");
         }
         self.end_consumer(id, consumer);
-        self.forget_holders();
-        Answered::Done
+        self.remove_idle_holders();
+        ExpectedReply::Done
     }
 
     fn end_consumer(&mut self, id: ConnectionId, consumer: ConsumerId) {
@@ -301,37 +301,43 @@ impl Model {
             queue.exclusive_consumer = None;
         }
         queue.leave((id, consumer));
-        self.tell_consumer(EventKind::ConsumerCancelled, id, consumer, &name);
+        self.expect_consumer_event(EventKind::ConsumerCancelled, id, consumer, &name);
         self.touch(&name);
         let Some(queue) = self.queue_mut(&name) else { return };
-        if queue.spec.auto_delete && self.world.queues.get(&name).is_some_and(|q| self.consumers(q) == 0) {
+        if queue.spec.auto_delete && self.state.queues.get(&name).is_some_and(|q| self.consumers(q) == 0) {
             self.drop_queue(&name);
-            self.met("an auto-delete queue went");
+            self.cover("auto-delete queue deleted");
         }
     }
 
     /// Cancels the consumers and pulls of a queue that is being deleted.
-    pub(super) fn end_takers(&mut self, name: &Name) {
-        let Some(incarnation) = self.world.queues.get(name).map(|q| q.incarnation) else { return };
+    pub(super) fn cancel_consumers(&mut self, name: &Name) {
+        let Some(incarnation) = self.state.queues.get(name).map(|q| q.incarnation) else { return };
         let group = self.uid();
         for id in self.connections.keys().copied().collect::<Vec<_>>() {
             let belongs = |c: &Consumer| c.incarnation == incarnation && c.active;
             let entry = self.connections[&id].consumers.iter().filter(|(_, c)| belongs(c));
             for consumer in entry.map(|(consumer, _)| *consumer).collect::<Vec<_>>() {
-                self.tell_consumer(EventKind::ConsumerCancelled, id, consumer, name);
+                self.expect_consumer_event(EventKind::ConsumerCancelled, id, consumer, name);
             }
         }
-        self.end_takers_of(incarnation, group);
+        self.cancel_consumers_of(incarnation, group);
     }
 
-    fn tell_consumer(&mut self, kind: EventKind, id: ConnectionId, consumer: ConsumerId, queue: &Name) {
+    fn expect_consumer_event(
+        &mut self,
+        kind: EventKind,
+        id: ConnectionId,
+        consumer: ConsumerId,
+        queue: &Name,
+    ) {
         let fields = [field("connection", id.0), field("consumer", consumer.0)];
-        self.tell(kind, queue, &fields);
+        self.expect_event(kind, queue, &fields);
     }
 
     /// Cancels the consumers and pulls of a queue or group. Notices with the same `group` may arrive in any
     /// order.
-    pub(super) fn end_takers_of(&mut self, incarnation: u64, group: u64) {
+    pub(super) fn cancel_consumers_of(&mut self, incarnation: u64, group: u64) {
         for id in self.connections.keys().copied().collect::<Vec<_>>() {
             let Some(connection) = self.connections.get_mut(&id) else { continue };
             let belongs = |c: &Consumer| c.incarnation == incarnation;
@@ -339,7 +345,7 @@ impl Model {
                 connection.consumers.iter().filter(|(_, c)| belongs(c) && c.active).map(|c| *c.0).collect();
             connection.consumers.retain(|_, c| !belongs(c));
             for consumer in ended {
-                self.expect_in(id, Gate::Free, group, What::Cancelled(consumer));
+                self.expect_in(id, Gate::Free, group, ExpectedEffect::Cancelled(consumer));
             }
         }
         for waiter in self.waiters.iter_mut().filter(|w| w.incarnation == incarnation) {
@@ -351,7 +357,11 @@ impl Model {
         let incarnation = match self.usable(id, &fetch.queue) {
             Ok(queue) => queue.incarnation,
             Err(error) => {
-                return self.expect(id, Gate::Free, What::Reply(request, Answered::Because(error), None));
+                return self.expect(
+                    id,
+                    Gate::Free,
+                    ExpectedEffect::Reply(request, ExpectedReply::Error(error), None),
+                );
             }
         };
         // A refused pull also counts as use of the queue.
@@ -372,8 +382,8 @@ impl Model {
         let Some(connection) = self.connections.get_mut(&id) else { return false };
         let entry = connection.consumers.get(&fetch.consumer);
         if entry.is_some_and(|c| c.incarnation != incarnation) {
-            let error = Answered::Because("consumer exists");
-            self.expect(id, Gate::Free, What::Reply(request, error, None));
+            let error = ExpectedReply::Error("consumer exists");
+            self.expect(id, Gate::Free, ExpectedEffect::Reply(request, error, None));
             return false;
         }
         connection.consumers.entry(fetch.consumer).or_insert(Consumer {
@@ -381,7 +391,11 @@ impl Model {
             incarnation,
             prefetch: None,
             pool: None,
-            terms: Terms { auto_ack: fetch.auto_ack, lease_ms: fetch.lease_ms, tokens: fetch.tokens },
+            options: DeliveryOptions {
+                auto_ack: fetch.auto_ack,
+                lease_ms: fetch.lease_ms,
+                tokens: fetch.tokens,
+            },
             priority: 0,
             active: false,
             announced: false,
@@ -394,7 +408,7 @@ impl Model {
             deadline_ms: self.now.mono_ms + fetch.wait_ms,
             incarnation,
             orphan: false,
-            over_ms: None,
+            overdue_since_ms: None,
         });
         true
     }

@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use framegate_frame::Frame;
 
-use super::consumer::{Consumer, Terms};
+use super::broker_events::{field, is_event};
+use super::consumer::{Consumer, DeliveryOptions};
 use super::driver::text;
-use super::takers::is_active;
-use super::told::{field, is_event};
-use super::{Lease, Model, Place, Queue, Seen, World};
+use super::eligibility::is_active;
+use super::{Lease, MessageStatus, Model, ModelState, Queue, Seen};
 use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
 use crate::types::job_group::JobChoice;
@@ -23,19 +23,19 @@ impl Model {
         if !consumer.announced {
             return Err("delivery before the consume reply".to_owned());
         }
-        let queue = self.world.queues.get(&consumer.queue).filter(|q| q.incarnation == consumer.incarnation);
+        let queue = self.state.queues.get(&consumer.queue).filter(|q| q.incarnation == consumer.incarnation);
         if !queue.is_none_or(|q| is_active(q, id, delivery.consumer)) {
             return Err("another consumer is the single active one".to_owned());
         }
         if !self.has_credit(id, delivery.consumer, consumer) {
             return Err("delivery without credit".to_owned());
         }
-        let (name, terms, priority) = (consumer.queue.clone(), consumer.terms, consumer.priority);
+        let (name, options, priority) = (consumer.queue.clone(), consumer.options, consumer.priority);
         if let Some(key) = self.group_of(consumer.incarnation) {
-            self.accept_group_delivery(&key, (id, delivery.consumer), terms, delivery)?;
+            self.accept_group_delivery(&key, (id, delivery.consumer), options, delivery)?;
             return Ok(());
         }
-        if !self.is_tight {
+        if !self.is_constrained {
             for (other, connection) in &self.connections {
                 let before = |(c, entry): (&ConsumerId, &Consumer)| {
                     entry.priority > priority
@@ -50,13 +50,13 @@ impl Model {
                 }
             }
         }
-        self.deliver(&name, id, terms, delivery)?;
-        self.met("delivered");
+        self.deliver(&name, id, options, delivery)?;
+        self.cover("delivered");
         Ok(())
     }
 
     /// Returns the index of the message with this frame, if the pull may receive it next.
-    pub(super) fn next_like(
+    pub(super) fn find_next(
         &self,
         queue: &Queue,
         choice: &JobChoice,
@@ -73,15 +73,15 @@ impl Model {
 
     /// Returns a checkpoint for `undo`: the state and the lengths of the pending completion and job event
     /// lists.
-    pub(super) fn before(&self) -> (World, usize, usize) {
-        (self.world.clone(), self.completed.len(), self.news.len())
+    pub(super) fn savepoint(&self) -> (ModelState, usize, usize) {
+        (self.state.clone(), self.completed.len(), self.job_events.len())
     }
 
     /// Rolls back to a checkpoint.
-    pub(super) fn undo(&mut self, (world, completed, news): (World, usize, usize)) {
-        self.world = world;
+    pub(super) fn undo(&mut self, (state, completed, job_events): (ModelState, usize, usize)) {
+        self.state = state;
         self.completed.truncate(completed);
-        self.news.truncate(news);
+        self.job_events.truncate(job_events);
     }
 
     /// Checks that a delivery matches the head of the queue, then leases or removes that message.
@@ -89,18 +89,18 @@ impl Model {
         &mut self,
         name: &Name,
         id: ConnectionId,
-        terms: Terms,
+        options: DeliveryOptions,
         delivery: &Delivery,
     ) -> Result<(), String> {
-        let queue = self.world.queues.get(name).ok_or("the queue was deleted")?;
+        let queue = self.state.queues.get(name).ok_or("the queue was deleted")?;
         if !self.limits_allow_delivery(queue) {
             return Err("the queue is paused or at a limit".to_owned());
         }
         let choice = JobChoice::default();
-        let at = self.next_like(&self.seen_by(queue, id, delivery.consumer), &choice, &delivery.frame)?;
+        let at = self.find_next(&self.seen_by(queue, id, delivery.consumer), &choice, &delivery.frame)?;
         let message = &queue.messages[at];
-        if delivery.envelope != message.shown() {
-            return Err(format!("envelope {:?}, not {:?}", delivery.envelope, message.shown()));
+        if delivery.envelope != message.delivered_envelope() {
+            return Err(format!("envelope {:?}, not {:?}", delivery.envelope, message.delivered_envelope()));
         }
         if delivery.attempt != message.attempts + 1 {
             return Err(format!("attempt {}, not {}", delivery.attempt, message.attempts + 1));
@@ -114,7 +114,7 @@ impl Model {
         if expected.is_some_and(|expected| expected != delivery.redelivered) {
             return Err(format!("redelivered {}", delivery.redelivered));
         }
-        if delivery.token.is_some() != (terms.tokens && !terms.auto_ack) {
+        if delivery.token.is_some() != (options.tokens && !options.auto_ack) {
             return Err(format!("token {:?}", delivery.token));
         }
         let Position::Queue(seq) = delivery.position else {
@@ -140,31 +140,31 @@ impl Model {
         let lease = Lease {
             connection: id,
             consumer: delivery.consumer,
-            deadline_ms: terms.lease_ms.map(|lease| mono_ms + lease),
+            deadline_ms: options.lease_ms.map(|lease| mono_ms + lease),
             token: delivery.token,
         };
-        if terms.auto_ack && job.is_none() {
+        if options.auto_ack && job.is_none() {
             updated.messages.remove(at);
         } else {
             let message = &mut updated.messages[at];
-            message.given_ms.get_or_insert(wall_ms);
-            message.place = Place::Leased(lease.clone());
+            message.delivered_ms.get_or_insert(wall_ms);
+            message.status = MessageStatus::Leased(lease.clone());
         }
         updated.used_ms = mono_ms;
         self.numbers.insert((delivery.origin.id, seq.0), uid);
-        self.world.queues.insert(name.clone(), Rc::new(updated));
+        self.state.queues.insert(name.clone(), Rc::new(updated));
         self.count_delivery(name);
         if !is_event(&delivery.envelope) {
             let fields =
                 [field("queue", name.as_str()), field("tag", seq.0), field("consumer", delivery.consumer.0)];
-            self.tell(EventKind::MessageDelivered, "", &fields);
+            self.expect_event(EventKind::MessageDelivered, "", &fields);
         }
-        self.start_attempt(uid, &lease, terms.lease_ms);
-        if let Some(job) = job.filter(|_| terms.auto_ack) {
+        self.start_attempt(uid, &lease, options.lease_ms);
+        if let Some(job) = job.filter(|_| options.auto_ack) {
             self.complete_job(&job, None, None);
         }
         if redelivered {
-            self.met("redelivered");
+            self.cover("redelivered");
         }
         self.expire(name);
         Ok(())
@@ -187,7 +187,7 @@ impl Model {
             if !messages.is_empty() {
                 return Err("delivery from a deleted queue".to_owned());
             }
-            self.met("a pull whose queue went");
+            self.cover("pull on a deleted queue");
         } else {
             if messages.len() > fetch.max as usize {
                 return Err(format!("{} messages, at most {}", messages.len(), fetch.max));
@@ -198,22 +198,27 @@ impl Model {
             if let Some(key) = self.group_of(waiter.incarnation) {
                 self.accept_events(&key, id, &waiter, messages, remaining, is_cold)?;
             } else {
-                let (before, newest) = (self.before(), self.next_uid);
+                let (before, newest) = (self.savepoint(), self.next_uid);
                 let entry = before.0.queues.get(&fetch.queue);
-                let (ready, delivered) = entry.map_or((0, 0), |q| (q.ready(), q.given_in(self.pass())));
-                let terms =
-                    Terms { auto_ack: fetch.auto_ack, lease_ms: fetch.lease_ms, tokens: fetch.tokens };
+                let (ready, delivered) = entry.map_or((0, 0), |q| (q.ready(), q.delivered_in(self.pass())));
+                let options = DeliveryOptions {
+                    auto_ack: fetch.auto_ack,
+                    lease_ms: fetch.lease_ms,
+                    tokens: fetch.tokens,
+                };
                 for delivery in messages {
                     let result = match delivery.consumer == fetch.consumer {
-                        true => self.deliver(&fetch.queue, id, terms, delivery),
-                        false => Err(format!("pulled by {}, given to {}", fetch.consumer, delivery.consumer)),
+                        true => self.deliver(&fetch.queue, id, options, delivery),
+                        false => {
+                            Err(format!("pulled by {}, delivered to {}", fetch.consumer, delivery.consumer))
+                        }
                     };
                     if let Err(error) = result {
                         self.undo(before);
                         return Err(error);
                     }
                 }
-                let queue = self.world.queues.get(&fetch.queue).ok_or("the queue was deleted")?;
+                let queue = self.state.queues.get(&fetch.queue).ok_or("the queue was deleted")?;
                 // The pull timed out before the current messages became ready.
                 let timed_out = messages.is_empty() && waiter.deadline_ms < self.now.mono_ms;
                 if messages.len() < fetch.max as usize
@@ -229,14 +234,15 @@ impl Model {
                 let min = if timed_out { 0 } else { queue.ready_before(self.pass()) };
                 // Consumers validated earlier may have been served later, and a completed job may have
                 // released others.
-                let freed = queue.messages.iter().filter(|m| m.uid > newest && m.place == Place::Ready);
+                let freed =
+                    queue.messages.iter().filter(|m| m.uid > newest && m.status == MessageStatus::Ready);
                 let max = (ready + delivered + freed.count() as u64).saturating_sub(messages.len() as u64);
                 let allowed = min..=max;
                 if !allowed.contains(&remaining) {
                     self.undo(before);
                     return Err(format!("{remaining} remaining, not {allowed:?}"));
                 }
-                self.met(if messages.is_empty() { "an empty pull" } else { "pulled" });
+                self.cover(if messages.is_empty() { "an empty pull" } else { "pulled" });
             }
         }
         self.waiters.retain(|w| w.connection != id || w.id != request);
@@ -246,14 +252,14 @@ impl Model {
         let pass = self.pass();
         let positions = messages.iter().map(|m| m.position).collect();
         if let Some(connection) = self.connections.get_mut(&id) {
-            connection.decided.insert(request, (pass, positions));
+            connection.served.insert(request, (pass, positions));
         }
-        self.forget_holders();
+        self.remove_idle_holders();
         Ok(())
     }
 
     /// Validates the reply to a pull that has already been served.
-    pub(crate) fn accept_answer(
+    pub(crate) fn accept_fetch_reply(
         &mut self,
         id: ConnectionId,
         request: RequestId,
@@ -261,20 +267,20 @@ impl Model {
     ) -> Result<(), String> {
         let connection = self.connections.get_mut(&id).ok_or("unknown connection")?;
         let (pass, positions) =
-            connection.decided.get(&request).ok_or("reply to a pull that was not served")?;
+            connection.served.get(&request).ok_or("reply to a pull that was not served")?;
         if let Some(front) = connection.expected.front().filter(|e| e.pass < *pass) {
             return Err(format!("the reply overtook {front:?}"));
         }
         if !messages.iter().map(|m| &m.position).eq(positions) {
             return Err(format!("expected positions {positions:?}"));
         }
-        connection.decided.remove(&request);
-        self.forget_holders();
+        connection.served.remove(&request);
+        self.remove_idle_holders();
         Ok(())
     }
 
-    pub(crate) fn is_decided(&self, id: ConnectionId, request: RequestId) -> bool {
+    pub(crate) fn is_served(&self, id: ConnectionId, request: RequestId) -> bool {
         let entry = self.connections.get(&id);
-        entry.is_some_and(|c| c.decided.contains_key(&request) || c.pulled.contains_key(&request))
+        entry.is_some_and(|c| c.served.contains_key(&request) || c.pulled.contains_key(&request))
     }
 }

@@ -8,12 +8,12 @@ use crate::types::request::{Effect, JobError, Published, Reply};
 
 /// The parts of a reply that the contract specifies.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Answered {
+pub(crate) enum ExpectedReply {
     Done,
     /// Any error.
     Refused,
     /// An error with this `cause`.
-    Because(&'static str),
+    Error(&'static str),
     /// The numbers of ready messages and consumers.
     Queue(u64, u32),
     Exchange,
@@ -39,9 +39,9 @@ pub(crate) struct PublishResult {
 
 /// An effect that a connection must receive.
 #[derive(Debug, Clone)]
-pub(crate) enum What {
+pub(crate) enum ExpectedEffect {
     /// A reply, and the consumer that may receive deliveries after it.
-    Reply(RequestId, Answered, Option<ConsumerId>),
+    Reply(RequestId, ExpectedReply, Option<ConsumerId>),
     Confirm(RequestId),
     Refused(RequestId),
     Returned(RequestId, Box<Envelope>, framegate_frame::Frame),
@@ -55,7 +55,7 @@ pub(crate) struct Expected {
     pub(super) pass: usize,
     /// Effects with the same group may arrive in any order.
     pub(super) group: u64,
-    pub(super) effect_kind: What,
+    pub(super) effect_kind: ExpectedEffect,
 }
 
 /// Returns a short label for an error.
@@ -93,13 +93,19 @@ pub(crate) fn cause(error: &BrokerError) -> &'static str {
 }
 
 impl Model {
-    pub(super) fn expect(&mut self, id: ConnectionId, gate: Gate, effect_kind: What) {
+    pub(super) fn expect(&mut self, id: ConnectionId, gate: Gate, effect_kind: ExpectedEffect) {
         self.resolve_job_waits();
         let group = self.uid();
         self.expect_in(id, gate, group, effect_kind);
     }
 
-    pub(super) fn expect_in(&mut self, id: ConnectionId, gate: Gate, group: u64, effect_kind: What) {
+    pub(super) fn expect_in(
+        &mut self,
+        id: ConnectionId,
+        gate: Gate,
+        group: u64,
+        effect_kind: ExpectedEffect,
+    ) {
         let pass = self.pass();
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.expected.push_back(Expected { gate, pass, group, effect_kind });
@@ -107,7 +113,7 @@ impl Model {
     }
 
     /// Validates an effect against the front of the connection's expectations.
-    pub(super) fn accept_in_turn(&mut self, id: ConnectionId, effect: &Effect) -> Result<(), String> {
+    pub(super) fn accept_ordered(&mut self, id: ConnectionId, effect: &Effect) -> Result<(), String> {
         let connection = self.connections.get(&id).ok_or("unknown connection")?;
         let front = connection.expected.front().ok_or("nothing was expected")?;
         let group = front.group;
@@ -121,17 +127,17 @@ impl Model {
             }
         });
         let (at, expected) = matched.ok_or(mismatch)?;
-        if self.lo(expected.gate) > self.synced {
+        if self.earliest_lsn(expected.gate) > self.synced {
             return Err(format!("too early: {:?} is not durable, {} is", expected, self.synced));
         }
-        if let What::Confirm(_) = &expected.effect_kind {
+        if let ExpectedEffect::Confirm(_) = &expected.effect_kind {
             return self.confirm(id, effect);
         }
         self.record_cursors(&expected.effect_kind, effect)?;
         self.count_effect(&expected.effect_kind, effect);
         let connection = self.connections.get_mut(&id).ok_or("unknown connection")?;
         connection.expected.remove(at);
-        if let What::Reply(_, _, Some(consumer)) = expected.effect_kind
+        if let ExpectedEffect::Reply(_, _, Some(consumer)) = expected.effect_kind
             && let Some(consumer) = connection.consumers.get_mut(&consumer)
         {
             consumer.announced = true;
@@ -146,15 +152,16 @@ impl Model {
         let covered = connection
             .expected
             .iter()
-            .take_while(|e| matches!(e.effect_kind, What::Confirm(r) if r <= *upto));
+            .take_while(|e| matches!(e.effect_kind, ExpectedEffect::Confirm(r) if r <= *upto));
         let covered: Vec<_> = covered.cloned().collect();
-        if !matches!(covered.last().map(|e| &e.effect_kind), Some(What::Confirm(last)) if last == upto) {
+        if !matches!(covered.last().map(|e| &e.effect_kind), Some(ExpectedEffect::Confirm(last)) if last == upto)
+        {
             return Err(format!("{upto} is not the next to be confirmed"));
         }
-        if let Some(early) = covered.iter().find(|e| self.lo(e.gate) > self.synced) {
+        if let Some(early) = covered.iter().find(|e| self.earliest_lsn(e.gate) > self.synced) {
             return Err(format!("too early: {early:?} is not durable, {} is", self.synced));
         }
-        self.met(if covered.len() > 1 { "several confirmed at once" } else { "confirmed" });
+        self.cover(if covered.len() > 1 { "several confirmed at once" } else { "confirmed" });
         let connection = self.connections.get_mut(&id).ok_or("unknown connection")?;
         connection.expected.drain(..covered.len());
         Ok(())
@@ -162,30 +169,34 @@ impl Model {
 
     fn check_effect(&self, expected: &Expected, effect: &Effect) -> Result<(), String> {
         let is_match = match (&expected.effect_kind, effect) {
-            (What::Reply(want, answer, _), Effect::Reply(id, result)) if want == id => {
+            (ExpectedEffect::Reply(want, answer, _), Effect::Reply(id, result)) if want == id => {
                 return reply_matches(answer, result)
                     .then_some(())
                     .ok_or(format!("{result:?}, not {answer:?}"));
             }
-            (What::Confirm(want), Effect::Confirmed { upto }) => want <= upto,
-            (What::Refused(want), Effect::Refused { id, .. }) => want == id,
-            (What::Returned(want, envelope, frame), Effect::Returned { id, envelope: e, frame: f }) => {
-                want == id && envelope == e && frame.as_bytes() == f.as_bytes()
-            }
-            (What::Cancelled(want), Effect::Cancelled { consumer, .. }) => want == consumer,
+            (ExpectedEffect::Confirm(want), Effect::Confirmed { upto }) => want <= upto,
+            (ExpectedEffect::Refused(want), Effect::Refused { id, .. }) => want == id,
+            (
+                ExpectedEffect::Returned(want, envelope, frame),
+                Effect::Returned { id, envelope: e, frame: f },
+            ) => want == id && envelope == e && frame.as_bytes() == f.as_bytes(),
+            (ExpectedEffect::Cancelled(want), Effect::Cancelled { consumer, .. }) => want == consumer,
             _ => false,
         };
         if is_match { Ok(()) } else { Err(format!("expected {:?}", expected.effect_kind)) }
     }
 
     /// Records the cursors in a publish reply, checking them against the events.
-    fn record_cursors(&mut self, effect_kind: &What, effect: &Effect) -> Result<(), String> {
+    fn record_cursors(&mut self, effect_kind: &ExpectedEffect, effect: &Effect) -> Result<(), String> {
         let pairs: Vec<(&PublishResult, &Published)> = match (effect_kind, effect) {
-            (What::Reply(_, Answered::Published(expected), _), Effect::Reply(_, Ok(Reply::Published(p)))) => {
+            (
+                ExpectedEffect::Reply(_, ExpectedReply::Published(expected), _),
+                Effect::Reply(_, Ok(Reply::Published(p))),
+            ) => {
                 vec![(expected, p)]
             }
             (
-                What::Reply(_, Answered::Atomic(expected_results), _),
+                ExpectedEffect::Reply(_, ExpectedReply::Atomic(expected_results), _),
                 Effect::Reply(_, Ok(Reply::Atomic(results))),
             ) => expected_results.iter().zip(results).collect(),
             _ => Vec::new(),
@@ -200,34 +211,34 @@ impl Model {
         Ok(())
     }
 
-    fn count_effect(&mut self, effect_kind: &What, effect: &Effect) {
+    fn count_effect(&mut self, effect_kind: &ExpectedEffect, effect: &Effect) {
         let name = match (effect_kind, effect) {
             (_, Effect::Reply(_, Err(error))) => cause(error),
-            (What::Reply(_, answer, _), _) => match answer {
-                Answered::Atomic(_) => "atomic done",
-                Answered::Published(p) if p.duplicate => "a duplicate",
-                Answered::Published(_) => "published",
-                Answered::Settled(_) => "settled",
-                Answered::Removed(_) => "removed",
-                Answered::Job(_) => "a job request was answered",
+            (ExpectedEffect::Reply(_, answer, _), _) => match answer {
+                ExpectedReply::Atomic(_) => "atomic done",
+                ExpectedReply::Published(p) if p.duplicate => "a duplicate",
+                ExpectedReply::Published(_) => "published",
+                ExpectedReply::Settled(_) => "settled",
+                ExpectedReply::Removed(_) => "removed",
+                ExpectedReply::Job(_) => "a job request was answered",
                 _ => "done",
             },
-            (What::Returned(..), _) => "returned",
-            (What::Cancelled(_), _) => "cancelled",
-            (What::Refused(_), _) => "a publish was refused",
-            (What::Confirm(_), _) => "confirmed",
+            (ExpectedEffect::Returned(..), _) => "returned",
+            (ExpectedEffect::Cancelled(_), _) => "cancelled",
+            (ExpectedEffect::Refused(_), _) => "a publish was refused",
+            (ExpectedEffect::Confirm(_), _) => "confirmed",
         };
-        self.met(name);
+        self.cover(name);
     }
 
     /// Checks that no effect is outstanding once its records are durable.
-    pub(super) fn all_answered(&self) -> Result<(), String> {
+    pub(super) fn check_replies_sent(&self) -> Result<(), String> {
         for (id, connection) in &self.connections {
             // Pulled jobs wait for their locks to be written, and later effects wait behind them.
             let waits = connection.pulled.values().any(|(pass, _)| self.passes[*pass].1 > self.durable);
             if let Some(front) = connection.expected.front()
                 && !waits
-                && self.hi(front.gate) <= self.durable
+                && self.latest_lsn(front.gate) <= self.durable
             {
                 return Err(format!(
                     "connection {id} did not receive {front:?}, durable is {}",
@@ -239,7 +250,7 @@ impl Model {
     }
 }
 
-fn reply_matches(want: &Answered, result: &Result<Reply, BrokerError>) -> bool {
+fn reply_matches(want: &ExpectedReply, result: &Result<Reply, BrokerError>) -> bool {
     let same = |expected: &PublishResult, p: &Published| {
         expected.queues == p.queues
             && expected.event.map(|e| e.0) == p.offset.map(|o| o.0)
@@ -247,20 +258,20 @@ fn reply_matches(want: &Answered, result: &Result<Reply, BrokerError>) -> bool {
             && expected.routed == p.routed
     };
     match (want, result) {
-        (Answered::Refused, Err(_)) => true,
-        (Answered::Because(mismatch), Err(error)) => cause(error) == *mismatch,
-        (Answered::Done, Ok(Reply::Done))
-        | (Answered::Exchange, Ok(Reply::Exchange(_)))
-        | (Answered::Topic, Ok(Reply::Topic(_)))
-        | (Answered::Group, Ok(Reply::Group(_))) => true,
-        (Answered::Queue(ready, consumers), Ok(Reply::Queue(info))) => {
+        (ExpectedReply::Refused, Err(_)) => true,
+        (ExpectedReply::Error(mismatch), Err(error)) => cause(error) == *mismatch,
+        (ExpectedReply::Done, Ok(Reply::Done))
+        | (ExpectedReply::Exchange, Ok(Reply::Exchange(_)))
+        | (ExpectedReply::Topic, Ok(Reply::Topic(_)))
+        | (ExpectedReply::Group, Ok(Reply::Group(_))) => true,
+        (ExpectedReply::Queue(ready, consumers), Ok(Reply::Queue(info))) => {
             info.ready == *ready && info.consumers == *consumers
         }
-        (Answered::Job(text), Ok(Reply::Job(reply))) => format!("{reply:?}") == *text,
-        (Answered::Removed(want), Ok(Reply::Removed { messages })) => want == messages,
-        (Answered::Settled(want), Ok(Reply::Settled { count })) => want == count,
-        (Answered::Published(expected), Ok(Reply::Published(p))) => same(expected, p),
-        (Answered::Atomic(expected_results), Ok(Reply::Atomic(results))) => {
+        (ExpectedReply::Job(text), Ok(Reply::Job(reply))) => format!("{reply:?}") == *text,
+        (ExpectedReply::Removed(want), Ok(Reply::Removed { messages })) => want == messages,
+        (ExpectedReply::Settled(want), Ok(Reply::Settled { count })) => want == count,
+        (ExpectedReply::Published(expected), Ok(Reply::Published(p))) => same(expected, p),
+        (ExpectedReply::Atomic(expected_results), Ok(Reply::Atomic(results))) => {
             expected_results.len() == results.len()
                 && expected_results.iter().zip(results).all(|(expected, p)| same(expected, p))
         }

@@ -8,21 +8,21 @@
 //! calls, and `end`, which saves a checkpoint for restarts. Reply queues are not modelled and have their own
 //! tests.
 
+mod broker_events;
+mod consistent_hash;
 mod consumer;
+mod delayed_exchange;
 mod delivery;
 mod driver;
+mod eligibility;
 mod expect;
 mod group;
-mod hashed;
 mod jobs;
-mod parked;
 mod publish;
 mod queue;
 mod routing;
 mod settle;
 mod skipped;
-mod takers;
-mod told;
 mod topic;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -30,18 +30,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 pub(crate) use consumer::{Connection, Waiter};
-pub(crate) use expect::{Answered, What};
+pub(crate) use delayed_exchange::DelayedMessages;
+pub(crate) use expect::{ExpectedEffect, ExpectedReply};
 use group::start_offset;
 pub(crate) use group::{Group, GroupKey, StoredGroup};
 pub(crate) use jobs::{JobWait, Jobs, job_queue};
-pub(crate) use parked::Park;
-pub(crate) use queue::{Lease, Message, Place, Queue, Seen};
+pub(crate) use queue::{Lease, Message, MessageStatus, Queue, Seen};
 pub(crate) use routing::Routing;
 pub(crate) use topic::{Event, Reader, Topic};
 
 use framegate_frame::Frame;
 
-use self::told::field;
+use self::broker_events::field;
 use crate::clock::Now;
 use crate::limits::Limits;
 use crate::types::definition::{BindTarget, Overflow, QueueSpec, TopicSpec};
@@ -69,12 +69,12 @@ pub(crate) enum Gate {
 
 /// The state that is checkpointed for restarts. Cloning is cheap.
 #[derive(Debug, Clone)]
-pub(crate) struct World {
+pub(crate) struct ModelState {
     pub(crate) queues: BTreeMap<Name, Rc<Queue>>,
     pub(crate) topics: BTreeMap<Name, Rc<Topic>>,
     pub(crate) groups: BTreeMap<GroupKey, Rc<Group>>,
     /// Created when a delayed exchange first holds a message.
-    park: Option<Rc<Park>>,
+    delayed: Option<Rc<DelayedMessages>>,
     pub(crate) jobs: Rc<Jobs>,
     pub(crate) routing: Rc<Routing>,
 }
@@ -94,7 +94,7 @@ struct DedupEntry {
 struct Checkpoint {
     newest: u64,
     wall_ms: u64,
-    world: World,
+    state: ModelState,
     events: usize,
     dedups: usize,
 }
@@ -102,16 +102,16 @@ struct Checkpoint {
 /// The reference model.
 pub(crate) struct Model {
     pub(crate) now: Now,
-    pub(crate) world: World,
+    pub(crate) state: ModelState,
     pub(crate) connections: BTreeMap<ConnectionId, Connection>,
     pub(crate) waiters: Vec<Waiter>,
     pub(crate) readers: BTreeMap<u32, Reader>,
     gaps: Vec<topic::Gap>,
     /// All topic events, in order.
     pub(crate) events: Vec<Event>,
-    shown: usize,
+    visible: usize,
     /// The number of events visible before the last pass.
-    shown_before: usize,
+    visible_before: usize,
     dedups: Vec<DedupEntry>,
     limits: Limits,
     /// The newest LSN before and after each pass.
@@ -129,23 +129,23 @@ pub(crate) struct Model {
     /// Coverage counters by outcome.
     pub(crate) counts: BTreeMap<&'static str, u64>,
     /// Whether a small cache or window may delay deliveries.
-    pub(crate) is_tight: bool,
+    pub(crate) is_constrained: bool,
     /// Monotonic time in ms at which bodies were last read.
     pub(crate) read_ms: u64,
     /// Overflow-rejected messages waiting to be dead-lettered.
-    letters: Vec<(Envelope, Frame)>,
+    overflow_letters: Vec<(Envelope, Frame)>,
     /// The number of delayed messages that the shard released in this pass and the model has yet to route.
-    leaving: usize,
+    released_count: usize,
     /// Whether the message being routed comes from the broker rather than from a client.
-    by_itself: bool,
+    from_broker: bool,
     /// Broker events that the model expects. The next two fields hold the shard's events, before and after
     /// routing.
-    told: Vec<told::Told>,
-    happened: VecDeque<EventInfo>,
-    made: Vec<EventInfo>,
+    expected_events: Vec<broker_events::ExpectedEvent>,
+    emitted_events: VecDeque<EventInfo>,
+    routed_events: Vec<EventInfo>,
 
     /// The shard's reply to the current job request, from which the model adopts generated values.
-    pub(crate) said: Option<JobReply>,
+    pub(crate) shard_reply: Option<JobReply>,
     /// The number of job writes so far.
     writes: u64,
     job_waits: Vec<JobWait>,
@@ -153,7 +153,7 @@ pub(crate) struct Model {
     /// written.
     completed: Vec<(JobId, Option<bytes::Bytes>, bool)>,
     /// Job events that the watcher has yet to receive.
-    news: Vec<jobs::ExpectedJobEvent>,
+    job_events: Vec<jobs::ExpectedJobEvent>,
     /// Job activity since startup, for later queries.
     recent: jobs::Recent,
     /// The next consumer id for detached leases.
@@ -168,11 +168,11 @@ impl Model {
         let routing = Rc::new(Routing::new());
         let mut model = Self {
             now,
-            world: World {
+            state: ModelState {
                 queues: BTreeMap::new(),
                 topics: BTreeMap::new(),
                 groups: BTreeMap::new(),
-                park: None,
+                delayed: None,
                 jobs: Rc::default(),
                 routing,
             },
@@ -181,8 +181,8 @@ impl Model {
             readers: BTreeMap::new(),
             gaps: Vec::new(),
             events: Vec::new(),
-            shown: 0,
-            shown_before: 0,
+            visible: 0,
+            visible_before: 0,
             dedups: Vec::new(),
             limits,
             passes: vec![(0, 0)],
@@ -195,19 +195,19 @@ impl Model {
             numbers: HashMap::new(),
             offsets: HashMap::new(),
             counts: BTreeMap::new(),
-            is_tight: false,
+            is_constrained: false,
             read_ms: 0,
-            letters: Vec::new(),
-            leaving: 0,
-            by_itself: false,
-            told: Vec::new(),
-            happened: VecDeque::new(),
-            made: Vec::new(),
-            said: None,
+            overflow_letters: Vec::new(),
+            released_count: 0,
+            from_broker: false,
+            expected_events: Vec::new(),
+            emitted_events: VecDeque::new(),
+            routed_events: Vec::new(),
+            shard_reply: None,
             writes: 0,
             job_waits: Vec::new(),
             completed: Vec::new(),
-            news: Vec::new(),
+            job_events: Vec::new(),
             recent: jobs::Recent::default(),
             next_holder: 0,
             workers: BTreeMap::new(),
@@ -218,7 +218,7 @@ impl Model {
     }
 
     /// Counts an outcome for the coverage check.
-    pub(crate) fn met(&mut self, outcome: &'static str) {
+    pub(crate) fn cover(&mut self, outcome: &'static str) {
         *self.counts.entry(outcome).or_default() += 1;
     }
 
@@ -228,20 +228,20 @@ impl Model {
     }
 
     /// Formats the queues and their messages for a failure report.
-    pub(crate) fn picture(&self) -> String {
+    pub(crate) fn describe_queues(&self) -> String {
         let mut lines = format!("  durable {} synced {} {:?}\n", self.durable, self.synced, self.now);
-        for (name, queue) in &self.world.queues {
+        for (name, queue) in &self.state.queues {
             lines += &format!("  {name}:");
             for m in &queue.messages {
-                let place = match &m.place {
-                    Place::Ready if m.skipped => format!("skipped for {:?}", m.refused_by),
-                    Place::Ready => "ready".to_owned(),
-                    Place::Leased(lease) => format!("with {}/{}", lease.connection, lease.consumer),
-                    Place::Delayed(due) => format!("from {due}"),
+                let status = match &m.status {
+                    MessageStatus::Ready if m.skipped => format!("skipped for {:?}", m.refused_by),
+                    MessageStatus::Ready => "ready".to_owned(),
+                    MessageStatus::Leased(lease) => format!("with {}/{}", lease.connection, lease.consumer),
+                    MessageStatus::Delayed(due) => format!("from {due}"),
                 };
                 let expires = m.envelope.expires_at_ms;
                 let expires = if expires > 0 { format!(" until {expires}") } else { String::new() };
-                lines += &format!(" '{}' {place}{expires};", driver::text(&m.frame));
+                lines += &format!(" '{}' {status}{expires};", driver::text(&m.frame));
             }
             lines += "\n";
         }
@@ -249,7 +249,7 @@ impl Model {
     }
 
     /// Returns the lowest durable LSN at which the gate may open.
-    fn lo(&self, gate: Gate) -> u64 {
+    fn earliest_lsn(&self, gate: Gate) -> u64 {
         match gate {
             Gate::Free | Gate::Upto(_) => 0,
             Gate::Logged(pass) => self.passes[pass].0 + 1,
@@ -259,7 +259,7 @@ impl Model {
     }
 
     /// Returns the durable LSN at which the gate must be open.
-    fn hi(&self, gate: Gate) -> u64 {
+    fn latest_lsn(&self, gate: Gate) -> u64 {
         match gate {
             Gate::Free => 0,
             Gate::At(position) => position,
@@ -278,7 +278,7 @@ impl Model {
         let pass = self.pass();
         self.passes[pass].1 = newest;
         self.end_group_pass();
-        self.show();
+        self.advance_visible();
         let keep = self.checkpoints.iter().rposition(|c| c.newest <= self.synced).unwrap_or(0);
         self.checkpoints.drain(..keep);
         self.save_checkpoint(newest);
@@ -294,9 +294,9 @@ impl Model {
         if self.checkpoints[at].newest != last_lsn {
             return Err(format!("the log ends at {last_lsn}, inside a pass"));
         }
-        let Checkpoint { wall_ms, world, events, dedups, .. } = self.checkpoints.swap_remove(at);
+        let Checkpoint { wall_ms, state, events, dedups, .. } = self.checkpoints.swap_remove(at);
         self.checkpoints.clear();
-        self.world = world;
+        self.state = state;
         self.events.truncate(events);
         self.dedups.truncate(dedups);
         self.connections.clear();
@@ -306,34 +306,34 @@ impl Model {
         self.now = now;
         (self.durable, self.synced) = (last_lsn, last_lsn);
         self.next_sweep_ms = 1000;
-        self.world.queues.retain(|_, q| q.is_stored());
-        for queue in self.world.queues.values_mut() {
+        self.state.queues.retain(|_, q| q.is_stored());
+        for queue in self.state.queues.values_mut() {
             Rc::make_mut(queue).restart(clean, wall_ms, now.wall_ms, now.mono_ms);
         }
-        for topic in self.world.topics.values_mut() {
+        for topic in self.state.topics.values_mut() {
             Rc::make_mut(topic).idle_ms = None;
         }
-        for group in self.world.groups.values_mut() {
+        for group in self.state.groups.values_mut() {
             Rc::make_mut(group).restart(clean);
         }
-        if let Some(park) = &mut self.world.park {
-            Rc::make_mut(park).restart();
+        if let Some(delayed) = &mut self.state.delayed {
+            Rc::make_mut(delayed).restart();
         }
-        (self.next_holder, self.said) = (0, None);
+        (self.next_holder, self.shard_reply) = (0, None);
         self.job_waits.clear();
         self.completed.clear();
-        self.told.clear();
-        self.happened.clear();
-        self.made.clear();
-        self.news.clear();
+        self.expected_events.clear();
+        self.emitted_events.clear();
+        self.routed_events.clear();
+        self.job_events.clear();
         self.recent = jobs::Recent::default();
         self.workers.clear();
         self.restart_jobs(clean);
         self.tick_schedules(true);
-        let queues = &self.world.queues;
-        Rc::make_mut(&mut self.world.routing).restart(|name| queues.contains_key(name));
+        let queues = &self.state.queues;
+        Rc::make_mut(&mut self.state.routing).restart(|name| queues.contains_key(name));
         self.passes.push((last_lsn, last_lsn));
-        self.shown = self.events.len();
+        self.visible = self.events.len();
         self.save_checkpoint(last_lsn);
         Ok(())
     }
@@ -342,7 +342,7 @@ impl Model {
         self.checkpoints.push(Checkpoint {
             newest,
             wall_ms: self.now.wall_ms,
-            world: self.world.clone(),
+            state: self.state.clone(),
             events: self.events.len(),
             dedups: self.dedups.len(),
         });
@@ -354,19 +354,19 @@ impl Model {
     }
 
     /// Stops deliveries after the final block.
-    pub(crate) fn closes(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.opens_at = u64::MAX;
     }
 
     /// Checks that no effect or delivery is outstanding.
     pub(crate) fn settled(&mut self) -> Result<(), String> {
-        self.all_told()?;
+        self.check_events_emitted()?;
         self.check_job_events_received()?;
-        self.all_answered()?;
-        self.all_released()?;
-        self.all_given()?;
+        self.check_replies_sent()?;
+        self.check_delayed_released()?;
+        self.check_no_starvation()?;
         self.check_groups_drained()?;
-        self.all_heard()
+        self.check_feeds_drained()
     }
 
     fn is_open(&self) -> bool {
@@ -379,48 +379,48 @@ impl Model {
     }
 
     fn queue_mut(&mut self, name: &Name) -> Option<&mut Queue> {
-        self.world.queues.get_mut(name).map(Rc::make_mut)
+        self.state.queues.get_mut(name).map(Rc::make_mut)
     }
 
     fn make_queue(&mut self, spec: QueueSpec, owner: ConnectionId) {
         let (name, owner) = (spec.name.clone(), spec.exclusive.then_some(owner));
         let queue = Queue::new(spec, self.uid(), owner, (self.pass(), self.now.mono_ms));
-        self.world.queues.insert(name.clone(), Rc::new(queue));
-        self.tell(EventKind::QueueCreated, &name, &[field("queue", name.as_str())]);
+        self.state.queues.insert(name.clone(), Rc::new(queue));
+        self.expect_event(EventKind::QueueCreated, &name, &[field("queue", name.as_str())]);
     }
 
     fn make_topic(&mut self, spec: TopicSpec) {
         let topic = Topic::new(spec, self.uid());
-        self.world.topics.insert(topic.spec.name.clone(), Rc::new(topic));
+        self.state.topics.insert(topic.spec.name.clone(), Rc::new(topic));
     }
 
     /// Deletes a queue with its messages, bindings and consumers.
     fn drop_queue(&mut self, name: &Name) {
-        self.end_takers(name);
-        let messages = self.world.queues.remove(name).map_or(0, |queue| queue.messages.len());
+        self.cancel_consumers(name);
+        let messages = self.state.queues.remove(name).map_or(0, |queue| queue.messages.len());
         self.on_job_queue_deleted(name);
-        let (target, before) = (BindTarget::Queue(name.clone()), Rc::clone(&self.world.routing));
-        Rc::make_mut(&mut self.world.routing).unbind(|b| b.target == target);
-        self.tell_gone(&before);
+        let (target, before) = (BindTarget::Queue(name.clone()), Rc::clone(&self.state.routing));
+        Rc::make_mut(&mut self.state.routing).unbind(|b| b.target == target);
+        self.expect_removal_events(&before);
         let fields = [field("queue", name.as_str()), field("messages", messages)];
-        self.tell(EventKind::QueueDeleted, name, &fields);
+        self.expect_event(EventKind::QueueDeleted, name, &fields);
     }
 
     /// Returns the monotonic time of the next lease, delay, expiry or pull deadline.
     pub(crate) fn next_due(&self) -> Option<u64> {
         let now = self.now;
-        let deadline = |m: &Message| match &m.place {
-            Place::Ready => None,
-            Place::Leased(lease) => lease.deadline_ms,
-            Place::Delayed(due) => Some(*due),
+        let deadline = |m: &Message| match &m.status {
+            MessageStatus::Ready => None,
+            MessageStatus::Leased(lease) => lease.deadline_ms,
+            MessageStatus::Delayed(due) => Some(*due),
         };
         let expiry = |m: &Message| {
             let at = m.envelope.expires_at_ms;
             (at > now.wall_ms).then(|| now.mono_ms + at - now.wall_ms)
         };
-        let messages = self.world.queues.values().flat_map(|q| &q.messages);
+        let messages = self.state.queues.values().flat_map(|q| &q.messages);
         let due = messages.flat_map(|m| [deadline(m), expiry(m)]).flatten();
-        let parked = self.parked_due().filter(|at| *at > now.wall_ms);
+        let parked = self.delayed_deadlines().filter(|at| *at > now.wall_ms);
         due.chain(parked.map(|at| now.mono_ms + at - now.wall_ms))
             .chain(self.groups_due())
             .chain(self.waiters.iter().map(|w| w.due_ms()))
@@ -435,39 +435,38 @@ impl Model {
         self.tick_jobs();
         self.tick_schedules(false);
         let mono_ms = self.now.mono_ms;
-        let names: Vec<Name> = self.world.queues.keys().cloned().collect();
+        let names: Vec<Name> = self.state.queues.keys().cloned().collect();
         for name in &names {
-            let due = |m: &Message| match &m.place {
-                Place::Ready => false,
-                Place::Leased(lease) => lease.deadline_ms.is_some_and(|d| d <= mono_ms),
-                Place::Delayed(due) => *due <= mono_ms,
+            let due = |m: &Message| match &m.status {
+                MessageStatus::Ready => false,
+                MessageStatus::Leased(lease) => lease.deadline_ms.is_some_and(|d| d <= mono_ms),
+                MessageStatus::Delayed(due) => *due <= mono_ms,
             };
-            if !self.world.queues.get(name).is_some_and(|q| q.messages.iter().any(due)) {
+            if !self.state.queues.get(name).is_some_and(|q| q.messages.iter().any(due)) {
                 continue;
             }
-            let Some(queue) = self.world.queues.get_mut(name).map(Rc::make_mut) else { continue };
+            let Some(queue) = self.state.queues.get_mut(name).map(Rc::make_mut) else { continue };
             let mut failed = Vec::new();
             for message in queue.messages.iter_mut().filter(|m| due(m)) {
                 let lease = message.lease().is_some();
-                *self.counts.entry(if lease { "a lease ran out" } else { "a delay passed" }).or_default() +=
-                    1;
+                *self.counts.entry(if lease { "lease expired" } else { "delay elapsed" }).or_default() += 1;
                 if lease {
                     failed.push(message.uid);
                 } else {
-                    message.place = Place::Ready;
+                    message.status = MessageStatus::Ready;
                 }
             }
             self.fail(name, &failed, 0);
         }
         // Group timers that were due before the retention sweep fire first.
         self.tick_groups(self.next_sweep_ms);
-        self.forget_holders();
+        self.remove_idle_holders();
         for name in &names {
             self.drop_unused(name);
         }
         self.sweep(&self.limits.clone());
         self.tick_groups(u64::MAX);
-        self.forget_holders();
+        self.remove_idle_holders();
         for name in &names {
             self.expire(name);
         }
@@ -475,41 +474,42 @@ impl Model {
 
     /// Returns whether a message's gate must be open.
     pub(crate) fn is_certain(&self, message: &Message) -> bool {
-        self.hi(message.gate) <= self.durable
+        self.latest_lsn(message.gate) <= self.durable
     }
 
     /// Returns the uid of the first message that is not yet visible. It holds back all later ones.
-    fn end_of_shown(&self, queue: &Queue, bound: fn(&Self, Gate) -> u64) -> u64 {
+    fn visible_end(&self, queue: &Queue, bound: fn(&Self, Gate) -> u64) -> u64 {
         let hidden = |m: &&Message| queue.is_gated() && bound(self, m.gate) > self.durable;
         queue.messages.iter().find(hidden).map_or(u64::MAX, |m| m.uid)
     }
 
     /// Returns whether the queue may deliver messages.
-    fn may_show(&self, queue: &Queue) -> bool {
-        self.is_open() && self.lo(queue.gate) <= self.synced
+    fn may_deliver(&self, queue: &Queue) -> bool {
+        self.is_open() && self.earliest_lsn(queue.gate) <= self.synced
     }
 
     /// Returns the index of the next deliverable message outside any job group.
     fn head(&self, queue: &Queue) -> Option<usize> {
-        self.head_but(queue, &[])
+        self.head_except(queue, &[])
     }
 
-    fn head_but(&self, queue: &Queue, excluded: &[u64]) -> Option<usize> {
-        let end = self.end_of_shown(queue, Self::lo);
-        let is_eligible = |m: &Message| m.place == Place::Ready && m.uid < end && !excluded.contains(&m.uid);
-        queue.first(is_eligible).filter(|_| self.may_show(queue))
+    fn head_except(&self, queue: &Queue, excluded: &[u64]) -> Option<usize> {
+        let end = self.visible_end(queue, Self::earliest_lsn);
+        let is_eligible =
+            |m: &Message| m.status == MessageStatus::Ready && m.uid < end && !excluded.contains(&m.uid);
+        queue.first(is_eligible).filter(|_| self.may_deliver(queue))
     }
 
     /// Deletes a queue if its idle time has elapsed.
     fn drop_unused(&mut self, name: &Name) {
-        let Some(queue) = self.world.queues.get(name) else { return };
+        let Some(queue) = self.state.queues.get(name) else { return };
         let Some(expires_ms) = queue.spec.properties.expires_ms else { return };
         let waits = self.waiters.iter().any(|w| w.is_for(queue));
         if waits {
             self.touch(name);
         } else if self.consumers(queue) == 0 && queue.used_ms + expires_ms <= self.now.mono_ms {
             self.drop_queue(name);
-            self.met("an unused queue went");
+            self.cover("unused queue expired");
         }
     }
 
@@ -523,8 +523,8 @@ impl Model {
 
     /// Performs one step of deferred work, such as routing a delayed message or enforcing length limits.
     /// Returns whether anything changed.
-    pub(crate) fn relieve(&mut self) -> bool {
-        if self.release_parked() {
+    pub(crate) fn run_deferred(&mut self) -> bool {
+        if self.release_delayed() {
             return true;
         }
         if self.release_event() {
@@ -534,9 +534,9 @@ impl Model {
             self.resolve_job_waits();
             return true;
         }
-        let mut changed = !self.letters.is_empty();
-        self.send_letters();
-        for name in self.world.queues.keys().cloned().collect::<Vec<_>>() {
+        let mut changed = !self.overflow_letters.is_empty();
+        self.route_overflow_letters();
+        for name in self.state.queues.keys().cloned().collect::<Vec<_>>() {
             changed |= self.drop_heads(&name);
             // The new head may have expired.
             self.expire(&name);
@@ -546,13 +546,15 @@ impl Model {
 
     /// Enforces length limits after a request. Queues with an available consumer are skipped, because the
     /// observed deliveries determine what remains.
-    pub(super) fn relieve_at_once(&mut self) {
-        self.send_letters();
+    pub(super) fn enforce_limits(&mut self) {
+        self.route_overflow_letters();
         for name in self.names() {
             let must_drop = |q: &Queue| {
-                q.spec.properties.overflow == Overflow::DropHead && q.is_over(0, 0) && !self.is_wanted(q)
+                q.spec.properties.overflow == Overflow::DropHead
+                    && q.is_over(0, 0)
+                    && !self.has_ready_consumer(q)
             };
-            if self.world.queues.get(&name).is_some_and(|q| must_drop(q)) {
+            if self.state.queues.get(&name).is_some_and(|q| must_drop(q)) {
                 self.expire(&name);
                 self.drop_heads(&name);
             }
@@ -562,13 +564,13 @@ impl Model {
     /// Drops messages from the head until the queue is within its limits. Returns whether any were dropped.
     fn drop_heads(&mut self, name: &Name) -> bool {
         let mut changed = false;
-        while let Some(queue) = self.world.queues.get(name)
+        while let Some(queue) = self.state.queues.get(name)
             && queue.spec.properties.overflow == Overflow::DropHead
             && queue.is_over(0, 0)
-            && let Some(at) = queue.first(|m| m.place == Place::Ready)
+            && let Some(at) = queue.first(|m| m.status == MessageStatus::Ready)
         {
             let uid = queue.messages[at].uid;
-            self.met("dropped");
+            self.cover("dropped");
             self.dead_letter(name, &[uid], DeathReason::MaxLen);
             changed = true;
         }
@@ -576,10 +578,10 @@ impl Model {
     }
 
     /// Routes overflow-rejected messages to their dead-letter exchanges.
-    pub(crate) fn send_letters(&mut self) {
-        while !self.letters.is_empty() {
-            let (envelope, frame) = self.letters.remove(0);
-            self.send_letter(&envelope, &frame);
+    pub(crate) fn route_overflow_letters(&mut self) {
+        while !self.overflow_letters.is_empty() {
+            let (envelope, frame) = self.overflow_letters.remove(0);
+            self.route_dead_letter(&envelope, &frame);
         }
     }
 }

@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use framegate_frame::Frame;
 
+use super::broker_events::field;
+use super::consistent_hash::weight;
 use super::expect::PublishResult;
-use super::hashed::weight;
 use super::routing::{is_predeclared, same};
-use super::told::field;
-use super::{Answered, DedupEntry, Gate, Model, What};
+use super::{DedupEntry, ExpectedEffect, ExpectedReply, Gate, Model};
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, Overflow, QueueSpec, TopicSpec,
 };
@@ -34,7 +34,7 @@ impl Model {
     /// Applies a request.
     pub(crate) fn request(&mut self, id: ConnectionId, request_id: RequestId, request: &Request) {
         self.decide(id, request_id, request);
-        self.relieve_at_once();
+        self.enforce_limits();
     }
 
     fn decide(&mut self, id: ConnectionId, request_id: RequestId, request: &Request) {
@@ -49,15 +49,15 @@ impl Model {
             }
             Request::Credit(credit) => {
                 self.credit(id, *credit);
-                (Gate::Free, Answered::Done)
+                (Gate::Free, ExpectedReply::Done)
             }
             Request::Cancel(consumer) => (Gate::Free, self.cancel(id, *consumer)),
             Request::Settle(settle) | Request::SettleAs(settle, _) => match self.settle(id, settle) {
-                Ok(count) if settle.answer => (Gate::Free, Answered::Settled(count)),
-                Ok(_) => return self.forget_holders(),
-                Err(error) => (Gate::Free, Answered::Because(error)),
+                Ok(count) if settle.answer => (Gate::Free, ExpectedReply::Settled(count)),
+                Ok(_) => return self.remove_idle_holders(),
+                Err(error) => (Gate::Free, ExpectedReply::Error(error)),
             },
-            Request::Recover(consumer) => (Gate::Free, Answered::Settled(self.recover(id, *consumer))),
+            Request::Recover(consumer) => (Gate::Free, ExpectedReply::Settled(self.recover(id, *consumer))),
             Request::Define(define) => self.define(id, define),
             Request::Query(_) | Request::Browse(_) | Request::Report(_) => return,
             Request::ConsumeGroup(consume, member) => {
@@ -69,9 +69,9 @@ impl Model {
             // The driver creates no reply queues.
             Request::Mailbox { .. } => return,
         };
-        self.forget_holders();
-        let announces = announces.filter(|_| answer == Answered::Done);
-        self.expect(id, gate, What::Reply(request_id, answer, announces));
+        self.remove_idle_holders();
+        let announces = announces.filter(|_| answer == ExpectedReply::Done);
+        self.expect(id, gate, ExpectedEffect::Reply(request_id, answer, announces));
     }
 
     fn publish(&mut self, id: ConnectionId, request: RequestId, publish: &Publish) {
@@ -79,26 +79,30 @@ impl Model {
             Ok(accepted) => {
                 self.return_unrouted(id, request, publish, &accepted);
                 match publish.answer {
-                    Answer::Watermark if accepted.full => self.expect(id, Gate::Free, What::Refused(request)),
+                    Answer::Watermark if accepted.full => {
+                        self.expect(id, Gate::Free, ExpectedEffect::Refused(request))
+                    }
                     Answer::Reply if accepted.full => {
-                        let error = Answered::Because("queue full");
-                        self.expect(id, Gate::Free, What::Reply(request, error, None));
+                        let error = ExpectedReply::Error("queue full");
+                        self.expect(id, Gate::Free, ExpectedEffect::Reply(request, error, None));
                     }
                     Answer::None => {}
-                    Answer::Watermark => self.expect(id, accepted.gate, What::Confirm(request)),
+                    Answer::Watermark => self.expect(id, accepted.gate, ExpectedEffect::Confirm(request)),
                     Answer::Reply => {
                         self.expect(
                             id,
                             accepted.gate,
-                            What::Reply(request, Answered::Published(accepted.result), None),
+                            ExpectedEffect::Reply(request, ExpectedReply::Published(accepted.result), None),
                         );
                     }
                 }
             }
             Err(_) if publish.answer == Answer::Watermark => {
-                self.expect(id, Gate::Free, What::Refused(request));
+                self.expect(id, Gate::Free, ExpectedEffect::Refused(request));
             }
-            Err(error) => self.expect(id, Gate::Free, What::Reply(request, Answered::Because(error), None)),
+            Err(error) => {
+                self.expect(id, Gate::Free, ExpectedEffect::Reply(request, ExpectedReply::Error(error), None))
+            }
         }
     }
 
@@ -110,16 +114,22 @@ impl Model {
         accepted: &Accepted,
     ) {
         if publish.mandatory && !accepted.result.routed {
-            self.tell(EventKind::MessageReturned, "", &[field("exchange", publish.exchange.as_str())]);
-            let effect = What::Returned(request, Box::new(accepted.envelope.clone()), publish.frame.clone());
+            self.expect_event(
+                EventKind::MessageReturned,
+                "",
+                &[field("exchange", publish.exchange.as_str())],
+            );
+            let effect =
+                ExpectedEffect::Returned(request, Box::new(accepted.envelope.clone()), publish.frame.clone());
             self.expect(id, Gate::Free, effect);
         }
     }
 
     /// Applies every part, rolling back if one fails.
     fn atomic(&mut self, id: ConnectionId, request: RequestId, parts: &[Request]) {
-        let (before, counts) = (self.before(), self.counts.clone());
-        let (events, dedups, told) = (self.events.len(), self.dedups.len(), self.told.len());
+        let (before, counts) = (self.savepoint(), self.counts.clone());
+        let (events, dedups, expected_events) =
+            (self.events.len(), self.dedups.len(), self.expected_events.len());
         let mut accepted = Vec::new();
         let mut refused = false;
         for part in parts {
@@ -141,31 +151,31 @@ impl Model {
         }
         if refused {
             self.undo(before);
-            self.told.truncate(told);
+            self.expected_events.truncate(expected_events);
             self.events.truncate(events);
             self.dedups.truncate(dedups);
             self.counts = counts;
-            self.letters.clear();
-            self.met("atomic refused");
-            return self.expect(id, Gate::Free, What::Reply(request, Answered::Refused, None));
+            self.overflow_letters.clear();
+            self.cover("atomic refused");
+            return self.expect(id, Gate::Free, ExpectedEffect::Reply(request, ExpectedReply::Refused, None));
         }
-        self.forget_holders();
+        self.remove_idle_holders();
         let mut gate = Gate::Free;
         let mut result = Vec::new();
         for (publish, done) in accepted {
             self.return_unrouted(id, request, publish, &done);
-            if self.lo(done.gate) > self.lo(gate) || gate == Gate::Free {
+            if self.earliest_lsn(done.gate) > self.earliest_lsn(gate) || gate == Gate::Free {
                 gate = done.gate;
             }
             result.push(done.result);
         }
-        self.expect(id, gate, What::Reply(request, Answered::Atomic(result), None));
+        self.expect(id, gate, ExpectedEffect::Reply(request, ExpectedReply::Atomic(result), None));
     }
 
     /// Applies a publish without queueing its reply.
     fn accept_publish(&mut self, id: ConnectionId, publish: &Publish) -> Result<Accepted, &'static str> {
         let now = self.now;
-        let exchange = self.world.routing.exchanges.get(&publish.exchange).ok_or("not found")?;
+        let exchange = self.state.routing.exchanges.get(&publish.exchange).ok_or("not found")?;
         if exchange.internal {
             return Err("reserved");
         }
@@ -197,30 +207,34 @@ impl Model {
             }
         }
         let key = publish.keys.first().cloned().unwrap_or_default();
-        if publish.create_topic && !self.world.topics.contains_key(&key) {
+        if publish.create_topic && !self.state.topics.contains_key(&key) {
             self.make_topic(TopicSpec { name: key.clone(), age_ms_max: None, bytes_max: None });
         }
         let reaches = !self.queues_of(&envelope, &publish.frame).is_empty()
             || !self.topics_of(&envelope, &publish.frame).is_empty();
         if publish.create_queue && !reaches {
             self.make_queue(QueueSpec { name: key, durable: true, ..QueueSpec::default() }, id);
-            self.met("a publish made its queue");
+            self.cover("queue created by publish");
         }
         let key = publish.keys.first().map_or("", Name::as_str);
         let fields = [field("exchange", publish.exchange.as_str()), field("routing_key", key)];
-        self.tell(EventKind::MessagePublished, "", &fields);
-        let (result, gate, full) = self.place(&envelope, &publish.frame);
+        self.expect_event(EventKind::MessagePublished, "", &fields);
+        let (result, gate, full) = self.route_and_store(&envelope, &publish.frame);
         if result.queues > 0 || result.event.is_some() {
-            self.tell(EventKind::MessageRouted, "", &fields);
+            self.expect_event(EventKind::MessageRouted, "", &fields);
         }
         if !result.routed {
-            self.met("unroutable");
+            self.cover("unroutable");
         }
         Ok(Accepted { result, gate, envelope, full })
     }
 
     /// Routes and stores a message. The final value is whether a full queue rejected it.
-    pub(super) fn place(&mut self, envelope: &Envelope, frame: &Frame) -> (PublishResult, Gate, bool) {
+    pub(super) fn route_and_store(
+        &mut self,
+        envelope: &Envelope,
+        frame: &Frame,
+    ) -> (PublishResult, Gate, bool) {
         let queues = self.queues_of(envelope, frame);
         let mut stored = false;
         let mut count = 0;
@@ -229,7 +243,7 @@ impl Model {
         let dedup = envelope.dedup.filter(|_| !full);
         let envelope = &Envelope { dedup, ..envelope.clone() };
         for name in &queues {
-            let durable = self.world.queues.get(name).is_some_and(|q| q.is_stored());
+            let durable = self.state.queues.get(name).is_some_and(|q| q.is_stored());
             if self.offer(name, envelope, frame) {
                 stored |= durable && envelope.persistent;
                 count += 1;
@@ -241,19 +255,19 @@ impl Model {
         let watched = self.watched_by(envelope, frame);
         self.note_unretained(envelope, frame, &topics);
         let mut result = PublishResult { queues: count, event: None, duplicate: false, routed: false };
-        let exchange = self.world.routing.exchanges.get(&envelope.exchange);
+        let exchange = self.state.routing.exchanges.get(&envelope.exchange);
         if exchange.is_some_and(|e| matches!(e.kind, ExchangeKind::ConsistentHash(_))) && count > 0 {
-            self.met("a message by its hash");
+            self.cover("routed by hash");
         }
         result.routed = !queues.is_empty() || !topics.is_empty() || !parked.is_empty() || watched;
         for exchange in parked {
-            self.park(&exchange, envelope, frame);
+            self.hold_delayed(&exchange, envelope, frame);
         }
         let logged = Gate::Logged(self.pass());
         let retaining = topics.clone();
         for topic in topics {
             if envelope.exchange != crate::AMQ_TOPIC && envelope.keys.first() != Some(&topic) {
-                self.met("an event came by a binding");
+                self.cover("event routed by binding");
             }
             let at = self.events.len();
             stored = true;
@@ -261,7 +275,7 @@ impl Model {
             result.event = result.event.or(offset.map(|offset| (offset, at)));
         }
         if watched {
-            self.show_live(envelope, frame, &retaining);
+            self.append_live(envelope, frame, &retaining);
         }
         if let Some(dedup) = dedup.filter(|_| stored) {
             let (event, gate, time_ms) = (result.event, logged, self.now.wall_ms);
@@ -272,7 +286,7 @@ impl Model {
 
     /// Adds a copy of a message to a queue.
     pub(super) fn enqueue(&mut self, name: &Name, envelope: Envelope, frame: &Frame) -> Option<u64> {
-        let (uid, pass, now, by_itself) = (self.uid(), self.pass(), self.now, self.by_itself);
+        let (uid, pass, now, from_broker) = (self.uid(), self.pass(), self.now, self.from_broker);
         let queue = self.queue_mut(name)?;
         let gate = match queue.is_gated() {
             false => Gate::Free,
@@ -281,13 +295,13 @@ impl Model {
         };
         queue.put(uid, envelope, frame.clone(), gate, now.mono_ms, now.wall_ms);
         if let Some(message) = queue.messages.last_mut() {
-            (message.came, message.by_itself) = (pass, by_itself);
+            (message.arrival_pass, message.from_broker) = (pass, from_broker);
         }
         Some(uid)
     }
 
     pub(super) fn reached(&self, envelope: &Envelope, frame: &Frame) -> super::routing::Reached {
-        let (queues, topics) = (&self.world.queues, &self.world.topics);
+        let (queues, topics) = (&self.state.queues, &self.state.topics);
         let hit = |by_name: bool| {
             envelope.keys.iter().any(|key| {
                 let watched = !by_name && self.is_watched(key);
@@ -295,7 +309,7 @@ impl Model {
             })
         };
         let delayed = envelope.deliver_at_ms != 0;
-        self.world.routing.route(&envelope.exchange, &envelope.keys, frame, delayed, hit)
+        self.state.routing.route(&envelope.exchange, &envelope.keys, frame, delayed, hit)
     }
 
     /// Returns the distinct target queues of a message.
@@ -304,7 +318,7 @@ impl Model {
         let named = envelope.keys.iter().filter(|_| reached.named).cloned();
         let mut targets: Vec<Name> = Vec::new();
         for name in reached.queues.into_iter().chain(named) {
-            if self.world.queues.contains_key(&name) && !targets.contains(&name) {
+            if self.state.queues.contains_key(&name) && !targets.contains(&name) {
                 targets.push(name);
             }
         }
@@ -317,9 +331,9 @@ impl Model {
         let (exchange, keys) = (publish.exchange.clone(), publish.keys.clone());
         let envelope = Envelope { exchange, keys, ..Envelope::default() };
         let limited = |n: &Name| {
-            let queue = &self.world.queues[n];
+            let queue = &self.state.queues[n];
             let strict = queue.spec.properties.overflow != Overflow::DropHead;
-            strict || (queue.spec.properties.length_max.is_some() && self.has_takers(queue))
+            strict || (queue.spec.properties.length_max.is_some() && self.has_consumers(queue))
         };
         self.queues_of(&envelope, &publish.frame).iter().any(limited)
     }
@@ -327,7 +341,7 @@ impl Model {
     /// Returns whether a consumer's queue has a length or byte limit.
     pub(crate) fn is_limited_for(&self, id: ConnectionId, consumer: ConsumerId) -> bool {
         let entry = self.connections.get(&id).and_then(|c| c.consumers.get(&consumer));
-        let queue = entry.and_then(|entry| self.world.queues.get(&entry.queue));
+        let queue = entry.and_then(|entry| self.state.queues.get(&entry.queue));
         let properties = queue.map(|queue| &queue.spec.properties);
         properties.is_some_and(|p| p.length_max.is_some() || p.bytes_max.is_some())
     }
@@ -336,8 +350,8 @@ impl Model {
     pub(super) fn topics_of(&self, envelope: &Envelope, frame: &Frame) -> Vec<Name> {
         let reached = self.reached(envelope, frame);
         let named = |key: &&Name| {
-            let by_name = reached.named && !self.world.queues.contains_key(*key);
-            (reached.topics || by_name) && self.world.topics.contains_key(*key)
+            let by_name = reached.named && !self.state.queues.contains_key(*key);
+            (reached.topics || by_name) && self.state.topics.contains_key(*key)
         };
         let mut targets: Vec<Name> = Vec::new();
         for target in &reached.topic_targets {
@@ -355,9 +369,9 @@ impl Model {
     }
 
     /// Appends a live-only event, unless one of `topics` retains the message under its routing key.
-    pub(super) fn show_live(&mut self, envelope: &Envelope, frame: &Frame, topics: &[Name]) {
+    pub(super) fn append_live(&mut self, envelope: &Envelope, frame: &Frame, topics: &[Name]) {
         if envelope.keys.first().is_none_or(|key| !topics.contains(key)) {
-            let waits = self.events.len() > self.shown;
+            let waits = self.events.len() > self.visible;
             let gate = if waits { Gate::Behind(self.pass()) } else { Gate::Free };
             self.append(None, envelope.clone(), frame.clone(), gate);
         }
@@ -370,124 +384,126 @@ impl Model {
     }
 
     /// Applies a topology change and returns its reply with the reply's gate.
-    fn define(&mut self, id: ConnectionId, define: &Define) -> (Gate, Answered) {
+    fn define(&mut self, id: ConnectionId, define: &Define) -> (Gate, ExpectedReply) {
         let (logged, upto) = (Gate::Logged(self.pass()), Gate::Upto(self.pass()));
         match define {
             Define::Exchange(spec) => self.declare_exchange(spec),
-            Define::ExchangePassive(name) => match self.world.routing.exchanges.contains_key(name) {
-                true => (Gate::Free, Answered::Exchange),
-                false => (Gate::Free, Answered::Because("not found")),
+            Define::ExchangePassive(name) => match self.state.routing.exchanges.contains_key(name) {
+                true => (Gate::Free, ExpectedReply::Exchange),
+                false => (Gate::Free, ExpectedReply::Error("not found")),
             },
             Define::DeleteExchange { name, if_unused } => self.delete_exchange(name, *if_unused),
             Define::Queue(spec) => self.declare_queue(id, spec),
             Define::QueuePassive(name) => match self.usable(id, name) {
                 Ok(queue) => {
-                    let answer = Answered::Queue(queue.ready(), self.consumers(queue));
+                    let answer = ExpectedReply::Queue(queue.ready(), self.consumers(queue));
                     self.touch(name);
                     (Gate::Free, answer)
                 }
-                Err(error) => (Gate::Free, Answered::Because(error)),
+                Err(error) => (Gate::Free, ExpectedReply::Error(error)),
             },
             Define::DeleteQueue { name, if_unused, if_empty } => match self.usable(id, name) {
-                Ok(queue) if *if_unused && self.consumers(queue) > 0 => (upto, Answered::Because("in use")),
-                Ok(queue) if *if_empty && queue.ready() > 0 => (upto, Answered::Because("not empty")),
+                Ok(queue) if *if_unused && self.consumers(queue) > 0 => {
+                    (upto, ExpectedReply::Error("in use"))
+                }
+                Ok(queue) if *if_empty && queue.ready() > 0 => (upto, ExpectedReply::Error("not empty")),
                 Ok(queue) => {
                     let (messages, stored) = (queue.ready(), queue.is_stored());
                     self.drop_queue(name);
-                    self.forget_holders();
-                    (if stored { logged } else { upto }, Answered::Removed(messages))
+                    self.remove_idle_holders();
+                    (if stored { logged } else { upto }, ExpectedReply::Removed(messages))
                 }
-                Err(error) => (upto, Answered::Because(error)),
+                Err(error) => (upto, ExpectedReply::Error(error)),
             },
             Define::Purge(name) => match self.usable(id, name) {
                 Ok(queue) => {
                     let ready = queue.ready();
-                    let is_ready = |m: &super::Message| m.place == super::Place::Ready;
+                    let is_ready = |m: &super::Message| m.status == super::MessageStatus::Ready;
                     let purged: Vec<u64> =
                         queue.messages.iter().filter(|m| is_ready(m)).map(|m| m.uid).collect();
                     let fields = [field("queue", name.as_str()), field("count", ready)];
-                    self.tell(EventKind::QueuePurged, name, &fields);
+                    self.expect_event(EventKind::QueuePurged, name, &fields);
                     self.remove_jobs_of(&purged);
                     if let Some(queue) = self.queue_mut(name) {
                         queue.messages.retain(|m| !is_ready(m));
                     }
-                    (upto, Answered::Removed(ready))
+                    (upto, ExpectedReply::Removed(ready))
                 }
-                Err(error) => (upto, Answered::Because(error)),
+                Err(error) => (upto, ExpectedReply::Error(error)),
             },
             Define::Bind(binding) => self.bind(id, binding),
             Define::Unbind(binding) => self.unbind(id, binding),
-            Define::Topic(spec) => match self.world.topics.get(&spec.name).map(|t| t.spec.clone()) {
+            Define::Topic(spec) => match self.state.topics.get(&spec.name).map(|t| t.spec.clone()) {
                 Some(current)
                     if spec.age_ms_max.is_some_and(|v| current.age_ms_max != Some(v))
                         || spec.bytes_max.is_some_and(|v| current.bytes_max != Some(v)) =>
                 {
-                    (Gate::Free, Answered::Because("inequivalent"))
+                    (Gate::Free, ExpectedReply::Error("inequivalent"))
                 }
-                Some(_) if self.world.topics[&spec.name].declared => (Gate::Free, Answered::Topic),
+                Some(_) if self.state.topics[&spec.name].declared => (Gate::Free, ExpectedReply::Topic),
                 current => {
                     if current.is_none() {
                         self.make_topic(spec.clone());
                     }
-                    Rc::make_mut(self.world.topics.get_mut(&spec.name).expect("exists")).declared = true;
-                    (logged, Answered::Topic)
+                    Rc::make_mut(self.state.topics.get_mut(&spec.name).expect("exists")).declared = true;
+                    (logged, ExpectedReply::Topic)
                 }
             },
             Define::Group(spec) => self.declare_group(spec),
             Define::DeleteGroup { topic, group } => self.delete_group(topic, group),
             Define::SeekGroup { topic, group, to } => self.seek_group(topic, group, *to),
-            Define::DeleteTopic(name) if self.world.topics.contains_key(name) => {
+            Define::DeleteTopic(name) if self.state.topics.contains_key(name) => {
                 self.drop_groups_of(name);
                 self.drop_topic(name);
-                (logged, Answered::Done)
+                (logged, ExpectedReply::Done)
             }
-            Define::DeleteTopic(_) => (Gate::Free, Answered::Because("not found")),
+            Define::DeleteTopic(_) => (Gate::Free, ExpectedReply::Error("not found")),
         }
     }
 
-    fn declare_exchange(&mut self, spec: &ExchangeSpec) -> (Gate, Answered) {
-        match self.world.routing.exchanges.get(&spec.name) {
-            Some(current) if current == spec => (Gate::Free, Answered::Exchange),
-            Some(_) => (Gate::Free, Answered::Because("inequivalent")),
-            None if is_predeclared(&spec.name) => (Gate::Free, Answered::Because("reserved")),
+    fn declare_exchange(&mut self, spec: &ExchangeSpec) -> (Gate, ExpectedReply) {
+        match self.state.routing.exchanges.get(&spec.name) {
+            Some(current) if current == spec => (Gate::Free, ExpectedReply::Exchange),
+            Some(_) => (Gate::Free, ExpectedReply::Error("inequivalent")),
+            None if is_predeclared(&spec.name) => (Gate::Free, ExpectedReply::Error("reserved")),
             None => {
-                let routing = Rc::make_mut(&mut self.world.routing);
+                let routing = Rc::make_mut(&mut self.state.routing);
                 routing.exchanges.insert(spec.name.clone(), spec.clone());
                 let fields = [field("exchange", spec.name.as_str()), field("durable", spec.durable)];
-                self.tell(EventKind::ExchangeCreated, &spec.name, &fields);
+                self.expect_event(EventKind::ExchangeCreated, &spec.name, &fields);
                 let pass = self.pass();
-                (if spec.durable { Gate::Logged(pass) } else { Gate::Upto(pass) }, Answered::Exchange)
+                (if spec.durable { Gate::Logged(pass) } else { Gate::Upto(pass) }, ExpectedReply::Exchange)
             }
         }
     }
 
-    fn delete_exchange(&mut self, name: &Name, if_unused: bool) -> (Gate, Answered) {
+    fn delete_exchange(&mut self, name: &Name, if_unused: bool) -> (Gate, ExpectedReply) {
         let pass = self.pass();
-        let routing = &self.world.routing;
+        let routing = &self.state.routing;
         let Some(spec) = routing.exchanges.get(name) else {
             let error = if is_predeclared(name) { "reserved" } else { "not found" };
-            return (Gate::Free, Answered::Because(error));
+            return (Gate::Free, ExpectedReply::Error(error));
         };
         if is_predeclared(name) {
-            return (Gate::Free, Answered::Because("reserved"));
+            return (Gate::Free, ExpectedReply::Error("reserved"));
         }
         if if_unused && routing.bindings.iter().any(|b| b.exchange == *name) {
-            return (Gate::Free, Answered::Because("in use"));
+            return (Gate::Free, ExpectedReply::Error("in use"));
         }
         let gate = if spec.durable { Gate::Logged(pass) } else { Gate::Upto(pass) };
         let before = Rc::clone(routing);
-        Rc::make_mut(&mut self.world.routing).delete(name);
-        self.tell_gone(&before);
-        (gate, Answered::Done)
+        Rc::make_mut(&mut self.state.routing).delete(name);
+        self.expect_removal_events(&before);
+        (gate, ExpectedReply::Done)
     }
 
-    fn declare_queue(&mut self, id: ConnectionId, spec: &QueueSpec) -> (Gate, Answered) {
-        if self.world.queues.contains_key(&spec.name) {
+    fn declare_queue(&mut self, id: ConnectionId, spec: &QueueSpec) -> (Gate, ExpectedReply) {
+        if self.state.queues.contains_key(&spec.name) {
             return match self.usable(id, &spec.name) {
-                Err(error) => (Gate::Free, Answered::Because(error)),
-                Ok(queue) if queue.spec != *spec => (Gate::Free, Answered::Because("inequivalent")),
+                Err(error) => (Gate::Free, ExpectedReply::Error(error)),
+                Ok(queue) if queue.spec != *spec => (Gate::Free, ExpectedReply::Error("inequivalent")),
                 Ok(queue) => {
-                    let answer = Answered::Queue(queue.ready(), self.consumers(queue));
+                    let answer = ExpectedReply::Queue(queue.ready(), self.consumers(queue));
                     self.touch(&spec.name);
                     (Gate::Free, answer)
                 }
@@ -496,30 +512,30 @@ impl Model {
         let stored = spec.durable && !spec.exclusive;
         self.make_queue(spec.clone(), id);
         let pass = self.pass();
-        (if stored { Gate::Logged(pass) } else { Gate::Upto(pass) }, Answered::Queue(0, 0))
+        (if stored { Gate::Logged(pass) } else { Gate::Upto(pass) }, ExpectedReply::Queue(0, 0))
     }
 
     /// Resolves a queue target to a topic if only a topic has that name.
     fn resolve_target(&self, binding: &BindingSpec) -> BindingSpec {
         let mut binding = binding.clone();
         if let BindTarget::Queue(name) = &binding.target
-            && !self.world.queues.contains_key(name)
-            && self.world.topics.contains_key(name)
+            && !self.state.queues.contains_key(name)
+            && self.state.topics.contains_key(name)
         {
             binding.target = BindTarget::Topic(name.clone());
         }
         binding
     }
 
-    fn bind(&mut self, id: ConnectionId, binding: &BindingSpec) -> (Gate, Answered) {
-        let refused = |error| (Gate::Free, Answered::Because(error));
+    fn bind(&mut self, id: ConnectionId, binding: &BindingSpec) -> (Gate, ExpectedReply) {
+        let refused = |error| (Gate::Free, ExpectedReply::Error(error));
         let binding = &self.resolve_target(binding);
         if let BindTarget::Queue(name) = &binding.target
             && let Err(error) = self.usable(id, name)
         {
             return refused(error);
         }
-        let routing = &self.world.routing;
+        let routing = &self.state.routing;
         if binding.exchange.is_empty() || binding.target == BindTarget::Exchange(Name::default()) {
             return refused("reserved");
         }
@@ -542,47 +558,47 @@ impl Model {
             return refused("other");
         }
         if routing.is_bound(binding) {
-            return (Gate::Free, Answered::Done);
+            return (Gate::Free, ExpectedReply::Done);
         }
         let gate = self.binding_gate(binding);
         if let BindTarget::Topic(_) = &binding.target {
-            self.met("a topic was bound");
+            self.cover("a topic was bound");
         }
-        Rc::make_mut(&mut self.world.routing).bindings.push(binding.clone());
-        self.tell_binding(EventKind::BindingCreated, binding);
-        (gate, Answered::Done)
+        Rc::make_mut(&mut self.state.routing).bindings.push(binding.clone());
+        self.expect_binding_event(EventKind::BindingCreated, binding);
+        (gate, ExpectedReply::Done)
     }
 
-    fn unbind(&mut self, id: ConnectionId, binding: &BindingSpec) -> (Gate, Answered) {
+    fn unbind(&mut self, id: ConnectionId, binding: &BindingSpec) -> (Gate, ExpectedReply) {
         let binding = &self.resolve_target(binding);
-        let routing = &self.world.routing;
+        let routing = &self.state.routing;
         let exists = match &binding.target {
-            BindTarget::Queue(name) => self.world.queues.contains_key(name),
+            BindTarget::Queue(name) => self.state.queues.contains_key(name),
             BindTarget::Exchange(name) => routing.exchanges.contains_key(name),
-            BindTarget::Topic(name) => self.world.topics.contains_key(name),
+            BindTarget::Topic(name) => self.state.topics.contains_key(name),
         };
         if !exists || !routing.exchanges.contains_key(&binding.exchange) {
-            return (Gate::Free, Answered::Because("not found"));
+            return (Gate::Free, ExpectedReply::Error("not found"));
         }
         if let BindTarget::Queue(name) = &binding.target
             && let Err(error) = self.usable(id, name)
         {
-            return (Gate::Free, Answered::Because(error));
+            return (Gate::Free, ExpectedReply::Error(error));
         }
         if !routing.is_bound(binding) {
-            return (Gate::Free, Answered::Done);
+            return (Gate::Free, ExpectedReply::Done);
         }
         let (gate, before) = (self.binding_gate(binding), Rc::clone(routing));
-        Rc::make_mut(&mut self.world.routing).unbind(|b| same(b, binding));
-        self.tell_gone(&before);
-        (gate, Answered::Done)
+        Rc::make_mut(&mut self.state.routing).unbind(|b| same(b, binding));
+        self.expect_removal_events(&before);
+        (gate, ExpectedReply::Done)
     }
 
     /// Returns the gate of a binding change. A binding is logged only if both ends are durable.
     fn binding_gate(&self, binding: &BindingSpec) -> Gate {
-        let durable = |name: &Name| self.world.routing.exchanges.get(name).is_some_and(|e| e.durable);
+        let durable = |name: &Name| self.state.routing.exchanges.get(name).is_some_and(|e| e.durable);
         let target = match &binding.target {
-            BindTarget::Queue(name) => self.world.queues.get(name).is_some_and(|q| q.is_stored()),
+            BindTarget::Queue(name) => self.state.queues.get(name).is_some_and(|q| q.is_stored()),
             BindTarget::Exchange(name) => durable(name),
             BindTarget::Topic(_) => true,
         };

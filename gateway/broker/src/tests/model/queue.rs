@@ -15,7 +15,7 @@ use crate::types::name::Name;
 
 /// The delivery state of a message.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Place {
+pub(crate) enum MessageStatus {
     Ready,
     Leased(Lease),
     /// Not ready before this monotonic time in ms.
@@ -60,18 +60,18 @@ pub(crate) struct Message {
     pub(crate) stored: bool,
     /// When the message becomes visible in a `deliver_durable` queue.
     pub(crate) gate: Gate,
-    pub(crate) place: Place,
+    pub(crate) status: MessageStatus,
     /// The pass in which the message arrived. Broker-generated messages can arrive at any point in it.
-    pub(crate) came: usize,
-    pub(super) by_itself: bool,
+    pub(crate) arrival_pass: usize,
+    pub(super) from_broker: bool,
     /// The wall-clock time of the first delivery in this broker run.
-    pub(crate) given_ms: Option<u64>,
+    pub(crate) delivered_ms: Option<u64>,
     pub(crate) seen: Seen,
 }
 
 impl Message {
     /// Returns the envelope that a consumer must receive.
-    pub(crate) fn shown(&self) -> Envelope {
+    pub(crate) fn delivered_envelope(&self) -> Envelope {
         Envelope { attempts: self.attempts, ..(*self.envelope).clone() }
     }
 
@@ -80,7 +80,7 @@ impl Message {
     }
 
     pub(crate) fn lease(&self) -> Option<&Lease> {
-        if let Place::Leased(lease) = &self.place { Some(lease) } else { None }
+        if let MessageStatus::Leased(lease) = &self.status { Some(lease) } else { None }
     }
 }
 
@@ -107,7 +107,7 @@ pub(crate) struct Queue {
     /// The monotonic time of the last use.
     pub(super) used_ms: u64,
     /// A pass and the number of messages delivered in it.
-    pub(super) given: (usize, u64),
+    pub(super) pass_deliveries: (usize, u64),
     /// The token bucket of a rate-limited job queue.
     pub(super) bucket: Option<Bucket>,
     /// The round-robin state of job groups.
@@ -139,7 +139,7 @@ impl Queue {
             active: None,
             waiting: Vec::new(),
             used_ms: at.1,
-            given: (0, 0),
+            pass_deliveries: (0, 0),
             bucket: None,
             turns: GroupUsage::default(),
         }
@@ -165,7 +165,7 @@ impl Queue {
         wall_ms: u64,
     ) {
         let delay = envelope.deliver_at_ms.saturating_sub(wall_ms);
-        let place = if delay > 0 { Place::Delayed(mono_ms + delay) } else { Place::Ready };
+        let status = if delay > 0 { MessageStatus::Delayed(mono_ms + delay) } else { MessageStatus::Ready };
         if let Some(ttl_ms) = self.spec.properties.message_ttl_ms {
             let end = wall_ms.max(envelope.deliver_at_ms) + ttl_ms;
             let message_expiry = envelope.expires_at_ms;
@@ -190,10 +190,10 @@ impl Queue {
             skipped: false,
             stored,
             gate,
-            place,
-            came: 0,
-            by_itself: false,
-            given_ms: None,
+            status,
+            arrival_pass: 0,
+            from_broker: false,
+            delivered_ms: None,
             seen: Seen::No,
         });
     }
@@ -218,7 +218,7 @@ impl Queue {
 
     /// Returns whether the ready messages plus the given amounts would exceed a limit.
     pub(super) fn is_over(&self, messages: u64, bytes: u64) -> bool {
-        let ready = self.messages.iter().filter(|m| m.place == Place::Ready);
+        let ready = self.messages.iter().filter(|m| m.status == MessageStatus::Ready);
         let ready_bytes: u64 = ready.map(|m| m.frame.data().len() as u64).sum();
         self.spec.properties.length_max.is_some_and(|max| self.ready() + messages > max)
             || self.spec.properties.bytes_max.is_some_and(|max| ready_bytes + bytes > max)
@@ -265,10 +265,10 @@ impl Queue {
     }
 
     /// Replaces the indeterminate gates of a pass with the LSNs that the shard chose.
-    pub(crate) fn resolve(&mut self, pass: usize, decided: impl Fn(usize) -> Option<u64>) {
+    pub(crate) fn resolve(&mut self, pass: usize, served: impl Fn(usize) -> Option<u64>) {
         for (at, message) in self.messages.iter_mut().enumerate() {
             if message.gate == Gate::Behind(pass) {
-                message.gate = decided(at).map_or(Gate::Free, Gate::At);
+                message.gate = served(at).map_or(Gate::Free, Gate::At);
             }
         }
     }
@@ -276,18 +276,18 @@ impl Queue {
     /// Counts ready messages, excluding those the broker generated in this pass, which a consumer may have
     /// preceded.
     pub(crate) fn ready_before(&self, pass: usize) -> u64 {
-        let fresh = |m: &Message| m.came == pass && (m.by_itself || !m.envelope.deaths.is_empty());
-        self.messages.iter().filter(|m| m.place == Place::Ready && !fresh(m)).count() as u64
+        let fresh = |m: &Message| m.arrival_pass == pass && (m.from_broker || !m.envelope.deaths.is_empty());
+        self.messages.iter().filter(|m| m.status == MessageStatus::Ready && !fresh(m)).count() as u64
     }
 
     /// Returns the number of messages delivered in a pass.
-    pub(super) fn given_in(&self, pass: usize) -> u64 {
-        if self.given.0 == pass { self.given.1 } else { 0 }
+    pub(super) fn delivered_in(&self, pass: usize) -> u64 {
+        if self.pass_deliveries.0 == pass { self.pass_deliveries.1 } else { 0 }
     }
 
     /// Counts ready messages, including those that are not visible yet.
     pub(crate) fn ready(&self) -> u64 {
-        self.messages.iter().filter(|m| m.place == Place::Ready).count() as u64
+        self.messages.iter().filter(|m| m.status == MessageStatus::Ready).count() as u64
     }
 
     pub(crate) fn unacked(&self) -> u64 {
@@ -311,7 +311,7 @@ impl Queue {
         let ranked = self.spec.properties.priority != PriorityMode::None;
         self.gate = Gate::Free;
         for message in &mut self.messages {
-            message.seen = match message.given_ms.take() {
+            message.seen = match message.delivered_ms.take() {
                 Some(at) if clean || at + 1000 <= last_record_ms => Seen::Yes,
                 Some(_) if message.seen == Seen::No => Seen::Maybe,
                 // The delivery watermark may have passed a message that was overtaken.
@@ -324,13 +324,14 @@ impl Queue {
             message.refused_by.clear();
             message.gate = Gate::Free;
             let delay = message.envelope.deliver_at_ms.saturating_sub(wall_ms);
-            message.place = if delay > 0 { Place::Delayed(mono_ms + delay) } else { Place::Ready };
+            message.status =
+                if delay > 0 { MessageStatus::Delayed(mono_ms + delay) } else { MessageStatus::Ready };
         }
     }
 }
 
 /// Builds the envelope of a dead letter.
-pub(super) fn buried(
+pub(super) fn dead_letter_envelope(
     envelope: &Envelope,
     queue: &QueueSpec,
     reason: DeathReason,

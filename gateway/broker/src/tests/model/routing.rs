@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use framegate_frame::Frame;
 
-use super::hashed::winner;
+use super::consistent_hash::winner;
 use crate::types::definition::{Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue};
 use crate::types::event::AMQ_EVENT;
 use crate::types::name::Name;

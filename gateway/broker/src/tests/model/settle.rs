@@ -2,9 +2,9 @@
 
 use framegate_frame::Frame;
 
-use super::queue::{buried, may_enter};
-use super::told::field;
-use super::{Lease, Model, Place};
+use super::broker_events::field;
+use super::queue::{dead_letter_envelope, may_enter};
+use super::{Lease, MessageStatus, Model};
 use crate::limits::UNDELIVERABLE_MAX;
 use crate::types::definition::Overflow;
 use crate::types::event::EventKind;
@@ -21,7 +21,7 @@ impl Model {
         }
         let mut uids = Vec::new();
         let mut queue_name = None;
-        for (name, queue) in &self.world.queues {
+        for (name, queue) in &self.state.queues {
             for message in &queue.messages {
                 let Some(lease) = message.lease() else { continue };
                 let selected = match &settle.lease {
@@ -53,9 +53,9 @@ impl Model {
         }
         let Some(name) = queue_name else { return Ok(0) };
         let count = uids.len() as u64;
-        let queue = &self.world.queues[&name];
+        let queue = &self.state.queues[&name];
         let (reported, lease) =
-            (Self::told_of(queue, &uids), queue.messages.iter().find(|m| m.uid == uids[0]));
+            (Self::count_non_events(queue, &uids), queue.messages.iter().find(|m| m.uid == uids[0]));
         let kind = match settle.outcome {
             Outcome::Ack => Some(EventKind::MessageAcked),
             Outcome::Requeue { .. } | Outcome::Undeliverable => Some(EventKind::MessageNacked),
@@ -64,7 +64,7 @@ impl Model {
         };
         if let (Some(kind), Some(lease), true) = (kind, lease.and_then(|m| m.lease()), reported > 0) {
             let fields = [field("count", reported), field("connection", lease.connection.0)];
-            self.tell(kind, &name, &fields);
+            self.expect_event(kind, &name, &fields);
         }
         uids.retain(|uid| !self.settle_job(*uid, settle.outcome));
         self.apply_outcome(&name, &uids, settle.outcome);
@@ -84,7 +84,7 @@ impl Model {
                 return false;
             }
         }
-        self.met("a job settled as a message");
+        self.cover("a job settled as a message");
         true
     }
 
@@ -111,7 +111,7 @@ impl Model {
                     }
                 }
                 Outcome::Extend { lease_ms } => {
-                    if let Place::Leased(lease) = &mut message.place {
+                    if let MessageStatus::Leased(lease) = &mut message.status {
                         lease.deadline_ms = Some(mono_ms + lease_ms);
                     }
                 }
@@ -128,7 +128,7 @@ impl Model {
         if outcome == Outcome::Ack {
             queue.messages.retain(|m| !selected(m.uid));
         }
-        self.met(label);
+        self.cover(label);
         match outcome {
             Outcome::Undeliverable => dead.iter().for_each(|uid| self.refuse_delivery(name, *uid)),
             _ => self.dead_letter(name, &dead, DeathReason::Rejected),
@@ -146,57 +146,59 @@ impl Model {
         queue.messages = remaining;
         self.remove_jobs_of(uids);
         for message in dead {
-            let Some(envelope) = buried(&message.envelope, &spec, reason, wall_ms) else { continue };
+            let Some(envelope) = dead_letter_envelope(&message.envelope, &spec, reason, wall_ms) else {
+                continue;
+            };
             if envelope.deaths[0].count > 1 {
-                self.met("died again for the same reason");
+                self.cover("repeated dead-letter reason");
             }
-            self.send_letter(&envelope, &message.frame);
+            self.route_dead_letter(&envelope, &message.frame);
         }
     }
 
     /// Routes a dead letter, skipping queues that would form a cycle.
-    pub(super) fn send_letter(&mut self, envelope: &Envelope, frame: &Frame) {
+    pub(super) fn route_dead_letter(&mut self, envelope: &Envelope, frame: &Frame) {
         for target in self.queues_of(envelope, frame) {
             if may_enter(envelope, &target) {
-                self.met("dead-lettered");
+                self.cover("dead-lettered");
                 self.offer(&target, envelope, frame);
             } else {
-                self.met("a dead letter that would go round");
+                self.cover("dead-letter cycle");
             }
         }
         let (topics, watched) = (self.topics_of(envelope, frame), self.watched_by(envelope, frame));
         self.note_unretained(envelope, frame, &topics);
         for topic in &topics {
-            self.met("a dead letter in a topic");
+            self.cover("a dead letter in a topic");
             let gate = super::Gate::Logged(self.pass());
             self.append(Some(topic.clone()), envelope.clone(), frame.clone(), gate);
         }
         if watched {
-            self.met("a dead letter that is watched");
-            self.show_live(envelope, frame, &topics);
+            self.cover("a dead letter that is watched");
+            self.append_live(envelope, frame, &topics);
         }
     }
 
     /// Returns whether a queue would reject the message as overflow.
     pub(super) fn would_refuse(&self, name: &Name, frame: &Frame) -> bool {
-        let Some(queue) = self.world.queues.get(name) else { return false };
+        let Some(queue) = self.state.queues.get(name) else { return false };
         queue.spec.properties.overflow != Overflow::DropHead && queue.is_over(1, frame.data().len() as u64)
     }
 
     /// Enqueues a message, or returns `false` if the queue is full.
     pub(super) fn offer(&mut self, name: &Name, envelope: &Envelope, frame: &Frame) -> bool {
-        let Some(queue) = self.world.queues.get(name) else { return true };
+        let Some(queue) = self.state.queues.get(name) else { return true };
         let overflow = queue.spec.properties.overflow;
         if !self.would_refuse(name, frame) {
             self.enqueue(name, envelope.clone(), frame);
             return true;
         }
         let spec = queue.spec.clone();
-        self.met("a full queue refused");
+        self.cover("overflow rejected");
         if overflow == Overflow::RejectPublishDeadLetter
-            && let Some(letter) = buried(envelope, &spec, DeathReason::MaxLen, self.now.wall_ms)
+            && let Some(letter) = dead_letter_envelope(envelope, &spec, DeathReason::MaxLen, self.now.wall_ms)
         {
-            self.letters.push((letter, frame.clone()));
+            self.overflow_letters.push((letter, frame.clone()));
         }
         false
     }
@@ -212,29 +214,29 @@ impl Model {
             count += failed.len() as u64;
             self.fail(&name, &failed, 0);
         }
-        self.forget_holders();
+        self.remove_idle_holders();
         count
     }
 
     /// Expires messages at the head. Those that expire together are dead-lettered in publish order.
     pub(super) fn expire(&mut self, name: &Name) {
-        let Some(queue) = self.world.queues.get(name) else { return };
+        let Some(queue) = self.state.queues.get(name) else { return };
         // Skipped messages expire wherever they are, and do not hold back the others.
-        let skipped = || queue.messages.iter().filter(|m| m.skipped && m.place == Place::Ready);
+        let skipped = || queue.messages.iter().filter(|m| m.skipped && m.status == MessageStatus::Ready);
         let mut expired: Vec<u64> =
             skipped().filter(|m| m.is_expired(self.now.wall_ms)).map(|m| m.uid).collect();
         let mut passed: Vec<u64> = skipped().map(|m| m.uid).collect();
-        while let Some(at) = self.head_but(queue, &passed)
+        while let Some(at) = self.head_except(queue, &passed)
             && queue.messages[at].is_expired(self.now.wall_ms)
         {
             expired.push(queue.messages[at].uid);
             passed.push(queue.messages[at].uid);
         }
         if !expired.is_empty() {
-            self.met("expired");
-            let queue = &self.world.queues[name];
-            for _ in 0..Self::told_of(queue, &expired) {
-                self.tell(EventKind::MessageExpired, "", &[field("queue", name.as_str())]);
+            self.cover("expired");
+            let queue = &self.state.queues[name];
+            for _ in 0..Self::count_non_events(queue, &expired) {
+                self.expect_event(EventKind::MessageExpired, "", &[field("queue", name.as_str())]);
             }
             self.dead_letter(name, &expired, DeathReason::Expired);
         }

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use super::queue::{buried, may_enter};
-use super::{Message, Model, Place, Queue, Waiter};
+use super::queue::{dead_letter_envelope, may_enter};
+use super::{Message, MessageStatus, Model, Queue, Waiter};
 use crate::shard::queue::Recipient;
 use crate::types::ids::{ConnectionId, ConsumerId};
 use crate::types::message::DeathReason;
@@ -25,8 +25,11 @@ impl Model {
         let recipient = self.recipient(id, consumer);
         let mut view = Cow::Borrowed(queue);
         for (at, message) in queue.messages.iter().enumerate() {
-            if message.skipped && message.place == Place::Ready && message.refused_by.contains(&recipient) {
-                view.to_mut().messages[at].place = Place::Delayed(u64::MAX);
+            if message.skipped
+                && message.status == MessageStatus::Ready
+                && message.refused_by.contains(&recipient)
+            {
+                view.to_mut().messages[at].status = MessageStatus::Delayed(u64::MAX);
             }
         }
         view
@@ -42,7 +45,7 @@ impl Model {
 
     /// Dead-letters a leased message if a target accepts it, and otherwise skips it for its holder.
     pub(super) fn refuse_delivery(&mut self, name: &Name, uid: u64) {
-        let queue = &self.world.queues[name];
+        let queue = &self.state.queues[name];
         let at = queue.messages.iter().position(|m| m.uid == uid).expect("in the queue");
         if self.has_dead_letter_target(queue, &queue.messages[at]) {
             return self.dead_letter(name, &[uid], DeathReason::Undeliverable);
@@ -51,26 +54,25 @@ impl Model {
         let recipient = self.recipient(lease.connection, lease.consumer);
         let message = &mut self.queue_mut(name).expect("exists").messages[at];
         message.refused_by.push(recipient);
-        (message.place, message.skipped, message.undeliverable) = (Place::Ready, true, 0);
-        self.met("skipped for one consumer");
+        (message.status, message.skipped, message.undeliverable) = (MessageStatus::Ready, true, 0);
+        self.cover("skipped for one consumer");
     }
 
     fn has_dead_letter_target(&self, queue: &Queue, message: &Message) -> bool {
         let frame = &message.frame;
-        buried(&message.envelope, &queue.spec, DeathReason::Undeliverable, self.now.wall_ms).is_some_and(
-            |letter| {
+        dead_letter_envelope(&message.envelope, &queue.spec, DeathReason::Undeliverable, self.now.wall_ms)
+            .is_some_and(|letter| {
                 let accepts = |target: &Name| may_enter(&letter, target) && !self.would_refuse(target, frame);
                 self.queues_of(&letter, frame).iter().any(accepts)
                     || !self.topics_of(&letter, frame).is_empty()
                     || self.watched_by(&letter, frame)
-            },
-        )
+            })
     }
 
     pub(super) fn forget_recipient(&mut self, recipient: Recipient) {
         self.forget_group_refusals(recipient);
         let has_refused = |queue: &Queue| queue.messages.iter().any(|m| m.refused_by.contains(&recipient));
-        for queue in self.world.queues.values_mut().filter(|queue| has_refused(queue)) {
+        for queue in self.state.queues.values_mut().filter(|queue| has_refused(queue)) {
             for message in &mut std::rc::Rc::make_mut(queue).messages {
                 message.refused_by.retain(|other| *other != recipient);
                 message.skipped &= !message.refused_by.is_empty();

@@ -103,50 +103,50 @@ impl Model {
     }
 
     /// Makes durable events visible, in order.
-    pub(super) fn show(&mut self) {
-        self.shown_before = self.shown;
-        while self.events.get(self.shown).is_some_and(|e| self.hi(e.gate) <= self.durable) {
-            self.shown += 1;
+    pub(super) fn advance_visible(&mut self) {
+        self.visible_before = self.visible;
+        while self.events.get(self.visible).is_some_and(|e| self.latest_lsn(e.gate) <= self.durable) {
+            self.visible += 1;
         }
     }
 
     /// Adopts the shard's count of pending events, since the timing of live-only events is its choice.
-    pub(crate) fn wait_for_turn(&mut self, waiting: usize) {
+    pub(crate) fn adopt_pending_events(&mut self, waiting: usize) {
         let turn = self.events.len().saturating_sub(waiting);
-        while self.shown < turn
+        while self.visible < turn
             && self
                 .events
-                .get(self.shown)
-                .is_some_and(|e| e.retained.is_none() || self.lo(e.gate) <= self.synced)
+                .get(self.visible)
+                .is_some_and(|e| e.retained.is_none() || self.earliest_lsn(e.gate) <= self.synced)
         {
-            self.shown += 1;
+            self.visible += 1;
         }
     }
 
     /// Returns whether an event is visible to subscribers.
-    pub(crate) fn is_shown(&self, at: usize) -> bool {
-        at < self.shown
+    pub(crate) fn is_visible(&self, at: usize) -> bool {
+        at < self.visible
     }
 
     /// Starts a subscription.
     pub(crate) fn subscribe(&mut self, id: u32, patterns: &[Name], from: &From) {
         for name in patterns.iter().filter(|p| !p.contains(['*', '#'])) {
-            if !self.world.topics.contains_key(name) {
+            if !self.state.topics.contains_key(name) {
                 self.make_topic(TopicSpec { name: name.clone(), age_ms_max: None, bytes_max: None });
             }
         }
-        let shown = self.shown;
+        let visible = self.visible;
         let mut reader = Reader {
             patterns: patterns.to_vec(),
             lost: false,
             may_be_lost: false,
             replay: VecDeque::new(),
-            next: shown,
+            next: visible,
         };
         let topics: Vec<_> =
-            self.world.topics.values().filter(|t| reader.matches_key(&t.spec.name)).cloned().collect();
+            self.state.topics.values().filter(|t| reader.matches_key(&t.spec.name)).cloned().collect();
         let mut retained: Vec<usize> =
-            topics.iter().flat_map(|t| t.events.iter().copied()).filter(|at| *at < shown).collect();
+            topics.iter().flat_map(|t| t.events.iter().copied()).filter(|at| *at < visible).collect();
         retained.sort_unstable();
         let trimmed = topics.iter().filter_map(|t| t.trimmed).max();
         match from {
@@ -196,16 +196,16 @@ impl Model {
 
     /// Deletes a topic with its events and bindings. Returns whether it existed.
     pub(super) fn drop_topic(&mut self, name: &Name) -> bool {
-        let (target, before) = (BindTarget::Topic(name.clone()), std::rc::Rc::clone(&self.world.routing));
-        std::rc::Rc::make_mut(&mut self.world.routing).unbind(|b| b.target == target);
-        self.tell_gone(&before);
+        let (target, before) = (BindTarget::Topic(name.clone()), std::rc::Rc::clone(&self.state.routing));
+        std::rc::Rc::make_mut(&mut self.state.routing).unbind(|b| b.target == target);
+        self.expect_removal_events(&before);
         self.note_deleted(name);
-        self.world.topics.remove(name).is_some()
+        self.state.topics.remove(name).is_some()
     }
 
     fn note_deleted(&mut self, name: &Name) {
         let before =
-            self.world.topics.get(name).and_then(|topic| topic.events.back().copied().or(topic.trimmed));
+            self.state.topics.get(name).and_then(|topic| topic.events.back().copied().or(topic.trimmed));
         if before.is_some() {
             self.gaps.push(Gap { key: name.clone(), before, is_deletion: true });
         }
@@ -216,13 +216,13 @@ impl Model {
     }
 
     /// Validates an item that a subscription received.
-    pub(crate) fn hear(&mut self, id: u32, item: &FeedItem) -> Result<(), String> {
+    pub(crate) fn accept_feed_item(&mut self, id: u32, item: &FeedItem) -> Result<(), String> {
         let reader = self.readers.get(&id).ok_or("unknown subscription")?;
         let event = match item {
             FeedItem::Lost { .. } if reader.lost || reader.may_be_lost => {
                 let reader = self.readers.get_mut(&id).ok_or("unknown subscription")?;
                 (reader.lost, reader.may_be_lost) = (false, false);
-                self.met("a loss notice");
+                self.cover("a loss notice");
                 return Ok(());
             }
             FeedItem::Lost { .. } => return Err("a loss notice without a loss".to_owned()),
@@ -230,7 +230,7 @@ impl Model {
             FeedItem::Event(event) => event.clone(),
         };
         if self.is_past_retention(&event) {
-            self.met("an event that is kept no more");
+            self.cover("event past retention");
             return Ok(());
         }
         let at = match reader.replay.front() {
@@ -245,14 +245,14 @@ impl Model {
         self.check_event(at, &event)?;
         let expected = &self.events[at];
         // Live-only events are ordered but need not wait for durability.
-        if expected.retained.is_some() && self.lo(expected.gate) > self.synced {
+        if expected.retained.is_some() && self.earliest_lsn(expected.gate) > self.synced {
             return Err(format!("{} is visible before it is durable", event.topic));
         }
         self.learn_cursor(at, event.cursor)?;
-        self.met(if self.events[at].retained.is_some() { "a kept event" } else { "a live-only event" });
+        self.cover(if self.events[at].retained.is_some() { "retained event" } else { "a live-only event" });
         let reader = self.readers.get_mut(&id).ok_or("unknown subscription")?;
         if reader.replay.pop_front().is_some() {
-            self.met("a replayed event");
+            self.cover("a replayed event");
         } else {
             reader.next = at + 1;
         }
@@ -265,8 +265,8 @@ impl Model {
         let Some((incarnation, at)) = at.and_then(|at| Some((self.events[at].retained?.0, at))) else {
             return false;
         };
-        let topic = self.world.topics.get(&event.topic).filter(|t| t.incarnation == incarnation);
-        event.kept.is_some() && at < self.shown_before && !topic.is_some_and(|t| t.events.contains(&at))
+        let topic = self.state.topics.get(&event.topic).filter(|t| t.incarnation == incarnation);
+        event.kept.is_some() && at < self.visible_before && !topic.is_some_and(|t| t.events.contains(&at))
     }
 
     fn check_event(&mut self, at: usize, event: &FeedEvent) -> Result<(), String> {
@@ -276,11 +276,11 @@ impl Model {
             return Err(format!("event '{}', not '{body}'", text(&event.frame)));
         }
         if event.topic != expected.key || event.envelope != expected.envelope {
-            return Err(format!("'{body}' came as {:?}, not {:?}", event.envelope, expected.envelope));
+            return Err(format!("'{body}' has envelope {:?}, not {:?}", event.envelope, expected.envelope));
         }
         match (expected.retained, event.kept) {
             (Some((incarnation, offset)), Some((id, actual))) if actual.0 == offset => {
-                let topic = self.world.topics.get(&expected.key).filter(|t| t.incarnation == incarnation);
+                let topic = self.state.topics.get(&expected.key).filter(|t| t.incarnation == incarnation);
                 if let Some(before) = topic.and_then(|t| t.id).filter(|before| *before != id) {
                     return Err(format!("topic {} is {id} and was {before}", expected.key));
                 }
@@ -289,7 +289,7 @@ impl Model {
                 if self.offsets.insert(position, uid).is_some_and(|before| before != uid) {
                     return Err(format!("offset {offset} of {key} was reused"));
                 }
-                if let Some(topic) = self.world.topics.get_mut(&key).filter(|t| t.incarnation == incarnation)
+                if let Some(topic) = self.state.topics.get_mut(&key).filter(|t| t.incarnation == incarnation)
                 {
                     std::rc::Rc::make_mut(topic).id = Some(id);
                 }
@@ -322,14 +322,14 @@ impl Model {
     }
 
     /// Checks that every subscription has received all visible events.
-    pub(super) fn all_heard(&self) -> Result<(), String> {
-        let shown = self.shown;
+    pub(super) fn check_feeds_drained(&self) -> Result<(), String> {
+        let visible = self.visible;
         for (id, reader) in &self.readers {
             let is_pending = reader.lost
                 || !reader.replay.is_empty()
-                || (reader.next..shown).any(|at| reader.matches_key(&self.events[at].key));
+                || (reader.next..visible).any(|at| reader.matches_key(&self.events[at].key));
             if is_pending {
-                return Err(format!("subscription {id} is missing items: {reader:?}, {shown} events"));
+                return Err(format!("subscription {id} is missing items: {reader:?}, {visible} events"));
             }
         }
         Ok(())
@@ -346,7 +346,7 @@ impl Model {
         let at = self.events.len();
         let key = topic.clone().or(envelope.keys.first().cloned()).unwrap_or_default();
         let retained = topic.and_then(|name| {
-            let topic = std::rc::Rc::make_mut(self.world.topics.get_mut(&name)?);
+            let topic = std::rc::Rc::make_mut(self.state.topics.get_mut(&name)?);
             topic.events.push_back(at);
             topic.next += 1;
             Some((topic.incarnation, topic.next - 1))
@@ -364,12 +364,12 @@ impl Model {
         }
         self.next_sweep_ms = self.now.mono_ms + 1000;
         let mut idle = Vec::new();
-        let names: Vec<Name> = self.world.topics.keys().cloned().collect();
+        let names: Vec<Name> = self.state.topics.keys().cloned().collect();
         for name in names {
             let watched = self.is_watched(&name);
             let target = BindTarget::Topic(name.clone());
-            let is_bound = self.world.routing.bindings.iter().any(|b| b.target == target);
-            let Some(topic) = self.world.topics.get_mut(&name) else { continue };
+            let is_bound = self.state.routing.bindings.iter().any(|b| b.target == target);
+            let Some(topic) = self.state.topics.get_mut(&name) else { continue };
             let age = topic.spec.age_ms_max.unwrap_or(limits.topic_age_ms_max);
             let bytes_max = topic.spec.bytes_max.unwrap_or(limits.topic_bytes_max);
             let size = |at: &usize| self.events[*at].frame.as_bytes().len() as u64;
@@ -385,7 +385,7 @@ impl Model {
                 updated.trimmed = Some(at);
                 *self.counts.entry("retention").or_default() += 1;
             }
-            let (first, is_group) = (updated.first(), self.world.groups.keys().any(|key| key.0 == name));
+            let (first, is_group) = (updated.first(), self.state.groups.keys().any(|key| key.0 == name));
             let was_empty = topic.events.is_empty() && !is_group;
             updated.idle_ms = (was_empty && !topic.declared && !watched && !is_bound)
                 .then_some(topic.idle_ms.unwrap_or(self.now.mono_ms));
@@ -397,7 +397,7 @@ impl Model {
         }
         for name in idle {
             self.drop_topic(&name);
-            self.met("an idle topic");
+            self.cover("an idle topic");
         }
     }
 }

@@ -83,7 +83,7 @@ fn browse_reads_uncached_bodies() {
     rig.put(&mut peer, message("q", "c"));
     let request = Browse { queue: name("q"), after: None, max: 10, bytes_max: 1 << 20 };
     rig.send(&mut peer, vec![Request::Browse(request)]);
-    let browsed = rig.until_browsed(&mut peer);
+    let browsed = rig.wait_for_browse(&mut peer);
     let texts: Vec<_> =
         browsed.iter().map(|m| String::from_utf8_lossy(m.frame.data()).into_owned()).collect();
     assert_eq!(texts, ["a", "b", "c"]);

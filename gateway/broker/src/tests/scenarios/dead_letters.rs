@@ -1,7 +1,8 @@
 //! Dead-letter reasons, cycles, delivery limits and routing of uncached messages.
 
 use super::rig::{
-    Peer, Rig, consumer, corpses, dead_to, frame, info, message, name, queue, seq, settlement, text,
+    Peer, Rig, consumer, dead_letter_to, drain_dead_letters, frame, info, message, name, queue, seq,
+    settlement, text,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage_memory::MemoryStore;
@@ -35,12 +36,12 @@ fn exceeding_the_delivery_limit_dead_letters_the_message() {
         let mut rig = Rig::new();
         let mut peer = rig.connect();
         rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declared");
-        let properties = QueueProperties { delivery_limit: Some(1), ..dead_to("dead") };
+        let properties = QueueProperties { delivery_limit: Some(1), ..dead_letter_to("dead") };
         rig.call(&mut peer, queue("q", properties)).expect("declared");
         rig.put(&mut peer, message("q", "a"));
         assert_eq!(fail(&mut rig, &mut peer, 9, outcome), 2, "one failure is allowed");
         let expected = [("a".to_owned(), DeathReason::DeliveryLimit, 1)];
-        assert_eq!(corpses(&mut rig, &mut peer, "dead"), expected);
+        assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), expected);
         assert_eq!(rig.hashes().0, rig.hashes().1);
     }
 }
@@ -51,7 +52,7 @@ fn leases_returned_together_are_dead_lettered_in_queue_order() {
         let mut rig = Rig::new();
         let (mut peer, mut other) = (rig.connect(), rig.connect());
         rig.call(&mut other, queue("dead", QueueProperties::default())).expect("declared");
-        let properties = QueueProperties { delivery_limit: Some(0), ..dead_to("dead") };
+        let properties = QueueProperties { delivery_limit: Some(0), ..dead_letter_to("dead") };
         rig.call(&mut other, queue("q", properties)).expect("declared");
         let consumers = [7, 3, 900, 5, 1, 40];
         for id in consumers {
@@ -68,7 +69,7 @@ fn leases_returned_together_are_dead_lettered_in_queue_order() {
         } else {
             rig.call(&mut peer, Request::Recover(None)).expect("recovered");
         }
-        let dead = corpses(&mut rig, &mut other, "dead");
+        let dead = drain_dead_letters(&mut rig, &mut other, "dead");
         assert_eq!(dead.iter().map(|d| d.0.clone()).collect::<Vec<_>>(), bodies, "connection lost: {lost}");
     }
 }
@@ -89,7 +90,7 @@ fn failures_count_over_lost_connections_delays_and_a_restart() {
     let mut peer = rig.connect();
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", Some(1)))]);
     rig.pass();
-    assert_eq!(rig.until(&mut peer)[0].attempt, 3, "two failures are allowed");
+    assert_eq!(rig.wait_for_deliveries(&mut peer)[0].attempt, 3, "two failures are allowed");
     rig.disconnect(peer);
     let mut peer = rig.connect();
     let status = info(&mut rig, &mut peer, "q");
@@ -109,7 +110,7 @@ fn queue_without_a_delivery_limit_redelivers_indefinitely() {
 fn expiry_cycle_drops_the_message_but_rejection_cycle_does_not() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.call(&mut peer, queue("q", dead_to("q"))).expect("declared");
+    rig.call(&mut peer, queue("q", dead_letter_to("q"))).expect("declared");
     rig.put(&mut peer, Publish { ttl_ms: Some(10), ..message("q", "expires") });
     rig.wait(10);
     rig.settle();
@@ -134,8 +135,8 @@ fn expiry_cycle_drops_the_message_but_rejection_cycle_does_not() {
 fn retry_queue_returns_a_message_after_every_rejection() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.call(&mut peer, queue("q", dead_to("retry"))).expect("declared");
-    let retry = QueueProperties { message_ttl_ms: Some(100), ..dead_to("q") };
+    rig.call(&mut peer, queue("q", dead_letter_to("retry"))).expect("declared");
+    let retry = QueueProperties { message_ttl_ms: Some(100), ..dead_letter_to("q") };
     rig.call(&mut peer, queue("retry", retry)).expect("declared");
     rig.put(&mut peer, message("q", "a"));
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", Some(1)))]);
@@ -205,7 +206,7 @@ fn uncached_dead_letter_is_routed_by_its_headers() {
     let status = info(&mut rig, &mut peer, "q");
     assert_eq!((status.ready, status.unacked), (0, 0));
     let red = ("red".to_owned(), DeathReason::Expired, 1);
-    assert_eq!(corpses(&mut rig, &mut peer, "dead"), [red.clone(), red]);
+    assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), [red.clone(), red]);
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
@@ -238,7 +239,7 @@ fn rejection_and_delivery_limit_record_different_reasons() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declared");
-    let properties = QueueProperties { delivery_limit: Some(0), ..dead_to("dead") };
+    let properties = QueueProperties { delivery_limit: Some(0), ..dead_letter_to("dead") };
     rig.call(&mut peer, queue("q", properties)).expect("declared");
     for body in ["a", "b"] {
         rig.put(&mut peer, message("q", body));
@@ -250,7 +251,7 @@ fn rejection_and_delivery_limit_record_different_reasons() {
     rig.call(&mut peer, Request::Recover(Some(ConsumerId(1)))).expect("recovered");
     let expected =
         [("a".to_owned(), DeathReason::Rejected, 1), ("b".to_owned(), DeathReason::DeliveryLimit, 1)];
-    assert_eq!(corpses(&mut rig, &mut peer, "dead"), expected);
+    assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), expected);
 }
 
 #[test]

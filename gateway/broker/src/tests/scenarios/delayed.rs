@@ -98,7 +98,7 @@ fn delayed_message_survives_a_restart_and_is_delivered_once() {
     rig.pass();
     let mut received = Vec::new();
     while received.len() < 3 {
-        received.extend(rig.until(&mut peer).iter().map(text));
+        received.extend(rig.wait_for_deliveries(&mut peer).iter().map(text));
     }
     assert_eq!(received, ["a", "b", "c"]);
     rig.settle();

@@ -273,7 +273,7 @@ fn start_and_stop_emit_events_and_the_stop_event_is_durable() {
     let mut peer = rig.connect();
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "log", None))]);
     rig.pass();
-    let last = rig.until(&mut peer);
+    let last = rig.wait_for_deliveries(&mut peer);
     assert_eq!(last.iter().map(|d| d.envelope.key().to_owned()).collect::<Vec<_>>(), ["broker.stopped"]);
 }
 

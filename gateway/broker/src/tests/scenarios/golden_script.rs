@@ -63,7 +63,7 @@ impl Script {
 
     fn snapshot(&mut self) {
         self.0.core.start_snapshot();
-        self.0.until_kept();
+        self.0.wait_for_snapshot();
     }
 
     fn queue(&mut self, label: &str, properties: QueueProperties) -> QueueId {

@@ -107,7 +107,7 @@ fn history_returns_a_range_and_the_next_offset() {
     let mut read_history = |from, before: Option<u64>, until_ms, max| {
         let query = HistoryQuery { topic: name("orders"), from, before: before.map(Offset), until_ms, max };
         let id = rig.send(&mut peer, vec![Request::Query(Query::History(query))])[0];
-        let history = rig.until_history(&mut peer, id);
+        let history = rig.wait_for_history(&mut peer, id);
         let bodies: Vec<String> = history
             .events
             .iter()

@@ -58,7 +58,7 @@ pub(super) fn take(rig: &mut Rig, peer: &mut Peer, n: usize) -> Vec<Delivery> {
     rig.pass();
     let mut all = Vec::new();
     while all.len() < n {
-        all.extend(rig.until(peer));
+        all.extend(rig.wait_for_deliveries(peer));
     }
     all
 }
@@ -521,6 +521,6 @@ fn cancelled_member_remains_until_its_pull_ends() {
     rig.send(&mut peer, vec![Request::FetchGroup(fetch, Member::of(name("g")))]);
     rig.call(&mut peer, Request::Cancel(ConsumerId(1))).expect("cancelled");
     rig.send(&mut peer, vec![event("a")]);
-    assert_eq!(texts(&rig.until_fetched(&mut peer)), ["a"]);
+    assert_eq!(texts(&rig.wait_for_fetch(&mut peer)), ["a"]);
     assert!(info(&mut rig, &mut peer, "g").members.is_empty());
 }

@@ -1,7 +1,8 @@
 //! Queue length and byte limits.
 
 use super::rig::{
-    Peer, Rig, consumer, corpses, dead_to, info, message, name, pull, queue, seq, settlement, text,
+    Peer, Rig, consumer, dead_letter_to, drain_dead_letters, info, message, name, pull, queue, seq,
+    settlement, text,
 };
 use crate::types::definition::{BindTarget, BindingSpec, Overflow, QueueProperties};
 use crate::types::error::BrokerError;
@@ -10,7 +11,7 @@ use crate::types::message::{DeathReason, Dedup};
 use crate::types::request::{Answer, Define, Effect, Outcome, Publish, Reply, Request};
 
 fn limited(overflow: Overflow, length_max: u64) -> QueueProperties {
-    QueueProperties { overflow, length_max: Some(length_max), ..dead_to("dead") }
+    QueueProperties { overflow, length_max: Some(length_max), ..dead_letter_to("dead") }
 }
 
 fn rig_with(properties: QueueProperties) -> (Rig, Peer) {
@@ -36,7 +37,7 @@ fn overflow_drops_the_oldest_ready_message() {
         rig.put(&mut peer, message("q", body));
     }
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 2);
-    assert_eq!(corpses(&mut rig, &mut peer, "dead"), max_len(&["a", "b"]));
+    assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), max_len(&["a", "b"]));
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
 
@@ -53,7 +54,11 @@ fn leased_messages_do_not_count_until_they_return() {
     let requeue = settlement(1, &[Seq(1), Seq(2)], Outcome::Requeue { delay_ms: 0 });
     rig.call(&mut peer, Request::Settle(requeue)).expect("requeued");
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 2);
-    assert_eq!(corpses(&mut rig, &mut peer, "dead"), max_len(&["a", "b"]), "they are the head again");
+    assert_eq!(
+        drain_dead_letters(&mut rig, &mut peer, "dead"),
+        max_len(&["a", "b"]),
+        "they are the head again"
+    );
 }
 
 #[test]
@@ -83,7 +88,7 @@ fn requeue_into_a_full_queue_is_redelivered_before_the_next_settlement() {
     assert_eq!(peer.texts(), ["a", "b"], "none was dropped");
     let status = info(&mut rig, &mut peer, "q");
     assert_eq!((status.ready, status.unacked), (0, 1), "the ack applies to the redelivery");
-    assert_eq!(corpses(&mut rig, &mut peer, "dead"), []);
+    assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), []);
 }
 
 #[test]
@@ -91,9 +96,9 @@ fn zero_length_queue_delivers_only_to_waiting_consumers() {
     let (mut rig, mut peer) = rig_with(limited(Overflow::DropHead, 0));
     rig.put(&mut peer, message("q", "a"));
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 0);
-    assert_eq!(corpses(&mut rig, &mut peer, "dead"), max_len(&["a"]));
+    assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), max_len(&["a"]));
     rig.send(&mut peer, vec![pull(1, "q", 1, 1000, true), publish("b")]);
-    assert_eq!(rig.until_fetched(&mut peer).iter().map(text).collect::<Vec<_>>(), ["b"]);
+    assert_eq!(rig.wait_for_fetch(&mut peer).iter().map(text).collect::<Vec<_>>(), ["b"]);
 }
 
 #[test]
@@ -144,7 +149,7 @@ fn reject_publish_dlx_dead_letters_the_new_message() {
         rig.call(&mut peer, Request::Publish(Publish { answer: Answer::Reply, ..message("q", "b") }));
     assert!(matches!(refused, Err(BrokerError::QueueFull { .. })));
     rig.put(&mut peer, message("q", "c"));
-    assert_eq!(corpses(&mut rig, &mut peer, "dead"), max_len(&["b", "c"]));
+    assert_eq!(drain_dead_letters(&mut rig, &mut peer, "dead"), max_len(&["b", "c"]));
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();
     assert_eq!(peer.texts(), ["a"]);
@@ -164,7 +169,7 @@ fn an_atomic_request_that_does_not_fit_is_refused_as_a_whole() {
 
 #[test]
 fn byte_limit_counts_only_the_payload() {
-    let properties = QueueProperties { bytes_max: Some(100), ..dead_to("dead") };
+    let properties = QueueProperties { bytes_max: Some(100), ..dead_letter_to("dead") };
     let (mut rig, mut peer) = rig_with(properties);
     let body = |mark: char| mark.to_string().repeat(40);
     for mark in ['a', 'b'] {
@@ -180,7 +185,7 @@ fn byte_limit_counts_only_the_payload() {
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 3);
     rig.put(&mut peer, message("q", &"e".repeat(101)));
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 0, "the message alone exceeds the limit");
-    let dead = corpses(&mut rig, &mut peer, "dead");
+    let dead = drain_dead_letters(&mut rig, &mut peer, "dead");
     assert_eq!(dead.iter().map(|d| &d.0[..1]).collect::<Vec<_>>(), ["a", "b", "c", "d", "e"]);
     assert_eq!(rig.hashes().0, rig.hashes().1);
 }
@@ -200,7 +205,7 @@ fn byte_limit_tracks_leases_delays_and_purges() {
     assert!(fits(&mut rig, &mut peer, 8));
     assert!(!fits(&mut rig, &mut peer, 3));
     rig.send(&mut peer, vec![pull(1, "q", 1, 0, false)]);
-    let held = rig.until_fetched(&mut peer);
+    let held = rig.wait_for_fetch(&mut peer);
     assert!(fits(&mut rig, &mut peer, 10), "leased messages do not count");
     let ack = settlement(1, &[seq(&held[0])], Outcome::Ack);
     rig.call(&mut peer, Request::Settle(ack)).expect("acked");
@@ -219,7 +224,7 @@ fn byte_limit_tracks_leases_delays_and_purges() {
 fn dead_letter_cycle_between_full_queues_terminates() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    let to = |key: &str| QueueProperties { length_max: Some(3), ..dead_to(key) };
+    let to = |key: &str| QueueProperties { length_max: Some(3), ..dead_letter_to(key) };
     for (from, key) in [("q", "b"), ("b", "c"), ("c", "q")] {
         rig.call(&mut peer, queue(from, to(key))).expect("declared");
     }
@@ -248,7 +253,7 @@ fn retry_of_a_partly_rejected_publish_is_not_a_duplicate() {
     let refused = rig.call(&mut peer, Request::Publish(publish.clone()));
     assert!(matches!(refused, Err(BrokerError::QueueFull { .. })), "{refused:?}");
     rig.send(&mut peer, vec![pull(1, "q", 1, 0, true)]);
-    assert_eq!(rig.until_fetched(&mut peer).len(), 1);
+    assert_eq!(rig.wait_for_fetch(&mut peer).len(), 1);
     match rig.call(&mut peer, Request::Publish(publish.clone())) {
         Ok(Reply::Published(p)) => assert_eq!((p.duplicate, p.queues), (false, 2)),
         other => panic!("{other:?}"),

@@ -104,7 +104,7 @@ fn the_order_is_the_same_after_a_restart_and_a_purge_empties_every_priority() {
     rig.pass();
     let mut received = Vec::new();
     while received.len() < 2 {
-        received.extend(rig.until(&mut peer).iter().map(super::rig::text));
+        received.extend(rig.wait_for_deliveries(&mut peer).iter().map(super::rig::text));
     }
     assert_eq!(received, ["a9", "a5"], "bodies are read in the order of delivery");
     let purge = Request::Define(Define::Purge(name("q")));

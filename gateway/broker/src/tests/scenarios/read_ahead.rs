@@ -38,7 +38,7 @@ fn bodies_read_ahead_for_a_slow_consumer_are_not_reread() {
     fill(&mut rig, &mut peer, "q", MESSAGES, 100);
     rig.call(&mut peer, Request::Consume(consumer(1, "q", Some(1)))).expect("consuming");
     for n in 0..MESSAGES {
-        let deliveries = rig.until(&mut peer);
+        let deliveries = rig.wait_for_deliveries(&mut peer);
         assert_eq!(deliveries.iter().map(|d| number(&text(d))).collect::<Vec<_>>(), [n]);
         // New publishes compete for memory.
         rig.put(&mut peer, message("q", "later"));
@@ -68,7 +68,7 @@ fn read_ahead_stays_within_budget_and_serves_every_queue() {
     rig.pass();
     let mut next = [0; QUEUES as usize];
     while next.iter().sum::<u64>() < u64::from(QUEUES) * MESSAGES {
-        let deliveries = rig.until(&mut peer);
+        let deliveries = rig.wait_for_deliveries(&mut peer);
         let mut acks = Vec::new();
         for d in &deliveries {
             let next = &mut next[d.consumer.0 as usize];
@@ -113,7 +113,7 @@ fn idle_queue_caches_its_head() {
     rig.call(&mut peer, Request::Consume(consumer(1, "q", None))).expect("consuming");
     let mut next = 0;
     while next < MESSAGES {
-        for delivery in rig.until(&mut peer) {
+        for delivery in rig.wait_for_deliveries(&mut peer) {
             assert_eq!(number(&text(&delivery)), next);
             next += 1;
         }

@@ -1,6 +1,8 @@
 //! Messages leave only for a stated reason: counters, skipped messages, dead-letter retries, declared topics.
 
-use super::rig::{Peer, Rig, consumer, dead_to, info, message, name, pull, queue, seq, settlement, text};
+use super::rig::{
+    Peer, Rig, consumer, dead_letter_to, info, message, name, pull, queue, seq, settlement, text,
+};
 use crate::types::definition::{Overflow, PriorityMode, QueueProperties, TopicSpec};
 use crate::types::ids::{ConsumerId, PoolId};
 use crate::types::message::Delivery;
@@ -49,7 +51,7 @@ impl Scenario {
     /// Pulls the head of `q` and settles it.
     fn settle_head(&mut self, outcome: Outcome) {
         self.rig.send(&mut self.peer, vec![pull(9, "q", 1, 0, false)]);
-        let head = self.rig.until_fetched(&mut self.peer).remove(0);
+        let head = self.rig.wait_for_fetch(&mut self.peer).remove(0);
         self.settle(&head, outcome);
     }
 
@@ -91,10 +93,10 @@ fn each_removal_is_counted_under_its_reason() {
         ("delivery_limit", QueueProperties { delivery_limit: Some(0), ..plain() }, |s| {
             s.settle_head(Outcome::Requeue { delay_ms: 0 });
         }),
-        ("dead_lettered", dead_to("q"), reject),
-        ("no_route", dead_to("missing"), reject),
-        ("target_full", dead_to("full"), reject),
-        ("dead_letter_cycle", QueueProperties { message_ttl_ms: Some(5), ..dead_to("q") }, wait),
+        ("dead_lettered", dead_letter_to("q"), reject),
+        ("no_route", dead_letter_to("missing"), reject),
+        ("target_full", dead_letter_to("full"), reject),
+        ("dead_letter_cycle", QueueProperties { message_ttl_ms: Some(5), ..dead_letter_to("q") }, wait),
         ("purged", plain(), |s| drop(s.call(Request::Define(Define::Purge(name("q")))))),
         ("queue_deleted", plain(), |s| {
             s.call(Request::Define(Define::DeleteQueue {
@@ -118,7 +120,9 @@ fn each_removal_is_counted_under_its_reason() {
 fn undeliverable_message_keeps_its_place_when_no_target_accepts_it() {
     let ranked = QueueProperties { priority: PriorityMode::Full, ..Default::default() };
     let limited = QueueProperties { delivery_limit: Some(0), ..Default::default() };
-    for properties in [ranked, limited, dead_to("missing"), dead_to("full"), dead_to("q")] {
+    for properties in
+        [ranked, limited, dead_letter_to("missing"), dead_letter_to("full"), dead_letter_to("q")]
+    {
         let mut s = Scenario::new(properties);
         s.call(queue("full", bounded(0)));
         s.put("q", &["large 1", "a", "large 2", "b", "c"]);
@@ -188,7 +192,7 @@ fn at_least_once_retries_only_the_targets_that_refused() {
 
 #[test]
 fn redeclaring_enables_at_least_once_durably_and_a_backlog_drains_at_once() {
-    let properties = QueueProperties { message_ttl_ms: Some(5), ..dead_to("target") };
+    let properties = QueueProperties { message_ttl_ms: Some(5), ..dead_letter_to("target") };
     let mut s = Scenario::new(properties.clone());
     s.call(queue("q", at_least_once(properties)));
     s.put("q", &["a"; 200]);
@@ -202,7 +206,7 @@ fn redeclaring_enables_at_least_once_durably_and_a_backlog_drains_at_once() {
 
 #[test]
 fn purge_removes_dead_letters_that_await_a_retry() {
-    let mut s = Scenario::new(at_least_once(dead_to("missing")));
+    let mut s = Scenario::new(at_least_once(dead_letter_to("missing")));
     s.put("q", &["a", "b"]);
     s.settle_head(Outcome::Reject);
     s.call(Request::Define(Define::Purge(name("q"))));

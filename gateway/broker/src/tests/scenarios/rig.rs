@@ -106,7 +106,7 @@ pub(crate) fn settlement(consumer: u32, seqs: &[Seq], outcome: Outcome) -> Settl
 }
 
 /// Returns properties that dead-letter to the queue `key` through the default exchange.
-pub(crate) fn dead_to(key: &str) -> QueueProperties {
+pub(crate) fn dead_letter_to(key: &str) -> QueueProperties {
     QueueProperties {
         dead_letter_exchange: Some(name("")),
         dead_letter_key: Some(name(key)),
@@ -122,11 +122,15 @@ pub(crate) fn info(rig: &mut Rig, peer: &mut Peer, queue: &str) -> QueueInfo {
 }
 
 /// Drains a queue, and returns each message's body with the reason and count of its latest death.
-pub(crate) fn corpses(rig: &mut Rig, peer: &mut Peer, queue: &str) -> Vec<(String, DeathReason, u64)> {
+pub(crate) fn drain_dead_letters(
+    rig: &mut Rig,
+    peer: &mut Peer,
+    queue: &str,
+) -> Vec<(String, DeathReason, u64)> {
     let mut all = Vec::new();
     while info(rig, peer, queue).ready > 0 {
         rig.send(peer, vec![pull(77, queue, 100, 1000, true)]);
-        all.extend(rig.until_fetched(peer));
+        all.extend(rig.wait_for_fetch(peer));
     }
     all.iter().map(|d| (text(d), d.envelope.deaths[0].reason, d.envelope.deaths[0].count)).collect()
 }
@@ -206,7 +210,7 @@ impl Rig {
     }
 
     /// Waits until no snapshot is being written.
-    pub(crate) fn until_kept(&mut self) {
+    pub(crate) fn wait_for_snapshot(&mut self) {
         while self.core.is_snapshot_running() {
             self.take_next();
         }
@@ -314,7 +318,7 @@ impl Rig {
     }
 
     /// Waits for deliveries whose bodies must be read first.
-    pub(crate) fn until(&mut self, peer: &mut Peer) -> Vec<Delivery> {
+    pub(crate) fn wait_for_deliveries(&mut self, peer: &mut Peer) -> Vec<Delivery> {
         loop {
             let deliveries = peer.deliveries();
             if !deliveries.is_empty() {
@@ -326,7 +330,7 @@ impl Rig {
     }
 
     /// Waits for the reply to a pull.
-    pub(crate) fn until_fetched(&mut self, peer: &mut Peer) -> Vec<Delivery> {
+    pub(crate) fn wait_for_fetch(&mut self, peer: &mut Peer) -> Vec<Delivery> {
         loop {
             self.settle();
             for effect in peer.effects() {
@@ -339,7 +343,7 @@ impl Rig {
     }
 
     /// Waits for the reply to a browse.
-    pub(crate) fn until_browsed(&mut self, peer: &mut Peer) -> Vec<crate::types::request::Browsed> {
+    pub(crate) fn wait_for_browse(&mut self, peer: &mut Peer) -> Vec<crate::types::request::Browsed> {
         loop {
             self.pass();
             for effect in peer.effects() {
@@ -353,7 +357,11 @@ impl Rig {
     }
 
     /// Waits for the reply to a history query.
-    pub(super) fn until_history(&mut self, peer: &mut Peer, id: RequestId) -> crate::types::group::History {
+    pub(super) fn wait_for_history(
+        &mut self,
+        peer: &mut Peer,
+        id: RequestId,
+    ) -> crate::types::group::History {
         loop {
             self.pass();
             for effect in peer.effects() {

@@ -5,6 +5,7 @@ use super::jobs::{assert_replay_matches, call, counts, ids, options, pull, setup
 use super::rig::{Peer, Rig, frame, name};
 use crate::clock::ClockOffset;
 use crate::schedule::{NewSchedule, PatternError, Schedule, Timing};
+use crate::tests::rng::TestRng;
 use crate::types::error::BrokerError;
 use crate::types::job::{JobTerms, JobUnique};
 use crate::types::request::{JobAck, JobError, JobReply, JobRequest, JobWorker};
@@ -65,25 +66,21 @@ fn wait(rig: &mut Rig, ms: u64) {
 #[test]
 fn each_run_happens_exactly_once_across_kills_and_power_cuts() {
     for seed in 1..=20_u64 {
-        let mut chance = seed;
-        let mut below = |max: u64| {
-            chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (chance >> 33) % max
-        };
+        let mut rng = TestRng::new(seed);
         let (mut rig, mut peer) = setup();
         upsert(&mut rig, &mut peer, "interval", every(1000));
         upsert(&mut rig, &mut peer, "pattern", NewSchedule { timing: pattern("*/3 * * * * *"), ..every(1) });
         for _ in 0..150 {
-            rig.wait(below(300));
-            match below(8) {
+            rig.wait(rng.below(300));
+            match rng.below(8) {
                 // Leave a block in flight.
                 0 => rig.pass(),
                 1 => {
                     rig.pass();
                     rig.store.cut_unsynced();
-                    (rig, peer) = kill_and_restart(rig, below(200));
+                    (rig, peer) = kill_and_restart(rig, rng.below(200));
                 }
-                2 => (rig, peer) = kill_and_restart(rig, below(200)),
+                2 => (rig, peer) = kill_and_restart(rig, rng.below(200)),
                 _ => {}
             }
             rig.settle();

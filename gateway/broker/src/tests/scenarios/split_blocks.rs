@@ -3,7 +3,7 @@
 use framegate_storage_memory::{MemoryOptions, MemoryStore};
 
 use super::jobs::{ack, assert_replay_matches, call, counts, get, new_job, pull, push};
-use super::rig::{Peer, Rig, corpses, dead_to, frame, message, queue};
+use super::rig::{Peer, Rig, dead_letter_to, drain_dead_letters, frame, message, queue};
 use crate::clock::Now;
 use crate::types::definition::QueueProperties;
 use crate::types::request::{JobAck, JobRequest, Request};
@@ -72,13 +72,14 @@ fn a_record_larger_than_a_block_is_recovered() {
 fn a_record_can_refer_to_a_body_in_an_earlier_part() {
     let (mut rig, mut peer) = start();
     rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declared");
-    rig.call(&mut peer, queue("q", QueueProperties { length_max: Some(1), ..dead_to("dead") }))
+    rig.call(&mut peer, queue("q", QueueProperties { length_max: Some(1), ..dead_letter_to("dead") }))
         .expect("declared");
     let bodies: Vec<String> = (0..50).map(|n| format!("message {n}")).collect();
     let publishes = bodies.iter().map(|body| Request::Publish(message("q", body))).collect();
     rig.call(&mut peer, Request::Atomic(publishes)).expect("published");
     assert_replay_matches(&mut rig);
     let (mut rig, mut peer) = crash(rig);
-    let dead: Vec<String> = corpses(&mut rig, &mut peer, "dead").into_iter().map(|(body, ..)| body).collect();
+    let dead: Vec<String> =
+        drain_dead_letters(&mut rig, &mut peer, "dead").into_iter().map(|(body, ..)| body).collect();
     assert_eq!(dead, bodies[..49]);
 }

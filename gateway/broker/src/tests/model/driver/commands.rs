@@ -35,7 +35,7 @@ pub(super) enum ModelCommand {
         queue: u64,
         prefetch: Option<u64>,
         pool: u64,
-        terms: Terms,
+        options: DeliveryOptions,
         rank: u64,
     },
     Fetch {
@@ -44,7 +44,7 @@ pub(super) enum ModelCommand {
         queue: u64,
         max: u64,
         wait_ms: u64,
-        terms: Terms,
+        options: DeliveryOptions,
     },
     Cancel {
         peer: u64,
@@ -62,7 +62,7 @@ pub(super) enum ModelCommand {
     },
     Settle(u64, Settlement),
     /// Several settlements in one batch.
-    Settles(u64, Vec<Settlement>),
+    SettleBatch(u64, Vec<Settlement>),
     Recover {
         peer: u64,
         consumer: Option<u64>,
@@ -142,11 +142,11 @@ pub(super) enum ModelCommand {
     /// Makes this many blocks durable.
     Release(u64),
     /// Drops a connection and opens a new one.
-    Lose(u64),
+    Disconnect(u64),
     /// Restarts after a clean shutdown.
     Stop,
     Kill,
-    Cut,
+    PowerFailure,
 }
 
 #[derive(Debug, Clone)]
@@ -168,7 +168,7 @@ pub(super) enum Part {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Terms {
+pub(super) struct DeliveryOptions {
     pub(super) auto_ack: bool,
     pub(super) lease_ms: Option<u64>,
     pub(super) tokens: bool,
@@ -197,7 +197,7 @@ pub(super) struct Binding {
 
 impl ModelCommand {
     /// Returns the command's coverage label.
-    pub(super) fn word(&self) -> &'static str {
+    pub(super) fn label(&self) -> &'static str {
         match self {
             Self::Publish(..) => "publish",
             Self::Atomic(..) => "atomic",
@@ -207,10 +207,10 @@ impl ModelCommand {
             Self::Credit { .. } => "credit",
             Self::PoolCredit { .. } => "credit of a pool",
             Self::Settle(..) => "settle",
-            Self::Settles(..) => "settles",
+            Self::SettleBatch(..) => "settles",
             Self::Recover { .. } => "recover",
             Self::DeclareQueue { .. } => "declare a queue",
-            Self::PassiveQueue { .. } => "look for a queue",
+            Self::PassiveQueue { .. } => "passive declare",
             Self::DeleteQueue { .. } => "delete a queue",
             Self::Purge { .. } => "purge",
             Self::DeclareExchange { .. } => "declare an exchange",
@@ -221,25 +221,25 @@ impl ModelCommand {
             Self::DeleteTopic { .. } => "delete a topic",
             Self::Subscribe { .. } => "subscribe",
             Self::Unsubscribe { .. } => "unsubscribe",
-            Self::Job(..) => "ask the job engine",
-            Self::Group(_, command) => command.word(),
+            Self::Job(..) => "job request",
+            Self::Group(_, command) => command.label(),
             Self::Browse { .. } => "browse",
             Self::DeclareNamed(..) => "declare a queue without a name",
-            Self::History { .. } => "ask for the history",
+            Self::History { .. } => "history query",
             Self::Wait(_) => "wait",
             Self::WaitDue(_) => "wait until something is due",
             Self::Release(_) => "release",
-            Self::Lose(_) => "lose a connection",
+            Self::Disconnect(_) => "lose a connection",
             Self::Stop => "stop",
             Self::Kill => "kill",
-            Self::Cut => "cut",
+            Self::PowerFailure => "cut",
         }
     }
 }
 
 /// A seeded command generator.
 #[derive(Debug, Clone)]
-pub(super) struct Random {
+pub(super) struct Generator {
     rng: TestRng,
     /// The queues to concentrate on, or empty for all.
     queues: &'static [&'static str],
@@ -249,7 +249,7 @@ pub(super) struct Random {
     jobs: bool,
 }
 
-impl Random {
+impl Generator {
     /// Every fourth seed uses jobs. Every third uses only a few queues, so that more happens in each.
     pub(super) fn new(seed: u64) -> Self {
         let jobs = seed % 4 == 2;
@@ -299,8 +299,8 @@ impl Random {
         }
     }
 
-    pub(super) fn terms(&mut self) -> Terms {
-        Terms {
+    pub(super) fn options(&mut self) -> DeliveryOptions {
+        DeliveryOptions {
             auto_ack: self.one_in(4),
             lease_ms: self.maybe(3, |r| 50 + r.below(2000)),
             tokens: self.one_in(3),
@@ -355,7 +355,7 @@ impl Random {
                 queue,
                 prefetch: self.maybe(2, |r| r.below(6)),
                 pool: self.below(5),
-                terms: self.terms(),
+                options: self.options(),
                 rank: self.below(6),
             },
             69..=80 => ModelCommand::Fetch {
@@ -364,7 +364,7 @@ impl Random {
                 queue,
                 max: 1 + self.below(5),
                 wait_ms: self.maybe(2, |r| r.below(1200)).unwrap_or(0),
-                terms: self.terms(),
+                options: self.options(),
             },
             81..=84 => ModelCommand::Cancel { peer, consumer },
             85..=87 => ModelCommand::Credit { peer, consumer, limit: self.maybe(2, |r| r.below(5)) },
@@ -374,7 +374,7 @@ impl Random {
             91..=116 => ModelCommand::Settle(peer, self.settlement()),
             117..=118 => {
                 let count = 2 + self.below(3);
-                ModelCommand::Settles(peer, (0..count).map(|_| self.settlement()).collect())
+                ModelCommand::SettleBatch(peer, (0..count).map(|_| self.settlement()).collect())
             }
             119..=121 => ModelCommand::Recover { peer, consumer: self.maybe(2, |r| r.below(4)) },
             122..=130 => ModelCommand::DeclareQueue { peer, queue, mismatch: self.one_in(8) },
@@ -418,10 +418,10 @@ impl Random {
                 0 => u64::MAX,
                 _ => 1 + self.below(3),
             }),
-            201..=202 => ModelCommand::Lose(peer),
+            201..=202 => ModelCommand::Disconnect(peer),
             203 if self.one_in(2) => ModelCommand::Stop,
             204 if self.one_in(2) => ModelCommand::Kill,
-            205 if self.one_in(2) => ModelCommand::Cut,
+            205 if self.one_in(2) => ModelCommand::PowerFailure,
             _ => ModelCommand::Release(1),
         }
     }

@@ -6,7 +6,7 @@ use framegate_frame::Frame;
 use framegate_storage::ShardId;
 
 use super::super::Gate;
-use super::life::Life;
+use super::simulation::Simulation;
 use crate::feed::FeedItem;
 use crate::shard::Shard;
 use crate::tests::scenarios::rig::name;
@@ -22,10 +22,10 @@ enum Observed {
     Pulled(RequestId, Vec<JobInfo>, bool),
 }
 
-impl Life {
+impl Simulation {
     /// Validates the effects of this pass, searching for an interleaving that the model accepts. Returns
     /// whether another pass is needed.
-    pub(super) fn judge(&mut self) -> Result<bool, String> {
+    pub(super) fn validate_effects(&mut self) -> Result<bool, String> {
         let mut more = false;
         let mut streams: BTreeMap<(ConnectionId, Option<RequestId>), VecDeque<Observed>> = BTreeMap::new();
         for at in 0..self.peers.len() {
@@ -33,7 +33,7 @@ impl Life {
             let stream = streams.entry((id, None)).or_default();
             for effect in effects {
                 let bytes = window_bytes(&effect);
-                if bytes > 0 && self.room.window_bytes < 1 << 20 {
+                if bytes > 0 && self.budget.window_bytes < 1 << 20 {
                     self.rig.give_back(&self.peers[at], bytes);
                     more = true;
                 }
@@ -42,9 +42,9 @@ impl Life {
         }
         for at in 0..self.peers.len() {
             let id = self.peers[at].id;
-            let decided = self.served_pulls(id, streams.get(&(id, None)));
+            let served = self.served_pulls(id, streams.get(&(id, None)));
             streams.extend(
-                decided.into_iter().map(|(request, observed)| ((id, Some(request)), [observed].into())),
+                served.into_iter().map(|(request, observed)| ((id, Some(request)), [observed].into())),
             );
         }
         while streams.values().any(|stream| !stream.is_empty()) {
@@ -64,14 +64,14 @@ impl Life {
                     }
                 }
             }
-            if !progressed && !self.model.relieve() {
+            if !progressed && !self.model.run_deferred() {
                 return Err(errors.join("\n"));
             }
         }
-        while self.model.relieve() {}
+        while self.model.run_deferred() {}
         for (slot, subscription) in &mut self.subscriptions {
             for item in self.rig.read(subscription) {
-                let observed = self.model.hear(*slot, &item);
+                let observed = self.model.accept_feed_item(*slot, &item);
                 observed.map_err(|error| {
                     format!("subscription {slot}: {error}, received {}", describe_item(&item))
                 })?;
@@ -96,7 +96,7 @@ impl Life {
         let mut served = Vec::new();
         for effect in received.chain(waits.into_iter().flatten()) {
             if let Effect::Reply(request, Ok(Reply::Job(JobReply::Pulled(jobs)))) = effect
-                && !self.model.is_decided(id, *request)
+                && !self.model.is_served(id, *request)
             {
                 let queue =
                     jobs.first().and_then(|info| self.rig.core.topology().queue("/", &info.job.queue));
@@ -104,10 +104,10 @@ impl Life {
                 served.push((*request, Observed::Pulled(*request, jobs.clone(), is_cold)));
             }
             if let Effect::Reply(request, Ok(Reply::Fetched { messages, remaining })) = effect
-                && !self.model.is_decided(id, *request)
+                && !self.model.is_served(id, *request)
             {
                 let is_topic =
-                    messages.first().is_some_and(|m| self.model.world.topics.contains_key(&m.origin.name));
+                    messages.first().is_some_and(|m| self.model.state.topics.contains_key(&m.origin.name));
                 // Group events are read on demand.
                 let queue = messages.first().map(|m| QueueId(m.origin.id));
                 let is_cold = is_topic || queue.is_some_and(|queue| is_cold(&self.rig.core, queue));
@@ -120,8 +120,8 @@ impl Life {
     /// Adopts the LSN that the shard chose for each transient message in a `deliver_durable` queue.
     pub(super) fn resolve_gates(&mut self) {
         let (core, pass) = (&self.rig.core, self.model.pass());
-        self.model.wait_for_turn(core.topics().gated_count());
-        for (name, queue) in &mut self.model.world.queues {
+        self.model.adopt_pending_events(core.topics().gated_count());
+        for (name, queue) in &mut self.model.state.queues {
             if !queue.messages.iter().any(|m| m.gate == Gate::Behind(pass)) {
                 continue;
             }
@@ -144,7 +144,7 @@ impl Life {
             .collect();
         let expected: Vec<_> = self
             .model
-            .world
+            .state
             .queues
             .iter()
             .map(|(name, q)| {
@@ -173,7 +173,7 @@ impl Life {
 
     fn compare_messages(&mut self) -> Result<(), String> {
         let core = &self.rig.core;
-        for (name, queue) in &self.model.world.queues {
+        for (name, queue) in &self.model.state.queues {
             let id = core.topology().queue("/", name).ok_or(format!("{name} does not exist"))?;
             let state = core.log().queue(id).ok_or(format!("{name} has no state"))?;
             core.queues().get(id).ok_or(format!("{name} is not live"))?;
@@ -187,8 +187,11 @@ impl Life {
                     return Err(format!("'{text}' of {name} has number {seq}"));
                 }
                 let envelope = state.envelope(Seq(seq));
-                if envelope.as_ref() != Some(&message.shown()) {
-                    return Err(format!("'{text}' of {name} has {envelope:?}, not {:?}", message.shown()));
+                if envelope.as_ref() != Some(&message.delivered_envelope()) {
+                    return Err(format!(
+                        "'{text}' of {name} has {envelope:?}, not {:?}",
+                        message.delivered_envelope()
+                    ));
                 }
                 let stored = state.slots.get(seq).and_then(|slot| slot.body());
                 let stored = stored.map(|at| core.log().store().fetch(ShardId(0), &[at]).remove(0));
@@ -214,7 +217,7 @@ impl Life {
             topics.iter().map(|t| (t.name.clone(), t.first.0, t.next.0, t.subscribers)).collect();
         let expected: Vec<_> = self
             .model
-            .world
+            .state
             .topics
             .values()
             .map(|t| {
@@ -236,7 +239,7 @@ impl Life {
         let is_declared = |n: &crate::types::name::Name| !n.is_empty() && !n.starts_with("amq.");
         let actual: Vec<_> =
             exchanges.iter().filter(|e| is_declared(&e.name)).map(|e| (&e.name, &e.kind)).collect();
-        let routing = &self.model.world.routing;
+        let routing = &self.model.state.routing;
         let expected: Vec<_> =
             routing.exchanges.values().filter(|e| is_declared(&e.name)).map(|e| (&e.name, &e.kind)).collect();
         if actual != expected {
@@ -279,9 +282,9 @@ fn accept(model: &mut super::super::Model, id: ConnectionId, observed: &Observed
             model.accept_pulled(id, *request, jobs)
         }
         Observed::Effect(Effect::Reply(request, Ok(Reply::Fetched { messages, .. }))) => {
-            model.accept_answer(id, *request, messages)
+            model.accept_fetch_reply(id, *request, messages)
         }
-        Observed::Effect(effect) => model.accept_in_turn(id, effect),
+        Observed::Effect(effect) => model.accept_ordered(id, effect),
     }
 }
 

@@ -6,9 +6,9 @@
 
 use std::sync::atomic::Ordering;
 
-use super::ROOMS;
-use super::commands::{ModelCommand, Random};
-use super::life::Life;
+use super::BUDGETS;
+use super::commands::{Generator, ModelCommand};
+use super::simulation::Simulation;
 use crate::tests::scenarios::store::Store;
 
 const COMMANDS_PER_RUN: usize = 1500;
@@ -24,28 +24,35 @@ fn shard_matches_the_model_after_journal_crashes() {
     let (mut snapshots, mut released, mut moved) = (0, 0, 0);
     let mut coverage = super::Counts::new();
     for seed in first..first + RUNS {
-        let mut random = Random::new(seed);
-        let room = ROOMS[(seed % ROOMS.len() as u64) as usize];
-        let mut life = Life::over(Store::files(), room, SNAPSHOT_BYTES).expect("started");
+        let mut generator = Generator::new(seed);
+        let budget = BUDGETS[(seed % BUDGETS.len() as u64) as usize];
+        let mut simulation = Simulation::over(Store::files(), budget, SNAPSHOT_BYTES).expect("started");
         for at in 0..COMMANDS_PER_RUN {
             let crash = at % COMMANDS_PER_CRASH == COMMANDS_PER_CRASH - 1;
             let command = match (at / COMMANDS_PER_CRASH) % 4 {
                 0 if crash => ModelCommand::Kill,
                 3 if crash => ModelCommand::Stop,
-                _ if crash => ModelCommand::Cut,
-                _ => random.command(),
+                _ if crash => ModelCommand::PowerFailure,
+                _ => generator.command(),
             };
-            if matches!(command, ModelCommand::Kill | ModelCommand::Cut | ModelCommand::Stop) {
-                let metrics = &life.rig.shared().metrics;
+            if matches!(command, ModelCommand::Kill | ModelCommand::PowerFailure | ModelCommand::Stop) {
+                let metrics = &simulation.rig.shared().metrics;
                 snapshots += metrics.snapshots.load(Ordering::Relaxed);
                 released += metrics.extents_released.load(Ordering::Relaxed);
                 moved += metrics.survivors.load(Ordering::Relaxed);
             }
-            life.step(&command).unwrap_or_else(|error| {
-                panic!("CRASH_SEED={seed}, command {at} {command:?}: {error}\n{}", life.model.picture())
+            simulation.step(&command).unwrap_or_else(|error| {
+                panic!(
+                    "CRASH_SEED={seed}, command {at} {command:?}: {error}\n{}",
+                    simulation.model.describe_queues()
+                )
             });
         }
-        life.model.counts.into_iter().for_each(|(label, count)| *coverage.entry(label).or_default() += count);
+        simulation
+            .model
+            .counts
+            .into_iter()
+            .for_each(|(label, count)| *coverage.entry(label).or_default() += count);
     }
     println!("snapshots {snapshots}, extents released {released}, bodies relocated {moved}");
     assert!(snapshots > 30 && released > 0, "{snapshots} snapshots, {released} extents released");

@@ -31,7 +31,7 @@ impl JobCommand {
         match (self.flags / 3 + index) % 12 {
             0 | 1 => {
                 let (parent, _) = self.pick(model, index, |entry| entry.job.phase.is_open());
-                let queue = model.world.jobs.all.get(&parent).map(|entry| entry.job.queue.clone());
+                let queue = model.state.jobs.all.get(&parent).map(|entry| entry.job.queue.clone());
                 let parent_queue = queue.filter(|_| !self.one_in(9, 4)).or_else(|| Some(self.queue()));
                 NewTies { parent: Some(parent), parent_queue, on_death, ..NewTies::default() }
             }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use framegate_frame::Frame;
 
 use super::super::{GroupKey, Model, StoredGroup};
-use super::commands::{Random, Settlement, Terms};
-use super::life::Life;
+use super::commands::{DeliveryOptions, Generator, Settlement};
 use super::requests::{consume, fetch, pick, settle_of};
+use super::simulation::Simulation;
 use crate::limits::SLOW_MEMBER_MS;
 use crate::tests::scenarios::rig::name;
 use crate::types::group::{
@@ -36,16 +36,41 @@ const DEAD: [&str; 2] = ["dead.t", "deader"];
 /// A consumer group command.
 #[derive(Debug, Clone)]
 pub(super) enum GroupCommand {
-    Declare { group: u64, start: u64, at: u64, mismatch: bool },
-    Delete { group: u64 },
-    Seek { group: u64, to: u64, at: u64 },
-    Consume { consumer: u64, group: u64, prefetch: Option<u64>, pool: u64, terms: Terms, filter: u64 },
-    Fetch { holder: u64, group: u64, max: u64, wait_ms: u64, terms: Terms, filter: u64 },
+    Declare {
+        group: u64,
+        start: u64,
+        at: u64,
+        mismatch: bool,
+    },
+    Delete {
+        group: u64,
+    },
+    Seek {
+        group: u64,
+        to: u64,
+        at: u64,
+    },
+    Consume {
+        consumer: u64,
+        group: u64,
+        prefetch: Option<u64>,
+        pool: u64,
+        options: DeliveryOptions,
+        filter: u64,
+    },
+    Fetch {
+        holder: u64,
+        group: u64,
+        max: u64,
+        wait_ms: u64,
+        options: DeliveryOptions,
+        filter: u64,
+    },
     Settle(Vec<Settlement>),
 }
 
 impl GroupCommand {
-    pub(super) fn word(&self) -> &'static str {
+    pub(super) fn label(&self) -> &'static str {
         match self {
             Self::Declare { .. } => "declare a group",
             Self::Delete { .. } => "delete a group",
@@ -56,7 +81,7 @@ impl GroupCommand {
         }
     }
 
-    pub(super) fn any(r: &mut Random) -> Self {
+    pub(super) fn any(r: &mut Generator) -> Self {
         let group = r.any();
         match r.below(60) {
             0..=7 => Self::Declare { group, start: r.any(), at: r.any(), mismatch: r.one_in(12) },
@@ -67,7 +92,7 @@ impl GroupCommand {
                 group,
                 prefetch: r.maybe(2, |r| r.below(4)),
                 pool: r.below(6),
-                terms: Terms { exclusive: false, ..r.terms() },
+                options: DeliveryOptions { exclusive: false, ..r.options() },
                 filter: r.any(),
             },
             23..=30 => Self::Fetch {
@@ -75,7 +100,7 @@ impl GroupCommand {
                 group,
                 max: 1 + r.below(4),
                 wait_ms: r.maybe(2, |r| r.below(1200)).unwrap_or(0),
-                terms: Terms { exclusive: false, ..r.terms() },
+                options: DeliveryOptions { exclusive: false, ..r.options() },
                 filter: r.any(),
             },
             _ => {
@@ -102,14 +127,14 @@ impl GroupCommand {
                 let (topic, group) = group_key(*group);
                 vec![Request::Define(Define::SeekGroup { topic, group, to: start_position(model, *to, *at) })]
             }
-            Self::Consume { consumer, group, prefetch, pool, terms, filter } => {
+            Self::Consume { consumer, group, prefetch, pool, options, filter } => {
                 let (topic, group) = group_key(*group);
-                let consume = consume(*consumer, 0, *prefetch, *pool, terms, 1);
+                let consume = consume(*consumer, 0, *prefetch, *pool, options, 1);
                 vec![Request::ConsumeGroup(Consume { queue: topic, ..consume }, member(group, *filter))]
             }
-            Self::Fetch { holder, group, max, wait_ms, terms, filter } => {
+            Self::Fetch { holder, group, max, wait_ms, options, filter } => {
                 let (topic, group) = group_key(*group);
-                let fetch = fetch(*holder, 0, *max, *wait_ms, terms);
+                let fetch = fetch(*holder, 0, *max, *wait_ms, options);
                 vec![Request::FetchGroup(Fetch { queue: topic, ..fetch }, member(group, *filter))]
             }
             Self::Settle(settlements) => {
@@ -194,7 +219,7 @@ impl Filter for Attribute {
     }
 }
 
-impl Life {
+impl Simulation {
     fn observed_groups(&self) -> BTreeMap<GroupKey, StoredGroup> {
         let observe = |g: &crate::state::GroupState| {
             let settled = g.settled().iter().flat_map(|(first, end)| first..end).collect();
@@ -212,7 +237,7 @@ impl Life {
             let core = &self.rig.core;
             let id = core.topology().topic("/", &topic);
             let Some(state) = id.and_then(|id| core.durable().topic(id)) else { continue };
-            let next_offset = self.model.world.topics.get(&topic).map_or(0, |t| t.next);
+            let next_offset = self.model.state.topics.get(&topic).map_or(0, |t| t.next);
             let entries = state.entries.iter().filter(|(offset, _)| *offset >= next_offset);
             let to_letter = |(o, entry): (u64, &crate::state::TopicEntry)| {
                 (entry.lsn, topic.clone(), state.envelope(Offset(o)), entry.body())
@@ -223,7 +248,7 @@ impl Life {
         let letters = letters.into_iter().map(|(_, topic, envelope, body)| (topic, envelope, body)).collect();
         let observed = self.observed_groups();
         let mut bodies = BTreeMap::new();
-        for (key, group) in &self.model.world.groups {
+        for (key, group) in &self.model.state.groups {
             let core = &self.rig.core;
             let topic = core.topology().topic("/", &key.0).and_then(|id| core.durable().topic(id));
             for offset in group.dead_letters.keys() {
@@ -238,7 +263,7 @@ impl Life {
     /// Adopts the shard's choices in this pass.
     pub(super) fn adopt_groups(&mut self) -> Result<(), String> {
         let observed = self.observed_groups();
-        let keys: Vec<GroupKey> = self.model.world.groups.keys().cloned().collect();
+        let keys: Vec<GroupKey> = self.model.state.groups.keys().cloned().collect();
         if !keys.iter().eq(observed.keys()) {
             return Err(format!("groups {:?}, not {keys:?}", observed.keys()));
         }
@@ -252,7 +277,7 @@ impl Life {
         };
         for info in groups {
             let key = (info.spec.topic.clone(), info.spec.name.clone());
-            let group = self.model.world.groups.get(&key).ok_or(format!("{key:?} is not known"))?;
+            let group = self.model.state.groups.get(&key).ok_or(format!("{key:?} is not known"))?;
             let wall_ms = self.model.now.wall_ms;
             let actual = (info.floor.0, info.settled_above, info.lag, info.unacked, info.waiting);
             let settled = group.settled.len() as u64;
@@ -289,13 +314,13 @@ impl Life {
             }
         }
         let topic_name = pick(&["t.a", "t.b"], self.model.now.wall_ms);
-        if let Some(topic) = self.model.world.topics.get(&name(topic_name)) {
+        if let Some(topic) = self.model.state.topics.get(&name(topic_name)) {
             let Ok(Reply::Presence(presence)) =
                 self.rig.core.query(&name("/"), Query::Presence(name(topic_name)))
             else {
                 return Err(format!("no presence of {topic_name}"));
             };
-            let groups = self.model.world.groups.iter().filter(|(key, _)| key.0 == topic.spec.name);
+            let groups = self.model.state.groups.iter().filter(|(key, _)| key.0 == topic.spec.name);
             let expected: usize = groups.map(|(_, g)| g.members.len()).sum();
             let subscribers = self.model.subscribers(topic_name);
             if (presence.members.len(), presence.subscribers) != (expected, subscribers) {

@@ -6,7 +6,7 @@ use framegate_frame::Frame;
 
 use super::super::Model;
 use super::super::jobs::ModelJob;
-use super::commands::Random;
+use super::commands::Generator;
 use super::requests::pick;
 use crate::schedule::{NewSchedule, Schedule, Timing};
 use crate::tests::scenarios::rig::{frame, name};
@@ -49,7 +49,7 @@ const OPERATIONS: &[(u64, JobOp)] = &[
     (4, JobOp::Pause),
     (3, JobOp::Rate),
     (3, JobOp::Concurrency),
-    (4, JobOp::Care),
+    (4, JobOp::Policy),
     (1, JobOp::Drain),
     (1, JobOp::Obliterate),
     (2, JobOp::Clean),
@@ -69,7 +69,7 @@ const OPERATIONS: &[(u64, JobOp)] = &[
     (1, JobOp::RemoveChildren),
     (3, JobOp::AwaitChildren),
     (5, JobOp::Group),
-    (10, JobOp::Ask),
+    (10, JobOp::Query),
     (3, JobOp::List),
 ];
 
@@ -97,7 +97,7 @@ pub(super) enum JobOp {
     Pause,
     Rate,
     Concurrency,
-    Care,
+    Policy,
     Drain,
     Obliterate,
     Clean,
@@ -117,7 +117,7 @@ pub(super) enum JobOp {
     RemoveChildren,
     AwaitChildren,
     Group,
-    Ask,
+    Query,
     List,
 }
 
@@ -145,7 +145,7 @@ fn unique(n: u64) -> JobUnique {
 }
 
 impl JobCommand {
-    pub(super) fn any(r: &mut Random) -> Self {
+    pub(super) fn any(r: &mut Generator) -> Self {
         let mut at = r.below(OPERATIONS.iter().map(|(weight, _)| weight).sum());
         let chosen = OPERATIONS.iter().find(|(weight, _)| match at.checked_sub(*weight) {
             Some(remaining) => {
@@ -173,7 +173,7 @@ impl JobCommand {
         index: u64,
         predicate: impl Fn(&ModelJob) -> bool,
     ) -> (JobId, Option<Token>) {
-        let mut jobs: Vec<_> = model.world.jobs.all.iter().filter(|(_, entry)| predicate(entry)).collect();
+        let mut jobs: Vec<_> = model.state.jobs.all.iter().filter(|(_, entry)| predicate(entry)).collect();
         jobs.sort_by_key(|(_, entry)| entry.number());
         match jobs.get(((self.job + index) % (jobs.len() as u64 + 1).max(1)) as usize) {
             Some((id, entry)) => (JobId::clone(id), entry.attempt.as_ref().and_then(|attempt| attempt.token)),
@@ -355,7 +355,7 @@ impl JobCommand {
             JobOp::Concurrency => {
                 JobRequest::SetConcurrency(queue, (!self.one_in(2, 4)).then_some((n % 4) as u32))
             }
-            JobOp::Care => JobRequest::SetCare(
+            JobOp::Policy => JobRequest::SetCare(
                 queue,
                 JobCareChange {
                     watches_silence: self.one_in(4, 0).then(|| self.one_in(2, 1)),
@@ -414,7 +414,7 @@ impl JobCommand {
                 JobRequest::Change(id, token, JobChange::AwaitChildren)
             }
             JobOp::Group => JobRequest::ChangeGroup(queue, self.pick_group(), self.group_change()),
-            JobOp::Ask => match n % 18 {
+            JobOp::Query => match n % 18 {
                 15 => JobRequest::Figures,
                 16 | 17 => JobRequest::History(queue, self.one_in(2, 1)),
                 9 => JobRequest::Group(queue, self.pick_group()),
@@ -449,7 +449,7 @@ impl JobCommand {
         let repeats = |entry: &ModelJob| entry.attempt.is_some() && entry.job.terms.repeat.is_some();
         let (id, _) = self.pick(model, 0, |entry| repeats(entry) && entry.job.terms.unique.is_some());
         let mut new = self.new_job(model, message, 0);
-        if let Some(entry) = model.world.jobs.all.get(&id) {
+        if let Some(entry) = model.state.jobs.all.get(&id) {
             new.queue = entry.job.queue.clone();
             let unique = entry.job.terms.unique.clone();
             new.terms.unique = unique.map(|unique| JobUnique { until_ms: None, replace: true, ..unique });

@@ -9,20 +9,20 @@ mod crashes;
 mod determinism;
 mod flows;
 mod groups;
-mod job_looks;
+mod job_checks;
 mod jobs;
-mod life;
-mod looks;
+mod queries;
 mod requests;
 mod restored;
+mod simulation;
 mod snapshots;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use commands::{ModelCommand, Random};
+use commands::{Generator, ModelCommand};
 pub(crate) use compare::text;
-use life::{Life, Room};
+use simulation::{Budget, Simulation};
 
 const COMMANDS_PER_RUN: usize = 2500;
 /// The default total number of commands.
@@ -32,27 +32,29 @@ const REPORTED_COMMANDS: usize = 30;
 const SHRINK_ATTEMPTS: usize = 100;
 
 /// Unconstrained budgets (twice), a small cache and a small window.
-const ROOMS: [Room; 4] = [
-    Room { cache_bytes: 1 << 30, window_bytes: 1 << 40 },
-    Room { cache_bytes: 1 << 30, window_bytes: 1 << 40 },
-    Room { cache_bytes: 3000, window_bytes: 1 << 40 },
-    Room { cache_bytes: 1 << 30, window_bytes: 1500 },
+const BUDGETS: [Budget; 4] = [
+    Budget { cache_bytes: 1 << 30, window_bytes: 1 << 40 },
+    Budget { cache_bytes: 1 << 30, window_bytes: 1 << 40 },
+    Budget { cache_bytes: 3000, window_bytes: 1 << 40 },
+    Budget { cache_bytes: 1 << 30, window_bytes: 1500 },
 ];
 
 type Counts = BTreeMap<&'static str, u64>;
 
 /// Runs commands until one fails.
-fn run(room: Room, commands: &[ModelCommand]) -> Result<Counts, (usize, String)> {
-    let mut life = Life::new(room).map_err(|error| (0, error))?;
+fn run(budget: Budget, commands: &[ModelCommand]) -> Result<Counts, (usize, String)> {
+    let mut simulation = Simulation::new(budget).map_err(|error| (0, error))?;
     for (at, command) in commands.iter().enumerate() {
-        let step = life.step(command);
-        step.map_err(|error| (at, format!("{error}\nthe model has\n{}", life.model.picture())))?;
+        let step = simulation.step(command);
+        step.map_err(|error| {
+            (at, format!("{error}\nthe model has\n{}", simulation.model.describe_queues()))
+        })?;
     }
-    Ok(life.model.counts)
+    Ok(simulation.model.counts)
 }
 
 /// Removes commands that are not needed to reproduce a failure.
-fn shrink(room: Room, commands: Vec<ModelCommand>) -> (Vec<ModelCommand>, String) {
+fn shrink(budget: Budget, commands: Vec<ModelCommand>) -> (Vec<ModelCommand>, String) {
     let mut shortest = commands;
     let mut error = String::new();
     let mut chunk = shortest.len().div_ceil(2);
@@ -63,7 +65,7 @@ fn shrink(room: Room, commands: Vec<ModelCommand>) -> (Vec<ModelCommand>, String
             attempts += 1;
             let mut shorter = shortest.clone();
             shorter.drain(at..(at + chunk).min(shortest.len()));
-            match run(room, &shorter) {
+            match run(budget, &shorter) {
                 Err((last, reason)) => {
                     shorter.truncate(last + 1);
                     (shortest, error) = (shorter, reason);
@@ -79,17 +81,17 @@ fn shrink(room: Room, commands: Vec<ModelCommand>) -> (Vec<ModelCommand>, String
 }
 
 fn run_seed(seed: u64, count: usize, failed: &AtomicBool) -> Result<Counts, String> {
-    let mut random = Random::new(seed);
-    let room = ROOMS[random.below(ROOMS.len() as u64) as usize];
-    let commands: Vec<ModelCommand> = (0..count).map(|_| random.command()).collect();
+    let mut generator = Generator::new(seed);
+    let budget = BUDGETS[generator.below(BUDGETS.len() as u64) as usize];
+    let commands: Vec<ModelCommand> = (0..count).map(|_| generator.command()).collect();
 
     if failed.load(Ordering::Relaxed) {
         return Ok(Counts::new());
     }
-    run(room, &commands).map_err(|(at, error)| {
+    run(budget, &commands).map_err(|(at, error)| {
         // Shrink only the first failure.
         if failed.swap(true, Ordering::Relaxed) {
-            return format!("MODEL_SEED={seed} failed at command {at} ({room:?}): {error}");
+            return format!("MODEL_SEED={seed} failed at command {at} ({budget:?}): {error}");
         }
         let list = |commands: &[ModelCommand]| {
             let last = &commands[commands.len().saturating_sub(REPORTED_COMMANDS)..];
@@ -99,9 +101,9 @@ fn run_seed(seed: u64, count: usize, failed: &AtomicBool) -> Result<Counts, Stri
             "MODEL_SEED={seed} failed at command {at}: {error}\n{}shrinking",
             list(&commands[..=at])
         );
-        let (short, shortest_error) = shrink(room, commands[..=at].to_vec());
+        let (short, shortest_error) = shrink(budget, commands[..=at].to_vec());
         format!(
-            "MODEL_SEED={seed} failed at command {at} ({room:?}): {error}\nlast commands:\n{}shortened to {}: \
+            "MODEL_SEED={seed} failed at command {at} ({budget:?}): {error}\nlast commands:\n{}shortened to {}: \
              {shortest_error}\n{}",
             list(&commands[..=at]),
             short.len(),
@@ -123,15 +125,15 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "a completed job was restored",
     "a dead job was restored",
     "nested dead letter dropped",
-    "a dead letter that would go round",
-    "a delay passed",
+    "dead-letter cycle",
+    "delay elapsed",
     "a dependent job was restored",
     "a duplicate",
     "a filtered event",
     "flow created",
     "a flow was refused half-way",
     "a full group",
-    "a full queue refused",
+    "overflow rejected",
     "job group limits changed",
     "grouped job delivered",
     "a held message was routed",
@@ -150,25 +152,25 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "job created",
     "a job was replaced",
     "duplicate job key",
-    "a kept event",
+    "retained event",
     "successor yielded its key",
     "group lease expired",
-    "a lease ran out",
+    "lease expired",
     "a live-only event",
     "lock expired",
     "a lock was renewed",
     "a loss notice",
     "a message became a job",
-    "a message by its hash",
+    "routed by hash",
     "a message was held for its exchange",
     "history minute closed",
     "child failure not propagated",
     "child failure propagated",
     "parent continued after child failure",
-    "a publish made its queue",
+    "queue created by publish",
     "a publish was refused",
-    "a pull whose queue went",
-    "a queue whose name was made",
+    "pull on a deleted queue",
+    "queue name generated",
     "a queued job was restored",
     "a replayed event",
     "existing job not imported",
@@ -180,18 +182,18 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "job wait resolved",
     "acked in a group",
     "acked",
-    "an auto-delete queue went",
+    "auto-delete queue deleted",
     "an empty pull of a group",
     "an empty pull",
     "group event redelivered",
     "group event refused",
-    "an event came by a binding",
+    "event routed by binding",
     "group event delivered",
     "an event was dead-lettered",
-    "an exclusive queue went",
+    "exclusive queue deleted",
     "an idle topic",
-    "an unused queue went",
-    "ask the job engine",
+    "unused queue expired",
+    "job request",
     "atomic done",
     "atomic refused",
     "atomic",
@@ -219,7 +221,7 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "delete an exchange",
     "delivered too often",
     "delivered",
-    "died again for the same reason",
+    "repeated dead-letter reason",
     "done",
     "dropped",
     "group lost events to retention",
@@ -242,7 +244,7 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "leases of a group returned",
     "leases of a lost connection",
     "locked",
-    "look for a queue",
+    "passive declare",
     "lose a connection",
     "job event received",
     "not empty",
@@ -271,7 +273,7 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "settled",
     "settles",
     "several confirmed at once",
-    "shown while held",
+    "browsed while leased",
     "skipped for one consumer",
     "stop",
     "subscribe",
@@ -304,8 +306,8 @@ fn shard_matches_the_model_for_random_commands() {
         threads.into_iter().flat_map(|t| t.join().expect("no panic")).collect()
     });
     let mut coverage = Counts::new();
-    for life in results {
-        for (label, count) in life.unwrap_or_else(|error| panic!("{error}")) {
+    for simulation in results {
+        for (label, count) in simulation.unwrap_or_else(|error| panic!("{error}")) {
             *coverage.entry(label).or_default() += count;
         }
     }

@@ -3,7 +3,7 @@
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 
 use super::super::{Model, job_queue};
-use super::commands::{Binding, Message, Settlement, Terms};
+use super::commands::{Binding, DeliveryOptions, Message, Settlement};
 use crate::tests::scenarios::rig::name;
 use crate::types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HeaderValue, Overflow,
@@ -266,7 +266,7 @@ pub(super) fn publish(model: &Model, params: &Message, number: u64) -> Publish {
         12 => Publish { create_queue: true, ..Publish::new(name(""), name("made"), frame) },
         _ => Publish::new(name(""), queue_name(params.key), frame),
     };
-    let full = model.world.queues.values().any(|q| q.messages.len() > MESSAGES_MAX);
+    let full = model.state.queues.values().any(|q| q.messages.len() > MESSAGES_MAX);
     if full && publish.keys[0].as_str() != "volatile" {
         // A queue is long enough already, so make the message unroutable.
         publish.exchange = name("");
@@ -294,7 +294,7 @@ pub(super) fn consume(
     queue: u64,
     prefetch: Option<u64>,
     pool: u64,
-    terms: &Terms,
+    options: &DeliveryOptions,
     rank: u64,
 ) -> Consume {
     Consume {
@@ -302,24 +302,24 @@ pub(super) fn consume(
         queue: queue_name(queue),
         prefetch: prefetch.map(|p| p as u32),
         pool: (pool < 2).then_some(PoolId(pool as u32)),
-        exclusive: terms.exclusive,
-        auto_ack: terms.auto_ack,
-        lease_ms: terms.lease_ms,
-        tokens: terms.tokens,
+        exclusive: options.exclusive,
+        auto_ack: options.auto_ack,
+        lease_ms: options.lease_ms,
+        tokens: options.tokens,
         priority: if rank == 0 { 5 } else { 0 },
     }
 }
 
 /// Builds a pull. Its consumer id may coincide with a push consumer's.
-pub(super) fn fetch(holder: u64, queue: u64, max: u64, wait_ms: u64, terms: &Terms) -> Fetch {
+pub(super) fn fetch(holder: u64, queue: u64, max: u64, wait_ms: u64, options: &DeliveryOptions) -> Fetch {
     Fetch {
         consumer: ConsumerId(holder as u32 + 3),
         queue: queue_name(queue),
         max: max as u32,
         wait_ms,
-        auto_ack: terms.auto_ack,
-        lease_ms: terms.lease_ms,
-        tokens: terms.tokens,
+        auto_ack: options.auto_ack,
+        lease_ms: options.lease_ms,
+        tokens: options.tokens,
     }
 }
 

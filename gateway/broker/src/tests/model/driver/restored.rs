@@ -46,7 +46,7 @@ impl JobCommand {
             ..initial_job(&id, &queue, &terms, now_ms - age_ms)
         };
         let (parent, _) = self.pick(model, remaining, |entry| entry.job.phase.is_open());
-        let parent_queue = model.world.jobs.all.get(&parent).map(|entry| entry.job.queue.clone());
+        let parent_queue = model.state.jobs.all.get(&parent).map(|entry| entry.job.queue.clone());
         RestoredJob {
             needs: if phase == JobPhase::Dependent { self.needs(model, &job) } else { Vec::new() },
             parent: self.one_in(3, 3).then_some((parent, parent_queue)),

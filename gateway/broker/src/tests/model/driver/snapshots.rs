@@ -3,9 +3,9 @@
 use framegate_frame::{Frame, Limits as FrameLimits};
 use framegate_storage::ShardId;
 
-use super::ROOMS;
-use super::commands::{ModelCommand, Random};
-use super::life::Life;
+use super::BUDGETS;
+use super::commands::{Generator, ModelCommand};
+use super::simulation::Simulation;
 use crate::shard::log::recovery::{load, load_pages};
 use crate::shard::log::segment_usage::LiveBody;
 use crate::state::Export;
@@ -14,23 +14,23 @@ use crate::state::Export;
 const COMMANDS: usize = 900;
 
 /// Makes all pending blocks durable.
-fn release(life: &mut Life) {
-    life.step(&ModelCommand::Release(u64::MAX)).expect("written");
-    while life.rig.store.waiting() > 0 {
-        life.step(&ModelCommand::Release(u64::MAX)).expect("written");
+fn release(simulation: &mut Simulation) {
+    simulation.step(&ModelCommand::Release(u64::MAX)).expect("written");
+    while simulation.rig.store.waiting() > 0 {
+        simulation.step(&ModelCommand::Release(u64::MAX)).expect("written");
     }
 }
 
 /// Relocates every third body while the shard is otherwise idle.
-fn relocate_some(life: &mut Life, skip: usize) {
+fn relocate_some(simulation: &mut Simulation, skip: usize) {
     let mut all = Vec::new();
-    for frozen in [life.rig.core.durable().freeze(), life.rig.core.log().volatile().freeze()] {
+    for frozen in [simulation.rig.core.durable().freeze(), simulation.rig.core.log().volatile().freeze()] {
         frozen.bodies(&mut |owner, body| all.push(LiveBody { owner, body }));
     }
     all.sort_by_key(|s| (s.body.block, s.body.offset));
-    life.rig.core.start_relocation(all.into_iter().skip(skip).step_by(3).collect());
-    while life.rig.core.is_relocating() {
-        life.step(&ModelCommand::Wait(1)).expect("waited");
+    simulation.rig.core.start_relocation(all.into_iter().skip(skip).step_by(3).collect());
+    while simulation.rig.core.is_relocating() {
+        simulation.step(&ModelCommand::Wait(1)).expect("waited");
         std::thread::yield_now();
     }
 }
@@ -39,30 +39,37 @@ fn relocate_some(life: &mut Life, skip: usize) {
 fn snapshots_match_the_state_and_relocation_preserves_bodies() {
     let (mut compared, mut moved) = (0, 0);
     for seed in 700..704 {
-        let mut random = Random::new(seed);
-        let mut life = Life::new(ROOMS[(seed % 4) as usize]).expect("started");
+        let mut generator = Generator::new(seed);
+        let mut simulation = Simulation::new(BUDGETS[(seed % 4) as usize]).expect("started");
         for index in 0..COMMANDS {
-            let command = random.command();
-            if let Err(error) = life.step(&command) {
-                panic!("seed {seed}, command {index} {command:?}: {error}\n{}", life.model.picture());
+            let command = generator.command();
+            if let Err(error) = simulation.step(&command) {
+                panic!(
+                    "seed {seed}, command {index} {command:?}: {error}\n{}",
+                    simulation.model.describe_queues()
+                );
             }
             if index % 60 != 59 {
                 continue;
             }
-            release(&mut life);
+            release(&mut simulation);
             if index % 180 == 179 {
-                relocate_some(&mut life, index % 3);
-                release(&mut life);
-                let metrics = &life.rig.shared().metrics;
+                relocate_some(&mut simulation, index % 3);
+                release(&mut simulation);
+                let metrics = &simulation.rig.shared().metrics;
                 moved += metrics.survivors.load(std::sync::atomic::Ordering::Relaxed);
             }
-            let core = &life.rig.core;
-            let log = load(&*life.rig.store, ShardId(0)).expect("recovery failed").state.content_hash();
+            let core = &simulation.rig.core;
+            let log = load(&*simulation.rig.store, ShardId(0)).expect("recovery failed").state.content_hash();
             assert_eq!(log, core.durable().content_hash(), "seed {seed}, command {index}: the log");
             let frozen = core.durable().freeze();
             frozen.bodies(&mut |owner, body| {
-                let read =
-                    life.rig.store.fetch(ShardId(0), &[body]).remove(0).expect("a live body is missing");
+                let read = simulation
+                    .rig
+                    .store
+                    .fetch(ShardId(0), &[body])
+                    .remove(0)
+                    .expect("a live body is missing");
                 assert!(Frame::parse(read, &FrameLimits::GATEWAY).is_ok(), "{owner:?} is not a valid frame");
             });
             if !core.has_work() {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::{Group, GroupKey, MemberKey};
 use crate::limits::GROUP_GAP_MAX;
-use crate::tests::model::consumer::{Terms, terms_of};
+use crate::tests::model::consumer::{DeliveryOptions, options_of};
 use crate::tests::model::driver::text;
 use crate::tests::model::{Lease, Model};
 use crate::types::group::Distribution;
@@ -15,7 +15,7 @@ use crate::types::name::Name;
 impl Model {
     /// Returns an event's index in `Model::events`.
     pub(super) fn event_index(&self, topic: &Name, offset: u64) -> Option<usize> {
-        let topic = self.world.topics.get(topic)?;
+        let topic = self.state.topics.get(topic)?;
         topic.events.get(usize::try_from(offset.checked_sub(topic.first())?).ok()?).copied()
     }
 
@@ -54,18 +54,18 @@ impl Model {
         &mut self,
         key: &GroupKey,
         member_key: MemberKey,
-        terms: Terms,
+        options: DeliveryOptions,
         delivery: &Delivery,
     ) -> Result<(), String> {
         let now = self.now;
-        let group = Rc::clone(self.world.groups.get(key).ok_or("the group does not exist")?);
+        let group = Rc::clone(self.state.groups.get(key).ok_or("the group does not exist")?);
         let Position::Queue(seq) = delivery.position else {
             return Err("expected a queue position".to_owned());
         };
         let offset = seq.0;
         let index = self.event_index(&key.0, offset).ok_or(format!("event {offset} is not retained"))?;
         let event = &self.events[index];
-        if self.lo(event.gate) > self.synced || self.lo(group.gate) > self.synced {
+        if self.earliest_lsn(event.gate) > self.synced || self.earliest_lsn(group.gate) > self.synced {
             return Err(format!("event {offset} is delivered before it is durable"));
         }
         if !group.is_ready(offset, now.wall_ms) {
@@ -93,7 +93,7 @@ impl Model {
                 delivery.redelivered, group.redelivered_below, group.high_water
             ));
         }
-        if delivery.token.is_some() != (terms.tokens && !terms.auto_ack) {
+        if delivery.token.is_some() != (options.tokens && !options.auto_ack) {
             return Err(format!("token {:?}", delivery.token));
         }
         if delivery.origin.name != key.0 || delivery.origin.seq != offset {
@@ -107,7 +107,7 @@ impl Model {
         }
         self.check_distribution(&group, member_key, offset)?;
         let (sticky, pass) = (self.key_of(&group, offset), self.pass());
-        let deadline_ms = terms.lease_ms.map(|lease| now.mono_ms + lease);
+        let deadline_ms = options.lease_ms.map(|lease| now.mono_ms + lease);
         let lease =
             Lease { connection: member_key.0, consumer: member_key.1, deadline_ms, token: delivery.token };
         let redelivered = delivery.redelivered;
@@ -118,12 +118,12 @@ impl Model {
         }
         group.high_water = group.high_water.max(offset + 1);
         group.delivered_below = group.delivered_below.max(offset + 1);
-        if terms.auto_ack {
+        if options.auto_ack {
             group.settle(&[offset]);
         } else {
             group.leases.insert(offset, lease);
         }
-        self.met(if redelivered { "group event redelivered" } else { "group event delivered" });
+        self.cover(if redelivered { "group event redelivered" } else { "group event delivered" });
         Ok(())
     }
 
@@ -138,14 +138,14 @@ impl Model {
         is_cold: bool,
     ) -> Result<(), String> {
         let fetch = &waiter.fetch;
-        let (before, terms) = (self.world.clone(), terms_of(fetch));
+        let (before, options) = (self.state.clone(), options_of(fetch));
         for delivery in messages {
-            if let Err(error) = self.accept_group_delivery(key, (id, fetch.consumer), terms, delivery) {
-                self.world = before;
+            if let Err(error) = self.accept_group_delivery(key, (id, fetch.consumer), options, delivery) {
+                self.state = before;
                 return Err(error);
             }
         }
-        let group = &self.world.groups[key];
+        let group = &self.state.groups[key];
         let timed_out = messages.is_empty() && waiter.deadline_ms < self.now.mono_ms;
         let fewer = messages.len() < fetch.max as usize && group.is_balanced() && !timed_out;
         let error = match self.deliverable_event(group, |member| *member == (id, fetch.consumer)) {
@@ -157,14 +157,14 @@ impl Model {
                 Some("empty reply before the deadline".to_owned())
             }
             // The count may predate a retention sweep, so only an upper bound is checked.
-            _ if remaining > self.world.topics[&key.0].next => Some(format!("{remaining} remaining")),
+            _ if remaining > self.state.topics[&key.0].next => Some(format!("{remaining} remaining")),
             _ => None,
         };
         if let Some(error) = error {
-            self.world = before;
+            self.state = before;
             return Err(error);
         }
-        self.met(if messages.is_empty() { "an empty pull of a group" } else { "pulled from a group" });
+        self.cover(if messages.is_empty() { "an empty pull of a group" } else { "pulled from a group" });
         Ok(())
     }
 
@@ -210,13 +210,13 @@ impl Model {
                         "event {offset} of key {key} went to {member_key:?}, {owner:?} has that key"
                     ));
                 }
-                self.met("a sticky event");
+                self.cover("a sticky event");
             }
             Distribution::Filtered => {
                 if !self.matches_any_filter(group, offset, group.pass_members.get(&member_key).into_iter()) {
                     return Err(format!("event {offset} does not match the member's filter"));
                 }
-                self.met("a filtered event");
+                self.cover("a filtered event");
             }
         }
         Ok(())
@@ -228,12 +228,15 @@ impl Model {
         group: &Group,
         is_available: impl Fn(&MemberKey) -> bool,
     ) -> Option<u64> {
-        let topic =
-            self.world.topics.get(&group.spec.topic).filter(|_| self.hi(group.gate) <= self.durable)?;
+        let topic = self
+            .state
+            .topics
+            .get(&group.spec.topic)
+            .filter(|_| self.latest_lsn(group.gate) <= self.durable)?;
         let end = topic.next.min(group.floor + GROUP_GAP_MAX);
         let durable = |offset: &u64| {
             let index = self.event_index(&group.spec.topic, *offset);
-            index.is_some_and(|index| self.hi(self.events[index].gate) <= self.durable)
+            index.is_some_and(|index| self.latest_lsn(self.events[index].gate) <= self.durable)
         };
         let has_recipient = |offset: &u64| {
             let eligible = group
@@ -260,7 +263,7 @@ impl Model {
         if !self.is_open() {
             return Ok(());
         }
-        for (key, group) in &self.world.groups {
+        for (key, group) in &self.state.groups {
             let waits = |member_key: &MemberKey| {
                 let pulls = |w: &&crate::tests::model::Waiter| {
                     w.connection == member_key.0 && w.fetch.consumer == member_key.1
@@ -275,7 +278,7 @@ impl Model {
                 waits(member_key)
                     || consumer.is_some_and(|(connection, consumer)| {
                         self.can_take(member_key.0, member_key.1, consumer)
-                            && (!self.is_tight || !connection.awaits_pulls())
+                            && (!self.is_constrained || !connection.awaits_pulls())
                     })
             };
             let enough = match group.is_balanced() {

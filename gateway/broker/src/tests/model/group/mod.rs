@@ -12,7 +12,7 @@ use std::rc::Rc;
 pub(crate) use reconcile::StoredGroup;
 
 use super::topic::Topic;
-use super::{Answered, Gate, Lease, Model, Waiter};
+use super::{ExpectedReply, Gate, Lease, Model, Waiter};
 use crate::shard::queue::Recipient;
 use crate::types::group::{Distribution, Filter, GroupCounts, GroupSpec, GroupStart, KeySource, Member};
 use crate::types::ids::{ConnectionId, ConsumerId};
@@ -208,31 +208,31 @@ pub(super) fn start_offset(topic: &Topic, model: &Model, start: GroupStart) -> u
 
 impl Model {
     pub(super) fn group_mut(&mut self, key: &GroupKey) -> Option<&mut Group> {
-        self.world.groups.get_mut(key).map(Rc::make_mut)
+        self.state.groups.get_mut(key).map(Rc::make_mut)
     }
 
     pub(super) fn group_keys(&self) -> Vec<GroupKey> {
-        self.world.groups.keys().cloned().collect()
+        self.state.groups.keys().cloned().collect()
     }
 
     /// Finds a group by the incarnation that a consumer or pull refers to.
     pub(super) fn group_of(&self, incarnation: u64) -> Option<GroupKey> {
-        self.world
+        self.state
             .groups
             .iter()
             .find(|(_, group)| group.incarnation == incarnation)
             .map(|(key, _)| key.clone())
     }
 
-    pub(super) fn declare_group(&mut self, spec: &GroupSpec) -> (Gate, Answered) {
+    pub(super) fn declare_group(&mut self, spec: &GroupSpec) -> (Gate, ExpectedReply) {
         let key = (spec.topic.clone(), spec.name.clone());
-        if let Some(group) = self.world.groups.get(&key) {
+        if let Some(group) = self.state.groups.get(&key) {
             return match group.spec.check_equal(spec) {
-                Ok(()) => (Gate::Free, Answered::Group),
-                Err(_) => (Gate::Free, Answered::Because("inequivalent")),
+                Ok(()) => (Gate::Free, ExpectedReply::Group),
+                Err(_) => (Gate::Free, ExpectedReply::Error("inequivalent")),
             };
         }
-        if !self.world.topics.contains_key(&spec.topic) {
+        if !self.state.topics.contains_key(&spec.topic) {
             self.make_topic(crate::types::definition::TopicSpec {
                 name: spec.topic.clone(),
                 age_ms_max: None,
@@ -240,27 +240,27 @@ impl Model {
             });
         }
         let floor =
-            self.world.topics.get(&spec.topic).map_or(0, |topic| start_offset(topic, self, spec.start));
+            self.state.topics.get(&spec.topic).map_or(0, |topic| start_offset(topic, self, spec.start));
         let group = Group::new(spec.clone(), self.uid(), floor, Gate::Logged(self.pass()));
-        self.world.groups.insert(key, Rc::new(group));
-        (Gate::Logged(self.pass()), Answered::Group)
+        self.state.groups.insert(key, Rc::new(group));
+        (Gate::Logged(self.pass()), ExpectedReply::Group)
     }
 
-    pub(super) fn delete_group(&mut self, topic: &Name, name: &Name) -> (Gate, Answered) {
+    pub(super) fn delete_group(&mut self, topic: &Name, name: &Name) -> (Gate, ExpectedReply) {
         let key = (topic.clone(), name.clone());
-        let Some(lag) = self.world.groups.get(&key).map(|group| self.lag(group)) else {
-            return (Gate::Free, Answered::Because("not found"));
+        let Some(lag) = self.state.groups.get(&key).map(|group| self.lag(group)) else {
+            return (Gate::Free, ExpectedReply::Error("not found"));
         };
         let order = self.uid();
         self.drop_group(&key, order);
-        (Gate::Logged(self.pass()), Answered::Removed(lag))
+        (Gate::Logged(self.pass()), ExpectedReply::Removed(lag))
     }
 
     fn drop_group(&mut self, key: &GroupKey, order: u64) {
-        let Some(incarnation) = self.world.groups.get(key).map(|group| group.incarnation) else { return };
-        self.end_takers_of(incarnation, order);
-        self.world.groups.remove(key);
-        self.forget_holders();
+        let Some(incarnation) = self.state.groups.get(key).map(|group| group.incarnation) else { return };
+        self.cancel_consumers_of(incarnation, order);
+        self.state.groups.remove(key);
+        self.remove_idle_holders();
     }
 
     /// Removes the groups of a deleted topic.
@@ -271,10 +271,12 @@ impl Model {
         }
     }
 
-    pub(super) fn seek_group(&mut self, topic: &Name, name: &Name, to: GroupStart) -> (Gate, Answered) {
+    pub(super) fn seek_group(&mut self, topic: &Name, name: &Name, to: GroupStart) -> (Gate, ExpectedReply) {
         let key = (topic.clone(), name.clone());
-        let floor = self.world.topics.get(topic).map_or(0, |topic| start_offset(topic, self, to));
-        let Some(group) = self.group_mut(&key) else { return (Gate::Free, Answered::Because("not found")) };
+        let floor = self.state.topics.get(topic).map_or(0, |topic| start_offset(topic, self, to));
+        let Some(group) = self.group_mut(&key) else {
+            return (Gate::Free, ExpectedReply::Error("not found"));
+        };
         group.floor = floor;
         group.settled.clear();
         group.failed.clear();
@@ -284,13 +286,13 @@ impl Model {
         group.refusals.clear();
         group.owners.clear();
         group.redelivered_below = group.redelivered_below.max(group.delivered_below);
-        self.forget_holders();
-        (Gate::Logged(self.pass()), Answered::Group)
+        self.remove_idle_holders();
+        (Gate::Logged(self.pass()), ExpectedReply::Group)
     }
 
     /// Returns the number of events that a group has not settled.
     pub(crate) fn lag(&self, group: &Group) -> u64 {
-        let next = self.world.topics.get(&group.spec.topic).map_or(0, |topic| topic.next);
+        let next = self.state.topics.get(&group.spec.topic).map_or(0, |topic| topic.next);
         next.saturating_sub(group.floor).saturating_sub(group.settled.len() as u64)
     }
 
@@ -301,18 +303,23 @@ impl Model {
             let lost = group.counts.lost;
             group.retain(first);
             if group.counts.lost > lost {
-                self.met("group lost events to retention");
+                self.cover("group lost events to retention");
             }
         }
     }
 
-    pub(super) fn consume_group(&mut self, id: ConnectionId, consume: &Consume, member: &Member) -> Answered {
+    pub(super) fn consume_group(
+        &mut self,
+        id: ConnectionId,
+        consume: &Consume,
+        member: &Member,
+    ) -> ExpectedReply {
         let key = (consume.queue.clone(), member.group.clone());
-        let Some(group) = self.world.groups.get(&key) else { return Answered::Because("not found") };
+        let Some(group) = self.state.groups.get(&key) else { return ExpectedReply::Error("not found") };
         let (incarnation, lease_ms) = (group.incarnation, group.spec.lease_ms);
         let consume = Consume { lease_ms: consume.lease_ms.or(lease_ms), ..consume.clone() };
         let answer = self.start_consumer(id, &consume, incarnation);
-        if answer == Answered::Done {
+        if answer == ExpectedReply::Done {
             self.join_group(&key, (id, consume.consumer), member);
         }
         answer
@@ -337,8 +344,8 @@ impl Model {
         member: &Member,
     ) {
         let key = (fetch.queue.clone(), member.group.clone());
-        let Some(group) = self.world.groups.get(&key) else {
-            let reply = super::What::Reply(request, Answered::Because("not found"), None);
+        let Some(group) = self.state.groups.get(&key) else {
+            let reply = super::ExpectedEffect::Reply(request, ExpectedReply::Error("not found"), None);
             return self.expect(id, Gate::Free, reply);
         };
         let (incarnation, lease_ms) = (group.incarnation, group.spec.lease_ms);
@@ -351,7 +358,7 @@ impl Model {
     /// Removes the members that have neither an active consumer nor a waiting pull.
     pub(super) fn remove_idle_members(&mut self) {
         let mut departed = Vec::new();
-        for (key, group) in &self.world.groups {
+        for (key, group) in &self.state.groups {
             for member_key in group.members.keys() {
                 let consumer =
                     self.connections.get(&member_key.0).and_then(|c| c.consumers.get(&member_key.1));
@@ -375,7 +382,7 @@ impl Model {
     }
 
     pub(super) fn forget_group_refusals(&mut self, recipient: Recipient) {
-        for group in self.world.groups.values_mut().filter(|group| !group.refusals.is_empty()) {
+        for group in self.state.groups.values_mut().filter(|group| !group.refusals.is_empty()) {
             Rc::make_mut(group).refusals.retain(|(_, other)| *other != recipient);
         }
     }
@@ -394,14 +401,14 @@ impl Model {
     pub(super) fn tick_groups(&mut self, until_ms: u64) {
         let mono_ms = self.now.mono_ms.min(until_ms);
         for key in self.group_keys() {
-            let due: Vec<u64> = self.world.groups[&key]
+            let due: Vec<u64> = self.state.groups[&key]
                 .leases
                 .iter()
                 .filter(|(_, lease)| lease.deadline_ms.is_some_and(|due| due <= mono_ms))
                 .map(|(offset, _)| *offset)
                 .collect();
             if !due.is_empty() {
-                self.met("group lease expired");
+                self.cover("group lease expired");
                 self.fail_group(&key, &due, Some(0));
             }
         }
@@ -410,10 +417,10 @@ impl Model {
     /// Returns the monotonic times of all pending lease expiries, retries and TTLs.
     pub(super) fn groups_due(&self) -> impl Iterator<Item = u64> + '_ {
         let now = self.now;
-        self.world.groups.values().flat_map(move |group| {
+        self.state.groups.values().flat_map(move |group| {
             let retries = group.failed.values().map(|w| w.latest_ms).filter(move |due| *due > now.wall_ms);
             let retries = retries.map(move |due| now.mono_ms + due - now.wall_ms);
-            let topic = self.world.topics.get(&group.spec.topic);
+            let topic = self.state.topics.get(&group.spec.topic);
             let events =
                 topic.into_iter().flat_map(|topic| &topic.events).map(|index| &self.events[*index].envelope);
             let expiries = events

@@ -40,7 +40,7 @@ impl Model {
     ) -> Result<(), String> {
         for (topic, envelope, body) in arrived {
             let matching = self.group_keys().into_iter().find_map(|key| {
-                let group = &self.world.groups[&key];
+                let group = &self.state.groups[&key];
                 let is_match = group.spec.dead_letter_topic.as_ref() == Some(&topic);
                 let is_settled =
                     |offset: &u64| actual.get(&key).is_some_and(|actual| actual.is_settled(*offset));
@@ -61,7 +61,7 @@ impl Model {
             let Some((key, offset, envelope, frame)) = matching else {
                 return Err(format!("unexpected dead letter in '{topic}': {envelope:?}"));
             };
-            if !self.world.topics.contains_key(&topic) {
+            if !self.state.topics.contains_key(&topic) {
                 self.make_topic(TopicSpec { name: topic.clone(), age_ms_max: None, bytes_max: None });
             }
             for queue in self.queues_of(&envelope, &frame) {
@@ -78,14 +78,14 @@ impl Model {
                 group.dead_letters.remove(&offset);
                 group.counts.dead_lettered += group.settle(&[offset]);
             }
-            self.met("an event was dead-lettered");
+            self.cover("an event was dead-lettered");
         }
         Ok(())
     }
 
     /// Returns the envelope and frame of the dead letter for an event.
     fn dead_letter_of(&self, key: &GroupKey, offset: u64) -> Option<(Envelope, Frame)> {
-        let group = &self.world.groups[key];
+        let group = &self.state.groups[key];
         let event = &self.events[self.event_index(&key.0, offset)?];
         let (reason, target) = (*group.dead_letters.get(&offset)?, group.spec.dead_letter_topic.clone()?);
         let mut envelope = event.envelope.clone();
@@ -114,8 +114,8 @@ impl Model {
     /// Checks the broker's state of a group, and copies its expiries, skips and retry times.
     pub(crate) fn reconcile_group(&mut self, key: &GroupKey, actual: &StoredGroup) -> Result<(), String> {
         let mismatch = |reason: String| Err(format!("group {key:?}: {reason}, {actual:?}"));
-        let Some(group) = self.world.groups.get(key) else { return mismatch("not in the model".to_owned()) };
-        let topic = self.world.topics.get(&key.0).ok_or("a group without a topic")?;
+        let Some(group) = self.state.groups.get(key) else { return mismatch("not in the model".to_owned()) };
+        let topic = self.state.topics.get(&key.0).ok_or("a group without a topic")?;
         let (mut expired, mut skipped) = (Vec::new(), Vec::new());
         for offset in group.floor..topic.next.max(actual.floor) {
             match (group.is_open(offset), actual.is_settled(offset)) {
@@ -147,10 +147,10 @@ impl Model {
             }
         }
         if !expired.is_empty() {
-            self.met("events of a group expired");
+            self.cover("events of a group expired");
         }
         if !skipped.is_empty() {
-            self.met("events matched no filter");
+            self.cover("events matched no filter");
         }
         let last = expired.iter().chain(&skipped).max().copied();
         let Some(group) = self.group_mut(key) else { return Ok(()) };

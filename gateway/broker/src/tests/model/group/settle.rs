@@ -11,7 +11,7 @@ impl Model {
     /// Resolves a lease to a group and offsets. Returns `None` if it does not belong to a group.
     pub(crate) fn group_leases(&self, id: ConnectionId, lease: &Lease) -> Option<(GroupKey, Vec<u64>)> {
         match lease {
-            Lease::Token(token) => self.world.groups.iter().find_map(|(key, group)| {
+            Lease::Token(token) => self.state.groups.iter().find_map(|(key, group)| {
                 let matching = group.leases.iter().find(|(_, lease)| lease.token == Some(*token))?;
                 Some((key.clone(), vec![*matching.0]))
             }),
@@ -55,7 +55,7 @@ impl Model {
                     lease.deadline_ms = Some(mono_ms + lease_ms);
                 }
             }
-            self.met("extended in a group");
+            self.cover("extended in a group");
             return Ok(count);
         }
         match outcome {
@@ -64,11 +64,11 @@ impl Model {
                     group.leases.remove(offset);
                 }
                 group.settle(offsets);
-                self.met("acked in a group");
+                self.cover("acked in a group");
             }
             Outcome::Reject => {
                 self.dead_letter_events(key, offsets, DeathReason::Rejected);
-                self.met("rejected in a group");
+                self.cover("rejected in a group");
             }
             Outcome::Requeue { delay_ms: 0 } => self.fail_group(key, offsets, None),
             Outcome::Requeue { delay_ms } => self.fail_group(key, offsets, Some(delay_ms)),
@@ -97,12 +97,12 @@ impl Model {
 
     /// Makes a leased event ready for every member except its holder.
     fn refuse_event(&mut self, key: &GroupKey, offset: u64) {
-        let lease = &self.world.groups[key].leases[&offset];
+        let lease = &self.state.groups[key].leases[&offset];
         let recipient = self.recipient(lease.connection, lease.consumer);
         let group = self.group_mut(key).expect("group exists");
         group.leases.remove(&offset);
         group.refusals.insert((offset, recipient));
-        self.met("group event refused");
+        self.cover("group event refused");
     }
 
     /// Counts failed deliveries. The events wait for `wait_ms` or, if it is `None`, for the group's backoff.
@@ -137,7 +137,7 @@ impl Model {
                 RetryWindow { attempts, earliest_ms: deadline(min), latest_ms: deadline(max) },
             );
         }
-        self.met("failed in a group");
+        self.cover("failed in a group");
         self.dead_letter_events(key, &exhausted, DeathReason::DeliveryLimit);
     }
 
@@ -148,7 +148,7 @@ impl Model {
             return;
         }
         let is_dead_letter_topic =
-            self.world.groups.values().any(|group| group.spec.dead_letter_topic.as_ref() == Some(&key.0));
+            self.state.groups.values().any(|group| group.spec.dead_letter_topic.as_ref() == Some(&key.0));
         for offset in offsets {
             let nested = is_dead_letter_topic
                 && self
@@ -161,10 +161,10 @@ impl Model {
             }
             if nested {
                 group.counts.dropped_nested += group.settle(&[*offset]);
-                self.met("nested dead letter dropped");
+                self.cover("nested dead letter dropped");
             } else if group.spec.dead_letter_topic.is_none() {
                 group.counts.dropped += group.settle(&[*offset]);
-                self.met("event dropped without a dead-letter topic");
+                self.cover("event dropped without a dead-letter topic");
             } else {
                 group.dead_letters.insert(*offset, reason);
             }
@@ -181,10 +181,10 @@ impl Model {
                 };
                 group.leases.iter().filter(|(_, lease)| matches(lease)).map(|(offset, _)| *offset).collect()
             };
-            let offsets = leased_offsets(&self.world.groups[&key]);
+            let offsets = leased_offsets(&self.state.groups[&key]);
             if !offsets.is_empty() {
                 count += offsets.len() as u64;
-                self.met("leases of a group returned");
+                self.cover("leases of a group returned");
                 self.fail_group(&key, &offsets, Some(0));
             }
         }
@@ -196,7 +196,7 @@ impl Model {
         &self,
         id: ConnectionId,
     ) -> Vec<(ConsumerId, Seq, Option<crate::types::ids::Token>)> {
-        let leases = self.world.groups.values().flat_map(|group| &group.leases);
+        let leases = self.state.groups.values().flat_map(|group| &group.leases);
         let held = leases.filter(|(_, lease)| lease.connection == id);
         held.map(|(offset, lease)| (lease.consumer, Seq(*offset), lease.token)).collect()
     }

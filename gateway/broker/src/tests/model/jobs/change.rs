@@ -20,7 +20,7 @@ impl Model {
     pub(super) fn change_job(&mut self, id: &JobId, token: Option<Token>, change: &JobChange) -> JobResult {
         let next = self.update_target(id);
         let id = if matches!(change, JobChange::Message(_)) { &next } else { id };
-        let job = Rc::clone(self.world.jobs.all.get(id).ok_or("unknown job")?);
+        let job = Rc::clone(self.state.jobs.all.get(id).ok_or("unknown job")?);
         let (state, now_ms) = (self.job_state(&job), self.now.wall_ms);
         let expected = job.attempt.as_ref().and_then(|attempt| attempt.token);
         let needs_token = matches!(
@@ -95,7 +95,7 @@ impl Model {
             }
             _ => return Err("wrong state"),
         }
-        self.met(match change {
+        self.cover(match change {
             JobChange::Cancel => "a job was cancelled",
             JobChange::Promote => "a job was promoted",
             JobChange::Requeue => "a job was queued again",

@@ -25,7 +25,9 @@ impl Model {
             Some(ChildEnd { id: JobId::clone(child), queue, outcome })
         };
         let mut outcomes: Vec<ChildEnd> = self.links_of(id).needs.iter().filter_map(end).collect();
-        let Some(JobReply::Children(actual)) = &self.said else { return Err("expected a Children reply") };
+        let Some(JobReply::Children(actual)) = &self.shard_reply else {
+            return Err("expected a Children reply");
+        };
         let mut sorted = actual.clone();
         sorted.sort_by(|a, b| a.id.cmp(&b.id));
         outcomes.sort_by(|a, b| a.id.cmp(&b.id));
@@ -38,14 +40,14 @@ impl Model {
             return Err("own parent");
         }
         let listed = self.links_of(parent).link_to(child).filter(|link| link.is_child).cloned();
-        let Some(entry) = self.world.jobs.all.get(child).cloned() else {
+        let Some(entry) = self.state.jobs.all.get(child).cloned() else {
             return if listed.is_some_and(|link| link.is_over) {
                 Ok(JobReply::Done)
             } else {
                 Err("no child")
             };
         };
-        let queue = self.world.jobs.all.get(parent).ok_or("no parent")?.job.queue.clone();
+        let queue = self.state.jobs.all.get(parent).ok_or("no parent")?.job.queue.clone();
         let existing = self.links_of(child).parent;
         if existing.is_some_and(|(owner, queue)| owner != *parent && queue.is_some()) {
             return Err("child has another parent");
@@ -63,16 +65,16 @@ impl Model {
             let error = entry.job.failures.last().and_then(|failure| failure.error.clone());
             self.on_child_failed(child, &entry.job.queue, &links, error);
         }
-        self.met("child attached");
+        self.cover("child attached");
         Ok(JobReply::Done)
     }
 
     /// Detaches a child if its parent is waiting for it.
     pub(super) fn detach_child(&mut self, child: &JobId) -> JobResult {
-        let is_open = self.world.jobs.all.get(child).ok_or("unknown job")?.job.phase.is_open();
+        let is_open = self.state.jobs.all.get(child).ok_or("unknown job")?.job.phase.is_open();
         let (parent, _) = self.links_of(child).parent.ok_or("parentless")?;
         let is_suspended =
-            self.world.jobs.all.get(&parent).is_some_and(|p| p.job.phase == JobPhase::Dependent);
+            self.state.jobs.all.get(&parent).is_some_and(|p| p.job.phase == JobPhase::Dependent);
         if !is_open
             || !is_suspended
             || !self.links_of(&parent).link_to(child).is_some_and(|link| link.is_awaited)
@@ -85,18 +87,18 @@ impl Model {
         links.needs.retain(|(target, _)| target != child);
         links.is_changed = true;
         self.resume_if_ready(&parent);
-        self.met("child detached");
+        self.cover("child detached");
         Ok(JobReply::Count(1))
     }
 
     /// Removes the children that are neither active nor finished.
     pub(super) fn remove_children(&mut self, parent: &JobId) -> JobResult {
         for id in self.links_of(parent).ids(|link| link.is_child) {
-            let pending = self.world.jobs.all.get(&id).filter(|entry| entry.is_pending());
+            let pending = self.state.jobs.all.get(&id).filter(|entry| entry.is_pending());
             if let Some(queue) = pending.map(|entry| entry.job.queue.clone()) {
                 self.remove_job(&id);
                 self.expect_job_event(&queue, Some(&id), &JobEventKind::Removed);
-                self.met("a child was removed");
+                self.cover("a child was removed");
             }
         }
         Ok(JobReply::Done)

@@ -23,7 +23,7 @@ impl Model {
 
     pub(super) fn dlq_stats(&self, queue: &Name) -> DeadFigures {
         let policy = self.settings_of(queue).policy;
-        let dead: Vec<_> = self.dlq_jobs(queue).iter().map(|id| &self.world.jobs.all[id]).collect();
+        let dead: Vec<_> = self.dlq_jobs(queue).iter().map(|id| &self.state.jobs.all[id]).collect();
         let mut by_reason: Vec<(JobReason, u64)> = Vec::new();
         for reason in dead.iter().map(|entry| reason(&entry.job)) {
             if by_reason.iter().all(|(existing, _)| *existing != reason) {

@@ -25,7 +25,7 @@ impl Model {
             JobEventKind::Pushed | JobEventKind::Failed { .. } => Gate::Logged(pass),
             _ => Gate::Behind(pass),
         };
-        self.news.push(ExpectedJobEvent {
+        self.job_events.push(ExpectedJobEvent {
             queue: queue.clone(),
             id: id.cloned(),
             kind: format!("{kind:?}"),
@@ -37,32 +37,35 @@ impl Model {
     pub(crate) fn accept_job_event(&mut self, event: &JobEvent) -> Result<(), String> {
         let actual = format!("{:?} of {:?} in {}", event.kind, event.id, event.queue);
         let is_match = |expected: &ExpectedJobEvent| expected.queue == event.queue && expected.id == event.id;
-        if !self.news.iter().any(is_match)
+        if !self.job_events.iter().any(is_match)
             && let Some(id) = &event.id
         {
             // The job was removed before any reply revealed its generated id.
             let is_unnamed = |id: &JobId| id.starts_with("unnamed ");
             let mut ids =
-                self.news.iter().filter(|expected| expected.queue == event.queue).flat_map(|n| &n.id);
+                self.job_events.iter().filter(|expected| expected.queue == event.queue).flat_map(|n| &n.id);
             let placeholder = ids.find(|id| is_unnamed(id)).cloned();
             placeholder.iter().for_each(|placeholder| self.rename_in_events(placeholder, id));
         }
-        let index =
-            self.news.iter().position(is_match).ok_or_else(|| format!("{actual}, which was not expected"))?;
-        let expected = self.news.remove(index);
+        let index = self
+            .job_events
+            .iter()
+            .position(is_match)
+            .ok_or_else(|| format!("{actual}, which was not expected"))?;
+        let expected = self.job_events.remove(index);
         if expected.kind != format!("{:?}", event.kind) {
             return Err(format!("{actual}, expected {}", expected.kind));
         }
-        if self.lo(expected.gate) > self.durable {
+        if self.earliest_lsn(expected.gate) > self.durable {
             return Err(format!("{actual} before it is durable"));
         }
-        self.met("job event received");
+        self.cover("job event received");
         Ok(())
     }
 
     /// Checks that the watcher has received every durable event.
     pub(crate) fn check_job_events_received(&self) -> Result<(), String> {
-        match self.news.iter().find(|expected| self.hi(expected.gate) <= self.durable) {
+        match self.job_events.iter().find(|expected| self.latest_lsn(expected.gate) <= self.durable) {
             Some(expected) => Err(format!("missing event {expected:?}")),
             None => Ok(()),
         }
@@ -70,7 +73,8 @@ impl Model {
 
     /// Replaces a placeholder id in the expected events.
     pub(super) fn rename_in_events(&mut self, placeholder: &JobId, id: &JobId) {
-        let matching = self.news.iter_mut().filter(|expected| expected.id.as_ref() == Some(placeholder));
+        let matching =
+            self.job_events.iter_mut().filter(|expected| expected.id.as_ref() == Some(placeholder));
         matching.for_each(|expected| expected.id = Some(JobId::clone(id)));
     }
 }

@@ -58,7 +58,7 @@ impl ModelJob {
 
 impl Model {
     pub(super) fn links_of(&self, id: &JobId) -> Links {
-        self.world.jobs.links.get(id).map(|links| (**links).clone()).unwrap_or_default()
+        self.state.jobs.links.get(id).map(|links| (**links).clone()).unwrap_or_default()
     }
 
     pub(super) fn links_mut(&mut self, id: &JobId) -> &mut Links {
@@ -68,7 +68,7 @@ impl Model {
 
     /// Returns a job's links as clients see them.
     pub(crate) fn describe_links(&self, id: &JobId) -> Option<JobTies> {
-        let links = self.world.jobs.links.get(id)?;
+        let links = self.state.jobs.links.get(id)?;
         let (parent, parent_queue) = links.parent.clone().unzip();
         Some(JobTies {
             parent,
@@ -82,7 +82,7 @@ impl Model {
 
     /// Creates the jobs of a flow atomically.
     pub(super) fn push_flow(&mut self, connection: ConnectionId, jobs: &[NewJob]) -> JobResult {
-        if jobs.iter().filter_map(|job| job.id.as_ref()).any(|id| self.world.jobs.all.contains_key(id)) {
+        if jobs.iter().filter_map(|job| job.id.as_ref()).any(|id| self.state.jobs.all.contains_key(id)) {
             return Err("exists");
         }
         self.check_links(jobs, true)?;
@@ -92,24 +92,24 @@ impl Model {
                 Ok(id) => created.push(id),
                 Err(error) => {
                     created.iter().for_each(|id| self.remove_job(id));
-                    self.met("a flow was refused half-way");
+                    self.cover("a flow was refused half-way");
                     return Err(error);
                 }
             }
         }
-        self.met("flow created");
+        self.cover("flow created");
         for (job, id) in jobs.iter().zip(&created) {
             self.expect_job_event(&job.queue, Some(id), &JobEventKind::Pushed);
         }
         let matches = |info: &JobInfo, id: &JobId| {
-            let entry = &self.world.jobs.all[id];
+            let entry = &self.state.jobs.all[id];
             let frame = self.frame_of(entry);
             info.job == entry.job
                 && info.state == self.job_state(entry)
                 && info.ties.as_deref() == self.describe_links(id).as_ref()
                 && frame.is_some_and(|frame| frame.as_bytes() == info.frame.as_bytes())
         };
-        match &self.said {
+        match &self.shard_reply {
             Some(JobReply::Jobs(actual))
                 if actual.len() == created.len()
                     && actual.iter().zip(&created).all(|(info, id)| matches(info, id)) =>
@@ -125,7 +125,7 @@ impl Model {
     pub(super) fn check_links(&self, jobs: &[NewJob], in_flow: bool) -> Result<(), &'static str> {
         let is_known = |id: &JobId| {
             let in_batch = jobs.iter().any(|job| job.id.as_ref() == Some(id));
-            in_batch || self.world.jobs.all.contains_key(id) || self.recent.removed.contains(id)
+            in_batch || self.state.jobs.all.contains_key(id) || self.recent.removed.contains(id)
         };
         for links in jobs.iter().map(|job| &job.ties) {
             if !links.needs.iter().all(is_known) {
@@ -141,16 +141,16 @@ impl Model {
     }
 
     pub(super) fn linkable(&self, id: &JobId) -> Result<&ModelJob, &'static str> {
-        let parent = self.world.jobs.all.get(id).ok_or("no parent")?;
+        let parent = self.state.jobs.all.get(id).ok_or("no parent")?;
         if parent.is_pending() { Ok(parent) } else { Err("not linkable") }
     }
 
     /// Creates a link to a job, which may already have completed.
     pub(super) fn resolve_link(&self, id: &JobId) -> Link {
-        let entry = self.world.jobs.all.get(id).filter(|entry| entry.job.phase == JobPhase::Completed);
+        let entry = self.state.jobs.all.get(id).filter(|entry| entry.job.phase == JobPhase::Completed);
         let result = entry.and_then(|entry| Some((entry.job.queue.clone(), entry.job.result.clone()?)));
         let end = result.map(|(queue, result)| (queue, ChildOutcome::Result(result)));
-        let was_removed = !self.world.jobs.all.contains_key(id) && self.recent.removed.contains(id);
+        let was_removed = !self.state.jobs.all.contains_key(id) && self.recent.removed.contains(id);
         Link { is_over: entry.is_some() || was_removed, end, ..Link::default() }
     }
 
@@ -166,7 +166,7 @@ impl Model {
         let placeholder = new.parent.as_ref().filter(|_| new.parent_queue.is_none());
         Some(Links {
             authorized_queue: placeholder
-                .and_then(|id| self.world.jobs.all.get(id))
+                .and_then(|id| self.state.jobs.all.get(id))
                 .map(|entry| entry.job.queue.clone()),
             parent: new.parent.clone().map(|id| (id, new.parent_queue.clone())),
             on_death: new.on_death,
@@ -180,10 +180,10 @@ impl Model {
         let parent = links.parent.clone();
         *self.links_mut(id) = links;
         if let (Some((parent, Some(_))), false) = (parent, in_flow)
-            && self.world.jobs.all.contains_key(&parent)
+            && self.state.jobs.all.contains_key(&parent)
         {
             self.link(&parent, id);
-            self.met("child added");
+            self.cover("child added");
         }
     }
 
@@ -194,7 +194,7 @@ impl Model {
         links.is_changed |= links.link_to(child).is_none();
         links.needs.retain(|(target, _)| target != child);
         links.needs.push((JobId::clone(child), link));
-        if is_open && self.world.jobs.all[parent].job.phase == JobPhase::Queued {
+        if is_open && self.state.jobs.all[parent].job.phase == JobPhase::Queued {
             self.suspend_job(parent);
         }
     }
@@ -237,13 +237,13 @@ impl Model {
         let state = if run_ms > now_ms { JobState::Delayed } else { ready_state(&entry.job) };
         record_state(&mut entry.job, state, now_ms);
         self.queue_job(id, run_ms);
-        self.met("job resumed");
+        self.cover("job resumed");
     }
 
     /// Updates every job that depends on a completed job.
     pub(super) fn resolve_dependents(&mut self, id: &JobId, queue: &Name, result: Option<&Bytes>) {
         let needs = |links: &Links| links.link_to(id).is_some_and(|link| !link.is_over);
-        let dependents = self.world.jobs.links.iter().filter(|(_, links)| needs(links));
+        let dependents = self.state.jobs.links.iter().filter(|(_, links)| needs(links));
         for dependent in dependents.map(|(dependent, _)| JobId::clone(dependent)).collect::<Vec<_>>() {
             let end = result.map(|result| (queue.clone(), ChildOutcome::Result(result.clone())));
             self.update_link(&dependent, id, |link| (link.is_over, link.end) = (true, end));
@@ -254,17 +254,17 @@ impl Model {
     /// Whether the job's parent has not been pushed yet. Such a job is not removed on completion.
     pub(super) fn awaits_parent(&self, id: &JobId) -> bool {
         let parent = self.links_of(id).parent;
-        parent.is_some_and(|(id, queue)| queue.is_none() && !self.world.jobs.all.contains_key(&id))
+        parent.is_some_and(|(id, queue)| queue.is_none() && !self.state.jobs.all.contains_key(&id))
     }
 
     /// Whether another job has an unresolved link to this one, even if it no longer waits for it.
     pub(super) fn has_dependents(&self, id: &JobId) -> bool {
-        self.world.jobs.links.values().any(|links| links.link_to(id).is_some_and(|link| !link.is_over))
+        self.state.jobs.links.values().any(|links| links.link_to(id).is_some_and(|link| !link.is_over))
     }
 
     /// Drops the child outcomes that a job has stored, once it has finished.
     pub(super) fn clear_child_outcomes(&mut self, id: &JobId) {
-        let has_ended = self.world.jobs.all.get(id).is_some_and(|entry| !entry.job.phase.is_open());
+        let has_ended = self.state.jobs.all.get(id).is_some_and(|entry| !entry.job.phase.is_open());
         if let Some(links) = self.jobs_mut().links.get_mut(id).filter(|_| has_ended) {
             Rc::make_mut(links).needs.iter_mut().for_each(|(_, link)| link.end = None);
         }
@@ -272,7 +272,7 @@ impl Model {
 
     /// Fails a job permanently, and its ancestors if their children's policies require it.
     pub(super) fn fail_permanently(&mut self, id: &JobId, started_ms: Option<u64>, remove: bool) {
-        let Some(entry) = self.world.jobs.all.get(id) else { return };
+        let Some(entry) = self.state.jobs.all.get(id) else { return };
         let (queue, links) = (entry.job.queue.clone(), self.links_of(id));
         let error = entry.job.failures.last().and_then(|failure| failure.error.clone());
         self.finish_failed(id, started_ms, remove);
@@ -288,7 +288,7 @@ impl Model {
         error: Option<Arc<str>>,
     ) {
         let Some((parent, named_queue)) = &links.parent else { return };
-        let Some(entry) = self.world.jobs.all.get(parent).filter(|parent| parent.is_pending()) else {
+        let Some(entry) = self.state.jobs.all.get(parent).filter(|parent| parent.is_pending()) else {
             return;
         };
         let (remove, home) = (entry.job.terms.remove_on_fail, entry.job.queue.clone());
@@ -298,14 +298,14 @@ impl Model {
         }
         let error = error.unwrap_or_else(|| Arc::from("unknown error"));
         match links.on_death {
-            ChildDeath::Unheard => return self.met("child failure not propagated"),
+            ChildDeath::Unheard => return self.cover("child failure not propagated"),
             ChildDeath::FailsParent => {
                 let failure = Failure::new(JobReason::Discarded, &format!("Child job {id} failed: {error}"));
                 let now_ms = self.now.wall_ms;
                 if let Some(parent) = self.job_mut(parent) {
                     record_failure(&mut parent.job, &failure, None, false, now_ms);
                 }
-                self.met("child failure propagated");
+                self.cover("child failure propagated");
                 self.fail_permanently(parent, None, remove);
                 let event = JobEventKind::Failed { error: failure.error, is_final: true };
                 return self.expect_job_event(&home, Some(parent), &event);
@@ -314,7 +314,7 @@ impl Model {
                 let end = Some((queue.clone(), ChildOutcome::Death(error)));
                 self.update_link(parent, id, |link| (link.is_over, link.end) = (true, end));
                 self.links_mut(parent).needs.iter_mut().for_each(|(_, link)| link.is_awaited = false);
-                self.met("parent continued after child failure");
+                self.cover("parent continued after child failure");
             }
             ChildDeath::Excused | ChildDeath::Forgotten => {
                 let keeps_error = links.on_death == ChildDeath::Excused;
@@ -322,7 +322,7 @@ impl Model {
                 self.update_link(parent, id, |link| {
                     (link.is_over, link.is_awaited, link.end) = (true, false, end);
                 });
-                self.met(if keeps_error { "child failure ignored" } else { "failed dependency removed" });
+                self.cover(if keeps_error { "child failure ignored" } else { "failed dependency removed" });
             }
         }
         self.resume_if_ready(parent);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{JobResult, Model};
-use crate::tests::model::{Gate, Message, Place, Queue};
+use crate::tests::model::{Gate, Message, MessageStatus, Queue};
 use crate::types::ids::ConnectionId;
 use crate::types::job_group::{
     JobChoice, JobGroup, JobGroupChange, JobGroupInfo, JobGroupRules, JobSource, NewGroup,
@@ -51,8 +51,8 @@ impl Model {
     /// Returns the messages that may be delivered next for `choice`. Ungrouped messages come first; otherwise
     /// the broker picks the group. `bound` selects the messages that may be visible, or those that must be.
     fn candidates(&self, queue: &Queue, choice: &JobChoice, bound: fn(&Self, Gate) -> u64) -> Vec<usize> {
-        let end = self.end_of_shown(queue, bound);
-        let is_available = |message: &Message| message.place == Place::Ready && message.uid < end;
+        let end = self.visible_end(queue, bound);
+        let is_available = |message: &Message| message.status == MessageStatus::Ready && message.uid < end;
         let ungrouped = queue.first(is_available).filter(|_| !matches!(choice.from, JobSource::Group(_)));
         if ungrouped.is_some() || choice.from == JobSource::NoGroup {
             return ungrouped.into_iter().collect();
@@ -75,17 +75,17 @@ impl Model {
 
     /// Returns the messages that the broker may deliver next for `choice`.
     pub(crate) fn next_for(&self, queue: &Queue, choice: &JobChoice) -> Vec<usize> {
-        match self.may_show(queue) {
-            true => self.candidates(queue, choice, Self::lo),
+        match self.may_deliver(queue) {
+            true => self.candidates(queue, choice, Self::earliest_lsn),
             false => Vec::new(),
         }
     }
 
     /// Whether the broker must deliver a message for `choice`.
     pub(crate) fn must_deliver_for(&self, queue: &Queue, choice: &JobChoice) -> bool {
-        self.hi(queue.gate) <= self.durable
-            && self.may_show(queue)
-            && !self.candidates(queue, choice, Self::hi).is_empty()
+        self.latest_lsn(queue.gate) <= self.durable
+            && self.may_deliver(queue)
+            && !self.candidates(queue, choice, Self::latest_lsn).is_empty()
             && self.limits_allow_delivery(queue)
     }
 
@@ -123,7 +123,7 @@ impl Model {
                 eligible.into_iter().filter_map(|index| queue.group_of(&queue.messages[index])).collect();
             turns.waiting.retain(|other, _| eligible.contains(other));
             for other in eligible.into_iter().filter(|other| *other != group) {
-                let ready = queue.in_group(other).filter(|message| message.place == Place::Ready);
+                let ready = queue.in_group(other).filter(|message| message.status == MessageStatus::Ready);
                 let ready: Vec<u64> = ready.map(|message| message.uid).collect();
                 // If all of a group's ready messages are new, it may have been empty in between.
                 let was_waiting = |existing: &Waiting| existing.ready.iter().any(|uid| ready.contains(uid));
@@ -152,7 +152,7 @@ impl Model {
     /// Whether a new job's group has reached its size limit.
     pub(super) fn is_group_full(&self, queue: &Name, group: &NewGroup) -> bool {
         let id = JobGroup::named(&group.name);
-        let count = self.world.queues.get(queue).map_or(0, |queue| queue.count_of(id));
+        let count = self.state.queues.get(queue).map_or(0, |queue| queue.count_of(id));
         group.max.is_some_and(|max| count >= max)
     }
 
@@ -178,13 +178,13 @@ impl Model {
         if rules != old {
             self.record_job_write();
             self.jobs_mut().queues.entry(queue.clone()).or_default().groups.insert(group, rules);
-            self.met("job group limits changed");
+            self.cover("job group limits changed");
         }
         Ok(JobReply::Count(u64::from(rules != old)))
     }
 
     pub(super) fn group_info(&self, name: &Name, group: JobGroup) -> JobGroupInfo {
-        let Some(queue) = self.world.queues.get(name) else { return JobGroupInfo::default() };
+        let Some(queue) = self.state.queues.get(name) else { return JobGroupInfo::default() };
         let (rules, now) = (self.group_rules(name, group), self.now);
         let window = queue.turns.windows.get(&group).filter(|window| window.end_ms > now.mono_ms);
         JobGroupInfo {
@@ -197,7 +197,7 @@ impl Model {
     }
 
     pub(super) fn count_grouped(&self, name: &Name) -> u64 {
-        let Some(queue) = self.world.queues.get(name) else { return 0 };
+        let Some(queue) = self.state.queues.get(name) else { return 0 };
         let is_available =
             |message: &&Message| queue.group_of(message).is_some() && message.lease().is_none();
         queue.messages.iter().filter(is_available).count() as u64

@@ -28,7 +28,7 @@ impl Model {
 
     /// Whether the queue's limits allow another delivery.
     pub(crate) fn limits_allow_delivery(&self, queue: &Queue) -> bool {
-        let Some(settings) = self.world.jobs.queues.get(&queue.spec.name) else { return true };
+        let Some(settings) = self.state.jobs.queues.get(&queue.spec.name) else { return true };
         let is_maxed = settings.rules.concurrency.is_some_and(|max| queue.unacked() >= u64::from(max));
         let is_spent = self.effective_rate(&settings.rules).is_some_and(|rate| {
             let bucket = queue.bucket.as_ref().filter(|bucket| bucket.rate == rate);
@@ -44,10 +44,10 @@ impl Model {
     pub(crate) fn count_delivery(&mut self, name: &Name) {
         let pass = self.pass();
         if let Some(queue) = self.queue_mut(name) {
-            queue.given = (pass, queue.given_in(pass) + 1);
+            queue.pass_deliveries = (pass, queue.delivered_in(pass) + 1);
         }
         let Some(rate) =
-            self.world.jobs.queues.get(name).and_then(|settings| self.effective_rate(&settings.rules))
+            self.state.jobs.queues.get(name).and_then(|settings| self.effective_rate(&settings.rules))
         else {
             return;
         };
@@ -59,7 +59,7 @@ impl Model {
         };
         bucket.full_ms = bucket.full_ms.max(mono_ms) + bucket.ms_per_token();
         queue.bucket = Some(bucket);
-        self.met("rate-limited delivery");
+        self.cover("rate-limited delivery");
     }
 
     pub(super) fn update_limits(
@@ -102,7 +102,7 @@ impl Model {
     }
 
     pub(super) fn limits_of(&self, name: &Name) -> JobLimits {
-        let Some(queue) = self.world.queues.get(name) else { return JobLimits::default() };
+        let Some(queue) = self.state.queues.get(name) else { return JobLimits::default() };
         let rules = self.settings_of(name).rules;
         let rate = self.effective_rate(&rules);
         JobLimits {

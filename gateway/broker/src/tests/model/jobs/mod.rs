@@ -31,7 +31,7 @@ pub(crate) use limits::Bucket;
 pub(crate) use push::{initial_job, job_queue};
 use stats::QueueStats;
 
-use super::{Answered, Gate, Model, Place, What};
+use super::{ExpectedEffect, ExpectedReply, Gate, MessageStatus, Model};
 use crate::limits::JOB_STEPS_MAX;
 use crate::schedule::Schedule;
 use crate::types::ids::{ConnectionId, RequestId, Token};
@@ -134,11 +134,11 @@ impl Model {
     pub(crate) fn job_of(&self, uid: u64) -> Option<JobId> {
         let is_match =
             |(_, entry): &(&JobId, &Rc<ModelJob>)| matches!(entry.body, Body::Queued(other) if other == uid);
-        self.world.jobs.all.iter().find(is_match).map(|(id, _)| JobId::clone(id))
+        self.state.jobs.all.iter().find(is_match).map(|(id, _)| JobId::clone(id))
     }
 
     fn jobs_mut(&mut self) -> &mut Jobs {
-        Rc::make_mut(&mut self.world.jobs)
+        Rc::make_mut(&mut self.state.jobs)
     }
 
     pub(crate) fn job_mut(&mut self, id: &str) -> Option<&mut ModelJob> {
@@ -152,14 +152,14 @@ impl Model {
 
     /// Returns the settings of a job queue.
     pub(crate) fn settings_of(&self, queue: &Name) -> QueueSettings {
-        self.world.jobs.queues.get(queue).cloned().unwrap_or_default()
+        self.state.jobs.queues.get(queue).cloned().unwrap_or_default()
     }
 
     /// Returns the delivery state of a queued job's message.
-    fn job_message_state(&self, entry: &ModelJob) -> Option<&Place> {
+    fn job_message_state(&self, entry: &ModelJob) -> Option<&MessageStatus> {
         let Body::Queued(uid) = entry.body else { return None };
-        let queue = self.world.queues.get(&entry.job.queue)?;
-        queue.messages.iter().find(|message| message.uid == uid).map(|message| &message.place)
+        let queue = self.state.queues.get(&entry.job.queue)?;
+        queue.messages.iter().find(|message| message.uid == uid).map(|message| &message.status)
     }
 
     pub(crate) fn frame_of(&self, entry: &ModelJob) -> Option<Frame> {
@@ -167,7 +167,7 @@ impl Model {
             Body::Archived(_, frame, _) => return Some(frame.clone()),
             Body::Queued(uid) => *uid,
         };
-        let queue = self.world.queues.get(&entry.job.queue)?;
+        let queue = self.state.queues.get(&entry.job.queue)?;
         queue.messages.iter().find(|message| message.uid == uid).map(|message| message.frame.clone())
     }
 
@@ -178,7 +178,7 @@ impl Model {
             (JobPhase::Failed, ..) => JobState::Failed,
             (JobPhase::Dependent, ..) => JobState::Dependent,
             (_, Some(_), _) => JobState::Active,
-            (_, _, Some(Place::Delayed(_))) => JobState::Delayed,
+            (_, _, Some(MessageStatus::Delayed(_))) => JobState::Delayed,
             _ if entry.job.terms.priority > 0 => JobState::Prioritized,
             _ => JobState::Waiting,
         }
@@ -200,11 +200,11 @@ impl Model {
             false => Gate::Logged(self.pass()),
         };
         let answer = match result {
-            Ok(reply) => Answered::Job(format!("{reply:?}")),
-            Err(error) => Answered::Because(error),
+            Ok(reply) => ExpectedReply::Job(format!("{reply:?}")),
+            Err(error) => ExpectedReply::Error(error),
         };
-        self.expect(id, gate, What::Reply(request_id, answer, None));
-        self.forget_holders();
+        self.expect(id, gate, ExpectedEffect::Reply(request_id, answer, None));
+        self.remove_idle_holders();
     }
 
     fn apply_job_request(&mut self, id: ConnectionId, request: &JobRequest) -> JobResult {
@@ -247,14 +247,14 @@ impl Model {
     /// Removes the jobs of messages that have left their queue.
     pub(super) fn remove_jobs_of(&mut self, uids: &[u64]) {
         let is_match = |entry: &ModelJob| matches!(entry.body, Body::Queued(uid) if uids.contains(&uid));
-        if self.world.jobs.all.values().any(|entry| is_match(entry)) {
+        if self.state.jobs.all.values().any(|entry| is_match(entry)) {
             self.jobs_mut().retain(|entry| !is_match(entry));
         }
     }
 
     /// Removes the jobs and settings of a deleted queue.
     pub(super) fn on_job_queue_deleted(&mut self, queue: &Name) {
-        let jobs = &self.world.jobs;
+        let jobs = &self.state.jobs;
         if jobs.queues.contains_key(queue) || jobs.all.values().any(|entry| entry.job.queue == *queue) {
             let jobs = self.jobs_mut();
             jobs.queues.remove(queue);
@@ -279,7 +279,7 @@ impl Model {
             .and_then(|queue| queue.messages.iter_mut().find(|message| message.uid == uid));
         if let Some(message) = message.filter(|_| run_ms > now.wall_ms) {
             Rc::make_mut(&mut message.envelope).deliver_at_ms = run_ms;
-            message.place = Place::Delayed(now.mono_ms + run_ms - now.wall_ms);
+            message.status = MessageStatus::Delayed(now.mono_ms + run_ms - now.wall_ms);
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{Body, JobResult, JobWait, Model, ModelJob, record_state, record_step};
 use crate::limits::{JOB_BACKOFF_MS_MAX, JOB_LOG_LINES_MAX, JOB_STEPS_MAX};
-use crate::tests::model::{Answered, Gate, What};
+use crate::tests::model::{ExpectedEffect, ExpectedReply, Gate};
 use crate::types::ids::{ConnectionId, RequestId, Token};
 use crate::types::job::{
     Job, JobFailure, JobGrowth, JobId, JobLogLine, JobPhase, JobReason, JobState, JobStep,
@@ -34,7 +34,7 @@ impl Model {
     /// Checks a worker's token. Returns false if its attempt has already ended.
     fn validate_lock(&self, id: &JobId, token: Option<Token>) -> Result<bool, &'static str> {
         let has_ended = token.is_some_and(|token| self.recent.retired_tokens.contains(&token));
-        let attempt = self.world.jobs.all.get(id).and_then(|entry| entry.attempt.as_ref());
+        let attempt = self.state.jobs.all.get(id).and_then(|entry| entry.attempt.as_ref());
         match (attempt.map(|attempt| attempt.token), token) {
             (None, _) if has_ended => Ok(false),
             (None, _) => Err("unknown job"),
@@ -85,7 +85,7 @@ impl Model {
 
     /// Returns the token of the running attempt.
     pub(super) fn token_of(&self, id: &JobId) -> Option<Token> {
-        self.world.jobs.all.get(id)?.attempt.as_ref()?.token
+        self.state.jobs.all.get(id)?.attempt.as_ref()?.token
     }
 
     /// Ends a job's attempt and returns when it started.
@@ -122,7 +122,7 @@ impl Model {
         }
         self.resolve_dependents(id, &queue, result.as_ref());
         self.expect_job_event(&queue, Some(id), &JobEventKind::Completed(result.clone()));
-        self.met("a job was completed");
+        self.cover("a job was completed");
         self.completed.push((JobId::clone(id), result, self.writes > writes));
     }
 
@@ -133,11 +133,11 @@ impl Model {
                 std::mem::take(&mut self.job_waits).into_iter().partition(|wait| wait.id == id);
             self.job_waits = others;
             for JobWait { connection, request, .. } in resolved {
-                let answer = Answered::Job(format!("{:?}", JobReply::Waited(Some(result.clone()))));
+                let answer = ExpectedReply::Job(format!("{:?}", JobReply::Waited(Some(result.clone()))));
                 let (pass, group) = (self.pass(), self.uid());
                 let gate = if is_written { Gate::Logged(pass) } else { Gate::Upto(pass) };
-                self.expect_in(connection, gate, group, What::Reply(request, answer, None));
-                self.met("job wait resolved");
+                self.expect_in(connection, gate, group, ExpectedEffect::Reply(request, answer, None));
+                self.cover("job wait resolved");
             }
         }
     }
@@ -178,7 +178,7 @@ impl Model {
             );
             self.expect_job_event(&queue, Some(id), &JobEventKind::Retried);
             self.recent.retired_tokens.extend(token);
-            self.met("an attempt failed");
+            self.cover("an attempt failed");
         } else {
             let remove = failure.remove.unwrap_or(entry.job.terms.remove_on_fail);
             self.fail_permanently(id, started_ms, remove);
@@ -203,9 +203,9 @@ impl Model {
         let Some(entry) = self.job_mut(id) else { return };
         if let (true, false, Body::Queued(uid)) = (entry.job.is_passing, remove, &entry.body) {
             let (queue, uid) = (entry.job.queue.clone(), *uid);
-            let spec = self.world.queues.get(&queue).map(|queue| &queue.spec);
+            let spec = self.state.queues.get(&queue).map(|queue| &queue.spec);
             if spec.is_some_and(|spec| spec.properties.dead_letter_exchange.is_some()) {
-                self.met("converted job dead-lettered");
+                self.cover("converted job dead-lettered");
                 return self.dead_letter(&queue, &[uid], DeathReason::Rejected);
             }
         }
@@ -213,12 +213,12 @@ impl Model {
         entry.job.phase = JobPhase::Failed;
         (entry.job.started_ms, entry.job.finished_ms) = (started_ms, Some(now_ms));
         self.end_job(id, remove);
-        self.met("job failed permanently");
+        self.cover("job failed permanently");
     }
 
     /// Takes a job's message out of its queue or the archive.
     pub(super) fn take_body(&mut self, id: &JobId) -> Option<(Envelope, framegate_frame::Frame)> {
-        let entry = self.world.jobs.all.get(id)?;
+        let entry = self.state.jobs.all.get(id)?;
         let (queue, body) = (entry.job.queue.clone(), entry.body.clone());
         let uid = match body {
             Body::Archived(envelope, frame, _) => return Some(((*envelope).clone(), frame)),
@@ -239,7 +239,7 @@ impl Model {
         }
         if remove {
             self.forget_job(id);
-            self.met("finished job removed");
+            self.cover("finished job removed");
             return;
         }
         let number = self.uid();
@@ -323,17 +323,17 @@ impl Model {
     }
 
     pub(super) fn wait_for_job(&mut self, id: ConnectionId, request: RequestId, job: &JobId, ms: u64) {
-        let answer = match self.world.jobs.all.get(job).map(|entry| &entry.job) {
-            None => Answered::Because("unknown job"),
+        let answer = match self.state.jobs.all.get(job).map(|entry| &entry.job) {
+            None => ExpectedReply::Error("unknown job"),
             Some(job) if job.phase == JobPhase::Completed => {
-                Answered::Job(format!("{:?}", JobReply::Waited(Some(job.result.clone()))))
+                ExpectedReply::Job(format!("{:?}", JobReply::Waited(Some(job.result.clone()))))
             }
             Some(_) => {
                 let (connection, id, deadline_ms) = (id, JobId::clone(job), self.now.mono_ms + ms);
                 return self.job_waits.push(JobWait { connection, request, id, deadline_ms });
             }
         };
-        self.expect(id, Gate::Free, What::Reply(request, answer, None));
+        self.expect(id, Gate::Free, ExpectedEffect::Reply(request, answer, None));
     }
 }
 

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 
 use super::{Attempt, Body, Model, ModelJob, record_state};
+use crate::tests::model::broker_events::{field, is_event};
 use crate::tests::model::consumer::Waiter;
-use crate::tests::model::told::{field, is_event};
-use crate::tests::model::{Answered, Gate, Lease, Place, What};
+use crate::tests::model::{ExpectedEffect, ExpectedReply, Gate, Lease, MessageStatus};
 use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
 use crate::types::job::{Job, JobId, JobLock, JobState, JobTerms};
@@ -18,7 +18,11 @@ pub(super) const DETACHED: ConnectionId = ConnectionId(0);
 impl Model {
     pub(super) fn pull_jobs(&mut self, id: ConnectionId, request: RequestId, pull: &JobPull) {
         if let Err(error) = self.ensure_job_queue(id, &pull.queue) {
-            return self.expect(id, Gate::Free, What::Reply(request, Answered::Because(error), None));
+            return self.expect(
+                id,
+                Gate::Free,
+                ExpectedEffect::Reply(request, ExpectedReply::Error(error), None),
+            );
         }
         let fetch = Fetch {
             consumer: pull.consumer,
@@ -29,7 +33,7 @@ impl Model {
             lease_ms: pull.lock_ms,
             tokens: pull.lock_ms.is_some(),
         };
-        let incarnation = self.world.queues[&pull.queue].incarnation;
+        let incarnation = self.state.queues[&pull.queue].incarnation;
         self.touch(&pull.queue);
         if self.start_pull(id, request, &fetch, incarnation) {
             if let Some(waiter) = self.waiters.last_mut() {
@@ -70,7 +74,7 @@ impl Model {
         if jobs.is_empty() && !waiter.orphan && waiter.deadline_ms > self.now.mono_ms {
             return Err("empty reply before the deadline".to_owned());
         }
-        let before = self.before();
+        let before = self.savepoint();
         for info in jobs {
             if let Err(error) = self.accept_job(id, &pull, info) {
                 self.undo(before);
@@ -79,21 +83,21 @@ impl Model {
         }
         let timed_out = jobs.is_empty() && waiter.deadline_ms < self.now.mono_ms;
         let may_have_more = jobs.len() < pull.max as usize && !timed_out && (jobs.is_empty() || !is_cold);
-        if let Some(queue) = self.world.queues.get(&pull.queue).filter(|_| !waiter.orphan && may_have_more)
+        if let Some(queue) = self.state.queues.get(&pull.queue).filter(|_| !waiter.orphan && may_have_more)
             && queue.ready_before(self.pass()) > 0
             && self.must_deliver_for(queue, &pull.choice)
         {
             self.undo(before);
             return Err("the pull omitted ready jobs".to_owned());
         }
-        self.met(if jobs.is_empty() { "an empty pull of jobs" } else { "jobs pulled" });
+        self.cover(if jobs.is_empty() { "an empty pull of jobs" } else { "jobs pulled" });
         self.end_pull(&waiter);
         let pass = self.pass();
         let ids = jobs.iter().map(|info| JobId::clone(&info.job.id)).collect();
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.pulled.insert(request, (pass, ids));
         }
-        self.forget_holders();
+        self.remove_idle_holders();
         Ok(())
     }
 
@@ -107,11 +111,11 @@ impl Model {
     /// Checks that a pulled job is next in its queue and has the expected content, then leases it.
     fn accept_job(&mut self, id: ConnectionId, pull: &JobPull, info: &JobInfo) -> Result<(), String> {
         let now = self.now;
-        let queue = self.world.queues.get(&pull.queue).ok_or("the queue does not exist")?;
+        let queue = self.state.queues.get(&pull.queue).ok_or("the queue does not exist")?;
         if !self.limits_allow_delivery(queue) {
             return Err("delivery exceeds the queue's limits".to_owned());
         }
-        let index = self.next_like(queue, &pull.choice, &info.frame)?;
+        let index = self.find_next(queue, &pull.choice, &info.frame)?;
         let message = queue.messages[index].clone();
         let turns = self.usage_after(queue, index, &pull.choice)?;
         let is_grouped = queue.group_of(&message).is_some();
@@ -128,17 +132,17 @@ impl Model {
             token: info.token,
         };
         if is_grouped {
-            self.met("grouped job delivered");
+            self.cover("grouped job delivered");
         }
         let Some(queue) = self.queue_mut(&pull.queue) else { return Ok(()) };
         queue.turns = turns;
-        queue.messages[index].place = Place::Leased(lease.clone());
-        queue.messages[index].given_ms.get_or_insert(now.wall_ms);
+        queue.messages[index].status = MessageStatus::Leased(lease.clone());
+        queue.messages[index].delivered_ms.get_or_insert(now.wall_ms);
         queue.used_ms = now.mono_ms;
         self.count_delivery(&pull.queue);
         if !is_event(&message.envelope) {
             let fields = [field("queue", pull.queue.as_str()), field("consumer", pull.consumer.0)];
-            self.tell(EventKind::MessageDelivered, "", &fields);
+            self.expect_event(EventKind::MessageDelivered, "", &fields);
         }
         self.start_attempt(message.uid, &lease, pull.lock_ms);
         let job =
@@ -158,11 +162,11 @@ impl Model {
 
     /// Turns a message from another protocol into a job.
     fn convert_to_job(&mut self, queue: &Name, uid: u64, id: &JobId) -> Result<(), String> {
-        if self.world.jobs.all.contains_key(id) {
+        if self.state.jobs.all.contains_key(id) {
             return Err(format!("another job has the id {id}"));
         }
         let message = self
-            .world
+            .state
             .queues
             .get(queue)
             .and_then(|queue| queue.messages.iter().find(|message| message.uid == uid));
@@ -179,7 +183,7 @@ impl Model {
         let jobs = self.jobs_mut();
         jobs.queues.entry(queue.clone()).or_default();
         jobs.all.insert(JobId::clone(id), Rc::new(entry));
-        self.met("a message became a job");
+        self.cover("a message became a job");
         Ok(())
     }
 
@@ -231,11 +235,11 @@ impl Model {
                 .queue_mut(&queue)
                 .and_then(|queue| queue.messages.iter_mut().find(|message| message.uid == uid));
             if let (Some(message), Some(lock_ms)) = (message, lock_ms)
-                && let Place::Leased(lease) = &mut message.place
+                && let MessageStatus::Leased(lease) = &mut message.status
             {
                 lease.deadline_ms = Some(now.mono_ms + lock_ms);
             }
-            self.met("a lock was renewed");
+            self.cover("a lock was renewed");
         }
         count
     }
@@ -263,10 +267,10 @@ impl Model {
                     .iter_mut()
                     .find(|message| matches!(body, Body::Queued(uid) if uid == message.uid))
             });
-            if let Some(Place::Leased(lease)) = message.map(|message| &mut message.place) {
+            if let Some(MessageStatus::Leased(lease)) = message.map(|message| &mut message.status) {
                 (lease.connection, lease.consumer) = (DETACHED, new);
             }
-            self.met("a job outlived its connection");
+            self.cover("a job outlived its connection");
         }
     }
 
@@ -276,9 +280,9 @@ impl Model {
         is_selected: impl Fn(&Lease) -> bool,
     ) -> Vec<(JobId, (ConnectionId, ConsumerId, u64))> {
         let mut held = Vec::new();
-        for (id, entry) in &self.world.jobs.all {
+        for (id, entry) in &self.state.jobs.all {
             let Body::Queued(uid) = entry.body else { continue };
-            if let Some(Place::Leased(lease)) = self.job_message_state(entry)
+            if let Some(MessageStatus::Leased(lease)) = self.job_message_state(entry)
                 && is_selected(lease)
             {
                 held.push((JobId::clone(id), (lease.connection, lease.consumer, uid)));

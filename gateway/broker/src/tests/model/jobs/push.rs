@@ -68,7 +68,7 @@ pub(super) fn envelope_of(job: &Job, job_group: Option<JobGroup>, now_ms: u64) -
 impl Model {
     /// Checks that the connection may use a queue for jobs, creating it if necessary.
     pub(super) fn ensure_job_queue(&mut self, id: ConnectionId, name: &Name) -> Result<(), &'static str> {
-        match self.world.queues.get(name) {
+        match self.state.queues.get(name) {
             Some(queue) if !queue.is_stored() => Err("other"),
             Some(_) => self.usable(id, name).map(drop),
             None => {
@@ -79,7 +79,7 @@ impl Model {
     }
 
     pub(super) fn push_jobs(&mut self, id: ConnectionId, jobs: &[NewJob]) -> JobResult {
-        let actual = match &self.said {
+        let actual = match &self.shard_reply {
             Some(JobReply::Pushed(ids)) => ids.clone(),
             _ => Vec::new(),
         };
@@ -101,10 +101,10 @@ impl Model {
         in_flow: bool,
     ) -> Result<JobId, &'static str> {
         if let Some(id) = &new.id
-            && let Some(existing) = self.world.jobs.all.get(id)
+            && let Some(existing) = self.state.jobs.all.get(id)
         {
             if existing.job.phase.is_open() {
-                self.met("duplicate job id");
+                self.cover("duplicate job id");
                 return Ok(JobId::clone(id));
             }
             self.remove_job(id);
@@ -119,7 +119,7 @@ impl Model {
             unique.until_ms = unique.ttl_ms.map(|ttl| now_ms + ttl);
         }
         if new.group.as_ref().is_some_and(|group| self.is_group_full(&new.queue, group)) {
-            self.met("a full group");
+            self.cover("a full group");
             return Err("group full");
         }
         let links = self.resolve_links(&new.ties);
@@ -151,7 +151,7 @@ impl Model {
         if !in_flow {
             self.expect_job_event(&new.queue, Some(&id), &JobEventKind::Pushed);
         }
-        self.met("job created");
+        self.cover("job created");
         Ok(id)
     }
 
@@ -176,7 +176,7 @@ impl Model {
             let unique = job.terms.unique.as_ref().filter(|unique| unique.until_ms != Some(0));
             unique.is_some_and(|unique| &*unique.key == key)
         };
-        let mut jobs = self.world.jobs.all.values().map(|entry| &entry.job);
+        let mut jobs = self.state.jobs.all.values().map(|entry| &entry.job);
         let holder = jobs.find(|job| job.phase.is_open() && job.queue == *queue && has_key(job));
         holder.map(|job| JobId::clone(&job.id))
     }
@@ -184,7 +184,7 @@ impl Model {
     /// Like `holder`, but ignores an expired key.
     pub(super) fn key_holder(&self, queue: &Name, key: &str) -> Option<JobId> {
         let holder = self.holder(queue, key)?;
-        let unique = self.world.jobs.all[&holder].job.terms.unique.as_ref();
+        let unique = self.state.jobs.all[&holder].job.terms.unique.as_ref();
         let until_ms = unique.and_then(|unique| unique.until_ms);
         until_ms.is_none_or(|until| until > self.now.wall_ms).then_some(holder)
     }
@@ -198,7 +198,7 @@ impl Model {
     ) -> Result<Option<JobId>, &'static str> {
         let Some(id) = self.holder(queue, &new.key) else { return Ok(None) };
         let now_ms = self.now.wall_ms;
-        let holder = &self.world.jobs.all[&id];
+        let holder = &self.state.jobs.all[&id];
         let until_ms = holder.job.terms.unique.as_ref().and_then(|unique| unique.until_ms);
         let is_active = holder.attempt.is_some();
         let is_expired = until_ms.is_some_and(|until| until <= now_ms);
@@ -207,7 +207,7 @@ impl Model {
                 return Err("job has dependents");
             }
             self.remove_job(&id);
-            self.met("a job was replaced");
+            self.cover("a job was replaced");
             return Ok(None);
         }
         if new.replace || is_expired {
@@ -225,7 +225,7 @@ impl Model {
             }
         }
         self.expect_job_event(queue, Some(&id), &JobEventKind::Duplicated);
-        self.met("duplicate job key");
+        self.cover("duplicate job key");
         Ok(Some(id))
     }
 

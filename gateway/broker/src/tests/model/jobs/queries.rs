@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::{Body, JobResult, Model, ModelJob};
 use crate::limits::{JOB_WORKER_MS, JOB_WORKER_SEEN_MS};
-use crate::tests::model::Place;
+use crate::tests::model::MessageStatus;
 use crate::types::ids::ConnectionId;
 use crate::types::job::{JobCare, JobId, JobPhase, JobRules, JobState};
 use crate::types::name::Name;
@@ -17,7 +17,7 @@ impl Model {
         let count = |count: usize| Ok(JobReply::Count(count as u64));
         match request {
             JobRequest::Peek(id) => {
-                let matching = self.world.jobs.all.get(id);
+                let matching = self.state.jobs.all.get(id);
                 let job = matching.map(|entry| Box::new((entry.job.clone(), self.job_state(entry))));
                 Ok(JobReply::Job(job))
             }
@@ -27,7 +27,7 @@ impl Model {
             JobRequest::History(queue, completed) => {
                 let history = self.history(queue, *completed);
                 if history.minutes.len() > 1 {
-                    self.met("a history of several minutes");
+                    self.cover("a history of several minutes");
                 }
                 Ok(JobReply::History(history))
             }
@@ -41,7 +41,7 @@ impl Model {
                 count(holder.iter().count())
             }
             JobRequest::FreeKeyOf(id) => {
-                let job = self.world.jobs.all.get(id).map(|entry| &entry.job);
+                let job = self.state.jobs.all.get(id).map(|entry| &entry.job);
                 let key = job.and_then(|job| Some((&job.queue, &job.terms.unique.as_ref()?.key)));
                 let holds_key = key.is_some_and(|(queue, key)| self.holder(queue, key).as_ref() == Some(id));
                 if holds_key {
@@ -53,7 +53,7 @@ impl Model {
                 let jobs = self.queued_jobs(queue, |state| state != JobState::Active);
                 jobs.iter().for_each(|id| self.remove_job(id));
                 let messages = self.drain_messages(queue);
-                self.met("drained");
+                self.cover("drained");
                 count(jobs.len() + messages)
             }
             JobRequest::Obliterate(queue) => {
@@ -68,7 +68,7 @@ impl Model {
                 self.clear_history(queue);
                 let in_queue = |entry: &&Rc<ModelJob>| entry.job.queue == *queue;
                 let jobs: Vec<_> = self
-                    .world
+                    .state
                     .jobs
                     .all
                     .values()
@@ -77,20 +77,20 @@ impl Model {
                     .collect();
                 jobs.iter().for_each(|id| self.remove_job(id));
                 self.drain_messages(queue);
-                self.met("obliterated");
+                self.cover("obliterated");
                 Ok(JobReply::Done)
             }
             JobRequest::Clean { queue, grace_ms, state, max } => {
                 let jobs = self.jobs_to_clean(queue, *grace_ms, *state, *max as usize);
                 jobs.iter().for_each(|id| self.remove_job(id));
-                self.met(if jobs.is_empty() { "nothing cleaned" } else { "cleaned" });
+                self.cover(if jobs.is_empty() { "nothing cleaned" } else { "cleaned" });
                 Ok(JobReply::Removed(jobs))
             }
             JobRequest::RetryDead { queue, id, filter, max } => {
                 let mut dead = self.dlq_jobs(queue);
                 dead.retain(|dead| match id {
                     Some(id) => id == dead,
-                    None => self.matches_filter(&self.world.jobs.all[dead], filter),
+                    None => self.matches_filter(&self.state.jobs.all[dead], filter),
                 });
                 dead.truncate(*max as usize);
                 self.run_again(&dead)
@@ -100,7 +100,7 @@ impl Model {
                 done.retain(|done| match id {
                     Some(id) => id == done,
                     None => {
-                        until_ms.is_none_or(|until| self.world.jobs.all[done].job.finished_ms <= Some(until))
+                        until_ms.is_none_or(|until| self.state.jobs.all[done].job.finished_ms <= Some(until))
                     }
                 });
                 done.truncate(*max as usize);
@@ -122,7 +122,7 @@ impl Model {
             }
             JobRequest::Schedules(name) => {
                 self.learn_numbers();
-                let all = self.world.jobs.schedules.values();
+                let all = self.state.jobs.schedules.values();
                 let mut matching: Vec<_> =
                     all.filter(|s| name.as_ref().is_none_or(|name| *name == s.name)).cloned().collect();
                 matching.sort_by_key(|schedule| schedule.number);
@@ -152,7 +152,7 @@ impl Model {
     fn run_again(&mut self, jobs: &[JobId]) -> JobResult {
         jobs.iter().for_each(|id| self.rerun_job(id, 0));
         if !jobs.is_empty() {
-            self.met("jobs run again");
+            self.cover("jobs run again");
         }
         Ok(JobReply::Count(jobs.len() as u64))
     }
@@ -160,7 +160,7 @@ impl Model {
     /// Returns a queue's suspended jobs, ordered by creation.
     fn suspended_jobs(&self, queue: &Name) -> Vec<JobId> {
         let mut matching = Vec::new();
-        for entry in self.world.jobs.all.values().filter(|entry| entry.job.queue == *queue) {
+        for entry in self.state.jobs.all.values().filter(|entry| entry.job.queue == *queue) {
             if let (Body::Archived(_, _, number), JobPhase::Dependent) = (&entry.body, entry.job.phase) {
                 matching.push((entry.job.created_ms, *number, JobId::clone(&entry.job.id)));
             }
@@ -172,7 +172,7 @@ impl Model {
     /// Returns the queued jobs whose state matches, ordered by creation.
     fn queued_jobs(&self, queue: &Name, is_selected: impl Fn(JobState) -> bool) -> Vec<JobId> {
         let mut matching = Vec::new();
-        for (id, entry) in self.world.jobs.all.iter().filter(|(_, entry)| entry.job.queue == *queue) {
+        for (id, entry) in self.state.jobs.all.iter().filter(|(_, entry)| entry.job.queue == *queue) {
             if let Body::Queued(uid) = entry.body
                 && is_selected(self.job_state(entry))
             {
@@ -194,7 +194,7 @@ impl Model {
             _ => self.queued_jobs(queue, |state| state != JobState::Active),
         };
         jobs.retain(|id| {
-            let job = &self.world.jobs.all[id].job;
+            let job = &self.state.jobs.all[id].job;
             job.finished_ms.filter(|_| !job.phase.is_open()).unwrap_or(job.created_ms) <= before_ms
         });
         jobs.truncate(max);
@@ -203,12 +203,12 @@ impl Model {
 
     /// Removes the ready messages that are not jobs.
     fn drain_messages(&mut self, queue: &Name) -> usize {
-        let Some(messages) = self.world.queues.get(queue).map(|queue| queue.messages.clone()) else {
+        let Some(messages) = self.state.queues.get(queue).map(|queue| queue.messages.clone()) else {
             return 0;
         };
         let ready = messages
             .iter()
-            .filter(|message| message.place == Place::Ready && self.job_of(message.uid).is_none());
+            .filter(|message| message.status == MessageStatus::Ready && self.job_of(message.uid).is_none());
         let purged: Vec<(u64, bool)> = ready.map(|message| (message.uid, message.stored)).collect();
         if let Some(queue) = self.queue_mut(queue).filter(|_| !purged.is_empty()) {
             queue.messages.retain(|message| purged.iter().all(|(uid, _)| *uid != message.uid));
@@ -222,13 +222,16 @@ impl Model {
 
     /// Counts jobs by state. Messages from other protocols count as jobs.
     pub(super) fn count_jobs(&self, name: &Name) -> JobCounts {
-        let Some(queue) = self.world.queues.get(name) else { return JobCounts::default() };
+        let Some(queue) = self.state.queues.get(name) else { return JobCounts::default() };
         let rank =
             |message: &super::super::Message| queue.spec.properties.priority.rank(message.envelope.priority);
-        let ready = queue.messages.iter().filter(|message| message.place == Place::Ready);
+        let ready = queue.messages.iter().filter(|message| message.status == MessageStatus::Ready);
         let prioritized = ready.filter(|message| rank(message) > 0).count() as u64;
-        let delayed =
-            queue.messages.iter().filter(|message| matches!(message.place, Place::Delayed(_))).count() as u64;
+        let delayed = queue
+            .messages
+            .iter()
+            .filter(|message| matches!(message.status, MessageStatus::Delayed(_)))
+            .count() as u64;
         JobCounts {
             waiting: queue.ready() - prioritized,
             prioritized,
@@ -243,7 +246,7 @@ impl Model {
 
     fn priorities(&self, name: &Name) -> Vec<(i32, u64)> {
         let mut counts: BTreeMap<i32, u64> = BTreeMap::new();
-        let Some(queue) = self.world.queues.get(name) else { return Vec::new() };
+        let Some(queue) = self.state.queues.get(name) else { return Vec::new() };
         for message in queue.messages.iter().filter(|message| message.lease().is_none()) {
             *counts.entry(queue.spec.properties.priority.rank(message.envelope.priority)).or_default() += 1;
         }
@@ -252,14 +255,14 @@ impl Model {
 
     /// Checks a queue list. It must include every queue with jobs, and may include empty ones.
     fn job_queues(&self) -> JobResult {
-        let Some(JobReply::Queues(actual)) = &self.said else { return Err("expected a Queues reply") };
+        let Some(JobReply::Queues(actual)) = &self.shard_reply else { return Err("expected a Queues reply") };
         self.check_job_queues(actual)?;
         Ok(JobReply::Queues(actual.clone()))
     }
 
     pub(super) fn check_job_queues(&self, actual: &[Name]) -> Result<(), &'static str> {
-        let is_complete = self.world.jobs.all.values().all(|entry| actual.contains(&entry.job.queue));
-        let all_exist = actual.iter().all(|name| self.world.queues.contains_key(name));
+        let is_complete = self.state.jobs.all.values().all(|entry| actual.contains(&entry.job.queue));
+        let all_exist = actual.iter().all(|name| self.state.queues.contains_key(name));
         if is_complete && all_exist { Ok(()) } else { Err("queue list differs") }
     }
 

@@ -39,12 +39,12 @@ impl Model {
     /// Builds the successor of a job that is about to complete.
     pub(super) fn successor_of(&self, id: &JobId) -> Option<Successor> {
         let now_ms = self.now.wall_ms;
-        let entry = self.world.jobs.all.get(id)?;
+        let entry = self.state.jobs.all.get(id)?;
         let repeat = entry.job.terms.repeat.as_deref()?;
         let run_ms = next_ms(repeat, now_ms)?;
         let Body::Queued(uid) = entry.body else { return None };
         let message =
-            self.world.queues.get(&entry.job.queue)?.messages.iter().find(|message| message.uid == uid)?;
+            self.state.queues.get(&entry.job.queue)?.messages.iter().find(|message| message.uid == uid)?;
         let mut terms = entry.job.terms.clone();
         let repeat =
             JobRepeat { count: repeat.count + 1, last_ms: Some(run_ms), successor: None, ..repeat.clone() };
@@ -67,7 +67,7 @@ impl Model {
         let key = job.terms.unique.as_ref().map(|unique| &unique.key);
         let is_held = key.is_some_and(|key| self.holder(&job.queue, key).is_some());
         if is_held {
-            self.met("successor yielded its key");
+            self.cover("successor yielded its key");
         }
         if let Some(unique) = &mut job.terms.unique {
             unique.until_ms = if is_held { Some(0) } else { unique.ttl_ms.map(|ttl| now_ms + ttl) };
@@ -77,12 +77,12 @@ impl Model {
         }
         self.expect_job_event(&job.queue, Some(&job.id), &JobEventKind::Pushed);
         self.put_job(job, envelope, &frame);
-        self.met("successor created");
+        self.cover("successor created");
     }
 
     /// Returns the job that a data update applies to: a finished job's successor, or else the job itself.
     pub(super) fn update_target(&self, id: &JobId) -> JobId {
-        let all = &self.world.jobs.all;
+        let all = &self.state.jobs.all;
         let done = all.get(id).filter(|entry| !entry.job.phase.is_open());
         let next = done.and_then(|entry| entry.job.terms.repeat.as_ref()?.successor.clone());
         next.filter(|next| all.contains_key(next)).unwrap_or_else(|| JobId::clone(id))

@@ -19,9 +19,9 @@ impl Model {
         }
         let mut existing = Vec::new();
         for (index, restored) in jobs.iter().enumerate() {
-            if self.world.jobs.all.contains_key(&restored.job.id) {
+            if self.state.jobs.all.contains_key(&restored.job.id) {
                 existing.push(index);
-                self.met("existing job not imported");
+                self.cover("existing job not imported");
             } else {
                 self.restore_job(restored);
             }
@@ -55,24 +55,24 @@ impl Model {
                 Links { parent, authorized_queue: None, on_death, is_changed: false, needs };
         }
         match phase {
-            JobPhase::Queued => self.met("a queued job was restored"),
+            JobPhase::Queued => self.cover("a queued job was restored"),
             JobPhase::Dependent => {
                 if completed_locally {
                     self.resume_if_ready(id);
                 }
-                self.met("a dependent job was restored");
+                self.cover("a dependent job was restored");
             }
-            JobPhase::Completed => self.met("a completed job was restored"),
+            JobPhase::Completed => self.cover("a completed job was restored"),
             JobPhase::Failed => {
                 self.enforce_dlq_limit(&queue);
-                self.met("a dead job was restored");
+                self.cover("a dead job was restored");
             }
         }
     }
 
     /// Imports a schedule unless its name exists.
     pub(super) fn restore_schedule(&mut self, schedule: &Schedule) -> JobReply {
-        if self.world.jobs.schedules.contains_key(&schedule.name) {
+        if self.state.jobs.schedules.contains_key(&schedule.name) {
             return JobReply::Ignored(vec![0]);
         }
         self.record_job_write();
@@ -80,13 +80,13 @@ impl Model {
         let schedule = Schedule { number: 0, ..schedule.clone() };
         self.jobs_mut().schedules.insert(Arc::clone(&schedule.name), schedule);
         self.tick_schedules(true);
-        self.met("a schedule was restored");
+        self.cover("a schedule was restored");
         JobReply::Ignored(Vec::new())
     }
 
     /// Takes the numbers of imported schedules from the broker's reply.
     pub(super) fn learn_numbers(&mut self) {
-        let Some(JobReply::Schedules(actual)) = self.said.clone() else { return };
+        let Some(JobReply::Schedules(actual)) = self.shard_reply.clone() else { return };
         for schedule in self.jobs_mut().schedules.values_mut().filter(|existing| existing.number == 0) {
             if let Some(actual) = actual.iter().find(|actual| actual.name == schedule.name) {
                 schedule.number = actual.number;

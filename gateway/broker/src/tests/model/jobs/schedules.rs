@@ -16,15 +16,15 @@ impl Model {
         let now_ms = self.now.wall_ms;
         let clock = spec.timing.clock().map_err(|_| "pattern")?;
         self.learn_numbers();
-        let existing = self.world.jobs.schedules.get(name).cloned();
+        let existing = self.state.jobs.schedules.get(name).cloned();
         let next_ms = match &existing {
             Some(existing) if existing.what.timing == spec.timing => existing.next_ms,
             None if at_once => now_ms,
             _ => clock.first(now_ms).ok_or("pattern")?,
         };
         self.record_job_write();
-        let newest = self.world.jobs.schedules.values().map(|schedule| schedule.number).max();
-        let actual = match &self.said {
+        let newest = self.state.jobs.schedules.values().map(|schedule| schedule.number).max();
+        let actual = match &self.shard_reply {
             Some(JobReply::Schedules(actual)) => actual.first().map(|schedule| schedule.number),
             _ => None,
         };
@@ -42,13 +42,13 @@ impl Model {
 
     /// Returns the wall time of the next run of any schedule.
     pub(crate) fn next_schedule(&self) -> Option<u64> {
-        self.world.jobs.schedules.values().map(|schedule| schedule.next_ms).min()
+        self.state.jobs.schedules.values().map(|schedule| schedule.next_ms).min()
     }
 
     /// Runs the due schedules in order. With `after_start`, only skips missed runs.
     pub(crate) fn tick_schedules(&mut self, after_start: bool) {
         let now_ms = self.now.wall_ms;
-        let all = self.world.jobs.schedules.values();
+        let all = self.state.jobs.schedules.values();
         let mut due: Vec<_> = all.filter(|s| s.next_ms <= now_ms).cloned().collect();
         due.sort_by(|a, b| (a.next_ms, &a.name).cmp(&(b.next_ms, &b.name)));
         for schedule in due {
@@ -58,7 +58,7 @@ impl Model {
             let (mut runs, mut is_last) = (schedule.runs, false);
             let spec = &schedule.what;
             if is_missed && clock.is_missed(schedule.next_ms, now_ms) {
-                self.met("missed run skipped");
+                self.cover("missed run skipped");
             } else if after_start {
                 // The schedule runs on the next regular tick.
                 continue;
@@ -75,7 +75,7 @@ impl Model {
                 };
                 runs += u64::from(self.push_job(DETACHED, &job, None, false).is_ok());
                 is_last = spec.runs_max.is_some_and(|max| runs >= max);
-                self.met("schedule ran");
+                self.cover("schedule ran");
             }
             let jobs = self.jobs_mut();
             match next_ms.filter(|_| !is_last) {
@@ -98,7 +98,7 @@ impl Model {
 
     /// Returns a queue's placeholder ids in order of creation.
     pub(crate) fn placeholders_of(&self, queue: &Name) -> Vec<JobId> {
-        let mut matching: Vec<_> = self.world.jobs.all.iter().collect();
+        let mut matching: Vec<_> = self.state.jobs.all.iter().collect();
         matching.retain(|(id, entry)| id.starts_with("unnamed ") && entry.job.queue == *queue);
         let number = |id: &JobId| id.trim_start_matches("unnamed ").parse::<u64>().unwrap_or_default();
         matching.sort_by_key(|(id, _)| number(id));

@@ -75,10 +75,10 @@ impl Model {
         let minute = self.now.wall_ms / MINUTE_MS;
         let is_over =
             |ended: &FinishTimes| ended.open_ms.last().is_some_and(|at_ms| at_ms / MINUTE_MS < minute);
-        if self.world.jobs.stats.values().flat_map(|stats| &stats.ended).any(is_over) {
+        if self.state.jobs.stats.values().flat_map(|stats| &stats.ended).any(is_over) {
             let all = self.jobs_mut().stats.values_mut().flat_map(|stats| &mut stats.ended);
             all.filter(|ended| is_over(ended)).for_each(FinishTimes::end_minute);
-            self.met("history minute closed");
+            self.cover("history minute closed");
         }
     }
 
@@ -105,31 +105,31 @@ impl Model {
     }
 
     pub(super) fn history(&self, queue: &Name, completed: bool) -> JobHistory {
-        let stats = self.world.jobs.stats.get(queue);
+        let stats = self.state.jobs.stats.get(queue);
         stats.map(|stats| stats.ended[usize::from(!completed)].history()).unwrap_or_default()
     }
 
     /// Checks a statistics reply, except for the rates, which have their own test.
     pub(super) fn check_job_stats(&mut self) -> JobResult {
-        let Some(JobReply::Figures(actual)) = self.said.clone() else {
+        let Some(JobReply::Figures(actual)) = self.shard_reply.clone() else {
             return Err("expected a statistics reply");
         };
         let names: Vec<Name> = actual.queues.iter().map(|queue| queue.name.clone()).collect();
         self.check_job_queues(&names)?;
         let queue = |name: Name| JobQueueFigures {
             counts: self.count_jobs(&name),
-            pushed: self.world.jobs.stats.get(&name).map_or(0, |stats| stats.pushed),
+            pushed: self.state.jobs.stats.get(&name).map_or(0, |stats| stats.pushed),
             ended: [true, false].map(|completed| self.history(&name, completed).total),
             name,
         };
         let stats = JobFigures {
             uptime_ms: self.now.mono_ms,
-            totals: self.world.jobs.totals,
+            totals: self.state.jobs.totals,
             queues: names.into_iter().map(queue).collect(),
-            locks: self.world.jobs.all.values().filter(|entry| entry.lock.is_some()).count() as u64,
+            locks: self.state.jobs.all.values().filter(|entry| entry.lock.is_some()).count() as u64,
             ..*actual
         };
-        self.met("job statistics queried");
+        self.cover("job statistics queried");
         Ok(JobReply::Figures(Box::new(stats)))
     }
 }

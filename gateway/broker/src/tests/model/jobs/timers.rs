@@ -5,7 +5,7 @@ use std::rc::Rc;
 use super::outcomes::{Failure, backoff, record_failure};
 use super::pull::DETACHED;
 use super::{Attempt, Body, COMPLETED_MAX, JobResult, JobWait, Model, ModelJob, ready_state, record_state};
-use crate::tests::model::{Answered, Gate, Lease, Place, What};
+use crate::tests::model::{ExpectedEffect, ExpectedReply, Gate, Lease, MessageStatus};
 use crate::types::ids::{ConnectionId, ConsumerId};
 use crate::types::job::{JobCare, JobId, JobPhase, JobReason, JobState};
 use crate::types::name::Name;
@@ -28,7 +28,7 @@ impl Model {
     fn job_timers(&self) -> Vec<JobTimer> {
         let now = self.now;
         let mut all = Vec::new();
-        for (id, job) in &self.world.jobs.all {
+        for (id, job) in &self.state.jobs.all {
             let mut add = |at_ms: Option<u64>, due, holder, order| {
                 // A timer that is overdue at startup fires at the time of startup.
                 all.extend(at_ms.map(|at_ms| (at_ms.max(now.wall_ms), due, holder, order, JobId::clone(id))));
@@ -45,7 +45,7 @@ impl Model {
                     add(due.filter(|_| is_dead), TimerKind::Dlq, (DETACHED, ConsumerId(0)), order);
                 }
                 Body::Queued(uid) => {
-                    let Some(Place::Leased(lease)) = self.job_message_state(job) else { continue };
+                    let Some(MessageStatus::Leased(lease)) = self.job_message_state(job) else { continue };
                     let (holder, no_holder) = ((lease.connection, lease.consumer), (DETACHED, ConsumerId(0)));
                     let order = (None, *uid);
                     let lock =
@@ -84,7 +84,7 @@ impl Model {
                 TimerKind::Timeout => {
                     self.recent.retired_tokens.extend(self.token_of(&id));
                     self.fail_attempt(&id, Failure::new(JobReason::Timeout, "Job timeout exceeded"));
-                    self.met("job timed out");
+                    self.cover("job timed out");
                 }
                 TimerKind::Heartbeat => self.stall_unresponsive(&id),
                 TimerKind::Dlq => self.on_dlq_timer(&id),
@@ -95,9 +95,9 @@ impl Model {
             std::mem::take(&mut self.job_waits).into_iter().partition(|wait| wait.deadline_ms <= mono_ms);
         self.job_waits = others;
         for JobWait { connection, request, .. } in expired {
-            let answer = Answered::Job(format!("{:?}", JobReply::Waited(None)));
-            self.expect(connection, Gate::Free, What::Reply(request, answer, None));
-            self.met("job wait timed out");
+            let answer = ExpectedReply::Job(format!("{:?}", JobReply::Waited(None)));
+            self.expect(connection, Gate::Free, ExpectedEffect::Reply(request, answer, None));
+            self.cover("job wait timed out");
         }
     }
 
@@ -120,7 +120,7 @@ impl Model {
         self.expect_job_event(&queue, Some(id), &JobEventKind::Stalled { count, goes_on: will_retry });
         if will_retry {
             self.queue_job(id, now_ms);
-            return self.met("lock expired");
+            return self.cover("lock expired");
         }
         let failure = match is_last {
             true => {
@@ -138,7 +138,7 @@ impl Model {
             Some(id),
             &JobEventKind::Failed { error: failure.error, is_final: true },
         );
-        self.met("lock expired on the last attempt");
+        self.cover("lock expired on the last attempt");
     }
 
     /// Handles missed heartbeats. The job is requeued after a backoff or fails permanently.
@@ -153,7 +153,7 @@ impl Model {
         let (queue, count) = (entry.job.queue.clone(), entry.job.stalls);
         let will_retry = entry.job.attempts < entry.job.terms.max_attempts && count < stalls_max;
         self.expect_job_event(&queue, Some(id), &JobEventKind::Stalled { count, goes_on: will_retry });
-        self.met("heartbeat missed");
+        self.cover("heartbeat missed");
         let Some(entry) = self.job_mut(id) else { return };
         if will_retry {
             if let Some(started_ms) = started_ms {
@@ -175,26 +175,26 @@ impl Model {
     }
 
     fn policy_of(&self, id: &JobId) -> JobCare {
-        self.world.jobs.all.get(id).map(|entry| self.settings_of(&entry.job.queue).policy).unwrap_or_default()
+        self.state.jobs.all.get(id).map(|entry| self.settings_of(&entry.job.queue).policy).unwrap_or_default()
     }
 
     /// Removes or retries a failed job whose timer has fired.
     fn on_dlq_timer(&mut self, id: &JobId) {
         let (policy, now_ms) = (self.policy_of(id), self.now.wall_ms);
-        let job = Rc::clone(&self.world.jobs.all[id]);
+        let job = Rc::clone(&self.state.jobs.all[id]);
         if dlq_expiry_ms(&policy, &job).is_some_and(|at_ms| at_ms <= now_ms) {
             self.remove_job(id);
-            self.met("DLQ job expired");
+            self.cover("DLQ job expired");
         } else {
             self.rerun_job(id, job.job.revivals + 1);
-            self.met("DLQ job retried");
+            self.cover("DLQ job retried");
         }
     }
 
     /// Queues a finished job again. `revivals` counts automatic retries since the last manual one.
     pub(super) fn rerun_job(&mut self, id: &JobId, revivals: u32) {
         let now_ms = self.now.wall_ms;
-        let key = self.world.jobs.all.get(id).and_then(|entry| {
+        let key = self.state.jobs.all.get(id).and_then(|entry| {
             let unique = entry.job.terms.unique.as_ref()?;
             self.holder(&entry.job.queue, &unique.key)
         });
@@ -218,14 +218,14 @@ impl Model {
         let dead = self.dlq_jobs(queue);
         if dead.len() > self.settings_of(queue).policy.dead_max as usize {
             self.remove_job(&dead[0]);
-            self.met("DLQ overflowed");
+            self.cover("DLQ overflowed");
         }
     }
 
     /// Checks that the broker evicted the oldest completed jobs, and accepts its choice among equally old
     /// ones.
     pub(crate) fn reconcile_evictions(&mut self, exists: impl Fn(&JobId) -> bool) -> Result<(), String> {
-        let completed = self.world.jobs.all.values().filter(|entry| entry.job.phase == JobPhase::Completed);
+        let completed = self.state.jobs.all.values().filter(|entry| entry.job.phase == JobPhase::Completed);
         let mut completed: Vec<_> =
             completed.map(|entry| (entry.job.finished_ms, JobId::clone(&entry.job.id))).collect();
         completed.sort();
@@ -234,7 +234,7 @@ impl Model {
             let evicted = oldest.enumerate().find(|(_, (_, id))| !exists(id)).map(|(index, _)| index);
             let (_, id) = completed.remove(evicted.ok_or("the oldest completed job was not evicted")?);
             self.remove_job(&id);
-            self.met("too many completed jobs");
+            self.cover("too many completed jobs");
         }
         Ok(())
     }
@@ -247,7 +247,7 @@ impl Model {
     /// Returns a queue's finished jobs in `phase`, ordered by finish time.
     pub(super) fn finished_jobs(&self, queue: &Name, phase: JobPhase) -> Vec<JobId> {
         let matches = |entry: &&Rc<ModelJob>| entry.job.queue == *queue && entry.job.phase == phase;
-        let mut ended: Vec<_> = self.world.jobs.all.values().filter(matches).collect();
+        let mut ended: Vec<_> = self.state.jobs.all.values().filter(matches).collect();
         ended.sort_by_key(|entry| (entry.job.finished_ms, entry.number()));
         ended.into_iter().map(|entry| JobId::clone(&entry.job.id)).collect()
     }
@@ -285,20 +285,20 @@ impl Model {
     pub(crate) fn restart_jobs(&mut self, clean: bool) {
         self.restart_stats(clean);
         let now = self.now;
-        let queues = &self.world.queues;
+        let queues = &self.state.queues;
         let exists = |job: &ModelJob| match &job.body {
             Body::Queued(uid) => queues
                 .get(&job.job.queue)
                 .is_some_and(|queue| queue.messages.iter().any(|message| message.uid == *uid)),
             Body::Archived(..) => queues.contains_key(&job.job.queue),
         };
-        let jobs = Rc::make_mut(&mut self.world.jobs);
+        let jobs = Rc::make_mut(&mut self.state.jobs);
         jobs.all.retain(|_, job| exists(job) && Rc::make_mut(job).restart());
         jobs.retain(|_| true);
         let mut locked = Vec::new();
-        for (id, job) in &self.world.jobs.all {
+        for (id, job) in &self.state.jobs.all {
             if let (Some(lock), Body::Queued(uid)) = (job.lock, &job.body) {
-                let queue = &self.world.queues[&job.job.queue];
+                let queue = &self.state.queues[&job.job.queue];
                 locked.push((queue.incarnation, *uid, JobId::clone(id), lock));
             }
         }
@@ -329,9 +329,9 @@ impl Model {
                 .queue_mut(&queue)
                 .and_then(|queue| queue.messages.iter_mut().find(|message| message.uid == uid));
             if let Some(message) = message {
-                message.place = Place::Leased(lease);
+                message.status = MessageStatus::Leased(lease);
             }
-            self.met("lock recovered");
+            self.cover("lock recovered");
         }
     }
 }

@@ -25,20 +25,20 @@ const GENERATED_PREFIX: &str = "amq.gen-";
 
 /// The memory budgets of a run.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct Budget {
     pub(super) cache_bytes: usize,
     pub(super) window_bytes: usize,
 }
 
 /// A shard, its model and the connections that drive both.
-pub(super) struct Life {
+pub(super) struct Simulation {
     pub(super) rig: Rig,
     pub(super) model: Model,
     pub(super) peers: Vec<Peer>,
     /// The connection that receives job events.
     pub(super) watcher: Option<Peer>,
     pub(super) subscriptions: BTreeMap<u32, Subscription>,
-    pub(super) room: Room,
+    pub(super) budget: Budget,
     snapshot_bytes: u64,
     /// The store's sync count, and the LSN that survives a power failure.
     synced: (u64, u64),
@@ -48,35 +48,35 @@ pub(super) struct Life {
     last_event: u64,
 }
 
-impl Life {
-    pub(super) fn new(room: Room) -> Result<Self, String> {
-        Self::over(Store::Memory(MemoryStore::paused()), room, u64::MAX)
+impl Simulation {
+    pub(super) fn new(budget: Budget) -> Result<Self, String> {
+        Self::over(Store::Memory(MemoryStore::paused()), budget, u64::MAX)
     }
 
     /// Starts on `store`, with a snapshot every `snapshot_bytes` of log.
-    pub(super) fn over(store: Store, room: Room, snapshot_bytes: u64) -> Result<Self, String> {
+    pub(super) fn over(store: Store, budget: Budget, snapshot_bytes: u64) -> Result<Self, String> {
         let now = Now { wall_ms: 1_000_000, mono_ms: 10 };
-        let limits = limits(room, snapshot_bytes);
+        let limits = limits(budget, snapshot_bytes);
         let rig = rig(&store, now, limits.clone());
         let model = Model::new(limits, now);
         let (peers, subscriptions) = (Vec::new(), BTreeMap::new());
         let synced = (0, 0);
-        let mut life = Self {
+        let mut simulation = Self {
             rig,
             model,
             peers,
             watcher: None,
             subscriptions,
-            room,
+            budget,
             snapshot_bytes,
             synced,
             messages: 0,
             steps: 0,
             last_event: 0,
         };
-        life.model.is_tight = room.cache_bytes < 1 << 20 || room.window_bytes < 1 << 20;
-        life.after_start()?;
-        Ok(life)
+        simulation.model.is_constrained = budget.cache_bytes < 1 << 20 || budget.window_bytes < 1 << 20;
+        simulation.after_start()?;
+        Ok(simulation)
     }
 
     /// Opens the connections after a start and verifies the recovered state.
@@ -87,7 +87,7 @@ impl Life {
         self.begin_at(self.synced.1);
         self.peers.clear();
         for _ in 0..PEERS {
-            let peer = self.rig.connect_with(self.room.window_bytes);
+            let peer = self.rig.connect_with(self.budget.window_bytes);
             self.model.connect(peer.id);
             self.peers.push(peer);
         }
@@ -107,11 +107,11 @@ impl Life {
     /// Runs one command to completion.
     pub(super) fn step(&mut self, command: &ModelCommand) -> Result<(), String> {
         self.steps += 1;
-        self.model.met(command.word());
+        self.model.cover(command.label());
         match command {
             ModelCommand::Stop => return self.stop(),
             ModelCommand::Kill => return self.crash(Store::cut_unwritten, self.rig.reported()),
-            ModelCommand::Cut => return self.crash(Store::cut_unsynced, self.synced.1),
+            ModelCommand::PowerFailure => return self.crash(Store::cut_unsynced, self.synced.1),
             ModelCommand::Release(blocks) => self.release(usize::try_from(*blocks).unwrap_or(usize::MAX)),
             ModelCommand::Wait(ms) => self.wait(*ms)?,
             ModelCommand::WaitDue(before) => {
@@ -158,12 +158,12 @@ impl Life {
             self.rig.pass();
             self.reconcile_dead_letters()?;
             self.adopt_events();
-            self.model.adopt_parked(self.parked())?;
+            self.model.adopt_delayed(self.parked())?;
             self.adopt_jobs()?;
-            let more = self.judge()?;
+            let more = self.validate_effects()?;
             // An auto-ack delivery completes a job, which may create its successor.
             self.adopt_jobs()?;
-            self.judge_news()?;
+            self.validate_job_events()?;
             self.resolve_gates();
             self.adopt_groups()?;
             self.model.end(self.rig.core.log().last_lsn().0);
@@ -186,15 +186,15 @@ impl Life {
         self.model.tick();
         self.rig.core.finish();
         self.adopt_events();
-        self.model.tell_stopped()?;
+        self.model.expect_stop_event()?;
         self.model.end(self.rig.core.log().last_lsn().0);
         self.release(usize::MAX);
         self.begin();
-        self.model.closes();
+        self.model.close();
         self.rig.pass();
-        self.judge()?;
+        self.validate_effects()?;
         self.model.end(self.rig.core.log().last_lsn().0);
-        self.model.all_answered()?;
+        self.model.check_replies_sent()?;
         self.restart(self.synced.1, true)
     }
 
@@ -207,7 +207,7 @@ impl Life {
         self.subscriptions.clear();
         self.peers.clear();
         let (store, now) = (self.rig.store.clone(), self.rig.now);
-        self.rig = rig(&store, now, limits(self.room, self.snapshot_bytes));
+        self.rig = rig(&store, now, limits(self.budget, self.snapshot_bytes));
         let next = self.rig.claim.next.0;
         // Files may retain more than was reported as durable.
         let is_expected = next == last_lsn + 1 || (next > last_lsn && matches!(store, Store::Files(_)));
@@ -245,12 +245,14 @@ impl Life {
                     ))],
                 )
             }
-            ModelCommand::Consume { peer, consumer, queue, prefetch, pool, terms, rank } => (
+            ModelCommand::Consume { peer, consumer, queue, prefetch, pool, options, rank } => (
                 *peer,
-                vec![Request::Consume(requests::consume(*consumer, *queue, *prefetch, *pool, terms, *rank))],
+                vec![Request::Consume(requests::consume(
+                    *consumer, *queue, *prefetch, *pool, options, *rank,
+                ))],
             ),
-            ModelCommand::Fetch { peer, holder, queue, max, wait_ms, terms } => {
-                (*peer, vec![Request::Fetch(requests::fetch(*holder, *queue, *max, *wait_ms, terms))])
+            ModelCommand::Fetch { peer, holder, queue, max, wait_ms, options } => {
+                (*peer, vec![Request::Fetch(requests::fetch(*holder, *queue, *max, *wait_ms, options))])
             }
             ModelCommand::Cancel { peer, consumer } => {
                 (*peer, vec![Request::Cancel(ConsumerId(*consumer as u32))])
@@ -267,7 +269,7 @@ impl Life {
                 let id = self.peers[*peer as usize].id;
                 (*peer, requests::settle(&self.model, id, settlement).into_iter().collect())
             }
-            ModelCommand::Settles(peer, settlements) => {
+            ModelCommand::SettleBatch(peer, settlements) => {
                 let id = self.peers[*peer as usize].id;
                 let all = settlements.iter().filter_map(|s| requests::settle(&self.model, id, s));
                 (*peer, requests::settled_once(&self.model, id, all.collect()))
@@ -288,16 +290,16 @@ impl Life {
             ModelCommand::Subscribe { .. } | ModelCommand::Unsubscribe { .. } => {
                 return self.perform_feed(command);
             }
-            ModelCommand::Lose(peer) => {
+            ModelCommand::Disconnect(peer) => {
                 let at = *peer as usize;
-                let fresh = self.rig.connect_with(self.room.window_bytes);
+                let fresh = self.rig.connect_with(self.budget.window_bytes);
                 self.model.connect(fresh.id);
                 let lost = std::mem::replace(&mut self.peers[at], fresh);
                 self.rig.drop_connection(lost.id);
                 self.model.disconnect(lost.id);
                 return Ok(());
             }
-            command => match definition(command, self.room.cache_bytes < 1 << 20) {
+            command => match definition(command, self.budget.cache_bytes < 1 << 20) {
                 Some((peer, define)) => (peer, vec![Request::Define(define)]),
                 None => return Ok(()),
             },
@@ -343,7 +345,7 @@ impl Life {
             return Err("no list of queues".to_owned());
         };
         let is_new = |queue: &&Name| {
-            queue.starts_with(GENERATED_PREFIX) && !self.model.world.queues.contains_key(*queue)
+            queue.starts_with(GENERATED_PREFIX) && !self.model.state.queues.contains_key(*queue)
         };
         let mut generated = queues.iter().map(|q| &q.name).filter(is_new);
         let (Some(generated), None) = (generated.next(), generated.next()) else {
@@ -373,7 +375,7 @@ impl Life {
         let (max, wait_ms, auto_ack, lease_ms, tokens) = (1, 0, false, None, false);
         requests.push(Request::Fetch(Fetch { consumer, queue, max, wait_ms, auto_ack, lease_ms, tokens }));
         self.submit(peer_at, requests);
-        self.model.met("a queue whose name was made");
+        self.model.cover("queue name generated");
         Ok(())
     }
 
@@ -483,10 +485,10 @@ fn rig(store: &Store, now: Now, limits: Limits) -> Rig {
     rig
 }
 
-fn limits(room: Room, snapshot_log_bytes: u64) -> Limits {
+fn limits(budget: Budget, snapshot_log_bytes: u64) -> Limits {
     Limits {
         snapshot_log_bytes,
-        cache_bytes_max: room.cache_bytes,
+        cache_bytes_max: budget.cache_bytes,
         topic_idle_ms: 60_000,
         ..Limits::default()
     }

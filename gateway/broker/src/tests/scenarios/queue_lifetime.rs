@@ -1,6 +1,6 @@
 //! The lifetime of expiring, auto-delete and exclusive queues.
 
-use super::rig::{Peer, Rig, consumer, corpses, dead_to, message, name, pull, queue};
+use super::rig::{Peer, Rig, consumer, dead_letter_to, drain_dead_letters, message, name, pull, queue};
 use crate::types::definition::{BindTarget, BindingSpec, QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::ids::ConsumerId;
@@ -130,7 +130,7 @@ fn auto_deletion_on_disconnect_discards_leases_without_dead_lettering() {
         let (mut peer, mut other) = (rig.connect(), rig.connect());
         rig.call(&mut other, queue("dead", QueueProperties::default())).expect("declared");
         // With this limit, any requeue would dead-letter the message.
-        let properties = QueueProperties { delivery_limit: Some(0), ..dead_to("dead") };
+        let properties = QueueProperties { delivery_limit: Some(0), ..dead_letter_to("dead") };
         let spec = QueueSpec {
             name: name("q"),
             durable: true,
@@ -147,7 +147,7 @@ fn auto_deletion_on_disconnect_discards_leases_without_dead_lettering() {
         assert_eq!(peer.texts(), ["a"]);
         rig.disconnect(peer);
         assert!(!exists(&mut rig, &mut other));
-        assert_eq!(corpses(&mut rig, &mut other, "dead"), []);
+        assert_eq!(drain_dead_letters(&mut rig, &mut other, "dead"), []);
     }
 }
 

@@ -15,12 +15,12 @@ pub(super) fn is_active(queue: &Queue, id: ConnectionId, consumer: ConsumerId) -
 
 impl Model {
     /// Returns whether a queue has consumers or waiting pulls.
-    pub(super) fn has_takers(&self, queue: &Queue) -> bool {
+    pub(super) fn has_consumers(&self, queue: &Queue) -> bool {
         self.consumers(queue) > 0 || self.waiters.iter().any(|w| w.is_for(queue))
     }
 
     /// Returns whether any consumer or pull can receive the head of the queue now.
-    pub(super) fn is_wanted(&self, queue: &Queue) -> bool {
+    pub(super) fn has_ready_consumer(&self, queue: &Queue) -> bool {
         let is_eligible = |id: ConnectionId, (consumer, entry): (&ConsumerId, &Consumer)| {
             entry.active
                 && entry.incarnation == queue.incarnation
@@ -40,7 +40,7 @@ impl Model {
     }
 
     pub(super) fn can_take(&self, id: ConnectionId, consumer: ConsumerId, entry: &Consumer) -> bool {
-        let queue = self.world.queues.get(&entry.queue).filter(|q| q.incarnation == entry.incarnation);
+        let queue = self.state.queues.get(&entry.queue).filter(|q| q.incarnation == entry.incarnation);
         queue.is_none_or(|q| is_active(q, id, consumer))
             && entry.active
             && entry.announced
@@ -48,7 +48,7 @@ impl Model {
     }
 
     pub(super) fn has_credit(&self, id: ConnectionId, consumer: ConsumerId, entry: &Consumer) -> bool {
-        if entry.terms.auto_ack {
+        if entry.options.auto_ack {
             return entry.prefetch != Some(0);
         }
         let has_capacity = |limit: Option<u32>, used: usize| limit.is_none_or(|limit| used < limit as usize);
@@ -68,8 +68,8 @@ impl Model {
     }
 
     /// Checks that no eligible consumer is idle while a message is ready, and that no pull is overdue.
-    pub(super) fn all_given(&mut self) -> Result<(), String> {
-        for (name, queue) in &self.world.queues {
+    pub(super) fn check_no_starvation(&mut self) -> Result<(), String> {
+        for (name, queue) in &self.state.queues {
             let is_starved = |w: &&Waiter| {
                 w.is_for(queue) && self.must_deliver_for(&self.seen_by_pull(queue, w), &w.choice())
             };
@@ -81,7 +81,7 @@ impl Model {
             }
             for (id, connection) in &self.connections {
                 // A queued pull reply can fill a small window.
-                if self.is_tight && connection.awaits_pulls() {
+                if self.is_constrained && connection.awaits_pulls() {
                     continue;
                 }
                 let idle = |(c, entry): &(&ConsumerId, &Consumer)| {
@@ -97,30 +97,32 @@ impl Model {
             }
         }
         let open = |w: &Waiter| {
-            let queue = self.world.queues.get(&w.fetch.queue).filter(|q| w.is_for(q));
-            let group = self.world.groups.values().find(|g| g.incarnation == w.incarnation);
-            queue.is_none_or(|q| self.hi(q.gate) <= self.durable)
-                && group.is_none_or(|g| self.hi(g.gate) <= self.durable)
+            let queue = self.state.queues.get(&w.fetch.queue).filter(|q| w.is_for(q));
+            let group = self.state.groups.values().find(|g| g.incarnation == w.incarnation);
+            queue.is_none_or(|q| self.latest_lsn(q.gate) <= self.durable)
+                && group.is_none_or(|g| self.latest_lsn(g.gate) <= self.durable)
         };
         let now_ms = self.now.mono_ms;
         let overdue = |w: &Waiter| w.orphan || (self.is_open() && open(w) && w.deadline_ms <= now_ms);
         // A body read or a competing delivery at this instant extends the pull's grace period.
         let extended = |w: &Waiter| {
-            let queue = self.world.queues.get(&w.fetch.queue).filter(|q| w.is_for(q));
-            self.read_ms == now_ms || (self.is_tight && queue.is_some_and(|q| q.used_ms == now_ms))
+            let queue = self.state.queues.get(&w.fetch.queue).filter(|q| w.is_for(q));
+            self.read_ms == now_ms || (self.is_constrained && queue.is_some_and(|q| q.used_ms == now_ms))
         };
         let overdue: Vec<_> = self.waiters.iter().map(|w| (overdue(w), extended(w))).collect();
         for (waiter, (overdue, extended)) in self.waiters.iter_mut().zip(overdue) {
-            if extended && waiter.over_ms.is_some() {
-                waiter.over_ms = Some(now_ms);
+            if extended && waiter.overdue_since_ms.is_some() {
+                waiter.overdue_since_ms = Some(now_ms);
             }
             // A pull may recheck whether its body has been read.
-            let rechecks = if self.is_tight { 4 } else { 1 };
-            if overdue && waiter.over_ms.is_some_and(|since| since + rechecks * PULL_GRACE_MS <= now_ms) {
+            let rechecks = if self.is_constrained { 4 } else { 1 };
+            if overdue
+                && waiter.overdue_since_ms.is_some_and(|since| since + rechecks * PULL_GRACE_MS <= now_ms)
+            {
                 return Err(format!("{waiter:?} waits too long"));
             }
             if overdue {
-                waiter.over_ms.get_or_insert(now_ms);
+                waiter.overdue_since_ms.get_or_insert(now_ms);
             }
         }
         Ok(())

@@ -264,6 +264,6 @@ fn a_volatile_dead_letter_queue_can_be_read_after_the_body_left_the_cache() {
     rig.call(&mut peer, Request::Settle(settlement(1, &[Seq(1)], Outcome::Reject))).expect("rejected");
     rig.send(&mut peer, vec![Request::Consume(consumer(2, "dead", None))]);
     rig.pass();
-    let d = &rig.until(&mut peer)[0];
+    let d = &rig.wait_for_deliveries(&mut peer)[0];
     assert_eq!((text(d), d.consumer, d.envelope.deaths.len()), ("a".to_owned(), ConsumerId(2), 1));
 }

@@ -14,14 +14,14 @@ use crate::types::name::Name;
 
 /// An event that the shard must emit.
 #[derive(Debug, Clone)]
-pub(super) struct Told {
+pub(super) struct ExpectedEvent {
     kind: EventKind,
     subject: String,
     /// JSON members that the body must contain.
     fields: Vec<String>,
 }
 
-impl Told {
+impl ExpectedEvent {
     fn matches(&self, info: &EventInfo) -> bool {
         let has = |field: &String| {
             info.body.contains(&format!("{field},")) || info.body.contains(&format!("{field}}}"))
@@ -42,51 +42,51 @@ pub(super) fn is_event(envelope: &Envelope) -> bool {
 
 impl Model {
     /// Expects an event if a binding matches it.
-    pub(super) fn tell(&mut self, kind: EventKind, subject: &str, fields: &[String]) {
+    pub(super) fn expect_event(&mut self, kind: EventKind, subject: &str, fields: &[String]) {
         let is_bound = |b: &BindingSpec| b.exchange == AMQ_EVENT && matches(&b.key, kind.name());
-        if self.world.routing.bindings.iter().any(is_bound) {
+        if self.state.routing.bindings.iter().any(is_bound) {
             let (subject, fields) = (subject.to_owned(), fields.to_vec());
-            self.told.push(Told { kind, subject, fields });
+            self.expected_events.push(ExpectedEvent { kind, subject, fields });
         }
     }
 
     /// Expects events for the exchanges and bindings removed since `before`.
-    pub(super) fn tell_gone(&mut self, before: &Rc<Routing>) {
-        let current = Rc::clone(&self.world.routing);
+    pub(super) fn expect_removal_events(&mut self, before: &Rc<Routing>) {
+        let current = Rc::clone(&self.state.routing);
         if Rc::ptr_eq(before, &current) {
             return;
         }
         for binding in before.bindings.iter().filter(|b| !current.bindings.contains(b)) {
-            self.tell_binding(EventKind::BindingDeleted, binding);
+            self.expect_binding_event(EventKind::BindingDeleted, binding);
         }
         for name in before.exchanges.keys().filter(|name| !current.exchanges.contains_key(*name)) {
-            self.tell(EventKind::ExchangeDeleted, name, &[field("exchange", name.as_str())]);
+            self.expect_event(EventKind::ExchangeDeleted, name, &[field("exchange", name.as_str())]);
         }
     }
 
-    pub(super) fn tell_binding(&mut self, kind: EventKind, binding: &BindingSpec) {
+    pub(super) fn expect_binding_event(&mut self, kind: EventKind, binding: &BindingSpec) {
         let target = match &binding.target {
             BindTarget::Queue(name) => field("queue", name.as_str()),
             BindTarget::Exchange(name) => field("to_exchange", name.as_str()),
             BindTarget::Topic(name) => field("topic", name.as_str()),
         };
         let fields = [field("exchange", binding.exchange.as_str()), target];
-        self.tell(kind, &binding.exchange, &fields);
+        self.expect_event(kind, &binding.exchange, &fields);
     }
 
     /// Counts the given messages that are not themselves broker events.
-    pub(super) fn told_of(queue: &Queue, uids: &[u64]) -> usize {
+    pub(super) fn count_non_events(queue: &Queue, uids: &[u64]) -> usize {
         queue.messages.iter().filter(|m| uids.contains(&m.uid) && !is_event(&m.envelope)).count()
     }
 
     /// Records the events that the shard emitted.
     pub(crate) fn adopt_events(&mut self, events: Vec<EventInfo>) {
-        self.happened.extend(events);
+        self.emitted_events.extend(events);
     }
 
     /// Routes the next emitted event. Returns `false` if there is none.
     pub(super) fn release_event(&mut self) -> bool {
-        let Some(info) = self.happened.pop_front() else { return false };
+        let Some(info) = self.emitted_events.pop_front() else { return false };
         let time = jiff::Timestamp::from_millisecond(info.time_ms as i64).unwrap_or_default().to_string();
         let attributes = [
             (names::TYPE, info.kind.name()),
@@ -104,31 +104,32 @@ impl Model {
                 persistent: info.kind == EventKind::BrokerStopped,
                 ..Envelope::default()
             };
-            self.by_itself = true;
-            self.place(&envelope, &frame);
-            self.by_itself = false;
+            self.from_broker = true;
+            self.route_and_store(&envelope, &frame);
+            self.from_broker = false;
         }
-        self.made.push(info);
+        self.routed_events.push(info);
         true
     }
 
     /// Expects and verifies the final `broker.stopped` event.
-    pub(crate) fn tell_stopped(&mut self) -> Result<(), String> {
-        self.tell(EventKind::BrokerStopped, "", &[]);
+    pub(crate) fn expect_stop_event(&mut self) -> Result<(), String> {
+        self.expect_event(EventKind::BrokerStopped, "", &[]);
         while self.release_event() {}
-        self.all_told()
+        self.check_events_emitted()
     }
 
     /// Checks that the expected and emitted events are the same.
-    pub(super) fn all_told(&mut self) -> Result<(), String> {
-        for expected in std::mem::take(&mut self.told) {
-            let index = self.made.iter().position(|info| expected.matches(info));
-            let index = index
-                .ok_or_else(|| format!("expected {expected:?}, but the shard emitted {:?}", self.made))?;
-            self.made.remove(index);
-            self.met(expected.kind.name());
+    pub(super) fn check_events_emitted(&mut self) -> Result<(), String> {
+        for expected in std::mem::take(&mut self.expected_events) {
+            let index = self.routed_events.iter().position(|info| expected.matches(info));
+            let index = index.ok_or_else(|| {
+                format!("expected {expected:?}, but the shard emitted {:?}", self.routed_events)
+            })?;
+            self.routed_events.remove(index);
+            self.cover(expected.kind.name());
         }
-        match self.made.first() {
+        match self.routed_events.first() {
             Some(info) => Err(format!("unexpected event {info:?}")),
             None => Ok(()),
         }

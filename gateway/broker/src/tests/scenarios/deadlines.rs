@@ -1,7 +1,9 @@
 //! With many random deadlines, every message arrives exactly once, in the first pass after it is due.
 
 use super::jobs::new_job;
-use super::rig::{Peer, Rig, consumer, dead_to, frame, info, message, name, queue, seq, settlement, text};
+use super::rig::{
+    Peer, Rig, consumer, dead_letter_to, frame, info, message, name, queue, seq, settlement, text,
+};
 use crate::schedule::{NewSchedule, Timing};
 use crate::tests::rng::TestRng;
 use crate::types::definition::QueueProperties;
@@ -125,7 +127,7 @@ fn messages_expire_at_the_queue_ttl() {
     let (mut rig, mut rng) = (Rig::new(), TestRng::new(0x1234_5677));
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declared");
-    let properties = QueueProperties { message_ttl_ms: Some(700), ..dead_to("dead") };
+    let properties = QueueProperties { message_ttl_ms: Some(700), ..dead_letter_to("dead") };
     rig.call(&mut peer, queue("q", properties)).expect("declared");
     rig.call(&mut peer, Request::Consume(consumer(1, "dead", None))).expect("consumes");
     let mut due: Vec<Option<u64>> = Vec::new();

@@ -130,13 +130,13 @@ fn draining_on_a_low_disk_triggers_a_snapshot() {
     report_free_space(&mut rig, Some(0));
     rig.wait(5001);
     rig.settle();
-    rig.until_kept();
+    rig.wait_for_snapshot();
     assert_eq!(rig.shared().metrics.snapshots.load(Ordering::Relaxed), 1);
     rig.wait(1000);
     rig.settle();
     report_free_space(&mut rig, Some(0));
     rig.wait(5001);
     rig.settle();
-    rig.until_kept();
+    rig.wait_for_snapshot();
     assert_eq!(rig.shared().metrics.snapshots.load(Ordering::Relaxed), 1, "nothing was drained since");
 }

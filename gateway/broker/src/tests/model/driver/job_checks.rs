@@ -2,7 +2,7 @@
 
 use super::super::jobs::ModelJob;
 use super::jobs::{JobCommand, JobOp};
-use super::life::Life;
+use super::simulation::Simulation;
 use crate::tests::scenarios::rig::{Peer, name};
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::job::{JobId, JobPhase};
@@ -14,7 +14,7 @@ use crate::types::request::{
 
 const PHASES: [JobPhase; 4] = [JobPhase::Queued, JobPhase::Completed, JobPhase::Failed, JobPhase::Dependent];
 
-impl Life {
+impl Simulation {
     pub(super) fn perform_job(&mut self, peer: u64, command: &JobCommand) -> Result<(), String> {
         if command.op == JobOp::List {
             return self.list_jobs(&command.queue());
@@ -22,16 +22,16 @@ impl Life {
         // Plain queues must be declared first, so that they get their own properties.
         let queue = command.queue();
         let is_plain = !matches!(queue.as_str(), "work" | "tasks");
-        if is_plain && !self.model.world.queues.contains_key(&queue) {
+        if is_plain && !self.model.state.queues.contains_key(&queue) {
             return Ok(());
         }
         self.messages += 1;
         let request = Request::Job(Box::new(command.request(&self.model, self.messages)));
         let peer = &mut self.peers[peer as usize];
         let (id, request_id) = (peer.id, self.rig.send(peer, vec![request.clone()])[0]);
-        self.model.said = self.pending_reply(id, request_id);
+        self.model.shard_reply = self.pending_reply(id, request_id);
         self.model.request(id, request_id, &request);
-        self.model.said = None;
+        self.model.shard_reply = None;
         Ok(())
     }
 
@@ -47,7 +47,7 @@ impl Life {
 
     /// Adopts generated job ids and jittered retry times.
     pub(super) fn adopt_jobs(&mut self) -> Result<(), String> {
-        let queues: Vec<Name> = self.model.world.jobs.queues.keys().cloned().collect();
+        let queues: Vec<Name> = self.model.state.jobs.queues.keys().cloned().collect();
         for queue in queues {
             let unnamed = self.model.placeholders_of(&queue);
             if unnamed.is_empty() {
@@ -59,9 +59,9 @@ impl Life {
             let mut created: Vec<_> =
                 jobs.list(id, JobPhase::Queued, None).filter_map(|item| jobs.listed(id, item)).collect();
             // A plain message becomes a job only when its pull is validated.
-            let is_known = |id: &JobId| self.model.world.jobs.all.contains_key(id);
+            let is_known = |id: &JobId| self.model.state.jobs.all.contains_key(id);
             created.retain(|entry| !entry.job.is_passing && !is_known(&entry.job.id));
-            created.sort_by_key(|entry| entry.place.1);
+            created.sort_by_key(|entry| entry.status.1);
             if created.len() != unnamed.len() {
                 return Err(format!("{queue} has {} new jobs, not {}", created.len(), unnamed.len()));
             }
@@ -73,7 +73,7 @@ impl Life {
         self.model.reconcile_evictions(|id| jobs.find(&name("/"), id).is_some())?;
         let chosen =
             |(id, modelled): (&JobId, &std::rc::Rc<ModelJob>)| modelled.retry_range.map(|_| JobId::clone(id));
-        let chosen: Vec<JobId> = self.model.world.jobs.all.iter().filter_map(chosen).collect();
+        let chosen: Vec<JobId> = self.model.state.jobs.all.iter().filter_map(chosen).collect();
         for id in chosen {
             // A job that was retried immediately may already have completed and been removed.
             let entry = self.rig.core.durable().jobs.get(&name("/"), &id);
@@ -93,7 +93,7 @@ impl Life {
     }
 
     /// Validates the job events that the watcher received.
-    pub(super) fn judge_news(&mut self) -> Result<(), String> {
+    pub(super) fn validate_job_events(&mut self) -> Result<(), String> {
         let effects = self.watcher.as_mut().map(Peer::effects).unwrap_or_default();
         for effect in effects {
             if let Effect::Reply(_, Ok(Reply::Job(JobReply::Event(event)))) = effect
@@ -107,7 +107,7 @@ impl Life {
 
     /// Compares the metadata of every job.
     pub(super) fn compare_jobs(&self) -> Result<(), String> {
-        let (core, expected) = (&self.rig.core, &self.model.world.jobs);
+        let (core, expected) = (&self.rig.core, &self.model.state.jobs);
         for (id, modelled) in &expected.all {
             let entry = core.durable().jobs.get(&name("/"), id).ok_or(format!("there is no job {id}"))?;
             if entry.job != modelled.job {
@@ -139,13 +139,13 @@ impl Life {
             return Err(format!("no jobs of {queue}: {reply:?}"));
         };
         let expected_count =
-            self.model.world.jobs.all.values().filter(|modelled| modelled.job.queue == *queue).count();
+            self.model.state.jobs.all.values().filter(|modelled| modelled.job.queue == *queue).count();
         if jobs.len() != expected_count || !jobs.is_sorted_by_key(|info| info.job.created_ms) {
             return Err(format!("{queue} has {} jobs, not {expected_count}", jobs.len()));
         }
         for info in &jobs {
             let modelled =
-                self.model.world.jobs.all.get(&info.job.id).ok_or(format!("{info:?} is not known"))?;
+                self.model.state.jobs.all.get(&info.job.id).ok_or(format!("{info:?} is not known"))?;
             let JobInfo { job, state, frame, ties, .. } = info;
             let expected_relations = self.model.describe_links(&job.id);
             if ties.as_deref() != expected_relations.as_ref() {
@@ -158,7 +158,7 @@ impl Life {
                 return Err(format!("{info:?}, not {expected:?}"));
             }
         }
-        self.model.met("jobs were listed");
+        self.model.cover("jobs were listed");
         Ok(())
     }
 }

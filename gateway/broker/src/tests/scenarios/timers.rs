@@ -1,6 +1,6 @@
 //! Expiry, delays, lease timeouts, delivery watermarks and idle ticks.
 
-use super::rig::{Rig, consumer, dead_to, info, message, name, queue, seq, settlement, text};
+use super::rig::{Rig, consumer, dead_letter_to, info, message, name, queue, seq, settlement, text};
 use crate::types::definition::QueueProperties;
 use crate::types::ids::Seq;
 use crate::types::message::DeathReason;
@@ -11,7 +11,7 @@ fn a_message_expires_at_the_head_and_is_dead_lettered_with_its_former_ttl() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declared");
-    rig.call(&mut peer, queue("q", dead_to("dead"))).expect("declared");
+    rig.call(&mut peer, queue("q", dead_letter_to("dead"))).expect("declared");
     let with_ttl = |body, ttl| Publish { ttl_ms: Some(ttl), ..message("q", body) };
     rig.put(&mut peer, with_ttl("a", 500));
     rig.put(&mut peer, with_ttl("b", 9000));
@@ -51,7 +51,7 @@ fn an_expired_message_is_never_delivered_and_expiry_survives_a_restart() {
     let mut peer = rig.connect();
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.pass();
-    assert_eq!(rig.until(&mut peer).iter().map(text).collect::<Vec<_>>(), ["b"]);
+    assert_eq!(rig.wait_for_deliveries(&mut peer).iter().map(text).collect::<Vec<_>>(), ["b"]);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn delayed_message_survives_a_restart_and_a_purge() {
     assert!(peer.texts().is_empty());
     rig.wait(1000);
     rig.pass();
-    assert_eq!(text(&rig.until(&mut peer)[0]), "late");
+    assert_eq!(text(&rig.wait_for_deliveries(&mut peer)[0]), "late");
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn delivered_messages_are_marked_redelivered_after_a_crash() {
     rig.pass();
     let mut received = Vec::new();
     while received.len() < 3 {
-        received.extend(rig.until(&mut peer));
+        received.extend(rig.wait_for_deliveries(&mut peer));
     }
     let flags: Vec<_> = received.iter().map(|d| (text(d), d.redelivered)).collect();
     assert_eq!(flags, [("a".into(), true), ("b".into(), true), ("c".into(), false)]);
@@ -182,7 +182,7 @@ fn shorter_of_message_and_queue_ttl_applies() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("dead", QueueProperties::default())).expect("declared");
-    let short = QueueProperties { message_ttl_ms: Some(1000), ..dead_to("dead") };
+    let short = QueueProperties { message_ttl_ms: Some(1000), ..dead_letter_to("dead") };
     rig.call(&mut peer, queue("q", short)).expect("declared");
     rig.put(&mut peer, Publish { ttl_ms: Some(400), ..message("q", "own") });
     rig.put(&mut peer, Publish { ttl_ms: Some(9000), ..message("q", "both") });
@@ -206,7 +206,7 @@ fn shorter_of_message_and_queue_ttl_applies() {
     rig.pass();
     let mut received = Vec::new();
     while received.len() < 3 {
-        received.extend(rig.until(&mut peer));
+        received.extend(rig.wait_for_deliveries(&mut peer));
     }
     let deaths: Vec<_> = received.iter().map(|d| (text(d), d.envelope.deaths[0].ttl_ms)).collect();
     let expected = [("own", Some(400)), ("both", Some(9000)), ("queue's", None)];

@@ -3,10 +3,10 @@
 use framegate_storage::Lsn;
 use tokio::sync::oneshot;
 
-use super::super::{Place, Queue};
+use super::super::{MessageStatus, Queue};
 use super::compare::text;
-use super::life::Life;
 use super::requests::{queue_name, topic_spec};
+use super::simulation::Simulation;
 use crate::shard::Shard;
 use crate::shard::ids::AnswerTo;
 use crate::tests::scenarios::rig::name;
@@ -15,7 +15,7 @@ use crate::types::group::{GroupStart, HistoryQuery};
 use crate::types::ids::{ConnectionId, Offset, Seq};
 use crate::types::request::{Browse, Reply};
 
-impl Life {
+impl Simulation {
     /// Runs a query on the shard only and waits for its reply.
     pub(super) fn ask(&mut self, query: impl FnOnce(&mut Shard, AnswerTo)) -> Result<Reply, BrokerError> {
         let (reply, mut answer) = oneshot::channel();
@@ -43,11 +43,11 @@ impl Life {
             let last = q.messages.iter().take(after as usize).enumerate().last()?;
             Some((last.0 + 1, Seq(q.number(last.1)?)))
         };
-        let skipped = self.model.world.queues.get(&queue).and_then(skipped);
+        let skipped = self.model.state.queues.get(&queue).and_then(skipped);
         let after = skipped.map(|p| p.1);
         let browse = Browse { queue: queue.clone(), after, max: max as u32, bytes_max: u64::MAX };
         let answer = self.ask(|core, to| core.browse(to, id, &name("/"), &browse));
-        let modelled = self.model.world.queues.get(&queue);
+        let modelled = self.model.state.queues.get(&queue);
         let Some(modelled) = modelled.filter(|q| q.owner.is_none_or(|owner| owner == id)) else {
             return if answer.is_err() {
                 Ok(())
@@ -59,7 +59,9 @@ impl Life {
             return Err(format!("browsing {queue} failed: {answer:?}"));
         };
         let actual: Vec<_> = messages.iter().map(|m| (text(&m.frame), m.held, m.envelope.clone())).collect();
-        let summarize = |m: &super::super::Message| (text(&m.frame), m.place != Place::Ready, m.shown());
+        let summarize = |m: &super::super::Message| {
+            (text(&m.frame), m.status != MessageStatus::Ready, m.delivered_envelope())
+        };
         let remaining = &modelled.messages[skipped.map_or(0, |p| p.0)..];
         let mut expected: Vec<_> = remaining.iter().take(max as usize).map(summarize).collect();
         let mut has_more = remaining.len() > max as usize;
@@ -76,7 +78,7 @@ impl Life {
         if actual != expected || more != has_more {
             return Err(format!("{queue} shows {actual:?} and {more}, not {expected:?}"));
         }
-        self.model.met(if expected.iter().any(|m| m.1) { "shown while held" } else { "browsed" });
+        self.model.cover(if expected.iter().any(|m| m.1) { "browsed while leased" } else { "browsed" });
         Ok(())
     }
 
@@ -87,7 +89,7 @@ impl Life {
         if self.rig.core.log().open_records() > 0 {
             return Ok(());
         }
-        let modelled = self.model.world.topics.get(&topic).map(|t| (t.first(), t.next));
+        let modelled = self.model.state.topics.get(&topic).map(|t| (t.first(), t.next));
         let from = match from % 4 {
             0 => GroupStart::Earliest,
             1 => GroupStart::Offset(Offset(
@@ -99,7 +101,7 @@ impl Life {
         let max = max as u32;
         let query = HistoryQuery { topic: topic.clone(), from, before: None, until_ms: None, max };
         let answer = self.ask(|core, to| core.history(to, &name("/"), query));
-        let Some(modelled) = self.model.world.topics.get(&topic) else {
+        let Some(modelled) = self.model.state.topics.get(&topic) else {
             return if answer.is_err() {
                 Ok(())
             } else {
@@ -111,7 +113,7 @@ impl Life {
         };
         let skipped = super::super::start_offset(modelled, &self.model, from) - modelled.first();
         let is_last = from == GroupStart::Latest;
-        let durable = modelled.events.iter().filter(|at| self.model.is_shown(**at));
+        let durable = modelled.events.iter().filter(|at| self.model.is_visible(**at));
         let expected = durable.skip(if is_last { 0 } else { skipped as usize });
         let mut expected: Vec<_> = expected.map(|at| text(&self.model.events[*at].frame)).collect();
         match is_last {
@@ -125,7 +127,7 @@ impl Life {
                 Lsn(self.model.durable)
             ));
         }
-        self.model.met("history");
+        self.model.cover("history");
         Ok(())
     }
 }

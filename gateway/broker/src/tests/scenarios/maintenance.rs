@@ -85,7 +85,7 @@ fn history_page_stops_at_a_relocating_event_unless_it_is_first() {
         let from = GroupStart::Earliest;
         let query = HistoryQuery { topic: name("t"), from, before: None, until_ms: None, max: 10 };
         let id = rig.send(&mut peer, vec![Request::Query(Query::History(query))])[0];
-        let history = rig.until_history(&mut peer, id);
+        let history = rig.wait_for_history(&mut peer, id);
         let bodies: String = history.events.iter().map(|e| String::from_utf8_lossy(e.frame.data())).collect();
         assert_eq!((bodies.as_str(), history.next.map(|n| n.0)), expected, "{moved} was relocated");
         rig.settle();
@@ -103,7 +103,7 @@ fn idle_shard_writes_no_snapshots() {
     for _ in 0..50 {
         rig.wait(500);
         rig.settle();
-        rig.until_kept();
+        rig.wait_for_snapshot();
     }
     let snapshots = |rig: &Rig| rig.shared().metrics.snapshots.load(Ordering::Relaxed);
     let before = snapshots(&rig);
@@ -112,7 +112,7 @@ fn idle_shard_writes_no_snapshots() {
         rig.put(&mut peer, message("q", &n.to_string()));
         rig.wait(500);
         rig.settle();
-        rig.until_kept();
+        rig.wait_for_snapshot();
     }
     let written = snapshots(&rig) - before;
     assert!((20..=27).contains(&written), "{written} in 25 intervals with changes");
@@ -149,7 +149,7 @@ fn head_expiry_timers_do_not_accumulate() {
 fn ack_clears_the_undeliverable_count() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.call(&mut peer, queue("q", super::rig::dead_to("dead"))).expect("declared");
+    rig.call(&mut peer, queue("q", super::rig::dead_letter_to("dead"))).expect("declared");
     rig.put(&mut peer, message("q", "a"));
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();
@@ -194,7 +194,7 @@ fn delayed_message_is_routed_while_being_relocated() {
     relocate(&mut rig, park, 1);
     rig.send(&mut peer, vec![pull(1, "q", 1, 5000, true)]);
     rig.settle();
-    let received: Vec<String> = rig.until_fetched(&mut peer).iter().map(text).collect();
+    let received: Vec<String> = rig.wait_for_fetch(&mut peer).iter().map(text).collect();
     assert_eq!(received, ["a"], "the maximum TTL must not overflow");
 }
 

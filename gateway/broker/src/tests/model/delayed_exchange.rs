@@ -17,12 +17,12 @@ pub(crate) struct DelayedMessage {
 
 /// The held messages in deadline order, and the gate of the queue that stores them.
 #[derive(Debug, Clone)]
-pub(crate) struct Park {
+pub(crate) struct DelayedMessages {
     gate: Gate,
     held: Vec<DelayedMessage>,
 }
 
-impl Park {
+impl DelayedMessages {
     /// Drops the transient messages.
     pub(super) fn restart(&mut self) {
         self.gate = Gate::Free;
@@ -32,56 +32,60 @@ impl Park {
 
 impl Model {
     /// Holds a message until its delay has elapsed.
-    pub(super) fn park(&mut self, exchange: &Name, envelope: &Envelope, frame: &Frame) {
+    pub(super) fn hold_delayed(&mut self, exchange: &Name, envelope: &Envelope, frame: &Frame) {
         let gate = Gate::Logged(self.pass());
         let mut envelope = Envelope { exchange: exchange.clone(), ..envelope.clone() };
         if envelope.expires_at_ms != 0 {
             envelope.expires_at_ms += envelope.deliver_at_ms - envelope.time_ms;
         }
-        let park = self.world.park.get_or_insert_with(|| Rc::new(Park { gate, held: Vec::new() }));
-        let held = &mut Rc::make_mut(park).held;
+        let delayed =
+            self.state.delayed.get_or_insert_with(|| Rc::new(DelayedMessages { gate, held: Vec::new() }));
+        let held = &mut Rc::make_mut(delayed).held;
         let at = held.partition_point(|p| p.envelope.deliver_at_ms <= envelope.deliver_at_ms);
         held.insert(at, DelayedMessage { envelope, frame: frame.clone() });
-        self.met("a message was held for its exchange");
+        self.cover("a message was held for its exchange");
     }
 
     /// Returns the wall-clock deadlines of the held messages.
-    pub(super) fn parked_due(&self) -> impl Iterator<Item = u64> + '_ {
-        self.world.park.iter().flat_map(|park| park.held.iter().map(|p| p.envelope.deliver_at_ms))
+    pub(super) fn delayed_deadlines(&self) -> impl Iterator<Item = u64> + '_ {
+        self.state.delayed.iter().flat_map(|delayed| delayed.held.iter().map(|p| p.envelope.deliver_at_ms))
     }
 
     /// Adopts the shard's count of held messages. The others were released in this pass, in deadline order.
-    pub(crate) fn adopt_parked(&mut self, remaining: usize) -> Result<(), String> {
-        let due = self.parked_due().filter(|due| *due <= self.now.wall_ms).count();
-        let held = self.parked_due().count();
-        self.leaving =
+    pub(crate) fn adopt_delayed(&mut self, remaining: usize) -> Result<(), String> {
+        let due = self.delayed_deadlines().filter(|due| *due <= self.now.wall_ms).count();
+        let held = self.delayed_deadlines().count();
+        self.released_count =
             held.checked_sub(remaining).ok_or(format!("{remaining} messages are held, not {held}"))?;
-        if self.leaving > due {
-            return Err(format!("{} held messages have left, {due} are due", self.leaving));
+        if self.released_count > due {
+            return Err(format!("{} held messages have left, {due} are due", self.released_count));
         }
         Ok(())
     }
 
     /// Routes the next released message. Returns `false` if there is none.
-    pub(super) fn release_parked(&mut self) -> bool {
-        let Some(park) = self.world.park.as_mut().filter(|_| self.leaving > 0) else { return false };
-        self.leaving -= 1;
-        let DelayedMessage { mut envelope, frame } = Rc::make_mut(park).held.remove(0);
+    pub(super) fn release_delayed(&mut self) -> bool {
+        let Some(delayed) = self.state.delayed.as_mut().filter(|_| self.released_count > 0) else {
+            return false;
+        };
+        self.released_count -= 1;
+        let DelayedMessage { mut envelope, frame } = Rc::make_mut(delayed).held.remove(0);
         envelope.deliver_at_ms = 0;
         envelope.time_ms = self.now.wall_ms;
         envelope.dedup = None;
-        self.met("a held message was routed");
-        self.by_itself = true;
-        self.place(&envelope, &frame);
-        self.by_itself = false;
+        self.cover("a held message was routed");
+        self.from_broker = true;
+        self.route_and_store(&envelope, &frame);
+        self.from_broker = false;
         true
     }
 
     /// Checks that no due message is still held.
-    pub(super) fn all_released(&self) -> Result<(), String> {
-        let is_open = |park: &Rc<Park>| self.is_open() && self.hi(park.gate) <= self.durable;
-        let late = self.parked_due().filter(|due| *due <= self.now.wall_ms).count();
-        if late > 0 && self.world.park.as_ref().is_some_and(is_open) {
+    pub(super) fn check_delayed_released(&self) -> Result<(), String> {
+        let is_open =
+            |delayed: &Rc<DelayedMessages>| self.is_open() && self.latest_lsn(delayed.gate) <= self.durable;
+        let late = self.delayed_deadlines().filter(|due| *due <= self.now.wall_ms).count();
+        if late > 0 && self.state.delayed.as_ref().is_some_and(is_open) {
             return Err(format!("{late} messages are due and held"));
         }
         Ok(())
