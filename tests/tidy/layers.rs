@@ -10,7 +10,7 @@ const LAYERS: &[(&[&str], &[&str])] = &[
         &[],
         &[
             "limits", "metrics", "clock", "types", "schedule", "routing", "feed", "record", "state",
-            "shared", "shard", "runtime", "handle", "inspect", "tests",
+            "shared", "shard", "runtime", "handle", "inspect", "compat", "tests",
         ],
     ),
     (

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use framegate_broker::{
-    Broker, Connection, Consume, ConsumerId, Define, Delivery, Distribution, Effect, GroupSpec, GroupStart,
-    HeaderTable, JobBackoff, JobGrowth, JobRequest, JobTerms, Lease, Limits, Member, Name, NewJob,
-    NewSchedule, Outbox, Outcome, Position, Principal, Publish, QueueProperties, QueueSpec, Request,
+    BackoffStrategy, Broker, Connection, Consume, ConsumerId, Define, Delivery, Distribution, Effect,
+    GroupSpec, GroupStart, HeaderTable, JobBackoff, JobOptions, JobRequest, Lease, Limits, Member, Name,
+    NewJob, NewSchedule, Outbox, Outcome, Position, Principal, Publish, QueueProperties, QueueSpec, Request,
     RequestId, Retry, Settle, Startup, Timing,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
@@ -247,11 +247,11 @@ async fn dead_letters(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
 
 /// Pushes delayed jobs, interleaved with one schedule per ten jobs.
 async fn jobs(bench: &mut Bench, due: &[u64]) -> Result<(), BoxError> {
-    let terms = || JobTerms {
-        backoff: JobBackoff { delay_ms: 1000, growth: JobGrowth::Fixed },
+    let terms = || JobOptions {
+        backoff: JobBackoff { delay_ms: 1000, growth: BackoffStrategy::Fixed },
         remove_on_complete: true,
         remove_on_fail: true,
-        ..JobTerms::default()
+        ..JobOptions::default()
     };
     let numbers: Vec<u64> = (0..due.len() as u64).collect();
     for chunk in numbers.chunks(BATCH as usize) {

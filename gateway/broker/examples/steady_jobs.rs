@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use framegate_broker::{
-    Broker, Connection, ConsumerId, Effect, HeaderTable, JobAck, JobChoice, JobInfo, JobPull, JobReply,
-    JobRequest, JobTerms, Limits, Name, NewJob, Outbox, Principal, Reply, Request, RequestId, Startup,
+    Broker, Connection, ConsumerId, Effect, HeaderTable, JobAck, JobInfo, JobOptions, JobPull, JobReply,
+    JobRequest, JobSelector, Limits, Name, NewJob, Outbox, Principal, Reply, Request, RequestId, Startup,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::ShardStore;
@@ -73,7 +73,7 @@ fn job(frame: &Frame) -> NewJob {
         frame: frame.clone(),
         delay_ms: 0,
         created_ms: None,
-        terms: JobTerms::default(),
+        terms: JobOptions::default(),
         ties: Default::default(),
         group: None,
     }
@@ -96,7 +96,7 @@ async fn run(jobs: u64, dir: &Path) -> Result<(f64, f64), BoxError> {
             wait_ms: 1000,
             lock_ms: Some(30_000),
             detach: false,
-            choice: JobChoice::default(),
+            choice: JobSelector::default(),
         };
         let JobReply::Pulled(pulled) = call(&mut client, JobRequest::Pull(pull)).await? else {
             return Err("no jobs".into());

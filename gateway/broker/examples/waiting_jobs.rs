@@ -14,9 +14,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use framegate_broker::{
-    Broker, Connection, ConsumerId, Effect, HeaderTable, JobBackoff, JobCounts, JobGrowth, JobPull, JobReply,
-    JobRequest, JobTerms, JobUnique, Limits, Name, NewJob, Outbox, Principal, Reply, Request, RequestId,
-    Startup,
+    BackoffStrategy, Broker, Connection, ConsumerId, Effect, HeaderTable, JobBackoff, JobCounts, JobOptions,
+    JobPull, JobReply, JobRequest, JobUnique, Limits, Name, NewJob, Outbox, Principal, Reply, Request,
+    RequestId, Startup,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::{ShardStore, StoreError};
@@ -127,12 +127,12 @@ fn job(number: u64, frame: &Frame) -> NewJob {
         extend: false,
         replace: false,
     };
-    let terms = JobTerms {
+    let terms = JobOptions {
         priority: if number % 3 == 1 { (number / 3 % 10) as i32 + 1 } else { 0 },
-        backoff: JobBackoff { delay_ms: 1000, growth: JobGrowth::Exponential },
+        backoff: JobBackoff { delay_ms: 1000, growth: BackoffStrategy::Exponential },
         remove_on_complete: true,
         unique: Some(unique),
-        ..JobTerms::default()
+        ..JobOptions::default()
     };
     let delay_ms = if number % 3 == 2 { 3_600_000 } else { 0 };
     NewJob {

@@ -27,9 +27,9 @@ pub struct Inspection {
     /// The blobs, each with its live bytes.
     pub bodies: Vec<(Extent, u64)>,
     /// The queues, in creation order.
-    pub queues: Vec<FoundQueue>,
+    pub queues: Vec<InspectedQueue>,
     /// The topics, in creation order.
-    pub topics: Vec<FoundTopic>,
+    pub topics: Vec<InspectedTopic>,
     /// The number of declared exchanges.
     pub exchanges: usize,
     /// The number of bindings.
@@ -40,7 +40,7 @@ pub struct Inspection {
 
 /// A queue in a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FoundQueue {
+pub struct InspectedQueue {
     /// The queue's vhost.
     pub vhost: Name,
     /// The queue name.
@@ -57,7 +57,7 @@ pub struct FoundQueue {
 
 /// A topic in a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FoundTopic {
+pub struct InspectedTopic {
     /// The topic's vhost.
     pub vhost: Name,
     /// The topic name.
@@ -85,7 +85,7 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
     let usage = SegmentUsage::new(&extents, &[&frozen]);
     let blob_usage = SegmentUsage::new(&bodies, &[&frozen]);
     let state = &loaded.state;
-    let queues = state.queues().map(|queue| FoundQueue {
+    let queues = state.queues().map(|queue| InspectedQueue {
         vhost: queue.vhost.clone(),
         name: queue.spec.name.clone(),
         messages: queue.count,
@@ -93,7 +93,7 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
         next: queue.next_logged,
         delivered: queue.delivered,
     });
-    let topics = state.topics().map(|topic| FoundTopic {
+    let topics = state.topics().map(|topic| InspectedTopic {
         vhost: topic.vhost.clone(),
         name: topic.spec.name.clone(),
         events: topic.entries.iter().count() as u64,
@@ -120,6 +120,8 @@ pub fn inspect(store: &dyn ShardStore) -> Result<Inspection, StartError> {
 
 /// Returns a hash of the state in a log, independent of its snapshots. This function blocks.
 ///
+/// The value is comparable only with values computed by the same build.
+///
 /// # Errors
 /// See [`inspect`].
 pub fn fingerprint(store: &dyn ShardStore) -> Result<u64, StartError> {
@@ -135,7 +137,7 @@ impl Fingerprints {
     ///
     /// # Errors
     /// See [`inspect`].
-    pub fn go_on(&mut self, store: &dyn ShardStore, from: Pos) -> Result<(), StartError> {
+    pub fn advance(&mut self, store: &dyn ShardStore, from: Pos) -> Result<(), StartError> {
         let loaded = self.0.get_or_insert_with(|| Recovered::empty(Lsn(1)));
         loaded.from = loaded.next;
         replay_from(store, ShardId(0), from, loaded)

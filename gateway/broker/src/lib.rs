@@ -15,9 +15,10 @@
 //! | `shared` | what client tasks share with the shard |
 //! | `shard` | the state machine: components, and the handlers that coordinate them |
 //! | `runtime` | the threads that run the shard |
-//! | `handle`, `inspect` | the public entry points |
+//! | `handle`, `inspect`, `compat` | the public entry points |
 
 mod clock;
+mod compat;
 pub mod feed;
 mod handle;
 mod inspect;
@@ -34,28 +35,29 @@ mod state;
 mod tests;
 mod types;
 
-pub use feed::{Cursor, FeedEvent, FeedItem, Slow, Subscribe, Subscription};
+pub use compat::*;
+pub use feed::{Cursor, FeedEvent, FeedItem, SlowConsumerPolicy, Subscribe, Subscription};
 pub use handle::{Broker, Connection, KvStore, Outbox, Startup};
 pub use inspect::{
-    Fingerprints, FoundQueue, FoundTopic, Inspection, discarded_bodies, fingerprint, inspect, lost_records,
-    unreadable,
+    Fingerprints, InspectedQueue, InspectedTopic, Inspection, discarded_bodies, fingerprint, inspect,
+    lost_records, unreadable,
 };
 pub use limits::Limits;
 pub use metrics::Metrics;
 pub use schedule::{NewSchedule, PatternError, Schedule, Timing};
 pub use shard::log::recovery::StartError;
+pub use types::blocking::BlockedReason;
 pub use types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue,
     Overflow, PriorityMode, QueueProperties, QueueSpec, TopicSpec,
 };
 pub use types::error::{Access, BrokerError, Kind};
-pub use types::event::{AMQ_EVENT, EventInfo, EventKind, Happening, Said, Word};
+pub use types::event::{AMQ_EVENT, ConnectionEvent, EventInfo, EventKind, SettleDetails, SettleVerb};
 pub use types::group::{
     Distribution, Filter, GroupCounts, GroupInfo, GroupSpec, GroupStart, History, HistoryQuery, KeySource,
     Member, MemberInfo, MemberState, Presence, Retry,
 };
 pub use types::headers::{HeaderTable, HeadersFn};
-pub use types::hold::Hold;
 pub use types::ids::{
     ConnectionId, ConsumerId, Offset, PoolId, QueueId, RequestId, Seq, Token, TopicId, WatchId,
 };
@@ -71,26 +73,24 @@ pub use types::removal::MessageCounters;
 #[doc(hidden)]
 pub use {feed::measure as measure_feed, routing::measure as measure_routing};
 
-pub use types::flow::{ChildDeath, ChildEnd, ChildOutcome, JobTies, NewTies};
+pub use types::flow::{ChildEnd, ChildFailurePolicy, ChildOutcome, JobDependencies, NewDependencies};
 pub use types::job::{
-    Job, JobBackoff, JobCare, JobFailure, JobGrowth, JobId, JobLogLine, JobPhase, JobRate, JobReason,
-    JobRepeat, JobRules, JobState, JobStep, JobTerms, JobUnique,
+    BackoffStrategy, Job, JobBackoff, JobFailure, JobId, JobLogLine, JobOptions, JobPhase, JobQueuePolicy,
+    JobRate, JobReason, JobRepeat, JobRules, JobState, JobStep, JobUnique,
 };
 pub use types::job_group::{
-    JobChoice, JobGroup, JobGroupChange, JobGroupInfo, JobGroupRules, JobSource, NewGroup,
+    JobGroup, JobGroupChange, JobGroupInfo, JobGroupRules, JobSelector, JobSource, NewGroup,
 };
 pub use types::request::{
     Answer, BindingInfo, Browse, Browsed, CancelReason, ConnectionInfo, Consume, Credit, Define, Effect,
     ExchangeInfo, Fetch, Lease, Outcome, Publish, Published, Query, QueueInfo, Reply, Request, Settle, Stats,
     TopicInfo,
 };
+pub use types::request::{DlqFilter, DlqList, DlqStats, JobHistory, JobQueueStats, JobStats, JobTotals};
 pub use types::request::{
-    DeadFigures, DeadFilter, DeadList, JobFigures, JobHistory, JobQueueFigures, JobTotals,
-};
-pub use types::request::{
-    JobAck, JobAside, JobCareChange, JobChange, JobCounts, JobDue, JobError, JobEvent, JobEventKind,
-    JobExtend, JobFail, JobInfo, JobLimits, JobList, JobPull, JobReply, JobRequest, JobWatch, JobWorker,
-    NewJob, RestoredJob, RestoredNeed,
+    JobAck, JobChange, JobCounts, JobError, JobEvent, JobEventKind, JobExtend, JobFail, JobInfo, JobLimits,
+    JobList, JobNotification, JobPull, JobQueuePolicyChange, JobReply, JobRequest, JobWatch, JobWorker,
+    NewJob, RestoredDependency, RestoredJob, ScheduleOutcome,
 };
 
 /// The predeclared topic exchange that topic publishes go through.

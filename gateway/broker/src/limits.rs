@@ -12,15 +12,15 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// Maximum number of requests in one shard pass.
 pub const PASS_REQUESTS_MAX: usize = 256;
 /// Maximum number of requests that a caller may run inline while the shard is idle.
-pub const OWN_PASS_REQUESTS_MAX: usize = 16;
+pub const INLINE_PASS_REQUESTS_MAX: usize = 16;
 /// Maximum frame bytes in an inline pass.
-pub const OWN_PASS_BYTES_MAX: usize = 32 * 1024;
+pub const INLINE_PASS_BYTES_MAX: usize = 32 * 1024;
 /// Record bytes after which a pass closes its block.
 pub const PASS_BYTES_MAX: usize = 1024 * 1024;
 /// Maximum number of messages per step of an incremental operation such as expiry, purge or disconnect.
 pub const SLICE_MESSAGES_MAX: usize = 1024;
 /// Maximum number of batches that one connection may have waiting for the shard.
-pub const BATCHES_UNTAKEN_MAX: usize = 4;
+pub const PENDING_BATCHES_MAX: usize = 4;
 /// Number of entries in a page of durable state.
 pub const PAGE_ENTRIES: usize = 1024;
 /// Bytes read ahead when a queue's next message is not cached.
@@ -52,7 +52,7 @@ pub const VOLATILE_QUEUES_MAX: u32 = 1 << 20;
 /// Number of undeliverable attempts after which a message is dead-lettered.
 pub const UNDELIVERABLE_MAX: u32 = 3;
 /// Maximum number of overflow-rejected messages waiting to be dead-lettered. Further ones are dropped.
-pub const LETTERS_MAX: usize = 16_384;
+pub const PENDING_DEAD_LETTERS_MAX: usize = 16_384;
 /// Maximum number of messages in a browse reply.
 pub const BROWSE_MESSAGES_MAX: u32 = 1000;
 /// Maximum frame bytes in a browse reply. A single larger message is still returned.
@@ -67,7 +67,7 @@ pub const SCHEDULE_FRAME_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of a schedule name.
 pub const SCHEDULE_NAME_BYTES_MAX: usize = 1024;
 /// Maximum interval between schedule checks, so that clock changes are detected.
-pub const SCHEDULE_LOOK_MS: u64 = 10_000;
+pub const SCHEDULE_CHECK_MS: u64 = 10_000;
 /// Number of recent broker events retained per vhost.
 pub const EVENTS_KEPT_MAX: usize = 10_000;
 /// Maximum number of broker events in one reply.
@@ -171,7 +171,7 @@ pub const JOBS_COMPLETED_MAX: usize = 50_000;
 /// Maximum delay between two attempts of a job.
 pub const JOB_BACKOFF_MS_MAX: u64 = 3_600_000;
 /// Maximum interval between checks for automatic retries of failed jobs.
-pub const JOB_DEAD_LOOK_MS: u64 = 60_000;
+pub const JOB_DLQ_CHECK_MS: u64 = 60_000;
 /// Time without a heartbeat after which a worker is unregistered.
 pub const JOB_WORKER_MS: u64 = 90_000;
 /// Time after a heartbeat during which a worker counts as active.
@@ -179,16 +179,16 @@ pub const JOB_WORKER_SEEN_MS: u64 = 30_000;
 /// Maximum number of registered workers.
 pub const JOB_WORKERS_MAX: usize = 10_000;
 /// Maximum number of dependencies, and of children, of a new job.
-pub const JOB_NEEDS_MAX: usize = 10_000;
+pub const JOB_DEPENDENCIES_MAX: usize = 10_000;
 /// Maximum number of job groups that are paused, suspended or individually limited.
-pub const JOB_GROUPS_RULED_MAX: usize = 100_000;
+pub const JOB_GROUP_RULES_MAX: usize = 100_000;
 /// Maximum size of the job events retained per vhost, including payloads. `EVENTS_KEPT_MAX` limits their
 /// number.
 pub const JOB_EVENT_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// How long events are still recorded after a watcher disconnects, so that it can resume without loss.
-pub const JOB_WATCH_AGAIN_MS: u64 = 60_000;
+pub const JOB_WATCH_RESUME_MS: u64 = 60_000;
 /// Maximum number of queues recorded on behalf of disconnected watchers.
-pub const JOB_WATCHES_LEFT_MAX: usize = 100;
+pub const JOB_DETACHED_WATCHES_MAX: usize = 100;
 /// Length of a queue's per-minute history: two weeks.
 pub const JOB_MINUTES_MAX: usize = 20_160;
 /// Maximum number of jobs in a list reply.
@@ -215,3 +215,13 @@ pub(crate) const JOB_BATCH_RECORD_BYTES_MAX: usize = 256 * 1024 * 1024;
 pub(crate) const JOB_WORKER_QUEUES_MAX: usize = 1000;
 /// Bytes of all worker registrations.
 pub(crate) const JOB_WORKERS_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+// The 0.1.0 names of renamed constants.
+#[doc(hidden)]
+pub use self::{
+    INLINE_PASS_BYTES_MAX as OWN_PASS_BYTES_MAX, INLINE_PASS_REQUESTS_MAX as OWN_PASS_REQUESTS_MAX,
+    JOB_DEPENDENCIES_MAX as JOB_NEEDS_MAX, JOB_DETACHED_WATCHES_MAX as JOB_WATCHES_LEFT_MAX,
+    JOB_DLQ_CHECK_MS as JOB_DEAD_LOOK_MS, JOB_GROUP_RULES_MAX as JOB_GROUPS_RULED_MAX,
+    JOB_WATCH_RESUME_MS as JOB_WATCH_AGAIN_MS, PENDING_BATCHES_MAX as BATCHES_UNTAKEN_MAX,
+    PENDING_DEAD_LETTERS_MAX as LETTERS_MAX, SCHEDULE_CHECK_MS as SCHEDULE_LOOK_MS,
+};

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::support::{Client, name};
 use bytes::Bytes;
 use framegate_broker::{
-    Answer, Broker, ConsumerId, HeaderTable, JobBackoff, JobChange, JobGrowth, JobPull, JobReply, JobRequest,
-    JobTerms, Limits, NewJob, Outcome, Publish, Query, Reply, Request, Startup, unreadable,
+    Answer, BackoffStrategy, Broker, ConsumerId, HeaderTable, JobBackoff, JobChange, JobOptions, JobPull,
+    JobReply, JobRequest, Limits, NewJob, Outcome, Publish, Query, Reply, Request, Startup, unreadable,
 };
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::{ShardId, ShardStore};
@@ -209,11 +209,11 @@ async fn job_call(client: &mut Client, request: JobRequest) -> JobReply {
 }
 
 fn new_job(id: &str) -> NewJob {
-    let terms = JobTerms {
+    let terms = JobOptions {
         max_attempts: 1,
-        backoff: JobBackoff { delay_ms: 0, growth: JobGrowth::Fixed },
+        backoff: JobBackoff { delay_ms: 0, growth: BackoffStrategy::Fixed },
         stack_lines_max: 0,
-        ..JobTerms::default()
+        ..JobOptions::default()
     };
     NewJob {
         queue: name("jobs"),

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage::{Generation, Lsn};
 
-use super::{Cursor, FeedEvent, Hub, Page, PageFuture, Parts, Replay, Start, Subscription, Watch};
+use super::{
+    Cursor, FeedEvent, Hub, Page, PageFuture, Replay, Start, Subscription, SubscriptionParts, Watch,
+};
 use crate::types::ids::{Offset, TopicId, WatchId};
 use crate::types::message::{Envelope, Origin, SharedEvent};
 use crate::types::name::Name;
@@ -80,15 +82,15 @@ impl Feed {
     /// Creates a live subscription.
     #[must_use]
     pub fn subscribe(&self) -> Subscription {
-        Subscription::new(Parts {
+        Subscription::new(SubscriptionParts {
             watch: Arc::clone(&self.watch),
             replay: Arc::new(NoStore),
             start: Start::Live,
             lost: None,
-            told: Lsn(0),
+            reported_to: Lsn(0),
             runs: super::Runs::new(Generation(1), &[]),
             generation: Generation(1),
-            ended: Box::new(drop),
+            on_drop: Box::new(drop),
         })
     }
 

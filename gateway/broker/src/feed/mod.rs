@@ -3,13 +3,13 @@
 //! Subscribers read shared events at their own pace, outside the shard. They do not acknowledge events and
 //! never block publishers or each other.
 
+mod authorizer;
 mod hub;
 mod marks;
 #[cfg(feature = "measure")]
 #[doc(hidden)]
 pub mod measure;
 mod parts;
-mod reader;
 mod replay;
 mod ring;
 mod runs;
@@ -23,14 +23,17 @@ mod watch;
 
 pub use crate::types::cursor::Cursor;
 pub use crate::types::feed_event::{FeedEvent, FeedItem};
-pub use slow::Slow;
+pub use slow::SlowConsumerPolicy;
+// The 0.1.0 name.
+#[doc(hidden)]
+pub use slow::SlowConsumerPolicy as Slow;
 pub use subscribe::{From, Subscribe};
 pub use subscription::Subscription;
 
+pub(crate) use authorizer::TopicAuthorizer;
 pub(crate) use hub::Hub;
 pub(crate) use marks::{MarkKey, Marks, NAMES_MAX};
-pub(crate) use parts::{Parts, Start};
-pub(crate) use reader::Reader;
+pub(crate) use parts::{Start, SubscriptionParts};
 pub(crate) use replay::{Page, PageFuture, Replay};
 pub(crate) use runs::{Run, Runs};
 pub(crate) use watch::{RingBudget, Watch};

@@ -20,7 +20,7 @@ pub(crate) enum Start {
 }
 
 /// The inputs of a new subscription.
-pub(crate) struct Parts {
+pub(crate) struct SubscriptionParts {
     /// The source of live events.
     pub(crate) watch: Arc<Watch>,
     /// The source of events that have left the ring.
@@ -29,11 +29,11 @@ pub(crate) struct Parts {
     /// A loss to report first, with the requested cursor and the actual starting cursor.
     pub(crate) lost: Option<(Option<String>, Cursor)>,
     /// The newest LSN. Earlier losses have been reported or do not concern this subscription.
-    pub(crate) told: Lsn,
+    pub(crate) reported_to: Lsn,
     /// Maps later positions to cursors.
     pub(crate) runs: Runs,
     /// Generation of the starting cursor.
     pub(crate) generation: Generation,
     /// Called when the subscription is dropped, so that an unused watch can be removed.
-    pub(crate) ended: Box<dyn FnOnce(WatchId) + Send>,
+    pub(crate) on_drop: Box<dyn FnOnce(WatchId) + Send>,
 }

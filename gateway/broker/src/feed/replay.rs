@@ -19,9 +19,9 @@ pub(crate) struct Page {
     pub(crate) complete_to: Lsn,
     /// The end of a gap, if events after `after` were removed and that loss has not been reported. No
     /// retained event lies in the gap, so this equals `after` if a retained event comes next.
-    pub(crate) gone_to: Option<Lsn>,
+    pub(crate) trimmed_to: Option<Lsn>,
     /// The newest LSN. This page reports all losses up to it.
-    pub(crate) told: Lsn,
+    pub(crate) reported_to: Lsn,
 }
 
 pub(crate) type PageFuture = Pin<Box<dyn Future<Output = Result<Page, BrokerError>> + Send>>;
@@ -31,10 +31,17 @@ pub(crate) trait Replay: Send + Sync {
     /// Reads up to `events_max` events after a position, stopping once `bytes_max` is exceeded. At least one
     /// event is returned if any exists.
     ///
-    /// Pass the previous page's `told` so that each loss is reported once. The future holds no lock and may
+    /// Pass the previous page's `reported_to` so that each loss is reported once. The future holds no lock and may
     /// be dropped.
     ///
     /// # Errors
     /// Fails if the broker is stopping or storage has failed. Either ends the subscription.
-    fn page(&self, watch: WatchId, after: Lsn, told: Lsn, events_max: usize, bytes_max: usize) -> PageFuture;
+    fn page(
+        &self,
+        watch: WatchId,
+        after: Lsn,
+        reported_to: Lsn,
+        events_max: usize,
+        bytes_max: usize,
+    ) -> PageFuture;
 }

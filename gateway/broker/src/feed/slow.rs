@@ -6,7 +6,7 @@ use crate::types::message::SharedEvent;
 
 /// How a subscription behaves when it falls behind. No policy blocks publishers or other subscribers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Slow {
+pub enum SlowConsumerPolicy {
     /// Delivers every event, reading from the log if necessary.
     #[default]
     Waits,
@@ -18,7 +18,7 @@ pub enum Slow {
     LatestOnly,
 }
 
-impl Slow {
+impl SlowConsumerPolicy {
     /// Returns whether the policy may skip retained events.
     pub(super) fn is_lossy(self) -> bool {
         self != Self::Waits

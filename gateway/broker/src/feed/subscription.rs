@@ -10,7 +10,7 @@
 //! Live-only events, which no topic retains, go to the subscriptions that had joined when they were
 //! published. If one is evicted unread, the subscriber gets a loss notice.
 //!
-//! With a lossy `Slow`, replay stops at the position where the subscription joined. It then stays live and
+//! With a lossy `SlowConsumerPolicy`, replay stops at the position where the subscription joined. It then stays live and
 //! skips events when it falls behind.
 
 use std::collections::VecDeque;
@@ -20,11 +20,11 @@ use std::task::{Context, Poll};
 
 use framegate_storage::Lsn;
 
-use super::parts::{Parts, Start};
-use super::reader::Reader;
+use super::authorizer::TopicAuthorizer;
+use super::parts::{Start, SubscriptionParts};
 use super::replay::{Page, PageFuture, Replay};
 use super::runs::Runs;
-use super::slow::{Slow, newest};
+use super::slow::{SlowConsumerPolicy, newest};
 use super::waiters::Slot;
 use super::watch::Watch;
 use crate::limits::READ_AHEAD_BYTES;
@@ -58,13 +58,13 @@ pub struct Subscription {
     live_seen: u64,
     exact: bool,
     /// The LSN up to which losses have been reported.
-    told: Lsn,
+    reported_to: Lsn,
     /// The newest position and next ring index at the time of joining. Earlier events are never skipped.
     joined_at: (Lsn, u64),
-    policy: Slow,
+    policy: SlowConsumerPolicy,
     /// The per-topic permission check, or `None` if every topic is readable.
-    reader: Option<Box<Reader>>,
-    ended: Option<Box<dyn FnOnce(WatchId) + Send>>,
+    authorizer: Option<Box<TopicAuthorizer>>,
+    on_drop: Option<Box<dyn FnOnce(WatchId) + Send>>,
 }
 
 enum Phase {
@@ -87,8 +87,8 @@ enum RingPoll {
 
 impl Subscription {
     /// Joins the watch. The subscription yields all retained events after the start, and all future events.
-    pub(crate) fn new(parts: Parts) -> Self {
-        let Parts { watch, replay, start, lost, told, runs, generation, ended } = parts;
+    pub(crate) fn new(parts: SubscriptionParts) -> Self {
+        let SubscriptionParts { watch, replay, start, lost, reported_to, runs, generation, on_drop } = parts;
         let slot = watch.join();
         let (live_from, live_seen, head) = {
             let state = watch.state();
@@ -102,7 +102,7 @@ impl Subscription {
         let exact = lost.is_none();
         let notice = lost.map(|(requested, resumed_from)| FeedItem::Lost { requested, resumed_from });
         let cursor = Cursor { generation, position };
-        let (ready, ended) = (notice.into_iter().collect(), Some(ended));
+        let (ready, on_drop) = (notice.into_iter().collect(), Some(on_drop));
         Self {
             watch,
             replay,
@@ -116,22 +116,22 @@ impl Subscription {
             live_from,
             live_seen,
             exact,
-            told,
+            reported_to,
             joined_at: (head, live_from),
-            policy: Slow::default(),
-            reader: None,
-            ended,
+            policy: SlowConsumerPolicy::default(),
+            authorizer: None,
+            on_drop,
         }
     }
 
     /// Restricts the subscription to the topics that a user may read.
-    pub(crate) fn read_by(mut self, reader: Option<Reader>) -> Self {
-        self.reader = reader.map(Box::new);
+    pub(crate) fn with_authorizer(mut self, authorizer: Option<TopicAuthorizer>) -> Self {
+        self.authorizer = authorizer.map(Box::new);
         self
     }
 
     /// Sets the policy that applies when the subscriber falls behind.
-    pub fn when_slow(&mut self, policy: Slow) {
+    pub fn set_slow_consumer_policy(&mut self, policy: SlowConsumerPolicy) {
         self.policy = policy;
     }
 
@@ -239,11 +239,11 @@ impl Subscription {
 
     /// Removes unauthorized events after the first `before` items. Returns whether any new items remain.
     fn retain_authorized(&mut self, items: &mut Vec<FeedItem>, before: usize) -> bool {
-        if let Some(reader) = &mut self.reader {
+        if let Some(authorizer) = &mut self.authorizer {
             let mut at = 0;
             items.retain(|item| {
                 at += 1;
-                at <= before || !matches!(item, FeedItem::Event(event) if !reader.may_read(&event.topic))
+                at <= before || !matches!(item, FeedItem::Event(event) if !authorizer.may_read(&event.topic))
             });
         }
         items.len() > before
@@ -255,7 +255,7 @@ impl Subscription {
             let state = self.watch.state();
             let ring = &state.ring;
             let oldest = match self.policy {
-                Slow::DropsOldest(events) if self.next >= self.joined_at.1 => {
+                SlowConsumerPolicy::DropsOldest(events) if self.next >= self.joined_at.1 => {
                     ring.end().saturating_sub(events.max(1).into())
                 }
                 _ => 0,
@@ -277,7 +277,7 @@ impl Subscription {
     /// Under `LatestOnly`, marks the pending events that are the newest of their topic. Works on a copy to
     /// keep the lock short.
     fn newest_waiting(&self) -> Vec<bool> {
-        if self.policy != Slow::LatestOnly || self.next < self.joined_at.1 {
+        if self.policy != SlowConsumerPolicy::LatestOnly || self.next < self.joined_at.1 {
             return Vec::new();
         }
         let waiting: Vec<_> = {
@@ -355,8 +355,8 @@ impl Subscription {
         } else if closed {
             self.phase = Phase::Ended;
         } else {
-            let (id, told) = (self.watch.id(), self.told);
-            *page = Some(self.replay.page(id, self.position, told, PAGE_EVENTS_MAX, READ_AHEAD_BYTES));
+            let (id, reported_to) = (self.watch.id(), self.reported_to);
+            *page = Some(self.replay.page(id, self.position, reported_to, PAGE_EVENTS_MAX, READ_AHEAD_BYTES));
         }
         if lost {
             self.report_loss();
@@ -365,11 +365,11 @@ impl Subscription {
 
     fn apply_page(&mut self, page: Page) {
         let before = self.position;
-        if let Some(gone_to) = page.gone_to {
-            self.position = before.max(gone_to);
+        if let Some(trimmed_to) = page.trimmed_to {
+            self.position = before.max(trimmed_to);
             self.report_loss();
         }
-        self.told = self.told.max(page.told);
+        self.reported_to = self.reported_to.max(page.reported_to);
         // Read events above the floor from the ring instead, to share their cached encodings.
         let floor = self.watch.state().ring.floor();
         let upto = page.complete_to.min(floor);
@@ -377,7 +377,7 @@ impl Subscription {
             let position = event.cursor.position;
             if position > self.position && position <= upto {
                 self.position = position;
-                if self.reader.as_mut().is_none_or(|reader| reader.may_read(&event.topic)) {
+                if self.authorizer.as_mut().is_none_or(|authorizer| authorizer.may_read(&event.topic)) {
                     self.ready.push_back(FeedItem::Event(event));
                 }
             }
@@ -408,8 +408,8 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         self.watch.leave(self.slot);
-        if let Some(ended) = self.ended.take() {
-            ended(self.watch.id());
+        if let Some(on_drop) = self.on_drop.take() {
+            on_drop(self.watch.id());
         }
     }
 }

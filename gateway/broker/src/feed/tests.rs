@@ -11,7 +11,8 @@ use framegate_frame::{Frame, FrameKind, Limits};
 use framegate_storage::{Generation, Lsn};
 
 use super::{
-    Cursor, FeedEvent, FeedItem, Hub, Page, PageFuture, Parts, Replay, RingBudget, Start, Subscription, Watch,
+    Cursor, FeedEvent, FeedItem, Hub, Page, PageFuture, Replay, RingBudget, Start, Subscription,
+    SubscriptionParts, Watch,
 };
 use crate::tests::rng::TestRng;
 use crate::types::error::BrokerError;
@@ -47,7 +48,7 @@ fn numbered(seq: u64, position: u64, retained: bool) -> FeedEvent {
 struct StoreState {
     retained: Vec<SharedEvent>,
     visible: u64,
-    gone_to: u64,
+    trimmed_to: u64,
     /// The number of retention trims so far.
     trim_count: u64,
     /// The maximum page size.
@@ -77,7 +78,7 @@ impl Store {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    fn read_page(&self, after: Lsn, told: Lsn, events_max: usize) -> Result<Page, BrokerError> {
+    fn read_page(&self, after: Lsn, reported_to: Lsn, events_max: usize) -> Result<Page, BrokerError> {
         self.with(|store| {
             store.pages += 1;
             if store.fails {
@@ -87,15 +88,15 @@ impl Store {
                 return Ok(Page::default());
             }
             let above =
-                store.retained.iter().filter(|event| event.cursor.position.0 > after.0.max(store.gone_to));
+                store.retained.iter().filter(|event| event.cursor.position.0 > after.0.max(store.trimmed_to));
             let max = if store.page == 0 { events_max } else { store.page };
             let events: Vec<SharedEvent> = above.take(max).cloned().collect();
             let truncated = events.len() == max;
             let last = events.last().map_or(Lsn(0), |event| event.cursor.position);
             let complete_to = if truncated { last } else { Lsn(store.visible.max(after.0)) };
-            let is_new = store.gone_to > after.0 && store.trim_count > told.0;
-            let gone_to = is_new.then_some(Lsn(store.gone_to));
-            Ok(Page { events, complete_to, gone_to, told: Lsn(store.trim_count) })
+            let is_new = store.trimmed_to > after.0 && store.trim_count > reported_to.0;
+            let trimmed_to = is_new.then_some(Lsn(store.trimmed_to));
+            Ok(Page { events, complete_to, trimmed_to, reported_to: Lsn(store.trim_count) })
         })
     }
 }
@@ -104,7 +105,7 @@ impl Store {
 struct PendingPage {
     store: Store,
     after: Lsn,
-    told: Lsn,
+    reported_to: Lsn,
     events_max: usize,
     early: Option<Result<Page, BrokerError>>,
 }
@@ -123,18 +124,20 @@ impl Future for PendingPage {
             return Poll::Pending;
         }
         Poll::Ready(
-            self.early.take().unwrap_or_else(|| self.store.read_page(self.after, self.told, self.events_max)),
+            self.early
+                .take()
+                .unwrap_or_else(|| self.store.read_page(self.after, self.reported_to, self.events_max)),
         )
     }
 }
 
 impl Replay for Store {
-    fn page(&self, watch: WatchId, after: Lsn, told: Lsn, events_max: usize, _: usize) -> PageFuture {
+    fn page(&self, watch: WatchId, after: Lsn, reported_to: Lsn, events_max: usize, _: usize) -> PageFuture {
         assert_eq!(watch, WatchId(1));
         let early = self
             .with(|store| store.paused && store.pages % 2 == 0)
-            .then(|| self.read_page(after, told, events_max));
-        Box::pin(PendingPage { store: self.clone(), after, told, events_max, early })
+            .then(|| self.read_page(after, reported_to, events_max));
+        Box::pin(PendingPage { store: self.clone(), after, reported_to, events_max, early })
     }
 }
 
@@ -240,15 +243,15 @@ impl Fixture {
 
     fn subscribe_with(&self, start: Start, lost: Option<(Option<String>, Cursor)>) -> Subscriber {
         let ended = Arc::clone(&self.ended);
-        let subscription = Subscription::new(Parts {
+        let subscription = Subscription::new(SubscriptionParts {
             watch: Arc::clone(&self.watch),
             replay: Arc::new(self.store.clone()),
             start,
             lost,
-            told: Lsn(0),
+            reported_to: Lsn(0),
             runs: super::Runs::new(GENERATION, &[]),
             generation: GENERATION,
-            ended: Box::new(move |id| {
+            on_drop: Box::new(move |id| {
                 assert_eq!(id, WatchId(1));
                 ended.fetch_add(1, Ordering::Relaxed);
             }),
@@ -280,7 +283,7 @@ fn check(feed: &Fixture, reader: &Subscriber, seed: u64) {
         feed.published.iter().filter(|event| event.kept.is_none() && event.origin.seq > reader.joined_at);
     let live_missing = live_only.filter(|event| !reader.seqs.contains(&event.origin.seq)).count();
     assert!(live_missing == 0 || !reader.lost.is_empty(), "seed {seed}: {live_missing} live events vanished");
-    let trimmed_to = feed.store.with(|store| store.gone_to);
+    let trimmed_to = feed.store.with(|store| store.trimmed_to);
     assert!(
         live_missing > 0 || trimmed_to > 0 || reader.lost.is_empty(),
         "seed {seed}: spurious loss notices {:?}",
@@ -313,8 +316,8 @@ fn random_interleavings_never_drop_duplicate_or_reorder_events() {
                 3 if trims => {
                     let upto = rng.below(feed.position + 1);
                     feed.store.with(|store| {
-                        store.trim_count += u64::from(upto > store.gone_to);
-                        store.gone_to = store.gone_to.max(upto);
+                        store.trim_count += u64::from(upto > store.trimmed_to);
+                        store.trimmed_to = store.trimmed_to.max(upto);
                     });
                 }
                 4..=7 => {
@@ -425,13 +428,13 @@ fn falling_below_retention_is_reported_once_before_the_next_event() {
     let mut feed = Fixture::new();
     let mut reader = feed.subscribe(Start::Live);
     feed.publish_retained(30);
-    let gone_to = feed.retained_after(0)[9];
-    feed.store.with(|store| (store.gone_to, store.trim_count, store.page) = (gone_to, 1, 3));
+    let trimmed_to = feed.retained_after(0)[9];
+    feed.store.with(|store| (store.trimmed_to, store.trim_count, store.page) = (trimmed_to, 1, 3));
     assert!(reader.poll(1));
-    assert_eq!((reader.lost.as_slice(), reader.seqs.as_slice()), (&[(None, gone_to)][..], &[][..]));
-    assert_eq!(reader.subscription.cursor().position, Lsn(gone_to));
+    assert_eq!((reader.lost.as_slice(), reader.seqs.as_slice()), (&[(None, trimmed_to)][..], &[][..]));
+    assert_eq!(reader.subscription.cursor().position, Lsn(trimmed_to));
     reader.read_all();
-    assert_eq!((reader.lost.len(), reader.positions), (1, feed.retained_after(gone_to)));
+    assert_eq!((reader.lost.len(), reader.positions), (1, feed.retained_after(trimmed_to)));
 }
 
 #[test]

@@ -7,12 +7,12 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::{ShutdownGuard, blob, permissions, route};
-use crate::limits::BATCHES_UNTAKEN_MAX;
+use crate::limits::PENDING_BATCHES_MAX;
 use crate::runtime::Executor;
 use crate::shard::command::{Batch, Command, NewConnection, Peer, Task};
 use crate::shared::Window;
 use crate::types::error::BrokerError;
-use crate::types::event::Happening;
+use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConnectionId, RequestId};
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
@@ -63,7 +63,7 @@ impl Connection {
 
         let outbox_principal = Arc::new(ArcSwap::from_pointee(principal.clone()));
         let outbox = Outbox { effects, principal: Arc::clone(&outbox_principal), vhost: vhost.clone() };
-        let slots = Arc::new(Semaphore::new(BATCHES_UNTAKEN_MAX));
+        let slots = Arc::new(Semaphore::new(PENDING_BATCHES_MAX));
         let submitter = Submitter { id, vhost: vhost.clone(), principal: principal.clone(), executor, slots };
         Ok((Self { submitter, outbox_principal, window, _guard: guard }, outbox))
     }
@@ -123,7 +123,7 @@ impl Connection {
     }
 
     /// Reports a protocol event, which is ordered after the requests submitted so far. Never blocks.
-    pub fn report(&self, event: Happening) {
+    pub fn report(&self, event: ConnectionEvent) {
         self.submitter.executor.send(Command::ConnectionEvent(self.id(), event));
     }
 
@@ -167,7 +167,7 @@ impl Submitter {
             // A definition ends the batch, because later requests must be routed with the new topology.
             let mut has_definition = false;
             while !has_definition && let Some((_, next)) = requests.as_slice().first() {
-                let is_blocked = route::waits_when_blocked(next) && shared.gate.closed_for().is_some();
+                let is_blocked = route::waits_when_blocked(next) && shared.gate.blocked_reason().is_some();
                 let is_large = blob::is_large(&self.executor, next);
                 if (is_blocked || is_large) && !tasks.is_empty() {
                     // Earlier requests do not wait for this one.
@@ -180,7 +180,7 @@ impl Submitter {
                 has_definition = matches!(request, Request::Define(_) | Request::Mailbox { .. });
                 let mut task = route::route(shared, &self.principal, &self.vhost, request);
                 if is_large {
-                    if let Some(reason) = shared.gate.closed_for() {
+                    if let Some(reason) = shared.gate.blocked_reason() {
                         route::reject_blocked(&mut task, reason);
                     }
                     blob::store(&self.executor, &self.vhost, &mut task).await?;
@@ -189,7 +189,7 @@ impl Submitter {
                 tasks.push((id, task));
             }
             if bytes > 0
-                && let Some(reason) = shared.gate.closed_for()
+                && let Some(reason) = shared.gate.blocked_reason()
             {
                 tasks.iter_mut().for_each(|(_, task)| route::reject_blocked(task, reason));
                 bytes = tasks.iter().map(|(_, task)| route::admission_bytes(task)).sum();
@@ -209,7 +209,7 @@ impl Submitter {
 
     async fn wait_until_unblocked(&self) {
         self.executor.send(Command::PublisherBlocked(self.id));
-        self.executor.shared().gate.pass().await;
+        self.executor.shared().gate.wait_until_open().await;
     }
 
     async fn send_batch(

@@ -16,7 +16,7 @@ use framegate_storage::{Generation, ShardStore, StoreError};
 use tokio::sync::{oneshot, watch};
 
 use self::pending_call::PendingCall;
-use crate::feed::{Reader, Subscribe, Subscription};
+use crate::feed::{Subscribe, Subscription, TopicAuthorizer};
 use crate::metrics::Metrics;
 use crate::runtime::Executor;
 use crate::shard::command::Command;
@@ -24,7 +24,7 @@ use crate::shard::log::recovery::StartError;
 use crate::shared::Shared;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
-use crate::types::principal::{Principal, Reads};
+use crate::types::principal::{Principal, ReadScope};
 use crate::types::removal::MessageCounters;
 use crate::types::request::{Reply, Request};
 
@@ -127,7 +127,7 @@ impl Broker {
         let is_large = blob::is_large(&self.executor, &request);
         let mut task = route::route(self.shared(), principal, vhost, request);
         if route::admission_bytes(&task) > 0
-            && let Some(hold) = self.shared().gate.closed_for()
+            && let Some(hold) = self.shared().gate.blocked_reason()
         {
             return Err(BrokerError::Held { hold });
         }
@@ -164,20 +164,20 @@ impl Broker {
                 reason: "must be between 1 and 100",
             });
         }
-        let reads = principal.reads(vhost);
+        let reads = principal.read_scope(vhost);
         let mut reader = None;
         for pattern in &request.patterns {
             Name::declared(pattern)?;
-            if reads == Reads::Nothing || !pattern.contains(['*', '#']) {
+            if reads == ReadScope::Nothing || !pattern.contains(['*', '#']) {
                 principal.check(Access::Read, Kind::Topic, pattern, vhost)?;
-            } else if reads == Reads::ByName {
-                reader = Some(Reader::new(principal.clone(), vhost.clone()));
+            } else if reads == ReadScope::ByName {
+                reader = Some(TopicAuthorizer::new(principal.clone(), vhost.clone()));
             }
         }
         let (reply, response) = oneshot::channel();
         self.executor.send(Command::Subscribe { vhost: vhost.clone(), request, reply });
         let parts = response.await.map_err(|_| self.shared().closed_error())??;
-        Ok(Subscription::new(parts).read_by(reader))
+        Ok(Subscription::new(parts).with_authorizer(reader))
     }
 
     /// Returns a future that wakes the subscribers of busy topics, which the shard otherwise does itself.
@@ -239,7 +239,7 @@ impl Broker {
     /// Rejects all further publishes, including blocked ones. Other requests continue to work.
     pub fn refuse_publishes(&self) {
         self.shared().stopping.store(true, Ordering::Release);
-        self.shared().gate.open_for_good();
+        self.shared().gate.open_permanently();
     }
 
     /// Shuts down cleanly: writes and syncs a final block, and then closes the store.

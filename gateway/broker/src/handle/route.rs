@@ -4,14 +4,14 @@ use std::sync::atomic::Ordering;
 
 use super::{blob, permissions};
 use crate::metrics::Metrics;
-use crate::routing::{Parts, Targets};
+use crate::routing::{RoutingInput, Targets};
 use crate::runtime::Executor;
 use crate::shard::command::{RoutedPublish, Task};
 use crate::shard::queue::DELAYED_QUEUE;
 use crate::shared::Shared;
+use crate::types::blocking::BlockedReason;
 use crate::types::definition::{ExchangeKind, HeaderValue};
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::hold::Hold;
 use crate::types::internal;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
@@ -62,7 +62,7 @@ pub(super) fn waits_when_blocked(request: &Request) -> bool {
 
 /// Rejects a task that must not wait for flow control. Job pushes never wait, because the same connection may
 /// have jobs to settle.
-pub(super) fn reject_blocked(task: &mut Task, hold: Hold) {
+pub(super) fn reject_blocked(task: &mut Task, hold: BlockedReason) {
     let refused = match task {
         Task::Publish(routed) => routed.publish.refuse_held,
         Task::Job(request, ..) => {
@@ -152,8 +152,8 @@ fn find_targets(
         None => principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost)?,
     }
     let topology = shared.topology.load();
-    let entrance = topology.entrance(vhost, &publish.exchange)?;
-    if entrance.is_internal() {
+    let entry_exchange = topology.entry_exchange(vhost, &publish.exchange)?;
+    if entry_exchange.is_internal() {
         return Err(BrokerError::Reserved { kind: Kind::Exchange, name: publish.exchange.clone() });
     }
     let headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
@@ -161,8 +161,8 @@ fn find_targets(
     };
     let property = |property| crate::types::headers::property(&publish.frame, property);
     let delayed = publish.delay_ms > 0;
-    let parts = Parts { keys: &publish.keys, headers: &headers, property: &property, delayed };
-    entrance.route(&parts, targets);
+    let parts = RoutingInput { keys: &publish.keys, headers: &headers, property: &property, delayed };
+    entry_exchange.route(&parts, targets);
     if publish.exchange.is_empty() {
         // Routing skips private queues, so a direct publish by the gateway is the only way in.
         for key in publish.keys.iter().filter(|key| internal::is_private(key)) {
@@ -192,7 +192,7 @@ pub(super) async fn route_batch(
     let (writes, requests) = batch.into_parts();
     let mut tasks: Vec<Task> =
         requests.into_iter().map(|request| route(shared, principal, vhost, request)).collect();
-    if let Some(hold) = shared.gate.closed_for()
+    if let Some(hold) = shared.gate.blocked_reason()
         && tasks.iter().any(|task| admission_bytes(task) > 0)
     {
         return Ok(Task::Refused(BrokerError::Held { hold }));

@@ -13,7 +13,7 @@ use crate::types::name::Name;
 pub(crate) struct DecodeError(pub(crate) String);
 
 /// The state needed to restore fields that the encoder omitted.
-pub(crate) trait Expected {
+pub(crate) trait DecodeContext {
     /// Returns a queue's next sequence number and its name.
     fn queue(&self, id: QueueId) -> Option<(u64, Name)>;
     /// Returns a topic's next offset and its name.
@@ -40,7 +40,10 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Fails on malformed input, and on an unknown kind that is not marked as skippable.
-    pub(crate) fn next(&mut self, expected: &dyn Expected) -> Result<Option<Option<Record>>, DecodeError> {
+    pub(crate) fn next(
+        &mut self,
+        context: &dyn DecodeContext,
+    ) -> Result<Option<Option<Record>>, DecodeError> {
         if self.rest.is_empty() {
             return Ok(None);
         }
@@ -66,7 +69,7 @@ impl<'a> Reader<'a> {
             // The content is padding.
             return Ok(Some(Some(Record::Lost)));
         }
-        decode_content(kind, flags, content, start, expected).map(|record| Some(Some(record)))
+        decode_content(kind, flags, content, start, context).map(|record| Some(Some(record)))
     }
 }
 
@@ -75,7 +78,7 @@ fn decode_content(
     flags: u8,
     content: &[u8],
     start: usize,
-    expected: &dyn Expected,
+    context: &dyn DecodeContext,
 ) -> Result<Record, DecodeError> {
     let mut fields = Fields { rest: content };
     let f = &mut fields;
@@ -91,7 +94,7 @@ fn decode_content(
         RecordKind::Enqueue | RecordKind::EnqueueRef => {
             let queue = QueueId(f.number32("queue")?);
             let (next, name) =
-                expected.queue(queue).ok_or_else(|| DecodeError(format!("queue {queue} is not defined")))?;
+                context.queue(queue).ok_or_else(|| DecodeError(format!("queue {queue} is not defined")))?;
             let (seq, envelope) = envelope::take(f, flags, next, &name)?;
             let body = if kind == RecordKind::Enqueue { inline_body(f)? } else { f.body()? };
             return Ok(Record::Enqueue { queue, seq: Seq(seq), envelope, body });
@@ -99,7 +102,7 @@ fn decode_content(
         RecordKind::Append | RecordKind::AppendRef => {
             let topic = TopicId(f.number32("topic")?);
             let (next, name) =
-                expected.topic(topic).ok_or_else(|| DecodeError(format!("topic {topic} is not defined")))?;
+                context.topic(topic).ok_or_else(|| DecodeError(format!("topic {topic} is not defined")))?;
             let (offset, envelope) = envelope::take(f, flags, next, &name)?;
             let body = if kind == RecordKind::Append { inline_body(f)? } else { f.body()? };
             return Ok(Record::Append { topic, offset: Offset(offset), envelope, body });
@@ -133,11 +136,11 @@ fn decode_content(
             let body = if kind == RecordKind::MoveEvent { inline_body(f)? } else { f.body()? };
             return Ok(Record::MoveEvent { topic, offset, body });
         }
-        RecordKind::Standing
+        RecordKind::SnapshotStart
         | RecordKind::At
         | RecordKind::QueueNumbers
         | RecordKind::TopicNumbers
-        | RecordKind::Remembered => {
+        | RecordKind::Dedup => {
             snapshot::take(kind, f)?.ok_or_else(|| DecodeError("not a snapshot record".to_owned()))?
         }
         RecordKind::DefineQueue
@@ -153,17 +156,19 @@ fn decode_content(
         | RecordKind::SeekGroup
         | RecordKind::SettleGroup
         | RecordKind::FailGroup
-        | RecordKind::GroupStands => group::take(kind, f)?,
+        | RecordKind::GroupState => group::take(kind, f)?,
         RecordKind::Part => return Err(DecodeError("unexpected block part inside a block".to_owned())),
         RecordKind::Job
         | RecordKind::JobLog
         | RecordKind::PauseJobs
         | RecordKind::JobRules
-        | RecordKind::JobCare
+        | RecordKind::JobQueuePolicy
         | RecordKind::JobLock
         | RecordKind::JobMinutes => job::take(kind, f)?,
-        RecordKind::JobGroup | RecordKind::JobTies | RecordKind::JobNeed => flow::take(kind, f)?,
-        RecordKind::Schedule | RecordKind::ScheduleRan | RecordKind::ScheduleGone => schedule::take(kind, f)?,
+        RecordKind::JobGroup | RecordKind::JobLinks | RecordKind::JobDependency => flow::take(kind, f)?,
+        RecordKind::Schedule | RecordKind::ScheduleRan | RecordKind::DeleteSchedule => {
+            schedule::take(kind, f)?
+        }
     };
     if !fields.rest.is_empty() {
         return Err(DecodeError(format!("{} bytes after a record of kind {kind:?}", fields.rest.len())));

@@ -111,7 +111,7 @@ impl Encoder {
             | Record::SeekGroup { .. }
             | Record::SettleGroup { .. }
             | Record::FailGroup { .. }
-            | Record::GroupStands { .. } => group::put(&mut content, record),
+            | Record::GroupState { .. } => group::put(&mut content, record),
             other => {
                 if !snapshot::put(&mut content, other)
                     && !job::put(&mut content, other)

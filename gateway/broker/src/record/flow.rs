@@ -17,34 +17,34 @@ use framegate_storage::put_varint;
 use super::decode::{DecodeError, Fields};
 use super::envelope::put_text;
 use super::job::{put_optional, take_optional, text};
-use super::{Need, Record, RecordKind, Ties};
-use crate::types::flow::{ChildDeath, ChildOutcome};
+use super::{Dependency, JobLinks, Record, RecordKind};
+use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::ids::QueueId;
 use crate::types::job_group::{JobGroup, JobGroupRules};
 
-const FAILURE_POLICIES: [ChildDeath; 5] = [
-    ChildDeath::Unheard,
-    ChildDeath::FailsParent,
-    ChildDeath::FreesParent,
-    ChildDeath::Excused,
-    ChildDeath::Forgotten,
+const FAILURE_POLICIES: [ChildFailurePolicy; 5] = [
+    ChildFailurePolicy::Unheard,
+    ChildFailurePolicy::FailsParent,
+    ChildFailurePolicy::FreesParent,
+    ChildFailurePolicy::Excused,
+    ChildFailurePolicy::Forgotten,
 ];
 
 /// Encodes a flow or job group record. Returns `false` for other records.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     match record {
-        Record::JobTies { key: (vhost, id), ties } => {
+        Record::JobLinks { key: (vhost, id), links } => {
             put_text(out, vhost);
             put_text(out, id);
-            put_links(out, ties);
+            put_links(out, links);
         }
-        Record::JobNeed { key: (vhost, id), whom, need } => {
+        Record::JobDependency { key: (vhost, id), target, dependency } => {
             put_text(out, vhost);
             put_text(out, id);
-            put_text(out, whom);
-            out.push(u8::from(need.is_some()));
-            if let Some(need) = need {
-                put_dependency(out, need);
+            put_text(out, target);
+            out.push(u8::from(dependency.is_some()));
+            if let Some(dependency) = dependency {
+                put_dependency(out, dependency);
             }
         }
         Record::JobGroup { queue, group, rules } => {
@@ -63,29 +63,29 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     true
 }
 
-fn put_links(out: &mut Vec<u8>, ties: &Ties) {
-    let queue = ties.parent.as_ref().and_then(|(_, queue)| queue.as_ref());
-    let bits = [ties.parent.is_some(), queue.is_some(), ties.is_changed, ties.authorized_queue.is_some()];
+fn put_links(out: &mut Vec<u8>, links: &JobLinks) {
+    let queue = links.parent.as_ref().and_then(|(_, queue)| queue.as_ref());
+    let bits = [links.parent.is_some(), queue.is_some(), links.is_changed, links.authorized_queue.is_some()];
     out.push(bits.iter().enumerate().fold(0, |byte, (n, bit)| byte | (u8::from(*bit) << n)));
-    if let Some((parent, _)) = &ties.parent {
+    if let Some((parent, _)) = &links.parent {
         put_text(out, parent);
     }
-    for queue in queue.into_iter().chain(&ties.authorized_queue) {
+    for queue in queue.into_iter().chain(&links.authorized_queue) {
         put_text(out, queue);
     }
-    out.push(FAILURE_POLICIES.iter().position(|death| *death == ties.on_death).unwrap_or(0) as u8);
-    put_varint(out, ties.needs.len() as u64);
-    for (id, need) in &ties.needs {
+    out.push(FAILURE_POLICIES.iter().position(|death| *death == links.on_death).unwrap_or(0) as u8);
+    put_varint(out, links.dependencies.len() as u64);
+    for (id, dependency) in &links.dependencies {
         put_text(out, id);
-        put_dependency(out, need);
+        put_dependency(out, dependency);
     }
 }
 
-fn put_dependency(out: &mut Vec<u8>, need: &Need) {
-    put_varint(out, need.number.into());
-    let bits = [need.is_child, need.is_awaited, need.is_over];
+fn put_dependency(out: &mut Vec<u8>, dependency: &Dependency) {
+    put_varint(out, dependency.number.into());
+    let bits = [dependency.is_child, dependency.is_awaited, dependency.is_resolved];
     out.push(bits.iter().enumerate().fold(0, |byte, (n, bit)| byte | (u8::from(*bit) << n)));
-    let Some((queue, outcome)) = &need.end else { return out.push(0) };
+    let Some((queue, outcome)) = &dependency.end else { return out.push(0) };
     let (code, bytes) = match outcome {
         ChildOutcome::Result(result) => (1, &result[..]),
         ChildOutcome::Death(error) => (2, error.as_bytes()),
@@ -103,12 +103,12 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
         return take_group(f);
     }
     let key = (f.name("vhost")?, text(f, "id")?);
-    if kind == RecordKind::JobTies {
-        return Ok(Record::JobTies { key, ties: Box::new(take_links(f)?) });
+    if kind == RecordKind::JobLinks {
+        return Ok(Record::JobLinks { key, links: Box::new(take_links(f)?) });
     }
-    let whom = text(f, "dependency id")?;
-    let need = if f.byte("presence flag")? != 0 { Some(Box::new(take_dependency(f)?)) } else { None };
-    Ok(Record::JobNeed { key, whom, need })
+    let target = text(f, "dependency id")?;
+    let dependency = if f.byte("presence flag")? != 0 { Some(Box::new(take_dependency(f)?)) } else { None };
+    Ok(Record::JobDependency { key, target, dependency })
 }
 
 fn take_group(f: &mut Fields<'_>) -> Result<Record, DecodeError> {
@@ -123,7 +123,7 @@ fn take_group(f: &mut Fields<'_>) -> Result<Record, DecodeError> {
     Ok(Record::JobGroup { queue, group, rules })
 }
 
-fn take_links(f: &mut Fields<'_>) -> Result<Ties, DecodeError> {
+fn take_links(f: &mut Fields<'_>) -> Result<JobLinks, DecodeError> {
     let bits = f.byte("bits")?;
     let parent = if bits & 1 != 0 { Some(text(f, "parent")?) } else { None };
     let queue = if bits & 2 != 0 { Some(f.name("queue name")?) } else { None };
@@ -132,18 +132,18 @@ fn take_links(f: &mut Fields<'_>) -> Result<Ties, DecodeError> {
     let on_death = FAILURE_POLICIES.get(usize::from(code)).copied();
     let on_death = on_death.ok_or_else(|| DecodeError(format!("unknown failure policy {code}")))?;
     let parent = parent.map(|parent| (parent, queue));
-    let mut ties = Ties::new(parent, on_death);
-    ties.authorized_queue = authorized_queue;
-    ties.is_changed = bits & 4 != 0;
+    let mut links = JobLinks::new(parent, on_death);
+    links.authorized_queue = authorized_queue;
+    links.is_changed = bits & 4 != 0;
     // Each entry consumes input, so a corrupt count cannot loop for long.
     for _ in 0..f.number("dependency count")? {
         let id = text(f, "id")?;
-        ties.put(id, Some(take_dependency(f)?));
+        links.put(id, Some(take_dependency(f)?));
     }
-    Ok(ties)
+    Ok(links)
 }
 
-fn take_dependency(f: &mut Fields<'_>) -> Result<Need, DecodeError> {
+fn take_dependency(f: &mut Fields<'_>) -> Result<Dependency, DecodeError> {
     let number = f.number32("number")?;
     let bits = f.byte("bits")?;
     let code = f.byte("outcome")?;
@@ -164,5 +164,5 @@ fn take_dependency(f: &mut Fields<'_>) -> Result<Need, DecodeError> {
         Some((queue, outcome))
     };
     let bit = |n: u8| bits & 1 << n != 0;
-    Ok(Need { number, is_child: bit(0), is_awaited: bit(1), is_over: bit(2), end })
+    Ok(Dependency { number, is_child: bit(0), is_awaited: bit(1), is_resolved: bit(2), end })
 }

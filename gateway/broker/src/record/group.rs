@@ -64,9 +64,9 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) {
             put_varint(out, id.0.into());
             put_varint(out, *floor);
         }
-        Record::SettleGroup { id, how, offsets } => {
+        Record::SettleGroup { id, outcome, offsets } => {
             put_varint(out, id.0.into());
-            out.push(SETTLED.iter().position(|s| s == how).unwrap_or(0) as u8);
+            out.push(SETTLED.iter().position(|s| s == outcome).unwrap_or(0) as u8);
             put_seqs(out, offsets);
         }
         Record::FailGroup { id, failed } => {
@@ -78,7 +78,7 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) {
                 end = offset + 1;
             }
         }
-        Record::GroupStands { id, seen, counts, settled, failed } => {
+        Record::GroupState { id, seen, counts, settled, failed } => {
             put_varint(out, id.0.into());
             put_varint(out, *seen);
             let c = counts;
@@ -143,9 +143,9 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
         RecordKind::SeekGroup => Record::SeekGroup { id, floor: f.number("floor")? },
         RecordKind::SettleGroup => {
             let code = f.byte("outcome")?;
-            let how = SETTLED.get(usize::from(code)).copied();
-            let how = how.ok_or_else(|| DecodeError(format!("unknown settlement outcome {code}")))?;
-            Record::SettleGroup { id, how, offsets: f.seqs()? }
+            let outcome = SETTLED.get(usize::from(code)).copied();
+            let outcome = outcome.ok_or_else(|| DecodeError(format!("unknown settlement outcome {code}")))?;
+            Record::SettleGroup { id, outcome, offsets: f.seqs()? }
         }
         RecordKind::FailGroup => {
             let (mut failed, mut end) = (Vec::new(), 0_u64);
@@ -155,7 +155,7 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
             }
             Record::FailGroup { id, failed }
         }
-        RecordKind::GroupStands => {
+        RecordKind::GroupState => {
             let seen = f.number("seen")?;
             let mut count = || f.number("count");
             let counts = GroupCounts {
@@ -171,7 +171,7 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
             for _ in 0..f.number("failed")? {
                 failed.push((take_offset(f, &mut end)?, f.number32("attempts")?, f.number("due")?));
             }
-            Record::GroupStands { id, seen, counts, settled: f.seqs()?, failed }
+            Record::GroupState { id, seen, counts, settled: f.seqs()?, failed }
         }
         _ => Record::DeleteGroup { id },
     })

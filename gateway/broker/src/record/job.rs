@@ -22,14 +22,14 @@ use super::envelope::put_text;
 use super::packed::{JobHome, PackedJob, unpack_job};
 use super::{Record, RecordKind};
 use crate::types::ids::{QueueId, Seq, Token};
-use crate::types::job::{JobCare, JobLock, JobLogLine, JobMinute, JobRate, JobRules};
+use crate::types::job::{JobLock, JobLogLine, JobMinute, JobQueuePolicy, JobRate, JobRules};
 
 /// Encodes a job record. Returns `false` for other records.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     match record {
         Record::Job(job) => {
-            put_varint(out, job.place.0.0.into());
-            put_varint(out, job.place.1.0);
+            put_varint(out, job.location.0.0.into());
+            put_varint(out, job.location.1.0);
             put_text(out, &job.home.vhost);
             put_text(out, &job.home.queue);
             out.extend_from_slice(&job.bytes);
@@ -57,16 +57,16 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
             }
             put_varint(out, rules.concurrency.map_or(0, u64::from));
         }
-        Record::JobCare { queue, care } => {
+        Record::JobQueuePolicy { queue, policy } => {
             put_varint(out, queue.0.into());
-            out.push(u8::from(care.watches_silence) | u8::from(care.revives) << 1);
-            put_varint(out, care.silence_ms);
-            put_varint(out, care.grace_ms);
-            put_varint(out, care.stalls_max.into());
-            put_varint(out, care.revive_ms);
-            put_varint(out, care.revivals_max.into());
-            put_optional(out, care.dead_ms);
-            put_varint(out, care.dead_max.into());
+            out.push(u8::from(policy.watches_silence) | u8::from(policy.revives) << 1);
+            put_varint(out, policy.silence_ms);
+            put_varint(out, policy.grace_ms);
+            put_varint(out, policy.stalls_max.into());
+            put_varint(out, policy.revive_ms);
+            put_varint(out, policy.revivals_max.into());
+            put_optional(out, policy.dead_ms);
+            put_varint(out, policy.dead_max.into());
         }
         Record::JobLock { queue, seq, lock } => {
             put_varint(out, queue.0.into());
@@ -74,8 +74,8 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
             out.push(u8::from(lock.is_some()));
             if let Some(lock) = lock {
                 out.extend_from_slice(&lock.token.0.to_le_bytes());
-                put_varint(out, lock.began_ms);
-                put_varint(out, lock.heard_ms);
+                put_varint(out, lock.started_ms);
+                put_varint(out, lock.renewed_ms);
                 put_varint(out, lock.lock_ms);
             }
         }
@@ -86,7 +86,7 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
             let mut previous = 0;
             for minute in minutes {
                 put_varint(out, minute.minute.saturating_sub(previous));
-                minute.ended.iter().for_each(|count| put_varint(out, (*count).into()));
+                minute.finished.iter().for_each(|count| put_varint(out, (*count).into()));
                 previous = minute.minute;
             }
         }
@@ -126,10 +126,10 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
         let concurrency = Some(f.number32("concurrency")?).filter(|max| *max > 0);
         return Ok(Record::JobRules { queue, rules: JobRules { rate, concurrency } });
     }
-    if kind == RecordKind::JobCare {
+    if kind == RecordKind::JobQueuePolicy {
         let queue = QueueId(f.number32("queue")?);
         let bits = f.byte("bits")?;
-        let care = JobCare {
+        let policy = JobQueuePolicy {
             watches_silence: bits & 1 != 0,
             revives: bits & 2 != 0,
             silence_ms: f.number("stall timeout")?,
@@ -140,7 +140,7 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
             dead_ms: take_optional(f, "dead")?,
             dead_max: f.number32("dead max")?,
         };
-        return Ok(Record::JobCare { queue, care });
+        return Ok(Record::JobQueuePolicy { queue, policy });
     }
     if kind == RecordKind::JobLock {
         let (queue, seq) = (QueueId(f.number32("queue")?), Seq(f.number("seq")?));
@@ -148,8 +148,8 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
             0 => None,
             _ => Some(JobLock {
                 token: Token(f.bytes(16, "token")?.try_into().map_or(0, u128::from_le_bytes)),
-                began_ms: f.number("began")?,
-                heard_ms: f.number("renewed")?,
+                started_ms: f.number("began")?,
+                renewed_ms: f.number("renewed")?,
                 lock_ms: f.number("lock")?,
             }),
         };
@@ -161,7 +161,7 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
         let mut previous = 0_u64;
         let minutes = list(f, "minutes", |f| {
             previous = previous.saturating_add(f.number("minute")?);
-            Ok(JobMinute { minute: previous, ended: [f.number32("completed")?, f.number32("dead")?] })
+            Ok(JobMinute { minute: previous, finished: [f.number32("completed")?, f.number32("dead")?] })
         })?;
         return Ok(Record::JobMinutes { queue, earlier, minutes });
     }
@@ -190,10 +190,10 @@ pub(super) fn list<T>(
 }
 
 fn take_job(f: &mut Fields<'_>) -> Result<PackedJob, DecodeError> {
-    let place = (QueueId(f.number32("queue")?), Seq(f.number("seq")?));
+    let location = (QueueId(f.number32("queue")?), Seq(f.number("seq")?));
     let home = JobHome { vhost: f.name("vhost")?, queue: f.name("queue name")? };
-    let job = PackedJob { home, place, bytes: std::mem::take(&mut f.rest).to_vec() };
+    let job = PackedJob { home, location, bytes: std::mem::take(&mut f.rest).to_vec() };
     // Validate now, because later reads assume that the packed job is well formed.
-    unpack_job(&job.bytes, place, |_| Some(&job.home))?;
+    unpack_job(&job.bytes, location, |_| Some(&job.home))?;
     Ok(job)
 }

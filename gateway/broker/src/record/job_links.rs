@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::flow::{ChildDeath, ChildOutcome};
+use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::job::JobId;
 use crate::types::name::Name;
 
@@ -14,36 +14,36 @@ pub(crate) type JobKey = (Name, JobId);
 
 /// A job's parent and dependencies.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Ties {
+pub(crate) struct JobLinks {
     /// The parent, and its queue if known.
     pub(crate) parent: Option<(JobId, Option<Name>)>,
     /// The queue in which the parent was found, and authorized, when the client did not name one.
     pub(crate) authorized_queue: Option<Name>,
-    pub(crate) on_death: ChildDeath,
+    pub(crate) on_death: ChildFailurePolicy,
     /// Whether the parent or children have changed since the job was created.
     pub(crate) is_changed: bool,
-    pub(crate) needs: BTreeMap<JobId, Need>,
+    pub(crate) dependencies: BTreeMap<JobId, Dependency>,
     /// The number of dependencies that still block the job.
     awaited: usize,
 }
 
 /// One dependency of a job.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Need {
+pub(crate) struct Dependency {
     /// The position among the job's dependencies.
     pub(crate) number: u32,
     pub(crate) is_child: bool,
     /// Whether the job waits, or waited, for this dependency.
     pub(crate) is_awaited: bool,
     /// Whether the dependency is resolved.
-    pub(crate) is_over: bool,
+    pub(crate) is_resolved: bool,
     /// The dependency's queue and outcome.
     pub(crate) end: Option<(Name, ChildOutcome)>,
 }
 
-impl Need {
+impl Dependency {
     fn is_blocking(&self) -> bool {
-        self.is_awaited && !self.is_over
+        self.is_awaited && !self.is_resolved
     }
 
     /// Returns the approximate memory used.
@@ -56,9 +56,9 @@ impl Need {
     }
 }
 
-impl Ties {
+impl JobLinks {
     /// Creates links without dependencies.
-    pub(crate) fn new(parent: Option<(JobId, Option<Name>)>, on_death: ChildDeath) -> Self {
+    pub(crate) fn new(parent: Option<(JobId, Option<Name>)>, on_death: ChildFailurePolicy) -> Self {
         Self { parent, on_death, ..Self::default() }
     }
 
@@ -68,26 +68,27 @@ impl Ties {
     }
 
     /// Stops waiting for all dependencies.
-    pub(crate) fn wait_for_none(&mut self) {
-        self.needs.values_mut().for_each(|need| need.is_awaited = false);
+    pub(crate) fn stop_waiting(&mut self) {
+        self.dependencies.values_mut().for_each(|dependency| dependency.is_awaited = false);
         self.awaited = 0;
     }
 
     /// Returns the ids of the matching dependencies, in order.
-    pub(crate) fn ids(&self, predicate: impl Fn(&Need) -> bool) -> Vec<JobId> {
-        let mut selected: Vec<_> = self.needs.iter().filter(|(_, need)| predicate(need)).collect();
-        selected.sort_unstable_by_key(|(_, need)| need.number);
+    pub(crate) fn ids(&self, predicate: impl Fn(&Dependency) -> bool) -> Vec<JobId> {
+        let mut selected: Vec<_> =
+            self.dependencies.iter().filter(|(_, dependency)| predicate(dependency)).collect();
+        selected.sort_unstable_by_key(|(_, dependency)| dependency.number);
         selected.into_iter().map(|(id, _)| JobId::clone(id)).collect()
     }
 
     /// Sets or removes a dependency and returns its previous value.
-    pub(crate) fn put(&mut self, id: JobId, need: Option<Need>) -> Option<Need> {
-        self.awaited += usize::from(need.as_ref().is_some_and(Need::is_blocking));
-        let previous = match need {
-            Some(need) => self.needs.insert(id, need),
-            None => self.needs.remove(&id),
+    pub(crate) fn put(&mut self, id: JobId, dependency: Option<Dependency>) -> Option<Dependency> {
+        self.awaited += usize::from(dependency.as_ref().is_some_and(Dependency::is_blocking));
+        let previous = match dependency {
+            Some(dependency) => self.dependencies.insert(id, dependency),
+            None => self.dependencies.remove(&id),
         };
-        self.awaited -= usize::from(previous.as_ref().is_some_and(Need::is_blocking));
+        self.awaited -= usize::from(previous.as_ref().is_some_and(Dependency::is_blocking));
         previous
     }
 }

@@ -14,13 +14,14 @@ use super::decode::{DecodeError, Fields};
 use super::envelope::put_text;
 use super::job::{put_optional, take_optional, text};
 use super::schedule::{put_timing, take_timing};
-use crate::types::job::{JobBackoff, JobGrowth, JobRepeat, JobTerms, JobUnique};
+use crate::types::job::{BackoffStrategy, JobBackoff, JobOptions, JobRepeat, JobUnique};
 
-const STRATEGIES: [JobGrowth; 3] = [JobGrowth::Plain, JobGrowth::Fixed, JobGrowth::Exponential];
+const STRATEGIES: [BackoffStrategy; 3] =
+    [BackoffStrategy::Plain, BackoffStrategy::Fixed, BackoffStrategy::Exponential];
 
-/// The values of omitted options. They belong to the format and must not follow `JobTerms::default`.
+/// The values of omitted options. They belong to the format and must not follow `JobOptions::default`.
 const DEFAULT_ATTEMPTS: u32 = 3;
-const DEFAULT_BACKOFF: JobBackoff = JobBackoff { delay_ms: 1000, growth: JobGrowth::Plain };
+const DEFAULT_BACKOFF: JobBackoff = JobBackoff { delay_ms: 1000, growth: BackoffStrategy::Plain };
 const DEFAULT_STACK_LINES: u32 = 10;
 
 /// Presence bits.
@@ -70,7 +71,7 @@ pub(super) fn take_optional_text(f: &mut Fields<'_>, field: &str) -> Result<Opti
 }
 
 /// Encodes a job's options.
-pub(super) fn put_options(out: &mut Vec<u8>, options: &JobTerms) {
+pub(super) fn put_options(out: &mut Vec<u8>, options: &JobOptions) {
     let mask = bits(&[
         (KEY, options.unique.is_some()),
         (TIMEOUT, options.timeout_ms.is_some()),
@@ -132,7 +133,7 @@ pub(super) fn take_key<'a>(f: &mut Fields<'a>) -> Result<(Option<Key<'a>>, bool)
 }
 
 /// Decodes a job's options.
-pub(super) fn take_options(f: &mut Fields<'_>) -> Result<JobTerms, DecodeError> {
+pub(super) fn take_options(f: &mut Fields<'_>) -> Result<JobOptions, DecodeError> {
     let mask = f.number("options mask")?;
     let has = |bit: u64| mask & bit != 0;
     let unique = match has(KEY) {
@@ -158,7 +159,7 @@ pub(super) fn take_options(f: &mut Fields<'_>) -> Result<JobTerms, DecodeError> 
     let stall_ms = if has(STALL) { Some(f.number("stall")?) } else { None };
     let stack_lines_max = if has(STACK_LINES) { f.number32("stack lines")? } else { DEFAULT_STACK_LINES };
     let repeat = if has(REPEAT) { Some(Box::new(take_repeat(f)?)) } else { None };
-    Ok(JobTerms {
+    Ok(JobOptions {
         priority: i32::try_from(priority)
             .map_err(|_| DecodeError(format!("priority {priority} is out of range")))?,
         newest_first: has(NEWEST_FIRST),

@@ -33,17 +33,17 @@ mod tests;
 
 use framegate_storage::{BodyRef, Lsn};
 
-pub(crate) use decode::{Expected, Reader};
+pub(crate) use decode::{DecodeContext, Reader};
 pub(crate) use encode::Encoder;
 pub(crate) use envelope::Extras;
 pub(crate) use feed::FeedRecord;
 pub(crate) use group::Settled;
-pub(crate) use job_links::{JobKey, LINK_BYTES, Need, Ties};
+pub(crate) use job_links::{Dependency, JobKey, JobLinks, LINK_BYTES};
 pub(crate) use job_state::LogLines;
 pub(crate) use kind::RecordKind;
 pub(crate) use packed::{
-    JobEntry, JobHome, PackedId, PackedJob, home_of_packed, listed_packed, pack_envelope, priority_of_packed,
-    unpack_envelope, unpack_extras, unpack_job,
+    JobEntry, JobHome, PackedId, PackedJob, home_of_packed, index_fields_of_packed, pack_envelope,
+    priority_of_packed, unpack_envelope, unpack_extras, unpack_job,
 };
 pub(crate) use parts::{Joiner, PartMap, plan_parts, split_block};
 pub(crate) use seqs::SeqSet;
@@ -101,13 +101,13 @@ pub(crate) enum Record {
     /// Resets a group so that exactly the offsets from `floor` are unsettled.
     SeekGroup { id: QueueId, floor: u64 },
     /// Settles offsets for a group.
-    SettleGroup { id: QueueId, how: Settled, offsets: SeqSet },
+    SettleGroup { id: QueueId, outcome: Settled, offsets: SeqSet },
     /// Increments attempt counts in a group. Each entry is an offset and its retry time, or 0 to retry
     /// immediately. Offsets ascend.
     FailGroup { id: QueueId, failed: Vec<(u64, u64)> },
     /// Restores a group's progress, after its definition in a snapshot. Offsets below `seen` may have been
     /// delivered. Each `failed` entry is an offset, its attempt count and its retry time.
-    GroupStands { id: QueueId, seen: u64, counts: GroupCounts, settled: SeqSet, failed: Vec<(u64, u32, u64)> },
+    GroupState { id: QueueId, seen: u64, counts: GroupCounts, settled: SeqSet, failed: Vec<(u64, u32, u64)> },
     /// Marks a broker start. After an unclean stop, sequence numbers skip ahead.
     Start { clean: bool },
     /// Stores a transient message's body only to free memory. Replay ignores it.
@@ -119,13 +119,13 @@ pub(crate) enum Record {
     /// Relocates an event body.
     MoveEvent { topic: TopicId, offset: Offset, body: Body },
     /// Starts a snapshot, with the id allocation counters and the time of the newest block.
-    Standing { queues: u64, topics: u64, time_ms: u64 },
+    SnapshotStart { queues: u64, topics: u64, time_ms: u64 },
     /// Gives the original LSN of the next record in a snapshot.
     At { lsn: Lsn },
     /// Restores a queue's next sequence number and delivery watermark.
     QueueNumbers { queue: QueueId, next: Seq, delivered: Seq },
     /// Restores a topic's next offset and the LSN of the newest event removed by retention.
-    TopicNumbers { topic: TopicId, next: Offset, gone_to: Lsn },
+    TopicNumbers { topic: TopicId, next: Offset, trimmed_to: Lsn },
     /// Creates or replaces a job.
     Job(PackedJob),
     /// Trims a job's log to its newest `keep` lines, then appends `line`.
@@ -135,7 +135,7 @@ pub(crate) enum Record {
     /// Sets a job queue's rate and concurrency limits.
     JobRules { queue: QueueId, rules: crate::types::job::JobRules },
     /// Sets a job queue's stall and dead-letter policy.
-    JobCare { queue: QueueId, care: crate::types::job::JobCare },
+    JobQueuePolicy { queue: QueueId, policy: crate::types::job::JobQueuePolicy },
     /// Sets or clears the lock on a job without moving its message.
     JobLock { queue: QueueId, seq: Seq, lock: Option<crate::types::job::JobLock> },
     /// Sets a job group's limits.
@@ -145,9 +145,9 @@ pub(crate) enum Record {
         rules: crate::types::job_group::JobGroupRules,
     },
     /// Replaces a job's parent and dependencies.
-    JobTies { key: JobKey, ties: Box<Ties> },
+    JobLinks { key: JobKey, links: Box<JobLinks> },
     /// Sets or removes one dependency of a job.
-    JobNeed { key: JobKey, whom: crate::types::job::JobId, need: Option<Box<Need>> },
+    JobDependency { key: JobKey, target: crate::types::job::JobId, dependency: Option<Box<Dependency>> },
     /// Adds per-minute counts of finished jobs. `earlier` holds the completed and failed totals of expired
     /// minutes. An empty record resets the history.
     JobMinutes { queue: QueueId, earlier: [u64; 2], minutes: Vec<crate::types::job::JobMinute> },
@@ -156,7 +156,7 @@ pub(crate) enum Record {
     /// Advances a schedule after a run has fired or been skipped.
     ScheduleRan { key: (Name, std::sync::Arc<str>), next_ms: u64, runs: u64 },
     /// Deletes a schedule.
-    ScheduleGone { key: (Name, std::sync::Arc<str>) },
+    DeleteSchedule { key: (Name, std::sync::Arc<str>) },
     /// Replaces data that a repair discarded. Later records may refer to undefined objects.
     Lost,
     /// History that resuming subscribers depend on.
@@ -166,7 +166,7 @@ pub(crate) enum Record {
     /// Deletes a key of the key-value store.
     Delete { key: ScopedKey },
     /// Restores a deduplication entry.
-    Remembered { dedup: Dedup, lsn: Lsn, offset: Option<Offset>, time_ms: u64 },
+    Dedup { dedup: Dedup, lsn: Lsn, offset: Option<Offset>, time_ms: u64 },
 }
 
 /// The location of a message's frame.

@@ -34,7 +34,7 @@ pub(crate) struct JobEntry {
     /// The queue that the job belongs to.
     pub(crate) home: QueueId,
     /// The location of the job's message, in its own queue or in the vhost's hidden queue.
-    pub(crate) place: (QueueId, Seq),
+    pub(crate) location: (QueueId, Seq),
     pub(crate) job: Job,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct JobEntry {
 pub(crate) struct PackedJob {
     pub(crate) home: JobHome,
     /// The location of the job's message.
-    pub(crate) place: (QueueId, Seq),
+    pub(crate) location: (QueueId, Seq),
     /// The encoding described in the module documentation.
     pub(crate) bytes: Vec<u8>,
 }
@@ -79,17 +79,17 @@ impl From<PackedId<'_>> for JobId {
 
 impl From<&JobEntry> for PackedJob {
     fn from(entry: &JobEntry) -> Self {
-        Self::pack(entry.place, entry, &entry.job, LogLines::Inline)
+        Self::pack(entry.location, entry, &entry.job, LogLines::Inline)
     }
 }
 
 impl PackedJob {
     /// Packs a new version of an existing job. Its log is not written again.
-    pub(crate) fn at(place: (QueueId, Seq), entry: &JobEntry, job: &Job) -> Self {
-        Self::pack(place, entry, job, LogLines::Unchanged)
+    pub(crate) fn at(location: (QueueId, Seq), entry: &JobEntry, job: &Job) -> Self {
+        Self::pack(location, entry, job, LogLines::Unchanged)
     }
 
-    fn pack(place: (QueueId, Seq), entry: &JobEntry, job: &Job, log: LogLines) -> Self {
+    fn pack(location: (QueueId, Seq), entry: &JobEntry, job: &Job, log: LogLines) -> Self {
         let mut bytes = Vec::with_capacity(128);
         let home = u64::from(entry.home.0) << 1;
         match PackedId::from(&*job.id) {
@@ -104,7 +104,7 @@ impl PackedJob {
         }
         put_job_state(&mut bytes, job, log);
         let home = JobHome { vhost: entry.vhost.clone(), queue: job.queue.clone() };
-        Self { home, place, bytes }
+        Self { home, location, bytes }
     }
 }
 
@@ -123,7 +123,7 @@ pub(crate) fn home_of_packed(packed: &[u8]) -> Option<(QueueId, PackedId<'_>)> {
 }
 
 /// Returns a packed job's queue, id and indexed fields.
-pub(crate) fn listed_packed(packed: &[u8]) -> Option<(QueueId, PackedId<'_>, IndexFields<'_>)> {
+pub(crate) fn index_fields_of_packed(packed: &[u8]) -> Option<(QueueId, PackedId<'_>, IndexFields<'_>)> {
     let mut f = Fields { rest: packed };
     let (home, id) = take_home(&mut f).ok()?;
     Some((home, id, take_index_fields(&mut f).ok()?))
@@ -142,14 +142,14 @@ pub(crate) fn priority_of_packed(packed: &[u8]) -> Option<i32> {
 /// Fails if the encoding is malformed or the queue is unknown.
 pub(crate) fn unpack_job<'a>(
     packed: &[u8],
-    place: (QueueId, Seq),
+    location: (QueueId, Seq),
     home_of: impl FnOnce(QueueId) -> Option<&'a JobHome>,
 ) -> Result<JobEntry, DecodeError> {
     let mut f = Fields { rest: packed };
     let (home, id) = take_home(&mut f)?;
     let names = home_of(home).ok_or_else(|| DecodeError(format!("queue {home} has no jobs")))?;
     let job = take_job_state(&mut f, id.into(), names.queue.clone())?;
-    Ok(JobEntry { vhost: names.vhost.clone(), home, place, job })
+    Ok(JobEntry { vhost: names.vhost.clone(), home, location, job })
 }
 
 /// Encodes the envelope of a message in the queue or topic called `name`.

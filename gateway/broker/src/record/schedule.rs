@@ -36,7 +36,7 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
             put_varint(out, *next_ms);
             put_varint(out, *runs);
         }
-        Record::ScheduleGone { key: (vhost, name) } => {
+        Record::DeleteSchedule { key: (vhost, name) } => {
             put_text(out, vhost);
             put_text(out, name);
         }
@@ -103,7 +103,7 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Record, Decod
         RecordKind::ScheduleRan => {
             Ok(Record::ScheduleRan { key, next_ms: f.number("next")?, runs: f.number("runs")? })
         }
-        RecordKind::ScheduleGone => Ok(Record::ScheduleGone { key }),
+        RecordKind::DeleteSchedule => Ok(Record::DeleteSchedule { key }),
         _ => {
             let (vhost, name) = key;
             let (number, next_ms, runs) = (f.number("number")?, f.number("next")?, f.number("runs")?);

@@ -56,7 +56,7 @@ pub fn lost_records(count: u32, bytes: usize) -> Option<Vec<u8>> {
 /// Encodes a snapshot record. Returns `false` for other records.
 pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
     match record {
-        Record::Standing { queues, topics, time_ms } => {
+        Record::SnapshotStart { queues, topics, time_ms } => {
             put_varint(out, *queues);
             put_varint(out, *topics);
             put_varint(out, *time_ms);
@@ -67,12 +67,12 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
             put_varint(out, next.0);
             put_varint(out, delivered.0);
         }
-        Record::TopicNumbers { topic, next, gone_to } => {
+        Record::TopicNumbers { topic, next, trimmed_to } => {
             put_varint(out, topic.0.into());
             put_varint(out, next.0);
-            put_varint(out, gone_to.0);
+            put_varint(out, trimmed_to.0);
         }
-        Record::Remembered { dedup, lsn, offset, time_ms } => {
+        Record::Dedup { dedup, lsn, offset, time_ms } => {
             put_varint(out, *time_ms);
             put_varint(out, lsn.0);
             put_varint(out, offset.map_or(0, |o| o.0 + 1));
@@ -87,7 +87,7 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> bool {
 /// Decodes a snapshot record. Returns `None` for other kinds.
 pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Option<Record>, DecodeError> {
     Ok(Some(match kind {
-        RecordKind::Standing => Record::Standing {
+        RecordKind::SnapshotStart => Record::SnapshotStart {
             queues: f.number("queues")?,
             topics: f.number("topics")?,
             time_ms: f.number("time")?,
@@ -101,9 +101,9 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Option<Record
         RecordKind::TopicNumbers => Record::TopicNumbers {
             topic: TopicId(f.number32("topic")?),
             next: Offset(f.number("next")?),
-            gone_to: Lsn(f.number("trimmed LSN")?),
+            trimmed_to: Lsn(f.number("trimmed LSN")?),
         },
-        RecordKind::Remembered => {
+        RecordKind::Dedup => {
             let (time_ms, lsn) = (f.number("time")?, Lsn(f.number("position")?));
             let offset = f.number("offset")?.checked_sub(1).map(Offset);
             let mut dedup = Dedup { key: [0; 16], content: 0 };
@@ -111,7 +111,7 @@ pub(super) fn take(kind: RecordKind, f: &mut Fields<'_>) -> Result<Option<Record
             let mut content = [0; 8];
             content.copy_from_slice(f.bytes(8, "dedup content")?);
             dedup.content = u64::from_le_bytes(content);
-            Record::Remembered { dedup, lsn, offset, time_ms }
+            Record::Dedup { dedup, lsn, offset, time_ms }
         }
         _ => return Ok(None),
     }))

@@ -15,7 +15,7 @@ const NEXT: u64 = 7;
 
 pub(super) struct FixedContext;
 
-impl Expected for FixedContext {
+impl DecodeContext for FixedContext {
     fn queue(&self, _: QueueId) -> Option<(u64, Name)> {
         Some((NEXT, name("q")))
     }
@@ -173,10 +173,10 @@ fn samples() -> Vec<(&'static str, Record)> {
         ("move-ref", Record::Move { queue, seq, body: at(77) }),
         ("move-event", Record::MoveEvent { topic, offset, body: in_memory() }),
         ("move-event-ref", Record::MoveEvent { topic, offset, body: at(OPEN_BLOCK) }),
-        ("standing", Record::Standing { queues: 300, topics: 4, time_ms: 1_700_000_000_000 }),
+        ("standing", Record::SnapshotStart { queues: 300, topics: 4, time_ms: 1_700_000_000_000 }),
         ("at", Record::At { lsn: Lsn(4_000_000_000) }),
         ("queue-numbers", Record::QueueNumbers { queue, next: seq, delivered: Seq(6) }),
-        ("topic-numbers", Record::TopicNumbers { topic, next: offset, gone_to: Lsn(5) }),
+        ("topic-numbers", Record::TopicNumbers { topic, next: offset, trimmed_to: Lsn(5) }),
         ("lost", Record::Lost),
         (
             "feed-run",
@@ -187,7 +187,7 @@ fn samples() -> Vec<(&'static str, Record)> {
         ),
         ("feed-unretained", Record::Feed(FeedRecord::Unretained(Some((name("/"), name("t"))), Lsn(9)))),
         ("feed-deleted", Record::Feed(FeedRecord::Deleted(None, Lsn(9)))),
-        ("remembered", Record::Remembered { dedup: entry, lsn: Lsn(9), offset: Some(offset), time_ms: 77 }),
+        ("remembered", Record::Dedup { dedup: entry, lsn: Lsn(9), offset: Some(offset), time_ms: 77 }),
     ]
     .into_iter()
     .chain(group_samples())
@@ -224,11 +224,14 @@ fn group_samples() -> Vec<(&'static str, Record)> {
         ("define-group-filtered", define(filtered)),
         ("delete-group", Record::DeleteGroup { id }),
         ("seek-group", Record::SeekGroup { id, floor: 300 }),
-        ("settle-group", Record::SettleGroup { id, how: Settled::DroppedNested, offsets: offsets.clone() }),
+        (
+            "settle-group",
+            Record::SettleGroup { id, outcome: Settled::DroppedNested, offsets: offsets.clone() },
+        ),
         ("fail-group", Record::FailGroup { id, failed: vec![(0, 0), (1, 1_780_000_000_000), (400, 5)] }),
         (
             "group-stands",
-            Record::GroupStands {
+            Record::GroupState {
                 id,
                 seen: 401,
                 counts,

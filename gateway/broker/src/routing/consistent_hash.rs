@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::entries::Entry;
-use super::route::{Matches, Parts};
+use super::route::{Matches, RoutingInput};
 use crate::types::definition::{BindTarget, BindingSpec, HashOn, HeaderValue};
 use crate::types::error::BrokerError;
 
@@ -60,7 +60,7 @@ impl ConsistentHash {
     }
 
     /// Adds the winning binding, if the exchange has any.
-    pub(super) fn find<'t>(&'t self, parts: &Parts<'_>, matches: &mut Matches<'t>) {
+    pub(super) fn find<'t>(&'t self, parts: &RoutingInput<'_>, matches: &mut Matches<'t>) {
         if self.weights.is_empty() {
             return;
         }
@@ -84,7 +84,7 @@ impl ConsistentHash {
         matches.entries.extend(winner.map(|(_, node)| &node.entry));
     }
 
-    fn hash(&self, parts: &Parts<'_>) -> u64 {
+    fn hash(&self, parts: &RoutingInput<'_>) -> u64 {
         match &self.on {
             HashOn::Key => hash_text(parts.keys.first().map_or("", |key| key.as_str())),
             HashOn::Property(property) => hash_text(&(parts.property)(*property).unwrap_or_default()),

@@ -229,7 +229,7 @@ impl TopologyEditor {
 
     /// Returns whether any vhost has a binding for this type of broker event.
     #[inline]
-    pub(crate) fn wants(&self, kind: EventKind) -> bool {
+    pub(crate) fn has_event_binding(&self, kind: EventKind) -> bool {
         self.event_mask & kind.bit() != 0
     }
 

@@ -30,6 +30,6 @@ mod watches;
 
 pub(crate) use editor::{Removed, TopologyEditor};
 pub(crate) use pattern::pattern_matches;
-pub(crate) use route::Parts;
+pub(crate) use route::RoutingInput;
 pub(crate) use targets::Targets;
 pub(crate) use topology::{Topology, is_predeclared};

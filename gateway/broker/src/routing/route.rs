@@ -21,7 +21,7 @@ pub(super) struct Matches<'t> {
 }
 
 /// The parts of a message that affect routing.
-pub(crate) struct Parts<'m> {
+pub(crate) struct RoutingInput<'m> {
     /// Routing keys, at least one.
     pub(crate) keys: &'m [Name],
     /// Visits the headers. Called only by exchanges that use headers, at most twice each.
@@ -42,7 +42,7 @@ impl Topology {
         headers: &HeaderSource<'_>,
         out: &mut Targets,
     ) -> Result<(), BrokerError> {
-        let parts = Parts { keys, headers, property: &|_| None, delayed: false };
+        let parts = RoutingInput { keys, headers, property: &|_| None, delayed: false };
         self.route_parts(vhost, exchange, &parts, out)
     }
 
@@ -57,10 +57,10 @@ impl Topology {
         &self,
         vhost: &str,
         exchange: &str,
-        parts: &Parts<'_>,
+        parts: &RoutingInput<'_>,
         out: &mut Targets,
     ) -> Result<(), BrokerError> {
-        self.entrance(vhost, exchange)?.route(parts, out);
+        self.entry_exchange(vhost, exchange)?.route(parts, out);
         Ok(())
     }
 
@@ -68,11 +68,15 @@ impl Topology {
     ///
     /// # Errors
     /// Returns `NotFound` if the vhost or exchange does not exist.
-    pub(crate) fn entrance(&self, vhost: &str, exchange: &str) -> Result<Entrance<'_>, BrokerError> {
+    pub(crate) fn entry_exchange(
+        &self,
+        vhost: &str,
+        exchange: &str,
+    ) -> Result<EntryExchange<'_>, BrokerError> {
         let tables = self.vhosts.get(vhost).ok_or_else(|| not_found(Kind::Vhost, vhost, vhost))?;
         let first =
             tables.exchanges.get(exchange).ok_or_else(|| not_found(Kind::Exchange, exchange, vhost))?;
-        Ok(Entrance { version: self.version, vhost: tables, first })
+        Ok(EntryExchange { version: self.version, vhost: tables, first })
     }
 
     /// Adds the watches that match a topic name, without duplicates.
@@ -86,20 +90,20 @@ impl Topology {
 }
 
 /// The exchange at which routing starts.
-pub(crate) struct Entrance<'t> {
+pub(crate) struct EntryExchange<'t> {
     version: u64,
     vhost: &'t Vhost,
     first: &'t Exchange,
 }
 
-impl Entrance<'_> {
+impl EntryExchange<'_> {
     /// Returns whether clients are barred from publishing to the exchange.
     pub(crate) fn is_internal(&self) -> bool {
         self.first.spec.internal
     }
 
     /// Adds the message's targets to `out`.
-    pub(crate) fn route(&self, parts: &Parts<'_>, out: &mut Targets) {
+    pub(crate) fn route(&self, parts: &RoutingInput<'_>, out: &mut Targets) {
         out.version = self.version;
         let pending = SmallVec::new();
         Walk { vhost: self.vhost, parts, out, pending, visited: Seen::default() }.run(self.first);
@@ -115,7 +119,7 @@ fn not_found(kind: Kind, name: &str, vhost: &str) -> BrokerError {
 /// A traversal of the exchange graph for one message.
 struct Walk<'t, 'm> {
     vhost: &'t Vhost,
-    parts: &'m Parts<'m>,
+    parts: &'m RoutingInput<'m>,
     out: &'m mut Targets,
     /// The exchanges discovered so far, in visiting order.
     pending: SmallVec<[&'t Exchange; 4]>,

@@ -53,7 +53,7 @@ fn run(store: &dyn ShardStore, shard: ShardId, executor: &Executor, stopped: &Re
         let records = shared.metrics.records.load(Ordering::Relaxed);
         let has_written = last_records.replace(records) != Some(records);
         // An idle shard with enough space is not woken.
-        if has_written || free.is_some_and(|free| free < free_min) || shared.gate.closed_for().is_some() {
+        if has_written || free.is_some_and(|free| free < free_min) || shared.gate.blocked_reason().is_some() {
             executor.send(Command::DiskChecked { free });
         }
         let is_near_limit = free.is_some_and(|free| free / NEAR_LIMIT_FACTOR < free_min);

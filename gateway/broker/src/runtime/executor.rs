@@ -13,7 +13,7 @@ use framegate_storage::Report;
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Now};
-use crate::limits::{OWN_PASS_BYTES_MAX, OWN_PASS_REQUESTS_MAX, PASS_REQUESTS_MAX};
+use crate::limits::{INLINE_PASS_BYTES_MAX, INLINE_PASS_REQUESTS_MAX, PASS_REQUESTS_MAX};
 use crate::shard::Shard;
 use crate::shard::command::{Command, CommandSender};
 use crate::shared::Shared;
@@ -136,7 +136,7 @@ impl Executor {
 
     /// Submits a command with this many requests and frame bytes, and runs it inline if it is small.
     pub(crate) fn submit(&self, command: Command, requests: usize, bytes: usize) -> Result<(), BrokerError> {
-        let is_small = requests <= OWN_PASS_REQUESTS_MAX && bytes <= OWN_PASS_BYTES_MAX;
+        let is_small = requests <= INLINE_PASS_REQUESTS_MAX && bytes <= INLINE_PASS_BYTES_MAX;
         let pending = if is_small { self.try_run(command, |_| true) } else { Some(command) };
         if pending.is_none_or(|command| self.send(command)) {
             Ok(())

@@ -16,7 +16,7 @@ use crate::routing::Targets;
 use crate::shared::Window;
 use crate::state::JobEntry;
 use crate::types::error::BrokerError;
-use crate::types::event::Happening;
+use crate::types::event::ConnectionEvent;
 use crate::types::group::History;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq, Token, WatchId};
 use crate::types::job::JobState;
@@ -46,7 +46,7 @@ pub(crate) enum Command {
         unread: Vec<Token>,
     },
     /// A protocol session reports an event on its connection.
-    ConnectionEvent(ConnectionId, Happening),
+    ConnectionEvent(ConnectionId, ConnectionEvent),
     /// All listeners are bound. Holds their names and addresses.
     Started(Vec<(String, String)>),
     Connect(Box<NewConnection>),
@@ -84,7 +84,7 @@ pub(crate) enum Command {
     Subscribe {
         vhost: Name,
         request: Subscribe,
-        reply: ReplyTo<crate::feed::Parts>,
+        reply: ReplyTo<crate::feed::SubscriptionParts>,
     },
     Unsubscribe(WatchId),
     Page(PageRequest),

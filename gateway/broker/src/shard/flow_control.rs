@@ -8,13 +8,13 @@ use super::context::Context;
 use super::log::ShardLog;
 use crate::metrics::Metrics;
 use crate::shared::Shared;
+use crate::types::blocking::{BlockedReason, BlockedReasons};
 use crate::types::error::BrokerError;
-use crate::types::hold::{Hold, Holds};
 
 /// A change in the reasons for blocking publishers.
 pub(crate) struct FlowChange {
     /// The reason that was added, or `None` if one was removed.
-    pub(crate) raised: Option<Hold>,
+    pub(crate) raised: Option<BlockedReason>,
     /// The new state, if publishers became blocked or unblocked.
     pub(crate) blocked: Option<bool>,
 }
@@ -28,7 +28,7 @@ struct Reading {
 
 #[derive(Debug, Default)]
 pub(crate) struct FlowControl {
-    reasons: Holds,
+    reasons: BlockedReasons,
     disk_full_since_ms: Option<u64>,
 }
 
@@ -38,11 +38,11 @@ impl FlowControl {
     }
 
     pub(crate) fn is_disk_full(&self) -> bool {
-        self.reasons.has(Hold::DiskFull)
+        self.reasons.contains(BlockedReason::DiskFull)
     }
 
     pub(crate) fn needs_disk_space(&self) -> bool {
-        self.is_disk_full() || self.reasons.has(Hold::DiskLow)
+        self.is_disk_full() || self.reasons.contains(BlockedReason::DiskLow)
     }
 
     /// Returns the broker time at which the disk became full, if it still is.
@@ -51,41 +51,51 @@ impl FlowControl {
     }
 
     pub(crate) fn set_disk_full(&mut self, is_full: bool, ctx: &Context) -> Option<FlowChange> {
-        let change = self.set(Hold::DiskFull, is_full, None, &ctx.shared)?;
+        let change = self.set(BlockedReason::DiskFull, is_full, None, &ctx.shared)?;
         self.disk_full_since_ms = is_full.then_some(ctx.now.wall_ms);
         Some(change)
     }
 
     pub(crate) fn check_disk(&mut self, free_bytes: u64, shared: &Shared) -> Option<FlowChange> {
         let limit = shared.limits.disk_free_min_bytes;
-        let threshold = if self.reasons.has(Hold::DiskLow) { limit.saturating_add(limit / 4) } else { limit };
-        self.set(Hold::DiskLow, free_bytes < threshold, Some(Reading { value: free_bytes, limit }), shared)
+        let threshold = if self.reasons.contains(BlockedReason::DiskLow) {
+            limit.saturating_add(limit / 4)
+        } else {
+            limit
+        };
+        self.set(
+            BlockedReason::DiskLow,
+            free_bytes < threshold,
+            Some(Reading { value: free_bytes, limit }),
+            shared,
+        )
     }
 
     pub(crate) fn check_index(&mut self, log: &ShardLog, shared: &Shared) -> Option<FlowChange> {
         let value = log.durable().index_bytes() + log.volatile().index_bytes();
         shared.metrics.index_bytes.store(value, Ordering::Relaxed);
         let limit = shared.limits.index_bytes_max as u64;
-        let threshold = if self.reasons.has(Hold::IndexMemory) { limit - limit / 10 } else { limit };
-        self.set(Hold::IndexMemory, value > threshold, Some(Reading { value, limit }), shared)
+        let threshold =
+            if self.reasons.contains(BlockedReason::IndexMemory) { limit - limit / 10 } else { limit };
+        self.set(BlockedReason::IndexMemory, value > threshold, Some(Reading { value, limit }), shared)
     }
 
     pub(crate) fn check_log_backlog(&mut self, log: &ShardLog, shared: &Shared) -> Option<FlowChange> {
         let value = log.pending_bytes();
         shared.metrics.log_queue_bytes.store(value, Ordering::Relaxed);
         let limit = shared.limits.log_queue_bytes_max as u64;
-        let threshold = if self.reasons.has(Hold::LogQueue) { limit / 2 } else { limit };
-        self.set(Hold::LogQueue, value > threshold, Some(Reading { value, limit }), shared)
+        let threshold = if self.reasons.contains(BlockedReason::LogQueue) { limit / 2 } else { limit };
+        self.set(BlockedReason::LogQueue, value > threshold, Some(Reading { value, limit }), shared)
     }
 
     fn set(
         &mut self,
-        reason: Hold,
+        reason: BlockedReason,
         active: bool,
         reading: Option<Reading>,
         shared: &Shared,
     ) -> Option<FlowChange> {
-        if active == self.reasons.has(reason) {
+        if active == self.reasons.contains(reason) {
             return None;
         }
         let was_blocked = self.is_blocked();
@@ -94,10 +104,10 @@ impl FlowControl {
         shared.gate.set(self.reasons.first());
         let metrics = &shared.metrics;
         let gauge = match reason {
-            Hold::DiskFull => &metrics.held_disk_full,
-            Hold::DiskLow => &metrics.held_disk_low,
-            Hold::IndexMemory => &metrics.held_index_memory,
-            Hold::LogQueue => &metrics.held_log_queue,
+            BlockedReason::DiskFull => &metrics.held_disk_full,
+            BlockedReason::DiskLow => &metrics.held_disk_low,
+            BlockedReason::IndexMemory => &metrics.held_index_memory,
+            BlockedReason::LogQueue => &metrics.held_log_queue,
         };
         gauge.store(u64::from(active), Ordering::Relaxed);
 
@@ -105,7 +115,7 @@ impl FlowControl {
         if active {
             Metrics::add(&metrics.holds, 1);
             let (value, limit) = reading.map(|reading| (reading.value, reading.limit)).unzip();
-            tracing::warn!(value, limit, "{}; {}", BrokerError::Held { hold: reason }, reason.way_out());
+            tracing::warn!(value, limit, "{}; {}", BrokerError::Held { hold: reason }, reason.remedy());
         } else {
             tracing::info!(%reason, publishers_blocked = blocked, "resource alarm cleared");
         }

@@ -15,9 +15,9 @@ use crate::feed::Hub;
 use crate::limits::Limits;
 use crate::metrics::Metrics;
 use crate::routing::{Topology, TopologyEditor};
+use crate::types::blocking::Gate;
 use crate::types::error::BrokerError;
 use crate::types::headers::HeaderTable;
-use crate::types::hold::Gate;
 use crate::types::name::Name;
 use crate::types::removal::MessageCounters;
 
@@ -97,7 +97,7 @@ impl Shared {
     /// Wakes all waiting publishers, so that they notice that the shard has stopped.
     pub(crate) fn close(&self) {
         self.admission.close();
-        self.gate.open_for_good();
+        self.gate.open_permanently();
     }
 
     /// Records a fatal storage error.

@@ -119,17 +119,17 @@ impl State {
             Record::JobLog { queue, seq, keep, line } => self.jobs.change_log((queue, seq), keep, line),
             Record::PauseJobs { queue, paused } => self.jobs.pause(queue, paused),
             Record::JobLock { queue, seq, lock } => self.jobs.lock(queue, seq, lock),
-            Record::JobCare { queue, care } => self.jobs.set_policy(queue, care),
+            Record::JobQueuePolicy { queue, policy } => self.jobs.set_policy(queue, policy),
             Record::JobMinutes { queue, earlier, minutes } => self.jobs.add_minutes(queue, earlier, &minutes),
             Record::JobRules { queue, rules } => self.jobs.set_rules(queue, rules),
             Record::JobGroup { queue, group, rules } => self.jobs.set_group_rules(queue, group, rules),
-            Record::JobTies { key, ties } => self.jobs.flows.put(key, *ties),
-            Record::JobNeed { key, whom, need } => {
-                self.jobs.flows.put_dependency(&key, whom, need.map(|need| *need));
+            Record::JobLinks { key, links } => self.jobs.flows.put(key, *links),
+            Record::JobDependency { key, target, dependency } => {
+                self.jobs.flows.put_dependency(&key, target, dependency.map(|dependency| *dependency));
             }
             Record::Schedule { vhost, schedule } => self.schedules.put(vhost, *schedule),
             Record::ScheduleRan { key, next_ms, runs } => self.schedules.advance(&key, next_ms, runs),
-            Record::ScheduleGone { key } => self.schedules.remove(&key),
+            Record::DeleteSchedule { key } => self.schedules.remove(&key),
             Record::DefineExchange { vhost, spec } => {
                 self.exchanges.insert((vhost, spec.name.clone()), spec);
             }
@@ -180,7 +180,7 @@ impl State {
                 self.groups.put(group_index(id), group);
             }
             Record::DeleteGroup { id } => drop(self.groups.take(group_index(id))),
-            Record::GroupStands { id, seen, counts, settled, failed } => {
+            Record::GroupState { id, seen, counts, settled, failed } => {
                 if let Some(group) = self.group_mut(id) {
                     group.restore(seen, counts, settled.runs(), &failed);
                 }
@@ -190,9 +190,9 @@ impl State {
                     group.seek(floor);
                 }
             }
-            Record::SettleGroup { id, how, offsets } => {
+            Record::SettleGroup { id, outcome, offsets } => {
                 if let Some(group) = self.group_mut(id) {
-                    group.settle(offsets.runs(), how);
+                    group.settle(offsets.runs(), outcome);
                 }
             }
             Record::FailGroup { id, failed } => {
@@ -233,7 +233,7 @@ impl State {
                     (entry.block, entry.offset) = (block, start);
                 }
             }
-            Record::Standing { queues, topics, .. } => {
+            Record::SnapshotStart { queues, topics, .. } => {
                 self.queues.restore_allocated(queues);
                 self.topics.restore_allocated(topics);
             }
@@ -243,13 +243,13 @@ impl State {
                     queue.slots.skip_to(next.0);
                 }
             }
-            Record::TopicNumbers { topic, next, gone_to } => {
+            Record::TopicNumbers { topic, next, trimmed_to } => {
                 if let Some(topic) = self.topic_mut(topic) {
-                    topic.gone_to = gone_to;
+                    topic.trimmed_to = trimmed_to;
                     topic.entries.skip_to(next.0);
                 }
             }
-            Record::Remembered { dedup, lsn, offset, time_ms } => {
+            Record::Dedup { dedup, lsn, offset, time_ms } => {
                 let original = OriginalPublish { content: dedup.content, lsn, offset };
                 self.dedups.restore(DedupEntry { key: dedup.key, original, time_ms });
             }

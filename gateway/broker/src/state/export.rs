@@ -6,7 +6,7 @@
 //! ```text
 //! page = version u8 (1), records of `record/` to the end
 //! ```
-//! A snapshot begins with `Record::Standing`. Replaying it yields a state with an equal `content_hash`.
+//! A snapshot begins with `Record::SnapshotStart`. Replaying it yields a state with an equal `content_hash`.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use super::kv::{ValueId, ValuePages};
 use super::pages::Pages;
 use super::schedules::Schedules;
 use super::table::Table;
-use super::{GroupState, Placed, QueueState, State, TopicState};
+use super::{BodyOwner, GroupState, QueueState, State, TopicState};
 use crate::record::{Body, Encoder, Record};
 use crate::types::definition::{BindingSpec, ExchangeSpec};
 use crate::types::ids::{Offset, QueueId, Seq};
@@ -81,20 +81,20 @@ impl State {
 
 impl Frozen {
     /// Visits every body that is stored in the log.
-    pub(crate) fn bodies(&self, visit: &mut dyn FnMut(Placed, BodyRef)) {
+    pub(crate) fn bodies(&self, visit: &mut dyn FnMut(BodyOwner, BodyRef)) {
         for queue in self.queues.iter() {
             for (number, slot) in queue.slots.iter() {
                 if let Some(body) = slot.body() {
-                    visit(Placed::Queue(queue.id, Seq(number)), body);
+                    visit(BodyOwner::Queue(queue.id, Seq(number)), body);
                 }
             }
         }
         for (id, value) in self.values.iter_from(ValueId::default()) {
-            visit(Placed::Value(*id), value.body);
+            visit(BodyOwner::Value(*id), value.body);
         }
         for topic in self.topics.iter() {
             for (number, entry) in topic.entries.iter() {
-                visit(Placed::Topic(topic.id, Offset(number)), entry.body());
+                visit(BodyOwner::Topic(topic.id, Offset(number)), entry.body());
             }
         }
     }
@@ -103,7 +103,7 @@ impl Frozen {
 /// The export's position. Each variant holds the point at which to resume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    Standing,
+    SnapshotStart,
     /// Exchanges and feed history.
     Definitions,
     /// A queue index and a sequence number, where 0 stands for the definition.
@@ -137,7 +137,7 @@ pub(crate) struct Export {
 impl Export {
     /// Starts an export. `time_ms` is the time of the newest block.
     pub(crate) fn new(state: Frozen, time_ms: u64) -> Self {
-        Self { state, time_ms, stage: Stage::Standing, encoder: Encoder::default(), next: 0 }
+        Self { state, time_ms, stage: Stage::SnapshotStart, encoder: Encoder::default(), next: 0 }
     }
 
     fn put(encoder: &mut Encoder, record: &Record) {
@@ -148,9 +148,9 @@ impl Export {
     fn step(&mut self) -> Stage {
         let encoder = &mut self.encoder;
         match self.stage {
-            Stage::Standing => {
+            Stage::SnapshotStart => {
                 let (queues, topics) = (self.state.queues.allocated(), self.state.topics.allocated());
-                Self::put(encoder, &Record::Standing { queues, topics, time_ms: self.time_ms });
+                Self::put(encoder, &Record::SnapshotStart { queues, topics, time_ms: self.time_ms });
                 Stage::Definitions
             }
             Stage::Definitions => {
@@ -200,7 +200,7 @@ impl Export {
                     let DedupEntry { key, original, time_ms } = *entry;
                     let dedup = Dedup { key, content: original.content };
                     let (lsn, offset) = (original.lsn, original.offset);
-                    Self::put(encoder, &Record::Remembered { dedup, lsn, offset, time_ms });
+                    Self::put(encoder, &Record::Dedup { dedup, lsn, offset, time_ms });
                     at = number + 1;
                 }
                 Stage::Jobs(QueueId(0), 0)
@@ -210,8 +210,8 @@ impl Export {
                     for (queue, rules) in &self.state.jobs.rules {
                         Self::put(encoder, &Record::JobRules { queue: *queue, rules: *rules });
                     }
-                    for (queue, care) in &self.state.jobs.policies {
-                        Self::put(encoder, &Record::JobCare { queue: *queue, care: *care });
+                    for (queue, policy) in &self.state.jobs.policies {
+                        Self::put(encoder, &Record::JobQueuePolicy { queue: *queue, policy: *policy });
                     }
                     for ((queue, seq), lock) in &self.state.jobs.locks {
                         let (queue, seq, lock) = (*queue, Seq(*seq), Some(*lock));
@@ -237,7 +237,7 @@ impl Export {
                     Stage::Flows(0)
                 }
                 Some(job) => {
-                    let (queue, seq) = job.place;
+                    let (queue, seq) = job.location;
                     Self::put(encoder, &Record::Job(job));
                     for (keep, line) in (0..).zip(self.state.jobs.logs.lines((queue, seq))) {
                         Self::put(encoder, &Record::JobLog { queue, seq, keep, line: Some(line.clone()) });
@@ -248,9 +248,9 @@ impl Export {
             Stage::Flows(part) => match self.state.jobs.flows.get(part) {
                 None => Stage::Schedules(0),
                 Some(flows) => {
-                    for (key, ties) in flows.iter() {
-                        let ties = Box::new((**ties).clone());
-                        Self::put(encoder, &Record::JobTies { key: key.clone(), ties });
+                    for (key, links) in flows.iter() {
+                        let links = Box::new((**links).clone());
+                        Self::put(encoder, &Record::JobLinks { key: key.clone(), links });
                     }
                     Stage::Flows(part + 1)
                 }
@@ -348,8 +348,8 @@ fn topic_page(encoder: &mut Encoder, state: &TopicState, from: Option<u64>, next
         entries,
         count: _,
         bytes: _,
-        gone_to,
-        gone_at: _,
+        trimmed_to,
+        trimmed_at: _,
         envelopes: _,
     } = state;
     let topic = *id;
@@ -375,6 +375,6 @@ fn topic_page(encoder: &mut Encoder, state: &TopicState, from: Option<u64>, next
         *next = number + 1;
     }
     let next = Offset(entries.next());
-    Export::put(encoder, &Record::TopicNumbers { topic, next, gone_to: *gone_to });
+    Export::put(encoder, &Record::TopicNumbers { topic, next, trimmed_to: *trimmed_to });
     None
 }

@@ -71,7 +71,7 @@ impl GroupState {
     }
 
     /// Settles `(first, length)` runs and advances the floor.
-    pub(super) fn settle(&mut self, runs: &[(u64, u64)], how: Settled) {
+    pub(super) fn settle(&mut self, runs: &[(u64, u64)], outcome: Settled) {
         let mut added = 0;
         for (first, len) in runs {
             let (first, end) = ((*first).max(self.floor), first.saturating_add(*len));
@@ -85,7 +85,7 @@ impl GroupState {
             self.floor = end;
         }
         let counts = &mut self.counts;
-        match how {
+        match outcome {
             Settled::Acked => {}
             Settled::Skipped => counts.skipped += added,
             Settled::Expired => counts.expired += added,
@@ -116,7 +116,7 @@ impl GroupState {
         let (id, topic, vhost, floor) = (*id, *topic, vhost.clone(), *floor);
         [
             Record::DefineGroup { id, topic, vhost, spec: Box::new(spec.clone()), floor },
-            Record::GroupStands { id, seen: *seen, counts: *counts, settled: runs, failed },
+            Record::GroupState { id, seen: *seen, counts: *counts, settled: runs, failed },
         ]
     }
 
@@ -183,7 +183,8 @@ mod tests {
         let (mut state, id) = group();
         apply(&mut state, Record::FailGroup { id, failed: vec![(9, 0), (10, 0), (12, 55)] });
         apply(&mut state, Record::FailGroup { id, failed: vec![(12, 77)] });
-        let ack = |offsets: &[u64]| Record::SettleGroup { id, how: Settled::Acked, offsets: set(offsets) };
+        let ack =
+            |offsets: &[u64]| Record::SettleGroup { id, outcome: Settled::Acked, offsets: set(offsets) };
         apply(&mut state, ack(&[11, 13]));
         let g = state.group(id).expect("group exists");
         assert_eq!(
@@ -194,7 +195,7 @@ mod tests {
         apply(&mut state, ack(&[10]));
         let g = state.group(id).expect("group exists");
         assert_eq!((g.floor(), g.settled().len(), g.failed().count()), (12, 1, 1));
-        apply(&mut state, Record::SettleGroup { id, how: Settled::Expired, offsets: set(&[5, 12]) });
+        apply(&mut state, Record::SettleGroup { id, outcome: Settled::Expired, offsets: set(&[5, 12]) });
         let g = state.group(id).expect("group exists");
         assert_eq!((g.floor(), g.settled().len(), g.failed().count(), g.counts.expired), (14, 0, 0, 1));
     }
@@ -203,7 +204,7 @@ mod tests {
     fn snapshot_records_rebuild_the_group() {
         let (mut state, id) = group();
         apply(&mut state, Record::FailGroup { id, failed: vec![(10, 0), (12, 55)] });
-        apply(&mut state, Record::SettleGroup { id, how: Settled::Skipped, offsets: set(&[11, 14, 15]) });
+        apply(&mut state, Record::SettleGroup { id, outcome: Settled::Skipped, offsets: set(&[11, 14, 15]) });
         apply(&mut state, Record::Delivered { queue: id, upto: Seq(20) });
         let mut restored = State::default();
         for record in state.group(id).expect("group exists").records() {

@@ -34,7 +34,7 @@ impl State {
             }
         }
         for topic in self.topics() {
-            (topic.id, &topic.vhost, topic.entries.next(), topic.bytes, topic.gone_to.0).hash(&mut hasher);
+            (topic.id, &topic.vhost, topic.entries.next(), topic.bytes, topic.trimmed_to.0).hash(&mut hasher);
             format!("{:?}", topic.spec).hash(&mut hasher);
             // Hashed only when set, so that fingerprints of format 1 data do not change.
             if topic.declared {

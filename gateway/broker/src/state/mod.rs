@@ -25,7 +25,7 @@ mod topic;
 
 use std::collections::BTreeMap;
 
-pub(crate) use crate::record::{JobEntry, JobKey, Need, OPEN_BLOCK, Ties};
+pub(crate) use crate::record::{Dependency, JobEntry, JobKey, JobLinks, OPEN_BLOCK};
 pub(crate) use apply::At;
 pub(crate) use bindings::Bindings;
 pub(crate) use dedup::Dedups;
@@ -37,11 +37,11 @@ pub(crate) use queue::{NO_BLOCK, QueueState, Times, Weight};
 pub(crate) use schedules::{ScheduleKey, Schedules};
 use table::Table;
 #[cfg(test)]
-pub(crate) use table::have_ids;
-pub(crate) use timed::Timed;
+pub(crate) use table::limit_ids;
+pub(crate) use timed::TimeIndex;
 pub(crate) use topic::{TopicEntry, TopicState};
 
-use crate::record::Expected;
+use crate::record::DecodeContext;
 use crate::types::definition::ExchangeSpec;
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::name::Name;
@@ -138,11 +138,15 @@ impl State {
     }
 
     /// Returns the byte range of a body that is in the open block.
-    pub(crate) fn open_body(&self, at: Placed) -> Option<std::ops::Range<usize>> {
+    pub(crate) fn open_body(&self, at: BodyOwner) -> Option<std::ops::Range<usize>> {
         let (block, offset, len) = match at {
-            Placed::Queue(id, seq) => self.queue(id)?.slots.get(seq.0).map(|s| (s.block, s.offset, s.len))?,
-            Placed::Topic(id, at) => self.topic(id)?.entries.get(at.0).map(|e| (e.block, e.offset, e.len))?,
-            Placed::Value(id) => self.kv.get(id).map(|v| (v.body.block.0, v.body.offset, v.body.len))?,
+            BodyOwner::Queue(id, seq) => {
+                self.queue(id)?.slots.get(seq.0).map(|s| (s.block, s.offset, s.len))?
+            }
+            BodyOwner::Topic(id, at) => {
+                self.topic(id)?.entries.get(at.0).map(|e| (e.block, e.offset, e.len))?
+            }
+            BodyOwner::Value(id) => self.kv.get(id).map(|v| (v.body.block.0, v.body.offset, v.body.len))?,
         };
         (block == OPEN_BLOCK).then(|| offset as usize..offset as usize + len as usize)
     }
@@ -150,18 +154,18 @@ impl State {
     /// Sets the stored position of a body once the open block has been appended.
     pub(crate) fn set_block(
         &mut self,
-        at: Placed,
+        at: BodyOwner,
         locate: impl FnOnce(u32) -> (framegate_storage::Pos, u32),
     ) {
         let body = match at {
-            Placed::Queue(id, seq) => {
+            BodyOwner::Queue(id, seq) => {
                 self.queue_mut(id).and_then(|q| q.slots.get_mut(seq.0)).map(|s| (&mut s.block, &mut s.offset))
             }
-            Placed::Topic(id, at) => self
+            BodyOwner::Topic(id, at) => self
                 .topic_mut(id)
                 .and_then(|t| t.entries.get_mut(at.0))
                 .map(|e| (&mut e.block, &mut e.offset)),
-            Placed::Value(id) => self.kv.body_mut(id).map(|body| (&mut body.block.0, &mut body.offset)),
+            BodyOwner::Value(id) => self.kv.body_mut(id).map(|body| (&mut body.block.0, &mut body.offset)),
         };
         // A later record of the same block may have replaced the body with one stored elsewhere.
         if let Some((block, offset)) = body.filter(|(block, _)| **block == OPEN_BLOCK) {
@@ -173,7 +177,7 @@ impl State {
 
 /// The owner of a stored body.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Placed {
+pub(crate) enum BodyOwner {
     /// A message.
     Queue(QueueId, crate::types::ids::Seq),
     /// An event.
@@ -182,7 +186,7 @@ pub(crate) enum Placed {
     Value(ValueId),
 }
 
-impl Expected for State {
+impl DecodeContext for State {
     fn queue(&self, id: QueueId) -> Option<(u64, Name)> {
         let defined = State::queue(self, id).map(|q| (q.next_logged, q.spec.name.clone()));
         defined.or_else(|| self.has_lost_records.then(|| (0, recovered::queue_name(id))))

@@ -21,7 +21,7 @@ thread_local! {
 /// Shrinks the id space on this thread until the guard is dropped.
 #[cfg(test)]
 #[must_use]
-pub(crate) fn have_ids(count: u32) -> impl Drop {
+pub(crate) fn limit_ids(count: u32) -> impl Drop {
     struct Guard;
     impl Drop for Guard {
         fn drop(&mut self) {
@@ -182,7 +182,7 @@ mod tests {
 
     #[test]
     fn reused_ids_start_a_new_generation() {
-        let _guard = have_ids(4);
+        let _guard = limit_ids(4);
         let mut table = Table::default();
         for id in 0..4 {
             assert_eq!((table.next(), table.allocate(id)), (Some(id), 0));

@@ -36,13 +36,13 @@ impl Key {
 
 /// A set of `(time, number)` pairs, ordered by time.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Timed {
+pub(crate) struct TimeIndex {
     /// Chunks keyed by a lower bound that is above every entry of the previous chunk.
     chunks: BTreeMap<Key, Vec<Key>>,
     len: usize,
 }
 
-impl Timed {
+impl TimeIndex {
     pub(crate) fn len(&self) -> usize {
         self.len
     }
@@ -114,7 +114,7 @@ impl Timed {
     }
 
     /// Iterates in ascending order, starting at `entry`.
-    pub(crate) fn from(&self, entry: (u64, u64)) -> impl DoubleEndedIterator<Item = (u64, u64)> + '_ {
+    pub(crate) fn iter_from(&self, entry: (u64, u64)) -> impl DoubleEndedIterator<Item = (u64, u64)> + '_ {
         let key = Key::new(entry);
         // Take the tail of the chunk that covers the key, then all later chunks.
         let tail = self.chunks.range(..=key).next_back().map(|(_, chunk)| &chunk[..]).unwrap_or_default();
@@ -148,7 +148,7 @@ mod tests {
         fn behaves_like_a_sorted_set(
             steps in proptest::collection::vec((0_u8..8, 0_u64..3000), 1..3000)
         ) {
-            let (mut timed, mut model, mut now) = (Timed::default(), BTreeSet::new(), 0);
+            let (mut timed, mut model, mut now) = (TimeIndex::default(), BTreeSet::new(), 0);
             for (op, number) in steps {
                 let entry = (number / 7, number % 7);
                 match op {
@@ -160,14 +160,14 @@ mod tests {
                     3..=5 => assert_eq!(timed.insert(entry), model.insert(entry)),
                     6 => assert_eq!(timed.remove(entry), model.remove(&entry)),
                     _ => {
-                        let from: Vec<_> = timed.from(entry).take(5).collect();
+                        let from: Vec<_> = timed.iter_from(entry).take(5).collect();
                         assert_eq!(from, model.range(entry..).take(5).copied().collect::<Vec<_>>());
                     }
                 }
                 assert_eq!((timed.len(), timed.first()), (model.len(), model.first().copied()));
             }
-            assert!(timed.from((0, 0)).eq(model.iter().copied()));
-            assert!(timed.from((0, 0)).rev().eq(model.iter().rev().copied()));
+            assert!(timed.iter_from((0, 0)).eq(model.iter().copied()));
+            assert!(timed.iter_from((0, 0)).rev().eq(model.iter().rev().copied()));
         }
     }
 
@@ -175,7 +175,7 @@ mod tests {
     fn overhead_is_small_in_any_insertion_order() {
         let spread = |number: u64| number.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20;
         for order in [|number| number, spread] {
-            let mut timed = Timed::default();
+            let mut timed = TimeIndex::default();
             (0..100_000).for_each(|number| assert!(timed.insert((order(number), number))));
             let per_entry = timed.stored_bytes() / 100_000;
             assert!(per_entry <= 15, "{per_entry} bytes");

@@ -55,9 +55,9 @@ pub(crate) struct TopicState {
     /// Frame bytes kept.
     pub(crate) bytes: u64,
     /// The LSN of the newest event removed by retention.
-    pub(crate) gone_to: Lsn,
+    pub(crate) trimmed_to: Lsn,
     /// The LSN of the record that removed it, or 0 if that preceded the loaded snapshot.
-    pub(crate) gone_at: Lsn,
+    pub(crate) trimmed_at: Lsn,
     pub(super) envelopes: Envelopes,
 }
 
@@ -72,8 +72,8 @@ impl TopicState {
             entries,
             count: 0,
             bytes: 0,
-            gone_to: Lsn(0),
-            gone_at: Lsn(0),
+            trimmed_to: Lsn(0),
+            trimmed_at: Lsn(0),
             envelopes: Envelopes::default(),
         }
     }
@@ -107,7 +107,7 @@ impl TopicState {
         while let Some((number, entry)) = self.entries.at_or_after(0).filter(|(n, _)| *n < first.0) {
             self.count -= 1;
             self.bytes -= u64::from(entry.len);
-            (self.gone_to, self.gone_at) = (Lsn(entry.lsn), at);
+            (self.trimmed_to, self.trimmed_at) = (Lsn(entry.lsn), at);
             self.entries.take(number);
         }
         self.envelopes.remove_below(first.0);

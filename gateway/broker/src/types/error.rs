@@ -48,7 +48,7 @@ pub enum Access {
 impl Access {
     /// Returns the lowercase name used in error messages.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Configure => "configure",
             Self::Write => "write",
@@ -120,7 +120,7 @@ pub enum BrokerError {
         name: Name,
     },
     /// The user lacks a required permission.
-    #[error("access to {} '{name}' in vhost '{vhost}' refused for user '{user}': no {} permission", kind.noun(), access.word())]
+    #[error("access to {} '{name}' in vhost '{vhost}' refused for user '{user}': no {} permission", kind.noun(), access.as_str())]
     Forbidden {
         /// The kind of object.
         kind: Kind,
@@ -187,7 +187,7 @@ pub enum BrokerError {
     #[error("publishers are held: {hold}")]
     Held {
         /// Why publishers are blocked.
-        hold: crate::types::hold::Hold,
+        hold: crate::types::blocking::BlockedReason,
     },
     /// The broker is shutting down and accepts no more publishes.
     #[error("the broker is shutting down")]

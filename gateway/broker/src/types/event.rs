@@ -90,7 +90,7 @@ impl EventKind {
 /// A protocol-level event that a session reports to the broker. Reports get no reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Happening {
+pub enum ConnectionEvent {
     /// A channel opened.
     ChannelOpened(u32),
     /// A channel closed.
@@ -126,9 +126,9 @@ pub enum Happening {
 
 /// Protocol-level details of a settlement, reported in broker events.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Said {
+pub struct SettleDetails {
     /// The command that the client used.
-    pub word: Word,
+    pub word: SettleVerb,
     /// The channel, if the protocol has channels.
     pub channel: Option<u32>,
     /// The delivery tag, if the protocol uses numeric tags.
@@ -139,7 +139,7 @@ pub struct Said {
 
 /// The command with which a client settled a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Word {
+pub enum SettleVerb {
     /// An acknowledgement.
     Ack,
     /// A negative acknowledgement, with or without requeueing.

@@ -165,7 +165,7 @@ impl ExchangeKind {
     }
 
     /// Returns the first argument that differs between the two types, with both values.
-    pub(crate) fn differs(&self, other: &Self) -> Option<(Name, Option<String>, Option<String>)> {
+    pub(crate) fn first_difference(&self, other: &Self) -> Option<(Name, Option<String>, Option<String>)> {
         let (ours, theirs) = (self.arguments(), other.arguments());
         let value = |list: &Arguments, name: &Name| {
             list.iter().find(|(candidate, _)| candidate == name).map(|(_, value)| match value {
@@ -232,7 +232,7 @@ mod tests {
         ];
         for kind in kinds {
             assert_eq!(ExchangeKind::declared(kind.as_str(), &kind.arguments()), Ok(kind.clone()));
-            assert_eq!(kind.differs(&kind), None);
+            assert_eq!(kind.first_difference(&kind), None);
         }
     }
 

@@ -9,7 +9,7 @@ use crate::types::name::Name;
 
 /// The effect of a child's permanent failure on its parent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum ChildDeath {
+pub enum ChildFailurePolicy {
     /// The parent keeps waiting.
     #[default]
     Unheard,
@@ -25,15 +25,15 @@ pub enum ChildDeath {
 
 /// The relations of a job that is being created.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct NewTies {
+pub struct NewDependencies {
     /// The parent job.
     pub parent: Option<JobId>,
     /// The parent's queue. If set, the parent must exist and starts waiting for this job. Otherwise the
     /// parent id is only recorded.
     pub parent_queue: Option<Name>,
     /// The effect of this job's permanent failure on its parent.
-    pub on_death: ChildDeath,
-    /// The jobs to wait for. This list and `children` each hold at most `limits::JOB_NEEDS_MAX` ids.
+    pub on_death: ChildFailurePolicy,
+    /// The jobs to wait for. This list and `children` each hold at most `limits::JOB_DEPENDENCIES_MAX` ids.
     pub needs: Vec<JobId>,
     /// The child jobs, in order.
     pub children: Vec<JobId>,
@@ -41,13 +41,13 @@ pub struct NewTies {
 
 /// The relations of an existing job.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct JobTies {
+pub struct JobDependencies {
     /// The parent job.
     pub parent: Option<JobId>,
     /// The parent's queue, if known.
     pub parent_queue: Option<Name>,
     /// The effect of this job's permanent failure on its parent.
-    pub on_death: ChildDeath,
+    pub on_death: ChildFailurePolicy,
     /// The job's dependencies, including finished ones.
     pub needs: Vec<JobId>,
     /// The child jobs, in order.

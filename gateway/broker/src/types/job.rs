@@ -29,7 +29,7 @@ pub struct Job {
     /// worker overrides that.
     pub is_passing: bool,
     /// The ordering, retry and removal options.
-    pub terms: JobTerms,
+    pub terms: JobOptions,
     /// The creation time, which the client may override.
     pub created_ms: u64,
     /// When the job becomes or became ready.
@@ -79,7 +79,7 @@ pub struct Job {
 /// };
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JobTerms {
+pub struct JobOptions {
     /// Jobs with a higher priority run first.
     pub priority: i32,
     /// Whether the job goes to the front of its priority level (LIFO).
@@ -106,14 +106,14 @@ pub struct JobTerms {
     pub repeat: Option<Box<JobRepeat>>,
 }
 
-impl Default for JobTerms {
+impl Default for JobOptions {
     /// Returns three attempts with an exponential backoff based on one second.
     fn default() -> Self {
         Self {
             priority: 0,
             newest_first: false,
             max_attempts: 3,
-            backoff: JobBackoff { delay_ms: 1000, growth: JobGrowth::Plain },
+            backoff: JobBackoff { delay_ms: 1000, growth: BackoffStrategy::Plain },
             ttl_ms: None,
             timeout_ms: None,
             stall_ms: None,
@@ -169,12 +169,12 @@ pub struct JobBackoff {
     /// The base delay.
     pub delay_ms: u64,
     /// How the delay grows.
-    pub growth: JobGrowth,
+    pub growth: BackoffStrategy,
 }
 
 /// How a backoff grows with the attempts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum JobGrowth {
+pub enum BackoffStrategy {
     /// The client gave only a delay. Behaves like `Exponential`.
     Plain,
     /// The delay is constant.
@@ -276,7 +276,7 @@ pub struct JobRules {
 
 /// A job queue's settings for stall detection and for its dead-letter queue (DLQ).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct JobCare {
+pub struct JobQueuePolicy {
     /// Whether stall detection is enabled for attempts without a lock.
     pub watches_silence: bool,
     /// The time without a heartbeat after which a job is stalled.
@@ -297,7 +297,7 @@ pub struct JobCare {
     pub dead_max: u32,
 }
 
-impl Default for JobCare {
+impl Default for JobQueuePolicy {
     fn default() -> Self {
         Self {
             watches_silence: true,
@@ -313,7 +313,7 @@ impl Default for JobCare {
     }
 }
 
-impl JobCare {
+impl JobQueuePolicy {
     /// Returns when a failed job will be retried automatically, in Unix milliseconds.
     #[must_use]
     pub fn revival_ms(&self, job: &Job) -> Option<u64> {
@@ -346,7 +346,7 @@ pub(crate) struct JobMinute {
     /// Minutes since the Unix epoch.
     pub(crate) minute: u64,
     /// The completed and failed counts, in that order.
-    pub(crate) ended: [u32; 2],
+    pub(crate) finished: [u32; 2],
 }
 
 /// A line of a job's log.
@@ -365,9 +365,9 @@ pub struct JobLogLine {
 pub(crate) struct JobLock {
     pub(crate) token: Token,
     /// When the attempt started.
-    pub(crate) began_ms: u64,
+    pub(crate) started_ms: u64,
     /// When the lock was last renewed.
-    pub(crate) heard_ms: u64,
+    pub(crate) renewed_ms: u64,
     /// The lock duration, measured from the last renewal.
     pub(crate) lock_ms: u64,
 }

@@ -51,7 +51,7 @@ pub struct JobGroupRules {
 
 /// The groups that a pull draws from, and its per-group limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct JobChoice {
+pub struct JobSelector {
     /// The eligible groups.
     pub from: JobSource,
     /// The default `(jobs, period_ms)` limit per group. `None` disables group rate limits.

@@ -1,5 +1,6 @@
 //! Plain data types of the broker API: identifiers, definitions, messages, requests and errors.
 
+pub(crate) mod blocking;
 pub(crate) mod cursor;
 pub(crate) mod definition;
 pub(crate) mod error;
@@ -9,7 +10,6 @@ pub(crate) mod feed_event;
 pub(crate) mod flow;
 pub(crate) mod group;
 pub(crate) mod headers;
-pub(crate) mod hold;
 pub(crate) mod ids;
 pub(crate) mod internal;
 pub(crate) mod job;

@@ -52,7 +52,7 @@ pub struct Grant {
 
 /// The scope of a user's read permission.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reads {
+pub(crate) enum ReadScope {
     /// No queue or topic.
     Nothing,
     /// The queues and topics that match a pattern.
@@ -213,11 +213,11 @@ impl Principal {
     }
 
     /// Returns the scope of the user's read permission in the vhost.
-    pub(crate) fn reads(&self, vhost: &str) -> Reads {
+    pub(crate) fn read_scope(&self, vhost: &str) -> ReadScope {
         match self.grant(vhost).and_then(|grant| grant.read.as_ref()) {
-            None => Reads::Nothing,
-            Some(pattern) if pattern.as_str().is_empty() => Reads::Everything,
-            Some(_) => Reads::ByName,
+            None => ReadScope::Nothing,
+            Some(pattern) if pattern.as_str().is_empty() => ReadScope::Everything,
+            Some(_) => ReadScope::ByName,
         }
     }
 

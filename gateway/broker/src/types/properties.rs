@@ -101,7 +101,7 @@ pub struct QueueProperties {
 pub(crate) struct Difference {
     pub(crate) argument: String,
     pub(crate) current: String,
-    pub(crate) given: String,
+    pub(crate) requested: String,
 }
 
 impl QueueProperties {
@@ -140,56 +140,60 @@ impl QueueProperties {
         }
     }
 
-    fn arguments_equal(&self, given: &Self) -> Result<(), Difference> {
+    fn arguments_equal(&self, requested: &Self) -> Result<(), Difference> {
         let find = |list: &[(Name, String)], name: &Name| {
             list.iter().find(|(n, _)| n == name).map(|(_, v)| v.clone())
         };
         // Journal format 1 did not store the strategy, so comparing it would refuse unchanged declarations.
-        let names = self.arguments.iter().chain(&given.arguments).map(|(name, _)| name);
+        let names = self.arguments.iter().chain(&requested.arguments).map(|(name, _)| name);
         for name in names.filter(|name| *name != DEAD_LETTER_STRATEGY) {
-            compare(name, find(&self.arguments, name), find(&given.arguments, name))?;
+            compare(name, find(&self.arguments, name), find(&requested.arguments, name))?;
         }
         Ok(())
     }
 }
 
 /// Checks a redeclaration and returns the first differing property. Absent values are reported as `none`.
-pub(crate) fn compare_specs(current: &QueueSpec, given: &QueueSpec) -> Result<(), Difference> {
-    compare("durable", Some(current.durable), Some(given.durable))?;
-    compare("exclusive", Some(current.exclusive), Some(given.exclusive))?;
-    compare("auto_delete", Some(current.auto_delete), Some(given.auto_delete))?;
-    let (current, given) = (&current.properties, &given.properties);
+pub(crate) fn compare_specs(current: &QueueSpec, requested: &QueueSpec) -> Result<(), Difference> {
+    compare("durable", Some(current.durable), Some(requested.durable))?;
+    compare("exclusive", Some(current.exclusive), Some(requested.exclusive))?;
+    compare("auto_delete", Some(current.auto_delete), Some(requested.auto_delete))?;
+    let (current, requested) = (&current.properties, &requested.properties);
     // Clients cannot declare a job queue's properties, so it must match a declaration without arguments.
     if current.priority != PriorityMode::Full {
-        compare("deliver", Some(current.deliver_durable), Some(given.deliver_durable))?;
+        compare("deliver", Some(current.deliver_durable), Some(requested.deliver_durable))?;
     }
     compare(
         "x-dead-letter-exchange",
         current.dead_letter_exchange.as_ref(),
-        given.dead_letter_exchange.as_ref(),
+        requested.dead_letter_exchange.as_ref(),
     )?;
-    compare("x-dead-letter-routing-key", current.dead_letter_key.as_ref(), given.dead_letter_key.as_ref())?;
-    compare("x-max-priority", current.max_priority(), given.max_priority())?;
-    compare("x-message-ttl", current.message_ttl_ms, given.message_ttl_ms)?;
-    compare("x-expires", current.expires_ms, given.expires_ms)?;
-    compare("x-max-length", current.length_max, given.length_max)?;
-    compare("x-max-length-bytes", current.bytes_max, given.bytes_max)?;
-    compare("x-overflow", Some(current.overflow.as_str()), Some(given.overflow.as_str()))?;
-    compare("x-single-active-consumer", Some(current.single_active), Some(given.single_active))?;
-    compare("x-delivery-limit", current.delivery_limit, given.delivery_limit)?;
-    current.arguments_equal(given)
+    compare(
+        "x-dead-letter-routing-key",
+        current.dead_letter_key.as_ref(),
+        requested.dead_letter_key.as_ref(),
+    )?;
+    compare("x-max-priority", current.max_priority(), requested.max_priority())?;
+    compare("x-message-ttl", current.message_ttl_ms, requested.message_ttl_ms)?;
+    compare("x-expires", current.expires_ms, requested.expires_ms)?;
+    compare("x-max-length", current.length_max, requested.length_max)?;
+    compare("x-max-length-bytes", current.bytes_max, requested.bytes_max)?;
+    compare("x-overflow", Some(current.overflow.as_str()), Some(requested.overflow.as_str()))?;
+    compare("x-single-active-consumer", Some(current.single_active), Some(requested.single_active))?;
+    compare("x-delivery-limit", current.delivery_limit, requested.delivery_limit)?;
+    current.arguments_equal(requested)
 }
 
 fn compare<T: PartialEq + std::fmt::Display>(
     argument: &str,
     current: Option<T>,
-    given: Option<T>,
+    requested: Option<T>,
 ) -> Result<(), Difference> {
-    if current == given {
+    if current == requested {
         return Ok(());
     }
     let text = |value: Option<T>| value.map_or("none".to_owned(), |v| v.to_string());
-    Err(Difference { argument: argument.to_owned(), current: text(current), given: text(given) })
+    Err(Difference { argument: argument.to_owned(), current: text(current), requested: text(requested) })
 }
 
 #[cfg(test)]
@@ -235,13 +239,13 @@ mod tests {
                 s.properties.arguments = vec![(Name::from_static("x-other"), "six".to_owned())];
             }),
         ];
-        for (argument, current, given, change) in changes {
+        for (argument, current, requested, change) in changes {
             let mut other = base.clone();
             change(&mut other);
             let difference = compare_specs(&base, &other).expect_err(argument);
             assert_eq!(
-                (&*difference.argument, &*difference.current, &*difference.given),
-                (argument, current, given)
+                (&*difference.argument, &*difference.current, &*difference.requested),
+                (argument, current, requested)
             );
             assert_eq!(compare_specs(&other, &other), Ok(()));
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use framegate_frame::Frame;
 
-use crate::types::job::JobTerms;
+use crate::types::job::JobOptions;
 use crate::types::name::Name;
 
 /// A schedule that creates jobs periodically.
@@ -32,7 +32,7 @@ pub struct NewSchedule {
     /// The delay of each job.
     pub delay_ms: u64,
     /// The options of each job. A run that is deduplicated creates no job but still counts.
-    pub terms: JobTerms,
+    pub terms: JobOptions,
     /// The interval or cron expression.
     pub timing: Timing,
     /// The number of runs after which the schedule is deleted. At least 1.

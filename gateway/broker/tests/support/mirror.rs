@@ -75,7 +75,7 @@ impl History {
         }
         for block in new {
             let (pos, end) = (block.pos, Lsn(block.first.0 + u64::from(block.count)));
-            fingerprints.go_on(&BlockList(vec![block]), pos).expect("replay");
+            fingerprints.advance(&BlockList(vec![block]), pos).expect("replay");
             hashes.insert(end, fingerprints.hash());
             *blocks += 1;
         }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::feed::slow::newest;
-use crate::feed::{Reader, Slow};
+use crate::feed::{SlowConsumerPolicy, TopicAuthorizer};
 use crate::types::principal::{Grant, Principal};
 
 fn topic_event(topic: &'static str, position: u64) -> SharedEvent {
@@ -14,7 +14,7 @@ fn topic_event(topic: &'static str, position: u64) -> SharedEvent {
 fn drop_oldest_bounds_the_backlog() {
     let mut feed = Fixture::new();
     let mut reader = feed.subscribe(Start::Live);
-    reader.subscription.when_slow(Slow::DropsOldest(2));
+    reader.subscription.set_slow_consumer_policy(SlowConsumerPolicy::DropsOldest(2));
     feed.publish_retained(2);
     reader.read_all();
     assert!(reader.lost.is_empty(), "no loss within the limit");
@@ -35,7 +35,7 @@ fn latest_only_delivers_the_newest_event_per_topic() {
     assert_eq!(newest(&events), [false, true, false, true, true]);
     let mut feed = Fixture::new();
     let mut reader = feed.subscribe(Start::Live);
-    reader.subscription.when_slow(Slow::LatestOnly);
+    reader.subscription.set_slow_consumer_policy(SlowConsumerPolicy::LatestOnly);
     feed.publish_retained(3);
     reader.read_all();
     assert_eq!((reader.positions.as_slice(), reader.lost.len()), (&feed.retained_after(0)[2..], 0));
@@ -50,7 +50,7 @@ fn lossy_policy_does_not_apply_to_the_initial_replay() {
     let mut feed = Fixture::new();
     feed.publish_retained(20);
     let mut reader = feed.subscribe(Start::After(Lsn(0)));
-    reader.subscription.when_slow(Slow::DropsOldest(1));
+    reader.subscription.set_slow_consumer_policy(SlowConsumerPolicy::DropsOldest(1));
     feed.store.with(|store| store.page = 3);
     reader.read_all();
     assert_eq!((reader.positions.as_slice(), reader.lost.len()), (feed.retained_after(0).as_slice(), 0));
@@ -61,13 +61,13 @@ fn unauthorized_topics_are_filtered_live_and_in_replay() {
     let authorizer = |pattern: &str| {
         let (vhost, read) = (Name::from_static("/"), regex_lite::Regex::new(pattern).ok());
         let grant = Grant { vhost: vhost.clone(), configure: None, write: None, read };
-        Some(Reader::new(Principal::new(Name::from_static("ann"), Vec::new(), vec![grant]), vhost))
+        Some(TopicAuthorizer::new(Principal::new(Name::from_static("ann"), Vec::new(), vec![grant]), vhost))
     };
     for (pattern, count) in [("^t$", 22), ("^u$", 0)] {
         let mut feed = Fixture::new();
         feed.publish_retained(20);
         let mut reader = feed.subscribe(Start::After(Lsn(0)));
-        reader.subscription = reader.subscription.read_by(authorizer(pattern));
+        reader.subscription = reader.subscription.with_authorizer(authorizer(pattern));
         reader.read_all();
         feed.publish_retained(2);
         reader.read_all();

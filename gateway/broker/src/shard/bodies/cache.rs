@@ -23,7 +23,7 @@ use crate::shard::ids::{IdMap, IdSet};
 use crate::shard::log::ShardLog;
 use crate::shard::timers::Timer;
 use crate::shared::{BodySource, Shared};
-use crate::state::{NO_BLOCK, Placed, is_group};
+use crate::state::{BodyOwner, NO_BLOCK, is_group};
 use crate::types::ids::{QueueId, Seq};
 
 const READ_RETRY_MS: u64 = 500;
@@ -202,13 +202,13 @@ impl BodyCache {
     }
 
     /// Evicts newly stored frames of idle queues that exceed their share. The head of each queue stays.
-    pub(crate) fn evict_idle(&mut self, stored: &[Placed], is_idle: impl Fn(QueueId) -> bool) {
+    pub(crate) fn evict_idle(&mut self, stored: &[BodyOwner], is_idle: impl Fn(QueueId) -> bool) {
         let share = self.shared.limits.cache_bytes_max / IDLE_QUEUE_DIVISOR;
         if self.cached.bytes <= share {
             return;
         }
         for owner in stored {
-            if let Placed::Queue(queue, seq) = *owner
+            if let BodyOwner::Queue(queue, seq) = *owner
                 && self.queues.get(&queue).is_some_and(|bodies| bodies.cached_bytes > share)
                 && is_idle(queue)
             {

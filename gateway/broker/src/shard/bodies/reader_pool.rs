@@ -276,7 +276,7 @@ impl Reader {
             page.complete_to = Lsn(position.0 - 1);
         }
         if skipped {
-            page.gone_to.get_or_insert(request.after);
+            page.trimmed_to.get_or_insert(request.after);
         }
         let _ = request.reply.send(Ok(page));
     }

@@ -11,7 +11,7 @@ use crate::shard::command::FetchedBody;
 use crate::shard::ids::is_volatile;
 use crate::shard::log::segment_usage::LiveBody;
 use crate::shard::log::{ShardLog, open_block_reference};
-use crate::state::{OPEN_BLOCK, Placed};
+use crate::state::{BodyOwner, OPEN_BLOCK};
 use crate::types::ids::{QueueId, Seq};
 
 const BATCH_BYTES: usize = 256 * 1024;
@@ -30,11 +30,13 @@ pub(super) fn next_batch(pending: &mut VecDeque<LiveBody>, log: &ShardLog) -> Ve
     batch
 }
 
-fn current_location(owner: Placed, log: &ShardLog) -> Option<BodyRef> {
+fn current_location(owner: BodyOwner, log: &ShardLog) -> Option<BodyRef> {
     match owner {
-        Placed::Queue(queue, seq) => log.body_location(queue, seq.0),
-        Placed::Value(id) => Some(log.durable().kv.get(id)?.body).filter(|body| body.block.0 != OPEN_BLOCK),
-        Placed::Topic(topic, offset) => {
+        BodyOwner::Queue(queue, seq) => log.body_location(queue, seq.0),
+        BodyOwner::Value(id) => {
+            Some(log.durable().kv.get(id)?.body).filter(|body| body.block.0 != OPEN_BLOCK)
+        }
+        BodyOwner::Topic(topic, offset) => {
             let entry = log.durable().topic(topic)?.entries.get(offset.0)?;
             (entry.block != OPEN_BLOCK).then(|| entry.body())
         }
@@ -54,10 +56,12 @@ pub(super) fn rewrite(batch: Vec<(LiveBody, FetchedBody)>, log: &mut ShardLog, m
         let inline = Body::Memory { len: live.body.len };
         let body = last_copy.filter(|(original, _)| *original == live.body).map_or(inline, |(_, copy)| copy);
         let record = match live.owner {
-            Placed::Queue(queue, seq) if is_persistent(queue, seq, log) => Record::Move { queue, seq, body },
-            Placed::Queue(queue, seq) => Record::Spill { queue, seq, body: inline },
-            Placed::Topic(topic, offset) => Record::MoveEvent { topic, offset, body },
-            Placed::Value(id) => {
+            BodyOwner::Queue(queue, seq) if is_persistent(queue, seq, log) => {
+                Record::Move { queue, seq, body }
+            }
+            BodyOwner::Queue(queue, seq) => Record::Spill { queue, seq, body: inline },
+            BodyOwner::Topic(topic, offset) => Record::MoveEvent { topic, offset, body },
+            BodyOwner::Value(id) => {
                 let Some(value) = log.durable().kv.get(id) else { continue };
                 Record::Put { key: value.key.clone(), body }
             }

@@ -14,7 +14,7 @@ use crate::shard::outbox::Outboxes;
 use crate::state::QueueState;
 use crate::types::definition::{BindTarget, BindingSpec, ExchangeSpec};
 use crate::types::error::BrokerError;
-use crate::types::event::{AMQ_EVENT, EventKind, Said, Word};
+use crate::types::event::{AMQ_EVENT, EventKind, SettleDetails, SettleVerb};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::message::{Delivery, Envelope, Keys};
 use crate::types::name::Name;
@@ -47,7 +47,7 @@ impl<'a> Emitter<'a> {
     }
 
     fn route(&self, vhost: &Name, kind: EventKind) -> Option<Targets> {
-        if !self.topology.wants(kind) {
+        if !self.topology.has_event_binding(kind) {
             return None;
         }
         let keys: Keys = smallvec::smallvec![Name::from_static(kind.name())];
@@ -72,7 +72,7 @@ impl<'a> Emitter<'a> {
         frame: Option<&Frame>,
         fill: impl FnOnce(&mut EventBody) -> &mut EventBody,
     ) {
-        if self.topology.wants(kind) {
+        if self.topology.has_event_binding(kind) {
             let id = frame.and_then(|frame| frame.attr(names::ID));
             self.emit(vhost, kind, id.unwrap_or(""), |body| fill(body.field("message", id)));
         }
@@ -80,7 +80,7 @@ impl<'a> Emitter<'a> {
 
     /// Looks up a queue only if events of this kind are enabled.
     fn queue_for(&self, kind: EventKind, queue: QueueId) -> Option<&'a QueueState> {
-        if self.topology.wants(kind) { self.log.queue(queue) } else { None }
+        if self.topology.has_event_binding(kind) { self.log.queue(queue) } else { None }
     }
 
     pub(crate) fn broker_started(&mut self, listeners: &[(String, String)]) {
@@ -101,7 +101,7 @@ impl<'a> Emitter<'a> {
         kind: EventKind,
         fill: impl FnOnce(&mut EventBody) -> &mut EventBody,
     ) {
-        if self.topology.wants(kind)
+        if self.topology.has_event_binding(kind)
             && id != DETACHED
             && let Some(peer) = self.outboxes.peer(id)
         {
@@ -234,7 +234,7 @@ impl<'a> Emitter<'a> {
 
     pub(crate) fn message_delivered(&mut self, connection: ConnectionId, delivery: &Delivery) {
         let (kind, origin) = (EventKind::MessageDelivered, &delivery.origin);
-        if self.topology.wants(kind) && !is_event(&delivery.envelope) {
+        if self.topology.has_event_binding(kind) && !is_event(&delivery.envelope) {
             self.emit_for_message(&origin.vhost, kind, Some(&delivery.frame), |body| {
                 body.field("queue", &*origin.name)
                     .field("tag", origin.seq)
@@ -252,14 +252,14 @@ impl<'a> Emitter<'a> {
         queue: QueueId,
         seqs: &SeqSet,
         outcome: Outcome,
-        details: Option<Said>,
+        details: Option<SettleDetails>,
     ) {
         let kind = match (details.map(|details| details.word), outcome) {
-            (Some(Word::Ack), _) | (None, Outcome::Ack) => EventKind::MessageAcked,
-            (Some(Word::Nack), _) | (None, Outcome::Requeue { .. } | Outcome::Undeliverable) => {
+            (Some(SettleVerb::Ack), _) | (None, Outcome::Ack) => EventKind::MessageAcked,
+            (Some(SettleVerb::Nack), _) | (None, Outcome::Requeue { .. } | Outcome::Undeliverable) => {
                 EventKind::MessageNacked
             }
-            (Some(Word::Reject), _) | (None, Outcome::Reject) => EventKind::MessageRejected,
+            (Some(SettleVerb::Reject), _) | (None, Outcome::Reject) => EventKind::MessageRejected,
             (None, Outcome::Extend { .. }) => return,
         };
         let Some(state) = self.queue_for(kind, queue) else { return };

@@ -10,7 +10,7 @@ use crate::shard::command::{NewConnection, Peer};
 use crate::shard::consumer::{Leases, SafeSize};
 use crate::shard::ids::DETACHED;
 use crate::shared::Window;
-use crate::types::event::{EventKind, Happening};
+use crate::types::event::{ConnectionEvent, EventKind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::name::Name;
 use crate::types::removal::RemovalReason;
@@ -37,26 +37,30 @@ pub(super) fn resume(shard: &mut Shard, id: ConnectionId) {
     job::send_events(shard, id);
 }
 
-pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: Happening) {
+pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEvent) {
     match event {
-        Happening::ChannelOpened(channel) => shard.emit().channel(EventKind::ChannelOpen, id, channel.into()),
-        Happening::ChannelClosed(channel) => {
+        ConnectionEvent::ChannelOpened(channel) => {
+            shard.emit().channel(EventKind::ChannelOpen, id, channel.into())
+        }
+        ConnectionEvent::ChannelClosed(channel) => {
             shard.emit().channel(EventKind::ChannelClose, id, channel.into());
         }
-        Happening::ChannelFlow { channel, active } => shard.emit().channel_flow(id, channel.into(), active),
-        Happening::Failed(error) => {
+        ConnectionEvent::ChannelFlow { channel, active } => {
+            shard.emit().channel_flow(id, channel.into(), active)
+        }
+        ConnectionEvent::Failed(error) => {
             shard.emit().connection_failed(id, &error);
             shard.outboxes.set_close_reason(id, error);
         }
-        Happening::Closing(reason) => {
+        ConnectionEvent::Closing(reason) => {
             if shard.outboxes.close_reason(id).is_none() {
                 shard.outboxes.set_close_reason(id, reason);
             }
         }
-        Happening::SafeDeliverySize { data_bytes, attribute_bytes } => {
+        ConnectionEvent::SafeDeliverySize { data_bytes, attribute_bytes } => {
             shard.consumers.set_safe_size(id, SafeSize { data_bytes, attribute_bytes });
         }
-        Happening::EventSkipped { topic } => undeliverable::report(shard, id, &topic, 1),
+        ConnectionEvent::EventSkipped { topic } => undeliverable::report(shard, id, &topic, 1),
     }
 }
 

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::{Shard, bodies, enqueue, group, overflow, publish, removal, undeliverable};
 use crate::metrics::Metrics;
 use crate::record::SeqSet;
-use crate::routing::{Parts, Targets};
+use crate::routing::{RoutingInput, Targets};
 use crate::shard::queue::death_history::{is_cycle, is_death_header, visit_death_headers};
 use crate::shard::queue::{Accepted, DeadLetter};
 use crate::state::is_group;
@@ -125,7 +125,8 @@ fn route(shard: &Shard, letter: &DeadLetter) -> Result<Option<Targets>, NeedsFra
         visit_death_headers(&envelope.deaths, visit);
     };
     let property = |property| headers::property(frame()?, property);
-    let parts = Parts { keys: &envelope.keys, headers: &visit_headers, property: &property, delayed: false };
+    let parts =
+        RoutingInput { keys: &envelope.keys, headers: &visit_headers, property: &property, delayed: false };
     let mut targets = Targets::default();
     match shard.topology.current().route_parts(vhost, &envelope.exchange, &parts, &mut targets) {
         Err(_) => Ok(None),

@@ -146,7 +146,7 @@ fn redeclare_queue(shard: &mut Shard, id: QueueId, requested: QueueSpec) -> Resu
         name: requested.name.clone(),
         argument: mismatch.argument,
         current: mismatch.current,
-        given: mismatch.given,
+        given: mismatch.requested,
     })?;
     // Redeclaring enables at-least-once dead-lettering for a queue that was stored without it.
     if !is_volatile(id)

@@ -9,7 +9,7 @@ use crate::shard::log::QueueKind;
 use crate::shard::queue::Queue;
 use crate::state::QueueState;
 use crate::types::ids::{QueueId, Seq};
-use crate::types::job_group::JobChoice;
+use crate::types::job_group::JobSelector;
 use crate::types::message::{Delivery, Origin};
 use crate::types::request::Effect;
 
@@ -96,7 +96,7 @@ fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
         undeliverable::reveal_for(shard, id, turn.waiter);
         let choice = match turn.waiter {
             Waiter::Pull(pull) => shard.jobs.pulls.choice(pull),
-            Waiter::Consumer(_) => JobChoice::default(),
+            Waiter::Consumer(_) => JobSelector::default(),
         };
         let Some(seq) = job::next_message(shard, id, &choice) else {
             unserved.push(turn);

@@ -89,7 +89,7 @@ fn direct_consumer(
 ) -> Option<ConsumerKey> {
     if (envelope.persistent && !is_volatile(queue))
         || Times::of(envelope) != Times::default()
-        || shard.topology.wants(EventKind::MessageDelivered)
+        || shard.topology.has_event_binding(EventKind::MessageDelivered)
         || shard.log.kind(queue) != QueueKind::Plain
         || !shard.queues.get_mut(queue)?.allows_direct_delivery(shard.log.queue(queue)?, &shard.log)
     {

@@ -39,7 +39,7 @@ fn check_equivalent(current: &ExchangeSpec, requested: &ExchangeSpec) -> Result<
     };
     if current.kind != requested.kind {
         let (old_type, new_type) = (current.kind.as_str(), requested.kind.as_str());
-        return match current.kind.differs(&requested.kind) {
+        return match current.kind.first_difference(&requested.kind) {
             Some((argument, old, new)) if old_type == new_type => {
                 mismatch(&argument, old.as_deref(), new.as_deref())
             }

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::{Shard, define, delayed_exchange, enqueue, group, overflow, reply, topic};
 use crate::metrics::Metrics;
 use crate::record::{Body, Record};
-use crate::routing::{Parts, Targets};
+use crate::routing::{RoutingInput, Targets};
 use crate::shard::command::RoutedPublish;
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::frame_len;
@@ -168,7 +168,7 @@ pub(super) fn create_targets(
 
 /// Routes a message that the broker republishes. Returns `None` if its exchange does not exist.
 pub(super) fn route(shard: &Shard, vhost: &Name, envelope: &Envelope, frame: &Frame) -> Option<Targets> {
-    let parts = Parts {
+    let parts = RoutingInput {
         keys: &envelope.keys,
         headers: &|visit| shard.ctx.shared.headers.read(frame, visit),
         property: &|property| headers::property(frame, property),

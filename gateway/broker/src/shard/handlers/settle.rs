@@ -13,7 +13,7 @@ use crate::shard::group::RetryDelay;
 use crate::shard::ids::{AnswerTo, ConsumerKey};
 use crate::shard::log::QueueKind;
 use crate::state::is_group;
-use crate::types::event::Said;
+use crate::types::event::SettleDetails;
 use crate::types::ids::{ConnectionId, ConsumerId, QueueId, Seq};
 use crate::types::message::DeathReason;
 use crate::types::removal::RemovalReason;
@@ -25,7 +25,7 @@ pub(super) fn handle(
     to: AnswerTo,
     connection: ConnectionId,
     request: Settle,
-    details: Option<Said>,
+    details: Option<SettleDetails>,
 ) {
     let (key, seqs) = match shard.consumers.resolve_lease(connection, &request.lease) {
         Ok(lease) => lease,

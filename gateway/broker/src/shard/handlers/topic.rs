@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::{Shard, define, exchange, group, not_found, query, reply};
-use crate::feed::{Parts, Subscribe};
+use crate::feed::{Subscribe, SubscriptionParts};
 use crate::record::Record;
 use crate::shard::bodies::DeferredRead;
 use crate::shard::command::{PageRequest, ReplyTo};
@@ -116,7 +116,12 @@ pub(super) fn apply_retention(shard: &mut Shard) {
     }
 }
 
-pub(super) fn subscribe(shard: &mut Shard, vhost: &Name, request: &Subscribe, reply: ReplyTo<Parts>) {
+pub(super) fn subscribe(
+    shard: &mut Shard,
+    vhost: &Name,
+    request: &Subscribe,
+    reply: ReplyTo<SubscriptionParts>,
+) {
     if let Err(Ok(parts)) = reply.send(start_subscription(shard, vhost, request)) {
         // The caller is gone, so no `Subscription` will exist to unsubscribe when it is dropped.
         shard.ctx.shared.subscriptions.fetch_sub(1, Ordering::Relaxed);
@@ -124,7 +129,11 @@ pub(super) fn subscribe(shard: &mut Shard, vhost: &Name, request: &Subscribe, re
     }
 }
 
-fn start_subscription(shard: &mut Shard, vhost: &Name, request: &Subscribe) -> Result<Parts, BrokerError> {
+fn start_subscription(
+    shard: &mut Shard,
+    vhost: &Name,
+    request: &Subscribe,
+) -> Result<SubscriptionParts, BrokerError> {
     if shard.log.has_failed() {
         return Err(BrokerError::StorageFailed);
     }

@@ -52,8 +52,8 @@ impl Attempt {
             token: Some(lock.token),
             group,
             lock_ms: Some(lock.lock_ms),
-            started_ms: lock.began_ms,
-            heartbeat_ms: lock.heard_ms,
+            started_ms: lock.started_ms,
+            heartbeat_ms: lock.renewed_ms,
             may_stall: false,
             outlives_connection: true,
         }
@@ -63,8 +63,8 @@ impl Attempt {
     pub(crate) fn lock(&self) -> Option<JobLock> {
         Some(JobLock {
             token: self.token?,
-            began_ms: self.started_ms,
-            heard_ms: self.heartbeat_ms,
+            started_ms: self.started_ms,
+            renewed_ms: self.heartbeat_ms,
             lock_ms: self.lock_ms?,
         })
     }
@@ -86,7 +86,7 @@ impl Attempt {
             return None;
         }
         let entry = state.jobs.at(queue, seq.0)?;
-        let policy = state.jobs.care(entry.home);
+        let policy = state.jobs.policy(entry.home);
         let interval_ms = entry.job.terms.stall_ms.unwrap_or(policy.silence_ms);
         let heartbeat_due_ms = self.heartbeat_ms.saturating_add(interval_ms);
         let grace_end_ms = self.started_ms.saturating_add(policy.grace_ms);
@@ -162,7 +162,9 @@ impl Attempts {
 
     /// Whether a job is unfinished and not held by a worker.
     pub(crate) fn is_pending(&self, entry: &JobEntry) -> bool {
-        entry.job.phase.is_open() && !self.is_active(entry.place) && !self.settling.contains_key(&entry.place)
+        entry.job.phase.is_open()
+            && !self.is_active(entry.location)
+            && !self.settling.contains_key(&entry.location)
     }
 
     /// Returns the active jobs of a queue, in no particular order.

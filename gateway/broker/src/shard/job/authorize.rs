@@ -13,7 +13,7 @@ use crate::state::State;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::job::JobId;
 use crate::types::name::Name;
-use crate::types::principal::{Principal, Reads};
+use crate::types::principal::{Principal, ReadScope};
 use crate::types::request::{JobChange, JobRequest, JobWatch};
 
 /// Checks every queue, job, schedule and worker that the request names or would change.
@@ -26,7 +26,7 @@ pub(crate) fn authorize(
 ) -> Result<(), BrokerError> {
     let check_queue = |access, queue: &Name| principal.check(access, Kind::Queue, queue, vhost);
     let check_stored = |access, queue: &Name| principal.check_indirect(access, queue, vhost);
-    let may_read_all = principal.reads(vhost) == Reads::Everything;
+    let may_read_all = principal.read_scope(vhost) == ReadScope::Everything;
     let check_job = |access, id: &JobId| match state.jobs.find(vhost, id) {
         Some((_, queue)) => check_stored(access, queue),
         None => Ok(()),
@@ -48,7 +48,7 @@ pub(crate) fn authorize(
         }),
         JobRequest::RemoveChildren(parent) => {
             check_job(Access::Write, parent)?;
-            let links = links_of(state, vhost, parent).into_iter().flat_map(|links| &links.needs);
+            let links = links_of(state, vhost, parent).into_iter().flat_map(|links| &links.dependencies);
             links.filter(|(_, link)| link.is_child).try_for_each(|(id, _)| check_job(Access::Write, id))
         }
         JobRequest::Disown(child) => {

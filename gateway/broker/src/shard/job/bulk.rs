@@ -10,7 +10,7 @@ use crate::shard::ids::AnswerTo;
 use crate::state::{JobEntry, JobOrder, State};
 use crate::types::ids::QueueId;
 use crate::types::job::{JobId, JobPhase, JobState};
-use crate::types::request::{DeadFilter, JobReply};
+use crate::types::request::{DlqFilter, JobReply};
 
 /// What a bulk operation does to each selected job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(crate) struct BulkSpec {
     action: BulkAction,
     phase: JobPhase,
     /// Applies when failed jobs are retried.
-    filter: DeadFilter,
+    filter: DlqFilter,
     /// Excludes jobs that finished later or, if they are unfinished, were created later.
     cutoff_ms: Option<u64>,
     max: u64,
@@ -44,7 +44,7 @@ impl BulkSpec {
         Self {
             action,
             phase,
-            filter: DeadFilter::default(),
+            filter: DlqFilter::default(),
             cutoff_ms: None,
             max: u64::MAX,
             returns_ids: false,
@@ -67,7 +67,7 @@ impl BulkSpec {
         Self { max: max.into(), ..Self::new(BulkAction::Promote, JobPhase::Queued) }
     }
 
-    pub(crate) fn retry_failed(filter: DeadFilter, max: u32) -> Self {
+    pub(crate) fn retry_failed(filter: DlqFilter, max: u32) -> Self {
         Self { filter, max: max.into(), ..Self::new(BulkAction::Retry, JobPhase::Failed) }
     }
 
@@ -155,7 +155,7 @@ impl BulkOperation {
 
     /// Returns whether the action applies to a job, and counts the job if it does.
     pub(crate) fn select(&mut self, state: &State, entry: &JobEntry, job_state: JobState, now: Now) -> bool {
-        let (spec, (queue, seq)) = (&self.spec, entry.place);
+        let (spec, (queue, seq)) = (&self.spec, entry.location);
         let is_new = queue == self.queue && seq.0 >= self.end_seq;
         let is_too_recent = !spec.orders_by_finish_time() && spec.is_after_cutoff(entry.job.created_ms);
         let is_selected = match spec.action {

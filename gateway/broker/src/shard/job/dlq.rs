@@ -8,7 +8,7 @@ use crate::shard::timers::Timer;
 use crate::state::{JobEntry, JobOrder, State};
 use crate::types::ids::QueueId;
 use crate::types::job::{Job, JobPhase, JobReason};
-use crate::types::request::{DeadFigures, DeadFilter};
+use crate::types::request::{DlqFilter, DlqStats};
 
 /// The next scan of one DLQ.
 #[derive(Clone, Copy)]
@@ -61,10 +61,10 @@ pub(crate) fn entries(state: &State, queue: QueueId) -> impl Iterator<Item = Job
     state.jobs.ended(queue, JobPhase::Failed, None).filter_map(move |key| state.jobs.listed(queue, key))
 }
 
-pub(crate) fn matches_filter(state: &State, entry: &JobEntry, filter: &DeadFilter, now: Now) -> bool {
+pub(crate) fn matches_filter(state: &State, entry: &JobEntry, filter: &DlqFilter, now: Now) -> bool {
     let job = &entry.job;
     let failed_ms = job.finished_ms.unwrap_or(job.created_ms);
-    let policy = state.jobs.care(entry.home);
+    let policy = state.jobs.policy(entry.home);
     filter.reason.is_none_or(|reason| reason == failure_reason(job))
         && filter.from_ms.is_none_or(|from_ms| failed_ms >= from_ms)
         && filter.until_ms.is_none_or(|until_ms| failed_ms <= until_ms)
@@ -73,9 +73,9 @@ pub(crate) fn matches_filter(state: &State, entry: &JobEntry, filter: &DeadFilte
 }
 
 /// Computes the statistics of a DLQ.
-pub(crate) fn summarize(state: &State, queue: QueueId, now: Now) -> DeadFigures {
-    let mut stats = DeadFigures::default();
-    let policy = state.jobs.care(queue);
+pub(crate) fn summarize(state: &State, queue: QueueId, now: Now) -> DlqStats {
+    let mut stats = DlqStats::default();
+    let policy = state.jobs.policy(queue);
     for JobEntry { job, .. } in entries(state, queue) {
         stats.total += 1;
         let reason = failure_reason(&job);

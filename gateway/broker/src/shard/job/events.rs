@@ -10,7 +10,7 @@ use std::sync::Arc;
 use framegate_storage::Lsn;
 
 use crate::clock::Now;
-use crate::limits::{EVENTS_KEPT_MAX, JOB_EVENT_BYTES_MAX, JOB_WATCH_AGAIN_MS, JOB_WATCHES_LEFT_MAX};
+use crate::limits::{EVENTS_KEPT_MAX, JOB_DETACHED_WATCHES_MAX, JOB_EVENT_BYTES_MAX, JOB_WATCH_RESUME_MS};
 use crate::shard::ids::AnswerTo;
 use crate::types::error::{Access, Kind};
 use crate::types::ids::ConnectionId;
@@ -95,8 +95,8 @@ impl JobEvents {
     pub(crate) fn unwatch(&mut self, connection: ConnectionId, now: Now) {
         let Some(watcher) = self.watchers.remove(&connection) else { return };
         self.expire_lingering(now);
-        if self.lingering.len() < JOB_WATCHES_LEFT_MAX {
-            self.lingering.insert(watcher.scope, now.mono_ms + JOB_WATCH_AGAIN_MS);
+        if self.lingering.len() < JOB_DETACHED_WATCHES_MAX {
+            self.lingering.insert(watcher.scope, now.mono_ms + JOB_WATCH_RESUME_MS);
         }
     }
 

@@ -1,10 +1,10 @@
 //! Dependencies between jobs: validation of new links, and queries on existing ones.
 
 use super::recent::RecentSet;
-use crate::limits::JOB_NEEDS_MAX;
-use crate::state::{JobEntry, JobKey, Need, State, Ties};
+use crate::limits::JOB_DEPENDENCIES_MAX;
+use crate::state::{Dependency, JobEntry, JobKey, JobLinks, State};
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::flow::{ChildEnd, ChildOutcome, JobTies, NewTies};
+use crate::types::flow::{ChildEnd, ChildOutcome, JobDependencies, NewDependencies};
 use crate::types::job::{JobId, JobPhase};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -15,7 +15,7 @@ const CHILD_ERROR_PREFIX: &str = "Child job ";
 const INHERITED_ERROR_END_BYTES: usize = 512;
 
 pub(crate) const TOO_MANY_DEPENDENCIES: BrokerError =
-    BrokerError::Limit { what: "dependencies per job", max: JOB_NEEDS_MAX as u64 };
+    BrokerError::Limit { what: "dependencies per job", max: JOB_DEPENDENCIES_MAX as u64 };
 
 /// Determines whether the jobs that another job depends on have completed.
 #[derive(Default)]
@@ -36,28 +36,33 @@ impl DependencyResolver {
     }
 
     /// Returns the current state of a dependency, including its result if it has completed.
-    pub(crate) fn resolve(&self, state: &State, vhost: &Name, id: &JobId) -> Need {
+    pub(crate) fn resolve(&self, state: &State, vhost: &Name, id: &JobId) -> Dependency {
         let dependency = self.resolve_without_result(state, vhost, id);
-        let completed = dependency.is_over.then(|| state.jobs.get(vhost, id)).flatten();
+        let completed = dependency.is_resolved.then(|| state.jobs.get(vhost, id)).flatten();
         let end =
             completed.and_then(|entry| Some((entry.job.queue, ChildOutcome::Result(entry.job.result?))));
-        Need { end, ..dependency }
+        Dependency { end, ..dependency }
     }
 
     /// Resolves the links of a new job. Returns `None` if it has none.
-    pub(crate) fn resolve_links(&self, state: &State, vhost: &Name, requested: &NewTies) -> Option<Ties> {
-        if *requested == NewTies::default() {
+    pub(crate) fn resolve_links(
+        &self,
+        state: &State,
+        vhost: &Name,
+        requested: &NewDependencies,
+    ) -> Option<JobLinks> {
+        if *requested == NewDependencies::default() {
             return None;
         }
         let parent = requested.parent.as_ref().map(|id| (JobId::clone(id), requested.parent_queue.clone()));
-        let mut links = Ties::new(parent, requested.on_death);
+        let mut links = JobLinks::new(parent, requested.on_death);
         if let Some((parent, None)) = &links.parent {
             links.authorized_queue = state.jobs.find(vhost, parent).map(|(_, queue)| queue.clone());
         }
         let awaited = requested.needs.iter().map(|id| (id, true));
         let children = requested.children.iter().map(|id| (id, false));
         for (number, (id, is_awaited)) in (0..).zip(awaited.chain(children)) {
-            let existing = links.needs.get(id).cloned();
+            let existing = links.dependencies.get(id).cloned();
             // A job in both lists takes its position from the list of children.
             let number = existing.as_ref().filter(|_| is_awaited).map_or(number, |existing| existing.number);
             let mut dependency = existing.unwrap_or_else(|| self.resolve_without_result(state, vhost, id));
@@ -72,12 +77,12 @@ impl DependencyResolver {
         Some(links)
     }
 
-    fn resolve_without_result(&self, state: &State, vhost: &Name, id: &JobId) -> Need {
+    fn resolve_without_result(&self, state: &State, vhost: &Name, id: &JobId) -> Dependency {
         let is_over = match state.jobs.find(vhost, id) {
             Some((location, _)) => state.jobs.is_completed(location),
             None => self.was_removed(vhost, id),
         };
-        Need { number: 0, is_child: false, is_awaited: false, is_over, end: None }
+        Dependency { number: 0, is_child: false, is_awaited: false, is_resolved: is_over, end: None }
     }
 
     fn was_removed(&self, vhost: &Name, id: &JobId) -> bool {
@@ -90,13 +95,18 @@ pub(crate) fn job_key(entry: &JobEntry) -> JobKey {
 }
 
 /// Returns the parent, children and dependencies of a job, if it has any.
-pub(crate) fn links_of<'a>(state: &'a State, vhost: &Name, id: &JobId) -> Option<&'a Ties> {
+pub(crate) fn links_of<'a>(state: &'a State, vhost: &Name, id: &JobId) -> Option<&'a JobLinks> {
     state.jobs.flows.get(&(vhost.clone(), JobId::clone(id))).map(|links| &**links)
 }
 
 /// Returns the link from the job `from` to its child or dependency `to`.
-pub(crate) fn find_link<'a>(state: &'a State, vhost: &Name, from: &JobId, to: &JobId) -> Option<&'a Need> {
-    links_of(state, vhost, from)?.needs.get(to)
+pub(crate) fn find_link<'a>(
+    state: &'a State,
+    vhost: &Name,
+    from: &JobId,
+    to: &JobId,
+) -> Option<&'a Dependency> {
+    links_of(state, vhost, from)?.dependencies.get(to)
 }
 
 /// Whether a job names a parent that has not been pushed yet.
@@ -106,10 +116,10 @@ pub(crate) fn awaits_parent(state: &State, entry: &JobEntry) -> bool {
 }
 
 /// Returns a job's links as clients see them.
-pub(crate) fn describe_links(state: &State, entry: &JobEntry) -> Option<Box<JobTies>> {
+pub(crate) fn describe_links(state: &State, entry: &JobEntry) -> Option<Box<JobDependencies>> {
     let links = links_of(state, &entry.vhost, &entry.job.id)?;
     let (parent, parent_queue) = links.parent.clone().unzip();
-    Some(Box::new(JobTies {
+    Some(Box::new(JobDependencies {
         parent,
         parent_queue: parent_queue.flatten(),
         on_death: links.on_death,
@@ -129,7 +139,7 @@ pub(crate) fn child_outcomes(
 ) -> Vec<ChildEnd> {
     let Some(links) = links_of(state, vhost, id) else { return Vec::new() };
     let outcome_of = |child: JobId| {
-        let link = links.needs.get(&child)?;
+        let link = links.dependencies.get(&child)?;
         let (queue, outcome) = match &link.end {
             Some((_, ChildOutcome::Result(_))) | None if !link.is_child => return None,
             Some(stored) => stored.clone(),

@@ -9,7 +9,7 @@ use crate::shard::context::Context;
 use crate::shard::timers::Timer;
 use crate::state::State;
 use crate::types::ids::QueueId;
-use crate::types::job_group::{JobChoice, JobGroup, JobGroupInfo, JobGroupRules};
+use crate::types::job_group::{JobGroup, JobGroupInfo, JobGroupRules, JobSelector};
 
 /// Idle groups are not pruned while the table is smaller than this.
 const PRUNE_LEN_MIN: usize = 1024;
@@ -63,7 +63,7 @@ impl GroupLimiter {
         state: &State,
         queue: QueueId,
         group: JobGroup,
-        choice: &JobChoice,
+        choice: &JobSelector,
         now: Now,
     ) -> Result<(), Throttled> {
         let rules = state.jobs.group(queue, group);

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use super::attempts::Attempt;
 use crate::limits::{JOB_BACKOFF_MS_MAX, JOB_LOG_LINES_MAX, JOB_STEPS_MAX};
 use crate::types::job::{
-    Job, JobCare, JobFailure, JobGrowth, JobId, JobPhase, JobReason, JobState, JobStep, JobTerms,
+    BackoffStrategy, Job, JobFailure, JobId, JobOptions, JobPhase, JobQueuePolicy, JobReason, JobState,
+    JobStep,
 };
 use crate::types::job_group::JobGroup;
 use crate::types::message::Envelope;
@@ -35,7 +36,7 @@ impl Failure {
 pub(crate) fn new_job(
     id: JobId,
     queue: Name,
-    options: JobTerms,
+    options: JobOptions,
     created_ms: u64,
     first_step: JobStep,
 ) -> Job {
@@ -67,11 +68,11 @@ pub(crate) fn new_job(
 
 /// Creates a job with default options for a message that another protocol published.
 pub(crate) fn from_message(id: JobId, queue: Name, envelope: &Envelope) -> Job {
-    let options = JobTerms {
+    let options = JobOptions {
         priority: envelope.priority.unwrap_or(0),
         newest_first: envelope.newest_first,
         ttl_ms: envelope.ttl_ms,
-        ..JobTerms::default()
+        ..JobOptions::default()
     };
     let first_step = step(JobState::Waiting, envelope.time_ms);
     Job { is_passing: true, ..new_job(id, queue, options, envelope.time_ms, first_step) }
@@ -80,7 +81,7 @@ pub(crate) fn from_message(id: JobId, queue: Name, envelope: &Envelope) -> Job {
 /// Builds the envelope of a queued job that becomes ready at `run_ms`.
 pub(crate) fn envelope(
     queue: &Name,
-    options: &JobTerms,
+    options: &JobOptions,
     group: Option<JobGroup>,
     created_ms: u64,
     run_ms: u64,
@@ -101,7 +102,7 @@ pub(crate) fn envelope(
 }
 
 /// Returns when a job's TTL ends, or 0 if it has none.
-pub(crate) fn expires_at_ms(options: &JobTerms, created_ms: u64) -> u64 {
+pub(crate) fn expires_at_ms(options: &JobOptions, created_ms: u64) -> u64 {
     options.ttl_ms.map_or(0, |ttl_ms| created_ms.saturating_add(ttl_ms).max(1))
 }
 
@@ -141,7 +142,12 @@ pub(crate) fn record_completion(job: &mut Job, attempt: Option<Attempt>, result:
 }
 
 /// Counts a stalled attempt. Returns whether the job may be retried.
-pub(crate) fn record_stall(job: &mut Job, attempt: Option<Attempt>, policy: &JobCare, now_ms: u64) -> bool {
+pub(crate) fn record_stall(
+    job: &mut Job,
+    attempt: Option<Attempt>,
+    policy: &JobQueuePolicy,
+    now_ms: u64,
+) -> bool {
     job.attempts = job.attempts.saturating_add(1);
     job.stalls = job.stalls.saturating_add(1);
     record_attempt(job, attempt);
@@ -197,8 +203,8 @@ pub(crate) fn backoff_ms(job: &Job, random: u64) -> u64 {
     let jitter = (random % 10_000) as f64 / 10_000.0;
     let base = backoff.delay_ms as f64;
     let delay = match backoff.growth {
-        JobGrowth::Fixed => base * (0.8 + 0.4 * jitter),
-        JobGrowth::Plain | JobGrowth::Exponential => {
+        BackoffStrategy::Fixed => base * (0.8 + 0.4 * jitter),
+        BackoffStrategy::Plain | BackoffStrategy::Exponential => {
             base * 2_f64.powi(job.attempts.min(64).cast_signed()) * (0.5 + jitter)
         }
     };

@@ -118,9 +118,9 @@ impl PageCursors {
 pub(crate) fn take_page(state: &State, entries: impl Iterator<Item = JobEntry>, max: u32) -> Vec<JobEntry> {
     let mut bytes = 0;
     let fits = |entry: &JobEntry| {
-        let (is_first, (queue, seq)) = (bytes == 0, entry.place);
+        let (is_first, (queue, seq)) = (bytes == 0, entry.location);
         let slot = state.queue(queue).and_then(|queue| queue.slots.get(seq.0));
-        bytes += slot.map_or(0, |slot| slot.len as usize) + state.jobs.record_bytes(entry.place);
+        bytes += slot.map_or(0, |slot| slot.len as usize) + state.jobs.record_bytes(entry.location);
         is_first || bytes <= JOB_LIST_BYTES_MAX
     };
     entries.take(max.min(JOB_LIST_MAX) as usize).take_while(fits).collect()

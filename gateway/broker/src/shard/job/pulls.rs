@@ -1,7 +1,7 @@
 //! Job pulls that are waiting for a message.
 
 use crate::shard::ids::{IdMap, PullId};
-use crate::types::job_group::JobChoice;
+use crate::types::job_group::JobSelector;
 use crate::types::request::JobPull;
 
 /// The job-specific options of waiting pulls, by pull id. A pull without an entry is a plain fetch.
@@ -22,7 +22,7 @@ impl PendingPulls {
     }
 
     /// Returns the job groups that a pull accepts, and the limits that it applies to them.
-    pub(crate) fn choice(&self, id: PullId) -> JobChoice {
+    pub(crate) fn choice(&self, id: PullId) -> JobSelector {
         self.0.get(&id).map(|pull| pull.choice).unwrap_or_default()
     }
 }

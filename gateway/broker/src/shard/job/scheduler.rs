@@ -9,7 +9,7 @@ use std::sync::Arc;
 use framegate_storage::Lsn;
 
 use crate::clock::Now;
-use crate::limits::SCHEDULE_LOOK_MS;
+use crate::limits::SCHEDULE_CHECK_MS;
 use crate::record::Record;
 use crate::schedule::Schedule;
 use crate::shard::context::Context;
@@ -42,7 +42,7 @@ impl Scheduler {
     pub(crate) fn remove(&mut self, key: ScheduleKey, log: &mut ShardLog) -> Option<Lsn> {
         let next_ms = log.durable().schedules.get(&key)?.next_ms;
         self.pending.remove(&(next_ms, key.clone()));
-        Some(log.append_synced(Record::ScheduleGone { key }))
+        Some(log.append_synced(Record::DeleteSchedule { key }))
     }
 
     /// Indexes a recovered or imported schedule, skipping missed runs if it asks for that.
@@ -90,7 +90,7 @@ impl Scheduler {
             log.append_synced(Record::ScheduleRan { key: key.clone(), next_ms, runs });
             self.pending.insert((next_ms, key));
         } else {
-            log.append_synced(Record::ScheduleGone { key });
+            log.append_synced(Record::DeleteSchedule { key });
         }
     }
 
@@ -103,7 +103,7 @@ impl Scheduler {
     /// Sets a timer for the next run, unless an earlier timer is pending.
     pub(crate) fn arm_timer(&mut self, ctx: &mut Context) {
         let Some((next_ms, _)) = self.pending.first() else { return };
-        let wait_ms = next_ms.saturating_sub(ctx.now.wall_ms).min(SCHEDULE_LOOK_MS);
+        let wait_ms = next_ms.saturating_sub(ctx.now.wall_ms).min(SCHEDULE_CHECK_MS);
         let due_ms = ctx.now.mono_ms.saturating_add(wait_ms).max(1);
         if self.timer_ms == 0 || due_ms < self.timer_ms {
             self.timer_ms = due_ms;

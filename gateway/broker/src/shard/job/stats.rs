@@ -140,7 +140,7 @@ impl Stats {
         }
         let (open, index) = (self.open_minutes.entry(queue).or_default(), finish as usize);
         open.counts.minute = minute;
-        open.counts.ended[index] = open.counts.ended[index].saturating_add(1);
+        open.counts.finished[index] = open.counts.finished[index].saturating_add(1);
         open.last_ms[index] = ctx.now.wall_ms;
     }
 
@@ -170,7 +170,7 @@ impl Stats {
     /// Returns a queue's stored history together with the current minute.
     pub(crate) fn history(&self, state: &State, queue: QueueId, finish: Finish) -> JobHistory {
         let index = finish as usize;
-        let open = self.open_minutes.get(&queue).filter(|open| open.counts.ended[index] > 0);
+        let open = self.open_minutes.get(&queue).filter(|open| open.counts.finished[index] > 0);
         let mut history = state.jobs.history(queue, index, open.map(|open| open.counts));
         if let Some(open) = open {
             history.last_ms = open.last_ms[index];

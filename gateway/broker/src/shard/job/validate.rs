@@ -10,7 +10,7 @@ use crate::limits::{
 use crate::schedule::Timing;
 use crate::state::State;
 use crate::types::error::BrokerError;
-use crate::types::job::{JobId, JobTerms};
+use crate::types::job::{JobId, JobOptions};
 use crate::types::name::Name;
 use crate::types::request::{JobAck, JobError, JobRequest, JobWorker, NewJob};
 
@@ -71,7 +71,7 @@ fn check_acks(state: &State, vhost: &Name, acks: &[JobAck]) -> CheckResult {
                 |id: &JobId| find_link(state, vhost, id, &ack.id).is_some_and(|link| link.is_child);
             let count = || {
                 jobs.flows
-                    .needing(&(vhost.clone(), JobId::clone(&ack.id)))
+                    .dependents_of(&(vhost.clone(), JobId::clone(&ack.id)))
                     .into_iter()
                     .filter(is_parent)
                     .count()
@@ -82,7 +82,7 @@ fn check_acks(state: &State, vhost: &Name, acks: &[JobAck]) -> CheckResult {
     check_size(COPIED_RESULTS, copied, "bytes", JOB_COPIED_BYTES_MAX)
 }
 
-fn check_options(options: &JobTerms) -> CheckResult {
+fn check_options(options: &JobOptions) -> CheckResult {
     check_string("deduplication key", options.unique.as_ref().map(|unique| &*unique.key), JOB_KEY_BYTES_MAX)?;
     options.repeat.as_ref().map_or(Ok(()), |repeat| check_timing(&repeat.timing))
 }

@@ -8,7 +8,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::record::{Body, Encoder, Record};
 use crate::shard::ids::IdSet;
-use crate::state::{OPEN_BLOCK, Placed, State};
+use crate::state::{BodyOwner, OPEN_BLOCK, State};
 use crate::types::ids::{QueueId, TopicId};
 
 #[derive(Default)]
@@ -17,7 +17,7 @@ pub(super) struct OpenBlock {
     /// Whether the store must sync the block before it reports it as durable.
     pub(super) sync: bool,
     /// The messages and events whose bodies are in this block.
-    pub(super) bodies: Vec<Placed>,
+    pub(super) bodies: Vec<BodyOwner>,
     /// Admission permits to release when the block is durable.
     pub(super) permits: Vec<OwnedSemaphorePermit>,
     queues: IdSet<QueueId>,
@@ -46,9 +46,9 @@ impl OpenBlock {
         let (owner, body) = match record {
             Record::Enqueue { queue, seq, body, .. }
             | Record::Spill { queue, seq, body }
-            | Record::Move { queue, seq, body } => (Placed::Queue(*queue, *seq), body),
+            | Record::Move { queue, seq, body } => (BodyOwner::Queue(*queue, *seq), body),
             Record::Append { topic, offset, body, .. } | Record::MoveEvent { topic, offset, body } => {
-                (Placed::Topic(*topic, *offset), body)
+                (BodyOwner::Topic(*topic, *offset), body)
             }
             // A value has no id until its record is applied, so the caller registers it.
             Record::Put { body, .. } => {

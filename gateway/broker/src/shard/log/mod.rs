@@ -25,7 +25,7 @@ use crate::shard::ids::is_volatile;
 use crate::shard::timers::Timer;
 use crate::shared::Shared;
 use crate::state::{
-    At, GroupState, NO_BLOCK, OPEN_BLOCK, Placed, QueueState, State, TopicState, Weight, is_group,
+    At, BodyOwner, GroupState, NO_BLOCK, OPEN_BLOCK, QueueState, State, TopicState, Weight, is_group,
 };
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
 use crate::types::name::Name;
@@ -52,7 +52,7 @@ pub(crate) struct ClosedBlock {
     pub(crate) pos: Pos,
     pub(crate) bytes: usize,
     /// The messages and events whose bodies can now be read from the store.
-    pub(crate) bodies: Vec<Placed>,
+    pub(crate) bodies: Vec<BodyOwner>,
 }
 
 /// A block that is not durable yet.
@@ -230,7 +230,7 @@ impl ShardLog {
             Record::Put { ref key, body } if is_in_open_block(body) => {
                 let key = key.clone();
                 self.durable.apply(record, position);
-                self.block.bodies.extend(self.durable.kv.id(&key).map(Placed::Value));
+                self.block.bodies.extend(self.durable.kv.id(&key).map(BodyOwner::Value));
             }
             _ => self.durable.apply(record, position),
         }
@@ -323,7 +323,9 @@ impl ShardLog {
         for seq in seqs.iter() {
             let Some(slot) = state.and_then(|state| state.slots.get(seq.0)) else { continue };
             // A job has records even if its message is transient.
-            if !is_volatile(queue) && (!slot.is_transient() || self.durable.jobs.knows(queue, seq.0)) {
+            if !is_volatile(queue)
+                && (!slot.is_transient() || self.durable.jobs.has_job_or_lock(queue, seq.0))
+            {
                 logged.push(seq);
             } else {
                 unlogged.push(seq);
@@ -410,8 +412,8 @@ impl ShardLog {
         let bodies = mem::take(&mut self.block.bodies);
         for &owner in &bodies {
             let state = match owner {
-                Placed::Queue(queue, _) => self.state_mut(queue),
-                Placed::Topic(..) | Placed::Value(_) => &mut self.durable,
+                BodyOwner::Queue(queue, _) => self.state_mut(queue),
+                BodyOwner::Topic(..) | BodyOwner::Value(_) => &mut self.durable,
             };
             state.set_block(owner, |offset| parts.locate(offset).unwrap_or((pos, offset)));
         }
@@ -425,9 +427,9 @@ impl ShardLog {
     }
 
     fn plan_split(&mut self, bytes_max: usize) -> Vec<Range<usize>> {
-        let range = |owner: &Placed| match owner {
-            Placed::Queue(queue, _) => self.state(*queue).open_body(*owner),
-            Placed::Topic(..) | Placed::Value(_) => self.durable.open_body(*owner),
+        let range = |owner: &BodyOwner| match owner {
+            BodyOwner::Queue(queue, _) => self.state(*queue).open_body(*owner),
+            BodyOwner::Topic(..) | BodyOwner::Value(_) => self.durable.open_body(*owner),
         };
         let mut bodies: Vec<_> = self.block.bodies.iter().filter_map(range).collect();
         bodies.sort_unstable_by_key(|body| body.start);

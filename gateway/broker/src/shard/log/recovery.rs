@@ -114,7 +114,7 @@ fn apply_page(page: &[u8], recovered: &mut Recovered) -> Result<(), StartError> 
         match record {
             Some(Record::At { lsn }) => position = At::of_snapshot(lsn),
             Some(record) => {
-                if let Record::Standing { time_ms, .. } = &record {
+                if let Record::SnapshotStart { time_ms, .. } = &record {
                     (recovered.time_ms, recovered.snapshot_time_ms) = (*time_ms, *time_ms);
                 }
                 recovered.state.apply(record, position);

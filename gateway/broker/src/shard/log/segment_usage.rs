@@ -2,7 +2,7 @@
 
 use framegate_storage::{BodyRef, Extent, Pos};
 
-use crate::state::{Frozen, Placed};
+use crate::state::{BodyOwner, Frozen};
 
 /// The maximum number of bodies to relocate per snapshot.
 const RELOCATIONS_MAX: usize = 256 * 1024;
@@ -10,7 +10,7 @@ const RELOCATIONS_MAX: usize = 256 * 1024;
 /// A stored body and the message or event that refers to it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LiveBody {
-    pub(crate) owner: Placed,
+    pub(crate) owner: BodyOwner,
     pub(crate) body: BodyRef,
 }
 

@@ -14,7 +14,7 @@ use crate::shard::context::Context;
 use crate::shard::ids::{IdMap, is_volatile};
 use crate::shard::log::ShardLog;
 use crate::shard::timers::{Deadline, Timer};
-use crate::state::{QueueState, Timed, Weight};
+use crate::state::{QueueState, TimeIndex, Weight};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::message::DeathReason;
 use crate::types::properties::{Overflow, PriorityMode};
@@ -42,7 +42,7 @@ pub(crate) struct Queue {
     /// The number of purged messages that are still in the state.
     purging: u64,
     /// Delayed messages by monotonic deadline.
-    delayed: Timed,
+    delayed: TimeIndex,
     delay_deadline: Deadline,
     may_expire: bool,
     expiry_deadline: Deadline,
@@ -80,7 +80,7 @@ impl Queue {
             leased: 0,
             withheld: 0,
             purging: 0,
-            delayed: Timed::default(),
+            delayed: TimeIndex::default(),
             delay_deadline: Deadline::default(),
             may_expire: false,
             expiry_deadline: Deadline::default(),

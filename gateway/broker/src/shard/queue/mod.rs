@@ -19,7 +19,7 @@ use framegate_frame::Frame;
 use framegate_storage::Lsn;
 
 use self::volatile_ids::VolatileIds;
-use crate::limits::{LETTERS_MAX, SLICE_MESSAGES_MAX};
+use crate::limits::{PENDING_DEAD_LETTERS_MAX, SLICE_MESSAGES_MAX};
 use crate::record::SeqSet;
 use crate::routing::Targets;
 use crate::shard::bodies::BodyCache;
@@ -433,7 +433,7 @@ impl Queues {
         frame: &Frame,
         now_ms: u64,
     ) {
-        if self.rejected.len() < LETTERS_MAX {
+        if self.rejected.len() < PENDING_DEAD_LETTERS_MAX {
             self.rejected.extend(DeadLetter::rejected(state, envelope, frame, now_ms));
         }
     }

@@ -20,7 +20,7 @@ use self::cursors::Cursors;
 use self::page_client::PageClient;
 use self::replay::ReplayPlanner;
 use self::retention::{Retention, RetentionPlan};
-use crate::feed::{Parts, RingBudget, Start, Subscribe, Watch};
+use crate::feed::{RingBudget, Start, Subscribe, SubscriptionParts, Watch};
 use crate::metrics::Metrics;
 use crate::routing::{Targets, TopologyEditor};
 use crate::shard::command::{Command, CommandSender};
@@ -153,7 +153,7 @@ impl Topics {
         topology: &mut TopologyEditor,
         log: &ShardLog,
         ctx: &Context,
-    ) -> Parts {
+    ) -> SubscriptionParts {
         let (id, _) = topology.add_watch(vhost, &request.patterns);
         let visible = self.cursors.visible();
         let watch =
@@ -162,15 +162,15 @@ impl Topics {
         let cursor = start.after.unwrap_or_else(|| self.cursors.live());
         let (shared, commands) = (Arc::clone(&ctx.shared), self.commands.clone());
         shared.subscriptions.fetch_add(1, Ordering::Relaxed);
-        Parts {
+        SubscriptionParts {
             watch,
             replay: Arc::new(PageClient::new(Arc::clone(&shared), commands.clone())),
             start: start.after.map_or(Start::Live, |cursor| Start::After(cursor.position)),
             lost: start.inexact_cursor.map(|requested| (Some(requested), cursor)),
-            told: log.last_lsn(),
+            reported_to: log.last_lsn(),
             runs: self.cursors.runs().clone(),
             generation: cursor.generation,
-            ended: Box::new(move |id| {
+            on_drop: Box::new(move |id| {
                 shared.subscriptions.fetch_sub(1, Ordering::Relaxed);
                 commands.send(Command::Unsubscribe(id));
             }),

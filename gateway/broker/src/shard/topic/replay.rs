@@ -48,7 +48,7 @@ impl<'a> ReplayPlanner<'a> {
         request: &Subscribe,
         now_ms: u64,
     ) -> StartPosition {
-        let removed_to = self.states(topics).map(|topic| topic.gone_to).max().unwrap_or(Lsn(0));
+        let removed_to = self.states(topics).map(|topic| topic.trimmed_to).max().unwrap_or(Lsn(0));
         // Start after the removed events, unless another topic retains an older one.
         let earliest = removed_to.min(self.before(topics, |topic| topic.entries.first()));
         let mut inexact_cursor = None;
@@ -116,8 +116,8 @@ impl<'a> ReplayPlanner<'a> {
         let (mut removed_to, mut has_new_loss) = (after, false);
         let mut heads = BinaryHeap::new();
         for topic in self.states(topics) {
-            removed_to = removed_to.max(topic.gone_to);
-            has_new_loss |= topic.gone_to > after && topic.gone_at > request.reported;
+            removed_to = removed_to.max(topic.trimmed_to);
+            has_new_loss |= topic.trimmed_to > after && topic.trimmed_at > request.reported;
             heads.extend(head(topic, topic.after(after)));
         }
         if let Some(&Reverse((lsn, ..))) = heads.peek() {
@@ -147,8 +147,8 @@ impl<'a> ReplayPlanner<'a> {
         let page = Page {
             events: Vec::new(),
             complete_to,
-            gone_to: has_new_loss.then_some(removed_to),
-            told: self.log.last_lsn(),
+            trimmed_to: has_new_loss.then_some(removed_to),
+            reported_to: self.log.last_lsn(),
         };
         Some(PageRead { events, page })
     }

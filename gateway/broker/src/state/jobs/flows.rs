@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use crate::record::{JobKey, LINK_BYTES, Need, Ties};
+use crate::record::{Dependency, JobKey, JobLinks, LINK_BYTES};
 use crate::types::job::JobId;
 
 /// The number of copy-on-write partitions shared with snapshots.
 const PARTITIONS: usize = 256;
 
 /// One partition of the table.
-pub(crate) type FlowMap = Arc<BTreeMap<JobKey, Arc<Ties>>>;
+pub(crate) type FlowMap = Arc<BTreeMap<JobKey, Arc<JobLinks>>>;
 
 /// The links of all jobs, with a reverse index.
 #[derive(Debug)]
@@ -32,8 +32,8 @@ impl Default for Flows {
     }
 }
 
-fn bytes_of(ties: &Ties) -> usize {
-    LINK_BYTES + ties.needs.values().map(Need::bytes).sum::<usize>()
+fn bytes_of(links: &JobLinks) -> usize {
+    LINK_BYTES + links.dependencies.values().map(Dependency::bytes).sum::<usize>()
 }
 
 fn partition_of(key: &JobKey) -> usize {
@@ -43,7 +43,7 @@ fn partition_of(key: &JobKey) -> usize {
 }
 
 impl Flows {
-    pub(crate) fn get(&self, key: &JobKey) -> Option<&Arc<Ties>> {
+    pub(crate) fn get(&self, key: &JobKey) -> Option<&Arc<JobLinks>> {
         // Skip hashing in the common case that there are no flows.
         if self.is_empty() {
             return None;
@@ -52,7 +52,7 @@ impl Flows {
     }
 
     /// Returns the jobs with an unresolved dependency on this one.
-    pub(crate) fn needing(&self, key: &JobKey) -> Vec<JobId> {
+    pub(crate) fn dependents_of(&self, key: &JobKey) -> Vec<JobId> {
         if self.is_empty() {
             return Vec::new();
         }
@@ -60,28 +60,33 @@ impl Flows {
     }
 
     /// Replaces a job's links.
-    pub(in crate::state) fn put(&mut self, key: JobKey, ties: Ties) {
+    pub(in crate::state) fn put(&mut self, key: JobKey, links: JobLinks) {
         self.remove(&key);
-        for (id, _) in ties.needs.iter().filter(|(_, need)| !need.is_over) {
+        for (id, _) in links.dependencies.iter().filter(|(_, dependency)| !dependency.is_resolved) {
             self.update_dependents(&key, id, true);
         }
-        self.bytes += bytes_of(&ties);
-        Arc::make_mut(&mut self.maps[partition_of(&key)]).insert(key, Arc::new(ties));
+        self.bytes += bytes_of(&links);
+        Arc::make_mut(&mut self.maps[partition_of(&key)]).insert(key, Arc::new(links));
     }
 
     /// Sets or removes one dependency of a job.
-    pub(in crate::state) fn put_dependency(&mut self, key: &JobKey, id: JobId, need: Option<Need>) {
-        let is_open = need.as_ref().is_some_and(|need| !need.is_over);
+    pub(in crate::state) fn put_dependency(
+        &mut self,
+        key: &JobKey,
+        id: JobId,
+        dependency: Option<Dependency>,
+    ) {
+        let is_open = dependency.as_ref().is_some_and(|dependency| !dependency.is_resolved);
         self.update_dependents(key, &id, is_open);
         let map = Arc::make_mut(&mut self.maps[partition_of(key)]);
         if !map.contains_key(key) {
             self.bytes += LINK_BYTES;
         }
-        let ties = Arc::make_mut(map.entry(key.clone()).or_default());
-        self.bytes += need.as_ref().map_or(0, Need::bytes);
-        let is_present = need.is_some();
-        let previous = ties.put(id, need);
-        ties.is_changed |= !is_present || previous.is_none();
+        let links = Arc::make_mut(map.entry(key.clone()).or_default());
+        self.bytes += dependency.as_ref().map_or(0, Dependency::bytes);
+        let is_present = dependency.is_some();
+        let previous = links.put(id, dependency);
+        links.is_changed |= !is_present || previous.is_none();
         self.bytes -= previous.map_or(0, |previous| previous.bytes());
     }
 
@@ -103,15 +108,16 @@ impl Flows {
 
     /// Drops the child outcomes of a finished job.
     pub(super) fn clear_outcomes(&mut self, key: &JobKey) {
-        let has_outcomes = |ties: &Arc<Ties>| ties.needs.values().any(|need| need.end.is_some());
+        let has_outcomes =
+            |links: &Arc<JobLinks>| links.dependencies.values().any(|dependency| dependency.end.is_some());
         if !self.get(key).is_some_and(has_outcomes) {
             return;
         }
-        if let Some(ties) = Arc::make_mut(&mut self.maps[partition_of(key)]).get_mut(key) {
-            let ties = Arc::make_mut(ties);
-            self.bytes -= bytes_of(ties);
-            ties.needs.values_mut().for_each(|need| need.end = None);
-            self.bytes += bytes_of(ties);
+        if let Some(links) = Arc::make_mut(&mut self.maps[partition_of(key)]).get_mut(key) {
+            let links = Arc::make_mut(links);
+            self.bytes -= bytes_of(links);
+            links.dependencies.values_mut().for_each(|dependency| dependency.end = None);
+            self.bytes += bytes_of(links);
         }
     }
 
@@ -119,9 +125,9 @@ impl Flows {
         if self.get(key).is_none() {
             return;
         }
-        let Some(ties) = Arc::make_mut(&mut self.maps[partition_of(key)]).remove(key) else { return };
-        self.bytes -= bytes_of(&ties);
-        for id in ties.needs.keys() {
+        let Some(links) = Arc::make_mut(&mut self.maps[partition_of(key)]).remove(key) else { return };
+        self.bytes -= bytes_of(&links);
+        for id in links.dependencies.keys() {
             self.update_dependents(key, id, false);
         }
     }

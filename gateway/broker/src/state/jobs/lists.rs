@@ -1,19 +1,19 @@
 //! Ordered views of the jobs of a queue.
 
 use super::{JobEntry, JobOrder, Jobs, PhaseIndex};
-use crate::record::{listed_packed, priority_of_packed};
-use crate::state::Timed;
+use crate::record::{index_fields_of_packed, priority_of_packed};
+use crate::state::TimeIndex;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{JobId, JobPhase};
 
 /// Iterates over the jobs after `after`, or over all of them if `after` is in another phase.
 fn iter_after(
-    index: &Timed,
+    index: &TimeIndex,
     phase: JobPhase,
     after: Option<JobOrder>,
 ) -> impl DoubleEndedIterator<Item = JobOrder> + '_ {
     let after = after.filter(|after| after.0 == phase).map_or((0, 0), |(_, at_ms, seq)| (at_ms, seq + 1));
-    index.from(after).map(move |(at_ms, seq)| (phase, at_ms, seq))
+    index.iter_from(after).map(move |(at_ms, seq)| (phase, at_ms, seq))
 }
 
 impl Jobs {
@@ -45,12 +45,14 @@ impl Jobs {
     }
 
     /// Returns the locations of a queue's jobs whose messages are in the hidden queue.
-    pub(crate) fn places_of_kept(&self, queue: QueueId) -> Vec<(QueueId, Seq)> {
+    pub(crate) fn hidden_locations(&self, queue: QueueId) -> Vec<(QueueId, Seq)> {
         let phases = self.by_queue.get(&queue).into_iter().flat_map(|jobs| &jobs.phases);
         let hidden = phases.filter(|jobs| jobs.queue != queue);
-        let place = |jobs: &PhaseIndex, entry: JobOrder| (jobs.queue, Seq(entry.2));
+        let location = |jobs: &PhaseIndex, entry: JobOrder| (jobs.queue, Seq(entry.2));
         hidden
-            .flat_map(|jobs| iter_after(&jobs.listed, JobPhase::Failed, None).map(|entry| place(jobs, entry)))
+            .flat_map(|jobs| {
+                iter_after(&jobs.listed, JobPhase::Failed, None).map(|entry| location(jobs, entry))
+            })
             .collect()
     }
 
@@ -68,7 +70,8 @@ impl Jobs {
 
     /// Returns the creation time and id of a listed job without decoding the rest.
     pub(crate) fn sort_key(&self, queue: QueueId, (phase, _, seq): JobOrder) -> Option<(u64, JobId)> {
-        let (_, id, listed) = listed_packed(self.packed(self.phase_index(queue, phase)?.queue, seq)?)?;
+        let (_, id, listed) =
+            index_fields_of_packed(self.packed(self.phase_index(queue, phase)?.queue, seq)?)?;
         Some((listed.created_ms, id.into()))
     }
 

@@ -15,13 +15,13 @@ pub(super) type Log = Arc<Vec<JobLogLine>>;
 /// Logs by the position of the job's message.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Logs {
-    by_place: BTreeMap<(QueueId, Seq), Log>,
+    by_location: BTreeMap<(QueueId, Seq), Log>,
     bytes: u64,
 }
 
 impl Logs {
-    pub(crate) fn lines(&self, place: (QueueId, Seq)) -> &[JobLogLine] {
-        self.by_place.get(&place).map_or(&[], |log| log.as_slice())
+    pub(crate) fn lines(&self, location: (QueueId, Seq)) -> &[JobLogLine] {
+        self.by_location.get(&location).map_or(&[], |log| log.as_slice())
     }
 
     /// Memory used by all logs.
@@ -30,29 +30,29 @@ impl Logs {
     }
 
     /// Memory used by one job's log.
-    pub(super) fn bytes_at(&self, place: (QueueId, Seq)) -> u64 {
-        bytes_of(self.lines(place))
+    pub(super) fn bytes_at(&self, location: (QueueId, Seq)) -> u64 {
+        bytes_of(self.lines(location))
     }
 
-    pub(super) fn take(&mut self, place: (QueueId, Seq)) -> Option<Log> {
-        self.by_place.remove(&place).inspect(|log| self.bytes -= bytes_of(log))
+    pub(super) fn take(&mut self, location: (QueueId, Seq)) -> Option<Log> {
+        self.by_location.remove(&location).inspect(|log| self.bytes -= bytes_of(log))
     }
 
     /// Stores the log of a job that has none.
-    pub(super) fn insert(&mut self, place: (QueueId, Seq), log: Log) {
+    pub(super) fn insert(&mut self, location: (QueueId, Seq), log: Log) {
         if !log.is_empty() {
             self.bytes += bytes_of(&log);
-            self.by_place.insert(place, log);
+            self.by_location.insert(location, log);
         }
     }
 
     /// Keeps the newest `keep` lines, then appends `line`.
-    pub(super) fn change(&mut self, place: (QueueId, Seq), keep: u32, line: Option<JobLogLine>) {
-        let mut log = self.take(place).unwrap_or_default();
+    pub(super) fn change(&mut self, location: (QueueId, Seq), keep: u32, line: Option<JobLogLine>) {
+        let mut log = self.take(location).unwrap_or_default();
         let lines = Arc::make_mut(&mut log);
         lines.drain(..lines.len().saturating_sub(keep as usize));
         lines.extend(line);
-        self.insert(place, log);
+        self.insert(location, log);
     }
 }
 

@@ -20,12 +20,14 @@ impl Minutes {
         (0..2).for_each(|outcome| self.earlier[outcome] += earlier[outcome]);
         for minute in minutes {
             match self.recent.back_mut().filter(|newest| newest.minute >= minute.minute) {
-                Some(newest) => (0..2).for_each(|outcome| newest.ended[outcome] += minute.ended[outcome]),
+                Some(newest) => {
+                    (0..2).for_each(|outcome| newest.finished[outcome] += minute.finished[outcome])
+                }
                 None => self.recent.push_back(*minute),
             }
             let first = minute.minute.saturating_sub(JOB_MINUTES_MAX as u64 - 1);
             while let Some(old) = self.recent.pop_front_if(|old| old.minute < first) {
-                (0..2).for_each(|outcome| self.earlier[outcome] += u64::from(old.ended[outcome]));
+                (0..2).for_each(|outcome| self.earlier[outcome] += u64::from(old.finished[outcome]));
             }
         }
     }
@@ -37,8 +39,8 @@ impl Minutes {
 
     /// Returns the history of one outcome (0 for completed, 1 for failed), including the current minute.
     pub(super) fn history(&self, outcome: usize, current: Option<JobMinute>) -> JobHistory {
-        let minutes = self.recent.iter().chain(&current).filter(|minute| minute.ended[outcome] > 0);
-        let sum: u64 = minutes.clone().map(|minute| u64::from(minute.ended[outcome])).sum();
+        let minutes = self.recent.iter().chain(&current).filter(|minute| minute.finished[outcome] > 0);
+        let sum: u64 = minutes.clone().map(|minute| u64::from(minute.finished[outcome])).sum();
         let total = self.earlier[outcome] + sum;
         let newest = minutes.clone().map(|minute| minute.minute).max();
         let Some(newest) = newest else { return JobHistory { total, ..JobHistory::default() } };
@@ -47,7 +49,7 @@ impl Minutes {
         let mut counts = vec![0; length];
         for minute in minutes {
             if let Some(count) = counts.get_mut((newest - minute.minute) as usize) {
-                *count += u64::from(minute.ended[outcome]);
+                *count += u64::from(minute.finished[outcome]);
             }
         }
         JobHistory { total, last_ms: newest * 60_000, minutes: counts }
@@ -59,7 +61,7 @@ mod tests {
     use super::*;
 
     fn minute(minute: u64, completed: u32, failed: u32) -> JobMinute {
-        JobMinute { minute, ended: [completed, failed] }
+        JobMinute { minute, finished: [completed, failed] }
     }
 
     #[test]

@@ -19,12 +19,13 @@ use self::index::Index;
 use self::logs::{Log, Logs};
 use self::minutes::Minutes;
 use super::packed::Packed;
-use super::timed::Timed;
+use super::timed::TimeIndex;
 use crate::record::{
-    JobEntry, JobHome, LogLines, PackedId, PackedJob, SeqSet, home_of_packed, listed_packed, unpack_job,
+    JobEntry, JobHome, LogLines, PackedId, PackedJob, SeqSet, home_of_packed, index_fields_of_packed,
+    unpack_job,
 };
 use crate::types::ids::{QueueId, Seq};
-use crate::types::job::{JobCare, JobLock, JobLogLine, JobMinute, JobPhase, JobRules};
+use crate::types::job::{JobLock, JobLogLine, JobMinute, JobPhase, JobQueuePolicy, JobRules};
 use crate::types::job_group::{JobGroup, JobGroupRules};
 use crate::types::name::Name;
 use crate::types::request::JobHistory;
@@ -55,7 +56,7 @@ impl IndexKeys {
 /// The completed jobs of a vhost.
 #[derive(Debug, Default)]
 struct Completed {
-    by_end: Timed,
+    by_end: TimeIndex,
     /// Size of their records and logs.
     bytes: u64,
 }
@@ -63,13 +64,13 @@ struct Completed {
 /// The job state shared with a snapshot.
 #[derive(Debug, Clone)]
 pub(super) struct FrozenJobs {
-    places: BTreeMap<QueueId, Arc<Packed>>,
+    by_location: BTreeMap<QueueId, Arc<Packed>>,
     homes: Arc<Homes>,
     pub(super) logs: Logs,
     pub(super) obliterated: BTreeSet<QueueId>,
     pub(super) paused: BTreeSet<QueueId>,
     pub(super) rules: BTreeMap<QueueId, JobRules>,
-    pub(super) policies: BTreeMap<QueueId, JobCare>,
+    pub(super) policies: BTreeMap<QueueId, JobQueuePolicy>,
     pub(super) locks: BTreeMap<(QueueId, u64), JobLock>,
     pub(super) groups: BTreeMap<(QueueId, JobGroup), JobGroupRules>,
     pub(super) flows: Vec<FlowMap>,
@@ -80,7 +81,7 @@ pub(super) struct FrozenJobs {
 #[derive(Debug, Default)]
 pub(crate) struct Jobs {
     /// Packed jobs by the location of their messages.
-    places: BTreeMap<QueueId, Arc<Packed>>,
+    by_location: BTreeMap<QueueId, Arc<Packed>>,
     homes: Arc<Homes>,
     ids: Index,
     /// Unfinished jobs that hold a deduplication key.
@@ -94,7 +95,7 @@ pub(crate) struct Jobs {
     /// Only non-default limits are stored.
     rules: BTreeMap<QueueId, JobRules>,
     /// Only non-default policies are stored.
-    policies: BTreeMap<QueueId, JobCare>,
+    policies: BTreeMap<QueueId, JobQueuePolicy>,
     /// Locks by message location.
     locks: BTreeMap<(QueueId, u64), JobLock>,
     /// Only non-default group limits are stored.
@@ -109,9 +110,9 @@ struct PhaseIndex {
     /// The queue that holds the messages.
     queue: QueueId,
     /// Ordered by creation time.
-    listed: Timed,
+    listed: TimeIndex,
     /// Finished jobs, ordered by finish time.
-    ended: Timed,
+    ended: TimeIndex,
 }
 
 /// Jobs of one queue, by phase.
@@ -150,23 +151,23 @@ impl Jobs {
 
     fn find_packed(&self, vhost: &Name, id: PackedId<'_>, hash: u32) -> Option<((QueueId, Seq), &Name)> {
         let mut name = None;
-        let place = self.ids.find(hash, |(queue, seq)| {
+        let location = self.ids.find(hash, |(queue, seq)| {
             let home = self.packed(queue, seq.0).and_then(home_of_packed);
             let home = home.filter(|(_, stored)| *stored == id).and_then(|(home, _)| self.homes.get(&home));
             name = home.filter(|home| home.vhost == *vhost).map(|home| &home.queue);
             name.is_some()
         });
-        place.zip(name)
+        location.zip(name)
     }
 
     fn packed(&self, queue: QueueId, seq: u64) -> Option<&[u8]> {
-        self.places.get(&queue)?.get(seq)
+        self.by_location.get(&queue)?.get(seq)
     }
 
     /// Decodes the job at a message location.
     pub(crate) fn at(&self, queue: QueueId, seq: u64) -> Option<JobEntry> {
         let mut entry = decode(&self.homes, queue, seq, self.packed(queue, seq)?)?;
-        entry.job.logs = self.logs.lines(entry.place).to_vec();
+        entry.job.logs = self.logs.lines(entry.location).to_vec();
         Some(entry)
     }
 
@@ -176,7 +177,7 @@ impl Jobs {
 
     /// Returns whether a job has an attempt timeout, or `None` if the message is not a job.
     pub(crate) fn has_timeout(&self, queue: QueueId, seq: u64) -> Option<bool> {
-        self.packed(queue, seq).and_then(listed_packed).map(|(_, _, listed)| listed.has_timeout)
+        self.packed(queue, seq).and_then(index_fields_of_packed).map(|(_, _, listed)| listed.has_timeout)
     }
 
     /// Returns whether the queue has been used for jobs.
@@ -198,13 +199,14 @@ impl Jobs {
     }
 
     /// Returns whether a message has a job entry or a lock.
-    pub(crate) fn knows(&self, queue: QueueId, seq: u64) -> bool {
+    pub(crate) fn has_job_or_lock(&self, queue: QueueId, seq: u64) -> bool {
         self.is_job(queue, seq) || self.locks.contains_key(&(queue, seq))
     }
 
     /// Returns the locations of jobs and locks whose message is missing.
-    pub(crate) fn lost(&self, exists: impl Fn(QueueId, u64) -> bool) -> Vec<(QueueId, Seq)> {
-        let entries = self.places.iter().flat_map(|(queue, jobs)| jobs.iter().map(|(seq, _)| (*queue, seq)));
+    pub(crate) fn orphans(&self, exists: impl Fn(QueueId, u64) -> bool) -> Vec<(QueueId, Seq)> {
+        let entries =
+            self.by_location.iter().flat_map(|(queue, jobs)| jobs.iter().map(|(seq, _)| (*queue, seq)));
         let entries = entries.chain(self.locks.keys().copied());
         entries.filter(|(queue, seq)| !exists(*queue, *seq)).map(|(queue, seq)| (queue, Seq(seq))).collect()
     }
@@ -217,7 +219,7 @@ impl Jobs {
 
     fn key_location(&self, queue: QueueId, key: &str) -> Option<(QueueId, Seq)> {
         self.keys.find(self.keys.hash((queue.0, key)), |(at, seq)| {
-            let indexed = self.packed(at, seq.0).and_then(listed_packed);
+            let indexed = self.packed(at, seq.0).and_then(index_fields_of_packed);
             indexed.is_some_and(|(home, _, stored)| {
                 home == queue && stored.key.is_some_and(|(stored, _)| stored == key)
             })
@@ -228,7 +230,8 @@ impl Jobs {
     pub(crate) fn surplus(&self, hidden: QueueId, max: usize) -> SeqSet {
         let completed =
             self.completed.get(&hidden).map(|jobs| &jobs.by_end).filter(|entries| entries.len() > max);
-        let oldest = completed.into_iter().flat_map(|entries| entries.from((0, 0)).take(entries.len() - max));
+        let oldest =
+            completed.into_iter().flat_map(|entries| entries.iter_from((0, 0)).take(entries.len() - max));
         SeqSet::from_unsorted(oldest.map(|(_, seq)| Seq(seq)).collect())
     }
 
@@ -250,16 +253,16 @@ impl Jobs {
 
     /// Whether the job at this position is completed.
     pub(crate) fn is_completed(&self, (queue, seq): (QueueId, Seq)) -> bool {
-        let listed = self.packed(queue, seq.0).and_then(listed_packed);
+        let listed = self.packed(queue, seq.0).and_then(index_fields_of_packed);
         listed.is_some_and(|(_, _, listed)| listed.phase == JobPhase::Completed)
     }
 
     /// Applies a `Record::JobLog`.
-    pub(super) fn change_log(&mut self, place: (QueueId, Seq), keep: u32, line: Option<JobLogLine>) {
-        let Some(indexed) = self.index_keys(place) else { return };
+    pub(super) fn change_log(&mut self, location: (QueueId, Seq), keep: u32, line: Option<JobLogLine>) {
+        let Some(indexed) = self.index_keys(location) else { return };
         let before = self.logs.bytes();
-        self.logs.change(place, keep, line);
-        if let Some(completed) = self.completed.get_mut(&place.0).filter(|_| indexed.is_completed()) {
+        self.logs.change(location, keep, line);
+        if let Some(completed) = self.completed.get_mut(&location.0).filter(|_| indexed.is_completed()) {
             completed.bytes = completed.bytes + self.logs.bytes() - before;
         }
     }
@@ -300,15 +303,15 @@ impl Jobs {
     }
 
     /// Returns a queue's stall and dead-letter policy.
-    pub(crate) fn care(&self, queue: QueueId) -> JobCare {
+    pub(crate) fn policy(&self, queue: QueueId) -> JobQueuePolicy {
         self.policies.get(&queue).copied().unwrap_or_default()
     }
 
-    pub(super) fn set_policy(&mut self, queue: QueueId, care: JobCare) {
+    pub(super) fn set_policy(&mut self, queue: QueueId, policy: JobQueuePolicy) {
         self.by_queue.entry(queue).or_default();
-        match care == JobCare::default() {
+        match policy == JobQueuePolicy::default() {
             true => self.policies.remove(&queue),
-            false => self.policies.insert(queue, care),
+            false => self.policies.insert(queue, policy),
         };
     }
 
@@ -317,7 +320,7 @@ impl Jobs {
     }
 
     pub(crate) fn locks(&self) -> impl Iterator<Item = ((QueueId, u64), JobLock)> + '_ {
-        self.locks.iter().map(|(place, lock)| (*place, *lock))
+        self.locks.iter().map(|(location, lock)| (*location, *lock))
     }
 
     /// Sets or clears a job's lock.
@@ -358,46 +361,46 @@ impl Jobs {
     }
 
     fn put_with_log(&mut self, job: PackedJob, new_log: Option<Log>) {
-        let PackedJob { home: names, place, bytes } = job;
-        let Some((home, id, listed)) = listed_packed(&bytes) else { return };
+        let PackedJob { home: names, location, bytes } = job;
+        let Some((home, id, listed)) = index_fields_of_packed(&bytes) else { return };
         if listed.log == LogLines::Inline {
-            let Ok(mut entry) = unpack_job(&bytes, place, |_| Some(&names)) else { return };
+            let Ok(mut entry) = unpack_job(&bytes, location, |_| Some(&names)) else { return };
             let log = Arc::new(std::mem::take(&mut entry.job.logs));
             return self.put_with_log(PackedJob::from(&entry), Some(log));
         }
         let hash = self.ids.hash(id);
-        let previous = self.find_packed(&names.vhost, id, hash).map(|(place, _)| place);
+        let previous = self.find_packed(&names.vhost, id, hash).map(|(location, _)| location);
         let old_log =
             previous.and_then(|old| self.unindex(old)).filter(|_| listed.log == LogLines::Unchanged);
-        if previous != Some(place) {
+        if previous != Some(location) {
             // After a repair, another job may occupy the position.
-            self.unindex(place);
+            self.unindex(location);
         }
         if let Some(log) = new_log.or(old_log) {
-            self.logs.insert(place, log);
+            self.logs.insert(location, log);
         }
-        self.ids.insert(hash, place);
+        self.ids.insert(hash, location);
         if let Some((key, _)) = listed.key.filter(|(_, is_held)| *is_held && listed.phase.is_open()) {
             let hash = self.keys.hash((home.0, key));
             // The newest job takes over the key.
             if let Some(holder) = self.key_location(home, key) {
                 self.keys.remove(hash, holder);
             }
-            self.keys.insert(hash, place);
+            self.keys.insert(hash, location);
         }
         let by_queue = self.by_queue.entry(home).or_default();
         by_queue.version += 1;
         let jobs = &mut by_queue.phases[slot(listed.phase)];
-        jobs.queue = place.0;
-        jobs.listed.insert((listed.created_ms, place.1.0));
+        jobs.queue = location.0;
+        jobs.listed.insert((listed.created_ms, location.1.0));
         if !listed.phase.is_open() {
             if let Some(finished_ms) = listed.finished_ms {
-                jobs.ended.insert((finished_ms, place.1.0));
+                jobs.ended.insert((finished_ms, location.1.0));
             }
             if let (Some(finished_ms), JobPhase::Completed) = (listed.finished_ms, listed.phase) {
-                let completed = self.completed.entry(place.0).or_default();
-                completed.by_end.insert((finished_ms, place.1.0));
-                completed.bytes += bytes.len() as u64 + self.logs.bytes_at(place);
+                let completed = self.completed.entry(location.0).or_default();
+                completed.by_end.insert((finished_ms, location.1.0));
+                completed.bytes += bytes.len() as u64 + self.logs.bytes_at(location);
             }
             if !self.flows.is_empty() {
                 self.flows.clear_outcomes(&(names.vhost.clone(), id.into()));
@@ -406,11 +409,11 @@ impl Jobs {
         if !self.homes.contains_key(&home) {
             Arc::make_mut(&mut self.homes).insert(home, names);
         }
-        Arc::make_mut(self.places.entry(place.0).or_default()).put(place.1.0, &bytes);
+        Arc::make_mut(self.by_location.entry(location.0).or_default()).put(location.1.0, &bytes);
     }
 
     fn index_keys(&self, (queue, seq): (QueueId, Seq)) -> Option<IndexKeys> {
-        let (home, id, listed) = listed_packed(self.packed(queue, seq.0)?)?;
+        let (home, id, listed) = index_fields_of_packed(self.packed(queue, seq.0)?)?;
         Some(IndexKeys {
             home,
             id: self.ids.hash(id),
@@ -422,45 +425,45 @@ impl Jobs {
     }
 
     /// Removes the job at this position from all indexes and returns its log.
-    fn unindex(&mut self, place: (QueueId, Seq)) -> Option<Log> {
-        let indexed = self.index_keys(place)?;
+    fn unindex(&mut self, location: (QueueId, Seq)) -> Option<Log> {
+        let indexed = self.index_keys(location)?;
         if let (true, Some(finished_ms)) = (indexed.is_completed(), indexed.finished_ms) {
-            let bytes = self.record_bytes(place) as u64 + self.logs.bytes_at(place);
-            let completed = self.completed.entry(place.0).or_default();
-            completed.by_end.remove((finished_ms, place.1.0));
+            let bytes = self.record_bytes(location) as u64 + self.logs.bytes_at(location);
+            let completed = self.completed.entry(location.0).or_default();
+            completed.by_end.remove((finished_ms, location.1.0));
             completed.bytes -= bytes;
         }
-        if let Some(places) = self.places.get_mut(&place.0) {
-            let stored = Arc::make_mut(places);
-            stored.remove(place.1.0);
+        if let Some(by_location) = self.by_location.get_mut(&location.0) {
+            let stored = Arc::make_mut(by_location);
+            stored.remove(location.1.0);
             if stored.is_empty() {
-                self.places.remove(&place.0);
+                self.by_location.remove(&location.0);
             }
         }
-        self.ids.remove(indexed.id, place);
+        self.ids.remove(indexed.id, location);
         if let Some(key) = indexed.key {
-            self.keys.remove(key, place);
+            self.keys.remove(key, location);
         }
         if let Some(by_queue) = self.by_queue.get_mut(&indexed.home) {
             by_queue.version += 1;
             let jobs = &mut by_queue.phases[slot(indexed.phase)];
-            jobs.listed.remove((indexed.created_ms, place.1.0));
+            jobs.listed.remove((indexed.created_ms, location.1.0));
             if let Some(finished_ms) = indexed.finished_ms {
-                jobs.ended.remove((finished_ms, place.1.0));
+                jobs.ended.remove((finished_ms, location.1.0));
             }
         }
-        self.logs.take(place)
+        self.logs.take(location)
     }
 
     /// Removes the jobs and locks of a range of messages.
     pub(super) fn remove_range(&mut self, queue: QueueId, first: u64, len: u64) {
         let end = first.saturating_add(len);
-        while let Some((place, _)) = self.locks.range((queue, first)..(queue, end)).next() {
-            let place = *place;
-            self.locks.remove(&place);
+        while let Some((location, _)) = self.locks.range((queue, first)..(queue, end)).next() {
+            let location = *location;
+            self.locks.remove(&location);
         }
         let next = |jobs: &Self, from| {
-            let (seq, _) = jobs.places.get(&queue)?.at_or_after(from).filter(|(seq, _)| *seq < end)?;
+            let (seq, _) = jobs.by_location.get(&queue)?.at_or_after(from).filter(|(seq, _)| *seq < end)?;
             Some(seq)
         };
         let mut from = first;
@@ -478,7 +481,7 @@ impl Jobs {
     /// Removes all jobs and settings of a deleted queue.
     pub(super) fn remove_queue(&mut self, queue: QueueId) {
         self.remove_range(queue, 0, u64::MAX);
-        for (hidden, seq) in self.places_of_kept(queue) {
+        for (hidden, seq) in self.hidden_locations(queue) {
             self.remove_range(hidden, seq.0, 1);
         }
         self.by_queue.remove(&queue);
@@ -499,7 +502,7 @@ impl Jobs {
     }
 
     /// Iterates over the groups that have non-default limits.
-    pub(crate) fn ruled_groups(&self) -> impl ExactSizeIterator<Item = (QueueId, JobGroup)> + '_ {
+    pub(crate) fn groups_with_rules(&self) -> impl ExactSizeIterator<Item = (QueueId, JobGroup)> + '_ {
         self.groups.keys().copied()
     }
 
@@ -512,7 +515,8 @@ impl Jobs {
 
     /// Hashes every entry, in the order of their ids.
     pub(super) fn hash_content(&self, hasher: &mut impl Hasher) {
-        let entries = self.places.iter().flat_map(|(queue, jobs)| jobs.iter().map(|(seq, _)| (*queue, seq)));
+        let entries =
+            self.by_location.iter().flat_map(|(queue, jobs)| jobs.iter().map(|(seq, _)| (*queue, seq)));
         let mut entries: Vec<_> = entries.filter_map(|(queue, seq)| self.at(queue, seq)).collect();
         entries.sort_unstable_by(|a, b| (&a.vhost, &a.job.id).cmp(&(&b.vhost, &b.job.id)));
         for entry in entries {
@@ -524,11 +528,11 @@ impl Jobs {
         for (queue, rules) in &self.rules {
             format!("{queue:?}{rules:?}").hash(hasher);
         }
-        for (queue, care) in &self.policies {
-            format!("{queue:?}{care:?}").hash(hasher);
+        for (queue, policy) in &self.policies {
+            format!("{queue:?}{policy:?}").hash(hasher);
         }
-        for (place, lock) in &self.locks {
-            format!("{place:?}{lock:?}").hash(hasher);
+        for (location, lock) in &self.locks {
+            format!("{location:?}{lock:?}").hash(hasher);
         }
         format!("{:?}", self.groups).hash(hasher);
         self.flows.hash_content(hasher);
@@ -539,8 +543,8 @@ impl Jobs {
     pub(super) fn stored_bytes(&self) -> u64 {
         let lists = self.by_queue.values().flat_map(|jobs| &jobs.phases);
         let lists: u64 = lists.map(|jobs| jobs.listed.stored_bytes() + jobs.ended.stored_bytes()).sum();
-        let places: u64 = self.places.values().map(|places| places.stored_bytes()).sum();
-        places
+        let by_location: u64 = self.by_location.values().map(|by_location| by_location.stored_bytes()).sum();
+        by_location
             + lists
             + self.logs.bytes()
             + self.ids.stored_bytes()
@@ -551,7 +555,7 @@ impl Jobs {
     /// Shares the entries with a snapshot.
     pub(super) fn freeze(&self) -> FrozenJobs {
         FrozenJobs {
-            places: self.places.clone(),
+            by_location: self.by_location.clone(),
             homes: Arc::clone(&self.homes),
             logs: self.logs.clone(),
             obliterated: self.obliterated.clone(),
@@ -569,10 +573,10 @@ impl Jobs {
 impl FrozenJobs {
     /// Returns the first job at or after a location.
     pub(super) fn at_or_after(&self, (queue, seq): (QueueId, u64)) -> Option<PackedJob> {
-        self.places.range(queue..).find_map(|(at, places)| {
-            let (seq, packed) = places.at_or_after(if *at == queue { seq } else { 0 })?;
+        self.by_location.range(queue..).find_map(|(at, by_location)| {
+            let (seq, packed) = by_location.at_or_after(if *at == queue { seq } else { 0 })?;
             let home = self.homes.get(&home_of_packed(packed)?.0)?.clone();
-            Some(PackedJob { home, place: (*at, Seq(seq)), bytes: packed.to_vec() })
+            Some(PackedJob { home, location: (*at, Seq(seq)), bytes: packed.to_vec() })
         })
     }
 }

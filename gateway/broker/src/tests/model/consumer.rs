@@ -8,7 +8,7 @@ use super::{ExpectedEffect, ExpectedReply, Gate, Lease, Message, MessageStatus, 
 use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, ConsumerId, PoolId, RequestId, Seq};
 use crate::types::job::JobId;
-use crate::types::job_group::JobChoice;
+use crate::types::job_group::JobSelector;
 use crate::types::message::{DeathReason, Position};
 use crate::types::name::Name;
 use crate::types::request::{Consume, Credit, Fetch, JobPull};
@@ -77,7 +77,7 @@ impl Waiter {
         self.deadline_ms
     }
 
-    pub(super) fn choice(&self) -> JobChoice {
+    pub(super) fn choice(&self) -> JobSelector {
         self.jobs.as_ref().map(|pull| pull.choice).unwrap_or_default()
     }
 

@@ -11,7 +11,7 @@ use super::eligibility::is_active;
 use super::{Lease, MessageStatus, Model, ModelState, Queue, Seen};
 use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
-use crate::types::job_group::JobChoice;
+use crate::types::job_group::JobSelector;
 use crate::types::message::{Delivery, Position};
 use crate::types::name::Name;
 
@@ -42,7 +42,7 @@ impl Model {
                         && entry.queue == name
                         && self.can_take(*other, *c, entry)
                         && queue.is_none_or(|q| {
-                            !self.next_for(&self.seen_by(q, *other, *c), &JobChoice::default()).is_empty()
+                            !self.next_for(&self.seen_by(q, *other, *c), &JobSelector::default()).is_empty()
                         })
                 };
                 if connection.consumers.iter().any(before) {
@@ -59,7 +59,7 @@ impl Model {
     pub(super) fn find_next(
         &self,
         queue: &Queue,
-        choice: &JobChoice,
+        choice: &JobSelector,
         frame: &Frame,
     ) -> Result<usize, String> {
         let next = self.next_for(queue, choice);
@@ -96,7 +96,7 @@ impl Model {
         if !self.limits_allow_delivery(queue) {
             return Err("the queue is paused or at a limit".to_owned());
         }
-        let choice = JobChoice::default();
+        let choice = JobSelector::default();
         let at = self.find_next(&self.seen_by(queue, id, delivery.consumer), &choice, &delivery.frame)?;
         let message = &queue.messages[at];
         if delivery.envelope != message.delivered_envelope() {
@@ -224,7 +224,8 @@ impl Model {
                 if messages.len() < fetch.max as usize
                     && !timed_out
                     && self.seen_by(queue, id, fetch.consumer).ready_before(self.pass()) > 0
-                    && self.must_deliver_for(&self.seen_by(queue, id, fetch.consumer), &JobChoice::default())
+                    && self
+                        .must_deliver_for(&self.seen_by(queue, id, fetch.consumer), &JobSelector::default())
                     && (messages.is_empty() || !is_cold)
                 {
                     self.undo(before);

@@ -3,7 +3,7 @@
 use super::consumer::Consumer;
 use super::{Model, Queue, Waiter};
 use crate::types::ids::{ConnectionId, ConsumerId};
-use crate::types::job_group::JobChoice;
+use crate::types::job_group::JobSelector;
 
 /// How far a pull may overrun its timeout.
 const PULL_GRACE_MS: u64 = 5;
@@ -76,7 +76,7 @@ impl Model {
             if let Some(waiter) = self.waiters.iter().find(is_starved) {
                 return Err(format!("{name} has ready messages and {waiter:?} waits"));
             }
-            if !self.must_deliver_for(queue, &JobChoice::default()) {
+            if !self.must_deliver_for(queue, &JobSelector::default()) {
                 continue;
             }
             for (id, connection) in &self.connections {
@@ -87,7 +87,7 @@ impl Model {
                 let idle = |(c, entry): &(&ConsumerId, &Consumer)| {
                     entry.incarnation == queue.incarnation
                         && self.can_take(*id, **c, entry)
-                        && self.must_deliver_for(&self.seen_by(queue, *id, **c), &JobChoice::default())
+                        && self.must_deliver_for(&self.seen_by(queue, *id, **c), &JobSelector::default())
                 };
                 if let Some((consumer, _)) = connection.consumers.iter().find(idle) {
                     return Err(format!(

@@ -7,7 +7,7 @@ use super::rig::{
 use crate::schedule::{NewSchedule, Timing};
 use crate::tests::rng::TestRng;
 use crate::types::definition::QueueProperties;
-use crate::types::job::JobTerms;
+use crate::types::job::JobOptions;
 use crate::types::request::{Consume, JobRequest, NewJob, Outcome, Publish, Request};
 
 const MESSAGES: usize = 1500;
@@ -78,7 +78,7 @@ fn delayed_jobs_and_schedules_fire_once_across_kills() {
     let (mut rig, mut rng) = (Rig::new(), TestRng::new(0x5eed_0007));
     let mut peer = rig.connect();
     let mut due: Vec<Option<u64>> = Vec::new();
-    let terms = || JobTerms { remove_on_complete: true, ..super::jobs::options() };
+    let terms = || JobOptions { remove_on_complete: true, ..super::jobs::options() };
     for number in 0..MESSAGES {
         let due_in_ms = 2000 + rng.below(1000);
         due.push(Some(rig.now.wall_ms + due_in_ms));

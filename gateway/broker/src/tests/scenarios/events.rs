@@ -8,7 +8,7 @@ use crate::limits::EVENTS_KEPT_MAX;
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, QueueProperties, QueueSpec,
 };
-use crate::types::event::{AMQ_EVENT, EventKind, Happening, Said, Word};
+use crate::types::event::{AMQ_EVENT, ConnectionEvent, EventKind, SettleDetails, SettleVerb};
 use crate::types::ids::Seq;
 use crate::types::request::{Define, Effect, Outcome, Publish, Query, Reply, Request};
 
@@ -157,10 +157,10 @@ fn protocol_reports_and_settlement_details_appear_in_events() {
     let mut peer = rig.connect();
     drain_events(&mut rig, &mut watcher);
     let reports = [
-        Happening::ChannelOpened(3),
-        Happening::ChannelFlow { channel: 3, active: false },
-        Happening::ChannelClosed(3),
-        Happening::Closing("bye".to_owned()),
+        ConnectionEvent::ChannelOpened(3),
+        ConnectionEvent::ChannelFlow { channel: 3, active: false },
+        ConnectionEvent::ChannelClosed(3),
+        ConnectionEvent::Closing("bye".to_owned()),
     ];
     rig.send(&mut peer, reports.into_iter().map(Request::Report).collect());
     rig.settle();
@@ -169,13 +169,16 @@ fn protocol_reports_and_settlement_details_appear_in_events() {
     rig.put(&mut peer, message("q", "a"));
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();
-    let details = Said { word: Word::Nack, channel: Some(3), tag: Some(77), multiple: true };
+    let details = SettleDetails { word: SettleVerb::Nack, channel: Some(3), tag: Some(77), multiple: true };
     rig.call(&mut peer, Request::SettleAs(settlement(1, &[Seq(1)], Outcome::Reject), details))
         .expect("settled");
     rig.disconnect(peer);
     let failing = rig.connect();
     rig.core.handle(
-        crate::shard::command::Command::ConnectionEvent(failing.id, Happening::Failed("odd byte".to_owned())),
+        crate::shard::command::Command::ConnectionEvent(
+            failing.id,
+            ConnectionEvent::Failed("odd byte".to_owned()),
+        ),
         rig.now,
     );
     rig.disconnect(failing);
@@ -244,7 +247,7 @@ fn expiry_emits_an_event_and_recent_events_can_be_queried() {
     let count = EVENTS_KEPT_MAX as u32 + 5;
     for first in (0..count).step_by(500) {
         let reports = (first..count.min(first + 500))
-            .map(|channel| Request::Report(Happening::ChannelFlow { channel, active: true }));
+            .map(|channel| Request::Report(ConnectionEvent::ChannelFlow { channel, active: true }));
         rig.send(&mut watcher, reports.collect());
         rig.settle();
     }

@@ -8,8 +8,8 @@ use super::rig::{Peer, Rig, consumer, message, queue, seq, settlement};
 use crate::clock::Now;
 use crate::limits::Limits;
 use crate::shard::command::Command;
+use crate::types::blocking::BlockedReason;
 use crate::types::definition::QueueProperties;
-use crate::types::hold::Hold;
 use crate::types::ids::Seq;
 use crate::types::request::{Effect, Outcome, Request};
 
@@ -38,16 +38,16 @@ fn low_disk_space_blocks_publishers_with_hysteresis() {
     let (mut rig, mut peer) = rig(Limits { disk_free_min_bytes: 1000, ..Limits::default() });
     report_free_space(&mut rig, None);
     report_free_space(&mut rig, Some(1000));
-    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.closed_for()), (vec![], None));
+    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.blocked_reason()), (vec![], None));
     report_free_space(&mut rig, Some(999));
     assert_eq!(
-        (blocked_notices(&mut peer), rig.shared().gate.closed_for()),
-        (vec![true], Some(Hold::DiskLow))
+        (blocked_notices(&mut peer), rig.shared().gate.blocked_reason()),
+        (vec![true], Some(BlockedReason::DiskLow))
     );
     report_free_space(&mut rig, Some(1249));
     assert!(blocked_notices(&mut peer).is_empty(), "still below the resume threshold");
     report_free_space(&mut rig, Some(1250));
-    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.closed_for()), (vec![false], None));
+    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.blocked_reason()), (vec![false], None));
     let metrics = &rig.shared().metrics;
     assert_eq!(
         (metrics.holds.load(Ordering::Relaxed), metrics.held_disk_low.load(Ordering::Relaxed)),
@@ -59,15 +59,15 @@ fn low_disk_space_blocks_publishers_with_hysteresis() {
 fn full_index_blocks_publishers_until_consumers_drain_it() {
     let (mut rig, mut peer) = rig(Limits { index_bytes_max: 100_000, ..Limits::default() });
     let mut n = 1;
-    while rig.shared().gate.closed_for().is_none() {
+    while rig.shared().gate.blocked_reason().is_none() {
         rig.put(&mut peer, message("q", "a"));
         n += 1;
         report_free_space(&mut rig, None);
         assert!(n < 10_000, "the index has no limit");
     }
     assert_eq!(
-        (blocked_notices(&mut peer), rig.shared().gate.closed_for()),
-        (vec![true], Some(Hold::IndexMemory))
+        (blocked_notices(&mut peer), rig.shared().gate.blocked_reason()),
+        (vec![true], Some(BlockedReason::IndexMemory))
     );
     let index = rig.shared().metrics.index_bytes.load(Ordering::Relaxed);
     assert!((100_001..200_000).contains(&index), "{index} bytes for {n} messages");
@@ -78,7 +78,7 @@ fn full_index_blocks_publishers_until_consumers_drain_it() {
     assert_eq!(held.len(), n, "consumers are not blocked");
     rig.call(&mut worker, Request::Settle(settlement(1, &held, Outcome::Ack))).expect("settled");
     report_free_space(&mut rig, None);
-    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.closed_for()), (vec![false], None));
+    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.blocked_reason()), (vec![false], None));
 }
 
 #[test]
@@ -90,15 +90,15 @@ fn write_backlog_blocks_publishers_until_it_halves() {
         rig.pass();
     }
     assert_eq!(
-        (blocked_notices(&mut peer), rig.shared().gate.closed_for()),
-        (vec![true], Some(Hold::LogQueue))
+        (blocked_notices(&mut peer), rig.shared().gate.blocked_reason()),
+        (vec![true], Some(BlockedReason::LogQueue))
     );
     rig.store.release(1);
     rig.pass();
     rig.pass();
     assert!(blocked_notices(&mut peer).is_empty(), "more than half still waits");
     rig.settle();
-    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.closed_for()), (vec![false], None));
+    assert_eq!((blocked_notices(&mut peer), rig.shared().gate.blocked_reason()), (vec![false], None));
     assert_eq!(rig.shared().metrics.log_queue_bytes.load(Ordering::Relaxed), 0);
 }
 

@@ -8,8 +8,8 @@ use super::jobs::{
 };
 use super::rig::{Peer, Rig, frame, name};
 use crate::types::error::BrokerError;
-use crate::types::flow::{ChildDeath, ChildOutcome, NewTies};
-use crate::types::job::{JobId, JobState, JobTerms};
+use crate::types::flow::{ChildFailurePolicy, ChildOutcome, NewDependencies};
+use crate::types::job::{JobId, JobOptions, JobState};
 use crate::types::request::{JobChange, JobError, JobReply, JobRequest, NewJob, Request};
 
 fn job_ids(names: &[&str]) -> Vec<JobId> {
@@ -19,20 +19,24 @@ fn job_ids(names: &[&str]) -> Vec<JobId> {
 /// Creates a job that waits for its children.
 fn parent(id: &str, children: &[&str]) -> NewJob {
     NewJob {
-        ties: NewTies { needs: job_ids(children), children: job_ids(children), ..NewTies::default() },
+        ties: NewDependencies {
+            needs: job_ids(children),
+            children: job_ids(children),
+            ..NewDependencies::default()
+        },
         ..new_job(id)
     }
 }
 
 /// Creates a child with a single attempt.
-fn child(id: &str, parent_id: &str, on_death: ChildDeath) -> NewJob {
-    let ties = NewTies {
+fn child(id: &str, parent_id: &str, on_death: ChildFailurePolicy) -> NewJob {
+    let ties = NewDependencies {
         parent: Some(parent_id.into()),
         parent_queue: Some(name("q")),
         on_death,
-        ..NewTies::default()
+        ..NewDependencies::default()
     };
-    NewJob { ties, terms: JobTerms { max_attempts: 1, ..options() }, ..new_job(id) }
+    NewJob { ties, terms: JobOptions { max_attempts: 1, ..options() }, ..new_job(id) }
 }
 
 fn push_flow(rig: &mut Rig, peer: &mut Peer, jobs: Vec<NewJob>) {
@@ -80,10 +84,10 @@ fn result(id: &str) -> (String, ChildOutcome) {
 #[test]
 fn parent_becomes_ready_with_the_results_of_its_children() {
     let (mut rig, mut peer) = setup();
-    let ephemeral = child("b", "p", ChildDeath::Unheard);
+    let ephemeral = child("b", "p", ChildFailurePolicy::Unheard);
     let ephemeral =
-        NewJob { terms: JobTerms { remove_on_complete: true, ..ephemeral.terms.clone() }, ..ephemeral };
-    let flow = vec![parent("p", &["a", "b"]), child("a", "p", ChildDeath::Unheard), ephemeral];
+        NewJob { terms: JobOptions { remove_on_complete: true, ..ephemeral.terms.clone() }, ..ephemeral };
+    let flow = vec![parent("p", &["a", "b"]), child("a", "p", ChildFailurePolicy::Unheard), ephemeral];
     push_flow(&mut rig, &mut peer, flow);
     assert_eq!(state(&mut rig, &mut peer, "p"), Some(JobState::Dependent));
     assert_eq!((counts(&mut rig, &mut peer).dependent, counts(&mut rig, &mut peer).waiting), (1, 2));
@@ -110,11 +114,19 @@ fn parent_becomes_ready_with_the_results_of_its_children() {
 fn child_failure_affects_the_parent_according_to_its_policy() {
     let boom = || "boom".into();
     let cases = [
-        (ChildDeath::Unheard, JobState::Dependent, vec![]),
-        (ChildDeath::FailsParent, JobState::Failed, vec![]),
-        (ChildDeath::FreesParent, JobState::Waiting, vec![("a".to_owned(), ChildOutcome::Death(boom()))]),
-        (ChildDeath::Excused, JobState::Dependent, vec![("a".to_owned(), ChildOutcome::Excused(boom()))]),
-        (ChildDeath::Forgotten, JobState::Dependent, vec![]),
+        (ChildFailurePolicy::Unheard, JobState::Dependent, vec![]),
+        (ChildFailurePolicy::FailsParent, JobState::Failed, vec![]),
+        (
+            ChildFailurePolicy::FreesParent,
+            JobState::Waiting,
+            vec![("a".to_owned(), ChildOutcome::Death(boom()))],
+        ),
+        (
+            ChildFailurePolicy::Excused,
+            JobState::Dependent,
+            vec![("a".to_owned(), ChildOutcome::Excused(boom()))],
+        ),
+        (ChildFailurePolicy::Forgotten, JobState::Dependent, vec![]),
     ];
     for (on_death, expected_state, expected_outcomes) in cases {
         let (mut rig, mut peer) = setup();
@@ -126,8 +138,8 @@ fn child_failure_affects_the_parent_according_to_its_policy() {
         assert_eq!(outcomes(&mut rig, &mut peer, "p"), expected_outcomes, "{on_death:?}");
         call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("b", jobs[1].token)])).expect("acked");
         let last = match on_death {
-            ChildDeath::Unheard => JobState::Dependent,
-            ChildDeath::FailsParent => JobState::Failed,
+            ChildFailurePolicy::Unheard => JobState::Dependent,
+            ChildFailurePolicy::FailsParent => JobState::Failed,
             _ => JobState::Waiting,
         };
         assert_eq!(state(&mut rig, &mut peer, "p"), Some(last), "{on_death:?}");
@@ -138,17 +150,17 @@ fn child_failure_affects_the_parent_according_to_its_policy() {
 #[test]
 fn failure_propagates_up_a_deep_flow() {
     let (mut rig, mut peer) = setup();
-    let ties = |parent_id: &str, children: &[&str]| NewTies {
+    let ties = |parent_id: &str, children: &[&str]| NewDependencies {
         needs: job_ids(children),
         children: job_ids(children),
-        ..child("", parent_id, ChildDeath::FailsParent).ties
+        ..child("", parent_id, ChildFailurePolicy::FailsParent).ties
     };
     let mut flow = vec![parent("0", &["1"])];
     flow.extend((1..500).map(|n| {
         let (parent_id, next) = ((n - 1).to_string(), (n + 1).to_string());
         NewJob { ties: ties(&parent_id, &[&next]), ..new_job(&n.to_string()) }
     }));
-    flow.push(child("500", "499", ChildDeath::FailsParent));
+    flow.push(child("500", "499", ChildFailurePolicy::FailsParent));
     push_flow(&mut rig, &mut peer, flow);
     assert_eq!(work(&mut rig, &mut peer, &["500"]), ["500"]);
     assert_eq!(state(&mut rig, &mut peer, "0"), Some(JobState::Failed));
@@ -186,8 +198,8 @@ fn flow_is_atomic_across_a_crash() {
         let (mut rig, mut peer) = setup();
         rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::Counts(name("q"))))]);
         let flow = vec![
-            child("a", "p", ChildDeath::Unheard),
-            child("b", "p", ChildDeath::Unheard),
+            child("a", "p", ChildFailurePolicy::Unheard),
+            child("b", "p", ChildFailurePolicy::Unheard),
             parent("p", &["a", "b"]),
         ];
         rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::PushFlow(flow)))]);
@@ -212,9 +224,9 @@ fn flow_is_atomic_across_a_crash() {
 fn completing_a_child_and_resuming_its_parent_are_atomic() {
     for blocks in 0..6 {
         let (mut rig, mut peer) = setup();
-        let ephemeral = child("a", "p", ChildDeath::Unheard);
+        let ephemeral = child("a", "p", ChildFailurePolicy::Unheard);
         let ephemeral =
-            NewJob { terms: JobTerms { remove_on_complete: true, ..ephemeral.terms.clone() }, ..ephemeral };
+            NewJob { terms: JobOptions { remove_on_complete: true, ..ephemeral.terms.clone() }, ..ephemeral };
         push_flow(&mut rig, &mut peer, vec![ephemeral, parent("p", &["a"])]);
         let job = pull(&mut rig, &mut peer).remove(0);
         rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::Ack(vec![ack("a", job.token)])))]);
@@ -237,16 +249,16 @@ fn completing_a_child_and_resuming_its_parent_are_atomic() {
 fn late_child_suspends_its_parent() {
     let (mut rig, mut peer) = setup();
     push(&mut rig, &mut peer, vec![new_job("p")]);
-    push(&mut rig, &mut peer, vec![child("a", "p", ChildDeath::Unheard)]);
+    push(&mut rig, &mut peer, vec![child("a", "p", ChildFailurePolicy::Unheard)]);
     assert_eq!(state(&mut rig, &mut peer, "p"), Some(JobState::Dependent));
     let ties = get(&mut rig, &mut peer, "p").ties.expect("has links");
     assert_eq!((ties.children, ties.is_changed), (job_ids(&["a"]), true));
     assert_eq!(work(&mut rig, &mut peer, &[]), ["a"]);
     assert_eq!(work(&mut rig, &mut peer, &[]), ["p"]);
     let refuse = |rig: &mut Rig, peer: &mut Peer, job| call(rig, peer, JobRequest::Push(vec![job])).err();
-    let late = refuse(&mut rig, &mut peer, child("b", "p", ChildDeath::Unheard));
+    let late = refuse(&mut rig, &mut peer, child("b", "p", ChildFailurePolicy::Unheard));
     assert_eq!(late, Some(BrokerError::Job(JobError::NotLinkable("p".into()))));
-    let orphan = refuse(&mut rig, &mut peer, child("b", "nobody", ChildDeath::Unheard));
+    let orphan = refuse(&mut rig, &mut peer, child("b", "nobody", ChildFailurePolicy::Unheard));
     assert_eq!(orphan, Some(BrokerError::Job(JobError::NoParent("nobody".into()))));
     assert_replay_matches(&mut rig);
 }
@@ -256,10 +268,10 @@ fn parent_can_be_pushed_after_its_children_finish() {
     let (mut rig, mut peer) = setup();
     let early = |id: &str, on_death| {
         let early = child(id, "pending", on_death);
-        let terms = JobTerms { remove_on_complete: true, ..early.terms };
-        NewJob { ties: NewTies { parent_queue: None, ..early.ties }, terms, ..new_job(id) }
+        let terms = JobOptions { remove_on_complete: true, ..early.terms };
+        NewJob { ties: NewDependencies { parent_queue: None, ..early.ties }, terms, ..new_job(id) }
     };
-    let early = vec![early("a", ChildDeath::Unheard), early("b", ChildDeath::Excused)];
+    let early = vec![early("a", ChildFailurePolicy::Unheard), early("b", ChildFailurePolicy::Excused)];
     push(&mut rig, &mut peer, early);
     assert_eq!(work(&mut rig, &mut peer, &["b"]), ["a", "b"]);
     push(&mut rig, &mut peer, vec![parent("p", &["a", "b"])]);
@@ -283,8 +295,8 @@ fn parent_can_be_pushed_after_its_children_finish() {
 fn parent_does_not_wait_for_a_detached_child() {
     let (mut rig, mut peer) = setup();
     let flow = vec![
-        child("a", "p", ChildDeath::Unheard),
-        child("b", "p", ChildDeath::Unheard),
+        child("a", "p", ChildFailurePolicy::Unheard),
+        child("b", "p", ChildFailurePolicy::Unheard),
         parent("p", &["a", "b"]),
     ];
     push_flow(&mut rig, &mut peer, flow);
@@ -311,7 +323,7 @@ fn active_job_can_wait_for_new_children() {
     push(
         &mut rig,
         &mut peer,
-        vec![child("a", "p", ChildDeath::Unheard), child("b", "p", ChildDeath::Unheard)],
+        vec![child("a", "p", ChildFailurePolicy::Unheard), child("b", "p", ChildFailurePolicy::Unheard)],
     );
     call(&mut rig, &mut peer, JobRequest::RemoveChildren("other".into())).expect("nothing to do");
     assert_eq!(work(&mut rig, &mut peer, &[]), ["a", "b"]);
@@ -322,7 +334,8 @@ fn active_job_can_wait_for_new_children() {
 #[test]
 fn parent_is_retried_when_its_lock_expires_with_that_of_a_failing_child() {
     let (mut rig, mut peer) = setup();
-    let children = [child("a", "p", ChildDeath::FreesParent), child("b", "p", ChildDeath::FailsParent)];
+    let children =
+        [child("a", "p", ChildFailurePolicy::FreesParent), child("b", "p", ChildFailurePolicy::FailsParent)];
     push_flow(&mut rig, &mut peer, [vec![parent("p", &["a", "b"])], children.to_vec()].concat());
     let token = pull_with(&mut rig, &mut peer, 1, Some(1000))[0].token;
     call(&mut rig, &mut peer, fail("a", token)).expect("failed");
@@ -339,8 +352,8 @@ fn parent_is_retried_when_its_lock_expires_with_that_of_a_failing_child() {
 fn remove_children_and_obliterate_clean_up_a_flow() {
     let (mut rig, mut peer) = setup();
     let flow = vec![
-        child("a", "p", ChildDeath::Unheard),
-        child("b", "p", ChildDeath::Unheard),
+        child("a", "p", ChildFailurePolicy::Unheard),
+        child("b", "p", ChildFailurePolicy::Unheard),
         parent("p", &["a", "b"]),
     ];
     push_flow(&mut rig, &mut peer, flow);
@@ -357,8 +370,8 @@ fn remove_children_and_obliterate_clean_up_a_flow() {
 fn snapshot_preserves_a_flow() {
     let (mut rig, mut peer) = setup();
     let flow = vec![
-        child("a", "p", ChildDeath::Excused),
-        child("b", "p", ChildDeath::Unheard),
+        child("a", "p", ChildFailurePolicy::Excused),
+        child("b", "p", ChildFailurePolicy::Unheard),
         parent("p", &["a", "b"]),
     ];
     push_flow(&mut rig, &mut peer, flow);

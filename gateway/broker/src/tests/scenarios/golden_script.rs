@@ -7,17 +7,17 @@ use super::rig::{Rig, frame, name};
 use crate::record::{Body, FeedRecord, PackedJob, Record, SeqSet, Settled};
 use crate::schedule::{NewSchedule, Schedule, Timing};
 use crate::shard::queue::JOB_ARCHIVE_QUEUE;
-use crate::state::{JobEntry, Need, OPEN_BLOCK, Ties};
+use crate::state::{Dependency, JobEntry, JobLinks, OPEN_BLOCK};
 use crate::types::definition::{
     BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HeaderValue, PriorityMode, QueueProperties,
     QueueSpec, TopicSpec,
 };
-use crate::types::flow::{ChildDeath, ChildOutcome};
+use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::group::{Distribution, GroupSpec, KeySource};
 use crate::types::ids::{Offset, QueueId, Seq, Token, TopicId};
 use crate::types::job::{
-    Job, JobBackoff, JobCare, JobFailure, JobGrowth, JobLock, JobLogLine, JobMinute, JobPhase, JobRate,
-    JobReason, JobRules, JobState, JobStep, JobTerms, JobUnique,
+    BackoffStrategy, Job, JobBackoff, JobFailure, JobLock, JobLogLine, JobMinute, JobOptions, JobPhase,
+    JobQueuePolicy, JobRate, JobReason, JobRules, JobState, JobStep, JobUnique,
 };
 use crate::types::job_group::{JobGroup, JobGroupRules};
 use crate::types::kv::ScopedKey;
@@ -118,25 +118,25 @@ impl Script {
             until_ms: Some(NOW_MS + 9000),
         };
         self.log(Record::JobGroup { queue: jobs, group: JobGroup::named("red"), rules });
-        let mut ties = Ties::default();
-        ties.on_death = ChildDeath::FailsParent;
+        let mut ties = JobLinks::default();
+        ties.on_death = ChildFailurePolicy::FailsParent;
         ties.parent = Some(("job-1".into(), Some(name("jobs"))));
-        self.log(Record::JobTies { key: (vhost.clone(), "job-2".into()), ties: Box::new(ties) });
+        self.log(Record::JobLinks { key: (vhost.clone(), "job-2".into()), links: Box::new(ties) });
         let end = Some((name("jobs"), ChildOutcome::Result(bytes::Bytes::from_static(b"\xc3"))));
-        let need = Need { number: 0, is_child: true, is_awaited: true, is_over: true, end };
-        self.log(Record::JobTies { key: (vhost.clone(), "job-1".into()), ties: Box::default() });
+        let need = Dependency { number: 0, is_child: true, is_awaited: true, is_resolved: true, end };
+        self.log(Record::JobLinks { key: (vhost.clone(), "job-1".into()), links: Box::default() });
         let key = (vhost.clone(), "job-1".into());
-        self.log(Record::JobNeed { key, whom: "job-2".into(), need: Some(Box::new(need)) });
-        let minutes = vec![JobMinute { minute: NOW_MS / 60_000, ended: [2, 1] }];
+        self.log(Record::JobDependency { key, target: "job-2".into(), dependency: Some(Box::new(need)) });
+        let minutes = vec![JobMinute { minute: NOW_MS / 60_000, finished: [2, 1] }];
         self.log(Record::JobMinutes { queue: jobs, earlier: [40, 3], minutes });
     }
 
     fn job(&mut self, home: QueueId, place: (QueueId, Seq), job: Job) {
-        self.log(Record::Job(PackedJob::from(&JobEntry { vhost: name("/"), home, place, job })));
+        self.log(Record::Job(PackedJob::from(&JobEntry { vhost: name("/"), home, location: place, job })));
     }
 }
 
-fn terms(key: Option<&str>) -> JobTerms {
+fn terms(key: Option<&str>) -> JobOptions {
     let unique = key.map(|key| JobUnique {
         key: key.into(),
         until_ms: Some(NOW_MS + 60_000),
@@ -144,14 +144,14 @@ fn terms(key: Option<&str>) -> JobTerms {
         extend: true,
         replace: false,
     });
-    JobTerms {
+    JobOptions {
         priority: -7,
-        backoff: JobBackoff { delay_ms: 1000, growth: JobGrowth::Exponential },
+        backoff: JobBackoff { delay_ms: 1000, growth: BackoffStrategy::Exponential },
         ttl_ms: Some(86_400_000),
         stall_ms: Some(30_000),
         remove_on_fail: true,
         unique,
-        ..JobTerms::default()
+        ..JobOptions::default()
     }
 }
 
@@ -322,7 +322,7 @@ pub(super) fn first(s: &mut Script) {
     let readers = s.group(news, sticky, 0);
     let left = s.group(news, GroupSpec::new(name("news"), name("left")), 5);
     s.log(Record::SeekGroup { id: left, floor: 1 });
-    s.log(Record::SettleGroup { id: readers, how: Settled::Acked, offsets: seqs(&[Seq(0), Seq(3)]) });
+    s.log(Record::SettleGroup { id: readers, outcome: Settled::Acked, offsets: seqs(&[Seq(0), Seq(3)]) });
     s.log(Record::FailGroup { id: readers, failed: vec![(1, 0), (2, NOW_MS + 1000)] });
     s.log(Record::Delivered { queue: readers, upto: Seq(3) });
 
@@ -334,16 +334,19 @@ pub(super) fn first(s: &mut Script) {
     s.job(jobs, (ended, dying), Job { phase: JobPhase::Failed, ..completed("job-3") });
     let rate = JobRate { max: 10, per_ms: 1000, until_ms: None };
     s.log(Record::JobRules { queue: jobs, rules: JobRules { rate: Some(rate), concurrency: Some(4) } });
-    s.log(Record::JobCare { queue: jobs, care: JobCare { revives: true, ..JobCare::default() } });
+    s.log(Record::JobQueuePolicy {
+        queue: jobs,
+        policy: JobQueuePolicy { revives: true, ..JobQueuePolicy::default() },
+    });
     s.log(Record::PauseJobs { queue: jobs, paused: true });
-    let lock = JobLock { token: Token(77), began_ms: NOW_MS, heard_ms: NOW_MS + 1, lock_ms: 30_000 };
+    let lock = JobLock { token: Token(77), started_ms: NOW_MS, renewed_ms: NOW_MS + 1, lock_ms: 30_000 };
     s.log(Record::JobLock { queue: jobs, seq: job, lock: Some(lock) });
     s.log(schedule(
         "daily",
         Timing::Pattern { text: "0 3 * * *".into(), zone: Some("Europe/Berlin".into()) },
     ));
     s.log(schedule("gone", Timing::Every(1000)));
-    s.log(Record::ScheduleGone { key: (vhost.clone(), "gone".into()) });
+    s.log(Record::DeleteSchedule { key: (vhost.clone(), "gone".into()) });
     s.flow(jobs, &vhost);
     s.end_block();
     s.snapshot();
@@ -380,13 +383,13 @@ pub(super) fn second(s: &mut Script) {
     first(s);
     s.log(Record::Feed(FeedRecord::Unretained(Some((name("/"), name("live"))), s.0.core.log().open_lsn())));
     let entry = s.0.core.durable().jobs.get(&name("/"), "job-2").expect("the job exists");
-    let (queue, seq) = entry.place;
+    let (queue, seq) = entry.location;
     let line = Some(JobLogLine { at_ms: NOW_MS, level: 2, text: "appended".into() });
     s.log(Record::JobLog { queue, seq, keep: 99, line });
-    s.log(Record::Job(PackedJob::at(entry.place, &entry, &entry.job)));
-    let mut ties = Ties::new(Some(("job-1".into(), None)), ChildDeath::FailsParent);
+    s.log(Record::Job(PackedJob::at(entry.location, &entry, &entry.job)));
+    let mut ties = JobLinks::new(Some(("job-1".into(), None)), ChildFailurePolicy::FailsParent);
     ties.authorized_queue = Some(name("jobs"));
-    s.log(Record::JobTies { key: (name("/"), "job-3".into()), ties: Box::new(ties) });
+    s.log(Record::JobLinks { key: (name("/"), "job-3".into()), links: Box::new(ties) });
     let topic = s.0.core.durable().topics().next().expect("a topic exists");
     let (id, spec) = (topic.id, topic.spec.clone());
     s.log(Record::DeclareTopic { id, spec });

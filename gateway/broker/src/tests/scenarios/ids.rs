@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::groups::{declare, event, group, join, member};
 use super::rig::{Peer, Rig, consumer, info, message, name, queue, seq, text};
 use crate::shard::log::recovery::load_pages;
-use crate::state::{Export, have_ids};
+use crate::state::{Export, limit_ids};
 use crate::types::definition::QueueProperties;
 use crate::types::error::BrokerError;
 use crate::types::ids::Offset;
@@ -26,7 +26,7 @@ fn check(rig: &Rig) {
 
 #[test]
 fn reused_queue_ids_do_not_repeat_sequence_numbers() {
-    let _guard = have_ids(4);
+    let _guard = limit_ids(4);
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let mut seen = BTreeSet::new();
@@ -68,7 +68,7 @@ fn reused_queue_ids_do_not_repeat_sequence_numbers() {
 
 #[test]
 fn reused_topic_ids_do_not_repeat_offsets() {
-    let _guard = have_ids(3);
+    let _guard = limit_ids(3);
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let mut seen = BTreeSet::new();
@@ -98,7 +98,7 @@ fn reused_topic_ids_do_not_repeat_offsets() {
 
 #[test]
 fn stale_route_does_not_reach_a_queue_that_reuses_the_id() {
-    let _guard = have_ids(1);
+    let _guard = limit_ids(1);
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("old", QueueProperties::default())).expect("declared");

@@ -8,7 +8,7 @@ use crate::limits::SLICE_MESSAGES_MAX;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::BrokerError;
 use crate::types::ids::ConsumerId;
-use crate::types::job::{JobState, JobTerms};
+use crate::types::job::{JobOptions, JobState};
 use crate::types::message::DeathReason;
 use crate::types::request::{
     Define, JobList, JobPull, JobReply, JobRequest, NewJob, Publish, Reply, Request,
@@ -168,7 +168,7 @@ fn job_of_a_transient_message_is_lost_on_restart() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobTerms { priority: 9, ..options() }, ..new_job("stays") }],
+        vec![NewJob { terms: JobOptions { priority: 9, ..options() }, ..new_job("stays") }],
     );
     let transient = Publish { persistent: false, ..Publish::new(name(""), name("q"), frame("passing")) };
     rig.put(&mut peer, transient);
@@ -253,7 +253,7 @@ fn transient_queue_can_be_counted_and_drained() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobTerms { priority: 7, ..options() }, ..new_job("other") }],
+        vec![NewJob { terms: JobOptions { priority: 7, ..options() }, ..new_job("other") }],
     );
     for text in ["a", "b"] {
         rig.put(&mut peer, message("volatile", text));

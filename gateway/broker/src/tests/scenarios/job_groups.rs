@@ -4,8 +4,8 @@ use super::jobs::{ack, assert_replay_matches, call, ids, new_job, options, push,
 use super::rig::{Peer, Rig, name};
 use crate::limits::Limits;
 use crate::types::ids::ConsumerId;
-use crate::types::job::JobTerms;
-use crate::types::job_group::{JobChoice, JobGroup, JobGroupChange, JobGroupInfo, JobSource, NewGroup};
+use crate::types::job::JobOptions;
+use crate::types::job_group::{JobGroup, JobGroupChange, JobGroupInfo, JobSelector, JobSource, NewGroup};
 use crate::types::request::{Effect, JobInfo, JobPull, JobReply, JobRequest, NewJob, Reply, Request};
 
 /// Creates a job whose group is the first character of its id. A leading `-` means no group.
@@ -18,13 +18,13 @@ fn jobs(rig: &mut Rig, peer: &mut Peer, ids: &[&str]) {
     push(rig, peer, ids.iter().map(|id| job(id)).collect());
 }
 
-fn request(max: u32, wait_ms: u64, choice: JobChoice) -> Request {
+fn request(max: u32, wait_ms: u64, choice: JobSelector) -> Request {
     let (consumer, queue) = (ConsumerId(7), name("q"));
     let pull = JobPull { consumer, queue, max, wait_ms, lock_ms: Some(30_000), detach: false, choice };
     Request::Job(Box::new(JobRequest::Pull(pull)))
 }
 
-fn pull(rig: &mut Rig, peer: &mut Peer, max: u32, choice: JobChoice) -> Vec<JobInfo> {
+fn pull(rig: &mut Rig, peer: &mut Peer, max: u32, choice: JobSelector) -> Vec<JobInfo> {
     match rig.call(peer, request(max, 0, choice)) {
         Ok(Reply::Job(JobReply::Pulled(jobs))) => jobs,
         other => panic!("{other:?}"),
@@ -60,9 +60,9 @@ fn pulled_ids(peer: &mut Peer) -> Vec<String> {
 fn groups_are_served_round_robin_after_ungrouped_jobs() {
     let (mut rig, mut peer) = setup();
     jobs(&mut rig, &mut peer, &["a1", "a2", "a3", "b1", "b2", "-1"]);
-    let urgent = NewJob { terms: JobTerms { priority: 2, ..options() }, ..job("b0") };
+    let urgent = NewJob { terms: JobOptions { priority: 2, ..options() }, ..job("b0") };
     push(&mut rig, &mut peer, vec![urgent]);
-    let received = pull(&mut rig, &mut peer, 10, JobChoice::default());
+    let received = pull(&mut rig, &mut peer, 10, JobSelector::default());
     assert_eq!(ids(&received), ["-1", "a1", "b1", "a2", "b2", "a3", "b0"], "the lowest priority goes first");
     assert_replay_matches(&mut rig);
 }
@@ -78,8 +78,8 @@ fn paused_group_does_not_block_others() {
     let mut rig = Rig::on(&store, now);
     let mut peer = rig.connect();
     assert!(info(&mut rig, &mut peer, "a").rules.is_paused, "it survives a restart");
-    rig.send(&mut peer, vec![request(10, 60_000, JobChoice::default())]);
-    rig.send(&mut peer, vec![request(10, 60_000, JobChoice::default())]);
+    rig.send(&mut peer, vec![request(10, 60_000, JobSelector::default())]);
+    rig.send(&mut peer, vec![request(10, 60_000, JobSelector::default())]);
     rig.settle();
     while rig.load() {
         rig.settle();
@@ -95,7 +95,7 @@ fn paused_group_does_not_block_others() {
 fn group_concurrency_limits_active_jobs() {
     let (mut rig, mut peer) = setup();
     jobs(&mut rig, &mut peer, &["a1", "a2", "a3", "b1", "b2"]);
-    let serial = JobChoice { concurrency: Some(1), ..JobChoice::default() };
+    let serial = JobSelector { concurrency: Some(1), ..JobSelector::default() };
     let received = pull(&mut rig, &mut peer, 10, serial);
     assert_eq!(ids(&received), ["a1", "b1"]);
     assert_eq!((info(&mut rig, &mut peer, "a").active, info(&mut rig, &mut peer, "a").queued), (1, 2));
@@ -107,7 +107,7 @@ fn group_concurrency_limits_active_jobs() {
     change(&mut rig, &mut peer, "a", JobGroupChange::Concurrency(Some(2)));
     assert_eq!(ids(&pull(&mut rig, &mut peer, 10, serial)), ["a2"], "the group's limit overrides the pull's");
     assert_eq!(
-        ids(&pull(&mut rig, &mut peer, 10, JobChoice::default())),
+        ids(&pull(&mut rig, &mut peer, 10, JobSelector::default())),
         ["a3"],
         "a pull without a limit is unrestricted"
     );
@@ -118,7 +118,7 @@ fn group_concurrency_limits_active_jobs() {
 fn rate_limit_and_cooldown_delay_a_group() {
     let (mut rig, mut peer) = setup();
     jobs(&mut rig, &mut peer, &["a1", "a2", "a3", "b1"]);
-    let rate = JobChoice { rate: Some((2, 1000)), ..JobChoice::default() };
+    let rate = JobSelector { rate: Some((2, 1000)), ..JobSelector::default() };
     assert_eq!(ids(&pull(&mut rig, &mut peer, 10, rate)), ["a1", "b1", "a2"]);
     assert_eq!(info(&mut rig, &mut peer, "a").window, Some((2, 1000)));
     rig.send(&mut peer, vec![request(10, 60_000, rate)]);
@@ -131,19 +131,19 @@ fn rate_limit_and_cooldown_delay_a_group() {
     jobs(&mut rig, &mut peer, &["a4"]);
     change(&mut rig, &mut peer, "a", JobGroupChange::Rest(500));
     assert!(
-        pull(&mut rig, &mut peer, 10, JobChoice::default()).is_empty(),
+        pull(&mut rig, &mut peer, 10, JobSelector::default()).is_empty(),
         "a cooldown applies to every pull"
     );
     assert_eq!(info(&mut rig, &mut peer, "a").rest_ms, Some(500));
     rig.wait(500);
-    assert_eq!(ids(&pull(&mut rig, &mut peer, 10, JobChoice::default())), ["a4"]);
+    assert_eq!(ids(&pull(&mut rig, &mut peer, 10, JobSelector::default())), ["a4"]);
     assert_replay_matches(&mut rig);
 }
 
 #[test]
 fn pull_can_select_one_group_or_ungrouped_jobs() {
     let (mut rig, mut peer) = setup();
-    let from = |from| JobChoice { from, ..JobChoice::default() };
+    let from = |from| JobSelector { from, ..JobSelector::default() };
     let only_group = |group: &str| from(JobSource::Group(JobGroup::named(group)));
     rig.send(&mut peer, vec![request(1, 60_000, only_group("b"))]);
     jobs(&mut rig, &mut peer, &["-1", "a1"]);
@@ -167,7 +167,7 @@ fn uncached_group_is_served_behind_a_long_paused_group() {
     change(&mut rig, &mut peer, "a", JobGroupChange::Pause(true));
     let mut received = Vec::new();
     for _ in 0..2 {
-        rig.send(&mut peer, vec![request(1, 60_000, JobChoice::default())]);
+        rig.send(&mut peer, vec![request(1, 60_000, JobSelector::default())]);
         while received.is_empty() || received.len() % 2 == 1 && received.len() < 2 {
             rig.settle();
             let more = pulled_ids(&mut peer);
@@ -191,7 +191,7 @@ fn group_size_includes_delayed_jobs() {
     assert!(matches!(grouped, Ok(JobReply::Count(2))), "{grouped:?}");
     rig.wait(1000);
     rig.settle();
-    assert_eq!(ids(&pull(&mut rig, &mut peer, 10, JobChoice::default())), ["-1", "a1", "a2"]);
+    assert_eq!(ids(&pull(&mut rig, &mut peer, 10, JobSelector::default())), ["-1", "a1", "a2"]);
     assert_eq!(info(&mut rig, &mut peer, "a").queued, 0);
     assert_replay_matches(&mut rig);
 }

@@ -2,12 +2,12 @@
 
 use super::jobs::{ack, assert_replay_matches, call, ids, new_job, options, pull, push, setup};
 use super::rig::{Peer, Rig, name};
-use crate::types::job::{JobTerms, JobUnique};
+use crate::types::job::{JobOptions, JobUnique};
 use crate::types::request::{JobReply, JobRequest, NewJob};
 
 pub(super) fn keyed(id: &str) -> NewJob {
     let unique = JobUnique { key: "k".into(), until_ms: None, ttl_ms: None, extend: false, replace: false };
-    NewJob { terms: JobTerms { unique: Some(unique), ..options() }, ..new_job(id) }
+    NewJob { terms: JobOptions { unique: Some(unique), ..options() }, ..new_job(id) }
 }
 
 fn release_key(rig: &mut Rig, peer: &mut Peer, id: &str) -> u64 {

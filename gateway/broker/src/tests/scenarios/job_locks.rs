@@ -5,7 +5,7 @@ use super::jobs::{
 };
 use super::rig::{Peer, Rig, message, name};
 use crate::types::ids::{ConsumerId, Token};
-use crate::types::job::{JobReason, JobState, JobTerms};
+use crate::types::job::{JobOptions, JobReason, JobState};
 use crate::types::request::{
     Define, Effect, JobChange, JobExtend, JobPull, JobReply, JobRequest, NewJob, Publish, Reply, Request,
 };
@@ -69,7 +69,7 @@ fn lock_that_expired_during_downtime_counts_as_an_attempt() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobTerms { max_attempts: 1, ..options() }, ..new_job("a") }],
+        vec![NewJob { terms: JobOptions { max_attempts: 1, ..options() }, ..new_job("a") }],
     );
     pull(&mut rig, &mut peer);
     let (mut rig, mut peer) = kill_and_restart(rig, 60_000);
@@ -142,7 +142,7 @@ fn pull_reply_waits_for_the_lock_record() {
 #[test]
 fn attempt_times_out_on_time_across_a_kill() {
     let (mut rig, mut peer) = setup();
-    let slow = JobTerms { timeout_ms: Some(5000), ..options() };
+    let slow = JobOptions { timeout_ms: Some(5000), ..options() };
     push(&mut rig, &mut peer, vec![NewJob { terms: slow, ..new_job("a") }]);
     pull(&mut rig, &mut peer);
     let (mut rig, mut peer) = kill_and_restart(rig, 4999);

@@ -2,7 +2,7 @@
 
 use super::jobs::{assert_replay_matches, call, counts, ids, new_job, options, pull, push, setup, state};
 use super::rig::{Rig, consumer, seq, settlement};
-use crate::types::job::{JobState, JobTerms};
+use crate::types::job::{JobOptions, JobState};
 use crate::types::request::{JobChange, JobReply, JobRequest, NewJob, Outcome, Request};
 
 fn lifo(id: &str, priority: i32) -> NewJob {
@@ -97,7 +97,7 @@ fn job_requeued_with_a_delay_can_be_cancelled() {
 #[test]
 fn removing_the_head_expires_the_jobs_behind_it() {
     let (mut rig, mut peer) = setup();
-    let expiring = |id: &str| NewJob { terms: JobTerms { ttl_ms: Some(100), ..options() }, ..new_job(id) };
+    let expiring = |id: &str| NewJob { terms: JobOptions { ttl_ms: Some(100), ..options() }, ..new_job(id) };
     for change in [JobChange::Cancel, JobChange::Discard, JobChange::Delay(60_000)] {
         push(&mut rig, &mut peer, vec![new_job("head"), expiring("brief")]);
         rig.wait(100);

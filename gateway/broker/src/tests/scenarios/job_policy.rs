@@ -4,23 +4,23 @@ use super::jobs::{
     ack, assert_replay_matches, call, counts, fail, get, ids, new_job, pull, pull_with, push, setup, state,
 };
 use super::rig::{Peer, Rig, name};
-use crate::types::job::{JobCare, JobReason, JobState};
-use crate::types::request::{DeadFilter, JobCareChange, JobExtend, JobReply, JobRequest, NewJob};
+use crate::types::job::{JobQueuePolicy, JobReason, JobState};
+use crate::types::request::{DlqFilter, JobExtend, JobQueuePolicyChange, JobReply, JobRequest, NewJob};
 
-fn set_policy(rig: &mut Rig, peer: &mut Peer, change: JobCareChange) {
+fn set_policy(rig: &mut Rig, peer: &mut Peer, change: JobQueuePolicyChange) {
     call(rig, peer, JobRequest::SetCare(name("q"), change)).expect("set");
 }
 
-fn policy(rig: &mut Rig, peer: &mut Peer) -> JobCare {
+fn policy(rig: &mut Rig, peer: &mut Peer) -> JobQueuePolicy {
     match call(rig, peer, JobRequest::Care(name("q"))) {
         Ok(JobReply::Care(policy)) => policy,
         other => panic!("{other:?}"),
     }
 }
 
-fn stall_policy(silence_ms: u64, stalls_max: u32) -> JobCareChange {
+fn stall_policy(silence_ms: u64, stalls_max: u32) -> JobQueuePolicyChange {
     let (silence_ms, stalls_max) = (Some(silence_ms), Some(stalls_max));
-    JobCareChange { silence_ms, stalls_max, grace_ms: Some(0), ..JobCareChange::default() }
+    JobQueuePolicyChange { silence_ms, stalls_max, grace_ms: Some(0), ..JobQueuePolicyChange::default() }
 }
 
 fn single_attempt(id: &str) -> NewJob {
@@ -85,7 +85,7 @@ fn stall_policy_changes_apply_to_active_jobs_and_respect_overrides() {
     custom.terms.stall_ms = Some(5000);
     push(&mut rig, &mut peer, vec![new_job("a"), custom]);
     assert_eq!(pull_with(&mut rig, &mut peer, 1, None).len(), 2);
-    set_policy(&mut rig, &mut peer, JobCareChange { grace_ms: Some(300), ..stall_policy(100, 1) });
+    set_policy(&mut rig, &mut peer, JobQueuePolicyChange { grace_ms: Some(300), ..stall_policy(100, 1) });
     advance(&mut rig, 300);
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
     advance(&mut rig, 1);
@@ -94,7 +94,7 @@ fn stall_policy_changes_apply_to_active_jobs_and_respect_overrides() {
     set_policy(
         &mut rig,
         &mut peer,
-        JobCareChange { watches_silence: Some(false), ..JobCareChange::default() },
+        JobQueuePolicyChange { watches_silence: Some(false), ..JobQueuePolicyChange::default() },
     );
     advance(&mut rig, 10_000);
     assert_eq!(state(&mut rig, &mut peer, "own"), Some(JobState::Active), "stall detection is off");
@@ -105,7 +105,11 @@ fn stall_policy_changes_apply_to_active_jobs_and_respect_overrides() {
 fn full_dlq_evicts_the_oldest_job() {
     let (mut rig, mut peer) = setup();
     fill_dlq(&mut rig, &mut peer, &["a", "b", "c"]);
-    set_policy(&mut rig, &mut peer, JobCareChange { dead_max: Some(2), ..JobCareChange::default() });
+    set_policy(
+        &mut rig,
+        &mut peer,
+        JobQueuePolicyChange { dead_max: Some(2), ..JobQueuePolicyChange::default() },
+    );
     advance(&mut rig, 1);
     assert_eq!(state(&mut rig, &mut peer, "a"), None);
     assert_eq!(counts(&mut rig, &mut peer).failed, 2);
@@ -118,7 +122,11 @@ fn full_dlq_evicts_the_oldest_job() {
 #[test]
 fn dlq_jobs_expire_across_a_restart() {
     let (mut rig, mut peer) = setup();
-    set_policy(&mut rig, &mut peer, JobCareChange { dead_ms: Some(Some(1000)), ..JobCareChange::default() });
+    set_policy(
+        &mut rig,
+        &mut peer,
+        JobQueuePolicyChange { dead_ms: Some(Some(1000)), ..JobQueuePolicyChange::default() },
+    );
     fill_dlq(&mut rig, &mut peer, &["a"]);
     advance(&mut rig, 500);
     fill_dlq(&mut rig, &mut peer, &["b"]);
@@ -139,7 +147,11 @@ fn dlq_jobs_expire_across_a_restart() {
     let loaded = crate::shard::log::recovery::load_pages(crate::state::Export::new(stored.freeze(), 0))
         .expect("pages");
     assert_eq!(loaded.state.content_hash(), stored.content_hash(), "the snapshot matches");
-    set_policy(&mut rig, &mut peer, JobCareChange { dead_ms: Some(None), ..JobCareChange::default() });
+    set_policy(
+        &mut rig,
+        &mut peer,
+        JobQueuePolicyChange { dead_ms: Some(None), ..JobQueuePolicyChange::default() },
+    );
     fill_dlq(&mut rig, &mut peer, &["c"]);
     advance(&mut rig, 30 * 86_400_000);
     assert_eq!(state(&mut rig, &mut peer, "c"), Some(JobState::Failed), "expiry is disabled");
@@ -148,11 +160,11 @@ fn dlq_jobs_expire_across_a_restart() {
 #[test]
 fn dlq_auto_retry_backs_off_and_stops_at_its_limit() {
     let (mut rig, mut peer) = setup();
-    let change = JobCareChange {
+    let change = JobQueuePolicyChange {
         revives: Some(true),
         revive_ms: Some(1000),
         revivals_max: Some(2),
-        ..JobCareChange::default()
+        ..JobQueuePolicyChange::default()
     };
     set_policy(&mut rig, &mut peer, change);
     fill_dlq(&mut rig, &mut peer, &["a"]);
@@ -178,7 +190,7 @@ fn dlq_auto_retry_backs_off_and_stops_at_its_limit() {
     let retry = JobRequest::RetryDead {
         queue: name("q"),
         id: Some("a".into()),
-        filter: DeadFilter::default(),
+        filter: DlqFilter::default(),
         max: 1,
     };
     call(&mut rig, &mut peer, retry).expect("retried");

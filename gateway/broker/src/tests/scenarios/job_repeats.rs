@@ -4,7 +4,7 @@ use super::job_keys::{holder, keyed};
 use super::jobs::{ack, assert_replay_matches, call, new_job, options, pull, push, setup};
 use super::rig::Rig;
 use crate::schedule::Timing;
-use crate::types::job::{JobRepeat, JobTerms, JobUnique};
+use crate::types::job::{JobOptions, JobRepeat, JobUnique};
 use crate::types::request::{JobReply, JobRequest, NewJob};
 
 fn every_second(max: Option<u64>) -> Option<Box<JobRepeat>> {
@@ -23,7 +23,7 @@ fn every_second(max: Option<u64>) -> Option<Box<JobRepeat>> {
 #[test]
 fn successor_is_stored_atomically_with_the_completion() {
     let (mut rig, mut peer) = setup();
-    let options = JobTerms { repeat: every_second(Some(1)), remove_on_complete: true, ..options() };
+    let options = JobOptions { repeat: every_second(Some(1)), remove_on_complete: true, ..options() };
     push(&mut rig, &mut peer, vec![NewJob { terms: options, ..new_job("a") }]);
     let jobs = pull(&mut rig, &mut peer);
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("completed");
@@ -71,7 +71,7 @@ fn successor_counts_as_pushed() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobTerms { repeat: every_second(None), ..options() }, ..new_job("a") }],
+        vec![NewJob { terms: JobOptions { repeat: every_second(None), ..options() }, ..new_job("a") }],
     );
     let token = pull(&mut rig, &mut peer)[0].token;
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("completed");

@@ -6,13 +6,13 @@ use super::jobs::{
     ack, assert_replay_matches, call, counts, fail, get, ids, new_job, options, pull, push, setup, state,
 };
 use super::rig::{Peer, Rig, frame, name};
-use crate::limits::{JOB_NEEDS_MAX, JOB_STEPS_MAX, JOBS_COMPLETED_MAX};
+use crate::limits::{JOB_DEPENDENCIES_MAX, JOB_STEPS_MAX, JOBS_COMPLETED_MAX};
 use crate::schedule::{NewSchedule, Schedule, Timing};
-use crate::types::flow::{ChildDeath, ChildOutcome};
+use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::job::{
-    Job, JobFailure, JobLogLine, JobPhase, JobReason, JobState, JobStep, JobTerms, JobUnique,
+    Job, JobFailure, JobLogLine, JobOptions, JobPhase, JobReason, JobState, JobStep, JobUnique,
 };
-use crate::types::request::{DeadFilter, JobReply, JobRequest, RestoredJob, RestoredNeed};
+use crate::types::request::{DlqFilter, JobReply, JobRequest, RestoredDependency, RestoredJob};
 
 /// The wall time at which each test starts.
 const START_MS: u64 = 1_000_000;
@@ -37,7 +37,7 @@ fn imported(id: &str, phase: JobPhase) -> RestoredJob {
         phase,
         is_named: true,
         is_passing: false,
-        terms: JobTerms { max_attempts: 5, ..options() },
+        terms: JobOptions { max_attempts: 5, ..options() },
         created_ms: 600_000,
         run_ms: 600_000,
         started_ms: has_ended.then_some(700_000),
@@ -56,11 +56,18 @@ fn imported(id: &str, phase: JobPhase) -> RestoredJob {
         logs: vec![JobLogLine { at_ms: 700_001, level: 1, text: "hm".into() }],
     };
     let (group, parent) = (None, None);
-    RestoredJob { job, frame: frame(id), group, parent, on_death: ChildDeath::Unheard, needs: Vec::new() }
+    RestoredJob {
+        job,
+        frame: frame(id),
+        group,
+        parent,
+        on_death: ChildFailurePolicy::Unheard,
+        needs: Vec::new(),
+    }
 }
 
-fn dependency(id: &str) -> RestoredNeed {
-    RestoredNeed { id: id.into(), is_child: true, is_awaited: true, is_over: false, end: None }
+fn dependency(id: &str) -> RestoredDependency {
+    RestoredDependency { id: id.into(), is_child: true, is_awaited: true, is_over: false, end: None }
 }
 
 /// Imports jobs and returns the indexes of those that already existed.
@@ -117,7 +124,8 @@ fn imported_jobs_continue_from_their_state() {
     last.job.attempts = 4;
     let mut parent = imported("parent", JobPhase::Dependent);
     let end = Some((name("q"), ChildOutcome::Result(Bytes::from_static(b"earlier"))));
-    parent.needs = vec![dependency("last"), RestoredNeed { is_over: true, end, ..dependency("removed") }];
+    parent.needs =
+        vec![dependency("last"), RestoredDependency { is_over: true, end, ..dependency("removed") }];
     let mut child = imported("dead", JobPhase::Failed);
     child.parent = Some(("parent".into(), Some(name("q"))));
     assert_eq!(restore(&mut rig, &mut peer, vec![parent, last, child]), [0; 0]);
@@ -142,7 +150,7 @@ fn imported_jobs_continue_from_their_state() {
     let retry = JobRequest::RetryDead {
         queue: name("q"),
         id: Some("dead".into()),
-        filter: DeadFilter::default(),
+        filter: DlqFilter::default(),
         max: 1,
     };
     assert!(matches!(call(&mut rig, &mut peer, retry), Ok(JobReply::Count(1))));
@@ -182,7 +190,7 @@ fn imported_job_does_not_take_a_held_key() {
 fn import_is_atomic_and_trims_long_histories() {
     let (mut rig, mut peer) = setup();
     let mut oversized = imported("greedy", JobPhase::Dependent);
-    oversized.needs = (0..=JOB_NEEDS_MAX).map(|n| dependency(&n.to_string())).collect();
+    oversized.needs = (0..=JOB_DEPENDENCIES_MAX).map(|n| dependency(&n.to_string())).collect();
     let refused =
         call(&mut rig, &mut peer, JobRequest::Restore(vec![imported("a", JobPhase::Queued), oversized]));
     assert!(refused.is_err());

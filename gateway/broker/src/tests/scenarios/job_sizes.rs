@@ -6,7 +6,7 @@ use super::jobs::{ack, assert_replay_matches, call, counts, fail, get, new_job, 
 use super::rig::{Rig, name};
 use crate::limits::JOB_TEXT_BYTES_MAX;
 use crate::record::{PackedJob, Record};
-use crate::types::flow::{ChildDeath, NewTies};
+use crate::types::flow::{ChildFailurePolicy, NewDependencies};
 use crate::types::job::{JobLogLine, JobState};
 use crate::types::request::{JobAck, JobRequest, NewJob};
 
@@ -63,7 +63,7 @@ fn a_failure_passed_up_a_deep_flow_stays_short_and_keeps_its_cause() {
     let link = |n: u64| {
         let mut job = new_job(&n.to_string());
         job.terms.max_attempts = 1;
-        job.ties.on_death = ChildDeath::FailsParent;
+        job.ties.on_death = ChildFailurePolicy::FailsParent;
         job.ties.parent = Some((n + 1).to_string().into());
         job.ties.needs.extend(n.checked_sub(1).map(|child| child.to_string().into()));
         job
@@ -80,17 +80,23 @@ fn a_failure_passed_up_a_deep_flow_stays_short_and_keeps_its_cause() {
 #[test]
 fn a_result_is_copied_to_parents_only_and_within_a_limit() {
     let (mut rig, mut peer) = setup();
-    let many = |prefix: &str, ties: NewTies| -> Vec<NewJob> {
+    let many = |prefix: &str, ties: NewDependencies| -> Vec<NewJob> {
         (0..100).map(|n| NewJob { ties: ties.clone(), ..new_job(&format!("{prefix}{n}")) }).collect()
     };
-    let parents_of = |id: &str| many("parent", NewTies { children: vec![id.into()], ..NewTies::default() });
+    let parents_of = |id: &str| {
+        many("parent", NewDependencies { children: vec![id.into()], ..NewDependencies::default() })
+    };
     push(&mut rig, &mut peer, vec![new_job("a"), new_job("b")]);
     let pulled = pull(&mut rig, &mut peer);
     let complete = |index: usize| {
         let result = Some(vec![0; 1 << 20].into());
         JobRequest::Ack(vec![JobAck { result, ..ack(&pulled[index].job.id, pulled[index].token) }])
     };
-    push(&mut rig, &mut peer, many("dependent", NewTies { needs: vec!["a".into()], ..NewTies::default() }));
+    push(
+        &mut rig,
+        &mut peer,
+        many("dependent", NewDependencies { needs: vec!["a".into()], ..NewDependencies::default() }),
+    );
     call(&mut rig, &mut peer, complete(0)).expect("completed");
     assert!(written(&rig) < 2 << 20);
     push(&mut rig, &mut peer, parents_of("b"));

@@ -2,7 +2,7 @@
 
 use super::jobs::{ack, assert_replay_matches, call, new_job, pull, push, setup};
 use super::rig::{Peer, Rig, name};
-use crate::limits::{JOB_WATCH_AGAIN_MS, JOB_WORKER_MS};
+use crate::limits::{JOB_WATCH_RESUME_MS, JOB_WORKER_MS};
 use crate::shard::queue::JOB_ARCHIVE_QUEUE;
 use crate::types::request::{
     Effect, JobChange, JobHistory, JobReply, JobRequest, JobWatch, JobWorker, Reply, Request,
@@ -46,7 +46,7 @@ fn reconnecting_watcher_receives_missed_events() {
     assert_eq!(ids(&missed), ["b", "c"]);
     assert!(missed[0].0 > first[0].0, "event numbers increase");
     rig.disconnect(reconnected);
-    rig.wait(JOB_WATCH_AGAIN_MS);
+    rig.wait(JOB_WATCH_RESUME_MS);
     push(&mut rig, &mut worker, vec![new_job("d")]);
     let mut late = rig.connect();
     watch(&mut rig, &mut late, Some(missed[1].0));

@@ -7,14 +7,17 @@ use super::rig::{Peer, Rig, consumer, frame, message, name, queue, seq, settleme
 use crate::types::definition::QueueProperties;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConsumerId, Token};
-use crate::types::job::{JobBackoff, JobGrowth, JobPhase, JobReason, JobState, JobTerms, JobUnique};
+use crate::types::job::{BackoffStrategy, JobBackoff, JobOptions, JobPhase, JobReason, JobState, JobUnique};
 use crate::types::request::{
-    DeadFilter, Effect, JobAck, JobChange, JobCounts, JobError, JobEventKind, JobExtend, JobFail, JobInfo,
+    DlqFilter, Effect, JobAck, JobChange, JobCounts, JobError, JobEventKind, JobExtend, JobFail, JobInfo,
     JobPull, JobReply, JobRequest, JobWatch, NewJob, Outcome, Reply, Request,
 };
 
-pub(super) fn options() -> JobTerms {
-    JobTerms { backoff: JobBackoff { delay_ms: 1000, growth: JobGrowth::Fixed }, ..JobTerms::default() }
+pub(super) fn options() -> JobOptions {
+    JobOptions {
+        backoff: JobBackoff { delay_ms: 1000, growth: BackoffStrategy::Fixed },
+        ..JobOptions::default()
+    }
 }
 
 pub(super) fn new_job(id: &str) -> NewJob {
@@ -157,7 +160,7 @@ fn priorities_and_delays_decide_the_order() {
     let (mut rig, mut peer) = setup();
     let with = |id: &str, priority, delay_ms| NewJob {
         delay_ms,
-        terms: JobTerms { priority, ..options() },
+        terms: JobOptions { priority, ..options() },
         ..new_job(id)
     };
     push(
@@ -182,7 +185,7 @@ fn failed_job_backs_off_and_moves_to_the_dlq_after_its_last_attempt() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobTerms { max_attempts: 2, ..options() }, ..new_job("a") }],
+        vec![NewJob { terms: JobOptions { max_attempts: 2, ..options() }, ..new_job("a") }],
     );
     let token = pull(&mut rig, &mut peer)[0].token;
     assert!(call(&mut rig, &mut peer, fail("a", token)).is_ok());
@@ -200,7 +203,7 @@ fn failed_job_backs_off_and_moves_to_the_dlq_after_its_last_attempt() {
     assert_eq!(reasons, [JobReason::Explicit, JobReason::Attempts]);
     assert_eq!(dead.job.stack.as_deref().map(<[_]>::len), Some(1), "blank lines are left out");
     assert_replay_matches(&mut rig);
-    let retry = JobRequest::RetryDead { queue: name("q"), id: None, filter: DeadFilter::default(), max: 10 };
+    let retry = JobRequest::RetryDead { queue: name("q"), id: None, filter: DlqFilter::default(), max: 10 };
     assert!(matches!(call(&mut rig, &mut peer, retry), Ok(JobReply::Count(1))));
     let first = pull(&mut rig, &mut peer);
     assert_eq!((ids(&first), first[0].job.attempts), (vec!["a"], 0));
@@ -231,7 +234,7 @@ fn data_update_keeps_the_position_and_the_lock() {
 #[test]
 fn confirmed_removal_survives_a_power_cut() {
     let (mut rig, mut peer) = setup();
-    let options = JobTerms { remove_on_complete: true, ..options() };
+    let options = JobOptions { remove_on_complete: true, ..options() };
     push(&mut rig, &mut peer, vec![NewJob { terms: options, ..new_job("a") }, new_job("b")]);
     let jobs = pull(&mut rig, &mut peer);
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)])).expect("answered");
@@ -270,7 +273,7 @@ fn lock_expiry_counts_as_an_attempt() {
     push(
         &mut rig,
         &mut peer,
-        vec![NewJob { terms: JobTerms { max_attempts: 2, ..options() }, ..new_job("a") }],
+        vec![NewJob { terms: JobOptions { max_attempts: 2, ..options() }, ..new_job("a") }],
     );
     let first = pull_with(&mut rig, &mut peer, 1, Some(100));
     rig.wait(60);
@@ -299,7 +302,7 @@ fn lock_expiry_counts_as_an_attempt() {
 #[test]
 fn timed_out_attempt_fails_and_its_late_ack_is_ignored() {
     let (mut rig, mut peer) = setup();
-    let timed = JobTerms { timeout_ms: Some(100), max_attempts: 1, ..options() };
+    let timed = JobOptions { timeout_ms: Some(100), max_attempts: 1, ..options() };
     push(&mut rig, &mut peer, vec![NewJob { terms: timed, ..new_job("a") }]);
     let token = pull(&mut rig, &mut peer)[0].token;
     rig.wait(100);
@@ -449,7 +452,7 @@ fn duplicate_key_returns_or_replaces_its_holder() {
     let (mut rig, mut peer) = setup();
     let keyed = |id: &str, replace| {
         let unique = JobUnique { key: "k".into(), until_ms: None, ttl_ms: None, extend: false, replace };
-        NewJob { terms: JobTerms { unique: Some(unique), ..options() }, ..new_job(id) }
+        NewJob { terms: JobOptions { unique: Some(unique), ..options() }, ..new_job(id) }
     };
     let pushed = |rig: &mut Rig, peer: &mut Peer, job| match call(rig, peer, JobRequest::Push(vec![job])) {
         Ok(JobReply::Pushed(ids)) => ids[0].to_string(),

@@ -9,7 +9,7 @@ use crate::clock::Now;
 use crate::feed::{FeedItem, From, Subscribe};
 use crate::limits::Limits;
 use crate::shard::log::segment_usage::LiveBody;
-use crate::state::Placed;
+use crate::state::BodyOwner;
 use crate::types::definition::{ExchangeKind, ExchangeSpec, QueueProperties, TopicSpec};
 use crate::types::group::{GroupStart, HistoryQuery};
 use crate::types::ids::{Offset, QueueId, Seq, TopicId};
@@ -33,13 +33,13 @@ fn relocate(rig: &mut Rig, queue: QueueId, seq: u64) {
     let slot = rig.core.durable().queue(queue).and_then(|q| q.slots.get(seq)).expect("exists");
     let body = slot.body().expect("logged body");
     let bytes = rig.store.fetch(ShardId(0), &[body]).remove(0);
-    rig.core.relocate_now(vec![(LiveBody { owner: Placed::Queue(queue, Seq(seq)), body }, bytes)]);
+    rig.core.relocate_now(vec![(LiveBody { owner: BodyOwner::Queue(queue, Seq(seq)), body }, bytes)]);
 }
 
 /// Relocates an event body into the open block.
 fn relocate_event(rig: &mut Rig, offset: u64) {
     let topic = rig.core.durable().topics().next().expect("exists");
-    let owner = Placed::Topic(topic.id, Offset(offset));
+    let owner = BodyOwner::Topic(topic.id, Offset(offset));
     let body = topic.entries.get(offset).expect("exists").body();
     let bytes = rig.store.fetch(ShardId(0), &[body]).remove(0);
     rig.core.relocate_now(vec![(LiveBody { owner, body }, bytes)]);

@@ -7,7 +7,7 @@ use crate::clock::ClockOffset;
 use crate::schedule::{NewSchedule, PatternError, Schedule, Timing};
 use crate::tests::rng::TestRng;
 use crate::types::error::BrokerError;
-use crate::types::job::{JobTerms, JobUnique};
+use crate::types::job::{JobOptions, JobUnique};
 use crate::types::request::{JobAck, JobError, JobReply, JobRequest, JobWorker};
 
 /// The wall time at which each test starts: 1970-01-01T00:16:40Z.
@@ -162,7 +162,7 @@ fn removed_schedule_creates_no_jobs() {
 fn run_creates_no_job_while_the_previous_job_holds_the_key() {
     let (mut rig, mut peer) = setup();
     let unique = JobUnique { key: "k".into(), until_ms: None, ttl_ms: None, extend: false, replace: false };
-    let exclusive = JobTerms { unique: Some(unique), ..options() };
+    let exclusive = JobOptions { unique: Some(unique), ..options() };
     upsert(&mut rig, &mut peer, "s", NewSchedule { terms: exclusive, ..every(1000) });
     wait(&mut rig, 1000);
     wait(&mut rig, 1000);
@@ -229,7 +229,7 @@ fn schedule_runs_after_the_clock_jumps_forward() {
     let (mut rig, mut peer) = setup();
     upsert(&mut rig, &mut peer, "s", every(3_600_000));
     rig.now.wall_ms += 3_600_000;
-    rig.now.mono_ms += crate::limits::SCHEDULE_LOOK_MS;
+    rig.now.mono_ms += crate::limits::SCHEDULE_CHECK_MS;
     rig.settle();
     assert_eq!(counts(&mut rig, &mut peer).waiting, 1);
 }
@@ -243,7 +243,7 @@ fn snapshot_preserves_schedules() {
         runs_max: Some(7),
         skips_missed: false,
         needs_worker: true,
-        terms: JobTerms { priority: -3, remove_on_fail: true, newest_first: true, ..options() },
+        terms: JobOptions { priority: -3, remove_on_fail: true, newest_first: true, ..options() },
         ..every(1)
     };
     upsert(&mut rig, &mut peer, "b", zone);

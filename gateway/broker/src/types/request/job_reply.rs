@@ -5,11 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use framegate_frame::Frame;
 
-use super::job_stats::{DeadFigures, JobFigures, JobHistory};
+use super::job_stats::{DlqStats, JobHistory, JobStats};
 use super::jobs::JobWorker;
-use crate::types::flow::{ChildEnd, JobTies};
+use crate::types::flow::{ChildEnd, JobDependencies};
 use crate::types::ids::Token;
-use crate::types::job::{Job, JobCare, JobId, JobRate, JobReason, JobState};
+use crate::types::job::{Job, JobId, JobQueuePolicy, JobRate, JobReason, JobState};
 use crate::types::job_group::JobGroupInfo;
 use crate::types::name::Name;
 use crate::types::schedule::{PatternError, Schedule};
@@ -38,15 +38,15 @@ pub enum JobReply {
     /// A queue's rate and concurrency limits.
     Limits(JobLimits),
     /// A queue's stall and dead-letter settings.
-    Care(JobCare),
+    Care(JobQueuePolicy),
     /// Job counts by priority.
     Priorities(Vec<(i32, u64)>),
     /// Statistics for all queues.
-    Figures(Box<JobFigures>),
+    Figures(Box<JobStats>),
     /// Per-minute counts of finished jobs.
     History(JobHistory),
     /// Statistics for a dead-letter queue.
-    DeadFigures(DeadFigures),
+    DeadFigures(DlqStats),
     /// The job that holds a deduplication key.
     Holder(Option<JobId>),
     /// Registered workers.
@@ -90,11 +90,11 @@ pub struct JobInfo {
     /// The time of the last heartbeat, in Unix milliseconds.
     pub heartbeat_ms: Option<u64>,
     /// The queue's stall and dead-letter settings.
-    pub care: JobCare,
+    pub care: JobQueuePolicy,
     /// The lock token. Set only in the reply to a pull.
     pub token: Option<Token>,
     /// The job's parent, children and dependencies, if any.
-    pub ties: Option<Box<JobTies>>,
+    pub ties: Option<Box<JobDependencies>>,
     /// The job's message.
     pub frame: Frame,
 }
@@ -249,7 +249,7 @@ impl JobEvent {
             JobEventKind::Completed(result) => result.as_ref().map_or(0, Bytes::len),
             JobEventKind::Failed { error: text, .. }
             | JobEventKind::Progress(_, text)
-            | JobEventKind::Aside(JobAside::ChildDied(_, text)) => text.as_deref().map_or(0, str::len),
+            | JobEventKind::Aside(JobNotification::ChildDied(_, text)) => text.as_deref().map_or(0, str::len),
             _ => 0,
         };
         self.frame.as_ref().map_or(0, |frame| frame.as_bytes().len()) + result + 128
@@ -296,12 +296,12 @@ pub enum JobEventKind {
     /// The queue was resumed.
     Resumed,
     /// A notification that only watchers of all queues receive.
-    Aside(JobAside),
+    Aside(JobNotification),
 }
 
 /// A supplementary job event, for dashboards.
 #[derive(Debug, Clone)]
-pub enum JobAside {
+pub enum JobNotification {
     /// The job was moved to the dead-letter queue.
     Dead(JobReason),
     /// The job failed permanently. Carries its parent's id and the error.
@@ -315,12 +315,12 @@ pub enum JobAside {
     /// The job was retried automatically from the dead-letter queue.
     Revived,
     /// The named schedule fired.
-    Due(Arc<str>, JobDue),
+    Due(Arc<str>, ScheduleOutcome),
 }
 
 /// The result of firing a schedule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum JobDue {
+pub enum ScheduleOutcome {
     /// A job was created, or an equivalent one already exists.
     Made,
     /// The run was skipped because the queue has no worker.

@@ -9,7 +9,7 @@ use crate::types::schedule::Schedule;
 
 /// Job statistics for the queues of a vhost that the user may read.
 #[derive(Debug, Clone, Default)]
-pub struct JobFigures {
+pub struct JobStats {
     /// The broker's uptime.
     pub uptime_ms: u64,
     /// Totals since startup.
@@ -17,7 +17,7 @@ pub struct JobFigures {
     /// Recent rates, in hundredths of a job per second.
     pub per_second: JobTotals,
     /// The queues that have or had jobs, sorted by name.
-    pub queues: Vec<JobQueueFigures>,
+    pub queues: Vec<JobQueueStats>,
     /// The registered workers.
     pub workers: Vec<JobWorker>,
     /// The schedules.
@@ -43,7 +43,7 @@ pub struct JobTotals {
 
 /// Job statistics for one queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JobQueueFigures {
+pub struct JobQueueStats {
     /// The queue name.
     pub name: Name,
     /// The current job counts by state.
@@ -68,7 +68,7 @@ pub struct JobHistory {
 
 /// Selects jobs in the dead-letter queue. A job must meet every condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct DeadFilter {
+pub struct DlqFilter {
     /// The failure reason.
     pub reason: Option<JobReason>,
     /// The earliest failure time, in Unix milliseconds, inclusive.
@@ -83,11 +83,11 @@ pub struct DeadFilter {
 
 /// A query for jobs in the dead-letter queue, in order of failure.
 #[derive(Debug, Clone)]
-pub struct DeadList {
+pub struct DlqList {
     /// The queue name.
     pub queue: Name,
     /// The jobs to include.
-    pub filter: DeadFilter,
+    pub filter: DlqFilter,
     /// The number of matching jobs to skip.
     pub offset: u32,
     /// The page size, capped at `limits::JOB_LIST_MAX`.
@@ -96,7 +96,7 @@ pub struct DeadList {
 
 /// Statistics for a dead-letter queue.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct DeadFigures {
+pub struct DlqStats {
     /// The number of failed jobs.
     pub total: u64,
     /// The non-zero counts by failure reason.

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use framegate_frame::Frame;
 
-use super::job_stats::{DeadFilter, DeadList};
+use super::job_stats::{DlqFilter, DlqList};
 use super::restored::RestoredJob;
-use crate::types::flow::NewTies;
+use crate::types::flow::NewDependencies;
 use crate::types::ids::{ConsumerId, Token};
-use crate::types::job::{JobId, JobRate, JobState, JobTerms};
-use crate::types::job_group::{JobChoice, JobGroup, JobGroupChange, NewGroup};
+use crate::types::job::{JobId, JobOptions, JobRate, JobState};
+use crate::types::job_group::{JobGroup, JobGroupChange, JobSelector, NewGroup};
 use crate::types::name::Name;
 use crate::types::schedule::{NewSchedule, Schedule};
 
@@ -76,7 +76,7 @@ pub enum JobRequest {
     /// Sets or clears a queue's concurrency limit.
     SetConcurrency(Name, Option<u32>),
     /// Updates a queue's stall and dead-letter settings.
-    SetCare(Name, JobCareChange),
+    SetCare(Name, JobQueuePolicyChange),
     /// Gets a queue's stall and dead-letter settings. Replies with `JobReply::Care`.
     Care(Name),
     /// Gets a queue's limits. Replies with `JobReply::Limits`.
@@ -125,12 +125,12 @@ pub enum JobRequest {
         /// Restricts the request to one job.
         id: Option<JobId>,
         /// Restricts the request to matching jobs.
-        filter: DeadFilter,
+        filter: DlqFilter,
         /// The maximum number of jobs to retry, oldest first.
         max: u32,
     },
     /// Lists a dead-letter queue. Replies with `JobReply::Jobs`.
-    Dead(DeadList),
+    Dead(DlqList),
     /// Gets statistics for a dead-letter queue. Replies with `JobReply::DeadFigures`.
     DeadFigures(Name),
     /// Requeues completed jobs. Replies with `JobReply::Count`.
@@ -202,10 +202,10 @@ pub enum JobRequest {
     Compact,
 }
 
-/// A partial update of a `JobCare`. `None` leaves a field unchanged, and values below a field's minimum are
+/// A partial update of a `JobQueuePolicy`. `None` leaves a field unchanged, and values below a field's minimum are
 /// raised to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct JobCareChange {
+pub struct JobQueuePolicyChange {
     /// Enables or disables stall detection.
     pub watches_silence: Option<bool>,
     /// The heartbeat timeout.
@@ -276,9 +276,9 @@ pub struct NewJob {
     /// Overrides the creation time, in Unix milliseconds.
     pub created_ms: Option<u64>,
     /// The ordering, retry and removal options.
-    pub terms: JobTerms,
+    pub terms: JobOptions,
     /// The parent, children and dependencies.
-    pub ties: NewTies,
+    pub ties: NewDependencies,
     /// The job group.
     pub group: Option<NewGroup>,
 }
@@ -300,7 +300,7 @@ pub struct JobPull {
     /// Whether the jobs stay active after the connection closes.
     pub detach: bool,
     /// The eligible groups and their limits.
-    pub choice: JobChoice,
+    pub choice: JobSelector,
 }
 
 /// A query for a page of jobs.

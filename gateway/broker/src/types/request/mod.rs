@@ -9,21 +9,22 @@ mod restored;
 use framegate_frame::Frame;
 
 pub use job_reply::{
-    JobAside, JobCounts, JobDue, JobError, JobEvent, JobEventKind, JobInfo, JobLimits, JobReply,
+    JobCounts, JobError, JobEvent, JobEventKind, JobInfo, JobLimits, JobNotification, JobReply,
+    ScheduleOutcome,
 };
-pub use job_stats::{DeadFigures, DeadFilter, DeadList, JobFigures, JobHistory, JobQueueFigures, JobTotals};
+pub use job_stats::{DlqFilter, DlqList, DlqStats, JobHistory, JobQueueStats, JobStats, JobTotals};
 pub use jobs::{
-    JobAck, JobCareChange, JobChange, JobExtend, JobFail, JobList, JobPull, JobRequest, JobWatch, JobWorker,
-    NewJob,
+    JobAck, JobChange, JobExtend, JobFail, JobList, JobPull, JobQueuePolicyChange, JobRequest, JobWatch,
+    JobWorker, NewJob,
 };
 pub use reply::{
     BindingInfo, Browsed, CancelReason, ConnectionInfo, Effect, ExchangeInfo, Published, QueueInfo, Reply,
     Stats, TopicInfo,
 };
-pub use restored::{RestoredJob, RestoredNeed};
+pub use restored::{RestoredDependency, RestoredJob};
 
 use crate::types::definition::{BindingSpec, ExchangeSpec, QueueSpec, TopicSpec};
-use crate::types::event::{Happening, Said};
+use crate::types::event::{ConnectionEvent, SettleDetails};
 use crate::types::group::{GroupSpec, GroupStart, HistoryQuery, Member};
 use crate::types::ids::{ConsumerId, PoolId, Seq, Token};
 use crate::types::message::{Dedup, Keys};
@@ -60,9 +61,9 @@ pub enum Request {
     /// Settles leased messages.
     Settle(Settle),
     /// Settles leased messages, with protocol details for broker events.
-    SettleAs(Settle, Said),
+    SettleAs(Settle, SettleDetails),
     /// Reports a protocol-level event. There is no reply.
-    Report(Happening),
+    Report(ConnectionEvent),
     /// Requeues all unsettled deliveries of the connection, or of one consumer.
     Recover(Option<ConsumerId>),
     /// Reads messages from a queue without consuming them.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use framegate_frame::Frame;
 
-use crate::types::flow::{ChildDeath, ChildOutcome};
+use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::job::{Job, JobId};
 use crate::types::name::Name;
 
@@ -20,14 +20,14 @@ pub struct RestoredJob {
     /// The parent job, and its queue if known.
     pub parent: Option<(JobId, Option<Name>)>,
     /// The effect of this job's permanent failure on its parent.
-    pub on_death: ChildDeath,
-    /// The dependencies in order, up to `limits::JOB_NEEDS_MAX`.
-    pub needs: Vec<RestoredNeed>,
+    pub on_death: ChildFailurePolicy,
+    /// The dependencies in order, up to `limits::JOB_DEPENDENCIES_MAX`.
+    pub needs: Vec<RestoredDependency>,
 }
 
 /// A dependency of an imported job. It need not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RestoredNeed {
+pub struct RestoredDependency {
     /// The dependency's job id.
     pub id: JobId,
     /// Whether the dependency is a child.

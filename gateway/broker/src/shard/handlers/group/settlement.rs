@@ -33,7 +33,7 @@ pub(crate) fn settle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, outcome: Set
     if matches!(outcome, Settled::Dropped | Settled::DroppedNested) {
         Metrics::add(&shard.ctx.shared.metrics.dead_letters_dropped, offsets.len());
     }
-    shard.log.append(Record::SettleGroup { id, how: outcome, offsets });
+    shard.log.append(Record::SettleGroup { id, outcome, offsets });
     // The floor may have advanced, which resumes a paused group.
     shard.queues.mark_dirty(id);
 }

@@ -46,7 +46,7 @@ pub(super) fn change_job(
         change,
         JobChange::Requeue | JobChange::Delay(_) | JobChange::Discard | JobChange::AwaitChildren
     );
-    if ends_attempt && let Some(attempt) = shard.jobs.attempts.get(entry.place) {
+    if ends_attempt && let Some(attempt) = shard.jobs.attempts.get(entry.location) {
         attempt.check_token(id, token)?;
     }
 
@@ -89,7 +89,7 @@ pub(super) fn change_job(
         }
         JobChange::Message(frame) if entry.job.phase.is_open() => {
             let body = publish::blob_reference(shard, blobs.first().and_then(Option::as_ref));
-            replace_data(shard, entry.place, frame, body);
+            replace_data(shard, entry.location, frame, body);
         }
         _ => return Err(JobError::WrongState { id: JobId::clone(id), state }.into()),
     }
@@ -145,7 +145,7 @@ pub(super) fn set_progress(
     if state != JobState::Active {
         return Err(JobError::WrongState { id: JobId::clone(id), state }.into());
     }
-    shard.jobs.attempts.heartbeat(entry.place, shard.ctx.now);
+    shard.jobs.attempts.heartbeat(entry.location, shard.ctx.now);
     update_job(&mut shard.log, &entry, |job| {
         job.progress = progress;
         job.progress_message = message.clone().or(job.progress_message.take());

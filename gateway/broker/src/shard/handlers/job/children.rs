@@ -28,7 +28,7 @@ pub(super) fn attach_child(
     let Some(child) = state.jobs.get(vhost, child_id) else {
         return match listed {
             // The child completed and was removed before this request arrived.
-            Some(link) if link.is_over => Ok(Response::immediate(JobReply::Done)),
+            Some(link) if link.is_resolved => Ok(Response::immediate(JobReply::Done)),
             _ => Err(JobError::NoChild(JobId::clone(child_id)).into()),
         };
     };

@@ -115,7 +115,7 @@ fn complete(
 fn prepare_successor(shard: &mut Shard, entry: &JobEntry) -> Option<(Job, JobMessage)> {
     let now_ms = shard.ctx.now.wall_ms;
     let run_ms = repeat::next_run_ms(&entry.job, now_ms, shard.ctx.clock_offset())?;
-    let mut message = JobMessage::existing(shard, entry.place, JobPhase::Queued)?;
+    let mut message = JobMessage::existing(shard, entry.location, JobPhase::Queued)?;
     message.envelope.deliver_at_ms = run_ms;
     message.envelope.attempts = 0;
     message.envelope.time_ms = now_ms;
@@ -127,7 +127,7 @@ fn push_successor(shard: &mut Shard, previous: &JobEntry, mut job: Job, message:
     let queue = previous.home;
     yield_key_if_held(shard.log.durable(), queue, &mut job);
     let location = message.enqueue(shard, queue);
-    let entry = JobEntry { vhost: previous.vhost.clone(), home: queue, place: location, job };
+    let entry = JobEntry { vhost: previous.vhost.clone(), home: queue, location, job };
     insert_job(&mut shard.log, &entry);
     emit_pushed(shard, &entry);
 }

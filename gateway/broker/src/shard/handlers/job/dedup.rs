@@ -28,7 +28,7 @@ pub(super) fn deduplicate(
     let is_expired = is_key_expired(&holder.job, shard.ctx.now);
     if options.replace && !is_active && !is_expired {
         // A job that depends on the replaced one would wait forever.
-        let dependents = shard.log.durable().jobs.flows.needing(&job_key(&holder));
+        let dependents = shard.log.durable().jobs.flows.dependents_of(&job_key(&holder));
         if dependencies.contains(&holder.job.id) || !dependents.is_empty() {
             return Err(JobError::Needed(holder.job.id));
         }

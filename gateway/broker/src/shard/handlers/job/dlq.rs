@@ -3,21 +3,21 @@
 use super::dedup::yield_key_if_held;
 use super::events::notify;
 use super::storage::{archive_job, remove_job, remove_vacated, requeue_job};
-use crate::limits::{JOB_DEAD_LOOK_MS, SLICE_MESSAGES_MAX};
+use crate::limits::{JOB_DLQ_CHECK_MS, SLICE_MESSAGES_MAX};
 use crate::record::SeqSet;
 use crate::shard::handlers::{Shard, dead_letter};
 use crate::shard::job::{dlq, lifecycle};
 use crate::state::{JobEntry, QueueState};
 use crate::types::ids::QueueId;
-use crate::types::job::{Job, JobCare, JobPhase};
+use crate::types::job::{Job, JobPhase, JobQueuePolicy};
 use crate::types::message::DeathReason;
 use crate::types::removal::RemovalReason;
-use crate::types::request::JobAside;
+use crate::types::request::JobNotification;
 
 /// Stores a failed job. A message from another protocol goes to its queue's dead-letter exchange, if there is
 /// one.
 pub(super) fn move_to_dlq(shard: &mut Shard, entry: &JobEntry, job: &Job) {
-    let (queue, seq) = entry.place;
+    let (queue, seq) = entry.location;
     let has_exchange = |state: &QueueState| state.spec.properties.dead_letter_exchange.is_some();
     if job.is_passing && shard.log.queue(queue).is_some_and(has_exchange) {
         shard.queues.withdraw(queue, seq, &shard.log);
@@ -32,7 +32,7 @@ pub(super) fn move_to_dlq(shard: &mut Shard, entry: &JobEntry, job: &Job) {
 /// one.
 pub(super) fn on_dlq_insert(shard: &mut Shard, queue: QueueId) {
     let state = shard.log.durable();
-    let policy = state.jobs.care(queue);
+    let policy = state.jobs.policy(queue);
     let is_full = state.jobs.count(queue, JobPhase::Failed) > policy.dead_max.into();
     let oldest = if is_full { dlq::entries(state, queue).next() } else { None };
     if let Some(oldest) = oldest {
@@ -56,7 +56,7 @@ pub(crate) fn start_retention(shard: &mut Shard) {
 pub(crate) fn on_dlq_timer(shard: &mut Shard, queue: QueueId) {
     let Some(scan) = shard.jobs.dlq.due(queue, shard.ctx.now) else { return };
     let (jobs, now_ms) = (&shard.log.durable().jobs, shard.ctx.now.wall_ms);
-    let policy = jobs.care(queue);
+    let policy = jobs.policy(queue);
     let mut surplus = jobs.count(queue, JobPhase::Failed).saturating_sub(policy.dead_max.into());
     let slice: Vec<_> =
         jobs.ended(queue, JobPhase::Failed, scan.resume_after).take(SLICE_MESSAGES_MAX).collect();
@@ -72,7 +72,7 @@ pub(crate) fn on_dlq_timer(shard: &mut Shard, queue: QueueId) {
             remove_job(shard, &entry, RemovalReason::JobRetention);
         } else if retry_ms <= now_ms {
             rerun_job(shard, &entry, entry.job.revivals.saturating_add(1));
-            notify(shard, &entry, JobAside::Revived);
+            notify(shard, &entry, JobNotification::Revived);
             if shard.log.is_pass_full() {
                 interrupted_at = Some(*key);
                 break;
@@ -103,8 +103,8 @@ pub(crate) fn on_dlq_timer(shard: &mut Shard, queue: QueueId) {
 }
 
 /// Returns the time between scans if automatic retries are enabled.
-fn retry_interval_ms(policy: &JobCare) -> Option<u64> {
-    policy.revives.then_some(policy.revive_ms.clamp(1, JOB_DEAD_LOOK_MS))
+fn retry_interval_ms(policy: &JobQueuePolicy) -> Option<u64> {
+    policy.revives.then_some(policy.revive_ms.clamp(1, JOB_DLQ_CHECK_MS))
 }
 
 /// Queues a finished job again with all of its attempts. `auto_retries` is 0 for a manual retry.

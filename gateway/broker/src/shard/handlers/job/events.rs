@@ -15,7 +15,7 @@ use crate::types::internal::is_internal;
 use crate::types::job::JobId;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{JobAside, JobDue, JobEvent, JobEventKind, JobReply, JobWatch};
+use crate::types::request::{JobEvent, JobEventKind, JobNotification, JobReply, JobWatch, ScheduleOutcome};
 
 /// Replaces or removes a connection's watch.
 pub(super) fn set_watch(
@@ -93,20 +93,25 @@ pub(super) fn frame_if_watched(shard: &Shard, entry: &JobEntry) -> Option<Frame>
     if !shard.jobs.events.is_queue_watched(&entry.vhost, &entry.job.queue, shard.ctx.now) {
         return None;
     }
-    let (queue, seq) = entry.place;
+    let (queue, seq) = entry.location;
     shard.bodies.frame(queue, seq.0).cloned()
 }
 
 /// Emits a notification about a job.
-pub(super) fn notify(shard: &mut Shard, entry: &JobEntry, notification: JobAside) {
+pub(super) fn notify(shard: &mut Shard, entry: &JobEntry, notification: JobNotification) {
     if shard.jobs.events.is_vhost_watched(&entry.vhost, shard.ctx.now) {
         emit(shard, entry, JobEventKind::Aside(notification));
     }
 }
 
-pub(super) fn notify_schedule_run(shard: &mut Shard, vhost: &Name, schedule: &Schedule, outcome: JobDue) {
+pub(super) fn notify_schedule_run(
+    shard: &mut Shard,
+    vhost: &Name,
+    schedule: &Schedule,
+    outcome: ScheduleOutcome,
+) {
     if shard.jobs.events.is_vhost_watched(vhost, shard.ctx.now) {
-        let kind = JobEventKind::Aside(JobAside::Due(schedule.name.clone(), outcome));
+        let kind = JobEventKind::Aside(JobNotification::Due(schedule.name.clone(), outcome));
         emit_for_queue(shard, vhost, &schedule.what.queue, None, kind, None);
     }
 }
@@ -117,13 +122,13 @@ pub(super) fn notify_if_children_done(shard: &mut Shard, parent: &JobKey) {
         return;
     }
     let Some(links) = jobs.flows.get(parent) else { return };
-    let children = || links.needs.values().filter(|link| link.is_child);
+    let children = || links.dependencies.values().filter(|link| link.is_child);
     let count = children().count();
     if count > 0
-        && children().all(|child| child.is_over)
+        && children().all(|child| child.is_resolved)
         && let Some(entry) = jobs.get(vhost, id)
     {
-        notify(shard, &entry, JobAside::ChildrenDone(count));
+        notify(shard, &entry, JobNotification::ChildrenDone(count));
     }
 }
 
@@ -135,6 +140,6 @@ pub(crate) fn on_expired(shard: &mut Shard, queue: QueueId, seqs: &[Seq]) {
     for seq in seqs {
         let Some(entry) = shard.log.durable().jobs.at(queue, seq.0) else { continue };
         let age_ms = shard.ctx.now.wall_ms.saturating_sub(entry.job.created_ms);
-        notify(shard, &entry, JobAside::Expired(entry.job.terms.ttl_ms.unwrap_or(0), age_ms));
+        notify(shard, &entry, JobNotification::Expired(entry.job.terms.ttl_ms.unwrap_or(0), age_ms));
     }
 }

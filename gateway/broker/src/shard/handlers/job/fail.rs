@@ -16,7 +16,7 @@ use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{Job, JobFailure, JobId, JobPhase, JobReason, JobState, JobStep};
 use crate::types::name::Name;
 use crate::types::removal::RemovalReason;
-use crate::types::request::{JobAside, JobEventKind, JobFail, JobReply};
+use crate::types::request::{JobEventKind, JobFail, JobNotification, JobReply};
 
 /// Fails an attempt at its worker's request.
 pub(super) fn fail_job(shard: &mut Shard, vhost: &Name, request: JobFail) -> JobResult {
@@ -127,11 +127,11 @@ fn finish_failed(shard: &mut Shard, entry: &JobEntry, mut job: Job, remove: bool
         remove_job(shard, entry, RemovalReason::Rejected);
     } else {
         move_to_dlq(shard, entry, &job);
-        notify(shard, entry, JobAside::Dead(dlq::failure_reason(&job)));
+        notify(shard, entry, JobNotification::Dead(dlq::failure_reason(&job)));
     }
     let (links, error) = (links?, lifecycle::last_error(&job));
     if let Some((parent, _)) = &links.parent {
-        notify(shard, entry, JobAside::ChildDied(JobId::clone(parent), error.clone()));
+        notify(shard, entry, JobNotification::ChildDied(JobId::clone(parent), error.clone()));
     }
     on_child_failed(shard, entry, &links, error.as_deref())
 }

@@ -3,16 +3,16 @@
 use super::events::notify_if_children_done;
 use super::queues::ensure_archive;
 use super::storage::{relocate, remove_vacated, requeue_job};
-use crate::limits::JOB_NEEDS_MAX;
+use crate::limits::JOB_DEPENDENCIES_MAX;
 use crate::record::Record;
 use crate::shard::handlers::Shard;
 use crate::shard::job::flows::job_key;
 use crate::shard::job::lifecycle::Failure;
 use crate::shard::job::{flows, lifecycle};
 use crate::shard::log::ShardLog;
-use crate::state::{JobEntry, JobKey, Need, Ties};
+use crate::state::{Dependency, JobEntry, JobKey, JobLinks};
 use crate::types::error::BrokerError;
-use crate::types::flow::{ChildDeath, ChildOutcome};
+use crate::types::flow::{ChildFailurePolicy, ChildOutcome};
 use crate::types::job::{Job, JobId, JobPhase, JobReason, JobState};
 use crate::types::name::Name;
 use crate::types::request::JobError;
@@ -24,16 +24,20 @@ pub(super) struct ParentFailure {
 }
 
 /// Replaces all links of a job.
-pub(super) fn write_links(log: &mut ShardLog, entry: &JobEntry, links: Ties) {
-    log.append_synced(Record::JobTies { key: job_key(entry), ties: Box::new(links) });
+pub(super) fn write_links(log: &mut ShardLog, entry: &JobEntry, links: JobLinks) {
+    log.append_synced(Record::JobLinks { key: job_key(entry), links: Box::new(links) });
 }
 
 /// Sets or removes the link from a job to one child or dependency.
-pub(super) fn write_link(log: &mut ShardLog, from: JobKey, to: &JobId, link: Option<Need>) {
-    log.append_synced(Record::JobNeed { key: from, whom: JobId::clone(to), need: link.map(Box::new) });
+pub(super) fn write_link(log: &mut ShardLog, from: JobKey, to: &JobId, link: Option<Dependency>) {
+    log.append_synced(Record::JobDependency {
+        key: from,
+        target: JobId::clone(to),
+        dependency: link.map(Box::new),
+    });
 }
 
-fn update_link(shard: &mut Shard, from: &JobKey, to: &JobId, update: impl FnOnce(&mut Need)) {
+fn update_link(shard: &mut Shard, from: &JobKey, to: &JobId, update: impl FnOnce(&mut Dependency)) {
     let (state, (vhost, id)) = (shard.log.durable(), from);
     let existing = flows::find_link(state, vhost, id, to).cloned();
     let mut link = existing.unwrap_or_else(|| shard.jobs.dependencies.resolve(state, vhost, to));
@@ -45,7 +49,8 @@ fn update_link(shard: &mut Shard, from: &JobKey, to: &JobId, update: impl FnOnce
 pub(super) fn linkable_parent(shard: &Shard, vhost: &Name, id: &JobId) -> Result<JobEntry, BrokerError> {
     let state = shard.log.durable();
     let entry = state.jobs.get(vhost, id).ok_or_else(|| JobError::NoParent(JobId::clone(id)))?;
-    if flows::links_of(state, vhost, id).is_some_and(|links| links.needs.len() >= JOB_NEEDS_MAX) {
+    if flows::links_of(state, vhost, id).is_some_and(|links| links.dependencies.len() >= JOB_DEPENDENCIES_MAX)
+    {
         return Err(flows::TOO_MANY_DEPENDENCIES);
     }
     if !shard.jobs.attempts.is_pending(&entry) {
@@ -58,10 +63,11 @@ pub(super) fn linkable_parent(shard: &Shard, vhost: &Name, id: &JobId) -> Result
 pub(super) fn link_child(shard: &mut Shard, parent: &JobEntry, child: &JobId) {
     let state = shard.log.durable();
     let links = flows::links_of(state, &parent.vhost, &parent.job.id);
-    let number = links.and_then(|links| links.needs.values().map(|link| link.number + 1).max()).unwrap_or(0);
+    let number =
+        links.and_then(|links| links.dependencies.values().map(|link| link.number + 1).max()).unwrap_or(0);
     let resolved = shard.jobs.dependencies.resolve(state, &parent.vhost, child);
-    let must_wait = !resolved.is_over;
-    let link = Need { number, is_child: true, is_awaited: true, ..resolved };
+    let must_wait = !resolved.is_resolved;
+    let link = Dependency { number, is_child: true, is_awaited: true, ..resolved };
     write_link(&mut shard.log, job_key(parent), child, Some(link));
     if must_wait && parent.job.phase == JobPhase::Queued {
         suspend_job(shard, parent, parent.job.clone());
@@ -74,7 +80,7 @@ pub(super) fn suspend_job(shard: &mut Shard, entry: &JobEntry, mut job: Job) {
     job.phase = JobPhase::Dependent;
     lifecycle::record_step(&mut job, lifecycle::step(JobState::Dependent, shard.ctx.now.wall_ms));
     relocate(shard, entry, &job, archive);
-    remove_vacated(shard, &[entry.place]);
+    remove_vacated(shard, &[entry.location]);
 }
 
 /// Queues a suspended job if it has no outstanding dependencies.
@@ -96,12 +102,12 @@ pub(super) fn resume_if_ready(shard: &mut Shard, key: &JobKey) {
 /// Updates every job that depends on a completed job.
 pub(super) fn resolve_dependents(shard: &mut Shard, completed: &JobEntry) {
     let job = &completed.job;
-    for dependent in shard.log.durable().jobs.flows.needing(&job_key(completed)) {
+    for dependent in shard.log.durable().jobs.flows.dependents_of(&job_key(completed)) {
         let key = (completed.vhost.clone(), dependent);
         update_link(shard, &key, &job.id, |link| {
             // Only a parent can ask for the result, so other dependents get no copy.
             let result = job.result.clone().filter(|_| link.is_child);
-            link.is_over = true;
+            link.is_resolved = true;
             link.end = result.map(|result| (job.queue.clone(), ChildOutcome::Result(result)));
         });
         resume_if_ready(shard, &key);
@@ -113,28 +119,28 @@ pub(super) fn resolve_dependents(shard: &mut Shard, completed: &JobEntry) {
 pub(super) fn on_child_failed(
     shard: &mut Shard,
     child: &JobEntry,
-    links: &Ties,
+    links: &JobLinks,
     error: Option<&str>,
 ) -> Option<ParentFailure> {
     let parent = pending_parent(shard, child, links)?;
     let (key, id) = (job_key(&parent), &child.job.id);
     let error = error.unwrap_or("unknown error");
     match links.on_death {
-        ChildDeath::Unheard => return None,
-        ChildDeath::FailsParent => {
+        ChildFailurePolicy::Unheard => return None,
+        ChildFailurePolicy::FailsParent => {
             let failure = Failure::new(JobReason::Discarded, flows::parent_error(id, error));
             return Some(ParentFailure { parent, failure });
         }
-        ChildDeath::FreesParent => {
+        ChildFailurePolicy::FreesParent => {
             update_link(shard, &key, id, |link| {
-                link.is_over = true;
+                link.is_resolved = true;
                 link.end = Some((child.job.queue.clone(), ChildOutcome::Death(error.into())));
             });
             stop_waiting(&mut shard.log, &parent);
         }
-        ChildDeath::Excused | ChildDeath::Forgotten => update_link(shard, &key, id, |link| {
-            let keeps_error = links.on_death == ChildDeath::Excused;
-            link.is_over = true;
+        ChildFailurePolicy::Excused | ChildFailurePolicy::Forgotten => update_link(shard, &key, id, |link| {
+            let keeps_error = links.on_death == ChildFailurePolicy::Excused;
+            link.is_resolved = true;
             link.is_awaited = false;
             link.end = keeps_error.then(|| (child.job.queue.clone(), ChildOutcome::Excused(error.into())));
         }),
@@ -144,9 +150,10 @@ pub(super) fn on_child_failed(
 }
 
 /// Returns a child's parent if the child's failure may affect it.
-fn pending_parent(shard: &Shard, child: &JobEntry, links: &Ties) -> Option<JobEntry> {
+fn pending_parent(shard: &Shard, child: &JobEntry, links: &JobLinks) -> Option<JobEntry> {
     let state = shard.log.durable();
-    let (id, named_queue) = links.parent.as_ref().filter(|_| links.on_death != ChildDeath::Unheard)?;
+    let (id, named_queue) =
+        links.parent.as_ref().filter(|_| links.on_death != ChildFailurePolicy::Unheard)?;
     let parent = state.jobs.get(&child.vhost, id).filter(|parent| shard.jobs.attempts.is_pending(parent))?;
     // Another user may have taken the parent's id since the child was authorized.
     let authorized = [Some(&child.job.queue), named_queue.as_ref(), links.authorized_queue.as_ref()];
@@ -157,8 +164,10 @@ fn pending_parent(shard: &Shard, child: &JobEntry, links: &Ties) -> Option<JobEn
 /// Marks all links of a parent as not awaited. Only the first call rewrites the list.
 fn stop_waiting(log: &mut ShardLog, parent: &JobEntry) {
     let links = flows::links_of(log.durable(), &parent.vhost, &parent.job.id);
-    if let Some(mut links) = links.filter(|links| links.needs.values().any(|link| link.is_awaited)).cloned() {
-        links.wait_for_none();
+    if let Some(mut links) =
+        links.filter(|links| links.dependencies.values().any(|link| link.is_awaited)).cloned()
+    {
+        links.stop_waiting();
         write_links(log, parent, links);
     }
 }

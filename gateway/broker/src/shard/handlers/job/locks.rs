@@ -59,8 +59,8 @@ pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend
 
 /// Ends a job's lease, if it has one, and returns the attempt. The caller then decides the job's next state.
 pub(super) fn release_job(shard: &mut Shard, entry: &JobEntry) -> Option<Attempt> {
-    let attempt = shard.jobs.attempts.get(entry.place)?;
-    release_leases(shard, attempt.holder, vec![entry.place.1]);
+    let attempt = shard.jobs.attempts.get(entry.location)?;
+    release_leases(shard, attempt.holder, vec![entry.location.1]);
     Some(attempt)
 }
 
@@ -169,7 +169,7 @@ pub(crate) fn recover_locks(shard: &mut Shard) {
     for run in locks.chunk_by(|((a, _), _), ((b, _), _)| a == b) {
         let ((queue, _), _) = run[0];
         let leases = run.iter().map(|((_, seq), lock)| {
-            let deadline_ms = monotonic_deadline(lock.heard_ms, lock.lock_ms, now);
+            let deadline_ms = monotonic_deadline(lock.renewed_ms, lock.lock_ms, now);
             (*seq, LeaseEntry { deadline_ms, token: Some(lock.token) })
         });
         let consumer = shard.consumers.adopt_leases(queue, leases.collect(), &mut shard.ctx);

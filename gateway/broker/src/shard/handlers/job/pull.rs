@@ -121,5 +121,5 @@ pub(crate) fn reply_to_pull(
 fn convert_to_job(shard: &mut Shard, location: Location, delivery: &Delivery) -> Lsn {
     let Origin { vhost, name, .. } = &delivery.origin;
     let job = lifecycle::from_message(new_job_id(&mut shard.ctx), name.clone(), &delivery.envelope);
-    insert_job(&mut shard.log, &JobEntry { vhost: vhost.clone(), home: location.0, place: location, job })
+    insert_job(&mut shard.log, &JobEntry { vhost: vhost.clone(), home: location.0, location, job })
 }

@@ -13,13 +13,13 @@ use super::queues::{ensure_archive, ensure_queue};
 use super::response::{JobResult, Response};
 use super::storage::{JobMessage, insert_job, new_job_id, remove_job};
 use super::throttle::job_groups;
-use crate::limits::{JOB_BATCH_RECORD_BYTES_MAX, JOB_NEEDS_MAX};
+use crate::limits::{JOB_BATCH_RECORD_BYTES_MAX, JOB_DEPENDENCIES_MAX};
 use crate::record::Body;
 use crate::shard::handlers::{Shard, overflow, publish};
 use crate::shard::job::{flows, lifecycle, validate};
 use crate::state::JobEntry;
 use crate::types::error::BrokerError;
-use crate::types::flow::NewTies;
+use crate::types::flow::NewDependencies;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::job::{Job, JobId, JobPhase, JobState};
 use crate::types::job_group::{JobGroup, NewGroup};
@@ -100,7 +100,7 @@ pub(super) fn push_flow(
 
 /// Checks that every dependency exists or is in the batch, and that every named parent can accept a child.
 fn check_links(shard: &Shard, vhost: &Name, jobs: &[NewJob], mode: PushMode) -> Result<(), BrokerError> {
-    if jobs.iter().all(|job| job.ties == NewTies::default()) {
+    if jobs.iter().all(|job| job.ties == NewDependencies::default()) {
         return Ok(());
     }
     let batch: HashSet<&JobId> = jobs.iter().filter_map(|job| job.id.as_ref()).collect();
@@ -108,7 +108,7 @@ fn check_links(shard: &Shard, vhost: &Name, jobs: &[NewJob], mode: PushMode) -> 
         |id: &JobId| batch.contains(id) || shard.jobs.dependencies.exists(shard.log.durable(), vhost, id);
     for (index, job) in jobs.iter().enumerate() {
         let links = &job.ties;
-        if links.needs.len().max(links.children.len()) > JOB_NEEDS_MAX {
+        if links.needs.len().max(links.children.len()) > JOB_DEPENDENCIES_MAX {
             return Err(flows::TOO_MANY_DEPENDENCIES);
         }
         if let Some(id) = links.needs.iter().find(|id| !exists(id)) {
@@ -194,7 +194,7 @@ fn store_new(
     let job = lifecycle::new_job(id, new.queue, new.terms, created_ms, lifecycle::step(state, now_ms));
     let job = Job { phase, is_named, run_ms, ..job };
     let location = JobMessage::new(envelope, new.frame, body).enqueue(shard, target);
-    let entry = JobEntry { vhost: vhost.clone(), home: queue, place: location, job };
+    let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job };
     insert_job(&mut shard.log, &entry);
     if let Some(links) = links {
         write_links(&mut shard.log, &entry, links);

@@ -13,7 +13,7 @@ use crate::state::{JobEntry, State};
 use crate::types::ids::Token;
 use crate::types::job::{Job, JobId, JobState};
 use crate::types::name::Name;
-use crate::types::request::{Browsed, DeadList, JobError, JobInfo, JobList, JobReply};
+use crate::types::request::{Browsed, DlqList, JobError, JobInfo, JobList, JobReply};
 
 pub(super) fn find_job(shard: &Shard, vhost: &Name, id: &JobId) -> Result<JobEntry, JobError> {
     shard.log.durable().jobs.get(vhost, id).ok_or_else(|| JobError::Unknown(JobId::clone(id)))
@@ -21,7 +21,7 @@ pub(super) fn find_job(shard: &Shard, vhost: &Name, id: &JobId) -> Result<JobEnt
 
 /// Returns a job's state as clients see it.
 pub(super) fn job_state(shard: &Shard, entry: &JobEntry) -> JobState {
-    shard.jobs.attempts.job_state(&shard.queues, entry.job.phase, entry.place, || entry.job.terms.priority)
+    shard.jobs.attempts.job_state(&shard.queues, entry.job.phase, entry.location, || entry.job.terms.priority)
 }
 
 /// Describes a job whose frame is in memory.
@@ -31,7 +31,7 @@ pub(super) fn describe_job(shard: &Shard, entry: JobEntry, frame: Frame, token: 
 
 /// Captures the in-memory state of a job, which may change while its body is read.
 fn capture_head(shard: &Shard, entry: JobEntry) -> JobHead {
-    let attempt = shard.jobs.attempts.get(entry.place);
+    let attempt = shard.jobs.attempts.get(entry.location);
     JobHead {
         state: job_state(shard, &entry),
         active_ms: attempt.map(|attempt| attempt.started_ms),
@@ -46,7 +46,7 @@ fn to_info(state: &State, head: JobHead, frame: Frame, token: Option<Token>) -> 
         active_ms: head.active_ms,
         heartbeat_ms: head.heartbeat_ms,
         token,
-        care: state.jobs.care(head.entry.home),
+        care: state.jobs.policy(head.entry.home),
         ties: flows::describe_links(state, &head.entry),
         job: head.entry.job,
         frame,
@@ -86,7 +86,7 @@ pub(super) fn list_jobs(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &Jo
 }
 
 /// Replies with one page of a dead-letter queue, oldest failure first.
-pub(super) fn list_dlq(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &DeadList) {
+pub(super) fn list_dlq(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &DlqList) {
     let (state, now) = (shard.log.durable(), shard.ctx.now);
     let page = find_queue(shard, vhost, &list.queue).map(|queue| {
         let matching =
@@ -98,7 +98,7 @@ pub(super) fn list_dlq(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &Dea
 
 fn send_jobs(shard: &mut Shard, to: AnswerTo, entries: Vec<JobEntry>) {
     let select = |entry: JobEntry| {
-        let (queue, seq) = entry.place;
+        let (queue, seq) = entry.location;
         Some((browse::select(shard, queue, seq)?, capture_head(shard, entry)))
     };
     let (items, heads) = entries.into_iter().filter_map(select).unzip();
@@ -110,7 +110,7 @@ pub(crate) fn on_bodies_read(shard: &mut Shard, to: AnswerTo, heads: Vec<JobHead
     let mut messages = messages.into_iter().peekable();
     let mut jobs = Vec::with_capacity(heads.len());
     for head in heads {
-        let (queue, seq) = head.entry.place;
+        let (queue, seq) = head.entry.location;
         if let Some(message) = messages.next_if(|message| message.origin.id == queue.0 && message.seq == seq)
         {
             jobs.push(to_info(shard.log.durable(), head, message.frame, None));

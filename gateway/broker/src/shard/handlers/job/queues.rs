@@ -10,7 +10,7 @@ use crate::state::{QueueState, VOLATILE_BIT};
 use crate::types::definition::QueueSpec;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::ids::{ConnectionId, QueueId, Seq};
-use crate::types::job::{JobCare, JobPhase};
+use crate::types::job::{JobPhase, JobQueuePolicy};
 use crate::types::name::Name;
 use crate::types::properties::{PriorityMode, QueueProperties};
 use crate::types::removal::RemovalReason;
@@ -65,7 +65,7 @@ pub(crate) fn remove_archived(shard: &mut Shard, queue: QueueId, reason: Removal
         return;
     }
     let mut by_archive: BTreeMap<QueueId, Vec<Seq>> = BTreeMap::new();
-    for (archive, seq) in shard.log.durable().jobs.places_of_kept(queue) {
+    for (archive, seq) in shard.log.durable().jobs.hidden_locations(queue) {
         by_archive.entry(archive).or_default().push(seq);
     }
     for (archive, seqs) in by_archive {
@@ -104,7 +104,7 @@ fn is_unused(shard: &Shard, vhost: &Name, id: QueueId) -> bool {
         && phases.into_iter().all(|phase| jobs.count(id, phase) == 0)
         && !jobs.is_paused(id)
         && jobs.rules(id).is_none()
-        && jobs.care(id) == JobCare::default()
+        && jobs.policy(id) == JobQueuePolicy::default()
         && shard.topology.bindings(vhost, None, Some(&queue.spec.name)).is_empty()
-        && jobs.ruled_groups().all(|(queue, _)| queue != id)
+        && jobs.groups_with_rules().all(|(queue, _)| queue != id)
 }

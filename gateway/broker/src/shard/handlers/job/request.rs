@@ -164,7 +164,7 @@ pub(crate) fn handle_request(
             immediate(JobReply::Limits(inspect(shard, vhost, &queue, describe_limits)))
         }
         JobRequest::Care(queue) => {
-            immediate(JobReply::Care(inspect(shard, vhost, &queue, |_, id| state.jobs.care(id))))
+            immediate(JobReply::Care(inspect(shard, vhost, &queue, |_, id| state.jobs.policy(id))))
         }
         JobRequest::Group(queue, group) => {
             let info = inspect(shard, vhost, &queue, |shard, id| describe_group(shard, id, group));

@@ -8,11 +8,11 @@ use super::flows::{resume_if_ready, write_links};
 use super::queues::{ensure_archive, ensure_queue};
 use super::response::{JobResult, Response};
 use super::storage::{JobMessage, insert_job};
-use crate::limits::JOB_NEEDS_MAX;
+use crate::limits::JOB_DEPENDENCIES_MAX;
 use crate::shard::handlers::Shard;
 use crate::shard::job::flows::job_key;
 use crate::shard::job::{flows, lifecycle};
-use crate::state::{JobEntry, Need, Ties};
+use crate::state::{Dependency, JobEntry, JobLinks};
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::job::JobPhase;
 use crate::types::job_group::JobGroup;
@@ -27,7 +27,7 @@ pub(super) fn restore_jobs(
     jobs: Vec<RestoredJob>,
 ) -> JobResult {
     // Everything that can fail happens before the first job is written.
-    if jobs.iter().any(|restored| restored.needs.len() > JOB_NEEDS_MAX) {
+    if jobs.iter().any(|restored| restored.needs.len() > JOB_DEPENDENCIES_MAX) {
         return Err(flows::TOO_MANY_DEPENDENCIES);
     }
     let archive = ensure_archive(shard, vhost)?;
@@ -61,21 +61,21 @@ fn restore_job(shard: &mut Shard, vhost: &Name, queue: QueueId, archive: QueueId
         (envelope.deliver_at_ms, envelope.expires_at_ms, envelope.ttl_ms) = (0, 0, None);
     }
     let location = JobMessage::new(envelope, frame, None).enqueue(shard, target);
-    let entry = JobEntry { vhost: vhost.clone(), home: queue, place: location, job };
+    let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job };
     insert_job(&mut shard.log, &entry);
 
     // A dependency that was pending on the other server may have completed on this one.
     let mut completed_locally = false;
     if parent.is_some() || !dependencies.is_empty() {
-        let mut links = Ties::new(parent, on_death);
+        let mut links = JobLinks::new(parent, on_death);
         for (number, imported) in (0..).zip(dependencies) {
             let local = shard.jobs.dependencies.resolve(shard.log.durable(), vhost, &imported.id);
-            completed_locally |= local.is_over && !imported.is_over;
-            let link = Need {
+            completed_locally |= local.is_resolved && !imported.is_over;
+            let link = Dependency {
                 number,
                 is_child: imported.is_child,
                 is_awaited: imported.is_awaited,
-                is_over: imported.is_over || local.is_over,
+                is_resolved: imported.is_over || local.is_resolved,
                 // A finished job does not keep the results of its children.
                 end: imported.end.or(local.end).filter(|_| phase.is_open()),
             };

@@ -16,10 +16,10 @@ use crate::shard::handlers::Shard;
 use crate::shard::ids::DETACHED;
 use crate::state::State;
 use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::flow::NewTies;
+use crate::types::flow::NewDependencies;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{JobDue, JobError, JobReply, NewJob};
+use crate::types::request::{JobError, JobReply, NewJob, ScheduleOutcome};
 
 /// How long a stored schedule is postponed if its timing cannot be evaluated.
 const INVALID_TIMING_DELAY_MS: u64 = 24 * 60 * 60 * 1000;
@@ -154,7 +154,7 @@ fn run_schedule(shard: &mut Shard, vhost: &Name, schedule: &Schedule) -> (Option
         }
     };
     if spec.needs_worker && !shard.jobs.workers.has_live_worker(vhost, &spec.queue, now) {
-        notify_schedule_run(shard, vhost, schedule, JobDue::Unserved);
+        notify_schedule_run(shard, vhost, schedule, ScheduleOutcome::Unserved);
         return (next_ms, runs);
     }
     let job = NewJob {
@@ -164,16 +164,16 @@ fn run_schedule(shard: &mut Shard, vhost: &Name, schedule: &Schedule) -> (Option
         delay_ms: spec.delay_ms,
         created_ms: None,
         terms: spec.terms.clone(),
-        ties: NewTies::default(),
+        ties: NewDependencies::default(),
         group: None,
     };
     match push_job(shard, DETACHED, vhost, job, None, PushMode::Single) {
         Ok(_) => {
             runs = runs.saturating_add(1);
-            notify_schedule_run(shard, vhost, schedule, JobDue::Made);
+            notify_schedule_run(shard, vhost, schedule, ScheduleOutcome::Made);
         }
         Err(error) => {
-            notify_schedule_run(shard, vhost, schedule, JobDue::Refused(error.to_string()));
+            notify_schedule_run(shard, vhost, schedule, ScheduleOutcome::Refused(error.to_string()));
             tracing::warn!(name = %schedule.name, queue = %spec.queue, %error, "failed to push scheduled job");
         }
     }

@@ -7,16 +7,16 @@ use super::queues::ensure_queue;
 use super::response::{JobResult, Response};
 use super::stalls::arm_stall_timer;
 use crate::clock::Now;
-use crate::limits::{JOB_GROUPS_RULED_MAX, SLICE_MESSAGES_MAX};
+use crate::limits::{JOB_GROUP_RULES_MAX, SLICE_MESSAGES_MAX};
 use crate::record::Record;
 use crate::shard::handlers::Shard;
 use crate::shard::log::ShardLog;
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, QueueId};
-use crate::types::job::{JobCare, JobRate, JobRules};
+use crate::types::job::{JobQueuePolicy, JobRate, JobRules};
 use crate::types::job_group::{JobGroup, JobGroupChange, JobGroupRules};
 use crate::types::name::Name;
-use crate::types::request::{JobCareChange, JobEventKind, JobReply};
+use crate::types::request::{JobEventKind, JobQueuePolicyChange, JobReply};
 
 pub(super) fn set_paused(
     shard: &mut Shard,
@@ -79,11 +79,11 @@ pub(super) fn update_policy(
     connection: ConnectionId,
     vhost: &Name,
     name: &Name,
-    change: &JobCareChange,
+    change: &JobQueuePolicyChange,
 ) -> JobResult {
     let queue = ensure_queue(shard, connection, vhost, name)?;
-    let old = shard.log.durable().jobs.care(queue);
-    let policy = JobCare {
+    let old = shard.log.durable().jobs.policy(queue);
+    let policy = JobQueuePolicy {
         watches_silence: change.watches_silence.unwrap_or(old.watches_silence),
         silence_ms: change.silence_ms.unwrap_or(old.silence_ms),
         grace_ms: change.grace_ms.unwrap_or(old.grace_ms),
@@ -97,7 +97,7 @@ pub(super) fn update_policy(
     if policy == old {
         return Ok(Response::immediate(JobReply::Done));
     }
-    let gate = shard.log.append_synced(Record::JobCare { queue, care: policy });
+    let gate = shard.log.append_synced(Record::JobQueuePolicy { queue, policy });
     for seq in shard.jobs.attempts.in_queue(queue) {
         if let Some(attempt) = shard.jobs.attempts.get((queue, seq)) {
             arm_stall_timer(shard, (queue, seq), &attempt);
@@ -143,10 +143,10 @@ pub(super) fn update_group(
 /// Ensures that another group can have limits. If the table is full, clears a slice of the groups whose only
 /// limit is an expired cooldown.
 fn reserve_group_entry(log: &mut ShardLog, now: Now) -> Result<(), BrokerError> {
-    let is_full = |log: &ShardLog| log.durable().jobs.ruled_groups().len() >= JOB_GROUPS_RULED_MAX;
+    let is_full = |log: &ShardLog| log.durable().jobs.groups_with_rules().len() >= JOB_GROUP_RULES_MAX;
     if is_full(log) {
         let jobs = &log.durable().jobs;
-        let expired = jobs.ruled_groups().filter(|(queue, group)| {
+        let expired = jobs.groups_with_rules().filter(|(queue, group)| {
             let rules = jobs.group(*queue, *group);
             rules.until_ms.is_some_and(|until_ms| until_ms <= now.wall_ms)
                 && JobGroupRules { until_ms: None, ..rules } == JobGroupRules::default()
@@ -155,7 +155,7 @@ fn reserve_group_entry(log: &mut ShardLog, now: Now) -> Result<(), BrokerError> 
         clear_group_limits(log, expired);
     }
     if is_full(log) {
-        return Err(BrokerError::Limit { what: "job groups with limits", max: JOB_GROUPS_RULED_MAX as u64 });
+        return Err(BrokerError::Limit { what: "job groups with limits", max: JOB_GROUP_RULES_MAX as u64 });
     }
     Ok(())
 }
@@ -172,14 +172,14 @@ pub(super) fn reset_settings(shard: &mut Shard, queue: QueueId) {
     if log.durable().jobs.is_paused(queue) {
         log.append_synced(Record::PauseJobs { queue, paused: false });
     }
-    if log.durable().jobs.care(queue) != JobCare::default() {
-        log.append_synced(Record::JobCare { queue, care: JobCare::default() });
+    if log.durable().jobs.policy(queue) != JobQueuePolicy::default() {
+        log.append_synced(Record::JobQueuePolicy { queue, policy: JobQueuePolicy::default() });
     }
     if log.durable().jobs.rules(queue).is_some() {
         log.append_synced(Record::JobRules { queue, rules: JobRules::default() });
         shard.jobs.rate_limits.reset(queue);
         shard.queues.mark_dirty(queue);
     }
-    let groups = log.durable().jobs.ruled_groups().filter(|(id, _)| *id == queue).collect();
+    let groups = log.durable().jobs.groups_with_rules().filter(|(id, _)| *id == queue).collect();
     clear_group_limits(log, groups);
 }

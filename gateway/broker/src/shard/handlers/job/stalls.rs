@@ -14,7 +14,7 @@ use crate::shard::timers::Timer;
 use crate::state::JobEntry;
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::{Job, JobReason};
-use crate::types::request::{JobAside, JobEventKind};
+use crate::types::request::{JobEventKind, JobNotification};
 
 /// Schedules the heartbeat check of an attempt, if stall detection applies to it.
 pub(super) fn arm_stall_timer(shard: &mut Shard, (queue, seq): Location, attempt: &Attempt) {
@@ -47,7 +47,7 @@ pub(crate) fn on_stall_timer(shard: &mut Shard, queue: QueueId, seq: u64, starte
 pub(crate) fn on_leases_expired(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> SeqSet {
     settle_released(shard, queue, seqs, |shard, entry, attempt| {
         shard.jobs.attempts.retire_token(attempt);
-        notify(shard, &entry, JobAside::LockOver);
+        notify(shard, &entry, JobNotification::LockOver);
         let mut job = entry.job.clone();
         if count_stall(shard, &entry, &mut job, attempt) {
             return requeue_job(shard, &entry, job, shard.ctx.now.wall_ms);
@@ -63,7 +63,7 @@ pub(crate) fn on_leases_expired(shard: &mut Shard, queue: QueueId, seqs: SeqSet)
 
 /// Records a stall in `job` and emits the event. Returns whether the job may be retried.
 fn count_stall(shard: &mut Shard, entry: &JobEntry, job: &mut Job, attempt: Option<Attempt>) -> bool {
-    let policy = shard.log.durable().jobs.care(entry.home);
+    let policy = shard.log.durable().jobs.policy(entry.home);
     let will_retry = lifecycle::record_stall(job, attempt, &policy, shard.ctx.now.wall_ms);
     emit(shard, entry, JobEventKind::Stalled { count: job.stalls, goes_on: will_retry });
     will_retry

@@ -13,7 +13,7 @@ use crate::types::ids::QueueId;
 use crate::types::job::JobPhase;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{JobCounts, JobFigures, JobQueueFigures, JobWorker};
+use crate::types::request::{JobCounts, JobQueueStats, JobStats, JobWorker};
 
 /// Counts a queue's jobs by state. Messages from other protocols count as jobs, which they become when
 /// pulled.
@@ -64,14 +64,14 @@ pub(super) fn list_workers(shard: &mut Shard, vhost: &Name, principal: &Principa
 }
 
 /// Collects a vhost's statistics. Queues, workers, schedules and locks are filtered by read permission.
-pub(super) fn vhost_stats(shard: &mut Shard, vhost: &Name, principal: &Principal) -> JobFigures {
+pub(super) fn vhost_stats(shard: &mut Shard, vhost: &Name, principal: &Principal) -> JobStats {
     let [totals, per_second] = shard.jobs.stats.totals_and_rates(vhost, shard.ctx.now);
     let workers = list_workers(shard, vhost, principal);
     let state = shard.log.durable();
     let mut queues: Vec<_> = readable_queues(state, vhost, principal).collect();
     queues.sort_unstable_by_key(|queue| &queue.spec.name);
     let visible: HashSet<QueueId> = queues.iter().map(|queue| queue.id).collect();
-    JobFigures {
+    JobStats {
         uptime_ms: shard.ctx.now.mono_ms,
         totals,
         per_second,
@@ -83,9 +83,9 @@ pub(super) fn vhost_stats(shard: &mut Shard, vhost: &Name, principal: &Principal
     }
 }
 
-fn queue_stats(shard: &Shard, queue: &QueueState) -> JobQueueFigures {
+fn queue_stats(shard: &Shard, queue: &QueueState) -> JobQueueStats {
     let total = |finish| shard.jobs.stats.history(shard.log.durable(), queue.id, finish).total;
-    JobQueueFigures {
+    JobQueueStats {
         name: queue.spec.name.clone(),
         counts: count_jobs(shard, queue.id),
         pushed: shard.jobs.stats.pushed(queue.id),

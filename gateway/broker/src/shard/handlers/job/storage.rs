@@ -66,7 +66,7 @@ pub(super) fn insert_job(log: &mut ShardLog, entry: &JobEntry) -> Lsn {
 pub(super) fn update_job(log: &mut ShardLog, entry: &JobEntry, update: impl FnOnce(&mut Job)) -> Lsn {
     let mut job = entry.job.clone();
     update(&mut job);
-    log.append_synced(Record::Job(PackedJob::at(entry.place, entry, &job)))
+    log.append_synced(Record::Job(PackedJob::at(entry.location, entry, &job)))
 }
 
 /// Replaces a job's data in place. A worker that already has the job keeps the old data.
@@ -77,7 +77,7 @@ pub(super) fn replace_data(shard: &mut Shard, (queue, seq): Location, frame: Fra
 }
 
 pub(super) fn remove_job(shard: &mut Shard, entry: &JobEntry, reason: RemovalReason) {
-    let (queue, seq) = entry.place;
+    let (queue, seq) = entry.location;
     shard.queues.withdraw(queue, seq, &shard.log);
     removal::remove(shard, queue, &SeqSet::one(seq), reason);
 }
@@ -87,7 +87,7 @@ pub(super) fn requeue_job(shard: &mut Shard, entry: &JobEntry, mut job: Job, run
     job.phase = JobPhase::Queued;
     job.run_ms = run_ms;
     relocate(shard, entry, &job, entry.home);
-    remove_vacated(shard, &[entry.place]);
+    remove_vacated(shard, &[entry.location]);
 }
 
 /// Moves a finished job to the archive. Returns its old location, which the caller passes to
@@ -98,13 +98,13 @@ pub(super) fn archive_job(shard: &mut Shard, entry: &JobEntry, job: &Job) -> Opt
         return None;
     };
     relocate(shard, entry, job, archive);
-    Some(entry.place)
+    Some(entry.location)
 }
 
 /// Enqueues the job's message in `target` and stores `job` there. The old message remains until
 /// `remove_vacated`.
 pub(super) fn relocate(shard: &mut Shard, entry: &JobEntry, job: &Job, target: QueueId) {
-    let Some(mut message) = JobMessage::existing(shard, entry.place, job.phase) else { return };
+    let Some(mut message) = JobMessage::existing(shard, entry.location, job.phase) else { return };
     let is_queued = job.phase == JobPhase::Queued;
     let envelope = &mut message.envelope;
     envelope.priority = Some(job.terms.priority).filter(|priority| *priority != 0);
@@ -117,7 +117,7 @@ pub(super) fn relocate(shard: &mut Shard, entry: &JobEntry, job: &Job, target: Q
         envelope.expires_at_ms = lifecycle::expires_at_ms(&job.terms, job.created_ms);
         envelope.ttl_ms = job.terms.ttl_ms;
     }
-    let (source, seq) = entry.place;
+    let (source, seq) = entry.location;
     shard.queues.withdraw(source, seq, &shard.log);
     let location = message.enqueue(shard, target);
     shard.log.append_synced(Record::Job(PackedJob::at(location, entry, job)));
@@ -136,7 +136,7 @@ pub(super) fn remove_vacated(shard: &mut Shard, locations: &[Location]) {
 pub(crate) fn remove_orphans(shard: &mut Shard) {
     let state = shard.log.durable();
     let has_message = |queue, seq| state.queue(queue).is_some_and(|queue| queue.slots.get(seq).is_some());
-    for (queue, seq) in state.jobs.lost(has_message) {
+    for (queue, seq) in state.jobs.orphans(has_message) {
         shard.log.append(Record::Ack { queue, seqs: SeqSet::one(seq) });
     }
 }

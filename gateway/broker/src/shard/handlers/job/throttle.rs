@@ -6,7 +6,7 @@ use crate::shard::job::effective_rate;
 use crate::shard::queue::{Queue, RoundRobin};
 use crate::types::ids::{QueueId, Seq};
 use crate::types::job::JobRules;
-use crate::types::job_group::{JobChoice, JobGroup, JobGroupInfo, JobSource};
+use crate::types::job_group::{JobGroup, JobGroupInfo, JobSelector, JobSource};
 use crate::types::message::Delivery;
 use crate::types::request::JobLimits;
 
@@ -23,7 +23,7 @@ fn is_at_concurrency_limit(shard: &Shard, queue: QueueId, rules: &JobRules) -> b
 }
 
 /// Returns the next unexpired message that `choice` accepts. Ungrouped messages come before grouped ones.
-pub(crate) fn next_message(shard: &mut Shard, queue: QueueId, choice: &JobChoice) -> Option<u64> {
+pub(crate) fn next_message(shard: &mut Shard, queue: QueueId, choice: &JobSelector) -> Option<u64> {
     if !matches!(choice.from, JobSource::Group(_))
         && let Some(seq) = expiry::next_unexpired(shard, queue)
     {
@@ -48,7 +48,7 @@ pub(crate) fn next_message(shard: &mut Shard, queue: QueueId, choice: &JobChoice
 
 /// Returns the first message of the next group that is not throttled. If there is none, schedules a dispatch
 /// for when the first limit lifts.
-fn next_grouped(shard: &mut Shard, id: QueueId, choice: &JobChoice) -> Option<u64> {
+fn next_grouped(shard: &mut Shard, id: QueueId, choice: &JobSelector) -> Option<u64> {
     let queue = shard.queues.get(id)?;
     let groups = queue.ready().job_groups()?;
     let mut wake_ms: Option<u64> = None;
@@ -74,7 +74,7 @@ pub(crate) fn count_group_delivery(
     shard: &mut Shard,
     queue: QueueId,
     delivery: &Delivery,
-    choice: &JobChoice,
+    choice: &JobSelector,
 ) {
     let (Some(group), Some(default_rate)) = (delivery.envelope.job_group, choice.rate) else { return };
     let rate = shard.log.durable().jobs.group(queue, group).rate.unwrap_or(default_rate);

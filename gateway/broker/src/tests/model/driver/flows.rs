@@ -5,44 +5,46 @@ use std::sync::Arc;
 use super::super::Model;
 use super::jobs::JobCommand;
 use super::requests::pick;
-use crate::types::flow::{ChildDeath, NewTies};
-use crate::types::job::{JobId, JobTerms};
-use crate::types::job_group::{JobChoice, JobGroup, JobGroupChange, JobSource, NewGroup};
+use crate::types::flow::{ChildFailurePolicy, NewDependencies};
+use crate::types::job::{JobId, JobOptions};
+use crate::types::job_group::{JobGroup, JobGroupChange, JobSelector, JobSource, NewGroup};
 use crate::types::request::NewJob;
 
 const GROUPS: [&str; 3] = ["red", "green", "blue"];
-const FAILURE_POLICIES: [ChildDeath; 5] = [
-    ChildDeath::Unheard,
-    ChildDeath::FailsParent,
-    ChildDeath::FreesParent,
-    ChildDeath::Excused,
-    ChildDeath::Forgotten,
+const FAILURE_POLICIES: [ChildFailurePolicy; 5] = [
+    ChildFailurePolicy::Unheard,
+    ChildFailurePolicy::FailsParent,
+    ChildFailurePolicy::FreesParent,
+    ChildFailurePolicy::Excused,
+    ChildFailurePolicy::Forgotten,
 ];
 
 impl JobCommand {
-    pub(super) fn on_death(&self, index: u64) -> ChildDeath {
+    pub(super) fn on_death(&self, index: u64) -> ChildFailurePolicy {
         FAILURE_POLICIES[((self.flags / 5 + index) % FAILURE_POLICIES.len() as u64) as usize]
     }
 
     /// Generates a job's relations. Most jobs have none; others get an existing parent, a future parent or
     /// dependencies.
-    pub(super) fn ties(&self, model: &Model, index: u64) -> NewTies {
+    pub(super) fn ties(&self, model: &Model, index: u64) -> NewDependencies {
         let on_death = self.on_death(index);
         match (self.flags / 3 + index) % 12 {
             0 | 1 => {
                 let (parent, _) = self.pick(model, index, |entry| entry.job.phase.is_open());
                 let queue = model.state.jobs.all.get(&parent).map(|entry| entry.job.queue.clone());
                 let parent_queue = queue.filter(|_| !self.one_in(9, 4)).or_else(|| Some(self.queue()));
-                NewTies { parent: Some(parent), parent_queue, on_death, ..NewTies::default() }
+                NewDependencies { parent: Some(parent), parent_queue, on_death, ..NewDependencies::default() }
             }
-            2 => NewTies { parent: Some(Arc::from("pending")), on_death, ..NewTies::default() },
+            2 => {
+                NewDependencies { parent: Some(Arc::from("pending")), on_death, ..NewDependencies::default() }
+            }
             3 | 4 => {
                 let mut needs: Vec<JobId> = (0..2).map(|n| self.pick(model, index + n, |_| true).0).collect();
                 needs.dedup();
                 let children = needs.iter().skip((self.number % 3) as usize).cloned().collect();
-                NewTies { needs, children, ..NewTies::default() }
+                NewDependencies { needs, children, ..NewDependencies::default() }
             }
-            _ => NewTies::default(),
+            _ => NewDependencies::default(),
         }
     }
 
@@ -57,7 +59,7 @@ impl JobCommand {
         };
         let job = |at: u64| {
             let children: Vec<JobId> = (at + 1..count).filter(|child| parent(*child) == at).map(id).collect();
-            let ties = NewTies {
+            let ties = NewDependencies {
                 parent: (at > 0).then(|| id(parent(at))),
                 parent_queue: (at > 0).then(|| self.queue()),
                 on_death: self.on_death(at),
@@ -65,7 +67,7 @@ impl JobCommand {
                 children,
             };
             let new = self.new_job(model, message, at);
-            let terms = JobTerms { unique: None, max_attempts: 1 + (at % 2) as u32, ..new.terms.clone() };
+            let terms = JobOptions { unique: None, max_attempts: 1 + (at % 2) as u32, ..new.terms.clone() };
             NewJob { id: Some(id(at)), ties, terms, ..new }
         };
         let jobs = (0..count).map(job);
@@ -94,7 +96,7 @@ impl JobCommand {
     }
 
     /// Generates a pull's group selection and limits.
-    pub(super) fn choice(&self) -> JobChoice {
+    pub(super) fn choice(&self) -> JobSelector {
         let n = self.flags / 11;
         let from = match n % 7 {
             0 => JobSource::NoGroup,
@@ -102,6 +104,6 @@ impl JobCommand {
             _ => JobSource::Any,
         };
         let rate = (n / 7).is_multiple_of(3).then_some((1 + n % 2, 100 + n % 900));
-        JobChoice { from, rate, concurrency: (n / 21).is_multiple_of(3).then_some(1 + n % 2) }
+        JobSelector { from, rate, concurrency: (n / 21).is_multiple_of(3).then_some(1 + n % 2) }
     }
 }

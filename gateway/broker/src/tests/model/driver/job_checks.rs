@@ -61,7 +61,7 @@ impl Simulation {
             // A plain message becomes a job only when its pull is validated.
             let is_known = |id: &JobId| self.model.state.jobs.all.contains_key(id);
             created.retain(|entry| !entry.job.is_passing && !is_known(&entry.job.id));
-            created.sort_by_key(|entry| entry.status.1);
+            created.sort_by_key(|entry| entry.location.1);
             if created.len() != unnamed.len() {
                 return Err(format!("{queue} has {} new jobs, not {}", created.len(), unnamed.len()));
             }

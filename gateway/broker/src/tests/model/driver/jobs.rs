@@ -10,14 +10,15 @@ use super::commands::Generator;
 use super::requests::pick;
 use crate::schedule::{NewSchedule, Schedule, Timing};
 use crate::tests::scenarios::rig::{frame, name};
-use crate::types::flow::NewTies;
+use crate::types::flow::NewDependencies;
 use crate::types::ids::{ConsumerId, Token};
 use crate::types::job::{
-    JobBackoff, JobGrowth, JobId, JobPhase, JobRate, JobReason, JobRepeat, JobState, JobTerms, JobUnique,
+    BackoffStrategy, JobBackoff, JobId, JobOptions, JobPhase, JobRate, JobReason, JobRepeat, JobState,
+    JobUnique,
 };
 use crate::types::name::Name;
 use crate::types::request::{
-    DeadFilter, JobAck, JobCareChange, JobChange, JobExtend, JobFail, JobList, JobPull, JobRequest,
+    DlqFilter, JobAck, JobChange, JobExtend, JobFail, JobList, JobPull, JobQueuePolicyChange, JobRequest,
     JobWorker, NewJob,
 };
 
@@ -192,15 +193,16 @@ impl JobCommand {
         (id, token)
     }
 
-    pub(super) fn terms(&self, index: u64) -> JobTerms {
+    pub(super) fn terms(&self, index: u64) -> JobOptions {
         let n = self.number / (index + 1);
-        JobTerms {
+        JobOptions {
             priority: [0, 0, 0, 3, -1][(n % 5) as usize],
             newest_first: (n / 2).is_multiple_of(6),
             max_attempts: 1 + (n / 11 % 4) as u32,
             backoff: JobBackoff {
                 delay_ms: [0, 0, 100, 300][(n / 13 % 4) as usize],
-                growth: [JobGrowth::Plain, JobGrowth::Fixed, JobGrowth::Exponential][(n / 17 % 3) as usize],
+                growth: [BackoffStrategy::Plain, BackoffStrategy::Fixed, BackoffStrategy::Exponential]
+                    [(n / 17 % 3) as usize],
             },
             ttl_ms: (n / 19).is_multiple_of(9).then_some(300 + n % 1000),
             timeout_ms: (n / 23).is_multiple_of(5).then_some(100 + n % 700),
@@ -235,7 +237,7 @@ impl JobCommand {
     pub(super) fn new_job(&self, model: &Model, message: u64, index: u64) -> NewJob {
         let n = self.number / (index + 2);
         let (ties, group) = (self.ties(model, index), self.group(index));
-        let has_relations = ties != NewTies::default();
+        let has_relations = ties != NewDependencies::default();
         let id = (n % 5 < 2).then(|| Arc::from(format!("job {}", n / 5 % 30)));
         let mut terms = self.terms(index);
         // Grouped jobs expire lazily, which the model does not track.
@@ -357,7 +359,7 @@ impl JobCommand {
             }
             JobOp::Policy => JobRequest::SetCare(
                 queue,
-                JobCareChange {
+                JobQueuePolicyChange {
                     watches_silence: self.one_in(4, 0).then(|| self.one_in(2, 1)),
                     silence_ms: self.one_in(2, 1).then_some(seconds(&[300, 1000, 30_000])),
                     grace_ms: self.one_in(2, 2).then_some(seconds(&[0, 200, 5000])),
@@ -379,10 +381,10 @@ impl JobCommand {
             JobOp::RetryDead => {
                 let (dead, _) = self.pick(model, 0, |entry| entry.job.phase == JobPhase::Failed);
                 let reasons = [JobReason::Attempts, JobReason::Stalled, JobReason::Discarded];
-                let filter = DeadFilter {
+                let filter = DlqFilter {
                     reason: reasons.get((n / 5 % 9) as usize).copied(),
                     until_ms: self.one_in(3, 3).then(|| model.now.wall_ms.saturating_sub(200)),
-                    ..DeadFilter::default()
+                    ..DlqFilter::default()
                 };
                 JobRequest::RetryDead { queue, id: id.map(|_| dead), filter, max }
             }

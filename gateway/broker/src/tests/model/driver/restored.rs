@@ -7,7 +7,7 @@ use super::super::jobs::initial_job;
 use super::jobs::JobCommand;
 use crate::types::flow::ChildOutcome;
 use crate::types::job::{Job, JobFailure, JobId, JobPhase, JobReason};
-use crate::types::request::{NewJob, RestoredJob, RestoredNeed};
+use crate::types::request::{NewJob, RestoredDependency, RestoredJob};
 
 const PHASES: [JobPhase; 5] =
     [JobPhase::Queued, JobPhase::Dependent, JobPhase::Dependent, JobPhase::Completed, JobPhase::Failed];
@@ -58,8 +58,8 @@ impl JobCommand {
     }
 
     /// Generates dependencies: one that may exist, one that is resolved, and possibly a future one.
-    fn needs(&self, model: &Model, job: &Job) -> Vec<RestoredNeed> {
-        let need = |id, is_over| RestoredNeed {
+    fn needs(&self, model: &Model, job: &Job) -> Vec<RestoredDependency> {
+        let need = |id, is_over| RestoredDependency {
             id,
             is_child: self.one_in(2, 4),
             is_awaited: true,
@@ -69,7 +69,7 @@ impl JobCommand {
         let end = Some((job.queue.clone(), ChildOutcome::Result("over".into())));
         let mut needs = vec![
             need(self.pick(model, 0, |_| true).0, false),
-            RestoredNeed { end, ..need(Arc::from("long gone"), true) },
+            RestoredDependency { end, ..need(Arc::from("long gone"), true) },
         ];
         if self.one_in(2, 5) {
             needs.push(need(Arc::from(format!("job {}", self.flags % 30)), false));

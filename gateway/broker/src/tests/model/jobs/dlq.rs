@@ -4,14 +4,14 @@ use super::timers::{auto_retry_ms, dlq_expiry_ms};
 use super::{Model, ModelJob};
 use crate::types::job::{Job, JobReason};
 use crate::types::name::Name;
-use crate::types::request::{DeadFigures, DeadFilter};
+use crate::types::request::{DlqFilter, DlqStats};
 
 fn reason(job: &Job) -> JobReason {
     job.failures.last().map_or(JobReason::Discarded, |failure| failure.reason)
 }
 
 impl Model {
-    pub(super) fn matches_filter(&self, entry: &ModelJob, filter: &DeadFilter) -> bool {
+    pub(super) fn matches_filter(&self, entry: &ModelJob, filter: &DlqFilter) -> bool {
         let (policy, wall_ms) = (self.settings_of(&entry.job.queue).policy, self.now.wall_ms);
         let has_passed = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= wall_ms);
         filter.reason.is_none_or(|expected| expected == reason(&entry.job))
@@ -21,7 +21,7 @@ impl Model {
             && (!filter.is_expired || has_passed(dlq_expiry_ms(&policy, entry)))
     }
 
-    pub(super) fn dlq_stats(&self, queue: &Name) -> DeadFigures {
+    pub(super) fn dlq_stats(&self, queue: &Name) -> DlqStats {
         let policy = self.settings_of(queue).policy;
         let dead: Vec<_> = self.dlq_jobs(queue).iter().map(|id| &self.state.jobs.all[id]).collect();
         let mut by_reason: Vec<(JobReason, u64)> = Vec::new();
@@ -32,7 +32,7 @@ impl Model {
             }
         }
         let times = dead.iter().filter_map(|entry| entry.job.finished_ms);
-        DeadFigures {
+        DlqStats {
             total: dead.len() as u64,
             by_reason,
             reviving: dead.iter().filter(|entry| auto_retry_ms(&policy, entry).is_some()).count() as u64,

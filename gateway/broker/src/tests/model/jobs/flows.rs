@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::outcomes::{Failure, record_failure, update_envelope};
 use super::{Body, JobResult, Model, ModelJob, ready_state, record_state};
-use crate::types::flow::{ChildDeath, ChildOutcome, JobTies, NewTies};
+use crate::types::flow::{ChildFailurePolicy, ChildOutcome, JobDependencies, NewDependencies};
 use crate::types::ids::ConnectionId;
 use crate::types::job::{JobId, JobPhase, JobReason, JobState};
 use crate::types::name::Name;
@@ -20,7 +20,7 @@ pub(crate) struct Links {
     pub(super) parent: Option<(JobId, Option<Name>)>,
     /// The queue in which the parent was found when the client named none.
     pub(super) authorized_queue: Option<Name>,
-    pub(super) on_death: ChildDeath,
+    pub(super) on_death: ChildFailurePolicy,
     pub(super) is_changed: bool,
     /// Plain dependencies first, then the children in order.
     pub(super) needs: Vec<(JobId, Link)>,
@@ -67,10 +67,10 @@ impl Model {
     }
 
     /// Returns a job's links as clients see them.
-    pub(crate) fn describe_links(&self, id: &JobId) -> Option<JobTies> {
+    pub(crate) fn describe_links(&self, id: &JobId) -> Option<JobDependencies> {
         let links = self.state.jobs.links.get(id)?;
         let (parent, parent_queue) = links.parent.clone().unzip();
-        Some(JobTies {
+        Some(JobDependencies {
             parent,
             parent_queue: parent_queue.flatten(),
             on_death: links.on_death,
@@ -154,8 +154,8 @@ impl Model {
         Link { is_over: entry.is_some() || was_removed, end, ..Link::default() }
     }
 
-    pub(super) fn resolve_links(&self, new: &NewTies) -> Option<Links> {
-        if *new == NewTies::default() {
+    pub(super) fn resolve_links(&self, new: &NewDependencies) -> Option<Links> {
+        if *new == NewDependencies::default() {
             return None;
         }
         let others = new.needs.iter().filter(|id| !new.children.contains(id));
@@ -298,8 +298,8 @@ impl Model {
         }
         let error = error.unwrap_or_else(|| Arc::from("unknown error"));
         match links.on_death {
-            ChildDeath::Unheard => return self.cover("child failure not propagated"),
-            ChildDeath::FailsParent => {
+            ChildFailurePolicy::Unheard => return self.cover("child failure not propagated"),
+            ChildFailurePolicy::FailsParent => {
                 let failure = Failure::new(JobReason::Discarded, &format!("Child job {id} failed: {error}"));
                 let now_ms = self.now.wall_ms;
                 if let Some(parent) = self.job_mut(parent) {
@@ -310,14 +310,14 @@ impl Model {
                 let event = JobEventKind::Failed { error: failure.error, is_final: true };
                 return self.expect_job_event(&home, Some(parent), &event);
             }
-            ChildDeath::FreesParent => {
+            ChildFailurePolicy::FreesParent => {
                 let end = Some((queue.clone(), ChildOutcome::Death(error)));
                 self.update_link(parent, id, |link| (link.is_over, link.end) = (true, end));
                 self.links_mut(parent).needs.iter_mut().for_each(|(_, link)| link.is_awaited = false);
                 self.cover("parent continued after child failure");
             }
-            ChildDeath::Excused | ChildDeath::Forgotten => {
-                let keeps_error = links.on_death == ChildDeath::Excused;
+            ChildFailurePolicy::Excused | ChildFailurePolicy::Forgotten => {
+                let keeps_error = links.on_death == ChildFailurePolicy::Excused;
                 let end = keeps_error.then(|| (queue.clone(), ChildOutcome::Excused(error)));
                 self.update_link(parent, id, |link| {
                     (link.is_over, link.is_awaited, link.end) = (true, false, end);

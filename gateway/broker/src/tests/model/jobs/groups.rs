@@ -6,7 +6,7 @@ use super::{JobResult, Model};
 use crate::tests::model::{Gate, Message, MessageStatus, Queue};
 use crate::types::ids::ConnectionId;
 use crate::types::job_group::{
-    JobChoice, JobGroup, JobGroupChange, JobGroupInfo, JobGroupRules, JobSource, NewGroup,
+    JobGroup, JobGroupChange, JobGroupInfo, JobGroupRules, JobSelector, JobSource, NewGroup,
 };
 use crate::types::name::Name;
 use crate::types::request::JobReply;
@@ -50,7 +50,7 @@ impl Queue {
 impl Model {
     /// Returns the messages that may be delivered next for `choice`. Ungrouped messages come first; otherwise
     /// the broker picks the group. `bound` selects the messages that may be visible, or those that must be.
-    fn candidates(&self, queue: &Queue, choice: &JobChoice, bound: fn(&Self, Gate) -> u64) -> Vec<usize> {
+    fn candidates(&self, queue: &Queue, choice: &JobSelector, bound: fn(&Self, Gate) -> u64) -> Vec<usize> {
         let end = self.visible_end(queue, bound);
         let is_available = |message: &Message| message.status == MessageStatus::Ready && message.uid < end;
         let ungrouped = queue.first(is_available).filter(|_| !matches!(choice.from, JobSource::Group(_)));
@@ -74,7 +74,7 @@ impl Model {
     }
 
     /// Returns the messages that the broker may deliver next for `choice`.
-    pub(crate) fn next_for(&self, queue: &Queue, choice: &JobChoice) -> Vec<usize> {
+    pub(crate) fn next_for(&self, queue: &Queue, choice: &JobSelector) -> Vec<usize> {
         match self.may_deliver(queue) {
             true => self.candidates(queue, choice, Self::earliest_lsn),
             false => Vec::new(),
@@ -82,7 +82,7 @@ impl Model {
     }
 
     /// Whether the broker must deliver a message for `choice`.
-    pub(crate) fn must_deliver_for(&self, queue: &Queue, choice: &JobChoice) -> bool {
+    pub(crate) fn must_deliver_for(&self, queue: &Queue, choice: &JobSelector) -> bool {
         self.latest_lsn(queue.gate) <= self.durable
             && self.may_deliver(queue)
             && !self.candidates(queue, choice, Self::latest_lsn).is_empty()
@@ -93,7 +93,7 @@ impl Model {
         self.settings_of(queue).groups.get(&group).copied().unwrap_or_default()
     }
 
-    fn is_group_eligible(&self, queue: &Queue, group: JobGroup, choice: &JobChoice) -> bool {
+    fn is_group_eligible(&self, queue: &Queue, group: JobGroup, choice: &JobSelector) -> bool {
         let rules = self.group_rules(&queue.spec.name, group);
         let active = queue.in_group(group).filter(|message| message.lease().is_some()).count() as u64;
         let is_full = choice.concurrency.is_some_and(|max| active >= rules.concurrency.unwrap_or(max));
@@ -112,7 +112,7 @@ impl Model {
         &self,
         queue: &Queue,
         index: usize,
-        choice: &JobChoice,
+        choice: &JobSelector,
     ) -> Result<GroupUsage, String> {
         let (pass, mono_ms) = (self.pass(), self.now.mono_ms);
         let mut turns = queue.turns.clone();

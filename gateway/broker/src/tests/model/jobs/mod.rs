@@ -35,7 +35,7 @@ use super::{ExpectedEffect, ExpectedReply, Gate, MessageStatus, Model};
 use crate::limits::JOB_STEPS_MAX;
 use crate::schedule::Schedule;
 use crate::types::ids::{ConnectionId, RequestId, Token};
-use crate::types::job::{Job, JobCare, JobId, JobLock, JobPhase, JobRules, JobState, JobStep};
+use crate::types::job::{Job, JobId, JobLock, JobPhase, JobQueuePolicy, JobRules, JobState, JobStep};
 use crate::types::job_group::{JobGroup, JobGroupRules};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
@@ -92,7 +92,7 @@ pub(crate) struct ModelJob {
 pub(crate) struct QueueSettings {
     pub(crate) paused: bool,
     rules: JobRules,
-    policy: JobCare,
+    policy: JobQueuePolicy,
     groups: BTreeMap<JobGroup, JobGroupRules>,
 }
 

@@ -10,7 +10,7 @@ use crate::limits::{JOB_BACKOFF_MS_MAX, JOB_LOG_LINES_MAX, JOB_STEPS_MAX};
 use crate::tests::model::{ExpectedEffect, ExpectedReply, Gate};
 use crate::types::ids::{ConnectionId, RequestId, Token};
 use crate::types::job::{
-    Job, JobFailure, JobGrowth, JobId, JobLogLine, JobPhase, JobReason, JobState, JobStep,
+    BackoffStrategy, Job, JobFailure, JobId, JobLogLine, JobPhase, JobReason, JobState, JobStep,
 };
 use crate::types::message::{DeathReason, Envelope};
 use crate::types::request::{JobAck, JobEventKind, JobFail, JobReply};
@@ -382,7 +382,7 @@ pub(super) fn record_failure(
 pub(super) fn backoff(job: &Job) -> (u64, u64) {
     let delay = job.terms.backoff.delay_ms as f64;
     let (min, max) = match job.terms.backoff.growth {
-        JobGrowth::Fixed => (delay * 0.8, delay * 1.2),
+        BackoffStrategy::Fixed => (delay * 0.8, delay * 1.2),
         _ => {
             let scaled = delay * f64::from(1 << job.attempts.min(30));
             (scaled * 0.5, scaled * 1.5)

@@ -8,7 +8,7 @@ use crate::tests::model::consumer::Waiter;
 use crate::tests::model::{ExpectedEffect, ExpectedReply, Gate, Lease, MessageStatus};
 use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
-use crate::types::job::{Job, JobId, JobLock, JobState, JobTerms};
+use crate::types::job::{Job, JobId, JobLock, JobOptions, JobState};
 use crate::types::name::Name;
 use crate::types::request::{Fetch, JobEventKind, JobExtend, JobInfo, JobPull};
 
@@ -171,10 +171,10 @@ impl Model {
             .get(queue)
             .and_then(|queue| queue.messages.iter().find(|message| message.uid == uid));
         let envelope = Rc::clone(&message.ok_or("no such message")?.envelope);
-        let terms = JobTerms {
+        let terms = JobOptions {
             priority: envelope.priority.unwrap_or(0),
             ttl_ms: envelope.ttl_ms,
-            ..JobTerms::default()
+            ..JobOptions::default()
         };
         let mut job =
             Job { is_passing: true, ..super::push::initial_job(id, queue, &terms, envelope.time_ms) };
@@ -299,7 +299,7 @@ impl ModelJob {
         let attempt = self.attempt.as_ref();
         let lock = attempt.and_then(|a| Some((a.token?, a.lock_ms?, a.started_ms, a.heartbeat_ms)));
         if let Some((token, lock_ms, started_ms, heartbeat_ms)) = lock {
-            self.lock = Some(JobLock { token, began_ms: started_ms, heard_ms: heartbeat_ms, lock_ms });
+            self.lock = Some(JobLock { token, started_ms, renewed_ms: heartbeat_ms, lock_ms });
         }
     }
 

@@ -7,7 +7,7 @@ use framegate_frame::Frame;
 use super::{Body, JobResult, Links, Model, ModelJob, record_state};
 use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
 use crate::types::ids::ConnectionId;
-use crate::types::job::{Job, JobId, JobPhase, JobState, JobTerms, JobUnique};
+use crate::types::job::{Job, JobId, JobOptions, JobPhase, JobState, JobUnique};
 use crate::types::job_group::JobGroup;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
@@ -21,7 +21,7 @@ pub(crate) fn job_queue(name: &Name) -> QueueSpec {
 }
 
 /// Creates a job in its initial state.
-pub(crate) fn initial_job(id: &JobId, queue: &Name, terms: &JobTerms, created_ms: u64) -> Job {
+pub(crate) fn initial_job(id: &JobId, queue: &Name, terms: &JobOptions, created_ms: u64) -> Job {
     Job {
         id: JobId::clone(id),
         queue: queue.clone(),

@@ -8,7 +8,7 @@ use super::{Body, JobResult, Model, ModelJob};
 use crate::limits::{JOB_WORKER_MS, JOB_WORKER_SEEN_MS};
 use crate::tests::model::MessageStatus;
 use crate::types::ids::ConnectionId;
-use crate::types::job::{JobCare, JobId, JobPhase, JobRules, JobState};
+use crate::types::job::{JobId, JobPhase, JobQueuePolicy, JobRules, JobState};
 use crate::types::name::Name;
 use crate::types::request::{JobCounts, JobReply, JobRequest, JobWorker};
 
@@ -58,7 +58,7 @@ impl Model {
             }
             JobRequest::Obliterate(queue) => {
                 if let Some(rules) = self.jobs_mut().queues.get_mut(queue) {
-                    (rules.paused, rules.policy) = (false, JobCare::default());
+                    (rules.paused, rules.policy) = (false, JobQueuePolicy::default());
                     rules.rules = JobRules::default();
                     rules.groups.clear();
                 }

@@ -2,7 +2,7 @@
 
 use super::{JobResult, Model};
 use crate::types::name::Name;
-use crate::types::request::{JobEventKind, JobFigures, JobHistory, JobQueueFigures, JobReply};
+use crate::types::request::{JobEventKind, JobHistory, JobQueueStats, JobReply, JobStats};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -116,13 +116,13 @@ impl Model {
         };
         let names: Vec<Name> = actual.queues.iter().map(|queue| queue.name.clone()).collect();
         self.check_job_queues(&names)?;
-        let queue = |name: Name| JobQueueFigures {
+        let queue = |name: Name| JobQueueStats {
             counts: self.count_jobs(&name),
             pushed: self.state.jobs.stats.get(&name).map_or(0, |stats| stats.pushed),
             ended: [true, false].map(|completed| self.history(&name, completed).total),
             name,
         };
-        let stats = JobFigures {
+        let stats = JobStats {
             uptime_ms: self.now.mono_ms,
             totals: self.state.jobs.totals,
             queues: names.into_iter().map(queue).collect(),

@@ -7,9 +7,9 @@ use super::pull::DETACHED;
 use super::{Attempt, Body, COMPLETED_MAX, JobResult, JobWait, Model, ModelJob, ready_state, record_state};
 use crate::tests::model::{ExpectedEffect, ExpectedReply, Gate, Lease, MessageStatus};
 use crate::types::ids::{ConnectionId, ConsumerId};
-use crate::types::job::{JobCare, JobId, JobPhase, JobReason, JobState};
+use crate::types::job::{JobId, JobPhase, JobQueuePolicy, JobReason, JobState};
 use crate::types::name::Name;
-use crate::types::request::{JobCareChange, JobEventKind, JobReply};
+use crate::types::request::{JobEventKind, JobQueuePolicyChange, JobReply};
 
 /// Kinds of timer, in the order in which they fire within one millisecond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -174,7 +174,7 @@ impl Model {
         );
     }
 
-    fn policy_of(&self, id: &JobId) -> JobCare {
+    fn policy_of(&self, id: &JobId) -> JobQueuePolicy {
         self.state.jobs.all.get(id).map(|entry| self.settings_of(&entry.job.queue).policy).unwrap_or_default()
     }
 
@@ -256,11 +256,11 @@ impl Model {
         &mut self,
         id: ConnectionId,
         queue: &Name,
-        change: &JobCareChange,
+        change: &JobQueuePolicyChange,
     ) -> JobResult {
         self.ensure_job_queue(id, queue)?;
         let old = self.settings_of(queue).policy;
-        let policy = JobCare {
+        let policy = JobQueuePolicy {
             watches_silence: change.watches_silence.unwrap_or(old.watches_silence),
             silence_ms: change.silence_ms.unwrap_or(old.silence_ms),
             grace_ms: change.grace_ms.unwrap_or(old.grace_ms),
@@ -308,7 +308,7 @@ impl Model {
             if last.replace(incarnation) != Some(incarnation) {
                 self.next_holder += 1;
             }
-            let left_ms = (lock.heard_ms + lock.lock_ms).saturating_sub(now.wall_ms).min(lock.lock_ms);
+            let left_ms = (lock.renewed_ms + lock.lock_ms).saturating_sub(now.wall_ms).min(lock.lock_ms);
             let lease = Lease {
                 connection: DETACHED,
                 consumer: ConsumerId(self.next_holder),
@@ -319,8 +319,8 @@ impl Model {
             job.attempt = Some(Attempt {
                 token: Some(lock.token),
                 lock_ms: Some(lock.lock_ms),
-                started_ms: lock.began_ms,
-                heartbeat_ms: lock.heard_ms,
+                started_ms: lock.started_ms,
+                heartbeat_ms: lock.renewed_ms,
                 outlives_connection: true,
                 may_stall: false,
             });
@@ -337,12 +337,12 @@ impl Model {
 }
 
 /// Returns when a failed job is retried automatically.
-pub(super) fn auto_retry_ms(policy: &JobCare, entry: &ModelJob) -> Option<u64> {
+pub(super) fn auto_retry_ms(policy: &JobQueuePolicy, entry: &ModelJob) -> Option<u64> {
     let is_due = policy.revives && entry.job.revivals < policy.revivals_max;
     entry.job.finished_ms.filter(|_| is_due).map(|at_ms| at_ms + (policy.revive_ms << entry.job.revivals))
 }
 
 /// Returns when a failed job expires.
-pub(super) fn dlq_expiry_ms(policy: &JobCare, entry: &ModelJob) -> Option<u64> {
+pub(super) fn dlq_expiry_ms(policy: &JobQueuePolicy, entry: &ModelJob) -> Option<u64> {
     Some(entry.job.finished_ms? + policy.dead_ms?)
 }

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 /// The reason publishers are blocked. Publishing resumes automatically when the condition clears.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Hold {
+pub enum BlockedReason {
     /// A log write failed for lack of space.
     DiskFull,
     /// Less than `Limits::disk_free_min_bytes` is free.
@@ -20,23 +20,23 @@ pub enum Hold {
     LogQueue,
 }
 
-impl Hold {
+impl BlockedReason {
     /// All reasons, most urgent first.
     pub const ALL: [Self; 4] = [Self::DiskFull, Self::DiskLow, Self::IndexMemory, Self::LogQueue];
 
     /// Returns a description for logs and error messages.
     #[must_use]
-    pub fn what(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::DiskFull => "the disk is full",
-            Self::DiskLow => "the disk has little room",
-            Self::IndexMemory => "the index of messages is at its limit",
-            Self::LogQueue => "the log is behind",
+            Self::DiskLow => "disk space is low",
+            Self::IndexMemory => "the message index is at its memory limit",
+            Self::LogQueue => "the write backlog is too large",
         }
     }
 
     /// Returns advice for the operator.
-    pub(crate) fn way_out(self) -> &'static str {
+    pub(crate) fn remedy(self) -> &'static str {
         match self {
             Self::DiskFull => "free disk space; accepted messages are kept and will then be written",
             Self::DiskLow => {
@@ -56,34 +56,34 @@ impl Hold {
     }
 }
 
-impl fmt::Display for Hold {
+impl fmt::Display for BlockedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.what())
+        f.write_str(self.description())
     }
 }
 
 /// A set of reasons for blocking publishers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Holds(u8);
+pub(crate) struct BlockedReasons(u8);
 
-impl Holds {
-    pub(crate) fn set(&mut self, reason: Hold, active: bool) {
+impl BlockedReasons {
+    pub(crate) fn set(&mut self, reason: BlockedReason, active: bool) {
         self.0 = if active { self.0 | reason.bit() } else { self.0 & !reason.bit() };
     }
 
-    pub(crate) fn has(self, reason: Hold) -> bool {
+    pub(crate) fn contains(self, reason: BlockedReason) -> bool {
         self.0 & reason.bit() != 0
     }
 
     /// Returns the most urgent reason.
-    pub(crate) fn first(self) -> Option<Hold> {
-        Hold::ALL.into_iter().find(|reason| self.has(*reason))
+    pub(crate) fn first(self) -> Option<BlockedReason> {
+        BlockedReason::ALL.into_iter().find(|reason| self.contains(*reason))
     }
 }
 
 /// The gate at which blocked publishers wait.
 pub(crate) struct Gate {
-    reason: watch::Sender<Option<Hold>>,
+    reason: watch::Sender<Option<BlockedReason>>,
     /// Mirrors the channel so that the unblocked path takes no lock.
     closed: AtomicBool,
     /// Set at shutdown. The gate then stays open.
@@ -102,29 +102,29 @@ impl Default for Gate {
 
 impl Gate {
     /// Closes the gate for the given reason, or opens it for `None`.
-    pub(crate) fn set(&self, reason: Option<Hold>) {
+    pub(crate) fn set(&self, reason: Option<BlockedReason>) {
         let reason = reason.filter(|_| !self.shut_down.load(Ordering::SeqCst));
         self.closed.store(reason.is_some(), Ordering::SeqCst);
         self.reason.send_replace(reason);
         if self.shut_down.load(Ordering::SeqCst) && reason.is_some() {
-            self.open_for_good();
+            self.open_permanently();
         }
     }
 
     /// Opens the gate permanently.
-    pub(crate) fn open_for_good(&self) {
+    pub(crate) fn open_permanently(&self) {
         self.shut_down.store(true, Ordering::SeqCst);
         self.closed.store(false, Ordering::SeqCst);
         self.reason.send_replace(None);
     }
 
     /// Returns why the gate is closed, if it is.
-    pub(crate) fn closed_for(&self) -> Option<Hold> {
+    pub(crate) fn blocked_reason(&self) -> Option<BlockedReason> {
         if self.closed.load(Ordering::SeqCst) { *self.reason.borrow() } else { None }
     }
 
     /// Waits until the gate is open.
-    pub(crate) async fn pass(&self) {
+    pub(crate) async fn wait_until_open(&self) {
         // This cannot fail, because the gate owns the sender.
         let _ = self.reason.subscribe().wait_for(Option::is_none).await;
     }
@@ -136,24 +136,27 @@ mod tests {
 
     #[test]
     fn set_reports_the_most_urgent_reason_until_all_clear() {
-        let mut reasons = Holds::default();
+        let mut reasons = BlockedReasons::default();
         assert_eq!(reasons.first(), None);
-        reasons.set(Hold::LogQueue, true);
-        reasons.set(Hold::DiskLow, true);
-        assert_eq!(reasons.first(), Some(Hold::DiskLow));
-        reasons.set(Hold::DiskLow, false);
-        assert_eq!((reasons.first(), reasons.has(Hold::DiskLow)), (Some(Hold::LogQueue), false));
-        reasons.set(Hold::LogQueue, false);
-        assert_eq!(reasons, Holds::default());
+        reasons.set(BlockedReason::LogQueue, true);
+        reasons.set(BlockedReason::DiskLow, true);
+        assert_eq!(reasons.first(), Some(BlockedReason::DiskLow));
+        reasons.set(BlockedReason::DiskLow, false);
+        assert_eq!(
+            (reasons.first(), reasons.contains(BlockedReason::DiskLow)),
+            (Some(BlockedReason::LogQueue), false)
+        );
+        reasons.set(BlockedReason::LogQueue, false);
+        assert_eq!(reasons, BlockedReasons::default());
     }
 
     #[test]
     fn gate_stays_open_after_shutdown() {
         let gate = Gate::default();
-        gate.set(Some(Hold::DiskLow));
-        assert_eq!(gate.closed_for(), Some(Hold::DiskLow));
-        gate.open_for_good();
-        gate.set(Some(Hold::DiskFull));
-        assert_eq!(gate.closed_for(), None);
+        gate.set(Some(BlockedReason::DiskLow));
+        assert_eq!(gate.blocked_reason(), Some(BlockedReason::DiskLow));
+        gate.open_permanently();
+        gate.set(Some(BlockedReason::DiskFull));
+        assert_eq!(gate.blocked_reason(), None);
     }
 }

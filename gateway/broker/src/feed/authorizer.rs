@@ -8,14 +8,14 @@ use crate::types::name::Name;
 use crate::types::principal::Principal;
 
 /// Checks a user's read permission for each topic.
-pub(crate) struct Reader {
+pub(crate) struct TopicAuthorizer {
     principal: Principal,
     vhost: Name,
     /// The last result, cached because consecutive events usually share a topic.
     last: Option<(Name, bool)>,
 }
 
-impl Reader {
+impl TopicAuthorizer {
     pub(crate) fn new(principal: Principal, vhost: Name) -> Self {
         Self { principal, vhost, last: None }
     }
