@@ -6,8 +6,8 @@
 //! state  flags u8 (0-1 phase, 2 client-supplied id, 3 published as a plain message, 4 log unchanged),
 //!        presence mask varint, created ms, [finished], options, the other present fields
 //! ```
-//! Times are zigzag deltas from the creation time, and lists are length-prefixed. `take_job_state` defines the
-//! field order.
+//! Times are zigzag deltas from the creation time, and lists are length-prefixed. `take_job_state` defines
+//! the field order.
 
 use bytes::Bytes;
 use framegate_storage::put_varint;

@@ -3,8 +3,9 @@
 //! ```text
 //! PART  index u32, number of parts u32 (little-endian), a slice of the original block's record bytes
 //! ```
-//! Each part is stored as a block of its own. Replay applies the records only if all parts are present, so the original
-//! block stays atomic. Every part takes one LSN and the last takes the rest, so records keep their LSNs.
+//! Each part is stored as a block of its own. Replay applies the records only if all parts are present, so
+//! the original block stays atomic. Every part takes one LSN and the last takes the rest, so records keep
+//! their LSNs.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -18,8 +19,8 @@ use super::{Body, Record, RecordKind};
 /// Kind, flags, length, index and number of parts.
 const HEADER_BYTES_MAX: usize = 2 + 10 + 8;
 
-/// Returns the byte ranges of the parts of a block of `len` bytes. No part ends inside one of the sorted `bodies`,
-/// because a body is read back from a single block.
+/// Returns the byte ranges of the parts of a block of `len` bytes. No part ends inside one of the sorted
+/// `bodies`, because a body is read back from a single block.
 pub(crate) fn plan_parts(len: usize, block_bytes_max: usize, bodies: &[Range<usize>]) -> Vec<Range<usize>> {
     let capacity = block_bytes_max.saturating_sub(HEADER_BYTES_MAX).max(1);
     let (mut parts, mut start) = (Vec::new(), 0);
@@ -102,8 +103,9 @@ pub(crate) struct Joiner {
 }
 
 impl Joiner {
-    /// Takes the next stored block and returns the block to replay, if one is complete. An incomplete sequence of
-    /// parts is dropped: either a crash interrupted it before anything was confirmed, or a repair removed a part.
+    /// Takes the next stored block and returns the block to replay, if one is complete. An incomplete
+    /// sequence of parts is dropped: either a crash interrupted it before anything was confirmed, or a repair
+    /// removed a part.
     pub(crate) fn push(&mut self, block: StoredBlock) -> Result<Option<StoredBlock>, DecodeError> {
         if block.records.first() != Some(&(RecordKind::Part as u8)) {
             *self = Self::default();

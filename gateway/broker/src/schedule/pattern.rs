@@ -1,7 +1,7 @@
 //! A cron expression in its time zone.
 //!
-//! A local time that daylight saving skips runs later by the length of the gap. A local time that occurs twice
-//! runs once, unless the hour field starts with `*`.
+//! A local time that daylight saving skips runs later by the length of the gap. A local time that occurs
+//! twice runs once, unless the hour field starts with `*`.
 
 use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, TimeZone};

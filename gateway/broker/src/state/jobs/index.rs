@@ -1,4 +1,4 @@
-//! A compact hash index from job ids or keys to message locations. It stores no keys, so callers verify matches.
+//! A compact hash index from job ids or keys to message locations. Callers verify matches.
 //!
 //! Linear hashing grows the table one bucket at a time, which avoids long rehashes. An entry takes little
 //! more than its 12 bytes.

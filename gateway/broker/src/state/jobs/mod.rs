@@ -240,7 +240,8 @@ impl Jobs {
         self.completed.values().map(|jobs| jobs.bytes).sum()
     }
 
-    /// Returns the oldest completed job of the vhost whose completed jobs use the most memory, unless it is the only one.
+    /// Returns the oldest completed job of the vhost whose completed jobs use the most memory, unless it is
+    /// the only one.
     pub(crate) fn next_to_evict(&self) -> Option<(QueueId, Seq)> {
         let (hidden, jobs) = self.completed.iter().max_by_key(|(_, jobs)| jobs.bytes)?;
         jobs.by_end.first().filter(|_| jobs.by_end.len() > 1).map(|(_, seq)| (*hidden, Seq(seq)))

@@ -11,6 +11,7 @@
 mod broker_events;
 mod consistent_hash;
 mod consumer;
+mod define;
 mod delayed_exchange;
 mod delivery;
 mod driver;

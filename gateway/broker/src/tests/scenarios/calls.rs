@@ -16,7 +16,7 @@ type ReplyReceiver = oneshot::Receiver<Result<Reply, BrokerError>>;
 fn call(rig: &mut Rig, request: Request) -> ReplyReceiver {
     let (reply, answer) = oneshot::channel();
     let task = Box::new(Task::Request(request));
-    rig.core.handle(Command::Call { vhost: name("/"), task, permit: None, reply }, rig.now);
+    rig.shard.handle(Command::Call { vhost: name("/"), task, permit: None, reply }, rig.now);
     rig.pass();
     answer
 }
@@ -42,7 +42,7 @@ fn fetched(answer: &mut ReplyReceiver) -> Vec<Delivery> {
 }
 
 fn cancel_call(rig: &mut Rig, unread: Vec<Token>) {
-    rig.core.handle(Command::CallCancelled { unread }, rig.now);
+    rig.shard.handle(Command::CallCancelled { unread }, rig.now);
     rig.pass();
 }
 

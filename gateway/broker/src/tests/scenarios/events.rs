@@ -174,7 +174,7 @@ fn protocol_reports_and_settlement_details_appear_in_events() {
         .expect("settled");
     rig.disconnect(peer);
     let failing = rig.connect();
-    rig.core.handle(
+    rig.shard.handle(
         crate::shard::command::Command::ConnectionEvent(
             failing.id,
             ConnectionEvent::Failed("odd byte".to_owned()),
@@ -264,13 +264,13 @@ fn start_and_stop_emit_events_and_the_stop_event_is_durable() {
     rig.call(&mut watcher, queue("log", QueueProperties::default())).expect("declared");
     define(&mut rig, &mut watcher, Define::Bind(binding(AMQ_EVENT, "log", "broker.*")));
     let listeners = vec![("http".to_owned(), "127.0.0.1:1".to_owned())];
-    rig.core.handle(crate::shard::command::Command::Started(listeners), rig.now);
+    rig.shard.handle(crate::shard::command::Command::Started(listeners), rig.now);
     rig.settle();
     let Ok(Reply::Fetched { messages, .. }) = rig.call(&mut watcher, pull(1, "log", 9, 0, true)) else {
         panic!("pulled")
     };
     assert_eq!(messages.iter().map(text).collect::<Vec<_>>(), [r#"{"listeners":{"http":"127.0.0.1:1"}}"#]);
-    rig.core.finish();
+    rig.shard.finish();
     while rig.store.release(usize::MAX) > 0 {}
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
@@ -286,7 +286,7 @@ fn a_topic_subscriber_sees_events_when_their_exchange_is_bound_to_the_topics() {
     let mut peer = rig.connect();
     let (reply, mut parts) = tokio::sync::oneshot::channel();
     let request = Subscribe { patterns: vec![name("queue.*"), name("queue.deleted")], from: From::Latest };
-    rig.core.handle(crate::shard::command::Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
+    rig.shard.handle(crate::shard::command::Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
     rig.settle();
     let _parts = parts.try_recv().expect("answered").expect("subscribed");
     let bridge = BindingSpec {

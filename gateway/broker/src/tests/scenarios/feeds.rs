@@ -21,7 +21,7 @@ impl Wake for ChannelWaker {
 fn subscribe(rig: &mut Rig, from: From) -> Subscription {
     let (reply, mut parts) = tokio::sync::oneshot::channel();
     let request = Subscribe { patterns: vec![name("short"), name("long")], from };
-    rig.core.handle(Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
+    rig.shard.handle(Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
     Subscription::new(parts.try_recv().expect("answered").expect("subscribed"))
 }
 

@@ -24,7 +24,7 @@ fn rig(limits: Limits) -> (Rig, Peer) {
 }
 
 fn report_free_space(rig: &mut Rig, free: Option<u64>) {
-    rig.core.handle(Command::DiskChecked { free }, rig.now);
+    rig.shard.handle(Command::DiskChecked { free }, rig.now);
     rig.pass();
 }
 
@@ -108,7 +108,7 @@ fn only_publishers_are_notified_and_only_once() {
     let (mut second, mut third) = (rig.connect(), rig.connect());
     report_free_space(&mut rig, Some(0));
     for _ in 0..2 {
-        rig.core.handle(Command::PublisherBlocked(second.id), rig.now);
+        rig.shard.handle(Command::PublisherBlocked(second.id), rig.now);
         rig.pass();
     }
     assert_eq!((blocked_notices(&mut second), blocked_notices(&mut third)), (vec![true], vec![]));

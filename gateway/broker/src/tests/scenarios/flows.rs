@@ -362,7 +362,7 @@ fn remove_children_and_obliterate_clean_up_a_flow() {
     assert_eq!(state(&mut rig, &mut peer, "p"), Some(JobState::Dependent));
     call(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("obliterated");
     assert_eq!(state(&mut rig, &mut peer, "p"), None);
-    assert!(rig.core.durable().jobs.flows.get(&(name("/"), "p".into())).is_none());
+    assert!(rig.shard.durable().jobs.flows.get(&(name("/"), "p".into())).is_none());
     assert_replay_matches(&mut rig);
 }
 
@@ -377,7 +377,7 @@ fn snapshot_preserves_a_flow() {
     push_flow(&mut rig, &mut peer, flow);
     let jobs = pull(&mut rig, &mut peer);
     call(&mut rig, &mut peer, fail("a", jobs[0].token)).expect("failed");
-    let state = &rig.core.durable();
+    let state = &rig.shard.durable();
     let loaded =
         crate::shard::log::recovery::load_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
     assert_eq!(loaded.state.content_hash(), state.content_hash());

@@ -45,7 +45,7 @@ fn write(script: fn(&mut Script)) -> Rig {
     let mut writer = Script(Rig::start(Store::files(), now, limits));
     script(&mut writer);
     let Script(mut rig) = writer;
-    rig.core.finish();
+    rig.shard.finish();
     rig.store.release(usize::MAX);
     rig.store.shutdown().expect("stops");
     rig
@@ -126,7 +126,7 @@ async fn golden_journals_recover_the_expected_state() {
         let claim = store.claim(ShardId(0), Box::new(drop)).expect("claimed");
         assert!(claim.clean, "{journal}");
 
-        let expected = Transcript::of(&rig.core.durable(), &*rig.store);
+        let expected = Transcript::of(&rig.shard.durable(), &*rig.store);
         let loaded = load(&*store, claim.shard).expect("replay");
         assert!(loaded.from.0 > 1, "{journal}: expected a snapshot");
         Transcript::of(&loaded.state, &*store).expect(&expected, journal);
@@ -161,7 +161,7 @@ async fn golden_journals_recover_the_expected_state() {
             panic!("{journal}: expected queue info");
         };
         let work =
-            rig.core.durable().queues().find(|queue| *queue.spec.name == *"work").expect("queue exists");
+            rig.shard.durable().queues().find(|queue| *queue.spec.name == *"work").expect("queue exists");
         assert_eq!(info.bytes, work.bytes, "{journal}");
         broker.stop().await.expect("stops");
     }

@@ -50,38 +50,38 @@ fn plain(key: &str) -> Envelope {
 
 impl Script {
     fn log(&mut self, record: Record) {
-        self.0.core.log_mut().write(record, None, true);
+        self.0.shard.log_mut().write(record, None, true);
     }
 
     fn log_with(&mut self, record: Record, frame: &Frame) -> Option<Body> {
-        self.0.core.log_mut().write(record, Some(frame), true).1
+        self.0.shard.log_mut().write(record, Some(frame), true).1
     }
 
     fn end_block(&mut self) {
-        self.0.core.close_block();
+        self.0.shard.close_block();
     }
 
     fn snapshot(&mut self) {
-        self.0.core.start_snapshot();
+        self.0.shard.start_snapshot();
         self.0.wait_for_snapshot();
     }
 
     fn queue(&mut self, label: &str, properties: QueueProperties) -> QueueId {
-        let id = self.0.core.durable().next_queue().expect("an id");
+        let id = self.0.shard.durable().next_queue().expect("an id");
         let spec = QueueSpec { name: name(label), durable: true, properties, ..QueueSpec::default() };
         self.log(Record::DefineQueue { id, vhost: name("/"), spec: Box::new(spec) });
         id
     }
 
     fn topic(&mut self, label: &str) -> TopicId {
-        let id = self.0.core.durable().next_topic().expect("an id");
+        let id = self.0.shard.durable().next_topic().expect("an id");
         let spec = TopicSpec { name: name(label), age_ms_max: Some(3_600_000), bytes_max: None };
         self.log(Record::DefineTopic { id, vhost: name("/"), spec });
         id
     }
 
     fn group(&mut self, topic: TopicId, spec: GroupSpec, floor: u64) -> QueueId {
-        let id = self.0.core.durable().next_group().expect("an id");
+        let id = self.0.shard.durable().next_group().expect("an id");
         self.log(Record::DefineGroup { id, topic, vhost: name("/"), spec: Box::new(spec), floor });
         id
     }
@@ -98,12 +98,12 @@ impl Script {
         body: Body,
         frame: &Frame,
     ) -> (Seq, Option<Body>) {
-        let seq = Seq(self.0.core.durable().queue(queue).expect("exists").slots.next());
+        let seq = Seq(self.0.shard.durable().queue(queue).expect("exists").slots.next());
         (seq, self.log_with(Record::Enqueue { queue, seq, envelope, body }, frame))
     }
 
     fn event(&mut self, topic: TopicId, envelope: Envelope, body: Option<Body>, text: &str) -> Option<Body> {
-        let offset = Offset(self.0.core.durable().topic(topic).expect("exists").entries.next());
+        let offset = Offset(self.0.shard.durable().topic(topic).expect("exists").entries.next());
         let frame = frame(text);
         let body = body.unwrap_or_else(|| in_memory(&frame));
         self.log_with(Record::Append { topic, offset, envelope, body }, &frame)
@@ -381,8 +381,8 @@ pub(super) fn first(s: &mut Script) {
 /// Format 2: the records of format 1, followed by the kinds that were added.
 pub(super) fn second(s: &mut Script) {
     first(s);
-    s.log(Record::Feed(FeedRecord::Unretained(Some((name("/"), name("live"))), s.0.core.log().open_lsn())));
-    let entry = s.0.core.durable().jobs.get(&name("/"), "job-2").expect("the job exists");
+    s.log(Record::Feed(FeedRecord::Unretained(Some((name("/"), name("live"))), s.0.shard.log().open_lsn())));
+    let entry = s.0.shard.durable().jobs.get(&name("/"), "job-2").expect("the job exists");
     let (queue, seq) = entry.location;
     let line = Some(JobLogLine { at_ms: NOW_MS, level: 2, text: "appended".into() });
     s.log(Record::JobLog { queue, seq, keep: 99, line });
@@ -390,10 +390,10 @@ pub(super) fn second(s: &mut Script) {
     let mut ties = JobLinks::new(Some(("job-1".into(), None)), ChildFailurePolicy::FailsParent);
     ties.authorized_queue = Some(name("jobs"));
     s.log(Record::JobLinks { key: (name("/"), "job-3".into()), links: Box::new(ties) });
-    let topic = s.0.core.durable().topics().next().expect("a topic exists");
+    let topic = s.0.shard.durable().topics().next().expect("a topic exists");
     let (id, spec) = (topic.id, topic.spec.clone());
     s.log(Record::DeclareTopic { id, spec });
-    let mut spec = Box::new(s.0.core.durable().queue(entry.home).expect("the queue exists").spec.clone());
+    let mut spec = Box::new(s.0.shard.durable().queue(entry.home).expect("the queue exists").spec.clone());
     spec.properties.delivery_limit = Some(7);
     s.log(Record::UpdateQueue { id: entry.home, spec });
     let key = |key: &str| ScopedKey { vhost: name("/"), namespace: name("plugin"), key: key.into() };
@@ -403,5 +403,5 @@ pub(super) fn second(s: &mut Script) {
     s.log(Record::Delete { key: key("deleted") });
     s.log_with(Record::Put { key: key("inline"), body: in_memory(&value) }, &value);
     s.message(entry.home, plain("jobs"), "in a split block");
-    s.0.core.close_block_within(128);
+    s.0.shard.close_block_within(128);
 }

@@ -137,7 +137,7 @@ fn seek_revokes_leases_that_are_still_being_returned() {
         rig.settle();
     }
     assert_eq!(info(&mut rig, &mut peer, "g").unacked, 3000);
-    rig.core.handle(crate::shard::command::Command::Disconnect(lost.id), rig.now);
+    rig.shard.handle(crate::shard::command::Command::Disconnect(lost.id), rig.now);
     let to = GroupStart::Offset(Offset(2000));
     let seek = Define::SeekGroup { topic: name("orders"), group: name("g"), to };
     rig.call(&mut peer, Request::Define(seek)).expect("set");
@@ -169,7 +169,7 @@ fn redelivered_flag_survives_a_seek_and_a_restart() {
     seek(&mut rig, &mut peer, GroupStart::Latest);
     rig.call(&mut peer, Request::Cancel(ConsumerId(1))).expect("left");
     seek(&mut rig, &mut peer, GroupStart::Earliest);
-    rig.core.finish();
+    rig.shard.finish();
     rig.settle();
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();

@@ -300,7 +300,7 @@ fn uncached_dead_letter_reaches_live_subscribers() {
     assert_eq!(peer.deliveries().len(), 1);
     let (reply, mut parts) = tokio::sync::oneshot::channel();
     let request = Subscribe { patterns: vec![name("dead")], from: From::Latest };
-    rig.core.handle(crate::shard::command::Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
+    rig.shard.handle(crate::shard::command::Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
     let mut live = crate::feed::Subscription::new(parts.try_recv().expect("answered").expect("subscribed"));
     // Evict the first event from the cache.
     for _ in 0..60 {
@@ -495,11 +495,11 @@ fn dead_letter_retention_starts_at_its_arrival() {
         rig.wait(1000);
         rig.settle();
     }
-    let dead = rig.core.topology().topic("/", "dead").expect("exists");
-    assert_eq!(rig.core.durable().topic(dead).map(|t| t.entries.iter().count()), Some(1));
+    let dead = rig.shard.topology().topic("/", "dead").expect("exists");
+    assert_eq!(rig.shard.durable().topic(dead).map(|t| t.entries.iter().count()), Some(1));
     rig.wait(2000);
     rig.settle();
-    assert_eq!(rig.core.durable().topic(dead).map(|t| t.entries.iter().count()), Some(0));
+    assert_eq!(rig.shard.durable().topic(dead).map(|t| t.entries.iter().count()), Some(0));
 }
 
 #[test]

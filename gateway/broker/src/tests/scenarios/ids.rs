@@ -20,8 +20,8 @@ fn delete(rig: &mut Rig, peer: &mut Peer, queue: &str) {
 /// Asserts that the live state, the log and a snapshot agree.
 fn check(rig: &Rig) {
     assert_eq!(rig.hashes().0, rig.hashes().1);
-    let state = load_pages(Export::new(rig.core.durable().freeze(), 7)).expect("pages").state;
-    assert_eq!(state.content_hash(), rig.core.durable().content_hash());
+    let state = load_pages(Export::new(rig.shard.durable().freeze(), 7)).expect("pages").state;
+    assert_eq!(state.content_hash(), rig.shard.durable().content_hash());
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn reused_topic_ids_do_not_repeat_offsets() {
             match rig.call(&mut peer, Request::Publish(Publish { answer: Answer::Reply, ..publish })) {
                 Ok(Reply::Published(p)) => {
                     let Offset(offset) = p.offset.expect("kept");
-                    let id = rig.core.topology().topic("/", "orders").expect("there");
+                    let id = rig.shard.topology().topic("/", "orders").expect("there");
                     assert!(seen.insert((id.0, offset)), "{offset} was seen before");
                 }
                 other => panic!("{other:?}"),
@@ -108,7 +108,7 @@ fn stale_route_does_not_reach_a_queue_that_reuses_the_id() {
     delete(&mut rig, &mut peer, "old");
     rig.call(&mut peer, queue("new", QueueProperties::default())).expect("declared");
     let to = crate::shard::ids::AnswerTo::Request(peer.id, crate::types::ids::RequestId(1000));
-    rig.core.task(to, peer.id, &name("/"), stale);
+    rig.shard.task(to, peer.id, &name("/"), stale);
     rig.settle();
     assert_eq!(info(&mut rig, &mut peer, "new").ready, 0);
 }

@@ -223,7 +223,7 @@ fn deleting_a_queue_removes_its_finished_jobs() {
     rig.call(&mut peer, Request::Define(delete)).expect("deleted");
     assert_eq!(state(&mut rig, &mut peer, "done"), None);
     assert_eq!(state(&mut rig, &mut peer, "waits"), None);
-    let remaining: u64 = rig.core.durable().queues().map(|queue| queue.count).sum();
+    let remaining: u64 = rig.shard.durable().queues().map(|queue| queue.count).sum();
     assert_eq!(remaining, 0, "the archive is empty too");
     assert_replay_matches(&mut rig);
 }

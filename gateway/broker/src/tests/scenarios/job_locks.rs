@@ -183,7 +183,7 @@ fn deleting_a_queue_drops_its_detached_leases() {
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
     let delete = Define::DeleteQueue { name: name("q"), if_unused: false, if_empty: false };
     rig.call(&mut peer, Request::Define(delete)).expect("deleted");
-    assert!(rig.core.consumers().keys(crate::shard::ids::DETACHED).is_empty(), "no detached lease remains");
+    assert!(rig.shard.consumers().keys(crate::shard::ids::DETACHED).is_empty(), "no detached lease remains");
     assert_replay_matches(&mut rig);
 }
 

@@ -28,7 +28,7 @@ fn each_log_line_is_written_once() {
     assert_eq!(get(&mut rig, &mut peer, "a").job.logs.len(), 100);
     assert_replay_matches(&mut rig);
     call(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("obliterated");
-    let jobs = &rig.core.durable().jobs;
+    let jobs = &rig.shard.durable().jobs;
     assert_eq!((jobs.logs.bytes(), jobs.completed_bytes()), (0, 0));
 }
 
@@ -36,9 +36,9 @@ fn each_log_line_is_written_once() {
 fn an_oversize_format_1_log_survives_a_lock_expiry_without_being_rewritten() {
     let (mut rig, mut peer) = setup();
     push(&mut rig, &mut peer, vec![new_job("a")]);
-    let mut entry = rig.core.durable().jobs.get(&name("/"), "a").expect("pushed");
+    let mut entry = rig.shard.durable().jobs.get(&name("/"), "a").expect("pushed");
     entry.job.logs = vec![JobLogLine { at_ms: 1, level: 0, text: "x".repeat(2 * JOB_TEXT_BYTES_MAX).into() }];
-    rig.core.log_mut().write(Record::Job(PackedJob::from(&entry)), None, true);
+    rig.shard.log_mut().write(Record::Job(PackedJob::from(&entry)), None, true);
     pull(&mut rig, &mut peer);
     rig.wait(60_000);
     let (store, now, before) = (rig.store.clone(), rig.now, written(&rig));
@@ -50,9 +50,9 @@ fn an_oversize_format_1_log_survives_a_lock_expiry_without_being_rewritten() {
     assert!(written(&rig) - before < 1000);
 
     // Format 1 cleared a log by writing the job without lines.
-    let mut entry = rig.core.durable().jobs.get(&name("/"), "a").expect("stored");
+    let mut entry = rig.shard.durable().jobs.get(&name("/"), "a").expect("stored");
     entry.job.logs.clear();
-    rig.core.log_mut().write(Record::Job(PackedJob::from(&entry)), None, true);
+    rig.shard.log_mut().write(Record::Job(PackedJob::from(&entry)), None, true);
     assert_eq!(get(&mut rig, &mut peer, "a").job.logs, []);
 }
 

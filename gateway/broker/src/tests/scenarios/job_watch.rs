@@ -143,9 +143,9 @@ fn history_of_past_minutes_survives_a_kill() {
     let mut peer = rig.connect();
     let recovered = history(&mut rig, &mut peer);
     assert_eq!((recovered.total, recovered.minutes), (2, vec![2]), "the current minute is lost");
-    let jobs = &rig.core.durable().jobs;
+    let jobs = &rig.shard.durable().jobs;
     let archive = rig
-        .core
+        .shard
         .durable()
         .queues()
         .find(|queue| queue.spec.name == JOB_ARCHIVE_QUEUE)

@@ -19,10 +19,10 @@ fn clean_stop_does_not_reuse_delivered_sequence_numbers() {
     rig.send(&mut peer, vec![Request::Consume(consumer(1, "q", None))]);
     rig.settle();
     assert_eq!(peer.texts(), ["a", "b", "c"]);
-    let last = rig.core.finish();
+    let last = rig.shard.finish();
     rig.store.release(usize::MAX);
     rig.pass();
-    assert!(rig.core.is_settled(last));
+    assert!(rig.shard.is_settled(last));
     rig = Rig::on(&rig.store, rig.now);
     assert!(rig.claim.clean);
     let mut peer = rig.connect();
@@ -40,7 +40,7 @@ fn after_the_last_block_nothing_is_appended() {
     let auto = crate::types::request::Consume { auto_ack: true, ..consumer(1, "q", None) };
     rig.call(&mut peer, Request::Consume(auto)).expect("consuming");
     rig.send(&mut peer, vec![Request::Publish(Publish { answer: Answer::Reply, ..message("q", "a") })]);
-    rig.core.finish();
+    rig.shard.finish();
     rig.store.release(usize::MAX);
     rig.pass();
     let blocks = rig.store.read(ShardId(0), framegate_storage::Pos(0), usize::MAX).expect("read");
@@ -62,7 +62,7 @@ fn failed_shard_sends_and_buffers_nothing() {
     rig.send(&mut peer, vec![publish()]);
     rig.settle();
     assert!(peer.effects().is_empty());
-    assert_eq!(rig.core.log().open_bytes(), 0);
+    assert_eq!(rig.shard.log().open_bytes(), 0);
     assert!(rig.shared().has_failed());
 }
 

@@ -30,19 +30,19 @@ fn start_uncached() -> (Rig, Peer) {
 
 /// Relocates a message body into the open block.
 fn relocate(rig: &mut Rig, queue: QueueId, seq: u64) {
-    let slot = rig.core.durable().queue(queue).and_then(|q| q.slots.get(seq)).expect("exists");
+    let slot = rig.shard.durable().queue(queue).and_then(|q| q.slots.get(seq)).expect("exists");
     let body = slot.body().expect("logged body");
     let bytes = rig.store.fetch(ShardId(0), &[body]).remove(0);
-    rig.core.relocate_now(vec![(LiveBody { owner: BodyOwner::Queue(queue, Seq(seq)), body }, bytes)]);
+    rig.shard.relocate_now(vec![(LiveBody { owner: BodyOwner::Queue(queue, Seq(seq)), body }, bytes)]);
 }
 
 /// Relocates an event body into the open block.
 fn relocate_event(rig: &mut Rig, offset: u64) {
-    let topic = rig.core.durable().topics().next().expect("exists");
+    let topic = rig.shard.durable().topics().next().expect("exists");
     let owner = BodyOwner::Topic(topic.id, Offset(offset));
     let body = topic.entries.get(offset).expect("exists").body();
     let bytes = rig.store.fetch(ShardId(0), &[body]).remove(0);
-    rig.core.relocate_now(vec![(LiveBody { owner, body }, bytes)]);
+    rig.shard.relocate_now(vec![(LiveBody { owner, body }, bytes)]);
 }
 
 #[test]
@@ -90,7 +90,7 @@ fn history_page_stops_at_a_relocating_event_unless_it_is_first() {
         assert_eq!((bodies.as_str(), history.next.map(|n| n.0)), expected, "{moved} was relocated");
         rig.settle();
     }
-    let topic = rig.core.durable().topic(TopicId(0)).expect("exists");
+    let topic = rig.shard.durable().topic(TopicId(0)).expect("exists");
     assert_eq!(topic.entries.iter().count(), 3);
 }
 
@@ -99,7 +99,7 @@ fn idle_shard_writes_no_snapshots() {
     let mut rig = start(Limits { snapshot_every_ms: 1000, ..Limits::default() });
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
-    rig.core.schedule_follow_up_snapshot();
+    rig.shard.schedule_follow_up_snapshot();
     for _ in 0..50 {
         rig.wait(500);
         rig.settle();
@@ -142,7 +142,7 @@ fn head_expiry_timers_do_not_accumulate() {
             rig.call(&mut peer, pull(1, "q", 1, 0, true)).expect("pulled");
         }
     }
-    assert!(rig.core.timer_count() < 30, "{} timers", rig.core.timer_count());
+    assert!(rig.shard.timer_count() < 30, "{} timers", rig.shard.timer_count());
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn ack_clears_the_undeliverable_count() {
         let delivery = peer.deliveries().remove(0);
         rig.call(&mut peer, Request::Settle(settlement(1, &[seq(&delivery)], outcome))).expect("settled");
     }
-    let queues = rig.core.queues();
+    let queues = rig.shard.queues();
     assert!(queues.ids().into_iter().all(|id| !queues.get(id).unwrap().has_undeliverable_counts()));
 }
 
@@ -189,7 +189,7 @@ fn delayed_message_is_routed_while_being_relocated() {
         ..Publish::new(name("later"), name("k"), frame(body))
     };
     rig.put(&mut peer, publish("a", Some(u64::MAX)));
-    let park = rig.core.queues().delayed_exchange_queue(&name("/"), rig.core.log()).expect("exists");
+    let park = rig.shard.queues().delayed_exchange_queue(&name("/"), rig.shard.log()).expect("exists");
     rig.wait(1000);
     relocate(&mut rig, park, 1);
     rig.send(&mut peer, vec![pull(1, "q", 1, 5000, true)]);
@@ -225,7 +225,7 @@ fn retention_removes_more_than_one_slice_per_second() {
         rig.wait(20);
         rig.settle();
     }
-    let topic = rig.core.durable().topics().next().expect("exists");
+    let topic = rig.shard.durable().topics().next().expect("exists");
     assert_eq!(topic.entries.first(), topic.entries.next());
     assert!(matches!(rig.call(&mut peer, Request::Query(Query::Topics)), Ok(Reply::Topics(_))));
 }

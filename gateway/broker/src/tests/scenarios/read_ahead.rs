@@ -78,11 +78,11 @@ fn read_ahead_stays_within_budget_and_serves_every_queue() {
         }
         rig.send(&mut peer, acks);
         rig.pass();
-        let (ahead, _) = rig.core.bodies().read_ahead_bytes();
+        let (ahead, _) = rig.shard.bodies().read_ahead_bytes();
         assert!(ahead <= BUDGET, "{ahead} bytes are ahead");
     }
     rig.settle();
-    assert_eq!(rig.core.bodies().read_ahead_bytes(), (0, 0), "nothing is kept, and nothing is being read");
+    assert_eq!(rig.shard.bodies().read_ahead_bytes(), (0, 0), "nothing is kept, and nothing is being read");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_message_larger_than_the_budget_is_read_alone_and_a_lease_holds_no_budget() 
     fill(&mut rig, &mut peer, "q", 5, 100 << 10);
     rig.call(&mut peer, Request::Consume(consumer(1, "q", None))).expect("consuming");
     assert_eq!(peer.deliveries().iter().map(|d| seq(d).0).collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
-    assert_eq!(rig.core.bodies().read_ahead_bytes(), (0, 0));
+    assert_eq!(rig.shard.bodies().read_ahead_bytes(), (0, 0));
     rig.call(&mut peer, Request::Settle(settlement(1, &[Seq(1)], Outcome::Requeue { delay_ms: 0 })))
         .expect("returned");
     assert_eq!(peer.deliveries().iter().map(|d| seq(d).0).collect::<Vec<_>>(), [1], "it is read again");
@@ -105,8 +105,8 @@ fn idle_queue_caches_its_head() {
     let mut peer = rig.connect();
     fill(&mut rig, &mut peer, "q", MESSAGES, 100);
     rig.settle();
-    let id = rig.core.topology().queue("/", "q").expect("declared");
-    let mut held: Vec<u64> = rig.core.bodies().seqs(id).collect();
+    let id = rig.shard.topology().queue("/", "q").expect("declared");
+    let mut held: Vec<u64> = rig.shard.bodies().seqs(id).collect();
     held.sort_unstable();
     assert!((5..15).contains(&held.len()), "{held:?}");
     assert!(held.iter().copied().eq(1..=held.len() as u64), "{held:?}");

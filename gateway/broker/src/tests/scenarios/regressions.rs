@@ -73,7 +73,7 @@ fn power_failure_after_a_clean_restart_does_not_reuse_sequence_numbers() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
-    rig.core.finish();
+    rig.shard.finish();
     rig.store.release(usize::MAX);
     rig.pass();
     let mut delivered = Vec::new();

@@ -187,7 +187,7 @@ fn at_least_once_retries_only_the_targets_that_refused() {
     assert_eq!(s.drain("full"), ["filler"]);
     s.wait(1000);
     assert_eq!([s.drain("free"), s.drain("full")], [["a"], ["a"]]);
-    assert_eq!(s.rig.core.log().stored_messages(), 0);
+    assert_eq!(s.rig.shard.log().stored_messages(), 0);
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn first_publish_on_a_full_disk_gets_one_blocked_notice() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare_queues(&mut rig, &mut peer, &["q"]);
-    rig.core.report(Report::Full(StoreError::Full { what: Resource::Disk }));
+    rig.shard.report(Report::Full(StoreError::Full { what: Resource::Disk }));
     rig.pass();
     assert!(peer.effects().is_empty(), "only publishers are notified");
     rig.send(&mut peer, vec![Request::Publish(message("q", "a")), Request::Publish(message("q", "b"))]);
@@ -70,7 +70,7 @@ fn first_publish_on_a_full_disk_gets_one_blocked_notice() {
     let blocked_notices =
         |effects: &[Effect]| effects.iter().filter(|e| matches!(e, Effect::Blocked(true))).count();
     assert_eq!(blocked_notices(&peer.effects()), 1);
-    rig.core.report(Report::Room);
+    rig.shard.report(Report::Room);
     rig.pass();
     assert!(peer.effects().iter().any(|e| matches!(e, Effect::Blocked(false))));
 }
@@ -259,8 +259,8 @@ fn a_volatile_dead_letter_queue_can_be_read_after_the_body_left_the_cache() {
     rig.call(&mut peer, queue("q", properties)).expect("declared");
     rig.put(&mut peer, message("q", "a"));
     rig.call(&mut peer, pull(1, "q", 1, 0, false)).expect("pulled");
-    let id = rig.core.durable().queues().next().expect("the durable queue").id;
-    rig.core.bodies_mut().remove(id, Seq(1));
+    let id = rig.shard.durable().queues().next().expect("the durable queue").id;
+    rig.shard.bodies_mut().remove(id, Seq(1));
     rig.call(&mut peer, Request::Settle(settlement(1, &[Seq(1)], Outcome::Reject))).expect("rejected");
     rig.send(&mut peer, vec![Request::Consume(consumer(2, "dead", None))]);
     rig.pass();

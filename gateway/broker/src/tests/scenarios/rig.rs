@@ -33,7 +33,7 @@ use crate::types::request::{
 /// A shard with its store, command queue and injected time.
 pub(crate) struct Rig {
     pub(crate) store: Store,
-    pub(crate) core: Shard,
+    pub(crate) shard: Shard,
     pub(crate) claim: Claim,
     pub(crate) now: Now,
     commands: Receiver<Command>,
@@ -166,9 +166,9 @@ impl Rig {
         let generation = claim.generation;
         reported.store(claim.next.0 - 1, Ordering::SeqCst);
         let shared = Shared::new(limits, HeaderTable::default(), vhosts, generation);
-        let core = Shard::new(state, claim, store.shared(), Arc::clone(&shared), &sender, now)
+        let shard = Shard::new(state, claim, store.shared(), Arc::clone(&shared), &sender, now)
             .expect("failed to start");
-        Self { store, core, claim, now, commands, shared, next_connection: 0, reported }
+        Self { store, shard, claim, now, commands, shared, next_connection: 0, reported }
     }
 
     /// Returns the last LSN that the store reported as durable.
@@ -183,26 +183,26 @@ impl Rig {
     /// Handles all queued commands.
     pub(crate) fn take_inbox(&mut self) {
         while let Ok(message) = self.commands.try_recv() {
-            self.core.handle(message, self.now);
+            self.shard.handle(message, self.now);
         }
     }
 
     /// Blocks until a background thread sends a command, and handles it.
     pub(crate) fn take_next(&mut self) {
         let command = self.commands.recv().expect("the shard holds a sender");
-        self.core.handle(command, self.now);
+        self.shard.handle(command, self.now);
     }
 
     /// Runs one pass.
     pub(crate) fn pass(&mut self) {
         self.take_inbox();
-        self.core.run_timers(self.now);
-        self.core.end_pass();
+        self.shard.run_timers(self.now);
+        self.shard.end_pass();
     }
 
     /// Waits for a pending body read. Returns `false` if there is none.
     pub(crate) fn load(&mut self) -> bool {
-        let loading = self.core.bodies().has_pending_reads();
+        let loading = self.shard.bodies().has_pending_reads();
         if loading {
             self.take_next();
         }
@@ -211,14 +211,14 @@ impl Rig {
 
     /// Waits until no snapshot is being written.
     pub(crate) fn wait_for_snapshot(&mut self) {
-        while self.core.is_snapshot_running() {
+        while self.shard.is_snapshot_running() {
             self.take_next();
         }
     }
 
     pub(crate) fn subscribe(&mut self, request: Subscribe) -> Result<Subscription, BrokerError> {
         let (reply, mut answer) = oneshot::channel();
-        self.core.handle(Command::Subscribe { vhost: name("/"), request, reply }, self.now);
+        self.shard.handle(Command::Subscribe { vhost: name("/"), request, reply }, self.now);
         answer.try_recv().expect("no immediate reply").map(Subscription::new)
     }
 
@@ -244,10 +244,10 @@ impl Rig {
     pub(crate) fn settle(&mut self) {
         loop {
             self.pass();
-            if self.store.release(usize::MAX) > 0 || self.core.has_more() {
+            if self.store.release(usize::MAX) > 0 || self.shard.has_more() {
                 continue;
             }
-            if !self.core.bodies().has_pending_reads() {
+            if !self.shard.bodies().has_pending_reads() {
                 break;
             }
             self.take_next();
@@ -277,7 +277,7 @@ impl Rig {
             outbox: sender,
             window: Arc::clone(&window),
         };
-        self.core.handle(Command::Connect(Box::new(connection)), self.now);
+        self.shard.handle(Command::Connect(Box::new(connection)), self.now);
         Peer { id, outbox, window, next: 0, buffered: Vec::new() }
     }
 
@@ -293,7 +293,7 @@ impl Rig {
             tasks.push((RequestId(peer.next), route_request(&self.shared, &user, &vhost, request)));
         }
         let batch = Batch { connection: peer.id, tasks, permit: None, slot, applied: None };
-        self.core.handle(Command::Batch(batch), self.now);
+        self.shard.handle(Command::Batch(batch), self.now);
         ids
     }
 
@@ -383,20 +383,20 @@ impl Rig {
 
     /// Closes a connection without ending the pass.
     pub(crate) fn drop_connection(&mut self, id: ConnectionId) {
-        self.core.handle(Command::Disconnect(id), self.now);
+        self.shard.handle(Command::Disconnect(id), self.now);
     }
 
     /// Returns bytes to a connection's delivery window.
     pub(crate) fn give_back(&mut self, peer: &Peer, bytes: usize) {
         if peer.window.release(bytes) {
-            self.core.handle(Command::Resume(peer.id), self.now);
+            self.shard.handle(Command::Resume(peer.id), self.now);
         }
     }
 
     /// Returns the hashes of the state recovered from the store and of the state in memory.
     pub(crate) fn hashes(&self) -> (u64, u64) {
         let state = recovery::load(&*self.store, self.claim.shard).expect("recovery failed").state;
-        (state.content_hash(), self.core.durable().content_hash())
+        (state.content_hash(), self.shard.durable().content_hash())
     }
 }
 

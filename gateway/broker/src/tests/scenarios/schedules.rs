@@ -213,7 +213,7 @@ fn simultaneous_runs_are_spread_over_several_passes() {
     rig.settle();
     rig.wait(1000);
     let mut passes = 0;
-    while rig.core.durable().queues().map(|queue| queue.count).sum::<u64>() < 3000 {
+    while rig.shard.durable().queues().map(|queue| queue.count).sum::<u64>() < 3000 {
         rig.pass();
         rig.wait(1);
         passes += 1;
@@ -251,7 +251,7 @@ fn snapshot_preserves_schedules() {
     upsert(&mut rig, &mut peer, "c", NewSchedule { timing: machine, ..every(1) });
     wait(&mut rig, 1000);
     assert_replay_matches(&mut rig);
-    let state = &rig.core.durable();
+    let state = &rig.shard.durable();
     let loaded =
         crate::shard::log::recovery::load_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
     assert_eq!(loaded.state.content_hash(), state.content_hash());
@@ -281,7 +281,7 @@ fn patterns_follow_a_clock_step_and_intervals_ignore_it() {
         let (mut rig, mut peer) = setup();
         upsert(&mut rig, &mut peer, "interval", every(100_000));
         upsert(&mut rig, &mut peer, "minute", NewSchedule { timing: pattern("* * * * *"), ..every(1) });
-        rig.core.set_clock_offset(rig.now, ClockOffset(-step_ms));
+        rig.shard.set_clock_offset(rig.now, ClockOffset(-step_ms));
         wait(&mut rig, wait_ms - 1);
         assert_eq!(counts(&mut rig, &mut peer).waiting, 0, "{step_ms}");
         wait(&mut rig, 1);

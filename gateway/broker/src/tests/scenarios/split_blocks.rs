@@ -37,10 +37,10 @@ fn a_split_block_is_confirmed_and_recovered_only_as_a_whole() {
         rig.pass();
         let parts = rig.store.waiting();
         assert!(parts > 3, "{parts} parts");
-        let (is_complete, durable_before) = (written == parts, rig.core.log().durable_lsn());
+        let (is_complete, durable_before) = (written == parts, rig.shard.log().durable_lsn());
         rig.store.release(written);
         rig.pass();
-        assert_eq!(rig.core.log().durable_lsn() > durable_before, is_complete);
+        assert_eq!(rig.shard.log().durable_lsn() > durable_before, is_complete);
         assert_eq!(peer.effects().len(), usize::from(is_complete));
 
         let (mut rig, mut peer) = crash(rig);

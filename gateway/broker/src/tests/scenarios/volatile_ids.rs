@@ -23,7 +23,7 @@ fn delete(rig: &mut Rig, peer: &mut Peer, queue: &str) {
 fn ids_of_deleted_queues_are_reused() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.core.limit_volatile_ids(8);
+    rig.shard.limit_volatile_ids(8);
     for round in 0..100 {
         let name = format!("q{round}");
         declare(&mut rig, &mut peer, &name).expect("declared");
@@ -44,7 +44,7 @@ fn ids_of_deleted_queues_are_reused() {
 fn stale_route_does_not_reach_a_queue_that_reuses_the_id() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.core.limit_volatile_ids(1);
+    rig.shard.limit_volatile_ids(1);
     declare(&mut rig, &mut peer, "old").expect("declared");
     let (user, vhost) = (Principal::unrestricted(name("test")), name("/"));
     let publish = Publish { answer: Answer::Reply, ..message("old", "for the old one") };
@@ -52,7 +52,7 @@ fn stale_route_does_not_reach_a_queue_that_reuses_the_id() {
     delete(&mut rig, &mut peer, "old");
     declare(&mut rig, &mut peer, "new").expect("declared");
     let to = AnswerTo::Request(ConnectionId(peer.id.0), RequestId(1000));
-    rig.core.task(to, peer.id, &vhost, stale);
+    rig.shard.task(to, peer.id, &vhost, stale);
     rig.settle();
     assert_eq!(info(&mut rig, &mut peer, "new").ready, 0);
     rig.put(&mut peer, message("new", "for the new one"));
@@ -63,7 +63,7 @@ fn stale_route_does_not_reach_a_queue_that_reuses_the_id() {
 fn stale_timer_does_not_affect_a_queue_that_reuses_the_id() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.core.limit_volatile_ids(1);
+    rig.shard.limit_volatile_ids(1);
     declare(&mut rig, &mut peer, "old").expect("declared");
     rig.put(&mut peer, message("old", "a"));
     rig.call(&mut peer, Request::Consume(consumer(1, "old", None))).expect("consuming");
@@ -84,7 +84,7 @@ fn stale_timer_does_not_affect_a_queue_that_reuses_the_id() {
 fn timers_of_deleted_queues_and_closed_connections_are_purged() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    let before = rig.core.timer_count();
+    let before = rig.shard.timer_count();
     for round in 0..50 {
         rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
         for _ in 0..100 {
@@ -105,21 +105,21 @@ fn timers_of_deleted_queues_and_closed_connections_are_purged() {
         rig.settle();
         rig.disconnect(other);
     }
-    let remaining = rig.core.timer_count() - before;
+    let remaining = rig.shard.timer_count() - before;
     assert!(remaining < 300, "{remaining} timers are left of 5050");
     rig.wait(1 << 40);
     rig.settle();
-    assert!(rig.core.timer_count() < before + 10);
+    assert!(rig.shard.timer_count() < before + 10);
 }
 
 #[test]
 fn id_is_reusable_while_a_read_retry_is_pending() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
-    rig.core.limit_volatile_ids(1);
+    rig.shard.limit_volatile_ids(1);
     declare(&mut rig, &mut peer, "old").expect("declared");
-    let id = rig.core.topology().queue("/", "old").expect("there");
-    rig.core.bodies_mut().simulate_pending_read(id);
+    let id = rig.shard.topology().queue("/", "old").expect("there");
+    rig.shard.bodies_mut().simulate_pending_read(id);
     delete(&mut rig, &mut peer, "old");
     declare(&mut rig, &mut peer, "new").expect("no read is in flight");
 }

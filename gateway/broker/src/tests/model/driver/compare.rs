@@ -92,15 +92,15 @@ impl Simulation {
     ) -> Vec<(RequestId, Observed)> {
         let received = stream.into_iter().flatten();
         let received = received.filter_map(|h| if let Observed::Effect(e) = h { Some(e) } else { None });
-        let waits = self.rig.core.outboxes().gated_effects(id);
+        let waits = self.rig.shard.outboxes().gated_effects(id);
         let mut served = Vec::new();
         for effect in received.chain(waits.into_iter().flatten()) {
             if let Effect::Reply(request, Ok(Reply::Job(JobReply::Pulled(jobs)))) = effect
                 && !self.model.is_served(id, *request)
             {
                 let queue =
-                    jobs.first().and_then(|info| self.rig.core.topology().queue("/", &info.job.queue));
-                let is_cold = queue.is_some_and(|queue| is_cold(&self.rig.core, queue));
+                    jobs.first().and_then(|info| self.rig.shard.topology().queue("/", &info.job.queue));
+                let is_cold = queue.is_some_and(|queue| is_cold(&self.rig.shard, queue));
                 served.push((*request, Observed::Pulled(*request, jobs.clone(), is_cold)));
             }
             if let Effect::Reply(request, Ok(Reply::Fetched { messages, remaining })) = effect
@@ -110,7 +110,7 @@ impl Simulation {
                     messages.first().is_some_and(|m| self.model.state.topics.contains_key(&m.origin.name));
                 // Group events are read on demand.
                 let queue = messages.first().map(|m| QueueId(m.origin.id));
-                let is_cold = is_topic || queue.is_some_and(|queue| is_cold(&self.rig.core, queue));
+                let is_cold = is_topic || queue.is_some_and(|queue| is_cold(&self.rig.shard, queue));
                 served.push((*request, Observed::Fetched(*request, messages.clone(), *remaining, is_cold)));
             }
         }
@@ -119,23 +119,23 @@ impl Simulation {
 
     /// Adopts the LSN that the shard chose for each transient message in a `deliver_durable` queue.
     pub(super) fn resolve_gates(&mut self) {
-        let (core, pass) = (&self.rig.core, self.model.pass());
-        self.model.adopt_pending_events(core.topics().gated_count());
+        let (shard, pass) = (&self.rig.shard, self.model.pass());
+        self.model.adopt_pending_events(shard.topics().gated_count());
         for (name, queue) in &mut self.model.state.queues {
             if !queue.messages.iter().any(|m| m.gate == Gate::Behind(pass)) {
                 continue;
             }
-            let Some(id) = core.topology().queue("/", name) else { continue };
-            let Some(state) = core.log().queue(id) else { continue };
+            let Some(id) = shard.topology().queue("/", name) else { continue };
+            let Some(state) = shard.log().queue(id) else { continue };
             let seqs: Vec<u64> = state.slots.iter().map(|(seq, _)| seq).collect();
-            let waits = |at: usize| core.queues().gate_of(id, *seqs.get(at)?).map(|gate| gate.0);
+            let waits = |at: usize| shard.queues().gate_of(id, *seqs.get(at)?).map(|gate| gate.0);
             std::rc::Rc::make_mut(queue).resolve(pass, waits);
         }
     }
 
     /// Compares the names, counts and sizes of all queues.
     pub(super) fn compare_counts(&mut self) -> Result<(), String> {
-        let Ok(Reply::Queues(queues)) = self.rig.core.query(&name("/"), Query::Queues) else {
+        let Ok(Reply::Queues(queues)) = self.rig.shard.query(&name("/"), Query::Queues) else {
             return Err("no list of queues".to_owned());
         };
         let actual: Vec<_> = queues
@@ -167,16 +167,16 @@ impl Simulation {
         self.compare_topics()?;
         self.compare_messages()?;
         self.compare_jobs()?;
-        self.rig.core.check_invariants();
+        self.rig.shard.check_invariants();
         Ok(())
     }
 
     fn compare_messages(&mut self) -> Result<(), String> {
-        let core = &self.rig.core;
+        let shard = &self.rig.shard;
         for (name, queue) in &self.model.state.queues {
-            let id = core.topology().queue("/", name).ok_or(format!("{name} does not exist"))?;
-            let state = core.log().queue(id).ok_or(format!("{name} has no state"))?;
-            core.queues().get(id).ok_or(format!("{name} is not live"))?;
+            let id = shard.topology().queue("/", name).ok_or(format!("{name} does not exist"))?;
+            let state = shard.log().queue(id).ok_or(format!("{name} has no state"))?;
+            shard.queues().get(id).ok_or(format!("{name} is not live"))?;
             let seqs: Vec<u64> = state.slots.iter().map(|(seq, _)| seq).collect();
             if seqs.len() != queue.messages.len() {
                 return Err(format!("{name} has {seqs:?}, not {} messages", queue.messages.len()));
@@ -194,13 +194,13 @@ impl Simulation {
                     ));
                 }
                 let stored = state.slots.get(seq).and_then(|slot| slot.body());
-                let stored = stored.map(|at| core.log().store().fetch(ShardId(0), &[at]).remove(0));
+                let stored = stored.map(|at| shard.log().store().fetch(ShardId(0), &[at]).remove(0));
                 if let Some(stored) = stored
                     && stored.as_ref().ok() != Some(message.frame.as_bytes())
                 {
                     return Err(format!("'{text}' of {name} is stored as {stored:?}"));
                 }
-                let cached = core.bodies().frame(id, seq);
+                let cached = shard.bodies().frame(id, seq);
                 if cached.is_some_and(|frame| frame.as_bytes() != message.frame.as_bytes()) {
                     return Err(format!("'{text}' of {name} differs in the cache"));
                 }
@@ -210,7 +210,7 @@ impl Simulation {
     }
 
     fn compare_topics(&mut self) -> Result<(), String> {
-        let Ok(Reply::Topics(topics)) = self.rig.core.query(&name("/"), Query::Topics) else {
+        let Ok(Reply::Topics(topics)) = self.rig.shard.query(&name("/"), Query::Topics) else {
             return Err("no list of topics".to_owned());
         };
         let actual: Vec<_> =
@@ -232,8 +232,8 @@ impl Simulation {
     }
 
     fn compare_definitions(&mut self) -> Result<(), String> {
-        let core = &self.rig.core;
-        let Ok(Reply::Exchanges(exchanges)) = core.query(&name("/"), Query::Exchanges) else {
+        let shard = &self.rig.shard;
+        let Ok(Reply::Exchanges(exchanges)) = shard.query(&name("/"), Query::Exchanges) else {
             return Err("no list of exchanges".to_owned());
         };
         let is_declared = |n: &crate::types::name::Name| !n.is_empty() && !n.starts_with("amq.");
@@ -246,7 +246,7 @@ impl Simulation {
             return Err(format!("exchanges {actual:?}, not {expected:?}"));
         }
         let Ok(Reply::Bindings(bindings)) =
-            core.query(&name("/"), Query::Bindings { exchange: None, queue: None })
+            shard.query(&name("/"), Query::Bindings { exchange: None, queue: None })
         else {
             return Err("no list of bindings".to_owned());
         };
@@ -265,10 +265,11 @@ impl Simulation {
 }
 
 /// Returns whether any of the queue's bodies is not cached.
-fn is_cold(core: &Shard, id: QueueId) -> bool {
-    core.log()
+fn is_cold(shard: &Shard, id: QueueId) -> bool {
+    shard
+        .log()
         .queue(id)
-        .is_some_and(|state| state.slots.iter().any(|(seq, _)| !core.bodies().contains(id, seq)))
+        .is_some_and(|state| state.slots.iter().any(|(seq, _)| !shard.bodies().contains(id, seq)))
 }
 
 fn accept(model: &mut super::super::Model, id: ConnectionId, observed: &Observed) -> Result<(), String> {

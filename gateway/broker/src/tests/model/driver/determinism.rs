@@ -50,7 +50,7 @@ fn replay_is_deterministic() {
                 }
                 assert_eq!(
                     replayed_hash(&simulation),
-                    simulation.rig.core.durable().content_hash(),
+                    simulation.rig.shard.durable().content_hash(),
                     "seed {seed}, command {at}"
                 );
             }

@@ -227,16 +227,16 @@ impl Simulation {
             let key = (g.spec.topic.clone(), g.spec.name.clone());
             (key, StoredGroup { floor: g.floor(), settled, failed, counts: g.counts })
         };
-        self.rig.core.durable().groups().map(observe).collect()
+        self.rig.shard.durable().groups().map(observe).collect()
     }
 
     /// Adopts the group dead letters written in this pass.
     pub(super) fn reconcile_dead_letters(&mut self) -> Result<(), String> {
         let mut letters = Vec::new();
         for topic in DEAD.map(name) {
-            let core = &self.rig.core;
-            let id = core.topology().topic("/", &topic);
-            let Some(state) = id.and_then(|id| core.durable().topic(id)) else { continue };
+            let shard = &self.rig.shard;
+            let id = shard.topology().topic("/", &topic);
+            let Some(state) = id.and_then(|id| shard.durable().topic(id)) else { continue };
             let next_offset = self.model.state.topics.get(&topic).map_or(0, |t| t.next);
             let entries = state.entries.iter().filter(|(offset, _)| *offset >= next_offset);
             let to_letter = |(o, entry): (u64, &crate::state::TopicEntry)| {
@@ -249,8 +249,8 @@ impl Simulation {
         let observed = self.observed_groups();
         let mut bodies = BTreeMap::new();
         for (key, group) in &self.model.state.groups {
-            let core = &self.rig.core;
-            let topic = core.topology().topic("/", &key.0).and_then(|id| core.durable().topic(id));
+            let shard = &self.rig.shard;
+            let topic = shard.topology().topic("/", &key.0).and_then(|id| shard.durable().topic(id));
             for offset in group.dead_letters.keys() {
                 if let Some(entry) = topic.and_then(|t| t.entries.get(*offset)) {
                     bodies.insert((key.clone(), *offset), entry.body());
@@ -272,7 +272,7 @@ impl Simulation {
 
     /// Compares the results of group and presence queries.
     pub(super) fn compare_groups(&mut self) -> Result<(), String> {
-        let Ok(Reply::Groups(groups)) = self.rig.core.query(&name("/"), Query::Groups(None)) else {
+        let Ok(Reply::Groups(groups)) = self.rig.shard.query(&name("/"), Query::Groups(None)) else {
             return Err("no list of groups".to_owned());
         };
         for info in groups {
@@ -316,7 +316,7 @@ impl Simulation {
         let topic_name = pick(&["t.a", "t.b"], self.model.now.wall_ms);
         if let Some(topic) = self.model.state.topics.get(&name(topic_name)) {
             let Ok(Reply::Presence(presence)) =
-                self.rig.core.query(&name("/"), Query::Presence(name(topic_name)))
+                self.rig.shard.query(&name("/"), Query::Presence(name(topic_name)))
             else {
                 return Err(format!("no presence of {topic_name}"));
             };

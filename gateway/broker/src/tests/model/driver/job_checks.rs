@@ -37,7 +37,7 @@ impl Simulation {
 
     /// Returns the reply to a request, even if it has not been sent yet.
     fn pending_reply(&self, id: ConnectionId, request: RequestId) -> Option<JobReply> {
-        let outboxes = self.rig.core.outboxes();
+        let outboxes = self.rig.shard.outboxes();
         let effects = outboxes.ready_effects(id).iter().chain(outboxes.gated_effects(id)?);
         effects.into_iter().find_map(|effect| match effect {
             Effect::Reply(reply_id, Ok(Reply::Job(reply))) if *reply_id == request => Some(reply.clone()),
@@ -53,9 +53,9 @@ impl Simulation {
             if unnamed.is_empty() {
                 continue;
             }
-            let core = &self.rig.core;
-            let id = core.topology().queue("/", &queue).ok_or(format!("{queue} does not exist"))?;
-            let jobs = &core.durable().jobs;
+            let shard = &self.rig.shard;
+            let id = shard.topology().queue("/", &queue).ok_or(format!("{queue} does not exist"))?;
+            let jobs = &shard.durable().jobs;
             let mut created: Vec<_> =
                 jobs.list(id, JobPhase::Queued, None).filter_map(|item| jobs.listed(id, item)).collect();
             // A plain message becomes a job only when its pull is validated.
@@ -69,14 +69,14 @@ impl Simulation {
                 self.model.resolve_placeholder(unnamed, &entry.job.id);
             }
         }
-        let jobs = &self.rig.core.durable().jobs;
+        let jobs = &self.rig.shard.durable().jobs;
         self.model.reconcile_evictions(|id| jobs.find(&name("/"), id).is_some())?;
         let chosen =
             |(id, modelled): (&JobId, &std::rc::Rc<ModelJob>)| modelled.retry_range.map(|_| JobId::clone(id));
         let chosen: Vec<JobId> = self.model.state.jobs.all.iter().filter_map(chosen).collect();
         for id in chosen {
             // A job that was retried immediately may already have completed and been removed.
-            let entry = self.rig.core.durable().jobs.get(&name("/"), &id);
+            let entry = self.rig.shard.durable().jobs.get(&name("/"), &id);
             let run_ms = entry.map_or(self.rig.now.wall_ms, |entry| entry.job.run_ms);
             self.model.reconcile_retry_time(&id, run_ms)?;
         }
@@ -107,15 +107,15 @@ impl Simulation {
 
     /// Compares the metadata of every job.
     pub(super) fn compare_jobs(&self) -> Result<(), String> {
-        let (core, expected) = (&self.rig.core, &self.model.state.jobs);
+        let (shard, expected) = (&self.rig.shard, &self.model.state.jobs);
         for (id, modelled) in &expected.all {
-            let entry = core.durable().jobs.get(&name("/"), id).ok_or(format!("there is no job {id}"))?;
+            let entry = shard.durable().jobs.get(&name("/"), id).ok_or(format!("there is no job {id}"))?;
             if entry.job != modelled.job {
                 return Err(format!("job\n{:?}, not\n{:?}", entry.job, modelled.job));
             }
         }
-        let queues: Vec<_> = core.durable().jobs.queues().collect();
-        let count = |queue| PHASES.map(|phase| core.durable().jobs.count(queue, phase)).iter().sum::<u64>();
+        let queues: Vec<_> = shard.durable().jobs.queues().collect();
+        let count = |queue| PHASES.map(|phase| shard.durable().jobs.count(queue, phase)).iter().sum::<u64>();
         let count: u64 = queues.into_iter().map(count).sum();
         if count != expected.all.len() as u64 {
             return Err(format!("{count} jobs, not {}", expected.all.len()));
@@ -134,7 +134,7 @@ impl Simulation {
             descending: false,
         };
         let principal = Principal::unrestricted(name("test"));
-        let reply = self.ask(|core, to| core.job(to, &name("/"), JobRequest::List(list), &principal));
+        let reply = self.call(|shard, to| shard.job(to, &name("/"), JobRequest::List(list), &principal));
         let Ok(Reply::Job(JobReply::Jobs(jobs))) = reply else {
             return Err(format!("no jobs of {queue}: {reply:?}"));
         };

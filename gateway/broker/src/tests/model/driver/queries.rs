@@ -17,11 +17,11 @@ use crate::types::request::{Browse, Reply};
 
 impl Simulation {
     /// Runs a query on the shard only and waits for its reply.
-    pub(super) fn ask(&mut self, query: impl FnOnce(&mut Shard, AnswerTo)) -> Result<Reply, BrokerError> {
+    pub(super) fn call(&mut self, query: impl FnOnce(&mut Shard, AnswerTo)) -> Result<Reply, BrokerError> {
         let (reply, mut answer) = oneshot::channel();
-        let core = &mut self.rig.core;
-        let to = core.register_call(reply);
-        query(core, to);
+        let shard = &mut self.rig.shard;
+        let to = shard.register_call(reply);
+        query(shard, to);
         loop {
             if let Ok(answer) = answer.try_recv() {
                 return answer;
@@ -46,7 +46,7 @@ impl Simulation {
         let skipped = self.model.state.queues.get(&queue).and_then(skipped);
         let after = skipped.map(|p| p.1);
         let browse = Browse { queue: queue.clone(), after, max: max as u32, bytes_max: u64::MAX };
-        let answer = self.ask(|core, to| core.browse(to, id, &name("/"), &browse));
+        let answer = self.call(|shard, to| shard.browse(to, id, &name("/"), &browse));
         let modelled = self.model.state.queues.get(&queue);
         let Some(modelled) = modelled.filter(|q| q.owner.is_none_or(|owner| owner == id)) else {
             return if answer.is_err() {
@@ -86,7 +86,7 @@ impl Simulation {
     pub(super) fn history(&mut self, topic: u64, max: u64, from: u64, at: u64) -> Result<(), String> {
         let topic = topic_spec(topic, false).name;
         // The reply could be deferred until the open block is closed.
-        if self.rig.core.log().open_records() > 0 {
+        if self.rig.shard.log().open_records() > 0 {
             return Ok(());
         }
         let modelled = self.model.state.topics.get(&topic).map(|t| (t.first(), t.next));
@@ -100,7 +100,7 @@ impl Simulation {
         };
         let max = max as u32;
         let query = HistoryQuery { topic: topic.clone(), from, before: None, until_ms: None, max };
-        let answer = self.ask(|core, to| core.history(to, &name("/"), query));
+        let answer = self.call(|shard, to| shard.history(to, &name("/"), query));
         let Some(modelled) = self.model.state.topics.get(&topic) else {
             return if answer.is_err() {
                 Ok(())

@@ -97,7 +97,7 @@ impl Simulation {
     }
 
     fn begin(&mut self) {
-        self.begin_at(self.rig.core.log().last_lsn().0);
+        self.begin_at(self.rig.shard.log().last_lsn().0);
     }
 
     fn begin_at(&mut self, newest: u64) {
@@ -166,8 +166,8 @@ impl Simulation {
             self.validate_job_events()?;
             self.resolve_gates();
             self.adopt_groups()?;
-            self.model.end(self.rig.core.log().last_lsn().0);
-            if !more && !self.rig.core.has_more() {
+            self.model.end(self.rig.shard.log().last_lsn().0);
+            if !more && !self.rig.shard.has_more() {
                 return self.model.settled();
             }
             self.begin();
@@ -184,16 +184,16 @@ impl Simulation {
     fn stop(&mut self) -> Result<(), String> {
         self.begin();
         self.model.tick();
-        self.rig.core.finish();
+        self.rig.shard.finish();
         self.adopt_events();
         self.model.expect_stop_event()?;
-        self.model.end(self.rig.core.log().last_lsn().0);
+        self.model.end(self.rig.shard.log().last_lsn().0);
         self.release(usize::MAX);
         self.begin();
         self.model.close();
         self.rig.pass();
         self.validate_effects()?;
-        self.model.end(self.rig.core.log().last_lsn().0);
+        self.model.end(self.rig.shard.log().last_lsn().0);
         self.model.check_replies_sent()?;
         self.restart(self.synced.1, true)
     }
@@ -320,7 +320,7 @@ impl Simulation {
     /// Passes the shard's new broker events to the model.
     fn adopt_events(&mut self) {
         loop {
-            let events = self.rig.core.events().recent(&name("/"), self.last_event, 1000);
+            let events = self.rig.shard.events().recent(&name("/"), self.last_event, 1000);
             let Some(last) = events.last() else { return };
             self.last_event = last.seq;
             self.model.adopt_events(events);
@@ -329,11 +329,11 @@ impl Simulation {
 
     /// Counts the messages held by delayed exchanges.
     fn parked(&self) -> usize {
-        let core = &self.rig.core;
+        let shard = &self.rig.shard;
         let message_count = |id: &crate::types::ids::QueueId| {
-            core.durable().queue(*id).map_or(0, |queue| queue.count as usize)
+            shard.durable().queue(*id).map_or(0, |queue| queue.count as usize)
         };
-        core.queues().delayed_exchange_queue(&name("/"), core.log()).iter().map(message_count).sum()
+        shard.queues().delayed_exchange_queue(&name("/"), shard.log()).iter().map(message_count).sum()
     }
 
     /// Declares an exclusive server-named queue, publishes to it and pulls one message.
@@ -341,7 +341,7 @@ impl Simulation {
         let peer = &mut self.peers[peer_at as usize];
         let mut spec = QueueSpec { prefix: GENERATED_PREFIX, exclusive: true, ..QueueSpec::default() };
         let ids = self.rig.send(peer, vec![Request::Define(Define::Queue(spec.clone()))]);
-        let Ok(Reply::Queues(queues)) = self.rig.core.query(&name("/"), Query::Queues) else {
+        let Ok(Reply::Queues(queues)) = self.rig.shard.query(&name("/"), Query::Queues) else {
             return Err("no list of queues".to_owned());
         };
         let is_new = |queue: &&Name| {
@@ -481,7 +481,7 @@ fn definition(command: &ModelCommand, is_cold: bool) -> Option<(u64, Define)> {
 
 fn rig(store: &Store, now: Now, limits: Limits) -> Rig {
     let mut rig = Rig::start(store, now, limits);
-    rig.core.limit_completed_jobs(COMPLETED_MAX);
+    rig.shard.limit_completed_jobs(COMPLETED_MAX);
     rig
 }
 

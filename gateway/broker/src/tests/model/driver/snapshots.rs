@@ -24,12 +24,12 @@ fn release(simulation: &mut Simulation) {
 /// Relocates every third body while the shard is otherwise idle.
 fn relocate_some(simulation: &mut Simulation, skip: usize) {
     let mut all = Vec::new();
-    for frozen in [simulation.rig.core.durable().freeze(), simulation.rig.core.log().volatile().freeze()] {
+    for frozen in [simulation.rig.shard.durable().freeze(), simulation.rig.shard.log().volatile().freeze()] {
         frozen.bodies(&mut |owner, body| all.push(LiveBody { owner, body }));
     }
     all.sort_by_key(|s| (s.body.block, s.body.offset));
-    simulation.rig.core.start_relocation(all.into_iter().skip(skip).step_by(3).collect());
-    while simulation.rig.core.is_relocating() {
+    simulation.rig.shard.start_relocation(all.into_iter().skip(skip).step_by(3).collect());
+    while simulation.rig.shard.is_relocating() {
         simulation.step(&ModelCommand::Wait(1)).expect("waited");
         std::thread::yield_now();
     }
@@ -59,10 +59,10 @@ fn snapshots_match_the_state_and_relocation_preserves_bodies() {
                 let metrics = &simulation.rig.shared().metrics;
                 moved += metrics.survivors.load(std::sync::atomic::Ordering::Relaxed);
             }
-            let core = &simulation.rig.core;
+            let shard = &simulation.rig.shard;
             let log = load(&*simulation.rig.store, ShardId(0)).expect("recovery failed").state.content_hash();
-            assert_eq!(log, core.durable().content_hash(), "seed {seed}, command {index}: the log");
-            let frozen = core.durable().freeze();
+            assert_eq!(log, shard.durable().content_hash(), "seed {seed}, command {index}: the log");
+            let frozen = shard.durable().freeze();
             frozen.bodies(&mut |owner, body| {
                 let read = simulation
                     .rig
@@ -72,11 +72,11 @@ fn snapshots_match_the_state_and_relocation_preserves_bodies() {
                     .expect("a live body is missing");
                 assert!(Frame::parse(read, &FrameLimits::GATEWAY).is_ok(), "{owner:?} is not a valid frame");
             });
-            if !core.has_work() {
+            if !shard.has_work() {
                 let state = load_pages(Export::new(frozen, 7)).expect("pages").state;
                 assert_eq!(
                     state.content_hash(),
-                    core.durable().content_hash(),
+                    shard.durable().content_hash(),
                     "seed {seed}, command {index}"
                 );
                 compared += 1;
