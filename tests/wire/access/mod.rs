@@ -5,5 +5,7 @@ mod before_login;
 mod clients;
 mod fixture;
 mod inventory;
+mod log_injection;
 mod ownership;
 mod table;
+mod topic_exchange;

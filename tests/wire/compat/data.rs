@@ -18,10 +18,15 @@ use super::{assert_compatible, options, recording, recording_path};
 /// Every object exists twice. Its name says whether it is in the snapshot or in the log after it.
 const PREFIXES: [&str; 2] = ["snapshot", "log"];
 
-/// Expands the fixture. A chunk is a literal length, a count of trailing zeros, and the literal bytes.
+/// Expands the main fixture.
 pub(super) fn unpack(target: &Path) {
+    unpack_recording("data", target);
+}
+
+/// Expands a fixture. A chunk is a literal length, a count of trailing zeros, and the literal bytes.
+pub(super) fn unpack_recording(name: &str, target: &Path) {
     fs::create_dir(target).expect("data directory");
-    for entry in fs::read_dir(recording_path("data")).expect("fixture") {
+    for entry in fs::read_dir(recording_path(name)).expect("fixture") {
         let path = entry.expect("directory entry").path();
         let packed = fs::read(&path).expect("fixture file");
         let (mut rest, mut content) = (packed.as_slice(), Vec::new());

@@ -1,6 +1,7 @@
 //! Confirmed messages are never discarded silently.
 
 mod amqp;
+mod stream_limits;
 mod undeliverable;
 
 use harness::peers::amqp::{Amqp, Field, args};

@@ -1,0 +1,21 @@
+//! A start with the system clock behind the journal. The recorded directory was written in the year 2200.
+
+use harness::bunqueue::Bunqueue;
+
+use super::data::{open_directory, unpack};
+use super::options;
+
+#[test]
+fn clock_behind_the_journal_is_reported_and_intervals_keep_firing() {
+    let gateway = open_directory(options(), unpack);
+    assert_eq!(gateway.log().matches("the system clock is behind the journal").count(), 1);
+    assert!(gateway.metric("framegate_clock_offset_seconds") > 86_400.0);
+
+    let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
+    client.ok("Cron", [("name", "tick".into()), ("queue", "ticks".into()), ("repeatEvery", 100.into())]);
+    for _ in 0..2 {
+        let reply = client.ok("PULL", [("queue", "ticks".into()), ("timeout", 20_000.into())]);
+        assert_eq!(reply.get("job").get("queue").text(), "ticks");
+        client.ok("ACK", [("id", reply.get("job").get("id").clone())]);
+    }
+}
