@@ -179,12 +179,6 @@ impl ReceivedMethod {
         u64::from_be_bytes(self.args[offset..offset + 8].try_into().expect("eight bytes"))
     }
 
-    /// The former name of [`Self::summary`].
-    #[must_use]
-    pub fn told(&self) -> String {
-        self.summary()
-    }
-
     /// Formats a close as `scope code text class.method`, and any other method as `class.method`.
     #[must_use]
     pub fn summary(&self) -> String {

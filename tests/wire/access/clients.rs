@@ -133,7 +133,7 @@ impl Client<'_> {
         let credentials = format!("\0{0}\0{0}", self.user);
         let mut client = Amqp::login_as(&self.address("amqp"), self.vhost, credentials.as_bytes());
         let opened = client.method();
-        outcome(opened.id == (10, 41), opened.told())?;
+        outcome(opened.id == (10, 41), opened.summary())?;
         client.open(1);
         let (class, number, parameters) = super::inventory::amqp_method(method);
         let (mut encoded, mut bit) = (args(), 0);
@@ -163,7 +163,7 @@ impl Client<'_> {
             client.send(1, 40, 10, args().short(0).text("amq.direct").text("").octet(1).table(&[]));
         }
         let reply = client.method();
-        outcome(!matches!(reply.id, (10, 50) | (20, 40)), reply.told())
+        outcome(!matches!(reply.id, (10, 50) | (20, 40)), reply.summary())
     }
 }
 
