@@ -328,3 +328,23 @@ fn extended_card_requires_credentials() {
     client.headers = vec![("Authorization".to_owned(), "Basic YW5uOmE=".to_owned())];
     assert_eq!(client.call("GetExtendedAgentCard", &json!({}))["skills"][0]["id"], "more");
 }
+
+#[test]
+fn message_waits_while_publishers_are_blocked() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let low_disk = dir.path().join("low");
+    let options = Options::default().env("FRAMEGATE_FAULTS", &format!("low-when={}", low_disk.display()));
+    let gateway = Gateway::start_with(options.config("[limits]\nlook_every_ms = 10\n"));
+    let mut agent = Agent::attach(&gateway, "a");
+    std::fs::write(&low_disk, "").expect("the fault is enabled");
+    wait_until("publishers to be blocked", || {
+        (gateway.metric("framegate_held_disk_low") > 0.0).then_some(())
+    });
+    let [sender, observer] = [(); 2].map(|()| Client::new(&gateway, "/a2a/agents/a"));
+    let pending = std::thread::spawn(move || sender.call("SendMessage", &text_message("1", "hi")));
+    wait_until("the task", || (observer.call("ListTasks", &json!({}))["totalSize"] == 1).then_some(()));
+    std::fs::remove_file(&low_disk).expect("the fault is disabled");
+    let delivery = agent.next_request();
+    agent.respond(&delivery, &completed(&delivery));
+    assert_eq!(pending.join().expect("the client thread")["task"]["status"]["state"], "TASK_STATE_COMPLETED");
+}

@@ -225,23 +225,25 @@ fn path_routes_respond_with_ret_codes() {
 }
 
 #[test]
-fn subscribing_again_replaces_the_secret() {
+fn subscribing_again_replaces_the_secret_but_never_removes_it() {
     let gateway = start();
     let receiver = Receiver::with(|_| Reaction::status(200));
     let subscriber =
         |secret| json!({"url": receiver.url(), "consumerGroup": "g", "topics": ["t"], "secret": secret});
-    for secret in ["old", "new"] {
+    for secret in [Some("old"), Some("new"), None] {
         assert_eq!(post(&gateway, "/eventmesh/subscribe", &subscriber(secret)).status, 200);
     }
+    let legacy = json!({"url": receiver.url(), "consumerGroup": "g", "topic": [{"topic": "t"}]});
+    assert_eq!(post(&gateway, "/eventmesh/subscribe/local", &legacy).json()["retCode"], 0);
     let gateway = gateway.kill_and_restart();
     assert_eq!(post(&gateway, "/eventmesh/publish", &json!({"topic": "t", "content": "x"})).status, 200);
     let request = receiver.post();
     let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, b"new"), &request.body);
     let expected: String = tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(request.header("x-em-signature"), expected);
-    assert_eq!(post(&gateway, "/eventmesh/unsubscribe", &subscriber("")).json()["removed"], 1);
+    assert_eq!(post(&gateway, "/eventmesh/unsubscribe", &subscriber(None)).json()["removed"], 1);
     let gateway = gateway.kill_and_restart();
-    assert_eq!(post(&gateway, "/eventmesh/unsubscribe", &subscriber("")).json()["removed"], 0);
+    assert_eq!(post(&gateway, "/eventmesh/unsubscribe", &subscriber(None)).json()["removed"], 0);
 }
 
 #[test]

@@ -432,3 +432,23 @@ fn accepted_events_survive_kills_under_load() {
     });
     assert!(accepted.len() > 3, "{accepted:?}");
 }
+
+#[test]
+fn concurrent_replace_and_unsubscribe_leave_memory_and_store_equal() {
+    let gateway = Gateway::start();
+    let clients: Vec<_> = (0..20).map(|number| format!("c{number}")).collect();
+    let unsubscribe = |gateway: &Gateway, client: &str| {
+        call(gateway, "POST", "/events/unsubscribe", &json!({"clientId": client})).json()["removed"] == true
+    };
+    for client in &clients {
+        subscribe(&gateway, client, "t", "LOAD_BALANCE_STICKY");
+        std::thread::scope(|scope| {
+            scope.spawn(|| subscribe(&gateway, client, "t", "LOAD_BALANCE"));
+            scope.spawn(|| unsubscribe(&gateway, client));
+        });
+        // If the subscription is in memory, this writes nothing.
+        subscribe(&gateway, client, "t", "LOAD_BALANCE");
+    }
+    let gateway = gateway.kill_and_restart();
+    assert!(clients.iter().all(|client| unsubscribe(&gateway, client)));
+}

@@ -3,6 +3,8 @@
 //! One task per record type applies the changes in order. A change therefore completes, in the store and in
 //! memory, even if its HTTP request is cancelled.
 
+use std::sync::Arc;
+
 use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::store::{KvStore, migrate_queue};
 use framegate_broker::{Broker, BrokerError, Name, Principal};
@@ -38,7 +40,7 @@ pub(crate) enum Source {
 
 enum Change<R> {
     Put(R),
-    Delete(Vec<String>),
+    Delete(Vec<Arc<R>>),
 }
 
 type Command<R> = (Change<R>, oneshot::Sender<Result<(), BrokerError>>);
@@ -50,8 +52,12 @@ pub(crate) struct RecordStore<R> {
 
 impl<R: Record> RecordStore<R> {
     /// Spawns the store's task. It calls `activate` for every stored record, and for every new one once it is
-    /// durable.
-    pub(crate) fn start(context: &HttpContext, activate: impl Fn(R, Source) + Send + 'static) -> Self {
+    /// durable. It calls `deactivate` after a delete, which may have followed a put of the same key.
+    pub(crate) fn start(
+        context: &HttpContext,
+        activate: impl Fn(R, Source) + Send + 'static,
+        deactivate: impl Fn(&R) + Send + 'static,
+    ) -> Self {
         let (commands, receiver) = mpsc::channel(PENDING_CHANGES_MAX);
         let (set_loaded, loaded) = watch::channel(false);
         let broker = context.broker.clone();
@@ -69,7 +75,7 @@ impl<R: Record> RecordStore<R> {
                 activate(record, Source::Recovery);
             }
             set_loaded.send_replace(true);
-            serve(&kv, receiver, activate).await;
+            serve(&kv, receiver, activate, deactivate).await;
         });
         Self { commands, loaded }
     }
@@ -84,11 +90,11 @@ impl<R: Record> RecordStore<R> {
         self.apply(Change::Put(record)).await
     }
 
-    /// Deletes records that the caller has already deactivated.
-    pub(crate) async fn delete(&self, records: &[impl AsRef<R>]) {
-        let keys: Vec<_> = records.iter().map(|record| full_key(record.as_ref())).collect();
-        if !keys.is_empty()
-            && let Err(error) = self.apply(Change::Delete(keys)).await
+    /// Deletes records. The caller removes them from memory first, so that subscribing again in the meantime
+    /// is not mistaken for a repeat.
+    pub(crate) async fn delete(&self, records: &[Arc<R>]) {
+        if !records.is_empty()
+            && let Err(error) = self.apply(Change::Delete(records.to_vec())).await
         {
             tracing::warn!(%error, "failed to delete EventMesh subscriptions");
         }
@@ -124,13 +130,16 @@ async fn serve<R: Record>(
     kv: &KvStore,
     mut receiver: mpsc::Receiver<Command<R>>,
     activate: impl Fn(R, Source),
+    deactivate: impl Fn(&R),
 ) {
     let mut commands = Vec::new();
     while receiver.recv_many(&mut commands, PENDING_CHANGES_MAX).await > 0 {
         let result = commit(kv, &commands).await;
         for (change, sender) in commands.drain(..) {
-            if let (Change::Put(record), Ok(())) = (change, &result) {
-                activate(record, Source::Client);
+            match change {
+                _ if result.is_err() => {}
+                Change::Put(record) => activate(record, Source::Client),
+                Change::Delete(records) => records.iter().for_each(|record| deactivate(record)),
             }
             // The client may have disconnected.
             let _ = sender.send(result.clone());
@@ -150,7 +159,7 @@ async fn commit<R: Record>(kv: &KvStore, commands: &[Command<R>]) -> Result<(), 
             Change::Put(record) => {
                 batch.put(&full_key(record), &serde_json::to_vec(record).map_err(invalid)?)
             }
-            Change::Delete(keys) => keys.iter().for_each(|key| batch.delete(key)),
+            Change::Delete(records) => records.iter().for_each(|record| batch.delete(&full_key(&**record))),
         }
     }
     kv.commit(&Principal::internal(Name::from_static(NAMESPACE)), batch).await.map(drop)

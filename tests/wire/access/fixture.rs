@@ -45,6 +45,15 @@ pub(super) struct Fixture {
 impl Fixture {
     /// Starts a server without objects. Each user's name is also the password and the token.
     pub(super) fn empty() -> Self {
+        Self {
+            gateway: Gateway::start_with(Self::options(None)),
+            receiver: Receiver::start(),
+            ids: Vec::new(),
+        }
+    }
+
+    /// The server's options, optionally without one of the users.
+    pub(super) fn options(removed_user: Option<&str>) -> Options {
         let mut options = Options::default().config(CONFIG);
         for (name, vhost, tags, pattern) in [
             ("alice", "/", "", ".*(alice|shared).*|framegate/webhooks/jobs"),
@@ -52,6 +61,9 @@ impl Fixture {
             ("carol", "other", "'administrator'", ".*"),
             ("root", "*", "'administrator'", ".*"),
         ] {
+            if removed_user == Some(name) {
+                continue;
+            }
             let grant = format!(
                 "vhost = '{vhost}', configure = '{pattern}', write = '{pattern}', read = '{pattern}'"
             );
@@ -59,7 +71,7 @@ impl Fixture {
                 options = options.config(&format!("[[auth.{table}]]\nname = '{name}'\n{secret} = '{name}'\ntags = [{tags}]\npermissions = [{{ {grant} }}]\n"));
             }
         }
-        Self { gateway: Gateway::start_with(options), receiver: Receiver::start(), ids: Vec::new() }
+        options
     }
 
     pub(super) fn populated() -> Self {

@@ -170,3 +170,29 @@ fn refusal_of_a_request_by_id_does_not_name_another_users_queue() {
         assert!(text.contains("refused for user 'bob'") && !text.contains("alice.jobs"), "{route}: {text}");
     }
 }
+
+#[test]
+fn deliveries_of_a_removed_user_are_suspended() {
+    let mut fixture = Fixture::empty();
+    let url = fixture.receiver.url();
+    let alice = |route: &str, body| fixture.ok("alice", "http", route, body);
+    alice("PUT /a2a/agents/alice/card", json!({"url": url}));
+    alice("PUT /a2a/agents/shared/card", json!({}));
+    let task = alice("POST /a2a/tasks", json!({"targetAgent": "shared", "message": "hi"}));
+    let id = task["taskId"].as_str().expect("a task ID");
+    alice(&format!("POST /a2a/agents/shared/tasks/{id}/pushNotificationConfigs"), json!({"url": url}));
+    let webhook = json!({"url": url, "consumerGroup": "g", "topics": ["alice.topic"]});
+    fixture.ok("alice", "eventmesh-http", "POST /eventmesh/subscribe", webhook.clone());
+    let unsubscribe = |fixture: &Fixture, user| {
+        fixture.ok(user, "eventmesh-http", "POST /eventmesh/unsubscribe", webhook.clone())["removed"].take()
+    };
+    assert_eq!(unsubscribe(&fixture, "root"), 0, "an active webhook is left to its owner");
+
+    fixture.gateway = fixture.gateway.kill_and_restart_with(Fixture::options(Some("alice")));
+    wait_until("the forwarder and the notifier to be suspended", || {
+        (fixture.gateway.log().matches("suspending A2A delivery").count() == 2).then_some(())
+    });
+    fixture.ok("root", "http", "POST /a2a/tasks", json!({"targetAgent": "alice", "message": "hi"}));
+    assert!(fixture.messagex("root").get("a2a/agents/alice/requests").is_some());
+    assert_eq!(["bob", "root"].map(|user| unsubscribe(&fixture, user)), [0, 1]);
+}

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method, Response};
-use framegate_adaptor_api::http::Query;
 use framegate_adaptor_api::now_ms;
 use framegate_adaptor_api::webhook::Secret;
 use framegate_broker::{Access, Define, Request as BrokerRequest};
@@ -63,7 +62,7 @@ fn view(agent: &Agent, live: bool) -> Value {
 
 /// Lists agents. `skill` and `tag` must match exactly; `q` is a substring of the name or the card.
 async fn list(gateway: &Gateway, caller: &Caller, query: Option<&str>) -> Result<Response<Body>, Fault> {
-    let query = Query::parse(query);
+    let query = super::parse_query(query);
     if query.get("status").is_some_and(|status| status != "live") {
         gateway.warn_ignored("status", "the only supported value is `live`");
     }

@@ -19,8 +19,8 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use axum::routing::any;
 use bytes::Bytes;
-use framegate_adaptor_api::http::KnownParameters;
 use framegate_adaptor_api::http::cors::{self, Cors};
+use framegate_adaptor_api::http::{KnownParameters, Query};
 use framegate_adaptor_api::{Credentials, HttpContext, LoginError, credentials_of, preferred_wait};
 
 use crate::agents::Agent;
@@ -183,4 +183,10 @@ fn json_response(status: u16, body: impl Into<Bytes>) -> Response<Body> {
 /// Renders an error for the HTTP+JSON binding.
 fn fault(fault: &Fault) -> Response<Body> {
     json_response(fault.status(), fault.rest())
+}
+
+/// Parses a query string, ignoring parameters that have no `=`.
+fn parse_query(query: Option<&str>) -> Query {
+    let pairs: Vec<_> = query.unwrap_or_default().split('&').filter(|pair| pair.contains('=')).collect();
+    Query::parse(Some(&pairs.join("&")))
 }

@@ -6,7 +6,6 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, Method as HttpMethod, Response};
 use bytes::Bytes;
-use framegate_adaptor_api::http::Query;
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
@@ -156,7 +155,7 @@ fn parse_path(method: &HttpMethod, rest: &str) -> Result<(Method, Map<String, Va
 
 /// Parses a query string, converting numeric and boolean parameters.
 pub(super) fn query(text: Option<&str>) -> Map<String, Value> {
-    Query::parse(text)
+    super::parse_query(text)
         .iter()
         .map(|(name, value)| {
             let typed = match name {
@@ -206,7 +205,8 @@ mod tests {
 
     #[test]
     fn query_parameters_have_types() {
-        let params = query(Some("pageSize=7&includeArtifacts=true&contextId=7&status=a%20b"));
+        let params =
+            query(Some("historyLength&hook&pageSize=7&includeArtifacts=true&contextId=7&status=a%20b"));
         assert_eq!(
             Value::Object(params),
             json!({"pageSize": 7, "includeArtifacts": true, "contextId": "7", "status": "a b"})

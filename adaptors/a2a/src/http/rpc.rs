@@ -7,7 +7,6 @@ use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method as HttpMethod, Response};
 use bytes::BytesMut;
-use framegate_adaptor_api::http::Query;
 use serde_json::Value;
 
 use super::stream::{self, Framing};
@@ -144,7 +143,8 @@ pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 
 /// Returns the `A2A-Version` header or query parameter.
 pub(super) fn requested_version(parts: &Parts) -> Option<String> {
-    let from_query = || Query::parse(parts.uri.query()).get_ignore_case("a2a-version").map(str::to_owned);
+    let from_query =
+        || super::parse_query(parts.uri.query()).get_ignore_case("a2a-version").map(str::to_owned);
     text(&parts.headers, "a2a-version").map(str::to_owned).or_else(from_query)
 }
 

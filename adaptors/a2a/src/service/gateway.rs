@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use framegate_adaptor_api::rate_limit::KeyedRateLimiter;
-use framegate_adaptor_api::webhook::HttpClient;
+use framegate_adaptor_api::webhook::{HttpClient, owner_is_authorized};
 use framegate_adaptor_api::{Client, HttpContext};
 use framegate_broker::{Access, BrokerError, Kind, Reply, Request};
 use tokio::sync::watch;
@@ -18,6 +18,7 @@ use crate::forwarder::{Forwarder, Forwarders};
 use crate::jsonrpc::{Fault, FaultKind};
 use crate::limits::{LOAD_TIMEOUT, PUSH_TIMEOUT, RATES_MAX};
 use crate::metrics::Counters;
+use crate::model::View;
 use crate::queues;
 use crate::settings::Settings;
 use crate::store::{Store, Tables, Writer};
@@ -110,12 +111,31 @@ impl Gateway {
             return;
         }
         for agent in self.agents.list() {
-            self.update_forwarder(&agent.name);
+            let is_remote = agent.url.is_some() || agent.hook.is_some();
+            if is_remote && self.may_resume(&agent.owner, Access::Configure, &agent.name) {
+                self.update_forwarder(&agent.name);
+            }
         }
         for (key, name) in self.tasks.active_push_configs() {
-            notify::spawn(&self, key, name);
+            if let Some(task) = self.tasks.snapshot(&key, View::SUMMARY)
+                && self.may_resume(&task.record.owner, Access::Write, &task.record.agent)
+            {
+                notify::spawn(&self, key, name);
+            }
         }
         self.ready.send_replace(true);
+    }
+
+    /// Whether the user who supplied a URL still has the permission that this required. Logs a warning if not.
+    fn may_resume(&self, owner: &str, access: Access, agent: &str) -> bool {
+        let Ok(queue) = request_queue(agent) else { return false };
+        let is_authorized = owner_is_authorized(&self.http, owner, |principal| {
+            principal.check(access, Kind::Queue, &queue, &self.http.vhost).is_ok()
+        });
+        if !is_authorized {
+            tracing::warn!(owner, agent, ?access, "suspending A2A delivery: its owner lacks permission");
+        }
+        is_authorized
     }
 
     /// Starts, restarts or stops an agent's forwarder to match its registration.

@@ -142,6 +142,11 @@ impl Writer {
                     let key = self.enqueue(save);
                     self.write(session, key).await?;
                 }
+                () = self.http.broker.publishers_unblocked(), if !session.blocked.is_empty() => {
+                    for (key, batch) in mem::take(&mut session.blocked) {
+                        session.commit(key, batch).await?;
+                    }
+                }
                 _ = ticks.tick() => self.on_tick(session).await?,
             }
         }
@@ -204,9 +209,6 @@ impl Writer {
     }
 
     async fn on_tick(&mut self, session: &mut Session) -> Result<(), BrokerError> {
-        for (key, batch) in mem::take(&mut session.blocked) {
-            session.commit(key, batch).await?;
-        }
         for key in self.tables.tasks.expire(self.clock.now()).into_iter().map(ObjectKey::Task) {
             self.slots.entry(key.clone()).or_default().request_write(None, None);
             self.deferred.push(key);

@@ -149,7 +149,15 @@ impl Mailboxes {
             });
         };
         let (broker, vhost) = (context.broker.clone(), context.vhost.clone());
-        let store = RecordStore::start(context, activate);
+        let shared = Arc::clone(&table);
+        let deactivate = move |subscription: &Subscription| {
+            if let Some(mailbox) = lock(&shared).by_client.get(&subscription.client_key) {
+                mailbox
+                    .subscriptions
+                    .send_modify(|list| list.retain(|other| other.topic != subscription.topic));
+            }
+        };
+        let store = RecordStore::start(context, activate, deactivate);
         let mailboxes = Arc::new(Self { table, store, broker, vhost });
         tokio::spawn(Arc::clone(&mailboxes).sweep(idle, context.stopping.clone()));
         mailboxes
@@ -189,7 +197,8 @@ impl Mailboxes {
         self.store.loaded().await;
         let (existing, clients) = {
             let table = lock(&self.table);
-            let mailbox = table.by_client.get(&subscription.client_key);
+            // Subscribing counts as activity, so the idle sweep cannot remove the new subscription.
+            let mailbox = table.by_client.get(&subscription.client_key).inspect(|mailbox| mailbox.touch());
             let list = mailbox.map(|mailbox| mailbox.subscriptions.borrow().clone()).unwrap_or_default();
             (list.into_iter().find(|existing| existing.topic == subscription.topic), table.by_client.len())
         };

@@ -132,13 +132,15 @@ impl Webhooks {
                 );
             }
         };
-        let store = RecordStore::start(context, activate);
+        let shared = Arc::clone(&running);
+        let deactivate = move |hook: &Webhook| drop(lock(&shared).remove(&hook.id));
+        let store = RecordStore::start(context, activate, deactivate);
         let webhooks = Arc::new(Self { running, store, server: context.state().clone(), broker, vhost });
         tokio::spawn(Arc::clone(&webhooks).sweep(settings.subscription_idle, context.stopping.clone()));
         webhooks
     }
 
-    /// Subscribes a URL to a topic. Repeating a subscription renews it and updates its options.
+    /// Subscribes a URL to a topic. Repeating a subscription renews it and can replace its secret.
     pub(crate) async fn subscribe(
         &self,
         client: &Client,
@@ -165,6 +167,12 @@ impl Webhooks {
         let previous = self.renew(&hook)?;
         if let Some(previous) = &previous {
             hook.id.clone_from(&previous.id);
+            if !matches!(
+                (&previous.format, format),
+                (BodyFormat::Event { .. }, BodyFormat::Event { secret: Some(_) })
+            ) {
+                hook.format.clone_from(&previous.format);
+            }
             if hook.is_broadcast != previous.is_broadcast {
                 // Another mode means another group, which would abandon the undelivered events.
                 self.server.warn_ignored("eventmesh", "mode", "unsubscribe to change the mode of a webhook");
@@ -197,12 +205,15 @@ impl Webhooks {
     }
 
     /// Removes the target's subscriptions to `topics`, or all of them. Returns how many were removed.
+    ///
+    /// An administrator also removes other users' suspended subscriptions, whose owner may no longer exist.
     pub(crate) async fn remove(&self, client: &Client, target: &Target, topics: Option<&[String]>) -> usize {
         self.store.loaded().await;
         let user = client.principal.name();
         self.remove_where(|running| {
             let hook = &running.hook;
-            hook.user == user.as_str()
+            let may_clean_up = running.worker.is_none() && client.principal.may_manage(&hook.user);
+            (hook.user == user.as_str() || may_clean_up)
                 && hook.target == *target
                 && topics.is_none_or(|topics| topics.contains(&hook.topic))
         })

@@ -219,6 +219,11 @@ impl Broker {
         self.shared().read_alarm.count()
     }
 
+    /// Waits until publishers are not blocked, so that a request refused with `Held` can be retried.
+    pub async fn publishers_unblocked(&self) {
+        self.shared().gate.pass().await;
+    }
+
     /// Returns broker time minus system time. It is not zero after the system clock has stepped.
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
