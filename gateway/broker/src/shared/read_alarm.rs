@@ -11,6 +11,8 @@ use crate::types::ids::{QueueId, TopicId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum BodySource {
     Queue(QueueId),
+    /// A browse or job query. Unlike `Queue`, it does not mean that delivery has reached the message.
+    Browse(QueueId),
     Topic(TopicId),
 }
 
@@ -26,9 +28,11 @@ impl ReadAlarm {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the number of sources with an unreadable body.
+    /// Returns the number of queues, groups and topics with an unreadable body.
     pub(crate) fn count(&self) -> usize {
-        self.failures().len()
+        let failures = self.failures();
+        let is_duplicate = |source: &BodySource| matches!(source, BodySource::Browse(id) if failures.contains_key(&BodySource::Queue(*id)));
+        failures.keys().filter(|source| !is_duplicate(source)).count()
     }
 
     pub(crate) fn is_raised(&self, source: BodySource) -> bool {
@@ -38,12 +42,16 @@ impl ReadAlarm {
     /// Raises the alarm. Logs once per source, however often the read is retried.
     pub(crate) fn raise(&self, source: BodySource, number: u64, vhost: &str, name: &str, error: &str) {
         self.failures().entry(source).or_insert_with(|| {
+            let effect = match source {
+                BodySource::Browse(_) => "it is omitted from listings",
+                BodySource::Queue(_) | BodySource::Topic(_) => "delivery is paused",
+            };
             tracing::error!(
                 vhost,
                 name,
                 number,
                 error,
-                "a stored message cannot be read; delivery is paused: \
+                "a stored message cannot be read; {effect}: \
                  restore the file, or stop and run `framegate repair`"
             );
             number
@@ -53,9 +61,15 @@ impl ReadAlarm {
     /// Clears the alarm if this message raised it.
     pub(crate) fn clear(&self, source: BodySource, number: u64) {
         let mut failures = self.failures();
-        if failures.get(&source) == Some(&number) {
-            failures.remove(&source);
-            tracing::info!(?source, number, "a stored message is readable again; delivery resumes");
+        let mut clear = |source| {
+            if failures.get(&source) == Some(&number) {
+                failures.remove(&source);
+                tracing::info!(?source, number, "a stored message is readable again");
+            }
+        };
+        clear(source);
+        if let BodySource::Queue(id) = source {
+            clear(BodySource::Browse(id));
         }
     }
 

@@ -241,8 +241,17 @@ impl Reader {
         let locations: Vec<_> = items.iter().filter_map(|item| item.frame.as_ref().err().copied()).collect();
         let results = self.store.fetch(self.shard, &locations).into_iter().zip(locations);
         for (item, (result, location)) in items.iter_mut().filter(|item| item.frame.is_err()).zip(results) {
-            if let BodyRead::Frame(frame) = BodyRead::new(result, location, &*self.store, self.shard) {
-                item.frame = Ok(frame);
+            let (alarm, origin) = (&self.shared.read_alarm, &item.origin);
+            let source = BodySource::Browse(QueueId(origin.id));
+            match BodyRead::new(result, location, &*self.store, self.shard) {
+                BodyRead::Frame(frame) => {
+                    alarm.clear(source, origin.seq);
+                    item.frame = Ok(frame);
+                }
+                BodyRead::Failed(error) => {
+                    alarm.raise(source, origin.seq, &origin.vhost, &origin.name, &error);
+                }
+                BodyRead::Discarded => {}
             }
         }
         let messages = items.into_iter().filter_map(BrowseItem::into_browsed).collect();

@@ -64,7 +64,7 @@ pub(super) fn retry_unreadable(shard: &mut Shard) {
     let log = &shard.log;
     shard.ctx.shared.read_alarm.retain(|source, number| match source {
         BodySource::Queue(id) if is_group(id) => log.body_location(id, number).is_some(),
-        BodySource::Queue(id) => log.contains(id, number),
+        BodySource::Queue(id) | BodySource::Browse(id) => log.contains(id, number),
         BodySource::Topic(id) => {
             log.durable().topic(id).is_some_and(|topic| topic.entries.get(number).is_some())
         }

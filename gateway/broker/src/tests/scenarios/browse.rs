@@ -1,6 +1,9 @@
 //! Browsing a queue without consuming its messages.
 
+use framegate_storage::BodyRef;
+
 use super::rig::{Peer, Rig, consumer, frame, message, name, queue, text};
+use crate::record::{Body, Record};
 use crate::types::definition::QueueProperties;
 use crate::types::error::BrokerError;
 use crate::types::ids::Seq;
@@ -99,4 +102,37 @@ fn a_browse_of_a_missing_or_foreign_queue_is_refused() {
     rig.call(&mut peer, Request::Define(Define::Queue(spec))).expect("declared");
     assert!(matches!(rig.call(&mut other, browse("q")), Err(BrokerError::Locked { .. })));
     assert!(matches!(rig.call(&mut peer, browse("q")), Ok(Reply::Browsed { more: false, .. })));
+}
+
+#[test]
+fn browsing_an_unreadable_body_raises_the_read_alarm_until_it_is_read() {
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
+    rig.put(&mut peer, message("q", "a"));
+    rig.put(&mut peer, message("q", "b"));
+    let (id, seq) = (rig.shard.topology().queue("/", "q").unwrap(), Seq(2));
+    let intact = rig.shard.log().body_location(id, seq.0).unwrap();
+    let truncated = BodyRef { len: 3, ..intact };
+    rig.shard.bodies_mut().remove(id, seq);
+    let relocate = |rig: &mut Rig, location| {
+        rig.shard.log_mut().append(Record::Move { queue: id, seq, body: Body::At(location) });
+    };
+
+    for (location, messages, alarms) in [(truncated, 1, 1), (intact, 2, 0), (truncated, 1, 1)] {
+        relocate(&mut rig, location);
+        let request = Browse { queue: name("q"), after: None, max: 10, bytes_max: 1 << 20 };
+        rig.send(&mut peer, vec![Request::Browse(request)]);
+        assert_eq!(rig.wait_for_browse(&mut peer).len(), messages);
+        assert_eq!(rig.shared().read_alarm.count(), alarms);
+    }
+
+    rig.call(&mut peer, Request::Consume(consumer(1, "q", None))).expect("consuming");
+    assert_eq!(peer.texts(), ["a"]);
+    assert_eq!(rig.shared().read_alarm.count(), 1, "the queue must be counted once");
+    relocate(&mut rig, intact);
+    rig.wait(1000);
+    rig.settle();
+    assert_eq!(peer.texts(), ["b"]);
+    assert_eq!(rig.shared().read_alarm.count(), 0);
 }
