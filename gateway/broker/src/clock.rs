@@ -35,6 +35,11 @@ impl ClockOffset {
         Self(if ms.abs() < STEP_MS_MIN { 0 } else { ms })
     }
 
+    /// Returns how far broker time trails system time, or zero if it is ahead.
+    pub(crate) fn lag_ms(self) -> u64 {
+        self.0.min(0).unsigned_abs()
+    }
+
     pub(crate) fn to_broker(self, system_ms: u64) -> u64 {
         system_ms.saturating_add_signed(self.0)
     }
@@ -53,7 +58,7 @@ struct StepDetector {
 }
 
 impl StepDetector {
-    /// Resumes at the log's last time if the system clock is earlier. A later clock counts as downtime.
+    /// Resumes at the log's last time if the system clock is earlier. Otherwise starts at system time.
     fn new(log_ms: u64, system_ms: u64, uptime_ms: u64) -> Self {
         let offset = ClockOffset::significant(log_ms.saturating_sub(system_ms).cast_signed());
         if offset.0 != 0 {

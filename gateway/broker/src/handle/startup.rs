@@ -13,7 +13,7 @@ use crate::runtime::Executor;
 use crate::runtime::executor::ShardDriver;
 use crate::shard::Shard;
 use crate::shard::command::{Command, CommandSender};
-use crate::shard::log::recovery::{self, Recovered, StartError};
+use crate::shard::log::recovery::{self, StartError};
 use crate::shared::Shared;
 use crate::state::State;
 use crate::types::headers::HeaderTable;
@@ -36,17 +36,17 @@ pub(super) fn start(startup: Startup) -> Result<Arc<Executor>, StartError> {
     let (commands, receiver) = CommandSender::channel();
     let executor_slot = Arc::default();
     let claim = store.claim(ShardId(0), report_handler(Arc::clone(&executor_slot), commands.clone()))?;
-    let Recovered { state, time_ms, .. } = recovery::load(&*store, claim.shard)?;
-    recovery::check_bodies(&state, &*store, claim.shard)?;
-    warn_of_unconfigured_vhosts(&state, &vhosts);
+    let recovered = recovery::load(&*store, claim.shard)?;
+    recovery::check_bodies(&recovered.state, &*store, claim.shard)?;
+    warn_of_unconfigured_vhosts(&recovered.state, &vhosts);
 
     let shared = Shared::new(limits, headers, vhosts, claim.generation);
     let executor =
         Arc::new(Executor::new(Arc::clone(&shared), commands.clone(), store.caps().body_bytes_min));
     let _ = executor_slot.set(Arc::downgrade(&executor));
-    let (clock, now) = Clock::start(time_ms);
+    let (clock, now) = Clock::start(recovered.time_ms);
     shared.clock_offset_ms.store(clock.offset().0, Ordering::Relaxed);
-    let shard = Shard::new(state, claim, store, shared, &commands, now)?;
+    let shard = Shard::new(recovered, claim, store, shared, &commands, now)?;
     runtime::spawn(ShardDriver::new(shard, clock, receiver), &executor)?;
     Ok(executor)
 }

@@ -124,6 +124,7 @@ fn decode_content(
         }
         RecordKind::Delete => Record::Delete { key: kv::decode_key(f)? },
         RecordKind::Feed => Record::Feed(super::FeedRecord::decode(f)?),
+        RecordKind::Clock => Record::Clock { shift_ms: f.number("shift")?, lag_ms: f.number("lag")? },
         RecordKind::Start => Record::Start { clean: f.byte("clean")? != 0 },
         RecordKind::Tick | RecordKind::Spill | RecordKind::Lost => Record::Tick,
         RecordKind::Move | RecordKind::MoveRef => {

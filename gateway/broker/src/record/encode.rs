@@ -89,6 +89,10 @@ impl Encoder {
             }
             Record::Delete { key } => kv::encode_key(&mut content, key),
             Record::Feed(record) => record.encode(&mut content),
+            Record::Clock { shift_ms, lag_ms } => {
+                put_varint(&mut content, *shift_ms);
+                put_varint(&mut content, *lag_ms);
+            }
             Record::Start { clean } => content.push(u8::from(*clean)),
             Record::Spill { queue, seq, .. } => {
                 put_varint(&mut content, queue.0.into());

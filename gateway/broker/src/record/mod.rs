@@ -110,6 +110,8 @@ pub(crate) enum Record {
     GroupState { id: QueueId, seen: u64, counts: GroupCounts, settled: SeqSet, failed: Vec<(u64, u32, u64)> },
     /// Marks a broker start. After an unclean stop, sequence numbers skip ahead.
     Start { clean: bool },
+    /// Moves all stored times forward by `shift_ms`, after which broker time trails system time by `lag_ms`.
+    Clock { shift_ms: u64, lag_ms: u64 },
     /// Stores a transient message's body only to free memory. Replay ignores it.
     Spill { queue: QueueId, seq: Seq, body: Body },
     /// A no-op, which also ends the log on a clean stop.

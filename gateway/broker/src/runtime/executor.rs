@@ -70,7 +70,11 @@ impl ShardDriver {
     fn run_pass(&mut self) -> PassOutcome {
         let now = self.read_clock();
         let next_timer = self.shard.next_timer();
-        if self.is_idle() && next_timer.is_none_or(|due_ms| due_ms > now.mono_ms) {
+        // A clock step can add records without any command.
+        if self.is_idle()
+            && !self.shard.log().should_close_block()
+            && next_timer.is_none_or(|due_ms| due_ms > now.mono_ms)
+        {
             return PassOutcome::Idle(next_timer.map(|due_ms| Duration::from_millis(due_ms - now.mono_ms)));
         }
         let mut outcome = PassOutcome::Again;

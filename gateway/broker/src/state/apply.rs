@@ -6,6 +6,7 @@ use std::sync::Arc;
 use framegate_storage::{BodyRef, Lsn, Pos};
 
 use super::dedup::{DedupEntry, OriginalPublish};
+use super::time_shift::TimeShift;
 use super::{GROUP_BIT, GroupState, NO_BLOCK, QueueState, State, TopicEntry, TopicState, index};
 use crate::limits::SEQ_STEP_AFTER_CRASH;
 use crate::record::{Body, Record};
@@ -201,6 +202,12 @@ impl State {
                         group.fail(offset, due_ms);
                     }
                 }
+            }
+            Record::Clock { shift_ms, lag_ms } => {
+                if shift_ms > 0 {
+                    TimeShift(shift_ms).apply_to_state(self);
+                }
+                self.clock_lag_ms = lag_ms;
             }
             Record::Start { clean } => {
                 if !clean {

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use framegate_storage::Lsn;
 
 use super::pages::{Pages, Vacant};
+use super::time_shift::{TimeShift, for_each_entry};
 use crate::types::ids::Offset;
 use crate::types::message::Dedup;
 
@@ -95,6 +96,10 @@ impl Dedups {
         let number = self.order.next();
         self.by_key.insert(entry.key, number);
         self.order.put(number, entry);
+    }
+
+    pub(super) fn shift_times(&mut self, shift: TimeShift) {
+        for_each_entry(&mut self.order, |_, entry| shift.apply(&mut entry.time_ms));
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -45,6 +45,7 @@ pub(crate) struct Frozen {
     jobs: FrozenJobs,
     schedules: Schedules,
     values: ValuePages,
+    clock_lag_ms: u64,
 }
 
 impl State {
@@ -62,6 +63,7 @@ impl State {
             jobs,
             schedules,
             kv,
+            clock_lag_ms,
             has_lost_records: _,
         } = self;
         Frozen {
@@ -75,6 +77,7 @@ impl State {
             dedups: dedups.freeze(),
             feeds: feeds.clone(),
             values: kv.freeze(),
+            clock_lag_ms: *clock_lag_ms,
         }
     }
 }
@@ -151,6 +154,9 @@ impl Export {
             Stage::SnapshotStart => {
                 let (queues, topics) = (self.state.queues.allocated(), self.state.topics.allocated());
                 Self::put(encoder, &Record::SnapshotStart { queues, topics, time_ms: self.time_ms });
+                if self.state.clock_lag_ms > 0 {
+                    Self::put(encoder, &Record::Clock { shift_ms: 0, lag_ms: self.state.clock_lag_ms });
+                }
                 Stage::Definitions
             }
             Stage::Definitions => {

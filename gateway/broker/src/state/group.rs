@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::runs::Runs;
+use super::time_shift::TimeShift;
 use crate::record::{Record, SeqSet, Settled};
 use crate::types::group::{GroupCounts, GroupSpec};
 use crate::types::ids::{QueueId, TopicId};
@@ -93,6 +94,12 @@ impl GroupState {
             Settled::Dropped => counts.dropped += added,
             Settled::DroppedNested => counts.dropped_nested += added,
             Settled::Damaged => counts.damaged += added,
+        }
+    }
+
+    pub(super) fn shift_times(&mut self, shift: TimeShift) {
+        for failed in self.failed.values_mut() {
+            shift.apply(&mut failed.due_ms);
         }
     }
 

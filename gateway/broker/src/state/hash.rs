@@ -70,6 +70,9 @@ impl State {
             value.key.hash(&mut hasher);
             body(value.body, hasher);
         }
+        if self.clock_lag_ms > 0 {
+            self.clock_lag_ms.hash(&mut hasher);
+        }
         self.jobs.hash_content(&mut hasher);
         self.schedules.hash_content(&mut hasher);
         (self.queues.allocated(), self.topics.allocated()).hash(&mut hasher);

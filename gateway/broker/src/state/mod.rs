@@ -20,6 +20,7 @@ mod recovered;
 mod runs;
 mod schedules;
 mod table;
+mod time_shift;
 mod timed;
 mod topic;
 
@@ -74,6 +75,8 @@ pub(crate) struct State {
     pub(crate) schedules: Schedules,
     /// The plugins' key-value store.
     pub(crate) kv: kv::KvIndex,
+    /// How far broker time trails the system clock because that has stepped forward.
+    pub(crate) clock_lag_ms: u64,
     /// Whether a repair discarded records, so that replay may encounter undefined queues and topics.
     has_lost_records: bool,
 }

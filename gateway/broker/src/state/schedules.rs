@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use super::time_shift::TimeShift;
 use crate::schedule::Schedule;
 use crate::types::name::Name;
 
@@ -55,6 +56,12 @@ impl Schedules {
         if let Some(schedule) = self.by_key.get_mut(key) {
             let schedule = Arc::make_mut(schedule);
             (schedule.next_ms, schedule.runs) = (next_ms, runs);
+        }
+    }
+
+    pub(super) fn shift_times(&mut self, shift: TimeShift) {
+        for schedule in self.by_key.values_mut() {
+            shift.apply(&mut Arc::make_mut(schedule).next_ms);
         }
     }
 

@@ -43,6 +43,7 @@ use std::sync::atomic::Ordering;
 use framegate_storage::{Claim, Lsn, ShardStore};
 
 use crate::clock::{ClockOffset, Now};
+use crate::record::Record;
 use crate::routing::TopologyEditor;
 use crate::shard::bodies::{BlobWriter, BodyCache, DeferredReads};
 use crate::shard::command::{Command, CommandSender};
@@ -54,12 +55,12 @@ use crate::shard::flow_control::FlowControl;
 use crate::shard::group::Groups;
 use crate::shard::job::Jobs;
 use crate::shard::log::ShardLog;
+use crate::shard::log::recovery::Recovered;
 use crate::shard::outbox::Outboxes;
 use crate::shard::queue::Queues;
 use crate::shard::topic::Topics;
 use crate::shard::work::WorkQueue;
 use crate::shared::Shared;
-use crate::state::State;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
 
@@ -86,18 +87,15 @@ pub(crate) struct Shard {
 impl Shard {
     /// Builds a shard from recovered state. Its background threads report back through `commands`.
     pub(crate) fn new(
-        state: State,
+        recovered: Recovered,
         claim: Claim,
         store: Arc<dyn ShardStore>,
         shared: Arc<Shared>,
         commands: &CommandSender,
         now: Now,
     ) -> io::Result<Self> {
-        startup::recover(
-            ShardLog::new(state, store, claim, Arc::clone(&shared)),
-            Context::new(shared, now),
-            commands,
-        )
+        let log = ShardLog::new(recovered.state, store, claim, Arc::clone(&shared));
+        startup::recover(log, recovered.time_ms, Context::new(shared, now), commands)
     }
 
     /// Handles one command. Its records and effects are buffered until [`end_pass`](Self::end_pass).
@@ -144,6 +142,9 @@ impl Shard {
         self.ctx.advance(now);
         self.ctx.shared.clock_offset_ms.store(offset.0, Ordering::Relaxed);
         if self.log.is_writable() {
+            if offset.lag_ms() != self.log.durable().clock_lag_ms {
+                self.log.append_synced(Record::Clock { shift_ms: 0, lag_ms: offset.lag_ms() });
+            }
             job::realign_schedules(self, step_ms);
         }
     }

@@ -18,11 +18,17 @@ use crate::shard::topic::Topics;
 use crate::state::State;
 use crate::types::name::Name;
 
-pub(super) fn recover(mut log: ShardLog, mut ctx: Context, commands: &CommandSender) -> io::Result<Shard> {
+pub(super) fn recover(
+    mut log: ShardLog,
+    last_write_ms: u64,
+    mut ctx: Context,
+    commands: &CommandSender,
+) -> io::Result<Shard> {
     ctx.shared.messages.count_added(log.stored_messages());
     // Also logged after a clean stop. Otherwise, if this run's records were lost, the next run would start
     // as clean too and reuse sequence numbers.
     log.append_synced(Record::Start { clean: log.claim().clean });
+    remove_clock_lag(&mut log, ctx.now.wall_ms.saturating_sub(last_write_ms));
     let mut shard = Shard {
         topology: build_topology(log.durable(), &ctx.shared.vhosts),
         bodies: BodyCache::start(&log, Arc::clone(&ctx.shared), commands.clone())?,
@@ -48,6 +54,18 @@ pub(super) fn recover(mut log: ShardLog, mut ctx: Context, commands: &CommandSen
     job::start_schedules(&mut shard);
     define::publish_topology(&mut shard);
     Ok(shard)
+}
+
+/// Broker time restarts at system time, `elapsed_ms` after the last write. The part of that which is due to
+/// a clock step in the previous run is not downtime, so stored times move forward with it.
+fn remove_clock_lag(log: &mut ShardLog, elapsed_ms: u64) {
+    let lag_ms = log.durable().clock_lag_ms;
+    if lag_ms > 0 {
+        // The step may have been undone while the broker was stopped.
+        let shift_ms = lag_ms.min(elapsed_ms);
+        tracing::info!(shift_ms, "adjusting stored times for an earlier step of the system clock");
+        log.append_synced(Record::Clock { shift_ms, lag_ms: 0 });
+    }
 }
 
 fn build_topology(state: &State, vhosts: &[Name]) -> TopologyEditor {

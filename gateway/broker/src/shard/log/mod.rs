@@ -390,7 +390,7 @@ impl ShardLog {
 
     /// Returns whether the open block has records and the store can accept another block.
     pub(crate) fn should_close_block(&self) -> bool {
-        self.open_records() > 0 && self.in_flight.len() < self.store.caps().pipelining
+        self.is_writable() && self.open_records() > 0 && self.in_flight.len() < self.store.caps().pipelining
     }
 
     /// Hands the open block to the store, in parts if it exceeds `bytes_max`.

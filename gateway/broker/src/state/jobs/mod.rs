@@ -8,6 +8,7 @@ mod index;
 mod lists;
 mod logs;
 mod minutes;
+mod time_shift;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};

@@ -377,7 +377,7 @@ fn snapshot_preserves_a_flow() {
     push_flow(&mut rig, &mut peer, flow);
     let jobs = pull(&mut rig, &mut peer);
     call(&mut rig, &mut peer, fail("a", jobs[0].token)).expect("failed");
-    let state = &rig.shard.durable();
+    let state = rig.shard.durable();
     let loaded =
         crate::shard::log::recovery::load_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
     assert_eq!(loaded.state.content_hash(), state.content_hash());

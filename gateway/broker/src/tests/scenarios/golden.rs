@@ -126,7 +126,7 @@ async fn golden_journals_recover_the_expected_state() {
         let claim = store.claim(ShardId(0), Box::new(drop)).expect("claimed");
         assert!(claim.clean, "{journal}");
 
-        let expected = Transcript::of(&rig.shard.durable(), &*rig.store);
+        let expected = Transcript::of(rig.shard.durable(), &*rig.store);
         let loaded = load(&*store, claim.shard).expect("replay");
         assert!(loaded.from.0 > 1, "{journal}: expected a snapshot");
         Transcript::of(&loaded.state, &*store).expect(&expected, journal);

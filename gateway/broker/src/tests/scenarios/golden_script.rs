@@ -400,6 +400,7 @@ pub(super) fn second(s: &mut Script) {
     let value = frame("value");
     let body = s.log_with(Record::Put { key: key("deleted"), body: in_memory(&value) }, &value);
     s.log(Record::Put { key: key("shared"), body: shared(body) });
+    s.log(Record::Clock { shift_ms: 2000, lag_ms: 3000 });
     s.log(Record::Delete { key: key("deleted") });
     s.log_with(Record::Put { key: key("inline"), body: in_memory(&value) }, &value);
     s.message(entry.home, plain("jobs"), "in a split block");

@@ -83,7 +83,7 @@ fn concurrency_limit_counts_jobs_that_were_already_active() {
     rig.wait(30_000);
     rig.settle();
     assert_eq!(pull(&mut rig, &mut peer).len(), 3);
-    let state = &rig.shard.durable();
+    let state = rig.shard.durable();
     let loaded =
         crate::shard::log::recovery::load_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
     assert_eq!(loaded.state.content_hash(), state.content_hash(), "the snapshot matches");

@@ -143,7 +143,7 @@ fn dlq_jobs_expire_across_a_restart() {
     assert_eq!(state(&mut rig, &mut peer, "b"), Some(JobState::Failed));
     advance(&mut rig, 1000);
     assert_eq!(state(&mut rig, &mut peer, "b"), None);
-    let stored = &rig.shard.durable();
+    let stored = rig.shard.durable();
     let loaded = crate::shard::log::recovery::load_pages(crate::state::Export::new(stored.freeze(), 0))
         .expect("pages");
     assert_eq!(loaded.state.content_hash(), stored.content_hash(), "the snapshot matches");

@@ -375,7 +375,7 @@ fn snapshot_preserves_jobs() {
     call(&mut rig, &mut peer, fail("b", jobs[1].token)).expect("failed");
     call(&mut rig, &mut peer, JobRequest::Log { id: "c".into(), level: 1, text: "line".into() })
         .expect("logged");
-    let state = &rig.shard.durable();
+    let state = rig.shard.durable();
     let loaded =
         crate::shard::log::recovery::load_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
     assert_eq!(loaded.state.content_hash(), state.content_hash());

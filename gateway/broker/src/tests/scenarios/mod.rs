@@ -2,6 +2,7 @@
 
 mod browse;
 mod calls;
+mod clock_steps;
 mod dead_letters;
 mod deadlines;
 mod delayed;

@@ -161,12 +161,12 @@ impl Rig {
             let _ = reports.send(Command::Report(report));
         });
         let claim = store.claim(ShardId(0), report).expect("claimed");
-        let state = recovery::load(&*store, claim.shard).expect("recovery failed").state;
+        let recovered = recovery::load(&*store, claim.shard).expect("recovery failed");
         let vhosts = vec![name("/")];
         let generation = claim.generation;
         reported.store(claim.next.0 - 1, Ordering::SeqCst);
         let shared = Shared::new(limits, HeaderTable::default(), vhosts, generation);
-        let shard = Shard::new(state, claim, store.shared(), Arc::clone(&shared), &sender, now)
+        let shard = Shard::new(recovered, claim, store.shared(), Arc::clone(&shared), &sender, now)
             .expect("failed to start");
         Self { store, shard, claim, now, commands, shared, next_connection: 0, reported }
     }

@@ -251,7 +251,7 @@ fn snapshot_preserves_schedules() {
     upsert(&mut rig, &mut peer, "c", NewSchedule { timing: machine, ..every(1) });
     wait(&mut rig, 1000);
     assert_replay_matches(&mut rig);
-    let state = &rig.shard.durable();
+    let state = rig.shard.durable();
     let loaded =
         crate::shard::log::recovery::load_pages(crate::state::Export::new(state.freeze(), 0)).expect("pages");
     assert_eq!(loaded.state.content_hash(), state.content_hash());
