@@ -213,7 +213,7 @@ impl Broker {
         &self.shared().messages
     }
 
-    /// Returns the number of queues, consumer groups and topics that have an unreadable message body.
+    /// Returns the number of queues, consumer groups, topics and plugin keys with unreadable stored data.
     #[must_use]
     pub fn read_alarms(&self) -> usize {
         self.shared().read_alarm.count()

@@ -2,10 +2,11 @@
 //!
 //! An unreadable message is kept, and its queue, group or subscription pauses there and retries.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::types::ids::{QueueId, TopicId};
+use crate::types::kv::ScopedKey;
 
 /// The queue, consumer group or topic that a body was read for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -21,6 +22,8 @@ pub(crate) enum BodySource {
 pub(crate) struct ReadAlarm {
     /// The sequence number or offset of each source's first failure.
     failures: Mutex<HashMap<BodySource, u64>>,
+    /// The unreadable entries of the key-value store.
+    keys: Mutex<HashSet<ScopedKey>>,
 }
 
 impl ReadAlarm {
@@ -28,11 +31,15 @@ impl ReadAlarm {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the number of queues, groups and topics with an unreadable body.
+    fn keys(&self) -> MutexGuard<'_, HashSet<ScopedKey>> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the number of queues, groups, topics and plugin keys with an unreadable body.
     pub(crate) fn count(&self) -> usize {
         let failures = self.failures();
         let is_duplicate = |source: &BodySource| matches!(source, BodySource::Browse(id) if failures.contains_key(&BodySource::Queue(*id)));
-        failures.keys().filter(|source| !is_duplicate(source)).count()
+        failures.keys().filter(|source| !is_duplicate(source)).count() + self.keys().len()
     }
 
     pub(crate) fn is_raised(&self, source: BodySource) -> bool {
@@ -71,6 +78,27 @@ impl ReadAlarm {
         if let BodySource::Queue(id) = source {
             clear(BodySource::Browse(id));
         }
+    }
+
+    /// Raises the alarm for an entry of the key-value store. Logs once per key.
+    pub(crate) fn raise_key(&self, key: &ScopedKey, error: &str) {
+        if self.keys().insert(key.clone()) {
+            tracing::error!(
+                ?key,
+                error,
+                "a plugin's stored value cannot be read: restore the file, or stop and run `framegate repair`"
+            );
+        }
+    }
+
+    /// Clears the alarm for a key that was read, overwritten or deleted.
+    pub(crate) fn clear_key(&self, key: &ScopedKey) {
+        self.keys().remove(key);
+    }
+
+    /// Clears the alarms of keys for which `exists` returns `false`.
+    pub(crate) fn retain_keys(&self, exists: impl Fn(&ScopedKey) -> bool) {
+        self.keys().retain(exists);
     }
 
     /// Clears the alarms of messages for which `exists` returns `false`.

@@ -264,9 +264,13 @@ impl Reader {
         let mut entries = Vec::with_capacity(values.len());
         for (StoredValue { key, body }, result) in values.into_iter().zip(results) {
             match BodyRead::new(result, body, &*self.store, self.shard) {
-                BodyRead::Frame(frame) => entries.push(KvEntry { key: key.key, value: frame.data_bytes() }),
+                BodyRead::Frame(frame) => {
+                    self.shared.read_alarm.clear_key(&key);
+                    entries.push(KvEntry { key: key.key, value: frame.data_bytes() });
+                }
                 BodyRead::Discarded => {}
                 BodyRead::Failed(cause) => {
+                    self.shared.read_alarm.raise_key(&key, &cause);
                     let key = format!("{}:{}", key.namespace, key.key);
                     return Err(BrokerError::UnreadableValue { key, cause });
                 }

@@ -59,7 +59,7 @@ pub(super) fn on_block_closed(shard: &mut Shard, block: &ClosedBlock) {
     }
 }
 
-/// Clears the read alarms of removed messages, and retries paused subscriptions.
+/// Clears the read alarms of removed messages and keys, and retries paused subscriptions.
 pub(super) fn retry_unreadable(shard: &mut Shard) {
     let log = &shard.log;
     shard.ctx.shared.read_alarm.retain(|source, number| match source {
@@ -69,6 +69,7 @@ pub(super) fn retry_unreadable(shard: &mut Shard) {
             log.durable().topic(id).is_some_and(|topic| topic.entries.get(number).is_some())
         }
     });
+    shard.ctx.shared.read_alarm.retain_keys(|key| log.durable().kv.id(key).is_some());
     for request in shard.bodies.readers().take_failed_pages() {
         if !request.reply.is_closed() {
             topic::read_page(shard, request);

@@ -13,6 +13,7 @@ use crate::types::kv::KvWrite;
 
 /// Applies a put or a delete, and returns the LSN at which it is durable.
 pub(super) fn write(shard: &mut Shard, KvWrite { key, value }: KvWrite, blob: Option<&StoredBody>) -> Lsn {
+    shard.ctx.shared.read_alarm.clear_key(&key);
     let record = match &value {
         Some(frame) => {
             let body = publish::blob_reference(shard, blob).unwrap_or(Body::Memory { len: frame_len(frame) });

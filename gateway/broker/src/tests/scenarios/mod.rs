@@ -31,6 +31,7 @@ mod job_restore;
 mod job_sizes;
 mod job_watch;
 mod jobs;
+mod kv_alarm;
 mod limits;
 mod log;
 mod maintenance;
