@@ -25,7 +25,6 @@ pub mod http;
 mod json;
 pub mod msgpack;
 mod plugin;
-pub mod rate_limit;
 mod session;
 pub mod store;
 #[cfg(any(test, feature = "compliance"))]
@@ -37,6 +36,7 @@ pub use compat::post;
 #[allow(deprecated)]
 pub use compat::{RecordQueue, counters, origin_may_ask};
 pub use driver::{DriverDeps, DriverMetrics, drive_stream, drive_websocket};
+pub use framegate_broker::rate_limit;
 pub use http::body::{BodyError, read_body};
 pub use http::call::{Call, CallError, preferred_wait};
 pub use http::client::{Client, HttpContext, credentials_of};

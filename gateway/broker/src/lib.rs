@@ -9,7 +9,7 @@
 //!
 //! | modules | responsibility |
 //! |---|---|
-//! | `limits`, `metrics`, `clock`, `types` | configuration and plain data |
+//! | `limits`, `metrics`, `clock`, `rate_limit`, `types` | configuration, time and plain data |
 //! | `schedule`, `routing`, `feed` | cron patterns, exchange matching and subscriber buffers |
 //! | `record`, `state` | the log format, and the state that records produce |
 //! | `shared` | what client tasks share with the shard |
@@ -24,6 +24,7 @@ mod handle;
 mod inspect;
 pub mod limits;
 mod metrics;
+pub mod rate_limit;
 mod record;
 mod routing;
 mod runtime;

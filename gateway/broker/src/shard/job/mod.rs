@@ -50,7 +50,7 @@ pub(crate) struct Jobs {
     pub(super) group_limits: group_limits::GroupLimiter,
     pub(super) pages: paging::PageCursors,
     pub(super) pulls: pulls::PendingPulls,
-    pub(super) rate_limits: rate_limit::RateLimiter,
+    pub(super) rate_limits: rate_limit::QueueRateLimits,
     pub(super) scheduler: scheduler::Scheduler,
     pub(super) stats: stats::Stats,
     pub(super) waits: waits::CompletionWaits,

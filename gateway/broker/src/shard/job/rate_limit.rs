@@ -1,8 +1,10 @@
-//! Per-queue delivery rate limits. The token buckets are not persisted, so they are full after a restart.
+//! Per-queue delivery rate limits. Usage is not persisted, so a restart allows a full burst.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use crate::clock::Now;
+use crate::rate_limit::RateLimiter;
 use crate::shard::context::Context;
 use crate::shard::timers::Timer;
 use crate::types::ids::QueueId;
@@ -13,43 +15,30 @@ pub(crate) fn effective_rate(rules: &JobRules, now: Now) -> Option<JobRate> {
     rules.rate.filter(|rate| rate.until_ms.is_none_or(|until_ms| until_ms > now.wall_ms))
 }
 
-/// All times are monotonic.
-#[derive(Debug, Clone, Copy)]
-struct TokenBucket {
+struct QueueLimit {
     rate: JobRate,
-    /// When the bucket will be full if no more tokens are taken.
-    full_ms: f64,
-    /// The deadline of the timer that waits for the next token, or 0.
+    limiter: RateLimiter,
+    /// The monotonic deadline of the timer that waits for the next token, or 0.
     timer_ms: u64,
 }
 
-impl TokenBucket {
-    fn ms_per_token(&self) -> f64 {
-        self.rate.per_ms as f64 / f64::from(self.rate.max)
-    }
-
-    /// A token is available once at most `max - 1` are missing.
-    fn next_token_ms(&self) -> u64 {
-        (self.full_ms - self.ms_per_token() * f64::from(self.rate.max - 1)).ceil().max(0.0) as u64
-    }
-}
-
-/// The token buckets of all rate-limited queues.
+/// The limiters of all rate-limited queues.
 #[derive(Default)]
-pub(crate) struct RateLimiter {
-    buckets: HashMap<QueueId, TokenBucket>,
+pub(crate) struct QueueRateLimits {
+    limits: HashMap<QueueId, QueueLimit>,
 }
 
-impl RateLimiter {
+impl QueueRateLimits {
     /// Returns whether a token is available. If not, schedules a dispatch for when the next token arrives or
     /// the limit expires.
     pub(crate) fn poll_ready(&mut self, queue: QueueId, rate: JobRate, ctx: &mut Context) -> bool {
-        let full = TokenBucket { rate, full_ms: 0.0, timer_ms: 0 };
-        let bucket = self.buckets.entry(queue).or_insert(full);
-        if bucket.rate != rate {
-            *bucket = TokenBucket { timer_ms: bucket.timer_ms, ..full };
+        let limiter = RateLimiter::new(rate.max.into(), Duration::from_millis(rate.per_ms), rate.max.into());
+        let limit = self.limits.entry(queue).or_insert(QueueLimit { rate, limiter, timer_ms: 0 });
+        if limit.rate != rate {
+            (limit.rate, limit.limiter) = (rate, limiter);
         }
-        let token_ms = bucket.next_token_ms();
+        let token_ms =
+            u64::try_from(limit.limiter.next_available().as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         if token_ms <= ctx.now.mono_ms {
             return true;
         }
@@ -57,21 +46,21 @@ impl RateLimiter {
             .until_ms
             .map_or(u64::MAX, |until_ms| ctx.now.mono_ms + until_ms.saturating_sub(ctx.now.wall_ms));
         let wake_ms = token_ms.min(expiry_ms);
-        if bucket.timer_ms <= ctx.now.mono_ms || wake_ms < bucket.timer_ms {
-            bucket.timer_ms = wake_ms;
+        if limit.timer_ms <= ctx.now.mono_ms || wake_ms < limit.timer_ms {
+            limit.timer_ms = wake_ms;
             ctx.timers.add(wake_ms, Timer::Dispatch(queue));
         }
         false
     }
 
-    /// Charges one delivery to the queue's bucket, if it has one.
+    /// Charges one delivery to the queue's limit, if it has one. `poll_ready` has checked for a token.
     pub(crate) fn take_token(&mut self, queue: QueueId, now: Now) {
-        if let Some(bucket) = self.buckets.get_mut(&queue) {
-            bucket.full_ms = bucket.full_ms.max(now.mono_ms as f64) + bucket.ms_per_token();
+        if let Some(limit) = self.limits.get_mut(&queue) {
+            limit.limiter.try_acquire(1, Duration::from_millis(now.mono_ms));
         }
     }
 
     pub(crate) fn reset(&mut self, queue: QueueId) {
-        self.buckets.remove(&queue);
+        self.limits.remove(&queue);
     }
 }

@@ -11,14 +11,8 @@ use crate::types::request::{JobEventKind, JobLimits, JobReply};
 #[derive(Debug, Clone)]
 pub(crate) struct Bucket {
     rate: JobRate,
-    /// The monotonic time at which the bucket is full again.
-    full_ms: f64,
-}
-
-impl Bucket {
-    fn ms_per_token(&self) -> f64 {
-        self.rate.per_ms as f64 / f64::from(self.rate.max)
-    }
+    /// The monotonic time at which the bucket is full again, in units of `1 / max` ms to avoid rounding.
+    full_at: u64,
 }
 
 impl Model {
@@ -34,7 +28,8 @@ impl Model {
             let bucket = queue.bucket.as_ref().filter(|bucket| bucket.rate == rate);
             // A token is available while at most `max - 1` are missing.
             bucket.is_some_and(|bucket| {
-                bucket.full_ms - bucket.ms_per_token() * f64::from(rate.max - 1) > self.now.mono_ms as f64
+                bucket.full_at
+                    > self.now.mono_ms * u64::from(rate.max) + rate.per_ms * u64::from(rate.max - 1)
             })
         });
         !settings.paused && !is_maxed && !is_spent
@@ -51,13 +46,13 @@ impl Model {
         else {
             return;
         };
-        let mono_ms = self.now.mono_ms as f64;
+        let now = self.now.mono_ms * u64::from(rate.max);
         let Some(queue) = self.queue_mut(name) else { return };
         let mut bucket = match queue.bucket.take() {
             Some(bucket) if bucket.rate == rate => bucket,
-            _ => Bucket { rate, full_ms: 0.0 },
+            _ => Bucket { rate, full_at: 0 },
         };
-        bucket.full_ms = bucket.full_ms.max(mono_ms) + bucket.ms_per_token();
+        bucket.full_at = bucket.full_at.max(now) + rate.per_ms;
         queue.bucket = Some(bucket);
         self.cover("rate-limited delivery");
     }

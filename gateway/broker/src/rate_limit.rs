@@ -10,7 +10,7 @@ use std::time::Duration;
 ///
 /// ```
 /// use std::time::Duration;
-/// use framegate_adaptor_api::rate_limit::RateLimiter;
+/// use framegate_broker::rate_limit::RateLimiter;
 ///
 /// let mut limiter = RateLimiter::per_second(2);
 /// assert!(limiter.try_acquire(2, Duration::ZERO));
