@@ -3,13 +3,14 @@
 //! If the shard is idle, a small command runs inline on the submitting thread, which avoids a context
 //! switch. Otherwise it is queued for the shard thread. Only that thread ever blocks on the shard's lock.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 use std::thread::Thread;
 use std::time::Duration;
 
-use framegate_storage::Report;
+use framegate_storage::{Report, StoreError};
 use tokio::sync::oneshot;
 
 use crate::clock::{Clock, Now};
@@ -189,13 +190,15 @@ impl Executor {
         let mut slot = match self.driver.lock() {
             Ok(slot) => slot,
             Err(poisoned) => {
-                // A pass panicked, so the state is inconsistent. Dropping the shard disconnects all clients.
-                *poisoned.into_inner() = None;
+                self.fail_after_panic(poisoned.into_inner().take());
                 return None;
             }
         };
         let driver = slot.as_mut()?;
-        let outcome = driver.run_pass();
+        let Ok(outcome) = catch_unwind(AssertUnwindSafe(|| driver.run_pass())) else {
+            self.fail_after_panic(slot.take());
+            return None;
+        };
         let wakes_at_ms = match outcome {
             PassOutcome::Idle(_) => driver.shard.next_timer().unwrap_or(u64::MAX),
             _ => 0,
@@ -203,6 +206,15 @@ impl Executor {
         self.wakes_at_ms.store(wakes_at_ms, Ordering::Release);
         let stopped = slot.take_if(|_| matches!(outcome, PassOutcome::Stop(_) | PassOutcome::Abandon));
         Some((outcome, stopped))
+    }
+
+    /// Reports a fatal error and drops the shard, whose state is inconsistent. This disconnects all clients.
+    pub(super) fn fail_after_panic(&self, driver: Option<ShardDriver>) {
+        let detail = "the state machine panicked".to_owned();
+        self.shared.fail(StoreError::Fatal { action: "run", path: "shard".into(), detail });
+        if let Some(driver) = driver {
+            driver.shard.close();
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! The shard thread, which runs passes while there is work and performs the shutdown.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
@@ -40,7 +41,11 @@ fn run(executor: &Executor) -> Option<oneshot::Sender<()>> {
             (PassOutcome::Idle(Some(timeout)), _) => std::thread::park_timeout(timeout),
             (PassOutcome::Idle(None), _) => std::thread::park(),
             (PassOutcome::Stop(done), driver) => {
-                shut_down(driver?, Duration::from_millis(executor.shared().limits.stop_full_ms));
+                let (driver, timeout) =
+                    (driver?, Duration::from_millis(executor.shared().limits.stop_full_ms));
+                if catch_unwind(AssertUnwindSafe(|| shut_down(driver, timeout))).is_err() {
+                    executor.fail_after_panic(None);
+                }
                 return Some(done);
             }
             (PassOutcome::Abandon, driver) => {

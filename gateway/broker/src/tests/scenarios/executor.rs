@@ -1,14 +1,19 @@
 //! Tests for the choice between inline passes and the shard thread.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 
-use super::rig::Rig;
+use tokio::sync::oneshot;
+
+use super::rig::{Rig, name};
 use crate::clock::Clock;
 use crate::runtime::Executor;
 use crate::runtime::executor::{PassOutcome, ShardDriver};
-use crate::shard::command::{Command, CommandSender};
+use crate::shard::command::{Command, CommandSender, Task};
 use crate::types::ids::WatchId;
+use crate::types::request::{Query, Request};
 
 fn idle_executor() -> Executor {
     let (commands, receiver) = CommandSender::channel();
@@ -54,5 +59,28 @@ fn panic_during_a_pass_stops_the_shard() {
     assert!(catch_unwind(AssertUnwindSafe(|| executor.try_run(no_op(), |_| panic!("injected")))).is_err());
     assert!(!runs_inline(&executor));
     assert!(executor.run_pass().is_none(), "the shard thread should exit");
+    assert!(executor.shared().failure().borrow().is_some());
     assert!(!runs_inline(&executor) && executor.run_pass().is_none());
+}
+
+struct PanickingWaker;
+
+impl Wake for PanickingWaker {
+    fn wake(self: Arc<Self>) {
+        panic!("injected");
+    }
+}
+
+#[test]
+fn panic_on_the_shard_thread_fails_the_broker() {
+    let executor = idle_executor();
+    let (reply, mut response) = oneshot::channel();
+    let waker = Waker::from(Arc::new(PanickingWaker));
+    assert!(Pin::new(&mut response).poll(&mut Context::from_waker(&waker)).is_pending());
+    let task = Box::new(Task::Request(Request::Query(Query::Stats)));
+    assert!(executor.send(Command::Call { vhost: name("/"), task, permit: None, reply }));
+
+    assert!(executor.run_pass().is_none());
+    assert!(executor.shared().failure().borrow().is_some());
+    assert!(!executor.send(no_op()), "commands are still accepted");
 }
