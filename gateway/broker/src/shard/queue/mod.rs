@@ -315,7 +315,10 @@ impl Queues {
                 return Some(seq);
             }
             if expired.len() + queue.pending_dead_letters() >= SLICE_MESSAGES_MAX {
-                self.mark_dirty(state.id);
+                // Without progress, the queue waits for its body read, which marks it dirty.
+                if !expired.is_empty() {
+                    self.mark_dirty(state.id);
+                }
                 return None;
             }
             queue.take(seq, state.weight(Seq(seq)));

@@ -313,3 +313,29 @@ fn dead_letter_is_hashed_by_the_same_property_as_a_publish() {
         }
     }
 }
+
+#[test]
+fn shard_is_idle_while_expired_messages_wait_for_their_bodies() {
+    let count = crate::limits::SLICE_MESSAGES_MAX + 1;
+    let mut rig = Rig::new();
+    let mut peer = rig.connect();
+    // A target with a byte limit needs each frame in memory.
+    let target = QueueProperties { bytes_max: Some(1 << 20), ..QueueProperties::default() };
+    rig.call(&mut peer, queue("dead", target)).expect("declared");
+    let source = QueueProperties { message_ttl_ms: Some(10), ..dead_letter_to("dead") };
+    rig.call(&mut peer, queue("q", source)).expect("declared");
+    rig.send(&mut peer, vec![Request::Publish(message("q", "body")); count]);
+    rig.settle();
+
+    let mut rig = Rig::on(&rig.store, rig.now);
+    rig.wait(10);
+    rig.shard.run_timers(rig.now);
+    rig.shard.end_pass();
+    rig.shard.end_pass();
+    assert!(rig.shard.bodies().has_pending_reads());
+    assert!(!rig.shard.has_more());
+
+    rig.settle();
+    let mut peer = rig.connect();
+    assert_eq!(info(&mut rig, &mut peer, "dead").ready, count as u64);
+}
