@@ -18,12 +18,17 @@ use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
 use crate::types::request::{Effect, Reply};
 
+/// Bounds the memory that a small batch wastes when it follows a large one.
+const PREALLOCATED_EFFECTS_MAX: usize = 128;
+
 struct ConnectionOutbox {
     peer: Peer,
     /// `None` for the detached connection, and after a storage failure.
     sender: Option<UnboundedSender<Vec<Effect>>>,
     /// Sent at the end of the pass.
     ready: Vec<Effect>,
+    /// The size of the previous batch, which predicts the next one.
+    last_batch_len: usize,
     gated: VecDeque<(Lsn, Effect)>,
     /// Consumers whose start is confirmed by a reply in `gated`.
     starting: Vec<(RequestId, ConsumerId)>,
@@ -37,6 +42,7 @@ impl ConnectionOutbox {
     fn push(&mut self, id: ConnectionId, effect: Effect, to_flush: &mut Vec<ConnectionId>) {
         if self.ready.is_empty() {
             to_flush.push(id);
+            self.ready.reserve(self.last_batch_len.min(PREALLOCATED_EFFECTS_MAX));
         }
         match (&effect, self.ready.last_mut()) {
             (Effect::Confirmed { upto }, Some(Effect::Confirmed { upto: last })) => *last = *upto,
@@ -76,6 +82,7 @@ impl Outboxes {
             peer,
             sender,
             ready: Vec::new(),
+            last_batch_len: 0,
             gated: VecDeque::new(),
             starting: Vec::new(),
             has_published: false,
@@ -228,6 +235,7 @@ impl Outboxes {
         for id in self.to_flush.drain(..) {
             let Some(outbox) = self.connections.get_mut(&id) else { continue };
             let effects = mem::take(&mut outbox.ready);
+            outbox.last_batch_len = effects.len();
             if let Some(sender) = &outbox.sender {
                 // If the receiver was dropped, a disconnect command follows.
                 let _ = sender.send(effects);

@@ -425,22 +425,21 @@ impl Consumers {
     pub(crate) fn resolve_lease(
         &self,
         connection: ConnectionId,
-        lease: &Lease,
+        lease: Lease,
     ) -> Result<(ConsumerKey, Vec<Seq>), BrokerError> {
         match lease {
-            Lease::Positions(consumer, seqs) => {
-                let key = (connection, *consumer);
+            Lease::Positions(consumer, mut seqs) => {
+                let key = (connection, consumer);
                 let leases = self.get(key).ok_or(BrokerError::UnknownDelivery)?.leases.entries();
                 if !seqs.iter().all(|seq| leases.contains_key(&seq.0)) {
                     return Err(BrokerError::UnknownDelivery);
                 }
-                let mut seqs = seqs.clone();
                 seqs.sort_unstable();
                 seqs.dedup();
                 Ok((key, seqs))
             }
             Lease::Token(token) => {
-                let (key, seq) = self.tokens.get(token).ok_or(BrokerError::UnknownDelivery)?;
+                let (key, seq) = self.tokens.get(&token).ok_or(BrokerError::UnknownDelivery)?;
                 Ok((*key, vec![*seq]))
             }
         }

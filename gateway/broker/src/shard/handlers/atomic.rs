@@ -63,7 +63,7 @@ fn validate(shard: &mut Shard, connection: ConnectionId, tasks: &[Task]) -> Resu
                 }
             }
             Task::Request(Request::Settle(settle) | Request::SettleAs(settle, _)) => {
-                let (key, seqs) = shard.consumers.resolve_lease(connection, &settle.lease)?;
+                let (key, seqs) = shard.consumers.resolve_lease(connection, settle.lease.clone())?;
                 // A delivery that one part settles cannot be settled or extended by a later part.
                 let is_unsettled = |seq| match settle.outcome {
                     Outcome::Extend { .. } => !settled.contains(&(key, seq)),

@@ -1,5 +1,7 @@
 //! Matches the ready messages of a queue with its waiting consumers and pulls.
 
+use framegate_frame::Frame;
+
 use super::{Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, pull, settle, undeliverable};
 use crate::limits::SLICE_MESSAGES_MAX;
 use crate::record::SeqSet;
@@ -15,10 +17,12 @@ use crate::types::request::Effect;
 
 /// Dispatches every queue that has changed, or that was waiting for read budget.
 pub(super) fn run_pending(shard: &mut Shard) {
-    for queue in shard.queues.take_dirty() {
+    let dirty = shard.queues.take_dirty();
+    for &queue in &dirty {
         shard.queues.clear_dirty(queue);
         run(shard, queue);
     }
+    shard.queues.recycle_dirty(dirty);
     while let Some(queue) = shard.bodies.next_unblocked() {
         run(shard, queue);
     }
@@ -69,12 +73,12 @@ fn deliver_in_order(shard: &mut Shard, queue: QueueId, kind: QueueKind) {
         if !can_receive(shard, turn.waiter) {
             continue;
         }
-        if !shard.bodies.contains(queue, seq) {
+        let Some(frame) = shard.bodies.frame(queue, seq).cloned() else {
             shard.consumers.push_front(queue, turn);
             bodies::load(shard, queue);
             return;
-        }
-        serve(shard, queue, kind, Seq(seq), turn);
+        };
+        serve(shard, queue, kind, Seq(seq), frame, turn);
     }
     shard.queues.mark_dirty(queue);
 }
@@ -106,15 +110,15 @@ fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
             unserved.push(turn);
             break;
         }
-        if !shard.bodies.contains(id, seq) {
+        let Some(frame) = shard.bodies.frame(id, seq).cloned() else {
             if let Some(queue) = shard.queues.get_mut(id) {
                 queue.prioritize_read(seq, shard.log.weight(id, Seq(seq)));
             }
             bodies::load(shard, id);
             unserved.push(turn);
             break;
-        }
-        serve(shard, id, kind, Seq(seq), turn);
+        };
+        serve(shard, id, kind, Seq(seq), frame, turn);
         served += 1;
     }
     for turn in unserved.into_iter().rev() {
@@ -132,10 +136,10 @@ fn can_receive(shard: &mut Shard, waiter: Waiter) -> bool {
     }
 }
 
-fn serve(shard: &mut Shard, queue: QueueId, kind: QueueKind, seq: Seq, turn: Turn) {
+fn serve(shard: &mut Shard, queue: QueueId, kind: QueueKind, seq: Seq, frame: Frame, turn: Turn) {
     match turn.waiter {
         Waiter::Consumer(key) => {
-            if let Some(delivery) = deliver(shard, queue, kind, seq, key, None) {
+            if let Some(delivery) = deliver(shard, queue, kind, seq, frame, key, None) {
                 shard.outboxes.push(key.0, Effect::Delivery(delivery));
             }
             shard.consumers.push_back(queue, turn);
@@ -146,18 +150,19 @@ fn serve(shard: &mut Shard, queue: QueueId, kind: QueueKind, seq: Seq, turn: Tur
 
 /// Leases the next message to a consumer, or acknowledges it. `mode` overrides the consumer's own mode.
 ///
-/// Returns `None`, and leaves the message ready, if its body is not cached or the consumer is gone.
+/// Returns `None`, and leaves the message ready, if the consumer is gone.
 pub(super) fn deliver(
     shard: &mut Shard,
     id: QueueId,
     kind: QueueKind,
     seq: Seq,
+    frame: Frame,
     key: ConsumerKey,
     mode: Option<DeliveryMode>,
 ) -> Option<Delivery> {
     let (state, queue) = (shard.log.queue(id)?, shard.queues.get_mut(id)?);
     let message = Outgoing {
-        frame: shard.bodies.frame(id, seq.0)?.clone(),
+        frame,
         envelope: state.envelope(seq)?,
         origin: origin(state, seq.0),
         seen_before: queue.was_delivered(seq.0),

@@ -49,7 +49,8 @@ pub(super) fn serve(shard: &mut Shard, id: PullId, kind: QueueKind) {
     while messages.len() < max
         && let Some(seq) = job::next_message(shard, queue, &choice)
         && job::may_deliver(shard, queue)
-        && let Some(delivery) = dispatch::deliver(shard, queue, kind, Seq(seq), key, Some(mode))
+        && let Some(frame) = shard.bodies.frame(queue, seq).cloned()
+        && let Some(delivery) = dispatch::deliver(shard, queue, kind, Seq(seq), frame, key, Some(mode))
     {
         job::count_group_delivery(shard, queue, &delivery, &choice);
         messages.push(delivery);
@@ -117,7 +118,7 @@ pub(super) fn is_waiting(shard: &mut Shard, id: PullId) -> bool {
 pub(super) fn on_call_cancelled(shard: &mut Shard, unread: Vec<Token>) {
     shard.outboxes.note_cancelled_call();
     for token in unread {
-        if let Ok((key, seqs)) = shard.consumers.resolve_lease(DETACHED, &Lease::Token(token))
+        if let Ok((key, seqs)) = shard.consumers.resolve_lease(DETACHED, Lease::Token(token))
             && let Some((queue, seqs)) = settle::release(shard, key, seqs)
         {
             settle::undo_delivery(shard, queue, &seqs);

@@ -27,7 +27,7 @@ pub(super) fn handle(
     request: Settle,
     details: Option<SettleDetails>,
 ) {
-    let (key, seqs) = match shard.consumers.resolve_lease(connection, &request.lease) {
+    let (key, seqs) = match shard.consumers.resolve_lease(connection, request.lease) {
         Ok(lease) => lease,
         Err(error) => return reply::ungated(shard, to, Err(error)),
     };

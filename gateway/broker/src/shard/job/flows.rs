@@ -96,6 +96,9 @@ pub(crate) fn job_key(entry: &JobEntry) -> JobKey {
 
 /// Returns the parent, children and dependencies of a job, if it has any.
 pub(crate) fn links_of<'a>(state: &'a State, vhost: &Name, id: &JobId) -> Option<&'a JobLinks> {
+    if state.jobs.flows.is_empty() {
+        return None;
+    }
     state.jobs.flows.get(&(vhost.clone(), JobId::clone(id))).map(|links| &**links)
 }
 

@@ -185,6 +185,13 @@ impl Queues {
         mem::take(&mut self.dirty)
     }
 
+    /// Reuses the allocation of a list that `take_dirty` returned.
+    pub(crate) fn recycle_dirty(&mut self, mut list: Vec<QueueId>) {
+        list.clear();
+        list.append(&mut self.dirty);
+        self.dirty = list;
+    }
+
     pub(crate) fn has_dirty(&self) -> bool {
         !self.dirty.is_empty()
     }

@@ -101,6 +101,9 @@ pub(super) fn resume_if_ready(shard: &mut Shard, key: &JobKey) {
 
 /// Updates every job that depends on a completed job.
 pub(super) fn resolve_dependents(shard: &mut Shard, completed: &JobEntry) {
+    if shard.log.durable().jobs.flows.is_empty() {
+        return;
+    }
     let job = &completed.job;
     for dependent in shard.log.durable().jobs.flows.dependents_of(&job_key(completed)) {
         let key = (completed.vhost.clone(), dependent);

@@ -191,8 +191,8 @@ fn store_new(
 
     let is_named = new.id.is_some() && mode == PushMode::Single;
     let id = new.id.unwrap_or_else(|| new_job_id(&mut shard.ctx));
-    let job = lifecycle::new_job(id, new.queue, new.terms, created_ms, lifecycle::step(state, now_ms));
-    let job = Job { phase, is_named, run_ms, ..job };
+    let mut job = lifecycle::new_job(id, new.queue, new.terms, created_ms, lifecycle::step(state, now_ms));
+    (job.phase, job.is_named, job.run_ms) = (phase, is_named, run_ms);
     let location = JobMessage::new(envelope, new.frame, body).enqueue(shard, target);
     let entry = JobEntry { vhost: vhost.clone(), home: queue, location, job };
     insert_job(&mut shard.log, &entry);
