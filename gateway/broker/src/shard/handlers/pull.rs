@@ -127,9 +127,12 @@ pub(super) fn on_call_cancelled(shard: &mut Shard, unread: Vec<Token>) {
     }
 }
 
-/// Ends the pulls of all calls that were cancelled in this pass, with a single scan.
+/// Ends the pulls and job waits of all calls that were cancelled in this pass, with one scan each.
 pub(super) fn end_abandoned(shard: &mut Shard) {
     if shard.outboxes.take_cancelled_flag() {
+        for id in shard.jobs.waits.find(|to| !shard.outboxes.is_caller_waiting(to)) {
+            job::on_wait_timeout(shard, id);
+        }
         for id in shard.consumers.find_pulls(|pull| !shard.outboxes.is_caller_waiting(pull.to)) {
             reply_empty(shard, id);
         }

@@ -32,6 +32,7 @@ pub(crate) use stats::Finish;
 pub(crate) use waits::CompletionWait;
 
 use crate::clock::Now;
+use crate::shard::ids::AnswerTo;
 use crate::types::definition::QueueSpec;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::properties::PriorityMode;
@@ -88,10 +89,13 @@ impl Jobs {
         self.stats.remove_queue(queue);
     }
 
-    /// Drops the event watch and the workers of a closed connection.
+    /// Drops the event watch, the workers and the completion waits of a closed connection.
     pub(crate) fn remove_connection(&mut self, connection: ConnectionId, now: Now) {
         self.events.unwatch(connection, now);
         self.workers.remove_connection(connection);
+        for id in self.waits.find(|to| matches!(to, AnswerTo::Request(owner, _) if owner == connection)) {
+            self.waits.remove(id);
+        }
     }
 
     /// Warns, once per shard, that a queue declared without priorities ignores a job's ordering options.

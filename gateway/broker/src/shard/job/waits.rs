@@ -44,6 +44,11 @@ impl CompletionWaits {
         ids.iter().filter_map(|id| self.by_id.remove(id)).collect()
     }
 
+    /// Returns the ids of the waits whose reply destination matches `predicate`.
+    pub(crate) fn find(&self, predicate: impl Fn(AnswerTo) -> bool) -> Vec<u64> {
+        self.by_id.iter().filter(|(_, wait)| predicate(wait.to)).map(|(id, _)| *id).collect()
+    }
+
     pub(crate) fn remove(&mut self, id: u64) -> Option<CompletionWait> {
         let wait = self.by_id.remove(&id)?;
         if let Some(ids) = self.by_job.get_mut(&wait.job) {

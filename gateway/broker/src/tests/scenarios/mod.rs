@@ -29,6 +29,7 @@ mod job_policy;
 mod job_repeats;
 mod job_restore;
 mod job_sizes;
+mod job_waits;
 mod job_watch;
 mod jobs;
 mod kv_alarm;
