@@ -17,6 +17,10 @@ use crate::servers::Server;
 /// Names and base sizes.
 const WORKLOADS: [(&str, usize); 4] =
     [("logs", 10), ("listing", 20_000), ("results", 2000), ("a2a-tasks", 200)];
+/// Ten times the input costs 10 times the CPU if growth is linear, and 100 times if it is quadratic.
+const CPU_RATIO_MAX: f64 = 30.0;
+/// Shorter CPU times are too close to the clock resolution to compare.
+const CPU_SECONDS_MIN: f64 = 0.05;
 const BATCH: usize = 100;
 const PAGE: usize = 1000;
 /// The server updates its memory gauges once a second.
@@ -31,6 +35,7 @@ pub(crate) async fn run(options: &Options) -> io::Result<()> {
         if options.only.as_deref().is_some_and(|only| !name.contains(only)) {
             continue;
         }
+        let mut cpu_seconds = Vec::new();
         for scale in [1, 10] {
             let count = base * scale / if options.quick { 10 } else { 1 };
             let server = Server::framegate()?;
@@ -44,6 +49,12 @@ pub(crate) async fn run(options: &Options) -> io::Result<()> {
             measurement["path"] = format!("growth {name} {scale}x").into();
             measurement["count"] = count.into();
             println!("{measurement}");
+            cpu_seconds.extend(measurement["cpu_seconds"].as_f64());
+        }
+        if let [small, large] = cpu_seconds[..]
+            && large > small.max(CPU_SECONDS_MIN) * CPU_RATIO_MAX
+        {
+            return Err(io::Error::other(format!("{name} is not linear: {small} s at 1x, {large} s at 10x")));
         }
     }
     Ok(())

@@ -107,11 +107,7 @@ pub struct DiskFiles;
 
 impl Files for DiskFiles {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        let dir = std::path::absolute(dir)?;
-        let missing = dir.ancestors().take_while(|path| !path.exists()).count();
-        DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir)?;
-        // A new directory entry is durable only after its parent is synced.
-        dir.ancestors().skip(1).take(missing).try_for_each(|parent| self.sync_dir(parent))
+        create_dir_durably(dir, |parent| self.sync_dir(parent))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn FileHandle>> {
@@ -218,5 +214,27 @@ impl FileHandle for DiskFile {
         // The standard library calls fdatasync on Linux and fcntl(F_FULLFSYNC) on macOS, where a plain
         // fsync leaves the data in the drive's cache.
         self.0.sync_data()
+    }
+}
+
+/// Creates `dir` and its missing ancestors. A new directory is durable only after its parent is synced.
+fn create_dir_durably(dir: &Path, sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
+    let dir = std::path::absolute(dir)?;
+    let missing = dir.ancestors().take_while(|path| !path.exists()).count();
+    DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir)?;
+    dir.ancestors().skip(1).take(missing).try_for_each(sync)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn parent_of_each_new_directory_is_synced() {
+        let (root, mut synced) = (tempfile::tempdir().expect("directory"), Vec::new());
+        super::create_dir_durably(&root.path().join("a/b"), |parent| {
+            synced.push(parent.to_owned());
+            Ok(())
+        })
+        .expect("create");
+        assert_eq!(synced, [&root.path().join("a"), root.path()]);
     }
 }
