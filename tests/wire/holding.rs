@@ -120,9 +120,9 @@ fn low_disk_space_rejects_bunqueue_and_eventmesh_publishes_but_allows_acks() {
     fs::write(&fault_file, "").expect("toggle fault");
     wait_until_blocked(&gateway, true);
 
-    assert_eq!(jobs.fails("PUSH", job()), "publishers are held: the disk has little room");
+    assert_eq!(jobs.fails("PUSH", job()), "publishers are held: disk space is low");
     let refused = publisher.call("ASYNC_MESSAGE_TO_SERVER", &message);
-    let expected = "Tps overload, global flow control: the disk has little room";
+    let expected = "Tps overload, global flow control: disk space is low";
     assert_eq!((refused.code(), refused.desc()), (1, expected));
     assert_eq!(publisher.call("HEARTBEAT_REQUEST", &Value::Null).code(), 0, "the connection is still served");
     let pulled = jobs.ok("PULL", [("queue", "work".into())]);

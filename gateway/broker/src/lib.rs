@@ -70,6 +70,7 @@ pub use types::message::{
 pub use types::name::Name;
 pub use types::principal::{Grant, Principal};
 pub use types::removal::MessageCounters;
+pub use types::topic_grant::TopicGrant;
 #[cfg(feature = "measure")]
 #[doc(hidden)]
 pub use {feed::measure as measure_feed, routing::measure as measure_routing};

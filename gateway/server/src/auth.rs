@@ -8,10 +8,10 @@ use std::path::Path;
 use std::pin::Pin;
 
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError};
-use framegate_broker::{Grant, Name, Principal};
+use framegate_broker::{Grant, Name, Principal, TopicGrant};
 use subtle::{Choice, ConstantTimeEq};
 
-use crate::config::{AuthSection, ConfigError, Origins, PermissionSection};
+use crate::config::{AuthSection, ConfigError, Origins, PermissionSection, TopicPermissionSection};
 
 /// The well-known default user name and password, accepted only where anonymous access is.
 const GUEST: &str = "guest";
@@ -41,14 +41,16 @@ impl UserTable {
             let key = format!("auth.users[{index}].password_file");
             let secret = secret(&user.password.0, user.password_file.as_deref(), &key, origins)?;
             let principal = principal(&user.name, &user.tags, &user.permissions, &key, origins)?;
-            users.push(Entry { secret, principal });
+            let grants = topic_grants(&user.topic_permissions, &format!("auth.users[{index}]"), origins)?;
+            users.push(Entry { secret, principal: principal.with_topic_grants(grants) });
         }
         let mut tokens = Vec::with_capacity(section.tokens.len());
         for (index, token) in section.tokens.iter().enumerate() {
             let key = format!("auth.tokens[{index}].token_file");
             let secret = secret(&token.token.0, token.token_file.as_deref(), &key, origins)?;
             let principal = principal(&token.name, &token.tags, &token.permissions, &key, origins)?;
-            tokens.push(Entry { secret, principal });
+            let grants = topic_grants(&token.topic_permissions, &format!("auth.tokens[{index}]"), origins)?;
+            tokens.push(Entry { secret, principal: principal.with_topic_grants(grants) });
         }
         Ok(Self {
             users,
@@ -176,6 +178,27 @@ fn principal(
         })
         .collect::<Result<Vec<_>, ConfigError>>()?;
     Ok(Principal::new(parse_name(name)?, tags, grants))
+}
+
+fn topic_grants(
+    permissions: &[TopicPermissionSection],
+    path: &str,
+    origins: &Origins,
+) -> Result<Vec<TopicGrant>, ConfigError> {
+    let mut grants = Vec::with_capacity(permissions.len());
+    for (index, permission) in permissions.iter().enumerate() {
+        let key = format!("{path}.topic_permissions[{index}]");
+        let parse_name = |text: &str| {
+            Name::declared(text).map_err(|e| origins.error(&key, format!("{text:?}"), e.to_string()))
+        };
+        grants.push(TopicGrant::new(
+            parse_name(&permission.vhost)?,
+            parse_name(&permission.exchange)?,
+            pattern(&permission.write, &key, origins)?,
+            pattern(&permission.read, &key, origins)?,
+        ));
+    }
+    Ok(grants)
 }
 
 /// Compiles a pattern that must match the whole name. `.*` becomes the empty pattern, which the broker skips.

@@ -1,5 +1,7 @@
 //! Permissions on topics do not extend to `amq.topic`, which reaches every topic.
 
+use harness::peers::amqp::{Amqp, Field, args};
+use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
 use super::fixture::Fixture;
@@ -13,4 +15,65 @@ fn publishing_through_amq_topic_needs_a_permission_on_the_exchange() {
     fixture.messagex("root").ok("PUBLISH", message("root"));
     let topic = fixture.ok("root", "http", "GET /admin/v1/topics/alice.topic", Value::Null);
     assert_eq!(topic["events"], 2);
+}
+
+const RESTRICTED_USER: &str = r#"
+[[auth.users]]
+name = "bob"
+password = "pw"
+permissions = [{ configure = ".*", write = ".*", read = ".*" }]
+topic_permissions = [{ write = 'bob\..*', read = 'news\..*' }]
+"#;
+
+#[test]
+fn topic_permissions_restrict_every_route_into_and_out_of_the_exchange() {
+    let gateway = Gateway::start_with(Options::default().config(RESTRICTED_USER));
+    let is_allowed = |action: &dyn Fn(&mut Amqp)| {
+        let mut client = Amqp::login_as(&gateway.address("amqp"), "/", b"\0bob\0pw");
+        client.expect(10, 41);
+        client.open(1);
+        client.declare("q");
+        action(&mut client);
+        // The action either replies, or closes the channel before this declaration does.
+        client.send_declare(1, "q", 1, &[]);
+        !client.method().summary().contains("ACCESS_REFUSED")
+    };
+    let publish = |exchange, key| is_allowed(&|client| client.publish(1, exchange, key, 0, &[0, 0], b""));
+    assert!(publish("amq.topic", "bob.a") && publish("amq.direct", "alice.a"));
+    assert!(!publish("amq.topic", "alice.a"));
+
+    let cc = args().octet(b'S').long_text(b"alice.a").0;
+    let properties = args().short(0x2000).long_text(&args().text("CC").octet(b'A').long_text(&cc).0).0;
+    assert!(!is_allowed(&|client| client.publish(1, "amq.topic", "bob.a", 0, &properties, b"")));
+
+    let bind = |(class, method), target, source, key| {
+        is_allowed(&|client| {
+            client.send(
+                1,
+                class,
+                method,
+                args().short(0).text(target).text(source).text(key).octet(0).table(&[]),
+            )
+        })
+    };
+    let (queue_bind, exchange_bind) = ((50, 20), (40, 30));
+    assert!(bind(queue_bind, "q", "amq.topic", "news.#"));
+    assert!(!bind(queue_bind, "q", "amq.topic", "#"));
+    assert!(!bind(exchange_bind, "amq.fanout", "amq.topic", "alice.a"));
+    assert!(!bind(exchange_bind, "amq.topic", "amq.fanout", "bob.a"));
+
+    let dead_letter = |key: Option<&'static str>| {
+        let mut arguments = vec![("x-dead-letter-exchange", Field::Text("amq.topic"))];
+        arguments.extend(key.map(|key| ("x-dead-letter-routing-key", Field::Text(key))));
+        is_allowed(&|client| client.send_declare(1, "", 0, &arguments))
+    };
+    assert_eq!([Some("bob.a"), Some("alice.a"), None].map(dead_letter), [true, false, false]);
+
+    let alternate = [("alternate-exchange", Field::Text("amq.topic"))];
+    assert!(!is_allowed(&|client| client.send(
+        1,
+        40,
+        10,
+        args().short(0).text("x").text("direct").octet(0).table(&alternate)
+    )));
 }

@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::http::Query;
-use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, origin_may_ask, read_body};
+use framegate_adaptor_api::{BodyError, Client, HttpContext, LoginError, is_origin_allowed, read_body};
 use framegate_broker::{BrokerError, Name, Principal};
 use serde_json::json;
 
@@ -63,7 +63,7 @@ impl HttpService {
 
     /// Returns whether the request's origin is allowed.
     pub(crate) fn allows_origin(&self, request: &Request) -> bool {
-        origin_may_ask(request.uri(), request.headers(), &self.context.settings)
+        is_origin_allowed(request.uri(), request.headers(), &self.context.settings)
     }
 
     /// Handles any request other than a CORS preflight.

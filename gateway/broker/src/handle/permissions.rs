@@ -41,6 +41,10 @@ pub(super) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
 /// Checks a request other than a publish or a job request.
 pub(super) fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
     let require = |access, kind, name: &Name| principal.check(access, kind, name, vhost);
+    let require_publish = |exchange: &Name, key: Option<&Name>| {
+        require(Access::Write, Kind::Exchange, exchange)?;
+        principal.check_key(Access::Write, exchange, key, vhost)
+    };
     let require_visible = |kind, name: &Name| match is_visible(principal, kind, name, vhost) {
         true => Ok(()),
         false => Err(principal.forbidden(Access::Read, kind, name, vhost)),
@@ -55,7 +59,7 @@ pub(super) fn check(principal: &Principal, vhost: &Name, request: &Request) -> R
             Define::Exchange(spec) => {
                 require(Access::Configure, Kind::Exchange, &spec.name)?;
                 match &spec.alternate {
-                    Some(alternate) => require(Access::Write, Kind::Exchange, alternate),
+                    Some(alternate) => require_publish(alternate, None),
                     None => Ok(()),
                 }
             }
@@ -74,7 +78,7 @@ pub(super) fn check(principal: &Principal, vhost: &Name, request: &Request) -> R
                         {
                             require(Access::Write, Kind::Queue, key)?;
                         }
-                        require(Access::Write, Kind::Exchange, exchange)
+                        require_publish(exchange, spec.properties.dead_letter_key.as_ref())
                     }
                     None => Ok(()),
                 }
@@ -83,8 +87,12 @@ pub(super) fn check(principal: &Principal, vhost: &Name, request: &Request) -> R
             Define::Purge(name) => require(Access::Read, Kind::Queue, name),
             Define::Bind(binding) | Define::Unbind(binding) => {
                 let (kind, target) = binding_target(&binding.target);
-                require(Access::Write, kind, target)?;
-                require(Access::Read, Kind::Exchange, &binding.exchange)
+                match kind {
+                    Kind::Exchange => require_publish(target, None)?,
+                    _ => require(Access::Write, kind, target)?,
+                }
+                require(Access::Read, Kind::Exchange, &binding.exchange)?;
+                principal.check_key(Access::Read, &binding.exchange, Some(&binding.key), vhost)
             }
             Define::Topic(spec) => require(Access::Configure, Kind::Topic, &spec.name),
             Define::DeleteTopic(name) => require(Access::Configure, Kind::Topic, name),

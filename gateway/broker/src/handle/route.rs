@@ -149,7 +149,12 @@ fn find_targets(
             }
             principal.check(Access::Write, Kind::Queue, key, vhost)?;
         }
-        None => principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost)?,
+        None => {
+            principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost)?;
+            for key in &publish.keys {
+                principal.check_key(Access::Write, &publish.exchange, Some(key), vhost)?;
+            }
+        }
     }
     let topology = shared.topology.load();
     let entry_exchange = topology.entry_exchange(vhost, &publish.exchange)?;

@@ -22,3 +22,4 @@ pub(crate) mod properties;
 pub(crate) mod removal;
 pub(crate) mod request;
 pub(crate) mod schedule;
+pub(crate) mod topic_grant;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal;
 use crate::types::name::Name;
+use crate::types::topic_grant::TopicGrant;
 
 /// An authenticated user.
 ///
@@ -26,11 +27,12 @@ pub struct Principal {
     is_internal: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Inner {
     name: Name,
     tags: Vec<Name>,
     grants: Vec<Grant>,
+    topic_grants: Vec<TopicGrant>,
 }
 
 /// The name under which permission patterns match the default exchange.
@@ -65,7 +67,14 @@ impl Principal {
     /// Creates a user with the given tags and permissions.
     #[must_use]
     pub fn new(name: Name, tags: Vec<Name>, grants: Vec<Grant>) -> Self {
-        Self { inner: Arc::new(Inner { name, tags, grants }), is_internal: false }
+        Self { inner: Arc::new(Inner { name, tags, grants, topic_grants: Vec::new() }), is_internal: false }
+    }
+
+    /// Sets the user's topic permissions. The first one that names an exchange applies to it.
+    #[must_use]
+    pub fn with_topic_grants(mut self, grants: Vec<TopicGrant>) -> Self {
+        Arc::make_mut(&mut self.inner).topic_grants = grants;
+        self
     }
 
     /// An administrator with every permission in every vhost. Internal queues remain out of reach.
@@ -164,6 +173,23 @@ impl Principal {
         } else {
             Err(self.forbidden(access, kind, name, vhost))
         }
+    }
+
+    /// Checks a routing or binding key against the topic permissions of `exchange`. A `key` of `None`
+    /// requires every key, for a route that forwards messages with their own keys.
+    pub(crate) fn check_key(
+        &self,
+        access: Access,
+        exchange: &str,
+        key: Option<&Name>,
+        vhost: &Name,
+    ) -> Result<(), BrokerError> {
+        let exchange = if exchange.is_empty() { DEFAULT_EXCHANGE } else { exchange };
+        let grant = self.inner.topic_grants.iter().find(|grant| grant.applies_to(vhost, exchange));
+        if grant.is_none_or(|grant| grant.allows(access, key.map(Name::as_str))) {
+            return Ok(());
+        }
+        Err(self.forbidden(access, Kind::Topic, key.unwrap_or(&Name::from_static("#")), vhost))
     }
 
     /// Checks access to a queue that a request reaches through a job, schedule or worker without naming it.

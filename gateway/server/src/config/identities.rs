@@ -26,6 +26,8 @@ pub(crate) struct UserSection {
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) tags: Vec<String>,
     pub(crate) permissions: Vec<PermissionSection>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) topic_permissions: Vec<TopicPermissionSection>,
 }
 
 /// `[[auth.tokens]]`: a bearer token.
@@ -41,6 +43,8 @@ pub(crate) struct TokenSection {
     pub(crate) token_file: Option<PathBuf>,
     pub(crate) tags: Vec<String>,
     pub(crate) permissions: Vec<PermissionSection>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) topic_permissions: Vec<TopicPermissionSection>,
 }
 
 /// A user's permissions in one vhost. Each is a regular expression that must match the whole name; an empty
@@ -61,6 +65,25 @@ pub(crate) struct PermissionSection {
 impl Default for PermissionSection {
     fn default() -> Self {
         Self { vhost: "*".to_owned(), configure: String::new(), write: String::new(), read: String::new() }
+    }
+}
+
+/// The keys that a user may use with one exchange, as patterns like those of [`PermissionSection`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct TopicPermissionSection {
+    pub(crate) vhost: String,
+    pub(crate) exchange: String,
+    /// Routing keys.
+    pub(crate) write: String,
+    /// Binding keys.
+    pub(crate) read: String,
+}
+
+impl Default for TopicPermissionSection {
+    fn default() -> Self {
+        let exchange = framegate_broker::AMQ_TOPIC.to_owned();
+        Self { vhost: "*".to_owned(), exchange, write: String::new(), read: String::new() }
     }
 }
 

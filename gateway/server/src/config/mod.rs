@@ -13,7 +13,7 @@ mod validate;
 mod warnings;
 
 pub(crate) use error::ConfigError;
-pub(crate) use identities::{AuthSection, PermissionSection};
+pub(crate) use identities::{AuthSection, PermissionSection, TopicPermissionSection};
 #[cfg(test)]
 pub(crate) use identities::{SecretText, UserSection};
 pub(crate) use layers::{Flags, Origins, load};

@@ -123,11 +123,17 @@ fn check_auth(config: &Config, origins: &Origins) -> Result<(), ConfigError> {
             return Err(origins.error(&format!("{path}.name"), format!("{:?}", user.name), "is a duplicate"));
         }
         check_identity(config, origins, &path, &user.name, &user.tags, &user.permissions)?;
+        for (index, permission) in user.topic_permissions.iter().enumerate() {
+            check_vhost(config, origins, &format!("{path}.topic_permissions[{index}]"), &permission.vhost)?;
+        }
     }
     for (index, token) in config.auth.tokens.iter().enumerate() {
         let path = format!("auth.tokens[{index}]");
         check_secret_source(origins, &path, "token", token.token.is_empty(), token.token_file.is_some())?;
         check_identity(config, origins, &path, &token.name, &token.tags, &token.permissions)?;
+        for (index, permission) in token.topic_permissions.iter().enumerate() {
+            check_vhost(config, origins, &format!("{path}.topic_permissions[{index}]"), &permission.vhost)?;
+        }
     }
     Ok(())
 }
@@ -170,10 +176,7 @@ fn check_identity(
     }
     for (index, permission) in permissions.iter().enumerate() {
         let path = format!("{path}.permissions[{index}]");
-        if permission.vhost != "*" && !config.vhosts.contains(&permission.vhost) {
-            let detail = format!("must be \"*\" or one of vhosts = {:?}", config.vhosts);
-            return Err(origins.error(&format!("{path}.vhost"), format!("{:?}", permission.vhost), detail));
-        }
+        check_vhost(config, origins, &path, &permission.vhost)?;
         let patterns =
             [("configure", &permission.configure), ("write", &permission.write), ("read", &permission.read)];
         for (key, pattern) in patterns {
@@ -184,6 +187,14 @@ fn check_identity(
         }
     }
     Ok(())
+}
+
+fn check_vhost(config: &Config, origins: &Origins, path: &str, vhost: &String) -> Result<(), ConfigError> {
+    if vhost == "*" || config.vhosts.contains(vhost) {
+        return Ok(());
+    }
+    let detail = format!("must be \"*\" or one of vhosts = {:?}", config.vhosts);
+    Err(origins.error(&format!("{path}.vhost"), format!("{vhost:?}"), detail))
 }
 
 #[cfg(test)]
