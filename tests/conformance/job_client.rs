@@ -3,8 +3,8 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use framegate_broker::{
-    BrokerError, ConsumerId, JobAck, JobBackoff, JobCounts, JobError, JobFail, JobGrowth, JobId, JobInfo,
-    JobPull, JobReply, JobRequest, JobState, JobTerms, NewJob, Reply, Request, Token,
+    BackoffStrategy, BrokerError, ConsumerId, JobAck, JobBackoff, JobCounts, JobError, JobFail, JobId,
+    JobInfo, JobOptions, JobPull, JobReply, JobRequest, JobState, NewJob, Reply, Request, Token,
 };
 
 use crate::support::{Client, frame, name};
@@ -17,11 +17,11 @@ pub(crate) fn now_ms() -> u64 {
     u64::try_from(now.as_millis()).expect("timestamp fits in u64")
 }
 
-pub(crate) fn job_options() -> JobTerms {
-    JobTerms {
+pub(crate) fn job_options() -> JobOptions {
+    JobOptions {
         max_attempts: 2,
-        backoff: JobBackoff { delay_ms: 20, growth: JobGrowth::Fixed },
-        ..JobTerms::default()
+        backoff: JobBackoff { delay_ms: 20, growth: BackoffStrategy::Fixed },
+        ..JobOptions::default()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The job parts of Q5 and Q9: ordering and queue-wide operations.
 
 use framegate_broker::{
-    BrokerError, ConsumerId, DeadFilter, JobChange, JobError, JobId, JobPull, JobReply, JobRequest, JobState,
+    BrokerError, ConsumerId, DlqFilter, JobChange, JobError, JobId, JobPull, JobReply, JobRequest, JobState,
 };
 
 use crate::fixture::Fixture;
@@ -79,7 +79,7 @@ pub(crate) async fn q9_job_queue_operations(fixture: &mut Fixture) {
         (0, 0, 1, 1, 1),
         "{totals:?}"
     );
-    let retry = JobRequest::RetryDead { queue: name("q"), id: None, filter: DeadFilter::default(), max: 10 };
+    let retry = JobRequest::RetryDead { queue: name("q"), id: None, filter: DlqFilter::default(), max: 10 };
     assert_eq!(count(&mut client, retry).await, 1);
     let clean =
         JobRequest::Clean { queue: name("q"), grace_ms: 0, state: Some(JobState::Completed), max: 10 };

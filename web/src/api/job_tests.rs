@@ -3,8 +3,8 @@
 use axum::Router;
 use framegate_adaptor_api::HttpContext;
 use framegate_broker::{
-    ConsumerId, JobAck, JobBackoff, JobFail, JobGrowth, JobInfo, JobPull, JobReply, JobRequest, JobTerms,
-    Name, NewJob, Principal, Reply, Request,
+    BackoffStrategy, ConsumerId, JobAck, JobBackoff, JobFail, JobInfo, JobOptions, JobPull, JobReply,
+    JobRequest, Name, NewJob, Principal, Reply, Request,
 };
 use framegate_frame::{Frame, FrameKind, Limits};
 use serde_json::{Value, json};
@@ -23,10 +23,10 @@ async fn job_request(context: &HttpContext, request: JobRequest) -> JobReply {
 fn new_job(id: &str, delay_ms: u64) -> NewJob {
     let attributes = [("type", "mail"), ("datacontenttype", "application/json")];
     let frame = Frame::build(FrameKind::Event, attributes, br#"{"to":"ann"}"#, &Limits::GATEWAY);
-    let terms = JobTerms {
+    let terms = JobOptions {
         max_attempts: 1,
-        backoff: JobBackoff { delay_ms: 0, growth: JobGrowth::Fixed },
-        ..JobTerms::default()
+        backoff: JobBackoff { delay_ms: 0, growth: BackoffStrategy::Fixed },
+        ..JobOptions::default()
     };
     NewJob {
         queue: Name::from_static("mails"),

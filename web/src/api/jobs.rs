@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use framegate_adaptor_api::{Client, readable};
 use framegate_broker::{
-    BrokerError, DeadFilter, Job, JobChange, JobError, JobId, JobInfo, JobList, JobQueueFigures, JobReason,
+    BrokerError, DlqFilter, Job, JobChange, JobError, JobId, JobInfo, JobList, JobQueueStats, JobReason,
     JobReply, JobRequest, JobState, Reply, Request,
 };
 use serde_json::{Value, json};
@@ -67,7 +67,7 @@ async fn queues(State(shared): Context, headers: HeaderMap, query: Query) -> Api
     }
 }
 
-fn queue(stats: &JobQueueFigures) -> Value {
+fn queue(stats: &JobQueueStats) -> Value {
     let counts = &stats.counts;
     json!({
         "name": stats.name.as_str(),
@@ -145,7 +145,7 @@ async fn retry(
         JobState::Failed => JobRequest::RetryDead {
             queue: job.queue,
             id: Some(JobId::clone(&id)),
-            filter: DeadFilter::default(),
+            filter: DlqFilter::default(),
             max: 1,
         },
         JobState::Completed => JobRequest::RetryCompleted {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use framegate_adaptor_api::{FrameAdaptor, Outbound, ServerState, SessionContext};
 use framegate_broker::{
-    BrokerError, ConsumerId, Happening, HeaderTable, Lease, Name, Outcome, Request, RequestId, Said, Seq,
-    Settle, Word, feed,
+    BrokerError, ConnectionEvent, ConsumerId, HeaderTable, Lease, Name, Outcome, Request, RequestId, Seq,
+    Settle, SettleDetails, SettleVerb, feed,
 };
 use framegate_frame::Limits;
 
@@ -65,7 +65,7 @@ struct SettleBatch {
     consumer: ConsumerId,
     outcome: Outcome,
     /// The client's method, or `None` if the session settles by itself.
-    verb: Option<Word>,
+    verb: Option<SettleVerb>,
     seqs: Vec<Seq>,
 }
 
@@ -138,7 +138,7 @@ impl ConnectionState {
         &mut self,
         channel: u16,
         consumer: ConsumerId,
-        (outcome, verb): (Outcome, Option<Word>),
+        (outcome, verb): (Outcome, Option<SettleVerb>),
         seqs: impl IntoIterator<Item = Seq>,
         out: &mut Outbound,
     ) {
@@ -176,7 +176,8 @@ impl ConnectionState {
             let settle = Settle { lease: Lease::Positions(consumer, seqs), outcome, answer: false };
             let request = match verb {
                 Some(verb) => {
-                    let details = Said { word: verb, channel: Some(channel.into()), tag: None, multiple };
+                    let details =
+                        SettleDetails { word: verb, channel: Some(channel.into()), tag: None, multiple };
                     Request::SettleAs(settle, details)
                 }
                 None => Request::Settle(settle),
@@ -186,7 +187,7 @@ impl ConnectionState {
     }
 
     /// Reports a channel event, after any batched settlements.
-    pub(super) fn report(&mut self, channel: u16, event: Happening, out: &mut Outbound) {
+    pub(super) fn report(&mut self, channel: u16, event: ConnectionEvent, out: &mut Outbound) {
         self.flush(out);
         let id = self.next_id(channel);
         out.request(id, Request::Report(event));

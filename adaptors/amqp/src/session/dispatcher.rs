@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use framegate_adaptor_api::{Egress, Outbound, Subscribed};
-use framegate_broker::{ConsumerId, Delivery, Effect, FeedItem, Happening, Origin, RequestId};
+use framegate_broker::{ConnectionEvent, ConsumerId, Delivery, Effect, FeedItem, Origin, RequestId};
 
 use super::ack_timeout::check_interval;
 use super::channel::{Channel, Phase, open_ok};
@@ -89,7 +89,7 @@ impl Dispatcher {
 
     fn remove_channel(&mut self, number: u16, out: &mut Outbound) {
         self.channels.remove(&number);
-        self.connection.report(number, Happening::ChannelClosed(number.into()), out);
+        self.connection.report(number, ConnectionEvent::ChannelClosed(number.into()), out);
     }
 
     fn handle_unopened(
@@ -120,7 +120,7 @@ impl Dispatcher {
                 let channel = Channel::new(number, &self.connection);
                 channel.put(&open_ok(), out);
                 self.channels.insert(number, Box::new(channel));
-                self.connection.report(number, Happening::ChannelOpened(number.into()), out);
+                self.connection.report(number, ConnectionEvent::ChannelOpened(number.into()), out);
                 Ok(())
             }
             // Both sides closed the channel at the same time.
@@ -353,7 +353,7 @@ fn method(
             let (channel_number, active) = (channel.number, true);
             connection.report(
                 channel_number,
-                Happening::ChannelFlow { channel: channel_number.into(), active },
+                ConnectionEvent::ChannelFlow { channel: channel_number.into(), active },
                 out,
             );
             channel.reply(LocalReply::Send(Method::ChannelFlowOk { active: true }), out);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{Outcome, Word};
+use framegate_broker::{Outcome, SettleVerb};
 
 use super::channel::{Channel, Mode};
 use super::connection::ConnectionState;
@@ -23,15 +23,27 @@ impl Channel {
         let id = method.id();
         let outcome = |requeue| if requeue { REQUEUE } else { Outcome::Reject };
         match method {
-            Method::BasicAck { delivery_tag, multiple } => {
-                self.settle_tag(connection, (delivery_tag, multiple), (Outcome::Ack, Word::Ack), id, out)
-            }
-            Method::BasicNack { delivery_tag, multiple, requeue } => {
-                self.settle_tag(connection, (delivery_tag, multiple), (outcome(requeue), Word::Nack), id, out)
-            }
-            Method::BasicReject { delivery_tag, requeue } => {
-                self.settle_tag(connection, (delivery_tag, false), (outcome(requeue), Word::Reject), id, out)
-            }
+            Method::BasicAck { delivery_tag, multiple } => self.settle_tag(
+                connection,
+                (delivery_tag, multiple),
+                (Outcome::Ack, SettleVerb::Ack),
+                id,
+                out,
+            ),
+            Method::BasicNack { delivery_tag, multiple, requeue } => self.settle_tag(
+                connection,
+                (delivery_tag, multiple),
+                (outcome(requeue), SettleVerb::Nack),
+                id,
+                out,
+            ),
+            Method::BasicReject { delivery_tag, requeue } => self.settle_tag(
+                connection,
+                (delivery_tag, false),
+                (outcome(requeue), SettleVerb::Reject),
+                id,
+                out,
+            ),
             Method::BasicRecover { requeue: false } | Method::BasicRecoverAsync { requeue: false } => {
                 Err(Failure::not_implemented(id, "requeue=false"))
             }
@@ -65,7 +77,7 @@ impl Channel {
         &mut self,
         connection: &mut ConnectionState,
         (tag, multiple): (u64, bool),
-        (outcome, verb): (Outcome, Word),
+        (outcome, verb): (Outcome, SettleVerb),
         method: MethodId,
         out: &mut Outbound,
     ) -> Result<(), Failure> {

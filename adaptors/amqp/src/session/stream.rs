@@ -5,7 +5,7 @@
 
 use framegate_adaptor_api::{Egress, Outbound, Subscribed, span_ms};
 use framegate_broker::{
-    BrokerError, ConsumerId, Define, FeedEvent, Happening, Kind, Name, Offset, Query, Reply, Request,
+    BrokerError, ConnectionEvent, ConsumerId, Define, FeedEvent, Kind, Name, Offset, Query, Reply, Request,
     RequestId, Seq, Subscribe, TopicSpec, feed,
 };
 
@@ -281,7 +281,7 @@ impl Channel {
         };
         if self.put_message(connection, &deliver, message, connection.format(queue_headers), out).is_err() {
             // The event stays in the stream for other consumers.
-            connection.report(self.number, Happening::EventSkipped { topic: event.topic.clone() }, out);
+            connection.report(self.number, ConnectionEvent::EventSkipped { topic: event.topic.clone() }, out);
             return true;
         }
         self.unacked.push(consumer, Seq(offset.unwrap_or(Offset(0)).0));

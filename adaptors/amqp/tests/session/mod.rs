@@ -8,9 +8,9 @@ use framegate_adaptor_api::testing::{SessionScript, session_context};
 use framegate_adaptor_api::{Serve, Subscribed, protocols};
 use framegate_amqp as _;
 use framegate_broker::{
-    BrokerError, Consume, Credit, Cursor, Define, Delivery, Effect, Envelope, FeedEvent, FeedItem, Happening,
-    Keys, Name, Offset, Origin, Outcome, Position, Query, QueueInfo, Reply, Request, RequestId, Seq, TopicId,
-    TopicInfo, Word,
+    BrokerError, ConnectionEvent, Consume, Credit, Cursor, Define, Delivery, Effect, Envelope, FeedEvent,
+    FeedItem, Keys, Name, Offset, Origin, Outcome, Position, Query, QueueInfo, Reply, Request, RequestId,
+    Seq, SettleVerb, TopicId, TopicInfo,
 };
 use framegate_frame::{Frame, FrameKind, Limits};
 
@@ -236,7 +236,7 @@ fn channel_events_and_settle_verbs_are_reported() {
     let mut script = opened();
     let opening = script.take_requests().into_iter().map(|(_, request)| request);
     let reported = |request| if let Request::Report(event) = request { Some(event) } else { None };
-    assert_eq!(opening.filter_map(reported).collect::<Vec<_>>(), [Happening::ChannelOpened(1)]);
+    assert_eq!(opening.filter_map(reported).collect::<Vec<_>>(), [ConnectionEvent::ChannelOpened(1)]);
     script.feed(&consume("t"));
     for seq in 1..=3 {
         script.effect(delivery(1, seq));
@@ -257,12 +257,15 @@ fn channel_events_and_settle_verbs_are_reported() {
     assert_eq!(
         requests.iter().filter_map(settlement).collect::<Vec<_>>(),
         [
-            (Word::Nack, Outcome::Reject, Some(1)),
-            (Word::Reject, Outcome::Reject, Some(1)),
-            (Word::Reject, requeued, Some(1))
+            (SettleVerb::Nack, Outcome::Reject, Some(1)),
+            (SettleVerb::Reject, Outcome::Reject, Some(1)),
+            (SettleVerb::Reject, requeued, Some(1))
         ]
     );
-    assert!(matches!(requests.last(), Some(Request::Report(Happening::ChannelClosed(1)))), "{requests:?}");
+    assert!(
+        matches!(requests.last(), Some(Request::Report(ConnectionEvent::ChannelClosed(1)))),
+        "{requests:?}"
+    );
 }
 
 #[test]

@@ -557,7 +557,7 @@ where
             self.feeds.resume(consumer);
         }
         for (consumer, slow) in self.out.slow.drain(..) {
-            self.feeds.when_slow(consumer, slow);
+            self.feeds.set_slow_consumer_policy(consumer, slow);
         }
         if std::mem::take(&mut self.out.tick) {
             self.tick_at = Some(now);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use framegate_broker::{BrokerError, ConsumerId, FeedItem, Name, Principal, Slow, Subscribe};
+use framegate_broker::{BrokerError, ConsumerId, FeedItem, Name, Principal, SlowConsumerPolicy, Subscribe};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -99,9 +99,9 @@ impl<F: Feed + 'static> Feeds<F> {
     }
 
     /// Sets the slow-consumer policy of a subscription.
-    pub(super) fn when_slow(&mut self, consumer: ConsumerId, slow: Slow) {
+    pub(super) fn set_slow_consumer_policy(&mut self, consumer: ConsumerId, slow: SlowConsumerPolicy) {
         if let Some(active) = self.active.iter_mut().find(|entry| entry.consumer == consumer) {
-            active.feed.when_slow(slow);
+            active.feed.set_slow_consumer_policy(slow);
         }
     }
 

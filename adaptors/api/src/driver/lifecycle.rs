@@ -2,7 +2,7 @@
 
 use std::io;
 
-use framegate_broker::{BrokerError, Happening};
+use framegate_broker::{BrokerError, ConnectionEvent};
 use tokio::time::Instant;
 
 use crate::session::outbound::Close;
@@ -63,17 +63,21 @@ pub(super) enum CloseReason {
 
 impl CloseReason {
     /// Returns the event to report to the broker.
-    pub(super) fn to_event(&self) -> Happening {
+    pub(super) fn to_event(&self) -> ConnectionEvent {
         match self {
-            Self::Session => Happening::Closing("closed by the session".to_owned()),
-            Self::Peer => Happening::Closing("closed by the peer".to_owned()),
-            Self::Broker(error) => Happening::Closing(error.to_string()),
-            Self::Failed(error) => Happening::Failed(error.to_string()),
-            Self::ProtocolError(reason) => Happening::Failed(reason.clone()),
-            Self::Unfinished { .. } => Happening::Failed("an incomplete message stalled for 60 s".to_owned()),
-            Self::SlowConsumer { .. } => Happening::Failed("the client read nothing for 30 s".to_owned()),
+            Self::Session => ConnectionEvent::Closing("closed by the session".to_owned()),
+            Self::Peer => ConnectionEvent::Closing("closed by the peer".to_owned()),
+            Self::Broker(error) => ConnectionEvent::Closing(error.to_string()),
+            Self::Failed(error) => ConnectionEvent::Failed(error.to_string()),
+            Self::ProtocolError(reason) => ConnectionEvent::Failed(reason.clone()),
+            Self::Unfinished { .. } => {
+                ConnectionEvent::Failed("an incomplete message stalled for 60 s".to_owned())
+            }
+            Self::SlowConsumer { .. } => {
+                ConnectionEvent::Failed("the client read nothing for 30 s".to_owned())
+            }
             Self::RequestBeforeLogin => {
-                Happening::Failed("its session used the broker before login".to_owned())
+                ConnectionEvent::Failed("its session used the broker before login".to_owned())
             }
         }
     }

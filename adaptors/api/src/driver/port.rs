@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use framegate_broker::{
-    Broker, BrokerError, Connection, ConnectionId, Cursor, Effect, FeedItem, Happening, Name, Principal,
-    Request, RequestId, Slow, Subscribe, Subscription,
+    Broker, BrokerError, Connection, ConnectionEvent, ConnectionId, Cursor, Effect, FeedItem, Name,
+    Principal, Request, RequestId, SlowConsumerPolicy, Subscribe, Subscription,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -44,7 +44,7 @@ pub(super) trait BrokerConnection: Send {
     fn submit(&self, batch: Vec<(RequestId, Request)>) -> BoxFuture<'static, Result<(), BrokerError>>;
     fn written(&self, bytes: usize);
     /// Reports why the connection is closing.
-    fn report(&self, _event: Happening) {}
+    fn report(&self, _event: ConnectionEvent) {}
 }
 
 /// A topic subscription, cancelled on drop.
@@ -52,7 +52,7 @@ pub(super) trait Feed: Send {
     fn poll_next(&mut self, cx: &mut Context<'_>, into: &mut Vec<FeedItem>, max: usize) -> Poll<bool>;
     fn cursor(&self) -> Cursor;
     fn exact(&self) -> bool;
-    fn when_slow(&mut self, _slow: Slow) {}
+    fn set_slow_consumer_policy(&mut self, _slow: SlowConsumerPolicy) {}
 }
 
 /// The real broker.
@@ -108,7 +108,7 @@ impl BrokerConnection for Connection {
         Connection::written(self, bytes);
     }
 
-    fn report(&self, event: Happening) {
+    fn report(&self, event: ConnectionEvent) {
         Connection::report(self, event);
     }
 }
@@ -126,7 +126,7 @@ impl Feed for Subscription {
         self.resumed_exactly()
     }
 
-    fn when_slow(&mut self, slow: Slow) {
-        Subscription::when_slow(self, slow);
+    fn set_slow_consumer_policy(&mut self, slow: SlowConsumerPolicy) {
+        Subscription::set_slow_consumer_policy(self, slow);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
 use framegate_broker::{
-    BrokerError, ConnectionId, Delivery, Effect, Happening, JobInfo, JobReply, Name, Principal, Reply,
+    BrokerError, ConnectionEvent, ConnectionId, Delivery, Effect, JobInfo, JobReply, Name, Principal, Reply,
     Request, RequestId,
 };
 use futures_util::FutureExt as _;
@@ -200,7 +200,7 @@ impl<P: Port> Uplink<P> {
     }
 
     /// Reports why the connection is closing.
-    pub(super) fn report(&self, event: Happening) {
+    pub(super) fn report(&self, event: ConnectionEvent) {
         if let Some(current) = &self.current {
             current.connection.report(event);
         }

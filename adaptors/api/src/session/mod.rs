@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use framegate_broker::{
-    BrokerError, ConnectionId, ConsumerId, Effect, FeedItem, Happening, HeaderTable, Name, Principal,
+    BrokerError, ConnectionEvent, ConnectionId, ConsumerId, Effect, FeedItem, HeaderTable, Name, Principal,
     Request, RequestId,
 };
 
@@ -323,7 +323,7 @@ pub trait Session: Send {
     /// Called after each successful login.
     ///
     /// Implement this if an auto-ack consumer may be unable to carry a message. The broker then leases
-    /// larger messages instead of removing them; see [`Happening::SafeDeliverySize`].
+    /// larger messages instead of removing them; see [`ConnectionEvent::SafeDeliverySize`].
     fn safe_delivery_size(&self) -> Option<(usize, usize)> {
         None
     }
@@ -341,7 +341,7 @@ pub(crate) fn finish_login(
         // Reports have no reply, so the id cannot collide with the session's.
         out.request(
             RequestId(0),
-            Request::Report(Happening::SafeDeliverySize { data_bytes, attribute_bytes }),
+            Request::Report(ConnectionEvent::SafeDeliverySize { data_bytes, attribute_bytes }),
         );
     }
     session.logged_in(result, out)

@@ -1,7 +1,7 @@
 //! Collects a session's output and the actions that it requests from the driver.
 
 use bytes::{Bytes, BytesMut};
-use framegate_broker::{ConsumerId, Request, RequestId, Slow, Subscribe};
+use framegate_broker::{ConsumerId, Request, RequestId, SlowConsumerPolicy, Subscribe};
 
 use crate::session::Login;
 
@@ -52,7 +52,7 @@ pub struct Outbound {
     /// Subscriptions to resume after [`Session::feed`](crate::Session::feed) paused them.
     pub resume_feed: Vec<ConsumerId>,
     /// Slow-consumer policies to apply. By default a subscription receives every event, however late.
-    pub slow: Vec<(ConsumerId, Slow)>,
+    pub slow: Vec<(ConsumerId, SlowConsumerPolicy)>,
     /// Requests an immediate `tick`, because the session has a new deadline.
     pub tick: bool,
     /// Close after writing.

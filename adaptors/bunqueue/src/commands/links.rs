@@ -1,7 +1,7 @@
 //! The reserved keys in job data from which clients read a job's parent and children.
 
 use bytes::{BufMut as _, BytesMut};
-use framegate_broker::JobTies;
+use framegate_broker::JobDependencies;
 
 use crate::codec::{Item, Map, MapWriter, Raw, put_texts};
 use crate::commands::CommandError;
@@ -30,7 +30,7 @@ fn map_of(data: &[u8]) -> Option<Map<'_>> {
 }
 
 /// Rewrites `data` with the job's current parent and children. Returns `None` if `data` is not a map.
-pub(crate) fn with_dependencies(data: &[u8], dependencies: &JobTies) -> Option<Vec<u8>> {
+pub(crate) fn with_dependencies(data: &[u8], dependencies: &JobDependencies) -> Option<Vec<u8>> {
     let map = map_of(data)?;
     let mut buffer = BytesMut::with_capacity(data.len() + 128);
     let mut writer = MapWriter::begin(&mut buffer);
@@ -104,14 +104,14 @@ mod tests {
     #[test]
     fn changed_dependencies_replace_the_reserved_keys() {
         let old = data(&[("__parentId", "pending"), ("n", "1")]);
-        let dependencies = JobTies {
+        let dependencies = JobDependencies {
             parent: Some("p".into()),
             parent_queue: Some(framegate_broker::Name::from_static("q")),
-            ..JobTies::default()
+            ..JobDependencies::default()
         };
         let expected = data(&[("n", "1"), ("__parentId", "p"), ("__parentQueue", "q")]);
         assert_eq!(with_dependencies(&old, &dependencies), Some(expected));
-        assert_eq!(with_dependencies(&old, &JobTies::default()), Some(data(&[("n", "1")])));
+        assert_eq!(with_dependencies(&old, &JobDependencies::default()), Some(data(&[("n", "1")])));
         assert_eq!(with_dependencies(b"\x01", &dependencies), None);
     }
 

@@ -1,6 +1,6 @@
 //! Decides which users receive a dashboard event.
 
-use framegate_broker::{Access, JobFigures, Kind, Name, Principal};
+use framegate_broker::{Access, JobStats, Kind, Name, Principal};
 
 use crate::webhook::Webhook;
 
@@ -14,7 +14,7 @@ pub(crate) enum Audience {
     /// The users who manage the webhook. Its URL can be a secret.
     Webhook(Box<Webhook>),
     /// Every user, each with these statistics reduced to the queues that the user can read.
-    Statistics(Box<JobFigures>),
+    Statistics(Box<JobStats>),
 }
 
 impl Audience {
@@ -31,7 +31,7 @@ impl Audience {
 }
 
 /// Copies the statistics of the queues that the user can read.
-pub(super) fn readable_stats(all: &JobFigures, principal: &Principal, vhost: &Name) -> JobFigures {
+pub(super) fn readable_stats(all: &JobStats, principal: &Principal, vhost: &Name) -> JobStats {
     let may_read = |queue: &Name| principal.check(Access::Read, Kind::Queue, queue, vhost).is_ok();
     let mut stats = all.clone();
     stats.queues.retain(|queue| may_read(&queue.name));

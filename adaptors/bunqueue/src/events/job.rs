@@ -1,7 +1,7 @@
 //! Converts the broker's job events to dashboard events.
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{JobAside, JobDue, JobEvent, JobEventKind, Name};
+use framegate_broker::{JobEvent, JobEventKind, JobNotification, Name, ScheduleOutcome};
 use serde_json::{Map, Value, json};
 
 use super::event::DashboardEvent;
@@ -80,32 +80,32 @@ pub(super) fn dashboard_events(codec: &JobCodec, event: &JobEvent) -> Vec<Dashbo
     }
 }
 
-fn notification_event(queue: &str, id: &str, notification: &JobAside) -> (&'static str, Value) {
+fn notification_event(queue: &str, id: &str, notification: &JobNotification) -> (&'static str, Value) {
     match notification {
-        JobAside::Dead(cause) => {
+        JobNotification::Dead(cause) => {
             ("dlq:added", json!({"queue": queue, "jobId": id, "reason": reason(*cause)}))
         }
-        JobAside::ChildDied(parent, error) => {
+        JobNotification::ChildDied(parent, error) => {
             let error = error.as_deref().unwrap_or("Child job failed");
             (
                 "flow:failed",
                 json!({"parentJobId": &**parent, "failedChildId": id, "queue": queue, "error": error}),
             )
         }
-        JobAside::ChildrenDone(count) => {
+        JobNotification::ChildrenDone(count) => {
             ("flow:completed", json!({"parentJobId": id, "queue": queue, "childrenCount": count}))
         }
-        JobAside::Expired(ttl_ms, age_ms) => {
+        JobNotification::Expired(ttl_ms, age_ms) => {
             ("job:expired", json!({"queue": queue, "jobId": id, "ttl": ttl_ms, "age": age_ms}))
         }
-        JobAside::LockOver => ("job:lock-expired", json!({"jobId": id, "queue": queue})),
-        JobAside::Revived => ("dlq:auto-retried", json!({"queue": queue, "count": 1})),
-        JobAside::Due(name, due) => match due {
-            JobDue::Made => ("cron:fired", json!({"name": &**name, "queue": queue})),
-            JobDue::Unserved => {
+        JobNotification::LockOver => ("job:lock-expired", json!({"jobId": id, "queue": queue})),
+        JobNotification::Revived => ("dlq:auto-retried", json!({"queue": queue, "count": 1})),
+        JobNotification::Due(name, due) => match due {
+            ScheduleOutcome::Made => ("cron:fired", json!({"name": &**name, "queue": queue})),
+            ScheduleOutcome::Unserved => {
                 ("cron:skipped", json!({"name": &**name, "queue": queue, "reason": "no-worker"}))
             }
-            JobDue::Refused(error) => {
+            ScheduleOutcome::Refused(error) => {
                 ("cron:missed", json!({"name": &**name, "queue": queue, "error": error}))
             }
         },
@@ -122,7 +122,7 @@ fn tcp_json(codec: &JobCodec, event: &JobEvent) -> Option<String> {
 /// Returns the event's queue if its counts may have changed.
 pub(super) fn changed(event: &JobEvent) -> Option<&Name> {
     match event.kind {
-        JobEventKind::Aside(JobAside::Expired(..) | JobAside::Revived) => Some(&event.queue),
+        JobEventKind::Aside(JobNotification::Expired(..) | JobNotification::Revived) => Some(&event.queue),
         JobEventKind::Aside(_) => None,
         _ => Some(&event.queue),
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use framegate_broker::{JobCounts, JobFigures, Name};
+use framegate_broker::{JobCounts, JobStats, Name};
 use serde_json::{Value, json};
 
 use crate::handlers::{JobSums, collections, hundredths, is_active};
@@ -10,7 +10,7 @@ use crate::limits::QUEUE_IDLE_MS;
 use crate::metrics::Process;
 
 /// `stats:snapshot`.
-pub(super) fn snapshot(stats: &JobFigures, now_ms: u64) -> Value {
+pub(super) fn snapshot(stats: &JobStats, now_ms: u64) -> Value {
     let (sums, totals, rates) = (JobSums::new(stats), stats.totals, stats.per_second);
     let by_queue = stats.queues.iter().map(|queue| {
         let counts = queue.counts;
@@ -33,7 +33,7 @@ pub(super) fn snapshot(stats: &JobFigures, now_ms: u64) -> Value {
 }
 
 /// `health:status`.
-pub(super) fn health(stats: &JobFigures, subscribers: usize) -> Value {
+pub(super) fn health(stats: &JobStats, subscribers: usize) -> Value {
     let resident_mb = Process::now().resident_bytes / 1_048_576;
     json!({
         "ok": stats.full_since_ms.is_none(),
@@ -44,7 +44,7 @@ pub(super) fn health(stats: &JobFigures, subscribers: usize) -> Value {
 }
 
 /// `storage:status`.
-pub(super) fn storage(stats: &JobFigures) -> Value {
+pub(super) fn storage(stats: &JobStats) -> Value {
     let sizes = collections(stats, &JobSums::new(stats));
     let sizes: Value = sizes.into_iter().map(|(name, count)| (name.to_owned(), Value::from(count))).collect();
     json!({"collections": sizes, "diskFull": stats.full_since_ms.is_some()})
@@ -65,7 +65,7 @@ pub(super) struct IdleTracker(HashMap<Name, u64>);
 
 impl IdleTracker {
     /// Returns a `queue:idle` payload for each queue that reached the threshold, and restarts its timer.
-    pub(super) fn update(&mut self, stats: &JobFigures, now_ms: u64) -> Vec<Value> {
+    pub(super) fn update(&mut self, stats: &JobStats, now_ms: u64) -> Vec<Value> {
         let is_idle = |counts: JobCounts| counts.waiting + counts.prioritized + counts.active == 0;
         let idle: Vec<&Name> =
             stats.queues.iter().filter(|queue| is_idle(queue.counts)).map(|queue| &queue.name).collect();
@@ -85,7 +85,7 @@ impl IdleTracker {
 
 #[cfg(test)]
 mod tests {
-    use framegate_broker::JobQueueFigures;
+    use framegate_broker::JobQueueStats;
 
     use super::*;
 
@@ -93,8 +93,8 @@ mod tests {
     fn queue_is_reported_after_the_idle_threshold() {
         let stats = |waiting| {
             let counts = JobCounts { waiting, ..JobCounts::default() };
-            let queue = JobQueueFigures { name: Name::from_static("q"), counts, pushed: 0, ended: [0; 2] };
-            JobFigures { queues: vec![queue], ..JobFigures::default() }
+            let queue = JobQueueStats { name: Name::from_static("q"), counts, pushed: 0, ended: [0; 2] };
+            JobStats { queues: vec![queue], ..JobStats::default() }
         };
         let mut idle = IdleTracker::default();
         let none: [Value; 0] = [];

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
-    JobAck, JobChoice, JobExtend, JobFail, JobGroup, JobId, JobInfo, JobPull, JobRequest, JobSource, Token,
+    JobAck, JobExtend, JobFail, JobGroup, JobId, JobInfo, JobPull, JobRequest, JobSelector, JobSource, Token,
 };
 use uuid::Uuid;
 
@@ -226,8 +226,8 @@ pub(super) fn fits_packet(bytes: usize) -> bool {
     bytes < PAYLOAD_BYTES_MAX - REPLY_RESERVE_BYTES
 }
 
-fn choice(group: &GroupLimits<'_>) -> JobChoice {
-    JobChoice {
+fn choice(group: &GroupLimits<'_>) -> JobSelector {
+    JobSelector {
         from: match group.affinity {
             Affinity::Any => JobSource::Any,
             Affinity::Ungrouped => JobSource::NoGroup,

@@ -1,7 +1,7 @@
 //! Commands that change a queue or one job.
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{DeadFilter, JobChange, JobInfo, JobRequest, JobState, JobWatch, Name};
+use framegate_broker::{DlqFilter, JobChange, JobInfo, JobRequest, JobState, JobWatch, Name};
 
 use super::consume::{id, optional_token};
 use super::query::dlq_filter;
@@ -48,7 +48,7 @@ pub(super) fn control_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError>
                 options.lenient_int("limit").filter(|max| *max > 0).and_then(|max| u32::try_from(max).ok());
             let max = number("count").or(max).unwrap_or(u32::MAX);
             let (filter, max) =
-                dlq_filter(&options).map_or((DeadFilter::default(), 0), |filter| (filter, max));
+                dlq_filter(&options).map_or((DlqFilter::default(), 0), |filter| (filter, max));
             JobRequest::RetryDead { queue, id: job("jobId")?, filter, max }
         }
         Op::RetryCompleted => JobRequest::RetryCompleted {

@@ -2,8 +2,8 @@
 
 use framegate_adaptor_api::{Outbound, now_ms};
 use framegate_broker::{
-    DeadFilter, DeadList, JobCounts, JobFigures, JobInfo, JobList, JobQueueFigures, JobReply, JobRequest,
-    JobState, Name,
+    DlqFilter, DlqList, JobCounts, JobInfo, JobList, JobQueueStats, JobReply, JobRequest, JobState, JobStats,
+    Name,
 };
 
 use super::stats::{JobSums, hundredths, put_storage, put_totals};
@@ -30,7 +30,7 @@ pub(super) struct Page {
     queue: Name,
     /// The length of each job list, or `None` if the client did not request lists.
     jobs_max: Option<u32>,
-    queue_stats: Option<JobQueueFigures>,
+    queue_stats: Option<JobQueueStats>,
     priorities: Vec<(i32, u64)>,
     /// The first DLQ entries, once they have been fetched.
     dead: Option<Vec<JobInfo>>,
@@ -82,8 +82,8 @@ pub(super) fn continue_page(
         }
         JobReply::Priorities(counts) => {
             page.priorities = counts;
-            let (filter, offset) = (DeadFilter::default(), 0);
-            Some(JobRequest::Dead(DeadList { queue, filter, offset, max: DASHBOARD_DLQ_MAX }))
+            let (filter, offset) = (DlqFilter::default(), 0);
+            Some(JobRequest::Dead(DlqList { queue, filter, offset, max: DASHBOARD_DLQ_MAX }))
         }
         JobReply::Jobs(jobs) if page.dead.is_none() => {
             page.dead = Some(jobs);
@@ -105,7 +105,7 @@ pub(super) fn overview(
     metrics: &Metrics,
     req_id: &ReqId,
     pending: &Pending,
-    job_stats: &JobFigures,
+    job_stats: &JobStats,
     sums: &JobSums,
     out: &mut Outbound,
 ) {
@@ -119,7 +119,7 @@ pub(super) fn overview(
     });
 }
 
-fn put_queues(map: &mut MapWriter<'_>, job_stats: &JobFigures) {
+fn put_queues(map: &mut MapWriter<'_>, job_stats: &JobStats) {
     let buffer = map.name("queues");
     put_list_head(buffer, job_stats.queues.len());
     for queue in &job_stats.queues {
@@ -136,7 +136,7 @@ fn put_queues(map: &mut MapWriter<'_>, job_stats: &JobFigures) {
     }
 }
 
-fn put_overview(metrics: &Metrics, map: &mut MapWriter<'_>, job_stats: &JobFigures, sums: &JobSums) {
+fn put_overview(metrics: &Metrics, map: &mut MapWriter<'_>, job_stats: &JobStats, sums: &JobSums) {
     let mut stats = map.map("stats");
     stats.int("waiting", to_i64(sums.waiting));
     stats.int("active", to_i64(sums.active));
@@ -191,7 +191,7 @@ fn put_latency(metrics: &Metrics, map: &mut MapWriter<'_>) {
 }
 
 /// Returns the sizes of bunqueue's in-memory collections. Those without an equivalent are 0.
-pub(crate) fn collections(job_stats: &JobFigures, sums: &JobSums) -> [(&'static str, u64); 15] {
+pub(crate) fn collections(job_stats: &JobStats, sums: &JobSums) -> [(&'static str, u64); 15] {
     let queued = sums.waiting + sums.prioritized;
     [
         ("jobIndex", queued + sums.delayed + sums.active + sums.completed + sums.dead),
@@ -212,13 +212,13 @@ pub(crate) fn collections(job_stats: &JobFigures, sums: &JobSums) -> [(&'static 
     ]
 }
 
-fn put_collections(map: &mut MapWriter<'_>, job_stats: &JobFigures, sums: &JobSums) {
+fn put_collections(map: &mut MapWriter<'_>, job_stats: &JobStats, sums: &JobSums) {
     let mut map = map.map("collections");
     collections(job_stats, sums).into_iter().for_each(|(name, count)| map.int(name, to_i64(count)));
     map.end();
 }
 
-fn put_workers(map: &mut MapWriter<'_>, job_stats: &JobFigures) {
+fn put_workers(map: &mut MapWriter<'_>, job_stats: &JobStats) {
     let now_ms = now_ms();
     let active = job_stats.workers.iter().filter(|worker| is_active(worker, now_ms)).count();
     let mut workers = map.map("workers");

@@ -1,7 +1,7 @@
 //! Commands for a queue's stall detection and DLQ settings.
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{JobCare, JobCareChange, JobRequest};
+use framegate_broker::{JobQueuePolicy, JobQueuePolicyChange, JobRequest};
 
 use super::{Call, Pending};
 use crate::codec::{Item, Raw};
@@ -24,7 +24,7 @@ pub(super) fn configure(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-pub(super) fn reply_policy(req_id: &ReqId, pending: &Pending, policy: &JobCare, out: &mut Outbound) {
+pub(super) fn reply_policy(req_id: &ReqId, pending: &Pending, policy: &JobQueuePolicy, out: &mut Outbound) {
     put_ok(req_id, out, |map| {
         let mut map = map.map("config");
         if pending.op == Op::GetStallConfig {
@@ -71,25 +71,25 @@ fn flag(config: &Fields<'_>, name: &str) -> Result<Option<bool>, CommandError> {
 }
 
 /// Parses the `config` of SetStallConfig.
-pub(crate) fn parse_stall_config(config: &Fields<'_>) -> Result<JobCareChange, CommandError> {
-    Ok(JobCareChange {
+pub(crate) fn parse_stall_config(config: &Fields<'_>) -> Result<JobQueuePolicyChange, CommandError> {
+    Ok(JobQueuePolicyChange {
         watches_silence: flag(config, "enabled")?,
         silence_ms: number(config, "stallInterval")?,
         grace_ms: number(config, "gracePeriod")?,
         stalls_max: count(config, "maxStalls")?,
-        ..JobCareChange::default()
+        ..JobQueuePolicyChange::default()
     })
 }
 
 /// Parses the `config` of SetDlqConfig.
-pub(crate) fn parse_dlq_config(config: &Fields<'_>) -> Result<JobCareChange, CommandError> {
+pub(crate) fn parse_dlq_config(config: &Fields<'_>) -> Result<JobQueuePolicyChange, CommandError> {
     let is_unlimited = config.raw("maxAge").map(Raw::item) == Some(Item::Nil);
-    Ok(JobCareChange {
+    Ok(JobQueuePolicyChange {
         revives: flag(config, "autoRetry")?,
         revive_ms: number(config, "autoRetryInterval")?,
         revivals_max: count(config, "maxAutoRetries")?,
         dead_ms: if is_unlimited { Some(None) } else { number(config, "maxAge")?.map(Some) },
         dead_max: count(config, "maxEntries")?,
-        ..JobCareChange::default()
+        ..JobQueuePolicyChange::default()
     })
 }

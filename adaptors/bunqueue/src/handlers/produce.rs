@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
-    ChildDeath, JobBackoff, JobGrowth, JobId, JobRequest, JobTerms, JobUnique, Name, NewGroup, NewJob,
-    NewTies,
+    BackoffStrategy, ChildFailurePolicy, JobBackoff, JobId, JobOptions, JobRequest, JobUnique, Name,
+    NewDependencies, NewGroup, NewJob,
 };
 
 use super::schedules::describe_pattern_error;
@@ -74,7 +74,7 @@ pub(crate) fn new_job(
         return Err("A job cannot be its own parent".into());
     }
     let ids = |ids: &[&str]| ids.iter().map(|id| Arc::from(*id)).collect();
-    let ties = NewTies {
+    let ties = NewDependencies {
         parent: job.parent_id.map(Arc::from),
         parent_queue: parent_queue.map(Name::declared).transpose().map_err(|error| error.to_string())?,
         on_death: on_death(job.on_child_failure),
@@ -87,9 +87,9 @@ pub(crate) fn new_job(
     let frame =
         codec.frame(&job.name, &job.data, fields, job.is_legacy).map_err(|error| error.to_string())?;
     let growth = match job.backoff.kind {
-        None => JobGrowth::Plain,
-        Some(BackoffKind::Fixed) => JobGrowth::Fixed,
-        Some(BackoffKind::Exponential) => JobGrowth::Exponential,
+        None => BackoffStrategy::Plain,
+        Some(BackoffKind::Fixed) => BackoffStrategy::Fixed,
+        Some(BackoffKind::Exponential) => BackoffStrategy::Exponential,
     };
     let unique = job.unique.as_ref().map(|unique| JobUnique {
         key: Arc::from(&*unique.key),
@@ -98,7 +98,7 @@ pub(crate) fn new_job(
         extend: unique.extend,
         replace: unique.replace,
     });
-    let terms = JobTerms {
+    let terms = JobOptions {
         priority: job.priority,
         newest_first: job.lifo,
         max_attempts: job.max_attempts,
@@ -118,12 +118,12 @@ pub(crate) fn new_job(
 }
 
 /// Selects how a job's failure affects its parent. The strictest policy wins.
-fn on_death(policies: Policies) -> ChildDeath {
+fn on_death(policies: Policies) -> ChildFailurePolicy {
     match policies {
-        Policies { fail_parent: true, .. } => ChildDeath::FailsParent,
-        Policies { continue_parent: true, .. } => ChildDeath::FreesParent,
-        Policies { ignore_dependency: true, .. } => ChildDeath::Excused,
-        Policies { remove_dependency: true, .. } => ChildDeath::Forgotten,
-        Policies { .. } => ChildDeath::Unheard,
+        Policies { fail_parent: true, .. } => ChildFailurePolicy::FailsParent,
+        Policies { continue_parent: true, .. } => ChildFailurePolicy::FreesParent,
+        Policies { ignore_dependency: true, .. } => ChildFailurePolicy::Excused,
+        Policies { remove_dependency: true, .. } => ChildFailurePolicy::Forgotten,
+        Policies { .. } => ChildFailurePolicy::Unheard,
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Write as _};
 
 use framegate_adaptor_api::now_ms;
-use framegate_broker::{JobCounts, JobFigures};
+use framegate_broker::{JobCounts, JobStats};
 
 use super::hello::VERSION;
 use super::is_active;
@@ -62,7 +62,7 @@ impl Exposition {
 }
 
 /// Renders all metrics.
-pub(crate) fn text(metrics: &Metrics, stats: &JobFigures, sums: &JobSums) -> String {
+pub(crate) fn text(metrics: &Metrics, stats: &JobStats, sums: &JobSums) -> String {
     let mut page = Exposition::default();
     for (suffix, help, count) in [
         ("waiting", "Number of jobs waiting in queue", sums.waiting),
@@ -140,7 +140,7 @@ pub(crate) fn text(metrics: &Metrics, stats: &JobFigures, sums: &JobSums) -> Str
     page.0
 }
 
-fn workers(page: &mut Exposition, stats: &JobFigures) {
+fn workers(page: &mut Exposition, stats: &JobStats) {
     let workers = &stats.workers;
     let now_ms = now_ms();
     let active = || workers.iter().filter(|worker| is_active(worker, now_ms));
@@ -159,7 +159,7 @@ fn workers(page: &mut Exposition, stats: &JobFigures) {
 }
 
 /// Writes the per-queue series and returns the number of queues included.
-fn by_queue(page: &mut Exposition, stats: &JobFigures) -> usize {
+fn by_queue(page: &mut Exposition, stats: &JobStats) -> usize {
     let exported = stats.queues.iter().take(PROMETHEUS_QUEUES_MAX);
     type Count = fn(&JobCounts) -> u64;
     let states: [(&str, &str, Count); 5] = [

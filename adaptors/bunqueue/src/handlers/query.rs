@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
-    DeadFilter, DeadList, Job, JobCounts, JobInfo, JobList, JobReason, JobRequest, JobState, Name,
+    DlqFilter, DlqList, Job, JobCounts, JobInfo, JobList, JobReason, JobRequest, JobState, Name,
 };
 
 use super::consume::{fits_packet, id};
@@ -148,9 +148,8 @@ pub(super) fn query_queue(call: &mut Call<'_, '_>) -> Result<(), CommandError> {
                 .chain(limit)
                 .min()
                 .map_or(LIST_JOBS_MAX, |max| u32::try_from(max).unwrap_or(u32::MAX));
-            let (filter, max) =
-                dlq_filter(&filter).map_or((DeadFilter::default(), 0), |filter| (filter, max));
-            JobRequest::Dead(DeadList { queue, filter, offset: number("offset", 0), max })
+            let (filter, max) = dlq_filter(&filter).map_or((DlqFilter::default(), 0), |filter| (filter, max));
+            JobRequest::Dead(DlqList { queue, filter, offset: number("offset", 0), max })
         }
         Op::GetDlqStats => JobRequest::DeadFigures(queue),
         Op::GetCountsPerPriority => JobRequest::Priorities(queue),
@@ -272,7 +271,7 @@ fn states<'a>(fields: &Fields<'a>) -> Result<Option<(Vec<JobState>, bool)>, Comm
 }
 
 /// Parses a DLQ filter. Returns `None` if it names a reason that never occurs and so matches nothing.
-pub(super) fn dlq_filter(filter: &Fields<'_>) -> Option<DeadFilter> {
+pub(super) fn dlq_filter(filter: &Fields<'_>) -> Option<DlqFilter> {
     const REASONS: [JobReason; 5] = [
         JobReason::Explicit,
         JobReason::Attempts,
@@ -283,7 +282,7 @@ pub(super) fn dlq_filter(filter: &Fields<'_>) -> Option<DeadFilter> {
     let requested = filter.text("reason").filter(|requested| !requested.is_empty());
     let matched = requested.map(|requested| REASONS.into_iter().find(|known| reason(*known) == requested));
     let time = |name| filter.lenient_int(name).filter(|ms| *ms > 0).map(i64::unsigned_abs);
-    Some(DeadFilter {
+    Some(DlqFilter {
         reason: match matched {
             Some(None) => return None,
             matched => matched.flatten(),

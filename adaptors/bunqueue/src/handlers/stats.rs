@@ -1,7 +1,7 @@
 //! Statistics and maintenance commands, such as Stats, Metrics and TrimEvents.
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{DeadFigures, JobFigures, JobHistory, JobReason, JobRequest};
+use framegate_broker::{DlqStats, JobHistory, JobReason, JobRequest, JobStats};
 
 use super::{Call, Pending, ReplyContext, dashboard, prometheus};
 use crate::codec::{Item, MapWriter, put_int, put_list_head};
@@ -28,7 +28,7 @@ pub(crate) struct JobSums {
 }
 
 impl JobSums {
-    pub(crate) fn new(job_stats: &JobFigures) -> Self {
+    pub(crate) fn new(job_stats: &JobStats) -> Self {
         let mut sums = Self::default();
         for counts in job_stats.queues.iter().map(|queue| queue.counts) {
             sums.waiting += counts.waiting;
@@ -102,7 +102,7 @@ pub(super) fn reply_stats(
     metrics: &Metrics,
     req_id: &ReqId,
     pending: &Pending,
-    job_stats: &JobFigures,
+    job_stats: &JobStats,
     out: &mut Outbound,
 ) {
     let sums = JobSums::new(job_stats);
@@ -161,7 +161,7 @@ pub(super) fn reply_history(req_id: &ReqId, pending: &Pending, history: &JobHist
     });
 }
 
-pub(super) fn reply_dlq_stats(req_id: &ReqId, pending: &Pending, dead: &DeadFigures, out: &mut Outbound) {
+pub(super) fn reply_dlq_stats(req_id: &ReqId, pending: &Pending, dead: &DlqStats, out: &mut Outbound) {
     let count = |entry: &(JobReason, u64), name: &str| if reason(entry.0) == name { entry.1 } else { 0 };
     put_data(req_id, out, |map| {
         let mut stats = map.map("stats");
@@ -184,7 +184,7 @@ pub(super) fn reply_dlq_stats(req_id: &ReqId, pending: &Pending, dead: &DeadFigu
     });
 }
 
-pub(super) fn put_totals(map: &mut MapWriter<'_>, job_stats: &JobFigures) {
+pub(super) fn put_totals(map: &mut MapWriter<'_>, job_stats: &JobStats) {
     let totals = job_stats.totals;
     map.int("totalPushed", to_i64(totals.pushed));
     map.int("totalPulled", to_i64(totals.pulled));
@@ -192,7 +192,7 @@ pub(super) fn put_totals(map: &mut MapWriter<'_>, job_stats: &JobFigures) {
     map.int("totalFailed", to_i64(totals.failed));
 }
 
-pub(super) fn put_storage(map: &mut MapWriter<'_>, job_stats: &JobFigures) {
+pub(super) fn put_storage(map: &mut MapWriter<'_>, job_stats: &JobStats) {
     map.bool("diskFull", job_stats.full_since_ms.is_some());
     map.text_or_nil("error", job_stats.full_since_ms.map(|_| "no space left on the disk"));
     map.int_or_nil("since", job_stats.full_since_ms.map(to_i64));

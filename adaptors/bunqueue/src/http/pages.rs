@@ -1,7 +1,7 @@
 //! Formats job statistics as the JSON responses of bunqueue's monitoring routes.
 
 use framegate_adaptor_api::now_ms;
-use framegate_broker::{JobFigures, JobQueueFigures};
+use framegate_broker::{JobQueueStats, JobStats};
 use serde_json::{Value, json};
 
 use crate::handlers::{JobSums, VERSION, collections, hundredths, is_active};
@@ -16,12 +16,12 @@ fn memory(names: &[&str]) -> Value {
 
 const MEMORY: [&str; 3] = ["heapUsed", "heapTotal", "rss"];
 
-fn sizes(stats: &JobFigures, sums: &JobSums) -> Value {
+fn sizes(stats: &JobStats, sums: &JobSums) -> Value {
     collections(stats, sums).into_iter().map(|(name, count)| (name.to_owned(), Value::from(count))).collect()
 }
 
 /// `GET /health`.
-pub(crate) fn health(metrics: &Metrics, stats: &JobFigures) -> Value {
+pub(crate) fn health(metrics: &Metrics, stats: &JobStats) -> Value {
     let sums = JobSums::new(stats);
     let ok = stats.full_since_ms.is_none();
     let mut page = json!({
@@ -45,21 +45,21 @@ pub(crate) fn health(metrics: &Metrics, stats: &JobFigures) -> Value {
 }
 
 /// `GET /ready`.
-pub(crate) fn ready(stats: &JobFigures) -> Value {
+pub(crate) fn ready(stats: &JobStats) -> Value {
     let ok = stats.full_since_ms.is_none();
     let mut page = json!({"ok": ok, "ready": ok});
     put_storage_error(&mut page, stats);
     page
 }
 
-fn put_storage_error(page: &mut Value, stats: &JobFigures) {
+fn put_storage_error(page: &mut Value, stats: &JobStats) {
     if let Some(since_ms) = stats.full_since_ms {
         page["storage"] = json!({"diskFull": true, "error": "no space left on the disk", "since": since_ms});
     }
 }
 
 /// `GET /stats`.
-pub(crate) fn stats(stats: &JobFigures) -> Value {
+pub(crate) fn stats(stats: &JobStats) -> Value {
     let (sums, totals, rates) = (JobSums::new(stats), stats.totals, stats.per_second);
     let due = stats.schedules.iter().filter(|schedule| schedule.next_ms <= now_ms()).count();
     json!({
@@ -80,7 +80,7 @@ pub(crate) fn stats(stats: &JobFigures) -> Value {
 }
 
 /// `GET /metrics`.
-pub(crate) fn metrics(stats: &JobFigures) -> Value {
+pub(crate) fn metrics(stats: &JobStats) -> Value {
     let totals = stats.totals;
     json!({"ok": true, "metrics": {
         "totalPushed": totals.pushed, "totalPulled": totals.pulled,
@@ -89,7 +89,7 @@ pub(crate) fn metrics(stats: &JobFigures) -> Value {
 }
 
 /// `GET /heapstats`. Values that only a JavaScript runtime has are 0.
-pub(crate) fn heap(stats: &JobFigures) -> Value {
+pub(crate) fn heap(stats: &JobStats) -> Value {
     json!({
         "ok": true,
         "memory": memory(&MEMORY),
@@ -105,7 +105,7 @@ pub(crate) fn memory_snapshot() -> Value {
 }
 
 /// `GET /queues/summary`.
-pub(crate) fn summary(stats: &JobFigures) -> Value {
+pub(crate) fn summary(stats: &JobStats) -> Value {
     stats
         .queues
         .iter()
@@ -120,8 +120,8 @@ pub(crate) fn summary(stats: &JobFigures) -> Value {
 }
 
 /// `GET /dashboard/queues`.
-pub(crate) fn queue_page(stats: &JobFigures, limit: usize, offset: usize) -> Value {
-    let to_entry = |queue: &JobQueueFigures| {
+pub(crate) fn queue_page(stats: &JobStats, limit: usize, offset: usize) -> Value {
+    let to_entry = |queue: &JobQueueStats| {
         let counts = queue.counts;
         json!({
             "name": &*queue.name, "waiting": counts.waiting, "delayed": counts.delayed,
@@ -155,7 +155,7 @@ pub(crate) fn overview(mut page: Value) -> Value {
 }
 
 /// `GET /queues/{queue}/workers`: the queue's active workers.
-pub(crate) fn workers(stats: &JobFigures, queue: &str) -> Value {
+pub(crate) fn workers(stats: &JobStats, queue: &str) -> Value {
     let now_ms = now_ms();
     let active = stats
         .workers

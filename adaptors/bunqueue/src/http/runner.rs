@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::{Client, Outbound};
-use framegate_broker::{BrokerError, Effect, JobFigures, JobReply, JobRequest, Reply, Request, RequestId};
+use framegate_broker::{BrokerError, Effect, JobReply, JobRequest, JobStats, Reply, Request, RequestId};
 use serde_json::{Value, json};
 
 use crate::codec::{Item, Raw, put_json};
@@ -51,10 +51,10 @@ impl CommandRunner {
     }
 
     /// Fetches the statistics of all queues.
-    pub(crate) async fn stats(&mut self) -> Result<JobFigures, BrokerError> {
+    pub(crate) async fn stats(&mut self) -> Result<JobStats, BrokerError> {
         match self.client.call(Request::Job(Box::new(JobRequest::Figures))).await? {
             Reply::Job(JobReply::Figures(stats)) => Ok(*stats),
-            _ => Ok(JobFigures::default()),
+            _ => Ok(JobStats::default()),
         }
     }
 

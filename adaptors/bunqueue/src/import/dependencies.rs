@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use framegate_broker::{ChildOutcome, JobPhase, Name, NewTies, RestoredJob, RestoredNeed};
+use framegate_broker::{ChildOutcome, JobPhase, Name, NewDependencies, RestoredDependency, RestoredJob};
 
 use super::database::Database;
 use super::rows;
@@ -15,10 +15,10 @@ const OUTCOME_QUERY: &str = "SELECT queue, 'completed', (SELECT result FROM job_
                     UNION ALL SELECT child_queue, mode, error FROM flow_failures WHERE child_id = ?1 AND parent_id = ?2";
 
 /// Lists a job's dependencies as unfinished. Children come last, as in the broker.
-pub(super) fn list_dependencies(ties: &NewTies) -> Vec<RestoredNeed> {
+pub(super) fn list_dependencies(ties: &NewDependencies) -> Vec<RestoredDependency> {
     let others = ties.needs.iter().filter(|id| !ties.children.contains(id));
     let all = others.map(|id| (id, false)).chain(ties.children.iter().map(|id| (id, true)));
-    all.map(|(id, is_child)| RestoredNeed {
+    all.map(|(id, is_child)| RestoredDependency {
         id: Arc::clone(id),
         is_child,
         is_awaited: ties.needs.contains(id),

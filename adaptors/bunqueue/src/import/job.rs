@@ -242,7 +242,7 @@ mod tests {
         assert_eq!((active.job.phase, active.job.started_ms), (JobPhase::Queued, None));
         let unique = job.terms.unique.as_ref().expect("a key");
         assert_eq!((&*unique.key, unique.until_ms), ("k", Some(1_700_000_060_000)));
-        assert_eq!(job.terms.backoff.growth, framegate_broker::JobGrowth::Fixed);
+        assert_eq!(job.terms.backoff.growth, framegate_broker::BackoffStrategy::Fixed);
         assert_eq!(job.steps.iter().map(|step| step.state).collect::<Vec<_>>(), [JobState::Delayed]);
         assert_eq!(parsed.parent, Some(("p".into(), None)));
     }

@@ -3,8 +3,8 @@
 use bytes::BytesMut;
 use framegate_adaptor_api::AskBroker;
 use framegate_broker::{
-    JobCare, JobCareChange, JobGroup, JobGroupChange, JobRate, JobReply, JobRequest, Name, Reply, Request,
-    Schedule,
+    JobGroup, JobGroupChange, JobQueuePolicy, JobQueuePolicyChange, JobRate, JobReply, JobRequest, Name,
+    Reply, Request, Schedule,
 };
 
 use super::batch::check_recoverable;
@@ -149,7 +149,7 @@ fn missing_settings(
     };
     let positive_u32 = |name: &str| positive(fields, name).map(|max| u32::try_from(max).unwrap_or(u32::MAX));
     let mut missing = Vec::new();
-    if policy == JobCare::default() {
+    if policy == JobQueuePolicy::default() {
         let changes = [
             Some(parse_stall_config(fields)?),
             fields.map("dead")?.as_ref().map(parse_dlq_config).transpose()?,
@@ -171,9 +171,9 @@ fn missing_settings(
 }
 
 /// Returns whether `change` sets only default values.
-fn is_default(change: &JobCareChange) -> bool {
-    let default = JobCare::default();
-    let same = JobCareChange {
+fn is_default(change: &JobQueuePolicyChange) -> bool {
+    let default = JobQueuePolicy::default();
+    let same = JobQueuePolicyChange {
         watches_silence: change.watches_silence.map(|_| default.watches_silence),
         silence_ms: change.silence_ms.map(|_| default.silence_ms),
         grace_ms: change.grace_ms.map(|_| default.grace_ms),

@@ -2,7 +2,8 @@
 
 use bytes::BytesMut;
 use framegate_broker::{
-    ChildDeath, JobGrowth, JobId, JobInfo, JobReason, JobRepeat, JobState, JobStep, JobTies, Timing,
+    BackoffStrategy, ChildFailurePolicy, JobDependencies, JobId, JobInfo, JobReason, JobRepeat, JobState,
+    JobStep, Timing,
 };
 
 use super::Splice;
@@ -107,17 +108,18 @@ fn encode_job(
     map.int("attempts", i64::from(job.attempts));
     map.int("backoff", to_i64(terms.backoff.delay_ms));
     match terms.backoff.growth {
-        JobGrowth::Plain => map.nil("backoffConfig"),
+        BackoffStrategy::Plain => map.nil("backoffConfig"),
         growth => {
             let mut config = map.map("backoffConfig");
-            config.text("type", if growth == JobGrowth::Fixed { "fixed" } else { "exponential" });
+            config.text("type", if growth == BackoffStrategy::Fixed { "fixed" } else { "exponential" });
             config.int("delay", to_i64(terms.backoff.delay_ms));
             config.end();
         }
     }
     let ties = info.ties.as_deref();
-    let ids =
-        |ids: fn(&JobTies) -> &Vec<JobId>| ties.into_iter().flat_map(ids).map(|id| &**id).collect::<Vec<_>>();
+    let ids = |ids: fn(&JobDependencies) -> &Vec<JobId>| {
+        ties.into_iter().flat_map(ids).map(|id| &**id).collect::<Vec<_>>()
+    };
     put_texts(map.name("dependsOn"), ids(|ties| &ties.needs).into_iter());
     put_texts(map.name("childrenIds"), ids(|ties| &ties.children).into_iter());
     map.int("childrenCompleted", 0);
@@ -152,10 +154,10 @@ fn encode_job(
     put_stored_option(&mut map, &options, "keepLogs", put_nil);
     put_stored_option(&mut map, &options, "sizeLimit", put_nil);
     for (name, policy) in [
-        ("failParentOnFailure", ChildDeath::FailsParent),
-        ("removeDependencyOnFailure", ChildDeath::Forgotten),
-        ("continueParentOnFailure", ChildDeath::FreesParent),
-        ("ignoreDependencyOnFailure", ChildDeath::Excused),
+        ("failParentOnFailure", ChildFailurePolicy::FailsParent),
+        ("removeDependencyOnFailure", ChildFailurePolicy::Forgotten),
+        ("continueParentOnFailure", ChildFailurePolicy::FreesParent),
+        ("ignoreDependencyOnFailure", ChildFailurePolicy::Excused),
     ] {
         map.bool(name, ties.is_some_and(|ties| ties.on_death == policy));
     }

@@ -6,7 +6,7 @@ pub(crate) mod resume;
 
 use axum::http::HeaderMap;
 use framegate_broker::feed::From as Start;
-use framegate_broker::{Name, Slow};
+use framegate_broker::{Name, SlowConsumerPolicy};
 
 use self::group::Membership;
 pub(crate) use self::leased::Leased;
@@ -20,7 +20,7 @@ use crate::limits::{PATTERNS_MAX, SLOW_EVENTS_DEFAULT, SLOW_EVENTS_MAX};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
     /// Topic patterns, whose events go to every subscriber.
-    Topics(Vec<Name>, Start, Slow),
+    Topics(Vec<Name>, Start, SlowConsumerPolicy),
     Leased(Leased),
 }
 
@@ -77,14 +77,16 @@ pub(crate) fn source(headers: Option<&HeaderMap>, query: &Query) -> Result<Sourc
 }
 
 /// Parses the slow consumer policy from `slow` and `buffer`.
-pub(crate) fn slow(query: &Query) -> Result<Slow, Problem> {
+pub(crate) fn slow(query: &Query) -> Result<SlowConsumerPolicy, Problem> {
     let buffer =
         query.number("buffer", 1, SLOW_EVENTS_MAX.into())?.and_then(|events| u32::try_from(events).ok());
     match (query.get("slow"), buffer) {
-        (Some("drop_oldest"), buffer) => Ok(Slow::DropsOldest(buffer.unwrap_or(SLOW_EVENTS_DEFAULT))),
+        (Some("drop_oldest"), buffer) => {
+            Ok(SlowConsumerPolicy::DropsOldest(buffer.unwrap_or(SLOW_EVENTS_DEFAULT)))
+        }
         (_, Some(_)) => Err(Problem::at(Location::Query("buffer"), "requires slow=drop_oldest")),
-        (None | Some("disconnect"), None) => Ok(Slow::Waits),
-        (Some("latest_only"), None) => Ok(Slow::LatestOnly),
+        (None | Some("disconnect"), None) => Ok(SlowConsumerPolicy::Waits),
+        (Some("latest_only"), None) => Ok(SlowConsumerPolicy::LatestOnly),
         (Some(_), None) => Err(query.invalid("slow", "disconnect, drop_oldest or latest_only")),
     }
 }

@@ -65,7 +65,7 @@ pub(crate) async fn open(
         Source::Topics(patterns, from, slow) => {
             let mut subscription =
                 client.subscribe(Subscribe { patterns: patterns.clone(), from: from.clone() }).await?;
-            subscription.when_slow(*slow);
+            subscription.set_slow_consumer_policy(*slow);
             let resumed = resume::header_value(from, subscription.resumed_exactly());
             let start = (!matches!(from, Start::After(_))).then(|| subscription.cursor());
             let feed = Filtered::new(subscription, request.filters.clone(), Arc::clone(&context.codec));

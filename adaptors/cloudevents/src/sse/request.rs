@@ -115,7 +115,7 @@ pub(crate) fn lifetime(settings: &Settings, random: Uuid) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use framegate_broker::feed::From as Start;
-    use framegate_broker::{Name, Slow};
+    use framegate_broker::{Name, SlowConsumerPolicy};
 
     use super::*;
     use crate::limits::SLOW_EVENTS_DEFAULT;
@@ -128,7 +128,7 @@ mod tests {
     fn topics_patterns_and_options_are_read() {
         let request = parse("topic=a.*&topic=b&rewind=3&event=type&pad=2048").unwrap();
         let patterns = vec![Name::new("a.*").unwrap(), Name::new("b").unwrap()];
-        assert_eq!(request.source, Source::Topics(patterns, Start::Last(3), Slow::Waits));
+        assert_eq!(request.source, Source::Topics(patterns, Start::Last(3), SlowConsumerPolicy::Waits));
         assert_eq!((request.format, request.pad), (Format::Typed, 2048));
         let queue = parse("queue=q&ack=explicit").unwrap();
         assert_eq!(queue.source, Source::Leased(Leased::Queue(Name::new("q").unwrap())));
@@ -141,10 +141,13 @@ mod tests {
             Source::Topics(_, _, slow) => slow,
             Source::Leased(_) => unreachable!(),
         };
-        assert_eq!((slow(""), slow("slow=disconnect")), (Slow::Waits, Slow::Waits));
-        assert_eq!(slow("slow=drop_oldest&buffer=7"), Slow::DropsOldest(7));
-        assert_eq!(slow("slow=drop_oldest"), Slow::DropsOldest(SLOW_EVENTS_DEFAULT));
-        assert_eq!(slow("slow=latest_only"), Slow::LatestOnly);
+        assert_eq!(
+            (slow(""), slow("slow=disconnect")),
+            (SlowConsumerPolicy::Waits, SlowConsumerPolicy::Waits)
+        );
+        assert_eq!(slow("slow=drop_oldest&buffer=7"), SlowConsumerPolicy::DropsOldest(7));
+        assert_eq!(slow("slow=drop_oldest"), SlowConsumerPolicy::DropsOldest(SLOW_EVENTS_DEFAULT));
+        assert_eq!(slow("slow=latest_only"), SlowConsumerPolicy::LatestOnly);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{ConsumerId, Seq, Slow};
+use framegate_broker::{ConsumerId, Seq, SlowConsumerPolicy};
 use serde_json::Value;
 
 use super::op::{AckMode, Encoding, Subscribe};
@@ -40,7 +40,7 @@ pub(crate) struct Subscription {
     pub(crate) encoding: Encoding,
     pub(crate) paused: bool,
     pub(crate) filters: Filters,
-    pub(crate) slow: Slow,
+    pub(crate) slow: SlowConsumerPolicy,
     /// The `ok` response that must be written before the first event.
     pub(crate) confirmation: Slot,
     /// Whether the driver has stopped reading the feed and must be asked to resume.
@@ -55,7 +55,7 @@ impl Subscription {
         let Subscribe { sub: name, source, ack, credit, encoding, filters, .. } = request;
         let (kind, slow) = match source {
             Source::Topics(_, _, slow) => (Kind::Topic, slow),
-            Source::Leased(leased) => (Kind::Leased(leased), Slow::default()),
+            Source::Leased(leased) => (Kind::Leased(leased), SlowConsumerPolicy::default()),
         };
         Self {
             quoted_name: Value::from(name.as_str()).to_string(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use framegate_adaptor_api::{Outbound, Subscribed};
 use framegate_broker::{
     BrokerError, Consume, ConsumerId, Credit, Delivery, FeedItem, Lease, Outcome, Position, Reply, Request,
-    Settle, Slow,
+    Settle, SlowConsumerPolicy,
 };
 use serde_json::json;
 
@@ -127,7 +127,7 @@ impl Subscriptions {
         match result {
             Ok(Subscribed { cursor, exact }) => {
                 if let Some(entry) = find(&mut self.entries, consumer)
-                    && entry.slow != Slow::default()
+                    && entry.slow != SlowConsumerPolicy::default()
                 {
                     out.slow.push((consumer, entry.slow));
                 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use framegate_adaptor_api::{Outbound, ServerState, SessionContext};
 use framegate_broker::{
-    BrokerError, ConsumerId, Delivery, Effect, FeedItem, Happening, Lease, Name, Outcome, Position, Request,
-    RequestId, Seq, Settle,
+    BrokerError, ConnectionEvent, ConsumerId, Delivery, Effect, FeedItem, Lease, Name, Outcome, Position,
+    Request, RequestId, Seq, Settle,
 };
 use framegate_frame::{Frame, names};
 
@@ -203,7 +203,8 @@ impl Dispatcher {
         });
         // A broadcast has no lease to return, so an event that cannot be sent is skipped and reported.
         if body.is_empty() || self.link.send_message(command, &seq, format, &body, out).is_err() {
-            self.link.submit(Request::Report(Happening::EventSkipped { topic: event.topic.clone() }), out);
+            self.link
+                .submit(Request::Report(ConnectionEvent::EventSkipped { topic: event.topic.clone() }), out);
         }
         true
     }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{BrokerError, ConsumerId, Lease, Outcome, Reply, Request, Said, Seq, Settle, Word};
+use framegate_broker::{
+    BrokerError, ConsumerId, Lease, Outcome, Reply, Request, Seq, Settle, SettleDetails, SettleVerb,
+};
 use serde::Serialize;
 
 use super::Call;
@@ -41,13 +43,13 @@ pub(crate) struct Settlement {
 }
 
 /// Names the verb for broker events if the outcome does not imply it.
-fn settle_details(verb: Verb, outcome: Outcome) -> Option<Said> {
+fn settle_details(verb: Verb, outcome: Outcome) -> Option<SettleDetails> {
     let verb = match (verb, outcome) {
-        (Verb::Nack, Outcome::Reject) => Word::Nack,
-        (Verb::Reject, Outcome::Requeue { .. }) => Word::Reject,
+        (Verb::Nack, Outcome::Reject) => SettleVerb::Nack,
+        (Verb::Reject, Outcome::Requeue { .. }) => SettleVerb::Reject,
         _ => return None,
     };
-    Some(Said { word: verb, channel: None, tag: None, multiple: false })
+    Some(SettleDetails { word: verb, channel: None, tag: None, multiple: false })
 }
 
 impl Handler {

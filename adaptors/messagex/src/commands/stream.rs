@@ -6,8 +6,8 @@ use std::borrow::Cow;
 
 use framegate_adaptor_api::{Egress, Outbound, Subscribed, span_ms};
 use framegate_broker::{
-    BrokerError, ConsumerId, Define, Delivery, FeedEvent, Happening, Kind, Name, Offset, Position, Query,
-    QueueInfo, Reply, Request, Seq, Subscribe, TopicInfo, feed,
+    BrokerError, ConnectionEvent, ConsumerId, Define, Delivery, FeedEvent, Kind, Name, Offset, Position,
+    Query, QueueInfo, Reply, Request, Seq, Subscribe, TopicInfo, feed,
 };
 use serde_json::{Value, json};
 
@@ -209,7 +209,7 @@ impl Handler {
         if put_delivery(&delivery, &context, begin, &mut self.format, out).is_err() {
             // The event stays in the stream for other consumers.
             self.unsettled.discard(tag);
-            let skipped = Happening::EventSkipped { topic: event.topic.clone() };
+            let skipped = ConnectionEvent::EventSkipped { topic: event.topic.clone() };
             out.request(self.in_progress.untracked(), Request::Report(skipped));
             return true;
         }

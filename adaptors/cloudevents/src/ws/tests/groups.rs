@@ -1,6 +1,6 @@
 //! Tests of consumer groups and slow consumer policies.
 
-use framegate_broker::{Define, Distribution, Kind, Query, Slow};
+use framegate_broker::{Define, Distribution, Kind, Query, SlowConsumerPolicy};
 
 use super::*;
 
@@ -59,7 +59,7 @@ fn failed_or_cancelled_join_frees_the_name() {
 fn slow_consumer_policy_is_passed_to_the_driver() {
     let mut client = Harness::ready();
     let consumer = client.subscribe_topic(&json!({"slow": "drop_oldest", "buffer": 5}));
-    assert_eq!(client.out.slow, [(consumer, Slow::DropsOldest(5))]);
+    assert_eq!(client.out.slow, [(consumer, SlowConsumerPolicy::DropsOldest(5))]);
     let mut client = Harness::ready();
     client.subscribe_topic(&json!({"slow": "disconnect"}));
     assert!(client.out.slow.is_empty());
