@@ -11,7 +11,7 @@ use crate::wait::WAIT_MAX;
 
 /// A recorded request.
 #[derive(Debug, Clone)]
-pub struct Asked {
+pub struct ReceivedRequest {
     /// The HTTP method.
     pub method: String,
     /// The path and query.
@@ -24,7 +24,7 @@ pub struct Asked {
     pub at: Instant,
 }
 
-impl Asked {
+impl ReceivedRequest {
     /// Returns a header, or an empty string if it is absent.
     #[must_use]
     pub fn header(&self, name: &str) -> &str {
@@ -45,7 +45,7 @@ impl Asked {
 #[derive(Debug, Clone)]
 pub enum Reaction {
     /// Responds with a status, CRLF-terminated header lines and a body.
-    Answer(u16, String, Vec<u8>),
+    Respond(u16, String, Vec<u8>),
     /// Keeps the connection open without responding.
     Hang,
     /// Closes the connection without responding.
@@ -64,23 +64,23 @@ impl Reaction {
     /// Responds with an empty body.
     #[must_use]
     pub fn status(status: u16) -> Self {
-        Self::Answer(status, String::new(), Vec::new())
+        Self::Respond(status, String::new(), Vec::new())
     }
 
     /// Responds with one header and an empty body.
     #[must_use]
     pub fn with(status: u16, header: &str) -> Self {
-        Self::Answer(status, format!("{header}\r\n"), Vec::new())
+        Self::Respond(status, format!("{header}\r\n"), Vec::new())
     }
 }
 
-type Handler = Box<dyn FnMut(&Asked) -> Reaction + Send>;
+type Handler = Box<dyn FnMut(&ReceivedRequest) -> Reaction + Send>;
 
 /// A running receiver. By default, it consents to every `OPTIONS` handshake.
 pub struct Receiver {
     address: String,
-    posts: Channel<Asked>,
-    requests: Arc<Mutex<Vec<Asked>>>,
+    posts: Channel<ReceivedRequest>,
+    requests: Arc<Mutex<Vec<ReceivedRequest>>>,
     handler: Arc<Mutex<Handler>>,
 }
 
@@ -93,7 +93,7 @@ impl Receiver {
 
     /// Starts a receiver that passes all requests except `OPTIONS` to `handler`.
     #[must_use]
-    pub fn with(mut handler: impl FnMut(&Asked) -> Reaction + Send + 'static) -> Self {
+    pub fn with(mut handler: impl FnMut(&ReceivedRequest) -> Reaction + Send + 'static) -> Self {
         Self::with_all(move |request| match request.method.as_str() {
             "OPTIONS" => {
                 let rate = if request.header("webhook-request-rate").is_empty() {
@@ -101,7 +101,7 @@ impl Receiver {
                 } else {
                     "WebHook-Allowed-Rate: *\r\n"
                 };
-                Reaction::Answer(200, format!("WebHook-Allowed-Origin: *\r\n{rate}"), Vec::new())
+                Reaction::Respond(200, format!("WebHook-Allowed-Origin: *\r\n{rate}"), Vec::new())
             }
             _ => handler(request),
         })
@@ -112,11 +112,11 @@ impl Receiver {
     /// # Panics
     /// Panics if no port is available.
     #[must_use]
-    pub fn with_all(handler: impl FnMut(&Asked) -> Reaction + Send + 'static) -> Self {
+    pub fn with_all(handler: impl FnMut(&ReceivedRequest) -> Reaction + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();
         let (post_sender, posts) = channel();
-        let requests: Arc<Mutex<Vec<Asked>>> = Arc::default();
+        let requests: Arc<Mutex<Vec<ReceivedRequest>>> = Arc::default();
         let handler: Arc<Mutex<Handler>> = Arc::new(Mutex::new(Box::new(handler)));
         let (log, shared_handler) = (Arc::clone(&requests), Arc::clone(&handler));
         std::thread::spawn(move || {
@@ -130,7 +130,7 @@ impl Receiver {
     }
 
     /// Replaces the handler, and consents to all further handshakes.
-    pub fn react(&self, mut handler: impl FnMut(&Asked) -> Reaction + Send + 'static) {
+    pub fn react(&self, mut handler: impl FnMut(&ReceivedRequest) -> Reaction + Send + 'static) {
         *self.handler.lock().expect("unpoisoned") = Box::new(move |request| match request.method.as_str() {
             "OPTIONS" => Reaction::with(200, "WebHook-Allowed-Origin: *"),
             _ => handler(request),
@@ -154,24 +154,29 @@ impl Receiver {
     /// # Panics
     /// Panics on timeout.
     #[must_use]
-    pub fn post(&self) -> Asked {
+    pub fn post(&self) -> ReceivedRequest {
         self.posts.recv_timeout(WAIT_MAX).expect("a POST")
     }
 
     /// Returns the next `POST` if one has already arrived.
     #[must_use]
-    pub fn try_post(&self) -> Option<Asked> {
+    pub fn try_post(&self) -> Option<ReceivedRequest> {
         self.posts.try_recv().ok()
     }
 
     /// Returns all requests so far.
     #[must_use]
-    pub fn asked(&self) -> Vec<Asked> {
+    pub fn requests(&self) -> Vec<ReceivedRequest> {
         self.requests.lock().expect("unpoisoned").clone()
     }
 }
 
-fn serve(socket: TcpStream, post_sender: &Sender<Asked>, log: &Mutex<Vec<Asked>>, handler: &Mutex<Handler>) {
+fn serve(
+    socket: TcpStream,
+    post_sender: &Sender<ReceivedRequest>,
+    log: &Mutex<Vec<ReceivedRequest>>,
+    handler: &Mutex<Handler>,
+) {
     let mut reader = BufReader::new(socket.try_clone().expect("a second handle"));
     while let Some(request) = read(&mut reader) {
         let reaction = (handler.lock().expect("unpoisoned"))(&request);
@@ -185,7 +190,7 @@ fn serve(socket: TcpStream, post_sender: &Sender<Asked>, log: &Mutex<Vec<Asked>>
     }
 }
 
-fn read(reader: &mut BufReader<TcpStream>) -> Option<Asked> {
+fn read(reader: &mut BufReader<TcpStream>) -> Option<ReceivedRequest> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|bytes| *bytes > 0)?;
     let mut parts = line.split(' ');
@@ -202,13 +207,13 @@ fn read(reader: &mut BufReader<TcpStream>) -> Option<Asked> {
     let length = headers.get("content-length").and_then(|text| text.parse().ok()).unwrap_or(0);
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
-    Some(Asked { method, path, headers, body, at })
+    Some(ReceivedRequest { method, path, headers, body, at })
 }
 
 /// Returns whether the connection stays open.
 fn react(mut socket: &TcpStream, reader: &mut BufReader<TcpStream>, reaction: Reaction) -> bool {
     match reaction {
-        Reaction::Answer(status, headers, body) => {
+        Reaction::Respond(status, headers, body) => {
             let length =
                 if status == 204 { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
             let head = format!("HTTP/1.1 {status} X\r\n{headers}{length}\r\n");

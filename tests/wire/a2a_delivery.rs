@@ -3,7 +3,7 @@
 use harness::http;
 use harness::peers::a2a::{Agent, AgentRequest, Client, text_message};
 use harness::peers::amqp::Amqp;
-use harness::receiver::{Asked, Reaction, Receiver};
+use harness::receiver::{Reaction, ReceivedRequest, Receiver};
 use harness::sse::Sse;
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
@@ -186,7 +186,7 @@ fn prefer_wait_limits_a_blocking_call() {
 }
 
 /// Computes the Standard Webhooks signature of a request.
-fn signature(secret: &str, request: &Asked) -> String {
+fn signature(secret: &str, request: &ReceivedRequest) -> String {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD;
     let key = STANDARD.decode(secret.strip_prefix("whsec_").expect("a shared secret")).expect("base64");
@@ -201,13 +201,13 @@ fn webhook_agent_replies_inline_or_later() {
     let gateway = Gateway::start_with(Options::default().config(ALLOW_LOOPBACK));
     // Popped from the end: unavailable, a response, a stream, and an empty response.
     let mut reactions = vec![
-        Reaction::Answer(202, String::new(), Vec::new()),
-        Reaction::Answer(
+        Reaction::Respond(202, String::new(), Vec::new()),
+        Reaction::Respond(
             200,
             "Content-Type: text/event-stream\r\n".to_owned(),
             b"data: one \n\ndata: two\n\n".to_vec(),
         ),
-        Reaction::Answer(200, "Content-Type: text/plain\r\n".to_owned(), b"hello".to_vec()),
+        Reaction::Respond(200, "Content-Type: text/plain\r\n".to_owned(), b"hello".to_vec()),
         Reaction::status(503),
     ];
     let hook = Receiver::with(move |_| reactions.pop().unwrap_or(Reaction::status(500)));

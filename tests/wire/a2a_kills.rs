@@ -149,7 +149,7 @@ fn message_is_forwarded_once_if_the_agent_disconnects_after_replying() {
                 _ => return Reaction::Close,
             };
             let response = json!({"jsonrpc": "2.0", "id": 1, "result": task(state)}).to_string();
-            Reaction::Answer(200, "Content-Type: application/json\r\n".to_owned(), response.into_bytes())
+            Reaction::Respond(200, "Content-Type: application/json\r\n".to_owned(), response.into_bytes())
         }
         _ => Reaction::Close,
     });
@@ -170,7 +170,7 @@ fn message_is_forwarded_once_if_the_agent_disconnects_after_replying() {
         assert_eq!(status["status"]["state"], end, "{last}");
     }
     let forwarded =
-        agent.asked().into_iter().map(|request| request.json()["params"]["message"]["messageId"].take());
+        agent.requests().into_iter().map(|request| request.json()["params"]["message"]["messageId"].take());
     let forwarded: Vec<Value> = forwarded.filter(|id| !id.is_null()).collect();
     assert_eq!(forwarded, ["1", "2"]);
 }

@@ -110,7 +110,7 @@ fn a_redirect_is_not_followed() {
     let mut dead = TopicReader::of(&gateway, "dead");
     let seen: BTreeSet<String> = (0..5).map(|_| dead.next()).collect();
     assert_eq!(seen.len(), 5);
-    assert!(redirect_target.asked().is_empty(), "the redirect was followed");
+    assert!(redirect_target.requests().is_empty(), "the redirect was followed");
 }
 
 #[test]

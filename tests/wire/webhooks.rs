@@ -84,7 +84,7 @@ fn delivers_signed_events_after_the_handshake() {
     let created = subscribe(&gateway, &receiver, "t", &json!({}));
     assert_eq!((&created["status"], &created["protocol"]), (&json!("active"), &json!("HTTP")));
     assert!(created["secret"].as_str().expect("a generated secret").starts_with("whsec_"), "{created}");
-    let requests = receiver.asked();
+    let requests = receiver.requests();
     assert_eq!(
         (requests.len(), requests[0].method.as_str(), requests[0].path.as_str()),
         (1, "OPTIONS", "/in?k=v")
@@ -140,7 +140,7 @@ fn requested_rate_must_be_granted_and_is_enforced() {
     let silent = Receiver::with_all(|_| Reaction::with(200, "WebHook-Allowed-Origin: *"));
     let body = json!({"config": {"topic": "t"}, "sink": silent.url(), "rate": 600});
     assert_eq!(call(&gateway, "POST", "", &body).status, 422);
-    assert_eq!(silent.asked()[0].header("webhook-request-rate"), "600");
+    assert_eq!(silent.requests()[0].header("webhook-request-rate"), "600");
     let allowed = "WebHook-Allowed-Origin: *\r\nWebHook-Allowed-Rate: 240";
     let receiver = Receiver::with_all(move |request| match request.method.as_str() {
         "OPTIONS" => Reaction::with(200, allowed),
@@ -163,14 +163,14 @@ fn receiver_can_consent_later_at_the_callback() {
     let receiver = Receiver::with_all(|_| Reaction::status(200));
     let created = subscribe(&gateway, &receiver, "t", &json!({"rate": 60}));
     assert_eq!(created["status"], "pending");
-    let callback = receiver.asked()[0].header("webhook-request-callback").to_owned();
+    let callback = receiver.requests()[0].header("webhook-request-callback").to_owned();
     let path = callback.strip_prefix("http://hooks.example").expect("our URL").to_owned();
     assert!(path.starts_with(&format!("/v1/subscriptions{}/consent/", id_of(&created))), "{path}");
     for action in ["pause", "test"] {
         let rejected = call(&gateway, "POST", &format!("{}/{action}", id_of(&created)), &Value::Null);
         assert_eq!((rejected.status, &rejected.json()["code"]), (409, &json!("pending")), "{action}");
     }
-    assert_eq!(receiver.asked().len(), 1, "no requests before consent");
+    assert_eq!(receiver.requests().len(), 1, "no requests before consent");
     let address = gateway.address("http");
     let wrong_token = format!("{path}x");
     assert_eq!(request(&address, "GET", &wrong_token, &[], b"").status, 404);
@@ -195,7 +195,7 @@ fn delivers_in_binary_mode_with_custom_headers() {
     assert_eq!((post.header("content-type"), post.body.as_slice()), ("text/plain", &b"hi"[..]));
     assert_eq!((post.header("ce-id"), post.header("ce-subject")), ("1", "a%20b%25%E2%82%AC"));
     assert_eq!((post.header("x-team"), post.header("authorization")), ("blue", "Bearer tok"));
-    assert_eq!(receiver.asked()[0].header("authorization"), "Bearer tok");
+    assert_eq!(receiver.requests()[0].header("authorization"), "Bearer tok");
     let raw = json!({"protocolsettings": {"headerEncoding": "none"}, "sinkcredential": {"credentialtype": "PLAIN",
         "identifier": "u", "secret": "p"}});
     assert_eq!(call(&gateway, "PATCH", &id_of(&created), &raw).status, 200);
@@ -286,7 +286,7 @@ fn events_older_than_max_age_are_not_retried() {
     subscribe(&gateway, &receiver, "t", &json!({"retry": retry, "deadLetterTopic": "dead"}));
     publish(&gateway, "t", "old");
     assert_eq!(TopicReader::of(&gateway, "dead").next(), "old");
-    assert!(receiver.asked().len() < 10);
+    assert!(receiver.requests().len() < 10);
 }
 
 #[test]
@@ -484,7 +484,7 @@ fn loopback_and_malformed_sinks_are_rejected_by_default() {
     let response = call(&gateway, "POST", "", &body(&format!("https://localhost:{port}/")));
     assert_eq!(response.status, 422);
     assert!(response.text().contains("is not allowed: it is loopback"), "{}", response.text());
-    assert!(receiver.asked().is_empty(), "the receiver was contacted");
+    assert!(receiver.requests().is_empty(), "the receiver was contacted");
     assert_eq!(gateway.metric("framegate_cloudevents_webhook_refused_addresses_total"), 1.0);
 }
 

@@ -56,7 +56,7 @@ fn stream_reply(parts: &Value) -> Reaction {
     let artifacts = json!([{"artifactId": "1", "parts": parts}]);
     let task = json!({"id": "t", "status": {"state": "TASK_STATE_COMPLETED"}, "artifacts": artifacts});
     let event = format!("\u{feff}data: {}\r\r", json!({"jsonrpc": "2.0", "id": 1, "result": {"task": task}}));
-    Reaction::Answer(200, "Content-Type: text/event-stream\r\n".to_owned(), event.into_bytes())
+    Reaction::Respond(200, "Content-Type: text/event-stream\r\n".to_owned(), event.into_bytes())
 }
 
 #[test]

@@ -221,7 +221,7 @@ impl Broker {
 
     /// Waits until publishers are not blocked, so that a request refused with `Held` can be retried.
     pub async fn publishers_unblocked(&self) {
-        self.shared().gate.pass().await;
+        self.shared().gate.wait_until_open().await;
     }
 
     /// Returns broker time minus system time. It is not zero after the system clock has stepped.

@@ -2,7 +2,7 @@
 
 use aws_lc_rs::hmac;
 use harness::http::{self, Response};
-use harness::receiver::{Asked, Reaction, Receiver};
+use harness::receiver::{Reaction, ReceivedRequest, Receiver};
 use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ fn post(gateway: &Gateway, path: &str, body: &Value) -> Response {
 }
 
 /// Decodes a field of a posted form.
-fn field(request: &Asked, name: &str) -> String {
+fn field(request: &ReceivedRequest, name: &str) -> String {
     let body = String::from_utf8(request.body.clone()).expect("text");
     let entry = body.split('&').filter_map(|pair| pair.split_once('=')).find(|(key, _)| *key == name);
     let mut bytes = Vec::new();
@@ -62,7 +62,7 @@ fn field(request: &Asked, name: &str) -> String {
 }
 
 fn ret_code(code: u8) -> Reaction {
-    Reaction::Answer(200, String::new(), format!("{{\"retCode\":{code}}}").into_bytes())
+    Reaction::Respond(200, String::new(), format!("{{\"retCode\":{code}}}").into_bytes())
 }
 
 fn subscribe(gateway: &Gateway, url: &str, topic: &str, kind: &str) {
@@ -104,7 +104,7 @@ fn form_subscription_delivers_and_survives_a_restart() {
         0
     );
     // An event that was delivered just before the kill may be repeated.
-    let is_repeat = |request: &Asked| field(request, "uniqueId") == "u1";
+    let is_repeat = |request: &ReceivedRequest| field(request, "uniqueId") == "u1";
     let mut request = receiver.post();
     while is_repeat(&request) {
         request = receiver.post();

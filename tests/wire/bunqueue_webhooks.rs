@@ -83,7 +83,7 @@ fn failed_delivery_is_attempted_three_times() {
     wait_until("the failure is counted", || {
         (find_webhook(&mut jobs, &id).get("failureCount").number() == 1.0).then_some(())
     });
-    assert_eq!(receiver.asked().len(), 3);
+    assert_eq!(receiver.requests().len(), 3);
 }
 
 #[test]

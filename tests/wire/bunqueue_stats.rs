@@ -34,7 +34,7 @@ fn numbers(value: &Value, names: &[&str]) -> Vec<f64> {
 fn stats_are_consistent_and_history_survives_a_restart() {
     let receiver = harness::receiver::Receiver::start();
     let mut gateway =
-        Gateway::start_with(harness::Options::default().config(crate::bunqueue_hooks::ALLOW_LOOPBACK));
+        Gateway::start_with(harness::Options::default().config(crate::bunqueue_webhooks::ALLOW_LOOPBACK));
     let mut jobs = client(&gateway);
     ["a", "b", "c"].into_iter().for_each(|id| complete(&mut jobs, id));
     fail(&mut jobs, "d");
