@@ -167,7 +167,7 @@ impl Failure {
             BrokerError::Forbidden { kind, name, vhost, user, access } => {
                 let name =
                     if name.is_empty() && kind == Kind::Exchange { "amq.default" } else { name.as_str() };
-                let access = access.word();
+                let access = access.as_str();
                 let noun = kind.noun();
                 let text = format!(
                     "{access} access to {noun} '{name}' in vhost '{vhost}' refused for user '{user}'"

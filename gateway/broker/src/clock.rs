@@ -133,6 +133,11 @@ fn millis(duration: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use tracing::{Event, Level, Metadata, Subscriber, span};
+
     use super::*;
 
     const DAY: u64 = 86_400_000;
@@ -141,13 +146,36 @@ mod tests {
     #[test]
     fn broker_time_runs_evenly_through_a_step_and_its_correction() {
         for wrong in [START + DAY, START - DAY] {
+            let warnings = Arc::new(WarningCounter::default());
+            let _guard = tracing::subscriber::set_default(Arc::clone(&warnings));
             let mut steps = StepDetector::new(0, START, 0);
             assert_eq!(steps.observe(wrong + 100, 100), START + 100);
             assert_eq!(steps.observe(wrong + 600, 600), START + 600);
             assert_eq!(steps.offset.to_system(START), wrong);
             assert_eq!(steps.observe(START + 903, 900), START + 903);
             assert_eq!(steps.offset, ClockOffset(0));
+            assert_eq!(warnings.0.load(Ordering::Relaxed), 2, "each step is logged once");
         }
+    }
+
+    /// Counts warnings. `tracing-subscriber` would link `serde_json`; see `shard::events`.
+    #[derive(Default)]
+    struct WarningCounter(AtomicUsize);
+
+    impl Subscriber for WarningCounter {
+        fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+            *metadata.level() == Level::WARN
+        }
+        fn event(&self, _: &Event<'_>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+        fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+            span::Id::from_u64(1)
+        }
+        fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+        fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+        fn enter(&self, _: &span::Id) {}
+        fn exit(&self, _: &span::Id) {}
     }
 
     #[test]

@@ -1,67 +1,111 @@
 //! Writes the JSON body of a broker event, one field at a time.
+//!
+//! This crate does not depend on `serde_json`, because its `PartialEq` impls for integers would break type
+//! inference, as in `assert_eq!(numbers, [])`, in existing programs that link only the broker.
 
-use std::io;
-
-use serde::{Serialize, Serializer as _};
-use serde_json::Serializer;
-use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
+use std::fmt::Write as _;
 
 /// A JSON object under construction.
 pub(crate) struct EventBody {
-    json: Vec<u8>,
+    json: String,
 }
 
 impl EventBody {
     pub(super) fn new() -> Self {
-        Self { json: vec![b'{'] }
+        Self { json: "{".to_owned() }
     }
 
-    /// Adds a string, number or boolean, or an option or list of them.
-    pub(crate) fn field(&mut self, name: &str, value: impl Serialize) -> &mut Self {
-        // Writing these types to a vector cannot fail.
-        let _ = value.serialize(&mut self.begin_field(name));
+    pub(crate) fn field(&mut self, name: &str, value: impl ToJson) -> &mut Self {
+        value.write_json(self.begin_field(name));
         self
     }
 
     /// Adds a nested object, keeping the order of its entries.
     pub(super) fn object(&mut self, name: &str, entries: &[(String, String)]) -> &mut Self {
-        let _ = self.begin_field(name).collect_map(entries.iter().map(|(key, value)| (key, value)));
+        let mut object = Self::new();
+        for (key, value) in entries {
+            object.field(key, value.as_str());
+        }
+        self.begin_field(name).push_str(&object.finish());
         self
     }
 
-    fn begin_field(&mut self, name: &str) -> Serializer<&mut Vec<u8>, UnicodeEscapes> {
+    fn begin_field(&mut self, name: &str) -> &mut String {
         if self.json.len() > 1 {
-            self.json.push(b',');
+            self.json.push(',');
         }
-        let _ = serde_json::to_writer(&mut self.json, name);
-        self.json.push(b':');
-        Serializer::with_formatter(&mut self.json, UnicodeEscapes)
+        name.write_json(&mut self.json);
+        self.json.push(':');
+        &mut self.json
     }
 
-    pub(super) fn finish(mut self) -> String {
-        self.json.push(b'}');
-        String::from_utf8(self.json).unwrap_or_default()
+    pub(super) fn finish(self) -> String {
+        self.json + "}"
     }
 }
 
-/// Writes every control character as `\u00XX`, which keeps event bodies identical across releases.
-struct UnicodeEscapes;
+/// A value that can be a field of an event.
+pub(crate) trait ToJson {
+    fn write_json(&self, out: &mut String);
+}
 
-impl Formatter for UnicodeEscapes {
-    fn write_char_escape<W: ?Sized + io::Write>(
-        &mut self,
-        writer: &mut W,
-        escape: CharEscape,
-    ) -> io::Result<()> {
-        let byte = match escape {
-            CharEscape::Backspace => 0x08,
-            CharEscape::Tab => b'\t',
-            CharEscape::LineFeed => b'\n',
-            CharEscape::FormFeed => 0x0c,
-            CharEscape::CarriageReturn => b'\r',
-            other => return CompactFormatter.write_char_escape(writer, other),
-        };
-        CompactFormatter.write_char_escape(writer, CharEscape::AsciiControl(byte))
+macro_rules! to_json_via_display {
+    ($($type:ty),*) => {$(
+        impl ToJson for $type {
+            fn write_json(&self, out: &mut String) {
+                let _ = write!(out, "{self}");
+            }
+        }
+    )*};
+}
+
+to_json_via_display!(bool, i32, u16, u32, u64, usize);
+
+impl ToJson for str {
+    fn write_json(&self, out: &mut String) {
+        out.push('"');
+        for character in self.chars() {
+            match character {
+                '"' | '\\' => out.extend(['\\', character]),
+                ..' ' => drop(write!(out, "\\u{:04x}", u32::from(character))),
+                _ => out.push(character),
+            }
+        }
+        out.push('"');
+    }
+}
+
+impl ToJson for String {
+    fn write_json(&self, out: &mut String) {
+        self.as_str().write_json(out);
+    }
+}
+
+impl<T: ToJson + ?Sized> ToJson for &T {
+    fn write_json(&self, out: &mut String) {
+        T::write_json(self, out);
+    }
+}
+
+impl<T: ToJson> ToJson for Option<T> {
+    fn write_json(&self, out: &mut String) {
+        match self {
+            Some(value) => value.write_json(out),
+            None => out.push_str("null"),
+        }
+    }
+}
+
+impl<T: ToJson> ToJson for Vec<T> {
+    fn write_json(&self, out: &mut String) {
+        out.push('[');
+        for (index, value) in self.iter().enumerate() {
+            if index > 0 {
+                out.push(',');
+            }
+            value.write_json(out);
+        }
+        out.push(']');
     }
 }
 
@@ -76,7 +120,7 @@ mod tests {
             .field("none", None::<&str>)
             .field("n", 7)
             .field("f", true)
-            .field("list", ["a", "\""])
+            .field("list", vec!["a", "\""])
             .object("map", &[("k".into(), "v".into()), ("l".into(), "w".into())]);
         let expected = concat!(
             r#"{"na\"me":"a\\b\u0001\u000a€","none":null,"n":7,"f":true,"#,
