@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::Gateway;
 use crate::http;
-use crate::peers::{Consumer, Keeps, Peer, Sample, sample_of};
+use crate::peers::{Consumer, PreservedParts, Peer, Sample, sample_of};
 use crate::sse::Sse;
 use crate::websocket::Ws;
 
@@ -19,7 +19,7 @@ pub fn peers() -> Vec<Peer> {
         way: "topic",
         publish: Some(publish),
         subscribe: Some(subscribe),
-        keeps: Keeps::Everything,
+        keeps: PreservedParts::Everything,
     }]
 }
 

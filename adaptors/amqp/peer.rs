@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::Gateway;
-use crate::peers::{Consumer, Keeps, Peer, Publish, Sample, Subscribe};
+use crate::peers::{Consumer, PreservedParts, Peer, Publish, Sample, Subscribe};
 
 /// Returns the matrix's AMQP publishers and consumers.
 #[must_use]
@@ -15,7 +15,7 @@ pub fn peers() -> Vec<Peer> {
         way,
         publish,
         subscribe: Some(subscribe),
-        keeps: Keeps::Everything,
+        keeps: PreservedParts::Everything,
     };
     vec![peer("queue", Some(amqp_publish), amqp_subscribe), peer("stream", None, amqp_stream)]
 }

@@ -4,7 +4,7 @@
 
 use crate::Gateway;
 use crate::bunqueue::{Bunqueue, Value};
-use crate::peers::{Consumer, Keeps, Peer, Sample, bound_queue};
+use crate::peers::{Consumer, PreservedParts, Peer, Sample, bound_queue};
 
 /// Returns this protocol's matrix peers.
 #[must_use]
@@ -14,7 +14,7 @@ pub fn peers() -> Vec<Peer> {
         way: "worker",
         publish: None,
         subscribe: Some(worker),
-        keeps: Keeps::LineOfText,
+        keeps: PreservedParts::LineOfText,
     }]
 }
 

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::Gateway;
 use crate::http;
-use crate::peers::{Consumer, Keeps, Peer, Publish, Sample, Subscribe, bound_queue, sample_of, structured};
+use crate::peers::{Consumer, PreservedParts, Peer, Publish, Sample, Subscribe, bound_queue, sample_of, structured};
 use crate::sse::Sse;
 use crate::websocket::Ws;
 
@@ -16,7 +16,7 @@ pub fn peers() -> Vec<Peer> {
         way,
         publish,
         subscribe,
-        keeps: Keeps::Everything,
+        keeps: PreservedParts::Everything,
     };
     vec![
         peer("binary", Some(binary_publish), None),

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use crate::eventmesh::{EventMesh, Generation, mesh_message};
-use crate::peers::{Consumer, Keeps, Peer, Publish, Sample, Subscribe, sample_of, structured};
+use crate::peers::{Consumer, PreservedParts, Peer, Publish, Sample, Subscribe, sample_of, structured};
 use crate::sse::Sse;
 use crate::websocket::Ws;
 use crate::{Gateway, http};
@@ -17,7 +17,7 @@ pub fn peers() -> Vec<Peer> {
         way,
         publish,
         subscribe: Some(subscribe),
-        keeps: Keeps::Everything,
+        keeps: PreservedParts::Everything,
     };
     vec![
         http("http with a poll", Some(http_publish), poll),
@@ -28,14 +28,14 @@ pub fn peers() -> Vec<Peer> {
             way: "tcp with CloudEvents",
             publish: Some(cloudevents_publish),
             subscribe: Some(cloudevents_subscribe),
-            keeps: Keeps::Everything,
+            keeps: PreservedParts::Everything,
         },
         Peer {
             protocol: "eventmesh",
             way: "tcp with MeshMessage",
             publish: Some(mesh_publish),
             subscribe: Some(mesh_subscribe),
-            keeps: Keeps::LineOfText,
+            keeps: PreservedParts::LineOfText,
         },
     ]
 }

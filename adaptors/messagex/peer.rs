@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::Gateway;
 use crate::messagex::MessageX;
-use crate::peers::{Consumer, Keeps, Peer, Sample, bound_queue};
+use crate::peers::{Consumer, PreservedParts, Peer, Sample, bound_queue};
 
 /// Returns the matrix's MessageX publisher and consumer.
 #[must_use]
@@ -16,7 +16,7 @@ pub fn peers() -> Vec<Peer> {
         way: "queue",
         publish: Some(messagex_publish),
         subscribe: Some(messagex_subscribe),
-        keeps: Keeps::Everything,
+        keeps: PreservedParts::Everything,
     }]
 }
 

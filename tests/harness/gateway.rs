@@ -77,7 +77,7 @@ impl Gateway {
     /// Starts in a new data directory and waits until the server is ready.
     #[must_use]
     pub fn start_with(options: Options) -> Self {
-        let home = Arc::new(tempfile::tempdir().expect("temporary folder"));
+        let home = Arc::new(tempfile::tempdir().expect("temporary directory"));
         Self::start_in(home, options)
     }
 

@@ -76,12 +76,12 @@ pub struct Peer {
     /// The consumer, if the transport has one.
     pub subscribe: Option<Subscribe>,
     /// What the transport preserves.
-    pub keeps: Keeps,
+    pub keeps: PreservedParts,
 }
 
 /// The parts of a message that a transport preserves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Keeps {
+pub enum PreservedParts {
     /// Id, type, content type and payload.
     Everything,
     /// One line of text, without id and type.

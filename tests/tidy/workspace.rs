@@ -95,7 +95,7 @@ pub(crate) fn files(suffixes: &[&str]) -> Vec<PathBuf> {
     let mut paths = Vec::new();
     let mut folders = vec![root()];
     while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(&folder).expect("folder").flatten() {
+        for entry in std::fs::read_dir(&folder).expect("directory").flatten() {
             let path = entry.path();
             let name = entry.file_name().to_string_lossy().into_owned();
             if path.is_dir() {

@@ -189,7 +189,7 @@ fn stream_resumes_without_gaps_after_a_kill() {
         chunk(&mut agent, &delivery, n);
     }
     let task = sse.next_event().json()["result"]["task"].clone();
-    let seen = (1..=2).map(|_| sse.next_event()).last().expect("two");
+    let seen = (1..=2).map(|_| sse.next_event()).last().expect("second event");
     assert_eq!(text_of(&seen), "2 ");
     let gateway = gateway.kill_and_restart();
     let mut agent = Agent::listen(&gateway, "a2a/agents/writer/requests");

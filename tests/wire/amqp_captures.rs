@@ -67,7 +67,7 @@ fn connections(file: &str) -> Vec<Vec<Captured>> {
         }
         let name = vector["name"].as_str().expect("name").to_owned();
         let is_client = vector["direction"] == "client-to-server";
-        connections.last_mut().expect("one").push(Captured { name, is_client, bytes });
+        connections.last_mut().expect("at least one connection").push(Captured { name, is_client, bytes });
     }
     connections
 }

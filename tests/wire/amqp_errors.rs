@@ -189,7 +189,7 @@ fn exclusive_queue_is_locked_for_other_connections() {
     ];
     let mut other = Amqp::connect(&address);
     for (number, (arguments, class, method)) in requests.iter().enumerate() {
-        let channel = u16::try_from(number + 2).expect("few");
+        let channel = u16::try_from(number + 2).expect("channel fits in u16");
         other.open(channel);
         other.send(channel, *class, *method, arguments.clone());
         let error = read_close(&mut other);

@@ -120,7 +120,7 @@ impl Clients {
         let actual = strip_job_names(&self.client(connection).next_reply());
         self.replay.compare(&entry, &actual, sent_ms, (self.deviation)(&key(&entry)).as_ref());
         if entry.name == "FAIL" {
-            let request = decode(&entry.request[4..]).expect("its request");
+            let request = decode(&entry.request[4..]).expect("decode request");
             let id = self.actual_id(request.get("id").text());
             // This fails harmlessly after the job's last attempt.
             self.replay.main.call("MoveToDelayed", [("id", id), ("delay", RETRY_DELAY_MS.into())]);

@@ -156,7 +156,7 @@ fn correct_reply_passes_and_each_mutation_fails() {
 fn ids_and_timestamps_must_stay_consistent() {
     let mut comparer = Comparer::default();
     comparer.reply(&recorded(), &actual(), INTERVAL).expect("the correct reply should match");
-    comparer.reply(&recorded(), &actual(), INTERVAL).expect("the same again");
+    comparer.reply(&recorded(), &actual(), INTERVAL).expect("repeated reply matches");
     let swapped = reply([ACTUAL_ID, ACTUAL_OTHER, ACTUAL_TOKEN], ACTUAL_MS);
     assert!(comparer.clone().reply(&recorded(), &swapped, INTERVAL).is_err(), "swapped tokens must fail");
     let mut moved = actual();

@@ -170,7 +170,7 @@ fn client_activity_and_restarts_emit_events_in_order() {
     watcher.consume("events", 100);
     let (stopped, started) = (next_event(&mut watcher), next_event(&mut watcher));
     assert_eq!((stopped.key.as_str(), started.key.as_str()), ("broker.stopped", "broker.started"));
-    let http = started.body["listeners"]["http"].as_str().expect("its address");
+    let http = started.body["listeners"]["http"].as_str().expect("HTTP listener address");
     assert_eq!(http, gateway.address("http"));
     assert_eq!(next_event(&mut watcher).key, "connection.open");
 }

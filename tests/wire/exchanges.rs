@@ -55,7 +55,7 @@ fn exchange_bindings_and_alternate_exchanges_route_messages() {
     assert_eq!(publish(&mut client, "all", "order", &json!(1))["queues"], 2);
     assert_eq!(publish(&mut client, "front", "unknown", &json!(2))["queues"], 1);
     assert_eq!(client.get("orders").expect("routed")["body"], 1);
-    assert_eq!(client.get("lost").expect("by the alternate")["body"], 2);
+    assert_eq!(client.get("lost").expect("routed via the alternate exchange")["body"], 2);
     let to_internal = json!({"exchangeName": "rest", "routingKey": "", "body": 3});
     assert_eq!(client.fails("PUBLISH", to_internal), "RESOURCE_RESERVED");
     assert_eq!(client.ok("EXCHANGE_UNBIND", binding.clone()), binding);

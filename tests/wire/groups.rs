@@ -213,7 +213,7 @@ fn abandoned_poll_takes_no_event() {
     let poll = "GET /v1/topics/t/events?group=g&wait=300 HTTP/1.1\r\nHost: x\r\n\r\n";
     std::io::Write::write_all(&mut abandoned, poll.as_bytes()).expect("sent");
     wait_for_members(&gateway, 1);
-    abandoned.shutdown(std::net::Shutdown::Both).expect("shut");
+    abandoned.shutdown(std::net::Shutdown::Both).expect("shut down socket");
     drop(abandoned);
     wait_for_members(&gateway, 0);
     publish(&gateway, "t", "1", &json!({}));

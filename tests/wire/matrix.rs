@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use harness::bunqueue::Bunqueue;
-use harness::peers::{Keeps, Sample, peers};
+use harness::peers::{PreservedParts, Sample, peers};
 use harness::{Gateway, Options};
 
 fn samples(tag: &str) -> Vec<Sample> {
@@ -50,7 +50,8 @@ fn whatever_one_protocol_publishes_any_other_can_consume() {
             let Some(subscribe) = consumer.subscribe else { continue };
             let topic = format!("matrix.{i}.{j}");
             let mut subscription = subscribe(&gateway, &topic);
-            let only_lines = publisher.keeps == Keeps::LineOfText || consumer.keeps == Keeps::LineOfText;
+            let only_lines =
+                publisher.keeps == PreservedParts::LineOfText || consumer.keeps == PreservedParts::LineOfText;
             let ends = [(&publisher, "inbound"), (&consumer, "outbound")];
             let before = ends.map(|(peer, direction)| conversions(&gateway, peer.protocol, direction));
             let mut samples = samples(&topic);

@@ -84,7 +84,7 @@ fn declare_with(client: &mut MessageX, mut arguments: Value) {
 
 /// Returns the body and reason of the next dead letter.
 fn dead_letter(client: &mut MessageX) -> (Value, Value) {
-    let message = client.get("dead").expect("dead");
+    let message = client.get("dead").expect("dead letter");
     (message["body"].clone(), message["headers"]["x-death"][0]["reason"].clone())
 }
 
@@ -189,7 +189,7 @@ fn hints_are_ignored_and_unknown_arguments_are_rejected() {
     client.ok("QUEUE_DECLARE", json!({"name": "q", "durable": true, "arguments": hints}));
     assert_eq!(gateway.log().matches("ignoring option").count(), 5);
     let declare = json!({"name": "later", "durable": true, "arguments": {"unheardOf": 1}});
-    let failure = client.call("QUEUE_DECLARE", declare).expect_err("not known");
+    let failure = client.call("QUEUE_DECLARE", declare).expect_err("unknown argument");
     assert_eq!(failure.code, "VALIDATION_ERROR");
     assert!(failure.message.contains("unheardOf"), "{failure:?}");
 }
@@ -413,20 +413,20 @@ fn envelope_errors_keep_the_connection() {
 
 #[test]
 fn duplicate_request_id_is_rejected() {
-    let dir = tempfile::tempdir().expect("folder");
+    let dir = tempfile::tempdir().expect("directory");
     let switch = dir.path().join("blocked");
     let faults = format!("block-sync-while={}", switch.display());
     let gateway = Gateway::start_with(Options::default().env("FRAMEGATE_FAULTS", &faults));
     let mut client = connect(&gateway);
     client.declare("q");
-    std::fs::write(&switch, "").expect("switch");
+    std::fs::write(&switch, "").expect("toggle fault");
     let publish = json!({"version": 1, "type": "COMMAND", "command": "PUBLISH", "requestId": "same",
         "payload": {"routingKey": "q", "body": 1, "persistent": true}});
     client.write_frame(publish.to_string().as_bytes()).expect("sent");
     client.write_frame(publish.to_string().as_bytes()).expect("sent");
     let response = client.read_message().expect("a response");
     assert_eq!(response["error"]["code"], "DUPLICATE_REQUEST", "{response}");
-    std::fs::remove_file(&switch).expect("switch");
+    std::fs::remove_file(&switch).expect("toggle fault");
     assert_eq!(client.read_message().expect("a response")["success"], true);
 }
 
@@ -462,7 +462,7 @@ fn fragmented_and_coalesced_input_are_equivalent() {
     let mut stream = Vec::new();
     for n in 0..3 {
         let payload = format!(r#"{{"version":1,"type":"COMMAND","command":"PING","requestId":"{n}"}}"#);
-        stream.extend(u32::try_from(payload.len()).expect("short").to_be_bytes());
+        stream.extend(u32::try_from(payload.len()).expect("length fits in u32").to_be_bytes());
         stream.extend(payload.as_bytes());
     }
     for byte in &stream {

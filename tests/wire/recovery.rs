@@ -171,7 +171,7 @@ fn cursor_resumes_after_a_restart_and_reports_loss_on_another_store() {
         assert_eq!(http::publish(&gateway.address("http"), "t", &event).status, 202);
     }
     let mut sse = Sse::open(&gateway.address("http"), "topic=t&lastEventId=earliest", &[]);
-    let cursor = (0..3).map(|_| sse.next_event().id).last().expect("three");
+    let cursor = (0..3).map(|_| sse.next_event().id).last().expect("third event");
     let gateway = gateway.kill_and_restart();
     let mut sse = Sse::open(&gateway.address("http"), "topic=t", &[("Last-Event-ID", &cursor)]);
     assert_eq!(sse.header("x-framegate-resume"), Some("exact"));

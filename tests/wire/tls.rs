@@ -48,7 +48,7 @@ fn read_method(stream: &mut impl Read) -> ((u8, u8), Vec<u8>) {
     stream.read_exact(&mut head).expect("a frame");
     let size = u32::from_be_bytes([head[3], head[4], head[5], head[6]]) as usize;
     let mut payload = vec![0; size + 1];
-    stream.read_exact(&mut payload).expect("its payload");
+    stream.read_exact(&mut payload).expect("read payload");
     ((payload[1], payload[3]), payload[4..size].to_vec())
 }
 
@@ -152,7 +152,7 @@ fn unusable_certificates_and_keys_are_reported_with_their_cause() {
         (with_key("PRIVATE KEY"), "of an unsupported type"),
         (
             CertificateFiles { key: authority.certify("a").key, ..authority.certify("b") },
-            "does not fit certificate_file",
+            "does not match certificate_file",
         ),
     ] {
         let config = format!("[listeners.http]\ntls = {}", tls_setting(&files, None));

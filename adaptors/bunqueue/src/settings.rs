@@ -53,7 +53,7 @@ mod tests {
         assert_eq!(Settings::read(&Value::Null), Ok(Settings::default()));
         assert!(Settings::read(&json!({"webhooks": {"allow_addresses": ["127.0.0.1"]}})).is_ok());
         let error = Settings::read(&json!({"webhooks": {"allow_addresses": ["here"]}})).unwrap_err();
-        assert!(error.starts_with("webhooks.allow_addresses: \"here\""), "{error}");
+        assert!(error.starts_with("webhooks.allow_addresses: invalid network \"here\""), "{error}");
         assert!(Settings::read(&json!({"color": 1})).is_err());
     }
 }

@@ -1,5 +1,5 @@
 //! Integration tests of this crate, in one binary so that it is linked once.
 
-mod crossing;
+mod cross_protocol;
 mod fuzz;
 mod handshake;

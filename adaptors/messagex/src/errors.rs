@@ -237,7 +237,7 @@ mod tests {
                 "FORBIDDEN",
                 "Access to queue 'x' in vhost '/' refused for user 'u': no read permission",
             ),
-            (BrokerError::ConsumerExists, "CONSUMER_EXISTS", "Consumer exists already"),
+            (BrokerError::ConsumerExists, "CONSUMER_EXISTS", "Consumer already exists"),
             (BrokerError::UnknownDelivery, "UNKNOWN_DELIVERY_TAG", "Unknown delivery"),
             (BrokerError::QueueFull { name: name() }, "QUEUE_FULL", "Queue 'x' is full"),
             (
@@ -255,11 +255,7 @@ mod tests {
                 "VALIDATION_ERROR",
                 "Name '*' has a wildcard",
             ),
-            (
-                BrokerError::Conflict,
-                "PRECONDITION_FAILED",
-                "A message with the same id and other content was published before",
-            ),
+            (BrokerError::Conflict, "PRECONDITION_FAILED", "Duplicate message id with different content"),
             (
                 BrokerError::NotSupported { what: "atomic" },
                 "PRECONDITION_FAILED",

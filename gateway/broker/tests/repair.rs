@@ -69,7 +69,7 @@ fn locate_block(files: &SimFiles, block: Pos) -> (PathBuf, usize, usize) {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_is_refused_and_a_repair_loses_nothing_outside_its_block() {
+async fn bit_flip_is_detected_and_repair_loses_only_its_block() {
     let files = write_journal().await;
     let positions = blocks(&files);
     // The first block declares the queue.
@@ -79,7 +79,7 @@ async fn a_flipped_bit_is_refused_and_a_repair_loses_nothing_outside_its_block()
 }
 
 #[tokio::test]
-async fn a_second_repair_records_the_loss_that_a_format_1_repair_did_not() {
+async fn repair_marks_format_1_filler_as_discarded() {
     let files = write_journal().await;
     let positions = blocks(&files);
     let (path, offset, len) = locate_block(&files, positions[10]);
@@ -187,7 +187,7 @@ fn open_reader(files: &SimFiles, dir: &str) -> Box<Journal> {
 }
 
 #[tokio::test]
-async fn a_segment_whose_header_is_damaged_is_replaced_and_the_rest_is_kept() {
+async fn repair_replaces_only_the_segment_with_a_corrupt_header() {
     let files = write_journal().await;
     let mut segments: Vec<PathBuf> =
         files.paths().into_iter().filter(|p| p.to_string_lossy().contains("seg-")).collect();
@@ -218,5 +218,5 @@ async fn repair_copies_an_intact_journal_unchanged() {
     let repeated = repair_with(&files, Path::new("/sim"), Path::new("/new"), &lost_records);
     assert!(repeated.expect_err("refused").to_string().contains("not empty"));
     let missing = repair_with(&files, Path::new("/other"), Path::new("/new2"), &lost_records);
-    assert!(missing.expect_err("refused").to_string().contains("there is no journal"));
+    assert!(missing.expect_err("refused").to_string().contains("no journal found"));
 }

@@ -205,7 +205,7 @@ mod tests {
             for turn in 0.. {
                 tokio::task::yield_now().await;
                 if turn == 100 {
-                    sender.take().expect("once").send_replace(true);
+                    sender.take().expect("sender is taken only once").send_replace(true);
                 }
             }
         });
@@ -228,7 +228,7 @@ mod tests {
             std::future::pending::<()>().await;
         });
         let work = tokio::spawn(async move { until_signalled(&mut signal, greedy).await });
-        started_rx.await.expect("begun");
+        started_rx.await.expect("start signal");
         sender.send_replace(true);
         assert_eq!(work.await.expect("joined"), None);
     }

@@ -336,7 +336,7 @@ mod tests {
         files.rename(&path, &dir.path().join("new")).expect("rename");
         files.remove(&old).expect("remove");
         assert_eq!(file.write_at(60, &[IoSlice::new(&[4; 40])]).expect("write into freed space"), 40);
-        file.set_len(10).expect("cut");
+        file.set_len(10).expect("truncate file");
         assert_eq!(files.free_bytes(dir.path()), Some(90));
     }
 }

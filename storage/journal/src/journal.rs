@@ -131,7 +131,7 @@ impl Journal {
     pub fn open_read_only_with(files: Arc<dyn Files>, options: Options) -> Result<Self, StoreError> {
         let Some(manifest) = Manifest::load(&*files, &options.dir)? else {
             integrity::check_unused(&options.dir, &files.list(&options.dir).unwrap_or_default())?;
-            let detail = "there is no journal".to_owned();
+            let detail = "no journal found".to_owned();
             return Err(StoreError::Io { action: "open", path: options.dir, detail });
         };
         Self::assemble(files, options, manifest, true, None)

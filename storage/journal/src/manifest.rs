@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn newer_format_is_reported() {
         let text = "framegate-journal 9\nsomething else\n";
-        let error = Manifest::decode(text, Path::new("MANIFEST")).expect_err("newer");
+        let error = Manifest::decode(text, Path::new("MANIFEST")).expect_err("unsupported format version");
         assert!(matches!(error, StoreError::Version { found: 9, supported: FORMAT, .. }), "{error}");
     }
 }

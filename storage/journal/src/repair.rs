@@ -78,7 +78,7 @@ pub fn repair_with(
 ) -> Result<Repaired, StoreError> {
     let listed = files.list(from).map_err(|error| io_error("list", from, &error))?;
     if !listed.iter().any(|name| name == names::MANIFEST || names::parse_segment(name).is_some()) {
-        let detail = "there is no journal".to_owned();
+        let detail = "no journal found".to_owned();
         return Err(StoreError::Io { action: "repair", path: from.to_owned(), detail });
     }
     let lock_path = from.join(names::LOCK);
@@ -86,7 +86,7 @@ pub fn repair_with(
     let _guard = guard.ok_or(StoreError::InUse { path: from.to_owned() })?;
     files.create_dir(to).map_err(|error| io_error("create", to, &error))?;
     if !files.list(to).map_err(|error| io_error("list", to, &error))?.is_empty() {
-        let detail = "the directory is not empty; name a new one".to_owned();
+        let detail = "the directory is not empty; specify an empty directory".to_owned();
         return Err(StoreError::Io { action: "repair into", path: to.to_owned(), detail });
     }
     let manifest = unless_corrupt(Manifest::load(files, from))?;
@@ -452,7 +452,7 @@ impl Repairer<'_> {
         }
         target.file.set_len(offset).map_err(to_error)?;
         if replayed {
-            // The length of a lost end is unknown; one filler record marks the gap for resuming subscribers.
+            // The length of a lost tail is unknown; one filler record marks the gap for resuming subscribers.
             let marker = successor.is_none() && (end_is_missing || offset < recorded);
             self.fill(target, offset, None, next, Lsn(next.0 + records + u64::from(marker)))?;
         }

@@ -107,7 +107,7 @@ fn released_segment_is_deleted_between_live_segments() {
     let in_segment = |number| sample.blocks.iter().filter(move |(pos, _)| pos.0 >> 32 == number);
     let dead: Vec<Pos> = in_segment(3).map(|(pos, _)| *pos).collect();
     store.release(&claim, &dead[1..]).expect("release blocks");
-    store.release(&claim, &dead[1..]).expect("releases twice");
+    store.release(&claim, &dead[1..]).expect("release is idempotent");
     store.release(&claim, &dead[..1]).expect("releases the rest");
     wait_until("a segment is deleted", || store.usage(SHARD).segments == before - 1)
         .expect("delete segments");

@@ -73,7 +73,7 @@ impl Fixture {
 
     /// Takes a snapshot before the newest block and trims up to the previous snapshot.
     fn snapshot(&mut self) {
-        let (pos, block) = self.sample.blocks.last().expect("there are blocks");
+        let (pos, block) = self.sample.blocks.last().expect("at least one block");
         self.store.put_snapshot(&self.claim, block.first, *pos, &mut std::iter::empty()).expect("a snapshot");
         if let Some(older) = self.older.replace(*pos) {
             self.store.trim(&self.claim, older).expect("trim log");
@@ -180,7 +180,7 @@ fn block_may_end_at_any_page_offset_before_stale_batches() {
 }
 
 #[test]
-fn a_flipped_bit_before_old_batches_is_refused_and_repaired() {
+fn bit_flip_before_stale_batches_is_detected_and_repaired() {
     let mut fixture = Fixture::with_segment_size(32 << 10);
     let path = fixture.recycle();
     let damaged = fixture.append(900);
@@ -261,7 +261,7 @@ fn dead_segments_are_pooled_only_while_the_log_grows() {
         fixture.append_many(60, 900);
         fixture.snapshot();
     }
-    wait_until("dead segments are kept", || fixture.paths("spare-").len() > 3).expect("pool fills");
+    wait_until("dead segments are pooled", || fixture.paths("spare-").len() > 3).expect("pool fills");
     for _ in 0..2 {
         fixture.append(10);
         fixture.snapshot();
@@ -279,7 +279,7 @@ fn pooled_segments_are_deleted_on_a_full_disk() {
         fixture.append_many(60, 900);
         fixture.snapshot();
     }
-    wait_until("dead segments are kept", || fixture.paths("spare-").len() > 3).expect("pool fills");
+    wait_until("dead segments are pooled", || fixture.paths("spare-").len() > 3).expect("pool fills");
     fixture.files.faults(|faults| (faults.full, faults.full_log) = (true, true));
     fixture.sample.append_many(&*fixture.store, &fixture.claim, 1, 100, true).expect("append");
     fixture.reports.wait("full", |all| matches!(all.last(), Some(Report::Full(_)))).expect("full");

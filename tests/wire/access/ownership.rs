@@ -50,7 +50,7 @@ fn a_job_webhook_receives_only_its_owners_queues_also_after_a_restart() {
 }
 
 #[test]
-fn dashboard_events_show_nothing_of_other_users() {
+fn dashboard_events_are_isolated_per_user() {
     let fixture = Fixture::populated();
     push(&fixture, "bob", "bob.jobs");
     // The first listener receives a snapshot at once.

@@ -1,4 +1,4 @@
-//! Tries every command and route of `table.txt` on objects that the caller must not reach.
+//! Tries every command and route of `table.txt` on objects that the caller must not access.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::LazyLock;
@@ -98,7 +98,7 @@ fn check(
 }
 
 #[test]
-fn a_second_user_reaches_nothing_of_the_first() {
+fn user_cannot_access_another_users_resources() {
     let client = Client { fixture: &Fixture::populated(), user: "bob", vhost: "/" };
     check(
         &client,
@@ -117,7 +117,7 @@ fn a_second_user_reaches_nothing_of_the_first() {
 }
 
 #[test]
-fn an_administrator_of_another_vhost_reaches_nothing() {
+fn administrator_of_another_vhost_is_denied_access() {
     let client = Client { fixture: &Fixture::populated(), user: "carol", vhost: "/" };
     check(
         &client,
@@ -129,7 +129,7 @@ fn an_administrator_of_another_vhost_reaches_nothing() {
             _ => is_refused(outcome),
         },
     );
-    // In her own vhost the same names mean other objects.
+    // In the user's own vhost, the same names refer to different objects.
     let names_vhost = |row: &Row| matches!(row.transport, "amqp" | "messagex");
     check(&Client { vhost: "other", ..client }, "alice.queue", names_vhost, |_, outcome| {
         !is_refused(outcome)
@@ -137,7 +137,7 @@ fn an_administrator_of_another_vhost_reaches_nothing() {
 }
 
 #[test]
-fn an_administrator_cannot_reach_or_list_internal_queues() {
+fn administrator_cannot_access_or_list_internal_queues() {
     let fixture = &Fixture::populated();
     let client = Client { fixture, user: "root", vhost: "/" };
     for queue in INTERNAL_QUEUES {
@@ -146,7 +146,7 @@ fn an_administrator_cannot_reach_or_list_internal_queues() {
             queue,
             |row| row.expected == "refused on $queue",
             |_, outcome| {
-                // Some job commands accept no slash in a queue name.
+                // Some job commands reject queue names that contain a slash.
                 is_refused(outcome)
                     || outcome.as_ref().is_err_and(|error| error.contains("invalid characters"))
             },
@@ -162,7 +162,7 @@ fn an_administrator_cannot_reach_or_list_internal_queues() {
         let list = fixture.ok("root", listener, route, Value::Null).to_string();
         assert!(list.contains("alice.jobs") && !list.contains("framegate"), "{route}: {list}");
     }
-    // Version 0.1.0 stored webhooks as jobs. Their IDs now name no job, so only PUSH succeeds.
+    // Version 0.1.0 stored webhooks as jobs. Their IDs no longer refer to jobs, so only PUSH succeeds.
     let before = fixture.snapshot();
     for command in ["GetJob", "GetJobByCustomId", "Cancel", "Update", "PUSH"] {
         let id = "webhook/$webhook";

@@ -112,7 +112,7 @@ fn a_token_or_an_explicit_setting_admits_any_page() {
 
 #[test]
 fn invalid_policy_settings_are_named() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("directory");
     for (key, value) in [
         ("allowed_hosts", "broker.example:80"),
         ("allowed_hosts", "https://broker.example"),

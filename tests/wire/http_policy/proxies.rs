@@ -30,7 +30,7 @@ fn get_http2(gateway: &Gateway, listener: &str, path: &str, headers: Headers<'_>
         let mut head = [0; 9];
         socket.read_exact(&mut head).expect("a frame");
         let mut payload = vec![0; u16::from_be_bytes([head[1], head[2]]).into()];
-        socket.read_exact(&mut payload).expect("its payload");
+        socket.read_exact(&mut payload).expect("read payload");
         if head[3] == 0 {
             return serde_json::from_slice(&payload).expect("JSON");
         }

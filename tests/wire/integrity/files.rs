@@ -19,7 +19,7 @@ fn damage(file: &Path, keep: Option<u64>) {
         Some(len) => fs::File::options().write(true).open(file).and_then(|file| file.set_len(len)),
         None => fs::remove_file(file),
     }
-    .expect("damages the file");
+    .expect("corrupt the file");
 }
 
 fn assert_refused(home: &Path, file: &Path) {

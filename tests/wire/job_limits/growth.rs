@@ -33,7 +33,7 @@ fn the_oldest_completed_jobs_are_removed_when_results_exceed_the_budget() {
 }
 
 #[test]
-fn stored_results_above_the_budget_only_make_room_for_new_ones() {
+fn results_over_budget_are_evicted_only_to_fit_new_results() {
     let (gateway, mut client) = started();
     (0..15).for_each(|n| complete(&mut client, "q", &n.to_string(), text(100_000)));
     let gateway = gateway.kill_and_restart_with(small_index());
@@ -64,7 +64,7 @@ fn logs_count_against_a_budget_across_a_restart() {
 }
 
 #[test]
-fn an_obliterated_queue_makes_room_unless_it_is_in_use_again() {
+fn obliterated_queue_frees_its_slot_unless_reused() {
     let gateway = Gateway::start_with(Options::default().config("[limits]\nqueues_max = 12\n"));
     let mut client = connect(&gateway);
     let queue = |name: &str| [("queue", Value::from(name))];
@@ -78,7 +78,7 @@ fn an_obliterated_queue_makes_room_unless_it_is_in_use_again() {
     let mut client = connect(&gateway);
     let replies: Vec<_> = (0..12).map(|n| client.call("PUSH", queue(&format!("new{n}")))).collect();
     assert_eq!(replies[0].get("ok"), &Value::Bool(true));
-    assert_eq!(replies[11].get("error").text(), "limit reached: at most 12 queues of a vhost");
+    assert_eq!(replies[11].get("error").text(), "limit reached: at most 12 queues per vhost");
     assert_eq!(client.ok("Count", queue("q18")).get("count").number(), 1.0);
     assert_eq!(client.ok("IsPaused", queue("q19")).get("paused"), &Value::Bool(true));
 }

@@ -1,4 +1,4 @@
-//! Users of one vhost cannot reach each other's jobs, schedules or workers through shared names.
+//! Users of one vhost cannot access each other's jobs, schedules or workers through shared names.
 
 use harness::bunqueue::{Bunqueue, Value, map};
 use harness::{Gateway, Options};
@@ -52,7 +52,7 @@ fn a_push_cannot_replace_or_link_to_another_users_job() {
 }
 
 #[test]
-fn naming_an_id_before_another_user_takes_it_gives_no_access() {
+fn earlier_reference_to_another_users_job_id_grants_no_access() {
     let (_gateway, [mut a, mut b, _]) = start();
     let id = |id: &str| [("id", Value::from(id))];
     b.ok("PUSH", [("queue", "b.q".into()), ("jobId", "done".into())]);

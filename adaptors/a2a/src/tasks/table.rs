@@ -14,7 +14,7 @@ use super::queries::PendingQueries;
 use super::record::{Call, PushConfig, SentMessage, TaskRecord};
 use super::reply::AgentReply;
 use super::task::{ReplyOutcome, Task, TaskDelta, TaskSnapshot};
-use super::usage::{Budget, Charge, Shortage, Usage};
+use super::usage::{Budget, BudgetExceeded, Charge, Usage};
 use crate::clock::{Now, millis};
 use crate::document;
 use crate::jsonrpc::{Fault, FaultKind};
@@ -437,15 +437,19 @@ impl Inner {
     }
 
     fn reserve(&mut self, owner: &str, bytes: usize, now: Now) -> Result<(), Fault> {
-        self.evict(Budget::Input, owner, bytes, now).map_err(|Shortage { setting, used, max, .. }| {
-            let text = format!("No space for {bytes} bytes: tasks use {used} of {max} bytes ({setting})");
-            Fault::new(FaultKind::Limit, text)
-        })
+        self.evict(Budget::Input, owner, bytes, now).map_err(
+            |BudgetExceeded { setting, used, max, .. }| {
+                let text = format!("No space for {bytes} bytes: tasks use {used} of {max} bytes ({setting})");
+                Fault::new(FaultKind::Limit, text)
+            },
+        )
     }
 
     /// Fails the task if eviction cannot free enough memory for its output. Returns whether it did.
     fn enforce_output_budget(&mut self, key: &str, owner: &str, now: Now) -> bool {
-        let Err(Shortage { setting, .. }) = self.evict(Budget::Output, owner, 0, now) else { return false };
+        let Err(BudgetExceeded { setting, .. }) = self.evict(Budget::Output, owner, 0, now) else {
+            return false;
+        };
         let fail = |task: &mut Task| {
             let must_fail = !task.has_ended() && task.record().bytes > GUARANTEED_OUTPUT_BYTES;
             if must_fail {
@@ -458,7 +462,7 @@ impl Inner {
     }
 
     /// Evicts the oldest ended tasks until `extra` more bytes fit the budget.
-    fn evict(&mut self, budget: Budget, owner: &str, extra: usize, now: Now) -> Result<(), Shortage> {
+    fn evict(&mut self, budget: Budget, owner: &str, extra: usize, now: Now) -> Result<(), BudgetExceeded> {
         while let Some(mut shortage) = self.usage.shortage(budget, owner, extra) {
             let victim = shortage
                 .victim

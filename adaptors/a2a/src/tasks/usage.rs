@@ -32,7 +32,7 @@ struct Meter {
 }
 
 /// An exceeded budget.
-pub(super) struct Shortage {
+pub(super) struct BudgetExceeded {
     pub(super) setting: &'static str,
     pub(super) used: usize,
     pub(super) max: usize,
@@ -163,7 +163,7 @@ impl Usage {
 
     /// Returns the limit that `extra` more bytes would exceed. The user's own limit is checked first, so that
     /// a user evicts their own tasks before those of others.
-    pub(super) fn shortage(&self, budget: Budget, owner: &str, extra: usize) -> Option<Shortage> {
+    pub(super) fn shortage(&self, budget: Budget, owner: &str, extra: usize) -> Option<BudgetExceeded> {
         let Meter { max, user_max, used } = self.meters[budget as usize];
         // Every reply passes through here. In the common case, no user can be at the limit.
         if used + extra < user_max.min(max) {
@@ -172,7 +172,7 @@ impl Usage {
         let user = self.users.get(owner);
         let check = |setting, used, max, oldest: Option<&EndedTask>| {
             // Evicting is pointless if the input can never fit.
-            (used + extra > max).then(|| Shortage {
+            (used + extra > max).then(|| BudgetExceeded {
                 setting,
                 used,
                 max,

@@ -68,7 +68,7 @@ impl<F: Feed + 'static> Feeds<F> {
         }
         if self.active.len() + self.starting.len() >= SUBSCRIPTIONS_MAX {
             let max = SUBSCRIPTIONS_MAX as u64;
-            let limit = BrokerError::Limit { what: "subscriptions of a connection", max };
+            let limit = BrokerError::Limit { what: "subscriptions per connection", max };
             return self.rejected.push((consumer, limit));
         }
         self.serial += 1;

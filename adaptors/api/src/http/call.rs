@@ -28,7 +28,7 @@ pub enum CallError {
     #[error(transparent)]
     Frame(#[from] FrameError),
     /// No reply arrived in time.
-    #[error("nobody replied within {} ms", wait.as_millis())]
+    #[error("no reply within {} ms", wait.as_millis())]
     Unanswered {
         /// The timeout.
         wait: Duration,

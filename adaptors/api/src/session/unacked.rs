@@ -18,7 +18,7 @@ pub enum UnackedError {
     #[error("delivery tag {0} was never issued")]
     NeverGiven(u64),
     /// The delivery is already settled or released.
-    #[error("delivery tag {0} is settled already")]
+    #[error("delivery tag {0} is already settled")]
     Settled(u64),
     /// The tag is unknown to this session.
     #[error("delivery tag '{0}' is unknown")]

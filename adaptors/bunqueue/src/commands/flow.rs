@@ -223,9 +223,9 @@ fn check_links(job: &FlowJob<'_>, by_id: &HashMap<&str, &FlowJob<'_>>) -> Result
         if !owner.input.children_ids.contains(&id) {
             return Err(format!("flow parent {parent} does not own child {id}").into());
         }
-        let agrees = data_field("__parentId") == Some(Item::Text(parent))
+        let parent_matches = data_field("__parentId") == Some(Item::Text(parent))
             && data_field("__parentQueue") == Some(Item::Text(owner.queue.as_str()));
-        if !agrees {
+        if !parent_matches {
             return Err(format!("flow child {id} metadata does not match parent {parent}").into());
         }
     }

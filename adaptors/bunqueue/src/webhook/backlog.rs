@@ -16,7 +16,7 @@ impl Backlog {
         Self(Arc::new(Semaphore::new(bytes_max as usize)))
     }
 
-    /// Reserves room until the permit is dropped. An empty backlog accepts an event of any size.
+    /// Reserves capacity until the permit is dropped. An empty backlog accepts an event of any size.
     pub(super) fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(WEBHOOK_BYTES_MAX);
         Arc::clone(&self.0).try_acquire_many_owned(bytes).ok()

@@ -129,9 +129,9 @@ impl Subscription {
 
     /// Returns whether the feed may continue. If not, [`Self::release`] resumes it later.
     pub(crate) fn wants_more(&mut self, is_confirmed: bool) -> bool {
-        let wants = is_confirmed && !self.paused && self.has_credit();
-        self.is_suspended = !wants;
-        wants
+        let can_deliver = is_confirmed && !self.paused && self.has_credit();
+        self.is_suspended = !can_deliver;
+        can_deliver
     }
 
     /// Returns the broker-side credit. Without acks, only the connection's window limits deliveries.

@@ -44,7 +44,7 @@ impl Subscriptions {
         }
         if self.entries.len() >= SUBSCRIPTIONS_MAX {
             let max = SUBSCRIPTIONS_MAX as u64;
-            return pipeline.fail(ticket, BrokerError::Limit { what: "subscriptions of a connection", max });
+            return pipeline.fail(ticket, BrokerError::Limit { what: "subscriptions per connection", max });
         }
         let source = request.source.clone();
         // Unlike the query parameter, the member `since` belongs only to `history`.

@@ -100,7 +100,7 @@ impl FlowControl {
         }
         let was_blocked = self.is_blocked();
         self.reasons.set(reason, active);
-        // Update the gate first, so that it is closed by the time the gauge says so.
+        // Update the gate first, so that it is closed by the time the gauge reports it.
         shared.gate.set(self.reasons.first());
         let metrics = &shared.metrics;
         let gauge = match reason {

@@ -35,7 +35,7 @@ pub(crate) enum AnswerTo {
     /// A call made without a connection.
     Call(u64),
     /// The request is part of an atomic request, which sends its own reply.
-    Nobody,
+    Discard,
 }
 
 /// Returns whether a queue exists only in memory.

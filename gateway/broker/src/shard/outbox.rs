@@ -192,7 +192,7 @@ impl Outboxes {
     pub(crate) fn is_caller_waiting(&self, to: AnswerTo) -> bool {
         match to {
             AnswerTo::Call(call) => self.calls.get(&call).is_some_and(|reply| !reply.is_closed()),
-            AnswerTo::Request(..) | AnswerTo::Nobody => true,
+            AnswerTo::Request(..) | AnswerTo::Discard => true,
         }
     }
 
@@ -200,7 +200,7 @@ impl Outboxes {
         self.has_cancelled_calls = true;
     }
 
-    /// Returns whether a call was cancelled since the last time this was asked.
+    /// Returns whether a call was cancelled since the last check.
     pub(crate) fn take_cancelled_flag(&mut self) -> bool {
         mem::take(&mut self.has_cancelled_calls)
     }

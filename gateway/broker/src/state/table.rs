@@ -162,7 +162,7 @@ mod tests {
     fn ids_are_sequential_and_empty_pages_are_freed() {
         let mut table = Table::default();
         for n in 0..10_000 {
-            let id = table.next().expect("free");
+            let id = table.next().expect("free id");
             assert_eq!((id, table.allocate(id)), (n, 0));
             table.put(id, n);
             if n % 1000 != 999 {

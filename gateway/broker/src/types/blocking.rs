@@ -46,7 +46,7 @@ impl BlockedReason {
                 "let consumers drain queues, shorten retention, or raise limits.index_bytes_max"
             }
             Self::LogQueue => {
-                "the disk is slower than the load: look at framegate_storage_syncs_total and the disk"
+                "the disk cannot keep up with writes: check framegate_storage_syncs_total and the disk"
             }
         }
     }

@@ -134,7 +134,7 @@ pub enum BrokerError {
         access: Access,
     },
     /// The connection already has a consumer with this id.
-    #[error("consumer exists already")]
+    #[error("consumer already exists")]
     ConsumerExists,
     /// The position or token is not leased, or is leased to another connection.
     #[error("unknown delivery")]
@@ -175,7 +175,7 @@ pub enum BrokerError {
         reason: &'static str,
     },
     /// The deduplication key was already used for different content.
-    #[error("a message with the same id and other content was published before")]
+    #[error("duplicate message id with different content")]
     Conflict,
     /// The feature is not supported by this version.
     #[error("{what} is not supported by this version")]

@@ -215,7 +215,7 @@ impl Mirror {
     /// Returns the position of the newest block.
     pub fn last_block(&self) -> Pos {
         let blocks = self.history.blocks.lock().unwrap_or_else(PoisonError::into_inner);
-        blocks.last().expect("there are blocks").pos
+        blocks.last().expect("at least one block").pos
     }
 
     /// Returns the state hash after replaying the records below `next`.

@@ -1,4 +1,4 @@
-//! `framegate sub --queue`: leases no more messages than were asked for, and acknowledges each only after
+//! `framegate sub --queue`: leases no more messages than requested, and acknowledges each only after
 //! it has been printed.
 
 use std::io::BufReader;

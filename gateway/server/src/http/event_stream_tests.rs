@@ -176,7 +176,7 @@ async fn input_is_ignored_and_disconnect_ends_an_idle_stream() {
     fixture.client.write_all(&[b'x'; 5000]).await.expect("written");
     fixture.send("data: 1\n\n");
     fixture.read_until("1\n\n\r\n").await;
-    fixture.client.shutdown().await.expect("shut");
+    fixture.client.shutdown().await.expect("shut down socket");
     fixture.task.await.expect("joined").expect("stream succeeds");
     assert!(fixture.data.expect("body is open").is_closed(), "the body is dropped");
 }

@@ -99,9 +99,11 @@ impl Tls {
             }
         };
         let mut config = builder.with_single_cert(chain, key).map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => {
-                file_error("key_file", &section.key_file, &format!("does not fit certificate_file: {error}"))
-            }
+            rustls::Error::InconsistentKeys(_) => file_error(
+                "key_file",
+                &section.key_file,
+                &format!("does not match certificate_file: {error}"),
+            ),
             rustls::Error::InvalidCertificate(reason) => {
                 file_error("certificate_file", &section.certificate_file, &format!("is invalid: {reason}"))
             }

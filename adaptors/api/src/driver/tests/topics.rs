@@ -54,7 +54,7 @@ async fn subscription_errors_reach_the_session() {
         fixture.expect(&format!("subscribed {id}\n")).await;
     }
     fixture.send("sub t\n").await;
-    fixture.expect("limit reached: at most 100 subscriptions of a connection\n").await;
+    fixture.expect("limit reached: at most 100 subscriptions per connection\n").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -124,7 +124,7 @@ impl Fixture {
             state.full = false;
             state.writer.take()
         });
-        writer.expect("the writer waits").wake();
+        writer.expect("writer is pending").wake();
     }
 
     async fn expect(&mut self, text: &str) {

@@ -43,7 +43,7 @@ fn failed_or_cancelled_join_frees_the_name() {
         let (id, _) = client.request();
         client.effect(Effect::Reply(id, Err(missing())));
         let (id, _) = client.request();
-        client.effect(Effect::Reply(id, Err(BrokerError::Limit { what: "groups of a vhost", max: 1 })));
+        client.effect(Effect::Reply(id, Err(BrokerError::Limit { what: "groups per vhost", max: 1 })));
         assert_eq!(client.message()["code"], "limit");
     }
     client.send(&json!({"op": "subscribe", "id": 1, "sub": "s", "topic": "t", "mode": "pop", "group": "g"}));

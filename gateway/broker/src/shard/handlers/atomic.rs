@@ -37,7 +37,7 @@ pub(super) fn handle(
                 }
             }
             Task::KvWrite(write, blob) => gate = gate.max(kv::write(shard, write, blob.as_ref())),
-            Task::Request(request) => request::handle(shard, AnswerTo::Nobody, connection, vhost, request),
+            Task::Request(request) => request::handle(shard, AnswerTo::Discard, connection, vhost, request),
             _ => {}
         }
     }

@@ -170,7 +170,7 @@ pub(super) fn create_queue(
 ) -> Result<QueueId, BrokerError> {
     let max = shard.ctx.shared.limits.queues_max;
     if shard.topology.counts(vhost).queues >= max && !job::reclaim_obliterated_queue(shard, vhost) {
-        return Err(BrokerError::Limit { what: "queues of a vhost", max: max as u64 });
+        return Err(BrokerError::Limit { what: "queues per vhost", max: max as u64 });
     }
     let (name, owner) = (spec.name.clone(), spec.exclusive.then_some(connection));
     let is_durable = spec.durable && !spec.exclusive;

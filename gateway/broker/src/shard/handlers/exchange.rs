@@ -112,7 +112,7 @@ pub(super) fn bind(
     resolve_queue_target(shard, connection, vhost, &mut binding.target)?;
     let max = shard.ctx.shared.limits.bindings_max;
     if shard.topology.counts(vhost).bindings >= max {
-        return Err(BrokerError::Limit { what: "bindings of a vhost", max: max as u64 });
+        return Err(BrokerError::Limit { what: "bindings per vhost", max: max as u64 });
     }
     if shard.topology.check_bind(vhost, &binding)? && shard.topology.bind(vhost, &binding) {
         if is_durable(shard.topology.current(), vhost, &binding) {

@@ -44,7 +44,7 @@ fn rejects_when_full(shard: &Shard, queue: QueueId) -> bool {
         .is_some_and(|state| state.is_limited() && state.spec.properties.overflow != Overflow::DropHead)
 }
 
-/// Returns the queue's name if it rejects a message, and dead-letters the message if its policy says so.
+/// Returns the queue's name if it rejects a message, and dead-letters the message if the policy requires.
 pub(super) fn rejects(shard: &mut Shard, queue: QueueId, envelope: &Envelope, frame: &Frame) -> Option<Name> {
     if !rejects_when_full(shard, queue) || !is_full(shard, queue, 1, data_bytes(frame).into()) {
         return None;

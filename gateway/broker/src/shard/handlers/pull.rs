@@ -40,7 +40,7 @@ pub(super) fn start(
     }
 }
 
-/// Answers a pull with as many ready messages as it asked for and as are cached.
+/// Replies to a pull with cached ready messages, up to the requested count.
 pub(super) fn serve(shard: &mut Shard, id: PullId, kind: QueueKind) {
     let choice = shard.jobs.pulls.choice(id);
     let Some(Pull { to, key, queue, max, mode }) = shard.consumers.take_pull(id) else { return };

@@ -23,7 +23,7 @@ pub(super) fn send(shard: &mut Shard, to: AnswerTo, gate: Lsn, result: Result<Re
                 pull::on_call_cancelled(shard, messages.iter().filter_map(|message| message.token).collect());
             }
         }
-        AnswerTo::Nobody => {}
+        AnswerTo::Discard => {}
     }
 }
 

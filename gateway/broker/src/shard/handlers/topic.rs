@@ -40,7 +40,7 @@ fn create(shard: &mut Shard, vhost: &Name, spec: TopicSpec) -> Result<TopicId, B
     Name::topic(&spec.name)?;
     let max = shard.ctx.shared.limits.topics_max;
     if shard.topology.counts(vhost).topics >= max {
-        return Err(BrokerError::Limit { what: "topics of a vhost", max: max as u64 });
+        return Err(BrokerError::Limit { what: "topics per vhost", max: max as u64 });
     }
     let id = shard.log.durable().next_topic().ok_or(define::IDS_EXHAUSTED)?;
     shard.topology.add_topic(vhost, spec.name.clone(), id);

@@ -46,9 +46,9 @@ pub(crate) struct RoundRobin {
 
 impl RoundRobin {
     /// Adds a ready message.
-    pub(super) fn insert(&mut self, group: JobGroup, rank: i32, seq: u64) {
+    pub(super) fn insert(&mut self, group: JobGroup, priority: i32, seq: u64) {
         let lane = self.lanes.entry(group).or_default();
-        lane.ready.entry(rank).or_default().insert(seq);
+        lane.ready.entry(priority).or_default().insert(seq);
         if lane.turn.is_none() {
             self.last_turn += 1;
             lane.turn = Some(self.last_turn);
@@ -69,13 +69,13 @@ impl RoundRobin {
     }
 
     /// Removes a message if it is ready.
-    pub(super) fn remove(&mut self, group: JobGroup, rank: i32, seq: u64) {
+    pub(super) fn remove(&mut self, group: JobGroup, priority: i32, seq: u64) {
         self.urgent = self.urgent.filter(|urgent| *urgent != seq);
         let Some(lane) = self.lanes.get_mut(&group) else { return };
-        if let Some(seqs) = lane.ready.get_mut(&rank) {
+        if let Some(seqs) = lane.ready.get_mut(&priority) {
             seqs.remove(&seq);
             if seqs.is_empty() {
-                lane.ready.remove(&rank);
+                lane.ready.remove(&priority);
             }
         }
         if lane.ready.is_empty()
@@ -135,11 +135,16 @@ impl RoundRobin {
 
     /// Returns each group's ready counts by priority.
     pub(super) fn by_priority(&self) -> impl Iterator<Item = (i32, u64)> + '_ {
-        self.lanes.values().flat_map(|lane| lane.ready.iter().map(|(rank, seqs)| (*rank, seqs.len() as u64)))
+        self.lanes
+            .values()
+            .flat_map(|lane| lane.ready.iter().map(|(priority, seqs)| (*priority, seqs.len() as u64)))
     }
 
-    pub(super) fn contains(&self, group: JobGroup, rank: i32, seq: u64) -> bool {
-        self.lanes.get(&group).and_then(|lane| lane.ready.get(&rank)).is_some_and(|seqs| seqs.contains(&seq))
+    pub(super) fn contains(&self, group: JobGroup, priority: i32, seq: u64) -> bool {
+        self.lanes
+            .get(&group)
+            .and_then(|lane| lane.ready.get(&priority))
+            .is_some_and(|seqs| seqs.contains(&seq))
     }
 
     /// Removes all ready messages.

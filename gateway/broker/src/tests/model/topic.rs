@@ -110,10 +110,10 @@ impl Model {
         }
     }
 
-    /// Adopts the shard's count of pending events, since the timing of live-only events is its choice.
+    /// Adopts the shard's count of pending events, since the shard decides when live-only events appear.
     pub(crate) fn adopt_pending_events(&mut self, waiting: usize) {
-        let turn = self.events.len().saturating_sub(waiting);
-        while self.visible < turn
+        let visible_end = self.events.len().saturating_sub(waiting);
+        while self.visible < visible_end
             && self
                 .events
                 .get(self.visible)
@@ -184,7 +184,7 @@ impl Model {
         self.readers.insert(id, reader);
     }
 
-    /// Records a gap if a message passes `amq.topic` and none of `topics` has its key as a name.
+    /// Records a gap if a message is routed through `amq.topic` and its routing key is not in `topics`.
     pub(super) fn note_unretained(&mut self, envelope: &Envelope, frame: &Frame, topics: &[Name]) {
         let key = envelope.keys.first().cloned().unwrap_or_default();
         if !topics.contains(&key) && self.reached(envelope, frame).topics {
@@ -225,8 +225,10 @@ impl Model {
                 self.cover("a loss notice");
                 return Ok(());
             }
-            FeedItem::Lost { .. } => return Err("a loss notice without a loss".to_owned()),
-            FeedItem::Event(_) if reader.lost => return Err("an event before the loss notice".to_owned()),
+            FeedItem::Lost { .. } => return Err("unexpected loss notice".to_owned()),
+            FeedItem::Event(_) if reader.lost => {
+                return Err("expected a loss notice, got an event".to_owned());
+            }
             FeedItem::Event(event) => event.clone(),
         };
         if self.is_past_retention(&event) {
@@ -282,7 +284,7 @@ impl Model {
             (Some((incarnation, offset)), Some((id, actual))) if actual.0 == offset => {
                 let topic = self.state.topics.get(&expected.key).filter(|t| t.incarnation == incarnation);
                 if let Some(before) = topic.and_then(|t| t.id).filter(|before| *before != id) {
-                    return Err(format!("topic {} is {id} and was {before}", expected.key));
+                    return Err(format!("id of topic {} changed from {before} to {id}", expected.key));
                 }
                 let position = (id.0, offset);
                 let (key, uid) = (expected.key.clone(), (incarnation, offset));
@@ -297,7 +299,7 @@ impl Model {
             }
             (None, None) => Ok(()),
             (expected_position, actual) => {
-                Err(format!("'{body}' is kept as {actual:?}, not {expected_position:?}"))
+                Err(format!("'{body}' has position {actual:?}, expected {expected_position:?}"))
             }
         }
     }
@@ -305,7 +307,7 @@ impl Model {
     /// Records an event's cursor, checking that it is stable and that cursors increase.
     pub(super) fn learn_cursor(&mut self, at: usize, cursor: Cursor) -> Result<(), String> {
         if let Some(before) = self.events[at].cursor.filter(|before| *before != cursor) {
-            return Err(format!("an event has cursor {cursor} and had {before}"));
+            return Err(format!("event cursor changed from {before} to {cursor}"));
         }
         if self.events[at].retained.is_none() {
             return Ok(());

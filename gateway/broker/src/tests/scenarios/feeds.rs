@@ -35,7 +35,7 @@ fn read(rig: &mut Rig, mut subscription: Subscription) -> (Vec<String>, u64) {
         // Read one item at a time, so that the cursor stops between events.
         if subscription.poll_next(&mut Context::from_waker(&waker), &mut items, 1).is_pending() {
             rig.pass();
-            wakeups.recv().expect("a reader answers");
+            wakeups.recv().expect("reader wakeup");
         }
         for item in items {
             received.push(match item {

@@ -54,7 +54,7 @@ fn write(script: fn(&mut Script)) -> Rig {
 fn check_in(journal: &str, rig: &Rig) {
     let folder = folder(journal);
     let _ = std::fs::remove_dir_all(&folder);
-    std::fs::create_dir_all(&folder).expect("a folder");
+    std::fs::create_dir_all(&folder).expect("directory");
     for (name, bytes) in rig.store.image().into_iter().filter(|(name, _)| name != "LOCK") {
         std::fs::write(folder.join(name), bytes).expect("written");
     }

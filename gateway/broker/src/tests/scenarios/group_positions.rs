@@ -167,7 +167,7 @@ fn redelivered_flag_survives_a_seek_and_a_restart() {
     assert_eq!(peer.texts(), ["a", "b"]);
     // Seek past the undelivered event "c", then back to the start.
     seek(&mut rig, &mut peer, GroupStart::Latest);
-    rig.call(&mut peer, Request::Cancel(ConsumerId(1))).expect("left");
+    rig.call(&mut peer, Request::Cancel(ConsumerId(1))).expect("cancel consumer");
     seek(&mut rig, &mut peer, GroupStart::Earliest);
     rig.shard.finish();
     rig.settle();

@@ -79,8 +79,8 @@ fn reused_topic_ids_do_not_repeat_offsets() {
             let Request::Publish(publish) = event(body) else { unreachable!("an event") };
             match rig.call(&mut peer, Request::Publish(Publish { answer: Answer::Reply, ..publish })) {
                 Ok(Reply::Published(p)) => {
-                    let Offset(offset) = p.offset.expect("kept");
-                    let id = rig.shard.topology().topic("/", "orders").expect("there");
+                    let Offset(offset) = p.offset.expect("event is retained");
+                    let id = rig.shard.topology().topic("/", "orders").expect("topic exists");
                     assert!(seen.insert((id.0, offset)), "{offset} was seen before");
                 }
                 other => panic!("{other:?}"),

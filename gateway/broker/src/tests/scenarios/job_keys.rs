@@ -68,7 +68,7 @@ fn replaced_job_never_regains_its_key() {
     // Neither must completing and retrying it.
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", token)])).expect("acked");
     let retry = JobRequest::RetryCompleted { queue: name("q"), id: Some("a".into()), until_ms: None, max: 1 };
-    call(&mut rig, &mut peer, retry).expect("queued again");
+    call(&mut rig, &mut peer, retry).expect("retry job");
     assert_eq!(holder(&mut rig, &mut peer).as_deref(), Some("b"));
     assert_replay_matches(&mut rig);
 }

@@ -15,7 +15,7 @@ fn key() -> ScopedKey {
 
 fn write(rig: &mut Rig, value: Option<&str>) {
     let task = Task::KvWrite(KvWrite { key: key(), value: value.map(frame) }, None);
-    rig.shard.task(AnswerTo::Nobody, DETACHED, &name("/"), task);
+    rig.shard.task(AnswerTo::Discard, DETACHED, &name("/"), task);
     rig.settle();
 }
 

@@ -32,7 +32,7 @@ fn drain(rig: &mut Rig, peer: &mut Peer) -> Vec<String> {
 }
 
 #[test]
-fn the_highest_priority_goes_first_and_the_oldest_within_it() {
+fn delivery_is_ordered_by_priority_then_age() {
     let messages = [
         (None, "none"),
         (Some(3), "a3"),

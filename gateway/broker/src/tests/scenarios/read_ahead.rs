@@ -82,7 +82,7 @@ fn read_ahead_stays_within_budget_and_serves_every_queue() {
         assert!(ahead <= BUDGET, "{ahead} bytes are ahead");
     }
     rig.settle();
-    assert_eq!(rig.shard.bodies().read_ahead_bytes(), (0, 0), "nothing is kept, and nothing is being read");
+    assert_eq!(rig.shard.bodies().read_ahead_bytes(), (0, 0), "expected no buffered or in-flight read-ahead");
 }
 
 #[test]

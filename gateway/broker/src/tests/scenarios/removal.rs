@@ -231,10 +231,10 @@ fn declared_topics_outlive_the_idle_limit_and_streams_the_default_retention() {
         s.wait(2 * DAY_MS);
     }
     let Reply::Topics(topics) = s.call(Request::Query(Query::Topics)) else { panic!("no topics") };
-    let mut kept: Vec<_> =
+    let mut remaining: Vec<_> =
         topics.iter().map(|topic| (topic.name.as_str(), topic.next.0 - topic.first.0)).collect();
-    kept.sort_unstable();
-    assert_eq!(kept, [("adopted", 0), ("empty", 0), ("stream", 1)]);
+    remaining.sort_unstable();
+    assert_eq!(remaining, [("adopted", 0), ("empty", 0), ("stream", 1)]);
     s.call(Request::Define(Define::DeleteTopic(name("stream"))));
     assert_eq!(s.removed(), [("retention", 2), ("topic_deleted", 1)]);
 }

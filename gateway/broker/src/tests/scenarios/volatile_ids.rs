@@ -118,7 +118,7 @@ fn id_is_reusable_while_a_read_retry_is_pending() {
     let mut peer = rig.connect();
     rig.shard.limit_volatile_ids(1);
     declare(&mut rig, &mut peer, "old").expect("declared");
-    let id = rig.shard.topology().queue("/", "old").expect("there");
+    let id = rig.shard.topology().queue("/", "old").expect("queue exists");
     rig.shard.bodies_mut().simulate_pending_read(id);
     delete(&mut rig, &mut peer, "old");
     declare(&mut rig, &mut peer, "new").expect("no read is in flight");

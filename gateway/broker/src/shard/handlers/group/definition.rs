@@ -34,7 +34,7 @@ pub(crate) fn declare(shard: &mut Shard, vhost: &Name, spec: GroupSpec) -> Resul
         return Ok(info_reply(shard, id));
     }
     if shard.log.durable().groups().filter(|group| group.vhost == *vhost).count() >= GROUPS_MAX {
-        return Err(BrokerError::Limit { what: "groups of a vhost", max: GROUPS_MAX as u64 });
+        return Err(BrokerError::Limit { what: "groups per vhost", max: GROUPS_MAX as u64 });
     }
 
     let topic = topic::find_or_create(shard, vhost, &spec.topic)?;

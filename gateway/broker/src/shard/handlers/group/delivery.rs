@@ -122,7 +122,7 @@ fn can_receive(shard: &mut Shard, id: QueueId, waiter: Waiter) -> bool {
     }
 }
 
-/// Replies to a pull with as many cached events as it asked for.
+/// Replies to a pull with cached events, up to the requested count.
 fn serve_pull(shard: &mut Shard, id: QueueId, pull_id: PullId) {
     let Some(Pull { to, key, max, mode, .. }) = shard.consumers.take_pull(pull_id) else { return };
     let (mut messages, mut expired) = (Vec::new(), Vec::new());

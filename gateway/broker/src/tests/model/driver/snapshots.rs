@@ -30,7 +30,7 @@ fn relocate_some(simulation: &mut Simulation, skip: usize) {
     all.sort_by_key(|s| (s.body.block, s.body.offset));
     simulation.rig.shard.start_relocation(all.into_iter().skip(skip).step_by(3).collect());
     while simulation.rig.shard.is_relocating() {
-        simulation.step(&ModelCommand::Wait(1)).expect("waited");
+        simulation.step(&ModelCommand::Wait(1)).expect("wait step");
         std::thread::yield_now();
     }
 }
