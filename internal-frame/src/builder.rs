@@ -248,7 +248,7 @@ mod tests {
             reserved = builder.reserved_bytes();
         }
         assert_eq!(reserved, 23 + data_bytes);
-        assert!(reallocations <= 7, "{reallocations} moves");
+        assert!(reallocations <= 7, "{reallocations} reallocations");
         let frame = builder.finish().unwrap();
         assert_eq!(Frame::parse(frame.as_bytes().clone(), &Limits::GATEWAY).unwrap(), frame);
         assert!(frame.data().iter().all(|&byte| byte == 7));

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_three_codes_are_kinds() {
+    fn only_three_kind_codes_are_valid() {
         for code in 0..=u8::MAX {
             match FrameKind::from_code(code) {
                 Ok(kind) => assert_eq!(kind.code(), code),

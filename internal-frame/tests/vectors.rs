@@ -126,7 +126,7 @@ fn malformed_frames_are_rejected_with_eventmesh_messages() {
 }
 
 fn number<T: TryFrom<i64, Error: std::fmt::Debug>>(value: &Value) -> T {
-    T::try_from(value.as_i64().expect("an integer")).expect("a number of the field's range")
+    T::try_from(value.as_i64().expect("an integer")).expect("number should fit the field")
 }
 
 fn base64(text: &str) -> Vec<u8> {

@@ -62,7 +62,7 @@ pub struct Gateway {
 /// Returns the path of the server binary that cargo built for the tests.
 #[must_use]
 pub fn binary() -> PathBuf {
-    let exe = std::env::current_exe().expect("the test has a path");
+    let exe = std::env::current_exe().expect("test executable path");
     let dir = exe.parent().and_then(Path::parent).expect("target/PROFILE/deps");
     dir.join("framegate-under-test")
 }
@@ -189,7 +189,7 @@ impl Gateway {
 
     /// Waits for the process to exit.
     pub fn wait(&mut self) -> ExitStatus {
-        wait_until("the server to exit", || self.child.try_wait().expect("child can be waited for"))
+        wait_until("the server to exit", || self.child.try_wait().expect("wait for child process"))
     }
 
     /// Stops the server gracefully and restarts it on the same data.

@@ -105,7 +105,7 @@ fn restricted_dependencies_are_used_only_where_allowed() {
                 assert_eq!(
                     package.dependencies,
                     BTreeSet::from(["bytes".to_owned()]),
-                    "the frame needs bytes only"
+                    "the frame crate may depend only on bytes"
                 );
             }
             "framegate-broker" => {

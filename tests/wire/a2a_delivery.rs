@@ -97,7 +97,7 @@ fn slow_client_neither_blocks_others_nor_loses_output() {
     // The late subscriber got the first chunk as part of the initial task.
     let seen = watching.join().expect("the subscriber thread");
     assert!(expected.ends_with(&seen) && seen.len() + 1 >= expected.len());
-    assert!(text(&mut slow) == expected, "the slow client has missed something");
+    assert!(text(&mut slow) == expected, "the slow client missed output");
 }
 
 #[test]

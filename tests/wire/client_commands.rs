@@ -36,7 +36,7 @@ fn gateway_with_queue(messages: u32) -> Gateway {
 }
 
 #[test]
-fn sub_takes_exactly_the_requested_messages_and_peek_takes_none() {
+fn sub_consumes_the_requested_count_and_peek_consumes_nothing() {
     let gateway = gateway_with_queue(80);
     assert_eq!(printed(&gateway, "sub --queue q --count 1", "data"), [0]);
     assert_eq!(printed(&gateway, "sub --queue q --peek", "redelivered"), [false; 79]);

@@ -75,7 +75,7 @@ fn subscriptions_and_acks_survive_a_restart() {
     let gateway = gateway.kill_and_restart();
     assert_eq!(ack(&gateway, &deliveries[1]), 404, "a restart invalidates delivery IDs");
     let redelivered = poll(&gateway, "clientId=c&timeoutMs=30000");
-    assert_eq!(ids(&redelivered), ["2"], "the client and its acks are known");
+    assert_eq!(ids(&redelivered), ["2"], "the subscription and acks survive a restart");
     assert_eq!(ack(&gateway, &redelivered[0]), 200);
     let unsubscribe = json!({"clientId": "c"});
     assert_eq!(call(&gateway, "POST", "/events/unsubscribe", &unsubscribe).json(), json!({"removed": true}));
@@ -106,7 +106,7 @@ fn modes_distribute_events_and_groups_are_shared_with_tcp() {
     assert_eq!(ids(&poll(&gateway, "clientId=m&timeoutMs=30000")), ["2"]);
     let shared =
         [poll(&gateway, "clientId=l1&max=1&timeoutMs=30000"), poll(&gateway, "clientId=l2&timeoutMs=30000")];
-    assert_eq!(ids(&shared.concat()), ["1", "2"], "one each");
+    assert_eq!(ids(&shared.concat()), ["1", "2"], "each client receives one event");
     assert_eq!(ids(&poll(&gateway, "clientId=g&max=1&timeoutMs=30000")), ["1"]);
     let mut tcp = EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "sub", "workers");
     tcp.listen("t", "CLUSTERING", "ASYNC");
@@ -240,7 +240,11 @@ fn unacked_event_is_dead_lettered_and_can_be_replayed() {
     assert_eq!(admin(&gateway, "POST", "/admin/dlq/replay?topic=t"), json!({"replayed": 1}));
     assert_eq!(next(&mut stream)["event"]["id"], "bad");
     assert_eq!(admin(&gateway, "GET", "/admin/clients?topic=t")[0]["clientId"], "c");
-    assert_eq!(admin(&gateway, "POST", "/admin/dlq/replay?topic=t"), json!({"replayed": 0}), "each once");
+    assert_eq!(
+        admin(&gateway, "POST", "/admin/dlq/replay?topic=t"),
+        json!({"replayed": 0}),
+        "each event is delivered once"
+    );
     assert_eq!(admin(&gateway, "POST", "/admin/client/reject?clientId=c"), json!({"rejected": true}));
     assert_eq!(admin(&gateway, "GET", "/admin/subscriptions"), json!([]));
 }
@@ -304,11 +308,15 @@ permissions = [{ vhost = "*", configure = ".*", write = ".*", read = ".*" }]
     let polled = send("secret", "GET", "/events/poll?clientId=c&timeoutMs=30000", &Value::Null).json();
     assert_eq!(polled[0]["event"]["id"], "1");
     let ack = json!({"deliveryId": polled[0]["deliveryId"]});
-    assert_eq!(send("other", "POST", "/events/ack", &ack).status, 404, "another user's");
+    assert_eq!(
+        send("other", "POST", "/events/ack", &ack).status,
+        404,
+        "a user cannot ack another user's delivery"
+    );
     assert_eq!(send("secret", "POST", "/events/ack", &ack).status, 200);
     let foreign = [("Authorization", "secret"), ("Origin", "http://elsewhere")];
     let refused = http::request(&address, "POST", "/events/publish?topic=ok", &foreign, b"{}");
-    assert_eq!(refused.status, 403, "a page of another origin");
+    assert_eq!(refused.status, 403, "cross-origin request");
 }
 
 #[test]

@@ -224,6 +224,6 @@ fn session_has_one_subscriber_that_reads_from_the_start() {
     );
     assert_eq!(subscribe().status, 409);
     publish(2, "", true);
-    assert_eq!(chunks(first).len(), 2, "it ends with the last chunk");
-    assert_eq!(chunks(subscribe()).len(), 3, "again from the start");
+    assert_eq!(chunks(first).len(), 2, "the stream ends after the last chunk");
+    assert_eq!(chunks(subscribe()).len(), 3, "a new subscriber reads from the start");
 }

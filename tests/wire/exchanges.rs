@@ -109,7 +109,7 @@ fn consistent_hash_routes_each_key_to_a_stable_queue() {
     }
     let gateway = gateway.restart();
     let mut client = connect(&gateway);
-    assert_eq!(by_key(&mut client), before, "a restart moves no key");
+    assert_eq!(by_key(&mut client), before, "key assignment survives a restart");
     client.ok("QUEUE_UNBIND", json!({"queueName": "b", "exchangeName": "by-key", "routingKey": "2"}));
     for (n, queue) in by_key(&mut client) {
         assert!(queue == before[&n] || before[&n] == "b", "{n} moved from {} to {queue}", before[&n]);

@@ -65,7 +65,7 @@ fn low_disk_space_blocks_publishers_but_not_consumers() {
     assert_eq!(client.event()["event"], "CONNECTION_BLOCKED");
     assert!(amqp.expect(10, 60).text_at(0).starts_with("low on "), "connection.blocked includes the reason");
     wait_until_blocked(&gateway, true);
-    // New publishes wait. A connection that has not published before is notified on new publisher publish.
+    // New publishes wait. A connection that has not published before is notified on its first publish.
     let waiting = client
         .try_send("PUBLISH", json!({"routingKey": "q", "body": "held", "persistent": true}))
         .expect("sent");
@@ -174,7 +174,7 @@ fn draining_a_full_disk_unblocks_publishers() {
         }
         worker.ack(&delivery);
     }
-    publisher.join().expect("all were confirmed");
+    publisher.join().expect("publisher thread panicked");
     // Skip any further blocked and unblocked notifications.
     while amqp.method().id != (60, 80) {}
     wait_until_blocked(&gateway, false);

@@ -42,7 +42,7 @@ fn group_streams_share_events_and_resume() {
         .map(|e| id_of(&e.json()))
         .collect();
     seen.sort_unstable();
-    assert_eq!(seen, ["0", "1", "2", "3"], "each event goes to one of them, in turn");
+    assert_eq!(seen, ["0", "1", "2", "3"], "events are distributed round-robin");
     drop(streams);
     wait_for_members(&gateway, 0);
     publish(&gateway, "t", "later", &json!({}));

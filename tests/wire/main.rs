@@ -1,4 +1,4 @@
-//! The whole binary over real sockets. One test binary, so that it links once.
+//! End-to-end tests over real sockets, in one test binary so that it is linked once.
 
 mod a2a;
 mod a2a_agents;

@@ -40,7 +40,7 @@ fn conversions(gateway: &Gateway, protocol: &str, direction: &str) -> usize {
 
 /// Also checks that the registered adaptors convert each message exactly once in each direction.
 #[test]
-fn whatever_one_protocol_publishes_any_other_can_consume() {
+fn messages_pass_between_all_protocol_pairs() {
     let gateway = counting_gateway();
     let mut miscounted = BTreeSet::new();
     let mut checked = 0;

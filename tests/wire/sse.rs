@@ -121,7 +121,7 @@ fn a_heartbeat_is_a_comment_without_an_event() {
         })
     };
     assert_eq!(sse.next_event().json()["data"], 1);
-    assert!(sse.comments >= 1, "a comment came first");
+    assert!(sse.comments >= 1, "expected a heartbeat before the event");
     publisher.join().expect("publisher");
 }
 
@@ -219,5 +219,5 @@ fn fan_out_encodes_each_event_once_per_format() {
         }
     }
     let encoded = gateway.metric("framegate_cloudevents_sse_encoded_total") - before;
-    assert!((encoded - 40.0).abs() < 0.5, "20 events in 2 formats are 40 encodings, not {encoded}");
+    assert!((encoded - 40.0).abs() < 0.5, "expected 40 encodings for 20 events in 2 formats, got {encoded}");
 }

@@ -92,7 +92,7 @@ fn endless_response_body_does_not_block_delivery() {
     wait_until("all deliveries", || {
         (gateway.metric("framegate_cloudevents_webhook_delivered_total") == EVENTS as f64).then_some(())
     });
-    assert!(receiver.try_post().is_none(), "none was sent twice");
+    assert!(receiver.try_post().is_none(), "no event should be sent twice");
 }
 
 #[test]

@@ -245,7 +245,7 @@ fn retries_with_the_same_id_and_then_dead_letters() {
     assert_eq!(dead.next(), "doomed");
     let doomed: Vec<_> = (0..3).map(|_| receiver.post()).collect();
     assert!(doomed.iter().all(|post| post.json()["id"] == "doomed"));
-    assert!(receiver.try_post().is_none(), "three attempts, and no more");
+    assert!(receiver.try_post().is_none(), "expected exactly three attempts");
     let log = call(&gateway, "GET", &format!("{}/deliveries", id_of(&created)), &Value::Null).json();
     let newest = &log["deliveries"][0];
     assert_eq!(

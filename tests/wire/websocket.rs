@@ -17,7 +17,7 @@ fn ws(gateway: &Gateway) -> Ws {
 }
 
 #[test]
-fn hello_is_welcomed_with_limits() {
+fn welcome_includes_the_limits() {
     let gateway = Gateway::start();
     let mut client = ws(&gateway);
     let welcome = client.call(json!({"op": "hello", "client": "test/1", "heartbeat": 20}));
@@ -185,7 +185,7 @@ fn invalid_operations_get_errors_without_closing() {
 }
 
 #[test]
-fn invalid_json_three_times_closes() {
+fn third_invalid_json_message_closes_the_connection() {
     let gateway = Gateway::start();
     let mut client = ws(&gateway);
     for _ in 0..3 {

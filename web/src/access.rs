@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_of_another_origin_is_refused() {
+    fn cross_origin_request_is_rejected() {
         let host = (header::HOST, "127.0.0.1:8080");
         assert_eq!(check(&headers(std::slice::from_ref(&host))), Ok(()));
         assert_eq!(check(&headers(&[host.clone(), (header::ORIGIN, "http://127.0.0.1:8080")])), Ok(()));

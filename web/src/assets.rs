@@ -57,7 +57,7 @@ mod tests {
     const ROUTES: &str = include_str!("assets.rs");
 
     #[test]
-    fn every_file_that_the_page_names_has_a_route() {
+    fn every_referenced_asset_has_a_route() {
         let files: Vec<&str> =
             PAGE.split("\"console/").skip(1).filter_map(|rest| rest.split('"').next()).collect();
         assert_eq!(files.len(), 1 + SCRIPTS.len() + STYLES.len());
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn every_element_that_the_scripts_name_is_on_the_page() {
+    fn every_element_used_by_scripts_exists() {
         // The last script creates its own elements.
         let named = SCRIPTS[..2].iter().flat_map(|script| script.split("byId(\"").skip(1));
         let literal = named.filter_map(|rest| rest.split_once('"')).map(|(id, _)| id);

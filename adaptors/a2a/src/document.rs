@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn payloads_round_trip_and_take_the_size_of_their_text() {
+    fn payloads_round_trip_and_are_sized_by_their_text() {
         let rows = vec![json!({"a": 0}); REQUEST_VALUES_MAX];
         let parts = json!([{"data": rows}, {"data": {"data": rows}}, {"data": "text"}]);
         let text = json!({"parts": parts, "metadata": {"rows": rows, "n": -1.5}}).to_string();

@@ -200,7 +200,7 @@ fn foreign_attributes_become_properties_and_headers() {
 }
 
 #[test]
-fn deaths_are_headers_in_rabbitmqs_order() {
+fn death_headers_follow_rabbitmq_order() {
     let expiring = [vec![0x21, 0], table(&[("k", b"t\x01")]), short("1000")].concat();
     let inbound = decode(&expiring);
     let name = Name::from_static;

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn span_is_a_number_and_a_unit() {
+    fn duration_requires_a_number_and_a_unit() {
         assert_eq!(span_ms("1Y"), Some(31_536_000_000));
         assert_eq!(span_ms("2M"), Some(5_184_000_000));
         assert_eq!(span_ms("90s"), Some(90_000));

@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn the_failure_names_the_field() {
+    fn error_names_the_invalid_field() {
         for (object, message) in [
             (r#"{}"#, "Field 'name' is required"),
             (r#"{"name":null}"#, "Field 'name' is required"),

@@ -218,7 +218,7 @@ fn foreign_attributes_become_properties_and_headers() {
     );
     let (foreign, table) = foreign_frame();
     let (head, _) = outbound_with(&foreign, &Envelope::default(), &table).unwrap();
-    assert_eq!(head["properties"]["messageId"], "3-12", "the same at each delivery");
+    assert_eq!(head["properties"]["messageId"], "3-12", "the value should be stable across deliveries");
     assert_eq!(
         head["headers"],
         json!({"text": "t", "int": -3, "float": 2.0, "nan": null, "bytes": "AP8=", "time": 5000, "null": null})

@@ -127,7 +127,7 @@ fn check_delivery(publish: &Value, expected: &Value) {
     let mut event = peer.single_message();
     event["payload"]["deliveryTag"] = expected["payload"]["deliveryTag"].clone();
     assert_eq!(&event, expected);
-    assert_eq!(event.to_string(), expected.to_string(), "key order is the vector's");
+    assert_eq!(event.to_string(), expected.to_string(), "key order should match the vector");
 }
 
 #[test]

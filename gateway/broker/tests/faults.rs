@@ -173,7 +173,7 @@ async fn fatal_io_error_stops_the_shard_and_a_restart_recovers() {
         assert!(path.to_string_lossy().contains("seg-"), "{error} names the file");
         assert!(detail.contains("errno 5"), "{error} gives the error number");
         let late = broker.call(&anyone(), &name("/"), Request::Query(Query::Stats)).await;
-        assert_eq!(late.expect_err("nothing is answered"), BrokerError::StorageFailed);
+        assert_eq!(late.expect_err("expected no replies"), BrokerError::StorageFailed);
         let all: Vec<&Publisher> = publishers.iter().chain([&first]).collect();
         for crash in [Crash::Process, Crash::Power(1), Crash::Power(2), Crash::Power(3)] {
             let broker = start(&files.copy().crash(crash));
@@ -250,7 +250,7 @@ async fn short_writes_lose_nothing() {
 }
 
 #[tokio::test]
-async fn a_power_cut_at_any_file_operation_of_a_burst_loses_nothing_confirmed() {
+async fn confirmed_messages_survive_a_power_cut_at_any_file_operation() {
     const OPERATIONS: u64 = 80;
     let mut failures = 0;
     for at in 1..=OPERATIONS {

@@ -67,7 +67,7 @@ async fn large_publishes_do_not_delay_small_confirms() {
     }
     println!("{confirmed} small confirms; the log grew by at most {max_growth} bytes during one");
     assert!(max_growth <= 4 * MIB as u64, "{max_growth} bytes");
-    assert!(confirmed >= LARGE, "{confirmed} confirms while {LARGE} large ones were written");
+    assert!(confirmed >= LARGE, "{confirmed} confirms while {LARGE} large messages were written");
     let copied = journal.metrics().bytes_copied.load(Ordering::Relaxed);
     assert!(copied < MIB as u64, "{copied} bytes were copied for the log");
 

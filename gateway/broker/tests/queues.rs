@@ -29,7 +29,7 @@ async fn messages_are_delivered_in_order_and_requeue_keeps_their_position() {
 }
 
 #[tokio::test]
-async fn settling_is_all_or_nothing_and_an_unknown_delivery_is_an_error() {
+async fn settlement_is_atomic_and_rejects_unknown_deliveries() {
     let (broker, _store) = start();
     let mut client = Client::new(&broker);
     client.declare("q").await;
@@ -169,7 +169,7 @@ async fn token_settles_from_any_connection_until_the_lease_expires() {
     let Ok(Reply::Fetched { messages, .. }) = fetched else { panic!("{fetched:?}") };
     let settle =
         |token| Request::Settle(Settle { lease: Lease::Token(token), outcome: Outcome::Ack, answer: true });
-    b.call(settle(messages[0].token.expect("token"))).await.expect("settled from elsewhere");
+    b.call(settle(messages[0].token.expect("token"))).await.expect("settle from another connection");
     assert!(b.call(settle(first.token.expect("token"))).await.is_err(), "an old token settles nothing");
 }
 
@@ -288,7 +288,7 @@ async fn confirms_come_in_order_and_only_when_durable() {
     };
     let second = client.send(Request::Publish(publish)).await;
     broker.call(&anyone(), &name("/"), Request::Query(framegate_broker::Query::Stats)).await.expect("stats");
-    assert_eq!(client.pending(), 0, "the transient one waits behind the persistent one");
+    assert_eq!(client.pending(), 0, "the transient publish waits for the persistent one");
     pump.set(true);
     let Effect::Confirmed { upto } = client.effect().await else { panic!("a confirm") };
     assert!(upto == first || upto == second);

@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_is_consistent() {
+    fn cli_definition_is_valid() {
         use clap::CommandFactory as _;
         Cli::command().debug_assert();
     }

@@ -266,7 +266,7 @@ fn interval_mode_reports_after_the_write_and_syncs_later() {
 }
 
 #[test]
-fn blocks_that_wait_for_a_sync_become_one_group() {
+fn blocks_awaiting_a_sync_are_group_committed() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let blocked = dir.path().join("blocked");
     let mut options = options(dir.path().join("data"));

@@ -143,7 +143,7 @@ fn an_idle_mark_covers_the_last_group() {
 }
 
 #[test]
-fn an_orderly_stop_covers_the_last_block_too() {
+fn clean_shutdown_marker_covers_the_last_block() {
     let options = options();
     let files = SimFiles::new();
     let (store, owner) = claim(&files, &options).expect("claim journal");

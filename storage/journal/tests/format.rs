@@ -91,7 +91,7 @@ fn copy_of(format: u16) -> tempfile::TempDir {
 
 fn opens_and_migrates(format: u16) {
     let dir = copy_of(format);
-    Journal::open_read_only(dir.path()).expect("open").verify().expect("is complete");
+    Journal::open_read_only(dir.path()).expect("open").verify().expect("journal should verify");
     assert_format(dir.path(), format);
     let store = Journal::open(options(dir.path())).expect("open");
     let claim = store.claim(SHARD, Box::new(|_| {})).expect("claim journal");

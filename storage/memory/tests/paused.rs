@@ -19,7 +19,7 @@ fn claim(store: &MemoryStore) -> (Claim, Arc<Mutex<Vec<String>>>) {
             Report::Failed(StoreError::Fenced { current }) => format!("fenced by {current}"),
             Report::Failed(_) => "failed".to_owned(),
         };
-        sink.lock().expect("no report panics").push(text);
+        sink.lock().expect("lock poisoned").push(text);
     };
     (store.claim(SHARD, Box::new(report)).expect("a memory store can always be claimed"), reports)
 }
@@ -31,11 +31,11 @@ fn append(store: &MemoryStore, claim: &Claim, first: u64, sync: bool) -> Result<
 }
 
 fn take_reports(reports: &Mutex<Vec<String>>) -> Vec<String> {
-    std::mem::take(&mut *reports.lock().expect("no report panics"))
+    std::mem::take(&mut *reports.lock().expect("lock poisoned"))
 }
 
 fn blocks(store: &MemoryStore) -> usize {
-    store.read(SHARD, Pos(0), usize::MAX).expect("memory can be read").len()
+    store.read(SHARD, Pos(0), usize::MAX).expect("read memory store").len()
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn announcing_a_large_packet_before_login_closes_the_connection() {
 }
 
 #[test]
-fn a_large_packet_is_accepted_behind_a_login_or_where_none_is_required() {
+fn large_packet_is_accepted_after_login_or_without_auth() {
     for (gateway, token) in [(Fixture::empty().gateway, Some("bob")), (Gateway::start(), None)] {
         let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
         if let Some(token) = token {
@@ -45,7 +45,7 @@ fn a_large_packet_is_accepted_behind_a_login_or_where_none_is_required() {
 }
 
 #[test]
-fn a_websocket_is_limited_until_it_has_shown_valid_credentials() {
+fn websocket_input_is_limited_before_authentication() {
     let gateway = Fixture::empty().gateway;
     let large = json!({"op": "ping", "padding": "x".repeat(LIMIT)});
     let connect =

@@ -1,4 +1,4 @@
-//! Access rules that one request cannot show: what webhooks and streams deliver, and indirect routes.
+//! Access control for webhook deliveries, event streams and indirect routes.
 
 use harness::sse::Sse;
 use harness::wait_until;
@@ -186,7 +186,7 @@ fn deliveries_of_a_removed_user_are_suspended() {
     let unsubscribe = |fixture: &Fixture, user| {
         fixture.ok(user, "eventmesh-http", "POST /eventmesh/unsubscribe", webhook.clone())["removed"].take()
     };
-    assert_eq!(unsubscribe(&fixture, "root"), 0, "an active webhook is left to its owner");
+    assert_eq!(unsubscribe(&fixture, "root"), 0, "only the owner can remove an active webhook");
 
     fixture.gateway = fixture.gateway.kill_and_restart_with(Fixture::options(Some("alice")));
     wait_until("the forwarder and the notifier to be suspended", || {

@@ -11,7 +11,7 @@ const CROSS_SITE: (&str, &str) = ("Sec-Fetch-Site", "cross-site");
 const PUBLISH: &str = "http POST /v1/topics/t/events";
 
 #[test]
-fn foreign_pages_are_refused_on_every_listener() {
+fn foreign_origins_are_rejected_on_every_listener() {
     let gateway = start("");
     assert_eq!(send(&gateway, "bunqueue-http POST /queues/q/jobs", &[], r#"{"data":7}"#).status, 200);
     let routes = [
@@ -97,7 +97,7 @@ fn listed_hosts_and_origins_are_served() {
 }
 
 #[test]
-fn a_token_or_an_explicit_setting_admits_any_page() {
+fn token_or_explicit_setting_allows_any_origin() {
     let page = [FOREIGN_ORIGIN, FOREIGN_HOST];
     for config in ["[auth]\nallow_anonymous = true", "[protocols.cloudevents]\ncors_origins = ['*']"] {
         let gateway = start(config);
@@ -111,7 +111,7 @@ fn a_token_or_an_explicit_setting_admits_any_page() {
 }
 
 #[test]
-fn invalid_policy_settings_are_named() {
+fn errors_name_the_invalid_policy_setting() {
     let folder = tempfile::tempdir().expect("directory");
     for (key, value) in [
         ("allowed_hosts", "broker.example:80"),

@@ -14,14 +14,14 @@ fn resume(gateway: &Gateway, topic: &str, cursor: &str, expected: &str) -> Sse {
         Sse::open(&gateway.address("http"), &format!("topic={topic}"), &[("Last-Event-ID", cursor)]);
     assert_eq!(stream.header("x-framegate-resume"), Some(expected), "{topic}");
     if expected == "gap" {
-        let notice = stream.try_next().expect("is open").expect("a notice").json();
+        let notice = stream.try_next().expect("stream should be open").expect("a notice").json();
         assert!(notice["lost"] == true && notice["requested"] == cursor, "{notice}");
     }
     stream
 }
 
 #[test]
-fn a_cursor_from_after_a_restored_copy_gets_a_loss_notice() {
+fn cursor_newer_than_a_restored_backup_gets_a_loss_notice() {
     let mut gateway = Gateway::start();
     let shared = publish_event(&gateway, "t", "shared");
     stop(&mut gateway);

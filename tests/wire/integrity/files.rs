@@ -1,4 +1,4 @@
-//! Missing and truncated files stop the start and fail `inspect`; `repair` saves the rest.
+//! Missing and truncated files fail startup and `inspect`; `repair` recovers the remaining data.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -23,7 +23,7 @@ fn damage(file: &Path, keep: Option<u64>) {
 }
 
 fn assert_refused(home: &Path, file: &Path) {
-    // `inspect` runs second to show that a refused start keeps the evidence.
+    // `inspect` runs second to show that a failed startup leaves the files unchanged.
     for args in [&["--data-dir", "data", "--listen", "http=127.0.0.1:0"][..], &["inspect", "data"]] {
         let (code, _, error) = run(args, &[], home);
         assert_eq!(code, Some(70), "{args:?}, {file:?}: {error}");
@@ -36,8 +36,8 @@ fn repair(home: &Path) {
     let (code, output, error) = run(&["repair", "data", "repaired"], &[], home);
     assert_eq!(code, Some(0), "{error}");
     assert!(output.contains("lost: "), "{output}");
-    fs::remove_dir_all(home.join("data")).expect("removes");
-    fs::rename(home.join("repaired"), home.join("data")).expect("renames");
+    fs::remove_dir_all(home.join("data")).expect("remove file");
+    fs::rename(home.join("repaired"), home.join("data")).expect("rename file");
 }
 
 /// The first byte of each message in the queue.
@@ -89,7 +89,7 @@ fn check_every_file(options: Options, has_snapshots: bool) {
     copy_dir(&original, &data);
     damage(&all[0], None);
     assert_refused(&home, &all[0]);
-    fs::copy(original.join(name(&all[0])), &all[0]).expect("puts the file back");
+    fs::copy(original.join(name(&all[0])), &all[0]).expect("restore file");
     assert_eq!(drain(&gateway.kill_and_restart(), "q"), [0, 1, 2, 3, 4]);
 }
 

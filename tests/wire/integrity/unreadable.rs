@@ -13,10 +13,10 @@ const BODIES: [&str; 3] = ["first", "needle!", "last"];
 /// Flips a bit of the second message in place. A second call undoes it.
 fn flip_bit(gateway: &Gateway) {
     let segment = files(&gateway.home().join("data"), "seg-").remove(0);
-    let bytes = fs::read(&segment).expect("reads");
-    let at = bytes.windows(6).position(|window| window == b"needle").expect("is stored") + 6;
+    let bytes = fs::read(&segment).expect("read file");
+    let at = bytes.windows(6).position(|window| window == b"needle").expect("body should be stored") + 6;
     let file = fs::File::options().write(true).open(segment).expect("opens");
-    file.write_all_at(&[bytes[at] ^ 1], at as u64).expect("writes");
+    file.write_all_at(&[bytes[at] ^ 1], at as u64).expect("write file");
 }
 
 fn wait_for_alarms(gateway: &Gateway, count: f64) {

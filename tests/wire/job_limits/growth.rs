@@ -98,7 +98,7 @@ fn page(client: &mut Bunqueue, states: &[&str], ascending: bool, offset: i32, li
 }
 
 #[test]
-fn pages_add_up_to_the_whole_list_and_reflect_changes() {
+fn pagination_covers_the_list_and_reflects_changes() {
     let (_gateway, mut client) = started();
     let id = |n: i32| format!("{n:03}");
     let jobs: Vec<_> =

@@ -33,7 +33,7 @@ fn pipelined_queries_do_not_hold_all_their_replies() {
 }
 
 #[test]
-fn waits_for_one_job_do_not_each_hold_its_result() {
+fn waiters_share_one_copy_of_the_job_result() {
     let (gateway, mut client) = started();
     push(&mut client, "j", []);
     client.ok("PULL", [("queue", "q".into())]);

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn changes_during_a_write_join_the_next_one() {
+    fn changes_during_a_write_join_the_next_batch() {
         let mut slot = Slot::default();
         let (waiter, mut result) = oneshot::channel();
         slot.request_write(None, Some(waiter));

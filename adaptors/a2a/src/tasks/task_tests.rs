@@ -152,7 +152,7 @@ fn last_reply_to_a_request_leaves_the_task_open() {
 }
 
 #[test]
-fn members_beside_the_event_are_ignored() {
+fn extra_members_next_to_the_event_are_ignored() {
     let mut task = task(true);
     let update = r#"{"trace":1,"task":null,"statusUpdate":{"status":{"state":"TASK_STATE_COMPLETED"}}}"#;
     assert_eq!(apply(&mut task, update), ReplyOutcome::Checkpoint);

@@ -210,7 +210,7 @@ fn empty_queue_name_waits_for_the_generated_name() {
     assert_eq!(methods(&script.take_output()), [(1, 50, 11), (1, 50, 21)]);
     let bound = script.take_requests().pop().expect("a request").1;
     let Request::Define(Define::Bind(binding)) = bound else { panic!("{bound:?}") };
-    assert_eq!(binding.key, "amq.gen-made", "both names empty: the key is the queue's name");
+    assert_eq!(binding.key, "amq.gen-made", "the routing key should default to the queue name");
 }
 
 #[test]
@@ -321,13 +321,13 @@ fn paused_client_does_not_time_out() {
     for second in 0..200 {
         script.tick(Duration::from_secs(second));
     }
-    assert!(!script.has_ended(), "its input was not read");
+    assert!(!script.has_ended(), "a blocked client must not time out");
     script.effect(Effect::Blocked(false));
     for second in 200..400 {
         script.session().unread();
         script.tick(Duration::from_secs(second));
     }
-    assert!(!script.has_ended(), "the driver did not read it");
+    assert!(!script.has_ended(), "a client must not time out while reading is paused");
     for second in 400..440 {
         script.tick(Duration::from_secs(second));
     }

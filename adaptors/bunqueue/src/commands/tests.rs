@@ -295,7 +295,7 @@ fn flow_error(jobs: Vec<Input>) -> Option<String> {
 }
 
 #[test]
-fn flows_have_10000_jobs_with_ids_of_1024_characters() {
+fn flow_size_and_id_length_are_limited() {
     let empty = || Input::Map(Vec::new());
     let jobs =
         |count: usize| flow_error((0..count).map(|n| flow_job(&n.to_string(), &[], empty())).collect());

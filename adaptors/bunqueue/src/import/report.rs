@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_has_a_line_with_the_reasons() {
+    fn report_has_one_line_per_kind_with_reasons() {
         let mut report = Report::default();
         assert_eq!(report.lines(), ["there is nothing to import"]);
         report.add("waiting", 3, 0);

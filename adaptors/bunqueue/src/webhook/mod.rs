@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stored_webhook_without_an_owner_belongs_to_the_readers_of_its_queue() {
+    fn ownerless_webhook_is_accessible_to_queue_readers() {
         let stored =
             r#"{"id":"1","url":"u","events":[],"queue":"a.q","secret":null,"created_ms":0,"enabled":true}"#;
         let webhook: Webhook = serde_json::from_str(stored).unwrap();

@@ -193,9 +193,9 @@ mod tests {
             agent_of(agents.open(client_key(client), Some(model.to_owned()), |_| true))
         };
         assert_eq!(open("1", "other").as_deref(), Some("b"));
-        assert_eq!(open("2", "m").as_deref(), Some("a"), "the least loaded");
+        assert_eq!(open("2", "m").as_deref(), Some("a"), "expected the least loaded agent");
         assert_eq!(open("1", "m").as_deref(), Some("b"), "the previous agent");
-        assert_eq!(open("3", "m"), None, "all are full");
+        assert_eq!(open("3", "m"), None, "all agents are at capacity");
     }
 
     #[tokio::test(start_paused = true)]

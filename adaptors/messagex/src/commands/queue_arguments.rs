@@ -289,7 +289,10 @@ mod tests {
         ] {
             assert_eq!(stream(extra).expect_err(extra).code, code, "{extra}");
         }
-        assert_eq!(read("{\"maxAge\":\"1h\"}").expect_err("no stream").code, Code::PreconditionFailed);
+        assert_eq!(
+            read("{\"maxAge\":\"1h\"}").expect_err("maxAge requires a stream").code,
+            Code::PreconditionFailed
+        );
     }
 
     #[test]

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_table_forgets_names_but_no_loss() {
+    fn full_table_evicts_names_but_still_reports_loss() {
         let name = |text: &str| Name::new(text).unwrap();
         let mut marks = Marks::default();
         for n in 0..=NAMES_MAX {

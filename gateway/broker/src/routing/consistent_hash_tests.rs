@@ -66,7 +66,7 @@ fn keys_spread_by_weight() {
         let share = share(&assignments, queue);
         // Allow five standard deviations.
         let bound = 5.0 * (expected * (1.0 - expected) / KEYS as f64).sqrt();
-        assert!((share - expected).abs() < bound, "queue {queue} has {share}, not {expected}");
+        assert!((share - expected).abs() < bound, "queue {queue} has share {share}, expected {expected}");
     }
 }
 

@@ -92,7 +92,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_hostile_pattern_takes_no_exponential_time() {
+    fn pathological_pattern_does_not_take_exponential_time() {
         let pattern = ["#.a"; 64].join(".");
         let key = ["a"; 127].join(".") + ".b";
         assert_eq!((pattern.len(), key.len()), (255, 255));

@@ -265,7 +265,7 @@ fn amq_topic_routes_to_the_named_topic_and_matching_watches() {
     editor.declare_exchange(VHOST, exchange("x", ExchangeKind::Topic));
     let (all, new) = editor.add_watch(&name(VHOST), &[name("orders.#"), name("orders.eu"), name("orders.#")]);
     let (again, second) = editor.add_watch(&name(VHOST), &[name("orders.eu"), name("orders.#")]);
-    assert!(new && !second && all == again, "one set of patterns is one watch");
+    assert!(new && !second && all == again, "identical patterns share one watch");
     let (exact, _) = editor.add_watch(&name(VHOST), &[name("orders.eu")]);
     let (other_vhost, _) = editor.add_watch(&name("other"), &[name("#")]);
     assert!(other_vhost != all && other_vhost != exact);

@@ -186,7 +186,7 @@ mod tests {
         }
         assert_eq!(error("* * * * *", Some("Mars/Base")), PatternError::Zone("Mars/Base".to_owned()));
         assert_eq!(error("0 0 30 2 *", None), PatternError::Never);
-        assert!(Pattern::parse("* * * * *", None).is_ok(), "the machine's zone");
+        assert!(Pattern::parse("* * * * *", None).is_ok(), "the time zone is optional");
     }
 
     proptest! {

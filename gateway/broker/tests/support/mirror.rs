@@ -79,7 +79,7 @@ impl History {
             hashes.insert(end, fingerprints.hash());
             *blocks += 1;
         }
-        hashes.get(&next).copied().expect("the log ends behind a block")
+        hashes.get(&next).copied().expect("log should end at a block boundary")
     }
 }
 
@@ -131,7 +131,11 @@ impl CrashInjector {
         let crashed = image.crash(crash);
         let journal = Journal::open_with(Arc::new(crashed), options()).expect("opens after a crash");
         let claim = journal.claim(ShardId(0), Box::new(|_| {})).expect("recovers after a crash");
-        assert!(claim.next.0 > promised, "{promised} was promised, the log ends before {}", claim.next);
+        assert!(
+            claim.next.0 > promised,
+            "LSN {promised} was reported durable, but the next LSN is {}",
+            claim.next
+        );
         let recovered = fingerprint(&journal).expect("replay after a crash");
         assert_eq!(
             recovered,
@@ -140,11 +144,7 @@ impl CrashInjector {
             claim.next
         );
         if self.crashes.fetch_add(1, Ordering::Relaxed).is_multiple_of(BODIES_EVERY) {
-            assert_eq!(
-                unreadable(&journal).expect("replay"),
-                0,
-                "change {change}: a message without its body"
-            );
+            assert_eq!(unreadable(&journal).expect("replay"), 0, "change {change}: message body is missing");
         }
     }
 

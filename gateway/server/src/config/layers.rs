@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_beat_environment_and_environment_beats_the_file() {
+    fn flags_override_environment_and_environment_overrides_file() {
         let flags = Flags {
             listen: vec![("amqp".to_owned(), "off".to_owned())],
             log: Some("debug".to_owned()),
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_a_container_platform_are_not_configuration() {
+    fn container_platform_variables_are_ignored() {
         let env = [
             ("FRAMEGATE_PORT", "tcp://10.0.0.1:8080"),
             ("FRAMEGATE_SERVICE_HOST", "10.0.0.1"),
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variable_is_named_when_its_value_is_wrong() {
+    fn error_names_the_invalid_variable() {
         let env = [("FRAMEGATE_HTTP__STREAMS_MAX", "lots")];
         let message = from_text("", &env, &Flags::default()).expect_err("refused");
         assert!(
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_file_is_named() {
+    fn error_names_the_missing_file() {
         let message =
             load(Some(Path::new("/nowhere/x.toml")), [], &Flags::default()).expect_err("refused").to_string();
         assert!(message.starts_with("/nowhere/x.toml: cannot be read: No such file"), "{message}");

@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn more_header_fields_than_allowed_are_refused() {
+    async fn too_many_header_fields_are_rejected() {
         let section = HttpSection { headers_max: 16, ..HttpSection::default() };
         let server = start_default(section).await;
         let mut peer = TcpStream::connect(server.addr).await.expect("connected");

@@ -142,7 +142,7 @@ mod tests {
         first.write_all(b"1").await.expect("written");
         let mut echo = [0_u8; 1];
         first.read_exact(&mut echo).await.expect("answered");
-        second.read_exact(&mut echo).await.expect("answered once the first is gone");
+        second.read_exact(&mut echo).await.expect("served after the first connection closes");
         assert_eq!(&echo, b"2");
         assert_eq!(stats.snapshot()[0].2, 2);
         stop.send_replace(true);

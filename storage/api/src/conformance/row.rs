@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listed_id_without_a_row_is_a_failure() {
+    fn missing_result_for_a_listed_id_fails() {
         let rows = [Row { id: "L1", backend: "x".to_owned(), outcome: Outcome::Passed }];
         assert!(failures(&[("L1", "")], "x", &rows).is_empty());
         let missing = failures(&[("L1", ""), ("L2", "")], "x", &rows);

@@ -55,7 +55,7 @@ fn damage_files(files: &mut FileContents, fault: Fault) -> Injected {
         }
         Fault::CorruptSnapshot => {
             let newest = files.iter_mut().rfind(|(path, _)| path.extension().is_some_and(|ext| ext == "fgs"));
-            let (_, bytes) = newest.expect("there is a snapshot");
+            let (_, bytes) = newest.expect("snapshot should exist");
             let middle = bytes.len() / 2;
             bytes[middle] ^= 0x10;
         }

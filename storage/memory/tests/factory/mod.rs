@@ -53,7 +53,7 @@ impl Factory for Memory {
             Fault::FailNextSync => self.store.fail_next_sync(),
             Fault::NoRoom => self.store.set_full(true),
             Fault::Room => self.store.set_full(false),
-            Fault::CorruptSnapshot => assert!(self.store.corrupt_snapshot(), "there is a snapshot"),
+            Fault::CorruptSnapshot => assert!(self.store.corrupt_snapshot(), "snapshot should exist"),
             Fault::TearBlock { .. } => {
                 return Err(Unsupported("blocks in memory cannot be torn"));
             }

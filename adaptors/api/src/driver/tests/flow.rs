@@ -101,7 +101,7 @@ async fn window_reopens_when_deliveries_are_written() {
     fixture.expect("reply 9\n").await;
     fixture.send("echo done\n").await;
     fixture.expect("done\n").await;
-    assert_eq!(fixture.broker.written(), window, "pulled messages take part in the window");
+    assert_eq!(fixture.broker.written(), window, "pulled messages count against the window");
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,7 +150,7 @@ async fn second_login_replaces_the_connection() {
         fixture.broker.log(),
         ["connect alice / lines 127.0.0.1:1234", "disconnect 1", "connect bob / lines 127.0.0.1:1234"]
     );
-    assert_eq!(fixture.broker.batch().await, [1], "requests before the login went first");
+    assert_eq!(fixture.broker.batch().await, [1], "pending requests are submitted before the login");
     fixture.broker.emit(vec![delivery("to bob")]);
     fixture.expect("to bob\n").await;
 }

@@ -83,7 +83,7 @@ async fn session_may_leave_input_while_awaiting_a_reply() {
     assert_eq!(fixture.broker.batch().await, [1]);
     let filler = "echo 1\n".repeat(20_000);
     let sent = timeout(Duration::from_secs(300), fixture.client.write_all(filler.as_bytes())).await;
-    assert!(sent.is_err(), "the socket is not read without bound");
+    assert!(sent.is_err(), "socket reads should be bounded");
     let reply = framegate_broker::Reply::Done;
     fixture.broker.emit(vec![framegate_broker::Effect::Reply(framegate_broker::RequestId(1), Ok(reply))]);
     fixture.expect("reply 1\nlater\n1\n").await;

@@ -50,7 +50,7 @@ pub(super) fn with_private(adaptor: &str, content: &[u8], data: &[u8]) -> Result
 pub fn synthetic_frames() -> Vec<(String, Frame)> {
     let mut frames = Vec::new();
     let mut add = |name: String, frame: Result<Frame, FrameError>| {
-        frames.push((name, frame.expect("is within the gateway's limits")));
+        frames.push((name, frame.expect("frame should be within the gateway limits")));
     };
     let every_byte: Vec<u8> = (0..=255).collect();
     let noise = Random::new(1).bytes(70_000);

@@ -225,7 +225,8 @@ fn one_event_is_encoded_once_for_all_subscriptions() {
     let event = Arc::new(feed_event(1));
     let item = FeedItem::Event(Arc::clone(&event));
     client.session.feed(consumer, &item, &mut client.out).unwrap();
-    let first = event.encoded("cloudevents/json", |_| unreachable!("encoded by the first"));
+    let first =
+        event.encoded("cloudevents/json", |_| unreachable!("the first subscription encodes the event"));
     other.session.feed(other_consumer, &item, &mut other.out).unwrap();
     let second: Bytes = event.encoded("cloudevents/json", |_| unreachable!("cached"));
     assert_eq!(first.as_ptr(), second.as_ptr());

@@ -85,7 +85,7 @@ fn publish_is_confirmed_after_it_is_stored() {
     let mut client = Harness::ready();
     let event: Value = serde_json::from_str(EVENT).unwrap();
     client.send(&json!({"op": "publish", "id": 3, "topic": "t", "event": event}));
-    assert!(client.messages().is_empty(), "not before it is stored");
+    assert!(client.messages().is_empty(), "no confirm before the event is stored");
     let (id, request) = client.request();
     let Request::Publish(publish) = request else { panic!("{request:?}") };
     assert!(publish.create_topic && publish.persistent && publish.dedup.is_some());

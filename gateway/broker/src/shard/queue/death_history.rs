@@ -98,9 +98,12 @@ mod tests {
         for reason in [Expired, MaxLen, DeliveryLimit, Undeliverable] {
             assert!(is_cycle(&a, &deaths(&[("a", reason)])), "{reason:?}");
             assert!(is_cycle(&a, &deaths(&[("a", Expired), ("b", reason)])));
-            assert!(is_cycle(&a, &deaths(&[("b", Rejected), ("a", reason)])), "rejected before, not since");
+            assert!(
+                is_cycle(&a, &deaths(&[("b", Rejected), ("a", reason)])),
+                "an earlier rejection does not break the cycle"
+            );
             assert!(!is_cycle(&a, &deaths(&[("a", reason), ("b", Rejected)])));
-            assert!(!is_cycle(&a, &deaths(&[("b", reason)])), "it never died there");
+            assert!(!is_cycle(&a, &deaths(&[("b", reason)])), "the queue is not in the death history");
         }
         assert!(!is_cycle(&a, &deaths(&[("a", Rejected)])));
     }

@@ -55,10 +55,11 @@ impl Model {
     pub(crate) fn adopt_delayed(&mut self, remaining: usize) -> Result<(), String> {
         let due = self.delayed_deadlines().filter(|due| *due <= self.now.wall_ms).count();
         let held = self.delayed_deadlines().count();
-        self.released_count =
-            held.checked_sub(remaining).ok_or(format!("{remaining} messages are held, not {held}"))?;
+        self.released_count = held
+            .checked_sub(remaining)
+            .ok_or(format!("{remaining} messages are held, expected at most {held}"))?;
         if self.released_count > due {
-            return Err(format!("{} held messages have left, {due} are due", self.released_count));
+            return Err(format!("{} delayed messages were released, but {due} are due", self.released_count));
         }
         Ok(())
     }
@@ -86,7 +87,7 @@ impl Model {
             |delayed: &Rc<DelayedMessages>| self.is_open() && self.latest_lsn(delayed.gate) <= self.durable;
         let late = self.delayed_deadlines().filter(|due| *due <= self.now.wall_ms).count();
         if late > 0 && self.state.delayed.as_ref().is_some_and(is_open) {
-            return Err(format!("{late} messages are due and held"));
+            return Err(format!("{late} due messages were not released"));
         }
         Ok(())
     }

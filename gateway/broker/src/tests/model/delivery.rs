@@ -100,10 +100,14 @@ impl Model {
         let at = self.find_next(&self.seen_by(queue, id, delivery.consumer), &choice, &delivery.frame)?;
         let message = &queue.messages[at];
         if delivery.envelope != message.delivered_envelope() {
-            return Err(format!("envelope {:?}, not {:?}", delivery.envelope, message.delivered_envelope()));
+            return Err(format!(
+                "envelope {:?}, expected {:?}",
+                delivery.envelope,
+                message.delivered_envelope()
+            ));
         }
         if delivery.attempt != message.attempts + 1 {
-            return Err(format!("attempt {}, not {}", delivery.attempt, message.attempts + 1));
+            return Err(format!("attempt {}, expected {}", delivery.attempt, message.attempts + 1));
         }
         let expected = match message.seen {
             _ if message.attempts > 0 => Some(true),
@@ -124,7 +128,7 @@ impl Model {
             return Err(format!("origin {:?}", delivery.origin));
         }
         if queue.id.is_some_and(|queue_id| queue_id != delivery.origin.id) {
-            return Err(format!("queue {} was {:?}", delivery.origin.id, queue.id));
+            return Err(format!("queue id is {}, expected {:?}", delivery.origin.id, queue.id));
         }
         let previous = self.numbers.get(&(delivery.origin.id, seq.0));
         if previous.is_some_and(|uid| *uid != message.uid) {
@@ -190,7 +194,7 @@ impl Model {
             self.cover("pull on a deleted queue");
         } else {
             if messages.len() > fetch.max as usize {
-                return Err(format!("{} messages, at most {}", messages.len(), fetch.max));
+                return Err(format!("{} messages, expected at most {}", messages.len(), fetch.max));
             }
             if messages.is_empty() && waiter.deadline_ms > self.now.mono_ms {
                 return Err("empty reply before the timeout".to_owned());
@@ -241,7 +245,7 @@ impl Model {
                 let allowed = min..=max;
                 if !allowed.contains(&remaining) {
                     self.undo(before);
-                    return Err(format!("{remaining} remaining, not {allowed:?}"));
+                    return Err(format!("{remaining} remaining, expected {allowed:?}"));
                 }
                 self.cover(if messages.is_empty() { "an empty pull" } else { "pulled" });
             }

@@ -74,7 +74,7 @@ impl Model {
                 w.is_for(queue) && self.must_deliver_for(&self.seen_by_pull(queue, w), &w.choice())
             };
             if let Some(waiter) = self.waiters.iter().find(is_starved) {
-                return Err(format!("{name} has ready messages and {waiter:?} waits"));
+                return Err(format!("{name} has ready messages but {waiter:?} is still waiting"));
             }
             if !self.must_deliver_for(queue, &JobSelector::default()) {
                 continue;
@@ -90,9 +90,7 @@ impl Model {
                         && self.must_deliver_for(&self.seen_by(queue, *id, **c), &JobSelector::default())
                 };
                 if let Some((consumer, _)) = connection.consumers.iter().find(idle) {
-                    return Err(format!(
-                        "{name} has ready messages and consumer {consumer} of {id} can take"
-                    ));
+                    return Err(format!("{name} has ready messages but consumer {consumer} of {id} is idle"));
                 }
             }
         }
@@ -119,7 +117,7 @@ impl Model {
             if overdue
                 && waiter.overdue_since_ms.is_some_and(|since| since + rechecks * PULL_GRACE_MS <= now_ms)
             {
-                return Err(format!("{waiter:?} waits too long"));
+                return Err(format!("{waiter:?} exceeded its timeout"));
             }
             if overdue {
                 waiter.overdue_since_ms.get_or_insert(now_ms);

@@ -115,7 +115,7 @@ impl Model {
     /// Validates an effect against the front of the connection's expectations.
     pub(super) fn accept_ordered(&mut self, id: ConnectionId, effect: &Effect) -> Result<(), String> {
         let connection = self.connections.get(&id).ok_or("unknown connection")?;
-        let front = connection.expected.front().ok_or("nothing was expected")?;
+        let front = connection.expected.front().ok_or("unexpected effect")?;
         let group = front.group;
         let mut mismatch = String::new();
         let run = connection.expected.iter().take_while(|e| e.group == group);
@@ -128,7 +128,7 @@ impl Model {
         });
         let (at, expected) = matched.ok_or(mismatch)?;
         if self.earliest_lsn(expected.gate) > self.synced {
-            return Err(format!("too early: {:?} is not durable, {} is", expected, self.synced));
+            return Err(format!("{:?} arrived before it was durable (synced LSN {})", expected, self.synced));
         }
         if let ExpectedEffect::Confirm(_) = &expected.effect_kind {
             return self.confirm(id, effect);
@@ -156,10 +156,13 @@ impl Model {
         let covered: Vec<_> = covered.cloned().collect();
         if !matches!(covered.last().map(|e| &e.effect_kind), Some(ExpectedEffect::Confirm(last)) if last == upto)
         {
-            return Err(format!("{upto} is not the next to be confirmed"));
+            return Err(format!("out-of-order confirm {upto}"));
         }
         if let Some(early) = covered.iter().find(|e| self.earliest_lsn(e.gate) > self.synced) {
-            return Err(format!("too early: {early:?} is not durable, {} is", self.synced));
+            return Err(format!(
+                "{early:?} was confirmed before it was durable (synced LSN {})",
+                self.synced
+            ));
         }
         self.cover(if covered.len() > 1 { "several confirmed at once" } else { "confirmed" });
         let connection = self.connections.get_mut(&id).ok_or("unknown connection")?;
@@ -172,7 +175,7 @@ impl Model {
             (ExpectedEffect::Reply(want, answer, _), Effect::Reply(id, result)) if want == id => {
                 return reply_matches(answer, result)
                     .then_some(())
-                    .ok_or(format!("{result:?}, not {answer:?}"));
+                    .ok_or(format!("{result:?}, expected {answer:?}"));
             }
             (ExpectedEffect::Confirm(want), Effect::Confirmed { upto }) => want <= upto,
             (ExpectedEffect::Refused(want), Effect::Refused { id, .. }) => want == id,
@@ -205,7 +208,7 @@ impl Model {
             match (expected.event, published.cursor) {
                 (Some((_, at)), Some(cursor)) => self.learn_cursor(at, cursor)?,
                 (None, None) => {}
-                (want, cursor) => return Err(format!("cursor {cursor:?} of {want:?}")),
+                (want, cursor) => return Err(format!("unexpected cursor {cursor:?} for {want:?}")),
             }
         }
         Ok(())

@@ -255,10 +255,10 @@ impl Queue {
         let (run, ordinal) = (message.run, message.ordinal);
         match self.number(message) {
             Some(expected) if expected == seq.0 => return Ok(()),
-            Some(expected) => return Err(format!("number {seq}, not {expected}")),
+            Some(expected) => return Err(format!("sequence number {seq}, expected {expected}")),
             None => {}
         }
-        let base = seq.0.checked_sub(ordinal).ok_or(format!("number {seq} is too small"))?;
+        let base = seq.0.checked_sub(ordinal).ok_or(format!("sequence number {seq} is too small"))?;
         self.run_bases[run] = Some(base);
         let numbers: Vec<u64> = self.messages.iter().filter_map(|m| self.number(m)).collect();
         if numbers.is_sorted_by(|a, b| a < b) { Ok(()) } else { Err(format!("numbers {numbers:?}")) }

@@ -46,7 +46,7 @@ impl Model {
     /// Dead-letters a leased message if a target accepts it, and otherwise skips it for its holder.
     pub(super) fn refuse_delivery(&mut self, name: &Name, uid: u64) {
         let queue = &self.state.queues[name];
-        let at = queue.messages.iter().position(|m| m.uid == uid).expect("in the queue");
+        let at = queue.messages.iter().position(|m| m.uid == uid).expect("message should be in the queue");
         if self.has_dead_letter_target(queue, &queue.messages[at]) {
             return self.dead_letter(name, &[uid], DeathReason::Undeliverable);
         }

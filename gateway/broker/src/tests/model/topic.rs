@@ -275,10 +275,13 @@ impl Model {
         let expected = &self.events[at];
         let body = text(&expected.frame);
         if event.frame.as_bytes() != expected.frame.as_bytes() {
-            return Err(format!("event '{}', not '{body}'", text(&event.frame)));
+            return Err(format!("event '{}', expected '{body}'", text(&event.frame)));
         }
         if event.topic != expected.key || event.envelope != expected.envelope {
-            return Err(format!("'{body}' has envelope {:?}, not {:?}", event.envelope, expected.envelope));
+            return Err(format!(
+                "'{body}' has envelope {:?}, expected {:?}",
+                event.envelope, expected.envelope
+            ));
         }
         match (expected.retained, event.kept) {
             (Some((incarnation, offset)), Some((id, actual))) if actual.0 == offset => {

@@ -93,7 +93,7 @@ fn browse_reads_uncached_bodies() {
 }
 
 #[test]
-fn a_browse_of_a_missing_or_foreign_queue_is_refused() {
+fn browse_rejects_missing_and_inaccessible_queues() {
     let mut rig = Rig::new();
     let (mut peer, mut other) = (rig.connect(), rig.connect());
     let browse = |queue| Request::Browse(Browse { queue: name(queue), after: None, max: 1, bytes_max: 1 });

@@ -82,7 +82,7 @@ fn unread_reply_does_not_count_as_an_attempt() {
 }
 
 #[test]
-fn an_ack_is_answered_when_it_is_durable() {
+fn ack_reply_waits_for_durability() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));

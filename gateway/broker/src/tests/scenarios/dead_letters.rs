@@ -94,7 +94,7 @@ fn failures_count_over_lost_connections_delays_and_a_restart() {
     rig.disconnect(peer);
     let mut peer = rig.connect();
     let status = info(&mut rig, &mut peer, "q");
-    assert_eq!((status.ready, status.unacked), (0, 0), "the third was one too many");
+    assert_eq!((status.ready, status.unacked), (0, 0), "the third failure exceeds the limit");
 }
 
 #[test]

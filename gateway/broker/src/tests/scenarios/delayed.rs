@@ -58,7 +58,7 @@ fn messages_are_routed_at_their_deadlines_in_order() {
     for (body, delay) in [("c", 300), ("a", 100), ("b", 200), ("a2", 100), ("now", 0)] {
         let published = rig.call(&mut peer, Request::Publish(delayed_publish("later", "k", body, delay)));
         let Ok(Reply::Published(published)) = published else { panic!("{published:?}") };
-        assert!(published.routed, "mandatory is answered as routed");
+        assert!(published.routed, "a mandatory publish is reported as routed");
         assert_eq!(published.queues, u32::from(delay == 0));
     }
     assert_eq!(drain(&mut rig, &mut peer, "q"), ["now"]);

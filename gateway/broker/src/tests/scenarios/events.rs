@@ -200,7 +200,7 @@ fn protocol_reports_and_settlement_details_appear_in_events() {
 }
 
 #[test]
-fn an_event_causes_no_event() {
+fn events_do_not_trigger_further_events() {
     let mut rig = Rig::new();
     let mut watcher = watch(&mut rig, "#");
     let properties = QueueProperties {

@@ -161,7 +161,7 @@ fn auto_delete_exchange_is_deleted_with_its_exclusive_queue() {
 }
 
 #[test]
-fn an_internal_exchange_is_for_exchanges_and_dead_letters_only() {
+fn internal_exchange_rejects_direct_publishes() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, ExchangeSpec { internal: true, ..spec("inner", ExchangeKind::Fanout) })

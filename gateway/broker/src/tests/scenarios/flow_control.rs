@@ -96,7 +96,7 @@ fn write_backlog_blocks_publishers_until_it_halves() {
     rig.store.release(1);
     rig.pass();
     rig.pass();
-    assert!(blocked_notices(&mut peer).is_empty(), "more than half still waits");
+    assert!(blocked_notices(&mut peer).is_empty(), "more than half of the backlog remains");
     rig.settle();
     assert_eq!((blocked_notices(&mut peer), rig.shared().gate.blocked_reason()), (vec![false], None));
     assert_eq!(rig.shared().metrics.log_queue_bytes.load(Ordering::Relaxed), 0);
@@ -138,5 +138,9 @@ fn draining_on_a_low_disk_triggers_a_snapshot() {
     rig.wait(5001);
     rig.settle();
     rig.wait_for_snapshot();
-    assert_eq!(rig.shared().metrics.snapshots.load(Ordering::Relaxed), 1, "nothing was drained since");
+    assert_eq!(
+        rig.shared().metrics.snapshots.load(Ordering::Relaxed),
+        1,
+        "no new snapshot without further draining"
+    );
 }

@@ -317,7 +317,7 @@ fn active_job_can_wait_for_new_children() {
     push(&mut rig, &mut peer, vec![new_job("p")]);
     let token = pull(&mut rig, &mut peer)[0].token;
     let wait = |token| JobRequest::Change("p".into(), token, JobChange::AwaitChildren);
-    assert!(call(&mut rig, &mut peer, wait(None)).is_err(), "it needs its token");
+    assert!(call(&mut rig, &mut peer, wait(None)).is_err(), "the lock token is required");
     call(&mut rig, &mut peer, wait(token)).expect("wait request");
     assert_eq!(state(&mut rig, &mut peer, "p"), Some(JobState::Dependent));
     push(

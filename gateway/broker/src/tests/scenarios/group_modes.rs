@@ -55,7 +55,7 @@ fn when_one_of_ten_sticky_members_leaves_only_its_keys_move() {
     let after = round(&mut rig, &mut peer);
     let owned = before.values().filter(|c| **c == ConsumerId(4)).count();
     let moved = before.iter().filter(|(key, owner)| after[*key] != **owner).count();
-    assert!(owned > 20, "it had {owned} keys");
+    assert!(owned > 20, "the member owned only {owned} keys");
     assert_eq!(moved, owned, "only that member's keys move");
     // A new member takes keys from the others, but no key moves between them.
     join(&mut rig, &mut peer, "g", member(11, None));
@@ -100,7 +100,7 @@ fn sticky_member_without_credit_blocks_only_its_own_keys() {
     let status = info(&mut rig, &mut peer, "g");
     let waiting: u64 = status.members.iter().map(|m| m.assigned).sum();
     assert_eq!(received.len() as u64 + waiting, 80);
-    assert!(waiting > 20, "{waiting} wait for their member");
+    assert!(waiting > 20, "only {waiting} events are assigned to the blocked member");
     // When the blocked member leaves, the other receives its events in order.
     rig.call(&mut peer, Request::Cancel(ConsumerId(1))).expect("cancelled");
     let rest = peer.deliveries();

@@ -165,7 +165,7 @@ fn groups_of_one_topic_have_independent_distributions() {
             .collect();
         assert_eq!(recipients.len(), 1, "all of {key} go to one member");
     }
-    assert_eq!((11..=13).map(|c| delivered_to(c).count()).sum::<usize>(), 60, "each event once");
+    assert_eq!((11..=13).map(|c| delivered_to(c).count()).sum::<usize>(), 60, "each event is delivered once");
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn failed_event_backs_off_and_is_dead_lettered_after_its_last_attempt() {
     assert_eq!((status.waiting, status.unacked, status.lag), (1, 1, 2));
     rig.wait(799);
     rig.settle();
-    assert!(peer.deliveries().is_empty(), "not early");
+    assert!(peer.deliveries().is_empty(), "redelivered too early");
     rig.wait(401);
     rig.settle();
     assert_eq!(
@@ -256,13 +256,13 @@ fn failed_event_backs_off_and_is_dead_lettered_after_its_last_attempt() {
     nack(&mut rig, &mut peer);
     rig.wait(60_000);
     rig.settle();
-    assert!(peer.deliveries().is_empty(), "three attempts and no more");
+    assert!(peer.deliveries().is_empty(), "expected exactly three attempts");
     let status = info(&mut rig, &mut peer, "g");
     assert_eq!((status.counts.dead_lettered, status.waiting, status.floor), (1, 0, Offset(1)));
 }
 
 #[test]
-fn a_dead_letter_of_a_dead_letter_topic_is_dropped_and_counted() {
+fn nested_dead_letter_is_dropped_and_counted() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, GroupSpec { dead_letter_topic: Some(name("dead")), ..group("g") });
@@ -278,7 +278,7 @@ fn a_dead_letter_of_a_dead_letter_topic_is_dropped_and_counted() {
     publish(&mut rig, &mut peer, &["bad"]);
     assert_eq!(peer.deliveries().len(), 1);
     settle(&mut rig, &mut peer, 1, &[0], Outcome::Reject);
-    assert_eq!(texts(&peer.deliveries()), ["bad"], "it is in the dead-letter topic");
+    assert_eq!(texts(&peer.deliveries()), ["bad"], "the event should be in the dead-letter topic");
     settle(&mut rig, &mut peer, 2, &[0], Outcome::Reject);
     let query = Query::Group { topic: name("dead"), group: name("h") };
     let Ok(Reply::Group(status)) = rig.call(&mut peer, Request::Query(query)) else { panic!("a group") };
@@ -319,7 +319,7 @@ fn uncached_dead_letter_reaches_live_subscribers() {
 }
 
 #[test]
-fn a_group_pauses_when_too_many_offsets_above_its_floor_are_in_use() {
+fn group_pauses_at_the_gap_limit() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));
@@ -379,7 +379,7 @@ fn pull_returns_ready_events_that_settle_by_token() {
     assert_eq!(texts(&messages), ["c"]);
     rig.send(&mut peer, vec![pull()]);
     rig.settle();
-    assert_eq!(info(&mut rig, &mut peer, "g").members.len(), 1, "it is a member while it waits");
+    assert_eq!(info(&mut rig, &mut peer, "g").members.len(), 1, "a waiting pull counts as a member");
     rig.wait(1000);
     rig.settle();
     assert!(info(&mut rig, &mut peer, "g").members.is_empty());
@@ -408,7 +408,7 @@ fn member_without_credit_is_eventually_reported_as_slow() {
 }
 
 #[test]
-fn a_deleted_group_or_topic_ends_its_members() {
+fn deleting_a_group_or_topic_cancels_its_members() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     declare(&mut rig, &mut peer, group("g"));

@@ -74,7 +74,7 @@ fn clean_removes_the_oldest_jobs_past_the_grace_period() {
     assert_eq!(
         removed(call_until_reply(&mut rig, &mut peer, clean(1000, 10))),
         ["b"],
-        "the others are too young"
+        "the other jobs are within the grace period"
     );
     assert_replay_matches(&mut rig);
 }
@@ -172,7 +172,7 @@ fn job_of_a_transient_message_is_lost_on_restart() {
     );
     let transient = Publish { persistent: false, ..Publish::new(name(""), name("q"), frame("passing")) };
     rig.put(&mut peer, transient);
-    assert_eq!(pull(&mut rig, &mut peer).len(), 2, "it became a job");
+    assert_eq!(pull(&mut rig, &mut peer).len(), 2, "the message became a job");
     let (store, now) = (rig.store.clone(), rig.now);
     drop(rig);
     let mut rig = Rig::on(store, now);

@@ -77,7 +77,7 @@ fn paused_group_does_not_block_others() {
     drop(rig);
     let mut rig = Rig::on(&store, now);
     let mut peer = rig.connect();
-    assert!(info(&mut rig, &mut peer, "a").rules.is_paused, "it survives a restart");
+    assert!(info(&mut rig, &mut peer, "a").rules.is_paused, "the state should survive a restart");
     rig.send(&mut peer, vec![request(10, 60_000, JobSelector::default())]);
     rig.send(&mut peer, vec![request(10, 60_000, JobSelector::default())]);
     rig.settle();

@@ -102,7 +102,11 @@ fn removing_the_head_expires_the_jobs_behind_it() {
         push(&mut rig, &mut peer, vec![new_job("head"), expiring("brief")]);
         rig.wait(100);
         rig.settle();
-        assert_eq!(state(&mut rig, &mut peer, "brief"), Some(JobState::Waiting), "it is not at the head");
+        assert_eq!(
+            state(&mut rig, &mut peer, "brief"),
+            Some(JobState::Waiting),
+            "the job is not at the head"
+        );
         call(&mut rig, &mut peer, JobRequest::Change("head".into(), None, change)).expect("changed");
         rig.settle();
         assert_eq!(state(&mut rig, &mut peer, "brief"), None);

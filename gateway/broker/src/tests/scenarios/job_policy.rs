@@ -182,11 +182,11 @@ fn dlq_auto_retry_backs_off_and_stops_at_its_limit() {
     assert_eq!(get(&mut rig, &mut peer, "a").job.revivals, 1);
     advance(&mut rig, 1000);
     advance(&mut rig, 999);
-    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed), "twice as long");
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed), "the backoff should double");
     advance(&mut rig, 1);
     fail_now(&mut rig, &mut peer);
     advance(&mut rig, 100_000);
-    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed), "no more than twice");
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Failed), "at most two automatic retries");
     let retry = JobRequest::RetryDead {
         queue: name("q"),
         id: Some("a".into()),

@@ -131,7 +131,7 @@ fn imported_jobs_continue_from_their_state() {
     assert_eq!(restore(&mut rig, &mut peer, vec![parent, last, child]), [0; 0]);
     (rig, peer) = restarted(rig);
     let pulled = pull(&mut rig, &mut peer);
-    assert_eq!(ids(&pulled), ["last"], "the parent waits for it");
+    assert_eq!(ids(&pulled), ["last"], "the parent is still waiting");
     call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("last", pulled[0].token)])).expect("acked");
     let Ok(JobReply::Children(outcomes)) = call(&mut rig, &mut peer, JobRequest::Children("parent".into()))
     else {

@@ -57,7 +57,7 @@ fn an_oversize_format_1_log_survives_a_lock_expiry_without_being_rewritten() {
 }
 
 #[test]
-fn a_failure_passed_up_a_deep_flow_stays_short_and_keeps_its_cause() {
+fn propagated_failure_is_bounded_and_keeps_its_cause() {
     const DEPTH: u64 = 3000;
     let (mut rig, mut peer) = setup();
     let link = |n: u64| {

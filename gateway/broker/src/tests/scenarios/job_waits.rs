@@ -1,4 +1,4 @@
-//! Waits for a job's completion release their slot when the client goes away.
+//! A request that waits for a job releases its slot when the client disconnects or cancels.
 
 use framegate_storage_memory::MemoryStore;
 use tokio::sync::oneshot;

@@ -133,7 +133,7 @@ fn job_is_delivered_once_durable_and_retained_once_completed() {
     };
     rig.send(&mut peer, vec![Request::Job(Box::new(JobRequest::Pull(pull_now)))]);
     rig.pass();
-    assert!(peer.effects().is_empty(), "neither an id nor a job before the log is durable");
+    assert!(peer.effects().is_empty(), "no reply or delivery before the log is durable");
     rig.settle();
     rig.wait(5);
     rig.settle();
@@ -191,7 +191,7 @@ fn failed_job_backs_off_and_moves_to_the_dlq_after_its_last_attempt() {
     assert!(call(&mut rig, &mut peer, fail("a", token)).is_ok());
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Delayed));
     rig.wait(799);
-    assert!(pull(&mut rig, &mut peer).is_empty(), "at least eight tenths of the backoff");
+    assert!(pull(&mut rig, &mut peer).is_empty(), "the delay is at least 80% of the backoff");
     rig.wait(401);
     rig.settle();
     let second = pull(&mut rig, &mut peer);
@@ -256,12 +256,15 @@ fn ack_requires_the_token_of_the_attempt() {
         |error: &BrokerError| matches!(error, BrokerError::Job(JobError::WrongToken(id)) if &**id == "b");
     let acks = vec![ack("a", jobs[0].token), ack("b", Some(Token(1)))];
     assert!(call(&mut rig, &mut peer, JobRequest::Ack(acks)).is_err_and(|e| is_wrong_token(&e)));
-    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active), "all or nothing");
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active), "the batch should be atomic");
     let none = call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", None)]));
     assert!(matches!(none, Err(BrokerError::Job(JobError::TokenRequired(_)))));
     let mut other = rig.connect();
     let acks = vec![ack("a", jobs[0].token), ack("b", jobs[1].token)];
-    assert!(call(&mut rig, &mut other, JobRequest::Ack(acks)).is_ok(), "from any connection");
+    assert!(
+        call(&mut rig, &mut other, JobRequest::Ack(acks)).is_ok(),
+        "the token is valid on any connection"
+    );
     let second = call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", jobs[0].token)]));
     assert!(matches!(second, Err(BrokerError::Job(JobError::Unknown(_)))));
     assert_replay_matches(&mut rig);
@@ -281,7 +284,7 @@ fn lock_expiry_counts_as_an_attempt() {
     assert!(matches!(call(&mut rig, &mut peer, JobRequest::Extend(vec![extend])), Ok(JobReply::Count(1))));
     rig.wait(99);
     rig.settle();
-    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active), "it was renewed");
+    assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active), "the lock was renewed");
     rig.wait(1);
     rig.settle();
     let second = pull_with(&mut rig, &mut peer, 2, Some(100));
@@ -290,7 +293,7 @@ fn lock_expiry_counts_as_an_attempt() {
     let late = call(&mut rig, &mut peer, JobRequest::Ack(vec![ack("a", first[0].token)]));
     assert!(
         matches!(late, Ok(JobReply::Ignored(indices)) if indices == [0]),
-        "never two workers for one job"
+        "a job must not have two workers"
     );
     assert_eq!(state(&mut rig, &mut peer, "a"), Some(JobState::Active));
     rig.wait(100);

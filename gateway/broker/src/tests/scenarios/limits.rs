@@ -57,7 +57,7 @@ fn leased_messages_do_not_count_until_they_return() {
     assert_eq!(
         drain_dead_letters(&mut rig, &mut peer, "dead"),
         max_len(&["a", "b"]),
-        "they are the head again"
+        "requeued messages are dropped first"
     );
 }
 
@@ -157,7 +157,7 @@ fn reject_publish_dlx_dead_letters_the_new_message() {
 }
 
 #[test]
-fn an_atomic_request_that_does_not_fit_is_refused_as_a_whole() {
+fn overflow_rejects_the_whole_atomic_request() {
     let (mut rig, mut peer) = rig_with(limited(Overflow::RejectPublish, 2));
     let three = Request::Atomic(["a", "b", "c"].map(publish).to_vec());
     assert_eq!(rig.call(&mut peer, three).expect_err("full"), BrokerError::QueueFull { name: name("q") });
@@ -180,7 +180,7 @@ fn byte_limit_counts_only_the_payload() {
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
     rig.put(&mut peer, message("q", &"c".repeat(20)));
-    assert_eq!(info(&mut rig, &mut peer, "q").ready, 3, "100 of 100");
+    assert_eq!(info(&mut rig, &mut peer, "q").ready, 3, "the queue is exactly at its byte limit");
     rig.put(&mut peer, message("q", "d"));
     assert_eq!(info(&mut rig, &mut peer, "q").ready, 3);
     rig.put(&mut peer, message("q", &"e".repeat(101)));

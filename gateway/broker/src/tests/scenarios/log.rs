@@ -33,7 +33,7 @@ fn clean_stop_does_not_reuse_delivered_sequence_numbers() {
 }
 
 #[test]
-fn after_the_last_block_nothing_is_appended() {
+fn nothing_is_appended_after_the_final_block() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");
@@ -67,7 +67,7 @@ fn failed_shard_sends_and_buffers_nothing() {
 }
 
 #[test]
-fn an_unknown_record_stops_the_start_unless_it_may_be_skipped() {
+fn unknown_record_fails_startup_unless_skippable() {
     for (flags, starts) in [(0x80, true), (0, false)] {
         let store = framegate_storage_memory::MemoryStore::paused();
         let claim = store.claim(ShardId(0), Box::new(drop)).expect("claimed");

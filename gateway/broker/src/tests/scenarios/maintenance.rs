@@ -107,7 +107,7 @@ fn idle_shard_writes_no_snapshots() {
     }
     let snapshots = |rig: &Rig| rig.shared().metrics.snapshots.load(Ordering::Relaxed);
     let before = snapshots(&rig);
-    assert!((1..=4).contains(&before), "{before} snapshots of one declaration");
+    assert!((1..=4).contains(&before), "{before} snapshots after a single declaration");
     for n in 0..50 {
         rig.put(&mut peer, message("q", &n.to_string()));
         rig.wait(500);
@@ -115,7 +115,7 @@ fn idle_shard_writes_no_snapshots() {
         rig.wait_for_snapshot();
     }
     let written = snapshots(&rig) - before;
-    assert!((20..=27).contains(&written), "{written} in 25 intervals with changes");
+    assert!((20..=27).contains(&written), "{written} snapshots in 25 active intervals");
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn delivery_is_ordered_by_priority_then_age() {
 }
 
 #[test]
-fn full_priorities_take_all_of_i32() {
+fn full_priorities_span_the_i32_range() {
     let messages = [(None, "0"), (Some(i32::MIN), "min"), (Some(i32::MAX), "max"), (Some(-1), "-1")];
     let (mut rig, mut peer) = filled(PriorityMode::Full, &messages);
     assert_eq!(drain(&mut rig, &mut peer), ["max", "0", "-1", "min"]);
@@ -94,7 +94,7 @@ fn a_delayed_message_enters_its_priority_when_it_is_due() {
 }
 
 #[test]
-fn the_order_is_the_same_after_a_restart_and_a_purge_empties_every_priority() {
+fn order_survives_a_restart_and_purge_clears_all_priorities() {
     let messages = [(Some(1), "a1"), (Some(5), "a5"), (Some(1), "b1"), (Some(9), "a9")];
     let (mut rig, mut peer) = filled(PriorityMode::Max(9), &messages);
     rig.put(&mut peer, Publish { delay_ms: 500, ..with_priority(Some(7), "late7") });

@@ -79,14 +79,14 @@ fn read_ahead_stays_within_budget_and_serves_every_queue() {
         rig.send(&mut peer, acks);
         rig.pass();
         let (ahead, _) = rig.shard.bodies().read_ahead_bytes();
-        assert!(ahead <= BUDGET, "{ahead} bytes are ahead");
+        assert!(ahead <= BUDGET, "read-ahead of {ahead} bytes exceeds the budget");
     }
     rig.settle();
     assert_eq!(rig.shard.bodies().read_ahead_bytes(), (0, 0), "expected no buffered or in-flight read-ahead");
 }
 
 #[test]
-fn a_message_larger_than_the_budget_is_read_alone_and_a_lease_holds_no_budget() {
+fn oversized_message_is_read_alone_and_leases_use_no_budget() {
     let (mut rig, mut peer) = rig(1);
     fill(&mut rig, &mut peer, "q", 5, 100 << 10);
     rig.call(&mut peer, Request::Consume(consumer(1, "q", None))).expect("consuming");
@@ -94,7 +94,7 @@ fn a_message_larger_than_the_budget_is_read_alone_and_a_lease_holds_no_budget() 
     assert_eq!(rig.shard.bodies().read_ahead_bytes(), (0, 0));
     rig.call(&mut peer, Request::Settle(settlement(1, &[Seq(1)], Outcome::Requeue { delay_ms: 0 })))
         .expect("returned");
-    assert_eq!(peer.deliveries().iter().map(|d| seq(d).0).collect::<Vec<_>>(), [1], "it is read again");
+    assert_eq!(peer.deliveries().iter().map(|d| seq(d).0).collect::<Vec<_>>(), [1], "the body is read again");
 }
 
 #[test]

@@ -228,7 +228,11 @@ fn length_limit_is_enforced_after_a_restart() {
     rig.put(&mut peer, message("q", "b"));
     rig = Rig::on(&rig.store, rig.now);
     let mut peer = rig.connect();
-    assert_eq!(super::rig::info(&mut rig, &mut peer, "q").ready, 1, "a was held and is ready again");
+    assert_eq!(
+        super::rig::info(&mut rig, &mut peer, "q").ready,
+        1,
+        "the limit applies to the requeued message"
+    );
 }
 
 #[test]

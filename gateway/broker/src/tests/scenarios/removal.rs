@@ -1,4 +1,4 @@
-//! Messages leave only for a stated reason: counters, skipped messages, dead-letter retries, declared topics.
+//! Message removal: per-reason counters, skipped messages, dead-letter retries and declared topics.
 
 use super::rig::{
     Peer, Rig, consumer, dead_letter_to, info, message, name, pull, queue, seq, settlement, text,
@@ -240,7 +240,7 @@ fn declared_topics_outlive_the_idle_limit_and_streams_the_default_retention() {
 }
 
 #[test]
-fn consumers_of_a_pool_take_turns_while_one_queue_is_being_published_to() {
+fn pooled_consumers_are_served_fairly_during_publishes() {
     let mut s = Scenario::new(QueueProperties::default());
     s.call(Request::Credit(Credit::Pool(PoolId(1), Some(1))));
     for (id, name) in [(1, "a"), (2, "b"), (3, "c")] {

@@ -89,7 +89,7 @@ fn joining_a_pool_counts_existing_leases() {
     for body in ["b", "c", "d"] {
         rig.put(&mut peer, message("q", body));
     }
-    assert_eq!(peer.texts(), ["b"], "one is held already, two is the limit");
+    assert_eq!(peer.texts(), ["b"], "the existing lease counts against the limit of two");
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn atomic_request_is_all_or_nothing() {
     rig.pass();
     assert_eq!(rig.store.waiting(), blocks + 1, "one block");
     let mut effects = peer.effects();
-    assert_eq!(effects.len(), 1, "the answer waits until it is durable: {effects:?}");
+    assert_eq!(effects.len(), 1, "the reply must wait for durability: {effects:?}");
     rig.settle();
     effects.extend(peer.effects());
     assert!(
@@ -246,7 +246,7 @@ fn deleting_a_queue_releases_its_pool_credit() {
 }
 
 #[test]
-fn a_volatile_dead_letter_queue_can_be_read_after_the_body_left_the_cache() {
+fn volatile_dead_letter_is_readable_after_cache_eviction() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     let volatile = crate::types::definition::QueueSpec { name: name("dead"), ..Default::default() };

@@ -102,7 +102,7 @@ fn missed_runs_are_skipped_or_coalesced() {
     upsert(&mut rig, &mut peer, "skips", every(60_000));
     upsert(&mut rig, &mut peer, "catches up", NewSchedule { skips_missed: false, ..every(60_000) });
     let (mut rig, mut peer) = kill_and_restart(rig, 400_000);
-    assert_eq!(counts(&mut rig, &mut peer).waiting, 1, "one for all six that were missed");
+    assert_eq!(counts(&mut rig, &mut peer).waiting, 1, "six missed runs coalesce into one");
     let next =
         ["skips", "catches up"].map(|id| find_schedule(&mut rig, &mut peer, id).expect("exists").next_ms);
     assert_eq!(next, [START_MS + 420_000; 2], "runs do not drift");

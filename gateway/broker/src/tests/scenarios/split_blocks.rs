@@ -29,7 +29,7 @@ fn crash(rig: Rig) -> (Rig, Peer) {
 }
 
 #[test]
-fn a_split_block_is_confirmed_and_recovered_only_as_a_whole() {
+fn split_block_is_confirmed_and_recovered_atomically() {
     for written in 0.. {
         let (mut rig, mut peer) = start();
         let jobs = (0..40).map(|n| new_job(&n.to_string())).collect();

@@ -157,7 +157,7 @@ fn delivered_messages_are_marked_redelivered_after_a_crash() {
 }
 
 #[test]
-fn an_idle_shard_appends_one_tick_and_no_more() {
+fn idle_shard_appends_exactly_one_tick() {
     let mut rig = Rig::new();
     let mut peer = rig.connect();
     rig.call(&mut peer, queue("q", QueueProperties::default())).expect("declared");

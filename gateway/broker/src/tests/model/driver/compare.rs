@@ -136,7 +136,7 @@ impl Simulation {
     /// Compares the names, counts and sizes of all queues.
     pub(super) fn compare_counts(&mut self) -> Result<(), String> {
         let Ok(Reply::Queues(queues)) = self.rig.shard.query(&name("/"), Query::Queues) else {
-            return Err("no list of queues".to_owned());
+            return Err("expected a list of queues".to_owned());
         };
         let actual: Vec<_> = queues
             .iter()
@@ -154,7 +154,7 @@ impl Simulation {
             .collect();
         if actual != expected {
             return Err(format!(
-                "queues (name, durable, ready, unacked, bytes, consumers)\n{actual:?}, not\n{expected:?}"
+                "queues (name, durable, ready, unacked, bytes, consumers)\n{actual:?}, expected\n{expected:?}"
             ));
         }
         Ok(())
@@ -179,17 +179,17 @@ impl Simulation {
             shard.queues().get(id).ok_or(format!("{name} is not live"))?;
             let seqs: Vec<u64> = state.slots.iter().map(|(seq, _)| seq).collect();
             if seqs.len() != queue.messages.len() {
-                return Err(format!("{name} has {seqs:?}, not {} messages", queue.messages.len()));
+                return Err(format!("{name} has {seqs:?}, expected {} messages", queue.messages.len()));
             }
             for (seq, message) in seqs.into_iter().zip(&queue.messages) {
                 let text = text(&message.frame);
                 if queue.number(message).is_some_and(|expected| expected != seq) {
-                    return Err(format!("'{text}' of {name} has number {seq}"));
+                    return Err(format!("'{text}' of {name} has unexpected sequence number {seq}"));
                 }
                 let envelope = state.envelope(Seq(seq));
                 if envelope.as_ref() != Some(&message.delivered_envelope()) {
                     return Err(format!(
-                        "'{text}' of {name} has {envelope:?}, not {:?}",
+                        "'{text}' of {name} has {envelope:?}, expected {:?}",
                         message.delivered_envelope()
                     ));
                 }
@@ -211,7 +211,7 @@ impl Simulation {
 
     fn compare_topics(&mut self) -> Result<(), String> {
         let Ok(Reply::Topics(topics)) = self.rig.shard.query(&name("/"), Query::Topics) else {
-            return Err("no list of topics".to_owned());
+            return Err("expected a list of topics".to_owned());
         };
         let actual: Vec<_> =
             topics.iter().map(|t| (t.name.clone(), t.first.0, t.next.0, t.subscribers)).collect();
@@ -226,7 +226,9 @@ impl Simulation {
             })
             .collect();
         if actual != expected {
-            return Err(format!("topics (name, first, next, subscribers)\n{actual:?}, not\n{expected:?}"));
+            return Err(format!(
+                "topics (name, first, next, subscribers)\n{actual:?}, expected\n{expected:?}"
+            ));
         }
         Ok(())
     }
@@ -234,7 +236,7 @@ impl Simulation {
     fn compare_definitions(&mut self) -> Result<(), String> {
         let shard = &self.rig.shard;
         let Ok(Reply::Exchanges(exchanges)) = shard.query(&name("/"), Query::Exchanges) else {
-            return Err("no list of exchanges".to_owned());
+            return Err("expected a list of exchanges".to_owned());
         };
         let is_declared = |n: &crate::types::name::Name| !n.is_empty() && !n.starts_with("amq.");
         let actual: Vec<_> =
@@ -243,12 +245,12 @@ impl Simulation {
         let expected: Vec<_> =
             routing.exchanges.values().filter(|e| is_declared(&e.name)).map(|e| (&e.name, &e.kind)).collect();
         if actual != expected {
-            return Err(format!("exchanges {actual:?}, not {expected:?}"));
+            return Err(format!("exchanges {actual:?}, expected {expected:?}"));
         }
         let Ok(Reply::Bindings(bindings)) =
             shard.query(&name("/"), Query::Bindings { exchange: None, queue: None })
         else {
-            return Err("no list of bindings".to_owned());
+            return Err("expected a list of bindings".to_owned());
         };
         let info = |b: &crate::types::definition::BindingSpec| BindingInfo {
             exchange: b.exchange.clone(),
@@ -258,7 +260,7 @@ impl Simulation {
         };
         let expected: Vec<_> = routing.bindings.iter().map(info).collect();
         if bindings != expected {
-            return Err(format!("bindings\n{bindings:?}, not\n{expected:?}"));
+            return Err(format!("bindings\n{bindings:?}, expected\n{expected:?}"));
         }
         Ok(())
     }
@@ -322,11 +324,11 @@ fn describe(observed: &Observed) -> String {
     let list = |messages: &[Delivery]| messages.iter().map(delivery).collect::<Vec<_>>().join(", ");
     match observed {
         Observed::Fetched(id, messages, remaining, _) => {
-            format!("pull {id} decided [{}], {remaining} remaining", list(messages))
+            format!("pull {id} selected [{}], {remaining} remaining", list(messages))
         }
         Observed::Pulled(id, jobs, _) => {
             let ids: Vec<_> = jobs.iter().map(|info| (&info.job.id, text(&info.frame))).collect();
-            format!("pull {id} decided {ids:?}")
+            format!("pull {id} selected {ids:?}")
         }
         Observed::Effect(Effect::Delivery(d)) => delivery(d),
         Observed::Effect(Effect::Reply(id, Ok(Reply::Fetched { messages, .. }))) => {

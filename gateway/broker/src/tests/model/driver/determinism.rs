@@ -57,8 +57,8 @@ fn replay_is_deterministic() {
         }
         simulation.step(&ModelCommand::PowerFailure).expect("restarted");
         let expected = replayed_hash(&simulation);
-        assert_eq!(replayed_hash(&simulation), expected, "seed {seed}: the second time");
-        assert_eq!(block_by_block(&simulation), expected, "seed {seed}: block by block");
+        assert_eq!(replayed_hash(&simulation), expected, "seed {seed}: second replay differs");
+        assert_eq!(block_by_block(&simulation), expected, "seed {seed}: block-by-block replay differs");
         // Run more commands without releasing their blocks, so that the log stays unchanged.
         for restart in 1..5 {
             let mut generator = Generator::new(seed * 100 + restart);
@@ -78,7 +78,11 @@ fn replay_is_deterministic() {
                 }
             }
             simulation.step(&ModelCommand::Kill).expect("restarted");
-            assert_eq!(replayed_hash(&simulation), expected, "seed {seed}: after {restart} more starts");
+            assert_eq!(
+                replayed_hash(&simulation),
+                expected,
+                "seed {seed}: state differs after restart {restart}"
+            );
         }
     }
 }

@@ -265,7 +265,7 @@ impl Simulation {
         let observed = self.observed_groups();
         let keys: Vec<GroupKey> = self.model.state.groups.keys().cloned().collect();
         if !keys.iter().eq(observed.keys()) {
-            return Err(format!("groups {:?}, not {keys:?}", observed.keys()));
+            return Err(format!("groups {:?}, expected {keys:?}", observed.keys()));
         }
         observed.iter().try_for_each(|(key, observed)| self.model.reconcile_group(key, observed))
     }
@@ -273,11 +273,11 @@ impl Simulation {
     /// Compares the results of group and presence queries.
     pub(super) fn compare_groups(&mut self) -> Result<(), String> {
         let Ok(Reply::Groups(groups)) = self.rig.shard.query(&name("/"), Query::Groups(None)) else {
-            return Err("no list of groups".to_owned());
+            return Err("expected a list of groups".to_owned());
         };
         for info in groups {
             let key = (info.spec.topic.clone(), info.spec.name.clone());
-            let group = self.model.state.groups.get(&key).ok_or(format!("{key:?} is not known"))?;
+            let group = self.model.state.groups.get(&key).ok_or(format!("unknown group {key:?}"))?;
             let wall_ms = self.model.now.wall_ms;
             let actual = (info.floor.0, info.settled_above, info.lag, info.unacked, info.waiting);
             let settled = group.settled.len() as u64;
@@ -285,24 +285,27 @@ impl Simulation {
             let expected = (group.floor, settled, lag, group.leases.len() as u64, group.waiting(wall_ms));
             if actual != expected {
                 return Err(format!(
-                    "{key:?} (floor, settled, lag, unacked, waiting) {actual:?}, not {expected:?}"
+                    "{key:?} (floor, settled, lag, unacked, waiting) {actual:?}, expected {expected:?}"
                 ));
             }
             let runs = group.settled.iter().filter(|o| !group.settled.contains(&(**o + 1))).count() as u64;
             if info.gaps != runs {
-                return Err(format!("{key:?} has {} gaps, not {runs}", info.gaps));
+                return Err(format!("{key:?} has {} gaps, expected {runs}", info.gaps));
             }
             let actual: BTreeSet<_> = info.members.iter().map(|m| (m.connection, m.consumer)).collect();
             let expected: BTreeSet<_> = group.members.keys().copied().collect();
             if actual != expected {
-                return Err(format!("{key:?} has members {actual:?}, not {expected:?}"));
+                return Err(format!("{key:?} has members {actual:?}, expected {expected:?}"));
             }
             for member in &info.members {
                 let consumer = (member.connection, member.consumer);
                 let held =
                     group.leases.values().filter(|l| (l.connection, l.consumer) == consumer).count() as u64;
                 if member.unacked != held {
-                    return Err(format!("{consumer:?} of {key:?} holds {held}, not {}", member.unacked));
+                    return Err(format!(
+                        "{consumer:?} of {key:?} should hold {held} leases, got {}",
+                        member.unacked
+                    ));
                 }
                 if member.state == MemberState::Slow {
                     self.model.counts.entry("a slow member").and_modify(|n| *n += 1).or_insert(1);
@@ -318,14 +321,14 @@ impl Simulation {
             let Ok(Reply::Presence(presence)) =
                 self.rig.shard.query(&name("/"), Query::Presence(name(topic_name)))
             else {
-                return Err(format!("no presence of {topic_name}"));
+                return Err(format!("expected a presence reply for {topic_name}"));
             };
             let groups = self.model.state.groups.iter().filter(|(key, _)| key.0 == topic.spec.name);
             let expected: usize = groups.map(|(_, g)| g.members.len()).sum();
             let subscribers = self.model.subscribers(topic_name);
             if (presence.members.len(), presence.subscribers) != (expected, subscribers) {
                 return Err(format!(
-                    "presence of {topic_name} {presence:?}, not {expected} and {subscribers}"
+                    "presence of {topic_name} {presence:?}, expected {expected} and {subscribers}"
                 ));
             }
         }

@@ -63,7 +63,7 @@ impl Simulation {
             created.retain(|entry| !entry.job.is_passing && !is_known(&entry.job.id));
             created.sort_by_key(|entry| entry.location.1);
             if created.len() != unnamed.len() {
-                return Err(format!("{queue} has {} new jobs, not {}", created.len(), unnamed.len()));
+                return Err(format!("{queue} has {} new jobs, expected {}", created.len(), unnamed.len()));
             }
             for (unnamed, entry) in unnamed.iter().zip(&created) {
                 self.model.resolve_placeholder(unnamed, &entry.job.id);
@@ -109,16 +109,16 @@ impl Simulation {
     pub(super) fn compare_jobs(&self) -> Result<(), String> {
         let (shard, expected) = (&self.rig.shard, &self.model.state.jobs);
         for (id, modelled) in &expected.all {
-            let entry = shard.durable().jobs.get(&name("/"), id).ok_or(format!("there is no job {id}"))?;
+            let entry = shard.durable().jobs.get(&name("/"), id).ok_or(format!("job {id} not found"))?;
             if entry.job != modelled.job {
-                return Err(format!("job\n{:?}, not\n{:?}", entry.job, modelled.job));
+                return Err(format!("job\n{:?}, expected\n{:?}", entry.job, modelled.job));
             }
         }
         let queues: Vec<_> = shard.durable().jobs.queues().collect();
         let count = |queue| PHASES.map(|phase| shard.durable().jobs.count(queue, phase)).iter().sum::<u64>();
         let count: u64 = queues.into_iter().map(count).sum();
         if count != expected.all.len() as u64 {
-            return Err(format!("{count} jobs, not {}", expected.all.len()));
+            return Err(format!("{count} jobs, expected {}", expected.all.len()));
         }
         Ok(())
     }
@@ -136,26 +136,26 @@ impl Simulation {
         let principal = Principal::unrestricted(name("test"));
         let reply = self.call(|shard, to| shard.job(to, &name("/"), JobRequest::List(list), &principal));
         let Ok(Reply::Job(JobReply::Jobs(jobs))) = reply else {
-            return Err(format!("no jobs of {queue}: {reply:?}"));
+            return Err(format!("expected a job list for {queue}: {reply:?}"));
         };
         let expected_count =
             self.model.state.jobs.all.values().filter(|modelled| modelled.job.queue == *queue).count();
         if jobs.len() != expected_count || !jobs.is_sorted_by_key(|info| info.job.created_ms) {
-            return Err(format!("{queue} has {} jobs, not {expected_count}", jobs.len()));
+            return Err(format!("{queue} has {} jobs, expected {expected_count}", jobs.len()));
         }
         for info in &jobs {
             let modelled =
-                self.model.state.jobs.all.get(&info.job.id).ok_or(format!("{info:?} is not known"))?;
+                self.model.state.jobs.all.get(&info.job.id).ok_or(format!("unknown job {info:?}"))?;
             let JobInfo { job, state, frame, ties, .. } = info;
             let expected_relations = self.model.describe_links(&job.id);
             if ties.as_deref() != expected_relations.as_ref() {
-                return Err(format!("{} has relations {ties:?}, not {expected_relations:?}", job.id));
+                return Err(format!("{} has relations {ties:?}, expected {expected_relations:?}", job.id));
             }
             let expected = (&modelled.job, self.model.job_state(modelled), self.model.frame_of(modelled));
             if (job, *state, Some(frame.as_bytes()))
                 != (expected.0, expected.1, expected.2.as_ref().map(|f| f.as_bytes()))
             {
-                return Err(format!("{info:?}, not {expected:?}"));
+                return Err(format!("{info:?}, expected {expected:?}"));
             }
         }
         self.model.cover("jobs were listed");

@@ -70,13 +70,13 @@ impl Simulation {
             let least = remaining.iter().take_while(|m| self.model.is_certain(m)).count();
             let (least, most) = (least.min(max as usize), expected.len());
             if !(least..=most).contains(&actual.len()) {
-                return Err(format!("{queue} shows {actual:?}, not {least} to {most} of {expected:?}"));
+                return Err(format!("{queue} shows {actual:?}, expected {least} to {most} of {expected:?}"));
             }
             expected.truncate(actual.len());
             has_more = more;
         }
         if actual != expected || more != has_more {
-            return Err(format!("{queue} shows {actual:?} and {more}, not {expected:?}"));
+            return Err(format!("{queue} shows {actual:?} and {more}, expected {expected:?}"));
         }
         self.model.cover(if expected.iter().any(|m| m.1) { "browsed while leased" } else { "browsed" });
         Ok(())
@@ -109,7 +109,7 @@ impl Simulation {
             };
         };
         let Ok(Reply::History(history)) = answer else {
-            return Err(format!("no history of {topic}: {answer:?}"));
+            return Err(format!("expected the history of {topic}: {answer:?}"));
         };
         let skipped = super::super::start_offset(modelled, &self.model, from) - modelled.first();
         let is_last = from == GroupStart::Latest;
@@ -123,7 +123,7 @@ impl Simulation {
         let actual: Vec<_> = history.events.iter().map(|e| text(&e.frame)).collect();
         if actual != expected {
             return Err(format!(
-                "history of {topic} {actual:?}, not {expected:?}, {:?}",
+                "history of {topic} {actual:?}, expected {expected:?}, {:?}",
                 Lsn(self.model.durable)
             ));
         }

@@ -212,7 +212,7 @@ impl Simulation {
         // Files may retain more than was reported as durable.
         let is_expected = next == last_lsn + 1 || (next > last_lsn && matches!(store, Store::Files(_)));
         if !is_expected {
-            return Err(format!("the log ends before {next}, not after {last_lsn}"));
+            return Err(format!("next LSN is {next}, expected the log to end at {last_lsn}"));
         }
         let last_lsn = next - 1;
         self.model.restart(last_lsn, clean, now)?;
@@ -342,7 +342,7 @@ impl Simulation {
         let mut spec = QueueSpec { prefix: GENERATED_PREFIX, exclusive: true, ..QueueSpec::default() };
         let ids = self.rig.send(peer, vec![Request::Define(Define::Queue(spec.clone()))]);
         let Ok(Reply::Queues(queues)) = self.rig.shard.query(&name("/"), Query::Queues) else {
-            return Err("no list of queues".to_owned());
+            return Err("expected a list of queues".to_owned());
         };
         let is_new = |queue: &&Name| {
             queue.starts_with(GENERATED_PREFIX) && !self.model.state.queues.contains_key(*queue)

@@ -61,7 +61,11 @@ fn snapshots_match_the_state_and_relocation_preserves_bodies() {
             }
             let shard = &simulation.rig.shard;
             let log = load(&*simulation.rig.store, ShardId(0)).expect("recovery failed").state.content_hash();
-            assert_eq!(log, shard.durable().content_hash(), "seed {seed}, command {index}: the log");
+            assert_eq!(
+                log,
+                shard.durable().content_hash(),
+                "seed {seed}, command {index}: replayed state differs"
+            );
             let frozen = shard.durable().freeze();
             frozen.bodies(&mut |owner, body| {
                 let read = simulation

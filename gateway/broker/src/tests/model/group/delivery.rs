@@ -75,15 +75,18 @@ impl Model {
             return Err(format!("event {offset} is too old"));
         }
         if offset >= group.floor + GROUP_GAP_MAX {
-            return Err("the gap is too long".to_owned());
+            return Err("delivery exceeds the gap limit".to_owned());
         }
         if event.frame.as_bytes() != delivery.frame.as_bytes() {
-            return Err(format!("'{}', not '{}'", text(&delivery.frame), text(&event.frame)));
+            return Err(format!("'{}', expected '{}'", text(&delivery.frame), text(&event.frame)));
         }
         let attempts = group.attempts(offset);
         let expected = Envelope { attempts, ..event.envelope.clone() };
         if delivery.envelope != expected || delivery.attempt != attempts + 1 {
-            return Err(format!("{:?} attempt {}, not {expected:?}", delivery.envelope, delivery.attempt));
+            return Err(format!(
+                "{:?} attempt {}, expected {expected:?}",
+                delivery.envelope, delivery.attempt
+            ));
         }
         let must_flag = attempts > 0 || offset < group.redelivered_below;
         let must_not_flag = group.is_balanced() && attempts == 0 && offset >= group.high_water;
@@ -184,7 +187,7 @@ impl Model {
         match &group.spec.distribution {
             Distribution::LoadBalance => {
                 if let Some(first) = (group.floor..offset).find(ready) {
-                    return Err(format!("event {offset}, {first} is first"));
+                    return Err(format!("event {offset} was delivered before {first}"));
                 }
             }
             // A refused event may go to a member that does not own its key.
@@ -195,7 +198,7 @@ impl Model {
                 if let Some(first) = (group.floor..offset).filter(same).find(|offset| {
                     group.attempts(*offset) == 0 && ready(offset) && !group.is_refused(*offset)
                 }) {
-                    return Err(format!("event {offset} of key {key}, {first} is first"));
+                    return Err(format!("event {offset} of key {key} was delivered before {first}"));
                 }
                 // A pull may have been served before the other deliveries observed in this pass.
                 let pulls = self.waiters.iter().any(|w| (w.connection, w.fetch.consumer) == member_key);
@@ -207,7 +210,7 @@ impl Model {
                     && group.pass_members.get(&member_key).is_none_or(|member| member.joins <= *joins)
                 {
                     return Err(format!(
-                        "event {offset} of key {key} went to {member_key:?}, {owner:?} has that key"
+                        "event {offset} of key {key} went to {member_key:?}, expected owner {owner:?}"
                     ));
                 }
                 self.cover("a sticky event");
@@ -286,7 +289,9 @@ impl Model {
                 false => !group.members.is_empty() && group.members.keys().all(is_available),
             };
             if let Some(offset) = enough.then(|| self.deliverable_event(group, is_available)).flatten() {
-                return Err(format!("event {offset} of {key:?} is ready and members can take it: {group:?}"));
+                return Err(format!(
+                    "event {offset} of {key:?} was not delivered to an available member: {group:?}"
+                ));
             }
         }
         Ok(())

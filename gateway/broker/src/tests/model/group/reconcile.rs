@@ -115,7 +115,7 @@ impl Model {
     pub(crate) fn reconcile_group(&mut self, key: &GroupKey, actual: &StoredGroup) -> Result<(), String> {
         let mismatch = |reason: String| Err(format!("group {key:?}: {reason}, {actual:?}"));
         let Some(group) = self.state.groups.get(key) else { return mismatch("not in the model".to_owned()) };
-        let topic = self.state.topics.get(&key.0).ok_or("a group without a topic")?;
+        let topic = self.state.topics.get(&key.0).ok_or("the group's topic does not exist")?;
         let (mut expired, mut skipped) = (Vec::new(), Vec::new());
         for offset in group.floor..topic.next.max(actual.floor) {
             match (group.is_open(offset), actual.is_settled(offset)) {

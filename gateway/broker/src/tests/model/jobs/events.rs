@@ -47,17 +47,14 @@ impl Model {
             let placeholder = ids.find(|id| is_unnamed(id)).cloned();
             placeholder.iter().for_each(|placeholder| self.rename_in_events(placeholder, id));
         }
-        let index = self
-            .job_events
-            .iter()
-            .position(is_match)
-            .ok_or_else(|| format!("{actual}, which was not expected"))?;
+        let index =
+            self.job_events.iter().position(is_match).ok_or_else(|| format!("unexpected event {actual}"))?;
         let expected = self.job_events.remove(index);
         if expected.kind != format!("{:?}", event.kind) {
             return Err(format!("{actual}, expected {}", expected.kind));
         }
         if self.earliest_lsn(expected.gate) > self.durable {
-            return Err(format!("{actual} before it is durable"));
+            return Err(format!("received {actual} before it was durable"));
         }
         self.cover("job event received");
         Ok(())

@@ -132,7 +132,7 @@ impl Model {
                     existing.map_or((pass, BTreeMap::new()), |existing| (existing.since, existing.turns));
                 let before = served.insert(group, pass);
                 if before.is_some_and(|before| before > since && before < pass) {
-                    return Err(format!("{group:?} has two turns while {other:?} waits"));
+                    return Err(format!("{group:?} was served twice while {other:?} waits"));
                 }
                 turns.waiting.insert(other, Waiting { since, ready, turns: served });
             }

@@ -269,7 +269,7 @@ impl Model {
         let Some(job) = self.job_mut(id) else { return Ok(()) };
         let Some((min, max)) = job.retry_range.take() else { return Ok(()) };
         if !(min..=max).contains(&run_ms) {
-            return Err(format!("job {id} runs at {run_ms}, not between {min} and {max}"));
+            return Err(format!("job {id} runs at {run_ms}, expected between {min} and {max}"));
         }
         job.job.run_ms = run_ms;
         let (queue, body) = (job.job.queue.clone(), job.body.clone());

@@ -154,7 +154,7 @@ impl Model {
         job.write_lock();
         let actual = (info.state, info.active_ms, info.heartbeat_ms);
         if job.job != info.job || actual != (JobState::Active, Some(now.wall_ms), Some(now.wall_ms)) {
-            return Err(format!("job {info:?}, not {:?}", job.job));
+            return Err(format!("job {info:?}, expected {:?}", job.job));
         }
         self.expire(&pull.queue);
         Ok(())
