@@ -3,13 +3,13 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
+use harness::Gateway;
 use harness::bunqueue::{Bunqueue, map};
 use harness::peers::amqp::{Field, args};
-use harness::wait::WAIT_MAX;
-use harness::{Gateway, http};
 
 use super::{
-    EVENT_BATCH, JSON, MIB, amqp, post, publish, send_job_packet, with_capped_server, with_tiny_values,
+    EVENT_BATCH, JSON, MIB, READ_TIMEOUT, amqp, post, publish, send_job_packet, with_capped_server,
+    with_tiny_values,
 };
 
 /// One copy of a large message per consumer would exceed the cap.
@@ -33,16 +33,19 @@ fn fan_out(gateway: &Gateway, len: usize) -> [String; CONSUMERS] {
     queues
 }
 
-/// Opens an SSE stream for each query and stops reading when its first event begins.
+/// Sends a GET and stops reading once the response is long enough to contain the start of a large event.
+fn start_download(gateway: &Gateway, path: &str) -> TcpStream {
+    let address = gateway.address("http");
+    let mut socket = TcpStream::connect(&address).expect("connect");
+    socket.set_read_timeout(Some(READ_TIMEOUT)).expect("set timeout");
+    write!(socket, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")
+        .expect("send request");
+    socket.read_exact(&mut [0; 8192]).expect("read the start of the event");
+    socket
+}
+
 fn stall_event_streams(gateway: &Gateway, queries: [String; CONSUMERS]) {
-    let _streams = queries.map(|query| {
-        let address = gateway.address("http");
-        let mut socket = TcpStream::connect(&address).expect("connect");
-        socket.set_read_timeout(Some(WAIT_MAX)).expect("set timeout");
-        write!(socket, "GET /v1/sse?{query} HTTP/1.1\r\nHost: {address}\r\n\r\n").expect("send request");
-        socket.read_exact(&mut [0; 8192]).expect("read the start of the event");
-        socket
-    });
+    let _streams = queries.map(|query| start_download(gateway, &format!("/v1/sse?{query}")));
 }
 
 #[test]
@@ -76,8 +79,9 @@ fn data_that_grows_sixfold_as_json() {
         with_capped_server(|gateway| {
             amqp(gateway).declare("q");
             publish(gateway, "", content_type, &body);
-            let response = http::request(&gateway.address("http"), "GET", "/v1/queues/q/events", &[], b"");
-            assert!(response.body.len() > body.len(), "{content_type}: status {}", response.status);
+            let mut response = start_download(gateway, "/v1/queues/q/events");
+            let received = std::io::copy(&mut response, &mut std::io::sink()).unwrap();
+            assert!(received > body.len() as u64, "{content_type}: received {received} bytes");
         });
     }
 }
@@ -100,6 +104,7 @@ fn fan_out_to_stalled_job_workers() {
     with_capped_server(|gateway| {
         let _workers = fan_out(gateway, 60 * MIB).map(|queue| {
             let mut worker = Bunqueue::connect(&gateway.address("bunqueue"));
+            worker.socket().set_read_timeout(Some(READ_TIMEOUT)).unwrap();
             worker.send("PULL", map([("queue", queue.into())]));
             let mut length = [0; 4];
             worker.socket().read_exact(&mut length).unwrap();

@@ -8,14 +8,16 @@ mod size_limits;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use harness::bunqueue::{self, Bunqueue};
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, args};
-use harness::wait::WAIT_MAX;
 use harness::{Gateway, Options};
 use serde_json::json;
 
+/// Some inputs take an unoptimised server minutes on a busy machine.
+const READ_TIMEOUT: Duration = Duration::from_secs(600);
 const MIB: usize = 1 << 20;
 const JSON: &str = "application/json";
 const EVENT_BATCH: &str = "application/cloudevents-batch+json";
@@ -47,11 +49,14 @@ fn publish(gateway: &Gateway, exchange: &str, content_type: &str, body: &[u8]) {
 }
 
 fn amqp(gateway: &Gateway) -> Amqp {
-    Amqp::connect(&gateway.address("amqp"))
+    let mut client = Amqp::connect(&gateway.address("amqp"));
+    client.socket().set_read_timeout(Some(READ_TIMEOUT)).expect("set timeout");
+    client
 }
 
 fn send_job_packet(gateway: &Gateway, packet: &[u8]) -> std::io::Result<bunqueue::Value> {
     let mut client = Bunqueue::connect(&gateway.address("bunqueue"));
+    client.socket().set_read_timeout(Some(READ_TIMEOUT))?;
     client.write_packet(packet)?;
     client.try_next_reply()
 }
@@ -59,7 +64,7 @@ fn send_job_packet(gateway: &Gateway, packet: &[u8]) -> std::io::Result<bunqueue
 /// Returns the status of a POST, even if the server responds before it has read the body.
 fn post(address: &str, path: &str, content_type: &str, body: &str) -> u16 {
     let mut socket = TcpStream::connect(address).expect("connect");
-    socket.set_read_timeout(Some(WAIT_MAX)).expect("set timeout");
+    socket.set_read_timeout(Some(READ_TIMEOUT)).expect("set timeout");
     let headers =
         format!("Host: {address}\r\nContent-Type: {content_type}\r\nContent-Length: {}", body.len());
     let _ = socket.write_all(format!("POST {path} HTTP/1.1\r\n{headers}\r\n\r\n{body}").as_bytes());

@@ -79,13 +79,13 @@ fn eventmesh_packet() {
             let mut client = EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "pub", "g");
             let body = with_string(r#"{"topic":"t","body":@}"#, len - 13 - header.len());
             let lengths = [len, header.len()].map(|len| (len as u32).to_be_bytes()).concat();
-            client
+            let _ = client
                 .socket()
-                .write_all(&[&b"EventMesh0000"[..], &lengths, header.as_bytes(), body.as_bytes()].concat())?;
-            client.try_read()
+                .write_all(&[&b"EventMesh0000"[..], &lengths, header.as_bytes(), body.as_bytes()].concat());
+            client.try_read().unwrap()
         };
-        assert_eq!(send(4 * MIB).unwrap().code(), 0);
-        assert!(send(4 * MIB + 1).is_err(), "the connection should be closed");
+        assert_eq!(send(4 * MIB).code(), 0);
+        assert_eq!(send(4 * MIB + 1).command(), "SERVER_GOODBYE_REQUEST");
     });
 }
 
@@ -110,7 +110,8 @@ fn http_event() {
 
 #[test]
 fn cloudevents_batch() {
-    let template = format!("[{}{EVENT}]", (with_string(EVENT, 16 * 1024) + ",").repeat(999));
+    let event = |id| with_string(&EVENT.replace(r#""1""#, &format!(r#""{id}""#)), 16 * 1024) + ",";
+    let template = format!("[{}{EVENT}]", (2..=1000).map(event).collect::<String>());
     with_capped_server(|gateway| {
         let send = |len| {
             post(&gateway.address("http"), "/v1/topics/t/events", EVENT_BATCH, &with_string(&template, len))
@@ -147,7 +148,8 @@ fn a2a_request() {
         assert!(card.status < 300, "{}", card.text());
         let send = |body: String| post(&address, "/a2a/agents/a/message:send", JSON, &body);
         assert_eq!(send(with_string(template, 16 * MIB)), 200);
-        assert_eq!(send(with_string(template, 16 * MIB + 1)), 400);
-        assert_eq!(send(with_tiny_values(&template.replace("text", "data"), 16 * MIB)), 200);
+        assert_eq!(send(with_string(template, 16 * MIB + 1)), 413);
+        let with_data = template.replace("text", "data").replace(r#""m""#, r#""n""#);
+        assert_eq!(send(with_tiny_values(&with_data, 16 * MIB)), 200);
     });
 }
