@@ -129,7 +129,7 @@ pub(crate) fn run(runtime: &Runtime, transport: Transport, options: &Options) ->
                     Ok(measurement) => runs[index].push(measurement),
                     // Discard a peer's failed run, but continue with the others.
                     Err(error) if kinds[index] != ServerKind::Framegate => {
-                        eprintln!("{}: {error}", server.name)
+                        eprintln!("{}: {error}", server.name);
                     }
                     Err(error) => return Err(error),
                 }

@@ -115,10 +115,10 @@ const MUTATIONS: [Mutation; 33] = [
     ("an id is not a UUID", |v| set(v, &["jobs", "0", "id"], "job-1")),
     ("an id of another version", |v| set(v, &["jobs", "0", "id"], "0199aaaa-0001-4000-8000-000000000001")),
     ("an id in a message differs", |v| {
-        set(v, &["note"], format!("Lock token required for job {ACTUAL_OTHER}"))
+        set(v, &["note"], format!("Lock token required for job {ACTUAL_OTHER}"));
     }),
     ("a message differs by a letter", |v| {
-        set(v, &["note"], format!("lock token required for job {ACTUAL_ID}"))
+        set(v, &["note"], format!("lock token required for job {ACTUAL_ID}"));
     }),
     ("a given id differs", |v| set(v, &["jobs", "1", "id"], "custom-2")),
     ("a token is null", |v| set(v, &["tokens", "0"], Value::Nil)),

@@ -392,7 +392,7 @@ fn check_egress(name: &str, actual: &Value, output: &Value) {
     match name {
         "frame_no_type_non_json_to_ce" => assert!(actual["data_base64"].is_string(), "{actual}"),
         "frame_without_id_to_ce" => {
-            assert!(actual["id"].as_str().is_some_and(|id| !id.is_empty()), "{actual}")
+            assert!(actual["id"].as_str().is_some_and(|id| !id.is_empty()), "{actual}");
         }
         "frame_bad_extension_name_to_ce" => {
             let members = actual.as_object().expect("an object");

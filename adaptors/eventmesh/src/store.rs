@@ -157,7 +157,7 @@ async fn commit<R: Record>(kv: &KvStore, commands: &[Command<R>]) -> Result<(), 
     for (change, _) in commands {
         match change {
             Change::Put(record) => {
-                batch.put(&full_key(record), &serde_json::to_vec(record).map_err(invalid)?)
+                batch.put(&full_key(record), &serde_json::to_vec(record).map_err(invalid)?);
             }
             Change::Delete(records) => records.iter().for_each(|record| batch.delete(&full_key(&**record))),
         }

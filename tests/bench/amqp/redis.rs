@@ -133,7 +133,7 @@ async fn consume(mut consumer: Connection, load: Load) -> io::Result<Connection>
                             remaining = remaining.map(|remaining| remaining - 1);
                         }
                         Reply::BulkString(id) if id.contains(&b'-') && remaining.is_some() => {
-                            ids.push(id.to_vec())
+                            ids.push(id.to_vec());
                         }
                         Reply::BulkString(_) => {}
                         other => {

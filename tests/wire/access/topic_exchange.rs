@@ -53,7 +53,7 @@ fn topic_permissions_restrict_every_route_into_and_out_of_the_exchange() {
                 class,
                 method,
                 args().short(0).text(target).text(source).text(key).octet(0).table(&[]),
-            )
+            );
         })
     };
     let (queue_bind, exchange_bind) = ((50, 20), (40, 30));

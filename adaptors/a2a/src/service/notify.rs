@@ -110,7 +110,7 @@ fn headers(gateway: &Gateway, push: &PushConfig) -> HeaderMap {
     if push.secret().is_none() {
         match (member("/authentication/scheme"), member("/authentication/credentials")) {
             (Some(scheme), Some(credentials)) => {
-                insert("authorization", "authentication", &format!("{scheme} {credentials}"))
+                insert("authorization", "authentication", &format!("{scheme} {credentials}"));
             }
             (None, None) => {}
             _ => gateway.warn_ignored("authentication", "it needs both a scheme and credentials"),

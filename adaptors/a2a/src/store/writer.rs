@@ -190,7 +190,7 @@ impl Writer {
                 for effect in session.outbox.recv().await.ok_or(BrokerError::Stopping)? {
                     match effect {
                         Effect::Reply(id, Ok(Reply::Queue(info))) if id == query => {
-                            remaining = Some(info.ready)
+                            remaining = Some(info.ready);
                         }
                         effect => self.on_effect(session, effect).await?,
                     }

@@ -154,7 +154,7 @@ impl Channel {
                 self.put(&Method::QueueDeclareOk { queue, message_count: 0, consumer_count: consumers }, out);
             }
             LocalReply::CancelOk(tag) => {
-                self.put(&Method::BasicCancelOk { consumer_tag: Short::text(&tag) }, out)
+                self.put(&Method::BasicCancelOk { consumer_tag: Short::text(&tag) }, out);
             }
             LocalReply::Cancel(tag) => {
                 self.put(&Method::BasicCancel { consumer_tag: Short::text(&tag), nowait: true }, out);
@@ -438,7 +438,7 @@ impl Channel {
                 }
             }
             Continuation::ConsumeLookup(consumer) => {
-                self.on_consume_lookup(connection, method, consumer, result, out)?
+                self.on_consume_lookup(connection, method, consumer, result, out)?;
             }
             Continuation::ReplyQueue { consumer, nowait } => {
                 self.on_reply_queue_created(connection, method, consumer, nowait, result, out)?;
@@ -447,7 +447,7 @@ impl Channel {
                 self.on_consume(connection, method, consumer, nowait, result, out)?;
             }
             Continuation::Cancelling { consumer, nowait } => {
-                self.cancelled(connection, consumer, nowait, out)
+                self.cancelled(connection, consumer, nowait, out);
             }
             Continuation::StreamDeclared { nowait, name } => {
                 self.on_stream_declared(connection, method, nowait, &name, result, out)?;
@@ -473,7 +473,7 @@ impl Channel {
                 }
             }
             Continuation::Get { consumer, no_ack } => {
-                self.on_get(connection, method, consumer, no_ack, result, out)?
+                self.on_get(connection, method, consumer, no_ack, result, out)?;
             }
             Continuation::QosBarrier => self.put(&Method::BasicQosOk {}, out),
             Continuation::Committed => {

@@ -250,7 +250,7 @@ where
         }
         match self.phase {
             Phase::HalfClosed { until } if until <= now => {
-                self.close(CloseReason::Peer, Close::normal(), now)
+                self.close(CloseReason::Peer, Close::normal(), now);
             }
             Phase::Closing { until, .. } if due(until) => self.uplink.disconnect(),
             Phase::Lingering { until, .. } if until <= now => self.abort(CloseReason::Session),

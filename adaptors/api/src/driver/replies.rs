@@ -21,7 +21,7 @@ impl PendingReplies {
             Request::Settle(settle) | Request::SettleAs(settle, _) if !settle.answer => {}
             Request::Report(_) => {}
             Request::Fetch(fetch) | Request::FetchGroup(fetch, _) if fetch.wait_ms > 0 => {
-                self.long_polls.push(id)
+                self.long_polls.push(id);
             }
             Request::Credit(_) | Request::Cancel(_) | Request::Recover(_) => {}
             _ => self.replies += 1,

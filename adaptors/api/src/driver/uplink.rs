@@ -181,7 +181,7 @@ impl<P: Port> Uplink<P> {
                 self.unwritten_bytes += jobs.iter().map(JobInfo::window_bytes).sum::<usize>();
             }
             Effect::Reply(_, Ok(Reply::Job(JobReply::Event(event)))) => {
-                self.unwritten_bytes += event.window_bytes()
+                self.unwritten_bytes += event.window_bytes();
             }
             Effect::Reply(_, Ok(Reply::Fetched { messages, .. })) => {
                 self.unwritten_bytes += messages.iter().map(Delivery::window_bytes).sum::<usize>();

@@ -155,7 +155,7 @@ impl Transcoder {
             self.write_all(b":")?;
             match next_token(tokens)? {
                 Token::Scalar(raw) if self.mode == Mode::JavaScript && raw.is_undefined() => {
-                    self.text.truncate(start)
+                    self.text.truncate(start);
                 }
                 value => self.write_value(value, tokens, depth + 1)?,
             }

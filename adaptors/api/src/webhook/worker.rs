@@ -300,7 +300,7 @@ impl<H: Handler> Session<'_, H> {
                 Effect::Reply(DEFINE, Err(_)) if self.worker.accepts_existing_group => {}
                 Effect::Reply(DEFINE | CONSUME, Err(error)) => return Err(error),
                 Effect::Delivery(delivery) if self.worker.handler.accepts(&delivery) => {
-                    self.backlog.push(delivery)
+                    self.backlog.push(delivery);
                 }
                 Effect::Delivery(delivery) => filtered.push(delivery),
                 Effect::Cancelled { .. } if self.state == State::Running => exit = Some(Exit::GroupDeleted),

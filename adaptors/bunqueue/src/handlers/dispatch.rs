@@ -122,7 +122,7 @@ pub(super) fn complete(
         JobReply::Pulled(jobs) => consume::reply_pulled(codec, req_id, pending, &jobs, out),
         JobReply::Ignored(indices) => consume::reply_settled(req_id, pending, &indices, out),
         JobReply::Jobs(jobs) if pending.op == Op::Update => {
-            control::continue_update(in_progress, codec, req_id, pending, &jobs, out)
+            control::continue_update(in_progress, codec, req_id, pending, &jobs, out);
         }
         JobReply::Jobs(jobs) if pending.op == Op::PushFlow => flows::reply_flow(codec, req_id, &jobs, out),
         JobReply::Children(children) => flows::reply_children(req_id, pending, &children, out),
@@ -137,7 +137,7 @@ pub(super) fn complete(
         JobReply::Holder(id) => put_data(req_id, out, |map| map.text_or_nil("jobId", id.as_deref())),
         JobReply::Counts(counts) => query::reply_counts(req_id, pending, &counts, out),
         JobReply::Count(count) if pending.op == Op::CronDelete => {
-            schedules::reply_deleted(req_id, count, out)
+            schedules::reply_deleted(req_id, count, out);
         }
         JobReply::Count(count) if groups::returns_count(pending.op) => {
             groups::reply_count(req_id, pending, count, out);

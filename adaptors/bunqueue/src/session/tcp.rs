@@ -240,7 +240,7 @@ impl Session for BunqueueSession {
                 };
                 match attempt {
                     LoginAttempt::Token(req_id, _) | LoginAttempt::AnonymousFallback(req_id) => {
-                        put_error(&req_id, &text, out)
+                        put_error(&req_id, &text, out);
                     }
                     // The deferred command is rejected when it is read again.
                     LoginAttempt::Anonymous => self.anonymous = false,

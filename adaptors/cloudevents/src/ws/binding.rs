@@ -178,7 +178,7 @@ impl Session for BindingSession {
                 out.subscribe.push((CONSUMER, Subscribe { patterns, from }));
             }
             Source::Leased(Leased::Group(membership)) => {
-                self.lookup = Some(self.submit(membership.lookup(), out))
+                self.lookup = Some(self.submit(membership.lookup(), out));
             }
             Source::Leased(queue) => self.consume(&queue, out),
         }

@@ -198,7 +198,7 @@ impl JsonSession {
             Op::Control { sub, control } => {
                 match self.subscriptions.control(ticket.sub.insert(sub), control, pipeline, out) {
                     Ok(Some(settle)) => {
-                        pipeline.submit(Request::Settle(settle), Pending::Settle(ticket), out)
+                        pipeline.submit(Request::Settle(settle), Pending::Settle(ticket), out);
                     }
                     Ok(None) => pipeline.succeed(ticket, ()),
                     Err(problem) => pipeline.fail(ticket, problem),

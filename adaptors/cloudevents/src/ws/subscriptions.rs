@@ -85,7 +85,7 @@ impl Subscriptions {
     ) {
         match self.next_step(consumer, step, result) {
             Ok(Some((request, step))) => {
-                pipeline.submit(request, Pending::Subscribe { ticket, consumer, step }, out)
+                pipeline.submit(request, Pending::Subscribe { ticket, consumer, step }, out);
             }
             Ok(None) => pipeline.succeed(ticket, ()),
             Err(problem) => {

@@ -96,7 +96,7 @@ impl Dispatcher {
                 }
             }
             Command::RequestToServer => {
-                self.outgoing.start(seq, self.decode(header, body)?, &mut self.link, out)?
+                self.outgoing.start(seq, self.decode(header, body)?, &mut self.link, out)?;
             }
             Command::ResponseToServer => {
                 if let Some(reply) = self.incoming.route_reply(&self.decode(header, body)?) {
@@ -139,7 +139,7 @@ impl Dispatcher {
         match effect {
             Effect::Reply(id, result) => self.on_broker_reply(id, result.err(), out),
             Effect::Delivery(reply) if reply.consumer == REPLY_CONSUMER => {
-                self.outgoing.complete(&reply, &self.converter, &self.link, out)
+                self.outgoing.complete(&reply, &self.converter, &self.link, out);
             }
             Effect::Delivery(delivery) => self.push(&delivery, out),
             Effect::Cancelled { consumer, .. } => self.subscriptions.remove(consumer),
@@ -158,7 +158,7 @@ impl Dispatcher {
             (Pending::Publish { ack, seq }, error) => link.respond(ack, &seq, error.as_deref(), out),
             (Pending::Subscribe(consumer), error) => self.subscriptions.on_reply(consumer, error, link, out),
             (Pending::Call { correlation }, Some(error)) => {
-                self.outgoing.fail(&correlation, &error, link, out)
+                self.outgoing.fail(&correlation, &error, link, out);
             }
             (Pending::ReplyQueue, Some(error)) => self.outgoing.fail_all(&error, link, out),
             (Pending::Call { .. } | Pending::ReplyQueue, None) => {}

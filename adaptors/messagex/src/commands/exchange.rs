@@ -93,7 +93,7 @@ impl Handler {
                 put_success(request_id, out, &exchange_json(exchange));
             }
             (Continuation::ExchangeDeleted(name), _) => {
-                put_success(request_id, out, &json!({"name": name.as_str()}))
+                put_success(request_id, out, &json!({"name": name.as_str()}));
             }
             (Continuation::ExchangeBound { destination, exchange, key }, _) => {
                 put_success(

@@ -40,13 +40,13 @@ pub(super) fn resume(shard: &mut Shard, id: ConnectionId) {
 pub(super) fn on_event(shard: &mut Shard, id: ConnectionId, event: ConnectionEvent) {
     match event {
         ConnectionEvent::ChannelOpened(channel) => {
-            shard.emit().channel(EventKind::ChannelOpen, id, channel.into())
+            shard.emit().channel(EventKind::ChannelOpen, id, channel.into());
         }
         ConnectionEvent::ChannelClosed(channel) => {
             shard.emit().channel(EventKind::ChannelClose, id, channel.into());
         }
         ConnectionEvent::ChannelFlow { channel, active } => {
-            shard.emit().channel_flow(id, channel.into(), active)
+            shard.emit().channel_flow(id, channel.into(), active);
         }
         ConnectionEvent::Failed(error) => {
             shard.emit().connection_failed(id, &error);

@@ -21,7 +21,7 @@ impl Minutes {
         for minute in minutes {
             match self.recent.back_mut().filter(|newest| newest.minute >= minute.minute) {
                 Some(newest) => {
-                    (0..2).for_each(|outcome| newest.finished[outcome] += minute.finished[outcome])
+                    (0..2).for_each(|outcome| newest.finished[outcome] += minute.finished[outcome]);
                 }
                 None => self.recent.push_back(*minute),
             }

@@ -74,7 +74,7 @@ impl Model {
                 self.return_unrouted(id, request, publish, &accepted);
                 match publish.answer {
                     Answer::Watermark if accepted.full => {
-                        self.expect(id, Gate::Free, ExpectedEffect::Refused(request))
+                        self.expect(id, Gate::Free, ExpectedEffect::Refused(request));
                     }
                     Answer::Reply if accepted.full => {
                         let error = ExpectedReply::Error("queue full");
@@ -95,7 +95,11 @@ impl Model {
                 self.expect(id, Gate::Free, ExpectedEffect::Refused(request));
             }
             Err(error) => {
-                self.expect(id, Gate::Free, ExpectedEffect::Reply(request, ExpectedReply::Error(error), None))
+                self.expect(
+                    id,
+                    Gate::Free,
+                    ExpectedEffect::Reply(request, ExpectedReply::Error(error), None),
+                );
             }
         }
     }

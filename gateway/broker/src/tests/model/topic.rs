@@ -159,7 +159,7 @@ impl Model {
             }
             From::Last(count) => drop(retained.drain(..retained.len().saturating_sub(*count as usize))),
             From::Offset(offset) => {
-                retained.retain(|at| self.events[*at].retained.is_some_and(|k| k.1 >= offset.0))
+                retained.retain(|at| self.events[*at].retained.is_some_and(|k| k.1 >= offset.0));
             }
             From::After(text) => {
                 let index = self
