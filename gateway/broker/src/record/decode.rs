@@ -97,7 +97,7 @@ fn decode_content(
                 context.queue(queue).ok_or_else(|| DecodeError(format!("queue {queue} is not defined")))?;
             let (seq, envelope) = envelope::take(f, flags, next, &name)?;
             let body = if kind == RecordKind::Enqueue { inline_body(f)? } else { f.body()? };
-            return Ok(Record::Enqueue { queue, seq: Seq(seq), envelope, body });
+            return Ok(Record::Enqueue { queue, seq: Seq(check_sequence(seq)?), envelope, body });
         }
         RecordKind::Append | RecordKind::AppendRef => {
             let topic = TopicId(f.number32("topic")?);
@@ -105,7 +105,7 @@ fn decode_content(
                 context.topic(topic).ok_or_else(|| DecodeError(format!("topic {topic} is not defined")))?;
             let (offset, envelope) = envelope::take(f, flags, next, &name)?;
             let body = if kind == RecordKind::Append { inline_body(f)? } else { f.body()? };
-            return Ok(Record::Append { topic, offset: Offset(offset), envelope, body });
+            return Ok(Record::Append { topic, offset: Offset(check_sequence(offset)?), envelope, body });
         }
         RecordKind::Ack => Record::Ack { queue: QueueId(f.number32("queue")?), seqs: f.seqs()? },
         RecordKind::Return => Record::Return { queue: QueueId(f.number32("queue")?), seqs: f.seqs()? },
@@ -234,4 +234,12 @@ impl<'a> Fields<'a> {
             Some(block) => Body::At(BodyRef { block: Pos(block), offset, len }),
         })
     }
+}
+
+/// Rejects a sequence number or offset so large that counting on from it could overflow.
+fn check_sequence(number: u64) -> Result<u64, DecodeError> {
+    if number >> 63 != 0 {
+        return Err(DecodeError(format!("sequence number {number} is larger than 63 bits")));
+    }
+    Ok(number)
 }

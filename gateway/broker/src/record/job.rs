@@ -191,6 +191,10 @@ pub(super) fn list<T>(
 
 fn take_job(f: &mut Fields<'_>) -> Result<PackedJob, DecodeError> {
     let location = (QueueId(f.number32("queue")?), Seq(f.number("seq")?));
+    // The job index packs a location into 24 and 48 bits.
+    if location.0.0 >> 24 != 0 || location.1.0 >> 48 != 0 {
+        return Err(DecodeError(format!("job location {location:?} is out of range")));
+    }
     let home = JobHome { vhost: f.name("vhost")?, queue: f.name("queue name")? };
     let job = PackedJob { home, location, bytes: std::mem::take(&mut f.rest).to_vec() };
     // Validate now, because later reads assume that the packed job is well formed.

@@ -63,10 +63,8 @@ impl State {
             }
             Record::Return { queue, seqs } => {
                 if let Some(queue) = self.queue_mut(queue) {
-                    for seq in seqs.iter() {
-                        if let Some(slot) = queue.slots.get_mut(seq.0) {
-                            slot.attempts = slot.attempts.saturating_add(1);
-                        }
+                    for (first, len) in seqs.runs() {
+                        queue.count_attempts(*first, *len);
                     }
                 }
             }

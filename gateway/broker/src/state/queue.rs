@@ -268,6 +268,20 @@ impl QueueState {
         }
     }
 
+    /// Counts a failed attempt for each stored message of a run, skipping gaps of any length.
+    pub(super) fn count_attempts(&mut self, first: u64, len: u64) {
+        let end = first.saturating_add(len);
+        let mut seq = first;
+        while seq < end {
+            if let Some(slot) = self.slots.get_mut(seq) {
+                slot.attempts = slot.attempts.saturating_add(1);
+                seq += 1;
+            } else {
+                seq = self.slots.at_or_after(seq + 1).map_or(end, |(next, _)| next);
+            }
+        }
+    }
+
     fn remove(&mut self, seq: Seq) {
         if let Some(slot) = self.slots.take(seq.0) {
             self.count -= 1;
