@@ -34,8 +34,8 @@ fn topic_permissions_restrict_every_route_into_and_out_of_the_exchange() {
         client.open(1);
         client.declare("q");
         action(&mut client);
-        // The action either replies, or closes the channel before this declaration does.
-        client.send_declare(1, "q", 1, &[]);
+        // The action either replies, or closes the channel before `basic.qos` is answered.
+        client.send(1, 60, 10, args().long(0).short(1).octet(0));
         !client.method().summary().contains("ACCESS_REFUSED")
     };
     let publish = |exchange, key| is_allowed(&|client| client.publish(1, exchange, key, 0, &[0, 0], b""));
