@@ -30,15 +30,13 @@ pub(crate) fn wire_tests() -> String {
     text
 }
 
-/// Returns the code spans in the first column of each table under a heading that ends in `(tested)`.
+/// Returns the code spans in the first column of each table between `<!-- tested -->` and the next heading.
 fn documented_names(page: &str) -> BTreeSet<String> {
     let text = fs::read_to_string(root().join("docs").join(page)).expect("page");
     let mut names = BTreeSet::new();
     let mut tested = false;
     for line in text.lines() {
-        if line.starts_with('#') {
-            tested = line.ends_with("(tested)");
-        }
+        tested = line == "<!-- tested -->" || (tested && !line.starts_with('#'));
         let Some(cell) = line.strip_prefix('|').and_then(|l| l.split('|').next()).filter(|_| tested) else {
             continue;
         };
@@ -47,32 +45,32 @@ fn documented_names(page: &str) -> BTreeSet<String> {
     names
 }
 
-/// Asserts that the wire tests mention every name that `page` documents as tested. `at_least` guards against
-/// a change of the page's layout that would hide its names.
-fn assert_page_is_tested(page: &str, at_least: usize) {
+/// Asserts that the wire tests mention every name that `pages` document as tested. `at_least` guards against
+/// a change of their layout that would hide the names.
+fn assert_pages_are_tested(pages: &[&str], at_least: usize) {
     let tests = wire_tests();
-    let names = documented_names(page);
-    assert!(names.len() >= at_least, "{page} documents only {} names", names.len());
+    let names: BTreeSet<_> = pages.iter().flat_map(|page| documented_names(page)).collect();
+    assert!(names.len() >= at_least, "{pages:?} document only {} names", names.len());
     let missing: Vec<_> = names.iter().filter(|name| !tests.contains(name.as_str())).collect();
-    assert!(missing.is_empty(), "{page}: no wire test mentions {missing:?}");
+    assert!(missing.is_empty(), "{pages:?}: no wire test mentions {missing:?}");
 }
 
 #[test]
 fn documented_messagex_names_are_tested() {
-    assert_page_is_tested("messagex.md", 65);
+    assert_pages_are_tested(&["messagex.md"], 65);
 }
 
 #[test]
 fn documented_cloudevents_names_are_tested() {
-    assert_page_is_tested("cloudevents.md", 40);
+    assert_pages_are_tested(&["cloudevents.md", "subscriptions.md", "websocket.md", "webhooks.md"], 40);
 }
 
 #[test]
 fn documented_bunqueue_names_are_tested() {
-    assert_page_is_tested("bunqueue.md", 60);
+    assert_pages_are_tested(&["bunqueue.md"], 60);
 }
 
 #[test]
 fn documented_eventmesh_names_are_tested() {
-    assert_page_is_tested("eventmesh.md", 40);
+    assert_pages_are_tested(&["eventmesh.md"], 40);
 }

@@ -1,4 +1,4 @@
-"""Runs rabbit-hole's suite against a new server. Fails if a spec fails that docs/rabbitmq.md does not list."""
+"""Runs rabbit-hole's suite against a new server. Fails if a spec fails that docs/compatibility.md omits."""
 
 import json
 import os
