@@ -14,7 +14,7 @@ inventory::submit! { InternalQueue::write_only(REPLY_QUEUE) }
 
 /// The identity under which the gateway uses the broker.
 pub(crate) fn principal() -> Principal {
-    Principal::internal(Name::from_static(USER))
+    Principal::internal(Name::from_static(USER)).with_protocol(crate::adaptor::NAME)
 }
 
 /// Declares a queue that delivers only durable messages, so that a crash cannot undo a delivery.

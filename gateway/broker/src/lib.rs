@@ -86,6 +86,7 @@ pub use types::removal::MessageCounters;
 pub use types::reply_address::ReplyPrefix;
 pub use types::statistics::{Alarms, ConsumerInfo, GroupStats, QueueStats, Statistics, TopicStats, Traffic};
 pub use types::topic_grant::TopicGrant;
+pub use types::transfer::{Transfer, TransferPath};
 #[cfg(feature = "measure")]
 #[doc(hidden)]
 pub use {feed::measure as measure_feed, routing::measure as measure_routing};

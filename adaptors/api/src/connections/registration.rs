@@ -51,6 +51,10 @@ impl Registration {
         Self { registry: state.get(), entry, waker: None, expiry: None, opened: None, has_ended: false }
     }
 
+    pub(crate) fn protocol(&self) -> &'static str {
+        self.entry.endpoint.protocol
+    }
+
     pub(crate) fn handle(&self) -> ConnectionHandle {
         ConnectionHandle(Arc::clone(&self.entry))
     }

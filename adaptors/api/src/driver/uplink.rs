@@ -268,7 +268,7 @@ impl<P: Port> Uplink<P> {
         let LoginAttempt { user, vhost, .. } = attempt;
         let requested = vhost.as_ref().unwrap_or(&self.vhost).clone();
         let connected = result.and_then(|principal| {
-            let vhost = vhost?;
+            let (principal, vhost) = (principal.with_protocol(self.registration.protocol()), vhost?);
             let keeps_access = self.keeps_access(&principal, &vhost);
             // Disconnect first, so that the old leases are released before the new connection's requests.
             self.disconnect();
@@ -296,6 +296,7 @@ impl<P: Port> Uplink<P> {
 
     /// Replaces the principal. Running consumers are not checked again, so it must not have fewer rights.
     fn renew(&mut self, principal: Principal) -> Result<(), LoginError> {
+        let principal = principal.with_protocol(self.registration.protocol());
         let vhost = self.principal().map(|(_, vhost)| vhost.clone());
         let vhost = vhost.filter(|vhost| self.keeps_access(&principal, vhost)).ok_or(LoginError::Refused)?;
         self.registration.log_in(&principal, &vhost).inspect_err(|_| self.disconnect())?;

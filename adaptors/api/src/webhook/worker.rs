@@ -149,6 +149,7 @@ impl<H: Handler> Worker<H> {
         mut cancel: watch::Receiver<bool>,
         mut shutdown: watch::Receiver<bool>,
     ) {
+        let client = Client { principal: client.principal.with_protocol("webhook"), ..client };
         let mut throttle = self.throttle.take();
         loop {
             if let Some(access) = &self.access {

@@ -17,6 +17,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use framegate_storage::Lsn;
@@ -67,6 +68,8 @@ pub struct Subscription {
     policy: SlowConsumerPolicy,
     /// The per-topic permission check, or `None` if every topic is readable.
     authorizer: Option<Box<TopicAuthorizer>>,
+    /// Counts the events returned.
+    counter: Option<Arc<AtomicU64>>,
     on_drop: Option<Box<dyn FnOnce(WatchId) + Send>>,
 }
 
@@ -123,6 +126,7 @@ impl Subscription {
             joined_at: (head, live_from),
             policy: SlowConsumerPolicy::default(),
             authorizer: None,
+            counter: None,
             on_drop,
         }
     }
@@ -130,6 +134,11 @@ impl Subscription {
     /// Restricts the subscription to the topics that a user may read.
     pub(crate) fn with_authorizer(mut self, authorizer: Option<TopicAuthorizer>) -> Self {
         self.authorizer = authorizer.map(Box::new);
+        self
+    }
+
+    pub(crate) fn with_counter(mut self, counter: Option<Arc<AtomicU64>>) -> Self {
+        self.counter = counter;
         self
     }
 
@@ -158,7 +167,7 @@ impl Subscription {
         loop {
             if !self.ready.is_empty() {
                 self.drain_ready(items, max);
-                return Poll::Ready(true);
+                return self.count(&items[before..]);
             }
             self.cursor = self.cursor_at(self.position);
             if self.policy.is_lossy() && matches!(self.phase, Phase::Live) && self.skip_backlog() {
@@ -166,7 +175,9 @@ impl Subscription {
             }
             match &mut self.phase {
                 Phase::Live => match self.poll_ring(context, items, max) {
-                    RingPoll::Ready if self.retain_authorized(items, before) => return Poll::Ready(true),
+                    RingPoll::Ready if self.retain_authorized(items, before) => {
+                        return self.count(&items[before..]);
+                    }
                     RingPoll::Ready if filtered_batches < FILTERED_BATCHES_MAX => filtered_batches += 1,
                     RingPoll::Ready => {
                         context.waker().wake_by_ref();
@@ -220,6 +231,15 @@ impl Subscription {
     #[cfg(test)]
     pub(crate) fn is_replaying(&self) -> bool {
         matches!(self.phase, Phase::Replaying { page: Some(_), .. })
+    }
+
+    /// Counts the items that a successful poll returns.
+    fn count(&self, items: &[FeedItem]) -> Poll<bool> {
+        if let Some(counter) = &self.counter {
+            let events = items.iter().filter(|item| matches!(item, FeedItem::Event(_))).count();
+            counter.fetch_add(events as u64, Ordering::Relaxed);
+        }
+        Poll::Ready(true)
     }
 
     /// The cursor after advancing to `position`.

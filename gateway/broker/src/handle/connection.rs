@@ -6,11 +6,12 @@ use arc_swap::ArcSwap;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot};
 
+use super::transfers::Metered;
 use super::{ShutdownGuard, blob, external, permissions, route};
 use crate::limits::{BATCH_FANOUT_BYTES_MAX, PENDING_BATCHES_MAX};
 use crate::runtime::Executor;
 use crate::shard::command::{Batch, Command, NewConnection, Peer, Task};
-use crate::shared::{Shared, Window};
+use crate::shared::{Meter, Shared, Window};
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
 use crate::types::ids::{ConnectionId, RequestId};
@@ -63,7 +64,9 @@ impl Connection {
         executor.send(Command::Connect(Box::new(new)));
 
         let outbox_principal = Arc::new(ArcSwap::from_pointee(principal.clone()));
-        let outbox = Outbox { effects, principal: Arc::clone(&outbox_principal), vhost: vhost.clone() };
+        let meter = Arc::clone(&executor.shared().meter);
+        let outbox =
+            Outbox { effects, principal: Arc::clone(&outbox_principal), vhost: vhost.clone(), id, meter };
         let slots = Arc::new(Semaphore::new(PENDING_BATCHES_MAX));
         let submitter = Submitter { id, vhost: vhost.clone(), principal: principal.clone(), executor, slots };
         Ok((Self { submitter, outbox_principal, window, _guard: guard }, outbox))
@@ -243,6 +246,8 @@ impl Submitter {
         let shared = self.executor.shared();
         let permit = shared.admit(bytes).await?;
         let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(|_| shared.closed_error())?;
+        Metered { meter: &shared.meter, principal: &self.principal, vhost: &self.vhost, connection: self.id }
+            .count_tasks(tasks.iter().map(|(_, task)| task));
         let requests = tasks.len();
         let batch = Batch { connection: self.id, tasks, permit, slot, applied };
         self.executor.submit(Command::Batch(batch), requests, bytes)
@@ -254,6 +259,8 @@ pub struct Outbox {
     effects: UnboundedReceiver<Vec<Effect>>,
     principal: Arc<ArcSwap<Principal>>,
     vhost: Name,
+    id: ConnectionId,
+    meter: Arc<Meter>,
 }
 
 impl Outbox {
@@ -267,9 +274,11 @@ impl Outbox {
         self.effects.try_recv().ok().map(|effects| self.filter_lists(effects))
     }
 
-    /// Filters lists on the receiving task, which keeps pattern matching off the shard's thread.
+    /// Filters lists and counts deliveries on the receiving task, which keeps both off the shard's thread.
     fn filter_lists(&self, mut effects: Vec<Effect>) -> Vec<Effect> {
         let principal = self.principal.load();
+        Metered { meter: &self.meter, principal: &principal, vhost: &self.vhost, connection: self.id }
+            .count_effects(&effects);
         for effect in &mut effects {
             if let Effect::Reply(_, Ok(reply)) = effect {
                 permissions::filter_list(&principal, &self.vhost, reply);

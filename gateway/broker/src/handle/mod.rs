@@ -13,6 +13,7 @@ mod permissions;
 mod policy;
 mod route;
 mod startup;
+mod transfers;
 mod vhosts;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use framegate_storage::{Epoch, Generation, ShardStore, StoreError};
 use tokio::sync::{oneshot, watch};
 
 use self::pending_call::PendingCall;
+use self::transfers::Metered;
 use crate::feed::{Subscribe, Subscription, TopicAuthorizer};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
@@ -32,6 +34,7 @@ use crate::shared::{Shared, SinkSlot};
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::external::{ExternalPosition, TopicSink};
 use crate::types::headers::HeaderTable;
+use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::principal::{Principal, ReadScope};
 use crate::types::removal::MessageCounters;
@@ -170,10 +173,13 @@ impl Broker {
         }
         let bytes = route::admission_bytes(&task) + route::fanout_bytes(&task);
         let permit = self.shared().admit(bytes).await?;
+        let metered = Metered { meter: &self.shared().meter, principal, vhost, connection: ConnectionId(0) };
+        metered.count_tasks(std::iter::once(&task));
         let (reply, response) = oneshot::channel();
         let call = Command::Call { vhost: vhost.clone(), task: Box::new(task), permit, reply };
         self.executor.submit(call, 1, bytes)?;
         let mut reply = PendingCall::new(&self.executor, response).wait().await?;
+        metered.count_reply(&reply);
         permissions::filter_list(principal, vhost, &mut reply);
         Ok((reply, positions))
     }
@@ -208,8 +214,10 @@ impl Broker {
                 reader = Some(TopicAuthorizer::new(principal.clone(), vhost.clone()));
             }
         }
+        let count = |protocol| self.shared().meter.subscription((vhost.clone(), protocol), &request.patterns);
+        let counter = principal.protocol().map(count);
         let parts = self.ask(|reply| Command::Subscribe { vhost: vhost.clone(), request, reply }).await?;
-        Ok(Subscription::new(parts).with_authorizer(reader))
+        Ok(Subscription::new(parts).with_authorizer(reader).with_counter(counter))
     }
 
     /// Returns a future that wakes the subscribers of busy topics, which the shard otherwise does itself.

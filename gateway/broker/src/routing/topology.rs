@@ -82,7 +82,22 @@ pub(super) enum Table {
     ConsistentHash(ConsistentHash),
 }
 
+/// The names of a vhost's queues and topics, by id.
+#[derive(Default)]
+pub(crate) struct Names {
+    pub(crate) queues: HashMap<QueueId, Name>,
+    pub(crate) topics: HashMap<TopicId, Name>,
+}
+
 impl Topology {
+    /// Builds the reverse index of a vhost, which takes time in proportion to its size.
+    pub(crate) fn names(&self, vhost: &str) -> Names {
+        self.vhosts.get(vhost).map_or_else(Names::default, |tables| Names {
+            queues: tables.queues.iter().map(|(name, id)| (*id, name.clone())).collect(),
+            topics: tables.topics.iter().map(|(name, id)| (*id, name.clone())).collect(),
+        })
+    }
+
     pub(crate) fn queue(&self, vhost: &str, name: &str) -> Option<QueueId> {
         self.vhosts.get(vhost)?.queues.get(name).copied()
     }

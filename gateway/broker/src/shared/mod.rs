@@ -1,6 +1,7 @@
 //! State that the shard shares with client tasks: limits, metrics, the routing topology and health.
 
 mod admission;
+mod meter;
 mod policies;
 mod read_alarm;
 mod sinks;
@@ -29,6 +30,7 @@ use crate::types::name::Name;
 use crate::types::removal::MessageCounters;
 
 pub(crate) use admission::{Admission, Permit};
+pub(crate) use meter::{Meter, Path, Tally};
 pub(crate) use policies::{ObjectKind, PolicyTable};
 pub(crate) use read_alarm::{BodySource, ReadAlarm};
 pub(crate) use sinks::{SinkSlot, Sinks};
@@ -47,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) topology: ArcSwap<Topology>,
     pub(crate) metrics: Metrics,
     pub(crate) latencies: Latencies,
+    pub(crate) meter: Arc<Meter>,
     /// Counts added messages, and removed messages by reason.
     pub(crate) messages: MessageCounters,
     /// Set once the broker rejects new publishes.
@@ -98,6 +101,7 @@ impl Shared {
             generation,
             metrics,
             latencies: Latencies::default(),
+            meter: Arc::default(),
             messages: MessageCounters::default(),
             stopping: AtomicBool::new(false),
             gate: Gate::default(),

@@ -30,3 +30,4 @@ pub(crate) mod route;
 pub(crate) mod schedule;
 pub(crate) mod statistics;
 pub(crate) mod topic_grant;
+pub(crate) mod transfer;

@@ -16,6 +16,9 @@ use crate::exit::FatalError;
 use crate::listeners::{HTTP, HttpMount};
 use crate::node::{Listener, Node};
 
+/// The protocol under which the messages of the admin API are counted.
+const ADMIN: &str = "admin";
+
 /// Builds the router of one listener on one shard. Fails if two mounts claim the same path.
 ///
 /// If the listener's vhost is on another shard (`!has_vhost`), only routes that take a `vhost` are built.
@@ -26,10 +29,13 @@ pub(crate) fn build_router(
     has_vhost: bool,
 ) -> Result<Router, FatalError> {
     let Listener { plan, stats } = listener;
-    let base = HttpContext { authenticator: audited_authenticator(node, listener), ..context.clone() };
+    let context_of = |protocol| HttpContext {
+        authenticator: audited_authenticator(node, listener, protocol),
+        ..context.clone()
+    };
     let mut router = Router::new();
     for HttpMount { protocol, mount } in plan.mounts() {
-        let context = HttpContext { settings: node.settings(protocol), ..base.clone() };
+        let context = HttpContext { settings: node.settings(protocol), ..context_of(protocol) };
         let routes = match mount.serve {
             Serve::Http(routes) | Serve::Site(routes) if has_vhost => Some(routes(&context)),
             Serve::WebSocket { .. } => {
@@ -46,7 +52,7 @@ pub(crate) fn build_router(
         return Ok(apply_policy(node, listener, with_limits(router)));
     }
     if plan.kind_name == HTTP {
-        router = try_merge(router, framegate_web::router(&base), plan.name, "web")?;
+        router = try_merge(router, framegate_web::router(&context_of(ADMIN)), plan.name, "web")?;
     }
     let router = with_limits(router.fallback(not_found).method_not_allowed_fallback(not_allowed));
     Ok(apply_policy(node, listener, try_merge(router, node_routes(node, listener), plan.name, "health")?))
@@ -57,10 +63,10 @@ pub(super) fn node_routes(node: &Arc<Node>, listener: &Listener) -> Router {
     if is_site(listener) {
         return Router::new();
     }
-    let mut router =
-        health::routes(node).merge(crate::metrics::routes(node, audited_authenticator(node, listener)));
+    let authenticator = audited_authenticator(node, listener, ADMIN);
+    let mut router = health::routes(node).merge(crate::metrics::routes(node, Arc::clone(&authenticator)));
     if listener.plan.kind_name == HTTP {
-        router = router.merge(handover::routes(node, audited_authenticator(node, listener)));
+        router = router.merge(handover::routes(node, authenticator));
     }
     router.method_not_allowed_fallback(not_allowed)
 }
@@ -74,9 +80,9 @@ fn is_site(listener: &Listener) -> bool {
     listener.plan.mounts().iter().any(|http| matches!(http.mount.serve, Serve::Site(_)))
 }
 
-fn audited_authenticator(node: &Node, listener: &Listener) -> Arc<dyn Authenticator> {
+fn audited_authenticator(node: &Node, listener: &Listener, protocol: &'static str) -> Arc<dyn Authenticator> {
     let users: Arc<dyn Authenticator> = node.users.clone();
-    Arc::new(AuditedAuthenticator::new(&users, &listener.stats))
+    Arc::new(AuditedAuthenticator::new(&users, &listener.stats, protocol))
 }
 
 /// Merges two routers, turning axum's panic about overlapping paths into a startup error.

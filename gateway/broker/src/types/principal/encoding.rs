@@ -1,4 +1,5 @@
-//! Serializes a principal for a call to another node. Its validator and internal access are not carried over.
+//! Serializes a principal for a call to another node. Its validator, protocol and internal access are not
+//! carried over.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -69,6 +70,6 @@ impl<'de> Deserialize<'de> for Principal {
             let (vhost, exchange) = (name(&vhost)?, name(&exchange)?);
             inner.topic_grants.push(TopicGrant { vhost, exchange, keys: decode(keys) });
         }
-        Ok(Self { inner: Arc::new(inner), is_internal: false })
+        Ok(Self { inner: Arc::new(inner), is_internal: false, protocol: None })
     }
 }

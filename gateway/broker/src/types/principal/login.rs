@@ -79,6 +79,16 @@ impl Principal {
         self
     }
 
+    /// Sets the protocol under which the login's messages are [counted](crate::Broker::take_transfers).
+    #[must_use]
+    pub fn with_protocol(self, protocol: &'static str) -> Self {
+        Self { protocol: Some(protocol), ..self }
+    }
+
+    pub(crate) fn protocol(&self) -> Option<&'static str> {
+        self.protocol
+    }
+
     /// Returns when the login expires, in ms since the Unix epoch.
     #[must_use]
     pub fn expires_at_ms(&self) -> Option<u64> {

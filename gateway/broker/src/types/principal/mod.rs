@@ -33,6 +33,7 @@ pub struct Principal {
     inner: Arc<Inner>,
     /// Whether internal queues are reachable. No login sets this.
     is_internal: bool,
+    protocol: Option<&'static str>,
 }
 
 #[derive(Debug, Clone)]
@@ -69,7 +70,7 @@ impl Principal {
     #[must_use]
     pub fn with_grants(name: Name, tags: Vec<Name>, grants: Vec<VhostGrant>) -> Self {
         let inner = Inner { name, tags, grants, topic_grants: Vec::new(), terms: LoginTerms::default() };
-        Self { inner: Arc::new(inner), is_internal: false }
+        Self { inner: Arc::new(inner), is_internal: false, protocol: None }
     }
 
     /// Sets the user's topic permissions. The first one that names an exchange applies to it.

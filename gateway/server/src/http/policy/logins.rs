@@ -74,12 +74,17 @@ pub(super) async fn audit(
 pub(in crate::http) struct AuditedAuthenticator {
     inner: Arc<dyn Authenticator>,
     stats: Arc<ListenerStats>,
+    protocol: &'static str,
 }
 
 impl AuditedAuthenticator {
-    /// Wraps `inner` for one listener.
-    pub(in crate::http) fn new(inner: &Arc<dyn Authenticator>, stats: &Arc<ListenerStats>) -> Self {
-        Self { inner: Arc::clone(inner), stats: Arc::clone(stats) }
+    /// Wraps `inner` for one protocol of a listener.
+    pub(in crate::http) fn new(
+        inner: &Arc<dyn Authenticator>,
+        stats: &Arc<ListenerStats>,
+        protocol: &'static str,
+    ) -> Self {
+        Self { inner: Arc::clone(inner), stats: Arc::clone(stats), protocol }
     }
 }
 
@@ -94,7 +99,7 @@ impl Authenticator for AuditedAuthenticator {
                 // Outside a request, the connection's driver checks the address.
                 let is_allowed =
                     REQUEST.try_with(|login| principal.allows_peer(login.borrow().peer)).unwrap_or(true);
-                is_allowed.then_some(principal).ok_or(LoginError::Refused)
+                is_allowed.then(|| principal.with_protocol(self.protocol)).ok_or(LoginError::Refused)
             });
             let mut failure = result.as_ref().err().map(|error| Failure::new(credentials, error));
             // A login on an upgraded connection runs outside any request.

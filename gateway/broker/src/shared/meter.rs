@@ -1,0 +1,142 @@
+//! Counts messages by protocol and path. Client tasks do the counting, so it costs the shard nothing.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use foldhash::HashMap;
+
+use crate::types::ids::{ConnectionId, QueueId, TopicId};
+use crate::types::name::Name;
+use crate::types::transfer::TransferPath;
+
+/// Connections are spread over this many locks.
+const STRIPES: usize = 8;
+/// The paths that one stripe, or the table of subscriptions, tells apart between two reads.
+const PATHS_MAX: usize = 16_384;
+
+/// A [`TransferPath`] whose destination may still be an id, as routing yields it.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Path {
+    Named(TransferPath),
+    /// The exchange and the queue.
+    ToQueue(Name, QueueId),
+    /// The exchange and the topic.
+    ToTopic(Name, TopicId),
+}
+
+/// A vhost and a protocol.
+pub(crate) type Scope = (Name, &'static str);
+
+#[derive(Default)]
+pub(crate) struct Meter {
+    stripes: [Mutex<Stripe>; STRIPES],
+    subscriptions: Mutex<HashMap<(Scope, TransferPath), Arc<AtomicU64>>>,
+}
+
+#[derive(Default)]
+struct Stripe {
+    scopes: HashMap<Scope, HashMap<Path, u64>>,
+    paths: usize,
+}
+
+/// The counts of one scope.
+pub(crate) struct Tally<'a> {
+    counts: &'a mut HashMap<Path, u64>,
+    paths: &'a mut usize,
+}
+
+impl Tally<'_> {
+    /// Counts messages. In a full table, a new path adds only to the protocol's totals.
+    pub(crate) fn add(&mut self, path: Path, messages: usize) {
+        let path = match path {
+            path if *self.paths < PATHS_MAX || self.counts.contains_key(&path) => path,
+            Path::Named(TransferPath::Published(_)) => Path::Named(TransferPath::Published(Name::default())),
+            Path::Named(TransferPath::FromQueue(_) | TransferPath::FromGroup { .. }) => {
+                Path::Named(TransferPath::FromOther)
+            }
+            _ => return,
+        };
+        let count = self.counts.entry(path).or_default();
+        *self.paths += usize::from(*count == 0);
+        *count += messages as u64;
+    }
+}
+
+impl Meter {
+    /// Counts a batch of a connection under one lock.
+    pub(crate) fn count(&self, connection: ConnectionId, scope: Scope, count: impl FnOnce(&mut Tally<'_>)) {
+        let mut stripe = lock(&self.stripes[connection.0 as usize % STRIPES]);
+        let Stripe { scopes, paths } = &mut *stripe;
+        count(&mut Tally { counts: scopes.entry(scope).or_default(), paths });
+    }
+
+    /// Returns the counter that the subscriptions to `patterns` share.
+    pub(crate) fn subscription(&self, scope: Scope, patterns: &[Name]) -> Arc<AtomicU64> {
+        let mut key = (scope, TransferPath::FromSubscription(patterns.into()));
+        let mut counters = lock(&self.subscriptions);
+        if counters.len() >= PATHS_MAX && !counters.contains_key(&key) {
+            key.1 = TransferPath::FromOther;
+        }
+        Arc::clone(counters.entry(key).or_default())
+    }
+
+    /// Returns the counts and resets them. A path can occur more than once.
+    pub(crate) fn take(&self) -> Vec<(Scope, Path, u64)> {
+        let mut taken = Vec::new();
+        for stripe in &self.stripes {
+            let stripe = std::mem::take(&mut *lock(stripe));
+            for (scope, counts) in stripe.scopes {
+                taken.extend(counts.into_iter().map(|(path, messages)| (scope.clone(), path, messages)));
+            }
+        }
+        lock(&self.subscriptions).retain(|(scope, path), counter| {
+            // Checked first, so that a subscription that is just ending loses no count.
+            let is_live = Arc::get_mut(counter).is_none();
+            let messages = counter.swap(0, Ordering::Relaxed);
+            if is_live || messages > 0 {
+                taken.push((scope.clone(), Path::Named(path.clone()), messages));
+            }
+            is_live
+        });
+        taken
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn scope() -> Scope {
+        (Name::from_static("/"), "test")
+    }
+
+    #[test]
+    fn full_table_keeps_the_total_of_deliveries() {
+        let meter = Meter::default();
+        meter.count(ConnectionId(1), scope(), |tally| {
+            for index in 0..PATHS_MAX + 10 {
+                tally.add(Path::Named(TransferPath::FromQueue(Name::new(&index.to_string()).unwrap())), 2);
+            }
+        });
+        let taken = meter.take();
+        assert_eq!(taken.len(), PATHS_MAX + 1);
+        assert!(taken.contains(&(scope(), Path::Named(TransferPath::FromOther), 20)));
+        assert_eq!(meter.take(), []);
+    }
+
+    #[test]
+    fn ended_subscription_is_reported_once_more() {
+        let meter = Meter::default();
+        let counts = || meter.take().into_iter().map(|(_, _, messages)| messages).collect::<Vec<_>>();
+        let counter = meter.subscription(scope(), &[Name::from_static("orders.*")]);
+        assert_eq!(counts(), [0]);
+        counter.fetch_add(3, Ordering::Relaxed);
+        drop(counter);
+        assert_eq!(counts(), [3]);
+        assert!(counts().is_empty());
+    }
+}
