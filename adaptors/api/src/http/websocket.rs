@@ -1,7 +1,9 @@
 //! Validates a WebSocket upgrade request, creates the session and starts its driver.
 //!
-//! Credentials come from `Authorization`, a `bearer.<token>` subprotocol or the `access_token` query
-//! parameter, in that order. The subprotocol is for browsers, which cannot set headers, and is never echoed.
+//! Credentials come from `Authorization`, a subprotocol or the `access_token` query parameter, in that order.
+//! The subprotocols are for browsers, which cannot set headers, and are never echoed. `bearer.<token>` holds
+//! a token, and `authorization.<value>` holds the header's value in base64url without padding, which also
+//! works for passwords and for tokens with characters that a subprotocol must not contain.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,6 +15,8 @@ use axum::extract::ws::rejection::WebSocketUpgradeRejection;
 use axum::http::{Extensions, HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::Response;
 use axum::routing::any;
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_broker::Name;
 use hyper::upgrade::OnUpgrade;
 
@@ -21,7 +25,7 @@ use crate::driver::{DriverDeps, DriverMetrics, accept_websocket};
 use crate::http::client::{HttpContext, credentials_of};
 use crate::http::problem::problem;
 use crate::plugin::registry::{Mount, OpenWebSocket, ProtocolPlugin, Serve, WebSocketRequest};
-use crate::session::{Credentials, Secret, SessionContext};
+use crate::session::{Credentials, SessionContext};
 
 /// The maximum number of query parameters. Further ones are ignored.
 const QUERY_MAX: usize = 64;
@@ -92,11 +96,11 @@ impl Endpoint {
         }
         let offered: Vec<&HeaderValue> = upgrade.requested_protocols().collect();
         let subprotocol = self.subprotocols.iter().copied().find(|s| offered.iter().any(|o| *o == *s));
-        let bearer = offered.iter().find_map(|o| o.to_str().ok()?.strip_prefix("bearer."));
+        let in_subprotocol = offered.iter().find_map(|o| subprotocol_credentials(o.to_str().ok()?));
         let query = Query::<Vec<(String, String)>>::try_from_uri(uri);
         let mut query = query.map(|Query(query)| query).unwrap_or_default();
         query.truncate(QUERY_MAX);
-        let credentials = credentials(headers, bearer, &query);
+        let credentials = credentials(headers, in_subprotocol, &query);
         let request = WebSocketRequest { query, subprotocol, credentials, origin };
         let endpoint = HttpPeer::new(self.protocol, headers, extensions).endpoint();
         let context = self.session_context(endpoint.peer);
@@ -157,12 +161,29 @@ fn origin_matches(origin: &str, host: Option<&str>, settings: &serde_json::Value
     })
 }
 
-fn credentials(headers: &HeaderMap, bearer: Option<&str>, query: &[(String, String)]) -> Option<Credentials> {
+fn subprotocol_credentials(subprotocol: &str) -> Option<Credentials> {
+    if let Some(token) = subprotocol.strip_prefix("bearer.") {
+        return Some(Credentials::token(token));
+    }
+    let decoded = URL_SAFE_NO_PAD.decode(subprotocol.strip_prefix("authorization.")?).unwrap_or_default();
+    let headers = HeaderValue::from_bytes(&decoded).ok().map(|value| (header::AUTHORIZATION, value));
+    Some(match credentials_of(&headers.into_iter().collect(), None) {
+        // A malformed value must fail, not log in anonymously.
+        Credentials::Anonymous => Credentials::token(""),
+        credentials => credentials,
+    })
+}
+
+fn credentials(
+    headers: &HeaderMap,
+    in_subprotocol: Option<Credentials>,
+    query: &[(String, String)],
+) -> Option<Credentials> {
     if headers.contains_key(header::AUTHORIZATION) {
         return Some(credentials_of(headers, None));
     }
     let token = query.iter().find(|(name, _)| name == "access_token").map(|(_, token)| token.as_str());
-    bearer.or(token).map(|token| Credentials::Token(Secret(token.to_owned())))
+    in_subprotocol.or_else(|| token.map(Credentials::token))
 }
 
 /// Responds with 426 and the supported version unless the client used version 13 (RFC 6455, section 4.4).
@@ -198,13 +219,27 @@ mod tests {
 
     #[test]
     fn credentials_prefer_header_then_subprotocol_then_query() {
-        let token = |text: &str| Some(Credentials::Token(Secret(text.to_owned())));
+        let token = |text: &str| Some(Credentials::token(text));
         let query = vec![("access_token".to_owned(), "from-query".to_owned())];
         let mut headers = HeaderMap::new();
         assert_eq!(credentials(&headers, None, &[]), None);
         assert_eq!(credentials(&headers, None, &query), token("from-query"));
-        assert_eq!(credentials(&headers, Some("from-entry"), &query), token("from-entry"));
+        assert_eq!(credentials(&headers, token("from-entry"), &query), token("from-entry"));
         headers.insert(header::AUTHORIZATION, HeaderValue::from_static("Bearer from-header"));
-        assert_eq!(credentials(&headers, Some("from-entry"), &query), token("from-header"));
+        assert_eq!(credentials(&headers, token("from-entry"), &query), token("from-header"));
+    }
+
+    #[test]
+    fn subprotocol_carries_an_encoded_authorization_header() {
+        let read = |value: &str| {
+            subprotocol_credentials(&format!("authorization.{}", URL_SAFE_NO_PAD.encode(value)))
+        };
+        assert_eq!(read("Bearer a/b+c=="), Some(Credentials::token("a/b+c==")));
+        assert_eq!(read("Basic YW5uOmE6Yg=="), Some(Credentials::password("ann", "a:b")));
+        for malformed in [read(""), read("Bearer\n"), subprotocol_credentials("authorization.!")] {
+            assert_eq!(malformed, Some(Credentials::token("")));
+        }
+        assert_eq!(subprotocol_credentials("bearer.abc"), Some(Credentials::token("abc")));
+        assert_eq!(subprotocol_credentials("chat"), None);
     }
 }

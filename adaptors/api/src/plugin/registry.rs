@@ -86,7 +86,7 @@ pub struct WebSocketRequest {
     pub query: Vec<(String, String)>,
     /// The negotiated subprotocol, if any.
     pub subprotocol: Option<&'static str>,
-    /// The credentials from `Authorization`, a `bearer.` subprotocol or `access_token`.
+    /// The credentials from `Authorization`, a subprotocol or `access_token`.
     pub credentials: Option<crate::session::Credentials>,
     /// The `Origin` header.
     pub origin: Option<String>,

@@ -102,12 +102,22 @@ async fn enforce(State(listener): State<Arc<Listener>>, mut request: Request, ne
     }
     request.extensions_mut().insert(hosts);
 
+    let is_script = request.headers().contains_key("x-requested-with");
     let mut response = logins::audit(stats, peer(&request), next.run(request)).await;
+    if is_script && offers_basic(&response) {
+        // A browser would answer with its own login dialog instead of passing the 401 to the page.
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
     if is_event_stream(response.headers()) {
         // nginx buffers responses unless told otherwise.
         response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
     }
     response
+}
+
+fn offers_basic(response: &Response) -> bool {
+    let mut challenges = response.headers().get_all(header::WWW_AUTHENTICATE).iter();
+    challenges.any(|challenge| challenge.to_str().is_ok_and(|text| text.contains("Basic ")))
 }
 
 fn peer(request: &Request) -> Option<SocketAddr> {
