@@ -35,6 +35,7 @@ mod limits;
 mod metrics;
 mod model;
 mod plugin;
+mod preview;
 mod queues;
 mod service;
 mod settings;

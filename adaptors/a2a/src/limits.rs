@@ -50,6 +50,8 @@ pub(crate) const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub(crate) const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Number of tasks that the console shows.
 pub(crate) const VIEW_TASKS_MAX: usize = 100;
+/// Tasks that the admin API can search and page through.
+pub(crate) const LIST_TASKS_MAX: usize = 1000;
 /// Maximum number of push configurations per task.
 pub(crate) const PUSHES_MAX: usize = 16;
 /// Delivery attempts per push notification. The delay between them doubles.

@@ -29,7 +29,8 @@
 //!
 //! # Shared building blocks
 //!
-//! - State: [`ServerState`] in memory, [`store`] on disk, and [`Views`] for the console.
+//! - State: [`ServerState`] in memory, and [`store`] on disk.
+//! - The console: [`Views`], [`StatusLists`] and [`PreviewPlugin`].
 //! - Sessions: [`next_packet`] for framing, [`Unacked`] for delivery tags, [`ConsumeOrDeclare`] for missing
 //!   queues, and [`read_section`] for settings.
 //! - Listing, waking and closing clients: [`connections`].
@@ -76,8 +77,10 @@ pub use json::object::read_object;
 pub use plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, encode_with_to_wire};
 pub use plugin::counters::{CounterPlugin, ServerCounterPlugin, server_counters};
 pub use plugin::import::{AskBroker, Import, ImportPlugin, OpenImport, imports};
+pub use plugin::lists::StatusLists;
 pub use plugin::partial::{InboundOptions, PartialInbound};
 pub use plugin::per_vhost::PerVhost;
+pub use plugin::preview::{Preview, PreviewPlugin};
 pub use plugin::readable::{ReadablePlugin, readable};
 pub use plugin::registry::{
     AdaptorLayer, AdaptorPlugin, Adaptors, DefaultListener, Mount, OpenWebSocket, ProtocolPlugin,

@@ -33,6 +33,7 @@ mod import;
 mod limits;
 mod metrics;
 mod plugin;
+mod preview;
 mod reply;
 mod services;
 mod session;

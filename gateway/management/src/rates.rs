@@ -1,25 +1,33 @@
-//! Computes per-second rates by sampling the broker's counts in the background.
+//! The rates and backlogs of a shard's latest sample.
 
 use std::collections::HashMap;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_broker::{Broker, Name, Principal, Statistics};
-use tokio::time::{Instant, sleep};
+use arc_swap::ArcSwap;
+use framegate_broker::{Name, Statistics, TransferPath};
 
 use crate::{Counts, Rates};
 
-const INTERVAL: Duration = Duration::from_secs(5);
-/// The interval grows with every such number of objects, which bounds the share of the shard's time.
-const OBJECTS_PER_INTERVAL: usize = 10_000;
+/// The shortest time between two samples.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
 /// An object that has counts. The first name is its vhost.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Object {
     Queue(Name, Name),
     Topic(Name, Name),
     Group(Name, Name, Name),
+    /// Counts what the route reads as published, and what it forwards as delivered.
+    Route(Name, String),
+}
+
+impl Object {
+    pub(crate) fn vhost(&self) -> &Name {
+        let (Self::Queue(vhost, _) | Self::Topic(vhost, _) | Self::Group(vhost, ..) | Self::Route(vhost, _)) =
+            self;
+        vhost
+    }
 }
 
 /// Returns the counts of every object in `statistics`.
@@ -36,85 +44,79 @@ pub(crate) fn counts(statistics: Statistics) -> impl Iterator<Item = (Object, Co
     queues.chain(topics).chain(groups)
 }
 
-/// The rates of a shard's objects in the last interval. Idle objects have no entry.
+pub(crate) fn per_second(messages: u64, elapsed: Duration) -> f64 {
+    round(messages as f64 / elapsed.as_secs_f64().max(0.001))
+}
+
+/// Rounds a rate to two decimals. Sums need it again, or their JSON form has 17 digits.
+pub(crate) fn round(rate: f64) -> f64 {
+    (rate * 100.0).round() / 100.0
+}
+
+/// The messages in an object. A topic's retained events count as ready.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Backlog {
+    pub(crate) ready: u64,
+    pub(crate) unacked: u64,
+}
+
+/// The rate at which the clients of a protocol used a path.
+pub(crate) struct PathRate {
+    pub(crate) protocol: &'static str,
+    pub(crate) path: TransferPath,
+    /// The group of a member, unless the member had left by the time of the sample.
+    pub(crate) group: Option<Name>,
+    pub(crate) rate: f64,
+}
+
+/// What was measured in one interval. Idle and empty objects have no entries.
+pub(crate) struct Sample {
+    /// The time until the next sample.
+    pub(crate) interval: Duration,
+    pub(crate) rates: HashMap<Object, Rates>,
+    pub(crate) backlogs: Arc<HashMap<Object, Backlog>>,
+    /// By vhost.
+    pub(crate) paths: HashMap<Name, Vec<PathRate>>,
+}
+
+impl Default for Sample {
+    fn default() -> Self {
+        Self { interval: INTERVAL, rates: HashMap::new(), backlogs: Arc::default(), paths: HashMap::new() }
+    }
+}
+
+impl Sample {
+    pub(crate) fn rates(&self, object: &Object) -> Rates {
+        self.rates.get(object).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn backlog(&self, object: &Object) -> Backlog {
+        self.backlogs.get(object).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn paths(&self, vhost: &Name) -> &[PathRate] {
+        self.paths.get(vhost).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn interval_ms(&self) -> u64 {
+        self.interval.as_secs() * 1000
+    }
+}
+
+/// Holds the latest sample of a shard.
 #[derive(Default)]
-pub(crate) struct RateTable(Mutex<HashMap<Object, Rates>>);
+pub(crate) struct RateTable(ArcSwap<Sample>);
 
 impl RateTable {
     pub(crate) fn get(&self, object: &Object) -> Rates {
-        self.lock().get(object).copied().unwrap_or_default()
+        self.0.load().rates(object)
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Object, Rates>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn latest(&self) -> Arc<Sample> {
+        self.0.load_full()
     }
 
-    /// Keeps the table current. Returns only if the broker has stopped.
-    pub(crate) async fn sample(self: Arc<Self>, broker: Broker) {
-        let principal = Principal::unrestricted(Name::from_static("management"));
-        let (mut sampler, mut activity) = (Sampler::default(), 0);
-        let (mut interval, mut sampled_at) = (INTERVAL, Instant::now());
-        loop {
-            sleep(interval).await;
-            let previous_time = std::mem::replace(&mut sampled_at, Instant::now());
-            let previous_activity = std::mem::replace(&mut activity, read_activity(&broker));
-            if activity == previous_activity && self.lock().is_empty() {
-                continue;
-            }
-            let Ok(statistics) = broker.statistics(&principal, None).await else { return };
-            let objects = statistics.queues.len() + statistics.topics.len() + statistics.groups.len();
-            interval = INTERVAL * u32::try_from(objects.div_ceil(OBJECTS_PER_INTERVAL)).unwrap_or(1).max(1);
-            let rates = sampler.update(counts(statistics), sampled_at - previous_time);
-            *self.lock() = rates;
-        }
-    }
-}
-
-/// Returns a number that changes whenever a message moves, so that an idle shard is not woken.
-fn read_activity(broker: &Broker) -> u64 {
-    let metrics = broker.metrics();
-    let counters = [&metrics.published, &metrics.delivered, &metrics.acked, &metrics.records];
-    counters.into_iter().map(|counter| counter.load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
-}
-
-/// The counts of the previous sample. An object that is missing had none.
-#[derive(Default)]
-struct Sampler(HashMap<Object, Counts>);
-
-impl Sampler {
-    fn update(
-        &mut self,
-        sample: impl Iterator<Item = (Object, Counts)>,
-        elapsed: Duration,
-    ) -> HashMap<Object, Rates> {
-        let sample: HashMap<_, _> = sample.filter(|(_, counts)| *counts != Counts::default()).collect();
-        let mut rates = HashMap::new();
-        for (object, after) in &sample {
-            let before = self.0.get(object).copied().unwrap_or_default();
-            if before != *after {
-                rates.insert(object.clone(), Rates::between(before, *after, elapsed));
-            }
-        }
-        self.0 = sample;
-        rates
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn rate_is_the_increase_per_second_and_survives_a_redeclaration() {
-        let queue = Object::Queue(Name::from_static("/"), Name::from_static("q"));
-        let mut sampler = Sampler::default();
-        let mut rate = |published, seconds| {
-            let sample = [(queue.clone(), Counts::published(published))].into_iter();
-            sampler.update(sample, Duration::from_secs(seconds)).get(&queue).map(|rates| rates.published)
-        };
-        assert_eq!(rate(50, 5), Some(10.0));
-        assert_eq!(rate(51, 3), Some(0.33));
-        assert_eq!(rate(51, 5), None);
-        assert_eq!(rate(5, 5), Some(1.0));
+    pub(crate) fn replace(&self, sample: Sample) {
+        self.0.store(Arc::new(sample));
     }
 }

@@ -6,7 +6,7 @@ use framegate_adaptor_api::{Adaptors, HttpContext, ServerState};
 use framegate_broker::{Broker, Principal};
 use futures_util::future::BoxFuture;
 
-use crate::rates::RateTable;
+use crate::sampler::Sampler;
 use crate::{Caller, Error, Node, ShardCall, ShardService, Shards, Transport};
 
 /// The management service on one shard. Cheap to clone.
@@ -39,7 +39,8 @@ impl Management {
     #[must_use]
     pub fn start(context: &HttpContext, index: u16, shards: Shards) -> Self {
         context.state().get::<OnceLock<Placement>>().get_or_init(|| Placement { index, shards });
-        let sampler = context.state().get::<RateTable>().sample(context.broker.clone());
+        let service = Self::new(context);
+        let sampler = Sampler::new(&service).run();
         let mut stopping = context.stopping.clone();
         tokio::spawn(async move {
             tokio::select! {
@@ -47,7 +48,7 @@ impl Management {
                 _ = stopping.wait_for(|is_stopping| *is_stopping) => {}
             }
         });
-        Self::new(context)
+        service
     }
 
     /// Returns the shard's broker.

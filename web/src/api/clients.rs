@@ -40,8 +40,12 @@ fn connection_id(text: &str) -> Result<u64, Error> {
 
 async fn consumers(admin: Admin) -> ApiResult {
     let mut consumers = admin.caller.consumers(admin.scope()?.as_ref()).await?;
+    let connection = admin.query.get("connection").map(|id| connection_id(id)).transpose()?;
     consumers.retain(|consumer| {
-        admin.selects("queue", consumer.queue.as_deref()) && admin.selects("topic", consumer.topic.as_deref())
+        admin.selects("queue", consumer.queue.as_deref())
+            && admin.selects("topic", consumer.topic.as_deref())
+            && admin.selects("group", consumer.group.as_deref())
+            && connection.is_none_or(|id| id == consumer.connection)
     });
     let searched = &["queue", "topic", "group", "tag", "connection_name", "label", "user"];
     Listing::new("consumers", searched).respond(&admin.query, consumers)

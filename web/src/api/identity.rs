@@ -36,11 +36,17 @@ pub(super) fn routes() -> Router {
 pub(super) async fn whoami(admin: Admin) -> ApiResult {
     let principal = admin.caller.principal();
     let tags: Vec<&str> = principal.tags().iter().map(|tag| tag.as_str()).collect();
+    // A user without tags may not list vhosts.
+    let vhosts = admin.caller.vhosts().unwrap_or_default().into_iter().map(|vhost| vhost.name);
+    let vhosts: Vec<_> = vhosts.filter(|vhost| principal.may_enter(vhost)).collect();
     Ok(Json::ok(json!({
         "name": principal.name().as_str(),
         "tags": tags,
         "may_monitor": admin.caller.has_role(Role::Monitor),
         "may_administer": admin.caller.has_role(Role::Administrator),
+        "anonymous": admin.context.allows_anonymous(),
+        "default_vhost": admin.context.vhost.as_str(),
+        "vhosts": vhosts,
     })))
 }
 

@@ -38,6 +38,7 @@ const STATES: [(JobState, &str); 7] = [
 pub(super) fn routes() -> Router {
     Router::new()
         .route("/job-queues", get(queues))
+        .route("/job-queues/{name}", get(show_queue))
         .route("/job-queues/{name}/jobs", get(list).post(add))
         .route("/job-queues/{name}/pause", post(|admin, name| set_paused(admin, name, true)))
         .route("/job-queues/{name}/resume", post(|admin, name| set_paused(admin, name, false)))
@@ -46,26 +47,36 @@ pub(super) fn routes() -> Router {
         .route("/jobs/{id}/promote", post(promote))
 }
 
-async fn job_request(vhost: &VhostAdmin, request: JobRequest) -> Result<JobReply, Error> {
+pub(super) async fn job_request(vhost: &VhostAdmin, request: JobRequest) -> Result<JobReply, Error> {
     match vhost.client().call(Request::Job(Box::new(request))).await? {
         Reply::Job(reply) => Ok(reply),
         other => Err(Error::unexpected(&other)),
     }
 }
 
-fn unexpected_job_reply(reply: JobReply) -> Error {
+pub(super) fn unexpected_job_reply(reply: JobReply) -> Error {
     Error::unexpected(&Reply::Job(reply))
 }
 
 /// Lists the queues that have or have had jobs.
-async fn queues(admin: Admin) -> ApiResult {
-    match job_request(&admin.vhost()?, JobRequest::Figures).await? {
-        JobReply::Figures(stats) => {
-            let listing = Listing::new("queues", &["name"]);
-            listing.respond(&admin.query, stats.queues.iter().map(queue).collect())
-        }
+async fn read_queues(vhost: &VhostAdmin) -> Result<Vec<JobQueueStats>, Error> {
+    match job_request(vhost, JobRequest::Figures).await? {
+        JobReply::Figures(stats) => Ok(stats.queues),
         other => Err(unexpected_job_reply(other)),
     }
+}
+
+async fn queues(admin: Admin) -> ApiResult {
+    let rows = read_queues(&admin.vhost()?).await?.iter().map(queue).collect();
+    Listing::new("queues", &["name"]).respond(&admin.query, rows)
+}
+
+async fn show_queue(admin: Admin, Path(name): Path<String>) -> ApiResult {
+    let (vhost, name) = (admin.vhost()?, queue_name(&name)?);
+    // This fails with the usual errors if the queue is missing or hidden.
+    vhost.queue(&name).await?;
+    let stats = read_queues(&vhost).await?.into_iter().find(|stats| stats.name == name);
+    Ok(Json::ok(queue(&stats.ok_or_else(|| Error::not_found(format!("queue '{name}' has no jobs")))?)))
 }
 
 fn queue(stats: &JobQueueStats) -> Value {

@@ -1,4 +1,4 @@
-//! Publishes, inspects, takes and moves the messages of queues.
+//! Publishes, reads, takes and moves messages.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use axum::extract::Path;
 use axum::routing::{get, post};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use framegate_broker::{Browsed, Delivery, HeaderTable, Name, Outcome, Publish, Seq};
+use framegate_broker::{Browsed, Delivery, HeaderTable, Name, Offset, Outcome, Publish, Seq};
 use framegate_frame::names::DATACONTENTTYPE;
 use framegate_frame::{Frame, FrameKind, Limits, is_reserved_from_clients};
 use framegate_management::{Error, VhostAdmin, header_json};
@@ -16,13 +16,17 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::input::{body, default_true, integer};
-use super::{Admin, ApiResult, Json, exchange_name, queue_name};
+use super::payload::Excerpt;
+use super::{Admin, ApiResult, Json, exchange_name, name, queue_name};
 
 const DEFAULT_PAGE_SIZE: u64 = 20;
+/// A smaller `data_max` still leaves this much space for a message's attributes, and for its headers.
+const METADATA_BYTES_MIN: usize = 16 * 1024;
 
 pub(super) fn routes() -> Router {
     Router::new()
         .route("/queues/{name}/messages", get(peek))
+        .route("/topics/{name}/messages", get(peek_topic))
         .route("/queues/{name}/get", post(take))
         .route("/queues/{name}/move", post(move_messages))
         .route("/queues/{name}/publish", post(publish_to_queue))
@@ -31,11 +35,23 @@ pub(super) fn routes() -> Router {
 
 /// Reads messages without changing their leases, attempts or order.
 async fn peek(admin: Admin, Path(queue): Path<String>) -> ApiResult {
-    let after = integer(&admin.query, "after")?.map(Seq);
-    let max = u32::try_from(integer(&admin.query, "max")?.unwrap_or(DEFAULT_PAGE_SIZE)).unwrap_or(u32::MAX);
-    let (messages, more) = admin.vhost()?.peek(&queue_name(&queue)?, after, max).await?;
+    let (after, max) = (integer(&admin.query, "after")?.map(Seq), page_size(&admin)?);
+    page(&admin, admin.vhost()?.peek(&queue_name(&queue)?, after, max).await?)
+}
+
+async fn peek_topic(admin: Admin, Path(topic): Path<String>) -> ApiResult {
+    let (after, max) = (integer(&admin.query, "after")?.map(Offset), page_size(&admin)?);
+    page(&admin, admin.vhost()?.peek_topic(&name(&topic)?, after, max).await?)
+}
+
+fn page_size(admin: &Admin) -> Result<u32, Error> {
+    Ok(u32::try_from(integer(&admin.query, "max")?.unwrap_or(DEFAULT_PAGE_SIZE)).unwrap_or(u32::MAX))
+}
+
+fn page(admin: &Admin, (messages, more): (Vec<Browsed>, bool)) -> ApiResult {
+    let data_max = integer(&admin.query, "data_max")?.unwrap_or(usize::MAX);
     let headers = admin.context.adaptors.headers();
-    let messages: Vec<Value> = messages.iter().map(|browsed| message(browsed, headers)).collect();
+    let messages: Vec<Value> = messages.iter().map(|browsed| message(browsed, headers, data_max)).collect();
     Ok(Json::ok(json!({ "messages": messages, "more": more })))
 }
 
@@ -62,7 +78,7 @@ async fn take(admin: Admin, Path(queue): Path<String>, bytes: Bytes) -> ApiResul
     let (deliveries, remaining) = vhost.get(&queue_name(&queue)?, count.unwrap_or(1), outcome).await?;
     let describe = |Delivery { redelivered, envelope, frame, origin, .. }| {
         let browsed = Browsed { seq: Seq(origin.seq), held: false, redelivered, envelope, frame, origin };
-        message(&browsed, admin.context.adaptors.headers())
+        message(&browsed, admin.context.adaptors.headers(), usize::MAX)
     };
     let messages: Vec<Value> = deliveries.into_iter().map(describe).collect();
     Ok(Json::ok(json!({ "messages": messages, "remaining": remaining })))
@@ -162,11 +178,12 @@ async fn send(vhost: &VhostAdmin, publish: Publish) -> ApiResult {
     Ok(Json::ok(json!({ "routed": published.routed, "queues": published.queues })))
 }
 
-fn message(message: &Browsed, table: &HeaderTable) -> Value {
+/// Renders a message with at most `data_max` bytes of its payload.
+pub(super) fn message(message: &Browsed, table: &HeaderTable, data_max: usize) -> Value {
     let (envelope, frame) = (&message.envelope, &message.frame);
     let keys: Vec<&str> = envelope.keys.iter().map(|key| key.as_str()).collect();
     // Attributes that start with `~` are private to their protocol.
-    let attributes: Map<String, Value> = frame
+    let mut attributes: Map<String, Value> = frame
         .attrs()
         .filter(|(name, _)| !name.starts_with('~'))
         .map(|(name, value)| (name.to_owned(), json!(value)))
@@ -175,7 +192,8 @@ fn message(message: &Browsed, table: &HeaderTable) -> Value {
     table.read(frame, &mut |name, value| {
         headers.entry(name).or_insert_with(|| header_json(&value));
     });
-    let text = std::str::from_utf8(frame.data()).ok();
+    let data = Excerpt::new(frame.data(), data_max);
+    let omitted = [&mut attributes, &mut headers].map(|map| limit(map, data_max.max(METADATA_BYTES_MIN)));
     let deaths: Vec<Value> = envelope
         .deaths
         .iter()
@@ -203,10 +221,22 @@ fn message(message: &Browsed, table: &HeaderTable) -> Value {
         "deaths": deaths,
         "attributes": attributes,
         "headers": headers,
-        "bytes": frame.data().len(),
-        "data": text,
-        "data_base64": if text.is_none() { Some(STANDARD.encode(frame.data())) } else { None },
+        "bytes": data.bytes,
+        "truncated": data.truncated || omitted.contains(&true),
+        "data": data.text,
+        "data_base64": data.base64,
     })
+}
+
+/// Removes the members that do not fit into `space` bytes, and returns whether there were any.
+fn limit(members: &mut Map<String, Value>, mut space: usize) -> bool {
+    let before = members.len();
+    members.retain(|name, value| {
+        let left = space.checked_sub(name.len() + value.to_string().len());
+        space = left.unwrap_or(space);
+        left.is_some()
+    });
+    members.len() < before
 }
 
 /// Converts an envelope's timestamp, in which 0 means unset.

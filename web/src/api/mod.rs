@@ -5,19 +5,24 @@ mod exchanges;
 mod filter;
 mod identity;
 mod input;
+mod inspector;
 #[cfg(test)]
 mod job_tests;
 mod jobs;
 mod messages;
 mod openapi;
 mod paging;
+mod payload;
+mod plugins;
 mod policies;
 mod queues;
 mod routes;
+mod schedules;
 mod status;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod traffic;
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -54,11 +59,15 @@ pub fn router(context: &HttpContext) -> Router {
         .merge(status::routes())
         .merge(queues::routes())
         .merge(messages::routes())
+        .merge(inspector::routes())
         .merge(jobs::routes())
+        .merge(schedules::routes())
         .merge(exchanges::routes())
         .merge(topics::routes())
         .merge(routes::routes())
         .merge(clients::routes())
+        .merge(traffic::routes())
+        .merge(plugins::routes())
         .merge(policies::routes())
         .merge(identity::routes())
         .merge(AdminRoutes::build_all(context))

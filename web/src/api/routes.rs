@@ -3,8 +3,8 @@
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::Path;
-use axum::routing::{delete, get};
-use framegate_broker::routes::{RouteSpec, Routes};
+use axum::routing::get;
+use framegate_broker::routes::{RouteError, RouteInfo, RouteSpec, Routes};
 use framegate_management::Error;
 
 use super::input::{body, flag};
@@ -12,13 +12,20 @@ use super::paging::Listing;
 use super::{Admin, ApiResult, Json};
 
 pub(super) fn routes() -> Router {
-    Router::new().route("/routes", get(list).post(add)).route("/routes/{name}", delete(remove))
+    Router::new().route("/routes", get(list).post(add)).route("/routes/{name}", get(show).delete(remove))
+}
+
+async fn read(admin: &Admin) -> Result<Vec<RouteInfo>, Error> {
+    Ok(admin.context.state().get::<Routes>().list(admin.caller.principal(), &admin.vhost_name()?).await?)
 }
 
 async fn list(admin: Admin) -> ApiResult {
-    let routes =
-        admin.context.state().get::<Routes>().list(admin.caller.principal(), &admin.vhost_name()?).await?;
-    Listing::new("routes", &["name", "from", "to"]).respond(&admin.query, routes)
+    Listing::new("routes", &["name", "from", "to"]).respond(&admin.query, read(&admin).await?)
+}
+
+async fn show(admin: Admin, Path(name): Path<String>) -> ApiResult {
+    let route = read(&admin).await?.into_iter().find(|route| route.spec.name() == name);
+    Ok(Json::ok(route.ok_or(RouteError::NotFound(name))?))
 }
 
 async fn add(admin: Admin, bytes: Bytes) -> ApiResult {

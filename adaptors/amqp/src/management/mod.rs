@@ -13,6 +13,7 @@ mod limits;
 mod listing;
 mod messages;
 mod policies;
+mod preview;
 mod queues;
 mod request;
 mod routes;

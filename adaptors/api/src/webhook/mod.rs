@@ -20,6 +20,7 @@ mod retry_after;
 mod signature;
 mod sink;
 mod ssrf;
+mod status;
 mod throttle;
 mod worker;
 
@@ -34,5 +35,6 @@ pub use retry_after::retry_after;
 pub use signature::{Secret, Signature, sign};
 pub use sink::Sink;
 pub use ssrf::{AddressFilter, AddressRefused, IpNetwork};
+pub use status::WebhookStatus;
 pub use throttle::Throttle;
 pub use worker::{Handler, Report, Worker};

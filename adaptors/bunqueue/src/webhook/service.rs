@@ -8,9 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use framegate_adaptor_api::webhook::{
-    AddressFilter, Endpoint, HttpClient, Sink, owner_is_authorized, owners_changed,
+    AddressFilter, Endpoint, HttpClient, Sink, WebhookStatus, owner_is_authorized, owners_changed,
 };
-use framegate_adaptor_api::{Client, HttpContext};
+use framegate_adaptor_api::{Client, HttpContext, StatusLists};
 use framegate_broker::{
     Access, BrokerError, Connection, Effect, JobEvent, JobReply, JobRequest, JobWatch, Kind, Name, Principal,
     Reply, Request, RequestId,
@@ -25,6 +25,7 @@ use super::delivery::{DeliveryQueue, Notification};
 use super::store::WebhookStore;
 use super::url::url_error;
 use super::{LEGACY_QUEUE, Owner, Webhook};
+use crate::adaptor::ADAPTOR;
 use crate::codec::JobCodec;
 use crate::commands::CommandError;
 use crate::events::{Audience, Hub};
@@ -54,6 +55,9 @@ impl Webhooks {
         self.0.get_or_init(|| {
             let (sender, calls) = mpsc::channel(CALLS_QUEUED_MAX);
             tokio::spawn(Service::new(context.clone(), Arc::clone(hub), Arc::clone(metrics)).run(calls));
+            let (lists, weak) = (context.state().get::<StatusLists>(), sender.downgrade());
+            lists
+                .provide(&context.vhost, StatusLists::WEBHOOKS, ADAPTOR, move || status_rows(weak.upgrade()));
             sender
         });
     }
@@ -65,14 +69,36 @@ impl Webhooks {
         principal: Principal,
         command: WebhookCommand,
     ) -> impl Future<Output = WebhookResult> + use<> {
-        let sender = self.0.get().cloned();
-        async move {
-            let sender = sender.ok_or("The webhook service is not running")?;
-            let (reply, result) = oneshot::channel();
-            sender.send(Call { principal, command, reply }).await.map_err(|_| BrokerError::Stopping)?;
-            result.await.map_err(|_| BrokerError::Stopping)?
-        }
+        call(self.0.get().cloned(), principal, command)
     }
+}
+
+async fn call(
+    sender: Option<mpsc::Sender<Call>>,
+    principal: Principal,
+    command: WebhookCommand,
+) -> WebhookResult {
+    let sender = sender.ok_or("The webhook service is not running")?;
+    let (reply, result) = oneshot::channel();
+    sender.send(Call { principal, command, reply }).await.map_err(|_| BrokerError::Stopping)?;
+    result.await.map_err(|_| BrokerError::Stopping)?
+}
+
+/// Returns the rows for the admin API, or none while the service is not running.
+async fn status_rows(sender: Option<mpsc::Sender<Call>>) -> Vec<Value> {
+    let principal = Principal::unrestricted(Name::from_static("management"));
+    let Ok(WebhookReply::List(webhooks)) = call(sender, principal, WebhookCommand::List).await else {
+        return Vec::new();
+    };
+    let rows = webhooks.into_iter().map(|(webhook, stats)| {
+        let state = if webhook.enabled { "active" } else { "paused" };
+        let mut status = WebhookStatus::new(ADAPTOR, &webhook.id, &webhook.url, state);
+        status.owner = webhook.owner.map(|owner| owner.user);
+        status.source = webhook.queue;
+        (status.delivered, status.failed) = (Some(stats.successes), Some(stats.failures));
+        json!(status)
+    });
+    rows.collect()
 }
 
 struct Registration {

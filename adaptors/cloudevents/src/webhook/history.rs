@@ -36,6 +36,13 @@ impl History {
         attempts.push_back(attempt);
     }
 
+    /// Returns why the latest attempt failed, if it did.
+    pub(crate) fn last_error(&self) -> Option<String> {
+        let attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let failed = attempts.back().filter(|attempt| attempt.outcome != "delivered")?;
+        Some(failed.response.clone().map_or_else(|error| error, |status| format!("HTTP status {status}")))
+    }
+
     /// Returns the attempts, newest first.
     pub(crate) fn json(&self) -> Value {
         let attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);

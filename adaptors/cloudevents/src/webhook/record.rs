@@ -30,7 +30,7 @@ pub(crate) enum Status {
 }
 
 impl Status {
-    fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Pending { .. } => "pending",
             Self::Active => "active",

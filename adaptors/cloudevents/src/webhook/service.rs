@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use framegate_adaptor_api::webhook::owner_is_authorized;
-use framegate_adaptor_api::{HttpContext, now_ms};
+use framegate_adaptor_api::webhook::{WebhookStatus, owner_is_authorized};
+use framegate_adaptor_api::{HttpContext, StatusLists, now_ms};
 use framegate_broker::{BrokerError, Define, GroupStart, Name, Principal, Request};
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -13,6 +14,7 @@ use super::delivery::Dispatcher;
 use super::history::History;
 use super::record::{Record, Status};
 use super::store::Store;
+use crate::adaptor::NAME;
 use crate::http::Context;
 use crate::http::problem::Problem;
 use crate::limits::{WEBHOOK_RELOAD_DELAY, WEBHOOK_STORE_TIMEOUT};
@@ -53,7 +55,25 @@ impl Webhooks {
             is_loaded: watch::Sender::new(false),
         });
         tokio::spawn(Arc::clone(&service).load());
+        let (weak, http) = (Arc::downgrade(&service), &service.context.http);
+        http.state().get::<StatusLists>().provide(&http.vhost, StatusLists::WEBHOOKS, NAME, move || {
+            let describe =
+                |service: Arc<Self>| service.list().iter().map(|record| service.status(record)).collect();
+            std::future::ready(weak.upgrade().map(describe).unwrap_or_default())
+        });
         service
+    }
+
+    /// Returns a subscription's row for the admin API.
+    fn status(&self, record: &Record) -> Value {
+        let is_suspended = record.status == Status::Active && !self.is_authorized(record);
+        let state = if is_suspended { "suspended" } else { record.status.name() };
+        let mut status = WebhookStatus::new(NAME, &record.id, &record.spec.sink, state);
+        status.owner = Some(record.owner.clone());
+        status.source = Some(record.spec.config.topic.clone());
+        status.group = record.group(GroupStart::Earliest).ok().map(|group| group.name.to_string());
+        status.error = self.history(&record.id).last_error();
+        json!(status)
     }
 
     async fn load(self: Arc<Self>) {

@@ -9,12 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::webhook::{AddressFilter, HttpClient, OwnerAccess, Sink};
-use framegate_adaptor_api::{Client, HttpContext, ServerState, inventory};
+use framegate_adaptor_api::webhook::{AddressFilter, HttpClient, OwnerAccess, Sink, WebhookStatus};
+use framegate_adaptor_api::{Client, HttpContext, ServerState, StatusLists, inventory};
 use framegate_broker::{
     Access, Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
 };
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
@@ -95,6 +96,19 @@ struct Running {
     worker: Option<(AbortHandle, OwnerAccess)>,
 }
 
+impl Running {
+    /// Returns the subscription's row for the admin API.
+    fn status(&self) -> Value {
+        let is_active = self.worker.as_ref().is_some_and(|(_, access)| access.is_granted());
+        let (hook, state) = (&self.hook, if is_active { "active" } else { "suspended" });
+        let mut status = WebhookStatus::new("eventmesh", &hook.id, &hook.target.url, state);
+        status.owner = Some(hook.user.clone());
+        status.source = Some(hook.topic.clone());
+        status.group = hook.group().ok().map(|group| group.name.to_string());
+        json!(status)
+    }
+}
+
 impl Drop for Running {
     /// Stops the worker. Its unacknowledged events go to other group members.
     fn drop(&mut self) {
@@ -137,6 +151,11 @@ impl Webhooks {
                 );
             }
         };
+        let weak = Arc::downgrade(&running);
+        context.state().get::<StatusLists>().provide(&vhost, StatusLists::WEBHOOKS, "eventmesh", move || {
+            let rows = weak.upgrade().map(|running| lock(&running).values().map(Running::status).collect());
+            std::future::ready(rows.unwrap_or_default())
+        });
         let shared = Arc::clone(&running);
         let deactivate = move |hook: &Webhook| drop(lock(&shared).remove(&hook.id));
         let store = RecordStore::start(context, activate, deactivate);

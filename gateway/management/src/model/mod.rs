@@ -2,12 +2,16 @@
 
 mod access;
 mod client;
+mod flow;
+mod history;
 mod node;
 mod topology;
 mod traffic;
 
 pub use access::{PermissionEntry, TokenEntry, TopicPermissionEntry, UserEntry, VhostEntry};
 pub use client::{Connection, Consumer};
+pub use flow::{Flow, FlowEdge, FlowKind, FlowNode, FlowOmissions};
+pub use history::{History, ProtocolHistory};
 pub use node::{Alarm, Listener, Node};
 pub use topology::{Binding, Exchange, Group, PolicyEntry, Queue, Topic, header_json};
 pub use traffic::{Counts, Overview, Rates, Totals};

@@ -6,6 +6,8 @@ use std::time::Duration;
 use framegate_broker::{Stats, Traffic};
 use serde::{Deserialize, Serialize};
 
+use crate::rates::per_second;
+
 /// Message counts since the object was declared, or since its shard started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -63,11 +65,9 @@ pub struct Rates {
 
 impl Rates {
     pub(crate) fn between(before: Counts, after: Counts, elapsed: Duration) -> Self {
-        let seconds = elapsed.as_secs_f64().max(0.001);
         let rate = |before: u64, after: u64| {
             // A count restarts from zero when its object is deleted and declared again.
-            let increase = after.checked_sub(before).unwrap_or(after);
-            (increase as f64 / seconds * 100.0).round() / 100.0
+            per_second(after.checked_sub(before).unwrap_or(after), elapsed)
         };
         Self {
             published: rate(before.published, after.published),

@@ -1,5 +1,7 @@
 //! Reads and changes the jobs of a vhost.
 
+use std::sync::Arc;
+
 use framegate_broker::{
     BrokerError, DlqFilter, JobChange, JobError, JobId, JobReply, JobRequest, JobState, Name, NewJob, Reply,
     Request,
@@ -58,6 +60,22 @@ impl VhostAdmin {
         self.queue(queue).await?;
         let action = if is_paused { "pause queue" } else { "resume queue" };
         self.change_jobs(action, queue, JobRequest::Pause(queue.clone(), is_paused)).await
+    }
+
+    /// Deletes a schedule. The jobs that it has created remain.
+    pub async fn delete_schedule(&self, name: &str) -> Result<(), Error> {
+        self.caller.require(Role::Operator)?;
+        let (admin, schedule) = (self.clone(), Arc::<str>::from(name));
+        let delete = async move {
+            match admin.call_jobs(JobRequest::Unschedule(Arc::clone(&schedule))).await? {
+                JobReply::Count(0) => Err(Error::not_found(format!(
+                    "schedule {schedule:?} does not exist in vhost '{}'",
+                    admin.name()
+                ))),
+                _ => Ok(()),
+            }
+        };
+        self.logged("delete schedule", name, delete).await
     }
 
     async fn locate_job(&self, id: &JobId) -> Result<Option<(Name, JobState)>, Error> {

@@ -3,8 +3,8 @@
 use framegate_adaptor_api::Client;
 use framegate_broker::limits::{BROWSE_BYTES_MAX, BROWSE_MESSAGES_MAX};
 use framegate_broker::{
-    Browse, Browsed, ConsumerId, Delivery, Fetch, Lease, Moved, Name, Outcome, Publish, Published, Reply,
-    Request, Seq, Settle,
+    Browse, Browsed, ConsumerId, Delivery, Fetch, GroupStart, HistoryQuery, Lease, Moved, Name, Offset,
+    Outcome, Publish, Published, Query, Reply, Request, Seq, Settle,
 };
 use futures_util::future::try_join_all;
 
@@ -36,6 +36,41 @@ impl VhostAdmin {
             Reply::Browsed { messages, more } => Ok((messages, more)),
             other => Err(Error::unexpected(&other)),
         }
+    }
+
+    /// Reads up to `max` retained events of a topic, and returns whether more follow. The `seq` of each is its
+    /// offset.
+    pub async fn peek_topic(
+        &self,
+        topic: &Name,
+        after: Option<Offset>,
+        max: u32,
+    ) -> Result<(Vec<Browsed>, bool), Error> {
+        let from =
+            after.map_or(GroupStart::Earliest, |after| GroupStart::Offset(Offset(after.0.saturating_add(1))));
+        let query = HistoryQuery { topic: topic.clone(), from, before: None, until_ms: None, max };
+        let history = match self.query(Query::History(query)).await? {
+            Reply::History(history) => history,
+            other => return Err(Error::unexpected(&other)),
+        };
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        for event in &history.events {
+            bytes += event.frame.as_bytes().len() as u64;
+            if bytes > PEEK_BYTES_MAX && !events.is_empty() {
+                return Ok((events, true));
+            }
+            let (envelope, frame, origin) =
+                (event.envelope.clone(), event.frame.clone(), event.origin.clone());
+            events.push(Browsed {
+                seq: Seq(origin.seq),
+                held: false,
+                redelivered: false,
+                envelope,
+                frame,
+                origin,
+            });
+        }
+        Ok((events, history.next.is_some()))
     }
 
     /// Takes up to `count` ready messages and settles them with `outcome`. Also returns how many others are

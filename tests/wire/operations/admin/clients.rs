@@ -24,6 +24,9 @@ fn stuck_consumer_is_found_and_closed() {
     let peer = client.socket().local_addr().expect("an address").to_string();
     assert_eq!([&consumer["protocol"], &consumer["peer"], &consumer["vhost"]], ["amqp", &peer, "billing"]);
     assert!(consumer["unacked"] == 1 && consumer["oldest_unacked_ms"].is_u64(), "{consumer}");
+    let count = |filter: &str| admin.get(&format!("/consumers?vhost=billing&{filter}"))["total"].take();
+    let filters = [&format!("connection={}", consumer["connection"]), "connection=999999", "group=g"];
+    assert_eq!(filters.map(count), [1, 0, 0]);
     let path = format!("/connections/{}", consumer["connection"]);
     let connection = admin.get(&format!("{path}?vhost=billing"));
     assert!(connection["peer"] == peer && connection["unacked"] == 1, "{connection}");

@@ -2,7 +2,9 @@
 
 mod client;
 mod clients;
+mod console;
 mod identity;
+mod inspector;
 mod lists;
 mod messages;
 mod openapi;

@@ -8,7 +8,7 @@ use super::{boolean, count, integer, object, record};
 const COUNTS: &str = "published delivered fetched acked redelivered";
 
 pub(super) fn add_schemas(document: Document) -> Document {
-    [status, topology, messages, clients, jobs, identity]
+    [status, traffic, topology, messages, inspection, clients, jobs, plugins, identity]
         .into_iter()
         .fold(document, |document, add| add(document))
 }
@@ -59,6 +59,38 @@ fn status(document: Document) -> Document {
         ("Engines", record(&[(list(object()), "engines")])),
         ("Object", object()),
         ("Handover", record(&[(count(), "shard epoch"), (text(), "owner")])),
+    ])
+}
+
+fn traffic(document: Document) -> Document {
+    let rate = || json!({"type": "number", "description": "Per second"});
+    let kinds = ["publisher", "exchange", "topic", "queue", "group", "subscription", "route", "consumer"];
+    let node = record(&[
+        (text(), "id name"),
+        (one_of(&kinds), "kind"),
+        (or_null(text()), "topic"),
+        (rate(), "rate_in rate_out"),
+        (or_null(count()), "messages"),
+    ]);
+    document.schemas([
+        (
+            "History",
+            record(&[
+                (count(), "interval_ms"),
+                (list(count()), "time_ms ready unacked"),
+                (list(rate()), "published delivered acked redelivered"),
+                (list(record(&[(text(), "name"), (list(rate()), "published delivered")])), "protocols"),
+            ]),
+        ),
+        (
+            "Flow",
+            record(&[
+                (count(), "interval_ms"),
+                (list(node), "nodes"),
+                (list(record(&[(text(), "from to"), (or_null(rate()), "rate")])), "edges"),
+                (record(&[(count(), "nodes edges")]), "omitted"),
+            ]),
+        ),
     ])
 }
 
@@ -136,7 +168,7 @@ fn messages(document: Document) -> Document {
             "Message",
             record(&[
                 (count(), "seq attempts time_ms bytes"),
-                (boolean(), "held redelivered persistent"),
+                (boolean(), "held redelivered persistent truncated"),
                 (text(), "exchange"),
                 (list(text()), "keys"),
                 (or_null(integer()), "priority"),
@@ -150,6 +182,31 @@ fn messages(document: Document) -> Document {
         ("Taken", record(&[(list(schema("Message")), "messages"), (count(), "remaining")])),
         ("Moved", record(&[(count(), "moved remaining"), (or_null(text()), "stopped_by")])),
         ("Published", record(&[(boolean(), "routed"), (count(), "queues")])),
+    ])
+}
+
+fn inspection(document: Document) -> Document {
+    let frame = record(&[
+        (text(), "kind hex"),
+        (count(), "bytes"),
+        (list(record(&[(text(), "name value"), (boolean(), "private")])), "attributes"),
+        (schema("Excerpt"), "data"),
+    ]);
+    let delivery = record(&[
+        (text(), "adaptor"),
+        (or_null(text()), "error"),
+        (list(record(&[(text(), "name value")])), "fields"),
+        (or_null(schema("Excerpt")), "head body"),
+    ]);
+    document.schemas([
+        (
+            "Excerpt",
+            record(&[(count(), "bytes"), (boolean(), "truncated"), (or_null(text()), "text base64")]),
+        ),
+        (
+            "Inspection",
+            record(&[(schema("Message"), "message"), (frame, "frame"), (list(delivery), "deliveries")]),
+        ),
     ])
 }
 
@@ -214,6 +271,30 @@ fn jobs(document: Document) -> Document {
         ("JobState", record(&[(text(), "id"), (or_null(text()), "state")])),
         ("JobId", record(&[(text(), "id")])),
         ("Paused", record(&[(text(), "name"), (boolean(), "paused")])),
+        (
+            "Schedule",
+            record(&[
+                (text(), "name queue"),
+                (or_null(text()), "pattern timezone"),
+                (count(), "next_ms runs"),
+                (or_null(count()), "every_ms runs_max"),
+            ]),
+        ),
+    ])
+}
+
+fn plugins(document: Document) -> Document {
+    document.schemas([
+        (
+            "Webhook",
+            record(&[
+                (text(), "protocol id url state"),
+                (or_null(text()), "owner source group error"),
+                (or_null(count()), "pending delivered failed"),
+            ]),
+        ),
+        ("Agent", record(&[(text(), "name way owner changed"), (boolean(), "live"), (count(), "open")])),
+        ("AgentTask", record(&[(text(), "id agent user state changed"), (count(), "messages events")])),
     ])
 }
 
@@ -234,7 +315,11 @@ fn identity(document: Document) -> Document {
     document.schemas([
         (
             "Identity",
-            record(&[(text(), "name"), (list(text()), "tags"), (boolean(), "may_monitor may_administer")]),
+            record(&[
+                (text(), "name default_vhost"),
+                (list(text()), "tags vhosts"),
+                (boolean(), "may_monitor may_administer anonymous"),
+            ]),
         ),
         ("User", record(&[&entry[..], &user].concat())),
         ("Vhost", record(&[&entry[..], &vhost].concat())),

@@ -1,0 +1,21 @@
+//! Shows the message inspector the artifact that a subscriber of a topic receives.
+
+use bytes::BytesMut;
+use framegate_adaptor_api::payload::{Accept, Converter};
+use framegate_adaptor_api::{AdaptError, Egress, FrameAdaptor, Preview, PreviewPlugin, inventory};
+use serde_json::Value;
+
+use crate::adaptor::{Artifact, NAME};
+use crate::document;
+
+inventory::submit! { PreviewPlugin::new(NAME, render) }
+
+fn render(
+    adaptor: &dyn FrameAdaptor,
+    converter: &Converter,
+    message: Egress<'_>,
+) -> Result<Preview, AdaptError> {
+    let (frame, mut artifact) = (&converter.convert(message.frame, Accept::Default), Artifact(Value::Null));
+    adaptor.encode(Egress { frame, ..message }, &mut artifact, &mut BytesMut::new())?;
+    Ok(Preview::from_body(document::to_string(&artifact.0).into()))
+}

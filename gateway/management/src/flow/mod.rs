@@ -1,0 +1,210 @@
+//! Builds the flow graph of a vhost from its definitions and the latest sample.
+
+mod graph;
+
+use std::collections::HashMap;
+
+use framegate_adaptor_api::connections::Connections;
+use framegate_broker::routes::{Endpoint, RouteInfo, Routes};
+use framegate_broker::{BindTarget, BindingInfo, ConsumerInfo, Name, Query, Reply, Statistics, TransferPath};
+
+use self::graph::{Graph, Key};
+use crate::rates::{Object, PathRate, RateTable, Sample};
+use crate::{Error, Flow, FlowKind, Role, VhostAdmin};
+
+const NODES_MAX: usize = 200;
+
+impl VhostAdmin {
+    /// Returns the paths from publishers to consumers through the `max` busiest objects.
+    ///
+    /// # Errors
+    /// 400 unless `max` is 1 to 200, and 403 without [`Role::Monitor`].
+    pub async fn flow(&self, max: usize) -> Result<Flow, Error> {
+        self.caller().require(Role::Monitor)?;
+        if !(1..=NODES_MAX).contains(&max) {
+            return Err(Error::invalid(format!("invalid max {max}: expected 1 to {NODES_MAX}")));
+        }
+        let (shard, principal, vhost) = (self.caller().management(), self.caller().principal(), self.name());
+        let statistics = shard.broker().statistics(principal, Some(vhost)).await?;
+        let consumers = shard.broker().consumers(principal, Some(vhost)).await?;
+        let routes = shard.state().get::<Routes>().list(principal, vhost).await?;
+        let bindings = match self.query(Query::Bindings { exchange: None, queue: None }).await? {
+            Reply::Bindings(bindings) => bindings,
+            other => return Err(Error::unexpected(&other)),
+        };
+
+        let sample = shard.state().get::<RateTable>().latest();
+        let mut builder = Builder { graph: Graph::default(), sample: &sample, vhost, groups: HashMap::new() };
+        builder.add_objects(&statistics);
+        sample.paths(vhost).iter().for_each(|path| builder.add_path(path));
+        routes.iter().for_each(|route| builder.add_route(route));
+        bindings.iter().for_each(|binding| builder.add_binding(binding));
+        builder.add_consumers(&consumers, &shard.state().get());
+        Ok(builder.graph.reduce(max, sample.interval_ms()))
+    }
+}
+
+struct Builder<'a> {
+    graph: Graph,
+    sample: &'a Sample,
+    vhost: &'a Name,
+    /// The names of each topic's groups.
+    groups: HashMap<&'a Name, Vec<&'a Name>>,
+}
+
+impl<'a> Builder<'a> {
+    fn add_objects(&mut self, statistics: &'a Statistics) {
+        let vhost = self.vhost;
+        for queue in &statistics.queues {
+            let object = Object::Queue(vhost.clone(), queue.name.clone());
+            let messages = queue.ready + queue.unacked + queue.delayed;
+            self.add_object(&Key::new(FlowKind::Queue, &queue.name), &object, messages);
+        }
+        for topic in &statistics.topics {
+            let object = Object::Topic(vhost.clone(), topic.name.clone());
+            let events = topic.next.0.saturating_sub(topic.first.0);
+            self.add_object(&Key::new(FlowKind::Topic, &topic.name), &object, events);
+        }
+        for group in &statistics.groups {
+            let (key, topic) =
+                (Key::group(&group.topic, &group.name), Key::new(FlowKind::Topic, &group.topic));
+            let object = Object::Group(vhost.clone(), group.topic.clone(), group.name.clone());
+            self.add_object(&key, &object, group.lag);
+            self.add_read(&topic, &key, self.sample.rates(&object).published);
+            self.groups.entry(&group.topic).or_default().push(&group.name);
+        }
+    }
+
+    fn add_object(&mut self, key: &Key, object: &Object, messages: u64) {
+        let (node, rates) = (self.graph.node(key), self.sample.rates(object));
+        node.rate_in = rates.published;
+        node.rate_out = rates.delivered + rates.fetched;
+        node.messages = Some(messages);
+    }
+
+    /// Adds an edge from a topic or subscription, neither of which counts what is read from it.
+    fn add_read(&mut self, from: &Key, to: &Key, rate: f64) {
+        self.graph.add_rate(from, to, rate);
+        if let Some(node) = self.graph.get_mut(from) {
+            node.rate_out += rate;
+        }
+    }
+
+    fn add_path(&mut self, PathRate { protocol, path, group, rate }: &PathRate) {
+        let (publisher, rate) = (Key::new(FlowKind::Publisher, protocol), *rate);
+        let (exchange, target) = match path {
+            TransferPath::Published(exchange) => {
+                self.graph.node(&publisher).rate_out += rate;
+                if !exchange.is_empty() {
+                    let exchange = Key::new(FlowKind::Exchange, exchange);
+                    self.graph.node(&exchange).rate_in += rate;
+                    self.graph.add_rate(&publisher, &exchange, rate);
+                }
+                return;
+            }
+            TransferPath::ToQueue { exchange, queue } => (exchange, Key::new(FlowKind::Queue, queue)),
+            TransferPath::ToTopic { exchange, topic } => (exchange, Key::new(FlowKind::Topic, topic)),
+            _ => return self.add_delivery(protocol, path, group.as_ref(), rate),
+        };
+        if exchange.is_empty() {
+            self.graph.node(&publisher);
+            self.graph.add_rate(&publisher, &target, rate);
+        } else {
+            let exchange = Key::new(FlowKind::Exchange, exchange);
+            self.graph.node(&exchange).rate_out += rate;
+            self.graph.add_rate(&exchange, &target, rate);
+        }
+    }
+
+    fn add_delivery(&mut self, protocol: &str, path: &TransferPath, group: Option<&Name>, rate: f64) {
+        let consumer = Key::new(FlowKind::Consumer, protocol);
+        self.graph.node(&consumer).rate_in += rate;
+        let source = match path {
+            TransferPath::FromQueue(queue) => Key::new(FlowKind::Queue, queue),
+            TransferPath::FromGroup { topic, .. } => match (group, self.groups.get(topic).map(Vec::as_slice))
+            {
+                (Some(group), _) | (None, Some(&[group])) => Key::group(topic, group),
+                (None, _) => Key::new(FlowKind::Topic, topic),
+            },
+            TransferPath::FromSubscription(patterns) => {
+                let source = self.topic_source(patterns);
+                return self.add_read(&source, &consumer, rate);
+            }
+            _ => return,
+        };
+        self.graph.add_rate(&source, &consumer, rate);
+    }
+
+    /// Returns the topic that `patterns` names, or else a subscription.
+    fn topic_source(&mut self, patterns: &[Name]) -> Key {
+        if let [name] = patterns {
+            let topic = Key::new(FlowKind::Topic, name);
+            if self.graph.get_mut(&topic).is_some() {
+                return topic;
+            }
+        }
+        let patterns: Vec<_> = patterns.iter().map(Name::to_string).collect();
+        let name = match &patterns[..] {
+            [first, second, rest @ ..] if rest.len() > 1 => {
+                format!("{first}, {second} and {} more", rest.len())
+            }
+            all => all.join(", "),
+        };
+        let key = Key::new(FlowKind::Subscription, &name);
+        self.graph.node(&key).patterns = patterns;
+        key
+    }
+
+    fn add_route(&mut self, route: &RouteInfo) {
+        let name = route.spec.name();
+        let (key, object) = (Key::new(FlowKind::Route, &name), Object::Route(self.vhost.clone(), name));
+        self.add_object(&key, &object, route.pending);
+        let rates = self.sample.rates(&object);
+        match &route.spec.from {
+            Endpoint::Topic(pattern) => {
+                let source = self.topic_source(std::slice::from_ref(pattern));
+                self.add_read(&source, &key, rates.published);
+            }
+            queue => self.graph.add_rate(&Key::new(FlowKind::Queue, queue.name()), &key, rates.published),
+        }
+        let kind =
+            if matches!(route.spec.to, Endpoint::Topic(_)) { FlowKind::Topic } else { FlowKind::Queue };
+        self.graph.add_rate(&key, &Key::new(kind, route.spec.to.name()), rates.delivered);
+    }
+
+    fn add_binding(&mut self, binding: &BindingInfo) {
+        if binding.exchange.is_empty() {
+            return;
+        }
+        let exchange = Key::new(FlowKind::Exchange, &binding.exchange);
+        self.graph.node(&exchange);
+        let target = match &binding.target {
+            BindTarget::Queue(name) => Key::new(FlowKind::Queue, name),
+            BindTarget::Topic(name) => Key::new(FlowKind::Topic, name),
+            BindTarget::Exchange(name) => {
+                let target = Key::new(FlowKind::Exchange, name);
+                self.graph.node(&target);
+                target
+            }
+        };
+        self.graph.link(&exchange, &target);
+    }
+
+    /// Adds the edges of idle consumers.
+    fn add_consumers(&mut self, consumers: &[ConsumerInfo], connections: &Connections) {
+        let clients = connections.summaries().into_iter();
+        let protocols: HashMap<_, _> = clients
+            .filter_map(|client| Some((client.broker_connection?, client.endpoint.protocol)))
+            .collect();
+        for consumer in consumers.iter().filter(|consumer| consumer.is_push) {
+            let Some(protocol) = protocols.get(&consumer.connection) else { continue };
+            let source = match &consumer.group {
+                Some(group) => Key::group(&consumer.queue, group),
+                None => Key::new(FlowKind::Queue, &consumer.queue),
+            };
+            let key = Key::new(FlowKind::Consumer, protocol);
+            self.graph.node(&key);
+            self.graph.add_rate(&source, &key, 0.0);
+        }
+    }
+}

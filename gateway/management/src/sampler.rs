@@ -1,0 +1,196 @@
+//! Samples the broker in the background, for the current rates and the history.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use framegate_adaptor_api::now_ms;
+use framegate_broker::routes::Routes;
+use framegate_broker::{Broker, BrokerError, ConsumerInfo, Name, Principal, Statistics, TransferPath};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::history::HistoryTable;
+use crate::rates::{Backlog, INTERVAL, Object, PathRate, RateTable, Sample, counts, per_second};
+use crate::{Counts, Management, Rates};
+
+/// The interval grows with every such number of objects, which bounds the share of the shard's time.
+const OBJECTS_PER_INTERVAL: usize = 10_000;
+/// Routes do not answer while one of them is being stored, which can take long on a full disk.
+const ROUTES_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The background task of one shard.
+pub(crate) struct Sampler {
+    broker: Broker,
+    principal: Principal,
+    routes: Arc<Routes>,
+    rates: Arc<RateTable>,
+    history: Arc<HistoryTable>,
+    counts: PreviousCounts,
+    route_counts: Vec<(Object, Counts)>,
+    activity: Option<u64>,
+    /// Whether the latest sample can change without activity, for example because a message expires.
+    is_volatile: bool,
+    interval: Duration,
+}
+
+impl Sampler {
+    pub(crate) fn new(shard: &Management) -> Self {
+        Self {
+            broker: shard.broker().clone(),
+            principal: Principal::unrestricted(Name::from_static("management")),
+            routes: shard.state().get(),
+            rates: shard.state().get(),
+            history: shard.state().get(),
+            counts: PreviousCounts::default(),
+            route_counts: Vec::new(),
+            activity: None,
+            is_volatile: false,
+            interval: INTERVAL,
+        }
+    }
+
+    /// Keeps the tables current. Returns only if the broker has stopped.
+    pub(crate) async fn run(mut self) {
+        let mut sampled_at = Instant::now();
+        loop {
+            sleep(self.interval).await;
+            let previous = std::mem::replace(&mut sampled_at, Instant::now());
+            if self.sample(sampled_at - previous, now_ms()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Takes the sample that ends at `time_ms`, `elapsed` after the previous one.
+    pub(crate) async fn sample(&mut self, elapsed: Duration, time_ms: u64) -> Result<(), BrokerError> {
+        let previous = self.rates.latest();
+        let paths = self.read_paths(elapsed).await?;
+        let activity = Some(read_activity(&self.broker));
+        let is_idle = std::mem::replace(&mut self.activity, activity) == activity && !self.is_volatile;
+        let (rates, backlogs) = match is_idle {
+            true => (HashMap::new(), Arc::clone(&previous.backlogs)),
+            false => self.read_objects(elapsed).await?,
+        };
+        let sample = Sample { interval: self.interval, rates, backlogs, paths };
+        self.history.record(&sample, &self.broker.vhosts(), elapsed, time_ms);
+        self.rates.replace(sample);
+        Ok(())
+    }
+
+    async fn read_objects(
+        &mut self,
+        elapsed: Duration,
+    ) -> Result<(HashMap<Object, Rates>, Arc<HashMap<Object, Backlog>>), BrokerError> {
+        let statistics = self.broker.statistics(&self.principal, None).await?;
+        let objects = statistics.queues.len() + statistics.topics.len() + statistics.groups.len();
+        self.interval = INTERVAL * u32::try_from(objects.div_ceil(OBJECTS_PER_INTERVAL)).unwrap_or(1).max(1);
+        self.is_volatile =
+            statistics.queues.iter().any(|queue| queue.ready + queue.unacked + queue.delayed > 0)
+                || statistics.groups.iter().any(|group| group.unacked > 0);
+        let backlogs = Arc::new(backlogs(&statistics));
+        if let Ok(counts) = timeout(ROUTES_TIMEOUT, self.read_routes()).await {
+            self.route_counts = counts;
+        }
+        let counts = counts(statistics).chain(self.route_counts.iter().cloned());
+        Ok((self.counts.update(counts, elapsed), backlogs))
+    }
+
+    async fn read_routes(&self) -> Vec<(Object, Counts)> {
+        let mut counts = Vec::new();
+        for vhost in self.broker.vhosts() {
+            // The vhost may have been deleted meanwhile.
+            for route in self.routes.list(&self.principal, &vhost).await.unwrap_or_default() {
+                let traffic = Counts {
+                    delivered: route.forwarded,
+                    ..Counts::published(route.forwarded + route.skipped)
+                };
+                counts.push((Object::Route(vhost.clone(), route.spec.name()), traffic));
+            }
+        }
+        counts
+    }
+
+    async fn read_paths(&self, elapsed: Duration) -> Result<HashMap<Name, Vec<PathRate>>, BrokerError> {
+        let transfers = self.broker.take_transfers();
+        let has_groups =
+            transfers.iter().any(|transfer| matches!(transfer.path, TransferPath::FromGroup { .. }));
+        let members =
+            if has_groups { self.broker.consumers(&self.principal, None).await? } else { Vec::new() };
+        let group_of = |member: ConsumerInfo| Some(((member.connection, member.consumer), member.group?));
+        let groups: HashMap<_, _> = members.into_iter().filter_map(group_of).collect();
+
+        let mut paths: HashMap<Name, Vec<PathRate>> = HashMap::new();
+        for transfer in transfers {
+            let group = match transfer.path {
+                // Requests without a connection share one id, which therefore identifies no group.
+                TransferPath::FromGroup { connection, consumer, .. } if connection.0 != 0 => {
+                    groups.get(&(connection, consumer)).cloned()
+                }
+                _ => None,
+            };
+            let (protocol, rate) = (transfer.protocol, per_second(transfer.messages, elapsed));
+            paths.entry(transfer.vhost).or_default().push(PathRate {
+                protocol,
+                path: transfer.path,
+                group,
+                rate,
+            });
+        }
+        Ok(paths)
+    }
+}
+
+/// Returns a number that changes whenever a message moves, so that an idle shard is not woken.
+fn read_activity(broker: &Broker) -> u64 {
+    let metrics = broker.metrics();
+    let counters = [&metrics.published, &metrics.delivered, &metrics.acked, &metrics.records];
+    counters.into_iter().map(|counter| counter.load(Ordering::Relaxed)).fold(0, u64::wrapping_add)
+}
+
+/// Returns the backlog of every object that has one.
+fn backlogs(statistics: &Statistics) -> HashMap<Object, Backlog> {
+    let queues = statistics
+        .queues
+        .iter()
+        .map(|queue| (Object::Queue(queue.vhost.clone(), queue.name.clone()), queue.ready, queue.unacked));
+    let topics = statistics.topics.iter().map(|topic| {
+        (
+            Object::Topic(topic.vhost.clone(), topic.name.clone()),
+            topic.next.0.saturating_sub(topic.first.0),
+            0,
+        )
+    });
+    let groups = statistics.groups.iter().map(|group| {
+        let object = Object::Group(group.vhost.clone(), group.topic.clone(), group.name.clone());
+        (object, group.lag.saturating_sub(group.unacked), group.unacked)
+    });
+    let nonempty = queues.chain(topics).chain(groups).filter(|(_, ready, unacked)| ready + unacked > 0);
+    nonempty.map(|(object, ready, unacked)| (object, Backlog { ready, unacked })).collect()
+}
+
+/// The counts of the previous sample. An object that is missing had none.
+#[derive(Default)]
+struct PreviousCounts(HashMap<Object, Counts>);
+
+impl PreviousCounts {
+    fn update(
+        &mut self,
+        sample: impl Iterator<Item = (Object, Counts)>,
+        elapsed: Duration,
+    ) -> HashMap<Object, Rates> {
+        let sample: HashMap<_, _> = sample.filter(|(_, counts)| *counts != Counts::default()).collect();
+        let mut rates = HashMap::new();
+        for (object, after) in &sample {
+            let before = self.0.get(object).copied().unwrap_or_default();
+            if before != *after {
+                rates.insert(object.clone(), Rates::between(before, *after, elapsed));
+            }
+        }
+        self.0 = sample;
+        rates
+    }
+}
+
+#[cfg(test)]
+mod tests;

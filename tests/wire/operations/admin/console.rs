@@ -1,0 +1,163 @@
+//! What the web console needs: browser logins, traffic by protocol, and the lists of plugins.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use harness::peers::amqp::Amqp;
+use harness::receiver::Receiver;
+use harness::sse::Sse;
+use harness::websocket::Ws;
+use harness::{Gateway, Options, http, wait_until};
+use serde_json::{Value, json};
+
+use super::client::{Admin, column};
+
+const TOKEN: &str = "cm9v/dA+==";
+const CONFIG: &str = r#"
+[[auth.users]]
+name = "ann"
+password = "pass: word"
+permissions = [{ vhost = "/", configure = ".*", write = ".*", read = ".*" }]
+[[auth.tokens]]
+name = "root"
+token = "cm9v/dA+=="
+tags = ["administrator"]
+permissions = [{ vhost = "/", configure = ".*", write = ".*", read = ".*" }]
+[[auth.tokens]]
+name = "mona"
+token = "mona"
+tags = ["monitoring"]
+permissions = [{ vhost = "/" }]
+[protocols.bunqueue]
+webhooks.allow_addresses = ["127.0.0.0/8"]
+[protocols.cloudevents.webhooks]
+plain_http = true
+allow_addresses = ["127.0.0.0/8"]
+"#;
+
+pub(super) fn start_secured() -> (Gateway, Admin, Admin) {
+    let gateway = Gateway::start_with(Options::default().config(CONFIG));
+    let (admin, monitor) = (Admin::with_token(&gateway, TOKEN), Admin::with_token(&gateway, "mona"));
+    (gateway, admin, monitor)
+}
+
+/// Sends a request of a protocol's own API as the administrator.
+fn send(gateway: &Gateway, listener: &str, route: &str, body: Value) {
+    let (method, path) = route.split_once(' ').expect("a method and a path");
+    let authorization = format!("Bearer {TOKEN}");
+    let headers = [("Authorization", &*authorization), ("Content-Type", "application/json")];
+    let response =
+        http::request(&gateway.address(listener), method, path, &headers, body.to_string().as_bytes());
+    assert!(response.status < 300, "{route}: {}", response.text());
+}
+
+#[test]
+fn browser_logs_in_without_a_native_prompt_and_opens_a_websocket() {
+    let (gateway, ..) = start_secured();
+    let address = gateway.address("http");
+    let challenge = |path, headers: &[(&str, &str)]| {
+        let response = http::request(&address, "GET", path, headers, b"");
+        assert_eq!(response.status, 401, "{path}");
+        response.header("www-authenticate").expect("a challenge").to_owned()
+    };
+    assert!(challenge("/admin/v1/whoami", &[]).contains("Basic"));
+    for path in ["/admin/v1/whoami", "/v1/sse?topic=t"] {
+        let offered = challenge(path, &[("X-Requested-With", "XMLHttpRequest")]);
+        assert!(offered.starts_with("Bearer") && !offered.contains("Basic"), "{path}: {offered}");
+    }
+
+    let open = |authorization: &str| {
+        let protocols = format!("framegate.v1.json, authorization.{}", URL_SAFE_NO_PAD.encode(authorization));
+        Ws::try_connect(&address, "", &protocols).expect("an upgrade")
+    };
+    open(&format!("Basic {}", STANDARD.encode("ann:pass: word"))).subscribe("s", "t");
+    open(&format!("Bearer {TOKEN}")).subscribe("s", "t");
+    let mut refused = open(&format!("Basic {}", STANDARD.encode("ann:wrong")));
+    assert_eq!(std::iter::repeat_with(|| refused.receive()).find_map(Result::err), Some(4401));
+}
+
+#[test]
+fn traffic_is_attributed_to_the_protocols_of_publishers_and_consumers() {
+    let gateway = Gateway::start();
+    let (admin, address) = (Admin::new(&gateway), gateway.address("http"));
+    admin.ok("POST /routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:work"}));
+    let mut events = Sse::open(&address, "topic=orders", &[]);
+    let mut publisher = Amqp::connect(&gateway.address("amqp"));
+    let expected = [
+        ("publisher:amqp", "exchange:amq.topic"),
+        ("exchange:amq.topic", "topic:orders"),
+        ("topic:orders", "consumer:cloudevents"),
+        ("topic:orders", "route:r"),
+        ("route:r", "queue:work"),
+        ("publisher:admin", "queue:work"),
+        ("queue:work", "consumer:bunqueue"),
+    ];
+    wait_until("a sample with traffic on every path", || {
+        publisher.publish(1, "amq.topic", "orders", 0, &[0, 0], b"x");
+        events.next_event();
+        admin.ok("POST /job-queues/work/jobs", json!({"data": 1}));
+        let pulled = http::request(&gateway.address("bunqueue-http"), "GET", "/queues/work/jobs", &[], b"");
+        assert_eq!(pulled.status, 200);
+        let flow = admin.get("/flow");
+        let has_traffic = |(from, to): &(&str, &str)| {
+            let mut edges = flow["edges"].as_array().expect("edges").iter();
+            edges.any(|edge| edge["from"] == *from && edge["to"] == *to && edge["rate"].as_f64() > Some(0.0))
+        };
+        expected.iter().all(has_traffic).then_some(())
+    });
+    assert_eq!(
+        column(&admin.get("/history")["protocols"], "name"),
+        json!(["admin", "amqp", "bunqueue", "cloudevents"])
+    );
+    for path in ["/queues/work/history", "/topics/orders/history"] {
+        assert_ne!(admin.get(path)["time_ms"], json!([]), "{path}");
+    }
+    assert_eq!(admin.get(&format!("/history?since_ms={}", u64::MAX))["time_ms"], json!([]));
+    assert_eq!(admin.get("/routes/r")["to"], "jobs:work");
+    admin.fails("GET /routes/none", Value::Null, 404, "none");
+    admin.fails("GET /queues/none/history", Value::Null, 404, "'none' does not exist");
+    admin.fails("GET /topics/orders/groups/none/history", Value::Null, 404, "none");
+    admin.fails("GET /flow?max=201", Value::Null, 400, "invalid max 201: expected 1 to 200");
+}
+
+#[test]
+fn webhooks_of_all_protocols_are_listed_without_their_secrets() {
+    let ((gateway, admin, monitor), receiver) = (start_secured(), Receiver::start());
+    let url = format!("{}&key=classified", receiver.url());
+    send(&gateway, "http", "POST /v1/subscriptions", json!({"config": {"topic": "a"}, "sink": url}));
+    let webhook = json!({"url": url, "events": ["job.failed"], "secret": "classified"});
+    send(&gateway, "bunqueue-http", "POST /webhooks", webhook);
+    let subscription = json!({"url": url, "consumerGroup": "g", "topics": ["b"]});
+    send(&gateway, "eventmesh-http", "POST /eventmesh/subscribe", subscription);
+
+    let webhooks = admin.get("/webhooks")["webhooks"].take();
+    assert_eq!(column(&webhooks, "protocol"), json!(["bunqueue", "cloudevents", "eventmesh"]));
+    assert_eq!(column(&webhooks, "source"), json!([null, "a", "b"]));
+    assert_eq!(column(&webhooks, "pending"), json!([null, 0, 0]));
+    assert_eq!(webhooks[0]["url"].as_str(), receiver.url().split('?').next());
+    assert!(!webhooks.to_string().contains("classified"), "{webhooks}");
+    let id = webhooks[1]["id"].as_str().expect("an id");
+    let origin = receiver.url().splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
+    assert_eq!(column(&monitor.get(&format!("/webhooks?id={id}"))["webhooks"], "url"), json!([origin]));
+}
+
+#[test]
+fn schedules_and_agents_are_listed_without_their_content() {
+    let (gateway, admin, monitor) = start_secured();
+    let schedule = json!({"name": "daily", "queue": "work", "data": "classified", "repeatEvery": 86_400_000});
+    send(&gateway, "bunqueue-http", "POST /crons", schedule);
+    for agent in ["writer", "editor"] {
+        send(&gateway, "http", &format!("PUT /a2a/agents/{agent}/card"), json!({"name": agent}));
+        send(&gateway, "http", "POST /a2a/tasks", json!({"targetAgent": agent, "message": "classified"}));
+    }
+    admin.ok("POST /job-queues/work/jobs", json!({"data": 1, "delay_ms": 3_600_000}));
+
+    assert_eq!(admin.get("/job-queues/work")["delayed"], 1);
+    let (schedules, tasks) = (admin.get("/schedules?queue=work"), monitor.get("/agent-tasks?agent=editor"));
+    assert_eq!(column(&schedules["schedules"], "every_ms"), json!([86_400_000]));
+    assert_eq!(column(&tasks["tasks"], "agent"), json!(["editor"]));
+    assert!(!format!("{schedules} {tasks}").contains("classified"));
+    assert_eq!(column(&monitor.get("/agents?search=WRIT")["agents"], "name"), json!(["writer"]));
+
+    admin.ok("DELETE /schedules/daily", Value::Null);
+    admin.fails("DELETE /schedules/daily", Value::Null, 404, "schedule \"daily\" does not exist");
+}

@@ -1,0 +1,108 @@
+//! The message inspector: a stored message's frame, and how each adaptor would deliver it.
+
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::get;
+use framegate_adaptor_api::{Adaptors, Egress, FrameAdaptor, Preview};
+use framegate_broker::{Browsed, Offset, Seq};
+use framegate_frame::Frame;
+use framegate_management::Error;
+use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
+
+use super::messages::message;
+use super::payload::Excerpt;
+use super::{Admin, ApiResult, Json, name, queue_name};
+
+/// Each payload, and each list of attributes or fields, is cut at this size.
+const PART_BYTES_MAX: usize = 16 * 1024;
+/// Larger frames are not converted, because every adaptor would make a copy.
+const CONVERTED_BYTES_MAX: usize = 8 * 1024 * 1024;
+const HEX_BYTES_MAX: usize = 256;
+
+pub(super) fn routes() -> Router {
+    Router::new()
+        .route("/queues/{name}/messages/{seq}", get(inspect_queue))
+        .route("/topics/{name}/messages/{offset}", get(inspect_topic))
+}
+
+async fn inspect_queue(admin: Admin, Path((queue, seq)): Path<(String, String)>) -> ApiResult {
+    let (vhost, seq) = (admin.vhost()?, position("seq", &seq)?);
+    let (page, _) = vhost.peek(&queue_name(&queue)?, seq.checked_sub(1).map(Seq), 1).await?;
+    inspect(&admin, page, seq, &format!("queue '{queue}'")).await
+}
+
+async fn inspect_topic(admin: Admin, Path((topic, offset)): Path<(String, String)>) -> ApiResult {
+    let (vhost, offset) = (admin.vhost()?, position("offset", &offset)?);
+    let (page, _) = vhost.peek_topic(&name(&topic)?, offset.checked_sub(1).map(Offset), 1).await?;
+    inspect(&admin, page, offset, &format!("topic '{topic}'")).await
+}
+
+fn position(parameter: &str, text: &str) -> Result<u64, Error> {
+    text.parse().map_err(|_| Error::bad_request(format!("invalid {parameter} {text:?}: expected an integer")))
+}
+
+async fn inspect(admin: &Admin, page: Vec<Browsed>, seq: u64, source: &str) -> ApiResult {
+    let stored = page.into_iter().find(|message| message.seq.0 == seq);
+    let stored = stored.ok_or_else(|| Error::not_found(format!("{source} has no message {seq}")))?;
+    let adaptors = admin.context.adaptors.clone();
+    let render = move || {
+        let deliveries: Vec<_> =
+            adaptors.iter().map(|adaptor| delivery(&adaptors, &**adaptor, &stored)).collect();
+        let message = message(&stored, adaptors.headers(), PART_BYTES_MAX);
+        json!({ "message": message, "frame": frame(&stored.frame), "deliveries": deliveries })
+    };
+    let rendered = spawn_blocking(render).await;
+    rendered.map(Json::ok).map_err(|error| Error::internal(format!("an adaptor failed: {error}")))
+}
+
+fn frame(frame: &Frame) -> Value {
+    let mut attributes = fields(frame.attrs());
+    for attribute in &mut attributes {
+        attribute["private"] = attribute["name"].as_str().is_some_and(|name| name.starts_with('~')).into();
+    }
+    let hex: Vec<_> = frame.as_bytes().iter().take(HEX_BYTES_MAX).map(|byte| format!("{byte:02x}")).collect();
+    json!({
+        "kind": format!("{:?}", frame.kind()).to_lowercase(),
+        "bytes": frame.as_bytes().len(),
+        "attributes": attributes,
+        "data": Excerpt::new(frame.data(), PART_BYTES_MAX),
+        "hex": hex.concat(),
+    })
+}
+
+fn delivery(adaptors: &Adaptors, adaptor: &dyn FrameAdaptor, stored: &Browsed) -> Value {
+    let message = Egress::new(&stored.envelope, &stored.frame, &stored.origin, adaptors.headers());
+    let preview = match stored.frame.as_bytes().len() {
+        0..=CONVERTED_BYTES_MAX => adaptors.preview(adaptor, message).map_err(|error| error.to_string()),
+        bytes => {
+            Err(format!("no preview: the frame has {bytes} bytes, and the limit is {CONVERTED_BYTES_MAX}"))
+        }
+    };
+    let (preview, error) = (preview.as_ref().ok(), preview.as_ref().err());
+    let pairs = preview.iter().flat_map(|preview| &preview.fields).map(|(name, value)| (&**name, &**value));
+    let part =
+        |select: fn(&Preview) -> &[u8]| preview.map(|preview| Excerpt::new(select(preview), PART_BYTES_MAX));
+    json!({
+        "adaptor": adaptor.name(),
+        "error": error,
+        "fields": fields(pairs),
+        "head": part(|preview| &preview.message.head),
+        "body": part(|preview| &preview.message.body),
+    })
+}
+
+/// Renders names and values. The value that exceeds the limit ends with an ellipsis, and is the last one.
+fn fields<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<Value> {
+    let (mut fields, mut space) = (Vec::new(), PART_BYTES_MAX);
+    for (name, value) in pairs {
+        let Some(left) = space.checked_sub(name.len() + value.len() + 1) else {
+            let cut = |text: &'a str| &text[..text.floor_char_boundary(space.max(HEX_BYTES_MAX))];
+            fields.push(json!({ "name": cut(name), "value": format!("{}…", cut(value)) }));
+            break;
+        };
+        fields.push(json!({ "name": name, "value": value }));
+        space = left;
+    }
+    fields
+}

@@ -1,0 +1,47 @@
+//! Lists and deletes job schedules.
+
+use axum::Router;
+use axum::extract::Path;
+use axum::routing::{delete, get};
+use framegate_broker::{JobReply, JobRequest, Schedule, Timing};
+use serde_json::{Value, json};
+
+use super::jobs::{job_request, unexpected_job_reply};
+use super::paging::Listing;
+use super::{Admin, ApiResult, Json};
+
+pub(super) fn routes() -> Router {
+    Router::new().route("/schedules", get(list)).route("/schedules/{name}", delete(remove))
+}
+
+async fn list(admin: Admin) -> ApiResult {
+    let schedules = match job_request(&admin.vhost()?, JobRequest::Schedules(None)).await? {
+        JobReply::Schedules(schedules) => schedules,
+        other => return Err(unexpected_job_reply(other)),
+    };
+    let selected = schedules.iter().filter(|schedule| admin.selects("queue", Some(&schedule.what.queue)));
+    let rows = selected.map(|schedule| row(schedule)).collect();
+    Listing::new("schedules", &["name", "queue"]).respond(&admin.query, rows)
+}
+
+fn row(schedule: &Schedule) -> Value {
+    let (every_ms, pattern, timezone) = match &schedule.what.timing {
+        Timing::Every(every_ms) => (Some(every_ms), None, None),
+        Timing::Pattern { text, zone } => (None, Some(&**text), zone.as_deref()),
+    };
+    json!({
+        "name": &*schedule.name,
+        "queue": schedule.what.queue.as_str(),
+        "pattern": pattern,
+        "every_ms": every_ms,
+        "timezone": timezone,
+        "next_ms": schedule.next_ms,
+        "runs": schedule.runs,
+        "runs_max": schedule.what.runs_max,
+    })
+}
+
+async fn remove(admin: Admin, Path(name): Path<String>) -> ApiResult {
+    admin.vhost()?.delete_schedule(&name).await?;
+    Ok(Json::empty())
+}
