@@ -60,6 +60,7 @@ mod matrix;
 mod memory_cap;
 mod message_loss;
 mod messagex;
+mod messagex_sdk;
 mod messagex_streams;
 mod openapi;
 mod operations;

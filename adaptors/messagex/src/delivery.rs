@@ -3,10 +3,11 @@
 //! ```text
 //! {"queueName":..,"deliveryTag":..,"consumerTag":..,"messageId":..,"exchangeName":..,"routingKey":..,
 //!  "body":..,"encoding":..,"properties":{..},"headers":{..},"redelivered":..,"deliveryCount":..,
-//!  "timestamp":..,"offset":..}
+//!  "timestamp":..,"createdAt":..,"offset":..}
 //! ```
 //!
-//! GET omits `consumerTag`. Only base64 bodies have `encoding`, and only streams have `offset`.
+//! GET omits `consumerTag`. Only base64 bodies have `encoding`, only streams have `offset`, and only the
+//! SDK dialect has `createdAt`.
 
 use std::borrow::Cow;
 
@@ -19,6 +20,7 @@ use uuid::Uuid;
 
 use crate::adaptor::DeliveryFormat;
 use crate::codec::{Packet, TooLarge};
+use crate::commands::Dialect;
 use crate::headers::ADAPTOR;
 use crate::json::{self, Object};
 use crate::limits::PAYLOAD_BYTES_MAX;
@@ -32,6 +34,7 @@ pub(crate) struct DeliveryContext<'p> {
     pub(crate) headers: &'p HeaderTable,
     pub(crate) converter: &'p Converter,
     pub(crate) accept: Accept,
+    pub(crate) dialect: Dialect,
     /// The JSON that follows the payload and closes the packet.
     pub(crate) end: &'p str,
 }
@@ -65,11 +68,11 @@ pub(crate) fn put_delivery(
             out.buffer().truncate(start);
             return Err(TooLarge);
         };
-        put_tail(&mut format.tail, delivery);
+        put_tail(&mut format.tail, delivery, context.dialect);
         format.tail.put_slice(context.end.as_bytes());
         packet.end_with(body, &format.tail, out)
     };
-    if let Cow::Owned(frame) = &convert(message.frame, context)
+    if let Cow::Owned(frame) = &convert(message.frame, context.converter, context.accept)
         && attempt(Egress { frame, ..message }, true, true).is_ok()
     {
         return Ok(());
@@ -81,11 +84,11 @@ pub(crate) fn put_delivery(
 }
 
 /// Applies the consumer's preference. The server's default does not override a MessageX publisher's form.
-fn convert<'f>(frame: &'f Frame, context: &DeliveryContext<'_>) -> Cow<'f, Frame> {
-    if context.accept == Accept::Default && frame.private().is_some_and(|(adaptor, _)| adaptor == ADAPTOR) {
+pub(crate) fn convert<'f>(frame: &'f Frame, converter: &Converter, accept: Accept) -> Cow<'f, Frame> {
+    if accept == Accept::Default && frame.private().is_some_and(|(adaptor, _)| adaptor == ADAPTOR) {
         return Cow::Borrowed(frame);
     }
-    context.converter.convert(frame, context.accept)
+    converter.convert(frame, accept)
 }
 
 fn put_head(buffer: &mut BytesMut, context: &DeliveryContext<'_>) {
@@ -98,13 +101,20 @@ fn put_head(buffer: &mut BytesMut, context: &DeliveryContext<'_>) {
     }
 }
 
-fn put_tail(tail: &mut BytesMut, delivery: &Delivery) {
+fn put_tail(tail: &mut BytesMut, delivery: &Delivery, dialect: Dialect) {
     tail.put_slice(b",\"redelivered\":");
     json::put(tail, &delivery.redelivered);
     tail.put_slice(b",\"deliveryCount\":");
     json::put(tail, &delivery.attempt);
     tail.put_slice(b",\"timestamp\":");
     json::put(tail, &delivery.envelope.time_ms);
+    if dialect == Dialect::Sdk
+        && let Ok(ms) = i64::try_from(delivery.envelope.time_ms)
+        && let Ok(time) = jiff::Timestamp::from_millisecond(ms)
+    {
+        tail.put_slice(b",\"createdAt\":");
+        json::put(tail, &format_args!("{time:.3}"));
+    }
     if let Position::Topic(_, offset) = delivery.position {
         tail.put_slice(b",\"offset\":");
         json::put(tail, &offset.0);

@@ -20,6 +20,8 @@ pub(crate) struct Envelope<'a> {
     pub(crate) request_id: Cow<'a, str>,
     /// An entry of the command table.
     pub(crate) command: &'static Command,
+    /// The name or alias that the client used.
+    pub(crate) name: Cow<'a, str>,
     /// A JSON object.
     pub(crate) payload: &'a str,
 }
@@ -49,9 +51,9 @@ pub(crate) fn parse(payload: &[u8]) -> Result<Envelope<'_>, InvalidEnvelope<'_>>
     let request_id =
         fields.request_id.and_then(json::text).filter(|id| (1..=REQUEST_ID_BYTES_MAX).contains(&id.len()));
     match fields.check(request_id.is_some()) {
-        Ok((command, payload)) => {
+        Ok((command, name, payload)) => {
             let request_id = request_id.unwrap_or_default();
-            Ok(Envelope { request_id, command, payload })
+            Ok(Envelope { request_id, command, name, payload })
         }
         Err(failure) => Err(InvalidEnvelope { request_id, failure }),
     }
@@ -84,7 +86,10 @@ impl<'a> Fields<'a> {
         Ok(fields)
     }
 
-    fn check(&self, has_valid_request_id: bool) -> Result<(&'static Command, &'a str), Failure> {
+    fn check(
+        &self,
+        has_valid_request_id: bool,
+    ) -> Result<(&'static Command, Cow<'a, str>, &'a str), Failure> {
         let invalid = |message: &str| Failure::new(Code::InvalidMessage, message);
         if self.version.and_then(json::integer) != Some(VERSION) {
             let version = truncated(self.version.unwrap_or("none"));
@@ -108,7 +113,7 @@ impl<'a> Fields<'a> {
         if json::type_of(payload) != JsonType::Object {
             return Err(invalid("Field 'payload' must be an object"));
         }
-        Ok((command, payload))
+        Ok((command, name, payload))
     }
 }
 

@@ -11,7 +11,8 @@ use framegate_broker::{
 use serde_json::json;
 
 use crate::adaptor::DeliveryFormat;
-use crate::codec::{begin_event, put_event, put_failure};
+use crate::codec::{begin_event, put_event, put_failure, put_success};
+use crate::commands::Dialect;
 use crate::consumers::{Consumer, Consumers, Phase};
 use crate::delivery::{DeliveryContext, put_delivery};
 use crate::errors::Failure;
@@ -28,6 +29,7 @@ pub(crate) struct Handler {
     pub(crate) unsettled: Unsettled,
     /// The authenticated user.
     pub(crate) user: Name,
+    pub(crate) dialect: Dialect,
     /// Whether to send MESSAGE_RETURNED, CONNECTION_BLOCKED and CONNECTION_UNBLOCKED.
     pub(crate) return_events: bool,
     /// The default prefetch of new consumers. Zero means unlimited.
@@ -54,6 +56,7 @@ impl Handler {
             streams: Streams::default(),
             unsettled: Unsettled::new(random),
             user: Name::default(),
+            dialect: Dialect::Standard,
             return_events: false,
             prefetch: 0,
             pool_configured: false,
@@ -170,6 +173,7 @@ impl Handler {
             headers: &self.headers,
             converter: &self.converter,
             accept: consumer.accept,
+            dialect: self.dialect,
             end: "}",
         };
         let begin = |out: &mut Outbound| begin_event("MESSAGE_DELIVERED", out);
@@ -226,13 +230,11 @@ impl Handler {
             Continuation::Recovered => self.recovered(request_id, &reply, out),
             Continuation::Stats => Self::stats_reply(request_id, &reply, out),
             Continuation::Bindings => Self::bindings_reply(request_id, &reply, out),
-            Continuation::Bound { queue, exchange, key } => {
-                return Self::bound_reply(request_id, [&queue, &exchange, &key], out);
-            }
+            Continuation::Bound(response) => return put_success(request_id, out, &response),
             Continuation::ExchangeDeclared
             | Continuation::ExchangeDeleted(_)
             | Continuation::ExchangeBound { .. }
-            | Continuation::Exchanges => Self::exchange_reply(request_id, &continuation, &reply, out),
+            | Continuation::Exchanges => self.exchange_reply(request_id, &continuation, &reply, out),
             Continuation::Stream(continuation) => self.stream_found(request_id, *continuation, reply, out),
             Continuation::Queues => match reply {
                 Reply::Queues(queues) => {
@@ -247,7 +249,7 @@ impl Handler {
             | Continuation::QueueInfo
             | Continuation::Deleted { .. }
             | Continuation::StreamDeleted { .. }
-            | Continuation::Purged(_) => Self::queue_reply(request_id, &continuation, &reply, out),
+            | Continuation::Purged(_) => self.queue_reply(request_id, &continuation, &reply, out),
         };
         if let Err(UnexpectedReply) = result {
             let failure =

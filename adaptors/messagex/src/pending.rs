@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use framegate_adaptor_api::payload::Accept;
 use framegate_broker::{ConsumerId, Name, QueueInfo, RequestId};
+use serde_json::Value;
 
 use crate::commands::{Publication, Settlement};
 
@@ -27,8 +28,8 @@ pub(crate) enum Continuation {
     Queues,
     /// The second step of QUEUE_LIST, which appends the streams.
     Streams(Vec<QueueInfo>),
-    /// QUEUE_BIND or QUEUE_UNBIND.
-    Bound { queue: Name, exchange: Name, key: Name },
+    /// QUEUE_BIND or QUEUE_UNBIND, with its response.
+    Bound(Value),
     /// EXCHANGE_BIND or EXCHANGE_UNBIND.
     ExchangeBound { destination: Name, exchange: Name, key: Name },
     /// BINDING_LIST.

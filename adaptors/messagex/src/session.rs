@@ -1,7 +1,7 @@
 //! The sans-I/O state machine of a connection: packet input, login and shutdown.
 //!
 //! AUTH starts the login. If anonymous access is allowed, so does the first command that needs the broker.
-//! Three failed logins close the connection.
+//! Three failed logins close the connection. An SDK's greeting precedes AUTH, and grants nothing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,9 @@ use serde_json::json;
 use uuid::Uuid;
 
 use crate::codec::{next_packet, put_event, put_failure, put_success};
-use crate::commands::{Call, Op, parse_login, pong_json, welcome_json};
+use crate::commands::{
+    Call, Dialect, Op, SDK_PREFETCH, greeting_json, parse_greeting, parse_login, pong_json, welcome_json,
+};
 use crate::envelope::{self, Envelope};
 use crate::errors::{Code, Failure};
 use crate::handler::Handler;
@@ -63,6 +65,8 @@ pub(crate) struct MessagexSession {
     auth_failures: u32,
     /// The `returnEvents` option of the AUTH in progress.
     return_events: bool,
+    /// The name from an SDK's greeting.
+    client_name: Option<String>,
     /// Whether input has arrived since the last tick.
     received_input: bool,
     last_input: Duration,
@@ -79,6 +83,7 @@ impl MessagexSession {
             bad_json: 0,
             auth_failures: 0,
             return_events: false,
+            client_name: None,
             received_input: false,
             last_input: Duration::ZERO,
         }
@@ -141,7 +146,17 @@ impl MessagexSession {
         if matches!(self.state, State::AwaitingAuth) && !matches!(op, Op::Auth | Op::Ping | Op::Disconnect) {
             return Err(Failure::new(Code::Unauthorized, "AUTH must come first"));
         }
-        let payload = Payload::parse(envelope.command.fields, envelope.payload)?;
+        if matches!(self.state, State::AwaitingAuth)
+            && envelope.name == "CONNECT"
+            && let Some(client_name) = parse_greeting(envelope.command, envelope.payload)?
+        {
+            put_success(request_id, out, &greeting_json(&client_name));
+            self.client_name = Some(client_name);
+            self.handler.dialect = Dialect::Sdk;
+            self.handler.prefetch = SDK_PREFETCH;
+            return Ok(());
+        }
+        let payload = Payload::parse(self.handler.dialect.fields(envelope.command), envelope.payload)?;
         match op {
             Op::Ping => put_success(request_id, out, &pong_json()),
             Op::Auth => self.auth(request_id, &payload, out)?,
@@ -319,6 +334,7 @@ impl Session for MessagexSession {
     }
 
     fn describe(&self, details: &mut ConnectionDetails) {
+        details.name.clone_from(&self.client_name);
         details.consumer_tags.extend(self.handler.consumers.tags().map(|(id, tag)| (id.0, tag.to_owned())));
     }
 

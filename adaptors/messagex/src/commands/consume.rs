@@ -190,6 +190,7 @@ impl Handler {
             headers: &self.headers,
             converter: &self.converter,
             accept,
+            dialect: self.dialect,
             end: &closing_json,
         };
         let begin = |out: &mut Outbound| {

@@ -7,9 +7,9 @@ use framegate_broker::{
 };
 use serde_json::{Value, json};
 
-use super::Call;
 use super::arguments::{binding_arguments, exchange_argument_name, exchange_arguments};
 use super::queue::{check_not_reserved, put_list};
+use super::{Call, sdk};
 use crate::codec::put_success;
 use crate::errors::{Code, Failure, truncated};
 use crate::handler::{Handler, UnexpectedReply};
@@ -83,6 +83,7 @@ impl Handler {
     }
 
     pub(crate) fn exchange_reply(
+        &self,
         request_id: &str,
         continuation: &Continuation,
         reply: &Reply,
@@ -90,10 +91,16 @@ impl Handler {
     ) -> Result<(), UnexpectedReply> {
         match (continuation, reply) {
             (Continuation::ExchangeDeclared, Reply::Exchange(exchange)) => {
-                put_success(request_id, out, &exchange_json(exchange));
+                let response = self.dialect.extend(exchange_json(exchange), || sdk::exchange_json(exchange));
+                put_success(request_id, out, &response);
             }
             (Continuation::ExchangeDeleted(name), _) => {
-                put_success(request_id, out, &json!({"name": name.as_str()}));
+                let sdk_members = || json!({"exchangeName": name.as_str(), "deleted": true});
+                put_success(
+                    request_id,
+                    out,
+                    &self.dialect.extend(json!({"name": name.as_str()}), sdk_members),
+                );
             }
             (Continuation::ExchangeBound { destination, exchange, key }, _) => {
                 put_success(

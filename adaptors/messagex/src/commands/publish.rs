@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::json;
 use uuid::Uuid;
 
-use super::Call;
+use super::{Call, Dialect};
 use crate::adaptor::{Incoming, PublishContext};
 use crate::codec::{put_event, put_failure, put_success};
 use crate::errors::{Code, Failure};
@@ -23,6 +23,8 @@ pub(crate) struct Publication {
     message_id: String,
     /// The exchange and routing key of a mandatory publish.
     mandatory: Option<Box<(Name, Name)>>,
+    /// The exchange, if the response must name it for an SDK.
+    sdk_exchange: Option<Name>,
     /// The broker returned the message as unroutable.
     pub(crate) was_returned: bool,
 }
@@ -33,6 +35,10 @@ struct Confirm<'a> {
     message_id: &'a str,
     routed: bool,
     queues: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exchange_name: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    routed_queues: Option<u32>,
 }
 
 impl Handler {
@@ -78,6 +84,7 @@ impl Handler {
         };
         let publication = Publication {
             message_id,
+            sdk_exchange: (self.dialect == Dialect::Sdk).then(|| exchange.clone()),
             mandatory: mandatory.then(|| Box::new((exchange, key))),
             was_returned: false,
         };
@@ -133,11 +140,15 @@ impl Handler {
             }
             return;
         }
-        put_success(
-            request_id,
-            out,
-            &Confirm { message_id: id, routed: published.routed, queues: published.queues },
-        );
+        let exchange_name = publication.sdk_exchange.as_ref().map(Name::as_str);
+        let confirm = Confirm {
+            message_id: id,
+            routed: published.routed,
+            queues: published.queues,
+            exchange_name,
+            routed_queues: exchange_name.map(|_| published.queues),
+        };
+        put_success(request_id, out, &confirm);
     }
 }
 

@@ -2,14 +2,14 @@
 
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
-    BindTarget, BindingInfo, BindingSpec, Define, Name, Query, QueueInfo, QueueSpec, Reply, Request,
-    TopicSpec,
+    Arguments, BindTarget, BindingInfo, BindingSpec, Define, Name, Query, QueueInfo, QueueSpec, Reply,
+    Request, TopicSpec,
 };
 use serde_json::{Value, json};
 
 use super::arguments::binding_arguments;
 use super::queue_arguments::{Declared, Flags, arguments_json, queue_properties};
-use super::{Call, has_list_space};
+use super::{Call, has_list_space, sdk};
 use crate::codec::{begin_success, put_success};
 use crate::errors::{Code, Failure};
 use crate::handler::{Handler, UnexpectedReply};
@@ -50,7 +50,11 @@ impl Handler {
                 exclusive: payload.flag(Key::Exclusive),
                 auto_delete: payload.flag(Key::AutoDelete),
             };
-            match queue_properties(payload.raw(Key::Arguments), flags, &self.server)? {
+            let declared = match sdk::retry_properties(payload)? {
+                Some(properties) => Declared::Queue(properties),
+                None => queue_properties(payload.raw(Key::Arguments), flags, &self.server)?,
+            };
+            match declared {
                 Declared::Queue(properties) => Define::Queue(QueueSpec {
                     name,
                     prefix: GENERATED_PREFIX,
@@ -106,17 +110,28 @@ impl Handler {
         operation: fn(BindingSpec) -> Define,
     ) -> Result<(), Failure> {
         let payload = call.payload;
-        let queue = Name::new(payload.text_or_empty(Key::QueueName))?;
-        let exchange = Name::new(payload.text_or_empty(Key::ExchangeName))?;
-        let key = Name::new(payload.text_or_empty(Key::Routing))?;
+        let [queue, exchange, key] =
+            [Key::QueueName, Key::ExchangeName, Key::Routing].map(|key| payload.text_or_empty(key));
         let spec = BindingSpec {
-            exchange: exchange.clone(),
-            target: BindTarget::Queue(queue.clone()),
-            key: key.clone(),
+            target: BindTarget::Queue(Name::new(queue)?),
+            exchange: Name::new(exchange)?,
+            key: Name::new(key)?,
             arguments: binding_arguments(payload.raw(Key::Arguments))?,
         };
         let define = operation(spec);
-        self.request(call, Request::Define(define), Continuation::Bound { queue, exchange, key });
+        let response = json!({"queueName": queue, "exchangeName": exchange, "routingKey": key});
+        let response = self.dialect.extend(response, || match &define {
+            Define::Bind(spec) => json!({"binding": {
+                "id": format!("{exchange}:{queue}:{key}"),
+                "queueName": queue,
+                "exchangeName": exchange,
+                "routingKey": key,
+                "arguments": arguments_object(&spec.arguments),
+            }}),
+            // Unbinding is idempotent, and the broker does not report whether the binding existed.
+            _ => json!({"removed": true}),
+        });
+        self.request(call, Request::Define(define), Continuation::Bound(response));
         Ok(())
     }
 
@@ -134,43 +149,28 @@ impl Handler {
     }
 
     pub(crate) fn queue_reply(
+        &self,
         request_id: &str,
         continuation: &Continuation,
         reply: &Reply,
         out: &mut Outbound,
     ) -> Result<(), UnexpectedReply> {
-        let removed = |name: &Name, messages: u64, out: &mut Outbound| {
-            put_success(request_id, out, &json!({"name": name.as_str(), "messageCount": messages}));
-        };
-        match (continuation, reply) {
+        let removed = |name: &Name, messages: u64| json!({"name": name.as_str(), "messageCount": messages});
+        let response = match (continuation, reply) {
             (Continuation::QueueDeclared, Reply::Queue(queue)) => {
-                put_success(request_id, out, &declared_json(queue));
+                self.dialect.extend(declared_json(queue), || sdk::queue_json(queue))
             }
-            (Continuation::QueueInfo, Reply::Queue(queue)) => {
-                put_success(request_id, out, &queue_json(queue));
+            (Continuation::QueueInfo, Reply::Queue(queue)) => queue_json(queue),
+            (Continuation::Purged(name), Reply::Removed { messages }) => removed(name, *messages),
+            (Continuation::Deleted { name, .. }, Reply::Removed { messages })
+            | (Continuation::StreamDeleted { name, messages }, Reply::Done) => {
+                let sdk_members = || json!({"queueName": name.as_str(), "deleted": true});
+                self.dialect.extend(removed(name, *messages), sdk_members)
             }
-            (
-                Continuation::Deleted { name, .. } | Continuation::Purged(name),
-                Reply::Removed { messages },
-            ) => {
-                removed(name, *messages, out);
-            }
-            (Continuation::StreamDeleted { name, messages }, Reply::Done) => removed(name, *messages, out),
             _ => return Err(UnexpectedReply),
-        }
+        };
+        put_success(request_id, out, &response);
         Ok(())
-    }
-
-    pub(crate) fn bound_reply(request_id: &str, [queue, exchange, key]: [&Name; 3], out: &mut Outbound) {
-        put_success(
-            request_id,
-            out,
-            &json!({
-                "queueName": queue.as_str(),
-                "exchangeName": exchange.as_str(),
-                "routingKey": key.as_str(),
-            }),
-        );
     }
 
     pub(crate) fn bindings_reply(
@@ -241,11 +241,14 @@ pub(crate) fn binding_json(binding: &BindingInfo) -> Value {
         BindTarget::Queue(queue) | BindTarget::Topic(queue) => ("queueName", queue),
         BindTarget::Exchange(exchange) => ("destinationExchange", exchange),
     };
-    let arguments = binding.arguments.iter().map(|(name, value)| (name.as_str(), json!(HeaderJson(value))));
     json!({
         target_field: target.as_str(),
         "exchangeName": binding.exchange.as_str(),
         "routingKey": binding.key.as_str(),
-        "arguments": arguments.collect::<Value>(),
+        "arguments": arguments_object(&binding.arguments),
     })
+}
+
+fn arguments_object(arguments: &Arguments) -> Value {
+    arguments.iter().map(|(name, value)| (name.as_str(), json!(HeaderJson(value)))).collect()
 }

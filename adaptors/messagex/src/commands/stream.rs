@@ -207,6 +207,7 @@ impl Handler {
             headers: &self.headers,
             converter: &self.converter,
             accept: entry.accept,
+            dialect: self.dialect,
             end: "}",
         };
         let begin = |out: &mut Outbound| begin_event("MESSAGE_DELIVERED", out);

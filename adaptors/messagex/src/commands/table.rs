@@ -1,6 +1,6 @@
 //! The names, aliases and payload schemas of all commands.
 //!
-//! The MessageX specification defines only QUEUE_DECLARE with `name` and `durable`. The rest are extensions.
+//! The module `sdk` replaces some schemas on the connections of MessageX's own SDKs.
 
 use crate::commands::Op;
 use crate::limits::{CREDENTIAL_BYTES_MAX, DELAY_MS_MAX, PAYLOAD_BYTES_MAX};
@@ -19,7 +19,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.name == name || command.aliases.contains(&name))
 }
 
-const fn field(key: Key, name: &'static str, kind: Kind, presence: Presence) -> Field {
+pub(super) const fn field(key: Key, name: &'static str, kind: Kind, presence: Presence) -> Field {
     Field { key, name, aliases: &[], kind, presence }
 }
 
@@ -32,10 +32,10 @@ const fn command(
     Command { op, name, aliases, fields }
 }
 
-const DEFAULT_FALSE: Presence = Presence::Default(false);
-const DEFAULT_TRUE: Presence = Presence::Default(true);
-const REQUIRED: Presence = Presence::Required;
-const OPTIONAL: Presence = Presence::Optional;
+pub(super) const DEFAULT_FALSE: Presence = Presence::Default(false);
+pub(super) const DEFAULT_TRUE: Presence = Presence::Default(true);
+pub(super) const REQUIRED: Presence = Presence::Required;
+pub(super) const OPTIONAL: Presence = Presence::Optional;
 
 const CREDENTIAL: Kind = Kind::Text(CREDENTIAL_BYTES_MAX);
 /// The type of a delivery tag field. A client's tag is never stored, so any length is accepted.
@@ -116,7 +116,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             field(Key::Accept, "accept", Kind::Name, OPTIONAL),
         ],
     ),
-    command(Op::Ping, "PING", &[], &[]),
+    command(Op::Ping, "PING", &["HEARTBEAT"], &[]),
     command(
         Op::Auth,
         "AUTH",
