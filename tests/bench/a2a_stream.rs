@@ -14,8 +14,8 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
 use crate::amqp::wire::{Connection, Incoming, ack_up_to, parse_correlation_id, reply};
-use crate::fanout::Options;
 use crate::load::bodies;
+use crate::options::Options;
 use crate::publisher::{Progress, read_response};
 use crate::report::Measurement;
 use crate::servers::Server;
@@ -134,7 +134,7 @@ async fn run_wave(server: &Server, wave: u64, streams: u64) -> io::Result<Measur
     }
     let mut latencies_us = Vec::new();
     for reader in readers {
-        latencies_us.extend(reader.await.map_err(io::Error::other)??);
+        latencies_us.extend(reader.await.map_err(io::Error::other)??.0);
     }
     let (seconds, cpu_seconds) = (started.elapsed().as_secs_f64(), server.tree().cpu_seconds() - cpu);
     let final_update = br#"{"statusUpdate":{"status":{"state":"TASK_STATE_COMPLETED"}}}"#;

@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 
 use crate::amqp::DeepQueue;
-use crate::fanout::Options;
+use crate::options::Options;
 use crate::servers::{Server, poll_until};
 
 const COUNT: u64 = 1_000_000;

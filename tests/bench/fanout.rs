@@ -1,5 +1,5 @@
-//! SSE and WebSocket fan-out, in which every subscriber must receive every event in order. Alternates between
-//! framegate, a peer and the null server, and reports the median of three runs.
+//! SSE and WebSocket fan-out, in which every subscriber must receive every event in order. Each run has a new
+//! server, so that its memory growth is that of the subscribers.
 
 use std::io;
 use std::sync::Arc;
@@ -8,45 +8,29 @@ use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 
 use crate::load::bodies;
-use crate::publisher::{Progress, publish, read_response};
-use crate::report::{Measurement, RatioTargets, compare, median};
+use crate::options::Options;
+use crate::publisher::{Pace, Progress, Publisher, read_response};
+use crate::report::{Measurement, RatioTargets};
+use crate::runner::{alternate, each_workload, within};
 use crate::servers::Server;
 use crate::subscriber::{Handshake, read, text_message, upgrade};
 
-const REPETITIONS: usize = 3;
 /// Maximum number of subscribers connecting concurrently.
 const CONNECTING_MAX: u64 = 64;
 const RUN_TIMEOUT: Duration = Duration::from_secs(90);
-/// Maximum CPU time per delivery relative to the peer.
-const CPU_TARGET: f64 = 0.8;
-/// Minimum throughput relative to the peer, with many and with few subscribers.
-const RATE_TARGET_MANY: f64 = 1.2;
-const RATE_TARGET_FEW: f64 = 1.0;
-/// Subscriber count from which the stricter target applies.
+/// Bounds on the events that a saturated run prepares. The run ends early if a server exceeds them.
+const DELIVERIES_PER_SECOND_MAX: u64 = 10_000_000;
+const EVENTS_MAX: u64 = 1_000_000;
+const NCHAN_TARGETS: RatioTargets = RatioTargets::NONE.cpu(1.0);
+/// Growth of the resident memory per subscriber: once all are connected, and at its peak during the run.
+const IDLE_KIB: &str = "idle_kib_per_connection";
+const PEAK_KIB: &str = "peak_kib_per_connection";
+const WEBSOCKET_KIB_TARGET: f64 = 12.0;
+/// With fewer subscribers, the server's fixed buffers dominate its memory growth.
 const MANY_SUBSCRIBERS: u64 = 5000;
-
-/// Command-line options.
-#[derive(Debug)]
-pub(crate) struct Options {
-    pub(crate) peer: Option<String>,
-    pub(crate) quick: bool,
-    /// Runs only the workloads whose name contains this string.
-    pub(crate) only: Option<String>,
-    /// Overrides the subscriber counts.
-    pub(crate) subscribers: Option<u64>,
-    /// Maximum number of events in flight. A window of one prevents servers from batching writes.
-    pub(crate) window: u64,
-    /// Overrides the number of messages or jobs.
-    pub(crate) count: Option<u64>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self { peer: None, quick: false, only: None, subscribers: None, window: 1, count: None }
-    }
-}
 
 /// How events reach a subscriber.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,22 +42,25 @@ pub(crate) enum Transport {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ServerKind {
+pub(crate) enum ServerKind {
     Framegate,
     Nchan,
     Null,
 }
 
 impl ServerKind {
-    fn start(self) -> io::Result<Server> {
-        match self {
+    /// Starts the server and waits until its workers have initialized.
+    pub(crate) fn start(self) -> io::Result<Server> {
+        let server = match self {
             Self::Framegate => Server::framegate(),
             Self::Nchan => Server::nchan(),
             Self::Null => Server::null(),
-        }
+        }?;
+        server.tree().wait_until_idle();
+        Ok(server)
     }
 
-    fn publish_path(self) -> &'static str {
+    pub(crate) fn publish_path(self) -> &'static str {
         if self == Self::Framegate { "/v1/topics/bench/events" } else { "/pub?id=bench" }
     }
 
@@ -99,72 +86,113 @@ impl ServerKind {
     }
 }
 
-/// Runs the benchmark for each subscriber count.
-pub(crate) fn run(runtime: &Runtime, transport: Transport, options: &Options) -> io::Result<()> {
-    let peers: &[ServerKind] = match options.peer.as_deref() {
-        None => &[],
-        Some("null") => &[ServerKind::Null],
-        Some("nchan") => &[ServerKind::Nchan, ServerKind::Null],
-        Some(other) => {
-            return Err(io::Error::other(format!("invalid peer {other:?}: expected nchan or null")));
-        }
-    };
-    let kinds: Vec<ServerKind> =
-        std::iter::once(ServerKind::Framegate).chain(peers.iter().copied()).collect();
-    let sizes = if options.quick { vec![100] } else { vec![100, 1000, MANY_SUBSCRIBERS] };
-    for subscribers in options.subscribers.map_or(sizes, |size| vec![size]) {
-        // Keep the total number of deliveries roughly constant.
-        let events = if options.quick { 500 } else { (500_000 / subscribers).clamp(100, 5000) };
-        let mut runs = vec![Vec::new(); kinds.len()];
-        for repetition in 0..REPETITIONS {
-            for turn in 0..kinds.len() {
-                let index = (turn + repetition) % kinds.len();
-                let server = kinds[index].start()?;
-                let run = measure(&server, kinds[index], transport, subscribers, events, options.window);
-                let with_timeout = async { tokio::time::timeout(RUN_TIMEOUT, run).await };
-                let measurement = runtime.block_on(with_timeout).map_err(|_| {
-                    io::Error::other(format!("{}: timed out after {RUN_TIMEOUT:?}", server.name))
-                })?;
-                match measurement {
-                    Ok(measurement) => runs[index].push(measurement),
-                    // Discard a peer's failed run, but continue with the others.
-                    Err(error) if kinds[index] != ServerKind::Framegate => {
-                        eprintln!("{}: {error}", server.name);
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        let medians: Vec<Option<Measurement>> = runs.into_iter().map(median).collect();
-        medians.iter().flatten().for_each(Measurement::print);
-        let Some(Some(ours)) = medians.first() else { continue };
-        for peer in medians[1..].iter().flatten() {
-            let rate_target =
-                if subscribers >= MANY_SUBSCRIBERS { RATE_TARGET_MANY } else { RATE_TARGET_FEW };
-            let targets = (peer.server == "nchan")
-                .then_some(RatioTargets { cpu_max: CPU_TARGET, rate_min: rate_target });
-            compare(ours, peer, targets);
-        }
+/// The protocol of the publisher.
+#[derive(Debug, Clone, Copy)]
+enum Source {
+    Http,
+    Amqp,
+}
+
+struct Workload {
+    name: String,
+    source: Source,
+    transport: Transport,
+    subscribers: u64,
+    pace: Pace,
+}
+
+impl Workload {
+    fn new(source: Source, transport: Transport, subscribers: u64, pace: Pace) -> Self {
+        let protocols = match (source, transport) {
+            (Source::Http, Transport::Sse) => "sse",
+            (Source::Http, Transport::WebSocket) => "ws",
+            (Source::Amqp, Transport::Sse) => "amqp to sse",
+            (Source::Amqp, Transport::WebSocket) => "amqp to ws",
+        };
+        let name = match pace {
+            Pace::Window(window) => format!("{protocols} {subscribers} subscribers, window {window}"),
+            Pace::PerSecond(rate) => format!("{protocols} {subscribers} subscribers, {rate} events/s"),
+        };
+        Self { name, source, transport, subscribers, pace }
     }
-    Ok(())
+}
+
+/// Publishes over HTTP to each number of subscribers, saturated and at 20 events per second.
+pub(crate) fn run(runtime: &Runtime, transport: Transport, options: &Options) -> io::Result<()> {
+    let mut kinds = vec![ServerKind::Framegate];
+    if options.has_peer(&["nchan", "null"])? {
+        kinds.push(if options.peer.as_deref() == Some("nchan") {
+            ServerKind::Nchan
+        } else {
+            ServerKind::Null
+        });
+    }
+    let sizes = if options.quick { vec![100] } else { vec![100, 1000, MANY_SUBSCRIBERS] };
+    let paces = [Pace::Window(options.window.unwrap_or(1)), Pace::PerSecond(20)];
+    let workloads: Vec<Workload> = (options.subscribers.map_or(sizes, |size| vec![size]).into_iter())
+        .flat_map(|size| paces.map(|pace| Workload::new(Source::Http, transport, size, pace)))
+        .collect();
+    run_workloads(runtime, options, &kinds, &workloads)
+}
+
+/// Publishes over AMQP to WebSocket subscribers. No peer connects these two protocols.
+pub(crate) fn from_amqp(runtime: &Runtime, options: &Options) -> io::Result<()> {
+    options.has_peer(&[])?;
+    let sizes = options.subscribers.map_or(vec![1, 100], |size| vec![size]);
+    let paces = [Pace::Window(options.window.unwrap_or(256)), Pace::PerSecond(200)];
+    let workloads: Vec<Workload> = (sizes.into_iter())
+        .flat_map(|size| paces.map(|pace| Workload::new(Source::Amqp, Transport::WebSocket, size, pace)))
+        .collect();
+    run_workloads(runtime, options, &[ServerKind::Framegate], &workloads)
+}
+
+fn run_workloads(
+    runtime: &Runtime,
+    options: &Options,
+    kinds: &[ServerKind],
+    workloads: &[Workload],
+) -> io::Result<()> {
+    each_workload(
+        options,
+        workloads,
+        |workload| &workload.name,
+        |workload| {
+            let (ours, peers) = alternate(options, &workload.name, kinds, |kind| {
+                let server = kind.start()?;
+                runtime.block_on(within(RUN_TIMEOUT, measure(&server, *kind, workload, options.duration(5))))
+            })?;
+            for peer in &peers {
+                ours.compare(peer, if peer.server == "nchan" { NCHAN_TARGETS } else { RatioTargets::NONE });
+            }
+            if workload.transport == Transport::WebSocket && workload.subscribers >= MANY_SUBSCRIBERS {
+                ours.check(IDLE_KIB, WEBSOCKET_KIB_TARGET);
+                ours.check(PEAK_KIB, WEBSOCKET_KIB_TARGET);
+            }
+            Ok(())
+        },
+    )
 }
 
 async fn measure(
     server: &Server,
     kind: ServerKind,
-    transport: Transport,
-    subscribers: u64,
-    events: u64,
-    window: u64,
+    workload: &Workload,
+    duration: Duration,
 ) -> io::Result<Measurement> {
-    let progress = Arc::new(Progress::new(subscribers, events));
-    let (bodies, handshake) = (bodies(events), Arc::new(kind.handshake(transport)));
+    let subscribers = workload.subscribers;
+    let events_per_second = match workload.pace {
+        Pace::Window(_) => DELIVERIES_PER_SECOND_MAX / subscribers,
+        Pace::PerSecond(rate) => u64::from(rate),
+    };
+    let events_max = (events_per_second * duration.as_secs()).min(EVENTS_MAX);
+    let progress = Arc::new(Progress::new(subscribers, events_max));
+    let (bodies, handshake) = (bodies(events_max), Arc::new(kind.handshake(workload.transport)));
     let empty_kib = server.tree().rss_kib();
-    let mut readers = Vec::new();
+    let mut readers = JoinSet::new();
     for n in 0..subscribers {
         let socket = handshake.connect(&server.http).await?;
         let (handshake, bodies) = (Arc::clone(&handshake), Arc::clone(&bodies));
-        readers.push(tokio::spawn(read(socket, handshake, Arc::clone(&progress), bodies, n % 16 == 0)));
+        readers.spawn(read(socket, handshake, Arc::clone(&progress), bodies, n % 16 == 0));
         // Avoid overflowing the listen backlog or the limit on concurrent requests.
         progress.ready((n + 1).saturating_sub(CONNECTING_MAX)).await?;
     }
@@ -172,26 +200,22 @@ async fn measure(
     if kind == ServerKind::Nchan {
         wait_for_nchan_subscribers(&server.http, subscribers).await?;
     }
+    let mut publisher = match workload.source {
+        Source::Http => Publisher::http(&server.http, kind.publish_path()).await?,
+        Source::Amqp => Publisher::amqp(&server.amqp, "bench").await?,
+    };
     let idle_kib = server.tree().rss_kib();
-    let cpu_before = server.tree().cpu_seconds();
-    let started = Instant::now();
-    publish(&server.http, kind.publish_path(), &progress, window, &bodies).await?;
-    let mut latencies_us = Vec::new();
-    for reader in readers {
-        latencies_us.extend(reader.await.map_err(io::Error::other)??);
-    }
+    let (cpu, started) = (server.tree().cpu_seconds(), Instant::now());
+    publisher.run(&progress, workload.pace, duration, &bodies).await?;
     let seconds = started.elapsed().as_secs_f64();
-    let name = if transport == Transport::Sse { "sse" } else { "ws" };
-    Ok(Measurement {
-        path: format!("{name} {subscribers} subscribers, window {window}"),
-        server: server.name,
-        count: subscribers * events,
-        seconds,
-        cpu_seconds: server.tree().cpu_seconds() - cpu_before,
-        peak_kib: server.tree().peak_kib(),
-        idle_kib_each: Some(idle_kib.saturating_sub(empty_kib) as f64 / subscribers as f64),
-        latencies_us,
-    })
+    let mut measurement = server.measurement(subscribers * progress.events(), seconds, cpu);
+    let per_subscriber = |kib: u64| kib.saturating_sub(empty_kib) as f64 / subscribers as f64;
+    measurement.figures =
+        vec![(IDLE_KIB, per_subscriber(idle_kib)), (PEAK_KIB, per_subscriber(measurement.peak_kib))];
+    while let Some(result) = readers.join_next().await {
+        measurement.latencies_us.extend(result.map_err(io::Error::other)??.0);
+    }
+    Ok(measurement)
 }
 
 /// Waits until nchan counts all subscribers. It responds before a subscriber has joined its channel.

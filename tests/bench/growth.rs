@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 
-use crate::fanout::Options;
 use crate::jobs::wire::{Connection, Request, decode};
+use crate::options::Options;
 use crate::publisher::read_response;
 use crate::servers::Server;
 

@@ -9,6 +9,7 @@ mod depth;
 mod eventmesh;
 mod fanout;
 mod growth;
+mod http;
 mod idle;
 mod jobs;
 #[cfg(feature = "kafka")]
@@ -16,25 +17,35 @@ mod kafka;
 mod load;
 mod messagex;
 mod null;
+mod options;
 mod process;
 mod publisher;
 mod rabbitmq;
 mod report;
+mod runner;
 mod servers;
 mod steady;
 mod subscriber;
+mod tools;
 
 use std::process::ExitCode;
 
-use fanout::{Options, Transport};
+use fanout::Transport;
+use options::Options;
 
-const USAGE: &str = "usage: framegate-bench sse|ws|a2a-stream|client|messagex|eventmesh|amqp|hostile-amqp|cluster|kafka|depth|recover|idle|jobs|growth|scrape [--peer nchan|rabbitmq|redis|nats|bunqueue|null] \
-     [--quick] [--only TEXT] [--subscribers N] [--window N] [--count N]";
+const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--quick] [--only TEXT] [--runs N] \
+    [--seconds N] [--subscribers N] [--window N] [--count N]\n\
+    groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws http a2a-stream client messagex \
+    eventmesh cluster kafka depth recover idle jobs growth scrape\n\
+    peers: rabbitmq redis nats nchan null bunqueue";
 
 fn main() -> ExitCode {
-    let Some((group, options)) = parse_args(std::env::args().skip(1)) else {
-        eprintln!("{USAGE}");
-        return ExitCode::from(2);
+    let (group, options) = match Options::parse(std::env::args().skip(1)) {
+        Ok(parsed) => parsed,
+        Err(error) => {
+            eprintln!("bench: {error}\n{USAGE}");
+            return ExitCode::from(2);
+        }
     };
     // Both the client and the server open thousands of sockets.
     let _ = rlimit::increase_nofile_limit(u64::MAX);
@@ -46,8 +57,12 @@ fn main() -> ExitCode {
         "a2a-stream" => a2a_stream::run(&runtime, &options),
         "client" => runtime.block_on(client::run(options.quick)),
         "eventmesh" => eventmesh::run(&runtime, options.quick),
-        "messagex" => messagex::run(&runtime, options.quick),
-        "amqp" => amqp::run(&runtime, options.peer.as_deref(), options.quick, options.only.as_deref()),
+        "messagex" => messagex::run(&runtime, &options),
+        "amqp" => amqp::run(&runtime, &options),
+        "perftest" => amqp::perftest(&runtime, &options),
+        "amqp-clients" => amqp::clients(&options),
+        "amqp-ws" => fanout::from_amqp(&runtime, &options),
+        "http" => http::run(&options),
         "hostile-amqp" => amqp::hostile(&runtime, options.quick, options.only.as_deref()),
         "cluster" => amqp::replicated(&runtime, &options),
         #[cfg(feature = "kafka")]
@@ -73,22 +88,4 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-fn parse_args(mut arguments: impl Iterator<Item = String>) -> Option<(String, Options)> {
-    let mut group = None;
-    let mut options = Options::default();
-    while let Some(argument) = arguments.next() {
-        match argument.as_str() {
-            "--peer" => options.peer = Some(arguments.next()?),
-            "--quick" => options.quick = true,
-            "--only" => options.only = Some(arguments.next()?),
-            "--subscribers" => options.subscribers = Some(arguments.next()?.parse().ok()?),
-            "--window" => options.window = arguments.next()?.parse().ok().filter(|window| *window > 0)?,
-            "--count" => options.count = Some(arguments.next()?.parse().ok().filter(|count| *count > 0)?),
-            name if group.is_none() && !name.starts_with('-') => group = Some(name.to_owned()),
-            _ => return None,
-        }
-    }
-    Some((group?, options))
 }

@@ -6,18 +6,21 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
 use crate::load::{Body, BodyVerifier, bodies};
+use crate::options::Options;
 use crate::report::Measurement;
+use crate::runner::{alternate, each_workload, repeat_for, within};
 use crate::servers::Server;
 use crate::steady;
 
 const PREFETCH: u32 = 1000;
+const RUN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The delivery guarantee of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,28 +31,37 @@ pub(crate) enum Durability {
     Transient,
 }
 
-impl Durability {
-    pub(crate) fn name(self) -> &'static str {
-        if self == Self::Persistent { "persistent, acks" } else { "transient, auto-ack" }
-    }
-}
+/// The name, the durability and the publisher's window. Without a window, it sends 2,000 messages per second.
+const WORKLOADS: [(&str, Durability, Option<u64>); 5] = [
+    ("messagex persistent, acks, one unconfirmed", Durability::Persistent, Some(1)),
+    ("messagex persistent, acks, window 256", Durability::Persistent, Some(256)),
+    ("messagex transient, auto-ack, window 256", Durability::Transient, Some(256)),
+    ("messagex persistent, acks, 2,000/s, to delivery", Durability::Persistent, None),
+    ("messagex transient, auto-ack, 2,000/s, to delivery", Durability::Transient, None),
+];
 
-/// Runs each workload once.
-pub(crate) fn run(runtime: &Runtime, quick: bool) -> io::Result<()> {
-    let count = if quick { 5_000 } else { 100_000 };
-    for (durability, window, count) in [
-        (Durability::Persistent, 1, count / 20),
-        (Durability::Persistent, 256, count),
-        (Durability::Transient, 256, count),
-    ] {
-        let server = Server::framegate()?;
-        runtime.block_on(measure(&server, durability, window, count))?.print();
-    }
-    for durability in [Durability::Persistent, Durability::Transient] {
-        let server = Server::framegate()?;
-        runtime.block_on(steady::run(&server, durability, if quick { 2_000 } else { 20_000 }))?.print();
-    }
-    Ok(())
+pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
+    options.has_peer(&[])?;
+    let duration = options.duration(5);
+    each_workload(
+        options,
+        &WORKLOADS,
+        |(name, ..)| name,
+        |&(name, durability, window)| {
+            let measure = |_: &()| match window {
+                Some(window) => repeat_for(duration, || {
+                    let count = options.count.unwrap_or(if window == 1 { 2_000 } else { 100_000 });
+                    let server = Server::framegate()?;
+                    runtime.block_on(within(RUN_TIMEOUT, measure(&server, durability, window, count)))
+                }),
+                None => {
+                    let server = Server::framegate()?;
+                    runtime.block_on(within(RUN_TIMEOUT, steady::run(&server, durability, duration)))
+                }
+            };
+            alternate(options, name, &[()], measure).map(drop)
+        },
+    )
 }
 
 /// Encodes a length-prefixed command.
@@ -143,16 +155,7 @@ async fn measure(
     let consumer_task = tokio::spawn(consume(consumer, durability, Arc::clone(&bodies), |_| {}));
     let latencies_us = publish(&server.messagex, durability, window, &bodies).await?;
     consumer_task.await.map_err(io::Error::other)??;
-    Ok(Measurement {
-        path: format!("messagex {}, window {window}", durability.name()),
-        server: server.name,
-        count,
-        seconds: started.elapsed().as_secs_f64(),
-        cpu_seconds: server.tree().cpu_seconds() - cpu_before,
-        peak_kib: server.tree().peak_kib(),
-        latencies_us,
-        ..Measurement::default()
-    })
+    Ok(Measurement { latencies_us, ..server.measurement(count, started.elapsed().as_secs_f64(), cpu_before) })
 }
 
 /// Publishes all bodies and returns the confirm latencies in microseconds.

@@ -1,9 +1,15 @@
 //! Reads the CPU time and memory of a process tree from `/proc`.
 
 use std::fs;
+use std::time::Duration;
 
 /// `USER_HZ`, the unit of the times in `/proc/PID/stat`.
 const TICKS_PER_SECOND: f64 = 100.0;
+
+/// A process tree is idle if it uses at most `IDLE_CPU_SECONDS` within `IDLE_INTERVAL`.
+const IDLE_INTERVAL: Duration = Duration::from_millis(100);
+const IDLE_CPU_SECONDS: f64 = 0.005;
+const IDLE_INTERVALS_MAX: usize = 100;
 
 /// A process and all its descendants.
 #[derive(Debug, Clone, Copy)]
@@ -23,6 +29,27 @@ impl ProcessTree {
     /// Returns the total user and system time.
     pub(crate) fn cpu_seconds(self) -> f64 {
         self.pids().iter().filter_map(|pid| read_cpu_seconds(*pid)).sum()
+    }
+
+    /// Waits up to ten seconds for the processes to become idle, so that their start or their cleanup after
+    /// one run is not charged to the next.
+    #[expect(clippy::disallowed_methods, reason = "the state of another process can only be polled")]
+    pub(crate) fn wait_until_idle(self) {
+        for _ in 0..IDLE_INTERVALS_MAX {
+            let before = self.cpu_seconds();
+            std::thread::sleep(IDLE_INTERVAL);
+            if self.cpu_seconds() - before <= IDLE_CPU_SECONDS {
+                return;
+            }
+        }
+    }
+
+    /// Sets the peak resident memory to the current value.
+    pub(crate) fn reset_peak(self) {
+        for pid in self.pids() {
+            // The process may have exited.
+            let _ = fs::write(format!("/proc/{pid}/clear_refs"), "5");
+        }
     }
 
     /// Returns the current resident memory.
@@ -50,7 +77,15 @@ fn read_cpu_seconds(pid: u32) -> Option<f64> {
     // The fields after the parenthesised command start at number 3. `utime` and `stime` are 14 and 15.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let ticks = fields.get(11)?.parse::<f64>().ok()? + fields.get(12)?.parse::<f64>().ok()?;
-    Some(ticks / TICKS_PER_SECOND)
+    // Both are lower bounds: ticks are truncated to 10 ms, and the scheduler's times omit exited threads.
+    Some((ticks / TICKS_PER_SECOND).max(scheduled_seconds(pid)))
+}
+
+/// Returns the CPU time of the running threads, which the scheduler counts in nanoseconds.
+fn scheduled_seconds(pid: u32) -> f64 {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("schedstat")).ok());
+    stats.filter_map(|stat| stat.split_whitespace().next()?.parse::<f64>().ok()).sum::<f64>() / 1e9
 }
 
 fn read_status_field(pid: u32, key: &str) -> Option<u64> {

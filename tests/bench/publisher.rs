@@ -1,20 +1,24 @@
-//! An HTTP/1.1 keep-alive publisher that limits the number of events that are not yet fully delivered.
+//! Publishes events over HTTP/1.1 or AMQP, and tracks their delivery to the subscribers.
 
 use std::io;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
+use tokio::time::MissedTickBehavior;
 
+use crate::amqp::wire::{Connection, publish_text};
 use crate::load::Body;
 
 /// State shared by the publisher and the subscribers.
 pub(crate) struct Progress {
     /// Total deliveries across all subscribers.
     delivered: AtomicU64,
+    /// Number of events in the run. The publisher lowers it before it sends the last one.
+    events: AtomicU64,
     /// Number of active subscriptions.
     ready: AtomicU64,
     /// The first subscriber error, which aborts all waits.
@@ -29,6 +33,7 @@ impl Progress {
     pub(crate) fn new(subscribers: u64, events: u64) -> Self {
         Self {
             delivered: AtomicU64::new(0),
+            events: AtomicU64::new(events),
             ready: AtomicU64::new(0),
             failed: OnceLock::new(),
             changed: Notify::new(),
@@ -36,6 +41,10 @@ impl Progress {
             published_ns: (0..events).map(|_| AtomicU64::new(0)).collect(),
             subscribers,
         }
+    }
+
+    pub(crate) fn events(&self) -> u64 {
+        self.events.load(Ordering::Acquire)
     }
 
     /// Records that a subscription is active.
@@ -95,32 +104,84 @@ impl Progress {
     }
 }
 
-/// Publishes all bodies, with at most `window` events in flight.
-pub(crate) async fn publish(
-    address: &str,
-    path: &str,
-    progress: &Progress,
-    window: u64,
-    bodies: &[Body],
-) -> io::Result<()> {
-    let mut socket = TcpStream::connect(address).await?;
-    socket.set_nodelay(true)?;
-    let mut buffer = Vec::with_capacity(4096);
-    let mut request = Vec::with_capacity(1024);
-    for (number, body) in bodies.iter().enumerate() {
-        progress.wait_for_deliveries((number as u64 + 1).saturating_sub(window)).await?;
-        request.clear();
-        let head = format!(
-            "POST {path} HTTP/1.1\r\nHost: bench\r\nContent-Type: text/plain\r\nContent-Length: {}\r\n\r\n",
-            body.len()
-        );
-        request.extend_from_slice(head.as_bytes());
-        request.extend_from_slice(body);
-        progress.published(number);
-        socket.write_all(&request).await?;
-        read_response(&mut socket, &mut buffer).await?;
+/// What limits the publish rate.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Pace {
+    /// At most this many events are not yet fully delivered. A window of one prevents batching.
+    Window(u64),
+    PerSecond(u32),
+}
+
+/// A connection that sends one event per write.
+pub(crate) enum Publisher {
+    /// Waits for the response to each request.
+    Http { socket: TcpStream, path: &'static str, response: Vec<u8> },
+    /// Publishes persistent messages to `amq.topic`, without confirms.
+    Amqp { connection: Connection, topic: &'static str },
+}
+
+impl Publisher {
+    pub(crate) async fn http(address: &str, path: &'static str) -> io::Result<Self> {
+        let socket = TcpStream::connect(address).await?;
+        socket.set_nodelay(true)?;
+        Ok(Self::Http { socket, path, response: Vec::with_capacity(4096) })
     }
-    Ok(())
+
+    pub(crate) async fn amqp(address: &str, topic: &'static str) -> io::Result<Self> {
+        Ok(Self::Amqp { connection: Connection::open(address).await?, topic })
+    }
+
+    /// Publishes until `duration` has passed or the bodies run out, and waits for all deliveries.
+    pub(crate) async fn run(
+        &mut self,
+        progress: &Progress,
+        pace: Pace,
+        duration: Duration,
+        bodies: &[Body],
+    ) -> io::Result<()> {
+        let deadline = Instant::now() + duration;
+        let (window, mut ticks) = match pace {
+            Pace::Window(window) => (window, None),
+            Pace::PerSecond(rate) => {
+                let period = Duration::from_secs(1) / rate;
+                let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + period, period);
+                // Catching up on missed ticks would cause bursts, which a server can batch.
+                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+                (u64::MAX, Some(ticks))
+            }
+        };
+        for (number, body) in bodies.iter().enumerate() {
+            let count = number as u64 + 1;
+            if let Some(ticks) = &mut ticks {
+                ticks.tick().await;
+            }
+            progress.wait_for_deliveries(count.saturating_sub(window)).await?;
+            if Instant::now() >= deadline {
+                progress.events.store(count, Ordering::Release);
+            }
+            progress.published(number);
+            self.send(body).await?;
+            if count == progress.events() {
+                break;
+            }
+        }
+        progress.wait_for_deliveries(progress.events()).await
+    }
+
+    async fn send(&mut self, body: &Body) -> io::Result<()> {
+        match self {
+            Self::Http { socket, path, response } => {
+                let head = format!(
+                    "POST {path} HTTP/1.1\r\nHost: bench\r\nContent-Type: text/plain\r\n\
+                     Content-Length: {}\r\n\r\n",
+                    body.len()
+                );
+                socket.write_all(&[head.as_bytes(), body].concat()).await?;
+                read_response(socket, response).await.map(drop)
+            }
+            Self::Amqp { connection, topic } => connection.write(&publish_text(topic, body)).await,
+        }
+    }
 }
 
 /// Reads a response with a `Content-Length` and returns its body. Fails unless the status is a success.

@@ -1,5 +1,6 @@
 //! Runs private RabbitMQ nodes on free loopback ports.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,9 +11,8 @@ use tokio::runtime::Runtime;
 
 use crate::amqp::wire::Connection;
 use crate::servers::{Server, free_port, free_ports, poll_until};
+use crate::tools::tool_path;
 
-/// The actual scripts of Debian's package. Its wrappers would switch users and redirect the logs.
-const DEBIAN_SCRIPTS: &str = "/usr/lib/rabbitmq/bin";
 const COOKIE_FILE: &str = ".erlang.cookie";
 
 /// Stops `epmd` on drop. The first node starts it and leaves it running.
@@ -22,7 +22,9 @@ pub(crate) struct PortMapper(u16);
 impl Drop for PortMapper {
     fn drop(&mut self) {
         let port = self.0.to_string();
-        let _ = Command::new("epmd").args(["-port", &port, "-kill"]).stdout(Stdio::null()).status();
+        if let Ok(mut epmd) = erlang_command("epmd") {
+            let _ = epmd.args(["-port", &port, "-kill"]).stdout(Stdio::null()).status();
+        }
     }
 }
 
@@ -83,18 +85,31 @@ fn node_name(index: usize) -> String {
     format!("bench{index}@localhost")
 }
 
-/// Prepares a script from the directory `RABBITMQ_SCRIPTS`, or else from Debian's package.
+/// Returns the directory `RABBITMQ_SCRIPTS`, or else that of the pinned conda-forge package.
+fn scripts_dir() -> io::Result<PathBuf> {
+    match std::env::var_os("RABBITMQ_SCRIPTS") {
+        Some(dir) => std::path::absolute(dir),
+        None => tool_path("rabbitmq", "environment/lib/rabbitmq/sbin"),
+    }
+}
+
+/// Prepares a command that finds the Erlang runtime of the scripts' conda environment first.
+fn erlang_command(program: impl AsRef<OsStr>) -> io::Result<Command> {
+    let mut path = scripts_dir()?.join("../../../bin:").into_os_string();
+    path.push(std::env::var_os("PATH").unwrap_or_default());
+    let mut command = Command::new(program);
+    command.env("PATH", path);
+    Ok(command)
+}
+
+/// Prepares one of RabbitMQ's scripts.
 fn script(name: &str, index: usize, mapper_port: u16, home: &Path) -> io::Result<Command> {
-    let dir = std::env::var_os("RABBITMQ_SCRIPTS").map_or_else(|| DEBIAN_SCRIPTS.into(), PathBuf::from);
-    let path = dir.join(name);
+    let path = scripts_dir()?.join(name);
     if !path.exists() {
-        return Err(io::Error::other(format!(
-            "{} not found: install the Debian package rabbitmq-server or set RABBITMQ_SCRIPTS",
-            path.display()
-        )));
+        return Err(io::Error::other(format!("{} not found: check RABBITMQ_SCRIPTS", path.display())));
     }
     let loopback = "-kernel inet_dist_use_interface {127,0,0,1}";
-    let mut command = Command::new(path);
+    let mut command = erlang_command(path)?;
     command
         .env("HOME", home)
         .env("RABBITMQ_NODENAME", node_name(index))

@@ -1,5 +1,7 @@
 //! Prints results as JSON lines on standard output and as text on standard error.
 
+use std::io;
+
 use serde_json::json;
 
 /// The result of one run of a workload.
@@ -16,11 +18,16 @@ pub(crate) struct Measurement {
     pub(crate) cpu_seconds: f64,
     /// Peak memory of the server in KiB.
     pub(crate) peak_kib: u64,
-    /// Server memory per idle connection, in KiB.
-    pub(crate) idle_kib_each: Option<f64>,
     /// Latencies in microseconds, unsorted.
     pub(crate) latencies_us: Vec<u32>,
+    /// Further figures by their JSON key, including the percentiles that an external tool computed.
+    pub(crate) figures: Vec<(&'static str, f64)>,
 }
+
+pub(crate) const RATE: &str = "rate_per_second";
+pub(crate) const CPU: &str = "cpu_us_per_message";
+pub(crate) const P50: &str = "p50_us";
+pub(crate) const P99: &str = "p99_us";
 
 impl Measurement {
     /// Returns the throughput in messages per second.
@@ -33,64 +40,160 @@ impl Measurement {
         self.cpu_seconds * 1e6 / self.count as f64
     }
 
-    pub(crate) fn p50_us(&self) -> f64 {
-        f64::from(self.latency(0.5))
+    pub(crate) fn print(&self) {
+        Runs::from(self).print();
     }
 
-    pub(crate) fn p99_us(&self) -> f64 {
-        f64::from(self.latency(0.99))
+    fn all_figures(&self) -> Vec<(&'static str, f64)> {
+        let mut figures = vec![
+            ("count", self.count as f64),
+            ("seconds", self.seconds),
+            (RATE, self.rate()),
+            (CPU, self.cpu_us()),
+            ("peak_rss_kib", self.peak_kib as f64),
+        ];
+        let mut latencies = self.latencies_us.clone();
+        for (key, quantile) in [(P50, 0.5), (P99, 0.99), ("max_us", 1.0)] {
+            figures.extend(percentile(&mut latencies, quantile).map(|value| (key, value)));
+        }
+        figures.extend(&self.figures);
+        figures
+    }
+}
+
+/// Returns a quantile of `values`, which it reorders.
+pub(crate) fn percentile(values: &mut [u32], quantile: f64) -> Option<f64> {
+    let index = ((values.len() as f64 * quantile) as usize).min(values.len().checked_sub(1)?);
+    Some(f64::from(*values.select_nth_unstable(index).1))
+}
+
+pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    let upper = values.get(values.len() / 2)?;
+    Some((values[(values.len() - 1) / 2] + upper) / 2.0)
+}
+
+/// The runs of one workload against one server. Each figure is the median of its own values.
+#[derive(Debug)]
+pub(crate) struct Runs {
+    path: String,
+    pub(crate) server: &'static str,
+    figures: Vec<Vec<(&'static str, f64)>>,
+}
+
+impl From<&Measurement> for Runs {
+    fn from(run: &Measurement) -> Self {
+        Self { path: run.path.clone(), server: run.server, figures: vec![run.all_figures()] }
+    }
+}
+
+impl Runs {
+    /// Returns `None` if there are no runs.
+    pub(crate) fn new(runs: Vec<Measurement>) -> Option<Self> {
+        let (first, others) = runs.split_first()?;
+        let mut all = Self::from(first);
+        all.figures.extend(others.iter().map(Measurement::all_figures));
+        Some(all)
     }
 
-    fn latency(&self, quantile: f64) -> u32 {
-        let mut sorted = self.latencies_us.clone();
-        sorted.sort_unstable();
-        sorted
-            .get(((sorted.len() as f64 * quantile) as usize).min(sorted.len().saturating_sub(1)))
-            .copied()
-            .unwrap_or(0)
+    fn values(&self, key: &str) -> Vec<f64> {
+        self.figures.iter().flatten().filter(|(name, _)| *name == key).map(|(_, value)| *value).collect()
+    }
+
+    /// Returns the median of a figure, if the workload measures it.
+    pub(crate) fn get(&self, key: &str) -> Option<f64> {
+        median(self.values(key))
     }
 
     pub(crate) fn print(&self) {
-        let max = self.latencies_us.iter().max().copied().unwrap_or(0);
-        let (p50, p99) = (self.latency(0.5), self.latency(0.99));
-        let object = json!({
-            "path": self.path, "server": self.server, "count": self.count, "seconds": self.seconds,
-            "rate_per_second": self.rate(), "cpu_us_per_message": self.cpu_us(), "peak_rss_kib": self.peak_kib,
-            "idle_kib_per_connection": self.idle_kib_each,
-            "p50_us": p50, "p99_us": p99, "max_us": max,
-        });
+        let mut object = json!({"path": self.path, "server": self.server});
+        for (key, _) in &self.figures[0] {
+            object[key] = json!(self.get(key));
+        }
+        for key in [RATE, CPU, P99].into_iter().filter(|key| self.get(key).is_some()) {
+            object["runs"][key] = json!(self.values(key));
+        }
         println!("{object}");
-        let (path, server, rate, cpu) = (&self.path, self.server, self.rate(), self.cpu_us());
-        eprintln!("{path:<40} {server:<10} {rate:>10.0}/s {cpu:>8.2} us CPU  p50 {p50} us  p99 {p99} us");
+        let [rate, cpu] = [RATE, CPU].map(|key| self.get(key).unwrap_or(f64::NAN));
+        let latency = self.get(P50).zip(self.get(P99));
+        let latency = latency.map(|(p50, p99)| format!("  p50 {p50:.0} us  p99 {p99:.0} us"));
+        let (path, server, latency) = (&self.path, self.server, latency.unwrap_or_default());
+        eprintln!("{path:<40} {server:<10} {rate:>10.0}/s {cpu:>8.2} us CPU{latency}");
     }
-}
 
-/// Returns the run with the median CPU time.
-pub(crate) fn median(mut runs: Vec<Measurement>) -> Option<Measurement> {
-    runs.sort_by(|a, b| a.cpu_us().total_cmp(&b.cpu_us()));
-    let middle = runs.len() / 2;
-    (!runs.is_empty()).then(|| runs.swap_remove(middle))
+    /// Prints whether a figure stays within an absolute limit.
+    pub(crate) fn check(&self, key: &str, at_most: f64) {
+        if let Some(value) = self.get(key) {
+            self.check_value(key, value, at_most);
+        }
+    }
+
+    /// Prints whether a derived figure stays within an absolute limit.
+    pub(crate) fn check_value(&self, metric: &str, value: f64, at_most: f64) {
+        let (path, result) = (&self.path, verdict(value <= at_most));
+        println!(
+            "{}",
+            json!({"path": path, "metric": metric, "value": value, "at_most": at_most, "result": result})
+        );
+        eprintln!("{path}: {metric} {value:.1} (at most {at_most:.1}: {result})");
+    }
+
+    /// Prints framegate's figures relative to a peer's.
+    pub(crate) fn compare(&self, peer: &Self, targets: RatioTargets) {
+        let mut object = json!({"path": self.path, "peer": peer.server});
+        let mut parts = Vec::new();
+        for (name, key, target) in [
+            ("rate", RATE, targets.rate_min),
+            ("cpu", CPU, targets.cpu_max),
+            ("p50", P50, None),
+            ("p99", P99, targets.p99_max),
+        ] {
+            let Some((ours, theirs)) = self.get(key).zip(peer.get(key)) else { continue };
+            let ratio = ours / theirs;
+            object[format!("{name}_ratio")] = json!(ratio);
+            let mut part = format!("{name} ratio {ratio:.2}");
+            if let Some(target) = target {
+                let (bound, met) =
+                    if key == RATE { ("at_least", ratio >= target) } else { ("at_most", ratio <= target) };
+                object[format!("{name}_target")] = json!({bound: target, "result": verdict(met)});
+                part += &format!(" ({} {target:.2}: {})", bound.replace('_', " "), verdict(met));
+            }
+            parts.push(part);
+        }
+        println!("{object}");
+        eprintln!("{} against {}: {}", self.path, peer.server, parts.join(", "));
+    }
 }
 
 /// Performance targets relative to a peer.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct RatioTargets {
-    pub(crate) cpu_max: f64,
-    pub(crate) rate_min: f64,
+    pub(crate) rate_min: Option<f64>,
+    pub(crate) cpu_max: Option<f64>,
+    pub(crate) p99_max: Option<f64>,
 }
 
-/// Prints framegate's CPU time and throughput relative to a peer.
-pub(crate) fn compare(ours: &Measurement, peer: &Measurement, targets: Option<RatioTargets>) {
-    let (cpu, rate) = (ours.cpu_us() / peer.cpu_us(), ours.rate() / peer.rate());
-    let mut object = json!({"path": ours.path, "peer": peer.server, "cpu_ratio": cpu, "rate_ratio": rate});
-    let mut line = format!("{} against {}: cpu ratio {cpu:.2}, rate ratio {rate:.2}", ours.path, peer.server);
-    if let Some(RatioTargets { cpu_max, rate_min }) = targets {
-        let met = |ok: bool| if ok { "met" } else { "missed" };
-        let (cpu_met, rate_met) = (met(cpu <= cpu_max), met(rate >= rate_min));
-        object["cpu_target"] = json!({"at_most": cpu_max, "result": cpu_met});
-        object["rate_target"] = json!({"at_least": rate_min, "result": rate_met});
-        line += &format!(" (targets: cpu at most {cpu_max} {cpu_met}, rate at least {rate_min} {rate_met})");
+impl RatioTargets {
+    pub(crate) const NONE: Self = Self { rate_min: None, cpu_max: None, p99_max: None };
+
+    pub(crate) const fn rate(self, at_least: f64) -> Self {
+        Self { rate_min: Some(at_least), ..self }
     }
-    println!("{object}");
-    eprintln!("{line}");
+
+    pub(crate) const fn cpu(self, at_most: f64) -> Self {
+        Self { cpu_max: Some(at_most), ..self }
+    }
+
+    pub(crate) const fn p99(self, at_most: f64) -> Self {
+        Self { p99_max: Some(at_most), ..self }
+    }
+}
+
+fn verdict(met: bool) -> &'static str {
+    if met { "met" } else { "missed" }
+}
+
+pub(crate) fn print_error(path: &str, error: &io::Error) {
+    println!("{}", json!({"path": path, "error": error.to_string()}));
+    eprintln!("{path}: {error}");
 }

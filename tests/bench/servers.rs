@@ -11,6 +11,8 @@ use tempfile::TempDir;
 
 use crate::process::ProcessTree;
 use crate::rabbitmq::PortMapper;
+use crate::report::Measurement;
+use crate::tools::tool_path;
 
 /// Names of the data directory and the ports file.
 const DATA_DIR: &str = "data";
@@ -106,12 +108,8 @@ impl Server {
 
     /// Starts nginx with nchan and two workers.
     pub(crate) fn nchan() -> io::Result<Self> {
-        let module = "/usr/lib/nginx/modules/ngx_nchan_module.so";
-        if !Path::new(module).exists() {
-            return Err(io::Error::other(
-                "nchan is not installed (Debian packages nginx, libnginx-mod-nchan)",
-            ));
-        }
+        let module = tool_path("nchan", "usr/lib/nginx/modules/ngx_nchan_module.so")?;
+        let module = module.display();
         let home = tempfile::tempdir()?;
         let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let dir = home.path().display();
@@ -127,7 +125,7 @@ impl Server {
              nchan_subscriber_first_message newest; }} }} }}\n"
         );
         fs::write(home.path().join("nginx.conf"), config)?;
-        let child = Command::new("/usr/sbin/nginx")
+        let child = Command::new(tool_path("nchan", "usr/sbin/nginx")?)
             .arg("-p")
             .arg(home.path())
             .arg("-c")
@@ -168,6 +166,12 @@ impl Server {
     /// Sends a signal, such as `TERM`, without waiting for its effect.
     pub(crate) fn signal(&self, name: &str) -> io::Result<()> {
         Command::new("kill").args(["-s", name, &self.child.id().to_string()]).status().map(drop)
+    }
+
+    /// Describes a run that has just ended and that began when the server's CPU time was `cpu_before`.
+    pub(crate) fn measurement(&self, count: u64, seconds: f64, cpu_before: f64) -> Measurement {
+        let (cpu_seconds, peak_kib) = (self.tree().cpu_seconds() - cpu_before, self.tree().peak_kib());
+        Measurement { server: self.name, count, seconds, cpu_seconds, peak_kib, ..Measurement::default() }
     }
 
     pub(crate) fn tree(&self) -> ProcessTree {

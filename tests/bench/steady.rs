@@ -18,8 +18,13 @@ use crate::servers::Server;
 const PER_TICK: usize = 2;
 const TICK: Duration = Duration::from_millis(1);
 
-/// Publishes `count` messages and records their delivery latencies.
-pub(crate) async fn run(server: &Server, durability: Durability, count: u64) -> io::Result<Measurement> {
+/// Publishes messages for `duration` and records their delivery latencies.
+pub(crate) async fn run(
+    server: &Server,
+    durability: Durability,
+    duration: Duration,
+) -> io::Result<Measurement> {
+    let count = (duration.as_millis() / TICK.as_millis()) as u64 * PER_TICK as u64;
     declare(&server.messagex, durability).await?;
     let bodies = bodies(count);
     let consumer = start_consumer(&server.messagex, durability).await?;
@@ -60,14 +65,5 @@ pub(crate) async fn run(server: &Server, durability: Durability, count: u64) -> 
     confirm_task.await.map_err(io::Error::other)??;
     consumer_task.await.map_err(io::Error::other)??;
     let latencies_us = std::mem::take(&mut *latencies.lock().unwrap_or_else(PoisonError::into_inner));
-    Ok(Measurement {
-        path: format!("messagex {}, 2,000/s, to delivery", durability.name()),
-        server: server.name,
-        count,
-        seconds: started.elapsed().as_secs_f64(),
-        cpu_seconds: server.tree().cpu_seconds() - cpu_before,
-        peak_kib: server.tree().peak_kib(),
-        latencies_us,
-        ..Measurement::default()
-    })
+    Ok(Measurement { latencies_us, ..server.measurement(count, started.elapsed().as_secs_f64(), cpu_before) })
 }

@@ -73,19 +73,20 @@ pub(crate) fn text_message(text: &str) -> Vec<u8> {
     message
 }
 
-/// Subscribes and verifies all bodies. Returns their latencies if `sample` is set.
+/// Subscribes and verifies all bodies. Returns their latencies if `sample` is set, and the socket, so that
+/// the cost of closing it stays out of the measurement.
 pub(crate) async fn read(
     mut socket: TcpStream,
     handshake: Arc<Handshake>,
     progress: Arc<Progress>,
     bodies: Arc<Vec<Body>>,
     sample: bool,
-) -> io::Result<Vec<u32>> {
+) -> io::Result<(Vec<u32>, TcpStream)> {
     let result = read_all(&mut socket, &handshake, &progress, bodies, sample).await;
     if let Err(error) = &result {
         progress.fail(error);
     }
-    result
+    Ok((result?, socket))
 }
 
 async fn read_all(
@@ -100,7 +101,7 @@ async fn read_all(
     let mut verifier = BodyVerifier::new(bodies);
     let mut latencies = Vec::new();
     let mut buffer = [0; READ_BYTES];
-    while !verifier.done() {
+    while verifier.next < progress.events() {
         let n = socket.read(&mut buffer).await?;
         if n == 0 {
             return Err(io::Error::other(format!("the stream ended after {} events", verifier.next)));

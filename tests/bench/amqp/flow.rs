@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -24,8 +25,6 @@ pub(super) const UNCONFIRMED_MAX: u64 = 10_000;
 pub(super) const WRITE_BYTES: usize = 64 * 1024;
 /// Length of the decimal sequence number at the start of each body.
 pub(super) const DIGITS: usize = 10;
-/// Publishes per millisecond at the steady rate.
-const PER_TICK: u64 = 2;
 
 /// What limits the publish rate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,8 +33,10 @@ pub(crate) enum Pace {
     Confirmed { window: u64 },
     /// The speed of the consumer.
     Unconfirmed,
-    /// A fixed 2,000 messages per second, without confirms.
-    Steady,
+    /// Only the server's backpressure. There are no confirms, and the consumer uses manual acks.
+    Flood,
+    /// A fixed number of messages per millisecond, without confirms.
+    Steady { per_ms: u64 },
 }
 
 /// The workload for one queue.
@@ -51,13 +52,19 @@ pub(crate) struct Load {
     pub(crate) pace: Pace,
 }
 
+impl Load {
+    fn has_manual_acks(&self) -> bool {
+        self.persistent || self.pace == Pace::Flood
+    }
+}
+
 /// State shared by the publisher and the consumer.
 #[derive(Debug)]
 pub(super) struct Progress {
     started: Instant,
     pub(super) consumed: AtomicU64,
     pub(super) advanced: Notify,
-    /// Send time of each message in nanoseconds since `started`. Only used at the steady rate.
+    /// Send time of each message in nanoseconds since `started`. Empty unless deliveries are timed.
     sent_ns: Vec<AtomicU64>,
 }
 
@@ -71,26 +78,36 @@ impl Progress {
             sent_ns: (0..samples).map(|_| AtomicU64::new(0)).collect(),
         }
     }
+
+    fn send_times(&self, numbers: Range<u64>) -> &[AtomicU64] {
+        self.sent_ns.get(numbers.start as usize..numbers.end as usize).unwrap_or_default()
+    }
+
+    fn record_sent(&self, numbers: Range<u64>) {
+        let now = self.started.elapsed().as_nanos() as u64;
+        self.send_times(numbers).iter().for_each(|sent| sent.store(now, Ordering::Release));
+    }
 }
 
 /// Runs the workload. Returns the confirm latencies in microseconds, or the delivery latencies for
-/// [`Pace::Steady`].
+/// [`Pace::Flood`] and [`Pace::Steady`].
 pub(crate) async fn run(address: &str, load: Load) -> io::Result<Vec<u32>> {
     let mut consumer = Connection::open(address).await?;
     consumer.declare(&load.queue, load.persistent, false).await?;
-    let prefetch = load.persistent.then_some(PREFETCH);
+    let prefetch = load.has_manual_acks().then_some(PREFETCH);
     consumer.consume(&load.queue, load.consumer_tag, prefetch).await?;
     let mut publisher = Connection::open(address).await?;
     if let Pace::Confirmed { .. } = load.pace {
         publisher.select_confirms().await?;
     }
-    let samples = if load.pace == Pace::Steady { load.count } else { 0 };
+    let times_deliveries = matches!(load.pace, Pace::Flood | Pace::Steady { .. });
+    let samples = if times_deliveries { load.count } else { 0 };
     let progress = Arc::new(Progress::start(samples));
     let consumer_task = tokio::spawn(consume(consumer, load.clone(), Arc::clone(&progress)));
     let confirm_latencies = match load.pace {
         Pace::Confirmed { window } => publish_confirmed(&mut publisher, &load, window).await?,
-        Pace::Unconfirmed => publish_unconfirmed(&mut publisher, &load, &progress).await?,
-        Pace::Steady => publish_steady(&mut publisher, &load, &progress).await?,
+        Pace::Unconfirmed | Pace::Flood => publish_unconfirmed(&mut publisher, &load, &progress).await?,
+        Pace::Steady { per_ms } => publish_steady(&mut publisher, &load, per_ms, &progress).await?,
     };
     let (mut consumer, delivery_latencies) = consumer_task.await.map_err(io::Error::other)??;
     let ready = consumer.declare(&load.queue, load.persistent, true).await?;
@@ -98,7 +115,7 @@ pub(crate) async fn run(address: &str, load: Load) -> io::Result<Vec<u32>> {
         return Err(io::Error::other(format!("{ready} messages remain in {}", load.queue)));
     }
     consumer.delete(&load.queue).await?;
-    Ok(if load.pace == Pace::Steady { delivery_latencies } else { confirm_latencies })
+    Ok(if times_deliveries { delivery_latencies } else { confirm_latencies })
 }
 
 /// Encodes publishes by patching the sequence number into a template.
@@ -193,7 +210,7 @@ pub(super) async fn publish_encoded(
     Ok(latencies_us)
 }
 
-async fn publish_unconfirmed(
+pub(super) async fn publish_unconfirmed(
     publisher: &mut Connection,
     load: &Load,
     progress: &Progress,
@@ -201,17 +218,20 @@ async fn publish_unconfirmed(
     let mut encoder = Encoder::new(load);
     let mut out = Vec::new();
     let mut sent = 0;
+    let in_flight_max = if load.pace == Pace::Flood { load.count } else { UNCONFIRMED_MAX };
     while sent < load.count {
         let advanced = progress.advanced.notified();
-        let limit = load.count.min(progress.consumed.load(Ordering::Acquire) + UNCONFIRMED_MAX);
+        let limit = load.count.min(progress.consumed.load(Ordering::Acquire) + in_flight_max);
         if sent >= limit {
             advanced.await;
             continue;
         }
+        let first = sent;
         while sent < limit && out.len() < WRITE_BYTES {
             encoder.write(sent, &mut out);
             sent += 1;
         }
+        progress.record_sent(first..sent);
         publisher.write(&out).await?;
         out.clear();
     }
@@ -221,6 +241,7 @@ async fn publish_unconfirmed(
 async fn publish_steady(
     publisher: &mut Connection,
     load: &Load,
+    per_ms: u64,
     progress: &Progress,
 ) -> io::Result<Vec<u32>> {
     let mut encoder = Encoder::new(load);
@@ -232,10 +253,9 @@ async fn publish_steady(
     while sent < load.count {
         ticks.tick().await;
         out.clear();
-        for _ in 0..PER_TICK.min(load.count - sent) {
+        for _ in 0..per_ms.min(load.count - sent) {
             encoder.write(sent, &mut out);
-            let now = progress.started.elapsed().as_nanos() as u64;
-            progress.sent_ns[sent as usize].store(now, Ordering::Release);
+            progress.record_sent(sent..sent + 1);
             sent += 1;
         }
         publisher.write(&out).await?;
@@ -277,13 +297,11 @@ pub(super) async fn consume(
                 Ok(())
             })
             .await?;
-        if load.pace == Pace::Steady {
-            let now = progress.started.elapsed().as_nanos() as u64;
-            for sent in &progress.sent_ns[before as usize..next as usize] {
-                latencies_us.push(((now - sent.load(Ordering::Acquire)) / 1000) as u32);
-            }
+        let now = progress.started.elapsed().as_nanos() as u64;
+        for sent in progress.send_times(before..next) {
+            latencies_us.push(((now - sent.load(Ordering::Acquire)) / 1000) as u32);
         }
-        if load.persistent && (next - acked >= ACK_EVERY || next == load.count) {
+        if load.has_manual_acks() && (next - acked >= ACK_EVERY || next == load.count) {
             // The body of the newest delivery may be incomplete, in which case its tag must not be
             // acknowledged.
             acked = next.min(newest_tag);

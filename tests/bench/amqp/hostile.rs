@@ -130,7 +130,7 @@ async fn run_well_behaved(scenario: Scenario, address: &str, count: u64) -> io::
             count,
             body_bytes: 256,
             persistent: false,
-            pace: Pace::Steady,
+            pace: Pace::Steady { per_ms: 2 },
         };
         return flow::run(address, load).await;
     }

@@ -8,9 +8,9 @@ use tokio::runtime::Runtime;
 
 use super::flow::{Encoder, publish_encoded};
 use super::wire::{Connection, publish_to_topic};
-use super::{REPETITIONS, RUN_TIMEOUT, print_metric};
-use crate::fanout::Options;
+use super::{RUN_TIMEOUT, print_metric};
 use crate::kafka::{DirectProducer, Kafka, PARTITIONS};
+use crate::options::Options;
 use crate::servers::{Server, get, poll_until};
 
 const BODY_BYTES: usize = 256;
@@ -32,7 +32,7 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
     if !with_throughput && !with_catch_up {
         return Err(io::Error::other(format!("invalid workload {only:?}: expected throughput or catch-up")));
     }
-    let (repetitions, scale) = if options.quick { (1, 20) } else { (REPETITIONS, 1) };
+    let (repetitions, scale) = (options.runs(), if options.quick { 20 } else { 1 });
     let kafka = Kafka::start()?;
     if with_throughput {
         throughput(runtime, &kafka, options.count.unwrap_or(500_000 / scale), repetitions)?;

@@ -1,21 +1,26 @@
 //! AMQP 0-9-1 benchmarks. Runs each workload alternately against framegate and a peer, and compares the
 //! results with the performance targets.
 
+mod clients;
 mod deep;
+mod flood;
 mod flow;
 mod hostile;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod nats;
+mod perftest;
 mod redis;
 mod replicated;
 mod scrape;
 pub(crate) mod wire;
 
+pub(crate) use clients::run as clients;
 pub(crate) use deep::DeepQueue;
 pub(crate) use hostile::run as hostile;
 #[cfg(feature = "kafka")]
 pub(crate) use kafka::run as kafka;
+pub(crate) use perftest::run as perftest;
 pub(crate) use replicated::run as replicated;
 pub(crate) use scrape::run as scrape;
 
@@ -24,159 +29,170 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 
-use crate::report::{Measurement, median};
+use crate::options::Options;
+use crate::report::{CPU, Measurement, P50, RatioTargets, Runs, percentile};
+use crate::runner::{alternate, each_workload, repeat_for, within};
 use crate::servers::Server;
 use flow::{Load, Pace};
 use wire::Connection;
 
-const REPETITIONS: usize = 3;
 const RUN_TIMEOUT: Duration = Duration::from_secs(120);
 const IDLE_CONNECTIONS: u64 = 1000;
 /// Maximum memory per idle connection, in KiB.
 const IDLE_KIB_TARGET: f64 = 10.0;
-
-/// The performance targets of a workload.
-#[derive(Debug, Clone, Copy, Default)]
-struct Targets {
-    /// Minimum throughput relative to the peer.
-    rate_ratio: Option<f64>,
-    /// Maximum CPU time per message relative to the peer.
-    cpu_ratio: Option<f64>,
-    /// Maximum CPU time per message, in microseconds.
-    cpu_us: Option<f64>,
-    /// Maximum median latency, in microseconds.
-    p50_us: Option<f64>,
-}
 
 struct Workload {
     name: &'static str,
     load: Load,
     /// Number of queues, each with its own publisher and consumer.
     queues: u64,
-    targets: Targets,
+    /// Whether a further queue is flooded during the run.
+    beside_flood: bool,
+    rabbitmq_targets: RatioTargets,
+    /// An absolute target: the key of a figure and its maximum.
+    limit: Option<(&'static str, f64)>,
 }
 
-/// Selects the workloads for which a peer offers the same guarantees.
-type Comparable = fn(&Workload) -> bool;
+const NATS_TARGETS: RatioTargets = RatioTargets::NONE.cpu(1.2);
 
-fn workloads(quick: bool) -> Vec<Workload> {
-    let scale = if quick { 10 } else { 1 };
-    let load = |count: u64, persistent, pace| Load {
-        queue: "bench".to_owned(),
-        consumer_tag: "consumer",
-        count: count / scale,
-        body_bytes: 256,
-        persistent,
-        pace,
+fn workloads(options: &Options, duration: Duration) -> Vec<Workload> {
+    let scale = if options.quick { 10 } else { 1 };
+    let workload = |name, count: u64, persistent, pace| {
+        let count = match pace {
+            Pace::Steady { per_ms } => per_ms * duration.as_millis() as u64,
+            _ => options.count.unwrap_or(count / scale),
+        };
+        let queue = "bench".to_owned();
+        let load = Load { queue, consumer_tag: "consumer", count, body_bytes: 256, persistent, pace };
+        let rabbitmq_targets = RatioTargets::NONE;
+        Workload { name, load, queues: 1, beside_flood: false, rabbitmq_targets, limit: None }
     };
-    let window = |window| Pace::Confirmed { window };
+    let steady = |name, per_ms| workload(name, 0, false, Pace::Steady { per_ms });
+    let confirmed = |name, count, window| workload(name, count, true, Pace::Confirmed { window });
+    let mut large = confirmed("amqp persistent, confirms, 16 KiB", 20_000, 1000);
+    large.load.body_bytes = 16 * 1024;
+    let ratios = RatioTargets::NONE;
     vec![
         Workload {
-            name: "amqp persistent, confirms, window 1000, manual ack",
-            load: load(100_000, true, window(1000)),
-            queues: 1,
-            targets: Targets {
-                rate_ratio: Some(8.0),
-                cpu_ratio: Some(1.0 / 15.0),
-                cpu_us: Some(5.5),
-                ..Targets::default()
-            },
+            rabbitmq_targets: ratios.rate(15.0).cpu(1.0 / 15.0),
+            limit: Some((CPU, 5.5)),
+            ..confirmed("amqp persistent, confirms, window 1000, manual ack", 100_000, 1000)
         },
         Workload {
-            name: "amqp persistent, confirms, window 1",
-            load: load(3_000, true, window(1)),
-            queues: 1,
-            targets: Targets { rate_ratio: Some(4.0), p50_us: Some(600.0), ..Targets::default() },
+            rabbitmq_targets: ratios.rate(4.0),
+            limit: Some((P50, 600.0)),
+            ..confirmed("amqp persistent, one unconfirmed", 3_000, 1)
+        },
+        Workload { rabbitmq_targets: ratios.rate(3.0).cpu(1.0 / 6.0), ..large },
+        Workload {
+            rabbitmq_targets: ratios.rate(8.0),
+            limit: Some((CPU, 2.1)),
+            ..workload("amqp transient, auto-ack", 300_000, false, Pace::Unconfirmed)
         },
         Workload {
-            name: "amqp persistent, confirms, 16 KiB",
-            load: Load { body_bytes: 16 * 1024, ..load(20_000, true, window(1000)) },
-            queues: 1,
-            targets: Targets { rate_ratio: Some(3.0), cpu_ratio: Some(1.0 / 6.0), ..Targets::default() },
-        },
-        Workload {
-            name: "amqp transient, auto-ack",
-            load: load(300_000, false, Pace::Unconfirmed),
-            queues: 1,
-            targets: Targets { rate_ratio: Some(8.0), cpu_us: Some(2.1), ..Targets::default() },
-        },
-        Workload {
-            name: "amqp 2,000/s, to delivery",
-            load: load(10_000, false, Pace::Steady),
-            queues: 1,
-            targets: Targets { p50_us: Some(300.0), cpu_ratio: Some(0.2), ..Targets::default() },
-        },
-        Workload {
-            name: "amqp two connections, one consumer tag",
-            load: load(20_000, true, window(1000)),
             queues: 2,
-            targets: Targets::default(),
+            rabbitmq_targets: ratios.rate(10.0),
+            ..workload("amqp transient, manual ack, two queues", 100_000, false, Pace::Flood)
         },
+        Workload {
+            rabbitmq_targets: ratios.cpu(0.2),
+            limit: Some((P50, 300.0)),
+            ..steady("amqp 2,000/s, to delivery", 2)
+        },
+        Workload {
+            beside_flood: true,
+            rabbitmq_targets: ratios.p99(1.0),
+            ..steady("amqp 1,000/s beside a flooded queue", 1)
+        },
+        Workload { queues: 2, ..confirmed("amqp two connections, one consumer tag", 20_000, 1000) },
     ]
 }
 
-/// Runs the workloads whose name contains `only`. Without a filter, also measures idle connections.
-pub(crate) fn run(runtime: &Runtime, peer: Option<&str>, quick: bool, only: Option<&str>) -> io::Result<()> {
-    let (start, comparable): (fn() -> io::Result<Server>, Comparable) = match peer {
-        None | Some("rabbitmq") => (Server::rabbitmq, |_| true),
-        // These peers use their own protocols, which can express only some of the workloads.
-        Some("redis") => (Server::redis, |workload| workload.load.persistent && workload.queues == 1),
-        Some("nats") => (Server::nats, |workload| workload.load.pace == Pace::Unconfirmed),
-        Some(other) => {
-            return Err(io::Error::other(format!(
-                "invalid peer {other:?}: expected rabbitmq, redis or nats"
-            )));
+/// Runs the selected workloads. Without a filter, also measures idle connections.
+pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
+    options.has_peer(&["rabbitmq", "redis", "nats"])?;
+    let duration = options.duration(5);
+    let mut workloads = workloads(options, duration);
+    // Redis and NATS use their own protocols, which can express only some of the workloads.
+    let peer = match options.peer.as_deref() {
+        None => None,
+        Some("redis") => {
+            workloads.retain(|workload| workload.load.persistent && workload.queues == 1);
+            Some(Server::redis()?)
         }
+        Some("nats") => {
+            workloads.retain(|workload| workload.load.pace == Pace::Unconfirmed);
+            Some(Server::nats()?)
+        }
+        Some(_) => Some(Server::rabbitmq()?),
     };
-    let repetitions = if quick { 1 } else { REPETITIONS };
-    // The peer is slow to start, so it is reused. Each workload leaves it empty.
-    let theirs = peer.map(|_| start()).transpose()?;
-    let is_selected =
-        |workload: &Workload| comparable(workload) && only.is_none_or(|only| workload.name.contains(only));
-    for workload in workloads(quick).into_iter().filter(is_selected) {
-        let ours = Server::framegate()?;
-        let (mut our_runs, mut peer_runs) = (Vec::new(), Vec::new());
-        for repetition in 0..repetitions {
-            let mut order = vec![(&ours, &mut our_runs)];
-            order.extend(theirs.as_ref().map(|server| (server, &mut peer_runs)));
-            if repetition % 2 == 1 {
-                order.reverse();
+    each_workload(
+        options,
+        &workloads,
+        |workload| workload.name,
+        |workload| {
+            let targets = match options.peer.as_deref() {
+                Some("rabbitmq") => workload.rabbitmq_targets,
+                Some("nats") => NATS_TARGETS,
+                _ => RatioTargets::NONE,
+            };
+            let ours = beside_peer(options, workload.name, peer.as_ref(), targets, |server| {
+                if workload.beside_flood {
+                    return flood::measure(runtime, server, &workload.load);
+                }
+                let once = || runtime.block_on(measure(server, &[server], &workload.load, workload.queues));
+                if matches!(workload.load.pace, Pace::Steady { .. }) {
+                    once()
+                } else {
+                    repeat_for(duration, once)
+                }
+            })?;
+            if let Some((key, at_most)) = workload.limit {
+                ours.check(key, at_most);
             }
-            for (server, runs) in order {
-                runs.push(runtime.block_on(measure(server, &[server], &workload))?);
-            }
-        }
-        let Some(ours) = median(our_runs) else { continue };
-        ours.print();
-        let theirs = median(peer_runs);
-        if let Some(theirs) = &theirs {
-            theirs.print();
-        }
-        // Relative targets apply only to RabbitMQ.
-        let absolute = Targets { rate_ratio: None, cpu_ratio: None, ..workload.targets };
-        report_targets(
-            &ours,
-            theirs.as_ref(),
-            if peer == Some("rabbitmq") { workload.targets } else { absolute },
-        );
-    }
-    drop(theirs);
-    match peer {
-        None | Some("rabbitmq") if only.is_none() => measure_idle(runtime, peer.is_some()),
+            Ok(())
+        },
+    )?;
+    drop(peer);
+    match options.peer.as_deref() {
+        None | Some("rabbitmq") if options.only.is_none() => measure_idle(runtime, options.peer.is_some()),
         _ => Ok(()),
     }
 }
 
-/// Runs a workload against `server`, and sums the CPU time and memory of all `nodes`.
-async fn measure(server: &Server, nodes: &[&Server], workload: &Workload) -> io::Result<Measurement> {
+/// Alternates between a new framegate server and `peer`, which is reused because it is slow to start. Prints
+/// the ratios and returns framegate's runs.
+fn beside_peer(
+    options: &Options,
+    name: &str,
+    peer: Option<&Server>,
+    targets: RatioTargets,
+    mut measure: impl FnMut(&Server) -> io::Result<Measurement>,
+) -> io::Result<Runs> {
+    let framegate = Server::framegate()?;
+    let servers: Vec<&Server> = std::iter::once(&framegate).chain(peer).collect();
+    servers.iter().for_each(|server| server.tree().wait_until_idle());
+    let (ours, peers) = alternate(options, name, &servers, |server| {
+        server.tree().reset_peak();
+        let measurement = measure(server);
+        server.tree().wait_until_idle();
+        measurement
+    })?;
+    peers.iter().for_each(|peer| ours.compare(peer, targets));
+    Ok(ours)
+}
+
+/// Runs `load` on each of `queues` queues of `server`, and sums the CPU time and memory of all `nodes`.
+async fn measure(server: &Server, nodes: &[&Server], load: &Load, queues: u64) -> io::Result<Measurement> {
     let cpu_seconds = || nodes.iter().map(|node| node.tree().cpu_seconds()).sum::<f64>();
     let (cpu, started) = (cpu_seconds(), Instant::now());
-    let mut tasks = Vec::new();
-    for number in 0..workload.queues {
-        let load = Load { queue: format!("{}-{number}", workload.load.queue), ..workload.load.clone() };
+    let mut tasks = JoinSet::new();
+    for number in 0..queues {
+        let load = Load { queue: format!("{}-{number}", load.queue), ..load.clone() };
         let (name, amqp, native_address) = (server.name, server.amqp.clone(), server.native_address.clone());
-        tasks.push(tokio::spawn(async move {
+        tasks.spawn(within(RUN_TIMEOUT, async move {
             match name {
                 "redis" => redis::run(&native_address, load).await,
                 "nats" => nats::run(&native_address, load).await,
@@ -185,16 +201,12 @@ async fn measure(server: &Server, nodes: &[&Server], workload: &Workload) -> io:
         }));
     }
     let mut latencies_us = Vec::new();
-    for task in tasks {
-        let result = tokio::time::timeout(RUN_TIMEOUT, task).await;
-        let result = result
-            .map_err(|_| io::Error::other(format!("{}: timed out after {RUN_TIMEOUT:?}", workload.name)))?;
+    while let Some(result) = tasks.join_next().await {
         latencies_us.extend(result.map_err(io::Error::other)??);
     }
     Ok(Measurement {
-        path: workload.name.to_owned(),
         server: server.name,
-        count: workload.load.count * workload.queues,
+        count: load.count * queues,
         seconds: started.elapsed().as_secs_f64(),
         cpu_seconds: cpu_seconds() - cpu,
         peak_kib: nodes.iter().map(|node| node.tree().peak_kib()).sum(),
@@ -203,37 +215,8 @@ async fn measure(server: &Server, nodes: &[&Server], workload: &Workload) -> io:
     })
 }
 
-/// Prints each metric with its target and whether the target was met.
-fn report_targets(ours: &Measurement, peer: Option<&Measurement>, targets: Targets) {
-    let path = &ours.path;
-    if let Some(peer) = peer {
-        let (rate, cpu) = (ours.rate() / peer.rate(), ours.cpu_us() / peer.cpu_us());
-        print_metric(
-            path,
-            "rate per second",
-            ours.rate(),
-            Some(peer.rate()),
-            targets.rate_ratio.map(|target| (target, rate >= target)),
-        );
-        print_metric(
-            path,
-            "cpu us",
-            ours.cpu_us(),
-            Some(peer.cpu_us()),
-            targets.cpu_ratio.map(|target| (target, cpu <= target)),
-        );
-    }
-    if let Some(target) = targets.cpu_us {
-        print_metric(path, "cpu us, absolute", ours.cpu_us(), None, Some((target, ours.cpu_us() <= target)));
-    }
-    if let Some(target) = targets.p50_us {
-        let p50 = ours.p50_us();
-        print_metric(path, "p50 us", p50, peer.map(Measurement::p50_us), Some((target, p50 <= target)));
-    }
-}
-
-fn p99_us(latencies_us: Vec<u32>) -> f64 {
-    Measurement { latencies_us, ..Measurement::default() }.p99_us()
+fn p99_us(mut latencies_us: Vec<u32>) -> f64 {
+    percentile(&mut latencies_us, 0.99).unwrap_or(0.0)
 }
 
 /// Prints a metric of the workload `path`. `target` holds the target value and whether it was met.

@@ -17,16 +17,17 @@ use crate::servers::{Server, free_port, poll_until};
 const READ_BYTES: usize = 256 * 1024;
 
 impl Server {
-    /// Starts Debian's NATS server, without JetStream.
+    /// Starts the binary `NATS_SERVER`, without JetStream.
     pub(crate) fn nats() -> io::Result<Self> {
         let home = tempfile::tempdir()?;
         let port = free_port()?;
-        let child = Command::new("nats-server")
+        let binary = std::env::var("NATS_SERVER").unwrap_or_else(|_| "nats-server".to_owned());
+        let child = Command::new(&binary)
             .args(["-a", "127.0.0.1", "-p", &port.to_string()])
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .map_err(|e| io::Error::other(format!("nats-server: {e} (Debian package nats-server)")))?;
+            .map_err(|error| io::Error::other(format!("{binary}: {error}; set NATS_SERVER")))?;
         let mut server = Self::started(child, home, "nats", None);
         server.native_address = format!("127.0.0.1:{port}");
         poll_until(|| std::net::TcpStream::connect(&server.native_address).ok())

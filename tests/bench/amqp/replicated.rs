@@ -7,11 +7,12 @@ use tokio::runtime::Runtime;
 
 use super::flow::{Load, Pace, publish_confirmed};
 use super::wire::Connection;
-use super::{DeepQueue, REPETITIONS, RUN_TIMEOUT, Targets, Workload, measure, print_metric, report_targets};
+use super::{DeepQueue, RUN_TIMEOUT, measure, print_metric};
 use crate::cluster::{Cluster, NODES};
-use crate::fanout::Options;
+use crate::options::Options;
 use crate::rabbitmq::QuorumCluster;
-use crate::report::Measurement;
+use crate::report::RatioTargets;
+use crate::runner::alternate;
 use crate::servers::{Server, poll_until};
 
 const BODY_BYTES: usize = 256;
@@ -23,17 +24,15 @@ const MEMORY_MB_TARGET: f64 = 150.0;
 const FAILOVER_TARGETS: [(&str, f64); 2] = [("KILL", 3000.0), ("TERM", 1000.0)];
 
 pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
-    if let Some(peer) = options.peer.as_deref().filter(|peer| *peer != "rabbitmq") {
-        return Err(io::Error::other(format!("invalid peer {peer:?}: expected rabbitmq")));
-    }
+    options.has_peer(&["rabbitmq"])?;
     let only = options.only.as_deref().unwrap_or_default();
     let [with_throughput, with_failover] = ["throughput", "failover"].map(|name| name.contains(only));
     if !with_throughput && !with_failover {
         return Err(io::Error::other(format!("invalid workload {only:?}: expected throughput or failover")));
     }
-    let (repetitions, scale) = if options.quick { (1, 20) } else { (REPETITIONS, 1) };
+    let (repetitions, scale) = (options.runs(), if options.quick { 20 } else { 1 });
     if with_throughput {
-        throughput(runtime, options.peer.is_some(), 100_000 / scale, repetitions)?;
+        throughput(runtime, options, 100_000 / scale)?;
     }
     if with_failover {
         failover(runtime, options.count.unwrap_or(1_000_000 / scale), repetitions)?;
@@ -53,19 +52,15 @@ fn load(queue: &str, count: u64) -> Load {
 }
 
 /// Runs one cluster at a time, because standbys and replicas keep working after the last confirm.
-fn throughput(runtime: &Runtime, with_peer: bool, count: u64, repetitions: usize) -> io::Result<()> {
-    let targets = Targets { rate_ratio: Some(RATE_RATIO_TARGET), ..Targets::default() };
-    let median_run = |name, entry: &Server, servers: &[&Server]| {
-        let workload = Workload { name, load: load("bench", count), queues: 1, targets };
-        let runs = (0..repetitions).map(|_| runtime.block_on(measure(entry, servers, &workload)));
-        let mut runs = runs.collect::<io::Result<Vec<Measurement>>>()?;
-        runs.sort_by(|a, b| a.seconds.total_cmp(&b.seconds));
-        let median = runs.swap_remove(repetitions / 2);
-        median.print();
-        io::Result::Ok(median)
+fn throughput(runtime: &Runtime, options: &Options, count: u64) -> io::Result<()> {
+    let load = load("bench", count);
+    let median_run = |name, entry: &Server, nodes: &[&Server]| {
+        let runs =
+            alternate(options, name, &[entry], |entry| runtime.block_on(measure(entry, nodes, &load, 1)));
+        runs.map(|(runs, _)| runs)
     };
     let mut peer = None;
-    if with_peer {
+    if options.peer.is_some() {
         let rabbitmq = QuorumCluster::start(runtime, NODES)?;
         let nodes = rabbitmq.nodes();
         // The node that declares a quorum queue becomes its leader.
@@ -74,7 +69,10 @@ fn throughput(runtime: &Runtime, with_peer: bool, count: u64, repetitions: usize
     let cluster = Cluster::start()?;
     for (name, offset) in [("cluster throughput, owner", 0), ("cluster throughput, standby", 1)] {
         let entry = &cluster.gateways()[(cluster.owner()? + offset) % NODES];
-        report_targets(&median_run(name, entry, &cluster.servers())?, peer.as_ref(), targets);
+        let ours = median_run(name, entry, &cluster.servers())?;
+        if let Some(peer) = &peer {
+            ours.compare(peer, RatioTargets::NONE.rate(RATE_RATIO_TARGET));
+        }
     }
     Ok(())
 }

@@ -112,6 +112,12 @@ pub(super) fn publish_to_topic(topic: &str, body: &[u8]) -> Vec<u8> {
     encode_message("amq.topic", topic, 0, &[0x10, 0, 2], body)
 }
 
+/// Encodes a persistent publish of plain text to `amq.topic`.
+pub(crate) fn publish_text(topic: &str, body: &[u8]) -> Vec<u8> {
+    let properties = [&(CONTENT_TYPE | DELIVERY_MODE).to_be_bytes()[..], &short_string("text/plain"), &[2]];
+    encode_message("amq.topic", topic, 0, &properties.concat(), body)
+}
+
 /// Encodes a transient publish that the server returns if it is unroutable.
 pub(super) fn publish_mandatory(queue: &str, body: &[u8]) -> Vec<u8> {
     publish_with(queue, false, 1, body)

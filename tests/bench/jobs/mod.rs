@@ -8,14 +8,13 @@ use std::io;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use serde_json::json;
 use tokio::runtime::Runtime;
 
-use crate::fanout::Options;
-use crate::report::{Measurement, RatioTargets, compare, median};
+use crate::options::Options;
+use crate::report::{CPU, Measurement, P50, P99, RatioTargets, Runs};
+use crate::runner::{alternate, each_workload};
 use crate::servers::{Server, free_port, poll_until};
 
-const REPETITIONS: usize = 3;
 const ON_DISK: &str = "bunqueue disk";
 const IN_MEMORY: &str = "bunqueue memory";
 
@@ -34,45 +33,48 @@ enum WorkloadKind {
 struct Workload {
     kind: WorkloadKind,
     name: &'static str,
+    /// The jobs per run, or per second for [`WorkloadKind::Steady`].
     jobs: u64,
-    disk_targets: Option<RatioTargets>,
-    memory_targets: Option<RatioTargets>,
+    disk_targets: RatioTargets,
+    memory_targets: RatioTargets,
 }
 
-const PARITY: RatioTargets = RatioTargets { cpu_max: 1.0, rate_min: 1.0 };
+const PARITY: RatioTargets = RatioTargets::NONE.rate(1.0).cpu(1.0);
 const WORKLOADS: [Workload; 4] = [
     Workload {
         kind: WorkloadKind::Push,
         name: "jobs, PUSH one by one",
         jobs: 20_000,
-        disk_targets: Some(RatioTargets { cpu_max: 1.0 / 15.0, rate_min: 10.0 }),
-        memory_targets: Some(PARITY),
+        disk_targets: RatioTargets::NONE.rate(10.0).cpu(1.0 / 15.0),
+        memory_targets: PARITY,
     },
     Workload {
         kind: WorkloadKind::Batches,
         name: "jobs, PUSHB 100 + PULLB/ACKB",
         jobs: 50_000,
-        disk_targets: Some(RatioTargets { cpu_max: 1.0 / 15.0, rate_min: 15.0 }),
-        memory_targets: None,
+        disk_targets: RatioTargets::NONE.rate(15.0).cpu(1.0 / 15.0),
+        memory_targets: RatioTargets::NONE,
     },
     Workload {
         kind: WorkloadKind::Steady,
         name: "jobs, 500/s, add to complete",
-        jobs: 2500,
-        disk_targets: None,
-        memory_targets: None,
+        jobs: 500,
+        disk_targets: RatioTargets::NONE,
+        memory_targets: RatioTargets::NONE,
     },
     Workload {
         kind: WorkloadKind::Worker,
         name: "jobs, npm worker, concurrency 50",
         jobs: 10_000,
-        disk_targets: Some(PARITY),
-        memory_targets: Some(PARITY),
+        disk_targets: PARITY,
+        memory_targets: PARITY,
     },
 ];
 
 /// Maximum CPU time per job in the batch workload, in microseconds.
 const BATCH_CPU_US: f64 = 10.0;
+/// Maximum ratio of the p99 latency to the median in the steady workload.
+const TAIL_RATIO: f64 = 5.0;
 
 /// Returns the directory in which bunqueue and Bun are installed.
 fn install_dir() -> Option<PathBuf> {
@@ -93,50 +95,44 @@ pub(crate) fn run(runtime: &Runtime, options: &Options) -> io::Result<()> {
         }
         Some(other) => return Err(io::Error::other(format!("invalid peer {other:?}: expected bunqueue"))),
     };
-    for workload in WORKLOADS
-        .iter()
-        .filter(|workload| options.only.as_ref().is_none_or(|only| workload.name.contains(only.as_str())))
-    {
-        if workload.kind == WorkloadKind::Worker && install_dir().is_none() {
-            continue;
-        }
-        let count = options.count.unwrap_or(if options.quick { workload.jobs / 10 } else { workload.jobs });
-        let mut runs: Vec<Vec<Measurement>> = servers.iter().map(|_| Vec::new()).collect();
-        for _ in 0..if options.quick { 1 } else { REPETITIONS } {
-            for (server, runs) in servers.iter().zip(&mut runs) {
-                runs.push(measure(runtime, workload, server, count)?);
+    let can_run = |workload: &Workload| workload.kind != WorkloadKind::Worker || install_dir().is_some();
+    let workloads: Vec<Workload> = WORKLOADS.into_iter().filter(can_run).collect();
+    each_workload(
+        options,
+        &workloads,
+        |workload| workload.name,
+        |workload| {
+            let count = options.count.unwrap_or(match workload.kind {
+                WorkloadKind::Steady => workload.jobs * options.duration(5).as_secs(),
+                _ if options.quick => workload.jobs / 10,
+                _ => workload.jobs,
+            });
+            let (ours, peers) = alternate(options, workload.name, servers, |server| {
+                measure(runtime, workload, server, count)
+            })?;
+            for peer in &peers {
+                let targets =
+                    if peer.server == ON_DISK { workload.disk_targets } else { workload.memory_targets };
+                ours.compare(peer, targets);
             }
-        }
-        let medians: Vec<Measurement> = runs.into_iter().filter_map(median).collect();
-        medians.iter().for_each(Measurement::print);
-        let Some((ours, peers)) = medians.split_first() else { continue };
-        for peer in peers {
-            compare(
-                ours,
-                peer,
-                if peer.server == ON_DISK { workload.disk_targets } else { workload.memory_targets },
-            );
-        }
-        report_targets(workload.kind, ours, peers);
-    }
-    Ok(())
+            report_targets(workload.kind, &ours, &peers);
+            Ok(())
+        },
+    )
 }
 
 /// Reports the targets that are not CPU or throughput ratios.
-fn report_targets(kind: WorkloadKind, ours: &Measurement, peers: &[Measurement]) {
-    let print = |metric: &str, value: f64, target: f64| {
-        let result = if value <= target { "met" } else { "missed" };
-        println!(
-            "{}",
-            json!({"path": ours.path, "metric": metric, "value": value, "at_most": target, "result": result})
-        );
-        eprintln!("{}: {metric} {value:.1} (target: at most {target:.1} {result})", ours.path);
-    };
+fn report_targets(kind: WorkloadKind, ours: &Runs, peers: &[Runs]) {
     match kind {
-        WorkloadKind::Batches => print("cpu_us_per_message", ours.cpu_us(), BATCH_CPU_US),
+        WorkloadKind::Batches => ours.check(CPU, BATCH_CPU_US),
         WorkloadKind::Steady => {
-            if let Some(memory) = peers.iter().find(|peer| peer.server == IN_MEMORY) {
-                print("p50_us", ours.p50_us(), memory.p50_us());
+            if let Some((p50, p99)) = ours.get(P50).zip(ours.get(P99)) {
+                ours.check_value("p99_over_p50", p99 / p50, TAIL_RATIO);
+            }
+            if let Some(p50) =
+                peers.iter().find(|peer| peer.server == IN_MEMORY).and_then(|peer| peer.get(P50))
+            {
+                ours.check(P50, p50);
             }
         }
         _ => {}
@@ -150,8 +146,8 @@ fn measure(
     count: u64,
 ) -> io::Result<Measurement> {
     let server = if name == "framegate" { Server::framegate()? } else { start_bunqueue(name)? };
-    let mut measurement =
-        Measurement { path: workload.name.to_owned(), server: name, count, ..Measurement::default() };
+    server.tree().wait_until_idle();
+    let mut measurement = Measurement { server: name, count, ..Measurement::default() };
     let cpu = server.tree().cpu_seconds();
     measurement.seconds = match workload.kind {
         WorkloadKind::Push => runtime.block_on(load::push(&server.native_address, count))?,
