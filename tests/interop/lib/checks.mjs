@@ -2,9 +2,9 @@
 let passed = 0, failed = 0;
 export const base = "http://" + process.env.FRAMEGATE_HTTP;
 
-export async function check(name, run) {
+export async function check(name, run, seconds = 30) {
   let timer;
-  const late = new Promise((_, reject) => { timer = setTimeout(() => reject(new Error("took 30 s")), 30000); });
+  const late = new Promise((_, reject) => { timer = setTimeout(() => reject(new Error(`took ${seconds} s`)), seconds * 1000); });
   try {
     await Promise.race([run(), late]);
     passed += 1;

@@ -1,0 +1,55 @@
+// Runs the console's checks against one server, in Chromium from the system.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import fs from "node:fs";
+import { checkAccess } from "./access.mjs";
+import { checkActions } from "./actions.mjs";
+import { Console, launch } from "./browser.mjs";
+import { finish } from "./checks.mjs";
+import { Clients } from "./clients.mjs";
+import { createObjects } from "./fixture.mjs";
+import { check } from "./harness.mjs";
+import { checkPages } from "./pages.mjs";
+import { checkPlayground } from "./playground.mjs";
+import { checkScale } from "./scale.mjs";
+import { ADMIN, Server, TOKEN } from "./server.mjs";
+import { checkStuckConsumer, checkTasks } from "./tasks.mjs";
+
+const [home, web] = process.argv.slice(2);
+const server = new Server(home);
+await server.start();
+const clients = new Clients(server.url, TOKEN, server);
+
+await check("the committed bundle matches its source", async () => {
+  execFileSync("sh", [`${web}/console/build`, `${home}/bundle`]);
+  for (const file of ["app.js", "style.css"]) {
+    const isCurrent = fs
+      .readFileSync(`${web}/static/${file}`)
+      .equals(fs.readFileSync(`${home}/bundle/${file}`));
+    assert.ok(isCurrent, `web/static/${file} is out of date: run web/console/build`);
+  }
+});
+
+await check("the page's policy allows nothing inline and nothing from other hosts", async () => {
+  const policy = (await fetch(server.url)).headers.get("content-security-policy");
+  assert.match(policy, /^default-src 'self';.*require-trusted-types-for 'script'/);
+  assert.doesNotMatch(policy, /unsafe|\*|:/);
+});
+
+const browser = await launch();
+const ui = await Console.open(browser, server.url, ADMIN);
+await checkTasks(ui, clients);
+await checkActions(ui, clients);
+const pages = await createObjects(clients);
+await checkPages(ui, clients, pages);
+await checkAccess(browser, clients, pages);
+
+const tokenUi = await Console.open(browser, server.url, { token: TOKEN });
+await checkPlayground(tokenUi, clients, server);
+await check("the playground caused no error and contacted no other host", () => tokenUi.close());
+
+await checkStuckConsumer(ui, clients, 10_000);
+await checkScale(ui);
+await check("the console caused no error and contacted no other host", () => ui.close());
+await browser.close();
+finish();

@@ -1,0 +1,207 @@
+// What holds for every page: text stays text, it is accessible, fits a phone, and has all of its states.
+/* global document, innerWidth, axe */
+import assert from "node:assert/strict";
+import axeCore from "axe-core";
+import { DESKTOP, PHONE } from "./browser.mjs";
+import { EMPTY_VHOST, MARKUP } from "./fixture.mjs";
+import { check, eventually } from "./harness.mjs";
+
+/** @typedef {import("./browser.mjs").Console} Console */
+/** @typedef {import("./fixture.mjs").PageSpec} PageSpec */
+
+/** The pages that, between them, use every colour. */
+const DARK_PAGES = ["overview", "flow", "job", "connections"];
+/** Everything but `whoami`, without which there is no page at all. */
+const PAGE_DATA = /\/admin\/v1\/(?!whoami)/;
+
+/** @param {Console} ui */
+export async function assertAccessible(ui) {
+  if (await ui.page.evaluate(() => typeof axe === "undefined")) await ui.page.evaluate(axeCore.source);
+  const violations = async () => {
+    const results = await axe.run({ preload: false, resultTypes: ["violations"] });
+    return results.violations
+      .filter(({ impact }) => impact === "serious" || impact === "critical")
+      .map(({ id, nodes }) => `${id}: ${nodes[0].html} ${nodes[0].failureSummary}`);
+  };
+  // A poll can replace elements while axe is reading them.
+  await eventually(async () => assert.deepEqual(await ui.page.evaluate(violations), []));
+}
+
+/** @type {(ui: Console, name: string) => Promise<void>} */
+export async function screenshot(ui, name) {
+  const folder = process.env.SCREENSHOTS;
+  if (folder) await ui.page.screenshot({ path: `${folder}/${name}.png`, fullPage: true });
+}
+
+/** @type {(ui: Console, name: string) => Promise<void>} */
+export async function assertLayout(ui, name) {
+  await assertAccessible(ui);
+  await screenshot(ui, `${name}-desktop`);
+  await ui.page.setViewportSize(PHONE);
+  try {
+    // Only the flow diagram may scroll sideways. Charts follow a resize after the next frame.
+    const overflowing = () =>
+      Array.from(document.querySelectorAll("body *:not(.flow *)"))
+        .filter((element) => element.getBoundingClientRect().right > innerWidth + 0.5)
+        .map((element) => element.outerHTML.slice(0, 100));
+    await eventually(async () => assert.deepEqual((await ui.page.evaluate(overflowing)).slice(0, 3), []));
+    await screenshot(ui, `${name}-phone`);
+  } finally {
+    await ui.page.setViewportSize(DESKTOP);
+  }
+}
+
+/** @type {(ui: Console, pages: PageSpec[]) => Promise<void>} */
+async function checkStates(ui, pages) {
+  const problem = { status: 500, json: { status: 500, code: "internal", detail: `failed ${MARKUP}` } };
+  const faults = {
+    loading: () => {},
+    error: (route) => route.fulfill(problem),
+    disconnected: (route) => route.abort(),
+  };
+  for (const [state, fault] of Object.entries(faults)) {
+    await check(`every page has the state "${state}"`, async () => {
+      await ui.page.route(PAGE_DATA, fault);
+      try {
+        for (const { name, path } of pages) {
+          await ui.go(path);
+          await ui.state(state).first().waitFor();
+          if (state === "error") await ui.expectText(problem.json.detail);
+          if (name === "queues") await screenshot(ui, `state-${state}`);
+        }
+      } finally {
+        await ui.page.unrouteAll({ behavior: "ignoreErrors" });
+      }
+    });
+  }
+
+  await check("a page recovers by itself when the server answers again", async () => {
+    await ui.rows("Vhosts").first().waitFor();
+  });
+
+  await check('every list has the state "empty"', async () => {
+    for (const { name, path } of pages.filter((page) => page.canBeEmpty)) {
+      await ui.go(`${path}${path.includes("?") ? "&" : "?"}vhost=${EMPTY_VHOST}`);
+      await ui.loaded();
+      await ui.state("empty").first().waitFor();
+      if (name === "queues" || name === "overview") await screenshot(ui, `state-empty-${name}`);
+    }
+    await ui.go("exchanges?search=nothing");
+    await ui.expectText("No exchanges match “nothing”");
+  });
+
+  await check("a missing object and a name that a URL cannot hold are explained", async () => {
+    await ui.go("queues/missing");
+    await ui.expectText(/'missing' does not exist/);
+    await ui.go("agents/missing");
+    await ui.expectText("Not found");
+    await ui.go("queues/..");
+    await ui.expectText("A browser cannot address the name");
+  });
+}
+
+/** @type {(ui: Console, pages: PageSpec[]) => Promise<void>} */
+async function checkAppearance(ui, pages) {
+  await check("the dark theme is accessible, and survives a reload", async () => {
+    const background = () =>
+      ui.page.evaluate(() => globalThis.getComputedStyle(document.body).backgroundColor);
+    const light = await background();
+    await ui.page.getByRole("button", { name: "Use the dark theme" }).click();
+    await ui.page.reload();
+    await ui.page.getByRole("button", { name: "Use the light theme" }).waitFor();
+    assert.notEqual(await background(), light);
+    for (const { name, path } of pages.filter((page) => DARK_PAGES.includes(page.name))) {
+      await ui.go(path);
+      await ui.loaded();
+      await assertAccessible(ui);
+      await screenshot(ui, `${name}-dark`);
+    }
+    await ui.page.getByRole("button", { name: "Use the light theme" }).click();
+  });
+
+  await check("a dialog is accessible and fits a phone", async () => {
+    await ui.go("queues");
+    await ui.button("New queue").click();
+    await ui.dialog.waitFor();
+    await assertLayout(ui, "dialog");
+    await ui.page.keyboard.press("Escape");
+  });
+
+  await check("on a phone, the menu leads to a page", async () => {
+    await ui.page.setViewportSize(PHONE);
+    await ui.page.getByRole("button", { name: "Menu" }).click();
+    await ui.link("Topics", ui.dialog).waitFor();
+    await screenshot(ui, "menu-phone");
+    await ui.navigate("Topics");
+    await ui.dialog.waitFor({ state: "detached" });
+    await ui.page.setViewportSize(DESKTOP);
+  });
+}
+
+/** @type {(ui: Console, clients: import("./clients.mjs").Clients) => Promise<void>} */
+async function checkContent(ui, clients) {
+  await check("the overview charts the server's history and shows traffic by protocol", async () => {
+    await ui.go("overview");
+    for (const label of ["message rates", "backlog"]) {
+      await ui.main
+        .getByRole("img", { name: `Chart: ${label}` })
+        .locator("canvas")
+        .waitFor();
+    }
+    // Traffic before the first sample is not in the history.
+    await eventually(async () => {
+      await clients.publish("ticks", crypto.randomUUID(), 1);
+      assert.equal(await ui.rows("Traffic by protocol").filter({ hasText: "cloudevents" }).count(), 1);
+    });
+    await ui.expectRow("Nodes", { State: "healthy" });
+  });
+
+  await check("alarms and engine outages appear on the overview", async () => {
+    const alarms = [{ node: "n1", shard: 0, kind: "disk_low", description: "little disk space is left" }];
+    const partitions = [{ lag: 7, paused: null, read_per_second: 0, sent_per_second: 0 }];
+    const engines = [{ name: "main", kind: "kafka", available: false, error: "timed out", partitions }];
+    await ui.page.route(/\/v1\/(alarms|engines)/, (route) => route.fulfill({ json: { alarms, engines } }));
+    await ui.go("overview");
+    await ui.expectText("little disk space is left", ui.main.getByRole("alert"));
+    await ui.expectRow("Topic engines", { Engine: "main", State: "unavailable timed out", Lag: "7" });
+    await screenshot(ui, "alarm");
+    await ui.page.unrouteAll({ behavior: "ignoreErrors" });
+  });
+
+  await check("a webhook shows its attempts, and is paused", async () => {
+    await clients.publish(MARKUP, "hooked", 1);
+    await ui.go("webhooks");
+    await ui.rows("Webhooks").getByRole("link").click();
+    await ui.expectRow("Attempts", { Outcome: "delivered", Response: "200" });
+    await ui.button("Pause").click();
+    await ui.button("Resume").waitFor();
+    assert.equal((await clients.admin("GET", "webhooks")).webhooks[0].state, "paused");
+  });
+
+  await check("listeners, agents and their tasks are listed", async () => {
+    await ui.go("cluster");
+    for (const name of ["http", "messagex"]) {
+      await ui.expectRow("Listeners", { Listener: name, Address: clients.server.addresses[name] });
+    }
+    await ui.navigate("Agents");
+    await ui.expectRow("Agents", { Name: "teller", "Open tasks": "1" });
+    await ui.link("teller").click();
+    await ui.expectRow("Tasks", { Agent: "teller", State: "submitted" });
+  });
+}
+
+/** @type {(ui: Console, clients: import("./clients.mjs").Clients, pages: PageSpec[]) => Promise<void>} */
+export async function checkPages(ui, clients, pages) {
+  for (const { name, path, hasMarkup } of pages) {
+    await check(`the page "${name}" shows markup as text, is accessible and fits a phone`, async () => {
+      await ui.go(path);
+      await ui.loaded();
+      if (hasMarkup) await ui.expectText(MARKUP);
+      assert.equal(await ui.page.locator("img").count(), 0);
+      await assertLayout(ui, name);
+    });
+  }
+  await checkContent(ui, clients);
+  await checkStates(ui, pages);
+  await checkAppearance(ui, pages);
+}

@@ -1,0 +1,131 @@
+// Form fields that are described as data, and typed access to their values.
+import type { JSX } from "preact";
+import { useId, useState } from "preact/hooks";
+
+export interface Field {
+  name: string;
+  label: string;
+  type?: "text" | "password" | "number" | "datetime-local" | "checkbox" | "textarea";
+  /** Makes the field a select. An option is a value, or a value and its label. */
+  options?: (string | [string, string])[];
+  initial?: string | number | boolean | null;
+  required?: boolean;
+  hint?: string;
+  placeholder?: string;
+  autocomplete?: string;
+  min?: number;
+  max?: number;
+  /** Shares a row with its neighbour. */
+  half?: boolean;
+  /** Shows the field only after the user has chosen this value in the named select. */
+  when?: [name: string, value: string];
+}
+
+export class Values {
+  readonly #data: FormData;
+
+  constructor(form: HTMLFormElement) {
+    this.#data = new FormData(form);
+  }
+
+  text(name: string): string {
+    return String(this.#data.get(name) ?? "");
+  }
+
+  /** Returns `undefined` for an empty field, which leaves it out of a JSON body. */
+  optional(name: string): string | undefined {
+    return this.text(name) || undefined;
+  }
+
+  number(name: string): number | undefined {
+    return this.text(name) === "" ? undefined : Number(this.text(name));
+  }
+
+  flag(name: string): boolean {
+    return this.#data.has(name);
+  }
+
+  json(name: string): unknown {
+    if (this.text(name).trim() === "") return undefined;
+    try {
+      return JSON.parse(this.text(name));
+    } catch (cause) {
+      throw new Error(`invalid ${name}: expected JSON (${(cause as Error).message})`, { cause });
+    }
+  }
+}
+
+/** Returns whether `text` is a JSON document. */
+export function isJson(text: string): boolean {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+function Control({ field, id }: { field: Field; id: string }): JSX.Element {
+  const { name, type, options, initial, required, placeholder } = field;
+  const common = { id, name, required, "aria-describedby": field.hint && `${id}-hint` };
+  const [selected, setSelected] = useState(initial);
+  if (options) {
+    const pairs = options.map((option) => (typeof option === "string" ? [option, option] : option));
+    return (
+      <select
+        {...common}
+        value={String(selected ?? pairs[0]?.[0])}
+        onChange={(event) => setSelected(event.currentTarget.value)}
+      >
+        {pairs.map(([value, label]) => (
+          <option key={value} value={value}>
+            {label}
+          </option>
+        ))}
+      </select>
+    );
+  }
+  if (type === "checkbox") return <input {...common} type="checkbox" defaultChecked={initial === true} />;
+  const textual = { ...common, placeholder, defaultValue: String(initial ?? ""), spellcheck: false };
+  if (type === "textarea") return <textarea {...textual} rows={3} />;
+  return (
+    <input
+      {...textual}
+      type={(type ?? "text") as "text"}
+      min={field.min}
+      max={field.max}
+      autocapitalize="off"
+      autocomplete={field.autocomplete ?? (type === "password" ? "new-password" : "off")}
+    />
+  );
+}
+
+function Labelled({ field }: { field: Field }): JSX.Element {
+  const id = useId();
+  return (
+    <div class={`field ${field.half ? "half" : ""} ${field.type === "checkbox" ? "check" : ""}`}>
+      <label for={id}>{field.label}</label>
+      <Control field={field} id={id} />
+      {field.hint && (
+        <small id={`${id}-hint`} class="muted">
+          {field.hint}
+        </small>
+      )}
+    </div>
+  );
+}
+
+export function Fields({ fields }: { fields: Field[] }): JSX.Element {
+  const [chosen, setChosen] = useState<Record<string, string>>({});
+  const onChange = ({ target }: Event) => {
+    if (target instanceof HTMLSelectElement) setChosen({ ...chosen, [target.name]: target.value });
+  };
+  const shown = fields.filter(({ when }) => !when || chosen[when[0]] === when[1]);
+  return (
+    <div class="fields" onChange={onChange}>
+      {shown.map((field) => (
+        <Labelled key={field.name} field={field} />
+      ))}
+    </div>
+  );
+}

@@ -1,0 +1,178 @@
+// The diagram of how messages travel from publishers to consumers, with live rates.
+import type { JSX } from "preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useResource } from "../api/resource";
+import type { Flow, FlowEdge, FlowNode } from "../api/types";
+import { Card, Page } from "../components/layout";
+import { DEFAULT_EXCHANGE } from "../components/links";
+import { Empty, Loaded } from "../components/states";
+import { type Column, numeric, Table } from "../components/table";
+import { compact, plural, rate } from "../lib/format";
+import { layOut, NODE_HEIGHT } from "../lib/graph-layout";
+import { href, setParams, useLocation } from "../lib/router";
+
+const SIZES = [20, 50, 100] as const;
+
+const nameOf = (node: FlowNode): string => node.name || "(default)";
+
+const isLinked = (flow: Flow, { id }: FlowNode): boolean =>
+  flow.edges.some(({ from, to }) => from === id || to === id);
+
+function linkOf({ kind, name, topic }: FlowNode): string | undefined {
+  if (kind === "exchange") return href(["exchanges", name || DEFAULT_EXCHANGE]);
+  if (kind === "group") return href(["topics", topic ?? "", "groups", name]);
+  return kind === "queue" || kind === "topic" || kind === "route" ? href([`${kind}s`, name]) : undefined;
+}
+
+function summary({ kind, rate_in, rate_out, messages }: FlowNode): string {
+  const backlog = messages && (kind === "queue" || kind === "group") ? ` · ${compact(messages)} msgs` : "";
+  return rate(Math.max(rate_in, rate_out)) + backlog;
+}
+
+function Diagram({ flow }: { flow: Flow }): JSX.Element {
+  const frame = useRef<HTMLDivElement>(null);
+  const [width, setWidth] = useState(0);
+  const [selected, setSelected] = useState<string | null>(null);
+  useLayoutEffect(() => {
+    const observer = new ResizeObserver(([entry]) => setWidth(entry?.contentRect.width ?? 0));
+    if (frame.current) observer.observe(frame.current);
+    return () => observer.disconnect();
+  }, []);
+
+  const layout = layOut(
+    flow.nodes.filter((node) => isLinked(flow, node)),
+    flow.edges,
+    width,
+  );
+  const peak = Math.max(1, ...flow.edges.map((edge) => edge.rate ?? 0));
+  const isDimmed = (edge: FlowEdge) => selected !== null && edge.from !== selected && edge.to !== selected;
+  const keyOf = (edge: FlowEdge) => JSON.stringify([edge.from, edge.to]);
+  return (
+    <div ref={frame} class="flow scroll" tabIndex={0} role="group" aria-label="Flow diagram">
+      <div class="flow-canvas" style={{ width: `${layout.width}px`, height: `${layout.height}px` }}>
+        <svg width={layout.width} height={layout.height} aria-hidden="true">
+          {layout.edges.map(({ edge, path }) => (
+            <path
+              key={keyOf(edge)}
+              class={`${edge.rate ? "busy" : "idle"} ${isDimmed(edge) ? "dimmed" : ""}`}
+              d={path}
+              stroke-width={1.5 + 4.5 * Math.sqrt((edge.rate ?? 0) / peak)}
+            />
+          ))}
+          {layout.edges
+            .filter(({ edge }) => edge.rate && !isDimmed(edge))
+            .map(({ edge, x, y }) => (
+              <text key={`label ${keyOf(edge)}`} x={x} y={y}>
+                {rate(edge.rate)}
+              </text>
+            ))}
+        </svg>
+        {layout.nodes.map(({ node, x, y }) => (
+          <a
+            key={node.id}
+            class={`flow-node ${node.kind}`}
+            href={linkOf(node)}
+            title={nameOf(node)}
+            style={{
+              left: `${x}px`,
+              top: `${y}px`,
+              width: `${layout.nodeWidth}px`,
+              height: `${NODE_HEIGHT}px`,
+            }}
+            onPointerEnter={() => setSelected(node.id)}
+            onPointerLeave={() => setSelected(null)}
+            onFocus={() => setSelected(node.id)}
+            onBlur={() => setSelected(null)}
+          >
+            <small class="kind">{node.kind}</small>
+            <strong>{nameOf(node)}</strong>
+            <small>{summary(node)}</small>
+          </a>
+        ))}
+      </div>
+    </div>
+  );
+}
+
+function Footnote({ flow }: { flow: Flow }): JSX.Element {
+  const hidden = flow.omitted.nodes + flow.nodes.filter((node) => !isLinked(flow, node)).length;
+  return (
+    <p class="pager muted">
+      Dashed lines are idle or not measured.
+      {hidden > 0 && ` Not shown: ${plural(hidden, "quieter or unconnected object")}.`}
+    </p>
+  );
+}
+
+/** The diagram's edges as a table, for screen readers and narrow screens. */
+function Links({ flow }: { flow: Flow }): JSX.Element {
+  const end = (id: string) => {
+    const node = flow.nodes.find((candidate) => candidate.id === id);
+    return (
+      node && (
+        <>
+          <span class="muted">{node.kind}</span>{" "}
+          <a class="inline" href={linkOf(node)}>
+            {nameOf(node)}
+          </a>
+        </>
+      )
+    );
+  };
+  const columns: Column<FlowEdge>[] = [
+    { title: "From", kind: "text", cell: (edge) => end(edge.from) },
+    { title: "To", kind: "text", cell: (edge) => end(edge.to) },
+    numeric("Rate", "rate", { format: rate }),
+  ];
+  const rows = flow.edges.toSorted((a, b) => (b.rate ?? 0) - (a.rate ?? 0));
+  return (
+    <Table
+      label="Links"
+      columns={columns}
+      rows={rows}
+      rowKey={({ from, to }) => JSON.stringify([from, to])}
+    />
+  );
+}
+
+export function FlowPage(): JSX.Element {
+  const wanted = Number(useLocation().query.get("max"));
+  const max = SIZES.find((size) => size === wanted) ?? SIZES[0];
+  const resource = useResource<Flow>("flow", { max });
+  const sizes = (
+    <select
+      aria-label="Objects shown"
+      value={max}
+      onChange={(event) => setParams({ max: event.currentTarget.value })}
+    >
+      {SIZES.map((size) => (
+        <option key={size} value={size}>
+          Top {size} objects
+        </option>
+      ))}
+    </select>
+  );
+  return (
+    <Page title="Flow" description="How messages travel from publishers to consumers." actions={sizes}>
+      <div class="card">
+        <Loaded resource={resource}>
+          {(flow) =>
+            flow.edges.length === 0 ? (
+              <Empty title="Nothing flows yet">Publish a message, for example from the playground.</Empty>
+            ) : (
+              <>
+                <Diagram flow={flow} />
+                <Footnote flow={flow} />
+              </>
+            )
+          }
+        </Loaded>
+      </div>
+      {resource.data && resource.data.edges.length > 0 && (
+        <Card title="Links">
+          <Links flow={resource.data} />
+        </Card>
+      )}
+    </Page>
+  );
+}

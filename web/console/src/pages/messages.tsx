@@ -1,0 +1,124 @@
+// Shows the messages of a queue or topic without consuming them, and moves those of a queue.
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { admin, path } from "../api/client";
+import { useResource } from "../api/resource";
+import type { Message } from "../api/types";
+import { type Action, ActionButton } from "../components/action";
+import { Badge, Card } from "../components/layout";
+import { Link } from "../components/links";
+import { Empty, Loaded } from "../components/states";
+import { type Column, numeric, Pager, Table } from "../components/table";
+import { bytes, count, plural, time } from "../lib/format";
+
+export const MESSAGES_PER_PAGE = 20;
+const PREVIEW_BYTES = 160;
+
+/** Moves messages out of a queue. `origin` is the queue that its dead letters came from. */
+export function moving(name: string, origin?: string): Action {
+  return {
+    label: origin ? "Replay dead letters" : "Move",
+    title: `Move messages from “${name}”`,
+    description: "Ready messages move to the target, oldest first, whichever queue they came from.",
+    submit: "Move",
+    fields: [
+      { name: "target", label: "Target queue", required: true, initial: origin },
+      { name: "count", label: "Number of messages", type: "number", min: 1, placeholder: "All" },
+    ],
+    async run(values) {
+      const body = { target: values.text("target"), count: values.number("count") };
+      const { moved, remaining, stopped_by } = await admin<{
+        moved: number;
+        remaining: number;
+        stopped_by: string | null;
+      }>("POST", path`queues/${name}/move`, { body });
+      const summary = `Moved ${plural(moved, "message")} to “${body.target}”.`;
+      if (stopped_by) throw new Error(`${summary} ${count(remaining)} remain: ${stopped_by}`);
+      return summary;
+    },
+  };
+}
+
+export function MessageBadges({ message }: { message: Message }): JSX.Element {
+  const [death] = message.deaths;
+  return (
+    <span class="badges">
+      {message.held && <Badge tone="info">unacked</Badge>}
+      {message.redelivered && <Badge tone="warn">redelivered</Badge>}
+      {death && <Badge tone="bad">{death.reason}</Badge>}
+      {!message.persistent && <Badge>transient</Badge>}
+    </span>
+  );
+}
+
+/** Returns the queue in which all of the messages died, if there is one. */
+function commonOrigin(messages: Message[]): string | undefined {
+  const origins = new Set(messages.map((message) => message.deaths[0]?.queue));
+  return origins.size === 1 ? [...origins][0] : undefined;
+}
+
+/** `lastPage` is the position after which the newest messages start, where that is known. */
+export function Messages(props: {
+  section: "queues" | "topics";
+  name: string;
+  lastPage?: number;
+}): JSX.Element {
+  const { section, name, lastPage } = props;
+  // The API pages forwards only, so going back needs the positions of the earlier pages.
+  const [positions, setPositions] = useState<number[]>([]);
+  const resource = useResource<{ messages: Message[]; more: boolean }>(path`${section}/${name}/messages`, {
+    after: positions.at(-1),
+    max: MESSAGES_PER_PAGE,
+    data_max: PREVIEW_BYTES,
+  });
+  const columns: Column<Message>[] = [
+    {
+      title: section === "topics" ? "Offset" : "Message",
+      cell: ({ seq }) => <Link to={[section, name, "messages", seq]} label={`#${seq}`} />,
+    },
+    {
+      title: "Payload",
+      kind: "name",
+      cell: ({ data }) =>
+        data === null ? <span class="muted">binary</span> : <code class="clamp">{data}</code>,
+    },
+    { title: "State", secondary: true, cell: (message) => <MessageBadges message={message} /> },
+    { title: "Published", secondary: true, cell: (message) => time(message.time_ms) },
+    numeric("Size", "bytes", { format: bytes, secondary: true }),
+  ];
+  const origin = section === "queues" ? commonOrigin(resource.data?.messages ?? []) : undefined;
+  const actions = (
+    <>
+      {origin && <ActionButton action={moving(name, origin)} small />}
+      {lastPage !== undefined && (
+        <button type="button" class="small" onClick={() => setPositions([lastPage])}>
+          Show the newest
+        </button>
+      )}
+    </>
+  );
+  return (
+    <Card title="Messages" actions={actions}>
+      <Loaded resource={resource}>
+        {({ messages, more }) => {
+          const last = messages.at(-1);
+          const hasNext = more && last && !resource.isLoading;
+          return (
+            <>
+              {last ? (
+                <Table label="Messages" columns={columns} rows={messages} rowKey={({ seq }) => seq} />
+              ) : (
+                <Empty title="No messages" />
+              )}
+              <Pager
+                summary="Looking at a message does not consume it."
+                previous={positions.length > 0 ? () => setPositions(positions.slice(0, -1)) : undefined}
+                next={hasNext ? () => setPositions([...positions, last.seq]) : undefined}
+              />
+            </>
+          );
+        }}
+      </Loaded>
+    </Card>
+  );
+}

@@ -1,0 +1,160 @@
+// The list of topics, and the page of one topic.
+import type { JSX } from "preact";
+import { admin, path } from "../api/client";
+import { useHistory } from "../api/history";
+import { useResource } from "../api/resource";
+import type { Topic } from "../api/types";
+import { type Action, ActionButton, Actions } from "../components/action";
+import { deletion, publishing } from "../components/common-actions";
+import type { Field } from "../components/form";
+import { HistoryCharts } from "../components/history";
+import { Card, DetailPage, Facts, Page, Stats, Tabs, useTab } from "../components/layout";
+import { Link, policyFacts } from "../components/links";
+import { type Column, Filter, List, numeric, SubList } from "../components/table";
+import { bytes, count, duration, rate } from "../lib/format";
+import { href, navigate, useLocation } from "../lib/router";
+import { GROUP_LIST } from "./groups";
+import { Messages, MESSAGES_PER_PAGE } from "./messages";
+
+const COLUMNS: Column<Topic>[] = [
+  { title: "Name", kind: "name", sort: "name", cell: (topic) => <Link to={["topics", topic.name]} /> },
+  numeric("Events", "events"),
+  numeric("Subscribers", "subscribers"),
+  numeric("Published", "rates.published", { format: rate, secondary: true }),
+  numeric("Next offset", "next_offset", { secondary: true }),
+  numeric("Oldest", "oldest_age_ms", { format: duration, secondary: true }),
+  numeric("Size", "bytes", { format: bytes, secondary: true }),
+];
+
+const retentionFields = (placeholder: string): Field[] => [
+  { name: "age_ms_max", label: "Maximum age (ms)", type: "number", min: 0, half: true, placeholder },
+  { name: "bytes_max", label: "Maximum size (bytes)", type: "number", min: 0, half: true, placeholder },
+];
+
+const declaring: Action = {
+  label: "New topic",
+  tone: "primary",
+  title: "New topic",
+  submit: "Create",
+  fields: [{ name: "name", label: "Name", required: true }, ...retentionFields("Server default")],
+  async run(values) {
+    const name = values.text("name");
+    const body = { name, age_ms_max: values.number("age_ms_max"), bytes_max: values.number("bytes_max") };
+    await admin("POST", "topics", { body });
+    navigate(href(["topics", name]));
+    return `Created topic “${name}”.`;
+  },
+};
+
+const LIST_TABS = { topics: "Topics", groups: "Consumer groups" };
+
+export function TopicsPage(): JSX.Element {
+  const { query } = useLocation();
+  return (
+    <Page title="Topics" actions={<ActionButton action={declaring} />}>
+      <Tabs tabs={LIST_TABS} />
+      {useTab(LIST_TABS) === "groups" ? (
+        <List key="groups" {...GROUP_LIST} />
+      ) : (
+        <List
+          label="Topics"
+          path="topics"
+          params={{ nonempty: query.has("nonempty") || null }}
+          defaultSort="name"
+          columns={COLUMNS}
+          rowKey={({ name }) => name}
+          filters={<Filter name="nonempty" label="Not empty" />}
+          emptyHint="The first publish or subscription creates a topic."
+        />
+      )}
+    </Page>
+  );
+}
+
+function actions({ name, events }: Topic): Action[] {
+  const retaining: Action = {
+    label: "Retention",
+    title: `Change the retention of “${name}”`,
+    description: "A lower limit deletes older events at once, even if a group has not read them.",
+    submit: "Save",
+    fields: retentionFields("Unchanged"),
+    async run(values) {
+      const body = { age_ms_max: values.number("age_ms_max"), bytes_max: values.number("bytes_max") };
+      await admin("PATCH", path`topics/${name}`, { body });
+      return "Changed the retention.";
+    },
+  };
+  return [
+    publishing(name, "exchanges/amq.topic/publish", name),
+    retaining,
+    deletion({
+      noun: "topic",
+      name,
+      path: () => path`topics/${name}`,
+      consequence: `This also deletes its groups and its events, currently ${count(events)}.`,
+      then: href(["topics"]),
+    }),
+  ];
+}
+
+function Activity({ topic }: { topic: Topic }): JSX.Element {
+  return (
+    <>
+      <HistoryCharts
+        history={useHistory(path`topics/${topic.name}/history`)}
+        rates={{ published: "Published", delivered: "Delivered" }}
+        backlog={{ ready: "Retained events" }}
+      />
+      <Card title="Consumer groups">
+        <SubList {...GROUP_LIST} params={{ topic: topic.name }} />
+      </Card>
+      <Card title="Settings">
+        <Facts
+          items={[
+            ["Node", topic.node],
+            ["Maximum age", topic.age_ms_max > Number.MAX_SAFE_INTEGER ? "None" : duration(topic.age_ms_max)],
+            ["Maximum size", topic.bytes_max > Number.MAX_SAFE_INTEGER ? "None" : bytes(topic.bytes_max)],
+            ...policyFacts(topic),
+          ]}
+        />
+      </Card>
+    </>
+  );
+}
+
+const TABS = { activity: "Activity", messages: "Messages" };
+
+export function TopicPage({ name }: { name: string }): JSX.Element {
+  const tab = useTab(TABS);
+  const lastPage = (topic: Topic) =>
+    topic.events > MESSAGES_PER_PAGE ? topic.next_offset - MESSAGES_PER_PAGE - 1 : undefined;
+  return (
+    <DetailPage
+      title={name}
+      parents={[["Topics", href(["topics"])]]}
+      resource={useResource<Topic>(path`topics/${name}`)}
+      actions={(topic) => <Actions actions={actions(topic)} />}
+    >
+      {(topic) => (
+        <>
+          <Stats
+            items={[
+              ["Events", count(topic.events)],
+              ["Subscribers", count(topic.subscribers)],
+              ["First offset", count(topic.first_offset)],
+              ["Next offset", count(topic.next_offset)],
+              ["Oldest event", duration(topic.oldest_age_ms)],
+              ["Size", bytes(topic.bytes)],
+            ]}
+          />
+          <Tabs tabs={TABS} />
+          {tab === "activity" ? (
+            <Activity topic={topic} />
+          ) : (
+            <Messages section="topics" name={name} lastPage={lastPage(topic)} />
+          )}
+        </>
+      )}
+    </DetailPage>
+  );
+}

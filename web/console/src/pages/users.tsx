@@ -1,0 +1,219 @@
+// The lists of users, tokens and vhosts, and the page of one user.
+import type { JSX } from "preact";
+import { admin, path, replaceLogin } from "../api/client";
+import { useResource } from "../api/resource";
+import { authorization, basic, session } from "../api/session";
+import type { Permission, TopicPermission, User } from "../api/types";
+import { type Action, ActionButton, actionColumn, Actions } from "../components/action";
+import { deletion, refuseExisting } from "../components/common-actions";
+import { Card, DetailPage, Facts, Page, Tabs, useTab } from "../components/layout";
+import { Link } from "../components/links";
+import { type Column, List, SubList } from "../components/table";
+import { count, yesNo } from "../lib/format";
+import { href, navigate } from "../lib/router";
+import { PATTERN_HELP, permissionFields, permissionOf, Tags, tagsField, tagsOf } from "./access";
+import { addingToken, TOKEN_LIST } from "./tokens";
+import { addingVhost, VHOST_LIST } from "./vhosts";
+
+const limit = (value: number | null): string => (value === null ? "Unlimited" : count(value));
+
+const COLUMNS: Column<User>[] = [
+  { title: "Name", kind: "name", sort: "name", cell: ({ name }) => <Link to={["users", name]} /> },
+  { title: "Tags", kind: "text", cell: (user) => <Tags entry={user} /> },
+  { title: "Password", secondary: true, cell: (user) => yesNo(user.has_password) },
+  { title: "Connections", secondary: true, cell: (user) => limit(user.connections_max) },
+];
+
+/** Saves a user. The session continues if that changes its own password, or ends anonymous access. */
+async function save(name: string, body: { password?: string; tags: string[] }): Promise<void> {
+  const put = () => admin<void>("PUT", path`users/${name}`, { body });
+  const [current, header] = [session.value, authorization()];
+  const isOwn = current.state === "in" && current.identity.name === name && header?.startsWith("Basic ");
+  const isFirst = !header && body.tags.includes("administrator");
+  return body.password && (isOwn || isFirst) ? replaceLogin(basic(name, body.password), put) : put();
+}
+
+const addingUser = (): Action => ({
+  label: "New user",
+  tone: "primary",
+  title: "New user",
+  description: PATTERN_HELP,
+  submit: "Create",
+  fields: [
+    { name: "name", label: "Name", required: true, half: true },
+    { name: "password", label: "Password", type: "password", required: true, half: true },
+    tagsField(),
+    ...permissionFields(),
+  ],
+  async run(values) {
+    const name = values.text("name");
+    const body = {
+      password: values.text("password"),
+      tags: tagsOf(values),
+      permissions: [permissionOf(values)],
+    };
+    await refuseExisting(name, path`users/${name}`);
+    await save(name, body);
+    navigate(href(["users", name]));
+    return `Created user “${name}”.`;
+  },
+});
+
+const TABS = { users: "Users", tokens: "Tokens", vhosts: "Vhosts" };
+const ADDING = { users: addingUser, tokens: addingToken, vhosts: addingVhost };
+
+export function UsersPage(): JSX.Element {
+  const tab = useTab(TABS);
+  return (
+    <Page title="Users" actions={<ActionButton action={ADDING[tab]()} />}>
+      <Tabs tabs={TABS} />
+      {tab === "users" && (
+        <List
+          label="Users"
+          path="users"
+          defaultSort="name"
+          columns={COLUMNS}
+          rowKey={({ name }) => name}
+          emptyHint="The first user must have the tag administrator. Creating it ends anonymous access."
+        />
+      )}
+      {tab === "tokens" && <List {...TOKEN_LIST} />}
+      {tab === "vhosts" && <List {...VHOST_LIST} />}
+    </Page>
+  );
+}
+
+function editing({ name, tags, connections_max }: User): Action {
+  return {
+    label: "Edit",
+    tone: "primary",
+    title: `Edit “${name}”`,
+    description: "Changing the password or removing a tag closes the user's connections.",
+    submit: "Save",
+    fields: [
+      { name: "password", label: "New password", type: "password", placeholder: "Unchanged" },
+      tagsField(tags),
+      {
+        name: "connections_max",
+        label: "Connection limit",
+        type: "number",
+        min: 0,
+        initial: connections_max,
+        placeholder: "Unlimited",
+      },
+    ],
+    async run(values) {
+      const body = {
+        password: values.optional("password"),
+        tags: tagsOf(values),
+        connections_max: values.number("connections_max") ?? null,
+      };
+      await save(name, body);
+      return `Saved user “${name}”.`;
+    },
+  };
+}
+
+/** Edits `existing`, or grants access to another vhost. */
+function granting(user: string, existing?: Permission): Action {
+  return {
+    label: existing ? "Edit" : "Grant access",
+    title: existing ? `Permissions in “${existing.vhost}”` : "Grant access to a vhost",
+    description: PATTERN_HELP,
+    submit: "Save",
+    fields: permissionFields(existing),
+    async run(values) {
+      await admin("PUT", path`users/${user}/permissions`, { body: permissionOf(values, existing) });
+      return "Saved the permissions.";
+    },
+  };
+}
+
+function pattern<T>(title: string, field: keyof T): Column<T> {
+  const cell = (row: T) =>
+    row[field] ? <code>{String(row[field])}</code> : <span class="muted">nothing</span>;
+  return { title, kind: "text", cell };
+}
+
+function Permissions({ user }: { user: User }): JSX.Element {
+  const { name } = user;
+  const isStored = user.source === "stored";
+  const params = { user: name, vhost: null };
+  const revoking = ({ vhost }: Permission) =>
+    deletion({
+      noun: "the permissions in",
+      name: vhost,
+      path: () => path`users/${name}/permissions`,
+      params: { vhost },
+      consequence: "The user's connections to this vhost are closed.",
+    });
+  return (
+    <>
+      <Card title="Permissions" actions={isStored && <ActionButton action={granting(name)} small />}>
+        <SubList<Permission>
+          label="Permissions"
+          path="permissions"
+          params={params}
+          rowKey={({ vhost }) => vhost}
+          columns={[
+            pattern("Vhost", "vhost"),
+            pattern("Configure", "configure"),
+            pattern("Write", "write"),
+            pattern("Read", "read"),
+            actionColumn((row) => (isStored ? [granting(name, row), revoking(row)] : [])),
+          ]}
+        />
+      </Card>
+      <Card title="Topic permissions">
+        <SubList<TopicPermission>
+          label="Topic permissions"
+          path="topic-permissions"
+          member="topic_permissions"
+          params={params}
+          rowKey={({ vhost, exchange }) => JSON.stringify([vhost, exchange])}
+          emptyHint="Routing keys are not restricted."
+          columns={[
+            pattern("Vhost", "vhost"),
+            pattern("Exchange", "exchange"),
+            pattern("Write", "write"),
+            pattern("Read", "read"),
+          ]}
+        />
+      </Card>
+    </>
+  );
+}
+
+export function UserPage({ name }: { name: string }): JSX.Element {
+  const deleting = deletion({
+    noun: "user",
+    name,
+    path: () => path`users/${name}`,
+    consequence: "The user's connections are closed.",
+    then: href(["users"]),
+  });
+  return (
+    <DetailPage
+      title={name}
+      parents={[["Users", href(["users"])]]}
+      resource={useResource<User>(path`users/${name}`)}
+      badges={(user) => <Tags entry={user} />}
+      actions={(user) => user.source === "stored" && <Actions actions={[editing(user), deleting]} />}
+    >
+      {(user) => (
+        <>
+          <Permissions user={user} />
+          <Card title="Settings">
+            <Facts
+              items={[
+                ["Password", yesNo(user.has_password)],
+                ["Connection limit", limit(user.connections_max)],
+                ["Channel limit", limit(user.channels_max)],
+              ]}
+            />
+          </Card>
+        </>
+      )}
+    </DetailPage>
+  );
+}

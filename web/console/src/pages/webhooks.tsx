@@ -1,0 +1,143 @@
+// The webhooks of all protocols, and the page of one webhook.
+import type { JSX } from "preact";
+import { path, request } from "../api/client";
+import { POLL_MS, usePolling, useRow } from "../api/resource";
+import { useIdentity } from "../api/session";
+import type { Webhook, WebhookAttempt } from "../api/types";
+import { type Action, Actions } from "../components/action";
+import { Card, DetailPage, Facts, Page, Stats, Status } from "../components/layout";
+import { Link } from "../components/links";
+import { Empty, Loaded } from "../components/states";
+import { type Column, List, numeric, Table } from "../components/table";
+import { count, duration, time } from "../lib/format";
+import { href, navigate } from "../lib/router";
+
+const COLUMNS: Column<Webhook>[] = [
+  {
+    title: "URL",
+    kind: "name",
+    sort: "url",
+    cell: ({ id, url }) => <Link to={["webhooks", id]} label={url} />,
+  },
+  { title: "Source", kind: "text", sort: "source", secondary: true, cell: ({ source }) => source },
+  { title: "Protocol", sort: "protocol", secondary: true, cell: ({ protocol }) => protocol },
+  { title: "State", sort: "state", cell: ({ state }) => <Status state={state} /> },
+  numeric("Pending", "pending", { secondary: true }),
+  numeric("Delivered", "delivered", { secondary: true }),
+  numeric("Failed", "failed", { secondary: true }),
+];
+
+export function WebhooksPage(): JSX.Element {
+  return (
+    <Page title="Webhooks">
+      <List
+        label="Webhooks"
+        path="webhooks"
+        defaultSort="url"
+        columns={COLUMNS}
+        rowKey={({ protocol, id }) => `${protocol} ${id}`}
+        emptyHint="Clients register webhooks through their protocol, for example with POST /v1/subscriptions."
+      />
+    </Page>
+  );
+}
+
+function actions({ id, url, state }: Webhook): Action[] {
+  const isActive = state === "active";
+  const toggling: Action = {
+    label: isActive ? "Pause" : "Resume",
+    async run() {
+      await request("POST", path`v1/subscriptions/${id}/${isActive ? "pause" : "enable"}`);
+      return `${isActive ? "Paused" : "Resumed"} the webhook.`;
+    },
+  };
+  const deleting: Action = {
+    label: "Delete",
+    tone: "danger",
+    title: "Delete this webhook?",
+    description: `${url} will receive no more events, not even the pending ones.`,
+    async run() {
+      await request("DELETE", path`v1/subscriptions/${id}`);
+      navigate(href(["webhooks"]));
+      return "Deleted the webhook.";
+    },
+  };
+  return [toggling, deleting];
+}
+
+const ATTEMPT_COLUMNS: Column<WebhookAttempt>[] = [
+  { title: "Time", cell: (attempt) => time(attempt.time) },
+  { title: "Outcome", cell: ({ outcome }) => <Status state={outcome} /> },
+  { title: "Response", kind: "text", cell: ({ status, error }) => status ?? error },
+  numeric("Attempt", "attempt", { secondary: true }),
+  numeric("Events", "events", { secondary: true }),
+  numeric("Duration", "durationMs", { format: duration, secondary: true }),
+];
+
+function Attempts({ id }: { id: string }): JSX.Element {
+  const target = path`v1/subscriptions/${id}/deliveries`;
+  const resource = usePolling<{ deliveries: WebhookAttempt[] }>(target, {}, POLL_MS, (signal) =>
+    request("GET", target, { signal }),
+  );
+  return (
+    <Card title="Recent attempts">
+      <Loaded resource={resource}>
+        {({ deliveries: rows }) =>
+          rows.length === 0 ? (
+            <Empty title="No attempts since the server started" />
+          ) : (
+            <Table
+              label="Attempts"
+              columns={ATTEMPT_COLUMNS}
+              rows={rows}
+              rowKey={(row) => `${row.id} ${row.time}`}
+            />
+          )
+        }
+      </Loaded>
+    </Card>
+  );
+}
+
+export function WebhookPage({ id }: { id: string }): JSX.Element {
+  const resource = useRow<Webhook>("webhooks", "id", id);
+  // Only CloudEvents manages its webhooks on this listener, and only for their owner and administrators.
+  const isManaged = useIdentity().may_administer && resource.data?.protocol === "cloudevents";
+  return (
+    <DetailPage
+      title={resource.data?.url ?? "Webhook"}
+      parents={[["Webhooks", href(["webhooks"])]]}
+      resource={resource}
+      badges={({ state }) => <Status state={state} />}
+      actions={(webhook) => isManaged && <Actions actions={actions(webhook)} />}
+    >
+      {(webhook) => (
+        <>
+          {webhook.error && (
+            <p class="notice bad" role="alert">
+              {webhook.error}
+            </p>
+          )}
+          <Stats
+            items={[
+              ["Pending", count(webhook.pending)],
+              ["Delivered", count(webhook.delivered)],
+              ["Failed", count(webhook.failed)],
+            ]}
+          />
+          <Card title="Settings">
+            <Facts
+              items={[
+                ["Id", <code>{webhook.id}</code>],
+                ["Protocol", webhook.protocol],
+                ["Source", webhook.source],
+                ["Owner", webhook.owner],
+              ]}
+            />
+          </Card>
+          {isManaged && <Attempts id={id} />}
+        </>
+      )}
+    </DetailPage>
+  );
+}

@@ -1,0 +1,98 @@
+// Client code for the playground's topic and payload. It reads credentials from the environment.
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { admin, urlOf } from "../api/client";
+import { usePolling } from "../api/resource";
+import { authorization, useIdentity, vhost } from "../api/session";
+import type { Listener } from "../api/types";
+import { isJson } from "../components/form";
+import { Card, Code } from "../components/layout";
+import { CopyButton } from "../components/toast";
+import { queryString } from "../lib/router";
+import type { Draft } from "./publisher";
+
+const shell = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;
+
+/** A JSON string is also a valid literal in JavaScript and Python. */
+const literal = (text: string): string => JSON.stringify(text);
+
+function snippets({ topic, data }: Draft, amqpPort: string, defaultVhost: string): Record<string, string> {
+  const hasLogin = authorization() !== null;
+  const scope = vhost() === defaultVhost ? {} : { vhost: vhost() };
+  const publishUrl = urlOf(`v1/topics/${encodeURIComponent(topic)}/events${queryString(scope)}`);
+  const streamUrl = urlOf(`v1/sse${queryString({ topic, ...scope })}`);
+  const socketUrl = urlOf(`v1/ws${queryString(scope)}`).replace(/^http/, "ws");
+  const contentType = isJson(data) ? "application/json" : "text/plain";
+  const curl = hasLogin ? 'curl -H "Authorization: Bearer $FRAMEGATE_TOKEN"' : "curl";
+  const lines = (...all: (string | false)[]) => all.filter((line) => line !== false).join("\n");
+  return {
+    curl: lines(
+      "# Subscribe",
+      `${curl} -N ${shell(streamUrl)}`,
+      "",
+      "# Publish",
+      `${curl} ${shell(publishUrl)} \\`,
+      `  -H 'Content-Type: ${contentType}' --data-raw ${shell(data)}`,
+    ),
+    EventSource: lines(
+      `const source = new EventSource(${literal(streamUrl)}` +
+        `${hasLogin ? ' + "&access_token=" + encodeURIComponent(token)' : ""});`,
+      "source.onmessage = (message) => console.log(JSON.parse(message.data));",
+    ),
+    WebSocket: lines(
+      `const socket = new WebSocket(${literal(socketUrl)});`,
+      "socket.onopen = () => {",
+      hasLogin && '  socket.send(JSON.stringify({ op: "hello", token }));',
+      `  socket.send(JSON.stringify({ op: "subscribe", sub: "s", topic: ${literal(topic)} }));`,
+      "};",
+      "socket.onmessage = (message) => console.log(JSON.parse(message.data));",
+    ),
+    "Python (AMQP)": lines(
+      hasLogin ? "import os, pika" : "import pika",
+      "",
+      `parameters = pika.ConnectionParameters(${literal(location.hostname.replace(/^\[|\]$/g, ""))}, ` +
+        `${amqpPort}, ${literal(vhost())})`,
+      hasLogin &&
+        'parameters.credentials = pika.PlainCredentials(os.environ["USER"], os.environ["PASSWORD"])',
+      "with pika.BlockingConnection(parameters) as connection:",
+      `    properties = pika.BasicProperties(content_type="${contentType}")`,
+      `    connection.channel().basic_publish("amq.topic", ${literal(topic)}, ${literal(data)}, properties)`,
+    ),
+  };
+}
+
+export function Snippets({ draft }: { draft: Draft }): JSX.Element {
+  const identity = useIdentity();
+  const { data: listeners } = usePolling<Listener[]>("listeners", {}, null, async (signal) =>
+    identity.may_monitor
+      ? (await admin<{ listeners: Listener[] }>("GET", "listeners", { signal })).listeners
+      : [],
+  );
+  const amqpPort =
+    listeners
+      ?.find(({ name }) => name === "amqp")
+      ?.addr.split(":")
+      .at(-1) ?? "5672";
+  const all = snippets(draft, amqpPort, identity.default_vhost);
+  const [selected, setSelected] = useState("curl");
+  const code = all[selected] ?? "";
+  return (
+    <Card title="Client snippets" actions={<CopyButton text={code} />}>
+      <div class="card-body stack">
+        <div class="segmented" role="group" aria-label="Client">
+          {Object.keys(all).map((name) => (
+            <button
+              key={name}
+              type="button"
+              aria-pressed={name === selected}
+              onClick={() => setSelected(name)}
+            >
+              {name}
+            </button>
+          ))}
+        </div>
+        <Code>{code}</Code>
+      </div>
+    </Card>
+  );
+}
