@@ -10,9 +10,10 @@ export const [home, documentation] = process.argv.slice(2);
 export const token = "test-token";
 fs.writeFileSync(`${home}/admin.token`, token);
 
-// Returns the first code block of a language.
+// Returns the first code block of a language in the section about nginx.
 export function documented(language) {
-  const block = fs.readFileSync(documentation, "utf8").split(`\`\`\`${language}\n`)[1].split("```")[0];
+  const section = fs.readFileSync(documentation, "utf8").split(/^#+ nginx$/m)[1];
+  const block = section.split(`\`\`\`${language}\n`)[1].split("```")[0];
   return block.replaceAll("/etc/framegate", home);
 }
 
