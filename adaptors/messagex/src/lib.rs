@@ -1,7 +1,6 @@
 //! MessageX protocol version 1: length-prefixed JSON over TCP.
 //!
-//! The specification defines framing, envelopes, QUEUE_DECLARE and MESSAGE_DELIVERED. `docs/messagex.md`
-//! describes the other commands, events and error codes, and the read-only HTTP API.
+//! `docs/messagex.md` describes the commands, the dialect of the MessageX SDKs, and the read-only HTTP API.
 //!
 //! A message must fit a packet of 1 MiB.
 //!
@@ -32,6 +31,7 @@ mod limits;
 mod outgoing;
 mod pending;
 mod plugin;
+mod preview;
 mod private_filter;
 mod properties;
 mod schema;

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use framegate_adaptor_api::now_ms;
 use framegate_broker::routes::Routes;
-use framegate_broker::{Broker, BrokerError, ConsumerInfo, Name, Principal, Statistics, TransferPath};
+use framegate_broker::{
+    Broker, BrokerError, ConsumerInfo, Name, Principal, Statistics, Transfer, TransferPath,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::history::HistoryTable;
@@ -31,6 +33,7 @@ pub(crate) struct Sampler {
     activity: Option<u64>,
     /// Whether the latest sample can change without activity, for example because a message expires.
     is_volatile: bool,
+    has_groups: bool,
     interval: Duration,
 }
 
@@ -46,6 +49,7 @@ impl Sampler {
             route_counts: Vec::new(),
             activity: None,
             is_volatile: false,
+            has_groups: false,
             interval: INTERVAL,
         }
     }
@@ -65,13 +69,13 @@ impl Sampler {
     /// Takes the sample that ends at `time_ms`, `elapsed` after the previous one.
     pub(crate) async fn sample(&mut self, elapsed: Duration, time_ms: u64) -> Result<(), BrokerError> {
         let previous = self.rates.latest();
-        let paths = self.read_paths(elapsed).await?;
         let activity = Some(read_activity(&self.broker));
         let is_idle = std::mem::replace(&mut self.activity, activity) == activity && !self.is_volatile;
         let (rates, backlogs) = match is_idle {
             true => (HashMap::new(), Arc::clone(&previous.backlogs)),
             false => self.read_objects(elapsed).await?,
         };
+        let paths = self.read_paths(elapsed).await?;
         let sample = Sample { interval: self.interval, rates, backlogs, paths };
         self.history.record(&sample, &self.broker.vhosts(), elapsed, time_ms);
         self.rates.replace(sample);
@@ -88,6 +92,7 @@ impl Sampler {
         self.is_volatile =
             statistics.queues.iter().any(|queue| queue.ready + queue.unacked + queue.delayed > 0)
                 || statistics.groups.iter().any(|group| group.unacked > 0);
+        self.has_groups = !statistics.groups.is_empty();
         let backlogs = Arc::new(backlogs(&statistics));
         if let Ok(counts) = timeout(ROUTES_TIMEOUT, self.read_routes()).await {
             self.route_counts = counts;
@@ -113,10 +118,11 @@ impl Sampler {
 
     async fn read_paths(&self, elapsed: Duration) -> Result<HashMap<Name, Vec<PathRate>>, BrokerError> {
         let transfers = self.broker.take_transfers();
-        let has_groups =
-            transfers.iter().any(|transfer| matches!(transfer.path, TransferPath::FromGroup { .. }));
-        let members =
-            if has_groups { self.broker.consumers(&self.principal, None).await? } else { Vec::new() };
+        let is_delivery = |transfer: &Transfer| matches!(transfer.path, TransferPath::ToConsumer { .. });
+        let members = match self.has_groups && transfers.iter().any(is_delivery) {
+            true => self.broker.consumers(&self.principal, None).await?,
+            false => Vec::new(),
+        };
         let group_of = |member: ConsumerInfo| Some(((member.connection, member.consumer), member.group?));
         let groups: HashMap<_, _> = members.into_iter().filter_map(group_of).collect();
 
@@ -124,7 +130,7 @@ impl Sampler {
         for transfer in transfers {
             let group = match transfer.path {
                 // Requests without a connection share one id, which therefore identifies no group.
-                TransferPath::FromGroup { connection, consumer, .. } if connection.0 != 0 => {
+                TransferPath::ToConsumer { connection, consumer, .. } if connection.0 != 0 => {
                     groups.get(&(connection, consumer)).cloned()
                 }
                 _ => None,

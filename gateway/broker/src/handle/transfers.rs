@@ -9,7 +9,7 @@ use crate::shard::command::{RoutedPublish, Task};
 use crate::shared::{Meter, Path, Tally};
 use crate::types::error::{Access, Kind};
 use crate::types::ids::ConnectionId;
-use crate::types::message::{Delivery, Position};
+use crate::types::message::Delivery;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::request::{Effect, JobReply, JobRequest, Reply};
@@ -77,7 +77,7 @@ impl Metered<'_> {
             Reply::Fetched { messages, .. } => self.count_deliveries(messages.iter()),
             // A pull names one queue.
             Reply::Job(JobReply::Pulled(jobs)) if !jobs.is_empty() => self.count(|tally| {
-                tally.add(Path::Named(TransferPath::FromQueue(jobs[0].job.queue.clone())), jobs.len());
+                tally.add(Path::Named(TransferPath::FromJobQueue(jobs[0].job.queue.clone())), jobs.len());
             }),
             _ => {}
         }
@@ -95,18 +95,11 @@ impl Metered<'_> {
             return;
         }
         self.count(|tally| {
-            while let Some(Delivery { consumer, position, origin, .. }) = deliveries.next() {
+            while let Some(Delivery { consumer, origin, .. }) = deliveries.next() {
                 let is_same = |next: &&Delivery| next.consumer == *consumer && next.origin.id == origin.id;
                 let messages = 1 + std::iter::from_fn(|| deliveries.next_if(is_same)).count();
-                let name = origin.name.clone();
-                let path = match position {
-                    Position::Queue(_) => TransferPath::FromQueue(name),
-                    Position::Topic(..) => TransferPath::FromGroup {
-                        topic: name,
-                        connection: self.connection,
-                        consumer: *consumer,
-                    },
-                };
+                let (source, connection) = (origin.name.clone(), self.connection);
+                let path = TransferPath::ToConsumer { source, connection, consumer: *consumer };
                 tally.add(Path::Named(path), messages);
             }
         });

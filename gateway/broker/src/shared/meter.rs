@@ -51,7 +51,7 @@ impl Tally<'_> {
         let path = match path {
             path if *self.paths < PATHS_MAX || self.counts.contains_key(&path) => path,
             Path::Named(TransferPath::Published(_)) => Path::Named(TransferPath::Published(Name::default())),
-            Path::Named(TransferPath::FromQueue(_) | TransferPath::FromGroup { .. }) => {
+            Path::Named(TransferPath::FromJobQueue(_) | TransferPath::ToConsumer { .. }) => {
                 Path::Named(TransferPath::FromOther)
             }
             _ => return,
@@ -119,7 +119,7 @@ mod tests {
         let meter = Meter::default();
         meter.count(ConnectionId(1), scope(), |tally| {
             for index in 0..PATHS_MAX + 10 {
-                tally.add(Path::Named(TransferPath::FromQueue(Name::new(&index.to_string()).unwrap())), 2);
+                tally.add(Path::Named(TransferPath::FromJobQueue(Name::new(&index.to_string()).unwrap())), 2);
             }
         });
         let taken = meter.take();

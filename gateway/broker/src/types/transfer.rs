@@ -42,17 +42,17 @@ pub enum TransferPath {
         /// The topic.
         topic: Name,
     },
-    /// Deliveries and pulls from a queue.
-    FromQueue(Name),
-    /// Deliveries to a member of a consumer group, and its pulls.
-    FromGroup {
-        /// The group's topic.
-        topic: Name,
-        /// The member's connection, which is 0 for a request without one.
+    /// Messages that one consumer received or pulled, from a queue or as a member of a consumer group.
+    ToConsumer {
+        /// The queue, or the topic of the group.
+        source: Name,
+        /// The consumer's connection, which is 0 for a request without one.
         connection: ConnectionId,
-        /// The member's id within that connection.
+        /// The consumer's id within that connection.
         consumer: ConsumerId,
     },
+    /// Jobs that were pulled from a queue.
+    FromJobQueue(Name),
     /// Events for the live subscriptions to these topics or patterns.
     FromSubscription(Arc<[Name]>),
     /// Deliveries whose source was not recorded, because too many paths were in use.

@@ -120,11 +120,10 @@ impl<'a> Builder<'a> {
         let consumer = Key::new(FlowKind::Consumer, protocol);
         self.graph.node(&consumer).rate_in += rate;
         let source = match path {
-            TransferPath::FromQueue(queue) => Key::new(FlowKind::Queue, queue),
-            TransferPath::FromGroup { topic, .. } => match (group, self.groups.get(topic).map(Vec::as_slice))
-            {
-                (Some(group), _) | (None, Some(&[group])) => Key::group(topic, group),
-                (None, _) => Key::new(FlowKind::Topic, topic),
+            TransferPath::FromJobQueue(queue) => Key::new(FlowKind::Queue, queue),
+            TransferPath::ToConsumer { source, .. } => match group {
+                Some(group) => Key::group(source, group),
+                None => self.queue_or_group(source),
             },
             TransferPath::FromSubscription(patterns) => {
                 let source = self.topic_source(patterns);
@@ -133,6 +132,17 @@ impl<'a> Builder<'a> {
             _ => return,
         };
         self.graph.add_rate(&source, &consumer, rate);
+    }
+
+    /// Returns what a consumer without a known group has read. It may have been a member that has left.
+    fn queue_or_group(&mut self, source: &Name) -> Key {
+        let queue = Key::new(FlowKind::Queue, source);
+        match self.groups.get(source).map(Vec::as_slice) {
+            _ if self.graph.get_mut(&queue).is_some() => queue,
+            Some([group]) => Key::group(source, group),
+            Some(_) => Key::new(FlowKind::Topic, source),
+            None => queue,
+        }
     }
 
     /// Returns the topic that `patterns` names, or else a subscription.

@@ -218,7 +218,7 @@ fn add_paths(
                 protocol.delivered += path.rate;
                 total.delivered += path.rate;
             }
-            TransferPath::FromQueue(_) | TransferPath::FromGroup { .. } | TransferPath::FromOther => {
+            TransferPath::FromJobQueue(_) | TransferPath::ToConsumer { .. } | TransferPath::FromOther => {
                 protocol.delivered += path.rate;
             }
             _ => {}

@@ -38,8 +38,8 @@ impl VhostAdmin {
         }
     }
 
-    /// Reads up to `max` retained events of a topic, and returns whether more follow. The `seq` of each is its
-    /// offset.
+    /// Reads up to `max` retained events of a topic, and returns whether more follow. The `seq` of each is
+    /// its offset.
     pub async fn peek_topic(
         &self,
         topic: &Name,

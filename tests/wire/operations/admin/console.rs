@@ -79,7 +79,7 @@ fn browser_logs_in_without_a_native_prompt_and_opens_a_websocket() {
 fn traffic_is_attributed_to_the_protocols_of_publishers_and_consumers() {
     let gateway = Gateway::start();
     let (admin, address) = (Admin::new(&gateway), gateway.address("http"));
-    admin.ok("POST /routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:work"}));
+    admin.ok("POST /routes", json!({"name": "r", "from": "topic:orders", "to": "jobs:mail"}));
     let mut events = Sse::open(&address, "topic=orders", &[]);
     let mut publisher = Amqp::connect(&gateway.address("amqp"));
     let expected = [
@@ -87,15 +87,15 @@ fn traffic_is_attributed_to_the_protocols_of_publishers_and_consumers() {
         ("exchange:amq.topic", "topic:orders"),
         ("topic:orders", "consumer:cloudevents"),
         ("topic:orders", "route:r"),
-        ("route:r", "queue:work"),
-        ("publisher:admin", "queue:work"),
-        ("queue:work", "consumer:bunqueue"),
+        ("route:r", "queue:mail"),
+        ("publisher:admin", "queue:mail"),
+        ("queue:mail", "consumer:bunqueue"),
     ];
     wait_until("a sample with traffic on every path", || {
         publisher.publish(1, "amq.topic", "orders", 0, &[0, 0], b"x");
         events.next_event();
-        admin.ok("POST /job-queues/work/jobs", json!({"data": 1}));
-        let pulled = http::request(&gateway.address("bunqueue-http"), "GET", "/queues/work/jobs", &[], b"");
+        admin.ok("POST /job-queues/mail/jobs", json!({"data": 1}));
+        let pulled = http::request(&gateway.address("bunqueue-http"), "GET", "/queues/mail/jobs", &[], b"");
         assert_eq!(pulled.status, 200);
         let flow = admin.get("/flow");
         let has_traffic = |(from, to): &(&str, &str)| {
@@ -108,11 +108,11 @@ fn traffic_is_attributed_to_the_protocols_of_publishers_and_consumers() {
         column(&admin.get("/history")["protocols"], "name"),
         json!(["admin", "amqp", "bunqueue", "cloudevents"])
     );
-    for path in ["/queues/work/history", "/topics/orders/history"] {
+    for path in ["/queues/mail/history", "/topics/orders/history"] {
         assert_ne!(admin.get(path)["time_ms"], json!([]), "{path}");
     }
     assert_eq!(admin.get(&format!("/history?since_ms={}", u64::MAX))["time_ms"], json!([]));
-    assert_eq!(admin.get("/routes/r")["to"], "jobs:work");
+    assert_eq!(admin.get("/routes/r")["to"], "jobs:mail");
     admin.fails("GET /routes/none", Value::Null, 404, "none");
     admin.fails("GET /queues/none/history", Value::Null, 404, "'none' does not exist");
     admin.fails("GET /topics/orders/groups/none/history", Value::Null, 404, "none");
@@ -143,16 +143,16 @@ fn webhooks_of_all_protocols_are_listed_without_their_secrets() {
 #[test]
 fn schedules_and_agents_are_listed_without_their_content() {
     let (gateway, admin, monitor) = start_secured();
-    let schedule = json!({"name": "daily", "queue": "work", "data": "classified", "repeatEvery": 86_400_000});
+    let schedule = json!({"name": "daily", "queue": "mail", "data": "classified", "repeatEvery": 86_400_000});
     send(&gateway, "bunqueue-http", "POST /crons", schedule);
     for agent in ["writer", "editor"] {
         send(&gateway, "http", &format!("PUT /a2a/agents/{agent}/card"), json!({"name": agent}));
         send(&gateway, "http", "POST /a2a/tasks", json!({"targetAgent": agent, "message": "classified"}));
     }
-    admin.ok("POST /job-queues/work/jobs", json!({"data": 1, "delay_ms": 3_600_000}));
+    admin.ok("POST /job-queues/mail/jobs", json!({"data": 1, "delay_ms": 3_600_000}));
 
-    assert_eq!(admin.get("/job-queues/work")["delayed"], 1);
-    let (schedules, tasks) = (admin.get("/schedules?queue=work"), monitor.get("/agent-tasks?agent=editor"));
+    assert_eq!(admin.get("/job-queues/mail")["delayed"], 1);
+    let (schedules, tasks) = (admin.get("/schedules?queue=mail"), monitor.get("/agent-tasks?agent=editor"));
     assert_eq!(column(&schedules["schedules"], "every_ms"), json!([86_400_000]));
     assert_eq!(column(&tasks["tasks"], "agent"), json!(["editor"]));
     assert!(!format!("{schedules} {tasks}").contains("classified"));

@@ -70,8 +70,10 @@ fn token_sees_only_its_vhosts_until_it_is_deleted() {
     assert!(!admin.get("/tokens").to_string().contains(secret));
 
     let watcher = Admin::with_token(&gateway, secret);
-    let identity = json!({"name": "watch", "tags": ["monitoring"], "may_monitor": true, "may_administer": false,
-        "anonymous": false, "default_vhost": "/", "vhosts": ["billing"]});
+    let identity = json!({
+        "name": "watch", "tags": ["monitoring"], "may_monitor": true, "may_administer": false,
+        "anonymous": false, "default_vhost": "/", "vhosts": ["billing"],
+    });
     assert_eq!(watcher.get("/whoami"), identity);
     assert_eq!(column(&watcher.get("/queues?all_vhosts=true")["queues"], "name"), json!(["visible"]));
     assert_eq!(column(&watcher.get("/vhosts")["vhosts"], "name"), json!(["billing"]));

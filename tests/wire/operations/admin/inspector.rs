@@ -25,7 +25,10 @@ fn preview_matches_what_a_subscriber_receives() {
     let admin = Admin::new(&gateway);
     let mut events = Sse::open(&gateway.address("http"), "topic=t", &[]);
     // The MessagePack form of {"a":1}.
-    let message = json!({"key": "t", "data_base64": "gaFhAQ==", "content_type": "application/msgpack", "headers": {"region": "eu"}});
+    let message = json!({
+        "key": "t", "data_base64": "gaFhAQ==", "content_type": "application/msgpack",
+        "headers": {"region": "eu"},
+    });
     admin.ok("POST /exchanges/amq.topic/publish", message);
     let received = events.next_event().json();
 
