@@ -46,7 +46,11 @@ export class Console {
    * @type {(browser: Browser, url: string, login?: Credentials) => Promise<Console>}
    */
   static async open(browser, url, login) {
-    const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: DESKTOP });
+    const context = await browser.newContext({
+      ignoreHTTPSErrors: true,
+      viewport: DESKTOP,
+      reducedMotion: "reduce",
+    });
     context.setDefaultTimeout(WAIT_MS);
     const ui = new Console(await context.newPage(), url);
     await ui.page.goto(url);
@@ -76,27 +80,36 @@ export class Console {
   /**
    * Shows a page. It passes through another one, so that nothing of the previous page remains.
    * @param {string} path
+   * @param {string} [state] A state that the page must reach, such as `error`.
+   * @returns {Promise<string | undefined>} The text of that state.
    */
-  async go(path) {
-    await this.page.evaluate(async (hash) => {
-      const isUnknown = () => document.querySelector("main h1")?.textContent === "Unknown page";
-      const pause = () => new Promise((resolve) => setTimeout(resolve));
-      location.hash = "#/nowhere";
-      while (!isUnknown()) await pause();
-      location.hash = hash;
-      while (isUnknown()) await pause();
-    }, `#/${path}`);
+  go(path, state) {
+    // Waiting inside the page saves several round trips, which add up over all pages and states.
+    return this.page.evaluate(
+      async ([hash, state, waitMs]) => {
+        const deadline = Date.now() + waitMs;
+        const until = async (condition) => {
+          while (!condition()) {
+            if (Date.now() > deadline) throw new Error(`${hash}: timed out waiting for ${condition}`);
+            await new Promise((resolve) => setTimeout(resolve, 5));
+          }
+          return condition();
+        };
+        const isUnknown = () => document.querySelector("main h1")?.textContent === "Unknown page";
+        location.hash = "#/nowhere";
+        await until(isUnknown);
+        location.hash = hash;
+        await until(() => !isUnknown());
+        return state && (await until(() => document.querySelector(`main [data-state=${state}]`))).textContent;
+      },
+      [`#/${path}`, state, WAIT_MS],
+    );
   }
 
   /** Waits until every part of the page shows its data. */
   async loaded() {
     const pending = this.main.locator("[data-state]:not([data-state=empty])");
     await eventually(async () => assert.deepEqual(await pending.allTextContents(), []));
-  }
-
-  /** @type {(name: string) => Locator} */
-  state(name) {
-    return this.main.locator(`[data-state=${name}]`);
   }
 
   /** @type {(name: string) => Locator} */

@@ -64,9 +64,8 @@ async function checkStates(ui, pages) {
       await ui.page.route(PAGE_DATA, fault);
       try {
         for (const { name, path } of pages) {
-          await ui.go(path);
-          await ui.state(state).first().waitFor();
-          if (state === "error") await ui.expectText(problem.json.detail);
+          const text = await ui.go(path, state);
+          if (state === "error") assert.ok(text.includes(problem.json.detail), `${name}: ${text}`);
           if (name === "queues") await screenshot(ui, `state-${state}`);
         }
       } finally {
@@ -81,9 +80,8 @@ async function checkStates(ui, pages) {
 
   await check('every list has the state "empty"', async () => {
     for (const { name, path } of pages.filter((page) => page.canBeEmpty)) {
-      await ui.go(`${path}${path.includes("?") ? "&" : "?"}vhost=${EMPTY_VHOST}`);
+      await ui.go(`${path}${path.includes("?") ? "&" : "?"}vhost=${EMPTY_VHOST}`, "empty");
       await ui.loaded();
-      await ui.state("empty").first().waitFor();
       if (name === "queues" || name === "overview") await screenshot(ui, `state-empty-${name}`);
     }
     await ui.go("exchanges?search=nothing");

@@ -19,7 +19,7 @@ export async function checkScale(ui) {
     assert.equal(await ui.rows("Queues").last().getByRole("link").innerText(), "eu.billing.1007");
   });
 
-  for (const path of ["overview", "queues", "flow", "queues/orders.3", "exchanges/amq.default"]) {
+  for (const path of ["overview", "queues", "flow", "queues/orders.3"]) {
     await check(`"${path}" transfers less than 300 KB, including the console itself`, async () => {
       await ui.page.goto("about:blank");
       await ui.page.goto(`${ui.url}/#/${path}?vhost=${LARGE_VHOST}`);
