@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use axum::routing::any;
 use framegate_adaptor_api::connections::{HttpPeer, Tracked, Transport};
 use framegate_adaptor_api::http::{LongPoll, extend_timeout};
@@ -45,11 +45,13 @@ inventory::submit! {
 }
 
 async fn serve(State(context): State<Arc<Context>>, request: Request) -> Response<Body> {
-    let (headers, path) = (request.headers().clone(), request.uri().path().to_owned());
+    // The handler consumes the request. Only cross-origin requests need their headers afterwards.
+    let cors_headers = request.headers().contains_key(header::ORIGIN).then(|| request.headers().clone());
+    let path = request.uri().path().to_owned();
     let mut response = match Resource::find(RESOURCES, path.trim_end_matches('/')) {
         None => Problem::new(404, "not_found", format!("no route for {path}")).response(),
         Some((resource, _)) if request.method() == Method::OPTIONS => {
-            options(resource, &headers, &context.settings)
+            options(resource, request.headers(), &context.settings)
         }
         Some((resource, params)) => match resource.action(request.method()) {
             None => resource.not_allowed(),
@@ -66,7 +68,9 @@ async fn serve(State(context): State<Arc<Context>>, request: Request) -> Respons
             }
         },
     };
-    cors::decorate(&context.settings.cors_origins, &headers, response.headers_mut());
+    if let Some(headers) = cors_headers {
+        cors::decorate(&context.settings.cors_origins, &headers, response.headers_mut());
+    }
     response
 }
 

@@ -6,10 +6,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use axum::BoxError;
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody};
-use axum::error_handling::HandleErrorLayer;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
@@ -19,9 +17,6 @@ use framegate_adaptor_api::problem;
 use http_body_util::Limited;
 use hyper::body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tower::ServiceBuilder;
-use tower::limit::GlobalConcurrencyLimitLayer;
-use tower::load_shed::error::Overloaded;
 
 use crate::config::HttpSection;
 use crate::http::event_stream::is_event_stream;
@@ -32,49 +27,37 @@ pub(crate) fn apply(router: Router, section: &HttpSection, stats: &Arc<ListenerS
     let limits = Limits {
         timeout: Duration::from_millis(section.request_timeout_ms),
         body_bytes_max: section.body_bytes_max,
+        requests_max: section.requests_max,
+        requests: Semaphore::new(section.requests_max),
         streams_max: section.streams_max,
         streams: Arc::new(Semaphore::new(section.streams_max)),
         stats: Arc::clone(stats),
     };
-    let requests_max = section.requests_max;
-
-    let shed = Arc::clone(stats);
-    let refuse = move |error: BoxError| {
-        let response = error_response(&error, requests_max, &shed);
-        async move { response }
-    };
-    let load_shed = ServiceBuilder::new()
-        .layer(HandleErrorLayer::new(refuse))
-        .load_shed()
-        .layer(GlobalConcurrencyLimitLayer::new(requests_max));
-    router
-        .layer(DefaultBodyLimit::disable())
-        .layer(from_fn_with_state(section.body_bytes_max, decompress_request))
-        .layer(from_fn_with_state(limits, enforce))
-        .layer(load_shed)
+    // Each call of `Router::layer` adds a boxed service that every request clones, so there is only one.
+    router.layer((
+        from_fn_with_state(Arc::new(limits), enforce),
+        from_fn_with_state(section.body_bytes_max, decompress_request),
+        DefaultBodyLimit::disable(),
+    ))
 }
 
-fn error_response(error: &BoxError, requests_max: usize, stats: &ListenerStats) -> Response {
-    if error.is::<Overloaded>() {
-        stats.shed();
-        let detail = format!("the listener's limit of {requests_max} concurrent requests is reached");
-        return problem(StatusCode::SERVICE_UNAVAILABLE, "overloaded", &detail);
-    }
-
-    tracing::error!("an http layer failed: {error}");
-    problem(StatusCode::INTERNAL_SERVER_ERROR, "internal", "the request could not be handled")
-}
-
-#[derive(Clone)]
 struct Limits {
     timeout: Duration,
     body_bytes_max: usize,
+    requests_max: usize,
+    requests: Semaphore,
     streams_max: usize,
     streams: Arc<Semaphore>,
     stats: Arc<ListenerStats>,
 }
 
-async fn enforce(State(limits): State<Limits>, request: Request, next: Next) -> Response {
+async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next) -> Response {
+    let Ok(_request_permit) = limits.requests.try_acquire() else {
+        limits.stats.shed();
+        let detail =
+            format!("the listener's limit of {} concurrent requests is reached", limits.requests_max);
+        return problem(StatusCode::SERVICE_UNAVAILABLE, "overloaded", &detail);
+    };
     let announced = content_length(request.headers());
     if announced.is_some_and(|bytes| bytes > limits.body_bytes_max as u64) {
         return too_large(&limits);
@@ -149,6 +132,7 @@ impl HttpBody for CountedBody {
 
 #[cfg(test)]
 mod tests {
+    use axum::BoxError;
     use axum::routing::{get, post};
     use http_body_util::BodyExt as _;
     use tokio::sync::Notify;
