@@ -176,7 +176,10 @@ impl Pipeline {
     }
 
     pub(super) fn take_feed(&mut self, consumer: ConsumerId) -> Option<Ticket> {
-        self.pending_feeds.remove(&consumer)
+        let ticket = self.pending_feeds.remove(&consumer);
+        // Most connections subscribe only once.
+        self.pending_feeds.shrink_to_fit();
+        ticket
     }
 
     pub(super) fn next_consumer(&mut self) -> ConsumerId {

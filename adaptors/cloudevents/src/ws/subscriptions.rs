@@ -66,6 +66,8 @@ impl Subscriptions {
                 pipeline.submit(consume(&entry, &queue), pending(ticket, SubscribeStep::Consume), out);
             }
         }
+        // Most connections have one subscription, and `push` would reserve four.
+        self.entries.reserve_exact(1);
         self.entries.push(entry);
     }
 
