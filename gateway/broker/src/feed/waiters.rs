@@ -58,6 +58,9 @@ impl Waiters {
 
     /// Moves the wakers that are waiting for an event to `wakers`.
     pub(super) fn take_waiting(&mut self, wakers: &mut Vec<Waker>) {
+        // Slots roughly follow the order in which connections were allocated, so a large fan-out then has
+        // fewer cache and TLB misses.
+        self.waiting.sort_unstable();
         for index in self.waiting.drain(..) {
             let entry = &mut self.entries[index as usize];
             entry.is_waiting = false;
