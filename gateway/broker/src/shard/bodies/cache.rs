@@ -32,6 +32,8 @@ use crate::types::ids::{QueueId, Seq};
 const READ_RETRY_MS: u64 = 500;
 /// A queue without consumers may use the cache's capacity divided by this.
 const IDLE_QUEUE_DIVISOR: usize = 12;
+/// Spilling exceeds the need by the capacity divided by this, so that it writes few, large blocks.
+const SPILL_AHEAD_DIVISOR: usize = 128;
 /// The approximate overhead of a cached frame.
 const ENTRY_BYTES: usize = 96;
 /// The number of stale entries that an eviction list may have regardless of its size.
@@ -248,25 +250,44 @@ impl BodyCache {
     /// Evicts frames until the main budget is met. A transient frame has no stored copy, so it is first
     /// written (spilled) to the log, a bounded amount per pass, and evicted later.
     fn evict_cached(&mut self, log: &mut ShardLog) {
-        let budget = self.shared.limits.cache_bytes_max;
+        // The frames that become evictable once their block closes. They already count as evicted, so that
+        // a pass visits only the excess and not the whole list.
+        let mut leaving = Vec::new();
+        let mut budget = self.shared.limits.cache_bytes_max;
+        let mut spill_ahead = budget / SPILL_AHEAD_DIVISOR;
         let mut spilled = 0;
         for _ in 0..self.cached.order.len() {
+            if spilled >= PASS_BYTES_MAX {
+                break;
+            }
             let Some((queue, seq)) = self.cached.pop_excess(budget) else { break };
             let Some(frame) = self.frame(queue, seq) else { continue };
-            if self.cached.bytes > budget && log.body_location(queue, seq).is_some() {
+            if self.cached.bytes <= budget {
+                self.cached.order.push_back((queue, seq));
+                continue;
+            }
+            if log.body_location(queue, seq).is_some() {
                 self.remove(queue, Seq(seq));
                 continue;
             }
             if !is_group(queue) {
                 let Some(slot) = log.queue(queue).and_then(|state| state.slots.get(seq)) else { continue };
-                let needs_space = spilled < PASS_BYTES_MAX && self.cached.bytes > budget + spilled;
-                if slot.block == NO_BLOCK && needs_space && !log.has_failed() {
+                if slot.block == NO_BLOCK && !log.has_failed() {
                     spilled += frame.as_bytes().len();
                     let body = Body::Memory { len: slot.len };
                     log.write(Record::Spill { queue, seq: Seq(seq), body }, Some(frame), false);
+                    if let Some(rest) = spill_ahead.checked_sub(cost(frame)) {
+                        spill_ahead = rest;
+                        leaving.push((queue, seq));
+                        continue;
+                    }
                 }
             }
-            self.cached.order.push_back((queue, seq));
+            budget = budget.saturating_add(cost(frame));
+            leaving.push((queue, seq));
+        }
+        for entry in leaving.into_iter().rev() {
+            self.cached.order.push_front(entry);
         }
     }
 
