@@ -13,6 +13,7 @@ use std::time::Duration;
 use framegate_storage::{Report, StoreError};
 use tokio::sync::oneshot;
 
+use super::inbox::Inbox;
 use crate::clock::{Clock, Now};
 use crate::limits::{INLINE_PASS_BYTES_MAX, INLINE_PASS_REQUESTS_MAX, PASS_REQUESTS_MAX};
 use crate::shard::Shard;
@@ -35,24 +36,19 @@ pub(crate) enum PassOutcome {
 /// A shard together with its clock and command queue.
 pub(crate) struct ShardDriver {
     pub(super) shard: Shard,
-    pub(super) commands: Receiver<Command>,
+    pub(super) inbox: Inbox,
     clock: Clock,
-    /// A command that `is_idle` received, and that must be handled first.
-    peeked: Option<Command>,
+    /// Whether the previous pass ran overtaking commands. The next one then does not, so that publishes advance.
+    was_urgent: bool,
 }
 
 impl ShardDriver {
     pub(crate) fn new(shard: Shard, clock: Clock, commands: Receiver<Command>) -> Self {
-        Self { shard, commands, clock, peeked: None }
-    }
-
-    fn next_command(&mut self) -> Option<Command> {
-        self.peeked.take().or_else(|| self.commands.try_recv().ok())
+        Self { shard, inbox: Inbox::new(commands), clock, was_urgent: false }
     }
 
     fn is_idle(&mut self) -> bool {
-        self.peeked = self.next_command();
-        self.peeked.is_none() && !self.shard.has_more()
+        self.inbox.is_empty() && !self.shard.has_more()
     }
 
     fn read_clock(&mut self) -> Now {
@@ -78,9 +74,18 @@ impl ShardDriver {
         {
             return PassOutcome::Idle(next_timer.map(|due_ms| Duration::from_millis(due_ms - now.mono_ms)));
         }
+        let urgent = if self.was_urgent { Vec::new() } else { self.inbox.take_urgent() };
+        self.was_urgent = !urgent.is_empty();
+        if self.was_urgent {
+            for command in urgent {
+                self.shard.handle(command, now);
+            }
+            self.shard.end_pass();
+            return PassOutcome::Again;
+        }
         let mut outcome = PassOutcome::Again;
         let mut requests = 0;
-        while let Some(command) = self.next_command() {
+        while let Some(command) = self.inbox.pop() {
             requests += match command {
                 Command::Stop(done) => {
                     outcome = PassOutcome::Stop(done);

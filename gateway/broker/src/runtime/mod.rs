@@ -2,6 +2,7 @@
 
 mod disk_monitor;
 pub(crate) mod executor;
+mod inbox;
 mod thread;
 
 pub(crate) use executor::Executor;

@@ -71,13 +71,11 @@ fn shut_down(mut driver: ShardDriver, full_disk_timeout: Duration) {
                 break;
             }
         }
-        let received = if driver.shard.is_disk_full() {
+        let timeout = driver.shard.is_disk_full().then(|| {
             let deadline = deadline.get_or_insert_with(|| Instant::now() + full_disk_timeout);
-            driver.commands.recv_timeout(deadline.saturating_duration_since(Instant::now()))
-        } else {
-            driver.commands.recv().map_err(RecvTimeoutError::from)
-        };
-        match received {
+            deadline.saturating_duration_since(Instant::now())
+        });
+        match driver.inbox.wait(timeout) {
             Ok(command @ (Command::Report(_) | Command::SnapshotWritten(_))) => driver.run_command(command),
             Ok(_) => {}
             Err(RecvTimeoutError::Timeout) => {
