@@ -45,6 +45,7 @@ const LAYERS: &[(&[&str], &[&str])] = &[
             "worker",
             "compaction",
             "flow_control",
+            "pacing",
             "bodies",
             "queue",
             "consumer",

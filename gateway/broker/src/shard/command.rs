@@ -160,7 +160,7 @@ pub(crate) struct Batch {
     pub(crate) tasks: Vec<(RequestId, Task)>,
     /// The batch's share of the admission budget.
     pub(crate) permit: Option<Permit>,
-    /// Bounds the connection's queued batches. Released when the shard starts on this one.
+    /// Bounds the connection's queued batches. Released once the shard has handled this one, or by pacing.
     pub(crate) slot: OwnedSemaphorePermit,
     /// Notified once the batch's definitions are in the published topology.
     pub(crate) applied: Option<oneshot::Sender<()>>,

@@ -14,6 +14,7 @@
 //! | `command`, `worker` | the shard's input, and the background threads that produce some of it |
 //! | `compaction` | snapshots and reclaiming disk space |
 //! | `flow_control` | blocking publishers when resources run low |
+//! | `pacing` | slowing publishers that outrun busy consumers |
 //! | `bodies` | the frame cache, read-ahead and blobs |
 //! | `queue` | delivery order, delays, expiry and length limits |
 //! | `consumer` | consumers, pulls, credit and leases |
@@ -37,6 +38,7 @@ pub(crate) mod ids;
 mod job;
 pub(crate) mod log;
 mod outbox;
+mod pacing;
 pub(crate) mod queue;
 mod route_pulls;
 mod timers;

@@ -40,6 +40,8 @@ pub(crate) enum Timer {
     Retry(QueueId),
     /// A failed body read is retried.
     Reload(QueueId),
+    /// The publishers of a paced queue may continue.
+    Pacing(QueueId),
     /// An unused queue expires.
     Unused(QueueId),
     /// The message at the head of a queue expires.
@@ -70,6 +72,7 @@ impl Timer {
             | Self::DelayedExchange(queue, _)
             | Self::Retry(queue)
             | Self::Reload(queue)
+            | Self::Pacing(queue)
             | Self::Unused(queue)
             | Self::Expire(queue)
             | Self::Dispatch(queue)

@@ -255,5 +255,6 @@ pub(super) fn unregister(shard: &mut Shard, id: QueueId) {
     shard.work.cancel(id, &mut shard.consumers);
     job::on_queue_deleted(shard, id);
     shard.consumers.remove_queue(id);
+    shard.pacing.remove_queue(id);
     shard.queues.remove(id);
 }

@@ -61,6 +61,7 @@ use crate::shard::job::Jobs;
 use crate::shard::log::ShardLog;
 use crate::shard::log::recovery::{Recovered, StartError};
 use crate::shard::outbox::Outboxes;
+use crate::shard::pacing::Pacing;
 use crate::shard::queue::Queues;
 use crate::shard::route_pulls::RoutePulls;
 use crate::shard::topic::Topics;
@@ -88,6 +89,7 @@ pub(crate) struct Shard {
     events: Events,
     work: WorkQueue,
     flow_control: FlowControl,
+    pacing: Pacing,
     compactor: Compactor,
 }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::{
     Shard, bodies, connection, define, dispatch, expiry, group, job, overflow, publish, pull, removal,
-    settle, storage, topic,
+    request, settle, storage, topic,
 };
 use crate::metrics::Metrics;
 use crate::shard::timers::Timer;
@@ -30,6 +30,10 @@ pub(super) fn run_timers(shard: &mut Shard) {
             Timer::DelayedExchange(queue, seq) => shard.queues.mark_due(queue, seq),
             Timer::Retry(id) => group::on_retry_timer(shard, id),
             Timer::Reload(queue) => bodies::resume(shard, queue),
+            Timer::Pacing(queue) => {
+                let load = request::queue_load(shard, queue);
+                shard.pacing.on_timer(queue, load, &mut shard.ctx);
+            }
             Timer::Unused(queue) => expiry::on_unused_timer(shard, queue),
             Timer::Expire(queue) => shard.queues.on_expiry_timer(queue, &shard.ctx),
             Timer::DeliveryMarks => poll_delivery_marks(shard),

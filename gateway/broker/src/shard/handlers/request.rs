@@ -1,13 +1,16 @@
 //! Passes each command, task and request to its handler.
 
+use std::mem;
+
 use super::{
     Shard, atomic, bodies, browse, connection, consume, define, external, group, job, kv, not_found,
     overflow, policy, publish, pull, query, reply, route, settle, statistics, storage, topic, vhost,
 };
 use crate::shard::command::{Batch, Command, Task};
 use crate::shard::ids::{AnswerTo, DETACHED};
+use crate::shard::pacing::{self, QueueLoad};
 use crate::types::error::{BrokerError, Kind};
-use crate::types::ids::ConnectionId;
+use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::name::Name;
 use crate::types::request::{Query, Reply, Request};
 
@@ -69,17 +72,39 @@ pub(super) fn handle_command(shard: &mut Shard, command: Command) {
 }
 
 fn handle_batch(shard: &mut Shard, batch: Batch) {
-    let Batch { connection, tasks, permit, slot, applied } = batch;
-    drop(slot);
+    let Batch { connection, mut tasks, permit, slot, applied } = batch;
+    // The queue of the last publish stands for the whole batch.
+    let (mut publishes, mut last_queue) = (0, None);
     let before = shard.log.last_lsn();
     if let Some(vhost) = shard.outboxes.peer(connection).map(|peer| peer.vhost.clone()) {
-        for (id, task) in tasks {
-            handle_task(shard, AnswerTo::Request(connection, id), connection, &vhost, task);
+        for (id, task) in &mut tasks {
+            let to = AnswerTo::Request(connection, *id);
+            // A publish is large, so it is handled in place.
+            if let Task::Publish(routed) = task {
+                publish::handle(shard, to, connection, &vhost, routed);
+                overflow::enforce_limits(shard);
+                publishes += 1;
+                last_queue = routed.targets.queues.first().copied();
+            } else {
+                handle_task(shard, to, connection, &vhost, mem::replace(task, Task::Atomic(Vec::new())));
+            }
         }
+    }
+    if let Some(queue) = last_queue.filter(|_| publishes >= pacing::BATCH_MESSAGES_MIN) {
+        let load = queue_load(shard, queue);
+        shard.pacing.on_batch(queue, load, publishes, slot, &mut shard.ctx);
     }
     shard.log.hold_permit(permit, before);
     if let Some(applied) = applied {
         shard.outboxes.notify_on_flush(applied);
+    }
+}
+
+pub(super) fn queue_load(shard: &Shard, id: QueueId) -> QueueLoad {
+    let traffic = shard.queues.get(id).map(|queue| queue.activity.traffic()).unwrap_or_default();
+    QueueLoad {
+        ready: shard.queues.ready_count(id, &shard.log),
+        delivered: traffic.delivered + traffic.fetched,
     }
 }
 

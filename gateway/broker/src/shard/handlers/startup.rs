@@ -47,6 +47,7 @@ pub(super) fn recover(
         events: Default::default(),
         work: Default::default(),
         flow_control: Default::default(),
+        pacing: Default::default(),
         log,
         ctx,
     };

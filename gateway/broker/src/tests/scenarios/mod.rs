@@ -37,6 +37,7 @@ mod kv_alarm;
 mod limits;
 mod log;
 mod maintenance;
+mod overload;
 mod priorities;
 mod queue_lifetime;
 mod read_ahead;

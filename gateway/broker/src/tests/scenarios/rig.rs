@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use framegate_frame::{Frame, FrameKind, Limits as FrameLimits};
 use framegate_storage::{Claim, Report, ShardId};
 use framegate_storage_memory::MemoryStore;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::store::Store;
 use crate::clock::Now;
@@ -300,8 +300,18 @@ impl Rig {
 
     /// Submits requests as one batch, without ending the pass.
     pub(crate) fn send(&mut self, peer: &mut Peer, requests: Vec<Request>) -> Vec<RequestId> {
-        let (user, vhost) = (Principal::unrestricted(name("test")), name("/"));
         let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a new semaphore has its permit");
+        self.send_in_slot(peer, requests, slot)
+    }
+
+    /// Like `send`, with a slot whose release the caller can observe.
+    pub(crate) fn send_in_slot(
+        &mut self,
+        peer: &mut Peer,
+        requests: Vec<Request>,
+        slot: OwnedSemaphorePermit,
+    ) -> Vec<RequestId> {
+        let (user, vhost) = (Principal::unrestricted(name("test")), name("/"));
         let mut ids = Vec::new();
         let mut tasks = Vec::new();
         for request in requests {
