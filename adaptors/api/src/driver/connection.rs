@@ -11,8 +11,10 @@ mod buffered;
 mod closing;
 mod login;
 mod signals;
+mod subscriber;
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -26,13 +28,14 @@ use super::feeds::{FeedOutcome, Feeds};
 use super::lifecycle::{CloseReason, Phase};
 use super::limits::{
     HALF_CLOSED_TIMEOUT, OUTPUT_BYTES_MAX, OUTPUT_WHILE_READING_BYTES, READ_BUFFER_BYTES, ROUNDS_MAX,
-    SCRATCH_BYTES_MAX, TICK_MIN, UNFINISHED_TIMEOUT, WRITE_TIMEOUT,
+    SCRATCH_BYTES_MAX, TICK_MIN, TIME_SLICE, UNFINISHED_TIMEOUT, WRITE_TIMEOUT,
 };
 use super::metrics::DriverMetrics;
 use super::port::Port;
 use super::timer::DeadlineTimer;
 use super::transport::{Input, Transport};
 use super::uplink::{Event, Uplink};
+use super::wake_filter::WakeFilter;
 use crate::connections::Registration;
 use crate::session::budget::{Reservation, UnfinishedBudget};
 use crate::session::outbound::{Close, Outbound};
@@ -90,6 +93,8 @@ pub(super) struct Connection<P: Port, W> {
     /// When a forced close gives up on the peer.
     abort_at: Option<Instant>,
     timer: DeadlineTimer,
+    /// Set while there are subscriptions. Records whether anything else has woken the task.
+    round_filter: Option<WakeFilter>,
 }
 
 impl<P: Port, W: Transport> Connection<P, W>
@@ -138,6 +143,7 @@ where
             blocked_since: None,
             abort_at: None,
             timer: DeadlineTimer::default(),
+            round_filter: None,
         }
     }
 
@@ -153,7 +159,7 @@ where
             scratch = BytesMut::with_capacity(READ_BUFFER_BYTES);
         }
         self.out.install_scratch(scratch);
-        let result = self.run_rounds(cx);
+        let result = self.poll_rounds(cx);
         if let Some(scratch) = self.out.take_scratch().filter(|s| s.capacity() <= SCRATCH_BYTES_MAX) {
             SCRATCH.set(scratch);
         }
@@ -169,20 +175,27 @@ where
         }
         self.poll_signals(cx);
         self.poll_stop(cx);
+        let started = Instant::now();
+        let mut now = started;
         for _ in 0..ROUNDS_MAX {
-            match self.run_round(cx) {
+            match self.run_round(cx, now) {
                 Step::Busy => {}
                 Step::Idle => return Poll::Pending,
                 Step::Done => return Poll::Ready(()),
             }
+            now = Instant::now();
+            if now >= started + TIME_SLICE {
+                self.write(cx, now);
+                break;
+            }
         }
-        cx.waker().wake_by_ref();
+        // Unlike a plain wakeup, this lets the runtime poll the sockets of other connections first.
+        let _ = pin!(tokio::task::yield_now()).poll(cx);
         Poll::Pending
     }
 
     /// Runs one round. Each step returns whether it made progress, in which case another round follows.
-    fn run_round(&mut self, cx: &mut Context<'_>) -> Step {
-        let now = Instant::now();
+    fn run_round(&mut self, cx: &mut Context<'_>, now: Instant) -> Step {
         let mut busy = self.write(cx, now);
         busy |= self.handle_timeouts(now);
         match self.phase {
@@ -252,7 +265,8 @@ where
             transport = self.transport.deadline();
             unfinished = self.unfinished_deadline();
         }
-        [blocked, phase, self.abort_at, tick, unfinished, transport].into_iter().flatten().min()
+        let pause = self.uplink.read_paused_until();
+        [blocked, phase, self.abort_at, tick, unfinished, transport, pause].into_iter().flatten().min()
     }
 
     /// Returns when an incomplete message times out, unless the server is causing the delay.
@@ -270,6 +284,9 @@ where
     fn handle_timeouts(&mut self, now: Instant) -> bool {
         if self.deadline().is_none_or(|deadline| deadline > now) {
             return false;
+        }
+        if let Some(batching) = self.uplink.batching() {
+            batching.expire(now);
         }
         let due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         if due(self.blocked_since.map(|since| since + WRITE_TIMEOUT)) {
@@ -451,6 +468,13 @@ where
         if !matches!(self.phase, Phase::Open) {
             return false;
         }
+        let is_batching = self.uplink.read_paused_until().is_some();
+        if (is_batching || self.uplink.is_submitting()) && self.transport.unwritten() == 0 {
+            self.transport.unwatch();
+        }
+        if is_batching {
+            return false;
+        }
         let full = self.transport.buffered_bytes() >= READ_BUFFER_BYTES && self.has_deferred_input();
         if full || !self.accepts_input(cx) {
             self.paused = true;
@@ -473,6 +497,9 @@ where
                 self.uplink.registration.add_bytes_in(bytes);
                 DriverMetrics::add(&self.metrics.reads_total, 1);
                 self.apply_output(Ok(()), now);
+                if let Some(batching) = self.uplink.batching() {
+                    batching.on_read(bytes, now);
+                }
                 self.track_unfinished(now);
             }
             Input::Eof => self.phase = Phase::HalfClosed { until: now + HALF_CLOSED_TIMEOUT },

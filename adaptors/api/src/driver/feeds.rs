@@ -92,6 +92,11 @@ impl<F: Feed + 'static> Feeds<F> {
         self.active.len() + self.pending.len() < before
     }
 
+    /// Returns whether no subscription is active.
+    pub(super) fn is_empty(&self) -> bool {
+        self.active.is_empty()
+    }
+
     /// Iterates over the patterns of the active subscriptions.
     pub(super) fn patterns(&self) -> impl Iterator<Item = &Name> {
         self.active.iter().flat_map(|active| &active.patterns)
@@ -124,12 +129,16 @@ impl<F: Feed + 'static> Feeds<F> {
         if let Some((consumer, error)) = self.rejected.pop() {
             return Poll::Ready((consumer, Err(error)));
         }
-        while let Poll::Ready(Some((consumer, serial, result))) = self.starting.poll_next_unpin(cx) {
+        while !self.starting.is_empty()
+            && let Poll::Ready(Some((consumer, serial, result))) = self.starting.poll_next_unpin(cx)
+        {
             let Some(index) = self.pending.iter().position(|entry| entry.1 == serial) else { continue };
             let (.., patterns) = self.pending.swap_remove(index);
             let result = result.map(|feed| {
                 let subscribed = Subscribed { cursor: feed.cursor(), exact: feed.exact() };
                 let buffered = VecDeque::new();
+                // Most connections have one subscription, and `push` would reserve four.
+                self.active.reserve_exact(1);
                 self.active.push(Active { consumer, patterns, feed, paused: false, buffered });
                 subscribed
             });

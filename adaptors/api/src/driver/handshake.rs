@@ -100,15 +100,19 @@ pub async fn select_vhost<S: AsyncRead + AsyncWrite + Unpin + Send>(
 }
 
 /// Like [`drive_stream`](crate::drive_stream), but first replays `handshake` to the new session.
+///
+/// The driver calls `unwatch` while it pauses reading and no write is pending. The stream then need not wake
+/// the task until it is polled again. The function may do nothing.
 pub fn resume_stream<S: AsyncRead + AsyncWrite + Unpin + Send>(
     stream: S,
     session: Box<dyn Session>,
     deps: DriverDeps,
     handshake: Handshake,
+    unwatch: fn(&mut S),
 ) -> impl Future<Output = ()> + Send {
     let DriverDeps { broker, authenticator, context, stop, metrics } = deps;
     let port = BrokerPort { broker, authenticator, anonymous: context.anonymous };
-    let transport = StreamTransport::new(stream).with_input(&handshake.input);
+    let transport = StreamTransport::new(stream).with_input(&handshake.input).with_unwatch(unwatch);
     let endpoint = handshake.endpoint.unwrap_or_else(|| endpoint_of(&context));
     let registration = Registration::new(context.state(), endpoint, Transport::Tcp);
     registration.add_bytes_in(handshake.input.len());

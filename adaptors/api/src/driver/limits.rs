@@ -31,6 +31,8 @@ pub(super) const FEED_ITEMS_MAX: usize = 128;
 pub(super) const MESSAGES_MAX: usize = 64;
 /// Rounds before the task yields.
 pub(super) const ROUNDS_MAX: usize = 32;
+/// Time after which the task yields at the end of a round.
+pub(super) const TIME_SLICE: Duration = Duration::from_micros(500);
 /// Input discarded while closing, to avoid a reset that could destroy the last output.
 pub(super) const LINGER_BYTES_MAX: usize = 1024 * 1024;
 
@@ -55,9 +57,11 @@ pub(super) const TICK_MIN: Duration = Duration::from_millis(10);
 pub(super) const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// WebSocket: unanswered pings before the connection is closed.
 pub(super) const PONGS_MISSED_MAX: u32 = 2;
-/// WebSocket: read buffer of a connection.
-pub(crate) const WEBSOCKET_READ_BYTES: usize = 4 * 1024;
-/// WebSocket: write buffer of a connection.
-pub(crate) const WEBSOCKET_WRITE_BYTES: usize = 16 * 1024;
+/// WebSocket: the parser's buffer, which a connection keeps while it is idle.
+pub(super) const WEBSOCKET_PARSE_BYTES: usize = 512;
+/// WebSocket: bytes per socket read.
+pub(super) const WEBSOCKET_READ_BYTES: usize = 16 * 1024;
+/// WebSocket: buffered output that triggers a write. The last frame may exceed it.
+pub(super) const WEBSOCKET_WRITE_BYTES: usize = 64 * 1024;
 /// WebSocket: bytes of a close reason.
 pub(crate) const CLOSE_REASON_BYTES: usize = 123;

@@ -7,6 +7,7 @@
 //!   charged to the server's budget above 4 KiB, and times out after 60 s without progress.
 //! - One read produces one batch of requests. Reading pauses during a login and while the batch awaits
 //!   admission, but effects, subscriptions and ticks continue.
+//! - Reading also pauses for about a millisecond between the small writes of a fast, pipelining client.
 //! - The output of one round is one vectored write. Blocked output pauses effects and eventually reading, and
 //!   closes the connection after 30 s.
 //! - The connection is in the [registry](crate::connections) from its start until it begins to close.
@@ -24,7 +25,7 @@ mod metrics;
 mod outgoing;
 mod output;
 mod port;
-mod readiness;
+mod read_batching;
 mod reassembly;
 mod replies;
 mod socket;
@@ -32,7 +33,9 @@ mod stream;
 mod timer;
 mod transport;
 mod upgrade;
+mod upgraded;
 mod uplink;
+mod wake_filter;
 mod websocket;
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ thread_local! {
 
 pub(super) struct StreamTransport<S> {
     io: S,
+    unwatch: fn(&mut S),
     /// Input that the session has not consumed.
     rest: BytesMut,
     /// The length that `rest` must reach before the session is called again.
@@ -40,6 +41,7 @@ impl<S> StreamTransport<S> {
         let output = Output::default();
         Self {
             io,
+            unwatch: |_| {},
             rest: BytesMut::new(),
             need: 0,
             output,
@@ -47,6 +49,10 @@ impl<S> StreamTransport<S> {
             discarded: 0,
             write_closed: false,
         }
+    }
+
+    pub(super) fn with_unwatch(self, unwatch: fn(&mut S)) -> Self {
+        Self { unwatch, ..self }
     }
 
     /// Starts with input that was read elsewhere.
@@ -189,6 +195,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> 
 
     fn has_deferred_input(&self) -> bool {
         !self.rest.is_empty() && self.need <= self.rest.len()
+    }
+
+    fn unwatch(&mut self) {
+        (self.unwatch)(&mut self.io);
     }
 
     fn discard(&mut self) {

@@ -64,6 +64,9 @@ pub(super) trait Transport: Send {
     /// Lifts any limit that the transport applies before login.
     fn logged_in(&mut self) {}
 
+    /// Stops wakeups for input until the next read. Call it only when all output is written.
+    fn unwatch(&mut self) {}
+
     /// Discards the unconsumed input.
     fn discard(&mut self);
 

@@ -10,9 +10,11 @@ use framegate_broker::{
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::StreamExt as _;
+use tokio::time::Instant;
 
 use super::limits::{EFFECT_BATCHES_MAX, REQUESTS_WAITING_MAX};
 use super::port::{BrokerConnection, Effects, Port};
+use super::read_batching::ReadBatching;
 use super::replies::PendingReplies;
 use crate::connections::Registration;
 use crate::session::{Credentials, Login, LoginError, Welcome};
@@ -65,6 +67,8 @@ pub(super) struct Uplink<P: Port> {
     /// The bytes of deliveries that were passed to the session but not yet reported as written.
     unwritten_bytes: usize,
     replies: PendingReplies,
+    /// Created by the first request, so that a connection that only subscribes stays small.
+    batching: Option<Box<ReadBatching>>,
     /// Whether the login in progress only replaces the credentials.
     is_renewal: bool,
     port: P,
@@ -86,6 +90,7 @@ impl<P: Port> Uplink<P> {
             failed_login: None,
             unwritten_bytes: 0,
             replies: PendingReplies::default(),
+            batching: None,
             is_renewal: false,
             port,
             label,
@@ -99,8 +104,10 @@ impl<P: Port> Uplink<P> {
         if self.current.is_none() {
             return false;
         }
+        let batching = self.batching.get_or_insert_with(|| Box::new(ReadBatching::new(Instant::now())));
         for (id, request) in &requests {
             self.replies.on_request(*id, request);
+            batching.on_request(*id, request);
         }
         if self.queued.is_empty() {
             self.queued = requests;
@@ -119,6 +126,20 @@ impl<P: Port> Uplink<P> {
     /// Returns whether no batch or login is in progress.
     pub(super) fn idle(&self) -> bool {
         self.submitting.is_none() && self.queued.is_empty() && self.login.is_none() && self.attempt.is_none()
+    }
+
+    /// Returns the end of the pause between two reads, if there is one.
+    pub(super) fn read_paused_until(&self) -> Option<Instant> {
+        self.batching.as_ref()?.paused_until()
+    }
+
+    pub(super) fn batching(&mut self) -> Option<&mut ReadBatching> {
+        self.batching.as_deref_mut()
+    }
+
+    /// Returns whether the broker is applying backpressure to a batch.
+    pub(super) fn is_submitting(&self) -> bool {
+        self.submitting.is_some()
     }
 
     /// Returns whether there is space for the requests that further effects may cause.
@@ -219,6 +240,9 @@ impl<P: Port> Uplink<P> {
             _ => {}
         }
         self.replies.on_effect(effect);
+        if let Some(batching) = &mut self.batching {
+            batching.on_effect(effect);
+        }
     }
 
     /// Reopens the delivery window after all output has been written.

@@ -21,9 +21,9 @@ use tungstenite::Error as SocketError;
 
 use super::limits::{CLOSE_REASON_BYTES, MESSAGES_MAX, PING_INTERVAL, PONGS_MISSED_MAX};
 use super::outgoing::{Outgoing, UNFRAGMENTED_BYTES_MAX, data_message};
-use super::readiness::ReadReadiness;
 use super::reassembly::Reassembly;
 use super::transport::{Input, Transport, Written};
+use super::wake_filter::WakeFilter;
 use crate::connections::truncate;
 use crate::session::outbound::{Chunk, Close, Outbound, PacketFormats};
 use crate::session::{MessageFormat, Session, SessionError};
@@ -38,8 +38,8 @@ enum CloseState {
 
 pub(super) struct WebSocketTransport<S, M> {
     socket: S,
-    /// Avoids needless polls of the socket, each of which zeroes its read buffer.
-    readiness: ReadReadiness,
+    /// Avoids needless polls of the socket, each of which prepares a read buffer.
+    readiness: WakeFilter,
     format: MessageFormat,
     /// Set if the session reads a byte stream.
     stream: Option<Box<Reassembly>>,
@@ -65,7 +65,7 @@ impl<S, M: Outgoing> WebSocketTransport<S, M> {
     pub(super) fn new(socket: S, format: MessageFormat) -> Self {
         Self {
             socket,
-            readiness: ReadReadiness::new(),
+            readiness: WakeFilter::new(),
             format,
             stream: None,
             outgoing: VecDeque::new(),
@@ -322,7 +322,7 @@ where
                 break Poll::Ready(Err(error));
             }
         };
-        if self.outgoing.is_empty() && self.outgoing.capacity() > MESSAGES_MAX {
+        if self.outgoing.is_empty() {
             self.outgoing = VecDeque::new();
         }
         Written { bytes: written, status: status.map_err(io::Error::other) }

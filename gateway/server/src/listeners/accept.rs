@@ -67,7 +67,7 @@ where
                     continue;
                 }
                 let connection: Pin<Box<dyn Future<Output = ()> + Send>> = match acceptor.tls.clone() {
-                    None => Box::pin(serve(AcceptedStream::new(Socket::Plain(stream), guard), peer)),
+                    None => Box::pin(serve(AcceptedStream::new(Socket::Plain(stream.into()), guard), peer)),
                     Some(tls) => {
                         let serve = serve.clone();
                         Box::pin(async move {

@@ -10,6 +10,7 @@ mod start;
 mod stats;
 mod stream;
 mod subject;
+mod tcp;
 mod tls;
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::limiter::ConnectionGuard;
+use super::tcp::Tcp;
 use super::tls::TlsSocket;
 
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
@@ -38,7 +39,7 @@ pub(crate) type StreamSlot = Arc<Mutex<Option<OwnedSemaphorePermit>>>;
 
 #[derive(Debug)]
 pub(crate) enum Socket {
-    Plain(TcpStream),
+    Plain(Tcp),
     /// Boxed, so that plain connections do not pay for its size.
     Tls(Box<TlsSocket>),
 }
@@ -86,8 +87,15 @@ impl AcceptedStream {
             Socket::Plain(stream) => stream,
             Socket::Tls(socket) => socket.stream.get_ref().0,
         };
-        stream.peer_addr().ok().filter(|peer| *peer == client)?;
-        stream.local_addr().ok()
+        stream.addresses().ok().and_then(|(peer, local)| (peer == client).then_some(local))
+    }
+
+    /// See [`Tcp::unwatch`].
+    pub(crate) fn unwatch(&mut self) {
+        match &mut self.socket {
+            Socket::Plain(stream) => stream.unwatch(),
+            Socket::Tls(socket) => socket.stream.get_mut().0.unwatch(),
+        }
     }
 
     /// Returns the user name from the client's verified certificate.

@@ -67,6 +67,6 @@ impl StreamServer {
             stop: shared.stopping,
             metrics: Arc::clone(self.stats.driver()),
         };
-        resume_stream(stream, session, deps, handshake)
+        resume_stream(stream, session, deps, handshake, AcceptedStream::unwatch)
     }
 }

@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 use super::subject;
+use super::tcp::Tcp;
 use crate::auth::Logins;
 use crate::config::{ClientName, ConfigError, Origins, TlsSection, decode_text};
 
@@ -52,7 +53,7 @@ struct Shared {
 /// An encrypted socket.
 #[derive(Debug)]
 pub(crate) struct TlsSocket {
-    pub(super) stream: TlsStream<TcpStream>,
+    pub(super) stream: TlsStream<Tcp>,
     /// The user name from the client's certificate, if it presented one.
     pub(super) certificate_name: Option<String>,
 }
@@ -95,7 +96,7 @@ impl Tls {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
             let _permit = shared.permits.acquire().await.map_err(io::Error::other)?;
-            TlsAcceptor::from(shared.config.load_full()).accept(stream).await
+            TlsAcceptor::from(shared.config.load_full()).accept(Tcp::from(stream)).await
         };
         let timed_out = || io::Error::new(io::ErrorKind::TimedOut, "handshake timed out after 10 s");
         match timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(|_| Err(timed_out())) {

@@ -1,4 +1,5 @@
 //! A line protocol for tests: `echo X` replies, `ask` sends a broker request, and `big N` has an N-byte body.
+//! A topic event that starts with `!` is also executed as a command.
 
 use std::time::Duration;
 
@@ -179,7 +180,13 @@ impl Session for FakeSession {
         out: &mut Outbound,
     ) -> Result<bool, SessionError> {
         if let FeedItem::Event(event) = item {
-            write_line(out, &format!("{consumer}: {}", String::from_utf8_lossy(event.frame.data())));
+            let text = String::from_utf8_lossy(event.frame.data());
+            write_line(out, &format!("{consumer}: {text}"));
+            match text.strip_prefix('!') {
+                Some("tick") => out.tick = true,
+                Some(command) => self.command(command, out)?,
+                None => {}
+            }
         }
         Ok(!self.pause_feeds)
     }

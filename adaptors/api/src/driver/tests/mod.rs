@@ -7,6 +7,7 @@ mod lifecycle;
 mod sockets;
 mod topics;
 mod unfinished;
+mod upgraded;
 mod wakes;
 
 use std::net::{Ipv4Addr, SocketAddr};

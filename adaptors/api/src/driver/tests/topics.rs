@@ -1,8 +1,11 @@
 //! Tests starting, pausing and cancelling subscriptions.
 
+use std::sync::atomic::Ordering;
+
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Duration, timeout};
 
+use super::fake_broker::delivery;
 use super::{FakeSession, Fixture};
 
 async fn assert_no_output(fixture: &mut Fixture) {
@@ -96,4 +99,72 @@ async fn slow_reader_receives_every_item() {
     for _ in 0..50 {
         fixture.expect(&line).await;
     }
+}
+
+/// Subscribes and receives one event, after which the connection is idle until the next one.
+async fn start_subscriber(fixture: &mut Fixture) {
+    fixture.send("sub t\n").await;
+    fixture.expect("subscribed 1\n").await;
+    fixture.broker.publish(0, "first");
+    fixture.expect("1: first\n").await;
+    assert_no_output(fixture).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscriber_still_handles_input_effects_and_shutdown() {
+    let mut fixture = Fixture::start();
+    start_subscriber(&mut fixture).await;
+    fixture.send("echo input\n").await;
+    fixture.expect("input\n").await;
+    fixture.broker.publish(0, "event");
+    fixture.expect("1: event\n").await;
+    fixture.broker.emit(vec![delivery("effect")]);
+    fixture.expect("effect\n").await;
+    fixture.stop.send_replace(true);
+    fixture.expect_end("draining\n").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn actions_that_an_event_causes_are_performed() {
+    let mut fixture = Fixture::start();
+    start_subscriber(&mut fixture).await;
+    fixture.broker.publish(0, "!ask");
+    fixture.expect("1: !ask\n").await;
+    assert_eq!(fixture.broker.batch().await, [2]);
+    fixture.broker.publish(0, "!sub u");
+    fixture.expect("1: !sub u\nsubscribed 3\n").await;
+    assert_no_output(&mut fixture).await;
+    fixture.broker.publish(1, "!quit");
+    fixture.expect_end("3: !quit\nbye\n").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscriber_is_ticked_on_request_and_on_time() {
+    let mut fixture = Fixture::new(1024, 1 << 20, FakeSession::ticking(Duration::from_secs(60)));
+    // The second tick follows the login.
+    fixture.expect("tick 0\ntick 0\n").await;
+    start_subscriber(&mut fixture).await;
+    fixture.broker.publish(0, "!tick");
+    fixture.expect("1: !tick\ntick 1000\ntick 61000\n").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn connection_handles_input_after_its_last_subscription_and_with_the_next() {
+    let mut fixture = Fixture::start();
+    start_subscriber(&mut fixture).await;
+    fixture.broker.publish(0, "!unsub 1");
+    fixture.expect("1: !unsub 1\n").await;
+    fixture.send("sub u\n").await;
+    fixture.expect("subscribed 2\n").await;
+    fixture.send("echo input\n").await;
+    fixture.expect("input\n").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscriber_that_does_not_read_is_closed() {
+    let mut fixture = Fixture::new(1024, 1 << 20, FakeSession::default());
+    start_subscriber(&mut fixture).await;
+    fixture.broker.publish(0, &"y".repeat(2000));
+    fixture.task.await.unwrap();
+    assert_eq!(fixture.metrics.slow_closed_total.load(Ordering::Relaxed), 1);
 }

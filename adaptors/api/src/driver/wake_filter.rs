@@ -1,6 +1,4 @@
-//! Avoids polling a socket for input when its task was woken for another reason.
-//!
-//! Polling a WebSocket is expensive, and most wakeups are for output.
+//! Skips an expensive poll when its task was woken for another reason.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,11 +6,11 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::task::AtomicWaker;
 
-/// Records whether the socket has called its waker. Starts ready.
+/// Records whether a source of events has called its waker. Starts ready.
 #[derive(Debug)]
-pub(super) struct ReadReadiness {
+pub(super) struct WakeFilter {
     shared: Arc<Shared>,
-    /// The waker passed to the socket.
+    /// The waker passed to the source.
     waker: Waker,
 }
 
@@ -34,25 +32,30 @@ impl Wake for Shared {
     }
 }
 
-impl ReadReadiness {
+impl WakeFilter {
     pub(super) fn new() -> Self {
         let shared = Arc::new(Shared { ready: AtomicBool::new(true), task: AtomicWaker::new() });
         Self { waker: Waker::from(Arc::clone(&shared)), shared }
     }
 
-    /// Calls `poll_socket` only if the socket may be readable.
+    /// Wakes the task, and lets the next poll through.
+    pub(super) fn wake(&self) {
+        self.shared.wake_by_ref();
+    }
+
+    /// Calls `poll_source` only if the source may be ready.
     pub(super) fn poll<T>(
         &self,
         cx: &mut Context<'_>,
-        poll_socket: impl FnOnce(&mut Context<'_>) -> Poll<T>,
+        poll_source: impl FnOnce(&mut Context<'_>) -> Poll<T>,
     ) -> Poll<T> {
         self.shared.task.register(cx.waker());
         if !self.shared.ready.swap(false, Ordering::AcqRel) {
             return Poll::Pending;
         }
-        let result = poll_socket(&mut Context::from_waker(&self.waker));
+        let result = poll_source(&mut Context::from_waker(&self.waker));
         if result.is_ready() {
-            // More input may be buffered, and no wakeup will announce it.
+            // The source may have more, and no wakeup will announce it.
             self.shared.ready.store(true, Ordering::Release);
         }
         result

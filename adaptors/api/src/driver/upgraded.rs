@@ -1,0 +1,197 @@
+//! The server side of an upgraded WebSocket, which holds no large buffer while it is idle.
+//!
+//! tungstenite parses and validates all input, answers pings and performs the closing handshake. Its buffers
+//! never shrink, however, so data frames bypass its write buffer, and its read buffer is a small window on
+//! the one in [`BufferedIo`].
+
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+
+use axum::Error;
+use axum::extract::ws;
+use bytes::{Buf as _, BytesMut};
+use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
+use tokio_tungstenite::WebSocketStream;
+use tungstenite::Message;
+use tungstenite::error::ProtocolError;
+use tungstenite::protocol::frame::Frame;
+use tungstenite::protocol::frame::coding::{Data, OpCode};
+use tungstenite::protocol::{Role, WebSocketConfig};
+
+use super::limits::{
+    UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_PARSE_BYTES, WEBSOCKET_READ_BYTES, WEBSOCKET_WRITE_BYTES,
+};
+use super::upgrade::incoming;
+
+pub(super) struct UpgradedSocket<I> {
+    socket: WebSocketStream<BufferedIo<I>>,
+    /// Whether a close frame has been sent or received. No data frame may follow it.
+    is_closing: bool,
+}
+
+impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
+    /// Until `trusted` is set, reads fail with `QuotaExceeded` after the limit on input before login.
+    pub(super) async fn new(io: I, message_bytes_max: usize, trusted: Arc<AtomicBool>) -> Self {
+        let config = WebSocketConfig::default()
+            .read_buffer_size(WEBSOCKET_PARSE_BYTES)
+            // Control frames must reach `BufferedIo` at once, which orders them with the data frames.
+            .write_buffer_size(0)
+            // Limits the pongs for a peer that sends pings without reading.
+            .max_write_buffer_size(WEBSOCKET_WRITE_BYTES)
+            .max_message_size(Some(message_bytes_max))
+            .max_frame_size(Some(message_bytes_max));
+        let io = BufferedIo {
+            io,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            is_control_blocked: false,
+            trusted,
+            untrusted_bytes: 0,
+        };
+        let socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
+        Self { socket, is_closing: false }
+    }
+
+    /// Returns the memory that the input and output buffers hold.
+    #[cfg(test)]
+    pub(super) fn buffer_capacity(&self) -> usize {
+        let io = self.socket.get_ref();
+        io.input.capacity() + io.output.capacity()
+    }
+}
+
+impl<I: AsyncRead + AsyncWrite + Unpin> Stream for UpgradedSocket<I> {
+    type Item = Result<ws::Message, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let message = ready!(self.socket.poll_next_unpin(cx));
+        self.is_closing |= matches!(message, None | Some(Ok(Message::Close(_))));
+        Poll::Ready(message.map(|message| incoming(message.map_err(Error::new)?)))
+    }
+}
+
+impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
+    type Error = Error;
+
+    fn poll_ready(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        let io = self.socket.get_ref();
+        if io.is_control_blocked || io.output.len() >= WEBSOCKET_WRITE_BYTES {
+            return self.poll_flush(cx);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn start_send(mut self: Pin<&mut Self>, message: Message) -> Result<(), Error> {
+        let frame = match message {
+            Message::Frame(frame) => frame,
+            Message::Text(text) => Frame::message(text, OpCode::Data(Data::Text), true),
+            Message::Binary(data) => Frame::message(data, OpCode::Data(Data::Binary), true),
+            control => {
+                self.is_closing |= control.is_close();
+                return self.socket.start_send_unpin(control).map_err(Error::new);
+            }
+        };
+        if self.is_closing {
+            return Err(Error::new(tungstenite::Error::Protocol(ProtocolError::SendAfterClosing)));
+        }
+        let output = &mut self.socket.get_mut().output;
+        output.reserve(frame.len());
+        frame.format(&mut bytes::BufMut::writer(output)).map_err(Error::new)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        if self.is_closing || self.socket.get_ref().is_control_blocked {
+            return self.socket.poll_flush_unpin(cx).map_err(Error::new);
+        }
+        let flushed = Pin::new(self.socket.get_mut()).poll_flush(cx);
+        flushed.map_err(|error| Error::new(tungstenite::Error::Io(error)))
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        self.is_closing = true;
+        self.socket.poll_close_unpin(cx).map_err(Error::new)
+    }
+}
+
+/// The byte stream under tungstenite. Each buffer is freed as soon as it is empty.
+struct BufferedIo<I> {
+    io: I,
+    /// Input that tungstenite has not taken yet.
+    input: BytesMut,
+    /// Encoded data frames. They are written before any control frame from tungstenite.
+    output: BytesMut,
+    /// Whether tungstenite holds unwritten control frames. Data frames wait, so that they split none.
+    is_control_blocked: bool,
+    /// Whether the peer has logged in or the listener allows anonymous access.
+    trusted: Arc<AtomicBool>,
+    /// The bytes that tungstenite took before `trusted` was set.
+    untrusted_bytes: usize,
+}
+
+impl<I: AsyncWrite + Unpin> BufferedIo<I> {
+    fn poll_write_output(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.output.is_empty() {
+            match ready!(Pin::new(&mut self.io).poll_write(cx, &self.output))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => self.output.advance(written),
+            }
+        }
+        self.output = BytesMut::new();
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<I: AsyncRead + Unpin> AsyncRead for BufferedIo<I> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let is_trusted = this.trusted.load(Ordering::Relaxed);
+        let quota = if is_trusted { usize::MAX } else { UNAUTHENTICATED_BYTES_MAX - this.untrusted_bytes };
+        if quota == 0 {
+            return Poll::Ready(Err(io::ErrorKind::QuotaExceeded.into()));
+        }
+        if this.input.is_empty() {
+            let mut input = BytesMut::with_capacity(WEBSOCKET_READ_BYTES);
+            ready!(pin!(this.io.read_buf(&mut input)).poll(cx))?;
+            this.input = input;
+        }
+        let len = this.input.len().min(buffer.remaining()).min(quota);
+        this.input.copy_to_slice(buffer.initialize_unfilled_to(len));
+        buffer.advance(len);
+        if this.input.is_empty() {
+            this.input = BytesMut::new();
+        }
+        if !is_trusted {
+            this.untrusted_bytes += len;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<I: AsyncWrite + Unpin> AsyncWrite for BufferedIo<I> {
+    /// Writes tungstenite's control frames.
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.is_control_blocked = true;
+        ready!(self.poll_write_output(cx))?;
+        let written = ready!(Pin::new(&mut self.io).poll_write(cx, bytes))?;
+        self.is_control_blocked = written < bytes.len();
+        Poll::Ready(Ok(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_write_output(cx))?;
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_write_output(cx))?;
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,171 @@
+//! A TCP stream that can leave the reactor while its connection is not reading.
+//!
+//! The reactor wakes a thread for every packet that arrives on a registered socket, even if no task waits for
+//! it. For a client that sends one message per packet, these wakeups cost more than the messages.
+
+use std::io::{self, IoSlice, Read as _, Write as _};
+use std::mem;
+use std::net::{Shutdown, SocketAddr};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+#[derive(Debug)]
+pub(crate) struct Tcp(State);
+
+#[derive(Debug)]
+enum State {
+    Watched(TcpStream),
+    /// Read and written directly. The first operation that would block registers the socket again.
+    Unwatched(std::net::TcpStream),
+    /// The reactor refused a change, which closed the socket.
+    Failed,
+}
+
+fn failed() -> io::Error {
+    io::Error::other("cannot register the socket for readiness events")
+}
+
+impl From<TcpStream> for Tcp {
+    fn from(stream: TcpStream) -> Self {
+        Self(State::Watched(stream))
+    }
+}
+
+impl Tcp {
+    /// Stops readiness events. Wakers of pending operations are forgotten, so the caller must poll again.
+    pub(crate) fn unwatch(&mut self) {
+        self.0 = match mem::replace(&mut self.0, State::Failed) {
+            State::Watched(stream) => stream.into_std().map_or(State::Failed, State::Unwatched),
+            state => state,
+        };
+    }
+
+    /// Returns the peer's address and the local one.
+    pub(crate) fn addresses(&self) -> io::Result<(SocketAddr, SocketAddr)> {
+        match &self.0 {
+            State::Watched(stream) => Ok((stream.peer_addr()?, stream.local_addr()?)),
+            State::Unwatched(stream) => Ok((stream.peer_addr()?, stream.local_addr()?)),
+            State::Failed => Err(failed()),
+        }
+    }
+
+    /// Runs `operation` on an unwatched socket. Returns `None` if it must be polled through the reactor.
+    fn try_direct<T>(
+        &self,
+        operation: impl FnOnce(&std::net::TcpStream) -> io::Result<T>,
+    ) -> Option<io::Result<T>> {
+        let State::Unwatched(stream) = &self.0 else { return None };
+        match operation(stream) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
+                None
+            }
+            result => Some(result),
+        }
+    }
+
+    fn watched(&mut self) -> io::Result<Pin<&mut TcpStream>> {
+        if matches!(self.0, State::Unwatched(_))
+            && let State::Unwatched(stream) = mem::replace(&mut self.0, State::Failed)
+        {
+            self.0 = State::Watched(TcpStream::from_std(stream)?);
+        }
+        match &mut self.0 {
+            State::Watched(stream) => Ok(Pin::new(stream)),
+            _ => Err(failed()),
+        }
+    }
+}
+
+impl AsyncRead for Tcp {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.try_direct(|mut stream| stream.read(buffer.initialize_unfilled())) {
+            Some(read) => Poll::Ready(read.map(|bytes| buffer.advance(bytes))),
+            None => self.watched()?.poll_read(cx, buffer),
+        }
+    }
+}
+
+impl AsyncWrite for Tcp {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        match self.try_direct(|mut stream| stream.write(bytes)) {
+            Some(written) => Poll::Ready(written),
+            None => self.watched()?.poll_write(cx, bytes),
+        }
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.try_direct(|mut stream| stream.write_vectored(slices)) {
+            Some(written) => Poll::Ready(written),
+            None => self.watched()?.poll_write_vectored(cx, slices),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.try_direct(|stream| stream.shutdown(Shutdown::Write)) {
+            Some(result) => Poll::Ready(result),
+            None => self.watched()?.poll_shutdown(cx),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+
+    async fn pair() -> (Tcp, TcpStream) {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind");
+        let client = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connect");
+        (listener.accept().await.expect("accept").0.into(), client)
+    }
+
+    #[tokio::test]
+    async fn a_read_that_would_block_watches_the_socket_again() {
+        let (mut server, mut client) = pair().await;
+        server.unwatch();
+        server.write_u8(1).await.expect("write");
+        assert!(matches!(server.0, State::Unwatched(_)));
+        assert_eq!(client.read_u8().await.expect("read"), 1);
+
+        assert!(server.read_u8().now_or_never().is_none());
+        assert!(matches!(server.0, State::Watched(_)));
+        let (read, _) = tokio::join!(server.read_u8(), client.write_u8(2));
+        assert_eq!(read.expect("read"), 2);
+    }
+
+    #[tokio::test]
+    async fn a_write_that_fills_an_unwatched_socket_completes() {
+        let (mut server, mut client) = pair().await;
+        let sent: Vec<u8> = (0..=250).cycle().take(16 << 20).collect();
+        server.unwatch();
+        let mut received = Vec::new();
+        let write = async {
+            server.write_all(&sent).await.expect("write");
+            server.unwatch();
+            server.shutdown().await.expect("shut down");
+        };
+        tokio::join!(write, client.read_to_end(&mut received)).1.expect("read");
+        assert!(received == sent);
+    }
+}
