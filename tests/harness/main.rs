@@ -3,6 +3,9 @@
 mod counting;
 mod reversed;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> std::process::ExitCode {
     framegate::main()
 }

@@ -47,6 +47,7 @@ const IMMUTABLE_TYPES: &[&str] = &[
     "IpAddr",
     "[u8;",
     "KnownParameters",
+    "mimalloc::MiMalloc",
     "LazyLock<Document>",
     "LazyLock<KnownParameters>",
     "LazyLock<String>",
