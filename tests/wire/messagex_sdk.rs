@@ -67,6 +67,19 @@ fn connect_with_credentials_keeps_the_standard_dialect() {
 }
 
 #[test]
+fn greeting_without_auth_is_an_anonymous_login_in_the_standard_dialect() {
+    let gateway = Gateway::start();
+    for name in [json!("billing"), json!(7)] {
+        let mut client = MessageX::connect(&gateway.address("messagex"));
+        assert!(client.ok("CONNECT", json!({"clientName": name}))["connectionId"].is_string());
+        let declared = client.ok("QUEUE_DECLARE", json!({"name": "q"}));
+        assert_eq!((&declared["durable"], declared.get("queue")), (&json!(false), None));
+        let login = json!({"username": "guest", "password": "guest"});
+        assert_eq!(client.fails("AUTH", login), "PRECONDITION_FAILED");
+    }
+}
+
+#[test]
 fn topology_commands_have_the_members_that_the_sdks_read() {
     let gateway = Gateway::start();
     let mut client = log_in(&gateway);

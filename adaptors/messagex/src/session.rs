@@ -1,7 +1,7 @@
 //! The sans-I/O state machine of a connection: packet input, login and shutdown.
 //!
 //! AUTH starts the login. If anonymous access is allowed, so does the first command that needs the broker.
-//! Three failed logins close the connection. An SDK's greeting precedes AUTH, and grants nothing.
+//! Three failed logins close the connection. An SDK's greeting precedes AUTH, and grants only anonymous access.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,6 +67,8 @@ pub(crate) struct MessagexSession {
     return_events: bool,
     /// The name from an SDK's greeting.
     client_name: Option<String>,
+    /// Whether the greeting was the latest command, apart from pings.
+    has_greeted: bool,
     /// Whether input has arrived since the last tick.
     received_input: bool,
     last_input: Duration,
@@ -84,6 +86,7 @@ impl MessagexSession {
             auth_failures: 0,
             return_events: false,
             client_name: None,
+            has_greeted: false,
             received_input: false,
             last_input: Duration::ZERO,
         }
@@ -146,20 +149,24 @@ impl MessagexSession {
         if matches!(self.state, State::AwaitingAuth) && !matches!(op, Op::Auth | Op::Ping | Op::Disconnect) {
             return Err(Failure::new(Code::Unauthorized, "AUTH must come first"));
         }
-        if matches!(self.state, State::AwaitingAuth)
-            && envelope.name == "CONNECT"
-            && let Some(client_name) = parse_greeting(envelope.command, envelope.payload)?
-        {
-            put_success(request_id, out, &greeting_json(&client_name));
-            self.client_name = Some(client_name);
-            self.handler.dialect = Dialect::Sdk;
-            self.handler.prefetch = SDK_PREFETCH;
-            return Ok(());
+        self.has_greeted &= matches!(op, Op::Auth | Op::Ping);
+        if matches!(self.state, State::AwaitingAuth) && envelope.name == "CONNECT" {
+            let greeting = parse_greeting(envelope.command, envelope.payload);
+            // Where anonymous access is allowed, a greeting is also a login, which ignores an invalid name.
+            let client_name = if self.anonymous { greeting.unwrap_or_default() } else { greeting? };
+            if let Some(client_name) = client_name {
+                let client_name = self.client_name.insert(client_name);
+                self.has_greeted = true;
+                if !self.anonymous {
+                    put_success(request_id, out, &greeting_json(client_name));
+                    return Ok(());
+                }
+            }
         }
         let payload = Payload::parse(self.handler.dialect.fields(envelope.command), envelope.payload)?;
         match op {
             Op::Ping => put_success(request_id, out, &pong_json()),
-            Op::Auth => self.auth(request_id, &payload, out)?,
+            Op::Auth => self.auth(request_id, &payload, self.has_greeted && envelope.name == "AUTH", out)?,
             Op::Disconnect => {
                 self.state = State::Draining { disconnect_id: Some(Arc::from(request_id)), since: None };
                 self.close_when_done(out);
@@ -169,11 +176,23 @@ impl MessagexSession {
         Ok(())
     }
 
-    fn auth(&mut self, request_id: &str, payload: &Payload<'_>, out: &mut Outbound) -> Result<(), Failure> {
-        if !matches!(self.state, State::AwaitingAuth) {
+    /// Starts a login. An SDK's AUTH selects its dialect, and replaces the anonymous login of its greeting.
+    fn auth(
+        &mut self,
+        request_id: &str,
+        payload: &Payload<'_>,
+        is_sdk: bool,
+        out: &mut Outbound,
+    ) -> Result<(), Failure> {
+        if !is_sdk && !matches!(self.state, State::AwaitingAuth) {
             return Err(Failure::new(Code::PreconditionFailed, "This connection is logged in already"));
         }
         let login = parse_login(payload, self.anonymous)?;
+        if is_sdk {
+            self.has_greeted = false;
+            self.handler.dialect = Dialect::Sdk;
+            self.handler.prefetch = SDK_PREFETCH;
+        }
         self.return_events = payload.flag(crate::schema::Key::ReturnEvents);
         self.state = State::LoggingIn(Some(Arc::from(request_id)));
         out.login = Some(login);
@@ -254,7 +273,11 @@ impl Session for MessagexSession {
                 self.handler.user = welcome.user.clone();
                 self.handler.return_events = self.return_events;
                 if let Some(request_id) = request_id {
-                    put_success(&request_id, out, &welcome_json(&welcome));
+                    let mut response = welcome_json(&welcome);
+                    if self.has_greeted {
+                        response["clientName"] = json!(self.client_name);
+                    }
+                    put_success(&request_id, out, &response);
                 }
             }
             Err(error) => {
