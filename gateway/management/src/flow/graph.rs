@@ -11,6 +11,8 @@ use crate::{Flow, FlowEdge, FlowKind, FlowNode, FlowOmissions};
 
 /// A response has at most this many edges for each node that it may have.
 const EDGES_PER_NODE: usize = 5;
+/// Bounds the time spent on wildcards. One comparison costs about the product of the two lengths.
+const MATCH_COST_MAX: usize = 32 << 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
@@ -140,10 +142,15 @@ impl Graph {
     fn link_topics(&mut self) {
         let of_kind = |kind| self.nodes.keys().filter(|key| key.kind == kind).cloned().collect::<Vec<_>>();
         let (topics, subscriptions) = (of_kind(FlowKind::Topic), of_kind(FlowKind::Subscription));
+        let mut budget = MATCH_COST_MAX;
+        let mut matches = |pattern: &str, topic: &str| {
+            budget = budget.saturating_sub((pattern.len() + 16) * (topic.len() + 16));
+            pattern == topic || (budget > 0 && patterns_overlap(pattern, topic))
+        };
         for subscription in &subscriptions {
             let patterns = std::mem::take(&mut self.node(subscription).patterns);
             for topic in &topics {
-                if patterns.iter().any(|pattern| patterns_overlap(pattern, &topic.name)) {
+                if patterns.iter().any(|pattern| matches(pattern, &topic.name)) {
                     self.link(topic, subscription);
                 }
             }
