@@ -50,6 +50,8 @@ pub(super) struct ReadBatching {
     is_interactive: bool,
     period_start: Instant,
     period_messages: u32,
+    /// The message rate of the previous period, if that had no pauses.
+    unbatched_rate: u128,
     backoff_periods: u8,
     is_active: bool,
     paused_until: Option<Instant>,
@@ -66,6 +68,7 @@ impl ReadBatching {
             is_interactive: false,
             period_start: now,
             period_messages: 0,
+            unbatched_rate: 0,
             backoff_periods: 0,
             is_active: false,
             paused_until: None,
@@ -134,10 +137,11 @@ impl ReadBatching {
         let rate = u128::from(mem::take(&mut self.period_messages)) * 1_000_000 / elapsed.as_micros();
         let window = self.prefetch_min.min(self.confirm_window.unwrap_or(u32::MAX));
         let has_headroom = rate * WINDOW_TIME_MIN.as_millis() <= u128::from(window) * 1000;
-        self.backoff_periods = match self.is_active && rate < RATE_MIN {
+        self.backoff_periods = match self.is_active && rate < RATE_MIN.max(self.unbatched_rate / 2) {
             true => BACKOFF_PERIODS,
             false => self.backoff_periods.saturating_sub(1),
         };
+        self.unbatched_rate = if self.is_active { 0 } else { rate };
         self.is_active = rate >= RATE_MIN && has_headroom && self.backoff_periods == 0;
         // The peak halves in about a second, so that a client that narrows its window is noticed.
         self.confirm_window = self.confirm_window.map(|peak| peak - peak.div_ceil(48));
@@ -261,8 +265,9 @@ mod tests {
     #[test]
     fn pauses_stop_for_a_while_if_the_rate_falls() {
         let mut client = Client::new();
-        assert!(client.ack(400) > 0);
-        client.now += PERIOD * 2;
+        assert!(client.ack(420) > 0);
+        // This period has less than half the rate of the first one, though more than `RATE_MIN`.
+        client.now += Duration::from_millis(22);
         assert_eq!(client.ack(2000), 0);
         assert!(client.ack(1000) > 0);
     }

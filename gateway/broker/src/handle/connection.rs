@@ -244,8 +244,9 @@ impl Submitter {
         applied: Option<oneshot::Sender<()>>,
     ) -> Result<(), BrokerError> {
         let shared = self.executor.shared();
-        let permit = shared.admit(bytes).await?;
+        // The slot comes first, so that a paced connection does not hold the shared budget while it waits.
         let slot = Arc::clone(&self.slots).acquire_owned().await.map_err(|_| shared.closed_error())?;
+        let permit = shared.admit(bytes).await?;
         Metered { meter: &shared.meter, principal: &self.principal, vhost: &self.vhost, connection: self.id }
             .count_tasks(tasks.iter().map(|(_, task)| task));
         let requests = tasks.len();

@@ -79,8 +79,9 @@ impl Backlog {
             self.ceiling = load.ready;
             return u64::MAX;
         }
-        // An unused allowance does not accumulate.
-        self.ceiling = (self.ceiling + growth).min(load.ready + BACKLOG_MIN);
+        // Neither an unused allowance nor an excess accumulates. Requeued messages can cause a large excess.
+        let ceiling_min = load.ready.saturating_sub(GROWTH_PER_MS * HOLD_MS_MAX);
+        self.ceiling = (self.ceiling + growth).clamp(ceiling_min, load.ready + BACKLOG_MIN);
         self.ceiling.saturating_sub(load.ready)
     }
 }

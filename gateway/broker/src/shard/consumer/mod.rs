@@ -108,6 +108,11 @@ impl Consumers {
         keys
     }
 
+    /// Returns whether a connection has a consumer, a pending pull or a lease.
+    pub(crate) fn is_consuming(&self, id: ConnectionId) -> bool {
+        self.connections.get(&id).is_some_and(|connection| !connection.consumers.is_empty())
+    }
+
     pub(crate) fn window(&self, id: ConnectionId) -> Option<&Window> {
         self.connections.get(&id).map(|connection| &*connection.window)
     }

@@ -90,7 +90,11 @@ fn handle_batch(shard: &mut Shard, batch: Batch) {
             }
         }
     }
-    if let Some(queue) = last_queue.filter(|_| publishes >= pacing::BATCH_MESSAGES_MIN) {
+    // Pacing a connection that also consumes would delay its acks.
+    if let Some(queue) = last_queue
+        && publishes >= pacing::BATCH_MESSAGES_MIN
+        && !shard.consumers.is_consuming(connection)
+    {
         let load = queue_load(shard, queue);
         shard.pacing.on_batch(queue, load, publishes, slot, &mut shard.ctx);
     }

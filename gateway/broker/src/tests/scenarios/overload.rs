@@ -84,8 +84,28 @@ fn a_slot_is_kept_for_at_most_250_ms() {
     let mut flood = Flood::new();
     flood.run(60, 16, 10);
     assert_eq!(flood.run(1, 20_000, 10), 20_000);
-    assert_eq!(flood.run(249, 16, 10), 0);
+    for _ in 0..249 {
+        flood.rig.send(&mut flood.consumer, publishes(15));
+        flood.rig.send(&mut flood.consumer, publishes(15));
+        assert_eq!(flood.run(1, 16, 10), 0);
+    }
     assert_eq!(flood.run(1, 16, 10), 16);
+}
+
+#[test]
+fn a_sudden_backlog_does_not_slow_publishers_for_long() {
+    let mut flood = Flood::new();
+    flood.run(60, 16, 10);
+    flood.run(1, 30_000, 10);
+    flood.run(200, 16, 10);
+    assert_eq!(flood.run(20, 16, 10), 20 * 16);
+}
+
+#[test]
+fn a_connection_that_also_consumes_is_not_paced() {
+    let mut flood = Flood::new();
+    flood.rig.send(&mut flood.publisher, vec![pull(2, "q", 1, 0, false)]);
+    assert_eq!(flood.run(120, 100, 10), 120 * 100);
 }
 
 #[test]
