@@ -25,7 +25,7 @@ function linkOf({ kind, name, topic }: FlowNode): string | undefined {
 }
 
 function summary({ kind, rate_in, rate_out, messages }: FlowNode): string {
-  const backlog = messages && (kind === "queue" || kind === "group") ? ` · ${compact(messages)} msgs` : "";
+  const backlog = messages && (kind === "queue" || kind === "group") ? ` · depth ${compact(messages)}` : "";
   return rate(Math.max(rate_in, rate_out)) + backlog;
 }
 

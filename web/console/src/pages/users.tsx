@@ -9,7 +9,7 @@ import { deletion, refuseExisting } from "../components/common-actions";
 import { Card, DetailPage, Facts, Page, Tabs, useTab } from "../components/layout";
 import { Link } from "../components/links";
 import { type Column, List, SubList } from "../components/table";
-import { count, yesNo } from "../lib/format";
+import { count, NONE, yesNo } from "../lib/format";
 import { href, navigate } from "../lib/router";
 import { PATTERN_HELP, permissionFields, permissionOf, Tags, tagsField, tagsOf } from "./access";
 import { addingToken, TOKEN_LIST } from "./tokens";
@@ -131,7 +131,7 @@ function granting(user: string, existing?: Permission): Action {
 
 function pattern<T>(title: string, field: keyof T): Column<T> {
   const cell = (row: T) =>
-    row[field] ? <code>{String(row[field])}</code> : <span class="muted">nothing</span>;
+    row[field] ? <code>{String(row[field])}</code> : <span class="muted">{NONE}</span>;
   return { title, kind: "text", cell };
 }
 
