@@ -67,13 +67,16 @@ export async function checkTasks(ui, clients) {
     await channel.waitForConfirms();
     for (let n = 0; n < bodies.length; n += 1) channel.reject(await channel.get("payments"), false);
     await eventually(async () => assert.equal((await channel.checkQueue("payments.dead")).messageCount, 3));
+    // This message shares the dead-letter queue, but did not come from `payments`.
+    await clients.admin("POST", "queues/payments.dead/publish", { data: "stranger" });
 
     await ui.go("queues");
     await ui.link("payments.dead").click();
     await ui.link("Messages").click();
     await ui.expectRow("Messages", { Payload: "payment 2", State: "rejected\ntransient" });
     await ui.act("Replay dead letters");
-    await ui.expectText("No messages");
+    await ui.expectValue("Ready", "1");
+    await ui.expectRow("Messages", { Payload: "stranger" });
     for (const body of bodies) assert.equal(String((await channel.get("payments")).content), body);
     await connection.close();
   });
@@ -128,6 +131,8 @@ export async function checkTasks(ui, clients) {
     await ui.navigate("Users");
     await ui.act("New user", { Name: "shop", Password: "open sesame", "May configure": "^shop" });
     await ui.expectRow("Permissions", { Vhost: "/", Configure: "^shop", Write: ".*" });
+    await assert.rejects(ui.act("Grant access"), /already has permissions/);
+    await ui.button("Cancel", ui.dialog).click();
     const { connection, channel } = await clients.amqp("shop", { username: "shop", password: "open sesame" });
     channel.on("error", () => {});
     await channel.assertQueue("shop.cart");

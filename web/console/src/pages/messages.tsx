@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { admin, path } from "../api/client";
 import { useResource } from "../api/resource";
-import type { Message } from "../api/types";
+import type { Message, Queue } from "../api/types";
 import { type Action, ActionButton } from "../components/action";
 import { Badge, Card } from "../components/layout";
 import { Link } from "../components/links";
@@ -14,27 +14,59 @@ import { bytes, count, plural, time } from "../lib/format";
 export const MESSAGES_PER_PAGE = 20;
 const PREVIEW_BYTES = 160;
 
-/** Moves messages out of a queue. `origin` is the queue that its dead letters came from. */
-export function moving(name: string, origin?: string): Action {
+/** The most messages that one request can read. */
+const REPLAY_MAX = 1000;
+
+async function move(name: string, body: { target: string; count?: number }): Promise<string> {
+  const { moved, remaining, stopped_by } = await admin<{
+    moved: number;
+    remaining: number;
+    stopped_by: string | null;
+  }>("POST", path`queues/${name}/move`, { body });
+  const summary = `Moved ${plural(moved, "message")} to “${body.target}”, ${count(remaining)} left.`;
+  if (stopped_by) throw new Error(`${summary} Stopped by: ${stopped_by}`);
+  return summary;
+}
+
+export function moving(name: string): Action {
   return {
-    label: origin ? "Replay dead letters" : "Move",
+    label: "Move",
     title: `Move messages from “${name}”`,
-    description: "Ready messages move to the target, oldest first, whichever queue they came from.",
-    submit: "Move",
+    description: "Ready messages move to the target in order, whichever queue they came from.",
     fields: [
-      { name: "target", label: "Target queue", required: true, initial: origin },
+      { name: "target", label: "Target queue", required: true },
       { name: "count", label: "Number of messages", type: "number", min: 1, placeholder: "All" },
     ],
-    async run(values) {
-      const body = { target: values.text("target"), count: values.number("count") };
-      const { moved, remaining, stopped_by } = await admin<{
-        moved: number;
-        remaining: number;
-        stopped_by: string | null;
-      }>("POST", path`queues/${name}/move`, { body });
-      const summary = `Moved ${plural(moved, "message")} to “${body.target}”.`;
-      if (stopped_by) throw new Error(`${summary} ${count(remaining)} remain: ${stopped_by}`);
-      return summary;
+    run: (values) => move(name, { target: values.text("target"), count: values.number("count") }),
+  };
+}
+
+const originOf = (message?: Message): string | undefined => message?.deaths[0]?.queue;
+
+/** Several queues can share a dead-letter queue, so this moves only the messages that died in `origin`. */
+function replaying(name: string, origin: string): Action {
+  return {
+    label: "Replay dead letters",
+    title: `Return dead letters to “${origin}”?`,
+    description: `This moves up to ${count(REPLAY_MAX)} messages, and stops at one from another queue.`,
+    submit: "Replay",
+    async run() {
+      const queue = await admin<Queue>("GET", path`queues/${name}`);
+      const { messages, more } = await admin<{ messages: Message[]; more: boolean }>(
+        "GET",
+        path`queues/${name}/messages`,
+        { params: { max: REPLAY_MAX, data_max: 1 } },
+      );
+      const ready = messages.filter((message) => !message.held);
+      const other = ready.findIndex((message) => originOf(message) !== origin);
+      // A move takes messages in delivery order, which these features make differ from the listed order.
+      const isReordered = queue.max_priority !== null || queue.delayed > 0 || queue.consumers > 0;
+      if (isReordered && (more || other >= 0)) {
+        throw new Error("The next messages may come from other queues. Use Move instead.");
+      }
+      const verified = other < 0 ? ready.length : other;
+      if (verified === 0) throw new Error(`The next message did not come from “${origin}”.`);
+      return move(name, { target: origin, count: verified });
     },
   };
 }
@@ -49,12 +81,6 @@ export function MessageBadges({ message }: { message: Message }): JSX.Element {
       {!message.persistent && <Badge>transient</Badge>}
     </span>
   );
-}
-
-/** Returns the queue in which all of the messages died, if there is one. */
-function commonOrigin(messages: Message[]): string | undefined {
-  const origins = new Set(messages.map((message) => message.deaths[0]?.queue));
-  return origins.size === 1 ? [...origins][0] : undefined;
 }
 
 /** `lastPage` is the position after which the newest messages start, where that is known. */
@@ -86,10 +112,11 @@ export function Messages(props: {
     { title: "Published", secondary: true, cell: (message) => time(message.time_ms) },
     numeric("Size", "bytes", { format: bytes, secondary: true }),
   ];
-  const origin = section === "queues" ? commonOrigin(resource.data?.messages ?? []) : undefined;
+  const head = resource.data?.messages.find((message) => !message.held);
+  const origin = section === "queues" && positions.length === 0 && originOf(head);
   const actions = (
     <>
-      {origin && <ActionButton action={moving(name, origin)} small />}
+      {origin && <ActionButton action={replaying(name, origin)} small />}
       {lastPage !== undefined && (
         <button type="button" class="small" onClick={() => setPositions([lastPage])}>
           Show the newest

@@ -71,34 +71,28 @@ export function OverviewPage(): JSX.Element {
   const allQueues = <a href={href(["queues"])}>All queues</a>;
   return (
     <Page title="Overview">
-      <Loaded resource={queues}>
-        {(deepest) => (
-          <>
-            <Alarms />
-            <Stats
-              items={[
-                ["Published", rate(history.data?.published.at(-1))],
-                ["Delivered", rate(history.data?.delivered.at(-1))],
-                ["Ready", count(history.data?.ready.at(-1))],
-                ["Unacked", count(history.data?.unacked.at(-1))],
-                ["Queues", count(deepest.total)],
-                ["Connections", count(connections.data?.total)],
-              ]}
-            />
-            <HistoryCharts history={history} />
-            <div class="columns">
-              <Card title="Traffic by protocol" actions={<a href={href(["flow"])}>Show the flow</a>}>
-                <Loaded resource={history}>{(data) => <Protocols history={data} />}</Loaded>
-              </Card>
-              <Card title="Deepest queues" actions={allQueues}>
-                <DeepestQueues queues={deepest.queues} />
-              </Card>
-            </div>
-            <Nodes />
-            <Engines hideIfEmpty />
-          </>
-        )}
-      </Loaded>
+      <Alarms />
+      <Stats
+        items={[
+          ["Published", rate(history.data?.published.at(-1))],
+          ["Delivered", rate(history.data?.delivered.at(-1))],
+          ["Ready", count(history.data?.ready.at(-1))],
+          ["Unacked", count(history.data?.unacked.at(-1))],
+          ["Queues", count(queues.data?.total)],
+          ["Connections", count(connections.data?.total)],
+        ]}
+      />
+      <HistoryCharts history={history} />
+      <div class="columns">
+        <Card title="Traffic by protocol" actions={<a href={href(["flow"])}>Show the flow</a>}>
+          <Loaded resource={history}>{(data) => <Protocols history={data} />}</Loaded>
+        </Card>
+        <Card title="Deepest queues" actions={allQueues}>
+          <Loaded resource={queues}>{(data) => <DeepestQueues queues={data.queues} />}</Loaded>
+        </Card>
+      </div>
+      <Nodes />
+      <Engines hideIfEmpty />
     </Page>
   );
 }

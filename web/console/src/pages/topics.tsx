@@ -102,7 +102,7 @@ function Activity({ topic }: { topic: Topic }): JSX.Element {
     <>
       <HistoryCharts
         history={useHistory(path`topics/${topic.name}/history`)}
-        rates={{ published: "Published", delivered: "Delivered" }}
+        rates={{ published: "Published" }}
         backlog={{ ready: "Retained events" }}
       />
       <Card title="Consumer groups">

@@ -123,7 +123,15 @@ function granting(user: string, existing?: Permission): Action {
     submit: "Save",
     fields: permissionFields(existing),
     async run(values) {
-      await admin("PUT", path`users/${user}/permissions`, { body: permissionOf(values, existing) });
+      const body = permissionOf(values, existing);
+      if (!existing) {
+        const params = { user, vhost: body.vhost };
+        const { permissions } = await admin<{ permissions: Permission[] }>("GET", "permissions", { params });
+        if (permissions.some(({ vhost }) => vhost === body.vhost)) {
+          throw new Error(`The user already has permissions in “${body.vhost}”. Edit those instead.`);
+        }
+      }
+      await admin("PUT", path`users/${user}/permissions`, { body });
       return "Saved the permissions.";
     },
   };

@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { path, request } from "../api/client";
 import { POLL_MS, usePolling, useRow } from "../api/resource";
-import { useIdentity } from "../api/session";
+import { useIdentity, vhost } from "../api/session";
 import type { Webhook, WebhookAttempt } from "../api/types";
 import { type Action, Actions } from "../components/action";
 import { Card, DetailPage, Facts, Page, Stats, Status } from "../components/layout";
@@ -101,8 +101,12 @@ function Attempts({ id }: { id: string }): JSX.Element {
 
 export function WebhookPage({ id }: { id: string }): JSX.Element {
   const resource = useRow<Webhook>("webhooks", "id", id);
-  // Only CloudEvents manages its webhooks on this listener, and only for their owner and administrators.
-  const isManaged = useIdentity().may_administer && resource.data?.protocol === "cloudevents";
+  const identity = useIdentity();
+  // Only CloudEvents manages its webhooks on this listener, and only in the listener's vhost.
+  const isManaged =
+    identity.may_administer &&
+    vhost() === identity.default_vhost &&
+    resource.data?.protocol === "cloudevents";
   return (
     <DetailPage
       title={resource.data?.url ?? "Webhook"}

@@ -52,8 +52,8 @@ function snippets({ topic, data }: Draft, amqpPort: string, defaultVhost: string
       "",
       `parameters = pika.ConnectionParameters(${literal(location.hostname.replace(/^\[|\]$/g, ""))}, ` +
         `${amqpPort}, ${literal(vhost())})`,
-      hasLogin &&
-        'parameters.credentials = pika.PlainCredentials(os.environ["USER"], os.environ["PASSWORD"])',
+      hasLogin && 'login = os.environ["AMQP_USER"], os.environ["AMQP_PASSWORD"]',
+      hasLogin && "parameters.credentials = pika.PlainCredentials(*login)",
       "with pika.BlockingConnection(parameters) as connection:",
       `    properties = pika.BasicProperties(content_type="${contentType}")`,
       `    connection.channel().basic_publish("amq.topic", ${literal(topic)}, ${literal(data)}, properties)`,
