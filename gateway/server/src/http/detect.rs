@@ -178,7 +178,7 @@ mod tests {
         let limiter = ConnectionLimiter::new(1, 1);
         let guard =
             limiter.register(limiter.permit().await.expect("permit"), &Arc::new(ListenerStats::new("toy")));
-        (client, AcceptedStream::new(Socket::Plain(stream), guard))
+        (client, AcceptedStream::new(Socket::Plain(stream.into()), guard))
     }
 
     #[tokio::test]
