@@ -193,7 +193,7 @@ fn totals(sample: &Sample) -> HashMap<&Name, Point> {
             Object::Route(..) => {}
         }
     }
-    // A topic's retained events wait for nobody.
+    // Retained topic events are not a backlog, because no consumer has to settle them.
     for (object, backlog) in sample.backlogs.iter().filter(|(object, _)| !matches!(object, Object::Topic(..)))
     {
         let total = &mut totals.entry(object.vhost()).or_default().backlog;
