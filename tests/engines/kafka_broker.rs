@@ -66,7 +66,7 @@ impl Broker {
         let log = File::create(&log_path).expect("log file");
         let jaas = "sasl.jaas.config=org.apache.kafka.common.security";
         let process = shell(LAUNCHER)
-            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("engines/kafka"))
+            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("kafka"))
             .arg(&self.dir)
             .args([
                 port.to_string(),

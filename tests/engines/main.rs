@@ -2,6 +2,9 @@
 
 mod kafka;
 mod kafka_broker;
+mod kafka_configuration;
+#[path = "../wire/engines.rs"]
+mod kafka_down;
 mod rocketmq;
 #[allow(dead_code, reason = "the wire tests use the rest")]
 #[path = "../wire/tls_authority.rs"]

@@ -16,7 +16,7 @@ pub(crate) const SECRET_KEY: &str = "gateway-secret";
 /// The broker's `maxMessageSize`. It is below the default, so that the broker refuses the client's batches.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 512 << 10;
 
-const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/engines");
+const SCRIPTS: &str = env!("CARGO_MANIFEST_DIR");
 const ISOLATED_VARIABLE: &str = "FRAMEGATE_TEST_ISOLATED";
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 

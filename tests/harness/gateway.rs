@@ -26,6 +26,8 @@ pub struct Options {
     pub env: Vec<(String, String)>,
     /// Arguments of the shell's `ulimit`.
     pub ulimit: Option<String>,
+    /// The server to run instead of [`binary`].
+    pub binary: Option<PathBuf>,
 }
 
 impl Options {
@@ -100,10 +102,11 @@ impl Gateway {
         fs::write(&config, &options.config).expect("config written");
         let log =
             fs::OpenOptions::new().create(true).append(true).open(home.path().join("log")).expect("log file");
-        let mut command = Command::new(binary());
+        let binary = options.binary.clone().unwrap_or_else(binary);
+        let mut command = Command::new(&binary);
         if let Some(limit) = &options.ulimit {
             command = Command::new("sh");
-            command.arg("-c").arg(format!("ulimit {limit} && exec \"$0\" \"$@\"")).arg(binary());
+            command.arg("-c").arg(format!("ulimit {limit} && exec \"$0\" \"$@\"")).arg(&binary);
         }
         command.arg("--config").arg(&config).arg("--data-dir").arg(home.path().join("data"));
         command.arg("--ports-file").arg(&ports);
@@ -266,7 +269,18 @@ fn listener_names() -> Vec<&'static str> {
 /// Panics on timeout.
 #[must_use]
 pub fn run(args: &[&str], env: &[(&str, &str)], dir: &Path) -> (Option<i32>, String, String) {
-    let mut child = Command::new(binary())
+    run_binary(&binary(), args, env, dir)
+}
+
+/// Does the same as [`run`] with another binary.
+#[must_use]
+pub fn run_binary(
+    binary: &Path,
+    args: &[&str],
+    env: &[(&str, &str)],
+    dir: &Path,
+) -> (Option<i32>, String, String) {
+    let mut child = Command::new(binary)
         .args(args)
         .env("FRAMEGATE_LISTENERS__AMQP__ADDR", "127.0.0.1:0")
         .envs(env.iter().copied())

@@ -17,6 +17,7 @@ fn layer(name: &str) -> Option<u32> {
         "framegate-adaptors" => 6,
         "framegate" => 7,
         "framegate-tests" | "framegate-bench" => 8,
+        "framegate-engine-tests" => 9,
         protocol if protocol.starts_with("framegate-") => 5,
         _ => return None,
     })
@@ -40,7 +41,7 @@ fn crates_depend_only_on_lower_layers() {
             assert!(import.1 < own_layer, "{} must not import {}", package.name, import.0);
         }
         // The benchmark compares the server with a producer that has the Kafka engine's settings.
-        if !["framegate", "framegate-bench"].contains(&package.name.as_str()) {
+        if !["framegate", "framegate-bench", "framegate-engine-tests"].contains(&package.name.as_str()) {
             // The compliance suite, an optional feature, runs its broker over the memory store.
             let is_allowed =
                 |name: &str| package.name == "framegate-adaptor-api" && name == "framegate-storage-memory";

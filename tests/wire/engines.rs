@@ -1,10 +1,12 @@
 //! A gateway whose topic engine is down. The engine's address is a loopback port that refuses connections.
+//!
+//! The wire tests run this module with RocketMQ, and `tests/engines` runs it with Kafka.
 
 use std::process::Command;
 
 use harness::amqp_spec::*;
 use harness::eventmesh::{EventMesh, Generation, mesh_message};
-use harness::gateway::{binary, run};
+use harness::gateway::binary;
 use harness::http::{self, Response};
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, Field, args};
@@ -13,7 +15,9 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
 
-const KINDS: [&str; 2] = ["kafka", "rocketmq"];
+/// Only the package in `tests/engines` has a server with Kafka.
+const KAFKA_SERVER: Option<&str> = option_env!("CARGO_BIN_EXE_framegate-with-kafka");
+const KIND: &str = if KAFKA_SERVER.is_some() { "kafka" } else { "rocketmq" };
 const TOPIC: &str = "orders.eu";
 
 /// Reserves a port without listening on it.
@@ -30,9 +34,13 @@ fn engine(name: &str, kind: &str, port: &TcpSocket) -> String {
     )
 }
 
-fn start(kind: &str) -> (Gateway, TcpSocket) {
+fn start_with(config: &str) -> Gateway {
+    Gateway::start_with(Options { binary: KAFKA_SERVER.map(Into::into), ..Options::default() }.config(config))
+}
+
+fn start() -> (Gateway, TcpSocket) {
     let port = closed_port();
-    (Gateway::start_with(Options::default().config(&engine("main", kind, &port))), port)
+    (start_with(&engine("main", KIND, &port)), port)
 }
 
 fn event(id: &str) -> Value {
@@ -58,64 +66,58 @@ fn assert_unavailable(response: &Response) {
 
 #[test]
 fn http_publishes_get_503_and_other_topics_continue() {
-    for kind in KINDS {
-        let (mut gateway, _port) = start(kind);
-        let address = gateway.address("http");
-        let refused = http::publish(&address, TOPIC, &event("1"));
-        assert_unavailable(&refused);
-        assert_eq!(refused.json()["code"], "engine_unavailable");
-        for prefer in ["return=minimal", "return=representation"] {
-            let headers = [("Content-Type", "application/cloudevents-batch+json"), ("Prefer", prefer)];
-            let batch = json!([event("2"), event("3")]);
-            assert_unavailable(&post(&gateway, "http", "/v1/topics/orders.eu/events", &headers, &batch));
-        }
-        let local = http::publish(&address, "local", &event("4"));
-        assert_eq!((local.status, local.json().get("partition")), (202, None));
-        let copy = http::request(&address, "GET", "/admin/v1/topics/orders.eu", &[], b"");
-        assert_eq!(copy.status, 404, "a refused event must not reach the local copy");
-
-        gateway.terminate();
-        assert_eq!(gateway.wait().code(), Some(0), "{}", gateway.log());
+    let (mut gateway, _port) = start();
+    let address = gateway.address("http");
+    let refused = http::publish(&address, TOPIC, &event("1"));
+    assert_unavailable(&refused);
+    assert_eq!(refused.json()["code"], "engine_unavailable");
+    for prefer in ["return=minimal", "return=representation"] {
+        let headers = [("Content-Type", "application/cloudevents-batch+json"), ("Prefer", prefer)];
+        let batch = json!([event("2"), event("3")]);
+        assert_unavailable(&post(&gateway, "http", "/v1/topics/orders.eu/events", &headers, &batch));
     }
+    let local = http::publish(&address, "local", &event("4"));
+    assert_eq!((local.status, local.json().get("partition")), (202, None));
+    let copy = http::request(&address, "GET", "/admin/v1/topics/orders.eu", &[], b"");
+    assert_eq!(copy.status, 404, "a refused event must not reach the local copy");
+
+    gateway.terminate();
+    assert_eq!(gateway.wait().code(), Some(0), "{}", gateway.log());
 }
 
 #[test]
 fn topic_name_that_the_engine_cannot_store_gets_400() {
-    for kind in KINDS {
-        let (gateway, _port) = start(kind);
-        let refused = http::publish(&gateway.address("http"), "orders.a:b", &event("1"));
-        assert_eq!(refused.status, 400, "{}", refused.text());
-        assert!(refused.text().contains("orders.a:b"), "{}", refused.text());
-    }
+    let (gateway, _port) = start();
+    let refused = http::publish(&gateway.address("http"), "orders.a:b", &event("1"));
+    assert_eq!(refused.status, 400, "{}", refused.text());
+    assert!(refused.text().contains("orders.a:b"), "{}", refused.text());
 }
 
 #[test]
 fn amqp_confirms_are_nacked_in_order_on_an_open_channel() {
-    for kind in KINDS {
-        let (gateway, _port) = start(kind);
-        let mut client = Amqp::connect(&gateway.address("amqp"));
-        client.declare("q");
-        client.send_method(1, CONFIRM_SELECT, args().octet(0));
-        client.expect_method(CONFIRM_SELECT_OK);
-        let publishes = [
-            ("", "q", BASIC_ACK),
-            ("amq.topic", TOPIC, BASIC_NACK),
-            ("", "q", BASIC_ACK),
-            ("amq.topic", "orders.a:b", BASIC_NACK),
-            ("", "q", BASIC_ACK),
-        ];
-        for (exchange, key, _) in publishes {
-            client.publish(1, exchange, key, MANDATORY, NO_PROPERTIES, b"x");
-        }
-        for (tag, (.., answer)) in (1..).zip(publishes) {
-            assert_eq!(client.expect_method(answer).longlong_at(0), tag);
-        }
+    let (gateway, _port) = start();
+    let mut client = Amqp::connect(&gateway.address("amqp"));
+    client.declare("q");
+    client.send_method(1, CONFIRM_SELECT, args().octet(0));
+    client.expect_method(CONFIRM_SELECT_OK);
+    let publishes = [
+        ("", "q", BASIC_ACK),
+        ("amq.topic", TOPIC, BASIC_NACK),
+        ("", "q", BASIC_ACK),
+        ("amq.topic", "orders.a:b", BASIC_NACK),
+        ("", "q", BASIC_ACK),
+    ];
+    for (exchange, key, _) in publishes {
+        client.publish(1, exchange, key, MANDATORY, NO_PROPERTIES, b"x");
+    }
+    for (tag, (.., answer)) in (1..).zip(publishes) {
+        assert_eq!(client.expect_method(answer).longlong_at(0), tag);
     }
 }
 
 #[test]
 fn amqp_publish_without_confirms_is_counted_and_keeps_the_channel_open() {
-    let (gateway, _port) = start("kafka");
+    let (gateway, _port) = start();
     let mut client = Amqp::connect(&gateway.address("amqp"));
     client.publish(1, "amq.topic", TOPIC, 0, NO_PROPERTIES, b"x");
     // With a second topic, the broker waits for the engine and reports its failure to the session.
@@ -129,7 +131,7 @@ fn amqp_publish_without_confirms_is_counted_and_keeps_the_channel_open() {
 
 #[test]
 fn amqp_commit_fails_without_storing_its_local_messages() {
-    let (gateway, _port) = start("kafka");
+    let (gateway, _port) = start();
     let mut client = Amqp::connect(&gateway.address("amqp"));
     client.declare("q");
     client.send_method(1, TX_SELECT, args());
@@ -146,7 +148,7 @@ fn amqp_commit_fails_without_storing_its_local_messages() {
 
 #[test]
 fn websocket_and_messagex_answer_with_an_error_and_stay_connected() {
-    let (gateway, _port) = start("kafka");
+    let (gateway, _port) = start();
     let mut socket = Ws::connect(&gateway.address("http"));
     let refused = socket.call(json!({"op": "publish", "topic": TOPIC, "event": event("1")}));
     assert!(refused["op"] == "error" && refused.to_string().contains("engine_unavailable"), "{refused}");
@@ -161,7 +163,7 @@ fn websocket_and_messagex_answer_with_an_error_and_stay_connected() {
 
 #[test]
 fn eventmesh_refuses_topics_and_lite_topics() {
-    let (gateway, _port) = start("rocketmq");
+    let (gateway, _port) = start();
     let mut client = EventMesh::hello(&gateway.address("eventmesh"), Generation::B, "pub", "shop");
     let refused = client.call("ASYNC_MESSAGE_TO_SERVER", &mesh_message(TOPIC, "x"));
     assert!(refused.code() != 0 && refused.desc().contains("engine 'main'"), "{refused:?}");
@@ -174,7 +176,7 @@ fn eventmesh_refuses_topics_and_lite_topics() {
 
 #[test]
 fn a2a_topic_message_gets_an_unavailable_error() {
-    let (gateway, _port) = start("kafka");
+    let (gateway, _port) = start();
     let message = json!({"messageId": "1", "role": "ROLE_USER", "parts": [{"text": "x"}]});
     let params = json!({"_topic": TOPIC, "message": message});
     let request = json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": params});
@@ -190,7 +192,7 @@ fn a2a_topic_message_gets_an_unavailable_error() {
 
 #[test]
 fn pub_command_fails_with_the_engines_error() {
-    let (gateway, _port) = start("kafka");
+    let (gateway, _port) = start();
     let mut command = Command::new(binary());
     let output = command.args(["pub", TOPIC, "x"]).env("FRAMEGATE_URL", gateway.address("http")).output();
     let output = output.expect("run command");
@@ -200,7 +202,7 @@ fn pub_command_fails_with_the_engines_error() {
 
 #[test]
 fn dead_letters_wait_for_the_engine_across_a_restart() {
-    let (gateway, _port) = start("kafka");
+    let (gateway, _port) = start();
     let mut client = Amqp::connect(&gateway.address("amqp"));
     let arguments = [
         ("x-message-ttl", Field::Int(0)),
@@ -223,10 +225,10 @@ fn dead_letters_wait_for_the_engine_across_a_restart() {
 #[test]
 fn each_shard_reports_the_engines_of_its_vhost() {
     let port = closed_port();
-    let (main, billing) = (engine("main", "kafka", &port), engine("billing", "rocketmq", &port));
+    let (main, billing) = (engine("main", KIND, &port), engine("billing", "rocketmq", &port));
     let config = format!("shards = 2\nvhosts = ['/', 'b', 'c']\nplacement.b = 1\n{main}{billing}vhost = 'b'");
-    let gateway = Gateway::start_with(Options::default().config(&config));
-    for (query, name, kind) in [("", "main", "kafka"), ("?vhost=b", "billing", "rocketmq")] {
+    let gateway = start_with(&config);
+    for (query, name, kind) in [("", "main", KIND), ("?vhost=b", "billing", "rocketmq")] {
         let list =
             wait_until("an error", || Some(engines(&gateway, query)).filter(|l| l[0]["error"].is_string()));
         assert_eq!(list.as_array().map(Vec::len), Some(1), "{list}");
@@ -241,26 +243,4 @@ fn each_shard_reports_the_engines_of_its_vhost() {
     ] {
         assert!(metrics.contains(line), "{metrics}");
     }
-}
-
-#[test]
-fn check_masks_secrets_and_contacts_no_engine() {
-    let server = std::net::TcpListener::bind("127.0.0.1:0").expect("bind");
-    server.set_nonblocking(true).expect("non-blocking");
-    let dir = tempfile::tempdir().expect("temporary directory");
-    let config = format!(
-        "[engines.main]\nkind = 'kafka'\nservers = ['{}']\ntopics = ['#']\n[engines.main.client]\n\
-         security.protocol = 'SASL_PLAINTEXT'\nsasl.mechanism = 'SCRAM-SHA-512'\n'sasl.username' = 'app'\n\
-         sasl.password = 'hunter2'\nlinger.ms = 2\n",
-        server.local_addr().expect("address")
-    );
-    std::fs::write(dir.path().join("f.toml"), config).expect("write");
-    let (code, stdout, stderr) = run(&["--check", "--config", "f.toml"], &[], dir.path());
-    assert_eq!(code, Some(0), "{stderr}");
-    assert!(stdout.contains("\"sasl.password\" = \"***\"") && !stdout.contains("hunter2"), "{stdout}");
-    assert!(server.accept().is_err(), "--check connected to the engine");
-
-    let unknown = [("FRAMEGATE_ENGINES__MAIN__CLIENT__LINGERS__MS", "1")];
-    let (code, _, stderr) = run(&["--check", "--config", "f.toml"], &unknown, dir.path());
-    assert!(code == Some(2) && stderr.contains("lingers.ms") && !stderr.contains("hunter2"), "{stderr}");
 }

@@ -75,19 +75,6 @@ fn invalid_units_name_the_key_and_the_value() {
 }
 
 #[test]
-fn engines_take_units_and_keep_client_options_as_written() {
-    let engine = r#"[engines.main]
-kind = "Kafka"
-servers = ["localhost:9092"]
-topics = ["t"]
-discover_ms = "1m"
-client.client.id = "LocalHost_ms"
-"#;
-    let effective = check(engine, &[], &[]).expect("accepted");
-    assert!(effective.contains("discover_ms = 60000") && effective.contains("LocalHost_ms"), "{effective}");
-}
-
-#[test]
 fn files_may_have_a_byte_order_mark_and_crlf() {
     let text = "\u{feff}vhosts = [\"/\", \"café\"]\r\n[log]\r\nlevel = \"warn\"\r\n";
     let expected = check(text[3..].replace('\r', ""), &[], &[]).expect("accepted");
