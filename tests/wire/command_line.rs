@@ -3,7 +3,7 @@
 use std::net::{TcpListener, TcpStream};
 
 use harness::gateway::run;
-use harness::{Gateway, Options, http};
+use harness::{Gateway, Options, http, wait_until};
 use serde_json::json;
 
 /// Arguments that move or disable listeners, because their default ports may be in use on this machine.
@@ -21,6 +21,25 @@ const NO_DEFAULT_PORTS: [&str; 12] = [
     "--listen",
     "eventmesh-http=off",
 ];
+
+#[test]
+fn startup_log_names_the_console_and_warns_of_a_debug_build() {
+    let gateway = Gateway::start();
+    let log = wait_until("the log", || Some(gateway.log()).filter(|log| log.contains("INFO ready")));
+    let address = gateway.address("http");
+    assert!(log.contains(&format!("the web console is at http://{address}/\n")), "{log}");
+    assert!(http::request(&address, "GET", "/", &[], b"").text().contains("/app.js"));
+    let warnings = log.lines().filter(|line| line.contains("debug build") && line.contains("--release"));
+    assert_eq!(warnings.count(), usize::from(cfg!(debug_assertions)), "{log}");
+}
+
+#[test]
+fn version_is_the_newest_entry_of_the_changelog() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let newest = include_str!("../../CHANGELOG.md").lines().find_map(|line| line.strip_prefix("## "));
+    let version = newest.and_then(|heading| heading.split(' ').next()).expect("a version heading");
+    assert_eq!(run(&["--version"], &[], dir.path()).1, format!("framegate {version}\n"));
+}
 
 #[test]
 fn port_in_use_error_names_the_listener_and_suggests_a_fix() {

@@ -12,6 +12,7 @@ use crate::config::{Config, Flags, Origins, load};
 use crate::exit::{Exit, FatalError};
 use crate::files::{self, OpenFileLimit};
 use crate::gateway::{Builder, Gateway};
+use crate::http::console_url;
 use crate::log::{self, LogHandle};
 use crate::reload;
 use crate::shutdown::blocking;
@@ -28,6 +29,9 @@ pub(crate) fn serve(args: &ServeArgs) -> Result<Exit, FatalError> {
         return check(builder);
     }
     let log = log::start(level, format);
+    if cfg!(debug_assertions) {
+        tracing::warn!("this is a slow debug build; for production and benchmarks, build with `--release`");
+    }
     OpenFileLimit::raise();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -67,6 +71,9 @@ async fn run(builder: Builder, args: &ServeArgs, log: &LogHandle) -> Result<Exit
     if let Err(error) = announce(&gateway, args.ports_file.as_deref()) {
         let _ = gateway.shutdown().await;
         return Err(error);
+    }
+    if let Some(url) = gateway.node().and_then(|node| console_url(&node)) {
+        tracing::info!("the web console is at {url}");
     }
     tracing::info!("ready");
     notify_service_manager(&[NotifyState::Ready]);

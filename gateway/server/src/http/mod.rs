@@ -20,7 +20,7 @@ use framegate_adaptor_api::problem;
 pub(crate) use connection::{Role, Server};
 pub(crate) use dispatch::dispatching_router;
 pub(crate) use policy::Policy;
-pub(crate) use routes::build_router;
+pub(crate) use routes::{build_router, console_url};
 
 fn shard_unavailable(detail: &str) -> Response {
     problem(StatusCode::SERVICE_UNAVAILABLE, "shard_unavailable", detail)

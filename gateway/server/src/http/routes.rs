@@ -1,6 +1,7 @@
 //! Builds the router of an HTTP listener from the protocols' routes, the health probes and the limit and
 //! policy layers. The `http` listener also gets the console. A `Serve::Site` serves its own probes.
 
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -58,6 +59,24 @@ pub(crate) fn build_router(
     Ok(apply_policy(node, listener, try_merge(router, node_routes(node, listener), plan.name, "health")?))
 }
 
+/// Returns a URL at which a browser on this machine finds the console, if a listener serves it.
+pub(crate) fn console_url(node: &Node) -> Option<String> {
+    let consoles = node.listeners.iter().filter(|l| l.plan.kind_name == HTTP && !is_site(l));
+    let plan = &consoles.min_by_key(|listener| listener.plan.is_additional())?.plan;
+    let (_, address) = node.addresses.iter().find(|(name, _)| name == plan.name)?;
+    Some(local_url(address.parse().ok()?, plan.tls.is_some()))
+}
+
+fn local_url(mut address: SocketAddr, has_tls: bool) -> String {
+    // Browsers refuse to open the wildcard address.
+    if address.ip().is_unspecified() {
+        let loopback =
+            if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() };
+        address.set_ip(loopback);
+    }
+    format!("{}://{address}/", if has_tls { "https" } else { "http" })
+}
+
 /// Returns the routes that need no shard.
 pub(super) fn node_routes(node: &Arc<Node>, listener: &Listener) -> Router {
     if is_site(listener) {
@@ -102,4 +121,20 @@ async fn not_found(uri: Uri) -> Response {
 async fn not_allowed(uri: Uri) -> Response {
     let detail = format!("{} does not support this method; see the Allow header", uri.path());
     problem(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", &detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn local_url_replaces_a_wildcard_address_and_follows_tls() {
+        for (address, has_tls, url) in [
+            ("0.0.0.0:8080", false, "http://127.0.0.1:8080/"),
+            ("[::]:8443", true, "https://[::1]:8443/"),
+            ("127.0.0.2:80", false, "http://127.0.0.2:80/"),
+        ] {
+            assert_eq!(local_url(address.parse().expect("an address"), has_tls), url);
+        }
+    }
 }
