@@ -1,6 +1,7 @@
 //! Tests against real NATS servers. Only the full tier runs them; `install-nats` provides the binary.
 
 mod backup;
+mod compat;
 mod identity;
 mod jetstream;
 mod management;

@@ -1,12 +1,5 @@
 //! `framegate migrate` between the journal and JetStream, and between shards.
 
-#[path = "../wire/compat/client.rs"]
-mod client;
-#[path = "../wire/compat/data.rs"]
-mod data;
-#[path = "../wire/compat/recordings.rs"]
-mod recordings;
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,8 +13,9 @@ use harness::sse::Sse;
 use harness::{Gateway, Options, http, wait_until};
 use serde_json::{Value, json};
 
-use self::client::Client;
-use self::recordings::{options, recording};
+use crate::compat::client::Client;
+use crate::compat::data;
+use crate::compat::recordings::V0_1_0;
 use crate::nats::Nats;
 
 /// The directory that a [`Gateway`] uses, relative to its home.
@@ -83,7 +77,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Returns a stopped server whose data directory was written by release 0.1.0.
 fn server_with_released_data() -> Gateway {
-    data::with_directory(options(), data::unpack)
+    data::with_directory(V0_1_0.options(), |data| data::unpack(V0_1_0, data))
 }
 
 /// Logs in to `vhost`, waits for `connection.open-ok` (10.41) and opens channel 1.
@@ -146,9 +140,9 @@ fn released_data_migrates_to_jetstream_and_back() {
             assert_eq!(copy[key], report[key], "{key}");
         }
     }
-    let gateway = gateway.kill_and_restart_with(config(&[&stream, &recording("server.toml")]));
-    data::assert_content(&gateway);
-    data::assert_content(&gateway.kill_and_restart_with(options()));
+    let gateway = gateway.kill_and_restart_with(config(&[&stream, &V0_1_0.recording("server.toml")]));
+    data::assert_content(V0_1_0, &gateway);
+    data::assert_content(V0_1_0, &gateway.kill_and_restart_with(V0_1_0.options()));
 }
 
 #[test]
@@ -211,7 +205,7 @@ fn all_shards_migrate_and_a_large_shared_body_is_copied_once() {
 
 #[test]
 fn a_vhost_of_released_data_moves_to_another_shard() {
-    let (gateway, server) = (server_with_released_data(), recording("server.toml"));
+    let (gateway, server) = (server_with_released_data(), V0_1_0.recording("server.toml"));
     let (old, new) = ([JOURNAL, &server], [JOURNAL, "shards = 2\nplacement.'/' = 1\n", &server]);
     assert_refused(serve(&gateway, &new), "vhost \"/\" has data in shard 0");
     let original = files(&gateway.home().join("data"));
@@ -220,7 +214,7 @@ fn a_vhost_of_released_data_moves_to_another_shard() {
     assert!(files(&gateway.home().join("data")) == original, "the source changed");
 
     let mut gateway = gateway.kill_and_restart_with(config(&new));
-    data::assert_content(&gateway);
+    data::assert_content(V0_1_0, &gateway);
     stop(&mut gateway);
     let report = inspect(gateway.home(), "data");
     for (shard, vhost) in [(&report, "tenant"), (&report["other_shards"][0], "/")] {

@@ -182,11 +182,21 @@ impl Nats {
 
     /// Sends a request without credentials to a running server, and returns its JSON reply.
     pub(crate) fn request(&self, subject: &str, payload: &[u8]) -> Option<Value> {
+        self.request_with_headers(subject, "", payload)
+    }
+
+    /// Does the same as [`Self::request`] with a header block in NATS's wire format, unless it is empty.
+    pub(crate) fn request_with_headers(&self, subject: &str, headers: &str, payload: &[u8]) -> Option<Value> {
         let index = self.nodes.iter().position(|node| node.process.is_some())?;
         let mut socket = TcpStream::connect(self.address(index)).ok()?;
         socket.set_read_timeout(Some(Duration::from_secs(20))).ok()?;
         let inbox = format!("_INBOX.test.{}", socket.local_addr().ok()?.port());
-        let head = format!("CONNECT {{}}\r\nSUB {inbox} 1\r\nPUB {subject} {inbox} {}\r\n", payload.len());
+        let (header_len, len) = (headers.len(), headers.len() + payload.len());
+        let (options, publish) = match headers {
+            "" => ("{}", format!("PUB {subject} {inbox} {len}")),
+            _ => (r#"{"headers":true}"#, format!("HPUB {subject} {inbox} {header_len} {len}")),
+        };
+        let head = format!("CONNECT {options}\r\nSUB {inbox} 1\r\n{publish}\r\n{headers}");
         socket.write_all(&[head.as_bytes(), payload, b"\r\n"].concat()).ok()?;
         let lines = BufReader::new(socket).lines().map_while(Result::ok);
         serde_json::from_str(&lines.skip_while(|line| !line.starts_with("MSG ")).nth(1)?).ok()

@@ -1,16 +1,20 @@
-"""Records a release's routes and metric names.
+"""Records a release's routes, metric names and flags.
 
 Usage: interface.py BINARY OUTPUT_DIR
 """
 
+import json
 import re
+import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
-from server import Server, wait_until
+from management_routes import MANAGEMENT_ROUTES
+from server import Server, version, wait_until
 
-OPENAPI = {"http": "/v1/openapi.json", "bunqueue-http": "/openapi.json"}
+OPENAPI = [("http", "/v1/openapi.json"), ("bunqueue-http", "/openapi.json")]
 METHODS = ["get", "head", "options", "post", "put", "patch", "delete"]
 CARDS = ".well-known/agent-card.json .well-known/agent.json"
 # Routes without an OpenAPI document: listeners, method, prefix, paths. `x` stands for any name or id.
@@ -53,10 +57,11 @@ ROUTES = [
 ]
 
 
-def routes(server):
-    for listener, document in OPENAPI.items():
+def routes(server, release):
+    for listener, document in OPENAPI + [("http", "/admin/v1/openapi.json")] * (release >= (0, 1, 1)):
+        prefix = "/admin/v1" if document.startswith("/admin/") else ""
         for template, item in server.call(listener, f"GET {document}")["paths"].items():
-            path = re.sub(r"\{\w+\}", "x", template)
+            path = prefix + re.sub(r"\{\w+\}", "x", template).removeprefix(prefix)
             yield from ((listener, method.upper(), path) for method in METHODS if method in item)
     for listeners, method, prefix, paths in ROUTES:
         yield from ((listener, method, prefix + path) for listener in listeners.split() for path in paths.split())
@@ -79,20 +84,38 @@ def metrics(server, listener, path):
             yield " ".join([listener, path, kind, re.match(r"\w+", line)[0], *re.findall(r'(\w+)="', line)])
 
 
+def flags(binary: str, *command: str) -> Iterator[str]:
+    """Yields a line for a command and for each of its subcommands, with the flags that its help lists."""
+    page = subprocess.run([binary, *command, "-h"], check=True, capture_output=True, text=True).stdout
+    sections = dict(re.findall(r"^(\w[\w ]*):\n((?: .*\n)+)", page, re.MULTILINE))
+    options = re.findall(r"^ +(?:(-\w), )?(--[\w-]+)", "".join(sections.values()), re.MULTILINE)
+    yield " ".join([*command, *(flag for pair in options for flag in pair if flag not in ["", "-h", "--help"])])
+    for name in re.findall(r"^  ([\w-]+)", sections.get("Commands", ""), re.MULTILINE):
+        if name != "help":
+            yield from flags(binary, *command, name)
+
+
 def main(binary, output):
     config, env = output / "server.toml", {"FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS": "1000"}
     with tempfile.TemporaryDirectory() as home, Server(binary, config, Path(home)) as server:
         lines = []
-        for listener, method, path in dict.fromkeys(routes(server)):
+        for listener, method, path in dict.fromkeys(routes(server, version(output))):
             with server.open(listener, f"{method} {path}", body_for(method, path)) as response:
                 lines.append(f"{listener} {method} {path} {response.status}\n")
+        for listener, request, body in MANAGEMENT_ROUTES if version(output) >= (0, 1, 1) else []:
+            with server.open(listener, request, body) as response:
+                text = "" if body is None else " " + json.dumps(body, separators=(",", ":"))
+                lines.append(f"{listener} {request} {response.status}{text}\n")
         (output / "routes.txt").write_text("".join(lines))
     with tempfile.TemporaryDirectory() as home, Server(binary, config, Path(home), env) as server:
-        # Some metrics appear only once there is a job queue or a snapshot.
+        # Some metrics appear only once there is a job queue, a consumer group or a snapshot.
+        server.call("http", "POST /v1/topics/t/events", {})
+        server.call("http", "GET /v1/topics/t/events?group=g&from=earliest")
         server.call("bunqueue", "PUSH", {"queue": "x", "data": 1})
         wait_until("a snapshot", lambda: any("snapshot_age" in line for line in metrics(server, "http", "/metrics")))
         names = {*metrics(server, "http", "/metrics"), *metrics(server, "bunqueue-http", "/prometheus")}
         (output / "metrics.txt").write_text("".join(f"{name}\n" for name in sorted(names)))
+    (output / "flags.txt").write_text("".join(f"{line}\n" for line in flags(binary)))
 
 
 if __name__ == "__main__":

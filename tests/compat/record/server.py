@@ -7,11 +7,18 @@ import socket
 import struct
 import subprocess
 import time
+from pathlib import Path
+from typing import Any
 
 import msgpack
 
 LISTENERS = ["http", "amqp", "bunqueue", "bunqueue-http", "eventmesh", "eventmesh-http", "messagex"]
 TOKEN = "compat"
+
+
+def version(output: Path) -> tuple[int, ...]:
+    """Takes the release's version from its directory, such as `v0.1.1`, because 0.1.1 prints 0.1.0."""
+    return tuple(map(int, output.resolve().name.removeprefix("v").split(".")))
 
 
 def wait_until(what, probe):
@@ -51,11 +58,11 @@ class Server:
         host, port = json.loads(self.ports_file.read_text())[listener].split(":")
         return host, int(port)
 
-    def open(self, listener, request, body=None):
+    def open(self, listener, request, body=None, authorization=f"Bearer {TOKEN}"):
         """Sends `METHOD /path` and returns the response with its body unread."""
         is_event = body is not None and "specversion" in body
         content_type = "application/cloudevents+json" if is_event else "application/json"
-        headers = {"Authorization": f"Bearer {TOKEN}", "Content-Type": content_type, "Connection": "close"}
+        headers = {"Authorization": authorization, "Content-Type": content_type, "Connection": "close"}
         text = "" if body is None else json.dumps(body, separators=(",", ":"))
         connection = http.client.HTTPConnection(*self.address(listener), timeout=30)
         connection.request(*request.split(), text, headers)
@@ -64,8 +71,7 @@ class Server:
     def call(self, listener, request, body=None):
         """Sends a MessageX command, bunqueue command or HTTP request, which must succeed."""
         if listener == "messagex":
-            packet = {"version": 1, "type": "COMMAND", "command": request, "requestId": "1", "payload": body or {}}
-            reply = json.loads(self._exchange(listener, json.dumps(packet).encode()))
+            reply = self._messagex(request, body)
             assert reply["success"], (request, body, reply)
             return reply["payload"]
         if listener == "bunqueue":
@@ -75,8 +81,24 @@ class Server:
             return reply
         response = self.open(listener, request, body)
         reply = json.loads(response.read() or "null")
-        assert response.status < 300 and "error" not in (reply or {}), (request, body, reply)
+        assert response.status < 300 and not (isinstance(reply, dict) and reply.get("error")), (request, body, reply)
         return reply
+
+    def replay(self, listener: str, request: str, body: Any, authorization: str | None = None) -> Any:
+        """Sends a recorded request. A login may be refused, so its reply is only the outcome."""
+        if request == "AUTH":
+            self.streams.pop(listener, None)
+            reply = self._messagex(request, body)
+            del self.streams[listener]
+            return {"success": reply["success"]}
+        if authorization:
+            with self.open(listener, request, body, authorization) as response:
+                return {"status": response.status}
+        return self.call(listener, request, body)
+
+    def _messagex(self, command: str, payload: Any) -> Any:
+        packet = {"version": 1, "type": "COMMAND", "command": command, "requestId": "1", "payload": payload or {}}
+        return json.loads(self._exchange("messagex", json.dumps(packet).encode()))
 
     def _exchange(self, listener, packet):
         if listener not in self.streams:

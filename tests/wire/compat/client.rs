@@ -5,35 +5,53 @@ use harness::messagex::MessageX;
 use harness::{Gateway, http};
 use serde_json::{Value, json};
 
-pub(super) struct Client<'a> {
+pub(crate) struct Client<'a> {
     gateway: &'a Gateway,
     messagex: MessageX,
     bunqueue: Bunqueue,
 }
 
 impl<'a> Client<'a> {
-    pub(super) fn connect(gateway: &'a Gateway) -> Self {
+    pub(crate) fn connect(gateway: &'a Gateway) -> Self {
         let messagex = MessageX::connect(&gateway.address("messagex"));
         Self { gateway, messagex, bunqueue: Bunqueue::connect(&gateway.address("bunqueue")) }
     }
 
     /// Sends `METHOD /path` as the administrator and returns the response with its body unread.
-    pub(super) fn open(&self, listener: &str, request: &str, body: &Value) -> http::Stream {
+    pub(crate) fn open(&self, listener: &str, request: &str, body: &Value) -> http::Stream {
+        self.open_as("Bearer compat", listener, request, body)
+    }
+
+    fn open_as(&self, authorization: &str, listener: &str, request: &str, body: &Value) -> http::Stream {
         let (method, path) = request.split_once(' ').expect("a method and a path");
         let is_event = body.get("specversion").is_some();
         let content_type = if is_event { "application/cloudevents+json" } else { "application/json" };
-        let headers = [("Authorization", "Bearer compat"), ("Content-Type", content_type)];
+        let headers = [("Authorization", authorization), ("Content-Type", content_type)];
         let body = if body.is_null() { String::new() } else { body.to_string() };
         http::open(&self.gateway.address(listener), method, path, &headers, body.as_bytes()).expect(request)
     }
 
     /// Sends a MessageX command, bunqueue command or HTTP request, and returns the reply as JSON.
-    pub(super) fn call(&mut self, listener: &str, request: &str, body: &Value) -> Value {
+    pub(crate) fn call(&mut self, listener: &str, request: &str, body: &Value) -> Value {
         let fields = if body.is_null() { json!({}) } else { body.clone() };
         match listener {
             "messagex" => self.messagex.call(request, fields).unwrap_or_else(|error| json!(error.message)),
             "bunqueue" => to_json(&self.bunqueue.try_call(request, to_msgpack(&fields)).expect(request)),
             _ => self.open(listener, request, body).finish().expect(request).json(),
+        }
+    }
+
+    /// Sends a recorded request. A login may be refused, so its reply is only the outcome.
+    pub(crate) fn replay(&mut self, check: &Value) -> Value {
+        let [listener, request] = ["listener", "request"].map(|key| check[key].as_str().expect(key));
+        let body = &check["body"];
+        if request == "AUTH" {
+            let reply = MessageX::connect(&self.gateway.address(listener)).call(request, body.clone());
+            return json!({"success": reply.is_ok()});
+        }
+        match check["authorization"].as_str() {
+            Some(login) => json!({"status": self.open_as(login, listener, request, body).status}),
+            None => self.call(listener, request, body),
         }
     }
 }

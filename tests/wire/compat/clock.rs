@@ -3,12 +3,12 @@
 use harness::bunqueue::Bunqueue;
 
 use super::data::unpack;
-use super::options;
+use super::recordings::V0_1_0;
 use super::released_data::open_directory;
 
 #[test]
 fn clock_behind_the_journal_is_reported_and_intervals_keep_firing() {
-    let gateway = open_directory(options(), unpack);
+    let gateway = open_directory(V0_1_0.options(), |data| unpack(V0_1_0, data));
     assert_eq!(gateway.log().matches("the system clock is behind the journal").count(), 1);
     assert!(gateway.metric("framegate_clock_offset_seconds") > 86_400.0);
 

@@ -3,7 +3,8 @@
 use harness::bunqueue::{Bunqueue, Value};
 use harness::{Gateway, Options, wait_until};
 
-use super::data::unpack_recording;
+use super::data::unpack_directory;
+use super::recordings::V0_1_0;
 use super::released_data::open_directory;
 
 /// Opens a recording and waits until `count` jobs are in `state`, both before and after a kill.
@@ -18,7 +19,7 @@ fn recover(recording: &str, state: &str, count: u32) -> (Gateway, Bunqueue) {
         client.ok("PUSH", [("queue", "other".into())]);
         client
     };
-    let gateway = open_directory(Options::default(), |data| unpack_recording(recording, data));
+    let gateway = open_directory(Options::default(), |data| unpack_directory(&V0_1_0.path(recording), data));
     wait_for_jobs(&gateway);
     let gateway = gateway.kill_and_restart();
     let client = wait_for_jobs(&gateway);

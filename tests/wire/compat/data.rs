@@ -1,4 +1,4 @@
-//! Unpacks a data directory written by 0.1.0 and reads its content through the public protocols.
+//! Unpacks a data directory written by a release and reads its content through the public protocols.
 
 use std::fs;
 use std::path::Path;
@@ -14,38 +14,46 @@ use harness::{Gateway, Options, wait_until};
 use serde_json::{Value, json};
 
 use super::client::Client;
-use super::recordings::{assert_compatible, recording, recording_path};
+use super::recordings::Release;
 
 /// The name prefixes of the fixture's objects. Each object exists twice: once in the snapshot, and once in
 /// the log after it.
 const PREFIXES: [&str; 2] = ["snapshot", "log"];
 
-/// Expands the main fixture.
-pub(super) fn unpack(target: &Path) {
-    unpack_recording("data", target);
+/// Expands the release's main data directory.
+pub(crate) fn unpack(release: Release, target: &Path) {
+    unpack_directory(&release.path("data"), target);
 }
 
-/// Expands a fixture into `target`. Its files are run-length encoded as a series of chunks: a literal length,
-/// a count of trailing zeros, and the literal bytes.
-pub(super) fn unpack_recording(name: &str, target: &Path) {
+/// Expands each file of a fixture into `target`.
+pub(crate) fn unpack_directory(fixture: &Path, target: &Path) {
     fs::create_dir(target).expect("data directory");
-    for entry in fs::read_dir(recording_path(name)).expect("fixture") {
+    for entry in fs::read_dir(fixture).expect("fixture") {
         let path = entry.expect("directory entry").path();
-        let packed = fs::read(&path).expect("fixture file");
-        let (mut rest, mut content) = (packed.as_slice(), Vec::new());
-        while !rest.is_empty() {
-            let [literal, zeros] =
-                [0, 4].map(|at| u32::from_le_bytes(rest[at..at + 4].try_into().expect("4 bytes")) as usize);
-            content.extend_from_slice(&rest[8..8 + literal]);
-            content.append(&mut vec![0; zeros]);
-            rest = &rest[8 + literal..];
+        let target = target.join(path.file_stem().expect("file name"));
+        if path.is_dir() {
+            unpack_directory(&path, &target);
+        } else {
+            fs::write(target, expand(&fs::read(&path).expect("fixture file"))).expect("data file");
         }
-        fs::write(target.join(path.file_stem().expect("file name")), content).expect("data file");
     }
 }
 
+/// Decodes a series of chunks: a literal length, a count of trailing zeros, and the literal bytes.
+pub(crate) fn expand(mut packed: &[u8]) -> Vec<u8> {
+    let mut content = Vec::new();
+    while !packed.is_empty() {
+        let [literal, zeros] =
+            [0, 4].map(|at| u32::from_le_bytes(packed[at..at + 4].try_into().expect("4 bytes")) as usize);
+        content.extend_from_slice(&packed[8..8 + literal]);
+        content.append(&mut vec![0; zeros]);
+        packed = &packed[8 + literal..];
+    }
+    content
+}
+
 /// Returns a stopped server with a data directory that `create` makes.
-pub(super) fn with_directory(options: Options, create: impl FnOnce(&Path)) -> Gateway {
+pub(crate) fn with_directory(options: Options, create: impl FnOnce(&Path)) -> Gateway {
     let mut gateway = Gateway::start_with(options);
     gateway.kill();
     let data = gateway.home().join("data");
@@ -73,7 +81,7 @@ fn compare(path: &str, expected: &Value, actual: &Value, differences: &mut Vec<S
     }
 }
 
-fn assert_recorded_replies(gateway: &Gateway) {
+fn assert_recorded_replies(release: Release, replies: &str, gateway: &Gateway) {
     let mut client = Client::connect(gateway);
     // Adaptors load their subscriptions after the server reports ready.
     for prefix in PREFIXES {
@@ -85,14 +93,12 @@ fn assert_recorded_replies(gateway: &Gateway) {
         }
     }
     let mut differences = Vec::new();
-    for (index, line) in recording("data.jsonl").lines().enumerate() {
+    for (index, line) in release.recording(replies).lines().enumerate() {
         let check: Value = serde_json::from_str(line).expect("valid JSON");
-        let [listener, request] = ["listener", "request"].map(|key| check[key].as_str().expect(key));
-        let reply = client.call(listener, request, &check["body"]);
-        let path = format!("data.jsonl:{}: {request}: reply", index + 1);
-        compare(&path, &check["reply"], &reply, &mut differences);
+        let path = format!("{replies}:{}: {}: reply", index + 1, check["request"].as_str().expect("request"));
+        compare(&path, &check["reply"], &client.replay(&check), &mut differences);
     }
-    assert_compatible(&differences);
+    release.assert_compatible(&differences);
 }
 
 fn assert_amqp_messages(gateway: &Gateway, prefix: &str) {
@@ -160,8 +166,8 @@ fn assert_paused_webhook_resumes(gateway: &Gateway, prefix: &str) {
 }
 
 /// Counts the messages of the delayed exchanges with `framegate inspect`, because no protocol shows them.
-fn assert_delayed_exchanges_hold_their_messages(gateway: &Gateway) {
-    let (_, stdout, stderr) = run(&["inspect", "data", "--json"], &[], gateway.home());
+fn assert_delayed_exchanges_hold_their_messages(gateway: &Gateway, storage: &str) {
+    let (_, stdout, stderr) = run(&["inspect", storage, "--json"], &[], gateway.home());
     let report: Value = serde_json::from_str(&stdout).expect(&stderr);
     let shards = std::iter::once(&report).chain(report["other_shards"].as_array().expect("shards"));
     let mut queues = shards.flat_map(|shard| shard["queues"].as_array().expect("queues"));
@@ -169,10 +175,15 @@ fn assert_delayed_exchanges_hold_their_messages(gateway: &Gateway) {
     assert_eq!(delayed["messages"], PREFIXES.len());
 }
 
-/// Asserts that the server has all the content of the main fixture.
-pub(super) fn assert_content(gateway: &Gateway) {
-    assert_delayed_exchanges_hold_their_messages(gateway);
-    assert_recorded_replies(gateway);
+/// Asserts that the server has all the content of the release's main data directory.
+pub(crate) fn assert_content(release: Release, gateway: &Gateway) {
+    assert_stored_content(release, "data.jsonl", gateway, "data");
+}
+
+/// Asserts the content that the recording `replies` describes. `storage` is the argument of `inspect`.
+pub(crate) fn assert_stored_content(release: Release, replies: &str, gateway: &Gateway, storage: &str) {
+    assert_delayed_exchanges_hold_their_messages(gateway, storage);
+    assert_recorded_replies(release, replies, gateway);
     for prefix in PREFIXES {
         assert_amqp_messages(gateway, prefix);
         assert_paused_webhook_resumes(gateway, prefix);

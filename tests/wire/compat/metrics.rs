@@ -1,45 +1,33 @@
-//! Every metric of 0.1.0 is still exported, with the same type and at least the same labels.
+//! Every released metric is still exported, with the same type and at least the same labels.
 
-use std::collections::HashMap;
-
-use harness::{Gateway, http, wait_until};
-use serde_json::json;
+use harness::{Gateway, wait_until};
+use serde_json::{Value, json};
+use tokio::net::TcpSocket;
 
 use super::client::Client;
-use super::{assert_compatible, options, recording};
+use super::metric_names::assert_metrics;
+use super::recordings::{Release, V0_1_1};
 
-fn has_metric(page: &str, kind: &str, name: &str, labels: &[&str]) -> bool {
-    let mut current_kind = None;
-    page.lines().any(|line| {
-        if line.starts_with("# TYPE ") {
-            current_kind = line.rsplit(' ').next();
-        }
-        let has_label = |label| line.contains(&format!("{{{label}=")) || line.contains(&format!(",{label}="));
-        line.strip_prefix(name).is_some_and(|rest| rest.starts_with([' ', '{']))
-            && current_kind == Some(kind)
-            && labels.iter().all(has_label)
-    })
+test_each_release!(released_metrics_keep_their_names_types_and_labels);
+
+fn released_metrics_keep_their_names_types_and_labels(release: Release) {
+    let gateway = Gateway::start_with(release.options().env("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "1000"));
+    // Some metrics appear only once there is a job queue, a consumer group or a snapshot.
+    let mut client = Client::connect(&gateway);
+    client.call("http", "POST /v1/topics/t/events", &json!({}));
+    client.call("http", "GET /v1/topics/t/events?group=g&from=earliest", &Value::Null);
+    client.call("bunqueue", "PUSH", &json!({"queue": "x", "data": 1}));
+    wait_until("a snapshot", || (gateway.metric("framegate_snapshot_time_ms") > 0.0).then_some(()));
+    wait_until("the group's metrics", || (gateway.metric("framegate_groups") > 0.0).then_some(()));
+    assert_metrics(release, "metrics.txt", &gateway);
 }
 
 #[test]
-fn released_metrics_keep_their_names_types_and_labels() {
-    let gateway = Gateway::start_with(options().env("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "1000"));
-    // Some metrics appear only once there is a job queue or a snapshot.
-    Client::connect(&gateway).call("bunqueue", "PUSH", &json!({"queue": "x", "data": 1}));
-    wait_until("a snapshot", || (gateway.metric("framegate_snapshot_time_ms") > 0.0).then_some(()));
-    let recorded = recording("metrics.txt");
-    let (mut pages, mut differences) = (HashMap::new(), Vec::new());
-    for line in recorded.lines() {
-        let words: Vec<_> = line.split(' ').collect();
-        let [listener, path, kind, name, ref labels @ ..] = words[..] else {
-            panic!("invalid line {line:?}")
-        };
-        let fetch = || http::request(&gateway.address(listener), "GET", path, &[], b"").text();
-        // Process metrics are read from /proc.
-        let is_expected = cfg!(target_os = "linux") || !name.starts_with("framegate_process_");
-        if is_expected && !has_metric(pages.entry(path).or_insert_with(fetch), kind, name, labels) {
-            differences.push(format!("{line}: missing"));
-        }
-    }
-    assert_compatible(&differences);
+fn released_engine_metrics_keep_their_names_types_and_labels() {
+    // The port is reserved, but refuses connections.
+    let port = TcpSocket::new_v4().expect("socket");
+    port.bind("127.0.0.1:0".parse().expect("address")).expect("bind");
+    let address = port.local_addr().expect("address");
+    let engine = format!("[engines.main]\nkind = 'rocketmq'\nservers = ['{address}']\ntopics = ['t']\n");
+    assert_metrics(V0_1_1, "metrics-engines.txt", &Gateway::start_with(V0_1_1.options().config(&engine)));
 }

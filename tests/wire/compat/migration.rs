@@ -10,7 +10,7 @@ use framegate_storage_journal::{Journal, damage};
 use harness::{Gateway, wait_until};
 
 use super::data::{assert_content, unpack};
-use super::options;
+use super::recordings::V0_1_0;
 use super::released_data::open_directory;
 
 const STATE_QUEUES: &[&str] = &[
@@ -63,10 +63,11 @@ fn copy_up_to(source: &Path, target: &Path, block: &StoredBlock) {
 #[test]
 fn plugin_state_survives_a_kill_at_each_step_of_its_migration() {
     let mut released = None;
-    let mut migrated = open_directory(options().env("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "0"), |data| {
-        unpack(data);
-        released = try_inspect(data);
-    });
+    let mut migrated =
+        open_directory(V0_1_0.options().env("FRAMEGATE_LIMITS__SNAPSHOT_EVERY_MS", "0"), |data| {
+            unpack(V0_1_0, data);
+            released = try_inspect(data);
+        });
     let released = released.expect("the fixture opens");
     assert_eq!(state_queues(&released).len(), STATE_QUEUES.len());
     wait_for_migration(&migrated);
@@ -75,15 +76,15 @@ fn plugin_state_survives_a_kill_at_each_step_of_its_migration() {
 
     let mut stages = BTreeSet::new();
     for block in blocks_after_snapshot(&source).iter().filter(|block| block.first >= released.next) {
-        let gateway = open_directory(options(), |data| {
+        let gateway = open_directory(V0_1_0.options(), |data| {
             copy_up_to(&source, data, block);
             let report = try_inspect(data).expect("the copy opens");
             assert_eq!(report.next, block.first);
             stages.insert(state_queues(&report));
         });
         wait_for_migration(&gateway);
-        assert_content(&gateway);
+        assert_content(V0_1_0, &gateway);
     }
     assert!(stages.len() >= 2, "no kill interrupted the migration: {stages:?}");
-    assert_content(&migrated.kill_and_restart());
+    assert_content(V0_1_0, &migrated.kill_and_restart());
 }

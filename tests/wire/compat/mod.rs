@@ -1,4 +1,20 @@
-//! Compatibility with release 0.1.0, checked against the recordings described in `tests/compat/README.md`.
+//! Compatibility with earlier releases, checked against the recordings described in `tests/compat/README.md`.
+
+/// Makes a test for each release from every listed function, which takes the release.
+macro_rules! test_each_release {
+    ($($test:ident),+ $(,)?) => {
+        test_each_release!(v0_1_0 V0_1_0: $($test)+);
+        test_each_release!(v0_1_1 V0_1_1: $($test)+);
+    };
+    ($module:ident $release:ident: $($test:ident)+) => {
+        mod $module {
+            $(#[test]
+            fn $test() {
+                super::$test(crate::compat::recordings::$release);
+            })+
+        }
+    };
+}
 
 mod client;
 mod clock;
@@ -6,10 +22,9 @@ mod command_line;
 mod configuration;
 mod crash_loops;
 mod data;
+mod metric_names;
 mod metrics;
 mod migration;
 mod recordings;
 mod released_data;
 mod routes;
-
-use recordings::{assert_compatible, options, recording};

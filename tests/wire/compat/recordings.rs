@@ -1,26 +1,41 @@
-//! Reads the recordings of release 0.1.0.
+//! Reads the recordings of a release.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 use harness::Options;
 
-pub(super) fn recording_path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("compat/v0.1.0").join(name)
+/// A release that has a directory in `tests/compat`.
+#[derive(Clone, Copy)]
+pub(crate) struct Release(&'static str);
+
+pub(crate) const V0_1_0: Release = Release("0.1.0");
+pub(crate) const V0_1_1: Release = Release("0.1.1");
+
+impl Release {
+    pub(crate) fn path(self, name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("compat/v{self}")).join(name)
+    }
+
+    pub(crate) fn recording(self, name: &str) -> String {
+        let text = fs::read_to_string(self.path(name)).expect(name);
+        assert!(!text.is_empty(), "{name} is empty");
+        text
+    }
+
+    /// The configuration that the recordings were made with.
+    pub(crate) fn options(self) -> Options {
+        Options::default().config(&self.recording("server.toml"))
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_compatible(self, differences: &[String]) {
+        assert!(differences.is_empty(), "incompatible with {self}:\n{}", differences.join("\n"));
+    }
 }
 
-pub(super) fn recording(name: &str) -> String {
-    let text = fs::read_to_string(recording_path(name)).expect(name);
-    assert!(!text.is_empty(), "{name} is empty");
-    text
-}
-
-/// The configuration that the recordings were made with.
-pub(super) fn options() -> Options {
-    Options::default().config(&recording("server.toml"))
-}
-
-#[track_caller]
-pub(super) fn assert_compatible(differences: &[String]) {
-    assert!(differences.is_empty(), "incompatible with 0.1.0:\n{}", differences.join("\n"));
+impl fmt::Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0)
+    }
 }

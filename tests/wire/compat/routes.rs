@@ -1,12 +1,13 @@
-//! Every HTTP route of 0.1.0 is still served, on the same listener and with the same method.
+//! Every released HTTP route is still served, on the same listener and with the same method.
 
 use harness::Gateway;
 use serde_json::{Value, json};
 
 use super::client::Client;
-use super::{assert_compatible, options, recording};
+use super::recordings::{Release, V0_1_1};
 
-/// Returns the request body for a route. This must match `tests/compat/record/interface.py`.
+/// Returns the body for a route that is recorded without one. This must match
+/// `tests/compat/record/interface.py`.
 fn body_for(method: &str, path: &str) -> Value {
     match method {
         "PUT" if path.ends_with("card") => json!({"name": "x", "description": "x"}),
@@ -17,15 +18,13 @@ fn body_for(method: &str, path: &str) -> Value {
     }
 }
 
-#[test]
-fn released_routes_return_the_same_status() {
-    let gateway = Gateway::start_with(options());
-    let client = Client::connect(&gateway);
+fn assert_routes(release: Release, list: &str, gateway: &Gateway) {
+    let client = Client::connect(gateway);
     let mut differences = Vec::new();
-    for line in recording("routes.txt").lines() {
-        let words: Vec<_> = line.split(' ').collect();
-        let [listener, method, path, expected] = words[..] else { panic!("invalid line {line:?}") };
-        let body = body_for(method, path);
+    for line in release.recording(list).lines() {
+        let words: Vec<_> = line.splitn(5, ' ').collect();
+        let [listener, method, path, expected, ..] = words[..] else { panic!("invalid line {line:?}") };
+        let body = words.get(4).map_or_else(|| body_for(method, path), |body| body.parse().expect(line));
         let send = |path: &str| client.open(listener, &format!("{method} {path}"), &body);
         let error = |path: &str| send(path).finish().expect(line).text().replace(path, "");
         let status = send(path).status;
@@ -36,5 +35,17 @@ fn released_routes_return_the_same_status() {
             differences.push(format!("{line}: no such route"));
         }
     }
-    assert_compatible(&differences);
+    release.assert_compatible(&differences);
+}
+
+test_each_release!(released_routes_return_the_same_status);
+
+fn released_routes_return_the_same_status(release: Release) {
+    assert_routes(release, "routes.txt", &Gateway::start_with(release.options()));
+}
+
+#[test]
+fn released_stomp_routes_return_the_same_status() {
+    let options = V0_1_1.options().env("FRAMEGATE_LISTENERS__STOMP_WS__ADDR", "127.0.0.1:0");
+    assert_routes(V0_1_1, "routes-stomp.txt", &Gateway::start_with(options));
 }
