@@ -15,7 +15,8 @@ def start():
     with open(HOME / "log", "a") as log:
         SERVER = subprocess.Popen(
             [os.environ["FRAMEGATE_BIN"], "--data-dir", HOME / "data", "--ports-file", ports, "--listen", "amqp=127.0.0.1:0",
-             "--listen", "http=127.0.0.1:0", "--listen", "messagex=127.0.0.1:0"], stdout=log, stderr=log)
+             "--listen", "http=127.0.0.1:0", "--listen", "messagex=127.0.0.1:0",
+             *(f"--listen={name}=off" for name in ("bunqueue", "bunqueue-http", "eventmesh", "eventmesh-http"))], stdout=log, stderr=log)
     end = time.monotonic() + 25
     while not ports.exists() or not ports.read_text():
         assert time.monotonic() < end and SERVER.poll() is None, (HOME / "log").read_text()

@@ -67,7 +67,7 @@ const framegate = process.env.FRAMEGATE_BIN!;
 export async function gateway(folder: string): Promise<Server> {
   const ports = `${folder}.ports`;
   rmSync(ports, { force: true });
-  const listen = ["http", "messagex", "amqp", "bunqueue", "eventmesh", "eventmesh-http"].flatMap((name) => ["--listen", `${name}=${name === "bunqueue" ? "127.0.0.1:0" : "off"}`]);
+  const listen = ["http", "messagex", "amqp", "bunqueue", "bunqueue-http", "eventmesh", "eventmesh-http"].flatMap((name) => ["--listen", `${name}=${name === "bunqueue" ? "127.0.0.1:0" : "off"}`]);
   const process_ = start(framegate, ["--data-dir", folder, "--ports-file", ports, ...listen], `${folder}.log`);
   const addresses = await until("framegate's ports", () => existsSync(ports) && JSON.parse(readFileSync(ports, "utf8")));
   return connected(Number(addresses.bunqueue.split(":")[1]), process_);

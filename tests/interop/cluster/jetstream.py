@@ -27,9 +27,11 @@ FULL_ERRORS = {"gateways": 10002, "neighbor": 10023}
 
 def free_ports(count):
     """Picks ports below the ephemeral range, so that no other socket takes them while a node is down."""
+    # Each lane of tests/interop/run has its own range.
+    first = 24000 + 2000 * int(os.environ.get("FRAMEGATE_LANE", "0"))
     ports = set()
     while len(ports) < count:
-        port = random.randrange(24000, 32000)
+        port = random.randrange(first, first + 2000)
         with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
             ports.add(port)
     return list(ports)
