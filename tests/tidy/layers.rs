@@ -9,6 +9,7 @@ const LAYERS: &[(&[&str], &[&str])] = &[
     (
         &[],
         &[
+            "sort",
             "limits",
             "metrics",
             "histogram",

@@ -54,6 +54,8 @@ mod plugin;
 mod session;
 pub mod sharding;
 pub mod store;
+#[doc(hidden)]
+pub mod task;
 #[cfg(any(test, feature = "compliance"))]
 pub mod testing;
 mod time;

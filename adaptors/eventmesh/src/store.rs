@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::store::{KvStore, migrate_queue};
+use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::{Broker, BrokerError, Name, Principal};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -55,7 +55,7 @@ impl<R: Record> RecordStore<R> {
         let (set_loaded, loaded) = watch::channel(false);
         let broker = context.broker.clone();
         let kv = broker.kv_store(&context.vhost, NAMESPACE);
-        tokio::spawn(async move {
+        task::spawn(async move {
             let records = loop {
                 match load(&broker, &kv).await {
                     Ok(records) => break records,

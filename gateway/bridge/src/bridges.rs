@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use framegate_adaptor_api::task;
 use framegate_broker::external::TopicSink;
 use framegate_broker::{Broker, BrokerError, Name, Principal, Query, Reply, Request};
 use framegate_engine::{EngineError, TopicEngine};
@@ -123,7 +124,7 @@ impl Bridge {
     /// Runs a task until it ends or the bridge stops.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut stopping = self.stopping.subscribe();
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 () = task => {}
                 _ = stopping.changed() => {}

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use framegate_adaptor_api::task;
 use framegate_broker::{Broker, BrokerError, Name, Principal, Reply, Request};
 use framegate_engine::{EngineError, TopicEngine};
 
@@ -33,7 +34,7 @@ impl Context {
         call: impl FnOnce(&dyn TopicEngine) -> Result<T, EngineError> + Send + 'static,
     ) -> Result<T, EngineError> {
         let engine = Arc::clone(&self.engine);
-        let task = tokio::task::spawn_blocking(move || call(&*engine));
+        let task = task::run_blocking(move || call(&*engine));
         task.await
             .unwrap_or_else(|error| Err(EngineError::Unavailable(format!("the client failed: {error}"))))
     }

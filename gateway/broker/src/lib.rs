@@ -37,6 +37,8 @@ mod runtime;
 mod schedule;
 mod shard;
 mod shared;
+#[doc(hidden)]
+pub mod sort;
 mod state;
 #[cfg(test)]
 mod tests;

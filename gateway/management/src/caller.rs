@@ -1,5 +1,6 @@
 //! Authorization by tags, and the log of administrative changes.
 
+use framegate_adaptor_api::task;
 use framegate_broker::Principal;
 
 use crate::{Error, Management};
@@ -88,7 +89,7 @@ impl Caller {
 pub(crate) async fn complete<T: Send + 'static>(
     change: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {
-    tokio::spawn(change)
+    task::run(change)
         .await
         .map_err(|error| Error::internal(format!("the change was interrupted: {error}")))?
 }

@@ -3,7 +3,9 @@
 use std::collections::HashMap;
 
 use framegate_adaptor_api::connections::{ConnectionStatus, Connections, Disconnect, DisconnectCause};
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{ConnectionInfo, Name, Principal, Query, Reply, Request};
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::{Caller, Connection, Consumer, Error, Management, Role, ShardCall, ShardService, VhostAdmin};
@@ -91,10 +93,20 @@ impl Caller {
     /// # Errors
     /// 403 without [`Role::Viewer`]. Without [`Role::Monitor`], only the user's own connections are listed.
     pub async fn connections(&self, vhost: Option<&Name>) -> Result<Vec<Connection>, Error> {
-        let call = ListConnections { principal: self.principal().clone(), vhost: vhost.map(Name::to_string) };
-        let mut connections: Vec<_> = self.gather(vhost, call).await?.into_iter().flatten().collect();
-        connections.sort_by(|a, b| a.vhost.cmp(&b.vhost));
-        Ok(connections)
+        self.connections_boxed(vhost).await
+    }
+
+    fn connections_boxed<'a>(
+        &'a self,
+        vhost: Option<&'a Name>,
+    ) -> BoxFuture<'a, Result<Vec<Connection>, Error>> {
+        Box::pin(async move {
+            let call =
+                ListConnections { principal: self.principal().clone(), vhost: vhost.map(Name::to_string) };
+            let mut connections: Vec<_> = self.gather(vhost, call).await?.into_iter().flatten().collect();
+            connections.shared_sort_by(|a, b| a.vhost.cmp(&b.vhost));
+            Ok(connections)
+        })
     }
 
     /// Lists the connections of this shard, by id.
@@ -141,7 +153,7 @@ impl Caller {
         for connection in &mut connections {
             shard.shards().node_name().clone_into(&mut connection.node);
         }
-        connections.sort_by_key(|connection| connection.id);
+        connections.shared_sort_by_key(|connection| connection.id);
         Ok(connections)
     }
 }
@@ -164,7 +176,7 @@ impl VhostAdmin {
         let shard = self.caller().management();
         let mut consumers = shard.broker().consumers(self.caller().principal(), Some(self.name())).await?;
         consumers.retain(|consumer| consumer.is_push || consumer.unacked > 0);
-        consumers.sort_by(|a, b| {
+        consumers.shared_sort_by(|a, b| {
             (&a.queue, a.connection, a.consumer.0).cmp(&(&b.queue, b.connection, b.consumer.0))
         });
         let mut clients: HashMap<_, _> =

@@ -7,6 +7,9 @@
 //! A plugin adds its own calls between nodes with [`ShardCall`], and routes of the admin API with
 //! [`AdminRoutes`].
 
+// The body of an `async fn` is compiled into every crate that awaits it. Large ones that several crates use
+// therefore return a `BoxFuture`, or call a `_boxed` twin if their signature is public.
+
 mod access;
 mod caller;
 mod connections;

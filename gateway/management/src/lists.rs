@@ -3,7 +3,9 @@
 use std::marker::PhantomData;
 
 use framegate_broker::policy::PolicyKind;
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BrokerError, Kind, Name, Principal, Query, Reply};
+use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +20,9 @@ trait Listed: Serialize + DeserializeOwned + Send + Sized + 'static {
     const SERVICE: &'static str;
 
     fn read(vhost: &VhostAdmin) -> impl Future<Output = Result<Vec<Self>, Error>> + Send;
+
+    /// Calls [`Caller::gather_rows`] from code that is not generic, so that it is compiled only in this crate.
+    fn list<'a>(caller: &'a Caller, vhost: Option<&'a Name>) -> BoxFuture<'a, Result<Vec<Self>, Error>>;
 }
 
 /// Lists the objects of one vhost, or of every vhost of the shard that the user may enter.
@@ -68,6 +73,10 @@ macro_rules! listed {
 
             async fn read($vhost: &VhostAdmin) -> Result<Vec<Self>, Error> {
                 $read
+            }
+
+            fn list<'a>(caller: &'a Caller, vhost: Option<&'a Name>) -> BoxFuture<'a, Result<Vec<Self>, Error>> {
+                Box::pin(caller.gather_rows(vhost))
             }
         }
 
@@ -135,56 +144,66 @@ inventory::submit! { ShardService::of::<Summarize>() }
 impl Caller {
     /// Returns the totals, counts and rates.
     pub async fn overview(&self, vhost: Option<&Name>) -> Result<Overview, Error> {
-        let call = Summarize { principal: self.principal().clone(), vhost: vhost.map(Name::to_string) };
-        let mut sum = Overview::default();
-        self.gather(vhost, call).await?.into_iter().for_each(|overview| sum += overview);
-        Ok(sum)
+        self.overview_boxed(vhost).await
+    }
+
+    fn overview_boxed<'a>(&'a self, vhost: Option<&'a Name>) -> BoxFuture<'a, Result<Overview, Error>> {
+        Box::pin(async move {
+            let call = Summarize { principal: self.principal().clone(), vhost: vhost.map(Name::to_string) };
+            let mut sum = Overview::default();
+            self.gather(vhost, call).await?.into_iter().for_each(|overview| sum += overview);
+            Ok(sum)
+        })
     }
 
     /// Lists the queues.
     pub async fn queues(&self, vhost: Option<&Name>) -> Result<Vec<Queue>, Error> {
-        self.list(vhost).await
+        Queue::list(self, vhost).await
     }
 
     /// Lists the exchanges.
     pub async fn exchanges(&self, vhost: Option<&Name>) -> Result<Vec<Exchange>, Error> {
-        self.list(vhost).await
+        Exchange::list(self, vhost).await
     }
 
     /// Lists the bindings.
     pub async fn bindings(&self, vhost: Option<&Name>) -> Result<Vec<Binding>, Error> {
-        self.list(vhost).await
+        Binding::list(self, vhost).await
     }
 
     /// Lists the topics and streams.
     pub async fn topics(&self, vhost: Option<&Name>) -> Result<Vec<Topic>, Error> {
-        self.list(vhost).await
+        Topic::list(self, vhost).await
     }
 
     /// Lists the consumer groups.
     pub async fn groups(&self, vhost: Option<&Name>) -> Result<Vec<Group>, Error> {
-        self.list(vhost).await
+        Group::list(self, vhost).await
     }
 
     /// Lists the consumers.
     pub async fn consumers(&self, vhost: Option<&Name>) -> Result<Vec<Consumer>, Error> {
-        self.list(vhost).await
+        Consumer::list(self, vhost).await
     }
 
     /// Lists the policies of one kind.
     pub async fn policies(&self, kind: PolicyKind, vhost: Option<&Name>) -> Result<Vec<PolicyEntry>, Error> {
         if kind != PolicyKind::Operator {
-            return self.list(vhost).await;
+            return PolicyEntry::list(self, vhost).await;
         }
-        Ok(self.list(vhost).await?.into_iter().map(|OperatorPolicy(policy)| policy).collect())
+        Ok(OperatorPolicy::list(self, vhost)
+            .await?
+            .into_iter()
+            .map(|OperatorPolicy(policy)| policy)
+            .collect())
     }
 
-    async fn list<T: Listed>(&self, vhost: Option<&Name>) -> Result<Vec<T>, Error> {
+    async fn gather_rows<T: Listed>(&self, vhost: Option<&Name>) -> Result<Vec<T>, Error> {
         let principal = self.principal().clone();
         let call = List { principal, vhost: vhost.map(Name::to_string), kind: PhantomData };
         let mut lists: Vec<(String, Vec<T>)> =
             self.gather(vhost, call).await?.into_iter().flatten().collect();
-        lists.sort_by(|a, b| a.0.cmp(&b.0));
+        lists.shared_sort_by(|a, b| a.0.cmp(&b.0));
         Ok(lists.into_iter().flat_map(|(_, rows)| rows).collect())
     }
 

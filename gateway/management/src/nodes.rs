@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
@@ -80,26 +80,33 @@ impl Shards {
     }
 
     /// Returns all nodes by name. A shard that does not answer becomes an alarm of this node.
-    async fn nodes(&self) -> Vec<Node> {
-        let calls = (0..self.count()).map(|shard| timeout(STATUS_TIMEOUT, self.call(shard, Status)));
-        let answers = join_all(calls.collect::<Vec<_>>()).await;
-        let mut local = self.node_status();
-        let (mut reported, mut owners) = (Vec::new(), Vec::new());
-        for (shard, answer) in (0..).zip(answers) {
-            let silent = |_| Error::unavailable(format!("shard {shard} does not answer"));
-            match answer.map_err(silent).flatten() {
-                Ok((owner, reports)) => {
-                    owners.push(owner);
-                    reported.extend(reports);
-                }
-                Err(error) => {
-                    local.alarms.push(Alarm::new(&local.name, shard, "shard_unavailable", error.to_string()));
+    fn nodes(&self) -> BoxFuture<'_, Vec<Node>> {
+        Box::pin(async move {
+            let calls = (0..self.count()).map(|shard| timeout(STATUS_TIMEOUT, self.call(shard, Status)));
+            let answers = join_all(calls.collect::<Vec<_>>()).await;
+            let mut local = self.node_status();
+            let (mut reported, mut owners) = (Vec::new(), Vec::new());
+            for (shard, answer) in (0..).zip(answers) {
+                let silent = |_| Error::unavailable(format!("shard {shard} does not answer"));
+                match answer.map_err(silent).flatten() {
+                    Ok((owner, reports)) => {
+                        owners.push(owner);
+                        reported.extend(reports);
+                    }
+                    Err(error) => {
+                        local.alarms.push(Alarm::new(
+                            &local.name,
+                            shard,
+                            "shard_unavailable",
+                            error.to_string(),
+                        ));
+                    }
                 }
             }
-        }
-        let oldest_first = reported.into_iter().chain(owners).chain([local]);
-        let by_name: BTreeMap<_, _> = oldest_first.map(|node| (node.name.clone(), node)).collect();
-        by_name.into_values().collect()
+            let oldest_first = reported.into_iter().chain(owners).chain([local]);
+            let by_name: BTreeMap<_, _> = oldest_first.map(|node| (node.name.clone(), node)).collect();
+            by_name.into_values().collect()
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::OnceLock;
 
-use framegate_adaptor_api::{Adaptors, HttpContext, ServerState};
+use framegate_adaptor_api::{Adaptors, HttpContext, ServerState, task};
 use framegate_broker::{Broker, Principal};
 use futures_util::future::BoxFuture;
 
@@ -42,7 +42,7 @@ impl Management {
         let service = Self::new(context);
         let sampler = Sampler::new(&service).run();
         let mut stopping = context.stopping.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 () = sampler => {}
                 _ = stopping.wait_for(|is_stopping| *is_stopping) => {}

@@ -124,12 +124,17 @@ impl Shards {
     /// # Errors
     /// The call's own error, or 503 if the owner cannot be reached. The call may then have taken effect.
     pub async fn call<C: ShardCall>(&self, shard: u16, call: C) -> Result<C::Output, Error> {
-        if shard >= self.count() {
-            let last = self.count().saturating_sub(1);
-            return Err(Error::not_found(format!("unknown shard {shard}: expected 0 to {last}")));
-        }
+        self.check(shard)?;
         let request = encode(C::NAME, &call)?;
         decode(C::NAME, &self.0.call(shard, C::NAME, request).await?)
+    }
+
+    fn check(&self, shard: u16) -> Result<(), Error> {
+        if shard < self.count() {
+            return Ok(());
+        }
+        let last = self.count().saturating_sub(1);
+        Err(Error::not_found(format!("unknown shard {shard}: expected 0 to {last}")))
     }
 
     /// Runs a call on every shard at once, and returns the results in shard order.
@@ -137,7 +142,12 @@ impl Shards {
     /// # Errors
     /// The first error of [`Self::call`].
     pub async fn call_all<C: ShardCall + Clone>(&self, call: C) -> Result<Vec<C::Output>, Error> {
-        let calls: Vec<_> = (0..self.count()).map(|shard| self.call(shard, call.clone())).collect();
-        try_join_all(calls).await
+        let replies = self.broadcast(C::NAME, encode(C::NAME, &call)?).await?;
+        replies.iter().map(|reply| decode(C::NAME, reply)).collect()
+    }
+
+    /// The part of [`Self::call_all`] that is compiled only once.
+    fn broadcast(&self, name: &'static str, request: Vec<u8>) -> BoxFuture<'_, Result<Vec<Vec<u8>>, Error>> {
+        Box::pin(try_join_all((0..self.count()).map(|shard| self.0.call(shard, name, request.clone()))))
     }
 }

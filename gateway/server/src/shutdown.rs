@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use framegate_adaptor_api::task;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
-use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::config::Backend;
 use crate::exit::FatalError;
@@ -146,7 +147,7 @@ async fn next_error(tasks: &mut ShardTasks) -> Option<FatalError> {
 
 /// Runs a blocking call on its own thread. Never completes if the runtime shuts down first.
 pub(crate) async fn blocking<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> T {
-    match spawn_blocking(call).await {
+    match task::run_blocking(call).await {
         Ok(output) => output,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => std::future::pending().await,

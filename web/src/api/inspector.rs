@@ -3,12 +3,11 @@
 use axum::Router;
 use axum::extract::Path;
 use axum::routing::get;
-use framegate_adaptor_api::{Adaptors, Egress, FrameAdaptor, Preview};
+use framegate_adaptor_api::{Adaptors, Egress, FrameAdaptor, Preview, task};
 use framegate_broker::{Browsed, Offset, Seq};
 use framegate_frame::Frame;
 use framegate_management::Error;
 use serde_json::{Value, json};
-use tokio::task::spawn_blocking;
 
 use super::messages::message;
 use super::payload::Excerpt;
@@ -52,7 +51,7 @@ async fn inspect(admin: &Admin, page: Vec<Browsed>, seq: u64, source: &str) -> A
         let message = message(&stored, adaptors.headers(), PART_BYTES_MAX);
         json!({ "message": message, "frame": frame(&stored.frame), "deliveries": deliveries })
     };
-    let rendered = spawn_blocking(render).await;
+    let rendered = task::run_blocking(render).await;
     rendered.map(Json::ok).map_err(|error| Error::internal(format!("an adaptor failed: {error}")))
 }
 

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use axum::http::StatusCode;
+use framegate_broker::sort::SharedSort as _;
 use framegate_management::Error;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
@@ -24,18 +25,24 @@ impl Listing {
     }
 
     /// Responds with one page of the matching rows, and with their `total` number.
-    pub(super) fn respond<T: Serialize>(&self, query: &Query, mut rows: Vec<T>) -> ApiResult {
+    pub(super) fn respond<T: Serialize>(&self, query: &Query, rows: Vec<T>) -> ApiResult {
+        self.respond_with(query, rows.len(), &|index| json!(rows[index]))
+    }
+
+    /// Works on row numbers, so that it is compiled once for all row types.
+    fn respond_with(&self, query: &Query, count: usize, row: &dyn Fn(usize) -> Value) -> ApiResult {
         let offset = integer(query, "offset")?.unwrap_or(0);
         let max = integer(query, "max")?.unwrap_or(usize::MAX);
-        if let Some(sort) = query.get("sort").filter(|sort| !sort.is_empty()) {
-            rows = sorted(rows, sort)?;
-        }
+        let mut selected = match query.get("sort").filter(|sort| !sort.is_empty()) {
+            Some(sort) => sorted(count, row, sort)?,
+            None => (0..count).collect(),
+        };
         if let Some(text) = query.get("search").filter(|text| !text.is_empty()) {
             let text = text.to_lowercase();
-            rows.retain(|row| self.contains(&json!(row), &text));
+            selected.retain(|&index| self.contains(&row(index), &text));
         }
-        let page = rows.iter().skip(offset).take(max).map(|row| json!(row)).collect();
-        let members = [(self.member.to_owned(), page), ("total".to_owned(), rows.len().into())];
+        let page = selected.iter().skip(offset).take(max).map(|&index| row(index)).collect();
+        let members = [(self.member.to_owned(), page), ("total".to_owned(), selected.len().into())];
         Ok(Json(StatusCode::OK, Map::from_iter(members).into()))
     }
 
@@ -45,12 +52,13 @@ impl Listing {
     }
 }
 
-/// Sorts by a field such as `name` or `-rates.published`. Equal rows keep their order, so pages are stable.
-fn sorted<T: Serialize>(rows: Vec<T>, sort: &str) -> Result<Vec<T>, Error> {
+/// Sorts row numbers by a field such as `name` or `-rates.published`. Equal rows keep their order, so pages
+/// are stable.
+fn sorted(count: usize, row: &dyn Fn(usize) -> Value, sort: &str) -> Result<Vec<usize>, Error> {
     let (field, is_descending) = sort.strip_prefix('-').map_or((sort, false), |field| (field, true));
-    let mut keyed = Vec::with_capacity(rows.len());
-    for row in rows {
-        let fields = json!(row);
+    let mut keyed = Vec::with_capacity(count);
+    for index in 0..count {
+        let fields = row(index);
         let key = field.split('.').try_fold(&fields, |value, name| value.get(name));
         let Some(key) = key.filter(|key| is_scalar(key)) else {
             let members = fields.as_object().into_iter().flatten();
@@ -61,10 +69,10 @@ fn sorted<T: Serialize>(rows: Vec<T>, sort: &str) -> Result<Vec<T>, Error> {
                 names.join(", ")
             )));
         };
-        keyed.push((key.clone(), row));
+        keyed.push((key.clone(), index));
     }
-    keyed.sort_by(|(a, _), (b, _)| if is_descending { compare(b, a) } else { compare(a, b) });
-    Ok(keyed.into_iter().map(|(_, row)| row).collect())
+    keyed.shared_sort_by(|(a, _), (b, _)| if is_descending { compare(b, a) } else { compare(a, b) });
+    Ok(keyed.into_iter().map(|(_, index)| index).collect())
 }
 
 fn is_scalar(value: &Value) -> bool {
@@ -84,15 +92,15 @@ mod tests {
 
     #[test]
     fn rows_are_sorted_by_nested_fields_with_null_first() {
-        let rows =
-            || [json!(10), json!(null), json!(9.5)].map(|rate| json!({"rates": {"acked": rate}})).to_vec();
+        let rates = [json!(10), json!(null), json!(9.5)];
+        let row = |index: usize| json!({"rates": {"acked": rates[index]}});
         let rates = |sort| -> Value {
-            sorted(rows(), sort).expect("sorted").iter().map(|row| row["rates"]["acked"].clone()).collect()
+            sorted(3, &row, sort).expect("sorted").into_iter().map(|index| rates[index].clone()).collect()
         };
         assert_eq!(rates("rates.acked"), json!([null, 9.5, 10]));
         assert_eq!(rates("-rates.acked"), json!([10, 9.5, null]));
         for sort in ["rates", "-", "rates.acked.x", "size"] {
-            assert_eq!(sorted(rows(), sort).expect_err(sort).status(), 400);
+            assert_eq!(sorted(3, &row, sort).expect_err(sort).status(), 400);
         }
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::webhook::{HttpClient, OwnerAccess, Sink};
+use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::{
     Answer, BrokerError, Consume, ConsumerId, Delivery, Effect, Lease, Name, Outcome, Position, Publish,
     Request, RequestId, Seq, Settle,
@@ -36,7 +36,7 @@ impl Forwarders {
         if let Some(forwarder) = forwarder {
             let (stop_sender, stop) = watch::channel(());
             running.insert(name.to_owned(), stop_sender);
-            tokio::spawn(forwarder.run(stop));
+            task::spawn(forwarder.run(stop));
         }
     }
 }

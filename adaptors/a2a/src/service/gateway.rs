@@ -6,7 +6,7 @@ use std::time::Duration;
 use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::rate_limit::KeyedRateLimiter;
 use framegate_adaptor_api::webhook::{HttpClient, OwnerAccess};
-use framegate_adaptor_api::{Client, HttpContext};
+use framegate_adaptor_api::{Client, HttpContext, task};
 use framegate_broker::{Access, BrokerError, Kind, Reply, Request};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -101,8 +101,8 @@ impl Gateway {
             queries: Arc::clone(&gateway.queries),
         };
         let (recovered, on_recovery) = watch::channel(false);
-        tokio::spawn(Writer::new(http, tables, gateway.clock).run(saves, recovered));
-        tokio::spawn(Arc::clone(&gateway).resume(on_recovery));
+        task::spawn(Writer::new(http, tables, gateway.clock).run(saves, recovered));
+        task::spawn(Arc::clone(&gateway).resume(on_recovery));
         view::register(&gateway);
         gateway
     }

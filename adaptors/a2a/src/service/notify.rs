@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
+use framegate_adaptor_api::task;
 use framegate_adaptor_api::webhook::{Attempt, Endpoint, Payload, RetryPolicy, Signature, Verdict};
 use framegate_broker::Access;
 use serde_json::Value;
@@ -21,7 +22,7 @@ use crate::tasks::{EventBody, LogItem, PushConfig};
 pub(super) fn spawn(gateway: &Arc<Gateway>, key: String, name: String) {
     let gateway = Arc::clone(gateway);
     let mut stopping = gateway.http.stopping.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         let Some(task) = gateway.tasks.snapshot(&key, View::SUMMARY) else { return };
         let access = gateway.owner_access(&task.record.owner, Access::Write, &task.record.agent);
         drop(task);

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use framegate_broker::sort::SharedSort as _;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -243,7 +244,7 @@ impl TaskTable {
             records.select_nth_unstable_by_key(limit, newest);
             records.truncate(limit);
         }
-        records.sort_by_key(newest);
+        records.shared_sort_by_key(newest);
         Page { items: records.into_iter().map(render).collect(), next: None, total }
     }
 

@@ -6,6 +6,7 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BindTarget, BindingSpec, Define, Name, Query, Reply, Request};
 use framegate_management::Error;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
@@ -68,7 +69,7 @@ async fn default_destinations(
             let queues = call.caller.queues(scope).await?.into_iter().map(|queue| (queue.vhost, queue.name));
             let topics = call.caller.topics(scope).await?.into_iter().map(|topic| (topic.vhost, topic.name));
             let mut names: Vec<_> = queues.chain(topics).collect();
-            names.sort();
+            names.shared_sort();
             names.dedup();
             Ok(names)
         }

@@ -2,6 +2,7 @@
 
 use framegate_broker::Name;
 use framegate_broker::policy::{Policy, PolicyKind};
+use framegate_broker::sort::SharedSort as _;
 use framegate_management::{Error, Management, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -50,7 +51,7 @@ impl VhostPolicies {
         }
         let vhosts = management.shards().call_all(ListPolicies {}).await?.into_iter().flatten();
         let mut vhosts: Vec<Self> = vhosts.filter(|v| call.caller.principal().may_enter(&v.name)).collect();
-        vhosts.sort_by(|a, b| a.name.cmp(&b.name));
+        vhosts.shared_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(vhosts)
     }
 

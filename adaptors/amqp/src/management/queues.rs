@@ -1,6 +1,7 @@
 //! Queues and streams. Every topic is listed as a stream, because AMQP clients can consume it as one.
 
 use framegate_adaptor_api::now_ms;
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{
     BrokerError, Define, Kind, Name, Overflow, PriorityMode, Query, QueueInfo, QueueProperties, Reply,
     Request, TopicInfo, TopicSpec,
@@ -51,7 +52,7 @@ pub(super) async fn list(call: Call) -> ApiResult {
     let queues = queues.iter().map(|queue| ((&queue.vhost, &queue.name), queue_row(&call, queue)));
     let topics = topics.iter().map(|topic| ((&topic.vhost, &topic.name), stream_row(&call, topic)));
     let mut rows: Vec<_> = queues.chain(topics).collect();
-    rows.sort_by_key(|(key, _)| *key);
+    rows.shared_sort_by_key(|(key, _)| *key);
     rows.dedup_by_key(|(key, _)| *key);
     call.list(rows.into_iter().map(|(_, row)| row))
 }

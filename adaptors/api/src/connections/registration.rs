@@ -12,7 +12,7 @@ use super::entry::{CLOSE, DESCRIBE, Entry, WAKE};
 use super::{
     ClientId, ConnectionDetails, ConnectionHandle, Connections, Disconnect, Endpoint, Severity, Transport,
 };
-use crate::{LoginError, ServerState};
+use crate::{LoginError, ServerState, task};
 
 /// The longest sleep before an expiry is compared with the system clock again, which may have stepped.
 const EXPIRY_CHECK_MS: u64 = 60_000;
@@ -174,7 +174,7 @@ impl Registration {
     }
 
     fn set_expiry(&mut self, at_ms: Option<u64>) {
-        let task = at_ms.map(|at_ms| tokio::spawn(expire(self.handle(), at_ms)).abort_handle());
+        let task = at_ms.map(|at_ms| task::spawn(expire(self.handle(), at_ms)).abort_handle());
         if let Some(previous) = std::mem::replace(&mut self.expiry, task) {
             previous.abort();
         }

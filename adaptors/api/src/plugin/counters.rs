@@ -1,5 +1,7 @@
 //! Protocol counters, exported as `framegate_<protocol>_<counter>_total`.
 
+use framegate_broker::sort::SharedSort as _;
+
 use super::state::ServerState;
 
 /// Monotonic counters that a protocol keeps for the whole process. Prefer [`ServerCounterPlugin`].
@@ -50,7 +52,7 @@ type Sample = (&'static str, &'static str, u64);
 #[must_use]
 pub fn server_counters(state: &ServerState) -> Vec<Sample> {
     let mut samples: Vec<_> = process_counters().chain(state_counters(state)).collect();
-    samples.sort_unstable();
+    samples.shared_sort();
     samples
 }
 

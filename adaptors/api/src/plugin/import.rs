@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BrokerError, Reply, Request};
 
 /// Sends a request to the broker and blocks until it replies.
@@ -29,6 +30,6 @@ inventory::collect!(ImportPlugin);
 #[must_use]
 pub fn imports() -> Vec<&'static ImportPlugin> {
     let mut all: Vec<&ImportPlugin> = inventory::iter::<ImportPlugin>.into_iter().collect();
-    all.sort_by_key(|plugin| plugin.protocol);
+    all.shared_sort_by_key(|plugin| plugin.protocol);
     all
 }

@@ -28,7 +28,10 @@ impl StatusLists {
         protocol: &'static str,
         provider: impl Fn() -> T + Send + Sync + 'static,
     ) {
-        let provider: Provider = Arc::new(move || Box::pin(provider()));
+        self.insert(vhost, list, protocol, Arc::new(move || Box::pin(provider())));
+    }
+
+    fn insert(&self, vhost: &Name, list: &'static str, protocol: &'static str, provider: Provider) {
         let mut providers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         providers.insert((vhost.clone(), list, protocol), provider);
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{HeaderTable, HeadersFn};
 
 use crate::http::client::HttpContext;
@@ -175,7 +176,7 @@ impl Adaptors {
         let state = ServerState::default();
         crate::compat::register_server(&state);
         let mut layers: Vec<_> = inventory::iter::<AdaptorLayer>.into_iter().collect();
-        layers.sort_by_key(|layer| layer.name);
+        layers.shared_sort_by_key(|layer| layer.name);
         for plugin in inventory::iter::<AdaptorPlugin> {
             let adaptor = layers.iter().fold((plugin.build)(), |inner, layer| (layer.wrap)(inner, &state));
             if by_name.insert(plugin.name, adaptor).is_some() {
@@ -248,7 +249,7 @@ impl Adaptors {
 /// Fails on a duplicate protocol name, listener name or WebSocket path.
 pub fn protocols() -> Result<Vec<&'static ProtocolPlugin>, RegistryError> {
     let mut all: Vec<&ProtocolPlugin> = inventory::iter::<ProtocolPlugin>.into_iter().collect();
-    all.sort_by_key(|p| p.name);
+    all.shared_sort_by_key(|p| p.name);
     let mut seen = BTreeMap::new();
     for plugin in &all {
         let mut claims = vec![format!("protocol '{}'", plugin.name)];

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, Request, Uri, header};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::timeout;
 use tower::util::BoxCloneSyncService;
@@ -34,14 +34,16 @@ type PooledClient = Client<BoxCloneSyncService<Uri, Transport, SendError>, Segme
 pub struct ConnectionPool(Mutex<Option<(Arc<Connector>, PooledClient)>>);
 
 impl ConnectionPool {
-    /// Returns the pooled client. The pool is replaced if `connector` has changed, because the new address
-    /// filter may be stricter.
-    fn client(&self, connector: &Arc<Connector>) -> PooledClient {
+    /// Starts a request. The pool is replaced if `connector` has changed, because the new address filter may
+    /// be stricter.
+    ///
+    /// This is not part of an `async fn`, whose body would compile hyper's client into every calling crate.
+    fn request(&self, connector: &Arc<Connector>, request: Request<SegmentedBody>) -> ResponseFuture {
         let mut slot = self.lock();
         slot.take_if(|(current, _)| !Arc::ptr_eq(current, connector));
         let (_, client) =
             slot.get_or_insert_with(|| (Arc::clone(connector), pooled_client(Arc::clone(connector))));
-        client.clone()
+        client.request(request)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<(Arc<Connector>, PooledClient)>> {
@@ -151,7 +153,7 @@ impl HttpClient {
         pool: &ConnectionPool,
     ) -> Result<Response, SendError> {
         let request = build_request(sink, method, headers, body).map_err(SendError::broken)?;
-        let result = timeout(self.timeout, pool.client(&self.connector).request(request)).await;
+        let result = timeout(self.timeout, pool.request(&self.connector, request)).await;
         if !self.connector.allows_idle() {
             *pool.lock() = None;
         }

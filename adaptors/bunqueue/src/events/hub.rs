@@ -4,7 +4,7 @@ use std::collections::{HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use framegate_adaptor_api::{HttpContext, now_ms};
+use framegate_adaptor_api::{HttpContext, now_ms, task};
 use framegate_broker::{BrokerError, Name};
 use serde_json::Value;
 use tokio::sync::{Notify, broadcast, watch};
@@ -90,7 +90,7 @@ impl Hub {
         let mut ready = self.ready.subscribe();
         let subscription = self.join(after);
         if !self.is_active.swap(true, Ordering::AcqRel) {
-            tokio::spawn(watcher::run(Arc::clone(self), context.clone()));
+            task::spawn(watcher::run(Arc::clone(self), context.clone()));
         }
         tokio::select! {
             result = ready.wait_for(|ready| *ready) => result.map(drop).map_err(|_| BrokerError::Stopping)?,

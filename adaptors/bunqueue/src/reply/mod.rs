@@ -54,6 +54,12 @@ pub(crate) fn put_ok_spliced(
     payload(&mut map, &mut splices);
     req_id.put(&mut map);
     map.end();
+    end_spliced(req_id, out, packet, splices);
+}
+
+/// The part of [`put_ok_spliced`] that is compiled only once.
+fn end_spliced(req_id: &ReqId, out: &mut Outbound, packet: Packet, splices: Vec<Splice>) {
+    let buffer = out.buffer();
     if !packet.end(buffer, splices.iter().map(|splice| splice.bytes.len()).sum()) {
         return put_error(req_id, "Reply exceeds maximum frame size", out);
     }

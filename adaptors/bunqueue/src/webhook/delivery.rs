@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
-use framegate_adaptor_api::now_ms;
 use framegate_adaptor_api::webhook::{Endpoint, Payload, RetryPolicy, Signature, Verdict};
+use framegate_adaptor_api::{now_ms, task};
 use framegate_broker::{JobEvent, JobEventKind};
 use futures_util::stream::{self, StreamExt as _};
 use serde_json::json;
@@ -107,7 +107,7 @@ impl DeliveryQueue {
         let (sender, mut receiver) = mpsc::channel(WEBHOOK_BACKLOG_MAX);
         let queue = Self { target: Arc::clone(&target), backlog: Backlog::new(WEBHOOK_BYTES_MAX), sender };
         let events = stream::poll_fn(move |cx| receiver.poll_recv(cx));
-        tokio::spawn(events.for_each_concurrent(WEBHOOK_REQUESTS_MAX, move |(notification, permit)| {
+        task::spawn(events.for_each_concurrent(WEBHOOK_REQUESTS_MAX, move |(notification, permit)| {
             Arc::clone(&target).deliver(notification, permit)
         }));
         queue

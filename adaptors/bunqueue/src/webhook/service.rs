@@ -10,7 +10,7 @@ use std::time::Duration;
 use framegate_adaptor_api::webhook::{
     AddressFilter, Endpoint, HttpClient, Sink, WebhookStatus, owner_is_authorized, owners_changed,
 };
-use framegate_adaptor_api::{Client, HttpContext, StatusLists};
+use framegate_adaptor_api::{Client, HttpContext, StatusLists, task};
 use framegate_broker::{
     Access, BrokerError, Connection, Effect, JobEvent, JobReply, JobRequest, JobWatch, Kind, Name, Principal,
     Reply, Request, RequestId,
@@ -54,7 +54,7 @@ impl Webhooks {
     pub(crate) fn start(&self, context: &HttpContext, hub: &Arc<Hub>, metrics: &Arc<Metrics>) {
         self.0.get_or_init(|| {
             let (sender, calls) = mpsc::channel(CALLS_QUEUED_MAX);
-            tokio::spawn(Service::new(context.clone(), Arc::clone(hub), Arc::clone(metrics)).run(calls));
+            task::spawn(Service::new(context.clone(), Arc::clone(hub), Arc::clone(metrics)).run(calls));
             let (lists, weak) = (context.state().get::<StatusLists>(), sender.downgrade());
             lists
                 .provide(&context.vhost, StatusLists::WEBHOOKS, ADAPTOR, move || status_rows(weak.upgrade()));

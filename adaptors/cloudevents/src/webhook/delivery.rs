@@ -10,7 +10,7 @@ use framegate_adaptor_api::webhook::{
     Batching, ConnectionPool, Endpoint, Handler, HttpClient, OwnerAccess, Payload, Report, SendError,
     Signature, Throttle, Verdict, Worker,
 };
-use framegate_adaptor_api::{Client, Egress, now_ms};
+use framegate_adaptor_api::{Client, Egress, now_ms, task};
 use framegate_broker::{Delivery, Envelope, GroupStart, HeaderTable, Name, Origin, Outcome, Principal};
 use framegate_frame::{Frame, FrameKind, names};
 use serde_json::{Value, json};
@@ -147,7 +147,7 @@ impl Dispatcher {
         let principal = Principal::unrestricted(Name::new(&record.owner)?);
         let client = Client { broker: http.broker.clone(), principal, vhost: http.vhost.clone() };
         let (cancel, cancelled) = watch::channel(false);
-        tokio::spawn(worker.run(client, label, cancelled, http.stopping.clone()));
+        task::spawn(worker.run(client, label, cancelled, http.stopping.clone()));
         Ok(cancel)
     }
 

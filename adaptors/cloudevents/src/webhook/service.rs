@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use framegate_adaptor_api::webhook::{WebhookStatus, owner_is_authorized};
-use framegate_adaptor_api::{HttpContext, StatusLists, now_ms};
+use framegate_adaptor_api::{HttpContext, StatusLists, now_ms, task};
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BrokerError, Define, GroupStart, Name, Principal, Request};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -54,7 +55,7 @@ impl Webhooks {
             write_lock: Arc::default(),
             is_loaded: watch::Sender::new(false),
         });
-        tokio::spawn(Arc::clone(&service).load());
+        task::spawn(Arc::clone(&service).load());
         let (weak, http) = (Arc::downgrade(&service), &service.context.http);
         http.state().get::<StatusLists>().provide(&http.vhost, StatusLists::WEBHOOKS, NAME, move || {
             let describe =
@@ -119,7 +120,7 @@ impl Webhooks {
     /// Returns all subscriptions, oldest first.
     pub(super) fn list(&self) -> Vec<Arc<Record>> {
         let mut records: Vec<_> = self.entries().values().map(|entry| Arc::clone(&entry.record)).collect();
-        records.sort_by(|a, b| (a.created_ms, &a.id).cmp(&(b.created_ms, &b.id)));
+        records.shared_sort_by(|a, b| (a.created_ms, &a.id).cmp(&(b.created_ms, &b.id)));
         records
     }
 
@@ -138,7 +139,7 @@ impl Webhooks {
         let service = Arc::clone(self);
         let commit = async {
             let guard = Arc::clone(&self.write_lock).lock_owned().await;
-            let task = tokio::spawn(async move {
+            let task = task::run(async move {
                 let _guard = guard;
                 match change {
                     Change::Create(record) => service.create(record).await,
@@ -236,7 +237,7 @@ impl Webhooks {
         let service = Arc::downgrade(self);
         let disable = Box::new(move |record, reason| {
             if let Some(service) = service.upgrade() {
-                tokio::spawn(service.disable(record, reason));
+                task::spawn(service.disable(record, reason));
             }
         });
         match self.dispatcher.spawn_worker(Arc::clone(record), Arc::clone(history), disable) {

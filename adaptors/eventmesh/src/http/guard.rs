@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use aws_lc_rs::hmac;
 use axum::http::StatusCode;
 use framegate_adaptor_api::rate_limit::RateLimiter;
+use framegate_broker::sort::SharedSort as _;
 use framegate_frame::{Frame, names};
 use tokio::time::Instant;
 
@@ -61,7 +62,7 @@ impl Guard {
         let limiters = self.limiters();
         let mut rates: Vec<_> =
             limiters.iter().map(|(topic, limiter)| (topic.clone(), limiter.rate())).collect();
-        rates.sort();
+        rates.shared_sort();
         rates
     }
 

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use framegate_adaptor_api::Client;
+use framegate_adaptor_api::{Client, task};
 use framegate_broker::{
     Access, BrokerError, ConsumerId, Define, Delivery, Fetch, GroupSpec, GroupStart, Kind, Member, Name,
     Outcome, Publish, Reply, Request, TopicSpec,
@@ -103,7 +103,7 @@ async fn take(
 ) -> Result<Vec<Delivery>, BrokerError> {
     let (sender, receiver) = oneshot::channel();
     let client = client.clone();
-    tokio::spawn(async move {
+    task::spawn(async move {
         let fetched = fetch(&client, topic, Name::from_static(cursor), max, wait).await;
         let deliveries = fetched.iter().flatten();
         let tokens: Vec<_> = deliveries.filter_map(|delivery| delivery.token).collect();
@@ -129,7 +129,7 @@ pub(crate) async fn republish(
 ) -> Result<usize, BrokerError> {
     let client = client.clone();
     // A cancelled request must not leave published events unacknowledged.
-    let task = tokio::spawn(async move {
+    let task = task::run(async move {
         let events = fetch(&client, source, Name::from_static(cursor), max, Duration::ZERO).await?;
         let publishes = events.iter().map(|event| Publish::to_topic(target.clone(), event.frame.clone()));
         let result = client.publish_all(publishes.collect()).await;

@@ -13,9 +13,9 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
 use bytes::BytesMut;
-use framegate_adaptor_api::Client;
 use framegate_adaptor_api::connections::Transport;
 use framegate_adaptor_api::http::sse;
+use framegate_adaptor_api::{Client, task};
 use framegate_broker::feed::From;
 use framegate_broker::{Access, BrokerError, FeedItem, Kind, Name, Publish, Subscribe, Subscription};
 use futures_util::stream::unfold;
@@ -197,7 +197,7 @@ async fn stream(
     let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
     let (failure_sender, failure) = watch::channel(None);
     let sid = id.to_owned();
-    tokio::spawn(async move {
+    task::spawn(async move {
         let error = relay_turn(&state, replies, &sid, &session.agent, deadline, &sender).await;
         failure_sender.send_replace(error.map(|error| Chunk::failed(&sid, error)));
     });

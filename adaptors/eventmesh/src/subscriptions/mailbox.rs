@@ -5,7 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::{Broker, BrokerError, Define, Delivery, Name, Principal, Request, Token};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
@@ -159,7 +159,7 @@ impl Mailboxes {
         };
         let store = RecordStore::start(context, activate, deactivate);
         let mailboxes = Arc::new(Self { table, store, broker, vhost });
-        tokio::spawn(Arc::clone(&mailboxes).sweep(idle, context.stopping.clone()));
+        task::spawn(Arc::clone(&mailboxes).sweep(idle, context.stopping.clone()));
         mailboxes
     }
 

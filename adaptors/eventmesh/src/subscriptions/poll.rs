@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::Client;
 use framegate_adaptor_api::payload::Converter;
+use framegate_adaptor_api::{Client, task};
 use framegate_broker::{BrokerError, ConsumerId, Define, Delivery, Fetch, GroupStart, Name, Reply, Request};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::time::{Instant, sleep_until};
@@ -33,7 +33,7 @@ pub(crate) async fn poll(
         .map(|subscription| {
             let (client, mailbox, converter) = (client.clone(), Arc::clone(mailbox), converter.clone());
             // The fetch is spawned so that its result is buffered even if the client disconnects.
-            tokio::spawn(async move {
+            task::run(async move {
                 let pulled = pull(&client, &subscription, &converter, max, wait).await;
                 let (deliveries, failure) =
                     pulled.map_or_else(|error| (Vec::new(), Some(error)), |deliveries| (deliveries, None));

@@ -9,7 +9,7 @@ use framegate_adaptor_api::metadata::TraceContext;
 use framegate_adaptor_api::webhook::{
     Endpoint, Handler, HttpClient, OwnerAccess, Payload, RetryPolicy, Signature, Sink, Verdict, Worker,
 };
-use framegate_adaptor_api::{Client, HttpContext, now_ms};
+use framegate_adaptor_api::{Client, HttpContext, now_ms, task};
 use framegate_broker::{Access, Delivery, Kind, Name, Principal};
 use framegate_frame::names;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -49,7 +49,7 @@ pub(super) fn spawn(
     let principal = Principal::unrestricted(Name::new(&hook.user)?);
     let client = Client { broker: context.broker.clone(), principal, vhost: context.vhost.clone() };
     let label = format!("eventmesh hook {}", hook.id);
-    let task = tokio::spawn(worker.run(client, label, context.stopping.clone(), context.stopping.clone()));
+    let task = task::spawn(worker.run(client, label, context.stopping.clone(), context.stopping.clone()));
     Ok((task.abort_handle(), access))
 }
 

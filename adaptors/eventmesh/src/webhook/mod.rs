@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::webhook::{AddressFilter, HttpClient, OwnerAccess, Sink, WebhookStatus};
-use framegate_adaptor_api::{Client, HttpContext, ServerState, StatusLists, inventory};
+use framegate_adaptor_api::{Client, HttpContext, ServerState, StatusLists, inventory, task};
 use framegate_broker::{
     Access, Broker, BrokerError, Define, GroupSpec, InternalQueue, Kind, Name, Principal, Request,
 };
@@ -160,7 +160,7 @@ impl Webhooks {
         let deactivate = move |hook: &Webhook| drop(lock(&shared).remove(&hook.id));
         let store = RecordStore::start(context, activate, deactivate);
         let webhooks = Arc::new(Self { running, store, server: context.state().clone(), broker, vhost });
-        tokio::spawn(Arc::clone(&webhooks).sweep(settings.subscription_idle, context.stopping.clone()));
+        task::spawn(Arc::clone(&webhooks).sweep(settings.subscription_idle, context.stopping.clone()));
         webhooks
     }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::Broker;
 use crate::histogram::Latencies;
 use crate::shard::command::{Command, MonitorRequest};
+use crate::sort::SharedSort as _;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
@@ -28,9 +29,9 @@ impl Broker {
         stats.queues.retain(|queue| principal.may_see(Kind::Queue, &queue.name, &queue.vhost));
         stats.topics.retain(|topic| principal.may_see(Kind::Topic, &topic.name, &topic.vhost));
         stats.groups.retain(|group| principal.may_see(Kind::Topic, &group.topic, &group.vhost));
-        stats.queues.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
-        stats.topics.sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
-        stats.groups.sort_by(|a, b| (&a.vhost, &a.topic, &a.name).cmp(&(&b.vhost, &b.topic, &b.name)));
+        stats.queues.shared_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
+        stats.topics.shared_sort_by(|a, b| (&a.vhost, &a.name).cmp(&(&b.vhost, &b.name)));
+        stats.groups.shared_sort_by(|a, b| (&a.vhost, &a.topic, &a.name).cmp(&(&b.vhost, &b.topic, &b.name)));
         Ok(stats)
     }
 
@@ -70,7 +71,7 @@ impl Broker {
             (principal.may_monitor() || consumer.user == *principal.name())
                 && principal.may_see(kind, &consumer.queue, &consumer.vhost)
         });
-        consumers.sort_unstable_by_key(|consumer| (consumer.connection, consumer.consumer));
+        consumers.shared_sort_by_key(|consumer| (consumer.connection, consumer.consumer));
         Ok(consumers)
     }
 

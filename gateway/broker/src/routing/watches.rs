@@ -2,6 +2,7 @@
 
 use foldhash::HashMap;
 
+use crate::sort::SharedSort as _;
 use crate::types::ids::WatchId;
 use crate::types::name::Name;
 
@@ -41,7 +42,7 @@ impl Watches {
     /// Adds a subscription. Returns its watch and whether that watch is new.
     pub(super) fn add(&mut self, vhost: &Name, patterns: &[Name]) -> (WatchId, bool) {
         let mut patterns = patterns.to_vec();
-        patterns.sort_unstable();
+        patterns.shared_sort();
         patterns.dedup();
         let key = (vhost.clone(), patterns);
         if let Some(id) = self.ids.get(&key).copied()

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
+use framegate_broker::sort::SharedSort as _;
+
 use super::account::{TokenAccount, UserAccount};
 use super::configured::Configured;
 use super::model::{Source, Token, User, Vhost};
@@ -41,7 +43,7 @@ impl Directory {
         });
         let mut tokens: Vec<_> = stored_tokens.chain(configured.tokens.iter().cloned()).collect();
         let tokens_by_digest = tokens.iter().map(|t| (Arc::clone(&t.digest), Arc::clone(t))).collect();
-        tokens.sort_by(|a, b| a.token.name.cmp(&b.token.name));
+        tokens.shared_sort_by(|a, b| a.token.name.cmp(&b.token.name));
 
         let created = records.vhosts.iter().filter(|(_, record)| record.created_in.is_some());
         let mut vhosts: BTreeMap<_, _> = created.map(|(name, r)| (name.clone(), r.vhost.clone())).collect();

@@ -7,10 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use aws_lc_rs::hmac;
-use framegate_adaptor_api::LoginError;
+use framegate_adaptor_api::{LoginError, task};
 use framegate_broker::BrokerError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::account::UserAccount;
@@ -127,7 +126,7 @@ impl Hasher {
             let (_permit, started) = (permit, Instant::now());
             (hash(), started.elapsed())
         };
-        let (output, elapsed) = spawn_blocking(timed).await.map_err(|_| BrokerError::Stopping)?;
+        let (output, elapsed) = task::run_blocking(timed).await.map_err(|_| BrokerError::Stopping)?;
         self.hash_micros.store(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         Ok(output)
     }

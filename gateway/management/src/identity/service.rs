@@ -6,11 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use framegate_adaptor_api::{ServerState, now_ms};
+use framegate_adaptor_api::{ServerState, now_ms, task};
 use framegate_broker::{Broker, BrokerError, KvReplica, Name, Principal};
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 
 use super::change::{Batch, Change, Committed, IdentityError, NewToken, Outcome, Password};
 use super::configured::Configured;
@@ -157,33 +156,39 @@ impl Identity {
         Ok(secret)
     }
 
-    async fn hash_passwords(&self, changes: &mut [Change]) -> Result<(), IdentityError> {
-        let directory = self.directory();
-        for change in changes {
-            let Change::PutUser { name, password, .. } = change else { continue };
-            let Password::Plain(plain) = password else { continue };
-            let current = directory.user(name).and_then(|user| user.password.clone());
-            *password = match std::mem::take(plain) {
-                plain if plain.is_empty() => Password::None,
-                plain => Password::Hash(self.hasher.hash(plain, current).await?),
-            };
-        }
-        Ok(())
+    fn hash_passwords<'a>(&'a self, changes: &'a mut [Change]) -> BoxFuture<'a, Result<(), IdentityError>> {
+        Box::pin(async move {
+            let directory = self.directory();
+            for change in changes {
+                let Change::PutUser { name, password, .. } = change else { continue };
+                let Password::Plain(plain) = password else { continue };
+                let current = directory.user(name).and_then(|user| user.password.clone());
+                *password = match std::mem::take(plain) {
+                    plain if plain.is_empty() => Password::None,
+                    plain => Password::Hash(self.hasher.hash(plain, current).await?),
+                };
+            }
+            Ok(())
+        })
     }
 
-    async fn submit(&self, batch: Batch) -> Result<Committed, IdentityError> {
-        if let Some(cluster) = self.cluster.get() {
-            return cluster.commit(batch).await;
-        }
-        let committed = self.commit(batch).await?;
-        self.serve_vhosts_alone().await?;
-        Ok(committed)
+    fn submit(&self, batch: Batch) -> BoxFuture<'_, Result<Committed, IdentityError>> {
+        Box::pin(async move {
+            if let Some(cluster) = self.cluster.get() {
+                return cluster.commit(batch).await;
+            }
+            let committed = self.commit(batch).await?;
+            self.serve_vhosts_alone().await?;
+            Ok(committed)
+        })
     }
 
-    async fn serve_vhosts_alone(&self) -> Result<(), IdentityError> {
-        let _turn = self.write_turn.lock().await;
-        let mut served = ServedVhosts::load(self.broker()?, None).await?;
-        served.update(&self.directory(), |_| true).await
+    fn serve_vhosts_alone(&self) -> BoxFuture<'_, Result<(), IdentityError>> {
+        Box::pin(async move {
+            let _turn = self.write_turn.lock().await;
+            let mut served = ServedVhosts::load(self.broker()?, None).await?;
+            served.update(&self.directory(), |_| true).await
+        })
     }
 
     /// Validates and stores a batch on the node that owns shard 0.
@@ -193,7 +198,7 @@ impl Identity {
     pub async fn commit(&self, batch: Batch) -> Result<Committed, IdentityError> {
         let this = self.this.upgrade().ok_or(BrokerError::Stopping)?;
         // A separate task, so that a caller who goes away cannot leave the directory behind the store.
-        let task = tokio::spawn(async move {
+        let task = task::run(async move {
             let _turn = this.write_turn.lock().await;
             let (broker, before) = (this.broker()?, this.directory());
             let (_, records, outcomes) = dry_run(Arc::clone(&before), batch).await?;
@@ -287,7 +292,7 @@ async fn dry_run(
         let (records, outcomes) = edit::apply(&directory, &batch, now_ms())?;
         Ok::<_, IdentityError>((batch, records, outcomes))
     };
-    spawn_blocking(apply).await.map_err(|_| BrokerError::Stopping)?
+    task::run_blocking(apply).await.map_err(|_| BrokerError::Stopping)?
 }
 
 impl fmt::Debug for Identity {

@@ -10,8 +10,8 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use bytes::Bytes;
-use framegate_adaptor_api::HttpContext;
 use framegate_adaptor_api::openapi::{Document, Operation, number};
+use framegate_adaptor_api::{HttpContext, task};
 use framegate_broker::BrokerError;
 use framegate_broker::backup::SectionWriter;
 use framegate_management::{AdminRoutes, Caller, Error, Role};
@@ -76,7 +76,7 @@ async fn serve(
     caller.audit("back up", None, &format!("shard {shard}"));
 
     let (sender, mut receiver) = mpsc::channel(1);
-    let task = tokio::spawn(async move {
+    let task = task::run(async move {
         let mut stopping = stopping;
         let result = tokio::select! {
             result = send_all(writer, sender) => result,

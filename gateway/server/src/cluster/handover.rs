@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use framegate_broker::sort::SharedSort as _;
 use framegate_storage::Epoch;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -32,7 +33,7 @@ impl Standbys {
     pub(super) fn register(&self, name: String) -> Registration<'_> {
         self.names.send_modify(|names| {
             names.push(name.clone());
-            names.sort();
+            names.shared_sort();
         });
         Registration(self, name)
     }

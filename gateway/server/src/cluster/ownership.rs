@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use framegate_adaptor_api::task;
 use framegate_broker::Follower;
 use framegate_management::identity::Identity;
 use framegate_storage::{Owner, ShardId, ShardStore, StoreError};
@@ -138,7 +139,7 @@ async fn serve(node: &Node, shard: Arc<LocalShard>) -> Result<(), StoreError> {
         result = shard.stop() => result,
         () = release_timeout => Err(StoreError::Unavailable { detail: "the release timed out".to_owned() }),
     };
-    tokio::spawn(async move {
+    task::spawn(async move {
         let _ = timeout(CLOSE_TIMEOUT, shard.idle()).await;
         shard.abort();
     });

@@ -30,7 +30,12 @@ impl<'de> Deserializer<'de> for AnyCase {
                 MapDeserializer::new(entries).deserialize_any(visitor)
             }
             Value::Array(items) => SeqDeserializer::new(items.into_iter().map(Self)).deserialize_any(visitor),
-            scalar => scalar.deserialize_any(visitor),
+            // Passing these to `Value`'s deserializer would compile each visitor for its tables and arrays too.
+            Value::String(text) => visitor.visit_string(text),
+            Value::Integer(number) => visitor.visit_i64(number),
+            Value::Float(number) => visitor.visit_f64(number),
+            Value::Boolean(value) => visitor.visit_bool(value),
+            Value::Datetime(time) => visitor.visit_string(time.to_string()),
         }
     }
 

@@ -8,6 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
+use framegate_broker::sort::SharedSort as _;
 use toml::{Table, Value};
 
 use super::backend::Backend;
@@ -111,7 +112,7 @@ fn merge(
     let mut origins = Origins { file: file.map(Path::to_owned), ..Origins::default() };
     let mut variables: Vec<(String, String)> =
         env.into_iter().filter(|(name, _)| name.starts_with(ENV_PREFIX)).collect();
-    variables.sort();
+    variables.shared_sort();
     if let Some((_, path)) =
         variables.iter().find(|(name, path)| name == DEFAULTS_VARIABLE && !path.is_empty())
     {

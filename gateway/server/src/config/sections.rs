@@ -70,11 +70,25 @@ impl Default for Config {
     }
 }
 
+/// Removes the members that are null, which TOML cannot express.
+fn remove_unset_keys(value: &mut serde_json::Value) {
+    if let Some(members) = value.as_object_mut() {
+        members.retain(|_, member| !member.is_null());
+        members.values_mut().for_each(remove_unset_keys);
+    } else if let Some(items) = value.as_array_mut() {
+        items.iter_mut().for_each(remove_unset_keys);
+    }
+}
+
 impl Config {
     /// Formats the configuration as TOML with secrets masked. Fails for a number above `i64::MAX`.
     pub(crate) fn to_toml(&self) -> Result<String, toml::ser::Error> {
         let protocols = self.protocols.iter().map(|(name, section)| (name.clone(), masked(name, section)));
-        toml::to_string(&Self { protocols: protocols.collect(), ..self.clone() })
+        // toml's serializer would be compiled several times for each section, and serde_json's is needed anyway.
+        let value = serde_json::to_value(Self { protocols: protocols.collect(), ..self.clone() });
+        let mut value = value.map_err(<toml::ser::Error as serde::ser::Error>::custom)?;
+        remove_unset_keys(&mut value);
+        toml::to_string(&value)
     }
 
     pub(crate) fn shard_of(&self, vhost: &str) -> u16 {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use framegate_adaptor_api::Authenticator;
+use framegate_adaptor_api::{Authenticator, task};
 use framegate_storage::ShardStore;
 
 use super::{Error, Gateway};
@@ -98,7 +98,7 @@ impl Builder {
         let setup = blocking(move || self.prepare()).await?;
         // A separate task, because a half-started node has no handle that could stop it.
         let starting =
-            tokio::spawn(async { setup.start(OpenFileLimit::current()).await.map(Gateway::supervise) });
+            task::run(async { setup.start(OpenFileLimit::current()).await.map(Gateway::supervise) });
         Ok(starting.await.map_err(|error| FatalError::failed(format!("cannot start: {error}")))??)
     }
 

@@ -7,7 +7,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
-use framegate_adaptor_api::Client;
+use framegate_adaptor_api::{Client, task};
 use framegate_broker::{Name, Principal};
 use tokio::sync::{mpsc, watch};
 
@@ -64,7 +64,7 @@ impl Gateway {
         // One request starts the shutdown, and two more can cut its two waits short.
         let (stop_requests, requests) = mpsc::channel(3);
         let (report, outcome) = watch::channel(None);
-        tokio::spawn(async move {
+        task::spawn(async move {
             let result = shutdown.wait(requests).await;
             report.send_replace(Some(result.map_err(Error::from)));
         });

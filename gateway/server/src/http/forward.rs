@@ -15,7 +15,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::Response;
-use framegate_adaptor_api::problem;
+use framegate_adaptor_api::{problem, task};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
@@ -230,7 +230,7 @@ struct LinkExecutor(watch::Receiver<bool>);
 impl<F: Future + Send + 'static> Executor<F> for LinkExecutor {
     fn execute(&self, task: F) {
         let (mut replaced, task) = (self.0.clone(), Box::pin(task));
-        tokio::spawn(async move {
+        task::spawn(async move {
             until_signalled(&mut replaced, task).await;
         });
     }

@@ -33,11 +33,18 @@ pub(crate) struct Acceptor {
 }
 
 /// Accepts connections until shutdown, and runs `serve` for each in its own task.
-pub(crate) async fn accept<F, C>(socket: TcpListener, acceptor: Acceptor, serve: F)
+pub(crate) fn accept<F, C>(socket: TcpListener, acceptor: Acceptor, serve: F) -> impl Future<Output = ()>
 where
-    F: Fn(AcceptedStream, SocketAddr) -> C + Clone + Send + 'static,
+    F: Fn(AcceptedStream, SocketAddr) -> C + Send + Sync + 'static,
     C: Future<Output = ()> + Send + 'static,
 {
+    accept_loop(socket, acceptor, Arc::new(move |stream, peer| Box::pin(serve(stream, peer))))
+}
+
+type Connection = Pin<Box<dyn Future<Output = ()> + Send>>;
+type Serve = Arc<dyn Fn(AcceptedStream, SocketAddr) -> Connection + Send + Sync>;
+
+async fn accept_loop(socket: TcpListener, acceptor: Acceptor, serve: Serve) {
     let mut stopping = acceptor.stopping.clone();
     let mut backoff = BACKOFF_MIN;
     let mut full = false;
@@ -66,10 +73,10 @@ where
                     tracing::debug!("{}: {peer} has already disconnected: {error}", acceptor.stats.name());
                     continue;
                 }
-                let connection: Pin<Box<dyn Future<Output = ()> + Send>> = match acceptor.tls.clone() {
-                    None => Box::pin(serve(AcceptedStream::new(Socket::Plain(stream.into()), guard), peer)),
+                let connection: Connection = match acceptor.tls.clone() {
+                    None => serve(AcceptedStream::new(Socket::Plain(stream.into()), guard), peer),
                     Some(tls) => {
-                        let serve = serve.clone();
+                        let serve = Arc::clone(&serve);
                         Box::pin(async move {
                             if let Some(socket) = Box::pin(tls.handshake(stream, peer)).await {
                                 serve(AcceptedStream::new(Socket::Tls(Box::new(socket)), guard), peer).await;

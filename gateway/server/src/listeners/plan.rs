@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use framegate_adaptor_api::{DefaultListener, Mount, ProtocolPlugin, Serve, Session, SessionContext};
 use framegate_broker::Name;
+use framegate_broker::sort::SharedSort as _;
 
 use crate::config::{Config, ConfigError, ListenerSection, Origins, TlsSection, masked};
 
@@ -120,7 +121,7 @@ pub(crate) fn plan(
     for (name, (address, mounts)) in http_listeners {
         planned.extend(listener(config, name, address, ListenerKind::Http(mounts)));
     }
-    planned.sort_by_key(|p| p.name);
+    planned.shared_sort_by_key(|p| p.name);
     Ok(planned)
 }
 
@@ -249,7 +250,7 @@ fn check_names(
 ) -> Result<(), ConfigError> {
     let mut listeners: Vec<&str> = protocols.iter().flat_map(|p| p.mounts.iter().map(|m| m.name)).collect();
     listeners.push(HTTP);
-    listeners.sort_unstable();
+    listeners.shared_sort();
     for (name, section) in &config.listeners {
         let is_built_in = name == CLUSTER || listeners.contains(&name.as_str());
         if let Some(kind) = &section.kind {

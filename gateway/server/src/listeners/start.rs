@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use framegate_adaptor_api::sharding::Handshake;
+use framegate_adaptor_api::task;
 use tokio::net::TcpListener;
 
 use super::accept::{Acceptor, accept};
@@ -60,10 +61,10 @@ pub(crate) fn start(
 
 fn spawn<F, C>(sockets: Vec<TcpListener>, acceptor: &Acceptor, serve: F)
 where
-    F: Fn(AcceptedStream, SocketAddr) -> C + Clone + Send + 'static,
+    F: Fn(AcceptedStream, SocketAddr) -> C + Clone + Send + Sync + 'static,
     C: Future<Output = ()> + Send + 'static,
 {
     for socket in sockets {
-        tokio::spawn(accept(socket, acceptor.clone(), serve.clone()));
+        task::spawn(accept(socket, acceptor.clone(), serve.clone()));
     }
 }

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use framegate_adaptor_api::HttpContext;
+use framegate_adaptor_api::{HttpContext, task};
 use framegate_management::{Error, Management, Shards, Transport};
 use futures_util::future::BoxFuture;
 use tokio::time::{sleep, timeout};
@@ -46,7 +46,7 @@ pub(crate) fn report_status(node: &Arc<Node>) {
             sleep(Shards::REPORT_INTERVAL).await;
         }
     };
-    tokio::spawn(async move { until_signalled(&mut stopping, Box::pin(report)).await.unwrap_or(()) });
+    task::spawn(async move { until_signalled(&mut stopping, Box::pin(report)).await.unwrap_or(()) });
 }
 
 /// Runs a call on a shard of this node.

@@ -19,7 +19,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use framegate_adaptor_api::http::Query;
-use framegate_adaptor_api::{Authenticator, Credentials, credentials_of, problem};
+use framegate_adaptor_api::{Authenticator, Credentials, credentials_of, problem, task};
 use framegate_broker::Principal;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -72,7 +72,7 @@ async fn scrape(
     };
     let permit = Arc::clone(&exporter.encoders).acquire_owned().await;
     // Encoding thousands of queues takes milliseconds, which would delay this thread's connections.
-    let encoded = tokio::task::spawn_blocking(move || {
+    let encoded = task::run_blocking(move || {
         let _permit = permit;
         scrape.into_text()
     });

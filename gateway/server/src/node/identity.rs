@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use framegate_adaptor_api::ServerState;
 use framegate_adaptor_api::connections::Connections;
+use framegate_adaptor_api::{ServerState, task};
 use framegate_broker::routes::Routes;
 use framegate_broker::{Broker, Follower, KvReplica, StartError};
 use framegate_management::identity::{Batch, Cluster, Committed, Identity, IdentityError, ServedVhosts};
@@ -34,7 +34,7 @@ inventory::submit! { ShardService::of::<Apply>() }
 pub(crate) fn start(node: &Arc<Node>) {
     node.users.identity().set_cluster(NodeCluster(Arc::downgrade(node)));
     let (refresh, mut stopping) = (Box::pin(node.users.refresh_keys()), node.stopping.clone());
-    tokio::spawn(async move { until_signalled(&mut stopping, refresh).await });
+    task::spawn(async move { until_signalled(&mut stopping, refresh).await });
 }
 
 /// Takes the stored users and vhosts from a follower of shard 0. Blocks.
@@ -104,7 +104,7 @@ impl ShardIdentity {
     pub(super) fn follow(self: Arc<Self>, mut stopped: watch::Receiver<bool>) {
         // Two loops, so that deleting a large vhost does not delay a revocation.
         let both = async move { join(self.follow_logins(), self.follow_vhosts()).await };
-        tokio::spawn(async move { until_signalled(&mut stopped, Box::pin(both)).await });
+        task::spawn(async move { until_signalled(&mut stopped, Box::pin(both)).await });
     }
 
     /// Stops committing changes to this shard.

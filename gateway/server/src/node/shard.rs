@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use framegate_adaptor_api::connections::Connections;
 use framegate_adaptor_api::http::EngineTopics;
 use framegate_adaptor_api::sharding::FailedLogin;
-use framegate_adaptor_api::{HttpContext, ServerState, Views, start_tasks, webhook};
+use framegate_adaptor_api::{HttpContext, ServerState, Views, start_tasks, task, webhook};
 use framegate_bridge::Bridges;
 use framegate_broker::routes::Routes;
 use framegate_broker::{Broker, Name};
@@ -66,7 +66,7 @@ impl LocalShard {
         webhook::set_connection_limit(&state, node.outbound_max / usize::from(config.shards));
         let [draining, stopped, abort] = [false; 3].map(watch::Sender::new);
         let (waker, mut on_stop) = (Box::pin(broker.wake_subscribers()), stopped.subscribe());
-        tokio::spawn(async move { until_signalled(&mut on_stop, waker).await });
+        task::spawn(async move { until_signalled(&mut on_stop, waker).await });
         // Announce before serving, so that `broker.started` is the first event.
         broker.announce(node.addresses.clone());
         let converter = Arc::new(adaptors.converter().clone());

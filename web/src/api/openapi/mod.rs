@@ -7,6 +7,7 @@ mod responses;
 use std::sync::LazyLock;
 
 use framegate_adaptor_api::openapi::{Document, schema};
+use framegate_broker::sort::SharedSort as _;
 use framegate_management::AdminRoutes;
 use serde_json::{Map, Value, json};
 
@@ -46,7 +47,7 @@ pub(super) fn query_parameters() -> Vec<&'static str> {
     let in_query = parameters.filter(|parameter| parameter["in"] == "query");
     let mut names: Vec<_> = in_query.filter_map(|parameter| parameter["name"].as_str()).collect();
     names.push("access_token");
-    names.sort_unstable();
+    names.shared_sort();
     names.dedup();
     names
 }

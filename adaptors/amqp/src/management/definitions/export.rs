@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use framegate_broker::Name;
+use framegate_broker::sort::SharedSort as _;
 use framegate_management::{Caller, Error, Management, Role, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -58,7 +59,7 @@ pub(super) async fn export(caller: &Caller, vhost: Option<&Name>) -> Result<Valu
             vhosts
         }
     };
-    vhosts.sort_by(|a, b| a.name.cmp(&b.name));
+    vhosts.shared_sort_by(|a, b| a.name.cmp(&b.name));
     let mut sections =
         ["parameters", "policies", "queues", "exchanges", "bindings"].map(|name| (name, Vec::new()));
     for export in vhosts {

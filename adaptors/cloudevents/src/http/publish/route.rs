@@ -5,6 +5,7 @@ use axum::extract::Request as HttpRequest;
 use axum::http::{HeaderMap, Response, StatusCode};
 use framegate_adaptor_api::{Client, now_ms};
 use framegate_broker::external::EngineFailure;
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{BrokerError, Publish};
 use serde_json::Value;
 
@@ -111,7 +112,7 @@ async fn publish_valid(
             }
         }
     }
-    rejected.sort_by_key(|(index, _)| *index);
+    rejected.shared_sort_by_key(|(index, _)| *index);
     if let (0, Some((_, first))) = (accepted, rejected.first()) {
         let detail = format!("no event of the batch was accepted; first error: {}", first.detail);
         let violations =

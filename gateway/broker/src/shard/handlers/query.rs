@@ -6,6 +6,7 @@ use super::{Shard, exchange, group, not_found, topic};
 use crate::shard::command::Peer;
 use crate::shard::consumer::Consumers;
 use crate::shard::queue::{Queue, is_hidden};
+use crate::sort::SharedSort as _;
 use crate::state::TopicState;
 use crate::types::definition::ExchangeSpec;
 use crate::types::error::{BrokerError, Kind};
@@ -19,7 +20,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
         Query::Queues => {
             let states = shard.log.queues().filter(|state| state.vhost == *vhost && !is_hidden(state));
             let mut queues: Vec<_> = states.filter_map(|state| queue_info(shard, state.id)).collect();
-            queues.sort_by(|a, b| a.name.cmp(&b.name));
+            queues.shared_sort_by(|a, b| a.name.cmp(&b.name));
             Reply::Queues(queues)
         }
         Query::Queue(name) => {
@@ -29,7 +30,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
         Query::Exchanges => {
             let mut exchanges: Vec<_> =
                 shard.topology.exchanges(vhost).into_iter().map(exchange_info).collect();
-            exchanges.sort_by(|a, b| a.name.cmp(&b.name));
+            exchanges.shared_sort_by(|a, b| a.name.cmp(&b.name));
             Reply::Exchanges(exchanges)
         }
         Query::Bindings { exchange, queue } => {
@@ -38,7 +39,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
         Query::Topics => {
             let states = shard.log.durable().topics().filter(|topic| topic.vhost == *vhost);
             let mut topics: Vec<_> = states.map(|topic| topic_info(shard, topic)).collect();
-            topics.sort_by(|a, b| a.name.cmp(&b.name));
+            topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
             Reply::Topics(topics)
         }
         Query::Topic(name) => Reply::Topic(topic_info(shard, topic::resolve(shard, vhost, &name)?)),
@@ -54,7 +55,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
                 .peers()
                 .map(|(id, peer)| connection_info(&shard.consumers, id, peer))
                 .collect();
-            connections.sort_by_key(|connection| connection.id);
+            connections.shared_sort_by_key(|connection| connection.id);
             Reply::Connections(connections)
         }
         Query::Stats => Reply::Stats(stats(shard)),

@@ -5,6 +5,7 @@ use crate::limits::VHOSTS_MAX;
 use crate::record::Record;
 use crate::shard::command::{ReplyTo, VhostChange};
 use crate::shard::queue::is_hidden;
+use crate::sort::SharedSort as _;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::kv::KvWrite;
 use crate::types::name::Name;
@@ -79,7 +80,7 @@ fn remove_queues_and_topics(shard: &mut Shard, vhost: &Name) {
     let queues = shard.log.queues().filter(|queue| queue.vhost == *vhost);
     let mut queues: Vec<_> = queues.map(|queue| (is_hidden(queue), queue.id)).collect();
     // The hidden queues go last, because deleting a job queue removes its jobs from the archive.
-    queues.sort_unstable();
+    queues.shared_sort();
     for (_, id) in queues {
         define::remove_queue(shard, id, RemovalReason::QueueDeleted);
     }

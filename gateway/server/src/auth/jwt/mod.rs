@@ -13,6 +13,7 @@ use arc_swap::ArcSwapOption;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use framegate_adaptor_api::{CREDENTIAL_BYTES_MAX, LoginError, now_ms};
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{LoginValidator, Name, Principal, Revocation};
 use framegate_management::identity::{Identity, JWT_USER_PREFIX};
 use jsonwebtoken::errors::ErrorKind;
@@ -68,7 +69,7 @@ impl JwtSettings {
     /// Describes what must be equal on all nodes.
     pub(super) fn describe(&self) -> Value {
         let mut keys: Vec<_> = self.keys.iter().map(|key| key.digest).collect();
-        keys.sort_unstable();
+        keys.shared_sort();
         json!([self.rules_id, keys, self.section.jwks_url])
     }
 

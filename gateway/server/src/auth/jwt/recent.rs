@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{Name, Principal};
 
 use super::keys::Digest;
@@ -49,7 +50,7 @@ impl RecentLogins {
             logins.remove(0);
         }
         logins.push((id, principal));
-        logins.sort_by_key(expiry);
+        logins.shared_sort_by_key(expiry);
         by_expiry.insert((logins.last().map_or(0, expiry), user));
         while by_expiry.first().is_some_and(|(at, _)| *at <= now_ms || by_user.len() > USERS_MAX) {
             if let Some((_, user)) = by_expiry.pop_first() {

@@ -2,6 +2,7 @@
 
 use super::definition::find;
 use crate::shard::handlers::{Shard, not_found, topic};
+use crate::sort::SharedSort as _;
 use crate::state::GroupState;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::group::{GroupInfo, MemberInfo, Presence};
@@ -24,7 +25,7 @@ pub(crate) fn list(shard: &Shard, vhost: &Name, topic_name: Option<&Name>) -> Re
         .filter(matches)
         .filter_map(|group| group_info(shard, group.id))
         .collect();
-    groups.sort_by(|a, b| (&a.spec.topic, &a.spec.name).cmp(&(&b.spec.topic, &b.spec.name)));
+    groups.shared_sort_by(|a, b| (&a.spec.topic, &a.spec.name).cmp(&(&b.spec.topic, &b.spec.name)));
     Ok(Reply::Groups(groups))
 }
 

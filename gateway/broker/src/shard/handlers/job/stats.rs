@@ -7,6 +7,7 @@ use super::throttle::job_groups;
 use crate::shard::handlers::Shard;
 use crate::shard::job::Finish;
 use crate::shard::queue::RoundRobin;
+use crate::sort::SharedSort as _;
 use crate::state::{QueueState, State};
 use crate::types::error::{Access, Kind};
 use crate::types::ids::QueueId;
@@ -72,7 +73,7 @@ pub(super) fn vhost_stats(shard: &mut Shard, vhost: &Name, principal: &Principal
     let workers = list_workers(shard, vhost, principal);
     let state = shard.log.durable();
     let mut queues: Vec<_> = readable_queues(state, vhost, principal).collect();
-    queues.sort_unstable_by_key(|queue| &queue.spec.name);
+    queues.shared_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let visible: HashSet<QueueId> = queues.iter().map(|queue| queue.id).collect();
     JobStats {
         uptime_ms: shard.ctx.now.mono_ms,
