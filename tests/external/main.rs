@@ -43,6 +43,13 @@ fn copy(from: &Path, to: &Path, except: &[&str]) {
     run(Command::new("cp").arg("-a").args(paths).arg(to));
 }
 
+/// Copies compiled dependencies, while no other cargo process changes them.
+fn copy_artifacts(from: &Path, to: &Path) {
+    let lock = fs::File::open(from.join(".cargo-lock")).expect("cargo's lock file");
+    lock.lock().expect("locked");
+    copy(from, to, &["incremental", "examples"]);
+}
+
 fn cargo(project: &Path, target: &Path, args: &str) -> String {
     run(Command::new(env!("CARGO"))
         .args(args.split(' '))
@@ -99,7 +106,8 @@ fn assert_codec_is_selectable(binary: &Path, other: &Path, directory: &Path) {
 fn write_external_project(project: &Path, patch: &str) {
     // The same profiles let cargo reuse compiled dependencies.
     let workspace = fs::read_to_string(root().join("Cargo.toml")).expect("manifest");
-    let profiles = &workspace[workspace.find("[profile.dev]").expect("profiles")..];
+    let [start, end] = ["[profile.dev]", "[profile.test"].map(|table| workspace.find(table).expect(table));
+    let profiles = &workspace[start..end];
     let manifest = format!(
         "[package]\nname = \"mine\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
          [dependencies]\nframegate = {{ version = \"*\", features = [\"rocketmq\"] }}\n\
@@ -158,9 +166,14 @@ fn the_documented_plugin_works_with_the_packaged_crates() {
     let artifacts = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("directory");
     let target = artifacts.path();
     let binary = harness::gateway::binary();
-    copy(binary.parent().expect("target/debug"), &target.join("debug"), &["incremental", "examples"]);
+    copy_artifacts(binary.parent().expect("target/debug"), &target.join("debug"));
 
-    cargo(&workspace, target, "package --offline --no-verify --exclude-lockfile");
+    let unpublished = "--exclude framegate-tests --exclude framegate-bench --exclude framegate-engine-tests";
+    cargo(
+        &workspace,
+        target,
+        &format!("package --offline --no-verify --exclude-lockfile --workspace {unpublished}"),
+    );
     let project = sources.path().join("mine");
     write_external_project(&project, &unpack_crates(target, sources.path()));
     // This fails with a duplicate name if a default build links the built-in STOMP.

@@ -193,7 +193,7 @@ fn a2a_topic_message_gets_an_unavailable_error() {
 #[test]
 fn pub_command_fails_with_the_engines_error() {
     let (gateway, _port) = start();
-    let mut command = Command::new(binary());
+    let mut command = Command::new(KAFKA_SERVER.map_or_else(binary, Into::into));
     let output = command.args(["pub", TOPIC, "x"]).env("FRAMEGATE_URL", gateway.address("http")).output();
     let output = output.expect("run command");
     let stderr = String::from_utf8_lossy(&output.stderr);
