@@ -1,4 +1,7 @@
-//! The server with the Kafka engine linked in.
+//! The server with the Kafka engine and the test codec linked in.
+
+#[path = "../harness/reversed.rs"]
+mod reversed;
 
 use framegate_storage_kafka as _;
 
