@@ -33,7 +33,9 @@ impl<'de> Deserializer<'de> for AnyCase {
             // Passing these to `Value`'s deserializer would compile each visitor for its tables and arrays too.
             Value::String(text) => visitor.visit_string(text),
             Value::Integer(number) => visitor.visit_i64(number),
-            Value::Float(number) => visitor.visit_f64(number),
+            Value::Float(number) if number.is_finite() => visitor.visit_f64(number),
+            // A protocol's section is held as JSON, which would turn these into null.
+            Value::Float(_) => Err(serde::de::Error::custom("expected a finite number")),
             Value::Boolean(value) => visitor.visit_bool(value),
             Value::Datetime(time) => visitor.visit_string(time.to_string()),
         }

@@ -75,6 +75,14 @@ fn invalid_units_name_the_key_and_the_value() {
 }
 
 #[test]
+fn numbers_that_are_not_finite_are_refused() {
+    for setting in ["protocols.bunqueue.attributes_key = nan", "protocols.amqp = inf", "shards = -inf"] {
+        let error = check(setting, &[], &[]).expect_err(setting);
+        assert!(error.contains(&format!("c.toml: {setting}: expected a finite number")), "{error}");
+    }
+}
+
+#[test]
 fn files_may_have_a_byte_order_mark_and_crlf() {
     let text = "\u{feff}vhosts = [\"/\", \"café\"]\r\n[log]\r\nlevel = \"warn\"\r\n";
     let expected = check(text[3..].replace('\r', ""), &[], &[]).expect("accepted");
