@@ -10,6 +10,7 @@ const LAYERS: &[(&[&str], &[&str])] = &[
         &[],
         &[
             "sort",
+            "invariant",
             "limits",
             "metrics",
             "histogram",

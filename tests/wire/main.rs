@@ -66,6 +66,7 @@ mod openapi;
 mod operations;
 mod polling;
 mod recovery;
+mod rules;
 mod rust_client;
 mod semantics;
 mod shards;

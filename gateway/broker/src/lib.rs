@@ -9,7 +9,7 @@
 //!
 //! | modules | responsibility |
 //! |---|---|
-//! | `limits`, `metrics`, `histogram`, `clock`, `rate_limit`, `types` | configuration, time and plain data |
+//! | `invariant`, `limits`, `metrics`, `histogram`, `clock`, `rate_limit`, `types` | configuration, time and plain data |
 //! | `schedule`, `routing`, `feed` | cron patterns, exchange matching and subscriber buffers |
 //! | `record`, `state` | the log format, and the state that records produce |
 //! | `shared` | what client tasks share with the shard |
@@ -25,6 +25,7 @@ pub mod feed;
 mod handle;
 mod histogram;
 mod inspect;
+mod invariant;
 pub mod limits;
 mod metrics;
 pub mod migrate;
@@ -53,6 +54,7 @@ pub use inspect::{
     Fingerprints, InspectedQueue, InspectedTopic, Inspection, discarded_bodies, fingerprint, inspect,
     lost_records, unreadable,
 };
+pub use invariant::invariant_violations;
 pub use limits::Limits;
 pub use metrics::Metrics;
 pub use routes::Moved;

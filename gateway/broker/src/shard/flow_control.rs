@@ -72,7 +72,7 @@ impl FlowControl {
     }
 
     pub(crate) fn check_index(&mut self, log: &ShardLog, shared: &Shared) -> Option<FlowChange> {
-        let value = log.durable().index_bytes() + log.volatile().index_bytes();
+        let value = log.logged().index_bytes() + log.volatile().index_bytes();
         shared.metrics.index_bytes.store(value, Ordering::Relaxed);
         let limit = shared.limits.index_bytes_max as u64;
         let threshold =

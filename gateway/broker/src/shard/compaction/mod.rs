@@ -117,8 +117,8 @@ impl Compactor {
         if log.store().caps().shared {
             return;
         }
-        let messages = log.durable().queues().map(|queue| queue.count);
-        let events = log.durable().topics().map(|topic| topic.entries.next() - topic.entries.first());
+        let messages = log.logged().queues().map(|queue| queue.count);
+        let events = log.logged().topics().map(|topic| topic.entries.next() - topic.entries.first());
         if self.bytes_since_snapshot >= ctx.shared.limits.snapshot_log_bytes / SHUTDOWN_LOG_DIVISOR
             && messages.chain(events).sum::<u64>() <= SHUTDOWN_ENTRIES_MAX
         {

@@ -34,11 +34,9 @@ pub(super) fn next_batch(pending: &mut VecDeque<LiveBody>, log: &ShardLog) -> Ve
 fn current_location(owner: BodyOwner, log: &ShardLog) -> Option<BodyRef> {
     match owner {
         BodyOwner::Queue(queue, seq) => log.body_location(queue, seq.0),
-        BodyOwner::Value(id) => {
-            Some(log.durable().kv.get(id)?.body).filter(|body| body.block.0 != OPEN_BLOCK)
-        }
+        BodyOwner::Value(id) => Some(log.logged().kv.get(id)?.body).filter(|body| body.block.0 != OPEN_BLOCK),
         BodyOwner::Topic(topic, offset) => {
-            let entry = log.durable().topic(topic)?.entries.get(offset.0)?;
+            let entry = log.logged().topic(topic)?.entries.get(offset.0)?;
             (entry.block != OPEN_BLOCK).then(|| entry.body())
         }
     }
@@ -63,7 +61,7 @@ pub(super) fn rewrite(batch: Vec<(LiveBody, FetchedBody)>, log: &mut ShardLog, m
             BodyOwner::Queue(queue, seq) => Record::Spill { queue, seq, body: inline },
             BodyOwner::Topic(topic, offset) => Record::MoveEvent { topic, offset, body },
             BodyOwner::Value(id) => {
-                let Some(value) = log.durable().kv.get(id) else { continue };
+                let Some(value) = log.logged().kv.get(id) else { continue };
                 Record::Put { key: value.key.clone(), body }
             }
         };

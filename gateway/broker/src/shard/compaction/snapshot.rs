@@ -28,7 +28,7 @@ pub(super) struct Snapshot {
 impl Snapshot {
     pub(super) fn freeze(log: &ShardLog, pinned: Vec<Frozen>, last_block: Pos, time_ms: u64) -> Self {
         Self {
-            durable: log.durable().freeze(),
+            durable: log.logged().freeze(),
             volatile: log.volatile().freeze(),
             pinned,
             blobs: log.store().bodies(log.claim().shard),

@@ -41,7 +41,7 @@ impl Consumers {
             label: peer.label.clone(),
             user: peer.user.clone(),
             queue: queue.clone(),
-            group: log.durable().group(consumer.queue).map(|group| group.spec.name.clone()),
+            group: log.logged().group(consumer.queue).map(|group| group.spec.name.clone()),
             prefetch: self.connections.get(&key.0)?.prefetch(consumer),
             auto_ack: consumer.is_auto_ack(),
             is_push: consumer.is_active,

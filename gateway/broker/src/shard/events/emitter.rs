@@ -225,7 +225,7 @@ impl<'a> Emitter<'a> {
         self.emit_for_message(vhost, EventKind::MessageRouted, Some(&publish.frame), |body| {
             let queues: Vec<&str> =
                 targets.queues.iter().filter_map(|id| Some(&*log.queue(*id)?.spec.name)).collect();
-            let topic = targets.topics.first().and_then(|id| log.durable().topic(*id));
+            let topic = targets.topics.first().and_then(|id| log.logged().topic(*id));
             body.field("exchange", &*publish.exchange)
                 .field("routing_key", publish.keys.first().map_or("", Name::as_str))
                 .field("queues", queues)

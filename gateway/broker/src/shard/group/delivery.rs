@@ -118,7 +118,7 @@ impl Group {
     /// Returns the next ready, unassigned offset. New events are not ready until they are durable, nor while
     /// they are too far ahead of the group's oldest unsettled event.
     pub(crate) fn next_ready(&self, log: &ShardLog) -> Option<u64> {
-        let GroupView { group, topic } = GroupView::new(log.durable(), self.id)?;
+        let GroupView { group, topic } = GroupView::new(log.logged(), self.id)?;
         if let Some(offset) = self.requeued.first() {
             return Some(*offset);
         }

@@ -68,10 +68,10 @@ pub(super) fn retry_unreadable(shard: &mut Shard) {
         BodySource::Queue(id) if is_group(id) => log.body_location(id, number).is_some(),
         BodySource::Queue(id) | BodySource::Browse(id) => log.contains(id, number),
         BodySource::Topic(id) => {
-            log.durable().topic(id).is_some_and(|topic| topic.entries.get(number).is_some())
+            log.logged().topic(id).is_some_and(|topic| topic.entries.get(number).is_some())
         }
     });
-    shard.ctx.shared.read_alarm.retain_keys(|key| log.durable().kv.id(key).is_some());
+    shard.ctx.shared.read_alarm.retain_keys(|key| log.logged().kv.id(key).is_some());
     for request in shard.bodies.readers().take_failed_pages() {
         if !request.reply.is_closed() {
             topic::read_page(shard, request);

@@ -192,7 +192,7 @@ pub(super) fn install_queue(
     let is_durable = spec.durable && !spec.exclusive;
     let record = |id| Record::DefineQueue { id, vhost: vhost.clone(), spec: Box::new(spec) };
     let (id, definition_lsn) = if is_durable {
-        let id = shard.log.durable().next_queue().ok_or(IDS_EXHAUSTED)?;
+        let id = shard.log.logged().next_queue().ok_or(IDS_EXHAUSTED)?;
         (id, shard.log.append_synced(record(id)))
     } else {
         let (id, first_seq) = shard.queues.allocate_volatile(&shard.log)?;
@@ -214,7 +214,7 @@ pub(super) fn install_queue(
 
 /// Creates a durable queue that is absent from the topology. Returns `None` if no id is left.
 pub(super) fn create_hidden_queue(shard: &mut Shard, vhost: &Name, name: &'static str) -> Option<QueueId> {
-    let id = shard.log.durable().next_queue()?;
+    let id = shard.log.logged().next_queue()?;
     let spec = Box::new(QueueSpec { name: Name::from_static(name), durable: true, ..QueueSpec::default() });
     shard.log.append_synced(Record::DefineQueue { id, vhost: vhost.clone(), spec });
     register(shard, Queue::new(id, Lsn(0), &shard.log));

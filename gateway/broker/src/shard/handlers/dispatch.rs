@@ -48,7 +48,7 @@ pub(super) fn run(shard: &mut Shard, queue: QueueId) {
 fn run_queue(shard: &mut Shard, id: QueueId, kind: QueueKind) {
     expiry::expire_skipped_messages(shard, id);
     dead_letter::retry_deferred(shard, id);
-    if !shard.log.durable().jobs.is_paused(id) {
+    if !shard.log.logged().jobs.is_paused(id) {
         if shard.queues.get(id).is_some_and(Queue::is_selective) {
             deliver_selectively(shard, id, kind);
         } else {

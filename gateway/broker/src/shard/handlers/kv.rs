@@ -32,7 +32,7 @@ pub(super) fn read(shard: &mut Shard, request: KvRead) {
         return;
     }
     let (mut page, mut discarded, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for value in log.durable().kv.range(&request.range) {
+    for value in log.logged().kv.range(&request.range) {
         if page.len() == KV_PAGE_ENTRIES_MAX || bytes >= KV_PAGE_BYTES {
             break;
         }

@@ -151,7 +151,7 @@ impl Shard {
         self.ctx.advance(now);
         self.ctx.shared.clock_offset_ms.store(offset.0, Ordering::Relaxed);
         if self.log.is_writable() {
-            if offset.lag_ms() != self.log.durable().clock_lag_ms {
+            if offset.lag_ms() != self.log.logged().clock_lag_ms {
                 self.log.append_synced(Record::Clock { shift_ms: 0, lag_ms: offset.lag_ms() });
             }
             job::realign_schedules(self, step_ms);

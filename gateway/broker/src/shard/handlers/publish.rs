@@ -113,7 +113,7 @@ pub(super) fn apply(
     }
     let now_ms = shard.ctx.now.wall_ms;
     if let Some(dedup) = &publish.dedup
-        && let Some(original) = shard.log.durable().dedups.get(&dedup.key, now_ms)
+        && let Some(original) = shard.log.logged().dedups.get(&dedup.key, now_ms)
     {
         if original.content != dedup.content {
             return Err(BrokerError::Conflict);
@@ -310,7 +310,7 @@ fn publish_to_topics(
 ) {
     let mut is_retained_under_key = false;
     for &topic in &targets.topics {
-        let Some(state) = shard.log.durable().topic(topic) else { continue };
+        let Some(state) = shard.log.logged().topic(topic) else { continue };
         let offset = Offset(state.entries.next());
         is_retained_under_key |= state.spec.name == *envelope.key();
         // Retention and time queries use the time of the append, which is later for a dead letter.
@@ -325,7 +325,7 @@ fn publish_to_topics(
         body = written.or(body);
         shard.ctx.shared.messages.count_added(1);
         group::on_append(shard, topic, offset, lsn, frame);
-        if let Some(state) = shard.log.durable().topic(topic) {
+        if let Some(state) = shard.log.logged().topic(topic) {
             shard.topics.push_retained(state, offset, lsn, envelope, frame.clone());
         }
 

@@ -37,7 +37,7 @@ pub(super) fn handle(shard: &Shard, vhost: &Name, query: Query) -> Result<Reply,
             Reply::Bindings(shard.topology.bindings(vhost, exchange.as_deref(), queue.as_ref()))
         }
         Query::Topics => {
-            let states = shard.log.durable().topics().filter(|topic| topic.vhost == *vhost);
+            let states = shard.log.logged().topics().filter(|topic| topic.vhost == *vhost);
             let mut topics: Vec<_> = states.map(|topic| topic_info(shard, topic)).collect();
             topics.shared_sort_by(|a, b| a.name.cmp(&b.name));
             Reply::Topics(topics)
@@ -67,7 +67,7 @@ fn stats(shard: &Shard) -> Stats {
     let vhosts = shared.served_vhosts.all();
     let mut stats = Stats {
         connections: shard.outboxes.client_count() as u64,
-        topics: shard.log.durable().topics().count() as u64,
+        topics: shard.log.logged().topics().count() as u64,
         subscriptions: shared.subscriptions.load(Ordering::Relaxed),
         exchanges: vhosts.iter().map(|vhost| shard.topology.exchanges(vhost).len() as u64).sum(),
         ..Stats::default()

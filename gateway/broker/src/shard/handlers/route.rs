@@ -224,7 +224,7 @@ pub(super) fn missed_backlogs(
     targets: &Targets,
 ) -> SmallVec<[QueueId; 4]> {
     let mut queues = SmallVec::new();
-    for topic in targets.topics.iter().filter_map(|id| shard.log.durable().topic(*id)) {
+    for topic in targets.topics.iter().filter_map(|id| shard.log.logged().topic(*id)) {
         if !(targets.via_amq_topic && envelope.keys.contains(&topic.spec.name)) {
             queues.extend(shard.topology.current().bound_queues(&topic.vhost, &topic.spec.name).filter(
                 |id| {

@@ -31,7 +31,7 @@ pub(super) fn recover(
     log.append_synced(Record::Start { clean: log.claim().clean });
     remove_clock_lag(&mut log, ctx.now.wall_ms.saturating_sub(last_write_ms));
     let mut shard = Shard {
-        topology: build_topology(log.durable(), &ctx.shared.vhosts),
+        topology: build_topology(log.logged(), &ctx.shared.vhosts),
         bodies: BodyCache::start(&log, Arc::clone(&ctx.shared), commands.clone())?,
         blobs: BlobWriter::start(&log, commands.clone())?,
         payload_sizes: PayloadSizes::new(commands.clone()),
@@ -66,7 +66,7 @@ pub(super) fn recover(
 /// broker time, which ignores such steps but restarts at system time. Without the shift, the step would count
 /// as downtime. `elapsed_ms` is the time since the last write.
 fn remove_clock_lag(log: &mut ShardLog, elapsed_ms: u64) {
-    let lag_ms = log.durable().clock_lag_ms;
+    let lag_ms = log.logged().clock_lag_ms;
     if lag_ms > 0 {
         // The step may have been undone while the broker was stopped.
         let shift_ms = lag_ms.min(elapsed_ms);

@@ -15,7 +15,7 @@ pub(super) fn handle(shard: &Shard, request: MonitorRequest) {
     // A failed send means that the caller has stopped waiting.
     match request {
         MonitorRequest::Statistics { vhosts, reply } => {
-            let state = shard.log.durable();
+            let state = shard.log.logged();
             let queues =
                 shard.log.queues().filter(|queue| vhosts.contains(&queue.vhost) && !is_hidden(queue));
             let topics = state.topics().filter(|topic| vhosts.contains(&topic.vhost));
@@ -86,7 +86,7 @@ fn topic_stats(shard: &Shard, topic: &TopicState) -> TopicStats {
 }
 
 fn group_stats(shard: &Shard, group: &GroupState) -> Option<GroupStats> {
-    let (queue, topic) = (shard.queues.get(group.id)?, shard.log.durable().topic(group.topic)?);
+    let (queue, topic) = (shard.queues.get(group.id)?, shard.log.logged().topic(group.topic)?);
     Some(GroupStats {
         vhost: group.vhost.clone(),
         topic: group.spec.topic.clone(),
@@ -111,7 +111,7 @@ fn age_ms(shard: &Shard, time_ms: u64) -> u64 {
 
 /// Counts the messages, events and schedules of each vhost.
 fn stored_items(shard: &Shard) -> BTreeMap<Name, u64> {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let messages = state.queues().map(|queue| (&queue.vhost, queue.count));
     let events = state.topics().map(|topic| (&topic.vhost, topic.count));
     let schedules = state.schedules.iter().map(|((vhost, _), _)| (vhost, 1));

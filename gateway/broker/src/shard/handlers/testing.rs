@@ -25,8 +25,8 @@ use crate::types::principal::Principal;
 use crate::types::request::{Browse, JobRequest, Query, Reply};
 
 impl Shard {
-    pub(crate) fn durable(&self) -> &State {
-        self.log.durable()
+    pub(crate) fn logged(&self) -> &State {
+        self.log.logged()
     }
 
     pub(crate) fn log_mut(&mut self) -> &mut ShardLog {
@@ -111,7 +111,7 @@ impl Shard {
 
     /// Returns the job ids of the delayed plain messages in a queue of the default vhost.
     pub(crate) fn delayed_message_ids(&self, queue: &Name) -> Option<Vec<JobId>> {
-        let state = self.log.durable();
+        let state = self.log.logged();
         let id = self.topology.current().queue("/", queue).filter(|id| messages::exist_in(state, *id))?;
         let ready = self.queues.get(id)?.ready();
         let delayed = state

@@ -18,7 +18,7 @@ use crate::types::name::Name;
 use crate::types::request::{Query, Reply};
 
 pub(super) fn find<'a>(shard: &'a Shard, vhost: &Name, name: &Name) -> Option<&'a TopicState> {
-    shard.log.durable().topic(shard.topology.current().topic(vhost, name)?)
+    shard.log.logged().topic(shard.topology.current().topic(vhost, name)?)
 }
 
 pub(super) fn resolve<'a>(
@@ -43,7 +43,7 @@ fn create(shard: &mut Shard, vhost: &Name, spec: TopicSpec) -> Result<TopicId, B
     if shard.topology.counts(vhost).topics >= max {
         return Err(BrokerError::Limit { what: "topics per vhost", max: max as u64 });
     }
-    let id = shard.log.durable().next_topic().ok_or(define::IDS_EXHAUSTED)?;
+    let id = shard.log.logged().next_topic().ok_or(define::IDS_EXHAUSTED)?;
     shard.topology.add_topic(vhost, spec.name.clone(), id);
     shard.log.append_synced(Record::DefineTopic { id, vhost: vhost.clone(), spec });
     policy::apply_to_topic(shard, id);
@@ -93,7 +93,7 @@ fn check_equivalent(current: &TopicSpec, requested: &TopicSpec) -> Result<(), Br
 
 /// Deletes a topic with its events, bindings and consumer groups.
 pub(super) fn remove(shard: &mut Shard, id: TopicId) {
-    let Some(topic) = shard.log.durable().topic(id) else { return };
+    let Some(topic) = shard.log.logged().topic(id) else { return };
     let (vhost, name) = (topic.vhost.clone(), topic.spec.name.clone());
     group::on_topic_deleted(shard, id);
     shard.log.delete_topic(id);

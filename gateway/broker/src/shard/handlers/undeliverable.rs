@@ -20,7 +20,7 @@ pub(super) fn handle(shard: &mut Shard, key: ConsumerKey, id: QueueId, seqs: &Se
     let Some(name) = shard.log.source_name(id).map(|(_, name)| name.clone()) else { return };
     report(shard, key.0, &name, seqs.len());
     if is_group(id)
-        && shard.log.durable().group(id).is_some_and(|group| group.spec.dead_letter_topic.is_none())
+        && shard.log.logged().group(id).is_some_and(|group| group.spec.dead_letter_topic.is_none())
     {
         shard.consumers.note_refusal(key.0);
         return group::refuse(shard, id, seqs, shard.consumers.recipient(key));

@@ -55,7 +55,7 @@ fn remove(shard: &mut Shard, vhost: &Name) -> Result<Reply, BrokerError> {
     let watches = shard.topology.remove_vhost(vhost);
     shard.topics.remove_vhost(vhost, &watches);
     remove_queues_and_topics(shard, vhost);
-    for record in shard.log.durable().removal_records(std::slice::from_ref(vhost)) {
+    for record in shard.log.logged().removal_records(std::slice::from_ref(vhost)) {
         match record {
             Record::DeleteSchedule { key } => _ = shard.jobs.scheduler.remove(key, &mut shard.log),
             Record::Delete { key } => _ = kv::write(shard, KvWrite { key, value: None }, None),
@@ -84,7 +84,7 @@ fn remove_queues_and_topics(shard: &mut Shard, vhost: &Name) {
     for (_, id) in queues {
         define::remove_queue(shard, id, RemovalReason::QueueDeleted);
     }
-    let topics = shard.log.durable().topics().filter(|topic| topic.vhost == *vhost);
+    let topics = shard.log.logged().topics().filter(|topic| topic.vhost == *vhost);
     for id in topics.map(|topic| topic.id).collect::<Vec<_>>() {
         topic::remove(shard, id);
     }

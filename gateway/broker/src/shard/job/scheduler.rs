@@ -31,7 +31,7 @@ impl Scheduler {
     /// Stores a new schedule, or replaces the one with the same name.
     pub(crate) fn upsert(&mut self, vhost: &Name, schedule: Schedule, log: &mut ShardLog) -> Lsn {
         let key = (vhost.clone(), Arc::clone(&schedule.name));
-        if let Some(previous) = log.durable().schedules.get(&key) {
+        if let Some(previous) = log.logged().schedules.get(&key) {
             self.pending.remove(&(previous.next_ms, key.clone()));
         }
         self.pending.insert((schedule.next_ms, key));
@@ -40,7 +40,7 @@ impl Scheduler {
 
     /// Deletes a schedule. Returns `None` if it does not exist.
     pub(crate) fn remove(&mut self, key: ScheduleKey, log: &mut ShardLog) -> Option<Lsn> {
-        let next_ms = log.durable().schedules.get(&key)?.next_ms;
+        let next_ms = log.logged().schedules.get(&key)?.next_ms;
         self.pending.remove(&(next_ms, key.clone()));
         Some(log.append_synced(Record::DeleteSchedule { key }))
     }
@@ -67,7 +67,7 @@ impl Scheduler {
     /// Recomputes the next run of each cron schedule after the clock has stepped by `step_ms`.
     pub(crate) fn realign(&mut self, step_ms: i64, log: &mut ShardLog, ctx: &Context) {
         for (pending_ms, key) in self.pending.clone() {
-            let Some(schedule) = log.durable().schedules.get(&key).cloned() else { continue };
+            let Some(schedule) = log.logged().schedules.get(&key).cloned() else { continue };
             let Ok(timing) = schedule.what.timing.parse_with_offset(ctx.clock_offset()) else { continue };
             let next_ms = timing.realign(pending_ms, ctx.now.wall_ms, step_ms);
             if next_ms.is_some_and(|next_ms| next_ms != pending_ms) {

@@ -76,7 +76,7 @@ struct InFlight {
 /// Writes and applies records, and tracks their durability.
 pub(crate) struct ShardLog {
     /// The state that survives a restart. It includes records that are not durable yet.
-    durable: State,
+    logged: State,
     /// Exclusive and non-durable queues.
     volatile: State,
     store: Arc<dyn ShardStore>,
@@ -101,7 +101,7 @@ pub(crate) struct ShardLog {
 impl ShardLog {
     pub(crate) fn new(state: State, store: Arc<dyn ShardStore>, claim: Claim, shared: Arc<Shared>) -> Self {
         Self {
-            durable: state,
+            logged: state,
             volatile: State::default(),
             is_store_shared: store.caps().shared,
             store,
@@ -128,8 +128,8 @@ impl ShardLog {
     }
 
     /// Returns the state that survives a restart, including records that are not durable yet.
-    pub(crate) fn durable(&self) -> &State {
-        &self.durable
+    pub(crate) fn logged(&self) -> &State {
+        &self.logged
     }
 
     pub(crate) fn volatile(&self) -> &State {
@@ -137,11 +137,11 @@ impl ShardLog {
     }
 
     fn state(&self, queue: QueueId) -> &State {
-        if is_volatile(queue) { &self.volatile } else { &self.durable }
+        if is_volatile(queue) { &self.volatile } else { &self.logged }
     }
 
     fn state_mut(&mut self, queue: QueueId) -> &mut State {
-        if is_volatile(queue) { &mut self.volatile } else { &mut self.durable }
+        if is_volatile(queue) { &mut self.volatile } else { &mut self.logged }
     }
 
     /// Returns a durable or volatile queue.
@@ -150,13 +150,13 @@ impl ShardLog {
     }
 
     pub(crate) fn queues(&self) -> impl Iterator<Item = &QueueState> {
-        self.durable.queues().chain(self.volatile.queues())
+        self.logged.queues().chain(self.volatile.queues())
     }
 
     pub(crate) fn kind(&self, queue: QueueId) -> QueueKind {
         if is_group(queue) {
             QueueKind::Group
-        } else if self.durable.jobs.has_queue(queue) {
+        } else if self.logged.jobs.has_queue(queue) {
             QueueKind::Job
         } else {
             QueueKind::Plain
@@ -169,8 +169,8 @@ impl ShardLog {
     }
 
     fn group_and_topic(&self, id: QueueId) -> Option<(&GroupState, &TopicState)> {
-        let group = self.durable.group(id)?;
-        Some((group, self.durable.topic(group.topic)?))
+        let group = self.logged.group(id)?;
+        Some((group, self.logged.topic(group.topic)?))
     }
 
     /// Returns the vhost and name of a queue, or of the topic that a consumer group reads.
@@ -192,7 +192,7 @@ impl ShardLog {
 
     /// Returns the number of messages in all queues and topics.
     pub(crate) fn stored_messages(&self) -> u64 {
-        self.queues().map(|queue| queue.count).chain(self.durable.topics().map(|topic| topic.count)).sum()
+        self.queues().map(|queue| queue.count).chain(self.logged.topics().map(|topic| topic.count)).sum()
     }
 
     pub(crate) fn contains(&self, queue: QueueId, seq: u64) -> bool {
@@ -256,7 +256,7 @@ impl ShardLog {
         frame: Option<&Frame>,
         sync: bool,
     ) -> (Lsn, Option<Body>) {
-        let written = self.block.push(&mut record, frame, &self.durable);
+        let written = self.block.push(&mut record, frame, &self.logged);
         self.block.sync |= sync;
         Metrics::add(&self.shared.metrics.records, 1);
         let lsn = self.last_lsn();
@@ -265,10 +265,10 @@ impl ShardLog {
             Record::Spill { queue, .. } => self.state_mut(queue).apply(record, position),
             Record::Put { ref key, body } if is_in_open_block(body) => {
                 let key = key.clone();
-                self.durable.apply(record, position);
-                self.block.bodies.extend(self.durable.kv.id(&key).map(BodyOwner::Value));
+                self.logged.apply(record, position);
+                self.block.bodies.extend(self.logged.kv.id(&key).map(BodyOwner::Value));
             }
-            _ => self.durable.apply(record, position),
+            _ => self.logged.apply(record, position),
         }
         (lsn, written)
     }
@@ -298,7 +298,7 @@ impl ShardLog {
     }
 
     pub(crate) fn set_topic_policy(&mut self, topic: TopicId, limits: TopicLimits) {
-        if let Some(state) = self.durable.topic_mut(topic) {
+        if let Some(state) = self.logged.topic_mut(topic) {
             state.policy = limits;
         }
     }
@@ -314,7 +314,7 @@ impl ShardLog {
 
     /// Releases unused memory of the job indexes. This does not change their content.
     pub(crate) fn compact_job_indexes(&mut self) {
-        self.durable.jobs.compact();
+        self.logged.jobs.compact();
     }
 
     /// Increments the failed-delivery count of each message.
@@ -370,7 +370,7 @@ impl ShardLog {
     }
 
     fn event_count(&self, topic: TopicId) -> u64 {
-        self.durable.topic(topic).map_or(0, |topic| topic.count)
+        self.logged.topic(topic).map_or(0, |topic| topic.count)
     }
 
     /// Splits messages into those that have log records and those that do not. Omits removed messages.
@@ -380,8 +380,7 @@ impl ShardLog {
         for seq in seqs.iter() {
             let Some(slot) = state.and_then(|state| state.slots.get(seq.0)) else { continue };
             // A job has records even if its message is transient.
-            if !is_volatile(queue)
-                && (!slot.is_transient() || self.durable.jobs.has_job_or_lock(queue, seq.0))
+            if !is_volatile(queue) && (!slot.is_transient() || self.logged.jobs.has_job_or_lock(queue, seq.0))
             {
                 logged.push(seq);
             } else {
@@ -471,7 +470,7 @@ impl ShardLog {
         for &owner in &bodies {
             let state = match owner {
                 BodyOwner::Queue(queue, _) => self.state_mut(queue),
-                BodyOwner::Topic(..) | BodyOwner::Value(_) => &mut self.durable,
+                BodyOwner::Topic(..) | BodyOwner::Value(_) => &mut self.logged,
             };
             state.set_block(owner, |offset| parts.locate(offset).unwrap_or((pos, offset)));
         }
@@ -496,7 +495,7 @@ impl ShardLog {
     fn plan_split(&mut self, bytes_max: usize) -> Vec<Range<usize>> {
         let range = |owner: &BodyOwner| match owner {
             BodyOwner::Queue(queue, _) => self.state(*queue).open_body(*owner),
-            BodyOwner::Topic(..) | BodyOwner::Value(_) => self.durable.open_body(*owner),
+            BodyOwner::Topic(..) | BodyOwner::Value(_) => self.logged.open_body(*owner),
         };
         let mut bodies: Vec<_> = self.block.bodies.iter().filter_map(range).collect();
         bodies.sort_unstable_by_key(|body| body.start);

@@ -53,7 +53,7 @@ impl Pins {
         }
         for (_, reply) in self.requests.extract_if(.., |(gate, _)| *gate <= log.durable_lsn()) {
             let pinned = Arc::new(PinnedState {
-                state: log.durable().freeze(),
+                state: log.logged().freeze(),
                 store: Arc::clone(log.store()),
                 generation: log.claim().generation,
                 next: log.open_lsn(),

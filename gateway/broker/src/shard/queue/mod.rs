@@ -277,7 +277,7 @@ impl Queues {
 
     /// Rebuilds the delivery order and the timers of all stored messages. Locked jobs are left out.
     pub(crate) fn recover(&mut self, log: &ShardLog, ctx: &mut Context) {
-        let states = || log.durable().queues();
+        let states = || log.logged().queues();
         for state in states() {
             if let Some(queue) = self.get_mut(state.id) {
                 queue.start(state);
@@ -288,7 +288,7 @@ impl Queues {
             states().flat_map(|state| state.timed().map(move |(seq, times)| (state, seq, times))).collect();
         // The sort is stable, so messages that are due at the same time keep their order.
         timed.sort_by_key(|(_, _, times)| times.deliver_at_ms);
-        let mut not_ready: IdSet<_> = log.durable().jobs.locks().map(|(message, _)| message).collect();
+        let mut not_ready: IdSet<_> = log.logged().jobs.locks().map(|(message, _)| message).collect();
         for (state, seq, mut times) in timed {
             if not_ready.contains(&(state.id, seq.0)) {
                 // A locked job has been delivered, so its delay is over.

@@ -39,7 +39,7 @@ impl Cursors {
             let run = Run { id: Generation(ctx.ids.next_u64()), first: claim.next };
             log.append_synced(Record::Feed(FeedRecord::Run(run)));
         }
-        let runs = Runs::new(claim.generation, &log.durable().feeds.restarts);
+        let runs = Runs::new(claim.generation, &log.logged().feeds.restarts);
         Self { runs, visible: log.durable_lsn(), ordinal: 0, unretained: LossTable::default() }
     }
 
@@ -110,7 +110,7 @@ impl Cursors {
         if cursor.position > self.visible || (is_current && ordinal > self.ordinal) {
             return None;
         }
-        let history = &log.durable().feeds;
+        let history = &log.logged().feeds;
         Some(patterns.iter().any(|pattern| match history.deleted.matching(vhost, pattern).max() {
             Some(last) if last > cursor.position => true,
             // Subscribing to a plain name creates its topic, which retains everything until it is deleted.

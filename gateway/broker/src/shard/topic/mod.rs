@@ -111,7 +111,7 @@ impl Topics {
         log: &mut ShardLog,
     ) {
         let Some(name) = envelope.keys.first().filter(|_| targets.via_amq_topic) else { return };
-        let retains = |id: &TopicId| log.durable().topic(*id).is_some_and(|topic| topic.spec.name == *name);
+        let retains = |id: &TopicId| log.logged().topic(*id).is_some_and(|topic| topic.spec.name == *name);
         if !targets.topics.iter().any(retains) {
             let pending = self.gated.back().map(|event| event.gate).unwrap_or_default();
             self.cursors.record_gap(vhost, name, pending, log);

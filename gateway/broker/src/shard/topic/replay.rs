@@ -41,7 +41,7 @@ impl<'a> ReplayPlanner<'a> {
     }
 
     fn states(&self, topics: &[(Name, TopicId)]) -> impl Iterator<Item = &'a TopicState> {
-        topics.iter().filter_map(|(_, id)| self.log.durable().topic(*id))
+        topics.iter().filter_map(|(_, id)| self.log.logged().topic(*id))
     }
 
     /// Returns the cursor at which a subscription starts, and whether events after a requested cursor were
@@ -135,7 +135,7 @@ impl<'a> ReplayPlanner<'a> {
         while let Some(Reverse((lsn, id, offset))) = heads.pop()
             && lsn <= visible.0
         {
-            let Some(topic) = self.log.durable().topic(id) else { continue };
+            let Some(topic) = self.log.logged().topic(id) else { continue };
             let Some(entry) = topic.entries.get(offset) else { continue };
             let is_full = events.len() >= request.events_max.max(1) || bytes >= request.bytes_max;
             if is_full || entry.block == OPEN_BLOCK {

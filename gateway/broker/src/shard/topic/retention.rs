@@ -46,7 +46,7 @@ impl Retention {
         let previously_idle = mem::take(&mut self.idle_since_ms);
         let mut plan = RetentionPlan::default();
         let mut interval_ms = INTERVAL_MS;
-        for topic in log.durable().topics() {
+        for topic in log.logged().topics() {
             let mut excess = excess_offsets(topic, limits, now.wall_ms);
             if let Some(last) = excess.by_ref().take(WORK_BATCH_MAX).last() {
                 plan.truncate.push((topic.id, Offset(last + 1)));

@@ -41,7 +41,7 @@ fn assert_deadlines_are_in(mut rig: Rig, remaining_ms: u64) {
         assert_eq!(jobs::state(&mut rig, &mut peer, "job"), Some(state));
     }
     assert_eq!(jobs::get(&mut rig, &mut peer, "job").job.created_ms, rig.now.wall_ms - TTL_MS);
-    assert_eq!(rig.shard.durable().topics().next().unwrap().count, 1, "retention removed the event");
+    assert_eq!(rig.shard.logged().topics().next().unwrap().count, 1, "retention removed the event");
     jobs::assert_replay_matches(&mut rig);
 }
 

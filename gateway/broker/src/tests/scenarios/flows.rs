@@ -376,7 +376,7 @@ fn remove_children_and_obliterate_clean_up_a_flow() {
     assert_eq!(state(&mut rig, &mut peer, "p"), Some(JobState::Dependent));
     call(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("obliterate failed");
     assert_eq!(state(&mut rig, &mut peer, "p"), None);
-    assert!(rig.shard.durable().jobs.flows.get(&(name("/"), "p".into())).is_none());
+    assert!(rig.shard.logged().jobs.flows.get(&(name("/"), "p".into())).is_none());
     assert_replay_matches(&mut rig);
 }
 
@@ -391,7 +391,7 @@ fn snapshot_preserves_a_flow() {
     push_flow(&mut rig, &mut peer, flow);
     let jobs = pull(&mut rig, &mut peer);
     call(&mut rig, &mut peer, fail("a", jobs[0].token)).expect("failure report refused");
-    let state = rig.shard.durable();
+    let state = rig.shard.logged();
     let loaded = load_pages(Export::new(state.freeze(), 0)).expect("invalid snapshot");
     assert_eq!(loaded.state.content_hash(), state.content_hash());
 }

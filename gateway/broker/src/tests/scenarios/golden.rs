@@ -131,7 +131,7 @@ async fn golden_journals_recover_the_expected_state() {
         let claim = store.claim(ShardId(0), Box::new(drop)).expect("claim failed");
         assert!(claim.clean, "{journal}");
 
-        let expected = Transcript::of(rig.shard.durable(), &*rig.store);
+        let expected = Transcript::of(rig.shard.logged(), &*rig.store);
         let loaded = load(&*store, claim.shard).expect("replay failed");
         assert!(loaded.from.0 > 1, "{journal}: expected a snapshot");
         Transcript::of(&loaded.state, &*store).assert_matches(&expected, journal);
@@ -169,7 +169,7 @@ async fn golden_journals_recover_the_expected_state() {
             panic!("{journal}: expected queue info");
         };
         let work =
-            rig.shard.durable().queues().find(|queue| *queue.spec.name == *"work").expect("queue exists");
+            rig.shard.logged().queues().find(|queue| *queue.spec.name == *"work").expect("queue exists");
         assert_eq!(info.bytes, work.bytes, "{journal}");
         broker.stop().await.expect("stop failed");
     }

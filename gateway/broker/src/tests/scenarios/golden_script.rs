@@ -74,21 +74,21 @@ impl Script {
     }
 
     fn queue(&mut self, label: &str, properties: QueueProperties) -> QueueId {
-        let id = self.rig.shard.durable().next_queue().expect("ids exhausted");
+        let id = self.rig.shard.logged().next_queue().expect("ids exhausted");
         let spec = QueueSpec { name: name(label), durable: true, properties, ..QueueSpec::default() };
         self.log(Record::DefineQueue { id, vhost: name("/"), spec: Box::new(spec) });
         id
     }
 
     fn topic(&mut self, label: &str) -> TopicId {
-        let id = self.rig.shard.durable().next_topic().expect("ids exhausted");
+        let id = self.rig.shard.logged().next_topic().expect("ids exhausted");
         let spec = TopicSpec { name: name(label), age_ms_max: Some(3_600_000), bytes_max: None };
         self.log(Record::DefineTopic { id, vhost: name("/"), spec });
         id
     }
 
     fn group(&mut self, topic: TopicId, spec: GroupSpec, floor: u64) -> QueueId {
-        let id = self.rig.shard.durable().next_group().expect("ids exhausted");
+        let id = self.rig.shard.logged().next_group().expect("ids exhausted");
         self.log(Record::DefineGroup { id, topic, vhost: name("/"), spec: Box::new(spec), floor });
         id
     }
@@ -106,14 +106,14 @@ impl Script {
         body: Body,
         frame: &Frame,
     ) -> (Seq, Option<Body>) {
-        let seq = Seq(self.rig.shard.durable().queue(queue).expect("queue not found").slots.next());
+        let seq = Seq(self.rig.shard.logged().queue(queue).expect("queue not found").slots.next());
         (seq, self.log_with_frame(Record::Enqueue { queue, seq, envelope, body }, frame))
     }
 
     /// Appends a topic event, which shares `body` if one is given. Returns the location of a newly written
     /// body.
     fn event(&mut self, topic: TopicId, envelope: Envelope, body: Option<Body>, text: &str) -> Option<Body> {
-        let offset = Offset(self.rig.shard.durable().topic(topic).expect("topic not found").entries.next());
+        let offset = Offset(self.rig.shard.logged().topic(topic).expect("topic not found").entries.next());
         let frame = frame(text);
         let body = body.unwrap_or_else(|| in_memory(&frame));
         self.log_with_frame(Record::Append { topic, offset, envelope, body }, &frame)
@@ -415,7 +415,7 @@ pub(super) fn format_2(script: &mut Script) {
         Some((name("/"), name("live"))),
         script.rig.shard.log().open_lsn(),
     )));
-    let entry = script.rig.shard.durable().jobs.get(&name("/"), "job-2").expect("the job exists");
+    let entry = script.rig.shard.logged().jobs.get(&name("/"), "job-2").expect("the job exists");
     let (queue, seq) = entry.location;
     let line = Some(JobLogLine { at_ms: NOW_MS, level: 2, text: "appended".into() });
     script.log(Record::JobLog { queue, seq, keep: 99, line });
@@ -423,11 +423,11 @@ pub(super) fn format_2(script: &mut Script) {
     let mut dependencies = JobLinks::new(Some(("job-1".into(), None)), ChildFailurePolicy::FailsParent);
     dependencies.authorized_queue = Some(name("jobs"));
     script.log(Record::JobLinks { key: (name("/"), "job-3".into()), links: Box::new(dependencies) });
-    let topic = script.rig.shard.durable().topics().next().expect("a topic exists");
+    let topic = script.rig.shard.logged().topics().next().expect("a topic exists");
     let (id, spec) = (topic.id, topic.spec.clone());
     script.log(Record::DeclareTopic { id, spec });
     let mut spec =
-        Box::new(script.rig.shard.durable().queue(entry.home).expect("the queue exists").spec.clone());
+        Box::new(script.rig.shard.logged().queue(entry.home).expect("the queue exists").spec.clone());
     spec.properties.delivery_limit = Some(7);
     script.log(Record::UpdateQueue { id: entry.home, spec });
     let key = |key: &str| ScopedKey { vhost: name("/"), namespace: name("plugin"), key: key.into() };

@@ -511,10 +511,10 @@ fn dead_letter_retention_starts_at_its_arrival() {
         rig.run_until_idle();
     }
     let dead = rig.shard.topology().topic("/", "dead").expect("dead-letter topic not found");
-    assert_eq!(rig.shard.durable().topic(dead).map(|t| t.entries.iter().count()), Some(1));
+    assert_eq!(rig.shard.logged().topic(dead).map(|t| t.entries.iter().count()), Some(1));
     rig.wait(2000);
     rig.run_until_idle();
-    assert_eq!(rig.shard.durable().topic(dead).map(|t| t.entries.iter().count()), Some(0));
+    assert_eq!(rig.shard.logged().topic(dead).map(|t| t.entries.iter().count()), Some(0));
 }
 
 #[test]

@@ -22,8 +22,8 @@ fn delete(rig: &mut Rig, peer: &mut Peer, queue: &str) {
 /// Asserts that the live state, the log and a snapshot agree.
 fn assert_recoverable(rig: &Rig) {
     rig.assert_log_matches_state();
-    let state = load_pages(Export::new(rig.shard.durable().freeze(), 7)).expect("invalid snapshot").state;
-    assert_eq!(state.content_hash(), rig.shard.durable().content_hash());
+    let state = load_pages(Export::new(rig.shard.logged().freeze(), 7)).expect("invalid snapshot").state;
+    assert_eq!(state.content_hash(), rig.shard.logged().content_hash());
 }
 
 #[test]

@@ -224,7 +224,7 @@ fn deleting_a_queue_removes_its_finished_jobs() {
     rig.call(&mut peer, Request::Define(delete)).expect("delete failed");
     assert_eq!(state(&mut rig, &mut peer, "done"), None);
     assert_eq!(state(&mut rig, &mut peer, "waits"), None);
-    let remaining: u64 = rig.shard.durable().queues().map(|queue| queue.count).sum();
+    let remaining: u64 = rig.shard.logged().queues().map(|queue| queue.count).sum();
     assert_eq!(remaining, 0, "the archive is empty too");
     assert_replay_matches(&mut rig);
 }

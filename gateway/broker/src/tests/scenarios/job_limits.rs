@@ -85,7 +85,7 @@ fn concurrency_limit_counts_jobs_that_were_already_active() {
     rig.wait(30_000);
     rig.run_until_idle();
     assert_eq!(pull(&mut rig, &mut peer).len(), 3);
-    let state = rig.shard.durable();
+    let state = rig.shard.logged();
     let loaded = load_pages(Export::new(state.freeze(), 0)).expect("invalid snapshot");
     assert_eq!(loaded.state.content_hash(), state.content_hash(), "the snapshot matches");
     let queue = loaded.state.queues().find(|queue| queue.spec.name == *"q").expect("queue not found").id;

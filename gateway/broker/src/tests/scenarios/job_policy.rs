@@ -148,7 +148,7 @@ fn dlq_jobs_expire_across_a_restart() {
     assert_eq!(state(&mut rig, &mut peer, "b"), Some(JobState::Failed));
     advance(&mut rig, 1000);
     assert_eq!(state(&mut rig, &mut peer, "b"), None);
-    let stored = rig.shard.durable();
+    let stored = rig.shard.logged();
     let loaded = load_pages(Export::new(stored.freeze(), 0)).expect("invalid snapshot");
     assert_eq!(loaded.state.content_hash(), stored.content_hash(), "the snapshot matches");
     set_policy(

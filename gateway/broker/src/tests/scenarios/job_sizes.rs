@@ -28,7 +28,7 @@ fn each_log_line_is_written_once() {
     assert_eq!(get(&mut rig, &mut peer, "a").job.logs.len(), 100);
     assert_replay_matches(&mut rig);
     call(&mut rig, &mut peer, JobRequest::Obliterate(name("q"))).expect("obliterate failed");
-    let jobs = &rig.shard.durable().jobs;
+    let jobs = &rig.shard.logged().jobs;
     assert_eq!((jobs.logs.bytes(), jobs.completed_bytes()), (0, 0));
 }
 
@@ -36,7 +36,7 @@ fn each_log_line_is_written_once() {
 fn an_oversize_format_1_log_survives_a_lock_expiry_without_being_rewritten() {
     let (mut rig, mut peer) = setup();
     push(&mut rig, &mut peer, vec![new_job("a")]);
-    let mut entry = rig.shard.durable().jobs.get(&name("/"), "a").expect("job not found");
+    let mut entry = rig.shard.logged().jobs.get(&name("/"), "a").expect("job not found");
     entry.job.logs = vec![JobLogLine { at_ms: 1, level: 0, text: "x".repeat(2 * JOB_TEXT_BYTES_MAX).into() }];
     rig.shard.log_mut().write(Record::Job(PackedJob::from(&entry)), None, true);
     pull(&mut rig, &mut peer);
@@ -50,7 +50,7 @@ fn an_oversize_format_1_log_survives_a_lock_expiry_without_being_rewritten() {
     assert!(bytes_written(&rig) - before < 1000);
 
     // Format 1 cleared a log by writing the job without lines.
-    let mut entry = rig.shard.durable().jobs.get(&name("/"), "a").expect("job not found");
+    let mut entry = rig.shard.logged().jobs.get(&name("/"), "a").expect("job not found");
     entry.job.logs.clear();
     rig.shard.log_mut().write(Record::Job(PackedJob::from(&entry)), None, true);
     assert_eq!(get(&mut rig, &mut peer, "a").job.logs, []);

@@ -150,10 +150,10 @@ fn history_of_past_minutes_survives_a_kill() {
     let mut peer = rig.connect();
     let recovered = history(&mut rig, &mut peer);
     assert_eq!((recovered.total, recovered.minutes), (2, vec![2]), "the current minute is lost");
-    let jobs = &rig.shard.durable().jobs;
+    let jobs = &rig.shard.logged().jobs;
     let archive = rig
         .shard
-        .durable()
+        .logged()
         .queues()
         .find(|queue| queue.spec.name == JOB_ARCHIVE_QUEUE)
         .map(|queue| queue.id)

@@ -391,7 +391,7 @@ fn snapshot_preserves_jobs() {
     call(&mut rig, &mut peer, fail("b", jobs[1].token)).expect("failure report refused");
     call(&mut rig, &mut peer, JobRequest::Log { id: "c".into(), level: 1, text: "line".into() })
         .expect("log request failed");
-    let state = rig.shard.durable();
+    let state = rig.shard.logged();
     let loaded = load_pages(Export::new(state.freeze(), 0)).expect("invalid snapshot");
     assert_eq!(loaded.state.content_hash(), state.content_hash());
 }

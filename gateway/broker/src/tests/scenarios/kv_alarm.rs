@@ -31,7 +31,7 @@ fn read_at(rig: &mut Rig, location: BodyRef) -> bool {
 fn unreadable_value_raises_the_alarm_until_it_is_read_overwritten_or_deleted() {
     let mut rig = Rig::new();
     write(&mut rig, Some("value"));
-    let intact = rig.shard.durable().kv.range(&KeyRange::Exact(key())).next().unwrap().body;
+    let intact = rig.shard.logged().kv.range(&KeyRange::Exact(key())).next().unwrap().body;
     let remedies: [&dyn Fn(&mut Rig); 3] =
         [&|rig| assert!(read_at(rig, intact)), &|rig| write(rig, Some("new")), &|rig| write(rig, None)];
     for remedy in remedies {

@@ -35,7 +35,7 @@ fn start_uncached() -> (Rig, Peer) {
 
 /// Relocates a message body into the open block.
 fn relocate(rig: &mut Rig, queue: QueueId, seq: u64) {
-    let slot = rig.shard.durable().queue(queue).and_then(|q| q.slots.get(seq)).expect("message not found");
+    let slot = rig.shard.logged().queue(queue).and_then(|q| q.slots.get(seq)).expect("message not found");
     let body = slot.body().expect("the body is not in the log");
     let bytes = rig.store.fetch(ShardId(0), &[body]).remove(0);
     rig.shard.relocate_now(vec![(LiveBody { owner: BodyOwner::Queue(queue, Seq(seq)), body }, bytes)]);
@@ -43,7 +43,7 @@ fn relocate(rig: &mut Rig, queue: QueueId, seq: u64) {
 
 /// Relocates an event body into the open block.
 fn relocate_event(rig: &mut Rig, offset: u64) {
-    let topic = rig.shard.durable().topics().next().expect("topic not found");
+    let topic = rig.shard.logged().topics().next().expect("topic not found");
     let owner = BodyOwner::Topic(topic.id, Offset(offset));
     let body = topic.entries.get(offset).expect("event not found").body();
     let bytes = rig.store.fetch(ShardId(0), &[body]).remove(0);
@@ -95,7 +95,7 @@ fn history_page_stops_at_a_relocating_event_unless_it_is_first() {
         assert_eq!((bodies.as_str(), history.next.map(|n| n.0)), expected, "relocated event {relocated}");
         rig.run_until_idle();
     }
-    let topic = rig.shard.durable().topic(TopicId(0)).expect("topic not found");
+    let topic = rig.shard.logged().topic(TopicId(0)).expect("topic not found");
     assert_eq!(topic.entries.iter().count(), 3);
 }
 
@@ -230,7 +230,7 @@ fn retention_removes_more_than_one_batch_per_second() {
         rig.wait(20);
         rig.run_until_idle();
     }
-    let topic = rig.shard.durable().topics().next().expect("topic not found");
+    let topic = rig.shard.logged().topics().next().expect("topic not found");
     assert_eq!(topic.entries.first(), topic.entries.next());
     assert!(matches!(rig.call(&mut peer, Request::Query(Query::Topics)), Ok(Reply::Topics(_))));
 }

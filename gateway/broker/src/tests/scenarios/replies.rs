@@ -266,7 +266,7 @@ fn volatile_dead_letter_is_readable_after_cache_eviction() {
     rig.call(&mut peer, queue("q", properties)).expect("declare failed");
     rig.put(&mut peer, message("q", "a"));
     rig.call(&mut peer, pull(1, "q", 1, 0, false)).expect("pull failed");
-    let id = rig.shard.durable().queues().next().expect("the durable queue").id;
+    let id = rig.shard.logged().queues().next().expect("the durable queue").id;
     rig.shard.bodies_mut().remove(id, Seq(1));
     rig.call(&mut peer, Request::Settle(settlement(1, &[Seq(1)], Outcome::Reject))).expect("reject failed");
     rig.send(&mut peer, vec![Request::Consume(consumer(2, "dead", None))]);

@@ -427,7 +427,7 @@ impl Rig {
 
     pub(crate) fn hashes(&self) -> StateHashes {
         let state = recovery::load(&*self.store, self.claim.shard).expect("recovery failed").state;
-        StateHashes { replayed: state.content_hash(), live: self.shard.durable().content_hash() }
+        StateHashes { replayed: state.content_hash(), live: self.shard.logged().content_hash() }
     }
 }
 

@@ -217,7 +217,7 @@ fn simultaneous_runs_are_spread_over_several_passes() {
     rig.run_until_idle();
     rig.wait(1000);
     let mut passes = 0;
-    while rig.shard.durable().queues().map(|queue| queue.count).sum::<u64>() < 3000 {
+    while rig.shard.logged().queues().map(|queue| queue.count).sum::<u64>() < 3000 {
         rig.pass();
         rig.wait(1);
         passes += 1;
@@ -255,7 +255,7 @@ fn snapshot_preserves_schedules() {
     upsert(&mut rig, &mut peer, "c", NewSchedule { timing: local_daily, ..every(1) });
     wait(&mut rig, 1000);
     assert_replay_matches(&mut rig);
-    let state = rig.shard.durable();
+    let state = rig.shard.logged();
     let loaded = load_pages(Export::new(state.freeze(), 0)).expect("invalid snapshot");
     assert_eq!(loaded.state.content_hash(), state.content_hash());
     assert_eq!(loaded.state.schedules.in_vhost(&name("/")), state.schedules.in_vhost(&name("/")));

@@ -7,7 +7,7 @@ use crate::types::ids::{QueueId, Seq};
 
 /// Requests the bodies that the group needs next. `blocked_on` is an offset that a member is waiting for.
 pub(super) fn load_bodies(shard: &mut Shard, id: QueueId, blocked_on: Option<u64>) {
-    let (Some(group), Some(stored)) = (shard.groups.get(id), shard.log.durable().group(id)) else { return };
+    let (Some(group), Some(stored)) = (shard.groups.get(id), shard.log.logged().group(id)) else { return };
     if !shard.bodies.read(id, group.read_order(stored, blocked_on), &shard.log) {
         shard.bodies.retry_later(id, &mut shard.ctx);
     }

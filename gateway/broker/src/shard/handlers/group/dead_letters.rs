@@ -16,7 +16,7 @@ use crate::types::name::Name;
 /// Schedules events for dead-lettering. Each moves once its body is cached, because the target topic's
 /// subscribers need the frame.
 pub(crate) fn dead_letter(shard: &mut Shard, id: QueueId, seqs: &SeqSet, reason: DeathReason) {
-    let Some(stored) = shard.log.durable().group(id) else { return };
+    let Some(stored) = shard.log.logged().group(id) else { return };
     let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) else { return };
     for seq in seqs.iter().filter(|seq| stored.is_unsettled(seq.0)) {
         queue.withhold(group.add_dead_letter(seq.0, reason).into());
@@ -34,7 +34,7 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
     let (mut moved, mut nested, mut dropped) = (SeqSet::default(), SeqSet::default(), SeqSet::default());
     let mut needs_bodies = false;
     for (offset, reason) in pending {
-        let Some(view) = GroupView::new(shard.log.durable(), id) else { return };
+        let Some(view) = GroupView::new(shard.log.logged(), id) else { return };
         if shard.groups.is_dead_letter(view.topic, offset) {
             nested.push(Seq(offset));
         } else if view.group.spec.dead_letter_topic.is_some() && !shard.bodies.contains(id, offset) {
@@ -60,7 +60,7 @@ pub(super) fn flush_dead_letters(shard: &mut Shard, id: QueueId) {
 /// Publishes an event to the group's dead-letter topic, creating the topic if necessary. Returns `None` if
 /// the group has no such topic or it cannot be created.
 fn publish_copy(shard: &mut Shard, id: QueueId, offset: u64, reason: DeathReason) -> Option<()> {
-    let GroupView { group, topic: source } = GroupView::new(shard.log.durable(), id)?;
+    let GroupView { group, topic: source } = GroupView::new(shard.log.logged(), id)?;
     let target_name = group.spec.dead_letter_topic.clone()?;
     let (vhost, group_name) = (group.vhost.clone(), group.spec.name.clone());
     let body = Body::At(source.entries.get(offset)?.body());

@@ -16,8 +16,7 @@ use crate::types::request::Reply;
 
 /// Looks up a group by topic and name.
 pub(crate) fn find(shard: &Shard, vhost: &Name, topic: &Name, name: &Name) -> Result<QueueId, BrokerError> {
-    let has_name =
-        |id: &QueueId| shard.log.durable().group(*id).is_some_and(|group| group.spec.name == *name);
+    let has_name = |id: &QueueId| shard.log.logged().group(*id).is_some_and(|group| group.spec.name == *name);
     let topic = shard.topology.current().topic(vhost, topic);
     topic
         .and_then(|topic| shard.groups.of_topic(topic).iter().copied().find(has_name))
@@ -28,18 +27,18 @@ pub(crate) fn find(shard: &Shard, vhost: &Name, topic: &Name, name: &Name) -> Re
 pub(crate) fn declare(shard: &mut Shard, vhost: &Name, spec: GroupSpec) -> Result<Reply, BrokerError> {
     spec.check()?;
     if let Ok(id) = find(shard, vhost, &spec.topic, &spec.name) {
-        if let Some(existing) = shard.log.durable().group(id) {
+        if let Some(existing) = shard.log.logged().group(id) {
             existing.spec.check_equal(&spec)?;
         }
         return Ok(info_reply(shard, id));
     }
-    if shard.log.durable().groups().filter(|group| group.vhost == *vhost).count() >= GROUPS_MAX {
+    if shard.log.logged().groups().filter(|group| group.vhost == *vhost).count() >= GROUPS_MAX {
         return Err(BrokerError::Limit { what: "groups per vhost", max: GROUPS_MAX as u64 });
     }
 
     let topic = topic::find_or_create(shard, vhost, &spec.topic)?;
-    let floor = shard.log.durable().topic(topic).map_or(0, |topic| offset_at(topic, spec.start));
-    let id = shard.log.durable().next_group().ok_or(define::IDS_EXHAUSTED)?;
+    let floor = shard.log.logged().topic(topic).map_or(0, |topic| offset_at(topic, spec.start));
+    let id = shard.log.logged().next_group().ok_or(define::IDS_EXHAUSTED)?;
     let spec = Box::new(GroupSpec { start: GroupStart::Offset(Offset(floor)), ..spec });
     let lsn = shard.log.append_synced(Record::DefineGroup { id, topic, vhost: vhost.clone(), spec, floor });
     // Older events may already be durable, but delivery waits until the group itself is.
@@ -49,7 +48,7 @@ pub(crate) fn declare(shard: &mut Shard, vhost: &Name, spec: GroupSpec) -> Resul
 
 /// Builds the in-memory state of all stored groups.
 pub(crate) fn recover(shard: &mut Shard) {
-    let ids: Vec<_> = shard.log.durable().groups().map(|group| group.id).collect();
+    let ids: Vec<_> = shard.log.logged().groups().map(|group| group.id).collect();
     for id in ids {
         activate(shard, id, Lsn(0));
     }
@@ -58,7 +57,7 @@ pub(crate) fn recover(shard: &mut Shard) {
 /// Creates a group's in-memory state and schedules its stored retries.
 fn activate(shard: &mut Shard, id: QueueId, definition_lsn: Lsn) {
     define::register_group(shard, id, definition_lsn);
-    let (Some(stored), Some(queue)) = (shard.log.durable().group(id), shard.queues.get_mut(id)) else {
+    let (Some(stored), Some(queue)) = (shard.log.logged().group(id), shard.queues.get_mut(id)) else {
         return;
     };
     queue.activity.start(&shard.ctx);
@@ -93,7 +92,7 @@ pub(crate) fn on_topic_deleted(shard: &mut Shard, topic: TopicId) {
 
 fn deactivate(shard: &mut Shard, id: QueueId) {
     define::unregister(shard, id);
-    if let Some(stored) = shard.log.durable().group(id) {
+    if let Some(stored) = shard.log.logged().group(id) {
         shard.groups.remove(stored);
     }
 }
@@ -108,7 +107,7 @@ pub(crate) fn seek(
     position: GroupStart,
 ) -> Result<Reply, BrokerError> {
     let id = find(shard, vhost, topic, name)?;
-    let floor = GroupView::new(shard.log.durable(), id).map_or(0, |view| offset_at(view.topic, position));
+    let floor = GroupView::new(shard.log.logged(), id).map_or(0, |view| offset_at(view.topic, position));
     shard.log.append_synced(Record::SeekGroup { id, floor });
     let holders = settle::revoke_all(shard, id);
     shard.bodies.clear(id);

@@ -25,7 +25,7 @@ use crate::types::request::{Effect, Reply};
 /// Delivers one batch of ready events to the members that can receive them.
 pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
     flush_dead_letters(shard, id);
-    let (Some(stored), Some(group)) = (shard.log.durable().group(id), shard.groups.get_mut(id)) else {
+    let (Some(stored), Some(group)) = (shard.log.logged().group(id), shard.groups.get_mut(id)) else {
         return;
     };
     group.advance_past_refusals(stored);
@@ -80,7 +80,7 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
 
 /// Assigns one batch of ready events to members, until their backlog is full.
 fn assign_events(shard: &mut Shard, id: QueueId) {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let (Some(view), Some(group)) = (GroupView::new(state, id), shard.groups.get_mut(id)) else { return };
     let (mut unmatched, mut expired) = (Vec::new(), Vec::new());
     for _ in 0..WORK_BATCH_MAX {
@@ -160,7 +160,7 @@ fn deliver(
     mode: Option<DeliveryMode>,
 ) -> Option<Delivery> {
     let frame = shard.bodies.frame(id, offset)?.clone();
-    let GroupView { group, topic } = GroupView::new(shard.log.durable(), id)?;
+    let GroupView { group, topic } = GroupView::new(shard.log.logged(), id)?;
     let envelope = Envelope { attempts: group.attempts(offset), ..topic.envelope(Offset(offset)) };
     let origin =
         Origin { vhost: topic.vhost.clone(), name: topic.spec.name.clone(), id: group.topic.0, seq: offset };
@@ -194,13 +194,13 @@ fn take_offset(shard: &mut Shard, id: QueueId, key: ConsumerKey, offset: u64) {
 }
 
 fn is_expired(shard: &Shard, id: QueueId, offset: u64) -> bool {
-    GroupView::new(shard.log.durable(), id).is_some_and(|view| view.is_expired(offset, shard.ctx.now))
+    GroupView::new(shard.log.logged(), id).is_some_and(|view| view.is_expired(offset, shard.ctx.now))
 }
 
 /// Logs how far a group has delivered, so that those events are flagged as redelivered after a restart.
 pub(crate) fn write_delivery_mark(shard: &mut Shard, id: QueueId) {
     let mark = shard.groups.get(id).map_or(0, Group::delivery_mark);
-    if shard.log.durable().group(id).is_some_and(|stored| mark > stored.delivered_below) {
+    if shard.log.logged().group(id).is_some_and(|stored| mark > stored.delivered_below) {
         shard.log.append(Record::Delivered { queue: id, upto: Seq(mark - 1) });
     }
 }

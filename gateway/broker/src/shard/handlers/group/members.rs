@@ -47,7 +47,7 @@ pub(crate) fn fetch(
 }
 
 fn default_lease_ms(shard: &Shard, id: QueueId) -> Option<u64> {
-    shard.log.durable().group(id)?.spec.lease_ms
+    shard.log.logged().group(id)?.spec.lease_ms
 }
 
 /// Adds a member and schedules dispatch.

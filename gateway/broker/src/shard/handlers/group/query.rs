@@ -18,13 +18,8 @@ pub(crate) fn list(shard: &Shard, vhost: &Name, topic_name: Option<&Name>) -> Re
     let matches = |group: &&GroupState| {
         group.vhost == *vhost && topic_name.is_none_or(|name| group.spec.topic == *name)
     };
-    let mut groups: Vec<_> = shard
-        .log
-        .durable()
-        .groups()
-        .filter(matches)
-        .filter_map(|group| group_info(shard, group.id))
-        .collect();
+    let mut groups: Vec<_> =
+        shard.log.logged().groups().filter(matches).filter_map(|group| group_info(shard, group.id)).collect();
     groups.shared_sort_by(|a, b| (&a.spec.topic, &a.spec.name).cmp(&(&b.spec.topic, &b.spec.name)));
     Ok(Reply::Groups(groups))
 }
@@ -47,7 +42,7 @@ pub(super) fn info_reply(shard: &Shard, id: QueueId) -> Reply {
 }
 
 fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
-    let (stored, group) = (shard.log.durable().group(id)?, shard.groups.get(id)?);
+    let (stored, group) = (shard.log.logged().group(id)?, shard.groups.get(id)?);
     Some(GroupInfo {
         spec: stored.spec.clone(),
         floor: Offset(stored.floor()),
@@ -63,7 +58,7 @@ fn group_info(shard: &Shard, id: QueueId) -> Option<GroupInfo> {
 }
 
 fn member_infos(shard: &Shard, id: QueueId) -> Vec<MemberInfo> {
-    let (Some(stored), Some(group)) = (shard.log.durable().group(id), shard.groups.get(id)) else {
+    let (Some(stored), Some(group)) = (shard.log.logged().group(id), shard.groups.get(id)) else {
         return Vec::new();
     };
     group.members().describe(&stored.spec.name, &shard.consumers, &shard.outboxes, shard.ctx.now)
@@ -72,6 +67,6 @@ fn member_infos(shard: &Shard, id: QueueId) -> Vec<MemberInfo> {
 /// Panics if a group's state is inconsistent. Returns the number of events that are neither ready nor leased.
 #[cfg(test)]
 pub(crate) fn check_invariants(shard: &Shard, id: QueueId, leased: &std::collections::BTreeSet<u64>) -> u64 {
-    let stored = shard.log.durable().group(id).expect("group is stored");
+    let stored = shard.log.logged().group(id).expect("group is stored");
     shard.groups.get(id).expect("group is active").check_invariants(stored, leased)
 }

@@ -14,7 +14,7 @@ pub(crate) fn settle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, outcome: Set
     if seqs.is_empty() {
         return;
     }
-    let (Some(stored), Some(queue)) = (shard.log.durable().group(id), shard.queues.get_mut(id)) else {
+    let (Some(stored), Some(queue)) = (shard.log.logged().group(id), shard.queues.get_mut(id)) else {
         return;
     };
     let Some(group) = shard.groups.get_mut(id) else { return };
@@ -40,7 +40,7 @@ pub(crate) fn settle(shard: &mut Shard, id: QueueId, seqs: &SeqSet, outcome: Set
 
 /// Counts a failed delivery of each event, and retries it or, after its last attempt, dead-letters it.
 pub(crate) fn retry(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay: RetryDelay) {
-    let Some(stored) = shard.log.durable().group(id) else { return };
+    let Some(stored) = shard.log.logged().group(id) else { return };
     let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) else { return };
     let (mut failed, mut exhausted) = (Vec::new(), SeqSet::default());
     for Seq(offset) in seqs.iter().filter(|seq| stored.is_unsettled(seq.0)) {
@@ -67,7 +67,7 @@ pub(crate) fn retry(shard: &mut Shard, id: QueueId, seqs: &SeqSet, delay: RetryD
 
 /// Makes events that never reached a client ready again, without counting an attempt.
 pub(crate) fn undo_delivery(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
-    let (Some(stored), Some(group)) = (shard.log.durable().group(id), shard.groups.get_mut(id)) else {
+    let (Some(stored), Some(group)) = (shard.log.logged().group(id), shard.groups.get_mut(id)) else {
         return;
     };
     for seq in seqs.iter().filter(|seq| stored.is_unsettled(seq.0)) {
@@ -78,7 +78,7 @@ pub(crate) fn undo_delivery(shard: &mut Shard, id: QueueId, seqs: &SeqSet) {
 
 /// Offers events that `recipient` refused to the other members, without counting an attempt.
 pub(crate) fn refuse(shard: &mut Shard, id: QueueId, seqs: &SeqSet, recipient: Recipient) {
-    let (Some(stored), Some(group)) = (shard.log.durable().group(id), shard.groups.get_mut(id)) else {
+    let (Some(stored), Some(group)) = (shard.log.logged().group(id), shard.groups.get_mut(id)) else {
         return;
     };
     for seq in seqs.iter().filter(|seq| stored.is_unsettled(seq.0)) {

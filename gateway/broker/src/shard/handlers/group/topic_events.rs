@@ -38,7 +38,7 @@ pub(crate) fn on_durable(shard: &mut Shard, lsn: Lsn) {
 pub(crate) fn on_retention(shard: &mut Shard, topic: TopicId) {
     let ids = shard.groups.of_topic(topic).to_vec();
     for id in ids {
-        let Some(stored) = shard.log.durable().group(id) else { continue };
+        let Some(stored) = shard.log.logged().group(id) else { continue };
         let (Some(group), Some(queue)) = (shard.groups.get_mut(id), shard.queues.get_mut(id)) else {
             continue;
         };

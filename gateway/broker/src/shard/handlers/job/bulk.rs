@@ -39,7 +39,7 @@ pub(super) fn start_bulk(shard: &mut Shard, to: AnswerTo, vhost: &Name, name: &N
 pub(crate) fn continue_bulk(shard: &mut Shard, mut operation: BulkOperation) {
     let mut is_done = run_batch(shard, &mut operation);
     // The next phase starts in the same pass, so that its jobs are not delivered in between.
-    while is_done && operation.next_phase(shard.log.durable()) {
+    while is_done && operation.next_phase(shard.log.logged()) {
         is_done = run_batch(shard, &mut operation);
     }
     let purge_end = operation.purges_below().filter(|_| is_done && is_volatile(operation.queue()));
@@ -57,7 +57,7 @@ pub(crate) fn continue_bulk(shard: &mut Shard, mut operation: BulkOperation) {
 /// Applies the action to the next batch of jobs. Returns whether the current phase is finished.
 fn run_batch(shard: &mut Shard, operation: &mut BulkOperation) -> bool {
     let (action, now) = (operation.action(), shard.ctx.now);
-    let keys = operation.next_batch(shard.log.durable());
+    let keys = operation.next_batch(shard.log.logged());
     for (index, &key) in keys.iter().enumerate() {
         // Stop early if the block is full. Only requeueing can fill it, because it rewrites job records.
         if index > 0 && matches!(action, BulkAction::Promote | BulkAction::Retry) && shard.log.is_pass_full()
@@ -67,8 +67,8 @@ fn run_batch(shard: &mut Shard, operation: &mut BulkOperation) -> bool {
         if !operation.advance(key) {
             return true;
         }
-        let Some(entry) = operation.entry(shard.log.durable(), key) else { continue };
-        if !operation.select(shard.log.durable(), &entry, job_state(shard, &entry), now) {
+        let Some(entry) = operation.entry(shard.log.logged(), key) else { continue };
+        if !operation.select(shard.log.logged(), &entry, job_state(shard, &entry), now) {
             continue;
         }
         match action {

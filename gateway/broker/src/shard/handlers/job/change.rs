@@ -41,7 +41,7 @@ pub(super) fn change_job(
 ) -> JobResult {
     let mut entry = find_job(shard, vhost, id)?;
     if matches!(change, JobChange::Message(_)) {
-        entry = repeat::update_target(shard.log.durable(), entry);
+        entry = repeat::update_target(shard.log.logged(), entry);
     }
     let ends_attempt = matches!(
         change,
@@ -130,7 +130,7 @@ pub(super) fn purge_failed(shard: &mut Shard, vhost: &Name, queue: &Name, id: &J
 
 fn find_in_phase(shard: &Shard, vhost: &Name, queue: &Name, phase: JobPhase, id: &JobId) -> Option<JobEntry> {
     let queue = find_queue(shard, vhost, queue)?;
-    shard.log.durable().jobs.get(vhost, id).filter(|entry| entry.home == queue && entry.job.phase == phase)
+    shard.log.logged().jobs.get(vhost, id).filter(|entry| entry.home == queue && entry.job.phase == phase)
 }
 
 /// Records the progress of an active job. This also counts as a heartbeat.
@@ -163,7 +163,7 @@ pub(super) fn append_log(
     level: u8,
     text: Arc<str>,
 ) -> JobResult {
-    let jobs = &shard.log.durable().jobs;
+    let jobs = &shard.log.logged().jobs;
     let ((queue, seq), _) = jobs.find(vhost, id).ok_or_else(|| JobError::Unknown(JobId::clone(id)))?;
     let max = shard.ctx.shared.limits.index_bytes_max as u64 / LOG_INDEX_DIVISOR;
     if jobs.logs.bytes() + text.len() as u64 > max {
@@ -176,7 +176,7 @@ pub(super) fn append_log(
 
 /// Removes all but the newest `keep` lines of a job's log.
 pub(super) fn clear_log(shard: &mut Shard, vhost: &Name, id: &JobId, keep: u32) -> Response {
-    let Some(((queue, seq), _)) = shard.log.durable().jobs.find(vhost, id) else {
+    let Some(((queue, seq), _)) = shard.log.logged().jobs.find(vhost, id) else {
         return Response::immediate(JobReply::Done);
     };
     Response::after(shard.log.append_synced(Record::JobLog { queue, seq, keep, line: None }), JobReply::Done)

@@ -23,7 +23,7 @@ pub(super) fn attach_child(
     if child_id == parent_id {
         return Err(JobError::OwnParent.into());
     }
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let listed = flows::find_link(state, vhost, parent_id, child_id).filter(|link| link.is_child);
     let Some(child) = state.jobs.get(vhost, child_id) else {
         return match listed {
@@ -59,7 +59,7 @@ pub(super) fn attach_child(
 
 /// Detaches an unfinished child from the parent that waits for it. The reply is the number of links removed.
 pub(super) fn detach_child(shard: &mut Shard, vhost: &Name, child_id: &JobId) -> JobResult {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let child = find_job(shard, vhost, child_id)?;
     let mut links = flows::links_of(state, vhost, child_id).cloned().unwrap_or_default();
     let (parent_id, _) = links.parent.take().ok_or_else(|| JobError::Parentless(JobId::clone(child_id)))?;
@@ -80,9 +80,9 @@ pub(super) fn detach_child(shard: &mut Shard, vhost: &Name, child_id: &JobId) ->
 
 /// Removes the children that are neither active nor finished.
 pub(super) fn remove_pending_children(shard: &mut Shard, vhost: &Name, parent: &JobId) -> Response {
-    let links = flows::links_of(shard.log.durable(), vhost, parent);
+    let links = flows::links_of(shard.log.logged(), vhost, parent);
     for id in links.map(|links| links.ids(|link| link.is_child)).unwrap_or_default() {
-        if let Some(child) = shard.log.durable().jobs.get(vhost, &id)
+        if let Some(child) = shard.log.logged().jobs.get(vhost, &id)
             && shard.jobs.attempts.is_pending(&child)
         {
             remove_job(shard, &child, RemovalReason::JobDeleted);

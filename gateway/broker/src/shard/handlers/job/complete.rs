@@ -40,7 +40,7 @@ pub(super) fn ack_jobs(
     let mut unknown = None;
     for ack in &acks {
         attempts.push(
-            match shard.jobs.attempts.validate_lock(shard.log.durable(), vhost, &ack.id, ack.token) {
+            match shard.jobs.attempts.validate_lock(shard.log.logged(), vhost, &ack.id, ack.token) {
                 Err(error @ JobError::Unknown(_)) => {
                     unknown.get_or_insert(error);
                     None
@@ -62,7 +62,7 @@ pub(super) fn ack_jobs(
             continue;
         };
         // A job that appears twice in the batch has already moved.
-        if let Some(entry) = shard.log.durable().jobs.at(queue, seq.0) {
+        if let Some(entry) = shard.log.logged().jobs.at(queue, seq.0) {
             shard.queues.count_acked(queue, 1, &shard.ctx);
             replies.extend(entry.reply_to.clone().and_then(|to| Some((to, ack.result.clone()?))));
             vacated.extend(complete(shard, entry, Some(attempt), ack.result, ack.remove));
@@ -79,7 +79,7 @@ pub(super) fn ack_jobs(
 
 /// Completes the jobs among messages that a consumer acknowledged. Returns the other messages.
 pub(crate) fn on_acked(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> SeqSet {
-    if !shard.log.durable().jobs.has_queue(queue) {
+    if !shard.log.logged().jobs.has_queue(queue) {
         return seqs;
     }
     let mut vacated = Vec::new();
@@ -112,7 +112,7 @@ fn complete(
     // A job that was published as a plain message (`is_passing`) is removed by default.
     let remove = remove.unwrap_or(entry.job.terms.remove_on_complete || entry.job.is_passing);
     // Keep a child whose parent has not been pushed yet, so that the parent finds it completed.
-    let vacated = if remove && !flows::awaits_parent(shard.log.durable(), &entry) {
+    let vacated = if remove && !flows::awaits_parent(shard.log.logged(), &entry) {
         remove_job(shard, &entry, RemovalReason::Acked);
         shard.jobs.dependencies.record_removed(job_key(&entry));
         None
@@ -143,7 +143,7 @@ fn prepare_successor(shard: &mut Shard, entry: &JobEntry) -> Option<(Job, JobMes
 
 fn push_successor(shard: &mut Shard, previous: &JobEntry, mut job: Job, message: JobMessage) {
     let queue = previous.home;
-    expire_key_if_held(shard.log.durable(), queue, &mut job);
+    expire_key_if_held(shard.log.logged(), queue, &mut job);
     let location = message.enqueue(shard, queue);
     let entry = JobEntry { vhost: previous.vhost.clone(), home: queue, location, job, reply_to: None };
     insert_job(&mut shard.log, &entry);
@@ -152,7 +152,7 @@ fn push_successor(shard: &mut Shard, previous: &JobEntry, mut job: Job, message:
 
 /// Removes the oldest completed jobs of a vhost that has too many.
 pub(super) fn evict_excess_completed(shard: &mut Shard, vhost: &Name) {
-    if let Some((archive, seqs)) = shard.jobs.archive.excess(shard.log.durable(), vhost) {
+    if let Some((archive, seqs)) = shard.jobs.archive.excess(shard.log.logged(), vhost) {
         removal::remove(shard, archive, &seqs, RemovalReason::JobRetention);
     }
 }
@@ -161,7 +161,7 @@ pub(super) fn evict_excess_completed(shard: &mut Shard, vhost: &Name) {
 pub(super) fn trim_completed(shard: &mut Shard, vhost: &Name) {
     evict_excess_completed(shard, vhost);
     let index_bytes_max = shard.ctx.shared.limits.index_bytes_max;
-    while let Some((archive, seq)) = shard.jobs.archive.next_eviction(shard.log.durable(), index_bytes_max) {
+    while let Some((archive, seq)) = shard.jobs.archive.next_eviction(shard.log.logged(), index_bytes_max) {
         removal::remove(shard, archive, &SeqSet::one(seq), RemovalReason::JobRetention);
     }
 }
@@ -175,7 +175,7 @@ pub(super) fn wait_for_completion(
     timeout_ms: u64,
     principal: &Principal,
 ) {
-    let Some(entry) = shard.log.durable().jobs.get(vhost, &id) else {
+    let Some(entry) = shard.log.logged().jobs.get(vhost, &id) else {
         return send_error(shard, to, JobError::Unknown(id));
     };
     if entry.job.phase == JobPhase::Completed {

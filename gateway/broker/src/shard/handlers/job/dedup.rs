@@ -23,12 +23,12 @@ pub(super) fn deduplicate(
     options: &JobUnique,
     dependencies: &[JobId],
 ) -> Result<Option<JobId>, JobError> {
-    let Some(holder) = shard.log.durable().jobs.key_holder(queue, &options.key) else { return Ok(None) };
+    let Some(holder) = shard.log.logged().jobs.key_holder(queue, &options.key) else { return Ok(None) };
     let is_active = job_state(shard, &holder) == JobState::Active;
     let is_expired = is_key_expired(&holder.job, shard.ctx.now);
     if options.replace && !is_active && !is_expired {
         // A job that depends on the replaced one would wait forever.
-        let dependents = shard.log.durable().jobs.flows.dependents_of(&job_key(&holder));
+        let dependents = shard.log.logged().jobs.flows.dependents_of(&job_key(&holder));
         if dependencies.contains(&holder.job.id) || !dependents.is_empty() {
             return Err(JobError::Needed(holder.job.id));
         }
@@ -66,7 +66,7 @@ pub(super) fn expire_key_if_held(state: &State, queue: QueueId, job: &mut Job) {
 
 /// Returns the job that holds a key, unless the key has expired.
 pub(super) fn key_holder(shard: &Shard, vhost: &Name, queue: &Name, key: &str) -> Option<JobEntry> {
-    let holder = shard.log.durable().jobs.key_holder(find_queue(shard, vhost, queue)?, key)?;
+    let holder = shard.log.logged().jobs.key_holder(find_queue(shard, vhost, queue)?, key)?;
     (!is_key_expired(&holder.job, shard.ctx.now)).then_some(holder)
 }
 
@@ -79,7 +79,7 @@ pub(super) fn release_key(shard: &mut Shard, holder: Option<JobEntry>) -> Respon
 
 /// Releases a job's key if the job still holds it.
 pub(super) fn release_key_of(shard: &mut Shard, vhost: &Name, id: &JobId) -> Response {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let holder = state.jobs.get(vhost, id).and_then(|entry| current_holder(state, entry.home, &entry.job));
     release_key(shard, holder.filter(|holder| holder.job.id == *id))
 }

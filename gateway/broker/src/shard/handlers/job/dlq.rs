@@ -34,7 +34,7 @@ pub(super) fn move_to_dlq(shard: &mut Shard, entry: &JobEntry, job: &Job) {
 /// Evicts the oldest job if the DLQ is too long, and schedules the scan that will retry or expire the new
 /// one.
 pub(super) fn on_dlq_insert(shard: &mut Shard, queue: QueueId) {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let policy = state.jobs.policy(queue);
     let is_full = state.jobs.count(queue, JobPhase::Failed) > policy.dead_max.into();
     let oldest = if is_full { dlq::entries(state, queue).next() } else { None };
@@ -48,7 +48,7 @@ pub(super) fn on_dlq_insert(shard: &mut Shard, queue: QueueId) {
 
 /// Starts the retention of completed and failed jobs after recovery.
 pub(crate) fn start_retention(shard: &mut Shard) {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     shard.jobs.archive.allow_stored_results(state);
     for queue in state.jobs.queues().filter(|queue| state.jobs.count(*queue, JobPhase::Failed) > 0) {
         shard.jobs.dlq.schedule(queue, 0, &mut shard.ctx);
@@ -58,7 +58,7 @@ pub(crate) fn start_retention(shard: &mut Shard) {
 /// Scans one batch of a DLQ, removing excess and expired jobs and retrying those that are due.
 pub(crate) fn on_dlq_timer(shard: &mut Shard, queue: QueueId) {
     let Some(scan) = shard.jobs.dlq.due(queue, shard.ctx.now) else { return };
-    let (jobs, now_ms) = (&shard.log.durable().jobs, shard.ctx.now.wall_ms);
+    let (jobs, now_ms) = (&shard.log.logged().jobs, shard.ctx.now.wall_ms);
     let policy = jobs.policy(queue);
     let mut excess = jobs.count(queue, JobPhase::Failed).saturating_sub(policy.dead_max.into());
     let batch: Vec<_> =
@@ -67,7 +67,7 @@ pub(crate) fn on_dlq_timer(shard: &mut Shard, queue: QueueId) {
     let mut next_due_ms = u64::MAX;
     let mut interrupted_at = None;
     for key in &batch {
-        let Some(entry) = shard.log.durable().jobs.get_by_list_key(queue, *key) else { continue };
+        let Some(entry) = shard.log.logged().jobs.get_by_list_key(queue, *key) else { continue };
         let expiry_ms = policy.removal_ms(&entry.job).unwrap_or(u64::MAX);
         let retry_ms = policy.revival_ms(&entry.job).unwrap_or(u64::MAX);
         if excess > 0 || expiry_ms <= now_ms {
@@ -96,8 +96,7 @@ pub(crate) fn on_dlq_timer(shard: &mut Shard, queue: QueueId) {
     if resume_after.is_some() {
         // The delay lets the shard handle commands between batches.
         shard.jobs.dlq.schedule(queue, 1, &mut shard.ctx);
-    } else if has_deadline || (policy.revives && shard.log.durable().jobs.count(queue, JobPhase::Failed) > 0)
-    {
+    } else if has_deadline || (policy.revives && shard.log.logged().jobs.count(queue, JobPhase::Failed) > 0) {
         // The retry times seen in earlier batches are not remembered, so the scan repeats periodically.
         let interval_ms = retry_interval_ms(&policy).unwrap_or(u64::MAX);
         let delay_ms = next_due_ms.saturating_sub(now_ms).clamp(1, interval_ms);
@@ -115,6 +114,6 @@ pub(super) fn rerun_job(shard: &mut Shard, entry: &JobEntry, auto_retries: u32) 
     let now_ms = shard.ctx.now.wall_ms;
     let mut job = entry.job.clone();
     lifecycle::reset(&mut job, auto_retries, now_ms);
-    expire_key_if_held(shard.log.durable(), entry.home, &mut job);
+    expire_key_if_held(shard.log.logged(), entry.home, &mut job);
     requeue_job(shard, entry, job, now_ms);
 }

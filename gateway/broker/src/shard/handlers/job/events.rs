@@ -119,7 +119,7 @@ pub(super) fn notify_schedule_run(
 
 /// Emits `ChildrenDone` for a parent if all of its children are resolved.
 pub(super) fn notify_if_children_done(shard: &mut Shard, parent: &JobKey) {
-    let (jobs, (vhost, id)) = (&shard.log.durable().jobs, parent);
+    let (jobs, (vhost, id)) = (&shard.log.logged().jobs, parent);
     if !shard.jobs.events.is_vhost_watched(vhost, shard.ctx.now) {
         return;
     }
@@ -140,7 +140,7 @@ pub(crate) fn on_expired(shard: &mut Shard, queue: QueueId, seqs: &[Seq]) {
         return;
     }
     for seq in seqs {
-        let Some(entry) = shard.log.durable().jobs.at(queue, seq.0) else { continue };
+        let Some(entry) = shard.log.logged().jobs.at(queue, seq.0) else { continue };
         let age_ms = shard.ctx.now.wall_ms.saturating_sub(entry.job.created_ms);
         notify(shard, &entry, JobNotification::Expired(entry.job.terms.ttl_ms.unwrap_or(0), age_ms));
     }

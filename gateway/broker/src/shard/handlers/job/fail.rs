@@ -30,7 +30,7 @@ pub(super) fn fail_job(
     request: JobFail,
     principal: &Principal,
 ) -> JobResult {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let current = shard.jobs.attempts.validate_lock(state, vhost, &request.id, request.token)?;
     let Some(entry) = current.and_then(|((queue, seq), _)| state.jobs.at(queue, seq.0)) else {
         // The attempt has already ended. The reply lists the ignored jobs by their index in the request.
@@ -57,7 +57,7 @@ pub(crate) fn on_rejected(shard: &mut Shard, queue: QueueId, seqs: SeqSet) -> Se
 /// Fails the attempt that began at `started_ms` if it is still running.
 pub(crate) fn on_timeout(shard: &mut Shard, queue: QueueId, seq: u64, started_ms: u64) {
     let Some(attempt) = shard.jobs.attempts.started_at((queue, Seq(seq)), started_ms) else { return };
-    let Some(entry) = shard.log.durable().jobs.at(queue, seq) else { return };
+    let Some(entry) = shard.log.logged().jobs.at(queue, seq) else { return };
     shard.jobs.attempts.retire_token(Some(attempt));
     fail_attempt(shard, &entry, Some(attempt), Failure::new(JobReason::Timeout, "Job timeout exceeded"));
 }
@@ -140,7 +140,7 @@ pub(super) fn fail_ancestors(shard: &mut Shard, mut next: Option<ParentFailure>)
 /// Removes a failed job or moves it to the DLQ. Returns its parent if that has to fail too.
 fn finish_failed(shard: &mut Shard, entry: &JobEntry, mut job: Job, remove: bool) -> Option<ParentFailure> {
     // Removing the job also removes its links.
-    let links = shard.log.durable().jobs.flows.get(&job_key(entry)).cloned();
+    let links = shard.log.logged().jobs.flows.get(&job_key(entry)).cloned();
     job.phase = JobPhase::Failed;
     job.finished_ms = Some(shard.ctx.now.wall_ms);
     if remove {

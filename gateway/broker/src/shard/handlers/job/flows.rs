@@ -41,7 +41,7 @@ pub(super) fn write_link(log: &mut ShardLog, from: JobKey, to: &JobId, link: Opt
 }
 
 fn update_link(shard: &mut Shard, from: &JobKey, to: &JobId, update: impl FnOnce(&mut Dependency)) {
-    let (state, (vhost, id)) = (shard.log.durable(), from);
+    let (state, (vhost, id)) = (shard.log.logged(), from);
     let existing = flows::find_link(state, vhost, id, to).cloned();
     let mut link = existing.unwrap_or_else(|| shard.jobs.dependencies.resolve(state, vhost, to));
     update(&mut link);
@@ -50,7 +50,7 @@ fn update_link(shard: &mut Shard, from: &JobKey, to: &JobId, update: impl FnOnce
 
 /// Returns a job if it can accept another child.
 pub(super) fn linkable_parent(shard: &Shard, vhost: &Name, id: &JobId) -> Result<JobEntry, BrokerError> {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let entry = state.jobs.get(vhost, id).ok_or_else(|| JobError::NoParent(JobId::clone(id)))?;
     if flows::links_of(state, vhost, id).is_some_and(|links| links.dependencies.len() >= JOB_DEPENDENCIES_MAX)
     {
@@ -64,7 +64,7 @@ pub(super) fn linkable_parent(shard: &Shard, vhost: &Name, id: &JobId) -> Result
 
 /// Adds a child to a job, and suspends the job unless the child has already completed.
 pub(super) fn link_child(shard: &mut Shard, parent: &JobEntry, child: &JobId) {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let links = flows::links_of(state, &parent.vhost, &parent.job.id);
     let index =
         links.and_then(|links| links.dependencies.values().map(|link| link.index + 1).max()).unwrap_or(0);
@@ -88,7 +88,7 @@ pub(super) fn suspend_job(shard: &mut Shard, entry: &JobEntry, mut job: Job) {
 
 /// Queues a suspended job if it has no outstanding dependencies.
 pub(super) fn resume_if_ready(shard: &mut Shard, key: &JobKey) {
-    let (jobs, (vhost, id)) = (&shard.log.durable().jobs, key);
+    let (jobs, (vhost, id)) = (&shard.log.logged().jobs, key);
     if jobs.flows.get(key).is_some_and(|links| links.awaited() > 0) {
         return;
     }
@@ -104,11 +104,11 @@ pub(super) fn resume_if_ready(shard: &mut Shard, key: &JobKey) {
 
 /// Updates every job that depends on a completed job.
 pub(super) fn resolve_dependents(shard: &mut Shard, completed: &JobEntry) {
-    if shard.log.durable().jobs.flows.is_empty() {
+    if shard.log.logged().jobs.flows.is_empty() {
         return;
     }
     let job = &completed.job;
-    for dependent in shard.log.durable().jobs.flows.dependents_of(&job_key(completed)) {
+    for dependent in shard.log.logged().jobs.flows.dependents_of(&job_key(completed)) {
         let key = (completed.vhost.clone(), dependent);
         update_link(shard, &key, &job.id, |link| {
             // Only a parent can ask for the result, so other dependents get no copy.
@@ -161,7 +161,7 @@ pub(super) fn on_child_failed(
 
 /// Returns a child's parent if the child's failure may affect it.
 fn pending_parent(shard: &Shard, child: &JobEntry, links: &JobLinks) -> Option<JobEntry> {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let (id, named_queue) =
         links.parent.as_ref().filter(|_| links.failure_policy != ChildFailurePolicy::Unheard)?;
     let parent = state.jobs.get(&child.vhost, id).filter(|parent| shard.jobs.attempts.is_pending(parent))?;
@@ -173,7 +173,7 @@ fn pending_parent(shard: &Shard, child: &JobEntry, links: &JobLinks) -> Option<J
 
 /// Marks all links of a parent as not awaited. Only the first call rewrites the list.
 fn stop_waiting(log: &mut ShardLog, parent: &JobEntry) {
-    let links = flows::links_of(log.durable(), &parent.vhost, &parent.job.id);
+    let links = flows::links_of(log.logged(), &parent.vhost, &parent.job.id);
     if let Some(mut links) =
         links.filter(|links| links.dependencies.values().any(|link| link.is_awaited)).cloned()
     {

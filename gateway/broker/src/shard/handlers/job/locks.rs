@@ -32,11 +32,11 @@ pub(super) fn write_lock(log: &mut ShardLog, (queue, seq): Location, attempt: &A
 
 /// Removes the stored locks of messages that return to their queue without moving.
 pub(crate) fn clear_locks(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
-    if !shard.log.durable().jobs.has_queue(queue) {
+    if !shard.log.logged().jobs.has_queue(queue) {
         return;
     }
     for seq in seqs.iter() {
-        if shard.log.durable().jobs.lock_of(queue, seq.0).is_some() {
+        if shard.log.logged().jobs.lock_of(queue, seq.0).is_some() {
             shard.log.append(Record::JobLock { queue, seq, lock: None });
         }
     }
@@ -46,7 +46,7 @@ pub(crate) fn clear_locks(shard: &mut Shard, queue: QueueId, seqs: &SeqSet) {
 pub(super) fn renew_locks(shard: &mut Shard, vhost: &Name, requests: &[JobExtend]) -> Response {
     let (mut gate, mut count) = (Lsn(0), 0);
     for request in requests {
-        let Some((location, _)) = shard.log.durable().jobs.find(vhost, &request.id) else { continue };
+        let Some((location, _)) = shard.log.logged().jobs.find(vhost, &request.id) else { continue };
         let Some(renewal) = shard.jobs.attempts.renew(location, request, shard.ctx.now) else { continue };
         count += 1;
         if let Some(lease_ms) = renewal.lease_ms {
@@ -87,7 +87,7 @@ fn release_leases(shard: &mut Shard, holder: ConsumerKey, seqs: Vec<Seq>) {
 
 /// Ends the attempts of released messages, and schedules dispatch if that frees a concurrency slot.
 pub(crate) fn on_leases_released(shard: &mut Shard, queue: QueueId, seqs: &[Seq]) {
-    if shard.log.durable().jobs.rules(queue).is_some_and(|rules| rules.concurrency.is_some()) {
+    if shard.log.logged().jobs.rules(queue).is_some_and(|rules| rules.concurrency.is_some()) {
         shard.queues.mark_dirty(queue);
     }
     shard.jobs.attempts.begin_release();
@@ -115,14 +115,14 @@ pub(super) fn settle_released(
     seqs: SeqSet,
     mut settle_job: impl FnMut(&mut Shard, JobEntry, Option<Attempt>),
 ) -> SeqSet {
-    if !shard.log.durable().jobs.has_queue(queue) {
+    if !shard.log.logged().jobs.has_queue(queue) {
         return seqs;
     }
     let mut plain = SeqSet::default();
     shard.jobs.attempts.begin_settling();
     for seq in seqs.iter() {
         let attempt = shard.jobs.attempts.take_settling((queue, seq));
-        if let Some(entry) = shard.log.durable().jobs.at(queue, seq.0) {
+        if let Some(entry) = shard.log.logged().jobs.at(queue, seq.0) {
             settle_job(shard, entry, attempt);
         } else {
             plain.push(seq);
@@ -134,12 +134,12 @@ pub(super) fn settle_released(
 
 /// Ends the attempts that a closed connection abandoned, and adds them to the timelines of their jobs.
 pub(crate) fn on_returned(shard: &mut Shard, queue: QueueId, seqs: impl Iterator<Item = u64>) {
-    if !shard.log.durable().jobs.has_queue(queue) {
+    if !shard.log.logged().jobs.has_queue(queue) {
         return;
     }
     for seq in seqs {
         let attempt = end_attempt(shard, queue, Seq(seq));
-        let Some(entry) = shard.log.durable().jobs.at(queue, seq) else { continue };
+        let Some(entry) = shard.log.logged().jobs.at(queue, seq) else { continue };
         update_job(&mut shard.log, &entry, |job| {
             lifecycle::record_attempt(job, attempt);
             job.heartbeat_ms = shard.ctx.now.wall_ms;
@@ -166,7 +166,7 @@ pub(crate) fn detach_leases(shard: &mut Shard, queue: QueueId, mut leases: Lease
 /// Turns stored locks into leases of the detached connection, which last until they are settled or expire.
 pub(crate) fn recover_locks(shard: &mut Shard) {
     let now = shard.ctx.now;
-    let locks: Vec<_> = shard.log.durable().jobs.locks().collect();
+    let locks: Vec<_> = shard.log.logged().jobs.locks().collect();
     for run in locks.chunk_by(|((a, _), _), ((b, _), _)| a == b) {
         let ((queue, _), _) = run[0];
         let leases = run.iter().map(|((_, seq), lock)| {
@@ -188,7 +188,7 @@ fn recover_attempt(shard: &mut Shard, (id, seq): Location, lock: JobLock, consum
     let attempt = Attempt::recovered(consumer, lock, shard.log.delivery_attrs(id, seq).group);
     shard.jobs.start_attempt((id, seq), attempt, now);
     if let Some(timeout_ms) =
-        shard.log.durable().jobs.at(id, seq.0).and_then(|entry| entry.job.terms.timeout_ms)
+        shard.log.logged().jobs.at(id, seq.0).and_then(|entry| entry.job.terms.timeout_ms)
     {
         let due_ms = monotonic_deadline(attempt.started_ms, timeout_ms, now);
         shard.ctx.timers.add(due_ms, Timer::JobTimeout(id, seq.0, attempt.started_ms));

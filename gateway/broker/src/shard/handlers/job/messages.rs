@@ -21,7 +21,7 @@ const COPIED_BYTES_MAX: usize = 1 << 20;
 
 /// Adds the routing key of a message that came through an exchange, because a worker gets no envelope.
 pub(crate) fn frame_for_worker(shard: &Shard, queue: QueueId, seq: Seq, frame: Frame) -> Frame {
-    if frame.data().len() > COPIED_BYTES_MAX || shard.log.durable().jobs.is_pushed(queue, seq.0) {
+    if frame.data().len() > COPIED_BYTES_MAX || shard.log.logged().jobs.is_pushed(queue, seq.0) {
         return frame;
     }
     let envelope = shard.log.queue(queue).and_then(|state| state.envelope(seq));
@@ -54,9 +54,9 @@ pub(crate) fn apply_headers(shard: &mut Shard, envelope: &mut Envelope, frame: &
 
 /// Stores a job entry for a plain message.
 pub(super) fn convert_to_job(shard: &mut Shard, location: Location) -> Option<JobEntry> {
-    let mut entry = messages::entry(shard.log.durable(), location)?;
+    let mut entry = messages::entry(shard.log.logged(), location)?;
     // A client may have chosen the same id before the message arrived.
-    if shard.log.durable().jobs.find(&entry.vhost, &entry.job.id).is_some() {
+    if shard.log.logged().jobs.find(&entry.vhost, &entry.job.id).is_some() {
         entry.job.id = new_job_id(&mut shard.ctx);
     }
     insert_job(&mut shard.log, &entry);
@@ -66,7 +66,7 @@ pub(super) fn convert_to_job(shard: &mut Shard, location: Location) -> Option<Jo
 /// Converts the unleased plain messages that a request changes, links to or waits for.
 pub(super) fn convert_referenced(shard: &mut Shard, vhost: &Name, request: &JobRequest) {
     let mut convert = |id: &JobId| {
-        let state = shard.log.durable();
+        let state = shard.log.logged();
         if let Some((location, _)) = messages::find(state, vhost, id)
             && state.jobs.find(vhost, id).is_none()
             && messages::job_state(state, &shard.queues, location) != JobState::Active

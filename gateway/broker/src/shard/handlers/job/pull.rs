@@ -87,7 +87,7 @@ fn start_attempt(
     delivery: &Delivery,
     lock_ms: Option<u64>,
 ) {
-    let (jobs, now) = (&shard.log.durable().jobs, shard.ctx.now);
+    let (jobs, now) = (&shard.log.logged().jobs, shard.ctx.now);
     let Some(has_timeout) = jobs.has_timeout(queue, seq.0) else { return };
     shard.jobs.start_attempt((queue, seq), Attempt::new(connection, delivery, lock_ms, now), now);
     let Origin { vhost, name, .. } = &delivery.origin;
@@ -115,12 +115,12 @@ pub(crate) fn reply_to_pull(
     for delivery in deliveries {
         let Position::Queue(seq) = delivery.position else { continue };
         let location = (queue, seq);
-        if !shard.log.durable().jobs.is_job(queue, seq.0) {
+        if !shard.log.logged().jobs.is_job(queue, seq.0) {
             convert_to_job(shard, location);
             gate = shard.log.last_lsn();
             start_attempt(shard, location, connection, &delivery, request.lock_ms);
         }
-        let Some(mut entry) = shard.log.durable().jobs.at(queue, seq.0) else { continue };
+        let Some(mut entry) = shard.log.logged().jobs.at(queue, seq.0) else { continue };
         // A job that was published as a message may be a request. Store where to send its result.
         if entry.job.is_passing
             && entry.reply_to.is_none()

@@ -69,7 +69,7 @@ pub(super) fn push_flow(
     blobs: &[Option<StoredBody>],
 ) -> JobResult {
     let mut ids = jobs.iter().filter_map(|job| job.id.as_ref());
-    if let Some(id) = ids.find(|id| shard.log.durable().jobs.find(vhost, id).is_some()) {
+    if let Some(id) = ids.find(|id| shard.log.logged().jobs.find(vhost, id).is_some()) {
         return Err(JobError::Exists(JobId::clone(id)).into());
     }
     check_links(shard, vhost, &jobs, PushMode::Flow)?;
@@ -83,7 +83,7 @@ pub(super) fn push_flow(
             Err(error) => {
                 // The rollback is in the same block, so a partial flow is never durable.
                 for (id, _) in created {
-                    if let Some(entry) = shard.log.durable().jobs.get(vhost, &id) {
+                    if let Some(entry) = shard.log.logged().jobs.get(vhost, &id) {
                         remove_job(shard, &entry, RemovalReason::JobDeleted);
                     }
                 }
@@ -94,7 +94,7 @@ pub(super) fn push_flow(
 
     let mut infos = Vec::with_capacity(created.len());
     for (id, frame) in created {
-        if let Some(entry) = shard.log.durable().jobs.get(vhost, &id) {
+        if let Some(entry) = shard.log.logged().jobs.get(vhost, &id) {
             emit_pushed(shard, &entry);
             infos.push(describe_job(shard, entry, frame, None));
         }
@@ -109,7 +109,7 @@ fn check_links(shard: &Shard, vhost: &Name, jobs: &[NewJob], mode: PushMode) -> 
     }
     let batch: HashSet<&JobId> = jobs.iter().filter_map(|job| job.id.as_ref()).collect();
     let exists =
-        |id: &JobId| batch.contains(id) || shard.jobs.dependencies.exists(shard.log.durable(), vhost, id);
+        |id: &JobId| batch.contains(id) || shard.jobs.dependencies.exists(shard.log.logged(), vhost, id);
     for (index, job) in jobs.iter().enumerate() {
         let links = &job.ties;
         if links.needs.len().max(links.children.len()) > JOB_DEPENDENCIES_MAX {
@@ -138,7 +138,7 @@ pub(super) fn push_job(
     body: Option<Body>,
     mode: PushMode,
 ) -> Result<JobId, BrokerError> {
-    if let Some(existing) = new.id.as_ref().and_then(|id| shard.log.durable().jobs.get(vhost, id)) {
+    if let Some(existing) = new.id.as_ref().and_then(|id| shard.log.logged().jobs.get(vhost, id)) {
         if existing.job.phase.is_unfinished() {
             return Ok(existing.job.id);
         }
@@ -168,7 +168,7 @@ fn store_new(
     body: Option<Body>,
     mode: PushMode,
 ) -> Result<JobId, BrokerError> {
-    let links = shard.jobs.dependencies.resolve_links(shard.log.durable(), vhost, &new.ties);
+    let links = shard.jobs.dependencies.resolve_links(shard.log.logged(), vhost, &new.ties);
     let is_dependent = links.as_ref().is_some_and(|links| links.awaited() > 0);
     let target = if is_dependent { ensure_archive(shard, vhost)? } else { queue };
 
@@ -202,7 +202,7 @@ fn store_new(
 
     if mode == PushMode::Single {
         if let (Some(parent), Some(_)) = (&new.ties.parent, &new.ties.parent_queue)
-            && let Some(parent) = shard.log.durable().jobs.get(vhost, parent)
+            && let Some(parent) = shard.log.logged().jobs.get(vhost, parent)
         {
             link_child(shard, &parent, &entry.job.id);
         }

@@ -19,19 +19,19 @@ use crate::types::name::Name;
 use crate::types::request::{Browsed, DlqList, JobError, JobInfo, JobList, JobReply};
 
 pub(super) fn find_job(shard: &Shard, vhost: &Name, id: &JobId) -> Result<JobEntry, JobError> {
-    shard.log.durable().jobs.get(vhost, id).ok_or_else(|| JobError::Unknown(JobId::clone(id)))
+    shard.log.logged().jobs.get(vhost, id).ok_or_else(|| JobError::Unknown(JobId::clone(id)))
 }
 
 /// Like `find_job`, but also finds a plain message. Its entry is not stored, so it must not be updated.
 fn view_job(shard: &Shard, vhost: &Name, id: &JobId) -> Result<JobEntry, JobError> {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let message = || messages::entry(state, messages::find(state, vhost, id)?.0);
     find_job(shard, vhost, id).or_else(|error| message().ok_or(error))
 }
 
 /// Returns a job's state as clients see it.
 pub(super) fn job_state(shard: &Shard, entry: &JobEntry) -> JobState {
-    let (state, (queue, seq)) = (shard.log.durable(), entry.location);
+    let (state, (queue, seq)) = (shard.log.logged(), entry.location);
     if entry.job.is_passing && !state.jobs.is_job(queue, seq.0) {
         return messages::job_state(state, &shard.queues, entry.location);
     }
@@ -40,7 +40,7 @@ pub(super) fn job_state(shard: &Shard, entry: &JobEntry) -> JobState {
 
 /// Describes a job whose frame is in memory.
 pub(super) fn describe_job(shard: &Shard, entry: JobEntry, frame: Frame, token: Option<Token>) -> JobInfo {
-    to_info(shard.log.durable(), capture_head(shard, entry), frame, token)
+    to_info(shard.log.logged(), capture_head(shard, entry), frame, token)
 }
 
 /// Captures the in-memory state of a job, which may change while its body is read.
@@ -86,7 +86,7 @@ pub(super) fn get_job(shard: &mut Shard, to: AnswerTo, vhost: &Name, id: &JobId)
 pub(super) fn list_jobs(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &JobList) {
     let page = find_queue(shard, vhost, &list.queue).map(|queue| {
         let source = paging::PageSource {
-            state: shard.log.durable(),
+            state: shard.log.logged(),
             queues: &shard.queues,
             attempts: &shard.jobs.attempts,
         };
@@ -102,7 +102,7 @@ pub(super) fn list_jobs(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &Jo
 
 /// Replies with one page of a dead-letter queue, oldest failure first.
 pub(super) fn list_dlq(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &DlqList) {
-    let (state, now) = (shard.log.durable(), shard.ctx.now);
+    let (state, now) = (shard.log.logged(), shard.ctx.now);
     let page = find_queue(shard, vhost, &list.queue).map(|queue| {
         let matching =
             dlq::entries(state, queue).filter(|entry| dlq::matches_filter(state, entry, &list.filter, now));
@@ -128,7 +128,7 @@ pub(crate) fn on_bodies_read(shard: &mut Shard, to: AnswerTo, heads: Vec<JobHead
         let (queue, seq) = head.entry.location;
         if let Some(message) = messages.next_if(|message| message.origin.id == queue.0 && message.seq == seq)
         {
-            jobs.push(to_info(shard.log.durable(), head, message.frame, None));
+            jobs.push(to_info(shard.log.logged(), head, message.frame, None));
         }
     }
     Response::immediate(JobReply::Jobs(jobs)).send(shard, to);

@@ -78,7 +78,7 @@ pub(super) fn ensure_archive(shard: &mut Shard, vhost: &Name) -> Result<QueueId,
         return Ok(id);
     }
     let is_archive = |queue: &&QueueState| queue.spec.name == JOB_ARCHIVE_QUEUE && queue.vhost == *vhost;
-    let stored = shard.log.durable().queues().find(is_archive).map(|queue| queue.id);
+    let stored = shard.log.logged().queues().find(is_archive).map(|queue| queue.id);
     let id = stored
         .or_else(|| define::create_hidden_queue(shard, vhost, JOB_ARCHIVE_QUEUE))
         .ok_or(BrokerError::Limit { what: "queues", max: 0 })?;
@@ -88,11 +88,11 @@ pub(super) fn ensure_archive(shard: &mut Shard, vhost: &Name) -> Result<QueueId,
 
 /// Removes the archived jobs of a queue that is about to be deleted.
 pub(crate) fn remove_archived(shard: &mut Shard, queue: QueueId, reason: RemovalReason) {
-    if !shard.log.durable().jobs.has_queue(queue) {
+    if !shard.log.logged().jobs.has_queue(queue) {
         return;
     }
     let mut by_archive: BTreeMap<QueueId, Vec<Seq>> = BTreeMap::new();
-    for (archive, seq) in shard.log.durable().jobs.archived_locations(queue) {
+    for (archive, seq) in shard.log.logged().jobs.archived_locations(queue) {
         by_archive.entry(archive).or_default().push(seq);
     }
     for (archive, seqs) in by_archive {
@@ -114,7 +114,7 @@ pub(crate) fn on_queue_deleted(shard: &mut Shard, queue: QueueId) {
 ///
 /// `Obliterate` does not delete the queue itself, because clients of other protocols may still publish to it.
 pub(crate) fn reclaim_obliterated_queue(shard: &mut Shard, vhost: &Name) -> bool {
-    let unused = shard.log.durable().jobs.obliterated().find(|queue| is_unused(shard, vhost, *queue));
+    let unused = shard.log.logged().jobs.obliterated().find(|queue| is_unused(shard, vhost, *queue));
     let Some(queue) = unused else { return false };
     define::remove_queue(shard, queue, RemovalReason::QueueDeleted);
     true
@@ -123,7 +123,7 @@ pub(crate) fn reclaim_obliterated_queue(shard: &mut Shard, vhost: &Name) -> bool
 /// Returns whether a queue of `vhost` has no messages, jobs, consumers, bindings or non-default settings.
 fn is_unused(shard: &Shard, vhost: &Name, id: QueueId) -> bool {
     let Some(queue) = shard.log.queue(id) else { return false };
-    let jobs = &shard.log.durable().jobs;
+    let jobs = &shard.log.logged().jobs;
     let phases = [JobPhase::Dependent, JobPhase::Completed, JobPhase::Failed];
     queue.vhost == *vhost
         && queue.count == 0

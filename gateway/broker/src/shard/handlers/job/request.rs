@@ -44,13 +44,13 @@ pub(crate) fn handle_request(
     principal: &Principal,
     blobs: &[Option<StoredBody>],
 ) {
-    let (state, now) = (shard.log.durable(), shard.ctx.now);
+    let (state, now) = (shard.log.logged(), shard.ctx.now);
     let authorized = authorize(state, &shard.jobs.workers, vhost, &request, principal);
     if let Err(error) = authorized.and_then(|()| validate::check_request(state, vhost, &request)) {
         return send_error(shard, to, error);
     }
     convert_referenced(shard, vhost, &request);
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let immediate = |reply| Ok(Response::immediate(reply));
     let result = match request {
         // Producers.

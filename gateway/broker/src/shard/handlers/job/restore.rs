@@ -37,7 +37,7 @@ pub(super) fn restore_jobs(
 
     let mut skipped = Vec::new();
     for (index, restored) in jobs.into_iter().enumerate() {
-        if shard.log.durable().jobs.find(vhost, &restored.job.id).is_some() {
+        if shard.log.logged().jobs.find(vhost, &restored.job.id).is_some() {
             skipped.push(index);
             continue;
         }
@@ -54,7 +54,7 @@ fn restore_job(shard: &mut Shard, vhost: &Name, queue: QueueId, archive: QueueId
     let (phase, now_ms) = (job.phase, shard.ctx.now.wall_ms);
     lifecycle::trim_history(&mut job);
     if phase.is_unfinished() {
-        expire_key_if_held(shard.log.durable(), queue, &mut job);
+        expire_key_if_held(shard.log.logged(), queue, &mut job);
     }
     let group = group.map(|group| JobGroup::named(&group));
     let mut envelope = lifecycle::envelope(&job.queue, &job.terms, group, job.created_ms, job.run_ms, now_ms);
@@ -71,7 +71,7 @@ fn restore_job(shard: &mut Shard, vhost: &Name, queue: QueueId, archive: QueueId
     if parent.is_some() || !dependencies.is_empty() {
         let mut links = JobLinks::new(parent, failure_policy);
         for (index, imported) in (0..).zip(dependencies) {
-            let local = shard.jobs.dependencies.resolve(shard.log.durable(), vhost, &imported.id);
+            let local = shard.jobs.dependencies.resolve(shard.log.logged(), vhost, &imported.id);
             completed_locally |= local.is_resolved && !imported.is_over;
             let link = Dependency {
                 index,

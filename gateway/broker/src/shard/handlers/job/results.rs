@@ -82,7 +82,7 @@ fn reply_frame(to: &ReplyTo, outcome: JobOutcome<'_>, bytes_max: usize) -> Resul
 
 /// Adds a pushed job's id and reply address to its frame, for a consumer that does not see job entries.
 pub(crate) fn frame_for_consumer(shard: &Shard, queue: QueueId, seq: Seq, frame: Frame) -> Frame {
-    let Some(entry) = shard.log.durable().jobs.at(queue, seq.0).filter(|entry| !entry.job.is_passing) else {
+    let Some(entry) = shard.log.logged().jobs.at(queue, seq.0).filter(|entry| !entry.job.is_passing) else {
         return frame;
     };
     let (id, address) = (Some(&*entry.job.id), shard.jobs.reply_addresses.of(&entry));
@@ -98,7 +98,7 @@ pub(crate) fn accept_reply(shard: &mut Shard, vhost: &Name, address: &str, frame
     if !address.starts_with(JOB_REPLY_PREFIX) {
         return None;
     }
-    let entry = shard.log.durable().jobs.get(vhost, frame.attr(names::EMCORRELATIONID)?)?;
+    let entry = shard.log.logged().jobs.get(vhost, frame.attr(names::EMCORRELATIONID)?)?;
     let awaits_result = match job_state(shard, &entry) {
         JobState::Active => true,
         JobState::Completed => entry.job.result.is_none(),

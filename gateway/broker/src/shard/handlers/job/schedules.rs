@@ -33,7 +33,7 @@ pub(super) fn upsert_schedule(
     mut spec: NewSchedule,
     run_now: bool,
 ) -> JobResult {
-    let schedules = &shard.log.durable().schedules;
+    let schedules = &shard.log.logged().schedules;
     let previous = schedules.get(&(vhost.clone(), Arc::clone(&name)));
     if let Some(previous) = previous {
         spec.timing.inherit_day_rule(&previous.what.timing);
@@ -55,7 +55,7 @@ pub(super) fn upsert_schedule(
 
 /// Imports a schedule from another server, unless its name is taken.
 pub(super) fn restore_schedule(shard: &mut Shard, vhost: &Name, mut schedule: Schedule) -> JobResult {
-    let schedules = &shard.log.durable().schedules;
+    let schedules = &shard.log.logged().schedules;
     let key = (vhost.clone(), Arc::clone(&schedule.name));
     if schedules.get(&key).is_some() {
         return Ok(Response::immediate(JobReply::Ignored(vec![0])));
@@ -111,7 +111,7 @@ pub(super) fn remove_schedule(shard: &mut Shard, vhost: &Name, name: Arc<str>) -
 
 /// Resumes the stored schedules after recovery.
 pub(crate) fn start_schedules(shard: &mut Shard) {
-    let stored = shard.log.durable().schedules.iter();
+    let stored = shard.log.logged().schedules.iter();
     let stored: Vec<_> = stored.map(|(key, schedule)| (key.clone(), Arc::clone(schedule))).collect();
     for (key, schedule) in stored {
         shard.jobs.scheduler.resume(key, &schedule, &mut shard.log, &shard.ctx);
@@ -135,7 +135,7 @@ pub(crate) fn on_schedule_timer(shard: &mut Shard) {
         let Some(key) = shard.jobs.scheduler.pop_due(shard.ctx.now) else {
             return shard.jobs.scheduler.arm_timer(&mut shard.ctx);
         };
-        if let Some(schedule) = shard.log.durable().schedules.get(&key).cloned() {
+        if let Some(schedule) = shard.log.logged().schedules.get(&key).cloned() {
             let (next_ms, runs) = run_schedule(shard, &key.0, &schedule);
             shard.jobs.scheduler.reschedule(key, next_ms, runs, &mut shard.log);
         }

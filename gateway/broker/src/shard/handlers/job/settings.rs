@@ -30,7 +30,7 @@ pub(super) fn set_paused(
 ) -> JobResult {
     let queue = ensure_queue(shard, connection, vhost, name)?;
     let mut gate = Lsn(0);
-    if shard.log.durable().jobs.is_paused(queue) != paused {
+    if shard.log.logged().jobs.is_paused(queue) != paused {
         gate = shard.log.append_synced(Record::PauseJobs { queue, paused });
         shard.queues.mark_dirty(queue);
     }
@@ -62,7 +62,7 @@ pub(super) fn update_limits(
     update: impl FnOnce(&mut JobRules),
 ) -> JobResult {
     let queue = ensure_queue(shard, connection, vhost, name)?;
-    let old = shard.log.durable().jobs.rules(queue).copied().unwrap_or_default();
+    let old = shard.log.logged().jobs.rules(queue).copied().unwrap_or_default();
     let mut rules = old;
     update(&mut rules);
     if rules.concurrency == Some(0) || rules.rate.is_some_and(|rate| rate.max == 0 || rate.per_ms == 0) {
@@ -85,7 +85,7 @@ pub(super) fn update_policy(
     change: &JobQueuePolicyChange,
 ) -> JobResult {
     let queue = ensure_queue(shard, connection, vhost, name)?;
-    let old = shard.log.durable().jobs.policy(queue);
+    let old = shard.log.logged().jobs.policy(queue);
     let policy = JobQueuePolicy {
         watches_silence: change.watches_silence.unwrap_or(old.watches_silence),
         silence_ms: change.silence_ms.unwrap_or(old.silence_ms),
@@ -121,7 +121,7 @@ pub(super) fn update_group(
 ) -> JobResult {
     let queue = ensure_queue(shard, connection, vhost, name)?;
     let now = shard.ctx.now;
-    let old = shard.log.durable().jobs.group(queue, group);
+    let old = shard.log.logged().jobs.group(queue, group);
     let mut rules = old;
     match change {
         JobGroupChange::Pause(paused) => rules.is_paused = paused,
@@ -147,9 +147,9 @@ pub(super) fn update_group(
 /// Ensures that another group can have limits. If the table is full, clears a batch of the groups whose only
 /// limit is an expired cooldown.
 fn reserve_group_entry(log: &mut ShardLog, now: Now) -> Result<(), BrokerError> {
-    let is_full = |log: &ShardLog| log.durable().jobs.groups_with_rules().len() >= JOB_GROUP_RULES_MAX;
+    let is_full = |log: &ShardLog| log.logged().jobs.groups_with_rules().len() >= JOB_GROUP_RULES_MAX;
     if is_full(log) {
-        let jobs = &log.durable().jobs;
+        let jobs = &log.logged().jobs;
         let expired = jobs.groups_with_rules().filter(|(queue, group)| {
             let rules = jobs.group(*queue, *group);
             rules.until_ms.is_some_and(|until_ms| until_ms <= now.wall_ms)
@@ -173,17 +173,17 @@ fn clear_group_limits(log: &mut ShardLog, groups: Vec<(QueueId, JobGroup)>) {
 /// Restores the default settings of a queue and of all its groups.
 pub(super) fn reset_settings(shard: &mut Shard, queue: QueueId) {
     let log = &mut shard.log;
-    if log.durable().jobs.is_paused(queue) {
+    if log.logged().jobs.is_paused(queue) {
         log.append_synced(Record::PauseJobs { queue, paused: false });
     }
-    if log.durable().jobs.policy(queue) != JobQueuePolicy::default() {
+    if log.logged().jobs.policy(queue) != JobQueuePolicy::default() {
         log.append_synced(Record::JobQueuePolicy { queue, policy: JobQueuePolicy::default() });
     }
-    if log.durable().jobs.rules(queue).is_some() {
+    if log.logged().jobs.rules(queue).is_some() {
         log.append_synced(Record::JobRules { queue, rules: JobRules::default() });
         shard.jobs.rate_limits.reset(queue);
         shard.queues.mark_dirty(queue);
     }
-    let groups = log.durable().jobs.groups_with_rules().filter(|(id, _)| *id == queue).collect();
+    let groups = log.logged().jobs.groups_with_rules().filter(|(id, _)| *id == queue).collect();
     clear_group_limits(log, groups);
 }

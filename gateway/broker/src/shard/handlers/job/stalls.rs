@@ -18,7 +18,7 @@ use crate::types::request::{JobEventKind, JobNotification};
 
 /// Schedules the heartbeat check of an attempt, if stall detection applies to it.
 pub(super) fn arm_stall_timer(shard: &mut Shard, (queue, seq): Location, attempt: &Attempt) {
-    let Some(deadline_ms) = attempt.stall_deadline(shard.log.durable(), (queue, seq)) else { return };
+    let Some(deadline_ms) = attempt.stall_deadline(shard.log.logged(), (queue, seq)) else { return };
     let now = shard.ctx.now;
     let due_ms = now.mono_ms.saturating_add(deadline_ms.saturating_sub(now.wall_ms)).max(1);
     shard.ctx.timers.add(due_ms, Timer::JobStall(queue, seq.0, attempt.started_ms));
@@ -28,11 +28,11 @@ pub(super) fn arm_stall_timer(shard: &mut Shard, (queue, seq): Location, attempt
 pub(crate) fn on_stall_timer(shard: &mut Shard, queue: QueueId, seq: u64, started_ms: u64) {
     let location = (queue, Seq(seq));
     let Some(attempt) = shard.jobs.attempts.started_at(location, started_ms) else { return };
-    let Some(deadline_ms) = attempt.stall_deadline(shard.log.durable(), location) else { return };
+    let Some(deadline_ms) = attempt.stall_deadline(shard.log.logged(), location) else { return };
     if deadline_ms > shard.ctx.now.wall_ms {
         return arm_stall_timer(shard, location, &attempt);
     }
-    let Some(entry) = shard.log.durable().jobs.at(queue, seq) else { return };
+    let Some(entry) = shard.log.logged().jobs.at(queue, seq) else { return };
     release_job(shard, &entry);
     let mut job = entry.job.clone();
     if count_stall(shard, &entry, &mut job, Some(attempt)) {
@@ -63,7 +63,7 @@ pub(crate) fn on_leases_expired(shard: &mut Shard, queue: QueueId, seqs: SeqSet)
 
 /// Records a stall in `job` and emits the event. Returns whether the job may be retried.
 fn count_stall(shard: &mut Shard, entry: &JobEntry, job: &mut Job, attempt: Option<Attempt>) -> bool {
-    let policy = shard.log.durable().jobs.policy(entry.home);
+    let policy = shard.log.logged().jobs.policy(entry.home);
     let will_retry = lifecycle::record_stall(job, attempt, &policy, shard.ctx.now.wall_ms);
     emit(shard, entry, JobEventKind::Stalled { count: job.stalls, goes_on: will_retry });
     will_retry

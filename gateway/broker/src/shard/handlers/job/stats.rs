@@ -20,7 +20,7 @@ use crate::types::request::{JobCounts, JobQueueStats, JobStats, JobWorker};
 /// pulled.
 pub(super) fn count_jobs(shard: &Shard, id: QueueId) -> JobCounts {
     let Some(queue) = shard.queues.get(id) else { return JobCounts::default() };
-    let jobs = &shard.log.durable().jobs;
+    let jobs = &shard.log.logged().jobs;
     let prioritized = queue.ready().prioritized_count();
     JobCounts {
         is_paused: jobs.is_paused(id),
@@ -71,7 +71,7 @@ pub(super) fn list_workers(shard: &mut Shard, vhost: &Name, principal: &Principa
 pub(super) fn vhost_stats(shard: &mut Shard, vhost: &Name, principal: &Principal) -> JobStats {
     let [totals, per_second] = shard.jobs.stats.totals_and_rates(vhost, shard.ctx.now);
     let workers = list_workers(shard, vhost, principal);
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let mut queues: Vec<_> = readable_queues(state, vhost, principal).collect();
     queues.shared_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let visible: HashSet<QueueId> = queues.iter().map(|queue| queue.id).collect();
@@ -88,7 +88,7 @@ pub(super) fn vhost_stats(shard: &mut Shard, vhost: &Name, principal: &Principal
 }
 
 fn queue_stats(shard: &Shard, queue: &QueueState) -> JobQueueStats {
-    let total = |finish| shard.jobs.stats.history(shard.log.durable(), queue.id, finish).total;
+    let total = |finish| shard.jobs.stats.history(shard.log.logged(), queue.id, finish).total;
     JobQueueStats {
         name: queue.spec.name.clone(),
         counts: count_jobs(shard, queue.id),

@@ -36,7 +36,7 @@ impl JobMessage {
 
     /// Refers to the stored message of a job that is entering `phase`.
     pub(super) fn existing(shard: &Shard, (queue, seq): Location, phase: JobPhase) -> Option<Self> {
-        let state = shard.log.durable().queue(queue)?;
+        let state = shard.log.logged().queue(queue)?;
         let (envelope, frame_len) = (state.envelope(seq)?, state.slots.get(seq.0)?.len);
         let body = shard.log.body_reference(queue, seq);
         // An archived job is rarely read, so its frame is not cached if the log has it.
@@ -138,7 +138,7 @@ pub(super) fn remove_vacated(shard: &mut Shard, locations: &[Location]) {
 
 /// Removes jobs and locks whose message did not survive the restart.
 pub(crate) fn remove_orphans(shard: &mut Shard) {
-    let state = shard.log.durable();
+    let state = shard.log.logged();
     let has_message = |queue, seq| state.queue(queue).is_some_and(|queue| queue.slots.get(seq).is_some());
     for (queue, seq) in state.jobs.orphans(has_message) {
         shard.log.append(Record::Ack { queue, seqs: SeqSet::one(seq) });

@@ -12,7 +12,7 @@ use crate::types::request::JobLimits;
 
 /// Whether the queue's limits allow another delivery. If the rate limit does not, schedules a later dispatch.
 pub(crate) fn may_deliver(shard: &mut Shard, queue: QueueId) -> bool {
-    let Some(rules) = shard.log.durable().jobs.rules(queue) else { return true };
+    let Some(rules) = shard.log.logged().jobs.rules(queue) else { return true };
     !is_at_concurrency_limit(shard, queue, rules)
         && effective_rate(rules, shard.ctx.now)
             .is_none_or(|rate| shard.jobs.rate_limits.poll_ready(queue, rate, &mut shard.ctx))
@@ -34,7 +34,7 @@ pub(crate) fn next_message(shard: &mut Shard, queue: QueueId, selector: &JobSele
     }
     for _ in 0..WORK_BATCH_MAX {
         let seq = next_grouped(shard, queue, selector)?;
-        let state = shard.log.durable().queue(queue)?;
+        let state = shard.log.logged().queue(queue)?;
         let expires_ms = state.times(Seq(seq)).expires_at_ms;
         if expires_ms == 0 || expires_ms > shard.ctx.now.wall_ms {
             return Some(seq);
@@ -53,7 +53,7 @@ fn next_grouped(shard: &mut Shard, id: QueueId, selector: &JobSelector) -> Optio
     let groups = queue.ready().job_groups()?;
     let mut wake_ms: Option<u64> = None;
     let mut is_allowed = |group| {
-        let result = shard.jobs.group_limits.check(shard.log.durable(), id, group, selector, shard.ctx.now);
+        let result = shard.jobs.group_limits.check(shard.log.logged(), id, group, selector, shard.ctx.now);
         if let Err(throttled) = &result {
             wake_ms = wake_ms.into_iter().chain(throttled.until_ms).min();
         }
@@ -77,7 +77,7 @@ pub(crate) fn count_group_delivery(
     selector: &JobSelector,
 ) {
     let (Some(group), Some(default_rate)) = (delivery.envelope.job_group, selector.rate) else { return };
-    let rate = shard.log.durable().jobs.group(queue, group).rate.unwrap_or(default_rate);
+    let rate = shard.log.logged().jobs.group(queue, group).rate.unwrap_or(default_rate);
     shard.jobs.group_limits.count_delivery(queue, group, rate, shard.ctx.now);
 }
 
@@ -88,7 +88,7 @@ pub(super) fn job_groups(shard: &Shard, queue: QueueId) -> Option<&RoundRobin> {
 
 pub(super) fn describe_limits(shard: &Shard, queue: QueueId) -> JobLimits {
     let now = shard.ctx.now;
-    let rules = shard.log.durable().jobs.rules(queue).copied().unwrap_or_default();
+    let rules = shard.log.logged().jobs.rules(queue).copied().unwrap_or_default();
     let rate = effective_rate(&rules, now);
     JobLimits {
         rate,
@@ -100,5 +100,5 @@ pub(super) fn describe_limits(shard: &Shard, queue: QueueId) -> JobLimits {
 
 pub(super) fn describe_group(shard: &Shard, queue: QueueId, group: JobGroup) -> JobGroupInfo {
     let queued = job_groups(shard, queue).map_or(0, |groups| groups.count(group));
-    shard.jobs.group_limits.describe(shard.log.durable(), queue, group, queued, shard.ctx.now)
+    shard.jobs.group_limits.describe(shard.log.logged(), queue, group, queued, shard.ctx.now)
 }

@@ -28,7 +28,7 @@ pub(super) fn recover(shard: &mut Shard) -> Result<(), StartError> {
         apply_to_queues(shard, &vhost, &|_| true);
         apply_to_exchanges(shard, &vhost, &|_| true);
     }
-    for id in shard.log.durable().topics().map(|topic| topic.id).collect::<Vec<_>>() {
+    for id in shard.log.logged().topics().map(|topic| topic.id).collect::<Vec<_>>() {
         apply_to_topic(shard, id);
     }
     shard.payload_sizes.read_next(&shard.log, &shard.bodies);
@@ -107,7 +107,7 @@ fn replace(
     let is_affected = |name: &Name| old.iter().chain(&new).any(|policy| policy.matches_name(name));
     apply_to_queues(shard, vhost, &is_affected);
     apply_to_exchanges(shard, vhost, &is_affected);
-    let topics = shard.log.durable().topics();
+    let topics = shard.log.logged().topics();
     let topics = topics.filter(|topic| topic.vhost == *vhost && is_affected(&topic.spec.name));
     for id in topics.map(|topic| topic.id).collect::<Vec<_>>() {
         apply_to_topic(shard, id);
@@ -208,7 +208,7 @@ pub(super) fn apply_to_exchange(shard: &mut Shard, vhost: &Name, name: &Name) {
 
 /// Applies the policies of a topic that was created or declared. The next retention sweep enforces them.
 pub(super) fn apply_to_topic(shard: &mut Shard, id: TopicId) {
-    let Some(topic) = shard.log.durable().topic(id) else { return };
+    let Some(topic) = shard.log.logged().topic(id) else { return };
     if !topic.is_implicit() {
         shard.ctx.shared.policies.declare_topic(&topic.vhost, &topic.spec);
     }

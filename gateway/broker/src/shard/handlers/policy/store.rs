@@ -64,7 +64,7 @@ fn write(shard: &mut Shard, vhost: &Name, key: &str, value: Option<Value>) -> Re
 pub(super) fn load(log: &ShardLog, table: &PolicyTable) -> Result<BTreeSet<Name>, StartError> {
     let (store, shard) = (log.store(), log.claim().shard);
     let mut vhosts = BTreeSet::new();
-    let values = log.durable().kv.iter().filter(|value| value.key.namespace == NAMESPACE);
+    let values = log.logged().kv.iter().filter(|value| value.key.namespace == NAMESPACE);
     for StoredValue { key, body } in values {
         if matches!(store.body_status(shard, *body), BodyStatus::Discarded) {
             tracing::warn!(vhost = ?key.vhost, key = ?key.key, "a repair discarded a policy; set it again");

@@ -53,7 +53,7 @@ fn replay_is_deterministic() {
                 }
                 assert_eq!(
                     replayed_hash(&simulation),
-                    simulation.rig.shard.durable().content_hash(),
+                    simulation.rig.shard.logged().content_hash(),
                     "seed {seed}, command {index}"
                 );
             }

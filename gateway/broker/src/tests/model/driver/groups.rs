@@ -245,7 +245,7 @@ impl Simulation {
             let key = GroupKey { topic: group.spec.topic.clone(), group: group.spec.name.clone() };
             (key, StoredGroup { floor: group.floor(), settled, failed, counts: group.counts })
         };
-        self.rig.shard.durable().groups().map(observe).collect()
+        self.rig.shard.logged().groups().map(observe).collect()
     }
 
     /// Checks the dead letters that groups wrote in this pass, and copies them into the model.
@@ -254,7 +254,7 @@ impl Simulation {
         for topic in DEAD_LETTER_TOPICS.map(name) {
             let shard = &self.rig.shard;
             let id = shard.topology().topic("/", &topic);
-            let Some(state) = id.and_then(|id| shard.durable().topic(id)) else { continue };
+            let Some(state) = id.and_then(|id| shard.logged().topic(id)) else { continue };
             let next_offset = self.model.state.topics.get(&topic).map_or(0, |t| t.next);
             let entries = state.entries.iter().filter(|(offset, _)| *offset >= next_offset);
             let to_dead_letter = |(offset, entry): (u64, &TopicEntry)| {
@@ -269,7 +269,7 @@ impl Simulation {
         let mut bodies = BTreeMap::new();
         for (key, group) in &self.model.state.groups {
             let shard = &self.rig.shard;
-            let topic = shard.topology().topic("/", &key.topic).and_then(|id| shard.durable().topic(id));
+            let topic = shard.topology().topic("/", &key.topic).and_then(|id| shard.logged().topic(id));
             for offset in group.dead_letters.keys() {
                 if let Some(entry) = topic.and_then(|t| t.entries.get(*offset)) {
                     bodies.insert((key.clone(), *offset), entry.body());

@@ -87,7 +87,7 @@ impl Simulation {
             }
             let shard = &self.rig.shard;
             let id = shard.topology().queue("/", &queue).ok_or(format!("{queue} does not exist"))?;
-            let jobs = &shard.durable().jobs;
+            let jobs = &shard.logged().jobs;
             let mut created: Vec<_> = jobs
                 .list(id, JobPhase::Queued, None)
                 .filter_map(|item| jobs.get_by_list_key(id, item))
@@ -109,14 +109,14 @@ impl Simulation {
                 self.model.resolve_placeholder(placeholder, &entry.job.id);
             }
         }
-        let jobs = &self.rig.shard.durable().jobs;
+        let jobs = &self.rig.shard.logged().jobs;
         self.model.reconcile_evictions(|id| jobs.find(&name("/"), id).is_some())?;
         let id_if_jittered =
             |(id, modelled): (&JobId, &std::rc::Rc<ModelJob>)| modelled.retry_range.map(|_| JobId::clone(id));
         let jittered: Vec<JobId> = self.model.state.jobs.all.iter().filter_map(id_if_jittered).collect();
         for id in jittered {
             // A job that was retried immediately may already have completed and been removed.
-            let entry = self.rig.shard.durable().jobs.get(&name("/"), &id);
+            let entry = self.rig.shard.logged().jobs.get(&name("/"), &id);
             let run_ms = entry.map_or(self.rig.now.wall_ms, |entry| entry.job.run_ms);
             self.model.reconcile_retry_time(&id, run_ms)?;
         }
@@ -149,13 +149,13 @@ impl Simulation {
     pub(super) fn compare_jobs(&self) -> Result<(), String> {
         let (shard, expected) = (&self.rig.shard, &self.model.state.jobs);
         for (id, modelled) in &expected.all {
-            let entry = shard.durable().jobs.get(&name("/"), id).ok_or(format!("job {id} not found"))?;
+            let entry = shard.logged().jobs.get(&name("/"), id).ok_or(format!("job {id} not found"))?;
             if entry.job != modelled.job {
                 return Err(format!("job\n{:?}, expected\n{:?}", entry.job, modelled.job));
             }
         }
-        let queues: Vec<_> = shard.durable().jobs.queues().collect();
-        let count = |queue| PHASES.map(|phase| shard.durable().jobs.count(queue, phase)).iter().sum::<u64>();
+        let queues: Vec<_> = shard.logged().jobs.queues().collect();
+        let count = |queue| PHASES.map(|phase| shard.logged().jobs.count(queue, phase)).iter().sum::<u64>();
         let count: u64 = queues.into_iter().map(count).sum();
         if count != expected.all.len() as u64 {
             return Err(format!("{count} jobs, expected {}", expected.all.len()));

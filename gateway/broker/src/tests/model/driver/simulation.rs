@@ -362,7 +362,7 @@ impl Simulation {
     /// Counts the messages held by delayed exchanges.
     fn delayed_message_count(&self) -> usize {
         let shard = &self.rig.shard;
-        let message_count = |id: &QueueId| shard.durable().queue(*id).map_or(0, |queue| queue.count as usize);
+        let message_count = |id: &QueueId| shard.logged().queue(*id).map_or(0, |queue| queue.count as usize);
         shard.queues().delayed_exchange_queue(&name("/"), shard.log()).iter().map(message_count).sum()
     }
 

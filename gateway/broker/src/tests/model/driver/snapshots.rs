@@ -26,7 +26,7 @@ fn make_all_durable(simulation: &mut Simulation) {
 /// Relocates every third body, starting at index `skip`, while the shard is otherwise idle.
 fn relocate_some(simulation: &mut Simulation, skip: usize) {
     let mut bodies = Vec::new();
-    for frozen in [simulation.rig.shard.durable().freeze(), simulation.rig.shard.log().volatile().freeze()] {
+    for frozen in [simulation.rig.shard.logged().freeze(), simulation.rig.shard.log().volatile().freeze()] {
         frozen.bodies(&mut |owner, body| bodies.push(LiveBody { owner, body }));
     }
     bodies.sort_by_key(|live| (live.body.block, live.body.offset));
@@ -67,10 +67,10 @@ fn snapshots_match_the_state_and_relocation_preserves_bodies() {
                 load(&*simulation.rig.store, ShardId(0)).expect("recovery failed").state.content_hash();
             assert_eq!(
                 replayed_hash,
-                shard.durable().content_hash(),
+                shard.logged().content_hash(),
                 "seed {seed}, command {index}: replayed state differs"
             );
-            let frozen = shard.durable().freeze();
+            let frozen = shard.logged().freeze();
             frozen.bodies(&mut |owner, body| {
                 let read = simulation
                     .rig
@@ -84,7 +84,7 @@ fn snapshots_match_the_state_and_relocation_preserves_bodies() {
                 let state = load_pages(Export::new(frozen, 7)).expect("invalid snapshot").state;
                 assert_eq!(
                     state.content_hash(),
-                    shard.durable().content_hash(),
+                    shard.logged().content_hash(),
                     "seed {seed}, command {index}"
                 );
                 compared += 1;
