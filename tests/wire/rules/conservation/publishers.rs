@@ -1,0 +1,133 @@
+//! The ways to publish a persistent message and wait for its confirm.
+
+use harness::amqp_spec::*;
+use harness::peers::a2a::text_message;
+use harness::peers::amqp::args;
+use serde_json::{Value, json};
+
+use super::ledger::Kind::{self, Jobs, Queue, Topic};
+use super::ledger::{Id, Place};
+use super::server::{Login, Refusal, accepted_if};
+
+type Send = fn(Login<'_>, &Place, Id) -> Result<(), Refusal>;
+
+pub(super) struct Publisher {
+    /// The protocol, a slash and the transport.
+    pub(super) name: &'static str,
+    pub(super) reaches: &'static [Kind],
+    /// The kinds of destination that it creates on first use.
+    pub(super) creates: &'static [Kind],
+    /// Whether the server recognizes a message that is sent again.
+    pub(super) deduplicates: bool,
+    pub(super) send: Send,
+}
+
+impl Publisher {
+    const fn new(name: &'static str, reaches: &'static [Kind], creates: &'static [Kind], send: Send) -> Self {
+        Self { name, reaches, creates, deduplicates: false, send }
+    }
+
+    const fn deduplicating(self) -> Self {
+        Self { deduplicates: true, ..self }
+    }
+}
+
+const ANY: &[Kind] = &[Queue, Jobs, Topic];
+
+pub(super) const PUBLISHERS: &[Publisher] = &[
+    Publisher::new("a2a/json-rpc", &[Topic], &[Topic], a2a),
+    Publisher::new("amqp/confirm", ANY, &[], amqp_confirm),
+    Publisher::new("amqp/transaction", ANY, &[], amqp_transaction),
+    Publisher::new("bunqueue/http", &[Jobs], &[Jobs], bunqueue_http),
+    Publisher::new("bunqueue/tcp", &[Jobs], &[Jobs], bunqueue_tcp),
+    Publisher::new("cloudevents/http", ANY, &[Topic], cloudevents_http).deduplicating(),
+    Publisher::new("cloudevents/websocket", &[Topic], &[Topic], cloudevents_websocket).deduplicating(),
+    Publisher::new("eventmesh/http", &[Topic], &[Topic], eventmesh_http),
+    Publisher::new("eventmesh/tcp", &[Topic], &[Topic], eventmesh_tcp),
+    Publisher::new("messagex/tcp", ANY, &[], messagex),
+    Publisher::new("stomp/tcp", ANY, &[Queue, Topic], stomp),
+];
+
+pub(super) fn event(id: Id) -> Value {
+    json!({
+        "specversion": "1.0", "id": id.0.to_string(), "source": "/conservation", "type": "test",
+        "datacontenttype": "text/plain", "data": id.body(),
+    })
+}
+
+fn exchange(place: &Place) -> &'static str {
+    if place.is_topic() { "amq.topic" } else { "" }
+}
+
+fn a2a(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let params = text_message(&id.0.to_string(), &id.body());
+    let request = json!({"jsonrpc": "2.0", "id": 1, "method": "SendMessage", "params": params});
+    let reply = login.http("http").call(&format!("POST /a2a/topics/{}", place.name), &request)?;
+    accepted_if(reply.get("result").is_some(), reply)
+}
+
+fn amqp_confirm(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let mut client = login.amqp();
+    client.send_method(1, CONFIRM_SELECT, args().octet(0));
+    client.expect_method(CONFIRM_SELECT_OK);
+    client.publish(1, exchange(place), &place.name, 0, PERSISTENT, id.body().as_bytes());
+    let reply = client.method();
+    accepted_if(reply.id == BASIC_ACK, reply.summary())
+}
+
+fn amqp_transaction(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let mut client = login.amqp();
+    client.send_method(1, TX_SELECT, args());
+    client.expect_method(TX_SELECT_OK);
+    client.publish(1, exchange(place), &place.name, 0, PERSISTENT, id.body().as_bytes());
+    client.send_method(1, TX_COMMIT, args());
+    let reply = client.method();
+    accepted_if(reply.id == TX_COMMIT_OK, reply.summary())
+}
+
+fn bunqueue_http(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let route = format!("POST /queues/{}/jobs", place.name);
+    let reply = login.http("bunqueue-http").call(&route, &json!({"data": id.body()}))?;
+    accepted_if(reply["ok"] == true, reply)
+}
+
+fn bunqueue_tcp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let job = [("queue", place.name.as_str().into()), ("data", id.body().into())];
+    let reply = login.bunqueue().call("PUSH", job);
+    accepted_if(*reply.get("ok") == true.into(), reply)
+}
+
+fn cloudevents_http(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let collection = if place.is_topic() { "topics" } else { "queues" };
+    login.http("http").call(&format!("POST /v1/{collection}/{}/events", place.name), &event(id)).map(drop)
+}
+
+fn cloudevents_websocket(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let reply = login.websocket().call(json!({"op": "publish", "topic": place.name, "event": event(id)}));
+    accepted_if(reply["op"] == "ok", reply)
+}
+
+fn eventmesh_http(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let route = format!("POST /events/publish?topic={}", place.name);
+    login.http("eventmesh-http").call(&route, &event(id)).map(drop)
+}
+
+fn eventmesh_tcp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let message = json!({"topic": place.name, "properties": {}, "headers": {}, "body": id.body()});
+    let reply = login.eventmesh("pub").call("ASYNC_MESSAGE_TO_SERVER", &message);
+    accepted_if(reply.code() == 0, reply)
+}
+
+fn messagex(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let message = json!({"exchangeName": exchange(place), "routingKey": place.name, "body": id.body(), "persistent": true});
+    login.messagex().call("PUBLISH", message).map(drop).map_err(|failure| format!("{failure:?}"))
+}
+
+fn stomp(login: Login<'_>, place: &Place, id: Id) -> Result<(), Refusal> {
+    let destination = format!("/{}/{}", if place.is_topic() { "topic" } else { "queue" }, place.name);
+    let headers = [("destination", destination.as_str()), ("persistent", "true"), ("receipt", "1")];
+    let mut client = login.stomp();
+    client.send("SEND", &headers, id.body().as_bytes());
+    let reply = client.receive();
+    accepted_if(reply.command == "RECEIPT", reply)
+}

@@ -1,0 +1,242 @@
+//! The server under test, its users, and what an operator does with it.
+
+use std::path::PathBuf;
+use std::{env, fs};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use harness::amqp_spec::CONNECTION_OPEN_OK;
+use harness::bunqueue::Bunqueue;
+use harness::eventmesh::{EventMesh, Generation, user_agent};
+use harness::gateway::{binary, run_binary};
+use harness::messagex::MessageX;
+use harness::peers::amqp::Amqp;
+use harness::peers::stomp::Stomp;
+use harness::websocket::Ws;
+use harness::{Gateway, Options, http};
+use serde_json::Value;
+
+use super::ledger::{Id, Kind, Place};
+
+/// May do everything. Each user's name is also the password and the token.
+pub(super) const ROOT: &str = "root";
+/// Has every permission on names, but topic permissions only for the keys `shop.*`.
+pub(super) const KEY_USER: &str = "keys";
+/// Has permissions only on the names `shop.*`.
+pub(super) const NAME_USER: &str = "names";
+/// May write and read everything, but configure nothing.
+pub(super) const NO_CONFIGURE_USER: &str = "writer";
+
+/// The name of every topic's consumer group.
+pub(super) const GROUP: &str = "workers";
+
+/// Small segments and frequent snapshots let kills and backups coincide with compaction.
+const CONFIG: &str = r#"
+conversion.prefer_json = true
+storage.segment_bytes = 65536
+limits.snapshot_every_ms = 200
+[listeners]
+stomp.addr = "127.0.0.1:0"
+amqp-http.addr = "127.0.0.1:0"
+"#;
+
+/// A reply in which the server declines a request.
+pub(super) type Refusal = String;
+
+pub(super) fn accepted_if(accepted: bool, reply: impl std::fmt::Debug) -> Result<(), Refusal> {
+    if accepted { Ok(()) } else { Err(format!("{reply:?}")) }
+}
+
+/// Opens connections as one user. The clients panic if a connection breaks.
+#[derive(Clone, Copy)]
+pub(super) struct Login<'a> {
+    pub(super) gateway: &'a Gateway,
+    pub(super) user: &'static str,
+}
+
+impl Login<'_> {
+    pub(super) fn http(&self, listener: &str) -> Http {
+        Http { address: self.gateway.address(listener), authorization: format!("Bearer {}", self.user) }
+    }
+
+    pub(super) fn amqp(&self) -> Amqp {
+        let plain = format!("\0{0}\0{0}", self.user);
+        let mut client = Amqp::login_as(&self.gateway.address("amqp"), "/", plain.as_bytes());
+        client.expect_method(CONNECTION_OPEN_OK);
+        client.open(1);
+        client
+    }
+
+    pub(super) fn bunqueue(&self) -> Bunqueue {
+        let mut client = Bunqueue::connect(&self.gateway.address("bunqueue"));
+        client.ok("Auth", [("token", self.user.into())]);
+        client
+    }
+
+    pub(super) fn eventmesh(&self, purpose: &str) -> EventMesh {
+        let mut client = EventMesh::connect(&self.gateway.address("eventmesh"), Generation::B);
+        let reply = client.call("HELLO_REQUEST", &user_agent(purpose, GROUP, self.user, self.user));
+        assert_eq!(reply.code(), 0, "{reply:?}");
+        client
+    }
+
+    pub(super) fn messagex(&self) -> MessageX {
+        let mut client = MessageX::connect(&self.gateway.address("messagex"));
+        client.ok("AUTH", serde_json::json!({"token": self.user}));
+        client
+    }
+
+    pub(super) fn stomp(&self) -> Stomp {
+        let mut client = Stomp::open(&self.gateway.address("stomp"));
+        client.send("CONNECT", &[("accept-version", "1.2"), ("passcode", self.user)], b"");
+        client.expect("CONNECTED");
+        client
+    }
+
+    pub(super) fn websocket(&self) -> Ws {
+        let query = format!("?access_token={}", self.user);
+        Ws::try_connect(&self.gateway.address("http"), &query, "framegate.v1.json").expect("a WebSocket")
+    }
+}
+
+/// An HTTP client of one listener. A route is `METHOD /path`, and a null body is not sent.
+pub(super) struct Http {
+    address: String,
+    authorization: String,
+}
+
+impl Http {
+    /// Returns a successful response whose body is still unread.
+    pub(super) fn open(&self, route: &str, body: &Value) -> Result<http::Stream, Refusal> {
+        let (method, path) = route.split_once(' ').expect("a method and a path");
+        let is_event = body.get("specversion").is_some();
+        let media_type = if is_event { "application/cloudevents+json" } else { "application/json" };
+        let headers = [("Authorization", self.authorization.as_str()), ("Content-Type", media_type)];
+        let text = if body.is_null() { String::new() } else { body.to_string() };
+        let stream = http::open(&self.address, method, path, &headers, text.as_bytes()).expect(route);
+        match stream.status {
+            ..300 => Ok(stream),
+            status => Err(format!("{route}: {status} {}", stream.finish().expect(route).text())),
+        }
+    }
+
+    pub(super) fn call(&self, route: &str, body: &Value) -> Result<Value, Refusal> {
+        let response = self.open(route, body)?.finish().expect(route);
+        Ok(if response.body.is_empty() { Value::Null } else { response.json() })
+    }
+
+    pub(super) fn ok(&self, route: &str, body: &Value) -> Value {
+        self.call(route, body).unwrap_or_else(|refusal| panic!("{refusal}"))
+    }
+}
+
+pub(super) struct Server {
+    /// It is absent only during a restart.
+    gateway: Option<Gateway>,
+    binary: PathBuf,
+}
+
+impl Server {
+    pub(super) fn start() -> Self {
+        let binary = env::var_os("CONSERVATION_BINARY").map_or_else(binary, PathBuf::from);
+        let binary = fs::canonicalize(&binary).unwrap_or_else(|error| panic!("{binary:?}: {error}"));
+        let mut options = Options { binary: Some(binary.clone()), ..Options::default() }.config(CONFIG);
+        let shop = r"shop\..*";
+        let keys = format!("topic_permissions = [{{ write = '{shop}', read = '{shop}' }}]");
+        for (name, configure, access, extra) in [
+            (ROOT, ".*", ".*", "tags = ['administrator']"),
+            (KEY_USER, ".*", ".*", keys.as_str()),
+            (NAME_USER, shop, shop, ""),
+            (NO_CONFIGURE_USER, "", ".*", ""),
+        ] {
+            let grant =
+                format!("vhost = '*', configure = '{configure}', write = '{access}', read = '{access}'");
+            for (table, secret) in [("users", "password"), ("tokens", "token")] {
+                options = options.config(&format!(
+                    "[[auth.{table}]]\nname = '{name}'\n{secret} = '{name}'\npermissions = [{{ {grant} }}]\n{extra}\n"
+                ));
+            }
+        }
+        Self { gateway: Some(Gateway::start_with(options)), binary }
+    }
+
+    pub(super) fn gateway(&self) -> &Gateway {
+        self.gateway.as_ref().expect("a running server")
+    }
+
+    pub(super) fn login(&self, user: &'static str) -> Login<'_> {
+        Login { gateway: self.gateway(), user }
+    }
+
+    /// Calls the admin API. The path of `route` is relative to `/admin/v1`.
+    pub(super) fn try_admin(&self, route: &str, body: &Value) -> Result<Value, Refusal> {
+        self.login(ROOT).http("http").call(&route.replacen(' ', " /admin/v1", 1), body)
+    }
+
+    pub(super) fn admin(&self, route: &str, body: Value) -> Value {
+        self.try_admin(route, &body).unwrap_or_else(|refusal| panic!("{refusal}"))
+    }
+
+    /// Calls RabbitMQ's management API.
+    pub(super) fn rabbitmq(&self, route: &str, body: Value) {
+        self.login(ROOT).http("amqp-http").ok(route, &body);
+    }
+
+    /// Reads the messages of a queue or topic without consuming them.
+    pub(super) fn browse(&self, place: &Place) -> Vec<Id> {
+        let collection = if place.kind == Kind::Topic { "topics" } else { "queues" };
+        let (mut ids, mut after) = (Vec::new(), String::new());
+        loop {
+            let route = format!("GET /{collection}/{}/messages?max=1000&data_max=32{after}", place.name);
+            let page = self.admin(&route, Value::Null);
+            for message in page["messages"].as_array().expect("messages") {
+                let decoded = STANDARD.decode(message["data_base64"].as_str().unwrap_or_default());
+                let binary = String::from_utf8_lossy(&decoded.expect("base64")).into_owned();
+                ids.push(Id::find(message["data"].as_str().unwrap_or(&binary)));
+                after = format!("&after={}", message["seq"]);
+            }
+            if page["more"] != true {
+                return ids;
+            }
+        }
+    }
+
+    /// Returns how many events a topic's group has not settled.
+    pub(super) fn lag(&self, topic: &str) -> usize {
+        let group = self.admin(&format!("GET /topics/{topic}/groups/{GROUP}"), Value::Null);
+        group["lag"].as_u64().expect("a lag") as usize
+    }
+
+    /// The counter starts again with the process, so call this before every stop.
+    pub(super) fn assert_no_broken_invariant(&self) {
+        assert_eq!(self.gateway().metric("framegate_invariant_violations_total"), 0.0);
+    }
+
+    /// Waits for the exit that a signal has caused, and starts the server on the same data.
+    pub(super) fn start_again(&mut self, is_graceful: bool) {
+        let mut gateway = self.gateway.take().expect("a server");
+        let status = gateway.wait();
+        assert_eq!(status.success(), is_graceful, "{status}");
+        // A failure prints the log, which would otherwise grow for the whole run.
+        fs::remove_file(gateway.home().join("log")).expect("a log");
+        self.gateway = Some(gateway.kill_and_restart());
+    }
+
+    pub(super) fn back_up(&self) {
+        self.run(&["backup", "backup.fgb", "--url", &self.gateway().address("http"), "--token", ROOT]);
+    }
+
+    /// Kills the server, deletes its data directory and starts it on a restored one.
+    pub(super) fn restore(&mut self) {
+        self.assert_no_broken_invariant();
+        self.gateway.as_mut().expect("a server").kill();
+        fs::remove_dir_all(self.gateway().home().join("data")).expect("a data directory");
+        self.run(&["restore", "backup.fgb", "--data-dir", "data"]);
+        self.start_again(false);
+    }
+
+    fn run(&self, args: &[&str]) {
+        let (code, _, error) = run_binary(&self.binary, args, &[], self.gateway().home());
+        assert_eq!(code, Some(0), "{args:?}: {error}");
+    }
+}

@@ -1,0 +1,46 @@
+//! The steps that the test mixes. To add one, write a function and give it a row in [`STEPS`].
+//!
+//! A step may leave messages, links and limits in the pool, but deletes the other places that it creates.
+
+mod access;
+mod names;
+mod restarts;
+mod rules;
+mod traffic;
+
+use super::world::World;
+
+pub(super) struct Step {
+    pub(super) name: &'static str,
+    /// How often a round runs the step.
+    pub(super) per_round: usize,
+    pub(super) run: fn(&mut World),
+}
+
+const fn step(name: &'static str, per_round: usize, run: fn(&mut World)) -> Step {
+    Step { name, per_round, run }
+}
+
+pub(super) const STEPS: &[Step] = &[
+    step("publish", 6, traffic::publish),
+    step("consume", super::CONSUMERS.len(), traffic::consume),
+    step("move", 5, traffic::move_messages),
+    step("renew-topic", 1, traffic::renew_topic),
+    step("repeat", 2, traffic::repeat_event),
+    step("repeat-refused", 1, traffic::repeat_refused_event),
+    step("repeat-in-new-vhost", 1, traffic::repeat_in_new_vhost),
+    step("link", 8, rules::change_link),
+    step("policy", 3, rules::change_policy),
+    step("unsupported-policy", 1, rules::unsupported_policy),
+    step("route-from-ttl", 1, rules::route_from_ttl_queue),
+    step("replay-dead-letter", 1, rules::replay_dead_letter),
+    step("queue-beside-topic", 1, names::queue_beside_topic),
+    step("queue-beside-stream", 1, names::queue_beside_stream),
+    step("restricted-publish", 1, access::publish),
+    step("restricted-read", 1, access::read),
+    step("restricted-create", 1, access::create),
+    step("kill", 3, restarts::kill),
+    step("stop", 1, restarts::stop),
+    step("import", 1, restarts::import),
+    step("restore", 1, restarts::restore),
+];
