@@ -79,7 +79,7 @@ type Handler = Box<dyn FnMut(&ReceivedRequest) -> Reaction + Send>;
 /// A running receiver. By default, it consents to every `OPTIONS` handshake.
 pub struct Receiver {
     address: String,
-    posts: Channel<ReceivedRequest>,
+    posts: Mutex<Channel<ReceivedRequest>>,
     requests: Arc<Mutex<Vec<ReceivedRequest>>>,
     handler: Arc<Mutex<Handler>>,
 }
@@ -126,7 +126,7 @@ impl Receiver {
                 std::thread::spawn(move || serve(socket, &post_sender, &log, &shared_handler));
             }
         });
-        Self { address, posts, requests, handler }
+        Self { address, posts: Mutex::new(posts), requests, handler }
     }
 
     /// Replaces the handler, and consents to all further handshakes.
@@ -156,13 +156,13 @@ impl Receiver {
     /// Panics on timeout.
     #[must_use]
     pub fn post(&self) -> ReceivedRequest {
-        self.posts.recv_timeout(WAIT_MAX).expect("a POST")
+        self.posts.lock().expect("no panic").recv_timeout(WAIT_MAX).expect("a POST")
     }
 
     /// Returns the next `POST` if one has already arrived.
     #[must_use]
     pub fn try_post(&self) -> Option<ReceivedRequest> {
-        self.posts.try_recv().ok()
+        self.posts.lock().expect("no panic").try_recv().ok()
     }
 
     /// Returns all requests so far.

@@ -58,6 +58,8 @@ pub(crate) struct MessagexSession {
     state: State,
     /// Whether anonymous logins are allowed.
     anonymous: bool,
+    /// The limit that refused an implicit login, for the command that is read again.
+    refusal: Option<Box<Failure>>,
     settings: Settings,
     handler: Handler,
     /// The number of consecutive invalid JSON payloads.
@@ -83,6 +85,7 @@ impl MessagexSession {
             settings: Settings::parse(&context.settings).unwrap_or_default(),
             handler: Handler::new(context, Uuid::new_v4().as_u64_pair().0),
             bad_json: 0,
+            refusal: None,
             auth_failures: 0,
             return_events: false,
             client_name: None,
@@ -135,7 +138,11 @@ impl MessagexSession {
     /// Starts an anonymous login if the command needs one, and returns whether it did.
     fn start_implicit_login(&mut self, envelope: &Envelope<'_>, out: &mut Outbound) -> bool {
         let allowed_before_login = matches!(envelope.command.op, Op::Auth | Op::Ping | Op::Disconnect);
-        if allowed_before_login || !self.anonymous || !matches!(self.state, State::AwaitingAuth) {
+        if allowed_before_login
+            || !self.anonymous
+            || self.refusal.is_some()
+            || !matches!(self.state, State::AwaitingAuth)
+        {
             return false;
         }
         out.login = Some(Login { credentials: Credentials::Anonymous, vhost: None });
@@ -147,7 +154,8 @@ impl MessagexSession {
         let request_id = &*envelope.request_id;
         let op = envelope.command.op;
         if matches!(self.state, State::AwaitingAuth) && !matches!(op, Op::Auth | Op::Ping | Op::Disconnect) {
-            return Err(Failure::new(Code::Unauthorized, "AUTH must come first"));
+            let unauthorized = || Failure::new(Code::Unauthorized, "AUTH must come first");
+            return Err(self.refusal.take().map_or_else(unauthorized, |failure| *failure));
         }
         self.has_greeted &= matches!(op, Op::Auth | Op::Ping);
         if matches!(self.state, State::AwaitingAuth) && envelope.name == "CONNECT" {
@@ -283,9 +291,11 @@ impl Session for MessagexSession {
             Err(error) => {
                 self.state = State::AwaitingAuth;
                 self.auth_failures += 1;
+                let is_limit = matches!(error, LoginError::Broker(BrokerError::Limit { .. }));
                 let failure = Failure::from(error);
                 match request_id {
                     Some(request_id) => put_failure(Some(&request_id), &failure, out),
+                    None if is_limit => self.refusal = Some(Box::new(failure)),
                     // The waiting command is read again and fails with UNAUTHORIZED.
                     None => self.anonymous = false,
                 }

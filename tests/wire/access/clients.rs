@@ -16,21 +16,39 @@ use serde_json::{Value, json};
 use super::fixture::Fixture;
 
 /// The text of a successful response, or of an error.
-pub(super) type Outcome = Result<String, String>;
+pub(crate) type Outcome = Result<String, String>;
+
+/// Marks the outcome of an event stream that was left unread.
+pub(super) const OPEN_STREAM: &str = "(open stream)";
+
+/// Joins everything that `next` reads.
+fn transcript(next: impl FnMut() -> Option<String>) -> String {
+    std::iter::from_fn(next).collect()
+}
+
+fn lossy(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
 
 fn outcome(succeeded: bool, text: impl ToString) -> Outcome {
     if succeeded { Ok(text.to_string()) } else { Err(text.to_string()) }
 }
 
-pub(super) struct Client<'a> {
+pub(crate) struct Client<'a> {
     pub(super) fixture: &'a Fixture,
     pub(super) user: &'a str,
     /// The vhost to ask for, in protocols whose login names one.
     pub(super) vhost: &'a str,
+    /// Whether to read until the server ends the response or the connection, instead of only the first reply.
+    pub(super) stays: bool,
 }
 
-impl Client<'_> {
-    pub(super) fn send(&self, transport: &str, name: &str, mut fields: Value) -> Outcome {
+impl<'a> Client<'a> {
+    pub(crate) fn new(fixture: &'a Fixture, user: &'a str) -> Self {
+        Self { fixture, user, vhost: "/", stays: false }
+    }
+
+    pub(crate) fn send(&self, transport: &str, name: &str, mut fields: Value) -> Outcome {
         match transport {
             "amqp" => self.amqp(name, &fields),
             "bunqueue" => self.bunqueue(name, &fields),
@@ -48,7 +66,12 @@ impl Client<'_> {
             }
             "eventmesh-ws" => {
                 fields["type"] = name.into();
-                self.websocket(transport, "/events/stream?clientId=client&", "", &fields)
+                self.websocket(
+                    transport,
+                    &format!("/events/stream?clientId={}&", fields["clientId"].as_str().unwrap_or("client")),
+                    "",
+                    &fields,
+                )
             }
             listener => match name.strip_prefix("GET ").filter(|path| path.starts_with("/ws")) {
                 Some(path) => self.websocket(listener, &format!("{path}?"), "", &fields),
@@ -64,8 +87,11 @@ impl Client<'_> {
     fn http(&self, listener: &str, route: &str, body: &Value) -> Outcome {
         let stream = self.fixture.open(self.user, listener, route, body);
         let is_endless = stream.headers.iter().any(|(_, value)| value.starts_with("text/event-stream"));
-        if route.starts_with("HEAD") || (is_endless && route.starts_with("GET")) {
+        if route.starts_with("HEAD") {
             return outcome(stream.status == 200, format!("HTTP {}", stream.status));
+        }
+        if is_endless && route.starts_with("GET") && !self.stays {
+            return outcome(stream.status == 200, format!("HTTP {} {OPEN_STREAM}", stream.status));
         }
         http_outcome(&stream.finish().expect(route))
     }
@@ -100,23 +126,37 @@ impl Client<'_> {
         if message["unanswered"] == true {
             socket.send_text(r#"{"op": "ping", "type": "ping"}"#);
         }
+        if self.stays {
+            let mut code = 0;
+            let text =
+                transcript(|| socket.receive().map(|reply| reply.to_string()).map_err(|c| code = c).ok());
+            return Err(format!("{text} closed with {code}"));
+        }
         let reply = socket.receive().map_err(|code| format!("closed with {code}"))?;
         outcome(!is_error(&reply), reply)
     }
 
     fn bunqueue(&self, command: &str, fields: &Value) -> Outcome {
         let mut client = Bunqueue::connect(&self.address("bunqueue"));
-        let mut call = |command, fields: &Value| {
+        let call = |client: &mut Bunqueue, command: &str, fields: &Value| {
             let reply = client.try_call(command, to_msgpack(fields)).expect("a reply");
             outcome(*reply.get("ok") == true.into(), format!("{reply:?}"))
         };
-        call("Auth", &json!({"token": self.user}))?;
-        call(command, fields)
+        call(&mut client, "Auth", &json!({"token": self.user}))?;
+        if self.stays {
+            client.send(command, to_msgpack(fields));
+            return Err(transcript(|| client.read_packet().ok().map(|packet| lossy(&packet))));
+        }
+        call(&mut client, command, fields)
     }
 
     fn messagex(&self, command: &str, fields: Value) -> Outcome {
         let mut client = MessageX::connect(&self.address("messagex"));
         let login = client.call("AUTH", json!({"token": self.user, "vhost": self.vhost}));
+        if self.stays && login.is_ok() {
+            client.try_send(command, fields).expect("send");
+            return Err(transcript(|| client.read_message().ok().map(|message| message.to_string())));
+        }
         let reply = if command == "AUTH" { login } else { login.and_then(|_| client.call(command, fields)) };
         reply.map(|reply| reply.to_string()).map_err(|failure| format!("{failure:?}"))
     }
@@ -132,6 +172,9 @@ impl Client<'_> {
             let headers = fields.map(|(name, value)| (name.as_str(), value.as_str().expect("a string")));
             client.send(command, &headers.chain([("receipt", "1")]).collect::<Vec<_>>(), b"");
             reply = client.receive();
+            while self.stays && reply.command != "ERROR" {
+                reply = client.receive();
+            }
         }
         outcome(reply.command != "ERROR", format!("{reply:?}"))
     }
@@ -141,6 +184,9 @@ impl Client<'_> {
         let mut reply = client.call("HELLO_REQUEST", &user_agent("sub", "g", self.user, self.user));
         if reply.code() == 0 && command != "HELLO_REQUEST" {
             client.try_send(command, "1", body).expect("send");
+            if self.stays {
+                return Err(transcript(|| client.try_read().ok().map(|package| format!("{package:?}"))));
+            }
             reply = match body["unanswered"] == true {
                 true => client.call("HEARTBEAT_REQUEST", &Value::Null),
                 false => client.answer("1"),
@@ -166,12 +212,17 @@ impl Client<'_> {
                 "u16" => encoded.short(0),
                 "u64" => encoded.longlong(1),
                 "Short" => encoded.text(value.as_str().unwrap_or_default()),
-                _ => encoded.long(0),
+                _ => encoded.long_text(value.as_str().unwrap_or_default().as_bytes()),
             };
             if *value == true {
                 *encoded.0.last_mut().expect("a flags octet") |= 1 << bit;
             }
             bit = if kind == "bool" { bit + 1 } else { 0 };
+        }
+        if method == "BasicConsume" {
+            // A stream needs a prefetch limit.
+            client.send_method(1, BASIC_QOS, args().long(0).short(1).octet(0));
+            client.expect_method(BASIC_QOS_OK);
         }
         if method == "BasicPublish" {
             // In confirm mode the reply is either an ack or the refusal.
@@ -186,6 +237,9 @@ impl Client<'_> {
                 EXCHANGE_DECLARE,
                 args().short(0).text("amq.direct").text("").octet(PASSIVE).table(&[]),
             );
+        }
+        if self.stays {
+            return Err(transcript(|| client.next_frame().map(|(.., payload)| lossy(&payload))));
         }
         let reply = client.method();
         outcome(!matches!(reply.id, CONNECTION_CLOSE | CHANNEL_CLOSE), reply.summary())

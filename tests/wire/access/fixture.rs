@@ -1,11 +1,14 @@
-//! A server with five users, on which `alice` owns one object of every kind.
+//! A server with six users, on which `alice` owns one object of every kind.
 //!
-//! The names of her objects contain `alice`, and their contents contain `classified`.
+//! The names of her objects contain `alice`, and their contents contain `classified`. Only her
+//! topic has the text [`EVENT`].
 
+use framegate_adaptor_api::now_ms;
 use harness::messagex::MessageX;
 use harness::receiver::Receiver;
 use harness::sse::Sse;
 use harness::{Gateway, Options, http};
+use jsonwebtoken::{EncodingKey, Header};
 use serde_json::{Value, json};
 
 /// The queues in which version 0.1.0 stored plugin state. They stay reserved, because startup migrates them.
@@ -17,6 +20,9 @@ pub(super) const INTERNAL_QUEUES: [&str; 5] = [
     "framegate.eventmesh.subscriptions",
 ];
 
+pub(super) const EVENT: &str = "classified event";
+const JWT_SECRET: &str = "a-secret-that-has-at-least-32-bytes";
+
 const CONFIG: &str = r#"
 vhosts = ["/", "other"]
 [listeners]
@@ -24,6 +30,7 @@ messagex-http.addr = "127.0.0.1:0"
 eventmesh-ws.addr = "127.0.0.1:0"
 eventmesh-admin.addr = "127.0.0.1:0"
 eventmesh-a2a.addr = "127.0.0.1:0"
+amqp-http.addr = "127.0.0.1:0"
 stomp.addr = "127.0.0.1:0"
 [protocols.bunqueue]
 metrics_auth = true
@@ -36,8 +43,27 @@ plain_http = true
 allow_addresses = ["127.0.0.0/8"]
 "#;
 
-pub(super) struct Fixture {
-    pub(super) gateway: Gateway,
+/// Returns a token of the user `jwt:SUBJECT` that is valid for `lifetime_s` seconds.
+pub(crate) fn jwt(subject: &str, scope: &str, lifetime_s: f64) -> String {
+    let exp = now_ms() as f64 / 1000.0 + lifetime_s;
+    let claims = json!({"iss": "test", "aud": "framegate", "sub": subject, "exp": exp, "scope": scope});
+    jsonwebtoken::encode(&Header::default(), &claims, &EncodingKey::from_secret(JWT_SECRET.as_bytes()))
+        .expect("a token")
+}
+
+/// Returns the scopes for every access to the objects of a kind that match `name`.
+pub(crate) fn all_access(kind: &str, name: &str) -> String {
+    ["configure", "write", "read"].map(|access| format!("{access}:{kind}:{name} ")).concat()
+}
+
+/// Returns the scopes that equal the permissions of alice or bob.
+pub(super) fn scopes_of(user: &str) -> String {
+    let of_name = |name: &str| ["queue", "topic", "exchange"].map(|kind| all_access(kind, name)).concat();
+    [&format!("*{user}*"), "*shared*", "framegate/webhooks/jobs"].map(of_name).concat()
+}
+
+pub(crate) struct Fixture {
+    pub(crate) gateway: Gateway,
     pub(super) receiver: Receiver,
     /// Generated ids, by their placeholder in the table.
     pub(super) ids: Vec<(&'static str, String)>,
@@ -45,7 +71,7 @@ pub(super) struct Fixture {
 
 impl Fixture {
     /// Starts a server without objects. Each user's name is also the password and the token.
-    pub(super) fn empty() -> Self {
+    pub(crate) fn empty() -> Self {
         Self {
             gateway: Gateway::start_with(Self::options(None)),
             receiver: Receiver::start(),
@@ -56,12 +82,17 @@ impl Fixture {
     /// The server's options, optionally without one of the users.
     pub(super) fn options(removed_user: Option<&str>) -> Options {
         let mut options = Options::default().config(CONFIG).config("[cluster]\nnode = 'g0'\n");
+        options = options.config(&format!(
+            "[auth.jwt]\nissuer = 'test'\naudience = 'framegate'\n\
+             keys = [{{ algorithm = 'HS256', secret = '{JWT_SECRET}' }}]\n"
+        ));
         for (name, vhost, tags, pattern) in [
             ("alice", "/", "", ".*(alice|shared).*|framegate/webhooks/jobs"),
             ("bob", "/", "", ".*(bob|shared).*|framegate/webhooks/jobs"),
             ("carol", "other", "'administrator'", ".*"),
             ("mona", "*", "'monitoring'", ".*"),
             ("root", "*", "'administrator'", ".*"),
+            ("tina", "/", "'administrator'", ".*"),
         ] {
             if removed_user == Some(name) {
                 continue;
@@ -71,6 +102,9 @@ impl Fixture {
             );
             for (table, secret) in [("users", "password"), ("tokens", "token")] {
                 options = options.config(&format!("[[auth.{table}]]\nname = '{name}'\n{secret} = '{name}'\ntags = [{tags}]\npermissions = [{{ {grant} }}]\n"));
+                if name == "tina" {
+                    options = options.config("topic_permissions = [{ write = 'bob.*', read = 'bob.*' }]\n");
+                }
             }
         }
         options
@@ -78,8 +112,13 @@ impl Fixture {
 
     /// Starts a server and creates all of alice's objects.
     pub(super) fn populated() -> Self {
+        Self::populated_by("alice")
+    }
+
+    /// Like `populated`, with another token as the owner.
+    pub(super) fn populated_by(owner: &str) -> Self {
         let fixture = Self::empty();
-        let mut client = fixture.messagex("alice");
+        let mut client = fixture.messagex(owner);
         client.declare("alice.queue");
         for name in ["alice.exchange", "alice.exchange2"] {
             client.ok("EXCHANGE_DECLARE", json!({"name": name, "type": "fanout"}));
@@ -91,7 +130,7 @@ impl Fixture {
         );
 
         let url = format!("{}?classified", fixture.receiver.url());
-        let jobs = |route, body| fixture.ok("alice", "bunqueue-http", route, body);
+        let jobs = |route, body| fixture.ok(owner, "bunqueue-http", route, body);
         jobs("POST /queues/alice.jobs/jobs", json!({"jobId": "alice.job", "data": "classified"}));
         jobs(
             "POST /crons",
@@ -104,8 +143,8 @@ impl Fixture {
         let webhook =
             jobs("POST /webhooks", json!({"url": url, "events": ["job.failed"], "secret": "classified"}));
 
-        let web = |route, body| fixture.ok("alice", "http", route, body);
-        web("POST /v1/topics/alice.topic/events", json!("classified"));
+        let web = |route, body| fixture.ok(owner, "http", route, body);
+        web("POST /v1/topics/alice.topic/events", json!(EVENT));
         let subscription =
             web("POST /v1/subscriptions", json!({"config": {"topic": "alice.quiet"}, "sink": url}));
         web("PUT /a2a/agents/alice/card?via=queue", json!({"name": "alice", "url": url}));
@@ -115,7 +154,7 @@ impl Fixture {
             json!({"targetAgent": "shared", "message": "classified", "contextId": "alice.context"}),
         );
 
-        let mesh = |route, body| fixture.ok("alice", "eventmesh-http", route, body);
+        let mesh = |route, body| fixture.ok(owner, "eventmesh-http", route, body);
         mesh("POST /agent/register", json!({"agentId": "alice"}));
         mesh("POST /agent/ready", json!({"agentId": "alice"}));
         let session = mesh("POST /session/open", json!({"clientId": "client"}));
@@ -128,7 +167,7 @@ impl Fixture {
             json!({"clientId": "client", "topic": "alice.topic", "mode": "BROADCAST"}),
         );
         for _ in 0..2 {
-            web("POST /v1/topics/alice.topic/events", json!("classified"));
+            web("POST /v1/topics/alice.topic/events", json!(EVENT));
         }
         let polled = mesh("GET /events/poll?clientId=client&max=1&timeoutMs=20000", Value::Null);
 
@@ -165,14 +204,14 @@ impl Fixture {
         .collect()
     }
 
-    pub(super) fn messagex(&self, user: &str) -> MessageX {
+    pub(crate) fn messagex(&self, user: &str) -> MessageX {
         let mut client = MessageX::connect(&self.gateway.address("messagex"));
         client.ok("AUTH", json!({"token": user}));
         client
     }
 
     /// Sends `METHOD /path` with a JSON body, and returns once the response headers have arrived.
-    pub(super) fn open(&self, user: &str, listener: &str, route: &str, body: &Value) -> http::Stream {
+    pub(crate) fn open(&self, user: &str, listener: &str, route: &str, body: &Value) -> http::Stream {
         let (method, path) = route.split_once(' ').expect("a method and a path");
         let authorization = format!("Bearer {user}");
         let headers = [("Authorization", authorization.as_str()), ("Content-Type", "application/json")];
@@ -180,7 +219,7 @@ impl Fixture {
         http::open(&self.gateway.address(listener), method, path, &headers, body.as_bytes()).expect(route)
     }
 
-    pub(super) fn ok(&self, user: &str, listener: &str, route: &str, body: Value) -> Value {
+    pub(crate) fn ok(&self, user: &str, listener: &str, route: &str, body: Value) -> Value {
         let response = self.open(user, listener, route, &body).finish().expect(route);
         assert!(response.status < 300, "{route}: {} {}", response.status, response.text());
         let reply: Value = serde_json::from_slice(&response.body).unwrap_or_default();

@@ -2,11 +2,13 @@
 
 mod a2a_limits;
 mod before_login;
-mod clients;
-mod fixture;
+pub(crate) mod clients;
+pub(crate) mod fixture;
 mod inventory;
 mod log_injection;
 mod ownership;
 mod rabbitmq;
 mod table;
 mod topic_exchange;
+mod topics;
+mod waiting;

@@ -9,7 +9,7 @@ use harness::receiver::Receiver;
 use regex_lite::Regex;
 use serde_json::{Value, json};
 
-use super::fixture::{Fixture, INTERNAL_QUEUES};
+use super::fixture::{Fixture, INTERNAL_QUEUES, all_access, jwt};
 
 const LISTENER: &str = "amqp-http";
 /// Read at run time, so that editing the table needs no rebuild.
@@ -47,7 +47,6 @@ fn body() -> Value {
 
 fn start() -> Fixture {
     let mut options = Fixture::options(None);
-    options.args.extend(["--listen".to_owned(), format!("{LISTENER}=127.0.0.1:0")]);
     for (name, tag) in TAGGED_USERS {
         let grant = "vhost = '/', configure = 'own.*', write = 'own.*', read = 'own.*'";
         let entry =
@@ -82,9 +81,12 @@ fn tags_and_permissions_guard_every_route() {
         || ["definitions", "queues?columns=messages,consumers"].map(|path| root(&format!("GET /api/{path}")));
 
     let (before, mut failures) = (snapshot(), Vec::new());
-    for user in ["bob", "manager", "maker", "watcher", "carol"] {
+    let logins = ["bob", "manager", "maker", "watcher", "carol"].map(|user| (user, user.to_owned()));
+    let own = ["queue", "topic", "exchange"].map(|kind| all_access(kind, "own*")).concat();
+    let jwts = TAGGED_USERS.map(|(user, tag)| (user, jwt(user, &format!("{own}tag:{tag}"), 3600.0)));
+    for (user, token) in logins.into_iter().chain(jwts) {
         for (heading, route) in rows() {
-            let request = fixture.open(user, LISTENER, &route.replace("$connection", &connection), &body());
+            let request = fixture.open(&token, LISTENER, &route.replace("$connection", &connection), &body());
             let response = request.finish().expect("a response");
             let (status, text) = (response.status, response.text());
             let is_allowed = heading.split(' ').any(|allowed| allowed == user);

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use serde_json::Value;
 
 use super::clients::{Client, Outcome};
-use super::fixture::{Fixture, INTERNAL_QUEUES};
+use super::fixture::{Fixture, INTERNAL_QUEUES, jwt, scopes_of};
 
 /// Read at run time, so that editing the table needs no rebuild.
 static TABLE: LazyLock<String> = LazyLock::new(|| {
@@ -14,26 +14,41 @@ static TABLE: LazyLock<String> = LazyLock::new(|| {
         .expect("the access table")
 });
 
+pub(super) const NO_RESPONSE: &str = "no response";
+
 /// One command or route of the table.
 pub(super) struct Row {
     pub(super) transport: &'static str,
     pub(super) name: &'static str,
-    /// The heading above the row, which names the expected outcome, such as `refused` or `public`.
-    expected: &'static str,
+    /// The first column of the heading, which names the expected outcome, such as `refused` or `public`.
+    pub(super) expected: &'static str,
+    /// Whether a topic permission that excludes alice's topics refuses the row.
+    pub(super) needs_topic_permission: bool,
+    /// The kinds of access to `alice.topic` that the row needs, if it publishes or subscribes to it.
+    pub(super) topic_scopes: Vec<&'static str>,
+    pub(super) waiting: Waiting,
     /// The request's JSON fields, which may contain placeholders such as `$queue`.
-    fields: Value,
+    pub(super) fields: Value,
+}
+
+/// How long the server takes to answer a row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Waiting {
+    AtOnce,
+    Waits,
+    Download,
 }
 
 /// Parses the table. A line in square brackets selects the transport, and one that ends in a colon the
-/// expected outcome. Other lines are `names = fields`, where the name `*` sets the default fields.
+/// columns of the rows below it. Other lines are `names = fields`, where the name `*` sets the default fields.
 pub(super) fn rows() -> Vec<Row> {
-    let (mut transport, mut expected, mut defaults) = ("", "", Value::Null);
+    let (mut transport, mut heading, mut defaults) = ("", "", Value::Null);
     let mut rows = Vec::new();
     for line in TABLE.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
         if let Some(name) = line.strip_prefix('[') {
-            (transport, defaults) = (name.trim_end_matches(']'), serde_json::json!({}));
+            (transport, heading, defaults) = (name.trim_end_matches(']'), "", serde_json::json!({}));
         } else if let Some(name) = line.strip_suffix(':') {
-            expected = name;
+            heading = name;
         } else {
             let (names, fields) = line.split_once(" = ").unwrap_or((line, "{}"));
             let mut fields: Value = serde_json::from_str(fields).expect(line);
@@ -45,12 +60,7 @@ pub(super) fn rows() -> Vec<Row> {
             if names == "*" {
                 defaults = fields;
             } else {
-                rows.extend(names.split(", ").map(|name| Row {
-                    transport,
-                    name,
-                    expected,
-                    fields: fields.clone(),
-                }));
+                rows.extend(names.split(", ").map(|name| Row::new(transport, name, heading, fields.clone())));
             }
         }
     }
@@ -58,9 +68,38 @@ pub(super) fn rows() -> Vec<Row> {
 }
 
 impl Row {
+    fn new(transport: &'static str, name: &'static str, heading: &'static str, fields: Value) -> Self {
+        let [expected, permission, scopes, waiting] = heading.split(" | ").collect::<Vec<_>>()[..] else {
+            panic!("[{transport}] {name} needs a heading with four columns, not {heading:?}");
+        };
+        let waiting = match waiting {
+            "at once" => Waiting::AtOnce,
+            "waits" => Waiting::Waits,
+            "download" => Waiting::Download,
+            other => panic!("invalid column {other:?} in {heading:?}"),
+        };
+        assert!(matches!(permission, "refused" | "hidden"), "invalid column {permission:?} in {heading:?}");
+        let topic_scopes = scopes.split(' ').filter(|access| *access != "-").collect();
+        let needs_topic_permission = permission == "refused";
+        Self { transport, name, expected, needs_topic_permission, topic_scopes, waiting, fields }
+    }
+
+    /// Describes an unexpected outcome.
+    pub(super) fn failure(&self, outcome: &Outcome) -> String {
+        format!("[{}] {} ({}): {:.400}", self.transport, self.name, self.expected, format!("{outcome:?}"))
+    }
+
+    /// Sends the row. A panic, as after a read timeout, becomes the error [`NO_RESPONSE`].
+    pub(super) fn try_send(&self, client: &Client<'_>, queue: &str) -> Outcome {
+        catch_unwind(AssertUnwindSafe(|| self.send(client, queue))).unwrap_or(Err(NO_RESPONSE.to_owned()))
+    }
+
     fn send(&self, client: &Client<'_>, queue: &str) -> Outcome {
         let expand = |text: &str, queue: &str| {
             let text = text.replace("$queue", queue).replace("$user", client.user);
+            // Rows that stay open run at the same time, so each has a topic of its own.
+            let text =
+                if client.stays { text.replace("alice.topic", &format!("{queue}.topic")) } else { text };
             client.fixture.ids.iter().fold(text, |text, (name, id)| text.replace(name, id))
         };
         let fields = serde_json::from_str(&expand(&self.fields.to_string(), queue)).expect("valid JSON");
@@ -68,13 +107,13 @@ impl Row {
     }
 }
 
-fn is_refused(outcome: &Outcome) -> bool {
+pub(super) fn is_refused(outcome: &Outcome) -> bool {
     let refusals = ["refused for user", "HTTP 401", "HTTP 403", "403 Forbidden", "closed with 4403"];
     outcome.as_ref().is_err_and(|error| refusals.iter().any(|refusal| error.contains(refusal)))
 }
 
 /// Sends the selected rows, and checks their outcomes, that nothing leaked and that nothing changed.
-fn check_rows(
+pub(super) fn check_rows(
     client: &Client<'_>,
     queue: &str,
     select: impl Fn(&Row) -> bool,
@@ -83,19 +122,10 @@ fn check_rows(
     let before = client.fixture.snapshot();
     let mut failures = Vec::new();
     for row in rows().iter().filter(|row| select(row)) {
-        let Ok(outcome) = catch_unwind(AssertUnwindSafe(|| row.send(client, queue))) else {
-            failures.push(format!("[{}] {}: no response", row.transport, row.name));
-            continue;
-        };
+        let outcome = row.try_send(client, queue);
         let (Ok(text) | Err(text)) = &outcome;
-        if !is_expected(row, &outcome) || text.contains("classified") {
-            failures.push(format!(
-                "[{}] {} ({}): {:.300}",
-                row.transport,
-                row.name,
-                row.expected,
-                format!("{outcome:?}")
-            ));
+        if !is_expected(row, &outcome) || text == NO_RESPONSE || text.contains("classified") {
+            failures.push(row.failure(&outcome));
         }
     }
     assert!(failures.is_empty(), "as {} on {queue}:\n{}", client.user, failures.join("\n"));
@@ -104,9 +134,18 @@ fn check_rows(
 
 #[test]
 fn user_cannot_access_another_users_resources() {
-    let client = Client { fixture: &Fixture::populated(), user: "bob", vhost: "/" };
+    check_outcomes(&Client::new(&Fixture::populated(), "bob"));
+}
+
+#[test]
+fn jwt_cannot_access_what_its_scopes_do_not_cover() {
+    check_outcomes(&Client::new(&Fixture::populated(), &jwt("bob", &scopes_of("bob"), 3600.0)));
+}
+
+/// Checks the first column of every row.
+fn check_outcomes(client: &Client<'_>) {
     check_rows(
-        &client,
+        client,
         "alice.queue",
         |_| true,
         |row, outcome| match row.expected {
@@ -124,7 +163,8 @@ fn user_cannot_access_another_users_resources() {
 
 #[test]
 fn administrator_of_another_vhost_is_denied_access() {
-    let client = Client { fixture: &Fixture::populated(), user: "carol", vhost: "/" };
+    let fixture = Fixture::populated();
+    let client = Client::new(&fixture, "carol");
     check_rows(
         &client,
         "alice.queue",
@@ -148,7 +188,8 @@ fn administrator_of_another_vhost_is_denied_access() {
 
 #[test]
 fn monitoring_user_cannot_change_anything_through_a_management_api() {
-    let client = Client { fixture: &Fixture::populated(), user: "mona", vhost: "/" };
+    let fixture = Fixture::populated();
+    let client = Client::new(&fixture, "mona");
     let is_change = |row: &Row| {
         let (method, path) = row.name.split_once(' ').unwrap_or_default();
         method != "GET" && (row.transport == "amqp-http" || path.starts_with("/admin/v1/"))
@@ -160,7 +201,7 @@ fn monitoring_user_cannot_change_anything_through_a_management_api() {
 #[test]
 fn administrator_cannot_access_or_list_internal_queues() {
     let fixture = &Fixture::populated();
-    let client = Client { fixture, user: "root", vhost: "/" };
+    let client = Client::new(fixture, "root");
     for queue in INTERNAL_QUEUES {
         check_rows(
             &client,
@@ -192,7 +233,7 @@ fn administrator_cannot_access_or_list_internal_queues() {
         let id = "webhook/$webhook";
         let fields = serde_json::json!({"id": id, "customId": id, "jobId": id, "queue": "q", "data": 1});
         let outcome =
-            Row { transport: "bunqueue", name: command, expected: "refused", fields }.send(&client, "");
+            Row::new("bunqueue", command, "refused | hidden | - | at once", fields).send(&client, "");
         assert_eq!(outcome.is_ok(), command == "PUSH", "{command}: {outcome:?}");
     }
     assert_eq!(fixture.snapshot(), before);

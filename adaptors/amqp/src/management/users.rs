@@ -63,16 +63,20 @@ pub(super) fn parse_user(name: &str, fields: Fields<'_>) -> Result<Change, Strin
     let plain = fields.secret("password")?;
     let hash = fields.secret("password_hash")?;
     let is_given = |text: &&str| !text.is_empty();
+    let algorithm = fields.text("hashing_algorithm")?.filter(is_given);
     let password = match (plain.filter(is_given), hash.filter(is_given), fields.secret(OWN_HASH)?) {
         (Some(_), Some(_), _) => return Err("password and password_hash are mutually exclusive".to_owned()),
         (Some(plain), None, _) => Password::Plain(plain.to_owned()),
         (None, Some(hash), _) => {
-            let algorithm = fields.text("hashing_algorithm")?.filter(is_given);
             let hash = PasswordHash::from_rabbitmq(algorithm, hash).map_err(|error| error.to_string())?;
             hash.map_or(Password::None, Password::Hash)
         }
         (None, None, Some(own)) => {
             Password::Hash(PasswordHash::parse(own).map_err(|error| error.to_string())?)
+        }
+        // This is how `user_row` shows an Argon2 hash, to a client that drops the members it does not know.
+        (None, None, None) if plain.is_none() && hash.is_some() && algorithm.is_some() => {
+            Password::KeepArgon2
         }
         (None, None, None) if plain.is_some() || hash.is_some() => Password::None,
         (None, None, None) => Password::Keep,

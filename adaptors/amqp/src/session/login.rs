@@ -1,8 +1,9 @@
 //! Answers the client once the driver has completed a login or renewed its token.
 
+use framegate_adaptor_api::connections::VHOST_CONNECTIONS;
 use framegate_adaptor_api::{LoginError, Outbound, SessionError, Welcome};
+use framegate_broker::BrokerError;
 
-use super::quota::Permit;
 use super::{AmqpSession, State, handshake};
 use crate::codec::{Method, MethodId, Short, put_method};
 use crate::failure::{Code, Failure};
@@ -29,6 +30,18 @@ impl AmqpSession {
                 Err(error) => {
                     self.state = State::Opening;
                     let failure = match error {
+                        LoginError::Broker(error @ BrokerError::Limit { what, max }) => {
+                            let reason = match what {
+                                VHOST_CONNECTIONS => format!("connection limit ({max}) is reached"),
+                                _ => error.to_string(),
+                            };
+                            let vhost = &self.dispatcher.connection.vhost;
+                            Failure::new(
+                                Code::NotAllowed,
+                                OPEN,
+                                format!("access to vhost '{vhost}' refused: {reason}"),
+                            )
+                        }
                         LoginError::Broker(error) => self.dispatcher.connection.failure(error, OPEN),
                         error => Failure::new(Code::NotAllowed, OPEN, error.to_string()),
                     };
@@ -68,10 +81,6 @@ impl AmqpSession {
     /// Completes `connection.open` after the second login.
     fn open_vhost(&mut self, welcome: Welcome, out: &mut Outbound) {
         let connection = &mut self.dispatcher.connection;
-        match Permit::for_connection(connection.state(), &welcome.vhost, OPEN) {
-            Ok(permit) => self.permit = Some(permit),
-            Err(failure) => return self.fail(&failure, out),
-        }
         connection.decode_context.user = welcome.user;
         connection.vhost = welcome.vhost;
         self.heartbeat.set(self.heartbeat_s, self.now);

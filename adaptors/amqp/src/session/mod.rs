@@ -33,13 +33,12 @@ use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Session, SessionContext, SessionError, Subscribed,
     Welcome,
 };
-use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem};
+use framegate_broker::{BrokerError, ConsumerId, Effect, FeedItem, Name};
 
 use self::connection::ConnectionState;
 use self::dispatcher::{Dispatcher, FrameOutcome};
 pub(crate) use self::handshake::VERSION;
 use self::heartbeat::{Heartbeat, HeartbeatAction};
-use self::quota::Permit;
 pub(crate) use self::status::{ChannelStatus, SessionStatus};
 use crate::codec::{
     FrameType, HEARTBEAT, Method, MethodId, PROTOCOL_HEADER, ParsedFrame, Short, next_frame, put_method,
@@ -103,8 +102,6 @@ pub(crate) struct AmqpSession {
     is_renewing: bool,
     /// The encoded table from `connection.start-ok`.
     client_properties: Box<[u8]>,
-    /// Counts the open connection against its vhost's limit.
-    permit: Option<Permit>,
     /// The name in the client's certificate.
     certificate_name: Option<Box<str>>,
     /// Whether the broker is blocking publishers.
@@ -127,7 +124,6 @@ impl AmqpSession {
             credentials: None,
             is_renewing: false,
             client_properties: Box::default(),
-            permit: None,
             certificate_name: None,
             blocked: false,
             blocked_notified: false,
@@ -228,6 +224,9 @@ impl AmqpSession {
             (State::AwaitingOpen, Method::ConnectionOpen { vhost, .. }) if channel == 0 => {
                 let vhost = String::from_utf8_lossy(vhost.0).into_owned();
                 let credentials = self.credentials.take().unwrap_or(Credentials::Anonymous);
+                if let Ok(name) = Name::new(&vhost) {
+                    self.dispatcher.connection.vhost = name;
+                }
                 out.login = Some(Login { credentials, vhost: Some(vhost) });
                 self.state = State::Opening;
             }
@@ -258,7 +257,6 @@ impl AmqpSession {
     }
 
     fn close(&mut self, out: &mut Outbound) {
-        self.permit = None;
         self.state = State::Closed;
         // 1000 is the WebSocket code of a normal closure.
         out.close(1000, "");
@@ -285,7 +283,6 @@ impl AmqpSession {
         if self.state == State::Open {
             self.dispatcher.abandon(out);
         }
-        self.permit = None;
         self.state = State::Closing { until: None };
     }
 

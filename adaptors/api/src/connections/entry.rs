@@ -30,6 +30,8 @@ pub(super) struct Entry {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) login: Option<(Principal, Name)>,
+    /// Whether the login counts towards the connection limit of its vhost.
+    pub(super) is_counted_in_vhost: bool,
     pub(super) broker_connection: Option<ConnectionId>,
     pub(super) waker: Option<Waker>,
     /// The first order to close.

@@ -16,9 +16,10 @@ use http_body::Frame;
 
 use super::details::NAME_BYTES_MAX;
 use super::{
-    ConnectionDetails, ConnectionHandle, Disconnect, Endpoint, Registration, Severity, Transport, truncate,
+    ConnectionDetails, ConnectionHandle, Disconnect, Endpoint, LoginStage, Registration, Severity, Transport,
+    truncate,
 };
-use crate::http::FORWARDED_PROTO;
+use crate::http::{FORWARDED_PROTO, unwatch_login};
 use crate::{Client, LoginError, ServerState};
 
 /// The client of an HTTP request. Create it before the request is consumed; that does not allocate.
@@ -64,7 +65,7 @@ impl HttpPeer {
     /// Enters the request in the registry for as long as the result lives.
     ///
     /// # Errors
-    /// `Limit` if the user has too many connections, and `Forbidden` if its access has just been revoked.
+    /// `Limit` if the user or the vhost has too many connections, and `Forbidden` if its access has just been revoked.
     pub fn track(
         &self,
         state: &ServerState,
@@ -77,7 +78,7 @@ impl HttpPeer {
         let user_agent = self.user_agent.as_ref().and_then(|value| value.to_str().ok()).map(bounded);
         registration.entry.state().http =
             Some(Box::new(HttpDetails { user_agent, ..HttpDetails::default() }));
-        if let Err(error) = registration.log_in(principal, vhost) {
+        if let Err(error) = registration.log_in(principal, vhost, LoginStage::Final) {
             registration.log_failed_login(principal.name(), &error);
             return Err(match error {
                 LoginError::Broker(error) => error,
@@ -89,6 +90,10 @@ impl HttpPeer {
                     access: Access::Read,
                 },
             });
+        }
+        // From here on, the route reports a revocation in its protocol's format. A stream takes over later.
+        if transport != Transport::EventStream {
+            unwatch_login();
         }
         // A client repeats a long poll for every batch of messages.
         registration.log_opened(if transport == Transport::LongPoll {
@@ -181,6 +186,7 @@ impl Tracked {
     /// closes a socket that is not being read.
     #[must_use]
     pub fn stream(self, response: Response<Body>) -> Response<Body> {
+        unwatch_login();
         let handle = self.0.handle();
         let (mut parts, body) = response.into_parts();
         let stream = Arc::new(OpenStream(Mutex::new(Some((body, self.0)))));

@@ -2,7 +2,7 @@
 //!
 //! The driver registers every TCP and WebSocket session. An HTTP route registers its event streams, long
 //! polls and own WebSockets with [`HttpPeer::track`]. A registered connection is closed when its credentials
-//! are revoked or expire, and counts towards its user's connection limit.
+//! are revoked or expire, and counts towards the connection limits of its user and its vhost.
 //!
 //! ```
 //! use framegate_adaptor_api::ServerState;
@@ -26,8 +26,9 @@ pub use details::ConnectionDetails;
 pub use entry::ConnectionHandle;
 pub use http::{HttpPeer, Tracked};
 pub(crate) use log::Severity;
-pub(crate) use registration::Registration;
-pub use registry::Connections;
+pub(crate) use registration::{Registration, wait_for_expiry};
+pub(crate) use registry::LoginStage;
+pub use registry::{Connections, VHOST_CONNECTIONS};
 pub use status::{
     ClientId, ConnectionEnd, ConnectionStatus, Disconnect, DisconnectCause, Endpoint, Transport,
 };

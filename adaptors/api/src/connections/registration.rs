@@ -10,7 +10,8 @@ use tokio::task::AbortHandle;
 
 use super::entry::{CLOSE, DESCRIBE, Entry, WAKE};
 use super::{
-    ClientId, ConnectionDetails, ConnectionHandle, Connections, Disconnect, Endpoint, Severity, Transport,
+    ClientId, ConnectionDetails, ConnectionHandle, Connections, Disconnect, Endpoint, LoginStage, Severity,
+    Transport,
 };
 use crate::{LoginError, ServerState, task};
 
@@ -65,11 +66,16 @@ impl Registration {
     }
 
     /// Records a login, which replaces the previous one. After an error the connection is logged out.
-    pub(crate) fn log_in(&mut self, principal: &Principal, vhost: &Name) -> Result<(), LoginError> {
+    pub(crate) fn log_in(
+        &mut self,
+        principal: &Principal,
+        vhost: &Name,
+        stage: LoginStage,
+    ) -> Result<(), LoginError> {
         if !self.is_listed() {
             return Ok(());
         }
-        let result = self.registry.log_in(&self.entry, principal, vhost).map_err(LoginError::from);
+        let result = self.registry.log_in(&self.entry, principal, vhost, stage).map_err(LoginError::from);
         // Check only now that the login is visible to `Connections::revalidate`, or a revocation between the
         // check and the insertion would be missed.
         let result = result.and_then(|()| match principal.revocation(vhost) {
@@ -193,6 +199,12 @@ impl Drop for Registration {
 /// Closes a connection at a system time. It is a task of its own, because nothing polls a response body
 /// while its peer is not reading.
 async fn expire(connection: ConnectionHandle, at_ms: u64) {
+    wait_for_expiry(at_ms).await;
+    connection.close(Disconnect::revoked(Revocation::Expired));
+}
+
+/// Waits until a system time, in ms since the Unix epoch.
+pub(crate) async fn wait_for_expiry(at_ms: u64) {
     let mut remaining_ms = at_ms.saturating_sub(crate::now_ms());
     while remaining_ms > 0 {
         let step_ms = remaining_ms.min(EXPIRY_CHECK_MS);
@@ -200,5 +212,4 @@ async fn expire(connection: ConnectionHandle, at_ms: u64) {
         // A clock that steps back does not extend the credentials.
         remaining_ms = (remaining_ms - step_ms).min(at_ms.saturating_sub(crate::now_ms()));
     }
-    connection.close(Disconnect::revoked(Revocation::Expired));
 }

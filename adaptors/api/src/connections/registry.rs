@@ -1,18 +1,31 @@
 //! The table of open connections.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use framegate_broker::{BrokerError, Name, Principal};
+use framegate_broker::{BrokerError, LimitRefusals, Name, Principal};
 use tokio::time::{Instant, timeout_at};
 
-use super::entry::Entry;
+use super::entry::{Entry, State};
 use super::log::ConnectionLog;
 use super::{ClientId, ConnectionStatus, Disconnect, Endpoint, Transport};
 
 /// How long a listing waits for sessions to describe themselves. They answer even while output is blocked.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The `what` of the [`BrokerError::Limit`] with which a full vhost refuses a login.
+pub const VHOST_CONNECTIONS: &str = "connections per vhost";
+
+/// Whether a login has selected its vhost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LoginStage {
+    /// It only checks the credentials, and takes no place in the listener's vhost.
+    Provisional,
+    Final,
+}
+
+type VhostLimit = Box<dyn Fn(&str) -> Option<u32> + Send + Sync>;
 
 /// The open client connections of one shard. Get it with [`ServerState::get`](crate::ServerState::get).
 pub struct Connections {
@@ -20,12 +33,15 @@ pub struct Connections {
     /// The distance between two ids.
     step: u64,
     pub(super) log: ConnectionLog,
+    limits: OnceLock<(VhostLimit, LimitRefusals)>,
 }
 
 struct Table {
     entries: BTreeMap<ClientId, Arc<Entry>>,
     /// The number of entries that are logged in, by user name.
-    users: HashMap<Name, u32>,
+    users: Counts,
+    /// The number of entries with a final login. They count without a limit too, because one may be set later.
+    vhosts: Counts,
     last_id: u64,
 }
 
@@ -39,8 +55,28 @@ impl Connections {
     /// Creates a registry whose ids are `index` modulo `shards`, so that no two shards use the same id.
     #[must_use]
     pub fn for_shard(index: u16, shards: u16) -> Self {
-        let table = Table { entries: BTreeMap::new(), users: HashMap::new(), last_id: index.into() };
-        Self { table: Mutex::new(table), step: shards.max(1).into(), log: ConnectionLog::default() }
+        let table = Table {
+            entries: BTreeMap::new(),
+            users: Counts::default(),
+            vhosts: Counts::default(),
+            last_id: index.into(),
+        };
+        Self {
+            table: Mutex::new(table),
+            step: shards.max(1).into(),
+            log: ConnectionLog::default(),
+            limits: OnceLock::new(),
+        }
+    }
+
+    /// Sets where the connection limit of a vhost is looked up, and where refused logins are counted. Only the
+    /// first call has an effect.
+    pub fn set_limits(
+        &self,
+        vhost_limit: impl Fn(&str) -> Option<u32> + Send + Sync + 'static,
+        refusals: LimitRefusals,
+    ) {
+        let _ = self.limits.set((Box::new(vhost_limit), refusals));
     }
 
     /// Returns the number of connections, including those that have not logged in.
@@ -117,29 +153,22 @@ impl Connections {
         table.log_out(entry);
     }
 
-    /// Replaces the login of an entry, unless the user is at the connection limit. A user who logs in again
-    /// on the same connection keeps its place, even if the limit was lowered.
+    /// Replaces the login of an entry, unless the user or the vhost is at its connection limit. A connection
+    /// that logs in again keeps its places, even if a limit was lowered.
     pub(super) fn log_in(
         &self,
         entry: &Entry,
         principal: &Principal,
         vhost: &Name,
+        stage: LoginStage,
     ) -> Result<(), BrokerError> {
-        let mut table = self.table();
-        let name = principal.name();
-        let mut state = entry.state();
-        if state.login.as_ref().is_none_or(|(previous, _)| previous.name() != name) {
-            let count = table.users.get(name).copied().unwrap_or(0);
-            if let Some(max) = principal.connections_max().filter(|max| count >= *max) {
-                return Err(BrokerError::Limit { what: "connections per user", max: max.into() });
-            }
-            table.users.insert(name.clone(), count + 1);
-            if let Some((previous, _)) = &state.login {
-                table.release(previous.name());
-            }
+        let limits = self.limits.get().filter(|_| stage == LoginStage::Final);
+        let vhost_max = limits.and_then(|(vhost_limit, _)| vhost_limit(vhost));
+        let result = self.table().log_in(entry, principal, vhost, stage, vhost_max);
+        if let (Err(error), Some((_, refusals))) = (&result, limits) {
+            refusals.observe(error);
         }
-        state.login = Some((principal.clone(), vhost.clone()));
-        Ok(())
+        result
     }
 
     pub(super) fn log_out(&self, entry: &Entry) {
@@ -161,18 +190,67 @@ impl Connections {
 }
 
 impl Table {
+    fn log_in(
+        &mut self,
+        entry: &Entry,
+        principal: &Principal,
+        vhost: &Name,
+        stage: LoginStage,
+        vhost_max: Option<u32>,
+    ) -> Result<(), BrokerError> {
+        let mut state = entry.state();
+        let previous = state.login.as_ref();
+        if previous.is_none_or(|(user, _)| user.name() != principal.name()) {
+            self.users.check(principal.name(), principal.connections_max(), "connections per user")?;
+        }
+        if !state.is_counted_in_vhost || previous.is_none_or(|(_, previous)| previous != vhost) {
+            self.vhosts.check(vhost, vhost_max, VHOST_CONNECTIONS)?;
+        }
+        self.release(&mut state);
+        self.users.add(principal.name());
+        if stage == LoginStage::Final {
+            self.vhosts.add(vhost);
+            state.is_counted_in_vhost = true;
+        }
+        state.login = Some((principal.clone(), vhost.clone()));
+        Ok(())
+    }
+
     fn log_out(&mut self, entry: &Entry) {
         let mut state = entry.state();
         state.broker_connection = None;
-        if let Some((principal, _)) = state.login.take() {
-            self.release(principal.name());
+        self.release(&mut state);
+    }
+
+    fn release(&mut self, state: &mut State) {
+        let Some((principal, vhost)) = state.login.take() else { return };
+        self.users.remove(principal.name());
+        if std::mem::take(&mut state.is_counted_in_vhost) {
+            self.vhosts.remove(&vhost);
+        }
+    }
+}
+
+/// The number of connections, by name.
+#[derive(Default)]
+struct Counts(HashMap<Name, u32>);
+
+impl Counts {
+    fn check(&self, name: &Name, max: Option<u32>, what: &'static str) -> Result<(), BrokerError> {
+        match max.filter(|max| self.0.get(name).copied().unwrap_or(0) >= *max) {
+            Some(max) => Err(BrokerError::Limit { what, max: max.into() }),
+            None => Ok(()),
         }
     }
 
-    fn release(&mut self, user: &Name) {
-        match self.users.get_mut(user) {
+    fn add(&mut self, name: &Name) {
+        *self.0.entry(name.clone()).or_default() += 1;
+    }
+
+    fn remove(&mut self, name: &Name) {
+        match self.0.get_mut(name) {
             Some(count) if *count > 1 => *count -= 1,
-            _ => drop(self.users.remove(user)),
+            _ => drop(self.0.remove(name)),
         }
     }
 }

@@ -36,7 +36,7 @@ use super::timer::DeadlineTimer;
 use super::transport::{Input, Transport};
 use super::uplink::{Event, Uplink};
 use super::wake_filter::WakeFilter;
-use crate::connections::Registration;
+use crate::connections::{LoginStage, Registration};
 use crate::session::budget::{Reservation, UnfinishedBudget};
 use crate::session::outbound::{Close, Outbound};
 use crate::session::{Session, SessionContext, SessionError};
@@ -553,7 +553,9 @@ where
             }
         }
         if let Some(login) = self.out.login.take() {
-            self.uplink.login(login, self.out.take_renewal());
+            let stage =
+                if self.session.may_select_vhost() { LoginStage::Provisional } else { LoginStage::Final };
+            self.uplink.login(login, self.out.take_renewal(), stage);
         }
         let close = self.out.close.take();
         if before_login {

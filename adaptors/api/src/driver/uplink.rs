@@ -16,7 +16,7 @@ use super::limits::{EFFECT_BATCHES_MAX, REQUESTS_WAITING_MAX};
 use super::port::{BrokerConnection, Effects, Port};
 use super::read_batching::ReadBatching;
 use super::replies::PendingReplies;
-use crate::connections::Registration;
+use crate::connections::{LoginStage, Registration};
 use crate::session::{Credentials, Login, LoginError, Welcome};
 
 #[derive(Debug)]
@@ -71,6 +71,8 @@ pub(super) struct Uplink<P: Port> {
     batching: Option<Box<ReadBatching>>,
     /// Whether the login in progress only replaces the credentials.
     is_renewal: bool,
+    /// The stage of the latest login.
+    stage: LoginStage,
     port: P,
     label: String,
     vhost: Name,
@@ -92,6 +94,7 @@ impl<P: Port> Uplink<P> {
             replies: PendingReplies::default(),
             batching: None,
             is_renewal: false,
+            stage: LoginStage::Final,
             port,
             label,
             vhost,
@@ -118,7 +121,8 @@ impl<P: Port> Uplink<P> {
     }
 
     /// Starts a login after the queued requests.
-    pub(super) fn login(&mut self, login: Login, is_renewal: bool) {
+    pub(super) fn login(&mut self, login: Login, is_renewal: bool, stage: LoginStage) {
+        self.stage = stage;
         self.login = Some(login);
         self.is_renewal = is_renewal;
     }
@@ -301,7 +305,7 @@ impl<P: Port> Uplink<P> {
                 .port
                 .connect(&principal, &vhost, &self.label)
                 .inspect_err(|_| self.registration.log_out())?;
-            self.registration.log_in(&principal, &vhost)?;
+            self.registration.log_in(&principal, &vhost, self.stage)?;
             self.registration.set_broker_connection(connection.id());
             let user = principal.name().clone();
             let welcome = Welcome { connection: connection.id(), user, vhost: vhost.clone() };
@@ -323,7 +327,7 @@ impl<P: Port> Uplink<P> {
         let principal = principal.with_protocol(self.registration.protocol());
         let vhost = self.principal().map(|(_, vhost)| vhost.clone());
         let vhost = vhost.filter(|vhost| self.keeps_access(&principal, vhost)).ok_or(LoginError::Refused)?;
-        self.registration.log_in(&principal, &vhost).inspect_err(|_| self.disconnect())?;
+        self.registration.log_in(&principal, &vhost, self.stage).inspect_err(|_| self.disconnect())?;
         if let Some(current) = &mut self.current {
             current.connection.set_principal(principal.clone());
             current.principal = principal;

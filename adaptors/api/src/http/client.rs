@@ -118,11 +118,12 @@ pub struct Client {
 
 impl Client {
     /// Checks that the user has a grant in the vhost. Routes that answer without calling the broker need
-    /// this.
+    /// this, and so do routes that select another vhost: the request then ends if it loses a right there.
     ///
     /// # Errors
     /// `Forbidden` otherwise.
     pub fn check_vhost(&self) -> Result<(), BrokerError> {
+        super::revocation::watch_vhost(&self.vhost);
         self.principal.check_vhost(&self.vhost)
     }
 

@@ -11,7 +11,7 @@ use framegate_adaptor_api::{
     Credentials, Login, LoginError, Outbound, Progress, Secret, Session, SessionContext, SessionError,
     Welcome,
 };
-use framegate_broker::{Effect, Principal};
+use framegate_broker::{BrokerError, Effect, Principal};
 use subtle::ConstantTimeEq as _;
 
 use crate::codec::{Framing, Item, JobCodec, Raw, next_packet};
@@ -63,6 +63,8 @@ pub(crate) struct BunqueueSession {
     state: State,
     /// Whether clients may connect without credentials.
     anonymous: bool,
+    /// The limit that refused an anonymous login, for the command that is read again.
+    refusal: Option<String>,
     /// The token that the client logged in with.
     token: Option<Secret>,
     auth_failures: u32,
@@ -77,6 +79,7 @@ impl BunqueueSession {
             state: State::Unauthenticated,
             anonymous: context.anonymous,
             token: None,
+            refusal: None,
             auth_failures: 0,
             presence: Presence::new(Transport::Tcp, &services),
             handler: Handler::new(services, JobCodec::new(&context.adaptors).configured(&context.settings)),
@@ -121,11 +124,12 @@ impl BunqueueSession {
             return PacketOutcome::Consumed;
         }
         if matches!(self.state, State::Unauthenticated) {
-            if self.anonymous {
+            let refusal = self.refusal.take();
+            if self.anonymous && refusal.is_none() {
                 self.log_in(Credentials::Anonymous, LoginAttempt::Anonymous, out);
                 return PacketOutcome::Deferred;
             }
-            put_error(&req_id, "Not authenticated", out);
+            put_error(&req_id, refusal.as_deref().unwrap_or("Not authenticated"), out);
             return PacketOutcome::Consumed;
         }
         let Some(command) = command else {
@@ -243,6 +247,11 @@ impl Session for BunqueueSession {
                 match attempt {
                     LoginAttempt::Token(req_id, _) | LoginAttempt::AnonymousFallback(req_id) => {
                         put_error(&req_id, &text, out);
+                    }
+                    LoginAttempt::Anonymous
+                        if matches!(error, LoginError::Broker(BrokerError::Limit { .. })) =>
+                    {
+                        self.refusal = Some(text);
                     }
                     // The deferred command is rejected when it is read again.
                     LoginAttempt::Anonymous => self.anonymous = false,

@@ -127,6 +127,7 @@ impl Broker {
     ) -> Result<(Connection, Outbox), BrokerError> {
         self.check_vhost(principal, vhost)?;
         Connection::open(Arc::clone(&self.executor), Arc::clone(&self.guard), principal, vhost, label)
+            .inspect_err(|error| self.limit_refusals().observe(error))
     }
 
     /// Makes one request without a connection. Messages pulled this way are settled by token.
@@ -362,7 +363,8 @@ impl Broker {
     pub(crate) async fn ask<T>(&self, command: impl FnOnce(ReplyTo<T>) -> Command) -> Result<T, BrokerError> {
         let (reply, response) = oneshot::channel();
         self.executor.send(command(reply));
-        response.await.map_err(|_| self.shared().closed_error())?
+        let result = response.await.map_err(|_| self.shared().closed_error())?;
+        result.inspect_err(|error| self.limit_refusals().observe(error))
     }
 
     fn check_vhost(&self, principal: &Principal, vhost: &Name) -> Result<(), BrokerError> {

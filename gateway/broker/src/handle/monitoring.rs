@@ -10,9 +10,16 @@ use crate::sort::SharedSort as _;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::name::Name;
 use crate::types::principal::Principal;
+use crate::types::refusals::LimitRefusals;
 use crate::types::statistics::{Alarms, ConsumerInfo, QueueStats, Statistics};
 
 impl Broker {
+    /// Returns the counts of the clients that a limit has refused since startup.
+    #[must_use]
+    pub fn limit_refusals(&self) -> &LimitRefusals {
+        &self.shared().refusals
+    }
+
     /// Returns the statistics of the queues, topics and groups that the principal may see, in one vhost or in
     /// all that it may access. The cost does not depend on the number of messages.
     ///

@@ -27,6 +27,7 @@ use crate::types::error::BrokerError;
 use crate::types::external::ExternalTopics;
 use crate::types::headers::HeaderTable;
 use crate::types::name::Name;
+use crate::types::refusals::LimitRefusals;
 use crate::types::removal::MessageCounters;
 
 pub(crate) use admission::{Admission, Permit};
@@ -52,6 +53,7 @@ pub(crate) struct Shared {
     pub(crate) meter: Arc<Meter>,
     /// Counts added messages, and removed messages by reason.
     pub(crate) messages: MessageCounters,
+    pub(crate) refusals: LimitRefusals,
     /// Set once the broker rejects new publishes.
     pub(crate) stopping: AtomicBool,
     pub(crate) admission: Admission,
@@ -103,6 +105,7 @@ impl Shared {
             latencies: Latencies::default(),
             meter: Arc::default(),
             messages: MessageCounters::default(),
+            refusals: LimitRefusals::default(),
             stopping: AtomicBool::new(false),
             gate: Gate::default(),
             hub: Hub::default(),

@@ -1,5 +1,6 @@
 //! Regular expressions over names, as used by permissions and policies.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -12,6 +13,10 @@ const AUTOMATON_BYTES_MAX: usize = 256 * 1024;
 /// The limit on the instructions of a pattern that needs backtracking.
 const INSTRUCTIONS_MAX: usize = 8192;
 const BACKTRACKS_MAX: usize = 10_000;
+/// Each `#` of a binding key doubles the work of comparing it with globs.
+const HASH_WORDS_MAX: usize = 4;
+/// Stands for a wildcard. No name contains it, so only another wildcard matches it.
+const ANY_TEXT: &str = "\0";
 
 /// A PCRE-style regular expression that is searched for in a name. Cheap to clone.
 ///
@@ -32,6 +37,8 @@ pub struct NamePattern(Arc<Compiled>);
 
 struct Compiled {
     text: Box<str>,
+    /// For a pattern of globs, each glob with [`ANY_TEXT`] in place of its wildcards.
+    globs: Option<Box<[String]>>,
     /// A search leaves only caches behind, so a panic cannot expose a broken state.
     matcher: AssertUnwindSafe<Matcher>,
 }
@@ -71,11 +78,70 @@ impl NamePattern {
     /// # Errors
     /// The pattern is malformed, or exceeds a size limit.
     pub fn new(text: &str) -> Result<Self, InvalidPattern> {
+        Ok(Self::with_matcher(text, Self::compile(text)?))
+    }
+
+    /// Compiles a pattern for the names that equal one of `globs`. A glob is a list of literal parts, with
+    /// any text between two of them. Unlike other patterns, these are [compared](crate::Principal::covers) by
+    /// the names that they match.
+    ///
+    /// # Errors
+    /// The pattern exceeds a size limit.
+    pub fn from_globs(globs: &[Vec<String>]) -> Result<Self, InvalidPattern> {
+        let mut sorted = BTreeSet::new();
+        let possible = globs.iter().filter(|parts| !parts.iter().any(|part| part.contains(ANY_TEXT)));
+        sorted.extend(possible.map(|parts| parts.join(ANY_TEXT)));
+        let globs: Box<[String]> = sorted.into_iter().collect();
+        let branches: Vec<String> = globs.iter().map(|glob| glob_to_regex(glob)).collect();
+        let text = match &branches[..] {
+            _ if globs
+                .iter()
+                .any(|glob| glob.starts_with(ANY_TEXT) && glob.replace(ANY_TEXT, "").is_empty()) =>
+            {
+                ".*".to_owned()
+            }
+            [] => r"[^\s\S]".to_owned(),
+            [only] => format!("^{only}$"),
+            _ => format!("^(?:{})$", branches.join("|")),
+        };
+        let matcher = AssertUnwindSafe(Self::compile(&text)?);
+        Ok(Self(Arc::new(Compiled { text: text.into(), globs: Some(globs), matcher })))
+    }
+
+    /// Returns whether this pattern certainly matches every name that `other` does.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        match (&self.0.globs, &other.0.globs) {
+            _ if self == other || self.matches_all() => true,
+            (Some(_), Some(theirs)) => theirs.iter().all(|glob| self.is_match(glob)),
+            _ => false,
+        }
+    }
+
+    /// Returns whether this pattern certainly matches every key that a topic exchange's binding key does.
+    pub(crate) fn covers_binding(&self, key: &str) -> bool {
+        if self.matches_all() {
+            return true;
+        }
+        if self.0.globs.is_none() || key.split('.').filter(|word| *word == "#").count() > HASH_WORDS_MAX {
+            return false;
+        }
+        let mut globs: Vec<Vec<&str>> = vec![Vec::new()];
+        for word in key.split('.') {
+            let without = if word == "#" { globs.clone() } else { Vec::new() };
+            for words in &mut globs {
+                words.push(if matches!(word, "*" | "#") { ANY_TEXT } else { word });
+            }
+            globs.extend(without);
+        }
+        globs.iter().all(|words| self.is_match(&words.join(".")))
+    }
+
+    fn compile(text: &str) -> Result<Matcher, InvalidPattern> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(InvalidPattern::new(text, format_args!("longer than {TEXT_BYTES_MAX} bytes")));
         }
-        let matcher = match Matcher::without_regex(text) {
-            Some(matcher) => matcher,
+        match Matcher::without_regex(text) {
+            Some(matcher) => Ok(matcher),
             None => fancy_regex::RegexBuilder::new(&with_ascii_classes(text))
                 .backtrack_limit(BACKTRACKS_MAX)
                 .max_prog_size(INSTRUCTIONS_MAX)
@@ -83,9 +149,8 @@ impl NamePattern {
                 .delegate_dfa_size_limit(AUTOMATON_BYTES_MAX)
                 .build()
                 .map(|regex| Matcher::Regex(Box::new(regex)))
-                .map_err(|error| InvalidPattern::new(text, error))?,
-        };
-        Ok(Self::with_matcher(text, matcher))
+                .map_err(|error| InvalidPattern::new(text, error)),
+        }
     }
 
     /// Compiles the text of any existing pattern, including one from a `Grant` that exceeds the limits.
@@ -94,7 +159,7 @@ impl NamePattern {
     }
 
     fn with_matcher(text: &str, matcher: Matcher) -> Self {
-        Self(Arc::new(Compiled { text: text.into(), matcher: AssertUnwindSafe(matcher) }))
+        Self(Arc::new(Compiled { text: text.into(), globs: None, matcher: AssertUnwindSafe(matcher) }))
     }
 
     /// Returns the pattern as it was given.
@@ -143,6 +208,17 @@ impl Matcher {
             }
         }
     }
+}
+
+fn glob_to_regex(glob: &str) -> String {
+    let mut regex = String::with_capacity(glob.len());
+    for c in glob.chars() {
+        if r"\.+*?()|[]{}^$".contains(c) {
+            regex.push('\\');
+        }
+        regex.push(c);
+    }
+    regex.replace(ANY_TEXT, ".*")
 }
 
 /// Limits `\w`, `\d` and `\s` to ASCII, as in PCRE. Their Unicode forms would also compile to large automata.

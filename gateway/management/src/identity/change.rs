@@ -119,12 +119,15 @@ pub enum Password {
     Plain(String),
     /// A hash, which is stored as it is.
     Hash(PasswordHash),
+    /// Keeps an Argon2 hash and removes any other, which undoes [`PasswordHash::to_rabbitmq`] giving `None`.
+    KeepArgon2,
 }
 
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Keep => "Keep",
+            Self::KeepArgon2 => "KeepArgon2",
             Self::None => "None",
             Self::Plain(_) => "Plain(***)",
             Self::Hash(_) => "Hash(***)",

@@ -170,6 +170,7 @@ impl Editor<'_> {
         }
         match password {
             Password::Keep => {}
+            Password::KeepArgon2 => user.password = user.password.take().filter(PasswordHash::is_slow),
             Password::None => user.password = None,
             Password::Hash(hash) => user.password = Some(hash.clone()),
             Password::Plain(plain) if plain.len() > PASSWORD_BYTES_MAX => {

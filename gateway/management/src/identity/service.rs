@@ -121,6 +121,17 @@ impl Identity {
         changes: Vec<Change>,
     ) -> Result<Vec<Outcome>, IdentityError> {
         let mut batch = Batch { actor: actor.name().to_string(), changes, token: None };
+        // Resolved here, because the owner of shard 0 may run a release that lacks the variant.
+        let directory = self.directory();
+        for change in &mut batch.changes {
+            if let Change::PutUser { name, password: password @ Password::KeepArgon2, .. } = change {
+                let is_argon2 = directory
+                    .user(name)
+                    .and_then(|user| user.password.as_ref())
+                    .is_some_and(|hash| hash.is_slow());
+                *password = if is_argon2 { Password::Keep } else { Password::None };
+            }
+        }
         let has_plain =
             |change: &Change| matches!(change, Change::PutUser { password: Password::Plain(_), .. });
         if batch.changes.iter().any(has_plain) {
@@ -173,6 +184,8 @@ impl Identity {
     }
 
     fn submit(&self, batch: Batch) -> BoxFuture<'_, Result<Committed, IdentityError>> {
+        // The change may end the caller's own login, and the caller must still learn its result.
+        framegate_adaptor_api::http::unwatch_login();
         Box::pin(async move {
             if let Some(cluster) = self.cluster.get() {
                 return cluster.commit(batch).await;

@@ -1,8 +1,9 @@
 //! Nodes and their alarms.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
-use framegate_broker::{BlockedReason, Broker};
+use framegate_broker::{BlockedReason, Broker, LimitRefusals};
 use serde::{Deserialize, Serialize};
 
 /// A server process. A figure is `None` if the platform or the storage backend does not report it.
@@ -37,6 +38,9 @@ pub struct Node {
     pub disk_free_min_bytes: Option<u64>,
     /// The active alarms.
     pub alarms: Vec<Alarm>,
+    /// The number of logins and requests that each limit has refused.
+    #[serde(default)]
+    pub limit_refusals: BTreeMap<String, u64>,
 }
 
 impl Node {
@@ -55,6 +59,14 @@ impl Node {
         self.disk_free_min_bytes = Some(broker.limits().disk_free_min_bytes);
         for kind in broker.alarms().active() {
             self.alarms.push(Alarm::new(&self.name, shard, kind, describe(kind)));
+        }
+        self.add_refusals(broker.limit_refusals());
+    }
+
+    /// Adds the refusals of a shard or a listener.
+    pub fn add_refusals(&mut self, refusals: &LimitRefusals) {
+        for (limit, count) in refusals.counts() {
+            *self.limit_refusals.entry(limit.to_owned()).or_default() += count;
         }
     }
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::admin::{Admin, rows};
 use super::output::Format::{Elapsed, Left, Right, Size};
-use super::output::{Columns, counted, details, field, items, members, print_lines, table, text};
+use super::output::{Columns, counted, details, escape, field, items, members, print_lines, table, text};
 use super::target::base_url;
 use super::{Api, Target, VhostTarget};
 use crate::exit::{Exit, FatalError};
@@ -37,7 +37,7 @@ pub(crate) struct HealthArgs {
     json: bool,
 }
 
-/// Prints the listeners, totals, resources and alarms. Fails after printing if an alarm is raised.
+/// Prints the listeners, totals, resources, refusals and alarms. Fails after printing if an alarm is raised.
 pub(super) fn status(target: &VhostTarget) -> Result<Exit, FatalError> {
     let admin = Admin::for_vhost(target)?;
     let mut overview = admin.get("overview")?;
@@ -63,7 +63,12 @@ fn format_status(overview: &Value) -> Vec<String> {
         lines.push(format!("listener {:<16} {}", text(&listener["name"]), text(&listener["addr"])));
     }
     lines.extend(members(&overview["totals"]).map(|(name, value)| field(name, &text(value))));
-    lines.extend(items(&overview["nodes"]).iter().flat_map(|node| details(node, RESOURCES)));
+    for node in items(&overview["nodes"]) {
+        lines.extend(details(node, RESOURCES));
+        for (limit, count) in members(&node["limit_refusals"]) {
+            lines.push(field("refused by a limit", &format!("{} ({})", text(count), escape(limit))));
+        }
+    }
     if let Some(alarms) = overview["alarms"].as_array() {
         lines.push(field("alarms", &alarms.len().to_string()));
         lines.extend(alarms.iter().map(format_alarm));

@@ -10,6 +10,7 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use framegate_adaptor_api::sharding::VhostRoutes;
 use framegate_adaptor_api::{Authenticator, HttpContext, Serve, problem, websocket_router};
+use framegate_broker::Name;
 
 use super::policy::{AuditedAuthenticator, limits};
 use super::{handover, health};
@@ -101,7 +102,8 @@ fn is_site(listener: &Listener) -> bool {
 
 fn audited_authenticator(node: &Node, listener: &Listener, protocol: &'static str) -> Arc<dyn Authenticator> {
     let users: Arc<dyn Authenticator> = node.users.clone();
-    Arc::new(AuditedAuthenticator::new(&users, &listener.stats, protocol))
+    let vhost = Name::new(&listener.plan.vhost).unwrap_or_default();
+    Arc::new(AuditedAuthenticator::new(&users, &listener.stats, protocol, vhost))
 }
 
 /// Merges two routers, turning axum's panic about overlapping paths into a startup error.

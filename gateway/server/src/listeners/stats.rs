@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use framegate_adaptor_api::DriverMetrics;
+use framegate_broker::LimitRefusals;
 
 #[derive(Debug)]
 pub(crate) struct ListenerStats {
@@ -11,7 +12,7 @@ pub(crate) struct ListenerStats {
     accepted: AtomicU64,
     closed: AtomicU64,
     accept_errors: AtomicU64,
-    shed: AtomicU64,
+    refusals: LimitRefusals,
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
     driver: Arc<DriverMetrics>,
@@ -25,7 +26,7 @@ impl ListenerStats {
             accepted: zero(),
             closed: zero(),
             accept_errors: zero(),
-            shed: zero(),
+            refusals: LimitRefusals::default(),
             bytes_in: zero(),
             bytes_out: zero(),
             driver: Arc::default(),
@@ -53,9 +54,9 @@ impl ListenerStats {
         self.accept_errors.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts a request or stream that was rejected because of overload.
-    pub(crate) fn shed(&self) {
-        self.shed.fetch_add(1, Ordering::Relaxed);
+    /// Returns the counts of the requests and streams that were rejected because of overload.
+    pub(crate) fn refusals(&self) -> &LimitRefusals {
+        &self.refusals
     }
 
     pub(crate) fn read(&self, bytes: usize) {
@@ -77,12 +78,13 @@ impl ListenerStats {
         // Read `closed` first, so that a concurrent close cannot make the difference negative.
         let closed = read(&self.closed);
         let accepted = read(&self.accepted);
+        let shed: u64 = self.refusals.counts().iter().map(|(_, count)| count).sum();
         let driver = &self.driver;
         vec![
             ("connections", "Connections accepted", accepted),
             ("connections_open", "Connections open now", accepted.saturating_sub(closed)),
             ("accept_errors", "Failures to accept a connection", read(&self.accept_errors)),
-            ("shed", "Requests and streams refused because there were too many", read(&self.shed)),
+            ("shed", "Requests and streams refused because there were too many", shed),
             ("sessions", "Sessions started", read(&driver.connections_total)),
             ("sessions_open", "Sessions open now", read(&driver.connections_open)),
             ("bytes_in", "Bytes received, after TLS decryption", read(&self.bytes_in)),

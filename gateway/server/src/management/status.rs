@@ -12,6 +12,9 @@ pub(super) fn read(node: &Node) -> NodeStatus {
     status.memory_bytes = resident_bytes();
     status.descriptors_open = open_descriptors();
     status.descriptors_max = rlimit::Resource::NOFILE.get().ok().map(|(soft, _)| soft);
+    for listener in &node.listeners {
+        status.add_refusals(listener.stats.refusals());
+    }
     for shard in node.shards.local() {
         status.add_shard(shard.index(), shard.broker());
         let usage = shard.store().usage(ShardId(0));

@@ -49,6 +49,10 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
         let help = "Messages removed from queues and topics";
         samples.with_label("reason", reason, |samples| samples.counter("messages_removed", help, count));
     }
+    for (limit, count) in broker.limit_refusals().counts() {
+        let help = "Logins and requests that a limit refused";
+        samples.with_label("limit", limit, |samples| samples.counter("limit_refusals", help, count));
+    }
     collect_storage(samples, shard);
     for engine in shard.bridges().snapshot() {
         samples.with_label("engine", &engine.name, |samples| engines::collect(samples, &engine));

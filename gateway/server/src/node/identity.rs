@@ -86,12 +86,19 @@ impl ShardIdentity {
             warn_of_mismatches(node);
         }
         let vhosts = ServedVhosts::load(broker.clone(), Some(routes)).await.map_err(FatalError::storage)?;
+        let (connections, users) = (state.get::<Connections>(), Arc::downgrade(&identity));
+        // Protocols with limits of their own find the shard's counts in the state.
+        let refusals = state.get_or_init(|| broker.limit_refusals().clone());
+        connections.set_limits(
+            move |vhost| users.upgrade()?.directory().vhost(vhost)?.max_connections,
+            refusals.as_ref().clone(),
+        );
         let this = Arc::new(Self {
             index,
             identity,
             placement: node.config.placement.clone(),
             poll_now: Arc::clone(&node.poll_identity),
-            connections: state.get(),
+            connections,
             vhosts: Mutex::new(vhosts),
         });
         this.update_vhosts().await.map_err(FatalError::storage)?;

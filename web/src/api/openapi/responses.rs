@@ -49,6 +49,7 @@ fn status(document: Document) -> Document {
                 (count(), "uptime_ms index_bytes index_bytes_max disk_used_bytes"),
                 (or_null(count()), "memory_bytes descriptors_open descriptors_max"),
                 (or_null(count()), "disk_free_bytes disk_free_min_bytes"),
+                (object(), "limit_refusals"),
                 (list(count()), "shards"),
                 (list(schema("Listener")), "listeners"),
                 (list(schema("Alarm")), "alarms"),

@@ -9,6 +9,9 @@ use crate::types::request::{Effect, Reply};
 
 /// Replies once the log is durable up to `gate`.
 pub(super) fn send(shard: &mut Shard, to: AnswerTo, gate: Lsn, result: Result<Reply, BrokerError>) {
+    if let Err(error) = &result {
+        shard.ctx.shared.refusals.observe(error);
+    }
     match to {
         AnswerTo::Request(connection, id) => {
             shard.outboxes.push_ordered(connection, gate, Effect::Reply(id, result), &shard.log);
@@ -37,6 +40,7 @@ pub(super) fn ungated(shard: &mut Shard, to: AnswerTo, result: Result<Reply, Bro
 pub(super) fn refuse_publish(shard: &mut Shard, to: AnswerTo, error: BrokerError) {
     match to {
         AnswerTo::Request(connection, id) => {
+            shard.ctx.shared.refusals.observe(&error);
             shard.outboxes.push_ordered(connection, Lsn(0), Effect::Refused { id, error }, &shard.log);
         }
         _ => ungated(shard, to, Err(error)),

@@ -42,10 +42,10 @@ impl AccessRules {
         }
     }
 
-    /// Returns whether these rules certainly allow all that `other` does. Patterns are compared by text.
+    /// Returns whether these rules certainly allow all that `other` does.
     pub(super) fn covers(&self, other: &Self) -> bool {
         self.0.iter().zip(&other.0).all(|(ours, theirs)| {
-            theirs.is_none() || ours == theirs || ours.as_ref().is_some_and(NamePattern::matches_all)
+            theirs.as_ref().is_none_or(|theirs| ours.as_ref().is_some_and(|ours| ours.covers(theirs)))
         })
     }
 }

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Principal;
-use crate::types::error::Access;
+use crate::AMQ_TOPIC;
+use crate::types::error::{Access, Kind};
 
 /// Why a login is no longer valid. It displays as the reason for closing a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -45,6 +46,8 @@ pub(super) struct LoginTerms {
     expires_at_ms: Option<u64>,
     connections_max: Option<u32>,
     is_loopback_only: bool,
+    #[serde(default)]
+    has_topic_keys: bool,
     /// A validator only reads, so a panic in it cannot expose a broken state.
     #[serde(skip)]
     validator: Option<Arc<AssertUnwindSafe<Arc<dyn LoginValidator>>>>,
@@ -70,6 +73,25 @@ impl Principal {
     pub fn loopback_only(mut self) -> Self {
         Arc::make_mut(&mut self.inner).terms.is_loopback_only = true;
         self
+    }
+
+    /// Lets a permission on a topic stand in for one on `amq.topic`, for the keys that reach only such topics.
+    #[must_use]
+    pub fn with_topic_keys(mut self) -> Self {
+        Arc::make_mut(&mut self.inner).terms.has_topic_keys = true;
+        self
+    }
+
+    /// Returns whether the permissions on topics [cover](Self::with_topic_keys) a routing key of `exchange`,
+    /// or for `Read` every topic that a binding key matches.
+    pub(crate) fn covers_key(&self, access: Access, exchange: &str, key: &str, vhost: &str) -> bool {
+        if !self.inner.terms.has_topic_keys || exchange != AMQ_TOPIC {
+            return false;
+        }
+        let Some(topics) = self.grant(vhost).and_then(|grant| grant.pattern(access, Kind::Topic)) else {
+            return false;
+        };
+        self.allows(access, Kind::Topic, key, vhost) && (access != Access::Read || topics.covers_binding(key))
     }
 
     /// Sets what [`revocation`](Self::revocation) asks.
@@ -114,7 +136,8 @@ impl Principal {
     }
 
     /// Returns whether this principal has every tag of `earlier`, and certainly all its permissions in
-    /// `vhost`. A changed pattern counts as a loss unless it now matches everything.
+    /// `vhost`. A changed pattern counts as a loss unless it now matches everything, or both are
+    /// [globs](crate::NamePattern::from_globs).
     #[must_use]
     pub fn covers(&self, earlier: &Self, vhost: &str) -> bool {
         let keeps_objects = earlier

@@ -11,14 +11,16 @@ use serde_json::Value;
 
 /// Counts only the scopes that grant something.
 const SCOPES_MAX: usize = 128;
+/// Each `#` doubles the number of a scope's globs.
+const HASH_WORDS_MAX: usize = 4;
 const ANY_VHOST: &str = "*";
 
 struct Scope {
     access: Access,
     /// `None` covers every kind.
     kind: Option<Kind>,
-    /// A regular expression for the whole name.
-    pattern: String,
+    /// The name, still percent-encoded.
+    name: String,
     vhost: Name,
 }
 
@@ -42,7 +44,7 @@ pub(super) fn principal(name: Name, claim: Option<&Value>, prefix: &str) -> Resu
     // The first grant that fits a vhost applies, so `*` comes last.
     let vhosts: BTreeSet<_> = scopes.iter().map(|scope| (scope.vhost == ANY_VHOST, &scope.vhost)).collect();
     let grants = vhosts.into_iter().map(|(_, vhost)| grant(vhost, &scopes)).collect::<Result<_, _>>()?;
-    Ok(Principal::with_grants(name, tags, grants))
+    Ok(Principal::with_grants(name, tags, grants).with_topic_keys())
 }
 
 fn grant(vhost: &Name, scopes: &[Scope]) -> Result<VhostGrant, String> {
@@ -52,14 +54,14 @@ fn grant(vhost: &Name, scopes: &[Scope]) -> Result<VhostGrant, String> {
                 && scope.access == access
                 && scope.kind.is_none_or(|own| own == kind)
         };
-        let patterns: Vec<&str> = scopes.iter().filter(applies).map(|scope| scope.pattern.as_str()).collect();
-        let text = match patterns[..] {
-            [] => return Ok(None),
-            _ if patterns.contains(&".*") => ".*".to_owned(),
-            [only] => format!("^{only}$"),
-            _ => format!("^(?:{})$", patterns.join("|")),
-        };
-        NamePattern::new(&text)
+        let mut globs = Vec::new();
+        for scope in scopes.iter().filter(applies) {
+            globs.extend(scope.globs()?);
+        }
+        if globs.is_empty() {
+            return Ok(None);
+        }
+        NamePattern::from_globs(&globs)
             .map(Some)
             .map_err(|error| format!("its scopes are too large: {}", error.reason()))
     };
@@ -86,21 +88,34 @@ impl Scope {
             "topic" => Kind::Topic,
             "exchange" => Kind::Exchange,
             "vhost" => {
-                return Some(Self {
-                    access,
-                    kind: None,
-                    pattern: ".*".to_owned(),
-                    vhost: decode_vhost(target)?,
-                });
+                return Some(Self { access, kind: None, name: "*".to_owned(), vhost: decode_vhost(target)? });
             }
             _ => return None,
         };
         let (name, vhost) = target.rsplit_once('@').unwrap_or((target, "/"));
-        // Split before decoding, so that `%2A` is a literal asterisk.
-        let parts =
-            name.split('*').map(|part| percent_decode_str(part).decode_utf8().ok().map(|p| escape(&p)));
-        let pattern = parts.collect::<Option<Vec<_>>>().filter(|_| !name.is_empty())?.join(".*");
-        Some(Self { access, kind: Some(kind), pattern, vhost: decode_vhost(vhost)? })
+        if name.is_empty() || percent_decode_str(name).decode_utf8().is_err() {
+            return None;
+        }
+        Some(Self { access, kind: Some(kind), name: name.to_owned(), vhost: decode_vhost(vhost)? })
+    }
+
+    /// Returns the literal parts between the wildcards, for each way in which the name can match.
+    fn globs(&self) -> Result<Vec<Vec<String>>, String> {
+        if self.name.split('.').filter(|word| *word == "#").count() > HASH_WORDS_MAX {
+            return Err(format!("the scope name {:?} has more than {HASH_WORDS_MAX} # wildcards", self.name));
+        }
+        // The word `#` stands for no word at all, or for any text.
+        let mut names: Vec<Vec<&str>> = vec![Vec::new()];
+        for word in self.name.split('.') {
+            let without = if word == "#" { names.clone() } else { Vec::new() };
+            for words in &mut names {
+                words.push(if word == "#" { "*" } else { word });
+            }
+            names.extend(without);
+        }
+        // Split before decoding, so that `%2A` and `%23` are literal.
+        let decode = |part: &str| percent_decode_str(part).decode_utf8_lossy().into_owned();
+        Ok(names.iter().map(|words| words.join(".").split('*').map(decode).collect()).collect())
     }
 }
 
@@ -111,15 +126,4 @@ fn decode_name(text: &str) -> Option<Name> {
 /// An encoded asterisk is not the wildcard, and no vhost has that name.
 fn decode_vhost(text: &str) -> Option<Name> {
     decode_name(text).filter(|vhost| *vhost != ANY_VHOST || text == ANY_VHOST)
-}
-
-fn escape(literal: &str) -> String {
-    let mut escaped = String::with_capacity(literal.len());
-    for c in literal.chars() {
-        if r"\.+*?()|[]{}^$".contains(c) {
-            escaped.push('\\');
-        }
-        escaped.push(c);
-    }
-    escaped
 }

@@ -53,7 +53,7 @@ struct Limits {
 
 async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next) -> Response {
     let Ok(_request_permit) = limits.requests.try_acquire() else {
-        limits.stats.shed();
+        limits.stats.refusals().record("concurrent HTTP requests", limits.requests_max as u64);
         let detail =
             format!("the listener's limit of {} concurrent requests is reached", limits.requests_max);
         return problem(StatusCode::SERVICE_UNAVAILABLE, "overloaded", &detail);
@@ -77,7 +77,7 @@ async fn enforce(State(limits): State<Arc<Limits>>, request: Request, next: Next
         return response;
     }
     let Ok(permit) = Arc::clone(&limits.streams).try_acquire_owned() else {
-        limits.stats.shed();
+        limits.stats.refusals().record("HTTP streams", limits.streams_max as u64);
         let detail = format!("{} streams are open, which is the limit of this listener", limits.streams_max);
         return problem(StatusCode::SERVICE_UNAVAILABLE, "too_many_streams", &detail);
     };

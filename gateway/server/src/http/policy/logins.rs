@@ -1,6 +1,6 @@
-//! Logs and counts failed HTTP logins.
+//! Logs and counts failed HTTP logins, and ends a request whose login is revoked.
 //!
-//! The response status does not reveal them, because some protocols report a failure with 200. The
+//! The response status does not reveal a failure, because some protocols report it with 200. The
 //! authenticator records each outcome instead. Only the last one of a request counts, as a route may fall
 //! back to anonymous access.
 
@@ -10,8 +10,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use axum::response::Response;
+use framegate_adaptor_api::http::{until_revoked, watch_login};
 use framegate_adaptor_api::{Authenticator, Credentials, LoginError};
-use framegate_broker::Principal;
+use framegate_broker::{Name, Principal};
 use tokio::sync::watch;
 
 use crate::listeners::ListenerStats;
@@ -54,13 +55,14 @@ impl Failure {
     }
 }
 
-/// Runs a request and reports its login if that failed.
+/// Runs a request for as long as its login is valid, and reports the login if it failed.
 pub(super) async fn audit(
     stats: &ListenerStats,
     peer: Option<SocketAddr>,
     request: impl Future<Output = Response>,
 ) -> Response {
-    let observed = async { (request.await, REQUEST.with(|login| login.borrow_mut().failure.take())) };
+    let observed =
+        async { (until_revoked(request).await, REQUEST.with(|login| login.borrow_mut().failure.take())) };
     let login =
         RequestLogin { peer: peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip()), failure: None };
     let (response, failure) = REQUEST.scope(RefCell::new(login), observed).await;
@@ -75,6 +77,8 @@ pub(in crate::http) struct AuditedAuthenticator {
     inner: Arc<dyn Authenticator>,
     stats: Arc<ListenerStats>,
     protocol: &'static str,
+    /// The listener's vhost.
+    vhost: Name,
 }
 
 impl AuditedAuthenticator {
@@ -83,8 +87,9 @@ impl AuditedAuthenticator {
         inner: &Arc<dyn Authenticator>,
         stats: &Arc<ListenerStats>,
         protocol: &'static str,
+        vhost: Name,
     ) -> Self {
-        Self { inner: Arc::clone(inner), stats: Arc::clone(stats), protocol }
+        Self { inner: Arc::clone(inner), stats: Arc::clone(stats), protocol, vhost }
     }
 }
 
@@ -101,6 +106,9 @@ impl Authenticator for AuditedAuthenticator {
                     REQUEST.try_with(|login| principal.allows_peer(login.borrow().peer)).unwrap_or(true);
                 is_allowed.then(|| principal.with_protocol(self.protocol)).ok_or(LoginError::Refused)
             });
+            if let Ok(principal) = &result {
+                watch_login(principal, &self.vhost, self.inner.changes());
+            }
             let mut failure = result.as_ref().err().map(|error| Failure::new(credentials, error));
             // A login on an upgraded connection runs outside any request.
             if REQUEST.try_with(|login| login.borrow_mut().failure = failure.take()).is_err()

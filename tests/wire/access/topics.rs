@@ -1,0 +1,47 @@
+//! The columns of the access table for topic permissions and for topic scopes.
+
+use super::clients::Client;
+use super::fixture::{EVENT, Fixture, all_access, jwt};
+use super::table::{NO_RESPONSE, Row, Waiting, check_rows, is_refused, rows};
+
+/// Returns the scopes that a row's column names, and those for the queues that it may bind.
+pub(super) fn topic_scopes(row: &Row, topic: &str) -> String {
+    let scopes = row.topic_scopes.iter().map(|access| format!("{access}:topic:{topic} "));
+    scopes.chain([all_access("queue", "bob.*")]).collect()
+}
+
+#[test]
+fn topic_permission_holds_on_every_command_and_route() {
+    let fixture = Fixture::populated();
+    fixture.messagex("bob").declare("bob.q");
+    let client = Client::new(&fixture, "tina");
+    check_rows(&client, "alice.queue", |row| row.needs_topic_permission, |_, outcome| is_refused(outcome));
+
+    let mut others = rows();
+    others.retain(|row| !row.needs_topic_permission && row.waiting == Waiting::AtOnce);
+    // She may delete the topic, after which no row could show its events.
+    others.sort_by_key(|row| row.name.to_lowercase().contains("delete"));
+    let leaks = others.iter().filter_map(|row| {
+        let outcome = row.try_send(&client, "alice.queue");
+        let (Ok(text) | Err(text)) = &outcome;
+        (text.contains(EVENT) || text == NO_RESPONSE).then(|| row.failure(&outcome))
+    });
+    let leaks: Vec<_> = leaks.collect();
+    assert!(leaks.is_empty(), "{}", leaks.join("\n"));
+}
+
+/// `waiting.rs` does the same for the rows that wait.
+#[test]
+fn topic_scope_covers_its_topic_on_every_protocol() {
+    let fixture = Fixture::populated();
+    fixture.messagex("bob").declare("bob.q");
+    let mut failures = Vec::new();
+    for row in rows().iter().filter(|row| !row.topic_scopes.is_empty() && row.waiting == Waiting::AtOnce) {
+        let token = jwt("ann", &topic_scopes(row, "alice.topic"), 3600.0);
+        let outcome = row.try_send(&Client::new(&fixture, &token), "alice.queue");
+        if outcome.is_err() {
+            failures.push(row.failure(&outcome));
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
