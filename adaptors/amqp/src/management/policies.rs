@@ -122,7 +122,7 @@ pub(super) async fn get(call: Call) -> ApiResult {
 pub(super) async fn put(call: Call) -> ApiResult {
     let (admin, (kind, name)) = (call.admin()?, target(&call)?);
     let policy = Policy::from_json(kind, name, &call.json()?).map_err(Error::from)?;
-    changed(admin.put_policy(policy).await?)
+    changed(admin.put_policy(policy.strict()).await?)
 }
 
 pub(super) async fn delete(call: Call) -> ApiResult {

@@ -194,8 +194,9 @@ impl<'a> Planner<'a> {
     }
 
     fn add_policy(&mut self, kind: PolicyKind, entry: Fields<'_>) -> Result<(), String> {
-        let policy =
-            Policy::from_json(kind, entry.required_text("name")?, entry.0).map_err(|e| e.to_string())?;
+        let policy = Policy::from_json(kind, entry.required_text("name")?, entry.0)
+            .map_err(|e| e.to_string())?
+            .strict();
         self.notes
             .extend(policy.ignored_keys().into_iter().map(|key| format!("the key {key} is not enforced")));
         self.plan.policies.push(policy);

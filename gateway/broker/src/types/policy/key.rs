@@ -146,6 +146,35 @@ impl PolicyKey {
     }
 }
 
+/// Returns whether RabbitMQ skips a policy with this key for objects of this class.
+pub(super) fn excludes(name: &str, class: ObjectClass) -> bool {
+    use ObjectClass::{ClassicQueue, QuorumQueue, Stream};
+    match name {
+        "max-age" | "stream-max-segment-size-bytes" | "initial-cluster-size" => {
+            matches!(class, ClassicQueue | QuorumQueue)
+        }
+        "delivery-limit"
+        | "dead-letter-strategy"
+        | "max-in-memory-length"
+        | "max-in-memory-bytes"
+        | "target-group-size" => matches!(class, ClassicQueue | Stream),
+        "expires"
+        | "message-ttl"
+        | "dead-letter-exchange"
+        | "dead-letter-routing-key"
+        | "max-length"
+        | "overflow" => class == Stream,
+        "queue-mode"
+        | "queue-master-locator"
+        | "ha-mode"
+        | "ha-params"
+        | "ha-sync-mode"
+        | "ha-promote-on-shutdown"
+        | "ha-promote-on-failure" => matches!(class, QuorumQueue | Stream),
+        _ => false,
+    }
+}
+
 /// Checks one member of a definition.
 pub(super) fn validate(kind: PolicyKind, name: &str, value: &Value) -> Result<(), PolicyError> {
     if name.starts_with(MIRRORING_PREFIX) || IGNORED.contains(&name) {

@@ -23,6 +23,8 @@ pub const BACKTRACKING_POLICIES_MAX: usize = 16;
 pub const DEFINITION_BYTES_MAX: usize = 16 * 1024;
 /// The length at which a value is cut in an error message.
 const QUOTED_CHARS_MAX: usize = 80;
+/// The member that marks a stored policy as [strict](Policy::strict). Release 0.1.1 ignores it.
+const STRICT: &str = "strict";
 
 /// The two sets of policies in a vhost. One policy of each kind can apply to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -125,7 +127,10 @@ pub enum PolicyError {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Clone, PartialEq)]
-pub struct Policy(Arc<Fields>);
+pub struct Policy {
+    fields: Arc<Fields>,
+    is_strict: bool,
+}
 
 #[derive(Debug, PartialEq)]
 struct Fields {
@@ -160,7 +165,28 @@ impl Policy {
             value => value.as_i64().ok_or_else(|| invalid("priority", value, "an integer"))?,
         };
         let definition = parse_definition(kind, &body["definition"])?;
-        Ok(Self(Arc::new(Fields { kind, name, pattern, may_backtrack, apply_to, priority, definition })))
+        let fields = Arc::new(Fields { kind, name, pattern, may_backtrack, apply_to, priority, definition });
+        Ok(Self { fields, is_strict: false })
+    }
+
+    /// Makes the policy strict, as RabbitMQ's policies are: it does not match a queue whose type does not
+    /// support one of its keys, so the next policy applies. Other policies match, and ignore such a key.
+    #[must_use]
+    pub fn strict(self) -> Self {
+        Self { is_strict: true, ..self }
+    }
+
+    /// Parses the result of [`to_stored`](Self::to_stored).
+    pub(crate) fn from_stored(kind: PolicyKind, name: &str, stored: &Value) -> Result<Self, PolicyError> {
+        Ok(Self { is_strict: stored[STRICT] == true, ..Self::from_json(kind, name, stored)? })
+    }
+
+    pub(crate) fn to_stored(&self) -> Value {
+        let mut stored = self.to_json();
+        if self.is_strict {
+            stored[STRICT] = true.into();
+        }
+        stored
     }
 
     /// Returns an object with `name`, `pattern`, `apply-to`, `priority` and `definition`.
@@ -178,37 +204,37 @@ impl Policy {
     /// Returns whether this is a regular or an operator policy.
     #[must_use]
     pub fn kind(&self) -> PolicyKind {
-        self.0.kind
+        self.fields.kind
     }
 
     /// Returns the name, which is unique among the vhost's policies of this kind.
     #[must_use]
     pub fn name(&self) -> &Name {
-        &self.0.name
+        &self.fields.name
     }
 
     /// Returns the regular expression that is searched for in object names.
     #[must_use]
     pub fn pattern(&self) -> &str {
-        self.0.pattern.as_str()
+        self.fields.pattern.as_str()
     }
 
     /// Returns the objects that the policy can apply to.
     #[must_use]
     pub fn apply_to(&self) -> ApplyTo {
-        self.0.apply_to
+        self.fields.apply_to
     }
 
     /// Returns the priority. Of the policies that match an object, the highest one applies.
     #[must_use]
     pub fn priority(&self) -> i64 {
-        self.0.priority
+        self.fields.priority
     }
 
     /// Returns the definition as it was given.
     #[must_use]
     pub fn definition(&self) -> &Map<String, Value> {
-        &self.0.definition
+        &self.fields.definition
     }
 
     /// Returns the keys of the definition that have no effect on any object that the policy can apply to.
@@ -216,18 +242,26 @@ impl Policy {
     pub fn ignored_keys(&self) -> Vec<&str> {
         let apply_to = self.apply_to();
         let has_effect = |key: PolicyKey| {
-            ObjectClass::ALL.into_iter().any(|class| apply_to.covers(class) && key.affects(class, apply_to))
+            ObjectClass::ALL.into_iter().any(|class| self.covers(class) && key.affects(class, apply_to))
         };
         let names = self.definition().keys().map(String::as_str);
         names.filter(|name| !PolicyKey::parse(name).is_some_and(has_effect)).collect()
     }
 
+    /// Returns whether the policy can apply to objects of this class.
+    pub(crate) fn covers(&self, class: ObjectClass) -> bool {
+        // RabbitMQ has no policies for `topics`, so there is no selection to imitate.
+        let is_strict = self.is_strict && self.apply_to() != ApplyTo::Topics;
+        self.apply_to().covers(class)
+            && !(is_strict && self.definition().keys().any(|name| key::excludes(name, class)))
+    }
+
     pub(crate) fn may_backtrack(&self) -> bool {
-        self.0.may_backtrack
+        self.fields.may_backtrack
     }
 
     pub(crate) fn matches_name(&self, name: &str) -> bool {
-        self.0.pattern.is_match(name)
+        self.fields.pattern.is_match(name)
     }
 
     /// Returns the value of a key, if it has an effect on objects of this class.

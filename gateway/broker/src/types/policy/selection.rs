@@ -39,7 +39,7 @@ impl PolicySet {
     pub(crate) fn select(&self, class: ObjectClass, name: &str) -> Option<Selection> {
         let mut selection = Selection { class, regular: None, operator: None };
         // Policies are visited in name order, so the first name wins among equal priorities.
-        for policy in self.policies.values().filter(|policy| policy.apply_to().covers(class)) {
+        for policy in self.policies.values().filter(|policy| policy.covers(class)) {
             let best = match policy.kind() {
                 PolicyKind::Regular => &mut selection.regular,
                 PolicyKind::Operator => &mut selection.operator,

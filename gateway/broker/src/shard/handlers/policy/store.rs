@@ -2,7 +2,7 @@
 //!
 //! | key | value |
 //! |---|---|
-//! | `policy/NAME`, `operator-policy/NAME` | the JSON of [`Policy::to_json`] |
+//! | `policy/NAME`, `operator-policy/NAME` | the JSON of [`Policy::to_stored`] |
 //! | `limit/max-queues` | a JSON number |
 
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ pub(super) fn write_policy(
     (kind, name): &(PolicyKind, Name),
     policy: Option<&Policy>,
 ) -> Result<(), BrokerError> {
-    write(shard, vhost, &format!("{}{name}", key_prefix(*kind)), policy.map(Policy::to_json))
+    write(shard, vhost, &format!("{}{name}", key_prefix(*kind)), policy.map(Policy::to_stored))
 }
 
 pub(super) fn write_max_queues(shard: &mut Shard, vhost: &Name, max: Option<u64>) -> Result<(), BrokerError> {
@@ -92,7 +92,7 @@ fn insert(table: &PolicyTable, key: &ScopedKey, stored: bytes::Bytes) -> Result<
     let mut kinds = [PolicyKind::Regular, PolicyKind::Operator].into_iter();
     let (kind, name) =
         kinds.find_map(|kind| Some((kind, key.key.strip_prefix(key_prefix(kind))?))).ok_or("unknown key")?;
-    let policy = Policy::from_json(kind, name, &serde_json::from_slice(frame.data())?)?;
+    let policy = Policy::from_stored(kind, name, &serde_json::from_slice(frame.data())?)?;
     table.edit(&key.vhost, |set| set.policies.insert((kind, policy.name().clone()), policy));
     Ok(())
 }
