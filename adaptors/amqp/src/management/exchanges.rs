@@ -27,8 +27,13 @@ pub(super) async fn put(call: Call) -> ApiResult {
     if name.is_empty() {
         return Err(ApiError::unauthorized("operation not permitted on the default exchange"));
     }
-    let spec =
-        parse_exchange(admin.name(), &name, Fields(&call.json()?), &mut warn_once(call.context.state()))?;
+    let spec = parse_exchange(
+        admin.name(),
+        &name,
+        Fields(&call.json()?),
+        false,
+        &mut warn_once(call.context.state()),
+    )?;
     let is_new = admin.define(Define::ExchangePassive(name)).await.is_err();
     call.define(Define::Exchange(spec), MethodId::NONE).await?;
     changed(is_new)
@@ -46,6 +51,7 @@ pub(super) fn parse_exchange(
     vhost: &Name,
     name: &Name,
     fields: Fields<'_>,
+    default_durable: bool,
     ignored: OnIgnored<'_>,
 ) -> Result<ExchangeSpec, String> {
     let arguments = OwnedTable::read(fields, "arguments")?;
@@ -56,7 +62,7 @@ pub(super) fn parse_exchange(
     Ok(ExchangeSpec {
         name: name.clone(),
         kind,
-        durable: flag("durable")?,
+        durable: fields.flag("durable")?.unwrap_or(default_durable),
         auto_delete: flag("auto_delete")?,
         internal: flag("internal")?,
         alternate,

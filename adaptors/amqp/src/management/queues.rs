@@ -78,7 +78,7 @@ pub(super) async fn put(call: Call) -> ApiResult {
     let state = call.context.state();
     let default_type = default_queue_type(state, admin.name());
     let define =
-        parse_queue(admin.name(), &name, Fields(&call.json()?), default_type, &mut warn_once(state))?;
+        parse_queue(admin.name(), &name, Fields(&call.json()?), false, default_type, &mut warn_once(state))?;
     let is_new = find(&admin, &name).await?.is_none();
     call.define(define, MethodId::NONE).await?;
     changed(is_new)
@@ -116,11 +116,12 @@ pub(super) fn parse_queue(
     vhost: &Name,
     name: &Name,
     fields: Fields<'_>,
+    default_durable: bool,
     default_type: QueueType,
     ignored: OnIgnored<'_>,
 ) -> Result<Define, String> {
     let flags = Flags {
-        durable: fields.flag("durable")?.unwrap_or(false),
+        durable: fields.flag("durable")?.unwrap_or(default_durable),
         exclusive: false,
         auto_delete: fields.flag("auto_delete")?.unwrap_or(false),
         unnamed: false,

@@ -1,5 +1,6 @@
 //! Queue arguments, the selection of policies, and the defaults of an import.
 
+mod import;
 mod policies;
 
 use harness::http::{self, Response};

@@ -24,6 +24,8 @@ use crate::management::tables::arguments_to_json;
 
 /// Declarations that are in flight together, so that they share a sync.
 const BATCH_SIZE: usize = 128;
+/// As in RabbitMQ, an entry without `durable` is durable, although a `PUT` without it is not.
+const DEFAULT_DURABLE: bool = true;
 /// How long a shard may take to serve a vhost that the import has just created.
 const VHOST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The exchanges that a new vhost will have, apart from the default exchange.
@@ -221,7 +223,13 @@ impl<'a> Planner<'a> {
 
     fn add_exchange(&mut self, entry: Fields<'_>) -> Result<(), String> {
         let Some(name) = self.name(entry)? else { return Ok(()) };
-        let spec = parse_exchange(&self.plan.vhost, &name, entry, &mut note_ignored(&mut self.notes))?;
+        let spec = parse_exchange(
+            &self.plan.vhost,
+            &name,
+            entry,
+            DEFAULT_DURABLE,
+            &mut note_ignored(&mut self.notes),
+        )?;
         match self.exchanges.get(&name) {
             Some(current) => self.note_if_different(*current == spec),
             None => {
@@ -235,7 +243,14 @@ impl<'a> Planner<'a> {
     fn add_queue(&mut self, entry: Fields<'_>) -> Result<(), String> {
         let Some(name) = self.name(entry)? else { return Ok(()) };
         let vhost = &self.plan.vhost;
-        let define = parse_queue(vhost, &name, entry, self.default_type, &mut note_ignored(&mut self.notes))?;
+        let define = parse_queue(
+            vhost,
+            &name,
+            entry,
+            DEFAULT_DURABLE,
+            self.default_type,
+            &mut note_ignored(&mut self.notes),
+        )?;
         let check_name = |access, name: &Name| {
             let allowed = unrestricted().check(access, Kind::Queue, name, vhost);
             allowed.map_err(|_| format!("the name '{name}' is reserved"))
