@@ -1,20 +1,13 @@
-//! Validates the arguments of queues, exchanges and consumers by RabbitMQ's rules.
+//! Validates the arguments of queues, exchanges and consumers, with RabbitMQ's error texts.
 //!
-//! | argument | becomes |
-//! |---|---|
-//! | `x-message-ttl`, `x-expires`, `x-max-length`, `x-max-length-bytes`, `x-overflow` | the property of that name |
-//! | `x-dead-letter-exchange`, `x-dead-letter-routing-key` | dead letters |
-//! | `x-max-priority`, `x-single-active-consumer`, `x-delivery-limit` | the property of that name |
-//! | `x-queue-type` quorum, stream | stored, and compared on redeclaration |
-//! | `x-consumer-timeout` | stored, and enforced by consuming sessions |
-//! | `x-dead-letter-strategy` | stored if it is `at-least-once` and the queue supports that |
-//! | everything else | ignored with a warning |
+//! The rules for queue arguments are the broker's [`DeclarationRules`].
 
 use std::time::Duration;
 
-use framegate_adaptor_api::{ServerState, span_ms};
+use framegate_adaptor_api::ServerState;
 use framegate_broker::{
-    Define, ExchangeKind, Name, Overflow, PriorityMode, QueueProperties, QueueSpec, TopicSpec,
+    ArgumentError, ArgumentKind, DeclarationRules, Define, ExchangeKind, Name, QueueArgument,
+    QueueProperties, QueueSpec, QueueType,
 };
 
 use crate::codec::{MethodId, Table, Value};
@@ -26,64 +19,11 @@ pub(crate) const QUEUE_TYPE: &str = "x-queue-type";
 /// The acknowledgement timeout in ms.
 pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 
-const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
-
 /// The prefix of server-named queues.
 pub(crate) const GENERATED_PREFIX: &str = "amq.gen-";
 
 /// Receives the name of each argument that has no effect, and the reason.
 pub(crate) type OnIgnored<'a> = &'a mut dyn FnMut(&str, &'static str);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum QueueType {
-    #[default]
-    Classic,
-    Quorum,
-    Stream,
-}
-
-impl QueueType {
-    pub(crate) fn parse(name: &str) -> Option<Self> {
-        [Self::Classic, Self::Quorum, Self::Stream].into_iter().find(|kind| kind.as_str() == name)
-    }
-
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Classic => "classic",
-            Self::Quorum => "quorum",
-            Self::Stream => "stream",
-        }
-    }
-
-    /// Whether a queue argument has an effect on this type.
-    fn supports(self, argument: &str) -> bool {
-        match argument {
-            QUEUE_TYPE | "x-max-length-bytes" => true,
-            "x-max-age" => self == Self::Stream,
-            "x-delivery-limit" => self == Self::Quorum,
-            CONSUMER_TIMEOUT
-            | DEAD_LETTER_STRATEGY
-            | "x-dead-letter-exchange"
-            | "x-dead-letter-routing-key"
-            | "x-expires"
-            | "x-max-length"
-            | "x-max-priority"
-            | "x-message-ttl"
-            | "x-overflow"
-            | "x-single-active-consumer" => self != Self::Stream,
-            _ => false,
-        }
-    }
-
-    /// The name of the type in RabbitMQ's error messages.
-    fn module(self) -> &'static str {
-        match self {
-            Self::Classic => "rabbit_classic_queue",
-            Self::Quorum => "rabbit_quorum_queue",
-            Self::Stream => "rabbit_stream_queue",
-        }
-    }
-}
 
 /// Reads the arguments of one method, and names its queue in errors.
 #[derive(Debug, Clone, Copy)]
@@ -100,180 +40,97 @@ impl ArgumentReader<'_> {
         Failure::precondition(*method, text)
     }
 
-    fn invalid_property(&self, property: &str) -> Failure {
-        let Self { queue, vhost, method } = self;
-        Failure::precondition(
-            *method,
-            format!("invalid property '{property}' for queue '{queue}' in vhost '{vhost}'"),
-        )
-    }
-
-    fn unsupported_by(&self, argument: &str, kind: QueueType) -> Failure {
-        let Self { queue, vhost, method } = self;
-        let module = kind.module();
-        let text =
-            format!("invalid arg '{argument}' for queue '{queue}' in vhost '{vhost}' of queue type {module}");
-        Failure::precondition(*method, text)
-    }
-
     pub(crate) fn int(&self, table: &Table<'_>, argument: &str) -> Result<Option<i64>, Failure> {
         match table.get(argument) {
             None => Ok(None),
             Some(Value::Int(number, _)) => Ok(Some(number)),
-            Some(other) => {
-                let reason = format!("\"expected integer, got {}\"", other.type_name());
-                Err(self.invalid(argument, reason))
+            Some(other) => Err(self.invalid(argument, expected("integer", other))),
+        }
+    }
+
+    fn failure(&self, error: ArgumentError, table: &Table<'_>) -> Failure {
+        let queue = format!("queue '{}' in vhost '{}'", self.queue, self.vhost);
+        let text = match error {
+            ArgumentError::Value(argument) => {
+                let value = table.get(argument.name()).unwrap_or(Value::Void);
+                return self.invalid(argument.name(), invalid_value(argument, value));
             }
-        }
-    }
-
-    /// Reads an optional integer argument, and rejects a value below `min`.
-    fn at_least(&self, table: &Table<'_>, argument: &str, min: u64) -> Result<Option<u64>, Failure> {
-        let Some(number) = self.int(table, argument)? else { return Ok(None) };
-        match u64::try_from(number) {
-            Err(_) => Err(self.invalid(argument, format!("{{value_negative,{number}}}"))),
-            Ok(number) if number < min => Err(self.invalid(argument, format!("{{value_zero,{number}}}"))),
-            Ok(number) => Ok(Some(number)),
-        }
-    }
-
-    fn text<'t>(&self, table: &Table<'t>, argument: &str) -> Result<Option<&'t str>, Failure> {
-        match table.get(argument) {
-            None => Ok(None),
-            Some(Value::Str(bytes)) => match std::str::from_utf8(bytes) {
-                Ok(text) => Ok(Some(text)),
-                Err(_) => Err(self.invalid(argument, "not UTF-8")),
-            },
-            Some(other) => {
-                Err(self.invalid(argument, format!("{{unacceptable_type,{}}}", other.type_name())))
+            ArgumentError::KeyWithoutExchange => {
+                return self.invalid("x-dead-letter-routing-key", "routing_key_but_no_dlx_defined");
             }
-        }
-    }
-
-    fn name(&self, table: &Table<'_>, argument: &str) -> Result<Option<Name>, Failure> {
-        let text = self.text(table, argument)?;
-        text.map(Name::new).transpose().map_err(|error| self.invalid(argument, error))
-    }
-
-    fn flag(&self, table: &Table<'_>, argument: &str) -> Result<bool, Failure> {
-        match table.get(argument) {
-            None => Ok(false),
-            Some(Value::Bool(flag)) => Ok(flag),
-            Some(other) => {
-                let reason = format!("\"expected boolean, got {}\"", other.type_name());
-                Err(self.invalid(argument, reason))
+            ArgumentError::Unsupported(argument, kind) => {
+                format!(
+                    "invalid arg '{}' for {queue} of queue type rabbit_{}_queue",
+                    argument.name(),
+                    kind.as_str()
+                )
             }
-        }
-    }
-
-    fn queue_type(&self, table: &Table<'_>) -> Result<Option<QueueType>, Failure> {
-        let Some(name) = self.text(table, QUEUE_TYPE)? else { return Ok(None) };
-        let unsupported = || self.invalid(QUEUE_TYPE, format!("\"unsupported queue type '{name}'\""));
-        QueueType::parse(name).map(Some).ok_or_else(unsupported)
-    }
-
-    /// Parses `x-max-age`: a number followed by Y, M, D, h, m or s.
-    fn max_age(&self, table: &Table<'_>) -> Result<Option<u64>, Failure> {
-        let reason = match table.get("x-max-age") {
-            None => return Ok(None),
-            Some(Value::Str(bytes)) => match span_ms(&String::from_utf8_lossy(bytes)) {
-                Some(ms) => return Ok(Some(ms)),
-                None => "invalid_max_age".to_owned(),
-            },
-            Some(other) => format!("\"expected longstr, got {}\"", other.type_name()),
+            ArgumentError::Unnamed(kind) => {
+                format!("Cannot declare a server-named queue for type rabbit_{}_queue", kind.as_str())
+            }
+            ArgumentError::Transient(_) => format!("invalid property 'non-durable' for {queue}"),
+            ArgumentError::Exclusive(_) => format!("invalid property 'exclusive-owner' for {queue}"),
+            ArgumentError::AutoDelete(_) => format!("invalid property 'auto-delete' for {queue}"),
+            other => other.to_string(),
         };
-        Err(self.invalid("x-max-age", reason))
+        Failure::precondition(self.method, text)
     }
 }
 
-/// The flags of `queue.declare`.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Flags {
-    pub(crate) durable: bool,
-    pub(crate) exclusive: bool,
-    pub(crate) auto_delete: bool,
-    /// The server generates the name.
-    pub(crate) unnamed: bool,
+fn expected(type_name: &str, value: Value<'_>) -> String {
+    format!("\"expected {type_name}, got {}\"", value.type_name())
 }
 
-/// Validates a queue declaration. The result defines a queue, or a topic if the queue is a stream.
+/// Returns RabbitMQ's reason for refusing a value.
+fn invalid_value(argument: &QueueArgument, value: Value<'_>) -> String {
+    match (argument.kind(), value) {
+        (ArgumentKind::Integer { .. }, Value::Int(number, _)) => match number {
+            ..0 => format!("{{value_negative,{number}}}"),
+            0 => "{value_zero,0}".to_owned(),
+            _ => format!("{{max_value_exceeded,{number}}}"),
+        },
+        (ArgumentKind::Integer { .. }, _) => expected("integer", value),
+        (ArgumentKind::Flag, _) => expected("boolean", value),
+        (ArgumentKind::Age, Value::Str(_)) => "invalid_max_age".to_owned(),
+        (ArgumentKind::Age, _) => expected("longstr", value),
+        _ if argument.name() == "x-overflow" => "invalid_overflow".to_owned(),
+        (kind, Value::Str(bytes)) => match std::str::from_utf8(bytes) {
+            Err(_) => "not UTF-8".to_owned(),
+            Ok(name) if argument.name() == QUEUE_TYPE => format!("\"unsupported queue type '{name}'\""),
+            Ok(_) if argument.name() == "x-dead-letter-strategy" => "invalid_dlx_strategy".to_owned(),
+            Ok(name) => Name::new(name).err().map_or_else(|| kind.expected(), |error| error.to_string()),
+        },
+        _ => format!("{{unacceptable_type,{}}}", value.type_name()),
+    }
+}
+
+/// Validates the declaration of a queue or a stream.
 ///
 /// The vhost's `default_type` applies if the arguments name no type and the flags allow it.
 pub(crate) fn declare_queue(
     reader: ArgumentReader<'_>,
-    name: Name,
-    flags: Flags,
+    spec: QueueSpec,
     default_type: QueueType,
     table: &Table<'_>,
     ignored: OnIgnored<'_>,
 ) -> Result<Define, Failure> {
-    let Flags { durable, exclusive, auto_delete, unnamed } = flags;
-    let must_be_classic = !durable || exclusive || auto_delete || unnamed;
-    let kind = reader.queue_type(table)?.or((!must_be_classic).then_some(default_type)).unwrap_or_default();
-    let properties = queue_properties(reader, kind, flags, table, ignored)?;
-    Ok(if kind == QueueType::Stream {
-        Define::Topic(TopicSpec::stream(name, reader.max_age(table)?, properties.bytes_max))
-    } else {
-        let prefix = GENERATED_PREFIX;
-        Define::Queue(QueueSpec { name, prefix, durable, exclusive, auto_delete, properties })
-    })
-}
-
-fn queue_properties(
-    reader: ArgumentReader<'_>,
-    kind: QueueType,
-    flags: Flags,
-    table: &Table<'_>,
-    ignored: OnIgnored<'_>,
-) -> Result<QueueProperties, Failure> {
-    let mut properties = QueueProperties {
-        message_ttl_ms: reader.at_least(table, "x-message-ttl", 0)?,
-        expires_ms: reader.at_least(table, "x-expires", 1)?,
-        length_max: reader.at_least(table, "x-max-length", 0)?,
-        bytes_max: reader.at_least(table, "x-max-length-bytes", 0)?,
-        overflow: overflow(reader, table)?,
-        dead_letter_exchange: reader.name(table, "x-dead-letter-exchange")?,
-        dead_letter_key: reader.name(table, "x-dead-letter-routing-key")?,
-        priority: priority(reader, table)?,
-        single_active: reader.flag(table, "x-single-active-consumer")?,
-        delivery_limit: delivery_limit(reader, table)?.filter(|_| kind == QueueType::Quorum),
-        arguments: stored_arguments(kind, reader.at_least(table, CONSUMER_TIMEOUT, 0)?),
-        ..QueueProperties::default()
-    };
-    if properties.dead_letter_key.is_some() && properties.dead_letter_exchange.is_none() {
-        return Err(reader.invalid("x-dead-letter-routing-key", "routing_key_but_no_dlx_defined"));
+    let mut arguments = serde_json::Map::new();
+    for entry in table.iter() {
+        let name = String::from_utf8_lossy(entry.key);
+        // In JSON, these would pass for an integer or a string.
+        let changes_type = match entry.value {
+            Value::Time(_) | Value::Bytes(_) => true,
+            Value::Str(bytes) => std::str::from_utf8(bytes).is_err(),
+            _ => false,
+        };
+        let is_typed =
+            || QueueArgument::find(&name).is_some_and(|argument| argument.kind() != ArgumentKind::Hint);
+        let value = if changes_type && is_typed() { Value::Void } else { entry.value };
+        arguments.entry(name).or_insert_with(|| serde_json::to_value(value).unwrap_or_default());
     }
-    // An explicit default takes precedence over a policy, so it must be told apart from an absent argument.
-    if properties.overflow == Overflow::default() && table.get("x-overflow").is_some() {
-        properties.arguments.push((Name::from_static("x-overflow"), properties.overflow.as_str().to_owned()));
-    }
-    match reader.text(table, DEAD_LETTER_STRATEGY)? {
-        None | Some("at-most-once") => {}
-        // This strategy requires `reject-publish`. With `drop-head`, dropped messages would stay in the queue
-        // until they are dead-lettered, so the length limit would have no effect.
-        Some(value @ "at-least-once")
-            if kind == QueueType::Quorum && properties.overflow == Overflow::RejectPublish =>
-        {
-            properties.arguments.push((Name::from_static(DEAD_LETTER_STRATEGY), value.to_owned()));
-        }
-        Some("at-least-once") => {
-            ignored(DEAD_LETTER_STRATEGY, "requires a quorum queue with x-overflow=reject-publish");
-        }
-        Some(_) => return Err(reader.invalid(DEAD_LETTER_STRATEGY, "invalid_dlx_strategy")),
-    }
-    if kind != QueueType::Classic {
-        validate_replicated(reader, kind, flags, table)?;
-    }
-    report_unsupported(ignored, table, "not supported by this queue type", |name| kind.supports(name));
-    Ok(properties)
-}
-
-/// Returns the arguments that have no queue property and are stored as strings.
-fn stored_arguments(kind: QueueType, consumer_timeout_ms: Option<u64>) -> Vec<(Name, String)> {
-    let kind =
-        (kind != QueueType::Classic).then(|| (Name::from_static(QUEUE_TYPE), kind.as_str().to_owned()));
-    let timeout = consumer_timeout_ms.map(|ms| (Name::from_static(CONSUMER_TIMEOUT), ms.to_string()));
-    kind.into_iter().chain(timeout).collect()
+    let spec = QueueSpec { prefix: GENERATED_PREFIX, ..spec };
+    let define = DeclarationRules::standard(default_type).parse(spec, arguments, ignored);
+    define.map_err(|error| reader.failure(error, table))
 }
 
 /// Returns the queue's acknowledgement timeout, if it has one. Zero disables the timeout.
@@ -310,77 +167,6 @@ pub(crate) fn report_unsupported(
         if !is_supported(&name) {
             ignored(&name, reason);
         }
-    }
-}
-
-/// Rejects flags and arguments that quorum queues and streams do not support.
-fn validate_replicated(
-    reader: ArgumentReader<'_>,
-    kind: QueueType,
-    flags: Flags,
-    table: &Table<'_>,
-) -> Result<(), Failure> {
-    if flags.unnamed {
-        let text = format!("Cannot declare a server-named queue for type {}", kind.module());
-        return Err(Failure::precondition(reader.method, text));
-    }
-    for (is_invalid, property) in [
-        (!flags.durable, "non-durable"),
-        (flags.exclusive, "exclusive-owner"),
-        (flags.auto_delete, "auto-delete"),
-    ] {
-        if is_invalid {
-            return Err(reader.invalid_property(property));
-        }
-    }
-    let unsupported: &[&str] = match kind {
-        QueueType::Stream => &[
-            "x-message-ttl",
-            "x-expires",
-            "x-dead-letter-exchange",
-            "x-dead-letter-routing-key",
-            "x-max-priority",
-            "x-max-length",
-            "x-overflow",
-            "x-single-active-consumer",
-            "x-delivery-limit",
-        ],
-        _ => &["x-max-priority"],
-    };
-    match unsupported.iter().find(|argument| table.get(argument).is_some()) {
-        Some(argument) => Err(reader.unsupported_by(argument, kind)),
-        None => Ok(()),
-    }
-}
-
-fn overflow(reader: ArgumentReader<'_>, table: &Table<'_>) -> Result<Overflow, Failure> {
-    match table.get("x-overflow") {
-        None => Ok(Overflow::default()),
-        Some(Value::Str(value)) => {
-            let overflow = std::str::from_utf8(value).ok().and_then(Overflow::parse);
-            overflow.ok_or_else(|| reader.invalid("x-overflow", "invalid_overflow"))
-        }
-        Some(_) => Err(reader.invalid("x-overflow", "invalid_overflow")),
-    }
-}
-
-fn priority(reader: ArgumentReader<'_>, table: &Table<'_>) -> Result<PriorityMode, Failure> {
-    match reader.at_least(table, "x-max-priority", 0)? {
-        None | Some(0) => Ok(PriorityMode::None),
-        Some(max) => match u8::try_from(max) {
-            Ok(max) => Ok(PriorityMode::Max(max)),
-            Err(_) => Err(reader.invalid("x-max-priority", format!("{{max_value_exceeded,{max}}}"))),
-        },
-    }
-}
-
-/// Parses `x-delivery-limit`, where -1 means unlimited.
-fn delivery_limit(reader: ArgumentReader<'_>, table: &Table<'_>) -> Result<Option<u32>, Failure> {
-    let Some(limit) = reader.int(table, "x-delivery-limit")? else { return Ok(None) };
-    match u32::try_from(limit) {
-        Ok(limit) => Ok(Some(limit)),
-        Err(_) if limit == -1 => Ok(None),
-        Err(_) => Err(reader.invalid("x-delivery-limit", format!("{{value_negative,{limit}}}"))),
     }
 }
 

@@ -1,6 +1,8 @@
-//! Clocks for timestamps and deadlines, and duration parsing.
+//! Clocks for timestamps and deadlines.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+pub use framegate_broker::span_ms;
 
 use tokio::time::Instant;
 
@@ -32,23 +34,6 @@ impl SteadyClock {
     pub fn now_ms(&self) -> u64 {
         millis(self.started_since_epoch + self.started.elapsed())
     }
-}
-
-/// Parses a duration such as `7D` into ms. The units are `Y` (365 days), `M` (30 days), `D`, `h`, `m` and
-/// `s`.
-#[must_use]
-pub fn span_ms(text: &str) -> Option<u64> {
-    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let seconds: u64 = match unit {
-        "Y" => 365 * 86_400,
-        "M" => 30 * 86_400,
-        "D" => 86_400,
-        "h" => 3600,
-        "m" => 60,
-        "s" => 1,
-        _ => return None,
-    };
-    Some(number.parse::<u64>().ok()?.saturating_mul(seconds).saturating_mul(1000))
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -60,6 +60,9 @@ pub use metrics::Metrics;
 pub use routes::Moved;
 pub use schedule::{NewSchedule, PatternError, Schedule, Timing};
 pub use shard::log::recovery::StartError;
+pub use types::arguments::{
+    ARGUMENTS_BYTES_MAX, ArgumentError, ArgumentKind, DeclarationRules, QueueArgument, QueueType, span_ms,
+};
 pub use types::blocking::BlockedReason;
 pub use types::definition::{
     Arguments, BindTarget, BindingSpec, ExchangeKind, ExchangeSpec, HashOn, HashProperty, HeaderValue,

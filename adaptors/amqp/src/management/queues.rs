@@ -3,21 +3,19 @@
 use framegate_adaptor_api::now_ms;
 use framegate_broker::sort::SharedSort as _;
 use framegate_broker::{
-    BrokerError, Define, Kind, Name, Overflow, PriorityMode, Query, QueueInfo, QueueProperties, Reply,
-    Request, TopicInfo, TopicSpec,
+    BrokerError, Define, Kind, Name, Query, QueueInfo, QueueSpec, QueueType, Reply, Request, TopicInfo,
+    TopicSpec,
 };
 use framegate_management::{Error, Queue, Topic, VhostAdmin};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::connections::consumer_rows;
 use super::error::{ApiError, ApiResult, changed, no_content};
 use super::fields::Fields;
 use super::request::Call;
 use super::statistics::{Depth, message_stats};
-use super::tables::{OwnedTable, present};
-use crate::arguments::{
-    ArgumentReader, CONSUMER_TIMEOUT, Flags, OnIgnored, QUEUE_TYPE, QueueType, declare_queue, warn_once,
-};
+use super::tables::OwnedTable;
+use crate::arguments::{ArgumentReader, OnIgnored, declare_queue, warn_once};
 use crate::codec::MethodId;
 use crate::failure::Failure;
 use crate::vhost::default_queue_type;
@@ -120,69 +118,27 @@ pub(super) fn parse_queue(
     default_type: QueueType,
     ignored: OnIgnored<'_>,
 ) -> Result<Define, String> {
-    let flags = Flags {
+    let spec = QueueSpec {
+        name: name.clone(),
         durable: fields.flag("durable")?.unwrap_or(default_durable),
-        exclusive: false,
         auto_delete: fields.flag("auto_delete")?.unwrap_or(false),
-        unnamed: false,
+        ..QueueSpec::default()
     };
     let arguments = OwnedTable::read(fields, "arguments")?;
     let reader = ArgumentReader { queue: name, vhost, method: MethodId::NONE };
-    let define = declare_queue(reader, name.clone(), flags, default_type, &arguments.table(), ignored);
+    let define = declare_queue(reader, spec, default_type, &arguments.table(), ignored);
     let define = define.map_err(|failure| failure.reason().to_owned())?;
-    if matches!(define, Define::Topic(_)) {
+    if define.declared_topic().is_some() {
         Name::topic(name).map_err(|error| error.to_string())?;
     }
     Ok(define)
 }
 
-/// Returns the arguments with which a client would declare the same queue.
-pub(super) fn queue_arguments(properties: &QueueProperties) -> Map<String, Value> {
-    let name = |name: &Option<Name>| name.as_deref().map(Value::from);
-    let overflow = Some(properties.overflow).filter(|overflow| *overflow != Overflow::default());
-    let priority = if let PriorityMode::Max(max) = properties.priority { Some(max) } else { None };
-    let mut arguments = present([
-        ("x-message-ttl", properties.message_ttl_ms.map(Value::from)),
-        ("x-expires", properties.expires_ms.map(Value::from)),
-        ("x-max-length", properties.length_max.map(Value::from)),
-        ("x-max-length-bytes", properties.bytes_max.map(Value::from)),
-        ("x-overflow", overflow.map(|overflow| overflow.as_str().into())),
-        ("x-dead-letter-exchange", name(&properties.dead_letter_exchange)),
-        ("x-dead-letter-routing-key", name(&properties.dead_letter_key)),
-        ("x-max-priority", priority.map(Value::from)),
-        ("x-single-active-consumer", properties.single_active.then_some(Value::Bool(true))),
-        ("x-delivery-limit", properties.delivery_limit.map(Value::from)),
-    ]);
-    for (name, text) in &properties.arguments {
-        // The broker stores the remaining arguments as strings.
-        let is_integer = [CONSUMER_TIMEOUT, "x-max-priority"].contains(&name.as_str());
-        let integer = text.parse::<u64>().ok().filter(|_| is_integer);
-        arguments.entry(name.as_str()).or_insert_with(|| integer.map_or_else(|| json!(text), Value::from));
-    }
-    arguments
-}
-
-/// Returns the arguments of a stream with this retention.
-pub(super) fn stream_arguments(age_ms_max: Option<u64>, bytes_max: Option<u64>) -> Map<String, Value> {
-    let limit = |max: Option<u64>| max.filter(|max| *max < TopicSpec::UNLIMITED);
-    present([
-        (QUEUE_TYPE, Some(QueueType::Stream.as_str().into())),
-        ("x-max-age", limit(age_ms_max).map(|ms| format_age(ms).into())),
-        ("x-max-length-bytes", limit(bytes_max).map(Value::from)),
-    ])
-}
-
-/// Formats `x-max-age` in the largest unit that is exact, rounding up to seconds.
-fn format_age(ms: u64) -> String {
-    let seconds = ms.div_ceil(1000);
-    let mut units = [(365 * 86_400, "Y"), (86_400, "D"), (3600, "h"), (60, "m")].into_iter();
-    let (length, unit) = units.find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, "s"));
-    format!("{}{unit}", seconds / length)
-}
-
 fn queue_row(call: &Call, queue: &Queue) -> Value {
     let properties = queue.properties();
     let kind = if properties.is_quorum() { QueueType::Quorum } else { QueueType::Classic };
+    // A node of release 0.1.1 does not report the declared arguments.
+    let reported = Some(queue.declared_arguments.clone()).filter(|arguments| !arguments.is_empty());
     let mut row = json!({
         "name": queue.name,
         "vhost": queue.vhost,
@@ -190,7 +146,7 @@ fn queue_row(call: &Call, queue: &Queue) -> Value {
         "durable": queue.durable,
         "auto_delete": queue.auto_delete,
         "exclusive": queue.exclusive,
-        "arguments": queue_arguments(&properties),
+        "arguments": reported.unwrap_or_else(|| properties.declared_arguments()),
         "node": queue.node,
         "state": "running",
         "consumers": queue.consumers,
@@ -212,15 +168,13 @@ fn queue_row(call: &Call, queue: &Queue) -> Value {
 
 fn stream_row(call: &Call, topic: &Topic) -> Value {
     // A policy may have changed the limits in force. The declared ones are known on the topic's shard.
-    let declared = || {
-        let (broker, vhost) = (&call.context.broker, Name::new(&topic.vhost).ok()?);
-        let policies = broker.has_vhost(&vhost).then(|| broker.policies(&vhost))?;
-        policies.declared_retention(&Name::new(&topic.name).ok()?)
-    };
-    let arguments = match declared() {
-        Some(spec) => stream_arguments(spec.age_ms_max, spec.bytes_max),
-        None => stream_arguments(Some(topic.age_ms_max), Some(topic.bytes_max)),
-    };
+    let broker = &call.context.broker;
+    let [vhost, name] = [&topic.vhost, &topic.name].map(|name| Name::new(name).unwrap_or_default());
+    let declared =
+        broker.has_vhost(&vhost).then(|| broker.policies(&vhost).declared_retention(&name)).flatten();
+    let spec =
+        declared.unwrap_or_else(|| TopicSpec::stream(name, Some(topic.age_ms_max), Some(topic.bytes_max)));
+    let arguments = broker.stream_arguments(&vhost, &spec);
     let mut row = json!({
         "name": topic.name,
         "vhost": topic.vhost,

@@ -104,7 +104,7 @@ impl Call {
     /// Changes the topology of the vhost. Errors have the text of the AMQP `method`.
     pub(super) async fn define(&self, define: Define, method: MethodId) -> ApiResult<()> {
         let admin = self.admin()?;
-        let stream = if let Define::Topic(spec) = &define { Some(spec.name.clone()) } else { None };
+        let stream = define.declared_topic().map(|spec| spec.name);
         let Err(error) = admin.define(define).await else { return Ok(()) };
         let error = match (stream, error.broker()) {
             (Some(name), Some(cause)) => as_queue(cause.clone(), &name).into(),

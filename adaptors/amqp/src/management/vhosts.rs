@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use framegate_broker::Name;
+use framegate_broker::{Name, QueueType};
 use framegate_management::Role;
 use framegate_management::identity::{Change, Permission, Source, Vhost};
 use serde_json::{Value, json};
@@ -11,7 +11,6 @@ use super::error::{ApiError, ApiResult, changed, no_content};
 use super::fields::Fields;
 use super::request::Call;
 use super::statistics::Depth;
-use crate::arguments::QueueType;
 
 pub(super) async fn list(call: Call) -> ApiResult {
     let (directory, depths) = (call.directory()?, depths(&call, None).await?);

@@ -1,7 +1,7 @@
 //! Handles the methods of the `queue` class.
 
 use framegate_adaptor_api::Outbound;
-use framegate_broker::{BindTarget, BindingSpec, BrokerError, Define, Kind, Name, Reply, Request};
+use framegate_broker::{BindTarget, BindingSpec, BrokerError, Define, Kind, Name, QueueSpec, Reply, Request};
 
 use super::channel::{Channel, LastQueue};
 use super::connection::{ConnectionState, name};
@@ -9,7 +9,7 @@ use super::content::resource_name;
 use super::exchange::default_exchange;
 use super::pending::{Continuation, LocalReply};
 use crate::adaptor::REPLY_TO;
-use crate::arguments::{ArgumentReader, Flags, GENERATED_PREFIX, declare_queue, warn_once};
+use crate::arguments::{ArgumentReader, GENERATED_PREFIX, declare_queue, warn_once};
 use crate::codec::{Method, MethodId, Short, Table};
 use crate::failure::{Code, Failure};
 use crate::headers;
@@ -164,20 +164,14 @@ impl Channel {
             return Ok(());
         }
         let reader = ArgumentReader { queue: &name, vhost: &connection.vhost, method: id };
-        let flags = Flags { durable, exclusive, auto_delete, unnamed: name.is_empty() };
+        let spec = QueueSpec { name: name.clone(), durable, exclusive, auto_delete, ..QueueSpec::default() };
         let default_type = default_queue_type(connection.state(), &connection.vhost);
-        let define = declare_queue(
-            reader,
-            name.clone(),
-            flags,
-            default_type,
-            arguments,
-            &mut warn_once(connection.state()),
-        )?;
+        let define =
+            declare_queue(reader, spec, default_type, arguments, &mut warn_once(connection.state()))?;
         self.last_queue = if name.is_empty() { LastQueue::Awaited } else { LastQueue::Named(name.clone()) };
-        let continuation = match define {
-            Define::Topic(_) => Continuation::StreamDeclared { nowait, name },
-            _ => Continuation::Declared { nowait, requested_name: name.as_str().into() },
+        let continuation = match define.declared_topic() {
+            Some(_) => Continuation::StreamDeclared { nowait, name },
+            None => Continuation::Declared { nowait, requested_name: name.as_str().into() },
         };
         self.request(connection, id, continuation, Request::Define(define), out);
         Ok(())

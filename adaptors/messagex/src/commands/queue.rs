@@ -3,12 +3,12 @@
 use framegate_adaptor_api::Outbound;
 use framegate_broker::{
     Arguments, BindTarget, BindingInfo, BindingSpec, Define, Name, Query, QueueInfo, QueueSpec, Reply,
-    Request, TopicSpec,
+    Request,
 };
 use serde_json::{Value, json};
 
 use super::arguments::binding_arguments;
-use super::queue_arguments::{Declared, Flags, arguments_json, queue_properties};
+use super::queue_arguments::{arguments_json, declare};
 use super::{Call, has_list_space, sdk};
 use crate::codec::{begin_success, put_success};
 use crate::errors::{Code, Failure};
@@ -45,36 +45,27 @@ impl Handler {
             Define::QueuePassive(name)
         } else {
             check_not_reserved("Queue", &name)?;
-            let flags = Flags {
+            let spec = QueueSpec {
+                name,
+                prefix: GENERATED_PREFIX,
                 durable: payload.flag(Key::Durable),
                 exclusive: payload.flag(Key::Exclusive),
                 auto_delete: payload.flag(Key::AutoDelete),
+                ..QueueSpec::default()
             };
-            let declared = match sdk::retry_properties(payload)? {
-                Some(properties) => Declared::Queue(properties),
-                None => queue_properties(payload.raw(Key::Arguments), flags, &self.server)?,
-            };
-            match declared {
-                Declared::Queue(properties) => Define::Queue(QueueSpec {
-                    name,
-                    prefix: GENERATED_PREFIX,
-                    durable: flags.durable,
-                    exclusive: flags.exclusive,
-                    auto_delete: flags.auto_delete,
-                    properties,
-                }),
-                Declared::Stream { .. } if name.is_empty() => {
-                    return Err(Failure::field("name", "must not be empty for a stream"));
-                }
-                Declared::Stream { age_ms_max, bytes_max } => {
-                    let define = Define::Topic(TopicSpec::stream(name, age_ms_max, bytes_max));
-                    let continuation = Continuation::Stream(Box::new(Continuation::QueueDeclared));
-                    self.request(call, Request::Define(define), continuation);
-                    return Ok(());
-                }
+            match sdk::retry_properties(payload)? {
+                Some(properties) => Define::Queue(QueueSpec { properties, ..spec }),
+                None => declare(spec, payload.raw(Key::Arguments), &self.server)?,
             }
         };
-        self.request(call, Request::Define(define), Continuation::QueueDeclared);
+        let continuation = match define.declared_topic() {
+            Some(stream) if stream.name.is_empty() => {
+                return Err(Failure::field("name", "must not be empty for a stream"));
+            }
+            Some(_) => Continuation::Stream(Box::new(Continuation::QueueDeclared)),
+            None => Continuation::QueueDeclared,
+        };
+        self.request(call, Request::Define(define), continuation);
         Ok(())
     }
 

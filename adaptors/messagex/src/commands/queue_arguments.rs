@@ -1,207 +1,125 @@
-//! Converts between queue arguments and the broker's queue properties.
+//! Translates MessageX's names and errors for the broker's queue arguments.
 //!
 //! Unknown arguments are rejected. Storage hints are ignored with a warning.
 
-use framegate_adaptor_api::{ServerState, span_ms};
-use framegate_broker::{Name, Overflow, PriorityMode, QueueProperties};
-use serde_json::Value;
+use framegate_adaptor_api::ServerState;
+use framegate_broker::{
+    ArgumentError, ArgumentKind, DeclarationRules, Define, Overflow, PriorityMode, QueueArgument,
+    QueueProperties, QueueSpec, QueueType,
+};
+use serde_json::{Map, Value};
 
-use super::arguments::{for_each_member, text};
+use super::arguments::for_each_member;
 use crate::errors::{Code, Failure};
-use crate::json;
+use crate::json::{self, JsonType};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum QueueArgument {
-    DeadLetterExchange,
-    DeadLetterRoutingKey,
-    /// With `durable`, messages are delivered only once they are on disk.
-    Deliver,
-    DeliveryLimit,
-    Expires,
-    /// A storage hint, which has no effect.
-    Hint,
-    /// The retention time of a stream.
-    MaxAge,
-    MaxLength,
-    MaxLengthBytes,
-    MaxPriority,
-    MessageTtl,
-    Overflow,
-    /// `classic` is the default, `quorum` limits deliveries, and `stream` declares a topic.
-    QueueType,
-    SingleActiveConsumer,
-}
-
-/// The MessageX and AMQP names of each argument.
-const QUEUE_ARGUMENTS: &[(&str, &str, QueueArgument)] = &[
-    ("deadLetterExchange", "x-dead-letter-exchange", QueueArgument::DeadLetterExchange),
-    ("deadLetterRoutingKey", "x-dead-letter-routing-key", QueueArgument::DeadLetterRoutingKey),
-    ("deliver", "x-deliver", QueueArgument::Deliver),
-    ("deliveryLimit", "x-delivery-limit", QueueArgument::DeliveryLimit),
-    ("expires", "x-expires", QueueArgument::Expires),
-    ("maxAge", "x-max-age", QueueArgument::MaxAge),
-    ("maxLength", "x-max-length", QueueArgument::MaxLength),
-    ("maxLengthBytes", "x-max-length-bytes", QueueArgument::MaxLengthBytes),
-    ("maxPriority", "x-max-priority", QueueArgument::MaxPriority),
-    ("messageTtl", "x-message-ttl", QueueArgument::MessageTtl),
-    ("overflow", "x-overflow", QueueArgument::Overflow),
-    ("initialClusterSize", "x-initial-cluster-size", QueueArgument::Hint),
-    ("maxSegmentSizeBytes", "x-stream-max-segment-size-bytes", QueueArgument::Hint),
-    ("queueLeaderLocator", "x-queue-leader-locator", QueueArgument::Hint),
-    ("queueMode", "x-queue-mode", QueueArgument::Hint),
-    ("queueVersion", "x-queue-version", QueueArgument::Hint),
-    ("queueType", "x-queue-type", QueueArgument::QueueType),
-    ("singleActiveConsumer", "x-single-active-consumer", QueueArgument::SingleActiveConsumer),
-];
-
-/// The argument that stores the type of a non-classic queue.
 const QUEUE_TYPE: &str = "x-queue-type";
+const MAX_PRIORITY: &str = "x-max-priority";
 /// The default delivery limit of a quorum queue.
 const QUORUM_DELIVERY_LIMIT: u32 = 20;
 
-/// The flags of QUEUE_DECLARE.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Flags {
-    pub(super) durable: bool,
-    pub(super) exclusive: bool,
-    pub(super) auto_delete: bool,
+/// Returns the MessageX name of an argument, such as `messageTtl` for `x-message-ttl`.
+fn native_name(argument: &QueueArgument) -> String {
+    let name = argument.name();
+    let mut words = name.strip_prefix("x-stream-").unwrap_or(name).trim_start_matches("x-").split('-');
+    let mut native = words.next().unwrap_or_default().to_owned();
+    for (initial, rest) in words.filter_map(|word| word.split_at_checked(1)) {
+        native.push_str(&initial.to_ascii_uppercase());
+        native.push_str(rest);
+    }
+    native
 }
 
-/// What a declaration creates.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) enum Declared {
-    Queue(QueueProperties),
-    /// A stream and its retention limits. `None` means unlimited.
-    Stream {
-        age_ms_max: Option<u64>,
-        bytes_max: Option<u64>,
-    },
+/// Reads a value. An array or an object, which only a hint can be, is wrapped as text to bound its depth.
+fn parse_value(raw: &str) -> Value {
+    match json::type_of(raw) {
+        JsonType::Array | JsonType::Object => vec![raw].into(),
+        _ => {
+            json::integer(raw).map(Value::from).or_else(|| serde_json::from_str(raw).ok()).unwrap_or_default()
+        }
+    }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum QueueType {
-    Classic,
-    Quorum,
-    Stream,
-}
-
-/// Parses the arguments of a queue.
+/// Returns the request that declares `spec`, or a stream of that name, with the arguments in `object`.
 ///
 /// # Errors
 /// `VALIDATION_ERROR` for an invalid argument, `PRECONDITION_FAILED` for an invalid combination.
-pub(super) fn queue_properties(
+pub(super) fn declare(
+    spec: QueueSpec,
     object: Option<&str>,
-    flags: Flags,
     server: &ServerState,
-) -> Result<Declared, Failure> {
-    let mut properties = QueueProperties::default();
-    let (mut queue_type, mut unlimited, mut age_ms_max) = (QueueType::Classic, false, None);
+) -> Result<Define, Failure> {
+    // `spellings` has the name that the client used for each argument.
+    let (mut arguments, mut spellings) = (Map::new(), Map::new());
     for_each_member(object, |name, raw| {
-        let Some((.., argument)) =
-            QUEUE_ARGUMENTS.iter().find(|(native, amqp, _)| *native == name || *amqp == name)
-        else {
-            return Err(Failure::argument(name));
-        };
-        match argument {
-            QueueArgument::DeadLetterExchange => properties.dead_letter_exchange = Some(text(name, raw)?),
-            QueueArgument::DeadLetterRoutingKey => properties.dead_letter_key = Some(text(name, raw)?),
-            QueueArgument::Deliver if text(name, raw)? == "durable" => properties.deliver_durable = true,
-            QueueArgument::Deliver => return Err(invalid(name, "must be \"durable\"")),
-            QueueArgument::DeliveryLimit if json::integer(raw) == Some(-1) => unlimited = true,
-            QueueArgument::DeliveryLimit => {
-                properties.delivery_limit = Some(number(name, raw, 0, u32::MAX.into())? as u32);
-            }
-            QueueArgument::Expires => properties.expires_ms = Some(number(name, raw, 1, u64::MAX)?),
-            QueueArgument::MaxAge => {
-                let span = json::text(raw).and_then(|text| span_ms(&text));
-                let expected = "must be ms, or a number and one of Y, M, D, h, m, s";
-                let ms = || json::integer(raw).and_then(|ms| u64::try_from(ms).ok());
-                age_ms_max = Some(span.or_else(ms).ok_or_else(|| invalid(name, expected))?);
-            }
-            QueueArgument::MaxLength => properties.length_max = Some(number(name, raw, 0, u64::MAX)?),
-            QueueArgument::MaxLengthBytes => properties.bytes_max = Some(number(name, raw, 0, u64::MAX)?),
-            QueueArgument::MaxPriority => {
-                properties.priority = PriorityMode::Max(number(name, raw, 1, u8::MAX.into())? as u8);
-            }
-            QueueArgument::MessageTtl => properties.message_ttl_ms = Some(number(name, raw, 0, u64::MAX)?),
-            QueueArgument::Overflow => {
-                let expected = "must be one of \"drop-head\", \"reject-publish\", \"reject-publish-dlx\"";
-                properties.overflow =
-                    Overflow::parse(&text(name, raw)?).ok_or_else(|| invalid(name, expected))?;
-            }
-            QueueArgument::QueueType => match text(name, raw)?.as_str() {
-                "classic" => queue_type = QueueType::Classic,
-                "quorum" => queue_type = QueueType::Quorum,
-                "stream" => queue_type = QueueType::Stream,
-                _ => return Err(invalid(name, "must be one of \"classic\", \"quorum\", \"stream\"")),
-            },
-            QueueArgument::SingleActiveConsumer => {
-                properties.single_active = match raw.trim() {
-                    "true" => true,
-                    "false" => false,
-                    _ => return Err(invalid(name, "must be true or false")),
-                };
-            }
-            QueueArgument::Hint => server.warn_ignored("messagex", name, "storage hints have no effect"),
+        let native = || QueueArgument::all().iter().find(|argument| native_name(argument) == name);
+        let argument = QueueArgument::find(name).or_else(native).ok_or_else(|| Failure::argument(name))?;
+        let value = parse_value(raw);
+        // An integer above `i64::MAX` could not be exported.
+        let is_too_large = value.is_u64() && !value.is_i64() && argument.kind() != ArgumentKind::Hint;
+        if is_too_large || (argument.name() == MAX_PRIORITY && value == 0) {
+            return Err(invalid_value(argument, name));
         }
+        arguments.insert(argument.name().to_owned(), value);
+        spellings.insert(argument.name().to_owned(), name.into());
         Ok(())
     })?;
-    if properties.dead_letter_key.is_some() && properties.dead_letter_exchange.is_none() {
-        let message = "Argument 'deadLetterRoutingKey' needs 'deadLetterExchange'";
-        return Err(Failure::new(Code::PreconditionFailed, message));
+    if arguments.get(QUEUE_TYPE).is_some_and(|kind| kind == "stream") {
+        // A stream accepts the arguments of other queues if they ask for nothing.
+        arguments.retain(|name, value| match name.as_str() {
+            "x-delivery-limit" => *value != -1,
+            "x-overflow" => *value != "drop-head",
+            "x-single-active-consumer" => *value != false,
+            _ => true,
+        });
     }
-    if queue_type == QueueType::Stream {
-        return stream(&properties, flags, age_ms_max);
-    }
-    if age_ms_max.is_some() {
-        let message = "Argument 'maxAge' is for queues of type stream";
-        return Err(Failure::new(Code::PreconditionFailed, message));
-    }
-    if queue_type == QueueType::Quorum {
-        check_quorum(&properties, flags)?;
-        properties.arguments.push((Name::from_static(QUEUE_TYPE), "quorum".to_owned()));
-        let limit = properties.delivery_limit.unwrap_or(QUORUM_DELIVERY_LIMIT);
-        properties.delivery_limit = (!unlimited).then_some(limit);
-    }
-    Ok(Declared::Queue(properties))
+    let spelling = |name: &str| spellings.get(name).and_then(Value::as_str).unwrap_or_default();
+    let mut warn = |name: &str, reason: &'static str| {
+        let is_hint = QueueArgument::find(name).is_some_and(|argument| argument.kind() == ArgumentKind::Hint);
+        let reason = if is_hint { "storage hints have no effect" } else { reason };
+        server.warn_ignored("messagex", spelling(name), reason);
+    };
+    let define = DeclarationRules::extended(Some(QUORUM_DELIVERY_LIMIT)).parse(spec, arguments, &mut warn);
+    define.map_err(|error| match error {
+        ArgumentError::Value(argument) => invalid_value(argument, spelling(argument.name())),
+        error => Failure::new(Code::PreconditionFailed, conflict(error)),
+    })
 }
 
-fn stream(properties: &QueueProperties, flags: Flags, age_ms_max: Option<u64>) -> Result<Declared, Failure> {
-    let others = QueueProperties { bytes_max: None, ..properties.clone() };
-    let violation = flags.replication_conflict().or_else(|| {
-        let other = others != QueueProperties::default();
-        other.then_some("can only have the arguments 'maxAge' and 'maxLengthBytes'")
-    });
-    match violation {
-        Some(violation) => {
-            Err(Failure::new(Code::PreconditionFailed, format!("A queue of type stream {violation}")))
+fn conflict(error: ArgumentError) -> String {
+    match error {
+        ArgumentError::KeyWithoutExchange => {
+            "Argument 'deadLetterRoutingKey' needs 'deadLetterExchange'".into()
         }
-        None => Ok(Declared::Stream { age_ms_max, bytes_max: properties.bytes_max }),
-    }
-}
-
-impl Flags {
-    /// Returns why these flags are invalid for a quorum queue or a stream.
-    fn replication_conflict(self) -> Option<&'static str> {
-        match self {
-            Self { durable: false, .. } => Some("must be durable"),
-            Self { exclusive: true, .. } => Some("cannot be exclusive"),
-            Self { auto_delete: true, .. } => Some("cannot be deleted automatically"),
-            _ => None,
+        ArgumentError::Unsupported(_, QueueType::Stream) => {
+            "A queue of type stream can only have the arguments 'maxAge' and 'maxLengthBytes'".into()
         }
-    }
-}
-
-fn check_quorum(properties: &QueueProperties, flags: Flags) -> Result<(), Failure> {
-    let has_priority = properties.priority != PriorityMode::None;
-    match flags.replication_conflict().or(has_priority.then_some("cannot have 'maxPriority'")) {
-        Some(violation) => {
-            Err(Failure::new(Code::PreconditionFailed, format!("A queue of type quorum {violation}")))
+        ArgumentError::Unsupported(argument, _) if argument.kind() == ArgumentKind::Age => {
+            "Argument 'maxAge' is for queues of type stream".into()
         }
-        None => Ok(()),
+        ArgumentError::Unsupported(argument, kind) => {
+            format!("A queue of type {} cannot have '{}'", kind.as_str(), native_name(argument))
+        }
+        other => other.to_string().replacen("a queue", "A queue", 1),
     }
 }
 
+fn invalid_value(argument: &QueueArgument, spelling: &str) -> Failure {
+    let expected = match argument.kind() {
+        ArgumentKind::Integer { min, max } => {
+            let min = if argument.name() == MAX_PRIORITY { 1 } else { min.max(0) };
+            let bound = if max == u64::MAX { String::new() } else { format!(" to {max}") };
+            format!("an integer from {min}{bound}")
+        }
+        ArgumentKind::Choice([only]) => format!("\"{only}\""),
+        ArgumentKind::Choice(choices) => format!("one of \"{}\"", choices.join("\", \"")),
+        ArgumentKind::Age => "ms, or a number and one of Y, M, D, h, m, s".to_owned(),
+        other => other.expected(),
+    };
+    Failure::field(&format!("arguments.{spelling}"), format!("must be {expected}"))
+}
+
+/// Returns the arguments in force, and the other known ones that were declared.
 pub(super) fn arguments_json(properties: &QueueProperties) -> Value {
     let mut arguments = serde_json::json!({});
     if let Some(exchange) = &properties.dead_letter_exchange {
@@ -236,34 +154,31 @@ pub(super) fn arguments_json(properties: &QueueProperties) -> Value {
         arguments["singleActiveConsumer"] = true.into();
     }
     // Limit the number and length of the remaining arguments, so that the response fits a packet.
-    for (name, value) in properties.arguments.iter().take(16) {
+    for (name, value) in properties.other_arguments().take(16) {
         let name = if name == QUEUE_TYPE { "queueType" } else { name };
         arguments[name] = value.get(..80).unwrap_or(value).into();
+    }
+    for (name, value) in properties.declared_arguments() {
+        if let (Some(argument), Value::Object(members)) = (QueueArgument::find(&name), &mut arguments) {
+            members.entry(native_name(argument)).or_insert(value);
+        }
     }
     arguments
 }
 
-fn invalid(name: &str, reason: &str) -> Failure {
-    Failure::field(&format!("arguments.{name}"), reason)
-}
-
-fn number(name: &str, raw: &str, min: u64, max: u64) -> Result<u64, Failure> {
-    let number = json::integer(raw).and_then(|n| u64::try_from(n).ok());
-    number.filter(|n| (min..=max).contains(n)).ok_or_else(|| {
-        let bound = if max > i64::MAX as u64 { String::new() } else { format!(" to {max}") };
-        invalid(name, &format!("must be an integer from {min}{bound}"))
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use framegate_broker::{Name, TopicSpec};
+
     use super::*;
 
-    const DURABLE: Flags = Flags { durable: true, exclusive: false, auto_delete: false };
+    fn durable() -> QueueSpec {
+        QueueSpec { durable: true, ..QueueSpec::default() }
+    }
 
     fn read(arguments: &str) -> Result<QueueProperties, Failure> {
-        match queue_properties(Some(arguments), DURABLE, &ServerState::default())? {
-            Declared::Queue(properties) => Ok(properties),
+        match declare(durable(), Some(arguments), &ServerState::default())? {
+            Define::Queue(spec) => Ok(spec.properties),
             stream => panic!("{stream:?}"),
         }
     }
@@ -271,17 +186,16 @@ mod tests {
     #[test]
     fn stream_accepts_only_retention_arguments() {
         let stream = |extra: &str| {
-            queue_properties(
-                Some(&format!("{{\"queueType\":\"stream\"{extra}}}")),
-                DURABLE,
-                &ServerState::default(),
-            )
+            let arguments = format!("{{\"queueType\":\"stream\"{extra}}}");
+            let define = declare(durable(), Some(&arguments), &ServerState::default());
+            define.map(|define| define.declared_topic())
         };
-        assert_eq!(stream(""), Ok(Declared::Stream { age_ms_max: None, bytes_max: None }));
+        let retention = |age, bytes| Ok(Some(TopicSpec::stream(Name::default(), age, bytes)));
+        assert_eq!(stream(""), retention(None, None));
         for age in ["\"1h\"", "3600000"] {
             let bounded =
                 stream(&format!(",\"x-max-age\":{age},\"maxLengthBytes\":9,\"maxSegmentSizeBytes\":5"));
-            assert_eq!(bounded, Ok(Declared::Stream { age_ms_max: Some(3_600_000), bytes_max: Some(9) }));
+            assert_eq!(bounded, retention(Some(3_600_000), Some(9)));
         }
         for (extra, code) in [
             (",\"maxLength\":1", Code::PreconditionFailed),
@@ -311,7 +225,8 @@ mod tests {
             ("singleActiveConsumer", "true"),
         ];
         for (name, value) in cases {
-            let (native, amqp, _) = QUEUE_ARGUMENTS.iter().find(|a| a.0 == name).expect(name);
+            let argument = QueueArgument::all().iter().find(|a| native_name(a) == name).expect(name);
+            let (native, amqp) = (name, argument.name());
             let properties = read(&format!("{{\"{native}\":{value}}}")).expect(name);
             assert_eq!(properties, read(&format!("{{\"{amqp}\":{value}}}")).expect(name));
             assert_ne!(properties, QueueProperties::default(), "{name}");
@@ -352,13 +267,12 @@ mod tests {
         assert_eq!(read(quorum).expect("quorum").delivery_limit, Some(20));
         let unlimited = "{\"queueType\":\"quorum\",\"deliveryLimit\":-1}";
         assert_eq!(read(unlimited).expect("quorum").delivery_limit, None);
-        for flags in [
-            Flags { durable: false, ..DURABLE },
-            Flags { exclusive: true, ..DURABLE },
-            Flags { auto_delete: true, ..DURABLE },
+        for spec in [
+            QueueSpec { durable: false, ..durable() },
+            QueueSpec { exclusive: true, ..durable() },
+            QueueSpec { auto_delete: true, ..durable() },
         ] {
-            let failure =
-                queue_properties(Some(quorum), flags, &ServerState::default()).expect_err("invalid flags");
+            let failure = declare(spec, Some(quorum), &ServerState::default()).expect_err("invalid flags");
             assert_eq!(failure.code, Code::PreconditionFailed);
         }
         let priority =

@@ -1,6 +1,7 @@
 //! The public handles of a broker. They authorize, route and admit requests on the caller's task, and then
 //! submit them to the shard.
 
+mod arguments;
 mod blob;
 mod connection;
 mod external;

@@ -65,6 +65,9 @@ pub(super) fn check(principal: &Principal, vhost: &Name, request: &Request) -> R
             }
             Define::DeleteExchange { name, .. } => require(Access::Configure, Kind::Exchange, name),
             Define::Queue(spec) => {
+                if let Some(stream) = spec.stream() {
+                    return check(principal, vhost, &Request::Define(Define::Topic(stream)));
+                }
                 // Only the prefix of a generated name is known.
                 let prefix = spec.name.is_empty().then(|| Name::from_static(spec.prefix));
                 let name = prefix.as_ref().unwrap_or(&spec.name);

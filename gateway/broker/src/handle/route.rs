@@ -43,7 +43,7 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, reques
         }
         // Many clients declare a reply address before they publish to it; that must not create or change it.
         Request::Define(Define::Queue(spec))
-            if internal::is_internal(&spec.name) && !principal.is_internal() =>
+            if internal::is_internal(&spec.name) && !principal.is_internal() && spec.stream().is_none() =>
         {
             route(shared, principal, vhost, Request::Define(Define::QueuePassive(spec.name)))
         }

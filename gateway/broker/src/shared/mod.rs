@@ -1,6 +1,7 @@
 //! State that the shard shares with client tasks: limits, metrics, the routing topology and health.
 
 mod admission;
+mod arguments;
 mod meter;
 mod policies;
 mod read_alarm;
@@ -31,6 +32,7 @@ use crate::types::refusals::LimitRefusals;
 use crate::types::removal::MessageCounters;
 
 pub(crate) use admission::{Admission, Permit};
+pub(crate) use arguments::{ArgumentRecord, ArgumentRecords};
 pub(crate) use meter::{Meter, Path, Tally};
 pub(crate) use policies::{ObjectKind, PolicyTable};
 pub(crate) use read_alarm::{BodySource, ReadAlarm};
@@ -65,6 +67,7 @@ pub(crate) struct Shared {
     pub(crate) sinks: Sinks,
     pub(crate) read_alarm: ReadAlarm,
     pub(crate) policies: PolicyTable,
+    pub(crate) arguments: ArgumentRecords,
     /// Broker time minus system time.
     pub(crate) clock_offset_ms: AtomicI64,
     /// The number of live topic subscriptions.
@@ -112,6 +115,7 @@ impl Shared {
             sinks: Sinks::new(external),
             read_alarm: ReadAlarm::default(),
             policies: PolicyTable::default(),
+            arguments: ArgumentRecords::default(),
             clock_offset_ms: AtomicI64::new(0),
             subscriptions: AtomicU64::new(0),
             failed: AtomicBool::new(false),

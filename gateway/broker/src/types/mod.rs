@@ -1,5 +1,6 @@
 //! Plain data types of the broker API: identifiers, definitions, messages, requests and errors.
 
+pub(crate) mod arguments;
 pub(crate) mod blocking;
 pub(crate) mod cursor;
 pub(crate) mod definition;

@@ -1,12 +1,10 @@
 //! Queue properties: ordering, TTLs, length limits and dead-lettering.
 
+use crate::types::arguments::is_reserved;
+use crate::types::arguments::names::*;
 use crate::types::definition::QueueSpec;
 use crate::types::error::BrokerError;
 use crate::types::name::Name;
-
-pub(super) const DEAD_LETTER_STRATEGY: &str = "x-dead-letter-strategy";
-pub(super) const OVERFLOW: &str = "x-overflow";
-const MAX_PRIORITY: &str = "x-max-priority";
 
 /// How a queue orders messages by priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -96,7 +94,8 @@ pub struct QueueProperties {
     pub delivery_limit: Option<u32>,
     /// The declaration's arguments with their values as strings, for display and for comparison on
     /// redeclaration. The broker acts only on `x-queue-type`, `x-dead-letter-strategy` and `x-overflow`,
-    /// whose presence shows that `DropHead` was chosen explicitly and overrides a policy.
+    /// whose presence shows that `DropHead` was chosen explicitly and overrides a policy. Read them
+    /// through [`other_arguments`](Self::other_arguments) or [`declared_arguments`](Self::declared_arguments).
     pub arguments: Vec<(Name, String)>,
 }
 
@@ -112,18 +111,28 @@ impl QueueProperties {
     /// Whether this is a quorum queue, which stores every message whether or not it is marked persistent.
     #[must_use]
     pub fn is_quorum(&self) -> bool {
-        self.has_argument("x-queue-type", "quorum")
+        self.has_argument(QUEUE_TYPE, "quorum")
     }
 
     /// Returns the properties of a queue that stores every message, and delivers it once it is durable.
     pub(crate) fn always_durable() -> Self {
-        let arguments = vec![(Name::from_static("x-queue-type"), "quorum".to_owned())];
+        let arguments = vec![(Name::from_static(QUEUE_TYPE), "quorum".to_owned())];
         Self { deliver_durable: true, arguments, ..Self::default() }
     }
 
     /// Whether the queue keeps a dead letter until its targets have accepted it.
     pub(crate) fn dead_letters_at_least_once(&self) -> bool {
-        self.has_argument(DEAD_LETTER_STRATEGY, "at-least-once")
+        self.has_argument(DEAD_LETTER_STRATEGY, AT_LEAST_ONCE)
+    }
+
+    /// Makes the queue keep its dead letters until their targets have accepted them.
+    pub(crate) fn enable_at_least_once(&mut self) {
+        self.set_argument(DEAD_LETTER_STRATEGY, AT_LEAST_ONCE.to_owned());
+    }
+
+    pub(crate) fn set_argument(&mut self, name: &'static str, value: String) {
+        self.arguments.retain(|(other, _)| other != name);
+        self.arguments.push((Name::from_static(name), value));
     }
 
     /// Returns the value of an argument that has no field.
@@ -139,10 +148,10 @@ impl QueueProperties {
     pub(crate) fn check(&self) -> Result<(), BrokerError> {
         let invalid = |what, reason| Err(BrokerError::Invalid { what, value: "0".to_owned(), reason });
         if self.expires_ms == Some(0) {
-            return invalid("x-expires", "must be at least 1 ms");
+            return invalid(EXPIRES, "must be at least 1 ms");
         }
         if self.priority == PriorityMode::Max(0) {
-            return invalid("x-max-priority", "must be at least 1");
+            return invalid(MAX_PRIORITY, "must be at least 1");
         }
         Ok(())
     }
@@ -161,7 +170,7 @@ impl QueueProperties {
     }
 
     /// Returns the declared `x-max-priority`, which a job queue keeps in `arguments`.
-    fn max_priority(&self) -> Option<u8> {
+    pub(super) fn max_priority(&self) -> Option<u8> {
         match self.priority {
             PriorityMode::None => None,
             PriorityMode::Max(max) => Some(max),
@@ -169,21 +178,6 @@ impl QueueProperties {
                 self.arguments.iter().find(|(name, _)| name == MAX_PRIORITY)?.1.parse().ok()
             }
         }
-    }
-
-    /// Compares the raw arguments of two declarations, and returns the first difference.
-    fn arguments_equal(&self, requested: &Self) -> Result<(), Difference> {
-        let find = |list: &[(Name, String)], name: &Name| {
-            list.iter().find(|(n, _)| n == name).map(|(_, v)| v.clone())
-        };
-        // Journal format 1 did not store the strategy, so comparing it would refuse unchanged declarations.
-        let names = self.arguments.iter().chain(&requested.arguments).map(|(name, _)| name);
-        for name in
-            names.filter(|name| ![DEAD_LETTER_STRATEGY, MAX_PRIORITY, OVERFLOW].contains(&name.as_str()))
-        {
-            compare(name, find(&self.arguments, name), find(&requested.arguments, name))?;
-        }
-        Ok(())
     }
 }
 
@@ -193,29 +187,47 @@ pub(crate) fn compare_specs(current: &QueueSpec, requested: &QueueSpec) -> Resul
     compare("exclusive", Some(current.exclusive), Some(requested.exclusive))?;
     compare("auto_delete", Some(current.auto_delete), Some(requested.auto_delete))?;
     let (current, requested) = (&current.properties, &requested.properties);
+    // Defaults and extensions differ between protocols, so the same arguments can give different properties.
+    // The queue then keeps those of its first declaration.
+    let unless_sent_alike = |name: &str, result: Result<(), Difference>| match result {
+        Err(_) if current.sent_arguments().get(name) == requested.sent_arguments().get(name) => Ok(()),
+        result => result,
+    };
     // Clients cannot declare a job queue's properties, so it must match a declaration without arguments.
     if !current.is_job_queue() {
-        compare("deliver", Some(current.deliver_durable), Some(requested.deliver_durable))?;
+        let deliver = compare("deliver", Some(current.deliver_durable), Some(requested.deliver_durable));
+        // A job queue's properties imply no argument, so they would pass for a plain declaration.
+        if requested.is_job_queue() { deliver? } else { unless_sent_alike(DELIVER, deliver)? }
     }
     compare(
-        "x-dead-letter-exchange",
+        DEAD_LETTER_EXCHANGE,
         current.dead_letter_exchange.as_ref(),
         requested.dead_letter_exchange.as_ref(),
     )?;
-    compare(
-        "x-dead-letter-routing-key",
-        current.dead_letter_key.as_ref(),
-        requested.dead_letter_key.as_ref(),
+    compare(DEAD_LETTER_KEY, current.dead_letter_key.as_ref(), requested.dead_letter_key.as_ref())?;
+    compare(MAX_PRIORITY, current.max_priority(), requested.max_priority())?;
+    compare(MESSAGE_TTL, current.message_ttl_ms, requested.message_ttl_ms)?;
+    compare(EXPIRES, current.expires_ms, requested.expires_ms)?;
+    compare(MAX_LENGTH, current.length_max, requested.length_max)?;
+    compare(MAX_BYTES, current.bytes_max, requested.bytes_max)?;
+    compare(OVERFLOW, Some(current.overflow.as_str()), Some(requested.overflow.as_str()))?;
+    compare(SINGLE_ACTIVE, Some(current.single_active), Some(requested.single_active))?;
+    if current.delivery_limit != requested.delivery_limit {
+        let (current, requested) = (current.sent_arguments(), requested.sent_arguments());
+        compare(DELIVERY_LIMIT, current.get(DELIVERY_LIMIT), requested.get(DELIVERY_LIMIT))?;
+    }
+    unless_sent_alike(
+        QUEUE_TYPE,
+        compare(QUEUE_TYPE, current.argument(QUEUE_TYPE), requested.argument(QUEUE_TYPE)),
     )?;
-    compare("x-max-priority", current.max_priority(), requested.max_priority())?;
-    compare("x-message-ttl", current.message_ttl_ms, requested.message_ttl_ms)?;
-    compare("x-expires", current.expires_ms, requested.expires_ms)?;
-    compare("x-max-length", current.length_max, requested.length_max)?;
-    compare("x-max-length-bytes", current.bytes_max, requested.bytes_max)?;
-    compare("x-overflow", Some(current.overflow.as_str()), Some(requested.overflow.as_str()))?;
-    compare("x-single-active-consumer", Some(current.single_active), Some(requested.single_active))?;
-    compare("x-delivery-limit", current.delivery_limit, requested.delivery_limit)?;
-    current.arguments_equal(requested)
+    // Journal format 1 did not store the strategy, so comparing it would refuse unchanged declarations.
+    let is_exempt = |name: &str| {
+        is_reserved(name) || [DEAD_LETTER_STRATEGY, MAX_PRIORITY, OVERFLOW, QUEUE_TYPE].contains(&name)
+    };
+    let names = current.arguments.iter().chain(&requested.arguments).map(|(name, _)| name.as_str());
+    names
+        .filter(|name| !is_exempt(name))
+        .try_for_each(|name| compare(name, current.argument(name), requested.argument(name)))
 }
 
 fn compare<T: PartialEq + std::fmt::Display>(

@@ -50,8 +50,11 @@ pub struct Queue {
     pub single_active: bool,
     /// The maximum number of redeliveries.
     pub delivery_limit: Option<u32>,
-    /// The other declared arguments, as strings.
+    /// The arguments that have an effect but no member of their own, as strings.
     pub arguments: Map<String, Value>,
+    /// All arguments, as they were declared.
+    #[serde(default)]
+    pub declared_arguments: Map<String, Value>,
     /// The policy that applies.
     pub policy: Option<String>,
     /// The operator policy that applies.
@@ -83,6 +86,9 @@ pub struct Queue {
 impl Queue {
     pub(crate) fn new(vhost: &str, info: QueueInfo, stats: Option<&QueueStats>, applied: Applied) -> Self {
         let properties = info.properties;
+        let declared_arguments = properties.declared_arguments();
+        let arguments = properties.other_arguments();
+        let arguments = arguments.map(|(key, value)| (key.to_string(), value.as_str().into())).collect();
         Self {
             vhost: vhost.to_owned(),
             name: info.name.to_string(),
@@ -102,11 +108,8 @@ impl Queue {
             overflow: properties.overflow.as_str().to_owned(),
             single_active: properties.single_active,
             delivery_limit: properties.delivery_limit,
-            arguments: properties
-                .arguments
-                .into_iter()
-                .map(|(key, value)| (key.to_string(), value.into()))
-                .collect(),
+            arguments,
+            declared_arguments,
             policy: text(applied.policy),
             operator_policy: text(applied.operator_policy),
             effective_policy: applied.definition,

@@ -89,6 +89,7 @@ fn describe(define: &Define) -> Option<(&'static str, String)> {
         Define::ExchangePassive(_) | Define::QueuePassive(_) => return None,
         Define::Exchange(spec) => ("declare exchange", spec.name.to_string()),
         Define::DeleteExchange { name, .. } => ("delete exchange", name.to_string()),
+        Define::Queue(spec) if define.declared_topic().is_some() => ("declare topic", spec.name.to_string()),
         Define::Queue(spec) => ("declare queue", spec.name.to_string()),
         Define::DeleteQueue { name, .. } => ("delete queue", name.to_string()),
         Define::Purge(name) => ("purge queue", name.to_string()),

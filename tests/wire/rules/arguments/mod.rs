@@ -1,10 +1,14 @@
 //! Queue arguments, the selection of policies, and the defaults of an import.
 
+mod declared;
 mod import;
 mod policies;
+mod protocols;
 
+use harness::amqp_spec::{DURABLE, QUEUE_DECLARE_OK};
 use harness::http::{self, Response};
-use harness::peers::amqp::Amqp;
+use harness::messagex::MessageX;
+use harness::peers::amqp::{Amqp, Field};
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
@@ -15,6 +19,38 @@ fn start() -> Gateway {
 fn amqp(gateway: &Gateway) -> Amqp {
     Amqp::connect(&gateway.address("amqp"))
 }
+
+/// Declares a durable queue, and returns the error text if that fails.
+type Declare = fn(&Gateway, &str, &Value) -> Result<(), String>;
+
+fn over_amqp(gateway: &Gateway, name: &str, arguments: &Value) -> Result<(), String> {
+    let field = |value: &Value| match value {
+        Value::Bool(flag) => Field::Bool(*flag),
+        Value::String(text) => Field::Text(text.clone().leak()),
+        number => Field::Long(number.as_i64().expect("an integer")),
+    };
+    let members = arguments.as_object().expect("an object");
+    let table: Vec<_> = members.iter().map(|(name, value)| (name.as_str(), field(value))).collect();
+    let mut client = amqp(gateway);
+    client.send_declare(1, name, DURABLE, &table);
+    let reply = client.method();
+    if reply.id == QUEUE_DECLARE_OK { Ok(()) } else { Err(reply.summary()) }
+}
+
+fn over_messagex(gateway: &Gateway, name: &str, arguments: &Value) -> Result<(), String> {
+    let payload = json!({"name": name, "durable": true, "arguments": arguments});
+    let result = MessageX::connect(&gateway.address("messagex")).call("QUEUE_DECLARE", payload);
+    result.map(drop).map_err(|failure| format!("{failure:?}"))
+}
+
+fn over_http(gateway: &Gateway, name: &str, arguments: &Value) -> Result<(), String> {
+    let body = json!({"durable": true, "arguments": arguments});
+    let response = send(gateway, &format!("PUT /api/queues/%2F/{name}"), &body);
+    if response.status < 300 { Ok(()) } else { Err(response.text()) }
+}
+
+const PROTOCOLS: [(&str, Declare); 3] =
+    [("amqp", over_amqp), ("messagex", over_messagex), ("http", over_http)];
 
 /// Sends `METHOD path` as `guest`, to RabbitMQ's API if the path starts with `/api/`.
 fn send(gateway: &Gateway, route: &str, body: &Value) -> Response {

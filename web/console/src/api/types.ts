@@ -81,6 +81,7 @@ export interface Queue extends WithPolicy {
   bytes_max: number | null;
   delivery_limit: number | null;
   arguments: JsonObject;
+  declared_arguments: JsonObject;
   messages: number;
   ready: number;
   unacked: number;

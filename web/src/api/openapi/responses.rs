@@ -105,7 +105,7 @@ fn topology(document: Document) -> Document {
         (one_of(&["applied", "durable"]), "deliver"),
         (or_null(text()), "dead_letter_exchange dead_letter_key"),
         (or_null(count()), "max_priority message_ttl_ms expires_ms length_max bytes_max delivery_limit"),
-        (object(), "arguments"),
+        (object(), "arguments declared_arguments"),
         (count(), "messages ready unacked delayed bytes consumers idle_ms"),
     ];
     let topic = [

@@ -2,17 +2,16 @@
 
 use std::collections::HashSet;
 
-use framegate_broker::Name;
 use framegate_broker::sort::SharedSort as _;
+use framegate_broker::{Name, QueueType, TopicSpec};
 use framegate_management::{Caller, Error, Management, Role, ShardCall, ShardService};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{Objects, RESERVED_PREFIX};
-use crate::arguments::{QUEUE_TYPE, QueueType};
+use crate::arguments::QUEUE_TYPE;
 use crate::management::bindings::destination;
 use crate::management::policies::VhostPolicies;
-use crate::management::queues::{queue_arguments, stream_arguments};
 use crate::management::request::identity;
 use crate::management::server::{PRODUCT, name_of_cluster};
 use crate::management::tables::arguments_to_json;
@@ -126,7 +125,7 @@ impl VhostExport {
                 &queue.name,
                 queue.durable,
                 queue.auto_delete,
-                queue_arguments(&queue.properties),
+                queue.properties.declared_arguments(),
             ));
         }
         let store = shard.broker().policies(vhost);
@@ -136,7 +135,9 @@ impl VhostExport {
             {
                 let (age, bytes) =
                     (spec.age_ms_max.or(Some(topic.age_ms_max)), spec.bytes_max.or(Some(topic.bytes_max)));
-                queues.push(queue_entry(&topic.name, true, false, stream_arguments(age, bytes)));
+                let arguments =
+                    shard.broker().stream_arguments(vhost, &TopicSpec::stream(spec.name, age, bytes));
+                queues.push(queue_entry(&topic.name, true, false, arguments));
             }
         }
         let exchanges =

@@ -7,19 +7,18 @@ use std::time::Duration;
 use framegate_broker::policy::{Policy, PolicyKind};
 use framegate_broker::{
     AMQ_EVENT, AMQ_TOPIC, Access, BindTarget, BindingSpec, Define, ExchangeKind, ExchangeSpec, Kind, Name,
-    Request,
+    QueueSpec, QueueType, Request, TopicSpec,
 };
 use framegate_management::{Error, Management};
 use futures_util::future::try_join_all;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::document::{Findings, VhostEntries};
 use super::{Objects, RESERVED_PREFIX, unrestricted};
-use crate::arguments::QueueType;
 use crate::management::bindings::{destination, parse_binding};
 use crate::management::exchanges::parse_exchange;
 use crate::management::fields::Fields;
-use crate::management::queues::{parse_queue, queue_arguments, stream_arguments};
+use crate::management::queues::parse_queue;
 use crate::management::tables::arguments_to_json;
 
 /// Declarations that are in flight together, so that they share a sync.
@@ -99,19 +98,21 @@ impl Plan {
     }
 }
 
-/// The settings of a queue or a stream, for comparing two declarations.
-#[derive(PartialEq)]
-struct QueueSettings {
-    durable: bool,
-    auto_delete: bool,
-    exclusive: bool,
-    arguments: Map<String, Value>,
+/// A queue or a stream, for comparing two declarations.
+enum Declared {
+    Queue(QueueSpec),
+    Stream(TopicSpec),
 }
 
-impl QueueSettings {
-    fn of_stream(age_ms_max: Option<u64>, bytes_max: Option<u64>) -> Self {
-        let arguments = stream_arguments(age_ms_max, bytes_max);
-        Self { durable: true, auto_delete: false, exclusive: false, arguments }
+impl Declared {
+    fn accepts(&self, requested: &Self) -> bool {
+        // An export rounds an age up to seconds.
+        let retention = |spec: &TopicSpec| (spec.age_ms_max.map(|ms| ms.div_ceil(1000)), spec.bytes_max);
+        match (self, requested) {
+            (Self::Queue(current), Self::Queue(requested)) => current.accepts(requested),
+            (Self::Stream(current), Self::Stream(requested)) => retention(current) == retention(requested),
+            _ => false,
+        }
     }
 }
 
@@ -120,7 +121,7 @@ struct Planner<'a> {
     plan: Plan,
     default_type: QueueType,
     exchanges: HashMap<Name, ExchangeSpec>,
-    queues: HashMap<Name, QueueSettings>,
+    queues: HashMap<Name, Declared>,
     bindings: HashSet<String>,
     findings: &'a mut Findings,
     /// The warnings about the entry that is being checked.
@@ -146,12 +147,16 @@ impl<'a> Planner<'a> {
             let declared = store.declared_retention(&topic.name);
             let age = declared.as_ref().and_then(|spec| spec.age_ms_max).unwrap_or(topic.age_ms_max);
             let bytes = declared.as_ref().and_then(|spec| spec.bytes_max).unwrap_or(topic.bytes_max);
-            (topic.name.clone(), QueueSettings::of_stream(Some(age), Some(bytes)))
+            (
+                topic.name.clone(),
+                Declared::Stream(TopicSpec::stream(topic.name.clone(), Some(age), Some(bytes))),
+            )
         });
         let queues = current.queues.iter().map(|queue| {
             let (durable, auto_delete, exclusive) = (queue.durable, queue.auto_delete, queue.exclusive);
-            let arguments = queue_arguments(&queue.properties);
-            (queue.name.clone(), QueueSettings { durable, auto_delete, exclusive, arguments })
+            let properties = queue.properties.clone();
+            let spec = QueueSpec { durable, auto_delete, exclusive, properties, ..QueueSpec::default() };
+            (queue.name.clone(), Declared::Queue(spec))
         });
         let bindings = current.bindings.iter().cloned().map(|info| {
             binding_key(&BindingSpec {
@@ -256,25 +261,26 @@ impl<'a> Planner<'a> {
             allowed.map_err(|_| format!("the name '{name}' is reserved"))
         };
         check_name(Access::Configure, &name)?;
-        let settings = match &define {
-            Define::Topic(spec) => QueueSettings::of_stream(spec.age_ms_max, spec.bytes_max),
-            Define::Queue(spec) => {
+        let declared = match (define.declared_topic(), &define) {
+            (Some(spec), _) => Declared::Stream(spec),
+            (None, Define::Queue(spec)) => {
                 let properties = &spec.properties;
                 if let (Some(""), Some(key)) =
                     (properties.dead_letter_exchange.as_deref(), &properties.dead_letter_key)
                 {
                     check_name(Access::Write, key)?;
                 }
-                let (durable, auto_delete, arguments) =
-                    (spec.durable, spec.auto_delete, queue_arguments(properties));
-                QueueSettings { durable, auto_delete, exclusive: false, arguments }
+                Declared::Queue(spec.clone())
             }
             _ => return Ok(()),
         };
         match self.queues.get(&name) {
-            Some(current) => self.note_if_different(*current == settings),
+            Some(current) => self.note_if_different(current.accepts(&declared)),
             None => {
-                self.queues.insert(name, settings);
+                if let Define::Queue(spec) = &define {
+                    spec.properties.check_arguments_size().map_err(|error| error.to_string())?;
+                }
+                self.queues.insert(name, declared);
                 self.plan.objects.push(define);
             }
         }
@@ -286,7 +292,7 @@ impl<'a> Planner<'a> {
         entry.required_text("destination")?;
         let (source, name) = (entry.name("source")?, entry.name("destination")?);
         let (target, has_target) = match entry.required_text("destination_type")? {
-            "queue" if self.queues.get(&name).is_some_and(|queue| queue.exclusive) => {
+            "queue" if matches!(self.queues.get(&name), Some(Declared::Queue(queue)) if queue.exclusive) => {
                 return Err("the queue is exclusive to a connection".to_owned());
             }
             "queue" => (BindTarget::Queue(name.clone()), self.queues.contains_key(&name)),
@@ -326,8 +332,10 @@ impl<'a> Planner<'a> {
         let (limits, plan) = (shard.broker().limits(), &self.plan);
         let own_max = plan.max_queues.unwrap_or_else(|| shard.broker().policies(&plan.vhost).max_queues());
         let queues_max = own_max.and_then(|max| usize::try_from(max).ok()).unwrap_or(usize::MAX);
-        let queues = plan.objects.iter().filter(|define| matches!(define, Define::Queue(_))).count();
-        let streams = plan.objects.iter().filter(|define| matches!(define, Define::Topic(_))).count();
+        let streams = plan.objects.iter().filter_map(Define::declared_topic).count();
+        let is_queue =
+            |define: &&Define| matches!(define, Define::Queue(_)) && define.declared_topic().is_none();
+        let queues = plan.objects.iter().filter(is_queue).count();
         for (what, existing, added, max) in [
             ("queues", current.queues.len(), queues, queues_max.min(limits.queues_max)),
             ("streams", current.topics.len(), streams, limits.topics_max),

@@ -2,7 +2,9 @@
 
 use framegate_storage::Lsn;
 
-use super::{Shard, consume, exchange, group, job, not_found, policy, query, removal, reply, topic};
+use super::{
+    Shard, arguments, consume, exchange, group, job, not_found, policy, query, removal, reply, topic,
+};
 use crate::record::Record;
 use crate::shard::ids::{AnswerTo, is_volatile};
 use crate::shard::queue::Queue;
@@ -49,9 +51,12 @@ fn apply(
         Define::Exchange(spec) => exchange::declare(shard, vhost, &spec),
         Define::ExchangePassive(name) => query::exchange_reply(shard, vhost, &name),
         Define::DeleteExchange { name, if_unused } => exchange::delete(shard, vhost, &name, if_unused),
-        Define::Queue(spec) => {
-            declare_queue(shard, connection, vhost, spec).map(|queue| query::queue_reply(shard, queue))
-        }
+        Define::Queue(mut spec) => match spec.stream() {
+            Some(stream) => topic::declare(shard, vhost, stream, spec.properties.take_record()),
+            None => {
+                declare_queue(shard, connection, vhost, spec).map(|queue| query::queue_reply(shard, queue))
+            }
+        },
         Define::QueuePassive(name) => {
             let queue = resolve_queue(shard, connection, vhost, &name)?;
             shard.queues.touch(queue, &mut shard.ctx);
@@ -76,7 +81,7 @@ fn apply(
         }
         Define::Bind(binding) => exchange::bind(shard, connection, vhost, binding),
         Define::Unbind(binding) => exchange::unbind(shard, connection, vhost, binding),
-        Define::Topic(spec) => topic::declare(shard, vhost, spec),
+        Define::Topic(spec) => topic::declare(shard, vhost, spec, Ok(None)),
         Define::DeleteTopic(name) => {
             topic::remove(shard, topic::resolve(shard, vhost, &name)?.id);
             Ok(Reply::Done)
@@ -141,25 +146,25 @@ fn declare_queue(
 }
 
 fn redeclare_queue(shard: &mut Shard, id: QueueId, requested: QueueSpec) -> Result<(), BrokerError> {
-    let Some(current) = shard.log.queue(id).map(|state| &state.spec) else { return Ok(()) };
-    compare_specs(current, &requested).map_err(|mismatch| BrokerError::Inequivalent {
-        kind: Kind::Queue,
-        name: requested.name.clone(),
-        argument: mismatch.argument,
-        current: mismatch.current,
-        given: mismatch.requested,
+    let Some(state) = shard.log.queue(id) else { return Ok(()) };
+    let current = &state.spec;
+    compare_specs(&arguments::declared_spec(shard, state), &requested).map_err(|mismatch| {
+        BrokerError::Inequivalent {
+            kind: Kind::Queue,
+            name: requested.name.clone(),
+            argument: mismatch.argument,
+            current: mismatch.current,
+            given: mismatch.requested,
+        }
     })?;
     // Redeclaring enables at-least-once dead-lettering for a queue that was stored without it.
     if !is_volatile(id)
         && requested.properties.dead_letters_at_least_once()
         && !current.properties.dead_letters_at_least_once()
+        && current.properties.is_quorum() == requested.properties.is_quorum()
     {
         let mut spec = Box::new(current.clone());
-        spec.properties = requested.properties;
-        if current.properties.is_job_queue() {
-            spec.properties.deliver_durable = current.properties.deliver_durable;
-            spec.properties.enable_job_order();
-        }
+        spec.properties.enable_at_least_once();
         shard.log.append_synced(Record::UpdateQueue { id, spec });
     }
     shard.queues.touch(id, &mut shard.ctx);
@@ -186,8 +191,9 @@ pub(super) fn install_queue(
     shard: &mut Shard,
     connection: ConnectionId,
     vhost: &Name,
-    spec: QueueSpec,
+    mut spec: QueueSpec,
 ) -> Result<QueueId, BrokerError> {
+    let declared = spec.properties.take_record()?;
     let (name, owner) = (spec.name.clone(), spec.exclusive.then_some(connection));
     let is_durable = spec.durable && !spec.exclusive;
     let record = |id| Record::DefineQueue { id, vhost: vhost.clone(), spec: Box::new(spec) };
@@ -200,6 +206,7 @@ pub(super) fn install_queue(
         shard.log.skip_to(id, first_seq);
         (id, Lsn(0))
     };
+    arguments::set(shard, vhost, ObjectKind::Queue, &name, declared, is_durable);
     shard.topology.add_queue(vhost, name, id);
     let queue = Queue::new(id, definition_lsn, &shard.log).with_declaration(
         owner,
@@ -228,6 +235,7 @@ pub(super) fn remove_queue(shard: &mut Shard, queue: QueueId, reason: RemovalRea
     job::remove_archived(shard, queue, reason);
     unregister(shard, queue);
     shard.log.delete_queue(queue, reason);
+    arguments::remove(shard, &vhost, ObjectKind::Queue, &name);
     shard.ctx.shared.policies.remove_object(&vhost, ObjectKind::Queue, &name);
     let removed = shard.topology.remove_queue(&vhost, &name);
     shard.emit().bindings_deleted(&vhost, &removed.bindings);

@@ -5,6 +5,7 @@
 //!
 //! A queued message passes through `request`, `publish`, `enqueue`, `dispatch`, `settle` and `removal`.
 
+mod arguments;
 mod atomic;
 mod bodies;
 mod browse;

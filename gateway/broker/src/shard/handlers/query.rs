@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Shard, exchange, group, not_found, topic};
+use super::{Shard, arguments, exchange, group, not_found, topic};
 use crate::shard::command::Peer;
 use crate::shard::consumer::Consumers;
 use crate::shard::queue::{Queue, is_hidden};
@@ -98,7 +98,7 @@ fn queue_info(shard: &Shard, id: QueueId) -> Option<QueueInfo> {
         durable: state.spec.durable,
         exclusive: state.spec.exclusive,
         auto_delete: state.spec.auto_delete,
-        properties: state.spec.properties.clone(),
+        properties: arguments::declared_spec(shard, state).properties,
         ready: shard.queues.ready_count(id, &shard.log),
         unacked: shard.queues.get(id)?.leased(),
         bytes: state.bytes,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use framegate_storage::Lsn;
 
-use super::{Shard, connection, define, external, group, job, policy};
+use super::{Shard, arguments, connection, define, external, group, job, policy};
 use crate::record::Record;
 use crate::routing::TopologyEditor;
 use crate::shard::bodies::{BlobWriter, BodyCache, PayloadSizes};
@@ -52,6 +52,7 @@ pub(super) fn recover(
         ctx,
     };
     connection::open_detached(&mut shard);
+    arguments::recover(&shard);
     policy::recover(&mut shard)?;
     recover_queues(&mut shard);
     external::register_engines(&mut shard);

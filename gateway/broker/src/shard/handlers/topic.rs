@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Shard, define, exchange, group, not_found, policy, query, reply};
+use super::{Shard, arguments, define, exchange, group, not_found, policy, query, reply};
 use crate::feed::{Subscribe, SubscriptionParts};
 use crate::record::Record;
 use crate::shard::bodies::DeferredRead;
@@ -51,7 +51,14 @@ fn create(shard: &mut Shard, vhost: &Name, spec: TopicSpec) -> Result<TopicId, B
 }
 
 /// Declares a topic explicitly, so that it is never deleted for being idle.
-pub(super) fn declare(shard: &mut Shard, vhost: &Name, mut spec: TopicSpec) -> Result<Reply, BrokerError> {
+///
+/// `record` holds the queue arguments of a stream, or the reason why a new one cannot have them.
+pub(super) fn declare(
+    shard: &mut Shard,
+    vhost: &Name,
+    mut spec: TopicSpec,
+    record: Result<Option<String>, BrokerError>,
+) -> Result<Reply, BrokerError> {
     let name = spec.name.clone();
     if let Some(current) = find(shard, vhost, &name) {
         check_equivalent(&current.spec, &spec)?;
@@ -59,10 +66,13 @@ pub(super) fn declare(shard: &mut Shard, vhost: &Name, mut spec: TopicSpec) -> R
             spec.age_ms_max = current.spec.age_ms_max.or(spec.age_ms_max);
             spec.bytes_max = current.spec.bytes_max.or(spec.bytes_max);
             shard.log.append_synced(Record::DeclareTopic { id: current.id, spec });
+            arguments::set(shard, vhost, ObjectKind::Topic, &name, record.unwrap_or_default(), true);
         }
     } else {
+        let record = record?;
         let id = create(shard, vhost, spec.clone())?;
         shard.log.append_synced(Record::DeclareTopic { id, spec });
+        arguments::set(shard, vhost, ObjectKind::Topic, &name, record, true);
     }
     policy::apply_to_topic(shard, resolve(shard, vhost, &name)?.id);
     query::handle(shard, vhost, Query::Topic(name))
@@ -97,6 +107,7 @@ pub(super) fn remove(shard: &mut Shard, id: TopicId) {
     let (vhost, name) = (topic.vhost.clone(), topic.spec.name.clone());
     group::on_topic_deleted(shard, id);
     shard.log.delete_topic(id);
+    arguments::remove(shard, &vhost, ObjectKind::Topic, &name);
     shard.ctx.shared.policies.remove_object(&vhost, ObjectKind::Topic, &name);
     shard.topics.on_topic_deleted(id);
     let removed = shard.topology.remove_topic(&vhost, &name);

@@ -3,29 +3,15 @@
 use serde_json::Value;
 
 use super::{ApplyTo, ObjectClass, PolicyError, PolicyKind, invalid};
-use crate::types::name::Name;
-use crate::types::properties::Overflow;
+use crate::types::arguments::{ArgumentKind, PolicyUse, QueueArgument, QueueType, span_ms};
 
-/// Keys for RabbitMQ's storage, placement and federation. They are accepted so that its exports load.
-const IGNORED: [&str; 12] = [
-    "federation-upstream",
-    "federation-upstream-set",
-    "initial-cluster-size",
-    "max-in-memory-bytes",
-    "max-in-memory-length",
-    "queue-leader-locator",
-    "queue-master-locator",
-    "queue-mode",
-    "queue-version",
-    "stream-filter-size-bytes",
-    "stream-max-segment-size-bytes",
-    "target-group-size",
-];
+/// Keys for RabbitMQ's placement and federation that are not queue arguments. They are accepted so that its
+/// exports load.
+const IGNORED: [&str; 3] = ["federation-upstream", "federation-upstream-set", "target-group-size"];
 /// The prefix of the keys for RabbitMQ 3's queue mirroring, which are also ignored.
 const MIRRORING_PREFIX: &str = "ha-";
 
-pub(super) const AT_LEAST_ONCE: &str = "at-least-once";
-
+/// The keys that have an effect. All but `AlternateExchange` follow the rules of a [`QueueArgument`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PolicyKey {
     AlternateExchange,
@@ -79,105 +65,69 @@ impl PolicyKey {
         Self::ALL.into_iter().find(|key| key.as_str() == name)
     }
 
+    fn argument(self) -> Option<&'static QueueArgument> {
+        QueueArgument::of_policy_key(self.as_str())
+    }
+
     /// Returns whether the key has an effect on objects of this class.
     pub(super) fn affects(self, class: ObjectClass, apply_to: ApplyTo) -> bool {
-        use ObjectClass::{ClassicQueue, Exchange, QuorumQueue, Stream, Topic};
-        match self {
-            Self::AlternateExchange => class == Exchange,
-            Self::DeadLetterStrategy | Self::DeliveryLimit => class == QuorumQueue,
-            Self::MaxAge => matches!(class, Stream | Topic),
-            // RabbitMQ's streams have no length limit, so an imported policy for queues must not trim them.
-            Self::MaxLength if class == Stream => matches!(apply_to, ApplyTo::Streams | ApplyTo::Topics),
-            Self::MaxLength | Self::MaxLengthBytes => class != Exchange,
-            Self::ConsumerTimeout
-            | Self::DeadLetterExchange
-            | Self::DeadLetterRoutingKey
-            | Self::Expires
-            | Self::MessageTtl
-            | Self::Overflow => matches!(class, ClassicQueue | QuorumQueue),
+        match (self, class) {
+            (Self::AlternateExchange, _) => class == ObjectClass::Exchange,
+            (_, ObjectClass::Exchange) => false,
+            (Self::MaxLength, ObjectClass::Topic) => true,
+            // RabbitMQ's streams have no length limit, so a policy for queues must not trim them.
+            (Self::MaxLength, ObjectClass::Stream) => matches!(apply_to, ApplyTo::Streams | ApplyTo::Topics),
+            _ => {
+                let queue_type = class.queue_type().unwrap_or(QueueType::Stream);
+                self.argument().is_some_and(|argument| argument.has_effect_in_policy(queue_type))
+            }
         }
     }
 
     /// Returns the limit that a valid value sets, or `None` if it sets none.
     pub(super) fn limit(self, value: &Value) -> Option<u64> {
-        if self == Self::MaxAge { parse_age_ms(value.as_str()?) } else { value.as_u64() }
+        if self == Self::MaxAge { span_ms(value.as_str()?) } else { value.as_u64() }
     }
 
-    /// Returns whether an operator policy may have this key. It can restrict objects, but not reroute
-    /// messages.
     fn is_for_operators(self) -> bool {
-        !matches!(
-            self,
-            Self::AlternateExchange
-                | Self::DeadLetterExchange
-                | Self::DeadLetterRoutingKey
-                | Self::DeadLetterStrategy
-        )
+        self.argument().is_some_and(|argument| argument.policies == PolicyUse::Any)
     }
 
-    /// Returns whether the value is valid, and a description of the valid values.
-    fn check(self, value: &Value) -> (bool, &'static str) {
-        match self {
-            Self::AlternateExchange | Self::DeadLetterExchange | Self::DeadLetterRoutingKey => {
-                (value.as_str().is_some_and(|name| Name::new(name).is_ok()), "a string of at most 255 bytes")
+    /// Checks a value, and describes the valid ones if it is not. Some ranges are narrower than an argument's.
+    fn check(self, value: &Value) -> Result<(), String> {
+        let kind = self.argument().map_or(ArgumentKind::Name, QueueArgument::kind);
+        let limit = self.limit(value);
+        let (is_in_range, expected) = match self {
+            Self::ConsumerTimeout | Self::Expires => (limit != Some(0), "a positive integer of milliseconds"),
+            Self::DeliveryLimit => {
+                (limit < Some(u16::MAX.into()), "an integer from 0 to 65534, or -1 for no limit")
             }
-            Self::ConsumerTimeout | Self::Expires => {
-                (value.as_u64().is_some_and(|ms| ms > 0), "a positive integer of milliseconds")
-            }
-            Self::DeadLetterStrategy => {
-                (value == "at-most-once" || value == AT_LEAST_ONCE, "at-most-once or at-least-once")
-            }
-            Self::DeliveryLimit => (
-                value.as_i64().is_some_and(|limit| (-1..i64::from(u16::MAX)).contains(&limit)),
-                "an integer from 0 to 65534, or -1 for no limit",
-            ),
             Self::MaxAge => (
-                self.limit(value).is_some(),
+                !matches!(limit, Some(0 | u64::MAX)),
                 "a positive integer with the unit Y, M, D, h, m or s, such as \"7D\"",
             ),
-            Self::MaxLength | Self::MaxLengthBytes | Self::MessageTtl => {
-                (value.is_u64(), "a non-negative integer")
-            }
-            Self::Overflow => (
-                value.as_str().and_then(Overflow::parse).is_some(),
-                "drop-head, reject-publish or reject-publish-dlx",
-            ),
-        }
+            _ => return if kind.accepts(value) { Ok(()) } else { Err(kind.expected()) },
+        };
+        if is_in_range && kind.accepts(value) { Ok(()) } else { Err(expected.to_owned()) }
     }
 }
 
-/// Returns whether RabbitMQ skips a policy with this key for objects of this class.
-pub(super) fn excludes(name: &str, class: ObjectClass) -> bool {
-    use ObjectClass::{ClassicQueue, QuorumQueue, Stream};
+/// Returns the queue types for which RabbitMQ skips a policy with this key.
+pub(super) fn skipped_types(name: &str) -> &'static [QueueType] {
     match name {
-        "max-age" | "stream-max-segment-size-bytes" | "initial-cluster-size" => {
-            matches!(class, ClassicQueue | QuorumQueue)
+        "target-group-size" => &[QueueType::Classic, QueueType::Stream],
+        "ha-mode" | "ha-params" | "ha-sync-mode" | "ha-promote-on-shutdown" | "ha-promote-on-failure" => {
+            &[QueueType::Quorum, QueueType::Stream]
         }
-        "delivery-limit"
-        | "dead-letter-strategy"
-        | "max-in-memory-length"
-        | "max-in-memory-bytes"
-        | "target-group-size" => matches!(class, ClassicQueue | Stream),
-        "expires"
-        | "message-ttl"
-        | "dead-letter-exchange"
-        | "dead-letter-routing-key"
-        | "max-length"
-        | "overflow" => class == Stream,
-        "queue-mode"
-        | "queue-master-locator"
-        | "ha-mode"
-        | "ha-params"
-        | "ha-sync-mode"
-        | "ha-promote-on-shutdown"
-        | "ha-promote-on-failure" => matches!(class, QuorumQueue | Stream),
-        _ => false,
+        _ => QueueArgument::of_policy_key(name).map(|argument| argument.skipped).unwrap_or_default(),
     }
 }
 
 /// Checks one member of a definition.
 pub(super) fn validate(kind: PolicyKind, name: &str, value: &Value) -> Result<(), PolicyError> {
-    if name.starts_with(MIRRORING_PREFIX) || IGNORED.contains(&name) {
+    let is_hint =
+        QueueArgument::of_policy_key(name).is_some_and(|argument| argument.kind() == ArgumentKind::Hint);
+    if is_hint || name.starts_with(MIRRORING_PREFIX) || IGNORED.contains(&name) {
         return Ok(());
     }
     let is_allowed = |key: &PolicyKey| kind == PolicyKind::Regular || key.is_for_operators();
@@ -186,17 +136,5 @@ pub(super) fn validate(kind: PolicyKind, name: &str, value: &Value) -> Result<()
         let field = if kind == PolicyKind::Regular { "policy key" } else { "operator policy key" };
         return Err(invalid(field, &name.into(), &format!("one of {}", allowed.join(", "))));
     };
-    match key.check(value) {
-        (true, _) => Ok(()),
-        (false, expected) => Err(invalid(name, value, expected)),
-    }
-}
-
-/// Parses an age in RabbitMQ's notation, in which a month has 30 days and a year 365.
-fn parse_age_ms(text: &str) -> Option<u64> {
-    const DAY_S: u64 = 24 * 3600;
-    let units = [('Y', 365 * DAY_S), ('M', 30 * DAY_S), ('D', DAY_S), ('h', 3600), ('m', 60), ('s', 1)];
-    let (count, unit_s) =
-        units.into_iter().find_map(|(unit, seconds)| Some((text.strip_suffix(unit)?, seconds)))?;
-    count.parse::<u64>().ok().filter(|count| *count > 0)?.checked_mul(unit_s * 1000)
+    key.check(value).map_err(|expected| invalid(name, value, &expected))
 }

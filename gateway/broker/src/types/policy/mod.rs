@@ -130,6 +130,8 @@ pub enum PolicyError {
 pub struct Policy {
     fields: Arc<Fields>,
     is_strict: bool,
+    /// The queue types that a strict policy does not match, indexed by `QueueType`.
+    skips: [bool; 3],
 }
 
 #[derive(Debug, PartialEq)]
@@ -166,19 +168,27 @@ impl Policy {
         };
         let definition = parse_definition(kind, &body["definition"])?;
         let fields = Arc::new(Fields { kind, name, pattern, may_backtrack, apply_to, priority, definition });
-        Ok(Self { fields, is_strict: false })
+        Ok(Self { fields, is_strict: false, skips: [false; 3] })
     }
 
     /// Makes the policy strict, as RabbitMQ's policies are: it does not match a queue whose type does not
     /// support one of its keys, so the next policy applies. Other policies match, and ignore such a key.
     #[must_use]
     pub fn strict(self) -> Self {
-        Self { is_strict: true, ..self }
+        let mut skips = [false; 3];
+        // RabbitMQ has no policies for `topics`, so there is no selection to imitate.
+        if self.apply_to() != ApplyTo::Topics {
+            for queue_type in self.definition().keys().flat_map(|name| key::skipped_types(name)) {
+                skips[*queue_type as usize] = true;
+            }
+        }
+        Self { is_strict: true, skips, ..self }
     }
 
     /// Parses the result of [`to_stored`](Self::to_stored).
     pub(crate) fn from_stored(kind: PolicyKind, name: &str, stored: &Value) -> Result<Self, PolicyError> {
-        Ok(Self { is_strict: stored[STRICT] == true, ..Self::from_json(kind, name, stored)? })
+        let policy = Self::from_json(kind, name, stored)?;
+        Ok(if stored[STRICT] == true { policy.strict() } else { policy })
     }
 
     pub(crate) fn to_stored(&self) -> Value {
@@ -250,10 +260,7 @@ impl Policy {
 
     /// Returns whether the policy can apply to objects of this class.
     pub(crate) fn covers(&self, class: ObjectClass) -> bool {
-        // RabbitMQ has no policies for `topics`, so there is no selection to imitate.
-        let is_strict = self.is_strict && self.apply_to() != ApplyTo::Topics;
-        self.apply_to().covers(class)
-            && !(is_strict && self.definition().keys().any(|name| key::excludes(name, class)))
+        self.apply_to().covers(class) && !class.queue_type().is_some_and(|kind| self.skips[kind as usize])
     }
 
     pub(crate) fn may_backtrack(&self) -> bool {

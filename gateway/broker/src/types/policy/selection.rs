@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use super::key::{AT_LEAST_ONCE, PolicyKey};
+use super::key::PolicyKey;
 use super::{Policy, PolicyKind};
+use crate::types::arguments::QueueType;
+use crate::types::arguments::names::{AT_LEAST_ONCE, CONSUMER_TIMEOUT, DEAD_LETTER_STRATEGY, OVERFLOW};
 use crate::types::definition::TopicSpec;
 use crate::types::name::Name;
-use crate::types::properties::{DEAD_LETTER_STRATEGY, OVERFLOW, Overflow, QueueProperties};
-
-const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
+use crate::types::properties::{Overflow, QueueProperties};
 
 /// The kinds of object that policies distinguish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +25,15 @@ pub(crate) enum ObjectClass {
 impl ObjectClass {
     pub(super) const ALL: [Self; 5] =
         [Self::ClassicQueue, Self::QuorumQueue, Self::Stream, Self::Topic, Self::Exchange];
+
+    pub(super) fn queue_type(self) -> Option<QueueType> {
+        match self {
+            Self::ClassicQueue => Some(QueueType::Classic),
+            Self::QuorumQueue => Some(QueueType::Quorum),
+            Self::Stream => Some(QueueType::Stream),
+            Self::Topic | Self::Exchange => None,
+        }
+    }
 }
 
 /// The policies and limits of one vhost.
@@ -131,7 +140,7 @@ impl Selection {
         let wants_retries = declared.dead_letters_at_least_once()
             || self.text(PolicyKey::DeadLetterStrategy) == Some(AT_LEAST_ONCE);
         if wants_retries && properties.overflow == Overflow::RejectPublish {
-            set_argument(&mut properties, DEAD_LETTER_STRATEGY, AT_LEAST_ONCE.to_owned());
+            properties.enable_at_least_once();
         } else if properties.overflow != declared.overflow {
             properties.arguments.retain(|(name, _)| name != DEAD_LETTER_STRATEGY);
         }
@@ -140,7 +149,7 @@ impl Selection {
             // A declared timeout of zero means none.
             let declared_ms = declared.argument(CONSUMER_TIMEOUT).and_then(|ms| ms.parse().ok());
             let timeout_ms = declared_ms.filter(|ms| *ms > 0).map_or(timeout_ms, |ms| timeout_ms.min(ms));
-            set_argument(&mut properties, CONSUMER_TIMEOUT, timeout_ms.to_string());
+            properties.set_argument(CONSUMER_TIMEOUT, timeout_ms.to_string());
         }
         properties
     }
@@ -180,9 +189,4 @@ impl Selection {
 
 fn lower<T: Ord>(a: Option<T>, b: Option<T>) -> Option<T> {
     a.into_iter().chain(b).min()
-}
-
-fn set_argument(properties: &mut QueueProperties, name: &'static str, value: String) {
-    properties.arguments.retain(|(other, _)| other != name);
-    properties.arguments.push((Name::from_static(name), value));
 }
