@@ -23,6 +23,7 @@ const LAYERS: &[(&[&str], &[&str])] = &[
             "record",
             "state",
             "shared",
+            "destination",
             "shard",
             "runtime",
             "handle",

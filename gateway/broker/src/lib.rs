@@ -13,6 +13,7 @@
 //! | `schedule`, `routing`, `feed` | cron patterns, exchange matching and subscriber buffers |
 //! | `record`, `state` | the log format, and the state that records produce |
 //! | `shared` | what client tasks share with the shard |
+//! | `destination` | resolving and authorizing what a request addresses |
 //! | `shard` | the state machine: components, and the handlers that coordinate them |
 //! | `runtime` | the threads that run the shard |
 //! | `handle`, `external`, `policy`, `routes`, `inspect`, `migrate`, `backup`, `compat` | the entry points |
@@ -20,6 +21,7 @@
 pub mod backup;
 mod clock;
 mod compat;
+mod destination;
 pub mod external;
 pub mod feed;
 mod handle;

@@ -338,10 +338,10 @@ impl Service {
 
     /// Checks the user's permission patterns against the name that governs webhooks.
     fn authorize(&self, principal: &Principal, access: Access) -> Result<(), BrokerError> {
-        // Check the name as a topic. Topics and queues use the same permission patterns, but a check as a
-        // queue would always deny this internal name.
+        // A check as a queue would always deny this internal name, and one as a topic would apply topic
+        // permissions. A group uses the same patterns without either.
         let mut result =
-            principal.check(access, Kind::Topic, &Name::from_static(LEGACY_QUEUE), &self.client.vhost);
+            principal.check(access, Kind::Group, &Name::from_static(LEGACY_QUEUE), &self.client.vhost);
         if let Err(BrokerError::Forbidden { kind, .. }) = &mut result {
             *kind = Kind::Queue;
         }

@@ -155,6 +155,10 @@ impl Routes {
         }
         let id = Uuid::now_v7().to_string();
         let (status, allowed_rate) = self.webhooks.dispatcher().handshake(&id, &spec).await?;
+        client
+            .broker
+            .ensure_topic(&client.principal, &client.vhost, &Name::topic(&spec.config.topic)?)
+            .await?;
         let owner = client.principal.name().to_string();
         let record = Record {
             id,

@@ -212,7 +212,11 @@ impl Webhooks {
         let group = hook.group()?;
         // Define the group now, so that it retains events published before the worker joins.
         match client.call(Request::Define(Define::Group(group))).await {
-            Ok(_) | Err(BrokerError::Inequivalent { .. } | BrokerError::Forbidden { .. }) => {}
+            Ok(_) | Err(BrokerError::Inequivalent { .. }) => {}
+            // The worker defines the group with the server's permissions, which would also create the topic.
+            Err(BrokerError::Forbidden { .. }) => {
+                client.broker.ensure_topic(&client.principal, &client.vhost, &item.topic).await?;
+            }
             Err(error) => return Err(error),
         }
         self.store.put(hook).await

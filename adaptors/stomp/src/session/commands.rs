@@ -54,9 +54,10 @@ impl StompSession {
                     out,
                 )
             }
-            Command::Subscribe => {
-                self.subscriptions.subscribe(id, headers, self.version, out).map(|()| Status::Pending)
-            }
+            Command::Subscribe => self
+                .subscriptions
+                .subscribe(id, headers, self.version, &self.topic_access, out)
+                .map(|()| Status::Pending),
             Command::Unsubscribe => {
                 self.subscriptions.unsubscribe(id, headers, self.version, out)?;
                 Ok(if self.subscriptions.changing().is_some() { Status::Pending } else { Status::Done })
@@ -94,7 +95,7 @@ impl StompSession {
     }
 
     fn publish(&self, headers: &Headers, body: &[u8]) -> Result<Action, String> {
-        let destination = Destination::parse(headers.require("destination")?)?;
+        let destination = self.topic_access.for_send(Destination::parse(headers.require("destination")?)?);
         if let Some(id) = headers.get("message-id") {
             return Err(invalid("message-id", id, "the server sets this header; use amqp-message-id"));
         }

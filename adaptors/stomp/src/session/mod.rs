@@ -4,13 +4,14 @@ mod commands;
 mod deliveries;
 mod receipts;
 mod subscriptions;
+mod topic_access;
 mod transactions;
 
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use framegate_adaptor_api::broker::{BrokerError, ConsumerId, Effect, FeedItem, Reply, RequestId};
+use framegate_adaptor_api::broker::{BrokerError, ConsumerId, Effect, FeedItem, Principal, Reply, RequestId};
 use framegate_adaptor_api::connections::{ConnectionDetails, Disconnect};
 use framegate_adaptor_api::{
     Credentials, FrameAdaptor, LoginError, Outbound, Progress, Session, SessionContext, SessionError,
@@ -20,6 +21,7 @@ use framegate_adaptor_api::{
 use self::deliveries::Deliveries;
 use self::receipts::{Receipts, Status};
 use self::subscriptions::Subscriptions;
+use self::topic_access::TopicAccess;
 use self::transactions::Transactions;
 use crate::codec::{HEAD_BYTES_MAX, Head, Scanner, Version, put_packet};
 use crate::heartbeat::Heartbeat;
@@ -52,6 +54,7 @@ pub(crate) struct StompSession {
     heartbeat: Heartbeat,
     receipts: Receipts,
     subscriptions: Subscriptions,
+    topic_access: TopicAccess,
     deliveries: Deliveries,
     transactions: Transactions,
 }
@@ -69,6 +72,7 @@ impl StompSession {
             heartbeat: Heartbeat::default(),
             receipts: Receipts::default(),
             subscriptions: Subscriptions::default(),
+            topic_access: TopicAccess::default(),
             deliveries: Deliveries::new(context),
             transactions: Transactions::default(),
         }
@@ -213,12 +217,18 @@ impl Session for StompSession {
         Ok(Progress { consumed: input.len() - if is_closing { 0 } else { rest.len() }, need: 0 })
     }
 
+    fn authenticated(&mut self, principal: &Principal) {
+        self.topic_access.principal = Some(principal.clone());
+    }
+
     fn logged_in(
         &mut self,
         result: Result<Welcome, LoginError>,
         out: &mut Outbound,
     ) -> Result<(), SessionError> {
-        let session = result.map_err(|error| self.fail(error, None, out))?.connection.to_string();
+        let welcome = result.map_err(|error| self.fail(error, None, out))?;
+        let session = welcome.connection.to_string();
+        self.topic_access.vhost = welcome.vhost;
         if self.state == State::LoggingIn {
             self.state = State::Connected;
             self.deliveries.start(&session, self.version);

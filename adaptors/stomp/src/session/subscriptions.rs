@@ -12,6 +12,7 @@ use framegate_adaptor_api::broker::{
 use framegate_adaptor_api::payload::Accept;
 use framegate_adaptor_api::{ConsumeOrDeclare, Outbound};
 
+use super::topic_access::TopicAccess;
 use crate::REPLY_PREFIX;
 use crate::codec::{Headers, Version, invalid};
 use crate::destination::Destination;
@@ -20,7 +21,7 @@ const SUBSCRIPTIONS_MAX: usize = 1024;
 const ID_BYTES_MAX: usize = 512;
 const PREFETCH_MAX: u32 = 65_535;
 /// RabbitMQ's prefix, which existing permission patterns expect.
-const QUEUE_PREFIX: &str = "stomp-subscription-";
+pub(super) const QUEUE_PREFIX: &str = "stomp-subscription-";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum AckMode {
@@ -88,6 +89,7 @@ impl Subscriptions {
         request: RequestId,
         headers: &Headers,
         version: Version,
+        access: &TopicAccess,
         out: &mut Outbound,
     ) -> Result<(), String> {
         let (id, text) = (subscription_id(headers, version)?, headers.require("destination")?);
@@ -133,7 +135,7 @@ impl Subscriptions {
                 (Source::Queue, Step::Last)
             }
             Destination::Topic(pattern) => match bound_queue_spec(headers, id, text)? {
-                spec if ack == AckMode::Auto && spec.name.is_empty() => {
+                spec if ack == AckMode::Auto && spec.name.is_empty() && !access.needs_binding(&pattern) => {
                     out.subscribe.push((consumer, Subscribe::new([pattern], Start::Latest)));
                     (Source::Feed, Step::Last)
                 }

@@ -86,6 +86,7 @@ impl Feed {
             watch: Arc::clone(&self.watch),
             replay: Arc::new(NoStore),
             start: Start::Live,
+            authorizer: None,
             lost: None,
             reported_to: Lsn(0),
             runs: super::Runs::new(Generation(1), &[]),

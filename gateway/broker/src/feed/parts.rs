@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use framegate_storage::{Generation, Lsn};
 
+use super::authorizer::TopicAuthorizer;
 use super::replay::Replay;
 use super::runs::Runs;
 use super::watch::Watch;
@@ -29,6 +30,8 @@ pub(crate) struct SubscriptionParts {
     /// The source of events that were evicted from the in-memory ring buffer.
     pub(crate) replay: Arc<dyn Replay>,
     pub(crate) start: Start,
+    /// The check for each event, or `None` if the user may read them all.
+    pub(crate) authorizer: Option<TopicAuthorizer>,
     /// A loss to report first, with the requested cursor and the actual starting cursor.
     pub(crate) lost: Option<(Option<String>, Cursor)>,
     /// The log's newest LSN at creation. Earlier losses have been reported or do not concern this

@@ -94,7 +94,17 @@ enum RingPoll {
 impl Subscription {
     /// Joins the watch. The subscription yields all retained events after the start, and all future events.
     pub(crate) fn new(parts: SubscriptionParts) -> Self {
-        let SubscriptionParts { watch, replay, start, lost, reported_to, runs, generation, on_drop } = parts;
+        let SubscriptionParts {
+            watch,
+            replay,
+            start,
+            authorizer,
+            lost,
+            reported_to,
+            runs,
+            generation,
+            on_drop,
+        } = parts;
         let slot = watch.join();
         let (live_from, live_only_seen, head) = {
             let state = watch.state();
@@ -125,13 +135,14 @@ impl Subscription {
             reported_to,
             joined_at: (head, live_from),
             policy: SlowConsumerPolicy::default(),
-            authorizer: None,
+            authorizer: authorizer.map(Box::new),
             counter: None,
             on_drop,
         }
     }
 
     /// Restricts the subscription to the topics that a user may read.
+    #[cfg(test)]
     pub(crate) fn with_authorizer(mut self, authorizer: Option<TopicAuthorizer>) -> Self {
         self.authorizer = authorizer.map(Box::new);
         self

@@ -255,6 +255,7 @@ impl Fixture {
             watch: Arc::clone(&self.watch),
             replay: Arc::new(self.store.clone()),
             start,
+            authorizer: None,
             lost,
             reported_to: Lsn(0),
             runs: super::Runs::new(GENERATION, &[]),

@@ -7,7 +7,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::transfers::Metered;
-use super::{ShutdownGuard, blob, external, permissions, route};
+use super::{ShutdownGuard, blob, external, route};
+use crate::destination;
 use crate::limits::{BATCH_FANOUT_BYTES_MAX, PENDING_BATCHES_MAX};
 use crate::runtime::Executor;
 use crate::shard::command::{Batch, Command, NewConnection, Peer, Task};
@@ -128,6 +129,7 @@ impl Connection {
 
     /// Submits a route's task. It bypasses flow control, because it may be what drains a backlog.
     pub(crate) async fn submit_route_task(&self, id: RequestId, task: RouteTask) -> Result<(), BrokerError> {
+        let task = destination::authorize_route_task(self.principal(), self.vhost(), task)?;
         self.submitter.send_batch(vec![(id, Task::Route(task))], 0, None).await
     }
 
@@ -282,7 +284,7 @@ impl Outbox {
             .count_effects(&effects);
         for effect in &mut effects {
             if let Effect::Reply(_, Ok(reply)) = effect {
-                permissions::filter_list(&principal, &self.vhost, reply);
+                destination::filter_list(&principal, &self.vhost, reply);
             }
         }
         effects

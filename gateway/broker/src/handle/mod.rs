@@ -10,7 +10,6 @@ mod kv;
 mod kv_replica;
 mod monitoring;
 mod pending_call;
-mod permissions;
 mod policy;
 mod route;
 mod startup;
@@ -25,7 +24,8 @@ use tokio::sync::{oneshot, watch};
 
 use self::pending_call::PendingCall;
 use self::transfers::Metered;
-use crate::feed::{Subscribe, Subscription, TopicAuthorizer};
+use crate::destination::{self, AuthorizedSubscribe};
+use crate::feed::{self, Subscribe, Subscription};
 use crate::limits::Limits;
 use crate::metrics::Metrics;
 use crate::runtime::Executor;
@@ -37,7 +37,7 @@ use crate::types::external::{ExternalPosition, TopicSink};
 use crate::types::headers::HeaderTable;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
-use crate::types::principal::{Principal, ReadScope};
+use crate::types::principal::Principal;
 use crate::types::removal::MessageCounters;
 use crate::types::request::{Reply, Request};
 
@@ -49,8 +49,6 @@ pub use policy::Policies;
 #[cfg(test)]
 pub(crate) use route::route as route_request;
 pub use startup::Startup;
-
-const PATTERNS_PER_SUBSCRIPTION_MAX: usize = 100;
 
 /// A handle to a running broker. Clones are cheap and refer to the same broker.
 ///
@@ -182,13 +180,14 @@ impl Broker {
         self.executor.submit(call, 1, bytes)?;
         let mut reply = PendingCall::new(&self.executor, response).wait().await?;
         metered.count_reply(&reply);
-        permissions::filter_list(principal, vhost, &mut reply);
+        destination::filter_list(principal, vhost, &mut reply);
         Ok((reply, positions))
     }
 
     /// Subscribes to topics, and returns once the subscription is live.
     ///
-    /// A name without wildcards creates its topic. A pattern matches only topics that the principal may read.
+    /// A name without wildcards creates its topic, unless the principal may only read it and the vhost has
+    /// reached half of its topic limit. A pattern matches only topics that the principal may read.
     ///
     /// # Errors
     /// `Forbidden`, `Invalid` for a malformed name, or `Limit` if a topic cannot be created.
@@ -199,27 +198,33 @@ impl Broker {
         request: Subscribe,
     ) -> Result<Subscription, BrokerError> {
         self.check_vhost(principal, vhost)?;
-        if !(1..=PATTERNS_PER_SUBSCRIPTION_MAX).contains(&request.patterns.len()) {
-            return Err(BrokerError::Invalid {
-                what: "number of topics",
-                value: request.patterns.len().to_string(),
-                reason: "must be between 1 and 100",
-            });
-        }
-        let reads = principal.read_scope(vhost);
-        let mut reader = None;
-        for pattern in &request.patterns {
-            Name::declared(pattern)?;
-            if reads == ReadScope::Nothing || !pattern.contains(['*', '#']) {
-                principal.check(Access::Read, Kind::Topic, pattern, vhost)?;
-            } else if reads == ReadScope::ByName {
-                reader = Some(TopicAuthorizer::new(principal.clone(), vhost.clone()));
-            }
-        }
-        let count = |protocol| self.shared().meter.subscription((vhost.clone(), protocol), &request.patterns);
+        let request = AuthorizedSubscribe::new(principal, vhost, request)?;
+        let patterns = &request.request().patterns;
+        let count = |protocol| self.shared().meter.subscription((vhost.clone(), protocol), patterns);
         let counter = principal.protocol().map(count);
         let parts = self.ask(|reply| Command::Subscribe { vhost: vhost.clone(), request, reply }).await?;
-        Ok(Subscription::new(parts).with_authorizer(reader).with_counter(counter))
+        Ok(Subscription::new(parts).with_counter(counter))
+    }
+
+    /// Creates a missing topic as a subscription would. Call it before defining a group on a reader's behalf.
+    ///
+    /// # Errors
+    /// As for [`subscribe`](Self::subscribe), and `Forbidden` if the principal may not create the topic.
+    pub async fn ensure_topic(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        topic: &Name,
+    ) -> Result<(), BrokerError> {
+        self.check_vhost(principal, vhost)?;
+        let request = Subscribe::new([Name::topic(topic)?], feed::From::Latest);
+        let request = AuthorizedSubscribe::new(principal, vhost, request)?;
+        let parts = self.ask(|reply| Command::Subscribe { vhost: vhost.clone(), request, reply }).await?;
+        let _subscription = Subscription::new(parts);
+        match self.shared().topology.load().topic(vhost, topic) {
+            Some(_) => Ok(()),
+            None => Err(principal.forbidden(Access::Configure, Kind::Topic, topic, vhost)),
+        }
     }
 
     /// Returns a future that wakes the subscribers of busy topics, which the shard otherwise does itself.

@@ -1,37 +1,33 @@
-//! Authorizes and routes requests on the caller's task, using the last published topology.
+//! Turns requests into tasks on the caller's task, and measures them for admission.
 //!
 //! A `Task` is a request that is ready for the shard. The *admission budget* limits the bytes that are
 //! accepted but not yet durable.
 
-use std::sync::atomic::Ordering;
-
-use super::{blob, external, permissions};
-use crate::AMQ_TOPIC;
-use crate::limits::{DEATHS_MAX, FANOUT_BYTES_PER_QUEUE};
-use crate::metrics::Metrics;
-use crate::routing::{RoutingInput, Targets, Topology};
+use super::{blob, external};
+use crate::destination;
+use crate::limits::FANOUT_BYTES_PER_QUEUE;
 use crate::runtime::Executor;
-use crate::shard::command::{RoutedPublish, Task};
-use crate::shard::ids::is_volatile;
-use crate::shard::queue::DELAYED_QUEUE;
+use crate::shard::command::Task;
 use crate::shared::Shared;
 use crate::types::blocking::BlockedReason;
-use crate::types::definition::{ExchangeKind, HeaderValue};
-use crate::types::error::{Access, BrokerError, Kind};
-use crate::types::event::AMQ_EVENT;
-use crate::types::external::{ExternalMessage, MessageSource, system_time_ms};
-use crate::types::ids::QueueId;
-use crate::types::job_message::JOB_REPLY_PREFIX;
+use crate::types::error::BrokerError;
+use crate::types::internal;
 use crate::types::kv::WriteBatch;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
-use crate::types::request::{Answer, Define, JobRequest, NewJob, Publish, Request};
-use crate::types::{internal, reply_address};
+use crate::types::request::{Answer, Define, JobRequest, NewJob, Request};
 
 /// Turns a request into a task. Rejections become tasks too, so that replies stay in order.
 pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, request: Request) -> Task {
     match request {
-        Request::Publish(publish) => route_publish(shared, principal, vhost, publish),
+        Request::Publish(publish) => {
+            let watermark = publish.answer == Answer::Watermark;
+            match destination::resolve_publish(shared, principal, vhost, publish) {
+                Ok(routed) => Task::Publish(routed),
+                Err(error) if watermark => Task::RefusedPublish(error),
+                Err(error) => Task::Refused(error),
+            }
+        }
         Request::Atomic(requests) => {
             let tasks = requests.into_iter().map(|r| route(shared, principal, vhost, r)).collect();
             check_atomic_size(shared, Task::Atomic(tasks))
@@ -47,8 +43,8 @@ pub(crate) fn route(shared: &Shared, principal: &Principal, vhost: &Name, reques
         {
             route(shared, principal, vhost, Request::Define(Define::QueuePassive(spec.name)))
         }
-        request => match permissions::check(principal, vhost, &request) {
-            Ok(()) => Task::Request(request),
+        request => match destination::authorize(shared, principal, vhost, request) {
+            Ok(request) => Task::Request(request),
             Err(error) => Task::Refused(error),
         },
     }
@@ -119,168 +115,6 @@ pub(super) fn admission_bytes(task: &Task) -> usize {
     }
 }
 
-fn route_publish(shared: &Shared, principal: &Principal, vhost: &Name, mut publish: Publish) -> Task {
-    if publish.delay_by_exchange && publish.delay_ms > 0 {
-        let topology = shared.topology.load();
-        let exchange = topology.exchange(vhost, &publish.exchange);
-        if !exchange.is_some_and(|e| matches!(e.kind, ExchangeKind::Delayed(_))) {
-            publish.delay_ms = 0;
-        }
-    }
-    let watermark = publish.answer == Answer::Watermark;
-    let mut targets = Targets::default();
-    match find_targets(shared, principal, vhost, &mut publish, &mut targets, false) {
-        Ok(()) => {
-            Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons);
-            Task::Publish(RoutedPublish {
-                publish,
-                targets,
-                blob: None,
-                receipt: None,
-                deaths: Vec::new(),
-                source: MessageSource::Publish,
-            })
-        }
-        Err(error) if watermark => Task::RefusedPublish(error),
-        Err(error) => Task::Refused(error),
-    }
-}
-
-/// Routes a message that was read from an engine.
-fn route_external(shared: &Shared, principal: &Principal, vhost: &Name, message: ExternalMessage) -> Task {
-    let ExternalMessage { topic, frame, priority, expires_at_ms, dedup, mut deaths, source } = message;
-    let ttl_ms = expires_at_ms.map(|deadline_ms| deadline_ms.saturating_sub(system_time_ms()));
-    let mut publish = Publish { priority, ttl_ms, dedup, ..Publish::to_topic(topic, frame) };
-    let mut targets = Targets::default();
-    deaths.truncate(DEATHS_MAX);
-    match find_targets(shared, principal, vhost, &mut publish, &mut targets, true) {
-        Ok(()) => {
-            if source == MessageSource::BrokerEvent {
-                // The exchange marks a broker event, whose delivery must not cause another event.
-                publish.exchange = Name::from_static(AMQ_EVENT);
-            }
-            Task::Publish(RoutedPublish { publish, targets, blob: None, receipt: None, deaths, source })
-        }
-        Err(error) => Task::Refused(error),
-    }
-}
-
-/// Validates and authorizes a publish, and fills `targets`. A publish to a reply address or an external topic
-/// is adjusted in place. `from_engine` marks a message that was read from an engine and must not return to
-/// it.
-fn find_targets(
-    shared: &Shared,
-    principal: &Principal,
-    vhost: &Name,
-    publish: &mut Publish,
-    targets: &mut Targets,
-    from_engine: bool,
-) -> Result<(), BrokerError> {
-    if shared.stopping.load(Ordering::Acquire) {
-        return Err(BrokerError::Stopping);
-    }
-    let (bytes, max) = (publish.frame.as_bytes().len() as u64, shared.limits.message_bytes_max as u64);
-    if bytes > max {
-        return Err(BrokerError::TooLarge { bytes, max });
-    }
-    match publish.keys.first().filter(|_| publish.create_topic || publish.create_queue) {
-        Some(key) if publish.create_topic && !from_engine && reply_address::has_reply_prefix(key) => {
-            principal.check_reply(key, vhost)?;
-            publish.keys.truncate(1);
-            publish.exchange = Name::default();
-            (publish.create_topic, publish.mandatory, publish.needs_queue) = (false, false, true);
-        }
-        Some(key) if publish.create_topic => {
-            Name::topic(key)?;
-            principal.check(Access::Write, Kind::Topic, key, vhost)?;
-        }
-        Some(key) => {
-            Name::declared(key)?;
-            // Only the gateway creates an internal queue, with the properties that it needs.
-            let is_missing = || shared.topology.load().queue(vhost, key).is_none();
-            if key == DELAYED_QUEUE
-                || (internal::is_internal(key) && !principal.is_internal() && is_missing())
-            {
-                return Err(BrokerError::Reserved { kind: Kind::Queue, name: key.clone() });
-            }
-            principal.check(Access::Write, Kind::Queue, key, vhost)?;
-        }
-        None => {
-            principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost)?;
-            for key in &publish.keys {
-                principal.check_key(Access::Write, &publish.exchange, Some(key), vhost)?;
-            }
-        }
-    }
-    let topology = shared.topology.load();
-    let entry_exchange = topology.entry_exchange(vhost, &publish.exchange)?;
-    if entry_exchange.is_internal() {
-        return Err(BrokerError::Reserved { kind: Kind::Exchange, name: publish.exchange.clone() });
-    }
-    let headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
-        shared.headers.read(&publish.frame, visit);
-    };
-    let property = |property| crate::types::headers::property(&publish.frame, property);
-    let delayed = publish.delay_ms > 0;
-    let parts =
-        RoutingInput { keys: &publish.keys, headers: &headers, property: &property, delayed, from_engine };
-    entry_exchange.route(&parts, targets);
-    if publish.exchange.is_empty() {
-        // Routing skips private queues, so a direct publish by the gateway is the only way in.
-        for key in publish.keys.iter().filter(|key| internal::is_private(key)) {
-            principal.check(Access::Write, Kind::Queue, key, vhost)?;
-            targets.queues.extend(topology.queue(vhost, key));
-        }
-    } else if !from_engine
-        && let Some(queue) = reply_queue(&topology, principal, vhost, publish)
-        && !targets.queues.contains(&queue)
-    {
-        targets.queues.push(queue);
-        // A durable queue may share its name with a topic by chance, so the topic still retains the event.
-        publish.create_topic &= !is_volatile(queue);
-        targets.has_reply_candidate = publish.create_topic;
-    }
-    if !targets.external.is_empty() {
-        // Only reading the engine adds events to the local topic.
-        publish.create_topic &=
-            !targets.external.iter().any(|target| publish.keys.first() == Some(&target.topic));
-        publish.create_queue = false;
-        if delayed {
-            // The message waits in the engine's outbound queue.
-            targets.external.clear();
-        }
-    }
-    let is_unrouted = || if publish.mandatory { targets.is_empty() } else { targets.queues.is_empty() };
-    match publish
-        .keys
-        .first()
-        .filter(|key| publish.needs_queue && is_unrouted() && !key.starts_with(JOB_REPLY_PREFIX))
-    {
-        Some(key) => {
-            Err(BrokerError::NotFound { kind: Kind::Queue, name: key.clone(), vhost: vhost.clone() })
-        }
-        None => Ok(()),
-    }
-}
-
-/// Returns the caller's queue if a publish to `amq.topic` is a reply whose key names that queue.
-fn reply_queue(
-    topology: &Topology,
-    principal: &Principal,
-    vhost: &Name,
-    publish: &Publish,
-) -> Option<QueueId> {
-    let key = publish.keys.first().filter(|_| publish.exchange == AMQ_TOPIC)?;
-    // A client that publishes to `amq.topic` explicitly expects bindings to apply, so only a key with a reply
-    // prefix bypasses them.
-    let is_reply = reply_address::is_reply(&publish.frame, key)
-        && (publish.create_topic || reply_address::has_reply_prefix(key));
-    if !is_reply {
-        return None;
-    }
-    topology.queue(vhost, key).filter(|_| principal.check_reply(key, vhost).is_ok())
-}
-
 /// Routes a write batch and stores its large bodies.
 ///
 /// Flow control refuses only batches that publish. A plugin must be able to record its progress while
@@ -295,8 +129,9 @@ pub(super) async fn route_batch(
     let (writes, requests, read) = batch.into_parts();
     let mut tasks: Vec<Task> =
         requests.into_iter().map(|request| route(shared, principal, vhost, request)).collect();
+    let resolve = |message| destination::resolve_external(shared, principal, vhost, message);
     let read: Vec<Task> =
-        read.into_iter().map(|message| route_external(shared, principal, vhost, message)).collect();
+        read.into_iter().map(|message| resolve(message).map_or_else(Task::Refused, Task::Publish)).collect();
     if let Some(hold) = shared.gate.blocked_reason()
         && tasks.iter().chain(&read).any(|task| admission_bytes(task) > 0)
     {

@@ -25,7 +25,7 @@ impl Session {
         Self::connect(broker, &principal, &Name::new(spec.vhost())?, &format!("route {}", spec.name()))
     }
 
-    /// Opens a session. Its operations are not checked against the permissions of `principal`.
+    /// Opens a session with the permissions of `principal`.
     pub(super) fn connect(
         broker: &Broker,
         principal: &Principal,

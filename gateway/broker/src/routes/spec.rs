@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::cycle::Graph;
 use super::error::RouteError;
 use super::filter;
-use crate::AMQ_TOPIC;
+use crate::destination;
 use crate::limits::ROUTES_MAX;
 use crate::routing::Topology;
-use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::error::BrokerError;
 use crate::types::name::Name;
 use crate::types::principal::Principal;
 use crate::types::route::Endpoint;
@@ -75,18 +75,7 @@ impl RouteSpec {
     }
 
     pub(super) fn authorize(&self, principal: &Principal) -> Result<(), BrokerError> {
-        let vhost = &Name::declared(self.vhost())?;
-        for (access, endpoint) in [(Access::Read, &self.from), (Access::Write, &self.to)] {
-            if endpoint.is_pattern() {
-                // A pattern covers topics that do not exist yet, so it needs the permissions of a binding.
-                principal.check(access, Kind::Exchange, &Name::from_static(AMQ_TOPIC), vhost)?;
-                principal.check_key(access, AMQ_TOPIC, Some(endpoint.name()), vhost)?;
-            } else {
-                principal.check(access, endpoint.kind(), endpoint.name(), vhost)?;
-                principal.check(Access::Configure, endpoint.kind(), endpoint.name(), vhost)?;
-            }
-        }
-        Ok(())
+        destination::check_route(principal, &Name::declared(self.vhost())?, &self.from, &self.to)
     }
 }
 

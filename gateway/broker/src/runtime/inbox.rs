@@ -83,7 +83,7 @@ fn only_settles(batch: &Batch) -> bool {
     batch
         .tasks
         .iter()
-        .all(|(_, task)| matches!(task, Task::Request(Request::Settle(_) | Request::SettleAs(..))))
+        .all(|(_, task)| matches!(task, Task::Request(request) if matches!(**request, Request::Settle(_) | Request::SettleAs(..))))
 }
 
 #[cfg(test)]
@@ -93,12 +93,13 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
+    use crate::destination::Authorized;
     use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
     use crate::types::request::{Lease, Outcome, Query, Settle};
 
     fn batch(connection: u64, request: Request, count: usize) -> Command {
         let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a slot");
-        let tasks = vec![(RequestId(1), Task::Request(request)); count];
+        let tasks = vec![(RequestId(1), Task::Request(Authorized::unchecked(request))); count];
         Command::Batch(Batch {
             connection: ConnectionId(connection),
             tasks,

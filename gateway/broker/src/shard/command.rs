@@ -13,22 +13,21 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use super::ids::AnswerTo;
 use super::log::pin::PinnedState;
 use super::log::segment_usage::LiveBody;
-use crate::feed::{Page, Subscribe};
-use crate::routing::Targets;
+pub(crate) use crate::destination::RoutedPublish;
+use crate::destination::{Authorized, AuthorizedSubscribe};
+use crate::feed::Page;
 use crate::shared::{Permit, Window};
 use crate::state::JobEntry;
 use crate::types::error::BrokerError;
 use crate::types::event::ConnectionEvent;
-use crate::types::external::{MessageSource, Receipt};
 use crate::types::group::History;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq, Token, WatchId};
 use crate::types::job::JobState;
 use crate::types::kv::{KeyRange, KvEntry, KvWrite};
-use crate::types::message::Death;
 use crate::types::name::Name;
 use crate::types::policy::PolicyChange;
 use crate::types::principal::Principal;
-use crate::types::request::{Browsed, Effect, JobRequest, Publish, Reply, Request};
+use crate::types::request::{Browsed, Effect, JobRequest, Reply, Request};
 use crate::types::route::RouteTask;
 use crate::types::statistics::{ConsumerInfo, QueueStats, Statistics};
 
@@ -114,7 +113,7 @@ pub(crate) enum Command {
     KvRead(Box<KvRead>),
     Subscribe {
         vhost: Name,
-        request: Subscribe,
+        request: AuthorizedSubscribe,
         reply: ReplyTo<crate::feed::SubscriptionParts>,
     },
     /// A subscription was dropped. The id names its watch: the set of patterns that it subscribed to.
@@ -180,22 +179,8 @@ pub(crate) enum Task {
     RefusedPublish(BrokerError),
     /// A job request with its principal and, for each of its jobs, the blob that holds the body.
     Job(Box<JobRequest>, Box<Principal>, Vec<Option<StoredBody>>),
-    Route(RouteTask),
-    Request(Request),
-}
-
-/// A publish and its destinations.
-#[derive(Debug, Clone)]
-pub(crate) struct RoutedPublish {
-    pub(crate) publish: Publish,
-    pub(crate) targets: Targets,
-    /// Set if the body was already stored as a blob.
-    pub(crate) blob: Option<StoredBody>,
-    /// Receives the engine's answer, if the message was sent to a topic engine.
-    pub(crate) receipt: Option<Receipt>,
-    /// The dead-letter history of a message that was read from a topic engine.
-    pub(crate) deaths: Vec<Death>,
-    pub(crate) source: MessageSource,
+    Route(Authorized<RouteTask>),
+    Request(Authorized<Request>),
 }
 
 /// Describes the client of a connection.

@@ -29,6 +29,9 @@ impl InternalQueue {
     }
 }
 
+/// The hidden queue in each vhost that holds messages for delayed exchanges until they are due.
+pub(crate) const DELAYED_QUEUE: &str = "amq.framegate.delayed";
+
 /// The prefix of the private queues that hold topic events until a route forwards them.
 pub(crate) const ROUTE_BACKLOG_PREFIX: &str = "framegate.route-backlog.";
 

@@ -1,5 +1,7 @@
 //! Topic permissions: restrictions on the routing keys that a user may use with an exchange.
 
+use std::sync::{Arc, Mutex, PoisonError};
+
 use regex_lite::Regex;
 
 use crate::types::error::Access;
@@ -7,13 +9,30 @@ use crate::types::name::Name;
 use crate::types::name_pattern::NamePattern;
 use crate::types::principal::AccessRules;
 
+const USERNAME: &str = "{username}";
+const VHOST: &str = "{vhost}";
+/// The number of vhosts for which a grant keeps its compiled expansions.
+const EXPANSIONS_MAX: usize = 64;
+
 /// Restricts the keys that a user may publish and bind with on one exchange. The user still needs the
-/// permission on the exchange itself.
+/// permission on the exchange itself. A restriction of `amq.topic` also applies to the names of topics.
+///
+/// In a pattern, `{username}` and `{vhost}` match exactly the name of the user and of the vhost.
 #[derive(Debug, Clone)]
 pub struct TopicGrant {
     pub(super) vhost: Name,
     pub(super) exchange: Name,
     pub(super) keys: AccessRules,
+    /// `None` if the patterns have no variables.
+    expansions: Option<Arc<Mutex<Vec<Expansion>>>>,
+}
+
+/// The patterns of a grant for one user and vhost.
+#[derive(Debug)]
+struct Expansion {
+    user: Box<str>,
+    vhost: Box<str>,
+    keys: AccessRules,
 }
 
 impl TopicGrant {
@@ -32,16 +51,99 @@ impl TopicGrant {
         write: Option<NamePattern>,
         read: Option<NamePattern>,
     ) -> Self {
-        Self { vhost, exchange, keys: AccessRules::new(None, write, read) }
+        let expansions = write.iter().chain(&read).any(has_variables).then(Arc::default);
+        Self { vhost, exchange, keys: AccessRules::new(None, write, read), expansions }
+    }
+
+    pub(super) fn with_rules(vhost: Name, exchange: Name, keys: &AccessRules) -> Self {
+        let pattern = |access| keys.pattern(access).cloned();
+        Self::with_patterns(vhost, exchange, pattern(Access::Write), pattern(Access::Read))
     }
 
     pub(super) fn applies_to(&self, vhost: &str, exchange: &str) -> bool {
         (self.vhost == vhost || self.vhost == "*") && self.exchange == exchange
     }
 
-    /// Returns whether `key` is allowed, or every key if it is `None`.
+    /// Returns whether `key` is allowed, or every key if it is `None`. Variables are not expanded.
     pub(super) fn allows(&self, access: Access, key: Option<&str>) -> bool {
-        let pattern = self.keys.pattern(if access == Access::Read { access } else { Access::Write });
-        pattern.is_some_and(|pattern| pattern.matches_all() || key.is_some_and(|key| pattern.is_match(key)))
+        allows(&self.keys, access, key)
+    }
+
+    /// Like `allows`, with the variables expanded for a user and vhost.
+    pub(super) fn allows_user(&self, user: &str, vhost: &str, access: Access, key: Option<&str>) -> bool {
+        let Some(expansions) = &self.expansions else { return self.allows(access, key) };
+        let mut expansions = expansions.lock().unwrap_or_else(PoisonError::into_inner);
+        let keys = match expansions.iter().find(|known| *known.user == *user && *known.vhost == *vhost) {
+            Some(known) => known.keys.clone(),
+            None => {
+                let expand = |access| expand(self.keys.pattern(access)?, user, vhost);
+                let keys = AccessRules::new(None, expand(Access::Write), expand(Access::Read));
+                if expansions.len() == EXPANSIONS_MAX {
+                    expansions.remove(0);
+                }
+                expansions.push(Expansion { user: user.into(), vhost: vhost.into(), keys: keys.clone() });
+                keys
+            }
+        };
+        drop(expansions);
+        allows(&keys, access, key)
+    }
+}
+
+fn allows(keys: &AccessRules, access: Access, key: Option<&str>) -> bool {
+    let pattern = keys.pattern(if access == Access::Read { access } else { Access::Write });
+    pattern.is_some_and(|pattern| pattern.matches_all() || key.is_some_and(|key| pattern.is_match(key)))
+}
+
+fn has_variables(pattern: &NamePattern) -> bool {
+    pattern.as_str().contains(USERNAME) || pattern.as_str().contains(VHOST)
+}
+
+/// Substitutes the variables. Returns `None`, which allows no key, if the result does not compile.
+fn expand(pattern: &NamePattern, user: &str, vhost: &str) -> Option<NamePattern> {
+    if !has_variables(pattern) {
+        return Some(pattern.clone());
+    }
+    // Escaping also keeps a user whose name contains `{vhost}` from being substituted again.
+    let text = pattern.as_str().replace(USERNAME, &escape(user)).replace(VHOST, &escape(vhost));
+    NamePattern::new(&text).ok()
+}
+
+/// Returns a pattern that matches `literal`, also inside a character class and in verbose mode.
+fn escape(literal: &str) -> String {
+    let escape = |c: char| match c.is_alphanumeric() {
+        true => c.to_string(),
+        false => format!(r"\x{{{:x}}}", u32::from(c)),
+    };
+    literal.chars().map(escape).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn allows(pattern: &str, user: &str, vhost: &str, key: &str) -> bool {
+        let (any, exchange) = (Name::from_static("*"), Name::from_static("amq.topic"));
+        let grant = TopicGrant::with_patterns(any, exchange, NamePattern::new(pattern).ok(), None);
+        // Another user's expansion must not be reused.
+        grant.allows_user("other", "other", Access::Write, Some(key));
+        grant.allows_user(user, vhost, Access::Write, Some(key))
+    }
+
+    #[test]
+    fn variables_match_exactly_the_user_and_the_vhost() {
+        for (pattern, user, vhost, allowed, refused) in [
+            (r"^{username}\.", "ann", "/", "ann.a", "bob.a"),
+            (r"^{username}\.", "a.n", "/", "a.n.a", "ann.a"),
+            (r"^{username}\.", ".*|", "/", ".*|.a", "bob.a"),
+            (r"^{username}$", "{vhost}", "shop", "{vhost}", "shop"),
+            (r"^{vhost}-{username}$", "zoë (x)", "a+b", "a+b-zoë (x)", "aab-zoë x"),
+            (r"^(?!{username}\.)", "ann", "/", "bob.a", "ann.a"),
+            (r"^[{username}]$", "a-z", "/", "-", "m"),
+            (r"^{username}\.{client_id}$", "ann", "/", "ann.{client_id}", "ann.1"),
+        ] {
+            assert!(allows(pattern, user, vhost, allowed), "{pattern} {allowed}");
+            assert!(!allows(pattern, user, vhost, refused), "{pattern} {refused}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Reads `[auth]` and the files that it names.
 
-use framegate_broker::{Grant, Name, Principal, TopicGrant};
+use framegate_broker::{Grant, Name, NamePattern, Principal, TopicGrant};
 use framegate_management::identity::{
     Configured, JWT_USER_PREFIX, Password, PasswordHash, Permission, TopicPermission,
 };
@@ -119,11 +119,11 @@ impl Entry<'_> {
         let mut topic_grants = Vec::new();
         for (index, permission) in self.keys.iter().enumerate() {
             let key = format!("{}.topic_permissions[{index}]", self.path);
-            topic_grants.push(TopicGrant::new(
+            topic_grants.push(TopicGrant::with_patterns(
                 self.name(&permission.vhost, &key)?,
                 self.name(&permission.exchange, &key)?,
-                self.pattern(&permission.write, &key)?,
-                self.pattern(&permission.read, &key)?,
+                self.key_pattern(&permission.write, &key)?,
+                self.key_pattern(&permission.read, &key)?,
             ));
         }
         let tags = tags.iter().map(|tag| self.name(tag, &self.path)).collect::<Result<_, _>>()?;
@@ -146,6 +146,15 @@ impl Entry<'_> {
 
     fn name(&self, text: &str, key: &str) -> Result<Name, ConfigError> {
         Name::declared(text).map_err(|e| self.origins.error(key, format!("{text:?}"), e.to_string()))
+    }
+
+    /// Compiles the pattern of a topic permission. Only the PCRE-style dialect accepts the braces of variables.
+    fn key_pattern(&self, text: &str, key: &str) -> Result<Option<NamePattern>, ConfigError> {
+        if !["{username}", "{vhost}", "{client_id}"].iter().any(|variable| text.contains(variable)) {
+            return Ok(self.pattern(text, key)?.map(NamePattern::from));
+        }
+        let compiled = NamePattern::new(&anchored(text));
+        compiled.map(Some).map_err(|e| self.origins.error(key, format!("{text:?}"), e.reason().to_owned()))
     }
 
     /// Compiles a pattern. `.*` becomes the empty pattern, which the broker skips.

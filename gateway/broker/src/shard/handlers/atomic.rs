@@ -14,6 +14,9 @@ use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
 use crate::types::request::{Outcome, Publish, Reply, Request};
 
+const UNSUPPORTED: BrokerError =
+    BrokerError::NotSupported { what: "an operation other than publish or settle in an atomic request" };
+
 pub(super) fn handle(
     shard: &mut Shard,
     to: AnswerTo,
@@ -67,7 +70,10 @@ fn validate(shard: &mut Shard, connection: ConnectionId, tasks: &[Task]) -> Resu
                     return Err(BrokerError::Conflict);
                 }
             }
-            Task::Request(Request::Settle(settle) | Request::SettleAs(settle, _)) => {
+            Task::Request(request) => {
+                let (Request::Settle(settle) | Request::SettleAs(settle, _)) = &**request else {
+                    return Err(UNSUPPORTED);
+                };
                 let (key, seqs) = shard.consumers.resolve_lease(connection, settle.lease.clone())?;
                 // A delivery that one part settles cannot be settled or extended by a later part.
                 let is_unsettled = |seq| match settle.outcome {
@@ -79,10 +85,7 @@ fn validate(shard: &mut Shard, connection: ConnectionId, tasks: &[Task]) -> Resu
                 }
             }
             Task::KvWrite(..) => {}
-            Task::Request(_) | Task::Atomic(_) | Task::Job(..) | Task::Route(_) => {
-                let what = "an operation other than publish or settle in an atomic request";
-                return Err(BrokerError::NotSupported { what });
-            }
+            Task::Atomic(_) | Task::Job(..) | Task::Route(_) => return Err(UNSUPPORTED),
         }
     }
     Ok(())
@@ -96,10 +99,10 @@ fn create_targets(
     tasks: &mut [Task],
 ) -> Result<(), BrokerError> {
     for task in tasks {
-        if let Task::Publish(RoutedPublish { publish, targets, .. }) = task
+        if let Task::Publish(RoutedPublish { publish, targets, creator, .. }) = task
             && original_content(shard, publish).is_none()
         {
-            publish::create_targets(shard, connection, vhost, publish, targets)?;
+            publish::create_targets(shard, connection, vhost, publish, creator, targets)?;
         }
     }
     Ok(())

@@ -171,13 +171,23 @@ fn redeclare_queue(shard: &mut Shard, id: QueueId, requested: QueueSpec) -> Resu
     Ok(())
 }
 
-/// Creates a queue. The caller has checked that the name is valid and unused.
+/// Creates a queue. The caller has checked that the name is valid and that no queue has it.
 pub(super) fn create_queue(
     shard: &mut Shard,
     connection: ConnectionId,
     vhost: &Name,
     spec: QueueSpec,
 ) -> Result<QueueId, BrokerError> {
+    // The queue would take the messages that are addressed to the stream.
+    if topic::find(shard, vhost, &spec.name).is_some_and(|topic| !topic.is_implicit()) {
+        return Err(BrokerError::Inequivalent {
+            kind: Kind::Queue,
+            argument: "x-queue-type".to_owned(),
+            current: "stream".to_owned(),
+            given: if spec.properties.is_quorum() { "quorum" } else { "classic" }.to_owned(),
+            name: spec.name,
+        });
+    }
     policy::check_max_queues(shard, vhost, &spec.name)?;
     let max = shard.ctx.shared.limits.queues_max;
     if shard.topology.counts(vhost).queues >= max && !job::reclaim_obliterated_queue(shard, vhost) {

@@ -8,6 +8,7 @@ use framegate_storage::{Lsn, StoredBody};
 use smallvec::SmallVec;
 
 use super::{Shard, define, delayed_exchange, enqueue, group, job, overflow, reply, route, storage, topic};
+use crate::destination::Creator;
 use crate::metrics::Metrics;
 use crate::record::{Body, Record};
 use crate::routing::{RoutingInput, Targets};
@@ -104,7 +105,7 @@ pub(super) fn apply(
     routed: &mut RoutedPublish,
 ) -> Result<PublishOutcome, BrokerError> {
     resolve_reply_candidate(shard, &mut routed.targets);
-    let RoutedPublish { publish, targets, blob, receipt, deaths, source } = routed;
+    let RoutedPublish { publish, targets, creator, blob, receipt, deaths, source } = routed;
     if receipt.is_some() && targets.is_empty() {
         // The message is counted and announced when it is read back from the engine.
         let mut outcome = PublishOutcome::default();
@@ -123,7 +124,7 @@ pub(super) fn apply(
             Published { queues: 0, offset: original.offset, cursor, duplicate: true, routed: true };
         return Ok(PublishOutcome { published, gate: original.lsn, rejected_by: SmallVec::new() });
     }
-    create_targets(shard, connection, vhost, publish, targets)?;
+    create_targets(shard, connection, vhost, publish, creator, targets)?;
     Metrics::add(&shard.ctx.shared.metrics.published, 1);
     Metrics::add(&shard.ctx.shared.metrics.published_bytes, publish.frame.as_bytes().len() as u64);
     let emits_events = *source != MessageSource::BrokerEvent;
@@ -202,6 +203,7 @@ pub(super) fn create_targets(
     connection: ConnectionId,
     vhost: &Name,
     publish: &Publish,
+    creator: &Creator,
     targets: &mut Targets,
 ) -> Result<(), BrokerError> {
     let Some(key) = publish.keys.first() else { return Ok(()) };
@@ -217,6 +219,7 @@ pub(super) fn create_targets(
         let queue = match shard.topology.current().queue(vhost, key) {
             Some(queue) => queue,
             None => {
+                creator.check_queue(key, vhost)?;
                 let spec = QueueSpec { name: key.clone(), durable: true, ..QueueSpec::default() };
                 define::create_queue(shard, connection, vhost, spec)?
             }

@@ -6,6 +6,7 @@ use super::{
     Shard, atomic, bodies, browse, connection, consume, define, external, group, job, kv, not_found,
     overflow, policy, publish, pull, query, reply, route, settle, statistics, storage, topic, vhost,
 };
+use crate::destination::Authorized;
 use crate::shard::command::{Batch, Command, Task};
 use crate::shard::ids::{AnswerTo, DETACHED};
 use crate::shard::pacing::{self, QueueLoad};
@@ -128,7 +129,7 @@ pub(super) fn handle_task(
         Task::Job(request, principal, blobs) => {
             job::handle_request(shard, to, connection, vhost, *request, &principal, &blobs);
         }
-        Task::Route(task) => route::handle(shard, to, connection, vhost, task),
+        Task::Route(task) => route::handle(shard, to, connection, vhost, task.into_inner()),
         Task::Request(request) => handle(shard, to, connection, vhost, request),
     }
     overflow::enforce_limits(shard);
@@ -140,9 +141,9 @@ pub(super) fn handle(
     to: AnswerTo,
     connection: ConnectionId,
     vhost: &Name,
-    request: Request,
+    request: Authorized<Request>,
 ) {
-    match request {
+    match request.into_inner() {
         Request::Consume(request) => {
             let key = (connection, request.consumer);
             let result = define::resolve_queue(shard, connection, vhost, &request.queue)

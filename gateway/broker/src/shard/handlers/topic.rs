@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use super::{Shard, arguments, define, exchange, group, not_found, policy, query, reply};
-use crate::feed::{Subscribe, SubscriptionParts};
+use crate::destination::{AuthorizedSubscribe, Usage};
+use crate::feed::SubscriptionParts;
 use crate::record::Record;
 use crate::shard::bodies::DeferredRead;
 use crate::shard::command::{PageRequest, ReplyTo};
@@ -134,7 +135,7 @@ pub(super) fn apply_retention(shard: &mut Shard) {
 pub(super) fn subscribe(
     shard: &mut Shard,
     vhost: &Name,
-    request: &Subscribe,
+    request: &AuthorizedSubscribe,
     reply: ReplyTo<SubscriptionParts>,
 ) {
     if let Err(Ok(parts)) = reply.send(start_subscription(shard, vhost, request)) {
@@ -147,14 +148,18 @@ pub(super) fn subscribe(
 fn start_subscription(
     shard: &mut Shard,
     vhost: &Name,
-    request: &Subscribe,
+    request: &AuthorizedSubscribe,
 ) -> Result<SubscriptionParts, BrokerError> {
     if shard.log.has_failed() {
         return Err(BrokerError::StorageFailed);
     }
     shard.ctx.shared.served_vhosts.check(vhost)?;
-    for name in request.patterns.iter().filter(|pattern| !pattern.contains(['*', '#'])) {
-        find_or_create(shard, vhost, name)?;
+    for name in request.topics() {
+        let (count, max) = (shard.topology.counts(vhost).topics, shard.ctx.shared.limits.topics_max);
+        let usage = Usage { count: count as u64, max: max as u64 };
+        if find(shard, vhost, name).is_none() && request.may_create(name, vhost, usage) {
+            find_or_create(shard, vhost, name)?;
+        }
     }
     let parts = shard.topics.subscribe(vhost, request, &mut shard.topology, &shard.log, &shard.ctx);
     // The caller may publish to its subscription as soon as it has the reply.

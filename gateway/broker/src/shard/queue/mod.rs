@@ -35,6 +35,7 @@ use crate::shard::timers::{Deadline, Timer};
 use crate::state::{QueueState, Times};
 use crate::types::error::BrokerError;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
+pub(crate) use crate::types::internal::DELAYED_QUEUE;
 use crate::types::message::Envelope;
 use crate::types::name::Name;
 use crate::types::properties::Overflow;
@@ -45,8 +46,6 @@ pub(crate) use entry::Queue;
 pub(crate) use round_robin::RoundRobin;
 pub(crate) use skipped::Recipient;
 
-/// The hidden queue in each vhost that holds messages for delayed exchanges until they are due.
-pub(crate) const DELAYED_QUEUE: &str = "amq.framegate.delayed";
 /// The hidden queue in each vhost that holds jobs which have finished or wait for other jobs.
 pub(crate) const JOB_ARCHIVE_QUEUE: &str = "amq.framegate.jobs";
 

@@ -22,7 +22,8 @@ use self::cursors::Cursors;
 use self::page_client::PageClient;
 use self::replay::ReplayPlanner;
 use self::retention::{Retention, RetentionPlan};
-use crate::feed::{RingBudget, Start, Subscribe, SubscriptionParts, Watch};
+use crate::destination::AuthorizedSubscribe;
+use crate::feed::{RingBudget, Start, SubscriptionParts, Watch};
 use crate::metrics::Metrics;
 use crate::routing::{Targets, TopologyEditor};
 use crate::shard::command::{Command, CommandSender};
@@ -153,11 +154,12 @@ impl Topics {
     pub(crate) fn subscribe(
         &mut self,
         vhost: &Name,
-        request: &Subscribe,
+        authorized: &AuthorizedSubscribe,
         topology: &mut TopologyEditor,
         log: &ShardLog,
         ctx: &Context,
     ) -> SubscriptionParts {
+        let request = authorized.request();
         let (id, _) = topology.add_watch(vhost, &request.patterns);
         let visible = self.cursors.visible();
         let watch =
@@ -170,6 +172,7 @@ impl Topics {
             watch,
             replay: Arc::new(PageClient::new(Arc::clone(&shared), commands.clone())),
             start: start.after.map_or(Start::Live, |cursor| Start::After(cursor.position)),
+            authorizer: authorized.authorizer(vhost),
             lost: start.inexact_cursor.map(|requested| (Some(requested), cursor)),
             reported_to: log.last_lsn(),
             runs: self.cursors.runs().clone(),

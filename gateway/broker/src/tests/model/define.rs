@@ -142,6 +142,9 @@ impl Model {
                 }
             };
         }
+        if self.state.topics.get(&spec.name).is_some_and(|topic| topic.declared) {
+            return (Gate::Immediate, ExpectedReply::Error("inequivalent"));
+        }
         let stored = spec.durable && !spec.exclusive;
         self.create_queue(spec.clone(), id);
         let pass = self.pass();

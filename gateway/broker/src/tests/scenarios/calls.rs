@@ -5,6 +5,7 @@ use tokio::sync::oneshot;
 
 use super::groups::{declare, event, group, info, publish};
 use super::rig::{Peer, Rig, name, text};
+use crate::destination::Authorized;
 use crate::shard::command::{Command, Task};
 use crate::types::error::BrokerError;
 use crate::types::group::Member;
@@ -16,7 +17,7 @@ type ReplyReceiver = oneshot::Receiver<Result<Reply, BrokerError>>;
 
 fn call(rig: &mut Rig, request: Request) -> ReplyReceiver {
     let (reply, answer) = oneshot::channel();
-    let task = Box::new(Task::Request(request));
+    let task = Box::new(Task::Request(Authorized::unchecked(request)));
     rig.shard.handle(Command::Call { vhost: name("/"), task, permit: None, reply }, rig.now);
     rig.pass();
     answer

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::rig::{Peer, Rig, consumer, frame, message, name, pull, queue, settlement, text};
+use crate::destination::AuthorizedSubscribe;
 use crate::feed::{From, Subscribe};
 use crate::limits::EVENTS_KEPT_MAX;
 use crate::shard::command::Command;
@@ -311,6 +312,7 @@ fn a_topic_subscriber_sees_events_when_their_exchange_is_bound_to_the_topics() {
     let mut peer = rig.connect();
     let (reply, mut response) = tokio::sync::oneshot::channel();
     let request = Subscribe { patterns: vec![name("queue.*"), name("queue.deleted")], from: From::Latest };
+    let request = AuthorizedSubscribe::unchecked(request);
     rig.shard.handle(Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
     rig.run_until_idle();
     let _subscription = response.try_recv().expect("no reply").expect("subscribe failed");

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use super::rig::{Rig, name};
 use crate::clock::Clock;
+use crate::destination::Authorized;
 use crate::runtime::Executor;
 use crate::runtime::executor::{PassOutcome, ShardDriver};
 use crate::shard::command::{Command, CommandSender, Task};
@@ -79,7 +80,7 @@ fn panic_on_the_shard_thread_fails_the_broker() {
     let (reply, mut response) = oneshot::channel();
     let waker = Waker::from(Arc::new(PanickingWaker));
     assert!(Pin::new(&mut response).poll(&mut Context::from_waker(&waker)).is_pending());
-    let task = Box::new(Task::Request(Request::Query(Query::Stats)));
+    let task = Box::new(Task::Request(Authorized::unchecked(Request::Query(Query::Stats))));
     assert!(executor.send(Command::Call { vhost: name("/"), task, permit: None, reply }));
 
     assert!(executor.run_pass().is_none());

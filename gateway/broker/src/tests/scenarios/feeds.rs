@@ -5,6 +5,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::task::{Context, Wake, Waker};
 
 use super::rig::{Peer, Rig, frame, name};
+use crate::destination::AuthorizedSubscribe;
 use crate::feed::{FeedItem, From, Subscribe, Subscription};
 use crate::shard::command::Command;
 use crate::types::definition::TopicSpec;
@@ -21,6 +22,7 @@ impl Wake for ChannelWaker {
 fn subscribe(rig: &mut Rig, from: From) -> Subscription {
     let (reply, mut response) = tokio::sync::oneshot::channel();
     let request = Subscribe { patterns: vec![name("short"), name("long")], from };
+    let request = AuthorizedSubscribe::unchecked(request);
     rig.shard.handle(Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
     Subscription::new(response.try_recv().expect("no reply").expect("subscribe failed"))
 }

@@ -4,6 +4,7 @@
 //! number of unsettled events.
 
 use super::rig::{Peer, Rig, frame, name, seq, settlement, text};
+use crate::destination::AuthorizedSubscribe;
 use crate::feed::{FeedItem, From, Subscribe, Subscription};
 use crate::limits::GROUP_GAP_MAX;
 use crate::shard::command::Command;
@@ -311,6 +312,7 @@ fn uncached_dead_letter_reaches_live_subscribers() {
     assert_eq!(peer.deliveries().len(), 1);
     let (reply, mut response) = tokio::sync::oneshot::channel();
     let request = Subscribe { patterns: vec![name("dead")], from: From::Latest };
+    let request = AuthorizedSubscribe::unchecked(request);
     rig.shard.handle(Command::Subscribe { vhost: name("/"), request, reply }, rig.now);
     let mut live = Subscription::new(response.try_recv().expect("no reply").expect("subscribe failed"));
     // Evict the first event from the cache.

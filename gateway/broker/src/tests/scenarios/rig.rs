@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::store::Store;
 use crate::clock::Now;
+use crate::destination::AuthorizedSubscribe;
 use crate::feed::{FeedItem, Subscribe, Subscription};
 use crate::handle::route_request;
 use crate::limits::Limits;
@@ -234,6 +235,7 @@ impl Rig {
 
     pub(crate) fn subscribe(&mut self, request: Subscribe) -> Result<Subscription, BrokerError> {
         let (reply, mut answer) = oneshot::channel();
+        let request = AuthorizedSubscribe::unchecked(request);
         self.shard.handle(Command::Subscribe { vhost: name("/"), request, reply }, self.now);
         answer.try_recv().expect("no immediate reply").map(Subscription::new)
     }

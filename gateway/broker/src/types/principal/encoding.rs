@@ -68,7 +68,7 @@ impl<'de> Deserialize<'de> for Principal {
         }
         for (vhost, exchange, keys) in encoded.topic_grants {
             let (vhost, exchange) = (name(&vhost)?, name(&exchange)?);
-            inner.topic_grants.push(TopicGrant { vhost, exchange, keys: decode(keys) });
+            inner.topic_grants.push(TopicGrant::with_rules(vhost, exchange, &decode(keys)));
         }
         Ok(Self { inner: Arc::new(inner), is_internal: false, protocol: None })
     }

@@ -160,7 +160,7 @@ impl Principal {
         if kind == Kind::Queue && !self.is_internal && internal::is_internal(name) {
             return false;
         }
-        let allows = |access| self.allows(access, kind, name, vhost);
+        let allows = |access| self.allows_name(access, kind, name, vhost);
         (self.may_monitor() && self.may_enter(vhost))
             || [Access::Read, Access::Write, Access::Configure].into_iter().any(allows)
     }
@@ -173,7 +173,8 @@ impl Principal {
         Some(if pattern.matches_all() { "" } else { pattern.as_str() })
     }
 
-    /// Checks a permission. Patterns match the default exchange as `amq.default`.
+    /// Checks a permission. Patterns match the default exchange as `amq.default`. Reading or writing a topic
+    /// also needs the topic permission on `amq.topic`, with the topic's name as the key.
     ///
     /// # Errors
     /// Returns `Forbidden` if no grant in the vhost allows the access, or if the queue is internal.
@@ -187,7 +188,10 @@ impl Principal {
 
     /// Checks a routing or binding key against the topic permissions of `exchange`. A `key` of `None`
     /// requires every key, for a route that forwards messages with their own keys.
-    pub(crate) fn check_key(
+    ///
+    /// # Errors
+    /// `Forbidden` if the user has a topic permission for the exchange, and it does not allow the key.
+    pub fn check_key(
         &self,
         access: Access,
         exchange: &str,
@@ -195,7 +199,7 @@ impl Principal {
         vhost: &Name,
     ) -> Result<(), BrokerError> {
         let exchange = if exchange.is_empty() { DEFAULT_EXCHANGE } else { exchange };
-        if self.topic_grant(vhost, exchange).is_none_or(|grant| grant.allows(access, key.map(Name::as_str))) {
+        if self.allows_key(access, exchange, key.map(Name::as_str), vhost) {
             return Ok(());
         }
         Err(self.forbidden(access, Kind::Topic, key.unwrap_or(&Name::from_static("#")), vhost))
@@ -230,6 +234,18 @@ impl Principal {
 
     /// Returns whether the user has `access` to the named object.
     pub(crate) fn allows(&self, access: Access, kind: Kind, name: &str, vhost: &str) -> bool {
+        let is_key = kind == Kind::Topic && access != Access::Configure;
+        self.allows_name(access, kind, name, vhost)
+            && (!is_key || self.allows_key(access, crate::AMQ_TOPIC, Some(name), vhost))
+    }
+
+    fn allows_key(&self, access: Access, exchange: &str, key: Option<&str>, vhost: &str) -> bool {
+        self.topic_grant(vhost, exchange)
+            .is_none_or(|grant| grant.allows_user(self.name(), vhost, access, key))
+    }
+
+    /// Like `allows`, without topic permissions.
+    fn allows_name(&self, access: Access, kind: Kind, name: &str, vhost: &str) -> bool {
         if kind == Kind::Queue && !self.is_internal && internal::denies(name, access) {
             return false;
         }
@@ -249,9 +265,12 @@ impl Principal {
         }
     }
 
-    /// Returns whether the user has a write pattern in the vhost.
+    /// Returns whether the user has a write pattern in the vhost, other than RabbitMQ's `^$` for none.
     pub(crate) fn may_write(&self, vhost: &str) -> bool {
-        self.grant(vhost).is_some_and(|grant| grant.rules.iter().any(|r| r.pattern(Access::Write).is_some()))
+        let allows_any = |rules: &AccessRules| {
+            rules.pattern(Access::Write).is_some_and(|pattern| !matches!(pattern.as_str(), "^$" | "^(?:^$)$"))
+        };
+        self.grant(vhost).is_some_and(|grant| grant.rules.iter().any(allows_any))
     }
 
     /// Returns the scope of the user's read permission in the vhost.

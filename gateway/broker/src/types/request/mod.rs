@@ -52,7 +52,7 @@ pub enum Request {
     /// The reply is [`Reply::Fetched`].
     FetchGroup(Fetch, Member),
     /// Creates a private reply queue with one auto-ack consumer, and deletes it when the consumer ends. This
-    /// requires no permissions. `Reply::Queue` carries the generated name.
+    /// requires some write permission in the vhost. `Reply::Queue` carries the generated name.
     Mailbox {
         /// Id of the consumer in the connection.
         consumer: ConsumerId,
@@ -132,7 +132,8 @@ pub struct Publish {
     /// Whether to create the topic named by the first key if it does not exist. `exchange` must be
     /// `amq.topic`.
     pub create_topic: bool,
-    /// Whether to create the target as a durable queue if it does not exist.
+    /// Whether to create the target as a durable queue if it does not exist, which needs the configure
+    /// permission. A declared topic of that name takes the message instead.
     pub create_queue: bool,
     /// Whether to fail with `NotFound` if no queue matches. An enclosing atomic request fails too.
     /// With `mandatory`, a topic, a subscriber or a delayed exchange also counts as a match.

@@ -6,11 +6,12 @@ use super::events::emit_for_queue;
 use super::locks::write_lock;
 use super::messages::convert_to_job;
 use super::query::describe_job;
-use super::queues::{enable_job_order, find_or_create};
+use super::queues::{enable_job_order, find_or_create, find_queue};
 use super::response::{Response, send_error};
 use super::results::reply_to;
 use super::stalls::arm_stall_timer;
 use super::storage::update_job;
+use crate::destination::{Usage, check_reader_creation};
 use crate::shard::handlers::{Shard, pull};
 use crate::shard::ids::AnswerTo;
 use crate::shard::job::{Attempt, Location};
@@ -32,6 +33,12 @@ pub(super) fn start_pull(
     request: JobPull,
     principal: &Principal,
 ) {
+    if find_queue(shard, vhost, &request.queue).is_none()
+        && let Err(error) =
+            check_reader_creation(principal, Kind::Queue, &request.queue, vhost, queue_usage(shard, vhost))
+    {
+        return send_error(shard, to, error);
+    }
     let id = match find_or_create(shard, connection, vhost, &request.queue) {
         Ok(id) => id,
         Err(error) => return send_error(shard, to, error),
@@ -64,6 +71,15 @@ pub(super) fn start_pull(
     pull::start(shard, to, connection, id, fetch, None);
     if shard.consumers.pull(pull_id).is_none() {
         shard.jobs.pulls.remove(pull_id);
+    }
+}
+
+fn queue_usage(shard: &Shard, vhost: &Name) -> Usage {
+    let shared = &shard.ctx.shared;
+    let vhost_max = shared.policies.set(vhost).and_then(|set| set.max_queues).unwrap_or(u64::MAX);
+    Usage {
+        count: shard.topology.counts(vhost).queues as u64,
+        max: vhost_max.min(shared.limits.queues_max as u64),
     }
 }
 

@@ -1,8 +1,9 @@
 //! Permission checks for requests, and filters for lists.
-//!
-//! Job requests are checked in the shard, which can resolve a job id to its queue.
 
-use crate::routing::is_predeclared;
+use super::Authorized;
+use crate::AMQ_TOPIC;
+use crate::routing::{Topology, is_predeclared};
+use crate::shared::Shared;
 use crate::types::definition::BindTarget;
 use crate::types::error::{Access, BrokerError, Kind};
 use crate::types::internal;
@@ -23,7 +24,7 @@ fn binding_target(target: &BindTarget) -> (Kind, &Name) {
 }
 
 /// Removes the entries of a list reply that the principal may not see.
-pub(super) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply) {
+pub(crate) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply) {
     let visible = |kind, name: &Name| is_visible(principal, kind, name, vhost);
     match reply {
         Reply::Queues(queues) => queues.retain(|queue| visible(Kind::Queue, &queue.name)),
@@ -39,10 +40,55 @@ pub(super) fn filter_list(principal: &Principal, vhost: &Name, reply: &mut Reply
 }
 
 /// Checks a request other than a publish or a job request.
-pub(super) fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
+pub(crate) fn authorize(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    request: Request,
+) -> Result<Authorized<Request>, BrokerError> {
+    check(principal, vhost, &request)?;
+    if let Request::Define(define) = &request {
+        check_stream_target(&shared.topology.load(), principal, vhost, define)?;
+    }
+    Ok(Authorized(request))
+}
+
+/// Checks a definition that sends messages to the name of a queue, if only a topic has that name.
+fn check_stream_target(
+    topology: &Topology,
+    principal: &Principal,
+    vhost: &Name,
+    define: &Define,
+) -> Result<(), BrokerError> {
+    let is_topic =
+        |name: &Name| topology.queue(vhost, name).is_none() && topology.topic(vhost, name).is_some();
+    match define {
+        Define::Bind(binding) => match &binding.target {
+            BindTarget::Queue(name) if is_topic(name) => {
+                principal.check(Access::Write, Kind::Topic, name, vhost)
+            }
+            _ => Ok(()),
+        },
+        Define::Queue(spec) => {
+            match (&spec.properties.dead_letter_exchange, &spec.properties.dead_letter_key) {
+                (Some(exchange), Some(key)) if exchange.is_empty() && is_topic(key) => {
+                    principal.check_key(Access::Write, AMQ_TOPIC, Some(key), vhost)
+                }
+                _ => Ok(()),
+            }
+        }
+        _ => Ok(()),
+    }
+}
+
+fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
     let require = |access, kind, name: &Name| principal.check(access, kind, name, vhost);
     let require_publish = |exchange: &Name, key: Option<&Name>| {
         require(Access::Write, Kind::Exchange, exchange)?;
+        if exchange.is_empty() && key.is_none() {
+            // With arbitrary keys, the default exchange reaches every topic.
+            principal.check_key(Access::Write, AMQ_TOPIC, None, vhost)?;
+        }
         principal.check_key(Access::Write, exchange, key, vhost)
     };
     let require_visible = |kind, name: &Name| match is_visible(principal, kind, name, vhost) {
@@ -143,14 +189,19 @@ pub(super) fn check(principal: &Principal, vhost: &Name, request: &Request) -> R
             | Query::Groups(None)
             | Query::Stats => Ok(()),
         },
+        // A reply queue counts against the vhost's limit, and is of no use to a user who cannot send a request.
+        Request::Mailbox { .. } if principal.may_write(vhost) => Ok(()),
+        Request::Mailbox { prefix, .. } => {
+            Err(principal.forbidden(Access::Write, Kind::Queue, &Name::from_static(prefix), vhost))
+        }
         // These act on the connection's own consumers and deliveries, or take a secret token.
-        Request::Mailbox { .. }
-        | Request::Credit(_)
+        Request::Credit(_)
         | Request::Cancel(_)
         | Request::Settle(_)
         | Request::SettleAs(..)
         | Request::Report(_)
         | Request::Recover(_) => Ok(()),
+        // The shard refuses these unless they come as their own kinds of task.
         Request::Publish(_) | Request::Atomic(_) | Request::Job(_) => Ok(()),
     }
 }

@@ -1,0 +1,50 @@
+//! Chooses how a user reaches `/topic/` destinations: as topics, or as keys of `amq.topic`, as in RabbitMQ.
+//!
+//! The broker authorizes either way.
+
+use framegate_adaptor_api::broker::{AMQ_TOPIC, Access, Kind, Name, Principal};
+
+use super::subscriptions::QUEUE_PREFIX;
+use crate::destination::Destination;
+
+#[derive(Default)]
+pub(super) struct TopicAccess {
+    pub(super) principal: Option<Principal>,
+    pub(super) vhost: Name,
+}
+
+impl TopicAccess {
+    /// Sends to the exchange if the user may write to that, but not to the topic.
+    pub(super) fn for_send(&self, destination: Destination) -> Destination {
+        match destination {
+            Destination::Topic(key)
+                if !self.allows(Access::Write, Kind::Topic, &key) && self.allows_exchange(Access::Write) =>
+            {
+                Destination::Exchange { exchange: Name::from_static(AMQ_TOPIC), key }
+            }
+            other => other,
+        }
+    }
+
+    /// Returns whether a subscription binds a queue instead of reading the topics directly.
+    pub(super) fn needs_binding(&self, pattern: &Name) -> bool {
+        let Some(principal) = &self.principal else { return false };
+        // RabbitMQ refuses such a pattern, as a binding does, whereas a feed would only skip events.
+        if principal.check_key(Access::Read, AMQ_TOPIC, Some(pattern), &self.vhost).is_err() {
+            return true;
+        }
+        let covers_topics = self.allows(Access::Read, Kind::Topic, pattern)
+            && (!pattern.contains(['*', '#']) || principal.read_pattern(&self.vhost) == Some(""));
+        !covers_topics
+            && self.allows_exchange(Access::Read)
+            && self.allows(Access::Configure, Kind::Queue, &Name::from_static(QUEUE_PREFIX))
+    }
+
+    fn allows_exchange(&self, access: Access) -> bool {
+        self.allows(access, Kind::Exchange, &Name::from_static(AMQ_TOPIC))
+    }
+
+    fn allows(&self, access: Access, kind: Kind, name: &Name) -> bool {
+        self.principal.as_ref().is_some_and(|user| user.check(access, kind, name, &self.vhost).is_ok())
+    }
+}

@@ -1,0 +1,45 @@
+//! Resolves the destinations of requests, and authorizes them.
+//!
+//! The shard accepts a client's publish, request or subscription only as a [`RoutedPublish`], an
+//! [`Authorized`] value or an [`AuthorizedSubscribe`]. Only this module can build these types, so a new entry
+//! point cannot skip its checks.
+//!
+//! Job requests are the exception. They carry their principal to the shard, which alone can resolve a job id
+//! to its queue (`shard::job::authorize`).
+
+mod creation;
+mod publish;
+mod request;
+mod route;
+mod subscription;
+
+use std::ops::Deref;
+
+pub(crate) use creation::{Creator, Usage, check_reader_creation};
+pub(crate) use publish::{RoutedPublish, resolve_external, resolve_publish};
+pub(crate) use request::{authorize, filter_list};
+pub(crate) use route::{authorize_route_task, check_route};
+pub(crate) use subscription::AuthorizedSubscribe;
+
+/// A request that has passed the permission checks.
+#[derive(Debug, Clone)]
+pub(crate) struct Authorized<T>(T);
+
+impl<T> Authorized<T> {
+    #[cfg(test)]
+    pub(crate) fn unchecked(request: T) -> Self {
+        Self(request)
+    }
+
+    pub(crate) fn into_inner(self) -> T {
+        self.0
+    }
+}
+
+impl<T> Deref for Authorized<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}

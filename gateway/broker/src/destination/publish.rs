@@ -1,0 +1,258 @@
+//! Authorizes a publish and finds its targets, using the last published topology.
+
+use std::sync::atomic::Ordering;
+
+use framegate_storage::StoredBody;
+
+use super::creation::Creator;
+use crate::AMQ_TOPIC;
+use crate::limits::DEATHS_MAX;
+use crate::metrics::Metrics;
+use crate::routing::{RoutingInput, Targets, Topology};
+use crate::shared::Shared;
+use crate::state::VOLATILE_BIT;
+use crate::types::definition::{ExchangeKind, HeaderValue};
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::event::AMQ_EVENT;
+use crate::types::external::{ExternalMessage, MessageSource, Receipt, system_time_ms};
+use crate::types::ids::QueueId;
+use crate::types::job_message::JOB_REPLY_PREFIX;
+use crate::types::message::{Death, Keys};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::Publish;
+use crate::types::{internal, reply_address};
+
+/// An authorized publish and its destinations.
+#[derive(Debug, Clone)]
+pub(crate) struct RoutedPublish {
+    pub(crate) publish: Publish,
+    pub(crate) targets: Targets,
+    pub(crate) creator: Creator,
+    /// Set if the body was already stored as a blob.
+    pub(crate) blob: Option<StoredBody>,
+    /// Receives the engine's answer, if the message was sent to a topic engine.
+    pub(crate) receipt: Option<Receipt>,
+    /// The dead-letter history of a message that was read from a topic engine.
+    pub(crate) deaths: Vec<Death>,
+    pub(crate) source: MessageSource,
+}
+
+/// Authorizes and routes a client's publish.
+#[inline]
+pub(crate) fn resolve_publish(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    mut publish: Publish,
+) -> Result<RoutedPublish, BrokerError> {
+    if publish.delay_by_exchange && publish.delay_ms > 0 {
+        let topology = shared.topology.load();
+        let exchange = topology.exchange(vhost, &publish.exchange);
+        if !exchange.is_some_and(|e| matches!(e.kind, ExchangeKind::Delayed(_))) {
+            publish.delay_ms = 0;
+        }
+    }
+    let mut targets = Targets::default();
+    find_targets(shared, principal, vhost, &mut publish, &mut targets, false)?;
+    Metrics::add(&shared.metrics.binding_comparisons, targets.comparisons);
+    let creator = Creator(creates_queue(&publish).then(|| principal.clone()));
+    let (deaths, source) = (Vec::new(), MessageSource::Publish);
+    Ok(RoutedPublish { publish, targets, creator, blob: None, receipt: None, deaths, source })
+}
+
+/// Authorizes and routes a message that was read from an engine.
+pub(crate) fn resolve_external(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    message: ExternalMessage,
+) -> Result<RoutedPublish, BrokerError> {
+    let ExternalMessage { topic, frame, priority, expires_at_ms, dedup, mut deaths, source } = message;
+    let ttl_ms = expires_at_ms.map(|deadline_ms| deadline_ms.saturating_sub(system_time_ms()));
+    let mut publish = Publish { priority, ttl_ms, dedup, ..Publish::to_topic(topic, frame) };
+    let mut targets = Targets::default();
+    deaths.truncate(DEATHS_MAX);
+    find_targets(shared, principal, vhost, &mut publish, &mut targets, true)?;
+    if source == MessageSource::BrokerEvent {
+        // The exchange marks a broker event, whose delivery must not cause another event.
+        publish.exchange = Name::from_static(AMQ_EVENT);
+    }
+    Ok(RoutedPublish { publish, targets, creator: Creator(None), blob: None, receipt: None, deaths, source })
+}
+
+fn creates_queue(publish: &Publish) -> bool {
+    publish.create_queue && !publish.needs_queue
+}
+
+/// Validates and authorizes a publish, and fills `targets`. A publish to a reply address or an external topic
+/// is adjusted in place. `from_engine` marks a message that was read from an engine and must not return to
+/// it.
+fn find_targets(
+    shared: &Shared,
+    principal: &Principal,
+    vhost: &Name,
+    publish: &mut Publish,
+    targets: &mut Targets,
+    from_engine: bool,
+) -> Result<(), BrokerError> {
+    if shared.stopping.load(Ordering::Acquire) {
+        return Err(BrokerError::Stopping);
+    }
+    let (bytes, max) = (publish.frame.as_bytes().len() as u64, shared.limits.message_bytes_max as u64);
+    if bytes > max {
+        return Err(BrokerError::TooLarge { bytes, max });
+    }
+    let topology = shared.topology.load();
+    check_address(&topology, principal, vhost, publish, from_engine)?;
+    let entry_exchange = topology.entry_exchange(vhost, &publish.exchange)?;
+    if entry_exchange.is_internal() {
+        return Err(BrokerError::Reserved { kind: Kind::Exchange, name: publish.exchange.clone() });
+    }
+    let headers = |visit: &mut dyn FnMut(&str, HeaderValue<'_>)| {
+        shared.headers.read(&publish.frame, visit);
+    };
+    let property = |property| crate::types::headers::property(&publish.frame, property);
+    let delayed = publish.delay_ms > 0;
+    let existing;
+    let keys = if creates_queue(publish) && publish.exchange.is_empty() {
+        // A topic that was created on first use must not take the message. The shard creates the queue.
+        let exists = |key: &&Name| {
+            topology.queue(vhost, key).is_some() || shared.policies.declared_topic(vhost, key).is_some()
+        };
+        existing = publish.keys.iter().filter(exists).cloned().collect::<Keys>();
+        &existing
+    } else {
+        &publish.keys
+    };
+    let parts = RoutingInput { keys, headers: &headers, property: &property, delayed, from_engine };
+    entry_exchange.route(&parts, targets);
+    check_reached_topics(&topology, principal, vhost, publish, targets)?;
+    if publish.exchange.is_empty() {
+        // Routing skips private queues, so a direct publish by the gateway is the only way in.
+        for key in publish.keys.iter().filter(|key| internal::is_private(key)) {
+            principal.check(Access::Write, Kind::Queue, key, vhost)?;
+            targets.queues.extend(topology.queue(vhost, key));
+        }
+    } else if !from_engine
+        && let Some(queue) = reply_queue(&topology, principal, vhost, publish)
+        && !targets.queues.contains(&queue)
+    {
+        targets.queues.push(queue);
+        // A durable queue may share its name with a topic by chance, so the topic still retains the event.
+        publish.create_topic &= queue.0 & VOLATILE_BIT == 0;
+        targets.has_reply_candidate = publish.create_topic;
+    }
+    if !targets.external.is_empty() {
+        // Only reading the engine adds events to the local topic.
+        publish.create_topic &=
+            !targets.external.iter().any(|target| publish.keys.first() == Some(&target.topic));
+        publish.create_queue = false;
+        if delayed {
+            // The message waits in the engine's outbound queue.
+            targets.external.clear();
+        }
+    }
+    let is_unrouted = || if publish.mandatory { targets.is_empty() } else { targets.queues.is_empty() };
+    match publish
+        .keys
+        .first()
+        .filter(|key| publish.needs_queue && is_unrouted() && !key.starts_with(JOB_REPLY_PREFIX))
+    {
+        Some(key) => {
+            Err(BrokerError::NotFound { kind: Kind::Queue, name: key.clone(), vhost: vhost.clone() })
+        }
+        None => Ok(()),
+    }
+}
+
+/// Checks the topic, queue or exchange that a publish names, with all of its keys. A topic publish to a reply
+/// address becomes a publish to that queue.
+fn check_address(
+    topology: &Topology,
+    principal: &Principal,
+    vhost: &Name,
+    publish: &mut Publish,
+    from_engine: bool,
+) -> Result<(), BrokerError> {
+    // A permission on a name stands in only for the exchange that leads to that name.
+    let (kind, covered_exchange) = match publish.keys.first() {
+        Some(key) if publish.create_topic && !from_engine && reply_address::has_reply_prefix(key) => {
+            principal.check_reply(key, vhost)?;
+            publish.keys.truncate(1);
+            publish.exchange = Name::default();
+            (publish.create_topic, publish.mandatory, publish.needs_queue) = (false, false, true);
+            return Ok(());
+        }
+        Some(key) if publish.create_topic => {
+            Name::topic(key)?;
+            (Kind::Topic, AMQ_TOPIC)
+        }
+        Some(key) if publish.create_queue => {
+            Name::declared(key)?;
+            // Only the gateway creates an internal queue, with the properties that it needs.
+            let is_missing = || topology.queue(vhost, key).is_none();
+            if key == internal::DELAYED_QUEUE
+                || (internal::is_internal(key) && !principal.is_internal() && is_missing())
+            {
+                return Err(BrokerError::Reserved { kind: Kind::Queue, name: key.clone() });
+            }
+            (Kind::Queue, "")
+        }
+        _ => return check_exchange(principal, vhost, publish),
+    };
+    publish.keys.iter().try_for_each(|key| principal.check(Access::Write, kind, key, vhost))?;
+    if publish.exchange == covered_exchange { Ok(()) } else { check_exchange(principal, vhost, publish) }
+}
+
+fn check_exchange(principal: &Principal, vhost: &Name, publish: &Publish) -> Result<(), BrokerError> {
+    principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost)?;
+    publish
+        .keys
+        .iter()
+        .try_for_each(|key| principal.check_key(Access::Write, &publish.exchange, Some(key), vhost))
+}
+
+/// Checks a publish that reaches topics without naming `amq.topic`: by the default exchange's fallback from
+/// a queue to a topic, or through a binding or an alternate exchange.
+fn check_reached_topics(
+    topology: &Topology,
+    principal: &Principal,
+    vhost: &Name,
+    publish: &Publish,
+    targets: &Targets,
+) -> Result<(), BrokerError> {
+    let check_key = |key: &Name| principal.check_key(Access::Write, AMQ_TOPIC, Some(key), vhost);
+    let is_external = !targets.external.is_empty();
+    if publish.exchange.is_empty() && (is_external || !targets.topics.is_empty()) {
+        let is_topic =
+            |key: &&Name| topology.queue(vhost, key).is_none() && topology.topic(vhost, key).is_some();
+        publish.keys.iter().filter(is_topic).try_for_each(|key| match publish.create_queue {
+            // A permission on a queue's name does not always cover the topic of that name.
+            true => principal.check(Access::Write, Kind::Topic, key, vhost),
+            false => check_key(key),
+        })
+    } else if (is_external || targets.via_amq_topic) && publish.exchange != AMQ_TOPIC {
+        publish.keys.iter().try_for_each(check_key)
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns the caller's queue if a publish to `amq.topic` is a reply whose key names that queue.
+fn reply_queue(
+    topology: &Topology,
+    principal: &Principal,
+    vhost: &Name,
+    publish: &Publish,
+) -> Option<QueueId> {
+    let key = publish.keys.first().filter(|_| publish.exchange == AMQ_TOPIC)?;
+    // A client that publishes to `amq.topic` explicitly expects bindings to apply, so only a key with a reply
+    // prefix bypasses them.
+    let is_reply = reply_address::is_reply(&publish.frame, key)
+        && (publish.create_topic || reply_address::has_reply_prefix(key));
+    if !is_reply {
+        return None;
+    }
+    topology.queue(vhost, key).filter(|_| principal.check_reply(key, vhost).is_ok())
+}

@@ -1,0 +1,45 @@
+//! Authorizes the definitions of routes, and the operations of routes and moves.
+
+use super::Authorized;
+use crate::AMQ_TOPIC;
+use crate::types::error::{Access, BrokerError, Kind};
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::route::{Endpoint, RouteTask};
+
+/// Checks that the user may add or delete a route.
+pub(crate) fn check_route(
+    principal: &Principal,
+    vhost: &Name,
+    from: &Endpoint,
+    to: &Endpoint,
+) -> Result<(), BrokerError> {
+    for (access, endpoint) in [(Access::Read, from), (Access::Write, to)] {
+        if endpoint.is_pattern() {
+            // A pattern covers topics that do not exist yet, so it needs the permissions of a binding.
+            principal.check(access, Kind::Exchange, &Name::from_static(AMQ_TOPIC), vhost)?;
+            principal.check_key(access, AMQ_TOPIC, Some(endpoint.name()), vhost)?;
+        } else {
+            principal.check(access, endpoint.kind(), endpoint.name(), vhost)?;
+            principal.check(Access::Configure, endpoint.kind(), endpoint.name(), vhost)?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks one step of a route, which runs as the gateway, or of a move, which runs as its operator.
+pub(crate) fn authorize_route_task(
+    principal: &Principal,
+    vhost: &Name,
+    task: RouteTask,
+) -> Result<Authorized<RouteTask>, BrokerError> {
+    let require =
+        |access, endpoint: &Endpoint| principal.check(access, endpoint.kind(), endpoint.name(), vhost);
+    match &task {
+        RouteTask::Create(endpoint) => require(Access::Configure, endpoint)?,
+        RouteTask::Pull(fetch) => principal.check(Access::Read, Kind::Queue, &fetch.queue, vhost)?,
+        RouteTask::Settle { target, .. } => require(Access::Write, target)?,
+        RouteTask::Release => {}
+    }
+    Ok(Authorized(task))
+}

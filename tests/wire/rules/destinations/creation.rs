@@ -1,0 +1,60 @@
+//! Who may create a queue or topic by using it.
+
+use harness::receiver::Receiver;
+
+use super::*;
+
+const READER: (&str, &str) = ("reader", "permissions = [{ configure = '', write = '', read = '.*' }]");
+
+#[test]
+fn creating_a_queue_over_stomp_needs_configure() {
+    let server =
+        Server::start("", &[("writer", "permissions = [{ configure = '', write = '.*', read = '.*' }]")]);
+    let error = |command| server.stomp_error("writer", command, &[("destination", "/queue/new")]);
+    for command in ["SEND", "SUBSCRIBE"] {
+        assert!(error(command).is_some_and(|error| error.contains("no configure permission")), "{command}");
+    }
+    assert_eq!(server.status("root", "GET /admin/v1/queues/new", Value::Null), 404);
+    server.admin("POST /queues", json!({"name": "new"}));
+    assert_eq!(error("SEND"), None);
+    assert_eq!(server.admin("GET /queues/new", Value::Null)["ready"], 1);
+}
+
+#[test]
+fn a_reader_cannot_use_up_the_topics() {
+    let (server, receiver) = (Server::start("[limits]\ntopics_max = 4\n", &[READER]), Receiver::start());
+    let mut streams: Vec<_> = (0..6).map(|n| server.events("reader", &format!("topic=t{n}"))).collect();
+    let webhook = |topic| {
+        server.status(
+            "reader",
+            "POST /v1/subscriptions",
+            json!({"config": {"topic": topic}, "sink": receiver.url()}),
+        )
+    };
+    assert_eq!(["t0", "t9"].map(webhook), [201, 403]);
+    let mesh = json!({"url": receiver.url(), "consumerGroup": "g", "topics": ["t9"]});
+    let refusal = server.request("reader", "eventmesh-http", "POST /eventmesh/subscribe", mesh).text();
+    assert!(refusal.contains("no configure permission"), "{refusal}");
+    assert_eq!(server.admin("GET /topics", Value::Null)["total"], 2);
+
+    assert_eq!(["other", "t5"].map(|topic| server.publish("root", topic)), [202; 2]);
+    assert_eq!(next_data(&mut streams[5]), "t5");
+}
+
+#[test]
+fn a_reader_cannot_use_up_the_queues() {
+    for (config, vhost_max) in [("[limits]\nqueues_max = 4\n", Value::Null), ("", json!(4))] {
+        let server = Server::start(config, &[READER]);
+        server.admin("PUT /limits", json!({"queues_max": vhost_max}));
+        let pull = |n| {
+            server.request("reader", "bunqueue-http", &format!("GET /queues/q{n}/jobs"), Value::Null).json()
+        };
+        assert_eq!([0, 1, 2, 0].map(|n| pull(n)["ok"] == true), [true, true, false, true]);
+        let reply_queue = args().short(0).text("amq.rabbitmq.reply-to").text("").octet(2).table(&[]);
+        let outcome = server.amqp("reader", |client| client.send_method(1, BASIC_CONSUME, reply_queue));
+        assert!(outcome.contains("ACCESS_REFUSED"), "{outcome}");
+        for name in ["a", "b"] {
+            server.admin("POST /queues", json!({"name": name}));
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! A queue and a topic of one name do not take each other's messages.
+
+use super::*;
+
+#[test]
+fn a_stomp_message_for_a_missing_queue_does_not_go_to_the_topic() {
+    let server = Server::start("", &[]);
+    let mut sender = server.stomp("root");
+    for (name, transaction) in [("plain", &[][..]), ("atomic", &[("transaction", "t")])] {
+        let (queue, topic) = (format!("/queue/{name}"), format!("/topic/{name}"));
+        let (mut subscriber, mut consumer) = (server.stomp("root"), server.stomp("root"));
+        send(&mut sender, &topic, "first");
+        subscribe(&mut subscriber, &topic);
+        sender.call("BEGIN", &[("transaction", "t")], b"");
+        sender.call("SEND", &[&[("destination", queue.as_str())], transaction].concat(), b"for the queue");
+        sender.call("COMMIT", &[("transaction", "t")], b"");
+        send(&mut sender, &topic, "for the topic");
+        assert_eq!(receive(&mut subscriber), "for the topic");
+        subscribe(&mut consumer, &queue);
+        assert_eq!(receive(&mut consumer), "for the queue");
+        assert_eq!(server.admin(&format!("GET /topics/{name}"), Value::Null)["events"], 2);
+    }
+}
+
+#[test]
+fn nothing_creates_a_queue_that_hides_a_stream() {
+    let mut server = Server::start("", &[]);
+    server.amqp("root", |client| client.send_declare(1, "audit", DURABLE, &STREAM));
+    server.0 = server.0.kill_and_restart();
+    let http = |listener, route, body| server.request("root", listener, route, body).text();
+    let route = |from, to| http("http", "POST /admin/v1/routes", json!({"from": from, "to": to}));
+    for error in [
+        route("topic:a", "queue:audit"),
+        route("topic:a", "jobs:audit"),
+        route("queue:audit", "topic:a"),
+        http("http", "POST /admin/v1/queues", json!({"name": "audit"})),
+        http("amqp-http", "PUT /api/queues/%2F/audit", json!({"durable": true})),
+        http("bunqueue-http", "POST /queues/audit/jobs", json!({"data": 1})),
+        http("bunqueue-http", "GET /queues/audit/jobs", Value::Null),
+        server.amqp("root", |client| client.send_declare(1, "audit", DURABLE, &[])),
+        server.stomp_error("root", "SUBSCRIBE", &[("destination", "/queue/audit")]).unwrap_or_default(),
+    ] {
+        assert!(error.contains("x-queue-type") && error.contains("stream"), "{error}");
+    }
+    assert_eq!(
+        server.messagex("root").fails("QUEUE_DECLARE", json!({"name": "audit"})),
+        "PRECONDITION_FAILED"
+    );
+
+    server.amqp("root", |client| client.publish(1, "", "audit", 0, NO_PROPERTIES, b""));
+    send(&mut server.stomp("root"), "/queue/audit", "a");
+    assert_eq!(server.admin("GET /topics/audit", Value::Null)["events"], 2);
+    assert_eq!(server.status("root", "GET /admin/v1/queues/audit", Value::Null), 404);
+}
+
+#[test]
+fn the_default_exchange_and_http_fall_back_to_a_topic() {
+    let server = Server::start("", &[]);
+    assert_eq!(server.publish("root", "orders"), 202);
+    server.amqp("root", |client| client.publish(1, "", "orders", 0, NO_PROPERTIES, b""));
+    assert_eq!(server.status("root", "POST /v1/queues/orders/events", json!(1)), 202);
+    assert_eq!(server.admin("GET /topics/orders", Value::Null)["events"], 3);
+}

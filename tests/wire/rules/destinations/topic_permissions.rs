@@ -1,0 +1,196 @@
+//! The topic permissions of `amq.topic` apply on every protocol.
+
+use harness::receiver::Receiver;
+use harness::wait_until;
+
+use super::*;
+
+/// Starts a server on which the administrator `ann` may use every name, but only these keys.
+fn start(keys: &str) -> Server {
+    let ann = format!(
+        "tags = ['administrator']\n{ALL}\ntopic_permissions = [{{ write = '{keys}', read = '{keys}' }}]"
+    );
+    Server::start("", &[("ann", &ann)])
+}
+
+fn is_refused(summary: &str) -> bool {
+    summary.contains("ACCESS_REFUSED")
+}
+
+#[test]
+fn every_http_route_refuses_a_forbidden_topic() {
+    let (server, receiver) = (start(r"news\..*"), Receiver::start());
+    server.admin("POST /queues", json!({"name": "q"}));
+    for (topic, is_allowed) in [("pay.x", false), ("news.x", true)] {
+        assert_eq!(server.publish("root", topic), 202);
+        let event = json!({"specversion": "1.0", "id": "1", "source": "/", "type": "t", "subject": topic});
+        let webhook = json!({"config": {"topic": topic}, "sink": receiver.url()});
+        let dead_letters =
+            json!({"config": {"topic": "news.quiet"}, "sink": receiver.url(), "deadLetterTopic": topic});
+        let rabbitmq =
+            json!({"routing_key": topic, "payload": "", "payload_encoding": "string", "properties": {}});
+        for (listener, route, body) in [
+            ("http", "POST /v1/topics/$/events", json!(1)),
+            ("http", "POST /v1/queues/$/events", json!(1)),
+            ("http", "POST /v1/exchanges/amq.topic/events?key=$", json!(1)),
+            ("http", "GET /v1/topics/$/events", Value::Null),
+            ("http", "GET /v1/topics/$/events?group=g", Value::Null),
+            ("http", "GET /v1/topics/$/history", Value::Null),
+            ("http", "GET /v1/topics/$/presence", Value::Null),
+            ("http", "POST /v1/subscriptions", webhook),
+            ("http", "POST /v1/subscriptions", dead_letters),
+            ("http", "GET /admin/v1/topics/$/messages", Value::Null),
+            ("http", "POST /admin/v1/queues/$/publish", json!({"data": "x"})),
+            ("http", "POST /admin/v1/routes", json!({"from": format!("topic:{topic}"), "to": "queue:in"})),
+            ("http", "POST /admin/v1/routes", json!({"from": "queue:q", "to": format!("topic:{topic}")})),
+            ("amqp-http", "POST /api/exchanges/%2F/amq.topic/publish", rabbitmq.clone()),
+            ("amqp-http", "POST /api/exchanges/%2F/amq.default/publish", rabbitmq),
+            ("eventmesh-http", "POST /events/publish?topic=$", event),
+            (
+                "eventmesh-http",
+                "POST /events/subscribe",
+                json!({"clientId": "c", "topic": topic, "mode": "BROADCAST"}),
+            ),
+        ] {
+            let route = route.replace('$', topic);
+            let stream = server.open("ann", listener, &route, &body);
+            if is_allowed {
+                assert!(stream.status < 300, "{route}: {}", stream.finish().expect("a response").text());
+            } else {
+                assert!(stream.status >= 400, "{route}: {}", stream.status);
+                let text = stream.finish().expect("a response").text();
+                assert!(text.contains("'pay.x'") && text.contains("refused"), "{route}: {text}");
+            }
+        }
+    }
+    assert_eq!(server.admin("GET /topics/pay.x", Value::Null)["events"], 1);
+}
+
+#[test]
+fn a_wildcard_subscription_skips_forbidden_topics_in_replay_and_live() {
+    let server = start(r"news\..*");
+    let publish = |topics: [&str; 2]| assert_eq!(topics.map(|topic| server.publish("root", topic)), [202; 2]);
+    publish(["pay.old", "news.old"]);
+    let mut events = server.events("ann", "topic=%23&from=earliest");
+    assert_eq!(next_data(&mut events), "news.old");
+    publish(["pay.new", "news.new"]);
+    assert_eq!(next_data(&mut events), "news.new");
+}
+
+#[test]
+fn stomp_refuses_forbidden_keys_and_patterns() {
+    let server = start(r"shop\..*");
+    for (command, ack, allowed, refused) in [
+        ("SEND", "auto", "/topic/shop.x", "/topic/pay.x"),
+        ("SUBSCRIBE", "auto", "/topic/shop.x", "/topic/pay.x"),
+        ("SUBSCRIBE", "auto", "/topic/shop.#", "/topic/#"),
+        ("SUBSCRIBE", "client", "/topic/shop.#", "/topic/#"),
+    ] {
+        let error =
+            |destination| server.stomp_error("ann", command, &[("destination", destination), ("ack", ack)]);
+        assert_eq!(error(allowed), None);
+        assert!(error(refused).is_some_and(|error| error.contains("refused")), "{command} {refused}");
+    }
+}
+
+#[test]
+fn a_stream_is_no_way_around_a_topic_permission() {
+    let server = start(r"news\..*");
+    for (stream, refused) in [("payroll", true), ("news.x", false)] {
+        assert!(!is_refused(&server.amqp("ann", |client| client.send_declare(1, stream, DURABLE, &STREAM))));
+        let dead_letters =
+            [("x-dead-letter-exchange", Field::Text("")), ("x-dead-letter-routing-key", Field::Text(stream))];
+        let consume = args().short(0).text(stream).text("").octet(0).table(&[]);
+        let bind = args().short(0).text(stream).text("amq.fanout").text("").octet(0).table(&[]);
+        let outcomes = [
+            server.amqp("ann", |client| client.send_method(1, BASIC_CONSUME, consume)),
+            server.amqp("ann", |client| client.send_method(1, QUEUE_BIND, bind)),
+            server.amqp("ann", |client| client.publish(1, "", stream, 0, NO_PROPERTIES, b"")),
+            server.amqp("ann", |client| client.send_declare(1, "", 0, &dead_letters)),
+        ];
+        assert_eq!(outcomes.each_ref().map(|outcome| is_refused(outcome)), [refused; 4], "{outcomes:?}");
+        let consumed = server.messagex("ann").call("CONSUME", json!({"queueName": stream}));
+        assert_eq!(consumed.is_err(), refused);
+        let destination = format!("/queue/{stream}");
+        assert_eq!(server.stomp_error("ann", "SEND", &[("destination", &destination)]).is_some(), refused);
+    }
+    assert_eq!(server.admin("GET /topics/payroll", Value::Null)["events"], 0);
+    // Queues are not restricted, even if a topic has their name.
+    assert_eq!(server.publish("root", "orders"), 202);
+    send(&mut server.stomp("ann"), "/queue/orders", "a");
+    assert!(!is_refused(&server.amqp("ann", |client| client.publish(
+        1,
+        "",
+        "orders",
+        0,
+        NO_PROPERTIES,
+        b""
+    ))));
+    assert_eq!(server.admin("GET /queues/orders", Value::Null)["ready"], 2);
+}
+
+#[test]
+fn a_binding_into_amq_topic_does_not_lift_the_restriction() {
+    let server = start(r"news\..*");
+    let bind = args().short(0).text("amq.topic").text("amq.fanout").text("").octet(0).table(&[]);
+    assert!(!is_refused(&server.amqp("root", |client| client.send_method(1, EXCHANGE_BIND, bind))));
+    let publish =
+        |key| server.amqp("ann", |client| client.publish(1, "amq.fanout", key, 0, NO_PROPERTIES, b""));
+    assert_eq!(["pay.x", "news.x"].map(|key| is_refused(&publish(key))), [true, false]);
+}
+
+#[test]
+fn a_webhook_is_suspended_when_its_owner_loses_the_topic() {
+    let (server, receiver) = (Server::start("", &[]), Receiver::start());
+    server.admin("PUT /users/bob", json!({"password": "bob"}));
+    server.admin("PUT /users/bob/permissions", json!({"configure": ".*", "write": ".*", "read": ".*"}));
+    for topic in ["pay.x", "news.x"] {
+        let headers = [("Authorization", "Basic Ym9iOmJvYg=="), ("Content-Type", "application/json")];
+        let body = json!({"config": {"topic": topic}, "sink": receiver.url()}).to_string();
+        let response =
+            http::request(&server.0.address("http"), "POST", "/v1/subscriptions", &headers, body.as_bytes());
+        assert_eq!(response.status, 201, "{}", response.text());
+    }
+    server.admin("PUT /users/bob/topic-permissions/amq.topic", json!({"write": "", "read": "^news"}));
+    wait_until("the webhook to be suspended", || server.0.log().contains("suspend").then_some(()));
+    assert_eq!(["pay.x", "news.x"].map(|topic| server.publish("root", topic)), [202; 2]);
+    assert!(receiver.post().json().to_string().contains("news.x"));
+    assert_eq!(
+        receiver.requests().iter().filter(|request| request.body.windows(5).any(|w| w == b"pay.x")).count(),
+        0
+    );
+}
+
+#[test]
+fn variables_are_expanded_for_configured_and_stored_users() {
+    let server = start(r"{username}\..*");
+    assert_eq!(["ann.a", "bob.a"].map(|topic| server.publish("ann", topic)), [202, 403]);
+
+    server.admin("PUT /users/a.n", json!({"password": "a.n"}));
+    server.admin("PUT /users/a.n/permissions", json!({"configure": ".*", "write": ".*", "read": ".*"}));
+    let is_allowed = |key| {
+        !is_refused(&server.amqp("a.n", |client| client.publish(1, "amq.topic", key, 0, NO_PROPERTIES, b"")))
+    };
+    for (pattern, allowed, refused) in
+        [(r"^{vhost}{username}\.", "/a.n.x", "/ann.x"), (r"^(?!{username}\.)", "ann.x", "a.n.x")]
+    {
+        server.admin("PUT /users/a.n/topic-permissions/amq.topic", json!({"write": pattern, "read": ""}));
+        assert_eq!([allowed, refused].map(is_allowed), [true, false], "{pattern}");
+    }
+}
+
+#[test]
+fn rights_on_amq_topic_are_enough_for_stomp_topics() {
+    let names = r"amq\.topic|stomp-subscription-.*";
+    let ann = format!(
+        "permissions = [{{ configure = 'stomp-subscription-.*', write = '{names}', read = '{names}' }}]"
+    );
+    let server = Server::start("", &[("ann", &ann)]);
+    for pattern in ["/topic/a", "/topic/#"] {
+        let mut client = server.stomp("ann");
+        subscribe(&mut client, pattern);
+        send(&mut server.stomp("ann"), "/topic/a", "hello");
+        assert_eq!(receive(&mut client), "hello");
+    }
+    assert_eq!(server.publish("ann", "a"), 403);
+}
