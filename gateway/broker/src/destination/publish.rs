@@ -206,7 +206,10 @@ fn check_address(
 }
 
 fn check_exchange(principal: &Principal, vhost: &Name, publish: &Publish) -> Result<(), BrokerError> {
-    principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost)?;
+    let is_covered = |key: &Name| principal.covers_key(Access::Write, &publish.exchange, key, vhost);
+    if publish.keys.is_empty() || !publish.keys.iter().all(is_covered) {
+        principal.check(Access::Write, Kind::Exchange, &publish.exchange, vhost)?;
+    }
     publish
         .keys
         .iter()

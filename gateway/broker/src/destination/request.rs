@@ -84,7 +84,9 @@ fn check_stream_target(
 fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), BrokerError> {
     let require = |access, kind, name: &Name| principal.check(access, kind, name, vhost);
     let require_publish = |exchange: &Name, key: Option<&Name>| {
-        require(Access::Write, Kind::Exchange, exchange)?;
+        if !key.is_some_and(|key| principal.covers_key(Access::Write, exchange, key, vhost)) {
+            require(Access::Write, Kind::Exchange, exchange)?;
+        }
         if exchange.is_empty() && key.is_none() {
             // With arbitrary keys, the default exchange reaches every topic.
             principal.check_key(Access::Write, AMQ_TOPIC, None, vhost)?;
@@ -140,7 +142,9 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
                     Kind::Exchange => require_publish(target, None)?,
                     _ => require(Access::Write, kind, target)?,
                 }
-                require(Access::Read, Kind::Exchange, &binding.exchange)?;
+                if !principal.covers_key(Access::Read, &binding.exchange, &binding.key, vhost) {
+                    require(Access::Read, Kind::Exchange, &binding.exchange)?;
+                }
                 principal.check_key(Access::Read, &binding.exchange, Some(&binding.key), vhost)
             }
             Define::Topic(spec) => require(Access::Configure, Kind::Topic, &spec.name),

@@ -17,7 +17,9 @@ pub(crate) fn check_route(
     for (access, endpoint) in [(Access::Read, from), (Access::Write, to)] {
         if endpoint.is_pattern() {
             // A pattern covers topics that do not exist yet, so it needs the permissions of a binding.
-            principal.check(access, Kind::Exchange, &Name::from_static(AMQ_TOPIC), vhost)?;
+            if !principal.covers_key(access, AMQ_TOPIC, endpoint.name(), vhost) {
+                principal.check(access, Kind::Exchange, &Name::from_static(AMQ_TOPIC), vhost)?;
+            }
             principal.check_key(access, AMQ_TOPIC, Some(endpoint.name()), vhost)?;
         } else {
             principal.check(access, endpoint.kind(), endpoint.name(), vhost)?;
