@@ -46,6 +46,11 @@ impl PayloadSizes {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn is_reading(&self) -> bool {
+        self.is_reading
+    }
+
     pub(crate) fn on_batch_measured(&mut self) {
         self.is_reading = false;
     }

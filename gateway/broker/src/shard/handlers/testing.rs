@@ -73,6 +73,10 @@ impl Shard {
         !self.work.is_empty()
     }
 
+    pub(crate) fn is_measuring_payloads(&self) -> bool {
+        self.payload_sizes.is_reading()
+    }
+
     pub(crate) fn limit_volatile_ids(&mut self, count: u32) {
         self.queues.limit_volatile_ids(count);
     }

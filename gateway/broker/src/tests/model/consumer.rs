@@ -14,6 +14,7 @@ use crate::types::job::JobId;
 use crate::types::job_group::JobSelector;
 use crate::types::message::{DeathReason, Position};
 use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
 use crate::types::request::{Consume, Credit, Fetch, JobPull};
 
 #[derive(Debug, Default)]
@@ -27,6 +28,8 @@ pub(crate) struct Connection {
     pub(super) served: BTreeMap<RequestId, (usize, Vec<Position>)>,
     /// Like `served`, for job pulls and the ids of their jobs.
     pub(super) pulled: BTreeMap<RequestId, (usize, Vec<JobId>)>,
+    /// Whether the connection belongs to a route or a move.
+    pub(super) is_route: bool,
 }
 
 impl Connection {
@@ -105,6 +108,14 @@ impl Model {
         self.expect_event(EventKind::ConnectionOpen, &id.to_string(), &[field("connection", id.0)]);
     }
 
+    /// Returns whether any request of a connection is unanswered.
+    pub(crate) fn awaits_reply(&self, id: ConnectionId) -> bool {
+        let connection = &self.connections[&id];
+        !connection.expected.is_empty()
+            || connection.awaits_pulls()
+            || self.waiters.iter().any(|waiter| waiter.connection == id)
+    }
+
     /// Closes a connection, requeueing its leases and deleting its exclusive queues.
     pub(crate) fn disconnect(&mut self, id: ConnectionId) {
         let consumers: Vec<ConsumerId> =
@@ -128,7 +139,7 @@ impl Model {
         self.requeue_group_leases(id, None);
         for name in self.queue_names() {
             if self.state.queues.get(&name).is_some_and(|q| q.owner == Some(id)) {
-                self.drop_queue(&name);
+                self.drop_queue(&name, RemovalReason::QueueAutoDeleted);
                 self.record_coverage("exclusive queue deleted");
             }
         }
@@ -157,6 +168,7 @@ impl Model {
         }
         if !over_limit.is_empty() {
             self.record_coverage("delivery limit exceeded");
+            self.record_policy_effect(name, "policy's delivery limit exceeded", |p| p.delivery_limit);
             self.dead_letter(name, &over_limit, DeathReason::DeliveryLimit);
         }
     }
@@ -322,7 +334,7 @@ impl Model {
         let Some(queue) = self.queue_mut(&name) else { return };
         if queue.spec.auto_delete && self.state.queues.get(&name).is_some_and(|q| self.consumer_count(q) == 0)
         {
-            self.drop_queue(&name);
+            self.drop_queue(&name, RemovalReason::QueueAutoDeleted);
             self.record_coverage("auto-delete queue deleted");
         }
     }

@@ -10,6 +10,7 @@ use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSp
 use crate::types::event::EventKind;
 use crate::types::ids::ConnectionId;
 use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
 use crate::types::request::Define;
 
 impl Model {
@@ -39,7 +40,7 @@ impl Model {
                 Ok(queue) if *if_empty && queue.ready() > 0 => (unlogged, ExpectedReply::Error("not empty")),
                 Ok(queue) => {
                     let (messages, stored) = (queue.ready(), queue.is_stored());
-                    self.drop_queue(name);
+                    self.drop_queue(name, RemovalReason::QueueDeleted);
                     self.remove_idle_consumers();
                     (if stored { logged } else { unlogged }, ExpectedReply::Removed(messages))
                 }
@@ -54,6 +55,7 @@ impl Model {
                     let fields = [field("queue", name.as_str()), field("count", ready)];
                     self.expect_event(EventKind::QueuePurged, name, &fields);
                     self.remove_jobs_of(&purged);
+                    self.count_removed(RemovalReason::Purged, purged.len());
                     if let Some(queue) = self.queue_mut(name) {
                         queue.messages.retain(|m| !is_ready(m));
                     }

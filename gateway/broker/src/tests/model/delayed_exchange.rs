@@ -7,6 +7,7 @@ use framegate_frame::Frame;
 use super::{Gate, Model};
 use crate::types::message::Envelope;
 use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
 
 /// A message held by a delayed exchange.
 #[derive(Debug, Clone)]
@@ -80,8 +81,15 @@ impl Model {
         envelope.dedup = None;
         self.record_coverage("delayed message routed");
         self.from_broker = true;
-        self.route_and_store(&envelope, &frame);
+        let has_subscriber = self.has_live_subscriber(&envelope, &frame);
+        let (result, _, queue_full) = self.route_and_store(&envelope, &frame);
         self.from_broker = false;
+        let reason = match queue_full {
+            _ if result.queues > 0 || result.event.is_some() || has_subscriber => RemovalReason::Moved,
+            true => RemovalReason::TargetFull,
+            false => RemovalReason::NoRoute,
+        };
+        self.count_removed(reason, 1);
         true
     }
 

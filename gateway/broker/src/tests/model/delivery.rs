@@ -18,6 +18,7 @@ use crate::types::job_group::JobSelector;
 use crate::types::job_message::TOPIC_ATTRIBUTE;
 use crate::types::message::{Delivery, Position};
 use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
 
 /// The state that `Model::roll_back` restores.
 pub(super) struct Savepoint {
@@ -126,7 +127,7 @@ impl Model {
         let index =
             self.find_next(&self.consumer_view(queue, id, delivery.consumer), &selector, &delivery.frame)?;
         let message = &queue.messages[index];
-        if delivery.envelope != message.delivered_envelope() {
+        if queue.comparable(&delivery.envelope) != message.delivered_envelope() {
             return Err(format!(
                 "envelope {:?}, expected {:?}",
                 delivery.envelope,
@@ -177,6 +178,7 @@ impl Model {
         };
         if options.auto_ack && job.is_none() {
             updated.messages.remove(index);
+            self.count_removed(RemovalReason::Acked, 1);
         } else {
             let message = &mut updated.messages[index];
             message.delivered_ms.get_or_insert(wall_ms);

@@ -19,8 +19,11 @@ mod eligibility;
 mod expect;
 mod group;
 mod jobs;
+mod overflow;
+mod policy;
 mod publish;
 mod queue;
+mod route;
 mod routing;
 mod settle;
 mod skipped;
@@ -45,12 +48,13 @@ use framegate_frame::Frame;
 use self::broker_events::field;
 use crate::clock::Now;
 use crate::limits::Limits;
-use crate::types::definition::{BindTarget, Overflow, QueueSpec, TopicSpec};
+use crate::types::definition::{BindTarget, QueueSpec, TopicSpec};
 use crate::types::event::{EventInfo, EventKind};
 use crate::types::ids::ConnectionId;
 use crate::types::job::JobId;
-use crate::types::message::{DeathReason, Envelope};
+use crate::types::message::Envelope;
 use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
 use crate::types::request::{JobReply, JobWorker};
 
 /// The durability condition under which an effect becomes visible.
@@ -78,6 +82,9 @@ pub(crate) struct ModelState {
     delayed: Option<Rc<DelayedMessages>>,
     pub(crate) jobs: Rc<Jobs>,
     pub(crate) routing: Rc<Routing>,
+    policies: Rc<BTreeMap<policy::PolicyId, policy::Policy>>,
+    /// The messages that have left queues since the last restart, by reason. Jobs are not accounted for.
+    pub(crate) removed: BTreeMap<&'static str, u64>,
 }
 
 /// A deduplication entry.
@@ -197,6 +204,8 @@ impl Model {
                 delayed: None,
                 jobs: Rc::default(),
                 routing,
+                policies: Rc::default(),
+                removed: BTreeMap::new(),
             },
             connections: BTreeMap::new(),
             waiters: Vec::new(),
@@ -243,6 +252,11 @@ impl Model {
     /// Counts an outcome for the coverage check.
     pub(crate) fn record_coverage(&mut self, outcome: &'static str) {
         *self.coverage.entry(outcome).or_default() += 1;
+    }
+
+    /// Accounts for messages that left a queue.
+    fn count_removed(&mut self, reason: RemovalReason, count: usize) {
+        *self.state.removed.entry(reason.as_str()).or_default() += count as u64;
     }
 
     /// Returns the index of the current pass.
@@ -322,6 +336,7 @@ impl Model {
         let Checkpoint { wall_ms, state, events, dedups, .. } = self.checkpoints.swap_remove(index);
         self.checkpoints.clear();
         self.state = state;
+        self.state.removed.clear();
         self.events.truncate(events);
         self.dedups.truncate(dedups);
         self.connections.clear();
@@ -334,6 +349,9 @@ impl Model {
         self.state.queues.retain(|_, q| q.is_stored());
         for queue in self.state.queues.values_mut() {
             Rc::make_mut(queue).restart(clean, wall_ms, now.wall_ms, now.mono_ms);
+        }
+        for name in self.queue_names() {
+            self.record_policy_effect(&name, "policy recovered", |p| (p.length_max, p.message_ttl_ms));
         }
         for topic in self.state.topics.values_mut() {
             Rc::make_mut(topic).idle_ms = None;
@@ -414,6 +432,9 @@ impl Model {
         let (name, owner) = (spec.name.clone(), spec.exclusive.then_some(owner));
         let queue = Queue::new(spec, self.allocate_uid(), owner, self.pass(), self.now.mono_ms);
         self.state.queues.insert(name.clone(), Rc::new(queue));
+        if self.apply_policies(&name) {
+            self.record_coverage("queue created under a policy");
+        }
         self.expect_event(EventKind::QueueCreated, &name, &[field("queue", name.as_str())]);
     }
 
@@ -423,9 +444,10 @@ impl Model {
     }
 
     /// Deletes a queue with its messages, bindings and consumers.
-    fn drop_queue(&mut self, name: &Name) {
+    fn drop_queue(&mut self, name: &Name, reason: RemovalReason) {
         self.cancel_consumers(name);
         let messages = self.state.queues.remove(name).map_or(0, |queue| queue.messages.len());
+        self.count_removed(reason, messages);
         self.on_job_queue_deleted(name);
         let (target, before) = (BindTarget::Queue(name.clone()), Rc::clone(&self.state.routing));
         Rc::make_mut(&mut self.state.routing).unbind(|b| b.target == target);
@@ -455,6 +477,14 @@ impl Model {
             .chain(self.next_job_due())
             .filter(|due| *due > now.mono_ms)
             .min()
+    }
+
+    /// Returns whether several leases of a queue with a delivery limit can expire. The order in which they do
+    /// determines that of the dead letters.
+    pub(crate) fn has_competing_leases(&self) -> bool {
+        let can_expire = |m: &&Message| m.lease().is_some_and(|lease| lease.deadline_ms.is_some());
+        let mut limited = self.state.queues.values().filter(|q| q.spec.properties.delivery_limit.is_some());
+        limited.any(|queue| queue.messages.iter().filter(can_expire).count() > 1)
     }
 
     /// Processes everything that has become due.
@@ -541,7 +571,8 @@ impl Model {
         if has_waiters {
             self.touch(name);
         } else if self.consumer_count(queue) == 0 && queue.used_ms + expires_ms <= self.now.mono_ms {
-            self.drop_queue(name);
+            self.record_policy_effect(name, "queue expired by a policy", |p| p.expires_ms);
+            self.drop_queue(name, RemovalReason::QueueAutoDeleted);
             self.record_coverage("unused queue expired");
         }
     }
@@ -575,46 +606,5 @@ impl Model {
             self.expire(&name);
         }
         changed
-    }
-
-    /// Enforces length limits after a request. Queues with an available consumer are skipped, because the
-    /// observed deliveries determine what remains.
-    pub(super) fn enforce_limits(&mut self) {
-        self.route_overflow_dead_letters();
-        for name in self.queue_names() {
-            let must_drop = |q: &Queue| {
-                q.spec.properties.overflow == Overflow::DropHead
-                    && q.would_exceed_limit(0, 0)
-                    && !self.has_ready_consumer(q)
-            };
-            if self.state.queues.get(&name).is_some_and(|q| must_drop(q)) {
-                self.expire(&name);
-                self.drop_overflow(&name);
-            }
-        }
-    }
-
-    /// Drops messages from the head until the queue is within its limits. Returns whether any were dropped.
-    fn drop_overflow(&mut self, name: &Name) -> bool {
-        let mut changed = false;
-        while let Some(queue) = self.state.queues.get(name)
-            && queue.spec.properties.overflow == Overflow::DropHead
-            && queue.would_exceed_limit(0, 0)
-            && let Some(index) = queue.first(|m| m.status == MessageStatus::Ready)
-        {
-            let uid = queue.messages[index].uid;
-            self.record_coverage("head dropped on overflow");
-            self.dead_letter(name, &[uid], DeathReason::MaxLen);
-            changed = true;
-        }
-        changed
-    }
-
-    /// Routes overflow-rejected messages to their dead-letter exchanges.
-    pub(crate) fn route_overflow_dead_letters(&mut self) {
-        while !self.overflow_dead_letters.is_empty() {
-            let (envelope, frame) = self.overflow_dead_letters.remove(0);
-            self.route_dead_letter(&envelope, &frame);
-        }
     }
 }

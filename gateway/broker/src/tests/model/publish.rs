@@ -249,9 +249,9 @@ impl Model {
         let dedup = envelope.dedup.filter(|_| !queue_full);
         let envelope = &Envelope { dedup, ..envelope.clone() };
         for name in &queues {
-            let durable = self.state.queues.get(name).is_some_and(|q| q.is_stored());
+            let is_durable = self.state.queues.get(name).is_some_and(|q| q.stores(envelope));
             if self.try_enqueue(name, envelope, frame) {
-                stored |= durable && envelope.persistent;
+                stored |= is_durable;
                 count += 1;
             }
         }
@@ -339,9 +339,8 @@ impl Model {
         let (exchange, keys) = (publish.exchange.clone(), publish.keys.clone());
         let envelope = Envelope { exchange, keys, ..Envelope::default() };
         let limited = |n: &Name| {
-            let queue = &self.state.queues[n];
-            let rejects_publishes = queue.spec.properties.overflow != Overflow::DropHead;
-            rejects_publishes || (queue.spec.properties.length_max.is_some() && self.has_consumers(queue))
+            self.state.queues[n].spec.properties.overflow != Overflow::DropHead
+                || self.has_limit_and_consumers(n)
         };
         self.queues_of(&envelope, &publish.frame).iter().any(limited)
     }

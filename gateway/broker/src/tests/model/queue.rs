@@ -8,7 +8,7 @@ use super::Gate;
 use super::jobs::{GroupUsage, TokenBucket};
 use crate::limits::DEATHS_MAX;
 use crate::shard::queue::Recipient;
-use crate::types::definition::{PriorityMode, QueueSpec};
+use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
 use crate::types::ids::{ConnectionId, ConsumerId, Seq, Token};
 use crate::types::job_group::JobGroup;
 use crate::types::message::{Death, DeathReason, Envelope};
@@ -91,7 +91,11 @@ impl Message {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Queue {
+    /// The definition with the properties in force, which include those of policies.
     pub(crate) spec: QueueSpec,
+    pub(super) declared: QueueProperties,
+    /// Whether a policy has ever given the queue a byte limit.
+    pub(super) has_measured_sizes: bool,
     /// Distinguishes this queue from earlier ones with the same name.
     pub(crate) instance_id: u64,
     /// The messages in publish order.
@@ -141,6 +145,8 @@ impl Queue {
         let stored = spec.durable && !spec.exclusive;
         let first_seq_by_run = vec![stored.then_some(1)];
         Self {
+            declared: spec.properties.clone(),
+            has_measured_sizes: false,
             spec,
             instance_id,
             messages: Vec::new(),
@@ -162,6 +168,18 @@ impl Queue {
     /// Returns whether the queue survives a restart.
     pub(crate) fn is_stored(&self) -> bool {
         self.spec.durable && !self.spec.exclusive
+    }
+
+    /// Returns whether a message survives a restart in this queue.
+    pub(super) fn stores(&self, envelope: &Envelope) -> bool {
+        self.is_stored() && (envelope.persistent || self.declared.is_quorum())
+    }
+
+    /// Prepares an observed envelope for comparison. The payload sizes for a policy's byte limit are measured
+    /// and not logged, so they are checked only through the effect of the limit.
+    pub(crate) fn comparable(&self, envelope: &Envelope) -> Envelope {
+        let data_bytes = if self.has_measured_sizes { 0 } else { envelope.data_bytes };
+        Envelope { data_bytes, ..envelope.clone() }
     }
 
     /// Returns whether the queue delivers messages only once they are durable.
@@ -187,11 +205,11 @@ impl Queue {
             envelope.expires_at_ms =
                 if message_expiry == 0 { queue_expiry } else { message_expiry.min(queue_expiry) };
         }
-        if self.spec.properties.bytes_max.is_some() {
+        if self.declared.bytes_max.is_some() {
             envelope.data_bytes = frame.data().len() as u32;
         }
         let attempts = envelope.attempts;
-        let stored = envelope.persistent && self.is_stored();
+        let stored = self.stores(&envelope);
         let ordinal = self.next;
         self.next += 1;
         self.messages.push(Message {
@@ -217,14 +235,19 @@ impl Queue {
     /// Makes this a job queue, which forgets the refusals of its messages.
     pub(super) fn enable_job_order(&mut self) {
         if std::mem::replace(&mut self.spec.properties.priority, PriorityMode::Full) != PriorityMode::Full {
-            for message in &mut self.messages {
-                message.skipped = false;
-                message.refused_by.clear();
-            }
+            self.forget_refusals();
         }
     }
 
-    /// Returns whether a redeclaration is equivalent. A job queue matches one without priorities.
+    pub(super) fn forget_refusals(&mut self) {
+        for message in &mut self.messages {
+            message.skipped = false;
+            message.refused_by.clear();
+        }
+    }
+
+    /// Returns whether a redeclaration is equivalent. Policies play no part, and a job queue matches one
+    /// without priorities.
     pub(super) fn matches(&self, spec: &QueueSpec) -> bool {
         let mut spec = spec.clone();
         if (self.spec.properties.priority, spec.properties.priority)
@@ -232,7 +255,8 @@ impl Queue {
         {
             spec.properties.priority = PriorityMode::Full;
         }
-        self.spec == spec
+        let properties = QueueProperties { priority: self.spec.properties.priority, ..self.declared.clone() };
+        QueueSpec { properties, ..self.spec.clone() } == spec
     }
 
     /// Returns a message's job group. Queues without priorities ignore groups.

@@ -7,14 +7,25 @@ use framegate_frame::Frame;
 
 use super::broker_events::field;
 use super::queue::{can_dead_letter_to, dead_letter_envelope};
-use super::{Lease, MessageStatus, Model};
+use super::{Lease, Message, MessageStatus, Model};
 use crate::limits::UNDELIVERABLE_MAX;
-use crate::types::definition::Overflow;
 use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, ConsumerId, Seq};
 use crate::types::message::{DeathReason, Envelope};
 use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
 use crate::types::request::{Outcome, Settle};
+
+/// Returns why a message is removed from a queue that has no dead-letter exchange.
+fn discard_reason(reason: DeathReason) -> RemovalReason {
+    match reason {
+        DeathReason::Rejected => RemovalReason::Rejected,
+        DeathReason::Expired => RemovalReason::Expired,
+        DeathReason::MaxLen => RemovalReason::MaxLength,
+        DeathReason::DeliveryLimit => RemovalReason::DeliveryLimit,
+        DeathReason::Undeliverable => panic!("an undeliverable message is never discarded"),
+    }
+}
 
 impl Model {
     /// Settles deliveries atomically and returns their number.
@@ -131,6 +142,7 @@ impl Model {
         };
         if outcome == Outcome::Ack {
             queue.messages.retain(|m| !selected(m.uid));
+            self.count_removed(RemovalReason::Acked, uids.len());
         }
         self.record_coverage(label);
         match outcome {
@@ -151,22 +163,31 @@ impl Model {
         self.remove_jobs_of(uids);
         for message in dead {
             let Some(envelope) = dead_letter_envelope(&message.envelope, &spec, reason, wall_ms) else {
+                self.count_removed(discard_reason(reason), 1);
                 continue;
             };
             if envelope.deaths[0].count > 1 {
                 self.record_coverage("repeated dead-letter reason");
             }
-            self.route_dead_letter(&envelope, &message.frame);
+            let outcome = self.route_dead_letter(&envelope, &message.frame);
+            if outcome == RemovalReason::DeadLettered {
+                self.record_policy_effect(name, "dead-lettered by a policy", |p| p.dead_letter_key.clone());
+            }
+            self.count_removed(outcome, 1);
         }
     }
 
-    /// Routes a dead letter, skipping queues that would form a cycle.
-    pub(super) fn route_dead_letter(&mut self, envelope: &Envelope, frame: &Frame) {
+    /// Routes a dead letter, skipping queues that would form a cycle. Returns why it leaves its queue.
+    pub(super) fn route_dead_letter(&mut self, envelope: &Envelope, frame: &Frame) -> RemovalReason {
+        let (mut is_accepted, mut is_refused, mut is_cycle) = (false, false, false);
         for target in self.queues_of(envelope, frame) {
             if can_dead_letter_to(envelope, &target) {
                 self.record_coverage("dead-lettered");
-                self.try_enqueue(&target, envelope, frame);
+                let is_stored = self.try_enqueue(&target, envelope, frame);
+                is_accepted |= is_stored;
+                is_refused |= !is_stored;
             } else {
+                is_cycle = true;
                 self.record_coverage("dead-letter cycle");
             }
         }
@@ -182,32 +203,15 @@ impl Model {
             self.record_coverage("dead letter sent to a subscriber");
             self.append_live(envelope, frame, &topics);
         }
-    }
-
-    /// Returns whether a queue would reject the message as overflow.
-    pub(super) fn would_refuse(&self, name: &Name, frame: &Frame) -> bool {
-        let Some(queue) = self.state.queues.get(name) else { return false };
-        queue.spec.properties.overflow != Overflow::DropHead
-            && queue.would_exceed_limit(1, frame.data().len() as u64)
-    }
-
-    /// Enqueues a message, or returns `false` if the queue is full.
-    pub(super) fn try_enqueue(&mut self, name: &Name, envelope: &Envelope, frame: &Frame) -> bool {
-        let Some(queue) = self.state.queues.get(name) else { return true };
-        let overflow = queue.spec.properties.overflow;
-        if !self.would_refuse(name, frame) {
-            self.enqueue(name, envelope.clone(), frame);
-            return true;
+        if is_accepted || has_subscriber || !topics.is_empty() {
+            RemovalReason::DeadLettered
+        } else if is_refused {
+            RemovalReason::TargetFull
+        } else if is_cycle {
+            RemovalReason::DeadLetterCycle
+        } else {
+            RemovalReason::NoRoute
         }
-        let spec = queue.spec.clone();
-        self.record_coverage("overflow rejected");
-        if overflow == Overflow::RejectPublishDeadLetter
-            && let Some(dead_letter) =
-                dead_letter_envelope(envelope, &spec, DeathReason::MaxLen, self.now.wall_ms)
-        {
-            self.overflow_dead_letters.push((dead_letter, frame.clone()));
-        }
-        false
     }
 
     /// Requeues all leases of a connection or consumer and returns their number.
@@ -240,7 +244,14 @@ impl Model {
             excluded.push(queue.messages[index].uid);
         }
         if !expired.is_empty() {
-            self.record_coverage("expired");
+            let is_by_policy = |m: &Message| {
+                expired.contains(&m.uid)
+                    && m.envelope.ttl_ms.is_none()
+                    && queue.declared.message_ttl_ms.is_none()
+            };
+            let label =
+                if queue.messages.iter().any(is_by_policy) { "expired by a policy" } else { "expired" };
+            self.record_coverage(label);
             let queue = &self.state.queues[name];
             for _ in 0..Self::count_non_events(queue, &expired) {
                 self.expect_event(EventKind::MessageExpired, "", &[field("queue", name.as_str())]);

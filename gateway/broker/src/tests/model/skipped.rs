@@ -20,7 +20,8 @@ impl Model {
         (id, entry.is_some_and(|entry| entry.active).then_some(consumer))
     }
 
-    /// Returns a view of the queue in which the messages that the consumer refused are never ready.
+    /// Returns a view of the queue in which the messages that the consumer refused are never ready. A route
+    /// sees no ready message while it waits for another route.
     pub(super) fn consumer_view<'q>(
         &self,
         queue: &'q Queue,
@@ -28,11 +29,11 @@ impl Model {
         consumer: ConsumerId,
     ) -> Cow<'q, Queue> {
         let recipient = self.recipient(id, consumer);
+        let must_wait = self.waits_for_route(queue, id);
         let mut view = Cow::Borrowed(queue);
         for (index, message) in queue.messages.iter().enumerate() {
-            if message.skipped
-                && message.status == MessageStatus::Ready
-                && message.refused_by.contains(&recipient)
+            if message.status == MessageStatus::Ready
+                && (must_wait || (message.skipped && message.refused_by.contains(&recipient)))
             {
                 view.to_mut().messages[index].status = MessageStatus::Delayed(u64::MAX);
             }
@@ -55,12 +56,20 @@ impl Model {
         if self.has_dead_letter_target(queue, &queue.messages[index]) {
             return self.dead_letter(name, &[uid], DeathReason::Undeliverable);
         }
-        let lease = queue.messages[index].lease().expect("message is not leased");
+        self.skip(name, uid).undeliverable = 0;
+        self.record_coverage("skipped for one consumer");
+    }
+
+    /// Makes a leased message ready for everyone but its holder, and returns it.
+    pub(super) fn skip(&mut self, name: &Name, uid: u64) -> &mut Message {
+        let messages = &self.state.queues[name].messages;
+        let index = messages.iter().position(|m| m.uid == uid).expect("message should be in the queue");
+        let lease = messages[index].lease().expect("message is not leased");
         let recipient = self.recipient(lease.connection, lease.consumer);
         let message = &mut self.queue_mut(name).expect("queue not found").messages[index];
         message.refused_by.push(recipient);
-        (message.status, message.skipped, message.undeliverable) = (MessageStatus::Ready, true, 0);
-        self.record_coverage("skipped for one consumer");
+        (message.status, message.skipped) = (MessageStatus::Ready, true);
+        message
     }
 
     fn has_dead_letter_target(&self, queue: &Queue, message: &Message) -> bool {

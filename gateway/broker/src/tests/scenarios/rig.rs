@@ -17,7 +17,7 @@ use crate::feed::{FeedItem, Subscribe, Subscription};
 use crate::handle::route_request;
 use crate::limits::Limits;
 use crate::shard::Shard;
-use crate::shard::command::{self, Batch, Command, CommandSender, NewConnection};
+use crate::shard::command::{self, Batch, Command, CommandSender, NewConnection, Task};
 use crate::shard::log::recovery;
 use crate::shared::{Shared, Window};
 use crate::types::definition::{QueueProperties, QueueSpec};
@@ -32,6 +32,7 @@ use crate::types::request::{
     Browsed, Consume, Define, Effect, Fetch, Lease, Outcome, Publish, Query, QueueInfo, Reply, Request,
     Settle,
 };
+use crate::types::route::RouteTask;
 
 /// A shard with its store, command queue and injected time.
 pub(crate) struct Rig {
@@ -226,6 +227,13 @@ impl Rig {
         loading
     }
 
+    /// Waits until the messages that precede a policy's byte limit have been measured.
+    pub(crate) fn wait_for_payload_sizes(&mut self) {
+        while self.shard.is_measuring_payloads() {
+            self.handle_next_command();
+        }
+    }
+
     /// Waits until no snapshot is being written.
     pub(crate) fn wait_for_snapshot(&mut self) {
         while self.shard.is_snapshot_running() {
@@ -325,6 +333,17 @@ impl Rig {
         let batch = Batch { connection: peer.id, tasks, permit: None, slot, applied: None };
         self.shard.handle(Command::Batch(batch), self.now);
         ids
+    }
+
+    /// Submits a route's task, without ending the pass.
+    pub(crate) fn send_route_task(&mut self, peer: &mut Peer, task: RouteTask) -> RequestId {
+        let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a new semaphore has its permit");
+        peer.last_request_id += 1;
+        let id = RequestId(peer.last_request_id);
+        let tasks = vec![(id, Task::Route(task))];
+        let batch = Batch { connection: peer.id, tasks, permit: None, slot, applied: None };
+        self.shard.handle(Command::Batch(batch), self.now);
+        id
     }
 
     /// Submits a request and returns its reply.

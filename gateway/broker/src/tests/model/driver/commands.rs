@@ -5,7 +5,9 @@
 
 use super::groups::GroupCommand;
 use super::jobs::JobCommand;
-use super::requests::QUEUES;
+use super::policies::PolicyCommand;
+use super::requests::{QUEUES, ROUTED_QUEUE_BASE};
+use super::routes::{self, RouteCommand};
 use crate::tests::rng::TestRng;
 use crate::types::request::Outcome;
 
@@ -138,6 +140,8 @@ pub(super) enum ModelCommand {
     },
     Job(u64, JobCommand),
     Group(u64, GroupCommand),
+    Route(RouteCommand),
+    Policy(PolicyCommand),
     /// Advances time by this many milliseconds.
     Wait(u64),
     /// Advances time to the next deadline, or to 1 ms before it if `true`.
@@ -236,6 +240,8 @@ impl ModelCommand {
             Self::Unsubscribe { .. } => "unsubscribe",
             Self::Job(..) => "job request",
             Self::Group(_, command) => command.label(),
+            Self::Route(_) => "route step",
+            Self::Policy(_) => "policy request",
             Self::Browse { .. } => "browse",
             Self::DeclareServerNamed(..) => "declare a server-named queue",
             Self::History { .. } => "history query",
@@ -260,6 +266,8 @@ pub(super) struct Generator {
     groups: bool,
     /// Whether half of the commands are job commands.
     jobs: bool,
+    /// Whether the run has routes, moves and policies, on queues of their own.
+    routes: bool,
 }
 
 impl Generator {
@@ -272,7 +280,16 @@ impl Generator {
             0 => QUEUE_SETS[(seed / 3) as usize % QUEUE_SETS.len()],
             _ => &[],
         };
-        Self { rng: TestRng::new(seed), queues, groups: seed % 3 == 1 && !jobs, jobs }
+        Self { rng: TestRng::new(seed), queues, groups: seed % 3 == 1 && !jobs, jobs, routes: false }
+    }
+
+    /// Creates a generator for a run with routes, moves and policies.
+    pub(super) fn with_routes(seed: u64) -> Self {
+        Self { rng: TestRng::new(seed), queues: &[], groups: false, jobs: false, routes: true }
+    }
+
+    pub(super) fn choose<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len() as u64) as usize]
     }
 
     pub(super) fn below(&mut self, bound: u64) -> u64 {
@@ -286,8 +303,11 @@ impl Generator {
     }
 
     /// Chooses a queue.
-    fn queue(&mut self) -> u64 {
+    pub(super) fn queue(&mut self) -> u64 {
         let value = self.selector_value();
+        if self.routes {
+            return ROUTED_QUEUE_BASE + value;
+        }
         let count = QUEUES.len() as u64;
         let preferred = self.queues.get((value % (self.queues.len() as u64).max(1)) as usize);
         let index = preferred.and_then(|name| QUEUES.iter().position(|q| q == name));
@@ -303,7 +323,7 @@ impl Generator {
     }
 
     fn message(&mut self) -> Message {
-        Message {
+        let message = Message {
             target: if self.groups && !self.one_in(3) { self.below(3) } else { self.selector_value() },
             key: self.queue(),
             flags: self.selector_value(),
@@ -311,7 +331,8 @@ impl Generator {
             delay_ms: self.maybe(10, |rng| 1 + rng.below(1500)).unwrap_or(0),
             dedup: self.maybe(8, |rng| (rng.below(60), rng.below(20) / 19)),
             size: self.maybe(12, |rng| rng.below(3000)).unwrap_or(0),
-        }
+        };
+        if self.routes { routes::restrict_message(self, message) } else { message }
     }
 
     pub(super) fn options(&mut self) -> DeliveryOptions {
@@ -350,6 +371,11 @@ impl Generator {
     }
 
     pub(super) fn command(&mut self) -> ModelCommand {
+        if self.routes
+            && let Some(command) = routes::generate(self)
+        {
+            return command;
+        }
         let peer = self.below(PEERS);
         if self.jobs && self.one_in(2) {
             return ModelCommand::Job(peer, JobCommand::generate(self));
@@ -436,6 +462,7 @@ impl Generator {
                     key: self.selector_value(),
                     arguments: self.selector_value(),
                 };
+                let binding = if self.routes { routes::restrict_binding(binding) } else { binding };
                 ModelCommand::Bind { peer, binding, unbind: self.one_in(4) }
             }
             152 => {

@@ -6,6 +6,7 @@ use framegate_frame::Frame;
 use framegate_storage::ShardId;
 
 use super::super::{Gate, Model};
+use super::commands::PEERS;
 use super::simulation::Simulation;
 use crate::feed::FeedItem;
 use crate::shard::Shard;
@@ -14,6 +15,7 @@ use crate::types::definition::BindingSpec;
 use crate::types::ids::{ConnectionId, QueueId, RequestId, Seq};
 use crate::types::message::Delivery;
 use crate::types::name::Name;
+use crate::types::removal::RemovalReason;
 use crate::types::request::{BindingInfo, Effect, JobInfo, JobReply, Query, Reply};
 
 /// An effect that a connection received, or a served pull whose reply is still queued.
@@ -41,6 +43,12 @@ impl Simulation {
                 if bytes > 0 && self.budget.has_small_window() {
                     self.rig.release_window(&self.peers[index], bytes);
                     needs_pass = true;
+                }
+                if let Effect::Reply(_, Ok(Reply::Fetched { messages, .. })) = &effect
+                    && index >= PEERS as usize
+                    && !messages.is_empty()
+                {
+                    self.route_batches.insert(id, messages.clone());
                 }
                 stream.push_back(Observed::Effect(effect));
             }
@@ -207,6 +215,21 @@ impl Simulation {
         Ok(())
     }
 
+    /// Checks that messages left their queues only for the reasons that the model predicts. Together with the
+    /// shard's own check that added minus removed equals stored, this accounts for every message.
+    pub(super) fn compare_removals(&self) -> Result<(), String> {
+        let topic_reasons =
+            [RemovalReason::Retention, RemovalReason::TopicDeleted].map(RemovalReason::as_str);
+        let removed = &self.model.state.removed;
+        for (reason, actual) in self.rig.shared().messages.removed() {
+            let expected = removed.get(reason).copied().unwrap_or(0);
+            if actual != expected && !topic_reasons.contains(&reason) {
+                return Err(format!("{actual} messages were removed as '{reason}', expected {removed:?}"));
+            }
+        }
+        Ok(())
+    }
+
     /// Compares all state, message by message.
     pub(super) fn compare_content(&mut self) -> Result<(), String> {
         self.compare_counts()?;
@@ -233,7 +256,7 @@ impl Simulation {
                 if queue.seq_of(message).is_some_and(|expected| expected != seq) {
                     return Err(format!("'{text}' of {name} has unexpected sequence number {seq}"));
                 }
-                let envelope = state.envelope(Seq(seq));
+                let envelope = state.envelope(Seq(seq)).map(|envelope| queue.comparable(&envelope));
                 if envelope.as_ref() != Some(&message.delivered_envelope()) {
                     return Err(format!(
                         "'{text}' of {name} has {envelope:?}, expected {:?}",

@@ -15,6 +15,8 @@ const COMMANDS_PER_RUN: usize = 1500;
 const COMMANDS_PER_CRASH: usize = 50;
 /// Two of these runs use jobs.
 const RUNS: u64 = 7;
+/// The further runs with routes, moves and policies.
+const ROUTE_RUNS: u64 = 3;
 /// Log bytes between snapshots.
 const SNAPSHOT_BYTES: u64 = 1000;
 
@@ -23,8 +25,9 @@ fn shard_matches_the_model_after_journal_crashes() {
     let first_seed = std::env::var("CRASH_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(300);
     let (mut snapshots, mut released, mut relocated) = (0, 0, 0);
     let mut coverage = super::Coverage::new();
-    for seed in first_seed..first_seed + RUNS {
-        let mut generator = Generator::new(seed);
+    for seed in first_seed..first_seed + RUNS + ROUTE_RUNS {
+        let mut generator =
+            if seed < first_seed + RUNS { Generator::new(seed) } else { Generator::with_routes(seed) };
         let budget = BUDGETS[(seed % BUDGETS.len() as u64) as usize];
         let mut simulation =
             Simulation::with_store(Store::files(), budget, SNAPSHOT_BYTES).expect("start failed");
@@ -62,7 +65,6 @@ fn shard_matches_the_model_after_journal_crashes() {
     println!("snapshots {snapshots}, extents released {released}, bodies relocated {relocated}");
     assert!(snapshots > 30 && released > 0, "{snapshots} snapshots, {released} extents released");
     // Check only frequent outcomes. The main model test covers the rest.
-    for label in ["flow created", "job resumed", "grouped job delivered"] {
-        assert!(coverage.contains_key(label), "not covered between crashes: {label}");
-    }
+    super::assert_covered(&coverage, &["flow created", "job resumed", "grouped job delivered"]);
+    super::assert_covered(&coverage, &["forwarded to a queue", "moved", "policy recovered"]);
 }

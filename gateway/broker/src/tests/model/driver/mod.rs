@@ -11,9 +11,11 @@ mod flows;
 mod groups;
 mod job_checks;
 mod jobs;
+mod policies;
 mod queries;
 mod requests;
 mod restored;
+mod routes;
 mod simulation;
 mod snapshots;
 
@@ -28,6 +30,8 @@ use simulation::{Budget, Simulation};
 const COMMANDS_PER_RUN: usize = 2500;
 /// The default total number of commands.
 const COMMANDS: usize = 100_000;
+/// The total number of commands in the quick tier.
+const QUICK_COMMANDS: usize = 10_000;
 /// The number of commands in a failure report.
 const REPORTED_COMMANDS: usize = 30;
 /// The maximum number of reruns while shrinking a failure.
@@ -85,8 +89,12 @@ fn shrink(budget: Budget, commands: Vec<ModelCommand>) -> (Vec<ModelCommand>, St
 }
 
 /// Runs `count` random commands. `failed` is shared by all seeds, so that those after a failure are skipped.
-fn run_seed(seed: u64, count: usize, failed: &AtomicBool) -> Result<Coverage, String> {
-    let mut generator = Generator::new(seed);
+fn run_seed(
+    seed: u64,
+    mut generator: Generator,
+    count: usize,
+    failed: &AtomicBool,
+) -> Result<Coverage, String> {
     let budget = BUDGETS[generator.below(BUDGETS.len() as u64) as usize];
     let commands: Vec<ModelCommand> = (0..count).map(|_| generator.command()).collect();
 
@@ -292,16 +300,15 @@ const REQUIRED_COVERAGE: &[&str] = &[
     "wait",
 ];
 
-#[test]
-fn shard_matches_the_model_for_random_commands() {
-    let commands = env_number("MODEL_COMMANDS", COMMANDS as u64) as usize;
+/// Runs `commands` commands from consecutive seeds, and returns what they covered.
+fn run_seeds(commands: usize, generator: fn(u64) -> Generator) -> Coverage {
     let first_seed = env_number("MODEL_SEED", 1);
     let seeds: Vec<u64> = (0..commands.div_ceil(COMMANDS_PER_RUN) as u64).map(|n| first_seed + n).collect();
     let failed = AtomicBool::new(false);
     let run = |seeds: Vec<u64>| {
         seeds
             .into_iter()
-            .map(|seed| run_seed(seed, COMMANDS_PER_RUN.min(commands), &failed))
+            .map(|seed| run_seed(seed, generator(seed), COMMANDS_PER_RUN.min(commands), &failed))
             .collect::<Vec<_>>()
     };
     let results: Vec<_> = std::thread::scope(|scope| {
@@ -317,9 +324,29 @@ fn shard_matches_the_model_for_random_commands() {
         }
     }
     println!("{coverage:?}");
+    coverage
+}
+
+#[track_caller]
+fn assert_covered(coverage: &Coverage, required: &[&str]) {
+    let missing: Vec<_> = required.iter().filter(|label| !coverage.contains_key(**label)).collect();
+    assert!(missing.is_empty(), "not covered: {missing:?}");
+}
+
+#[test]
+fn shard_matches_the_model_for_random_commands() {
+    let commands = env_number("MODEL_COMMANDS", COMMANDS as u64) as usize;
+    let coverage = run_seeds(commands, Generator::new);
     if commands >= COMMANDS {
-        let missing: Vec<_> =
-            REQUIRED_COVERAGE.iter().filter(|label| !coverage.contains_key(**label)).collect();
-        assert!(missing.is_empty(), "not covered: {missing:?}");
+        assert_covered(&coverage, REQUIRED_COVERAGE);
+    }
+}
+
+#[test]
+fn shard_matches_the_model_for_routes_moves_and_policies() {
+    let commands = env_number("MODEL_COMMANDS", COMMANDS as u64) as usize;
+    let coverage = run_seeds(commands, Generator::with_routes);
+    if commands >= QUICK_COMMANDS {
+        assert_covered(&coverage, routes::REQUIRED_COVERAGE);
     }
 }

@@ -59,7 +59,8 @@ impl Simulation {
         let Ok(Reply::Browsed { messages, more }) = response else {
             return Err(format!("browsing {queue} failed: {response:?}"));
         };
-        let actual: Vec<_> = messages.iter().map(|m| (text(&m.frame), m.held, m.envelope.clone())).collect();
+        let actual: Vec<_> =
+            messages.iter().map(|m| (text(&m.frame), m.held, modelled.comparable(&m.envelope))).collect();
         let summarize = |m: &super::super::Message| {
             (text(&m.frame), m.status != MessageStatus::Ready, m.delivered_envelope())
         };

@@ -49,6 +49,18 @@ pub(super) const QUEUES: [&str; 27] = [
     "tasks",
     "events",
 ];
+/// The queues of runs with routes. Numbers from `ROUTED_QUEUE_BASE` on select them, and a repeated name is
+/// selected more often.
+pub(super) const ROUTED_QUEUES: [&str; 19] = [
+    "in", "in", "out", "out", "quorum", "quorum", "quorum", "busy", "busy", "retry", "strict", "volatile",
+    "ranked", "ping", "pong", "d.in", "d.out", "d.quorum", "d.busy",
+];
+pub(super) const ROUTED_QUEUE_BASE: u64 = 1 << 20;
+/// The values of `Message::target` that publish to a topic, and to a queue by its name.
+pub(super) const TO_TOPIC: u64 = 0;
+pub(super) const TO_QUEUE: u64 = 13;
+/// The index of `amq.topic` in `EXCHANGES`.
+pub(super) const TOPIC_EXCHANGE: u64 = 7;
 /// Patterns of broker events.
 const EVENT_PATTERNS: [&str; 6] = ["#", "queue.*", "message.*", "binding.created", "*.deleted", "broker.#"];
 const EXCHANGES: [&str; 12] = [
@@ -75,7 +87,7 @@ pub(super) fn pick<'a>(choices: &[&'a str], number: u64) -> &'a str {
 }
 
 pub(super) fn queue_name(number: u64) -> Name {
-    name(pick(&QUEUES, number))
+    name(pick(if number < ROUTED_QUEUE_BASE { &QUEUES } else { &ROUTED_QUEUES }, number))
 }
 
 /// The queue length above which publishes are diverted, to keep the model small.
@@ -83,7 +95,8 @@ const MESSAGES_MAX: usize = 40;
 
 /// Builds a queue declaration. `mismatch` alters a property to provoke a conflict.
 pub(super) fn queue_spec(number: u64, mismatch: bool) -> QueueSpec {
-    let text = pick(&QUEUES, number);
+    let queue = queue_name(number);
+    let text = queue.as_str();
     if matches!(text, "work" | "tasks") {
         return QueueSpec { auto_delete: mismatch, ..job_queue(&name(text)) };
     }
@@ -127,6 +140,10 @@ pub(super) fn queue_spec(number: u64, mismatch: bool) -> QueueSpec {
         // Keep the event queue short.
         "events" => QueueProperties { message_ttl_ms: Some(200), ..QueueProperties::default() },
         "fleeting" => QueueProperties { expires_ms: Some(1500), ..QueueProperties::default() },
+        "out" => QueueProperties { length_max: Some(4), ..QueueProperties::default() },
+        "quorum" => QueueProperties { deliver_durable: false, ..QueueProperties::always_durable() },
+        "busy" => QueueProperties { length_max: Some(1), ..dead_letter_to("d.busy") },
+        "retry" => QueueProperties { message_ttl_ms: Some(300), ..dead_letter_to("busy") },
         _ => QueueProperties::default(),
     };
     QueueSpec {

@@ -10,14 +10,17 @@ use framegate_storage_memory::MemoryStore;
 use super::super::Model;
 use super::super::jobs::COMPLETED_MAX;
 use super::commands::{ModelCommand, PEERS, Part};
+use super::policies::PendingChange;
 use super::requests;
+use super::routes::ROUTES;
 use crate::clock::Now;
 use crate::feed::{From, Subscribe, Subscription};
 use crate::limits::Limits;
 use crate::tests::scenarios::rig::{Peer, Rig, name};
 use crate::tests::scenarios::store::Store;
 use crate::types::definition::QueueSpec;
-use crate::types::ids::{ConsumerId, Offset, PoolId, QueueId};
+use crate::types::ids::{ConnectionId, ConsumerId, Offset, PoolId, QueueId};
+use crate::types::message::Delivery;
 use crate::types::name::Name;
 use crate::types::request::{Credit, Define, Fetch, Publish, Query, Reply, Request};
 
@@ -50,7 +53,13 @@ impl Budget {
 pub(super) struct Simulation {
     pub(super) rig: Rig,
     pub(super) model: Model,
+    /// The connections of clients, followed by those of routes.
     pub(super) peers: Vec<Peer>,
+    /// The messages that each route has pulled and not settled.
+    pub(super) route_batches: BTreeMap<ConnectionId, Vec<Delivery>>,
+    pub(super) policy_changes: Vec<PendingChange>,
+    /// Whether the run has had a job command.
+    has_jobs: bool,
     /// The connection that receives job events.
     pub(super) watcher: Option<Peer>,
     pub(super) subscriptions: BTreeMap<u32, Subscription>,
@@ -85,6 +94,9 @@ impl Simulation {
             rig,
             model,
             peers,
+            route_batches: BTreeMap::new(),
+            policy_changes: Vec::new(),
+            has_jobs: false,
             watcher: None,
             subscriptions,
             budget,
@@ -109,12 +121,15 @@ impl Simulation {
         self.model.hold_deliveries_until(self.rig.claim.next.0);
         self.begin_pass_at(self.synced_lsn);
         self.peers.clear();
-        for _ in 0..PEERS {
+        self.route_batches.clear();
+        self.policy_changes.clear();
+        for _ in 0..PEERS + ROUTES {
             let peer = self.rig.connect_with_window(self.budget.window_bytes);
             self.model.connect(peer.id);
             self.peers.push(peer);
         }
         self.watch_jobs();
+        self.rig.wait_for_payload_sizes();
         self.run_passes()?;
         self.compare_content()
     }
@@ -125,6 +140,13 @@ impl Simulation {
 
     fn begin_pass_at(&mut self, last_lsn: u64) {
         self.model.begin(last_lsn, self.rig.durable_lsn(), self.synced_lsn, self.rig.now);
+    }
+
+    /// Runs the shard until it is idle in the middle of a command, and begins another pass.
+    pub(super) fn start_next_step(&mut self) -> Result<(), String> {
+        self.run_passes()?;
+        self.begin_pass();
+        Ok(())
     }
 
     /// Runs one command to completion.
@@ -151,6 +173,11 @@ impl Simulation {
         self.adopt_jobs()?;
         self.run_passes()?;
         self.compare_counts()?;
+        self.validate_policy_replies()?;
+        self.has_jobs |= matches!(command, ModelCommand::Job(..));
+        if !self.has_jobs {
+            self.compare_removals()?;
+        }
         if self.steps.is_multiple_of(8) || matches!(command, ModelCommand::Job(..)) {
             self.compare_jobs()?;
         }
@@ -161,12 +188,12 @@ impl Simulation {
         Ok(())
     }
 
-    /// Advances time. While job timers are pending, it stops at every deadline, because their order affects
-    /// the result.
+    /// Advances time. While job timers or competing leases are pending, it stops at every deadline, because
+    /// their order affects the result.
     fn wait(&mut self, ms: u64) -> Result<(), String> {
         let end_ms = self.rig.now.mono_ms + ms;
-        while self.model.next_job_due().is_some_and(|due| due < end_ms)
-            && let Some(due_ms) = self.model.next_due()
+        while (self.model.next_job_due().is_some_and(|due| due < end_ms) || self.model.has_competing_leases())
+            && let Some(due_ms) = self.model.next_due().filter(|due_ms| *due_ms < end_ms)
         {
             self.rig.wait(due_ms - self.rig.now.mono_ms);
             self.begin_pass();
@@ -324,11 +351,12 @@ impl Simulation {
                 return self.perform_feed(command);
             }
             ModelCommand::Disconnect(peer) => {
-                let new_peer = self.rig.connect_with_window(self.budget.window_bytes);
-                self.model.connect(new_peer.id);
-                let old_peer = std::mem::replace(&mut self.peers[*peer as usize], new_peer);
-                self.rig.drop_connection(old_peer.id);
-                self.model.disconnect(old_peer.id);
+                self.reconnect(*peer as usize);
+                return Ok(());
+            }
+            ModelCommand::Route(command) => return self.perform_route(command),
+            ModelCommand::Policy(command) => {
+                self.change_policy(command);
                 return Ok(());
             }
             command => match definition(command, self.budget.has_small_cache()) {
@@ -338,6 +366,15 @@ impl Simulation {
         };
         self.submit(peer, requests);
         Ok(())
+    }
+
+    /// Drops a connection and opens a new one in its place.
+    pub(super) fn reconnect(&mut self, peer: usize) {
+        let new_peer = self.rig.connect_with_window(self.budget.window_bytes);
+        self.model.connect(new_peer.id);
+        let old_peer = std::mem::replace(&mut self.peers[peer], new_peer);
+        self.rig.drop_connection(old_peer.id);
+        self.model.disconnect(old_peer.id);
     }
 
     /// Submits a batch to the shard and the model.
@@ -389,8 +426,7 @@ impl Simulation {
         spec.name = generated.clone();
         self.model.request(peer.id, ids[0], &Request::Define(Define::Queue(spec)));
         // A client learns the name from the reply, so finish the declaration first.
-        self.run_passes()?;
-        self.begin_pass();
+        self.start_next_step()?;
         let mut requests = Vec::new();
         for message in messages {
             self.messages += 1;
