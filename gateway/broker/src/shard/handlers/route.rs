@@ -147,6 +147,7 @@ fn forward(
             || shard.log.properties(source).is_some_and(QueueProperties::is_quorum),
         deliver_at_ms: 0,
         attempts: 0,
+        data_bytes: 0,
         dedup: None,
         newest_first: false,
         job_group: None,
