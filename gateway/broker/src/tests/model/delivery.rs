@@ -11,6 +11,7 @@ use super::broker_events::{field, is_event};
 use super::consumer::{Consumer, DeliveryOptions};
 use super::driver::text;
 use super::eligibility::is_active;
+use super::route::without_moves;
 use super::{Lease, MessageStatus, Model, ModelState, PriorDelivery, Queue};
 use crate::types::event::EventKind;
 use crate::types::ids::{ConnectionId, ConsumerId, RequestId};
@@ -127,7 +128,11 @@ impl Model {
         let index =
             self.find_next(&self.consumer_view(queue, id, delivery.consumer), &selector, &delivery.frame)?;
         let message = &queue.messages[index];
-        if queue.comparable(&delivery.envelope) != message.delivered_envelope() {
+        let mut envelope = queue.comparable(&delivery.envelope);
+        if self.connections.get(&id).is_some_and(|connection| connection.is_route) {
+            envelope = without_moves(&envelope);
+        }
+        if envelope != message.delivered_envelope() {
             return Err(format!(
                 "envelope {:?}, expected {:?}",
                 delivery.envelope,

@@ -479,12 +479,15 @@ impl Model {
             .min()
     }
 
-    /// Returns whether several leases of a queue with a delivery limit can expire. The order in which they do
-    /// determines that of the dead letters.
+    /// Returns whether a lease of a queue with a delivery limit can expire before or after another lease, or
+    /// the queue itself. That order determines the dead letters.
     pub(crate) fn has_competing_leases(&self) -> bool {
         let can_expire = |m: &&Message| m.lease().is_some_and(|lease| lease.deadline_ms.is_some());
         let mut limited = self.state.queues.values().filter(|q| q.spec.properties.delivery_limit.is_some());
-        limited.any(|queue| queue.messages.iter().filter(can_expire).count() > 1)
+        limited.any(|queue| {
+            let leases = queue.messages.iter().filter(can_expire).count();
+            leases + usize::from(queue.spec.properties.expires_ms.is_some()) > 1
+        })
     }
 
     /// Processes everything that has become due.

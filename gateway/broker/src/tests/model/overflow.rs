@@ -9,11 +9,14 @@ use crate::types::message::{DeathReason, Envelope};
 use crate::types::name::Name;
 
 impl Model {
-    /// Returns whether a queue has a limit whose effect depends on the timing of its consumers.
+    /// Returns whether a queue, or the one that takes its overflow, has a limit whose effect depends on the
+    /// timing of consumers.
     pub(crate) fn has_limit_and_consumers(&self, name: &Name) -> bool {
         let queue = &self.state.queues[name];
-        let properties = &queue.spec.properties;
-        (properties.length_max.is_some() || properties.bytes_max.is_some()) && self.has_consumers(queue)
+        let is_limited = |q: &Queue| q.spec.properties.length_max.or(q.spec.properties.bytes_max).is_some();
+        let next = queue.spec.properties.dead_letter_key.as_ref().and_then(|key| self.state.queues.get(key));
+        is_limited(queue)
+            && (self.has_consumers(queue) || next.is_some_and(|q| is_limited(q) && self.has_consumers(q)))
     }
 
     /// Returns whether a queue would reject the message as overflow.
@@ -47,6 +50,12 @@ impl Model {
     /// observed deliveries determine what remains.
     pub(super) fn enforce_limits(&mut self) {
         self.route_overflow_dead_letters();
+        // A dead letter may overfill a queue that was already visited.
+        while self.drop_overflow_of_idle_queues() {}
+    }
+
+    fn drop_overflow_of_idle_queues(&mut self) -> bool {
+        let mut changed = false;
         for name in self.queue_names() {
             let must_drop = |q: &Queue| {
                 q.spec.properties.overflow == Overflow::DropHead
@@ -55,9 +64,10 @@ impl Model {
             };
             if self.state.queues.get(&name).is_some_and(|q| must_drop(q)) {
                 self.expire(&name);
-                self.drop_overflow(&name);
+                changed |= self.drop_overflow(&name);
             }
         }
+        changed
     }
 
     /// Drops messages from the head until the queue is within its limits. Returns whether any were dropped.

@@ -6,6 +6,7 @@ use framegate_frame::Frame;
 
 use super::Gate;
 use super::jobs::{GroupUsage, TokenBucket};
+use super::route::without_moves;
 use crate::limits::DEATHS_MAX;
 use crate::shard::queue::Recipient;
 use crate::types::definition::{PriorityMode, QueueProperties, QueueSpec};
@@ -77,7 +78,7 @@ pub(crate) struct Message {
 impl Message {
     /// Returns the envelope that a consumer must receive.
     pub(crate) fn delivered_envelope(&self) -> Envelope {
-        Envelope { attempts: self.attempts, ..(*self.envelope).clone() }
+        Envelope { attempts: self.attempts, ..without_moves(&self.envelope) }
     }
 
     pub(crate) fn is_expired(&self, wall_ms: u64) -> bool {
@@ -444,7 +445,8 @@ pub(super) fn dead_letter_envelope(
     Some(envelope)
 }
 
-/// Returns whether a dead letter may enter a queue. Re-entering without a rejection in between is a cycle.
+/// Returns whether a dead letter may enter a queue. Re-entering without a rejection or a move in between is a
+/// cycle.
 pub(super) fn can_dead_letter_to(envelope: &Envelope, queue: &Name) -> bool {
     let rejected = |d: &Death| d.reason == DeathReason::Rejected;
     match envelope.deaths.iter().position(|d| d.queue == *queue) {

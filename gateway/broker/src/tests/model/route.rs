@@ -6,7 +6,7 @@ use framegate_frame::Frame;
 use super::{ExpectedEffect, ExpectedReply, Gate, Message, MessageStatus, Model, Queue};
 use crate::types::definition::{QueueSpec, TopicSpec};
 use crate::types::ids::{ConnectionId, RequestId};
-use crate::types::message::{Delivery, Envelope};
+use crate::types::message::{Death, DeathReason, Delivery, Envelope};
 use crate::types::name::Name;
 use crate::types::removal::RemovalReason;
 use crate::types::route::{Endpoint, RouteAction, RouteTask};
@@ -14,6 +14,21 @@ use crate::types::route::{Endpoint, RouteAction, RouteTask};
 /// Returns the expiry time that the publisher chose, or 0 for none. A queue's TTL never follows a message.
 pub(crate) fn publisher_expiry_ms(envelope: &Envelope) -> u64 {
     envelope.ttl_ms.map_or(0, |ttl_ms| envelope.time_ms + ttl_ms)
+}
+
+/// Notes a move in the dead-letter history, as a rejection by a queue without a name. It ends a cycle.
+fn note_move(envelope: &mut Envelope) {
+    *envelope = without_moves(envelope);
+    if let Some(last) = envelope.deaths.first().cloned() {
+        envelope.deaths.insert(0, Death { queue: Name::default(), reason: DeathReason::Rejected, ..last });
+    }
+}
+
+/// Returns an envelope as clients must see it, with no trace of a move.
+pub(crate) fn without_moves(envelope: &Envelope) -> Envelope {
+    let mut envelope = envelope.clone();
+    envelope.deaths.retain(|death| !death.queue.is_empty());
+    envelope
 }
 
 /// Addresses an envelope to a topic.
@@ -88,7 +103,8 @@ impl Model {
         target: &Endpoint,
         messages: &[(RouteAction, Delivery)],
     ) -> (Gate, ExpectedReply) {
-        let (mut count, mut gate) = (0, Gate::Immediate);
+        let is_move = messages.iter().any(|(action, _)| *action == RouteAction::Move);
+        let (mut count, mut gate) = (0, if is_move { Gate::Unlogged(self.pass()) } else { Gate::Immediate });
         for (action, delivery) in messages {
             let source = &delivery.origin.name;
             let Some(message) = self.leased_message(id, delivery).cloned() else {
@@ -104,15 +120,14 @@ impl Model {
                 }
                 RouteAction::Discard => {
                     self.record_coverage("discarded by a route");
-                    Ok(Gate::Immediate)
+                    Ok(false)
                 }
                 RouteAction::Forward => self.forward(id, source, &message, target),
                 RouteAction::Move => self.move_to(source, &message, target.name()),
             };
             match result {
-                Ok(Gate::Immediate) => {}
-                Ok(_) if matches!(gate, Gate::Logged(_)) => {}
-                Ok(later) => gate = later,
+                Ok(true) => gate = Gate::Logged(self.pass()),
+                Ok(false) => {}
                 Err(error) if count == 0 => return (Gate::Immediate, ExpectedReply::Error(error)),
                 Err(_) => {
                     self.record_coverage("route's batch applied in part");
@@ -148,14 +163,14 @@ impl Model {
         }
     }
 
-    /// Adds a copy of a message to a route's target, and returns the gate of the reply.
+    /// Adds a copy of a message to a route's target. Returns whether the reply waits for the log.
     fn forward(
         &mut self,
         id: ConnectionId,
         source: &Name,
         message: &Message,
         target: &Endpoint,
-    ) -> Result<Gate, &'static str> {
+    ) -> Result<bool, &'static str> {
         self.create_endpoint(id, target);
         for name in self.queues_behind(target, &message.frame) {
             if self.would_refuse(&name, &message.frame) {
@@ -173,16 +188,18 @@ impl Model {
         }
         if let Endpoint::Topic(topic) = target {
             self.record_coverage("forwarded to a topic");
-            return Ok(self.route_and_store(&to_topic(envelope, topic), &message.frame).1);
+            self.route_and_store(&to_topic(envelope, topic), &message.frame);
+            return Ok(true);
         }
         self.record_coverage("forwarded to a queue");
         let is_stored = self.state.queues[target.name()].stores(&envelope);
         self.enqueue(target.name(), envelope, &message.frame);
-        Ok(if is_stored { Gate::Logged(self.pass()) } else { Gate::Immediate })
+        Ok(is_stored)
     }
 
-    /// Adds a copy of a message to the target of an operator's move, and returns the gate of the reply.
-    fn move_to(&mut self, source: &Name, message: &Message, target: &Name) -> Result<Gate, &'static str> {
+    /// Adds a copy of a message to the target of an operator's move. Returns whether the reply waits for
+    /// the log.
+    fn move_to(&mut self, source: &Name, message: &Message, target: &Name) -> Result<bool, &'static str> {
         let queue = self.state.queues.get(target).ok_or("not found")?;
         // A move never makes the target drop its head.
         if queue.would_exceed_limit(1, message.frame.data().len() as u64) {
@@ -191,10 +208,11 @@ impl Model {
         }
         let mut envelope = Envelope { time_ms: self.now.wall_ms, ..self.outgoing_envelope(source, message) };
         envelope.expires_at_ms = publisher_expiry_ms(&envelope);
+        note_move(&mut envelope);
         self.record_coverage("moved");
         let is_logged = message.stored || self.state.queues[target].stores(&envelope);
         self.enqueue(target, envelope, &message.frame);
-        Ok(if is_logged { Gate::Logged(self.pass()) } else { Gate::Unlogged(self.pass()) })
+        Ok(is_logged)
     }
 
     /// Requeues the messages that a route still holds, without counting a delivery attempt.

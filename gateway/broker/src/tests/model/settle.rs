@@ -7,6 +7,7 @@ use framegate_frame::Frame;
 
 use super::broker_events::field;
 use super::queue::{can_dead_letter_to, dead_letter_envelope};
+use super::route::without_moves;
 use super::{Lease, Message, MessageStatus, Model};
 use crate::limits::UNDELIVERABLE_MAX;
 use crate::types::event::EventKind;
@@ -117,9 +118,10 @@ impl Model {
                     failed.push(message.uid);
                 }
                 Outcome::Reject => dead.push(message.uid),
+                Outcome::Undeliverable if !has_dead_letter_exchange => dead.push(message.uid),
                 Outcome::Undeliverable => {
-                    message.undeliverable += 1;
-                    if !has_dead_letter_exchange || message.undeliverable >= UNDELIVERABLE_MAX {
+                    message.undeliverable = (message.undeliverable + 1) % UNDELIVERABLE_MAX;
+                    if message.undeliverable == 0 {
                         dead.push(message.uid);
                     } else {
                         failed.push(message.uid);
@@ -183,6 +185,9 @@ impl Model {
         for target in self.queues_of(envelope, frame) {
             if can_dead_letter_to(envelope, &target) {
                 self.record_coverage("dead-lettered");
+                if !can_dead_letter_to(&without_moves(envelope), &target) {
+                    self.record_coverage("dead-letter cycle ended by a move");
+                }
                 let is_stored = self.try_enqueue(&target, envelope, frame);
                 is_accepted |= is_stored;
                 is_refused |= !is_stored;
@@ -229,34 +234,38 @@ impl Model {
         count
     }
 
-    /// Expires messages at the head. Those that expire together are dead-lettered in publish order.
+    /// Expires the skipped messages wherever they are, and then the messages at the head.
     pub(super) fn expire(&mut self, name: &Name) {
+        let wall_ms = self.now.wall_ms;
+        let is_skipped = |m: &&Message| m.skipped && m.status == MessageStatus::Ready;
         let Some(queue) = self.state.queues.get(name) else { return };
-        // Skipped messages expire wherever they are, and do not hold back the others.
-        let skipped = || queue.messages.iter().filter(|m| m.skipped && m.status == MessageStatus::Ready);
-        let mut expired: Vec<u64> =
-            skipped().filter(|m| m.is_expired(self.now.wall_ms)).map(|m| m.uid).collect();
+        let skipped = || queue.messages.iter().filter(is_skipped);
+        let expired_skipped: Vec<u64> = skipped().filter(|m| m.is_expired(wall_ms)).map(|m| m.uid).collect();
+        // Skipped messages do not hold back the others.
         let mut excluded: Vec<u64> = skipped().map(|m| m.uid).collect();
+        let mut expired = Vec::new();
         while let Some(index) = self.head_except(queue, &excluded)
-            && queue.messages[index].is_expired(self.now.wall_ms)
+            && queue.messages[index].is_expired(wall_ms)
         {
             expired.push(queue.messages[index].uid);
             excluded.push(queue.messages[index].uid);
         }
-        if !expired.is_empty() {
-            let is_by_policy = |m: &Message| {
-                expired.contains(&m.uid)
-                    && m.envelope.ttl_ms.is_none()
-                    && queue.declared.message_ttl_ms.is_none()
-            };
-            let label =
-                if queue.messages.iter().any(is_by_policy) { "expired by a policy" } else { "expired" };
-            self.record_coverage(label);
-            let queue = &self.state.queues[name];
-            for _ in 0..Self::count_non_events(queue, &expired) {
-                self.expect_event(EventKind::MessageExpired, "", &[field("queue", name.as_str())]);
-            }
-            self.dead_letter(name, &expired, DeathReason::Expired);
+        self.dead_letter_expired(name, &expired_skipped);
+        self.dead_letter_expired(name, &expired);
+    }
+
+    /// Dead-letters messages that expire together, in publish order.
+    fn dead_letter_expired(&mut self, name: &Name, uids: &[u64]) {
+        if uids.is_empty() {
+            return;
         }
+        let queue = &self.state.queues[name];
+        let has_no_ttl = |m: &Message| uids.contains(&m.uid) && m.envelope.ttl_ms.is_none();
+        let is_by_policy = queue.declared.message_ttl_ms.is_none() && queue.messages.iter().any(has_no_ttl);
+        for _ in 0..Self::count_non_events(queue, uids) {
+            self.expect_event(EventKind::MessageExpired, "", &[field("queue", name.as_str())]);
+        }
+        self.record_coverage(if is_by_policy { "expired by a policy" } else { "expired" });
+        self.dead_letter(name, uids, DeathReason::Expired);
     }
 }

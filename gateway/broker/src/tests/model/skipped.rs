@@ -56,12 +56,12 @@ impl Model {
         if self.has_dead_letter_target(queue, &queue.messages[index]) {
             return self.dead_letter(name, &[uid], DeathReason::Undeliverable);
         }
-        self.skip(name, uid).undeliverable = 0;
+        self.skip(name, uid);
         self.record_coverage("skipped for one consumer");
     }
 
-    /// Makes a leased message ready for everyone but its holder, and returns it.
-    pub(super) fn skip(&mut self, name: &Name, uid: u64) -> &mut Message {
+    /// Makes a leased message ready for everyone but its holder.
+    pub(super) fn skip(&mut self, name: &Name, uid: u64) {
         let messages = &self.state.queues[name].messages;
         let index = messages.iter().position(|m| m.uid == uid).expect("message should be in the queue");
         let lease = messages[index].lease().expect("message is not leased");
@@ -69,7 +69,6 @@ impl Model {
         let message = &mut self.queue_mut(name).expect("queue not found").messages[index];
         message.refused_by.push(recipient);
         (message.status, message.skipped) = (MessageStatus::Ready, true);
-        message
     }
 
     fn has_dead_letter_target(&self, queue: &Queue, message: &Message) -> bool {

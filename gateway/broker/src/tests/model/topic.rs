@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use framegate_frame::Frame;
 
 use super::driver::text;
+use super::route::without_moves;
 use super::routing::matches;
 use super::{Gate, Model};
 use crate::feed::{Cursor, FeedEvent, FeedItem, From};
@@ -376,7 +377,7 @@ impl Model {
         frame: Frame,
         gate: Gate,
     ) -> Option<u64> {
-        let index = self.events.len();
+        let (index, envelope) = (self.events.len(), without_moves(&envelope));
         let key = topic.clone().or(envelope.keys.first().cloned()).unwrap_or_default();
         let retained = topic.and_then(|name| {
             let topic = std::rc::Rc::make_mut(self.state.topics.get_mut(&name)?);

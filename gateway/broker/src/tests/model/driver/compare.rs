@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use framegate_frame::Frame;
 use framegate_storage::ShardId;
 
+use super::super::route::without_moves;
 use super::super::{Gate, Model};
 use super::commands::PEERS;
 use super::simulation::Simulation;
@@ -256,7 +257,8 @@ impl Simulation {
                 if queue.seq_of(message).is_some_and(|expected| expected != seq) {
                     return Err(format!("'{text}' of {name} has unexpected sequence number {seq}"));
                 }
-                let envelope = state.envelope(Seq(seq)).map(|envelope| queue.comparable(&envelope));
+                let envelope =
+                    state.envelope(Seq(seq)).map(|envelope| queue.comparable(&without_moves(&envelope)));
                 if envelope.as_ref() != Some(&message.delivered_envelope()) {
                     return Err(format!(
                         "'{text}' of {name} has {envelope:?}, expected {:?}",

@@ -19,6 +19,7 @@ pub(super) const ROUTES: u64 = 3;
 /// changes and removals that the declaration alone would not have caused.
 pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "dead-letter cycle",
+    "dead-letter cycle ended by a move",
     "dead-lettered by a policy",
     "discarded by a route",
     "dropped by a policy's byte limit",
@@ -124,7 +125,7 @@ impl Simulation {
             return Ok(());
         }
         if command.step == RouteStep::Create {
-            let endpoint = choose_target(rng, &Name::default(), false);
+            let endpoint = self.choose_target(rng, &Name::default(), false);
             self.submit_route_task(peer, RouteTask::Create(endpoint));
             return Ok(());
         }
@@ -175,9 +176,9 @@ impl Simulation {
     fn route_settlement(&self, rng: &mut TestRng, mut batch: Vec<Delivery>) -> RouteTask {
         let (model, source) = (&self.model, batch[0].origin.name.clone());
         let is_move = rng.below(3) == 0 || (source == "d.busy" && rng.below(2) == 0);
-        let target = choose_target(rng, &source, is_move);
+        let target = self.choose_target(rng, &source, is_move);
         let reached = model.queues_behind(&target, &batch[0].frame);
-        if reached.contains(&source) {
+        if reached.contains(&source) || *target.name() == source {
             // The route's task detects the cycle, and applies no action.
             batch.clear();
         } else if reached.iter().any(|queue| model.has_limit_and_consumers(queue)) {
@@ -194,13 +195,16 @@ impl Simulation {
         };
         RouteTask::Settle { target, messages: batch.map(|message| (action(), message)).collect() }
     }
-}
 
-fn choose_target(rng: &mut TestRng, source: &Name, is_move: bool) -> Endpoint {
-    match rng.below(5) {
-        // `retry` returns these dead letters to the queue that dropped them.
-        1.. if *source == "d.busy" => Endpoint::Queue(name("retry")),
-        0 if !is_move => Endpoint::Topic(name(requests::pick(&["t.a", "t.b"], rng.below(2)))),
-        _ => Endpoint::Queue(name(requests::pick(&ROUTED_QUEUES, rng.below(1 << 20)))),
+    fn choose_target(&self, rng: &mut TestRng, source: &Name, is_move: bool) -> Endpoint {
+        let queue = match rng.below(5) {
+            // `retry` returns these dead letters to the queue that dropped them.
+            1.. if *source == "d.busy" => name("retry"),
+            0 if !is_move => return Endpoint::Topic(name(requests::pick(&["t.a", "t.b"], rng.below(2)))),
+            _ => name(requests::pick(&ROUTED_QUEUES, rng.below(1 << 20))),
+        };
+        // A route creates queues without properties, and only `in` and the dead-letter queues have none.
+        let is_usable = is_move || queue.starts_with("d.") || self.model.state.queues.contains_key(&queue);
+        Endpoint::Queue(if is_usable { queue } else { name("in") })
     }
 }
