@@ -17,6 +17,8 @@ pub(crate) struct Policy {
     pub(crate) queues: &'static [&'static str],
     pub(crate) apply_to: ApplyTo,
     pub(crate) priority: i64,
+    /// Whether the policy is selected as in RabbitMQ: only for queues whose type supports all of its keys.
+    pub(crate) is_strict: bool,
     pub(crate) keys: PolicyKeys,
 }
 
@@ -43,6 +45,10 @@ impl Policy {
             ApplyTo::Exchanges | ApplyTo::Streams | ApplyTo::Topics => false,
         };
         covers_type && self.queues.contains(&queue.spec.name.as_str())
+    }
+
+    fn is_passed_over(&self, queue: &Queue) -> bool {
+        self.is_strict && self.keys.delivery_limit.is_some() && !queue.declared.is_quorum()
     }
 }
 
@@ -96,14 +102,19 @@ impl Model {
         let queue = &self.state.queues[name];
         let (declared, old) = (&queue.declared, &queue.spec.properties);
         let mut new = QueueProperties { priority: old.priority, ..declared.clone() };
+        let matching = || self.state.policies.iter().filter(|(_, policy)| policy.applies_to(queue));
         // The operator policy comes last, because its overflow behaviour wins.
         for kind in [PolicyKind::Regular, PolicyKind::Operator] {
-            let policies = self.state.policies.iter().filter(|(id, p)| id.0 == kind && p.applies_to(queue));
+            let policies = matching().filter(|(id, policy)| id.0 == kind && !policy.is_passed_over(queue));
             if let Some((_, policy)) = policies.min_by_key(|(_, policy)| -policy.priority) {
                 policy.keys.apply(declared, &mut new);
             }
         }
-        if new == *old {
+        let is_unchanged = new == *old;
+        if matching().any(|(_, policy)| policy.is_passed_over(queue)) {
+            self.record_coverage("strict policy passed over");
+        }
+        if is_unchanged {
             return false;
         }
         let mono_ms = self.now.mono_ms;

@@ -84,13 +84,13 @@ impl PolicyCommand {
         }
         let narrow = [ApplyTo::All, ApplyTo::ClassicQueues, ApplyTo::QuorumQueues, ApplyTo::Exchanges];
         let apply_to = rng.maybe(3, |rng| rng.choose(&narrow)).unwrap_or(ApplyTo::Queues);
-        let priority = rng.below(3) as i64 - 1;
-        Self { id, policy: Some((pattern, Policy { queues, apply_to, priority, keys })) }
+        let (priority, is_strict) = (rng.below(3) as i64 - 1, rng.one_in(3));
+        Self { id, policy: Some((pattern, Policy { queues, apply_to, priority, is_strict, keys })) }
     }
 
     fn change(&self) -> PolicyChange {
         let (kind, policy_name) = self.id;
-        let Some((pattern, Policy { apply_to, priority, keys, .. })) = &self.policy else {
+        let Some((pattern, Policy { apply_to, priority, is_strict, keys, .. })) = &self.policy else {
             return PolicyChange::Delete(kind, name(policy_name));
         };
         let members = [
@@ -107,7 +107,8 @@ impl PolicyCommand {
         let definition: Map<String, Value> = members.map(|(key, value)| (key.to_owned(), value)).collect();
         let apply_to = apply_to.as_str();
         let body = json!({ "pattern": pattern, "apply-to": apply_to, "priority": priority, "definition": definition });
-        PolicyChange::Put(policy::Policy::from_json(kind, policy_name, &body).expect("invalid policy"))
+        let policy = policy::Policy::from_json(kind, policy_name, &body).expect("invalid policy");
+        PolicyChange::Put(if *is_strict { policy.strict() } else { policy })
     }
 }
 

@@ -50,6 +50,7 @@ pub(super) const REQUIRED_COVERAGE: &[&str] = &[
     "source deleted during a route's batch",
     "source's TTL left behind",
     "stop",
+    "strict policy passed over",
 ];
 
 /// A step of the route or move on the connection `route`. `seed` selects its endpoints and actions.
