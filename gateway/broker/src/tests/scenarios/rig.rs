@@ -12,7 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::store::Store;
 use crate::clock::Now;
-use crate::destination::AuthorizedSubscribe;
+use crate::destination::{Authorized, AuthorizedSubscribe};
 use crate::feed::{FeedItem, Subscribe, Subscription};
 use crate::handle::route_request;
 use crate::limits::Limits;
@@ -340,7 +340,7 @@ impl Rig {
         let slot = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("a new semaphore has its permit");
         peer.last_request_id += 1;
         let id = RequestId(peer.last_request_id);
-        let tasks = vec![(id, Task::Route(task))];
+        let tasks = vec![(id, Task::Route(Authorized::unchecked(task)))];
         let batch = Batch { connection: peer.id, tasks, permit: None, slot, applied: None };
         self.shard.handle(Command::Batch(batch), self.now);
         id
