@@ -17,11 +17,12 @@ use crate::types::request::Reply;
 /// A pattern, the queues that it matches, and the dead-letter queue that a policy may give them.
 ///
 /// The order of simultaneous dead letters from several queues is unspecified, so each dead-letter queue has
-/// one source. `busy` and `retry` declare their own, which must win.
+/// one source. `busy` and `retry` declare their own, which must win. No pattern needs backtracking, which
+/// would spread a change over passes that the model cannot predict.
 const PATTERNS: [(&str, &[&str], Option<&str>); 8] = [
     ("^in$", &["in"], Some("d.in")),
     ("^out", &["out"], Some("d.out")),
-    ("(?<!\\.)quorum$", &["quorum"], Some("d.quorum")),
+    ("^q.*m$", &["quorum"], Some("d.quorum")),
     ("^quorum", &["quorum"], Some("d.quorum")),
     ("^(in|busy|retry)$", &["in", "busy", "retry"], Some("d.in")),
     ("^(out|strict)$", &["out", "strict"], None),
