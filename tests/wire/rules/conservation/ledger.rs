@@ -186,6 +186,10 @@ impl Ledger {
         self.limits.contains_key(place)
     }
 
+    pub(super) fn is_full(&self, place: &Place) -> bool {
+        self.limits.get(place).is_some_and(|limit| self.stored[place].len() >= limit.length)
+    }
+
     pub(super) fn set_limit(&mut self, place: &Place, limit: Limit) {
         self.limits.insert(place.clone(), limit);
         self.enforce_limit(place);

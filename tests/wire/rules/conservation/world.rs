@@ -314,7 +314,13 @@ impl World {
                 }
             };
             let Some(difference) = difference else { return Some(()) };
-            assert!(Instant::now() < deadline, "{place} {difference}; links: {:?}", self.ledger.links());
+            let links =
+                self.ledger.links().iter().map(|Link { from, to, via }| format!("{via:?} {from} {to}"));
+            assert!(
+                Instant::now() < deadline,
+                "{place} {difference}; links: {:?}",
+                links.collect::<Vec<_>>()
+            );
             None
         });
     }

@@ -61,12 +61,13 @@ pub(super) fn move_messages(world: &mut World) {
         return;
     }
     let (to, count) = (world.pick(targets), world.rng.random_range(1..20));
-    // A target may dead-letter into the source, so the move must not ask for more than is there now.
     world.publish(&from);
+    // The target may dead-letter into the source, so the move must not ask for more than is there now.
     let count = count.min(world.ledger.contents(&from).len());
     let outcome = world.try_move(&from, &to, count);
-    // A job that cannot keep its identity stays where it is.
-    assert!(outcome.is_ok() || from.kind == Kind::Jobs, "move from {from} to {to}: {outcome:?}");
+    // A move stops at a full target instead of making it drop messages.
+    let is_full = world.ledger.is_full(&to);
+    assert!(outcome.is_ok() || is_full, "move from {from} to {to}: {outcome:?}");
 }
 
 pub(super) fn renew_topic(world: &mut World) {
