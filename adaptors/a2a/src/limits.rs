@@ -6,6 +6,8 @@ use std::time::Duration;
 pub(crate) const REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum size of an agent card.
 pub(crate) const CARD_BYTES_MAX: usize = 256 * 1024;
+/// The memory of a parsed agent card.
+pub(crate) const CARD_TREE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Maximum number of registered agents.
 pub(crate) const AGENTS_MAX: usize = 1000;
 /// Maximum length of an agent name.

@@ -32,7 +32,7 @@
 //! - State: [`ServerState`] in memory, and [`store`] on disk.
 //! - The console: [`Views`], [`StatusLists`] and [`PreviewPlugin`].
 //! - Sessions: [`next_packet`] for framing, [`Unacked`] for delivery tags, [`ConsumeOrDeclare`] for missing
-//!   queues, and [`read_section`] for settings.
+//!   queues, [`Held`] for transactions, and [`read_section`] for settings.
 //! - Listing, waking and closing clients: [`connections`].
 //! - HTTP: [`http`], [`openapi`], [`webhook`], [`read_body`], [`problem()`] and [`Call`].
 //! - Messages of other protocols: [`payload`] and [`metadata`].
@@ -76,6 +76,7 @@ pub use http::problem::problem;
 pub use http::websocket::{is_origin_allowed, websocket_router};
 pub use json::compact::CompactJson;
 pub use json::object::read_object;
+pub use json::size::json_tree_bytes;
 pub use plugin::adaptor::{AdaptError, Egress, FrameAdaptor, Inbound, WireMessage, encode_with_to_wire};
 pub use plugin::counters::{CounterPlugin, ServerCounterPlugin, server_counters};
 pub use plugin::import::{AskBroker, Import, ImportPlugin, OpenImport, imports};
@@ -96,6 +97,7 @@ pub use session::auth::Authenticator;
 pub use session::budget::{Reservation, UNFINISHED_BYTES_MAX, UnfinishedBudget};
 pub use session::consume::ConsumeOrDeclare;
 pub use session::framing::{FramingError, PREFIX_BYTES, Packet, next_packet, put_packet};
+pub use session::held::Held;
 pub use session::outbound::{Chunk, Close, Outbound};
 pub use session::unacked::{ConsumerSeqs, Unacked, UnackedError, UnackedUuids};
 pub use session::{

@@ -62,6 +62,8 @@ pub(crate) const ACKS_BYTES_MAX: usize = 256 * 1024;
 
 /// The body size of a webhook subscription.
 pub(crate) const WEBHOOK_BYTES_MAX: usize = 64 * 1024;
+/// The memory of the parsed `filters` or `from` of a WebSocket operation.
+pub(crate) const TREE_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Custom headers per webhook.
 pub(crate) const WEBHOOK_HEADERS_MAX: usize = 32;
 pub(crate) const WEBHOOK_HEADER_BYTES_MAX: usize = 4096;

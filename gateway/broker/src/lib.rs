@@ -49,8 +49,8 @@ mod types;
 
 pub use compat::*;
 pub use feed::{Cursor, FeedEvent, FeedItem, SlowConsumerPolicy, Subscribe, Subscription};
-pub use handle::KvReplica;
 pub use handle::{Broker, Connection, Follower, KvStore, Outbox, Startup};
+pub use handle::{KvReplica, PublishCheck};
 pub use histogram::{Histogram, Latencies};
 pub use inspect::{
     Fingerprints, InspectedQueue, InspectedTopic, Inspection, discarded_bodies, fingerprint, inspect,

@@ -31,6 +31,10 @@ pub(crate) const ENGINE_IN_FLIGHT_BYTES_MAX: u32 = 32 * 1024 * 1024;
 pub(crate) const ENGINE_BYTES_PER_MESSAGE: usize = 1024;
 /// Fan-out charge at which a batch ends, so that a publisher is admitted before it routes more.
 pub(crate) const BATCH_FANOUT_BYTES_MAX: usize = 512 * 1024;
+/// The memory of a consumer, in the shard and in its session.
+pub(crate) const CONSUMER_BYTES: u64 = 1024;
+/// A connection adds this many consumers between two checks of the shard's total.
+pub(crate) const CONSUMERS_PER_CHECK: usize = 64;
 /// Number of entries in a page of durable state.
 pub const PAGE_ENTRIES: usize = 1024;
 /// Bytes read ahead when a queue's next message is not cached.
@@ -142,6 +146,14 @@ pub struct Limits {
     pub log_queue_bytes_max: usize,
     /// Interval between checks of free disk space and index size.
     pub look_every_ms: u64,
+}
+
+impl Limits {
+    /// The part of the index that exchanges, bindings and queue arguments may use. No consumer can drain
+    /// them, so they alone must never block publishers.
+    pub(crate) fn definition_bytes_max(&self) -> u64 {
+        self.index_bytes_max as u64 / 4
+    }
 }
 
 impl Default for Limits {

@@ -4,6 +4,7 @@
 //! fails and aborts the server.
 
 mod amplification;
+mod crowd;
 mod size_limits;
 
 use std::io::{BufRead, BufReader, Write};
@@ -26,8 +27,8 @@ const EVENT_BATCH: &str = "application/cloudevents-batch+json";
 /// Runs `scenario` against a capped server, then checks that an unrelated client is still served.
 fn with_capped_server(scenario: impl FnOnce(&Gateway)) {
     // Thread stacks count against the cap, so their number must not depend on the machine.
-    let gateway =
-        Gateway::start_with(Options::default().ulimit("-d 1048576").env("TOKIO_WORKER_THREADS", "2"));
+    let options = Options::default().ulimit("-d 1048576").env("TOKIO_WORKER_THREADS", "2");
+    let gateway = Gateway::start_with(harness::matrix::with_optional_listeners(options));
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", gateway.pid())).expect("read limits");
     assert!(limits.lines().any(|line| line.starts_with("Max data size") && line.contains("1073741824")));
     let mut bystander = MessageX::connect(&gateway.address("messagex"));

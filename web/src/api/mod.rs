@@ -28,14 +28,15 @@ use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use framegate_adaptor_api::HttpContext;
-use framegate_adaptor_api::http::KnownParameters;
+use framegate_adaptor_api::http::{JsonBody, KnownParameters};
+use framegate_adaptor_api::{HttpContext, UnfinishedBudget};
 use framegate_broker::{Name, Reply};
 use framegate_management::{AdminRoutes, Caller, Error, Management, Role, VhostAdmin};
 use serde::Serialize;
@@ -72,6 +73,7 @@ pub fn router(context: &HttpContext) -> Router {
         .merge(identity::routes())
         .merge(AdminRoutes::build_all(context))
         // Each layer covers the routes above it.
+        .route_layer(from_fn_with_state(context.budget.clone(), charge_body))
         .route_layer(from_fn(require_role))
         .route("/whoami", get(identity::whoami))
         .route_layer(from_fn_with_state(shared, authenticate))
@@ -100,6 +102,28 @@ async fn require_role(request: Request, next: Next) -> Result<Response, Error> {
     let role = if request.method().is_safe() { Role::Monitor } else { Role::Administrator };
     request.extensions().get::<Caller>().ok_or_else(not_authenticated)?.require(role)?;
     Ok(next.run(request).await)
+}
+
+/// Reads the body of an authorized change, and charges its parsed size until the handler has returned.
+async fn charge_body(
+    State(budget): State<UnfinishedBudget>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Error> {
+    if request.method().is_safe() {
+        return Ok(next.run(request).await);
+    }
+    let (head, body) = request.into_parts();
+    let body = JsonBody::read(body, &budget).await.map_err(|(status, reason)| {
+        let code = match status {
+            StatusCode::PAYLOAD_TOO_LARGE => "body_too_large",
+            StatusCode::SERVICE_UNAVAILABLE => "overloaded",
+            StatusCode::REQUEST_TIMEOUT => "timeout",
+            _ => "bad_request",
+        };
+        Error::new(status.as_u16(), code, reason)
+    })?;
+    Ok(next.run(Request::from_parts(head, Body::from(body.bytes().clone()))).await)
 }
 
 fn not_authenticated() -> Error {

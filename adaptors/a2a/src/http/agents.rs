@@ -17,7 +17,7 @@ use crate::agents::{Agent, AgentCredentials, Webhook, jsonrpc_url, request_queue
 use crate::clock::format_time;
 use crate::document;
 use crate::jsonrpc::{Fault, FaultKind};
-use crate::limits::{CARD_BYTES_MAX, CREDENTIALS_BYTES_MAX, LEASE};
+use crate::limits::{CARD_BYTES_MAX, CARD_TREE_BYTES_MAX, CREDENTIALS_BYTES_MAX, LEASE};
 use crate::queues::{self, REPLY_QUEUE};
 use crate::service::{Caller, Gateway, is_live};
 
@@ -100,6 +100,12 @@ async fn read_card(
     body: Body,
 ) -> Result<(Box<RawValue>, Value), Fault> {
     let body = body::read(headers, body, CARD_BYTES_MAX, &gateway.http.budget).await?;
+    let bytes = framegate_adaptor_api::json_tree_bytes(&body);
+    if bytes > CARD_TREE_BYTES_MAX {
+        let text =
+            format!("The card has too many values: it needs {bytes} bytes, of at most {CARD_TREE_BYTES_MAX}");
+        return Err(Fault::new(FaultKind::Params, text));
+    }
     let invalid_json = |error| Fault::new(FaultKind::Parse, format!("The card is not valid JSON: {error}"));
     let card: Box<RawValue> = serde_json::from_slice(&body).map_err(invalid_json)?;
     let parsed: Value = serde_json::from_str(card.get()).map_err(invalid_json)?;

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use axum::extract::Request;
-use axum::http::{HeaderMap, StatusCode, header};
-use bytes::Bytes;
-use framegate_adaptor_api::http::Query;
-use framegate_adaptor_api::{BodyError, HttpContext, is_origin_allowed, read_body};
-use framegate_broker::{Define, Name};
+use axum::http::{HeaderMap, Method, StatusCode, header};
+use framegate_adaptor_api::http::{JsonBody, Query};
+use framegate_adaptor_api::{HttpContext, is_origin_allowed};
+use framegate_broker::{Access, Define, Kind, Name};
 use framegate_management::identity::{Change, Directory, Identity, Outcome};
 use framegate_management::{Caller, Error, Management, Role, VhostAdmin};
 use serde_json::Value;
@@ -19,8 +18,6 @@ use super::routes::Parameters;
 use crate::codec::MethodId;
 use crate::failure::as_queue;
 
-/// The largest request body. The listener's `body_bytes_max` applies too.
-const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The name of the default exchange in paths.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 
@@ -29,12 +26,12 @@ pub(super) struct Call {
     pub(super) caller: Caller,
     pub(super) query: Query,
     pub(super) headers: HeaderMap,
-    pub(super) body: Bytes,
+    body: Option<JsonBody>,
     parameters: Parameters,
 }
 
 impl Call {
-    /// Authenticates a request and checks its user's role, before reading the body.
+    /// Authenticates a request and checks its user's role and permissions, before reading the body.
     pub(super) async fn accept(
         context: Arc<HttpContext>,
         request: Request,
@@ -54,14 +51,41 @@ impl Call {
         let client = context.client(&head.headers, None).await.map_err(Error::from)?;
         let caller = Management::new(&context).caller(client.principal);
         caller.require(role)?;
-        let body =
-            read_body(&head.headers, body, BODY_BYTES_MAX, &context.budget).await.map_err(|error| {
-                let is_large = matches!(error, BodyError::TooLarge { .. });
-                let status = if is_large { StatusCode::PAYLOAD_TOO_LARGE } else { StatusCode::BAD_REQUEST };
-                ApiError::new(status, "bad_request", error.to_string())
-            })?;
         let query = Query::parse(head.uri.query());
-        Ok(Self { context, caller, query, headers: head.headers, body, parameters })
+        let mut call = Self { context, caller, query, headers: head.headers, body: None, parameters };
+        if head.method == Method::PUT || head.method == Method::POST {
+            call.authorize_body(role, head.method == Method::PUT)?;
+            let body = JsonBody::read(body, &call.context.budget).await.map_err(|(status, reason)| {
+                let is_busy = status == StatusCode::SERVICE_UNAVAILABLE;
+                ApiError::new(status, if is_busy { "service_unavailable" } else { "bad_request" }, reason)
+            })?;
+            call.body = Some(body);
+        }
+        Ok(call)
+    }
+
+    /// Checks the permission that the path alone implies, so that a user without it cannot make the server
+    /// read a body. The broker checks the complete operation later.
+    fn authorize_body(&self, role: Role, is_put: bool) -> ApiResult<()> {
+        if role == Role::Administrator {
+            return Ok(());
+        }
+        let (vhost, principal) = (self.vhost()?, self.caller.principal());
+        let check = |access, kind, name: &Name| principal.check(access, kind, name, &vhost);
+        let allowed = if self.parameter("source").is_some() {
+            check(Access::Read, Kind::Exchange, &self.exchange("source")?)
+        } else if self.parameter("exchange").is_some() {
+            let access = if is_put { Access::Configure } else { Access::Write };
+            check(access, Kind::Exchange, &self.exchange("exchange")?)
+        } else if self.parameter("queue").is_some() {
+            let (access, name) = (if is_put { Access::Configure } else { Access::Read }, self.name("queue")?);
+            // A stream is a topic.
+            check(access, Kind::Queue, &name)
+                .or_else(|error| check(access, Kind::Topic, &name).or(Err(error)))
+        } else {
+            Ok(())
+        };
+        allowed.map_err(|error| ApiError::in_vhost(error.into(), &vhost, MethodId::NONE))
     }
 
     /// Returns a parameter of the path, if the route has it.
@@ -120,7 +144,7 @@ impl Call {
     }
 
     pub(super) fn json(&self) -> ApiResult<Value> {
-        Ok(parse_object(&self.body)?)
+        Ok(parse_object(self.body.as_ref().map_or(&[][..], |body| body.bytes()))?)
     }
 
     /// Returns the name of the node that serves this request.

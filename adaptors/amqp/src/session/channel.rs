@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use framegate_adaptor_api::{Outbound, Unacked};
+use framegate_adaptor_api::{Held, Outbound, Unacked};
 use framegate_broker::{BrokerError, ConsumerId, Kind, Name, PoolId, Query, Reply, Request, RequestId};
 
 use super::ack_timeout::{AckTimeouts, check_interval};
@@ -87,6 +87,8 @@ pub(super) struct Channel {
     pub(super) needs_barrier: bool,
     /// Counts the channel against its user's limit.
     _permit: Permit,
+    /// Counts the channel against the memory budget.
+    pub(super) held: Held,
 }
 
 impl Channel {
@@ -109,6 +111,7 @@ impl Channel {
             checked_exchange: None,
             needs_barrier: false,
             _permit: permit,
+            held: Held::default(),
         }
     }
 

@@ -126,7 +126,9 @@ impl Dispatcher {
                 }
                 let user = &self.connection.decode_context.user;
                 let permit = Permit::for_channel(self.connection.state(), user, method.id())?;
-                let channel = Channel::new(number, &self.connection, permit);
+                let mut channel = Channel::new(number, &self.connection, permit);
+                out.hold(&mut channel.held, size_of::<Channel>())
+                    .map_err(|error| Failure::new(Code::ResourceError, method.id(), error.to_string()))?;
                 channel.put(&open_ok(), out);
                 self.channels.insert(number, Box::new(channel));
                 self.connection.report(number, ConnectionEvent::ChannelOpened(number.into()), out);

@@ -85,12 +85,18 @@ impl Channel {
         if let Mode::Tx(tx) = &mut self.mode {
             match (tag, multiple) {
                 (0, true) => {
-                    return tx.settle_all(&mut connection.tx_usage, self.unacked.last_tag(), outcome, method);
+                    return tx.settle_all(
+                        &mut connection.tx_usage,
+                        self.unacked.last_tag(),
+                        outcome,
+                        method,
+                        out,
+                    );
                 }
                 (tag, true) if tag <= self.unacked.last_tag() && !self.unacked.is_empty() => {}
                 (tag, _) => drop(self.unacked.get(tag).map_err(unknown)?),
             }
-            return tx.settle(&mut connection.tx_usage, (tag, multiple), outcome, method);
+            return tx.settle(&mut connection.tx_usage, (tag, multiple), outcome, method, out);
         }
         if !multiple {
             let (consumer, seq) = self.unacked.take(tag).map_err(unknown)?;

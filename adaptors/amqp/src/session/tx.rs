@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use framegate_adaptor_api::Outbound;
-use framegate_broker::{Define, Lease, Name, Outcome, Publish, Request, Settle};
+use framegate_adaptor_api::{Held, Outbound};
+use framegate_broker::{BrokerError, Define, Lease, Name, Outcome, Publish, Request, Settle};
 
 use super::channel::{Channel, Mode};
 use super::connection::ConnectionState;
@@ -12,11 +12,15 @@ use crate::codec::{Method, MethodId};
 use crate::failure::{Code, Failure};
 use crate::limits::{TX_BYTES_MAX, TX_PARTS_MAX};
 
+/// The memory of a buffered settlement, with its entry in `Tx::settled`.
+const SETTLE_BYTES: usize = 2 * (size_of::<Part>() + size_of::<u64>());
+
 /// An open transaction.
 #[derive(Debug, Default)]
 pub(super) struct Tx {
     parts: Vec<Part>,
     bytes: usize,
+    held: Held,
     /// Tags settled individually.
     settled: HashSet<u64>,
     /// The highest tag settled with `multiple`.
@@ -44,6 +48,7 @@ impl Tx {
         part: Part,
         bytes: usize,
         method: MethodId,
+        out: &Outbound,
     ) -> Result<(), Failure> {
         if usage.parts >= TX_PARTS_MAX || usage.bytes + bytes > TX_BYTES_MAX {
             let text = format!(
@@ -51,6 +56,14 @@ impl Tx {
             );
             return Err(Failure::new(Code::ResourceError, method, text));
         }
+        let held = match &part {
+            Part::Publish(publish) => out.hold_publish(&mut self.held, publish),
+            Part::Settle { .. } => out.hold(&mut self.held, SETTLE_BYTES),
+        };
+        held.map_err(|error| match &error {
+            BrokerError::Forbidden { vhost, .. } => Failure::from_broker(error.clone(), method, vhost),
+            _ => Failure::new(Code::ResourceError, method, error.to_string()),
+        })?;
         usage.parts += 1;
         usage.bytes += bytes;
         self.bytes += bytes;
@@ -78,11 +91,12 @@ impl Tx {
         last_tag: u64,
         outcome: Outcome,
         method: MethodId,
+        out: &Outbound,
     ) -> Result<(), Failure> {
         if last_tag <= self.settled_upto {
             return Ok(());
         }
-        self.settle(usage, (last_tag, true), outcome, method)
+        self.settle(usage, (last_tag, true), outcome, method, out)
     }
 
     /// Buffers the settlement of an outstanding tag. Fails if the transaction already settles it.
@@ -92,12 +106,13 @@ impl Tx {
         (tag, multiple): (u64, bool),
         outcome: Outcome,
         method: MethodId,
+        out: &Outbound,
     ) -> Result<(), Failure> {
         let is_covered = tag <= self.settled_upto;
         if is_covered || (!multiple && self.settled.contains(&tag)) {
             return Err(Failure::precondition(method, format!("unknown delivery tag {tag}")));
         }
-        self.add(usage, Part::Settle { tag, multiple, outcome }, 0, method)?;
+        self.add(usage, Part::Settle { tag, multiple, outcome }, 0, method, out)?;
         match multiple {
             true => self.settled_upto = self.settled_upto.max(tag),
             false => drop(self.settled.insert(tag)),
@@ -107,7 +122,7 @@ impl Tx {
 }
 
 impl Channel {
-    /// Buffers a publish, and checks immediately that its exchange exists.
+    /// Buffers a publish, and checks immediately that it is permitted and that its exchange exists.
     pub(super) fn publish_in_tx(
         &mut self,
         connection: &mut ConnectionState,
@@ -118,7 +133,7 @@ impl Channel {
         let exchange: Name = publish.exchange.clone();
         let bytes = publish.frame.as_bytes().len();
         if let Mode::Tx(tx) = &mut self.mode {
-            tx.add(&mut connection.tx_usage, Part::Publish(Box::new(publish)), bytes, method)?;
+            tx.add(&mut connection.tx_usage, Part::Publish(Box::new(publish)), bytes, method, out)?;
         }
         if !exchange.is_empty() && self.checked_exchange.as_ref() != Some(&exchange) {
             self.checked_exchange = Some(exchange.clone());

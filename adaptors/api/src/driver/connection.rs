@@ -359,6 +359,7 @@ where
         }
         match self.uplink.poll(cx) {
             Poll::Pending => return false,
+            Poll::Ready(Event::Submitted) if self.reservation.bytes() > 0 => self.charge_input(),
             Poll::Ready(Event::Submitted) => {}
             Poll::Ready(Event::Failed(error)) => self.on_broker_stopped(Some(error), now),
             Poll::Ready(Event::LoggedIn { result, user, keeps_access }) => {

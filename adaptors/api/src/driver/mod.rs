@@ -16,6 +16,7 @@
 mod connection;
 mod deps;
 mod feeds;
+mod fragments;
 pub(crate) mod handshake;
 mod lifecycle;
 mod limits;

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use framegate_broker::{
     Broker, BrokerError, Connection, ConnectionEvent, ConnectionId, Cursor, Effect, FeedItem, Name,
-    Principal, Request, RequestId, SlowConsumerPolicy, Subscribe, Subscription,
+    Principal, PublishCheck, Request, RequestId, SlowConsumerPolicy, Subscribe, Subscription,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -49,6 +49,9 @@ pub(super) trait BrokerConnection: Send {
     /// Reports why the connection is closing.
     fn report(&self, _event: ConnectionEvent) {}
     fn set_principal(&mut self, _principal: Principal) {}
+    fn publish_check(&self) -> Option<PublishCheck> {
+        None
+    }
 }
 
 /// A topic subscription, cancelled on drop.
@@ -120,6 +123,10 @@ impl BrokerConnection for Connection {
 
     fn report(&self, event: ConnectionEvent) {
         Connection::report(self, event);
+    }
+
+    fn publish_check(&self) -> Option<PublishCheck> {
+        Some(Connection::publish_check(self))
     }
 
     fn set_principal(&mut self, principal: Principal) {

@@ -189,6 +189,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for StreamTransport<S> 
         self.rest.len()
     }
 
+    fn allocated_bytes(&self) -> usize {
+        if self.rest.len() > 2 * READ_BUFFER_BYTES { self.rest.capacity() } else { self.rest.len() }
+    }
+
     fn announced(&self) -> usize {
         self.need
     }

@@ -53,6 +53,11 @@ pub(super) trait Transport: Send {
     /// Returns the number of buffered input bytes.
     fn buffered_bytes(&self) -> usize;
 
+    /// Returns the memory of the buffered input, which exceeds its length while a large buffer is filling.
+    fn allocated_bytes(&self) -> usize {
+        self.buffered_bytes()
+    }
+
     /// The size that the unfinished message declares, or 0 if it is unknown.
     fn announced(&self) -> usize {
         0

@@ -58,8 +58,13 @@ pub(super) fn handshake_response(headers: &HeaderMap, subprotocol: Option<&'stat
 
 async fn start(io: Upgraded, session: Box<dyn Session>, deps: DriverDeps, endpoint: Endpoint) {
     let trusted = Arc::new(AtomicBool::new(deps.context.anonymous));
-    let socket =
-        UpgradedSocket::new(TokioIo::new(io), session.message_bytes_max(), Arc::clone(&trusted)).await;
+    let socket = UpgradedSocket::new(
+        TokioIo::new(io),
+        session.message_bytes_max(),
+        Arc::clone(&trusted),
+        &deps.context.budget,
+    )
+    .await;
     let transport = websocket_transport(socket, &*session).with_login_flag(trusted);
     let registration = Registration::new(deps.context.state(), endpoint, Transport::WebSocket);
     // A separate task frees the handshake state for the life of the connection.

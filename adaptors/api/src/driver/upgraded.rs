@@ -13,6 +13,7 @@ use std::task::{Context, Poll, ready};
 use axum::Error;
 use axum::extract::ws;
 use bytes::{Buf as _, BytesMut};
+use futures_util::future::BoxFuture;
 use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_tungstenite::WebSocketStream;
@@ -22,10 +23,12 @@ use tungstenite::protocol::frame::Frame;
 use tungstenite::protocol::frame::coding::{Data, OpCode};
 use tungstenite::protocol::{Role, WebSocketConfig};
 
+use super::fragments::Fragmenter;
 use super::limits::{
     UNAUTHENTICATED_BYTES_MAX, WEBSOCKET_PARSE_BYTES, WEBSOCKET_READ_BYTES, WEBSOCKET_WRITE_BYTES,
 };
 use super::upgrade::incoming;
+use crate::session::budget::{Reservation, SMALL_BYTES_MAX, UnfinishedBudget};
 
 pub(super) struct UpgradedSocket<I> {
     socket: WebSocketStream<BufferedIo<I>>,
@@ -35,7 +38,12 @@ pub(super) struct UpgradedSocket<I> {
 
 impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
     /// Until `trusted` is set, reads fail with `QuotaExceeded` after the limit on input before login.
-    pub(super) async fn new(io: I, message_bytes_max: usize, trusted: Arc<AtomicBool>) -> Self {
+    pub(super) async fn new(
+        io: I,
+        message_bytes_max: usize,
+        trusted: Arc<AtomicBool>,
+        budget: &UnfinishedBudget,
+    ) -> Self {
         let config = WebSocketConfig::default()
             .read_buffer_size(WEBSOCKET_PARSE_BYTES)
             // Control frames must reach `BufferedIo` at once, which orders them with the data frames.
@@ -46,7 +54,12 @@ impl<I: AsyncRead + AsyncWrite + Unpin> UpgradedSocket<I> {
             .max_frame_size(Some(message_bytes_max));
         let io = BufferedIo {
             io,
+            partial_header: BytesMut::new(),
+            fragmenter: Fragmenter::new(message_bytes_max),
             input: BytesMut::new(),
+            unfinished_bytes: 0,
+            reservation: budget.reservation(),
+            budget_wait: None,
             output: BytesMut::new(),
             is_control_blocked: false,
             trusted,
@@ -69,6 +82,14 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Stream for UpgradedSocket<I> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let message = ready!(self.socket.poll_next_unpin(cx));
+        let io = self.socket.get_mut();
+        match &message {
+            // A control frame has a masked header of 6 bytes.
+            Some(Ok(Message::Ping(data) | Message::Pong(data))) => {
+                io.set_unfinished(io.unfinished_bytes.saturating_sub(data.len() + 6));
+            }
+            _ => io.set_unfinished(0),
+        }
         self.is_closing |= matches!(message, None | Some(Ok(Message::Close(_))));
         Poll::Ready(message.map(|message| incoming(message.map_err(Error::new)?)))
     }
@@ -120,8 +141,15 @@ impl<I: AsyncRead + AsyncWrite + Unpin> Sink<Message> for UpgradedSocket<I> {
 /// The byte stream under tungstenite. Each buffer is freed as soon as it is empty.
 struct BufferedIo<I> {
     io: I,
+    partial_header: BytesMut,
+    fragmenter: Fragmenter,
     /// Input that tungstenite has not taken yet.
     input: BytesMut,
+    /// The bytes that tungstenite has taken since the end of the last data message.
+    unfinished_bytes: usize,
+    reservation: Reservation,
+    /// Completes when the exhausted budget has space again.
+    budget_wait: Option<BoxFuture<'static, ()>>,
     /// Encoded data frames. They are written before any control frame from tungstenite.
     output: BytesMut,
     /// Whether tungstenite holds unwritten control frames. Data frames wait, so that they split none.
@@ -130,6 +158,14 @@ struct BufferedIo<I> {
     trusted: Arc<AtomicBool>,
     /// The bytes that tungstenite took before `trusted` was set.
     untrusted_bytes: usize,
+}
+
+impl<I> BufferedIo<I> {
+    fn set_unfinished(&mut self, bytes: usize) {
+        self.unfinished_bytes = bytes;
+        // The message's buffer doubles as it grows.
+        self.reservation.set(if bytes > SMALL_BYTES_MAX { bytes.next_power_of_two() } else { 0 });
+    }
 }
 
 impl<I: AsyncWrite + Unpin> BufferedIo<I> {
@@ -157,10 +193,18 @@ impl<I: AsyncRead + Unpin> AsyncRead for BufferedIo<I> {
         if quota == 0 {
             return Poll::Ready(Err(io::ErrorKind::QuotaExceeded.into()));
         }
-        if this.input.is_empty() {
+        while this.input.is_empty() {
+            if this.unfinished_bytes > SMALL_BYTES_MAX {
+                ready!(this.reservation.poll_room(&mut this.budget_wait, cx));
+            }
             let mut input = BytesMut::with_capacity(WEBSOCKET_READ_BYTES);
-            ready!(pin!(this.io.read_buf(&mut input)).poll(cx))?;
-            this.input = input;
+            input.extend_from_slice(&this.partial_header);
+            if ready!(pin!(this.io.read_buf(&mut input)).poll(cx))? == 0 {
+                break;
+            }
+            this.input.reserve(input.len());
+            this.fragmenter.convert(&mut input, &mut this.input);
+            this.partial_header = BytesMut::from(&input[..]);
         }
         let len = this.input.len().min(buffer.remaining()).min(quota);
         this.input.copy_to_slice(buffer.initialize_unfilled_to(len));
@@ -168,7 +212,9 @@ impl<I: AsyncRead + Unpin> AsyncRead for BufferedIo<I> {
         if this.input.is_empty() {
             this.input = BytesMut::new();
         }
-        if !is_trusted {
+        if is_trusted {
+            this.set_unfinished(this.unfinished_bytes + len);
+        } else {
             this.untrusted_bytes += len;
         }
         Poll::Ready(Ok(()))

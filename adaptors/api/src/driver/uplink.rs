@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
 use framegate_broker::{
-    BrokerError, ConnectionEvent, Delivery, Effect, JobInfo, JobReply, Name, Principal, Reply, Request,
-    RequestId,
+    BrokerError, ConnectionEvent, Delivery, Effect, JobInfo, JobReply, JobRequest, Name, Principal,
+    PublishCheck, Reply, Request, RequestId,
 };
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -56,6 +56,8 @@ pub(super) struct Uplink<P: Port> {
     submitting: Option<BoxFuture<'static, Result<(), BrokerError>>>,
     current: Option<Authenticated<P::BrokerConnection>>,
     queued: Vec<(RequestId, Request)>,
+    /// The message bytes that have been queued since the uplink was last idle.
+    message_bytes: usize,
     /// Effects that wait for output to be written.
     backlog: VecDeque<Vec<Effect>>,
     /// A login that waits for the queued requests to be submitted.
@@ -86,6 +88,7 @@ impl<P: Port> Uplink<P> {
             submitting: None,
             current: None,
             queued: Vec::new(),
+            message_bytes: 0,
             backlog: VecDeque::new(),
             login: None,
             attempt: None,
@@ -107,8 +110,10 @@ impl<P: Port> Uplink<P> {
         if self.current.is_none() {
             return false;
         }
+        self.message_bytes = self.waiting_bytes();
         let batching = self.batching.get_or_insert_with(|| Box::new(ReadBatching::new(Instant::now())));
         for (id, request) in &requests {
+            self.message_bytes += message_bytes(request);
             self.replies.on_request(*id, request);
             batching.on_request(*id, request);
         }
@@ -118,6 +123,15 @@ impl<P: Port> Uplink<P> {
             self.queued.extend(requests);
         }
         true
+    }
+
+    /// Returns the bytes of the messages that the broker has not admitted yet.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        if self.submitting.is_none() && self.queued.is_empty() { 0 } else { self.message_bytes }
+    }
+
+    pub(super) fn publish_check(&self) -> Option<PublishCheck> {
+        self.current.as_ref()?.connection.publish_check()
     }
 
     /// Starts a login after the queued requests.
@@ -339,5 +353,21 @@ impl<P: Port> Uplink<P> {
         self.principal().is_some_and(|(earlier, earlier_vhost)| {
             earlier.name() == principal.name() && earlier_vhost == vhost && principal.covers(earlier, vhost)
         })
+    }
+}
+
+fn message_bytes(request: &Request) -> usize {
+    match request {
+        Request::Publish(publish) => publish.frame.as_bytes().len(),
+        Request::Atomic(requests) => {
+            requests.iter().map(|part| size_of::<Request>() + message_bytes(part)).sum()
+        }
+        Request::Job(request) => match &**request {
+            JobRequest::Push(jobs) | JobRequest::PushFlow(jobs) => {
+                jobs.iter().map(|job| size_of_val(job) + job.frame.as_bytes().len()).sum()
+            }
+            _ => 0,
+        },
+        _ => 0,
     }
 }

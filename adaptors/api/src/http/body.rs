@@ -8,9 +8,9 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::{HeaderMap, header};
 use bytes::{Bytes, BytesMut};
 
-use crate::session::budget::UnfinishedBudget;
+use crate::session::budget::{Reservation, SMALL_BYTES_MAX, UnfinishedBudget};
 
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How much of a rejected body is read and discarded.
 const DRAIN_BYTES_MAX: usize = 8 * 1024 * 1024;
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(2);
@@ -37,7 +37,7 @@ pub enum BodyError {
 /// Reads a body of at most `bytes_max` bytes.
 ///
 /// `Content-Length` is checked first, so a client that waits for `100 Continue` does not send an oversized
-/// body.
+/// body. A large body counts towards `budget` until the returned bytes are dropped.
 ///
 /// # Errors
 /// Fails if the body is too large, stalls or is aborted.
@@ -60,7 +60,10 @@ pub async fn read_body(
     let mut rest = BytesMut::new();
     loop {
         let progress = async {
-            budget.room().await;
+            if reservation.bytes() > SMALL_BYTES_MAX && !body.is_end_stream() {
+                let mut wait = None;
+                poll_fn(|context| reservation.poll_room(&mut wait, context)).await;
+            }
             poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
         };
         let frame = match tokio::time::timeout(IDLE_TIMEOUT, progress).await {
@@ -75,7 +78,6 @@ pub async fn read_body(
             drain(body).await;
             return Err(BodyError::TooLarge { bytes, max: bytes_max });
         }
-        reservation.set(bytes);
         if first.is_empty() && rest.is_empty() {
             first = data;
         } else {
@@ -84,8 +86,24 @@ pub async fn read_body(
             }
             rest.extend_from_slice(&data);
         }
+        reservation.set(first.len() + rest.capacity());
     }
-    Ok(if rest.is_empty() { first } else { rest.freeze() })
+    let bytes = if rest.is_empty() { first } else { rest.freeze() };
+    if bytes.len() <= SMALL_BYTES_MAX {
+        return Ok(bytes);
+    }
+    Ok(Bytes::from_owner(Charged { bytes, _reservation: reservation }))
+}
+
+struct Charged {
+    bytes: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 /// Discards input for a limited time. A client that is still sending would otherwise see a reset instead of

@@ -1,14 +1,24 @@
-//! Bounds the memory that all connections together use for incomplete messages.
+//! Bounds the memory that all clients together make the server hold.
+//!
+//! Input that is still arriving or waits for the broker takes a [`Reservation`], and its sender waits while
+//! the budget is exhausted. Memory that only its client can release, such as an open transaction, takes a
+//! [`Hold`], which is refused instead.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
 
+use framegate_broker::{BrokerError, LimitRefusals};
+use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 
 /// Default size of the budget in bytes.
 pub const UNFINISHED_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The memory budget for incomplete messages, shared by a server's connections. Cheap to clone.
+/// A connection or request of at most this size is served even while the budget is exhausted.
+pub(crate) const SMALL_BYTES_MAX: usize = 32 * 1024;
+
+/// The memory budget for client input, shared by a server's connections. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct UnfinishedBudget {
     inner: Arc<Inner>,
@@ -17,21 +27,35 @@ pub struct UnfinishedBudget {
 #[derive(Debug)]
 struct Inner {
     used: AtomicUsize,
+    held: AtomicUsize,
+    /// Whether a reservation is exceeding the budget to finish its message.
+    is_overdrawn: AtomicBool,
     max: usize,
     released: Notify,
+    refusals: LimitRefusals,
 }
 
 impl UnfinishedBudget {
     /// Creates a budget of `max` bytes.
     #[must_use]
     pub fn new(max: usize) -> Self {
-        Self { inner: Arc::new(Inner { used: AtomicUsize::new(0), max, released: Notify::new() }) }
+        let (released, refusals) = (Notify::new(), LimitRefusals::default());
+        Self {
+            inner: Arc::new(Inner {
+                used: 0.into(),
+                held: 0.into(),
+                is_overdrawn: false.into(),
+                max,
+                released,
+                refusals,
+            }),
+        }
     }
 
     /// Creates an empty reservation.
     #[must_use]
     pub fn reservation(&self) -> Reservation {
-        Reservation { budget: self.clone(), bytes: 0 }
+        Reservation { budget: self.clone(), bytes: 0, has_overdraft: false }
     }
 
     /// Returns the bytes currently reserved.
@@ -40,17 +64,52 @@ impl UnfinishedBudget {
         self.inner.used.load(Ordering::Relaxed)
     }
 
+    /// Returns the bytes that open transactions and parsed requests hold.
+    #[must_use]
+    pub fn held(&self) -> usize {
+        self.inner.held.load(Ordering::Relaxed)
+    }
+
+    /// Returns the size of the budget in bytes.
+    #[must_use]
+    pub fn max(&self) -> usize {
+        self.inner.max
+    }
+
+    /// Returns the counts of what this budget has refused or delayed.
+    #[must_use]
+    pub fn refusals(&self) -> &LimitRefusals {
+        &self.inner.refusals
+    }
+
+    pub(crate) fn hold(&self) -> Hold {
+        Hold { budget: self.clone(), bytes: 0 }
+    }
+
     /// Returns whether connections with an incomplete message may keep reading.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        self.used() < self.inner.max
+        self.load() < self.max()
     }
 
     /// Waits until usage is below the limit.
     pub async fn room(&self) {
+        self.until(Self::has_room).await;
+    }
+
+    /// Holds count only up to their share, so that they alone never stop input.
+    fn load(&self) -> usize {
+        self.used() + self.held().min(self.max() / 2)
+    }
+
+    fn allows_overdraft(&self) -> bool {
+        self.load() < self.max().saturating_add(self.max() / 2)
+    }
+
+    async fn until(&self, condition: fn(&Self) -> bool) {
         loop {
             let notified = self.inner.released.notified();
-            if self.has_room() {
+            if condition(self) {
                 return;
             }
             notified.await;
@@ -69,6 +128,7 @@ impl Default for UnfinishedBudget {
 pub struct Reservation {
     budget: UnfinishedBudget,
     bytes: usize,
+    has_overdraft: bool,
 }
 
 impl Reservation {
@@ -78,9 +138,52 @@ impl Reservation {
             self.budget.inner.used.fetch_add(bytes - self.bytes, Ordering::Relaxed);
         } else if bytes < self.bytes {
             self.budget.inner.used.fetch_sub(self.bytes - bytes, Ordering::Relaxed);
+            self.end_overdraft();
             self.budget.inner.released.notify_waiters();
         }
         self.bytes = bytes;
+    }
+
+    /// Polls until more input may be read, keeping the future in `wait`.
+    ///
+    /// Incomplete messages that fill the budget would wait for each other forever, so one reservation at a
+    /// time may exceed it by half.
+    pub(crate) fn poll_room(
+        &mut self,
+        wait: &mut Option<BoxFuture<'static, ()>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        while !self.budget.has_room() && !self.take_overdraft() {
+            let future = wait.get_or_insert_with(|| {
+                let (budget, max) = (self.budget.clone(), self.budget.max() as u64);
+                budget.refusals().record("bytes of unfinished messages", max);
+                let may_continue = |budget: &UnfinishedBudget| {
+                    let is_free = !budget.inner.is_overdrawn.load(Ordering::Relaxed);
+                    budget.has_room() || (is_free && budget.allows_overdraft())
+                };
+                Box::pin(async move { budget.until(may_continue).await })
+            });
+            ready!(future.as_mut().poll(cx));
+            *wait = None;
+        }
+        *wait = None;
+        Poll::Ready(())
+    }
+
+    fn take_overdraft(&mut self) -> bool {
+        if !self.budget.allows_overdraft() {
+            self.end_overdraft();
+        } else if !self.has_overdraft {
+            self.has_overdraft = !self.budget.inner.is_overdrawn.swap(true, Ordering::Relaxed);
+        }
+        self.has_overdraft
+    }
+
+    fn end_overdraft(&mut self) {
+        if std::mem::take(&mut self.has_overdraft) {
+            self.budget.inner.is_overdrawn.store(false, Ordering::Relaxed);
+            self.budget.inner.released.notify_waiters();
+        }
     }
 
     /// Returns the reserved bytes.
@@ -93,5 +196,57 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.set(0);
+        self.end_overdraft();
+    }
+}
+
+/// The memory that one connection or request keeps until its client acts. Released on drop.
+#[derive(Debug)]
+pub(crate) struct Hold {
+    budget: UnfinishedBudget,
+    bytes: usize,
+}
+
+impl Hold {
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Grows the hold to `bytes`. All holds share half of the budget, but one may fill it while the others
+    /// are small.
+    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), BrokerError> {
+        let (own, wanted, max) = (charge(self.bytes), charge(bytes), self.budget.max());
+        let grow = |held: usize| {
+            let others = held - own;
+            (others + wanted <= if others <= max / 8 { max } else { max / 2 }).then_some(others + wanted)
+        };
+        let held = &self.budget.inner.held;
+        if wanted > own && held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow).is_err() {
+            let what = "bytes of transactions, channels and management requests";
+            let error = BrokerError::Limit { what, max: if wanted > max { max } else { max / 2 } as u64 };
+            self.budget.refusals().observe(&error);
+            return Err(error);
+        }
+        self.bytes = self.bytes.max(bytes);
+        Ok(())
+    }
+
+    pub(crate) fn release(&mut self, bytes: usize) {
+        let before = charge(self.bytes);
+        self.bytes = self.bytes.saturating_sub(bytes);
+        if before > 0 {
+            self.budget.inner.held.fetch_sub(before - charge(self.bytes), Ordering::Relaxed);
+            self.budget.inner.released.notify_waiters();
+        }
+    }
+}
+
+fn charge(bytes: usize) -> usize {
+    bytes.saturating_sub(SMALL_BYTES_MAX)
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.release(self.bytes);
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod auth;
 pub(crate) mod budget;
 pub(crate) mod consume;
 pub(crate) mod framing;
+pub(crate) mod held;
 mod login;
 pub(crate) mod outbound;
 pub(crate) mod unacked;
@@ -78,7 +79,7 @@ pub struct SessionContext {
     pub headers: HeaderTable,
     /// Adaptors by name.
     pub adaptors: Adaptors,
-    /// The server's memory budget for incomplete messages.
+    /// The server's memory budget for client input.
     pub budget: UnfinishedBudget,
     /// The plugin's section of the configuration; `Null` when absent.
     pub settings: Arc<serde_json::Value>,

@@ -1,9 +1,12 @@
 //! Collects a session's output and the actions that it requests from the driver.
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
-use framegate_broker::{ConsumerId, Request, RequestId, SlowConsumerPolicy, Subscribe};
+use framegate_broker::{BrokerError, ConsumerId, Publish, Request, RequestId, SlowConsumerPolicy, Subscribe};
 
 use crate::connections::truncate;
+use crate::session::held::{Account, Held};
 use crate::session::{Credentials, Login, MessageFormat};
 
 /// Bodies of at least this size are written without copying.
@@ -59,6 +62,8 @@ pub struct Outbound {
     /// Whether `login` only replaces the credentials.
     is_renewal: bool,
     extras: Option<Box<Extras>>,
+    /// Set by the driver at each login.
+    pub(crate) account: Option<Arc<Account>>,
     /// Requests for the broker, in order.
     pub requests: Vec<(RequestId, Request)>,
     /// A login to perform. Reading pauses until it completes.
@@ -145,6 +150,24 @@ impl Outbound {
     /// Adds a request.
     pub fn request(&mut self, id: RequestId, request: Request) {
         self.requests.push((id, request));
+    }
+
+    /// Authorizes a publish that the session wants to keep, as in a transaction, and adds its memory to `held`.
+    /// Without a driver, as in a unit test, it always succeeds.
+    ///
+    /// # Errors
+    /// `Forbidden` if the user may not publish there, and `Limit` if the server's memory budget is exhausted.
+    /// The session must then drop the publish and tell its client.
+    pub fn hold_publish(&self, held: &mut Held, publish: &Publish) -> Result<(), BrokerError> {
+        self.account.as_ref().map_or(Ok(()), |account| account.charge_publish(held, publish))
+    }
+
+    /// Adds `bytes` of other state that the session keeps for its client to `held`.
+    ///
+    /// # Errors
+    /// `Limit` if the server's memory budget is exhausted.
+    pub fn hold(&self, held: &mut Held, bytes: usize) -> Result<(), BrokerError> {
+        self.account.as_ref().map_or(Ok(()), |account| account.charge(held, bytes))
     }
 
     /// Closes after writing.

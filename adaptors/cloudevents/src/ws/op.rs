@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{Secret, read_object};
+use framegate_adaptor_api::{Secret, json_tree_bytes, read_object};
 use framegate_broker::Name;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -16,7 +16,7 @@ use crate::http::query::Query;
 use crate::http::topic_info::HistoryRequest;
 use crate::limits::{
     ACK_WAIT, CALL_WAIT_DEFAULT, CLIENT_NAME_CHARS_MAX, CREDIT_MAX, DELAY_MAX, OPS_MAX, POLL_WAIT_MAX,
-    SUB_NAME_BYTES_MAX,
+    SUB_NAME_BYTES_MAX, TREE_BYTES_MAX,
 };
 use crate::source::Source;
 
@@ -309,8 +309,19 @@ fn source_options(members: &Members<'_>) -> Vec<&'static str> {
     options.into_iter().filter_map(|(name, is_present)| is_present.then_some(name)).collect()
 }
 
+/// Refuses a member that is parsed into a tree, if that tree would be too large.
+pub(super) fn check_tree(member: &str, json: &RawValue) -> Result<(), Problem> {
+    match json_tree_bytes(json.get().as_bytes()) {
+        ..=TREE_BYTES_MAX => Ok(()),
+        bytes => Err(bad_request(format!(
+            "{member} has too many values: it needs {bytes} bytes, of at most {TREE_BYTES_MAX}"
+        ))),
+    }
+}
+
 fn filters(json: Option<&RawValue>) -> Result<Filters, Problem> {
     let Some(json) = json else { return Ok(Filters::default()) };
+    check_tree("filters", json)?;
     let json = serde_json::from_str(json.get()).map_err(|error| bad_request(format!("filters: {error}")))?;
     Filters::parse(&json).map_err(|error| bad_request(format!("filters{} {}", error.pointer, error.detail)))
 }

@@ -69,6 +69,7 @@ enum From {
 /// Parses a start position: `"latest"`, `"earliest"`, a cursor, `"offset:N"`, a time, `{"time": RFC 3339}` or
 /// `{"last": n}`.
 fn start(json: &RawValue) -> Result<Start, Problem> {
+    super::op::check_tree("from", json)?;
     match serde_json::from_str(json.get()) {
         Ok(From::Text(text)) => resume::parse_position(&text),
         Ok(From::Time { time }) => {
@@ -83,6 +84,7 @@ fn start(json: &RawValue) -> Result<Start, Problem> {
 
 /// Converts `from` to the string form that the HTTP query parameter uses.
 pub(super) fn position_text(json: &RawValue) -> Result<String, Problem> {
+    super::op::check_tree("from", json)?;
     match serde_json::from_str(json.get()) {
         Ok(From::Text(text) | From::Time { time: text }) => Ok(text),
         _ => Err(bad_request("invalid from: expected 'latest', 'earliest', 'offset:N' or a time")),

@@ -119,7 +119,7 @@ impl StompSession {
     /// Submits an action, or adds it to the transaction that the command names.
     fn perform(&mut self, headers: &Headers, action: Action, out: &mut Outbound) -> Result<Status, String> {
         if let Some(transaction) = headers.get("transaction") {
-            return self.transactions.add(transaction, action).map(|()| Status::Done);
+            return self.transactions.add(transaction, action, out).map(|()| Status::Done);
         }
         let request = self.resolve(action);
         Ok(self.submit(request, out))

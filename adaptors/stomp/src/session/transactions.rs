@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use framegate_adaptor_api::broker::{Outcome, Publish};
+use framegate_adaptor_api::{Held, Outbound};
 
 const TRANSACTIONS_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 255;
@@ -27,7 +28,7 @@ impl Action {
 
 #[derive(Default)]
 pub(super) struct Transactions {
-    open: BTreeMap<String, Vec<Action>>,
+    open: BTreeMap<String, (Vec<Action>, Held)>,
     actions: usize,
     bytes: usize,
 }
@@ -46,17 +47,22 @@ impl Transactions {
         if self.open.len() == TRANSACTIONS_MAX {
             return Err(format!("too many open transactions: maximum is {TRANSACTIONS_MAX}"));
         }
-        self.open.insert(name.to_owned(), Vec::new());
+        self.open.insert(name.to_owned(), Default::default());
         Ok(())
     }
 
-    pub(super) fn add(&mut self, name: &str, action: Action) -> Result<(), String> {
-        let actions = self.open.get_mut(name).ok_or_else(|| unknown(name))?;
+    pub(super) fn add(&mut self, name: &str, action: Action, out: &Outbound) -> Result<(), String> {
+        let (actions, held) = self.open.get_mut(name).ok_or_else(|| unknown(name))?;
         if self.actions == ACTIONS_MAX || self.bytes + action.bytes() > BYTES_MAX {
             return Err(format!(
                 "transactions too large: maximum is {ACTIONS_MAX} commands and {BYTES_MAX} bytes"
             ));
         }
+        let charged = match &action {
+            Action::Publish(publish) => out.hold_publish(held, publish),
+            Action::Settle { .. } => out.hold(held, 2 * size_of::<Action>()),
+        };
+        charged.map_err(|error| error.to_string())?;
         self.actions += 1;
         self.bytes += action.bytes();
         actions.push(action);
@@ -65,7 +71,7 @@ impl Transactions {
 
     /// Ends a transaction and returns its commands.
     pub(super) fn end(&mut self, name: &str) -> Result<Vec<Action>, String> {
-        let actions = self.open.remove(name).ok_or_else(|| unknown(name))?;
+        let (actions, _) = self.open.remove(name).ok_or_else(|| unknown(name))?;
         self.actions -= actions.len();
         self.bytes -= actions.iter().map(Action::bytes).sum::<usize>();
         Ok(actions)

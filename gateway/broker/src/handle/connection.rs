@@ -59,7 +59,8 @@ impl Connection {
     ) -> Result<(Self, Outbox), BrokerError> {
         let id = executor.shared().admission.open_connection()?;
         let (sender, effects) = unbounded_channel();
-        let window = Arc::new(Window::new(executor.shared().limits.window_bytes));
+        let window =
+            Arc::new(Window::within(executor.shared().limits.window_bytes, &executor.shared().unread));
         let peer = Peer { vhost: vhost.clone(), user: principal.name().clone(), label: label.to_owned() };
         let new = NewConnection { id, peer, outbox: sender, window: Arc::clone(&window) };
         executor.send(Command::Connect(Box::new(new)));
@@ -95,6 +96,13 @@ impl Connection {
     pub fn set_principal(&mut self, principal: Principal) {
         self.outbox_principal.store(Arc::new(principal.clone()));
         self.submitter.principal = principal;
+    }
+
+    /// Returns a handle that authorizes publishes before they are buffered, as in a transaction.
+    #[must_use]
+    pub fn publish_check(&self) -> super::PublishCheck {
+        let Submitter { executor, vhost, .. } = self.submitter.clone();
+        super::PublishCheck { executor, principal: Arc::clone(&self.outbox_principal), vhost }
     }
 
     /// Submits requests in order. Permission checks and routing run on the calling task.

@@ -8,6 +8,7 @@ mod external;
 mod follower;
 mod kv;
 mod kv_replica;
+mod memory;
 mod monitoring;
 mod pending_call;
 mod policy;
@@ -45,6 +46,7 @@ pub use connection::{Connection, Outbox};
 pub use follower::Follower;
 pub use kv::KvStore;
 pub use kv_replica::KvReplica;
+pub use memory::PublishCheck;
 pub use policy::Policies;
 #[cfg(test)]
 pub(crate) use route::route as route_request;

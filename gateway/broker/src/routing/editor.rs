@@ -11,6 +11,7 @@ use foldhash::HashMap;
 
 use super::binding_index::BindingIndex;
 use super::entries::{Destination, Entry};
+use super::footprints::Footprints;
 use super::route::Matches;
 use super::topology::{Exchange, Table, Topology, Vhost};
 use super::watches::Watches;
@@ -20,6 +21,7 @@ use crate::types::definition::{BindTarget, BindingSpec, ExchangeKind, ExchangeSp
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::{AMQ_EVENT, EventKind};
 use crate::types::external::ExternalTopics;
+use crate::types::footprint;
 use crate::types::ids::{QueueId, TopicId, WatchId};
 use crate::types::internal;
 use crate::types::name::Name;
@@ -33,6 +35,7 @@ pub(crate) struct TopologyEditor {
     event_mask: u32,
     pub(super) binding_indexes: HashMap<Name, BindingIndex>,
     pub(super) watches: Watches,
+    footprints: Footprints,
 }
 
 /// The side effects of a removal.
@@ -54,6 +57,7 @@ impl TopologyEditor {
             event_mask: 0,
             binding_indexes: vhosts.iter().map(|name| (name.clone(), BindingIndex::default())).collect(),
             watches: Watches::default(),
+            footprints: Footprints::default(),
         }
     }
 
@@ -72,6 +76,11 @@ impl TopologyEditor {
         &self.current
     }
 
+    /// Returns the estimated memory of the declared exchanges and the bindings.
+    pub(crate) fn memory_bytes(&self) -> u64 {
+        self.footprints.total()
+    }
+
     /// Adds a vhost with the predeclared exchanges, unless it exists.
     pub(crate) fn add_vhost(&mut self, vhost: &Name) {
         if !self.current.vhosts.contains_key(vhost) {
@@ -84,6 +93,7 @@ impl TopologyEditor {
     pub(crate) fn remove_vhost(&mut self, vhost: &Name) -> Vec<WatchId> {
         self.edit_topology().vhosts.remove(vhost);
         self.binding_indexes.remove(vhost);
+        self.footprints.remove_vhost(vhost);
         self.update_event_mask(AMQ_EVENT);
         self.watches.remove_vhost(vhost)
     }
@@ -94,7 +104,9 @@ impl TopologyEditor {
         if tables.exchanges.get(&*spec.name).is_some() {
             return false;
         }
+        let bytes = footprint::of_exchange(&spec);
         tables.exchanges.insert(spec.name.clone(), Arc::new(Exchange::new(spec)));
+        self.footprints.add(vhost, bytes);
         true
     }
 
@@ -114,6 +126,7 @@ impl TopologyEditor {
         ids.extend(index.with_target(&BindTarget::Exchange(name.clone())).into_iter().filter(is_from_other));
         let mut removed = self.remove_bindings(vhost, ids);
         removed.unused.retain(|unused| unused != name);
+        self.footprints.remove(vhost, self.current.exchange(vhost, name).map_or(0, footprint::of_exchange));
         if let Some(tables) = self.edit(vhost) {
             tables.exchanges.remove(&**name);
         }
@@ -184,6 +197,7 @@ impl TopologyEditor {
         };
         let Some(order) = index.add(binding.clone()) else { return false };
         self.edit_table(vhost, &binding.exchange, |table| table.bind(binding, Entry { order, destination }));
+        self.footprints.add(vhost, footprint::of_binding(binding));
         self.update_event_mask(&binding.exchange);
         true
     }
@@ -318,6 +332,7 @@ impl TopologyEditor {
                 self.binding_indexes.get_mut(vhost).and_then(|index| index.remove(&exchange, order));
             let Some(binding) = binding else { continue };
             self.edit_table(vhost, &exchange, |table| table.unbind(&binding, order));
+            self.footprints.remove(vhost, footprint::of_binding(&binding));
             self.update_event_mask(&exchange);
             let auto_delete = self.current.exchange(vhost, &exchange).is_some_and(|spec| spec.auto_delete);
             if auto_delete && !self.is_used(vhost, &exchange) {

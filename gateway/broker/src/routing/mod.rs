@@ -7,6 +7,7 @@ mod editor;
 mod entries;
 mod external;
 mod fanout;
+mod footprints;
 
 mod consistent_hash;
 #[cfg(test)]

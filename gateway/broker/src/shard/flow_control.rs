@@ -71,8 +71,14 @@ impl FlowControl {
         )
     }
 
-    pub(crate) fn check_index(&mut self, log: &ShardLog, shared: &Shared) -> Option<FlowChange> {
-        let value = log.logged().index_bytes() + log.volatile().index_bytes();
+    /// `other_bytes` is the memory that counts as index but is kept outside the state.
+    pub(crate) fn check_index(
+        &mut self,
+        log: &ShardLog,
+        other_bytes: u64,
+        shared: &Shared,
+    ) -> Option<FlowChange> {
+        let value = log.logged().index_bytes() + log.volatile().index_bytes() + other_bytes;
         shared.metrics.index_bytes.store(value, Ordering::Relaxed);
         let limit = shared.limits.index_bytes_max as u64;
         let threshold =

@@ -1,6 +1,7 @@
 //! The records of declared arguments. Only the shard changes them.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::ObjectKind;
@@ -17,7 +18,10 @@ pub(crate) struct ArgumentRecord {
 
 /// The records of the objects whose declared arguments do not follow from their properties.
 #[derive(Default)]
-pub(crate) struct ArgumentRecords(Mutex<HashMap<ObjectKey, ArgumentRecord>>);
+pub(crate) struct ArgumentRecords {
+    records: Mutex<HashMap<ObjectKey, ArgumentRecord>>,
+    bytes: AtomicUsize,
+}
 
 impl ArgumentRecords {
     pub(crate) fn get(&self, vhost: &Name, kind: ObjectKind, name: &Name) -> Option<String> {
@@ -26,13 +30,22 @@ impl ArgumentRecords {
 
     /// Sets or removes a record, and returns the previous one.
     pub(crate) fn replace(&self, key: ObjectKey, record: Option<ArgumentRecord>) -> Option<ArgumentRecord> {
-        match record {
+        let len = |record: &Option<ArgumentRecord>| record.as_ref().map_or(0, |record| record.json.len());
+        self.bytes.fetch_add(len(&record), Ordering::Relaxed);
+        let previous = match record {
             Some(record) => self.lock().insert(key, record),
             None => self.lock().remove(&key),
-        }
+        };
+        self.bytes.fetch_sub(len(&previous), Ordering::Relaxed);
+        previous
+    }
+
+    /// Returns the total length of the records.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed) as u64
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<ObjectKey, ArgumentRecord>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

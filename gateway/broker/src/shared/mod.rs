@@ -6,6 +6,7 @@ mod meter;
 mod policies;
 mod read_alarm;
 mod sinks;
+mod unread;
 mod vhosts;
 mod window;
 
@@ -37,6 +38,7 @@ pub(crate) use meter::{Meter, Path, Tally};
 pub(crate) use policies::{ObjectKind, PolicyTable};
 pub(crate) use read_alarm::{BodySource, ReadAlarm};
 pub(crate) use sinks::{SinkSlot, Sinks};
+pub(crate) use unread::{LARGE_BYTES_MIN, UnreadBudget};
 pub(crate) use window::Window;
 
 /// The thread-safe state of one broker.
@@ -59,6 +61,9 @@ pub(crate) struct Shared {
     /// Set once the broker rejects new publishes.
     pub(crate) stopping: AtomicBool,
     pub(crate) admission: Admission,
+    pub(crate) unread: Arc<UnreadBudget>,
+    /// The memory of exchanges, bindings and queue arguments at the last check of resources.
+    pub(crate) definition_bytes: AtomicU64,
     /// Publishers wait here while flow control blocks them.
     pub(crate) gate: Gate,
     /// Wakes the subscribers of topics that have new events.
@@ -110,6 +115,8 @@ impl Shared {
             messages: MessageCounters::default(),
             refusals: LimitRefusals::default(),
             stopping: AtomicBool::new(false),
+            unread: Arc::default(),
+            definition_bytes: AtomicU64::new(0),
             gate: Gate::default(),
             hub: Hub::default(),
             sinks: Sinks::new(external),

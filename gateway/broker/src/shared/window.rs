@@ -1,6 +1,12 @@
 //! Per-connection backpressure for deliveries.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use super::unread::UnreadBudget;
+
+/// The size of a window while all windows together exceed their share of the budget.
+const SHRUNK_BYTES: i64 = 64 * 1024;
 
 /// The number of bytes that the shard may still send to a connection.
 ///
@@ -8,34 +14,65 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 #[derive(Debug)]
 pub(crate) struct Window {
     available: AtomicI64,
+    size: i64,
     paused: AtomicBool,
+    budget: Option<Arc<UnreadBudget>>,
 }
 
 impl Window {
     pub(crate) fn new(bytes: usize) -> Self {
-        Self { available: AtomicI64::new(signed(bytes)), paused: AtomicBool::new(false) }
+        let size = signed(bytes);
+        Self { available: AtomicI64::new(size), size, paused: AtomicBool::new(false), budget: None }
+    }
+
+    /// Creates a window whose bytes count towards `budget`.
+    pub(crate) fn within(bytes: usize, budget: &Arc<UnreadBudget>) -> Self {
+        let mut window = Self::new(bytes);
+        window.budget = Some(Arc::clone(budget));
+        window
     }
 
     /// Returns whether another delivery fits. If not, a later [`release`](Self::release) returns `true`.
     pub(crate) fn has_space(&self) -> bool {
-        if self.available.load(Ordering::SeqCst) > 0 {
+        if self.is_open() {
             return true;
         }
         // `release` accesses the two atomics in the opposite order. `SeqCst` guarantees that at least one
         // side sees the other's write, so no wakeup is lost.
         self.paused.store(true, Ordering::SeqCst);
-        self.available.load(Ordering::SeqCst) > 0
+        self.is_open()
+    }
+
+    fn is_open(&self) -> bool {
+        let available = self.available.load(Ordering::SeqCst);
+        let is_shrunk = || self.budget.as_ref().is_some_and(|budget| budget.are_windows_full());
+        available > 0 && (available > self.size - SHRUNK_BYTES || !is_shrunk())
+    }
+
+    /// Charges a change of `available`. The excess of an oversized message is charged with its frame.
+    fn charge(&self, before: i64, after: i64) {
+        if let Some(budget) = &self.budget {
+            budget.add_window_bytes(before.clamp(0, self.size) - after.clamp(0, self.size));
+        }
     }
 
     /// Takes bytes. The window may go negative, so that an oversized message is still delivered.
     pub(crate) fn take(&self, bytes: usize) {
-        self.available.fetch_sub(signed(bytes), Ordering::AcqRel);
+        let before = self.available.fetch_sub(signed(bytes), Ordering::AcqRel);
+        self.charge(before, before.saturating_sub(signed(bytes)));
     }
 
     /// Releases bytes. Returns `true` if the caller must notify the shard to resume deliveries.
     pub(crate) fn release(&self, bytes: usize) -> bool {
         let before = self.available.fetch_add(signed(bytes), Ordering::SeqCst);
+        self.charge(before, before.saturating_add(signed(bytes)));
         before + signed(bytes) > 0 && self.paused.swap(false, Ordering::SeqCst)
+    }
+}
+
+impl Drop for Window {
+    fn drop(&mut self) {
+        self.charge(self.available.load(Ordering::SeqCst), self.size);
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod exchange;
 pub(crate) mod external;
 pub(crate) mod feed_event;
 pub(crate) mod flow;
+pub(crate) mod footprint;
 pub(crate) mod group;
 pub(crate) mod headers;
 pub(crate) mod ids;

@@ -15,6 +15,7 @@ pub(super) fn read(node: &Node) -> NodeStatus {
     for listener in &node.listeners {
         status.add_refusals(listener.stats.refusals());
     }
+    status.add_refusals(node.budget.refusals());
     for shard in node.shards.local() {
         status.add_shard(shard.index(), shard.broker());
         let usage = shard.store().usage(ShardId(0));

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use framegate_adaptor_api::{ServerCounterPlugin, server_counters};
-use framegate_broker::{Broker, Metrics};
+use framegate_broker::{Broker, LimitRefusals, Metrics};
 use framegate_storage::ShardId;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -49,10 +49,7 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
         let help = "Messages removed from queues and topics";
         samples.with_label("reason", reason, |samples| samples.counter("messages_removed", help, count));
     }
-    for (limit, count) in broker.limit_refusals().counts() {
-        let help = "Logins and requests that a limit refused";
-        samples.with_label("limit", limit, |samples| samples.counter("limit_refusals", help, count));
-    }
+    collect_refusals(samples, broker.limit_refusals());
     collect_storage(samples, shard);
     for engine in shard.bridges().snapshot() {
         samples.with_label("engine", &engine.name, |samples| engines::collect(samples, &engine));
@@ -63,6 +60,13 @@ fn collect_shard(samples: &mut Samples, shard: &LocalShard) {
         let help = ServerCounterPlugin::help(protocol, name)
             .map_or_else(|| format!("Protocol {protocol}: {}", name.replace('_', " ")), str::to_owned);
         samples.counter(&format!("{protocol}_{name}"), &help, value);
+    }
+}
+
+fn collect_refusals(samples: &mut Samples, refusals: &LimitRefusals) {
+    for (limit, count) in refusals.counts() {
+        let help = "Logins and requests that a limit refused";
+        samples.with_label("limit", limit, |samples| samples.counter("limit_refusals", help, count));
     }
 }
 
@@ -91,6 +95,15 @@ fn collect_broker(samples: &mut Samples, broker: &Broker) {
     let limits = broker.limits();
     let help = "Memory of the message index at which publishers are blocked";
     samples.gauge("index_limit_bytes", help, limits.index_bytes_max as u64);
+    let (definition_bytes, definition_bytes_max) = broker.definition_bytes();
+    samples.gauge("definition_bytes", "Memory of exchanges, bindings and queue arguments", definition_bytes);
+    let help = "Memory of definitions at which new ones are refused";
+    samples.gauge("definition_limit_bytes", help, definition_bytes_max);
+    samples.gauge(
+        "unread_bytes",
+        "Bytes of deliveries that consumers have not read",
+        broker.unread_bytes() as u64,
+    );
     let help = "Free bytes of the file system below which publishers are blocked";
     samples.gauge("storage_free_min_bytes", help, limits.disk_free_min_bytes);
     let latencies = broker.latencies();
@@ -154,7 +167,12 @@ fn collect_cluster(samples: &mut Samples, node: &Node) {
 }
 
 fn collect_node(samples: &mut Samples, node: &Node) {
-    samples.gauge("unfinished_bytes", "Bytes of messages still arriving", node.budget.used() as u64);
+    let help = "Bytes of messages that are still arriving or wait for the broker";
+    samples.gauge("unfinished_bytes", help, node.budget.used() as u64);
+    let help = "Memory of open transactions, channels and parsed management requests";
+    samples.gauge("client_held_bytes", help, node.budget.held() as u64);
+    samples.gauge("unfinished_limit_bytes", "The memory budget for client input", node.budget.max() as u64);
+    collect_refusals(samples, node.budget.refusals());
     for listener in &node.listeners {
         samples.with_label("listener", listener.plan.name, |samples| {
             for (name, help, value) in listener.stats.snapshot() {

@@ -64,6 +64,7 @@ impl LocalShard {
         state.get_or_init(|| Connections::for_shard(index, config.shards));
         state.get_or_init(|| EngineTopics::new(engines::external_topics(config, index)));
         webhook::set_connection_limit(&state, node.outbound_max / usize::from(config.shards));
+        broker.set_unread_bytes_max(node.budget.max() / usize::from(config.shards));
         let [draining, stopped, abort] = [false; 3].map(watch::Sender::new);
         let (waker, mut on_stop) = (Box::pin(broker.wake_subscribers()), stopped.subscribe());
         task::spawn(async move { until_signalled(&mut on_stop, waker).await });

@@ -2,7 +2,6 @@
 
 use std::task::Context;
 
-use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
 use super::Connection;
@@ -10,6 +9,7 @@ use crate::driver::lifecycle::CloseReason;
 use crate::driver::limits::{UNAUTHENTICATED_BYTES_MAX, UNCHARGED_BYTES};
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
+use crate::session::budget::SMALL_BYTES_MAX;
 use crate::session::outbound::Close;
 
 impl<P: Port, W: Transport> Connection<P, W>
@@ -30,7 +30,7 @@ where
         self.unfinished_since = (bytes > 0).then_some(now);
         // Unauthenticated peers are not charged, or enough of them could exhaust the shared budget.
         if !self.awaits_login() {
-            return self.reservation.set(bytes.saturating_sub(UNCHARGED_BYTES));
+            return self.charge_input();
         }
         // Input pipelined after a login is checked once that login completes.
         let size = bytes.max(self.transport.announced());
@@ -41,22 +41,20 @@ where
         }
     }
 
+    /// Charges incomplete messages, and complete ones until the broker has admitted them.
+    pub(super) fn charge_input(&mut self) {
+        let unfinished = self.transport.allocated_bytes() + self.session.unfinished_bytes();
+        let waiting = self.uplink.waiting_bytes().saturating_sub(SMALL_BYTES_MAX);
+        self.reservation.set(unfinished.saturating_sub(UNCHARGED_BYTES) + waiting);
+    }
+
     /// Returns whether the budget allows reading more of an incomplete message.
     pub(super) fn poll_budget(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.budget.has_room() || self.unfinished_bytes() == 0 || self.awaits_login() {
+        if self.unfinished_bytes() <= SMALL_BYTES_MAX || self.awaits_login() {
             self.budget_wait = None;
             return true;
         }
-        let budget = &self.budget;
-        let wait = self.budget_wait.get_or_insert_with(|| {
-            let budget = budget.clone();
-            async move { budget.room().await }.boxed()
-        });
-        let ready = wait.poll_unpin(cx).is_ready();
-        if ready {
-            self.budget_wait = None;
-        }
-        ready
+        self.reservation.poll_room(&mut self.budget_wait, cx).is_ready()
     }
 
     fn awaits_login(&self) -> bool {

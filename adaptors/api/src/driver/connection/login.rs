@@ -1,5 +1,7 @@
 //! Passes the results of logins to the session.
 
+use std::sync::Arc;
+
 use tokio::time::Instant;
 
 use super::Connection;
@@ -7,6 +9,7 @@ use crate::connections::Severity;
 use crate::driver::metrics::DriverMetrics;
 use crate::driver::port::Port;
 use crate::driver::transport::Transport;
+use crate::session::held::Account;
 use crate::session::{LoginError, SessionError, Welcome, finish_login};
 
 impl<P: Port, W: Transport> Connection<P, W>
@@ -27,6 +30,8 @@ where
         }
         if let (Ok(_), Some((principal, _))) = (&result, self.uplink.principal()) {
             self.transport.logged_in();
+            self.out.account =
+                self.uplink.publish_check().map(|check| Arc::new(Account::new(check, &self.budget)));
             self.session.authenticated(principal);
         }
         let result = finish_login(&mut *self.session, result, &mut self.out);

@@ -33,8 +33,8 @@ async fn exhausted_budget_stops_unfinished_messages_only() {
     other.set(10_000);
     fixture.send("echo whole\n").await;
     fixture.expect("whole\n").await;
-    fixture.send("big 5000\n").await;
-    let body = vec![b'b'; 5000];
+    fixture.send("big 50000\n").await;
+    let body = vec![b'b'; 50_000];
     let mut offset = 0;
     let sent = timeout(Duration::from_secs(5), async {
         while offset < body.len() {
@@ -44,7 +44,7 @@ async fn exhausted_budget_stops_unfinished_messages_only() {
     assert!(sent.await.is_err(), "the socket was read");
     other.set(0);
     fixture.client.write_all(&body[offset..]).await.unwrap();
-    fixture.expect("5000\n").await;
+    fixture.expect("50000\n").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -20,7 +20,13 @@ type Client = WebSocketStream<DuplexStream>;
 async fn connect(pipe_bytes: usize, held_bytes: usize, is_trusted: bool) -> (Server, Client) {
     let (client, server) = tokio::io::duplex(pipe_bytes);
     let server = BufWriter::with_capacity(held_bytes, server);
-    let server = UpgradedSocket::new(server, 1 << 20, Arc::new(AtomicBool::new(is_trusted))).await;
+    let server = UpgradedSocket::new(
+        server,
+        1 << 20,
+        Arc::new(AtomicBool::new(is_trusted)),
+        &crate::UnfinishedBudget::default(),
+    )
+    .await;
     (server, WebSocketStream::from_raw_socket(client, Role::Client, None).await)
 }
 

@@ -30,6 +30,7 @@ use crate::state::{BodyOwner, NO_BLOCK, is_group};
 use crate::types::ids::{QueueId, Seq};
 
 const READ_RETRY_MS: u64 = 500;
+const MEMORY_RETRY_MS: u64 = 50;
 /// A queue without consumers may use the cache's capacity divided by this.
 const IDLE_QUEUE_DIVISOR: usize = 12;
 /// Spilling exceeds the need by the capacity divided by this, so that it writes few, large blocks.
@@ -49,7 +50,7 @@ enum ReadState {
     Idle,
     /// A read is in flight, or waits for budget or for the open block to close.
     Pending,
-    /// A read failed and will be retried.
+    /// A read failed, or the next message does not fit into memory. The queue will try again.
     Backoff,
 }
 
@@ -122,6 +123,15 @@ impl BodyCache {
     /// Returns the reader pool, for reads that bypass the cache.
     pub(crate) fn readers(&self) -> &ReaderPool {
         &self.readers
+    }
+
+    /// Makes a queue try its next delivery again soon. Returns `false` if it is waiting already.
+    pub(crate) fn wait_for_memory(&mut self, queue: QueueId, ctx: &mut Context) -> bool {
+        let idle = self.queues.get_mut(&queue).filter(|bodies| bodies.read == ReadState::Idle);
+        let Some(bodies) = idle else { return false };
+        bodies.read = ReadState::Backoff;
+        ctx.schedule_after(MEMORY_RETRY_MS, Timer::Reload(queue));
+        true
     }
 
     pub(crate) fn add_queue(&mut self, queue: QueueId) {

@@ -19,6 +19,7 @@ use framegate_frame::Frame;
 use self::connection::{ConnectionConsumers, Consumer};
 use self::wait_list::WaitList;
 use crate::limits::WORK_BATCH_MAX;
+use crate::limits::{CONSUMER_BYTES, CONSUMERS_PER_CHECK};
 use crate::metrics::Metrics;
 use crate::shard::context::Context;
 use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED, IdMap, PullId};
@@ -139,6 +140,7 @@ impl Consumers {
         request: &Consume,
         ctx: &Context,
     ) -> Result<(), BrokerError> {
+        self.check_total(id, ctx)?;
         let Some(connection) = self.connections.get_mut(&id).filter(|_| id != DETACHED) else {
             return Err(BrokerError::NotSupported { what: "a consumer without a connection" });
         };
@@ -152,6 +154,19 @@ impl Consumers {
         self.wait_lists.entry(queue).or_default().register((id, request.consumer), request)?;
         connection.add(queue, request);
         Ok(())
+    }
+
+    /// Bounds the consumers of all connections together. The first ones of a connection are always accepted.
+    fn check_total(&self, id: ConnectionId, ctx: &Context) -> Result<(), BrokerError> {
+        let own = self.connections.get(&id).map_or(0, |connection| connection.consumers.len());
+        if own == 0 || !own.is_multiple_of(CONSUMERS_PER_CHECK) {
+            return Ok(());
+        }
+        let max = ctx.shared.limits.definition_bytes_max() / CONSUMER_BYTES;
+        match self.connections.values().map(|connection| connection.consumers.len() as u64).sum::<u64>() {
+            total if total >= max => Err(BrokerError::Limit { what: "consumers per shard", max }),
+            _ => Ok(()),
+        }
     }
 
     /// Notes that the reply which confirms a consumer has been sent.

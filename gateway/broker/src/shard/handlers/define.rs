@@ -3,7 +3,7 @@
 use framegate_storage::Lsn;
 
 use super::{
-    Shard, arguments, consume, exchange, group, job, not_found, policy, query, removal, reply, topic,
+    Shard, arguments, consume, exchange, group, job, memory, not_found, policy, query, removal, reply, topic,
 };
 use crate::record::Record;
 use crate::shard::ids::{AnswerTo, is_volatile};
@@ -12,6 +12,7 @@ use crate::shared::ObjectKind;
 use crate::state::GROUP_BIT;
 use crate::types::definition::QueueSpec;
 use crate::types::error::{BrokerError, Kind};
+use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId};
 use crate::types::name::Name;
 use crate::types::properties::compare_specs;
@@ -142,6 +143,7 @@ fn declare_queue(
     }
     Name::declared(&spec.name)?;
     spec.properties.check()?;
+    memory::admit_definition(shard, footprint::of_queue(&spec.properties))?;
     create_queue(shard, connection, vhost, spec)
 }
 

@@ -5,7 +5,9 @@
 
 use framegate_frame::Frame;
 
-use super::{Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, pull, settle, undeliverable};
+use super::{
+    Shard, bodies, dead_letter, delayed_exchange, expiry, group, job, memory, pull, settle, undeliverable,
+};
 use crate::limits::WORK_BATCH_MAX;
 use crate::record::SeqSet;
 use crate::shard::consumer::{DeliveryMode, Outgoing, WaitEntry, Waiter};
@@ -76,6 +78,9 @@ fn deliver_in_order(shard: &mut Shard, queue: QueueId, kind: QueueKind) {
         if !can_receive(shard, entry.waiter) {
             continue;
         }
+        if !memory::admit_delivery(shard, queue, seq) {
+            return shard.consumers.push_front(queue, entry);
+        }
         let Some(frame) = shard.bodies.frame(queue, seq).cloned() else {
             shard.consumers.push_front(queue, entry);
             bodies::load(shard, queue);
@@ -109,7 +114,7 @@ fn deliver_selectively(shard: &mut Shard, id: QueueId, kind: QueueKind) {
             unserved.push(entry);
             continue;
         };
-        if !job::may_deliver(shard, id) {
+        if !job::may_deliver(shard, id) || !memory::admit_delivery(shard, id, seq) {
             unserved.push(entry);
             break;
         }
@@ -172,7 +177,7 @@ pub(super) fn deliver(
 ) -> Option<Delivery> {
     let (state, queue) = (shard.log.queue(id)?, shard.queues.get_mut(id)?);
     let message = Outgoing {
-        frame,
+        frame: memory::charge_delivery(&shard.ctx.shared, &shard.log, id, seq.0, frame),
         envelope: state.envelope(seq)?,
         origin: origin(state, seq.0),
         seen_before: queue.was_delivered(seq.0),

@@ -1,13 +1,15 @@
 //! Declares and deletes exchanges and bindings.
 
-use super::{Shard, define, not_found, policy, query, topic};
+use super::{Shard, define, memory, not_found, policy, query, topic};
 use crate::record::Record;
 use crate::routing::{Removed, Topology, is_predeclared};
 use crate::shard::ids::is_volatile;
 use crate::shared::ObjectKind;
 use crate::types::definition::{BindTarget, BindingSpec, ExchangeSpec};
 use crate::types::error::{BrokerError, Kind};
+use crate::types::footprint;
 use crate::types::ids::ConnectionId;
+use crate::types::internal;
 use crate::types::name::Name;
 use crate::types::request::Reply;
 
@@ -19,6 +21,7 @@ pub(super) fn declare(shard: &mut Shard, vhost: &Name, spec: &ExchangeSpec) -> R
             return Err(BrokerError::Reserved { kind: Kind::Exchange, name: spec.name.clone() });
         }
         Name::declared(&spec.name)?;
+        memory::admit_definition(shard, footprint::of_exchange(spec))?;
         shard.topology.declare_exchange(vhost, spec.clone());
         policy::apply_to_exchange(shard, vhost, &spec.name);
         if spec.durable {
@@ -117,7 +120,14 @@ pub(super) fn bind(
     if shard.topology.counts(vhost).bindings >= max {
         return Err(BrokerError::Limit { what: "bindings per vhost", max: max as u64 });
     }
-    if shard.topology.check_bind(vhost, &binding)? && shard.topology.bind(vhost, &binding) {
+    if !shard.topology.check_bind(vhost, &binding)? {
+        return Ok(Reply::Done);
+    }
+    // A stored route binds its backlog again at every start.
+    if !matches!(&binding.target, BindTarget::Queue(name) if internal::is_route_backlog(name)) {
+        memory::admit_definition(shard, footprint::of_binding(&binding))?;
+    }
+    if shard.topology.bind(vhost, &binding) {
         if is_durable(shard.topology.current(), vhost, &binding) {
             shard.log.append_synced(Record::Bind { vhost: vhost.clone(), binding: binding.clone() });
         }

@@ -22,6 +22,7 @@ mod external;
 mod group;
 mod job;
 mod kv;
+mod memory;
 mod overflow;
 mod pass;
 mod policy;

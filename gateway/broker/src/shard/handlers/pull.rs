@@ -2,7 +2,7 @@
 
 use framegate_storage::Lsn;
 
-use super::{Shard, dispatch, group, job, reply, settle};
+use super::{Shard, dispatch, group, job, memory, reply, settle};
 use crate::shard::consumer::Pull;
 use crate::shard::ids::{AnswerTo, ConsumerKey, DETACHED, PullId};
 use crate::shard::log::QueueKind;
@@ -55,6 +55,7 @@ pub(super) fn serve(shard: &mut Shard, id: PullId, kind: QueueKind) {
         && let Some(seq) = job::next_message(shard, queue, &selector)
         && let message_gate = shard.log.delivery_gate(queue, Seq(seq))
         && job::may_deliver(shard, queue)
+        && (messages.is_empty() || memory::admit_delivery(shard, queue, seq))
         && let Some(frame) = shard.bodies.frame(queue, seq).cloned()
         && let frame = annotate(shard, queue, Seq(seq), frame)
         && let Some(delivery) = dispatch::deliver(shard, queue, kind, Seq(seq), frame, key, Some(mode))

@@ -1,8 +1,10 @@
 //! Hands blocks to the store, and reacts to durability, resource shortages and failure.
 
+use std::sync::atomic::Ordering;
+
 use framegate_storage::{Lsn, Report, StoreError};
 
-use super::{Shard, bodies, consume, group, job, publish};
+use super::{Shard, bodies, consume, group, job, memory, publish};
 use crate::record::Record;
 use crate::shard::flow_control::FlowChange;
 use crate::state::is_group;
@@ -121,7 +123,11 @@ pub(super) fn check_resources(shard: &mut Shard, free_bytes: Option<u64>) {
     }
     let change = free_bytes.and_then(|bytes| shard.flow_control.check_disk(bytes, &shard.ctx.shared));
     announce(shard, change);
-    let change = shard.flow_control.check_index(&shard.log, &shard.ctx.shared);
+    let (shared, definitions) = (&shard.ctx.shared, memory::definition_bytes(shard));
+    shared.definition_bytes.store(definitions, Ordering::Relaxed);
+    // Stored definitions can exceed their limit, and must not block publishers for good.
+    let other_bytes = definitions.min(shared.limits.definition_bytes_max()) + shard.queues.skipped_bytes();
+    let change = shard.flow_control.check_index(&shard.log, other_bytes, shared);
     announce(shard, change);
     if shard.flow_control.needs_disk_space() {
         shard.compactor.on_low_disk(&shard.log, &mut shard.ctx);

@@ -499,6 +499,10 @@ impl Queue {
         }
     }
 
+    pub(super) fn skipped_bytes(&self) -> u64 {
+        self.skipped.as_ref().map_or(0, |skipped| skipped.memory_bytes())
+    }
+
     pub(crate) fn has_skipped(&self) -> bool {
         self.skipped.is_some()
     }

@@ -34,6 +34,7 @@ use crate::shard::log::ShardLog;
 use crate::shard::timers::{Deadline, Timer};
 use crate::state::{QueueState, Times};
 use crate::types::error::BrokerError;
+use crate::types::footprint;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 pub(crate) use crate::types::internal::DELAYED_QUEUE;
 use crate::types::message::Envelope;
@@ -93,6 +94,9 @@ pub(crate) struct Queues {
     /// Each vhost's [`DELAYED_QUEUE`], with its due messages in order of their deadlines.
     delayed_exchanges: IdMap<QueueId, VecDeque<u64>>,
     slots_scanned: u64,
+    /// The memory of each queue's arguments, and its sum.
+    arguments: IdMap<QueueId, u64>,
+    argument_bytes: u64,
 }
 
 impl Queues {
@@ -124,9 +128,21 @@ impl Queues {
             self.exclusive.entry(owner).or_default().push(id);
         }
         self.queues.insert(id, queue);
+        let bytes = log.queue(id).map_or(0, |state| footprint::of_queue(&state.spec.properties));
+        self.argument_bytes = self.argument_bytes + bytes - self.arguments.insert(id, bytes).unwrap_or(0);
+    }
+
+    pub(crate) fn argument_bytes(&self) -> u64 {
+        self.argument_bytes
+    }
+
+    /// Returns the memory that tracks the messages which routes and consumers have skipped.
+    pub(crate) fn skipped_bytes(&self) -> u64 {
+        self.queues.values().map(Queue::skipped_bytes).sum()
     }
 
     pub(crate) fn remove(&mut self, id: QueueId) {
+        self.argument_bytes -= self.arguments.remove(&id).unwrap_or(0);
         self.unlogged_deliveries.remove(&id);
         self.delayed_exchanges.remove(&id);
         let Some(queue) = self.queues.remove(&id) else { return };

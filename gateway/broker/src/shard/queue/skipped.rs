@@ -7,6 +7,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use smallvec::SmallVec;
+
 use super::ready::Ready;
 use crate::shard::ids::IdMap;
 use crate::state::DeliveryAttrs;
@@ -17,17 +19,20 @@ use crate::types::job_group::JobGroup;
 /// one identity because the consumer id of a pull exists only as long as its leases.
 pub(crate) type Recipient = (ConnectionId, Option<ConsumerId>);
 
+/// Sorted. A single recipient, the usual case, needs no allocation.
+type Recipients = SmallVec<[Recipient; 1]>;
+
 /// A key that sorts in delivery order: the priority rank, the sequence number of a LIFO message (newest
 /// first), the due time and the sequence number.
 type OrderKey = (i64, Reverse<Option<u64>>, u64, u64);
 
 /// Who refused a message, its job group, and whether it has a due time. The messages of each class are sorted
 /// separately.
-type Class = (BTreeSet<Recipient>, Option<JobGroup>, bool);
+type Class = (Recipients, Option<JobGroup>, bool);
 
 #[derive(Debug)]
 struct Entry {
-    refused_by: BTreeSet<Recipient>,
+    refused_by: Recipients,
     attrs: DeliveryAttrs,
     expires_at_ms: u64,
 }
@@ -66,8 +71,21 @@ impl Skipped {
         attrs: DeliveryAttrs,
         expires_at_ms: u64,
     ) {
-        let entry = Entry { refused_by: BTreeSet::new(), attrs, expires_at_ms };
-        self.entries.entry(seq).or_insert(entry).refused_by.insert(recipient);
+        let entry = Entry { refused_by: Recipients::new(), attrs, expires_at_ms };
+        let refused_by = &mut self.entries.entry(seq).or_insert(entry).refused_by;
+        if let Err(index) = refused_by.binary_search(&recipient) {
+            refused_by.insert(index, recipient);
+        }
+    }
+
+    /// Estimates the memory in use. The nodes of a B-tree are about half full.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        let keys = self.hidden.iter().map(|((by, ..), keys)| {
+            keys.len()
+                * (2 * size_of::<OrderKey>() + usize::from(by.spilled()) * by.len() * size_of::<Recipient>())
+        });
+        let entries = self.entries.len() * 2 * size_of::<(u64, Entry)>();
+        (entries + keys.sum::<usize>() + self.expiring.len() * 2 * size_of::<(u64, u64)>()) as u64
     }
 
     /// Hides a message that is not in the delivery order. Returns false if no current recipient refused it.
@@ -136,7 +154,7 @@ impl Skipped {
             self.reveal_one(ready, seq);
         }
         self.entries.retain(|_, entry| {
-            entry.refused_by.remove(&recipient);
+            entry.refused_by.retain(|other| *other != recipient);
             !entry.refused_by.is_empty()
         });
         self.conceal(ready);

@@ -15,7 +15,7 @@ use crate::limits::WORK_BATCH_MAX;
 use crate::record::{Record, SeqSet, Settled};
 use crate::shard::consumer::{DeliveryMode, Outgoing, Pull, Waiter};
 use crate::shard::group::{Assignment, Group, GroupView};
-use crate::shard::handlers::{Shard, pull, reply};
+use crate::shard::handlers::{Shard, memory, pull, reply};
 use crate::shard::ids::{ConsumerKey, PullId};
 use crate::shard::log::QueueKind;
 use crate::types::ids::{Offset, QueueId, Seq};
@@ -55,6 +55,8 @@ pub(crate) fn dispatch(shard: &mut Shard, id: QueueId) {
             take_offset(shard, id, key, offset);
             expired.push(Seq(offset));
             shard.consumers.push_front(id, entry);
+        } else if !memory::admit_delivery(shard, id, offset) {
+            unserved.push(entry);
         } else if !shard.bodies.contains(id, offset) {
             unserved.push(entry);
             load_bodies(shard, id, Some(offset));
@@ -139,6 +141,8 @@ fn serve_pull(shard: &mut Shard, id: QueueId, pull_id: PullId) {
             }
             take_offset(shard, id, key, offset);
             expired.push(Seq(offset));
+        } else if !messages.is_empty() && !memory::admit_delivery(shard, id, offset) {
+            break;
         } else {
             let Some(delivery) = deliver(shard, id, offset, key, Some(mode)) else { break };
             messages.push(delivery);
@@ -160,6 +164,7 @@ fn deliver(
     mode: Option<DeliveryMode>,
 ) -> Option<Delivery> {
     let frame = shard.bodies.frame(id, offset)?.clone();
+    let frame = memory::charge_delivery(&shard.ctx.shared, &shard.log, id, offset, frame);
     let GroupView { group, topic } = GroupView::new(shard.log.logged(), id)?;
     let envelope = Envelope { attempts: group.attempts(offset), ..topic.envelope(Offset(offset)) };
     let origin =

@@ -1,0 +1,61 @@
+//! The broker's part in the memory budget: its limits, its usage, and checks that precede buffering.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use arc_swap::ArcSwap;
+
+use super::{Broker, route};
+use crate::runtime::Executor;
+use crate::shard::command::Task;
+use crate::types::error::BrokerError;
+use crate::types::name::Name;
+use crate::types::principal::Principal;
+use crate::types::request::{Publish, Request};
+
+impl Broker {
+    /// Returns the estimated memory of exchanges, bindings and queue arguments, and the limit for new ones.
+    #[must_use]
+    pub fn definition_bytes(&self) -> (u64, u64) {
+        let shared = self.shared();
+        (shared.definition_bytes.load(Ordering::Relaxed), shared.limits.definition_bytes_max())
+    }
+
+    /// Returns the memory of the deliveries that consumers have not read yet.
+    #[must_use]
+    pub fn unread_bytes(&self) -> usize {
+        self.shared().unread.used()
+    }
+
+    /// Limits [`unread_bytes`](Self::unread_bytes), which is unlimited by default. A frame of 128 KiB or more
+    /// counts until it is dropped, and at the limit such messages wait in their queues.
+    pub fn set_unread_bytes_max(&self, bytes: usize) {
+        self.shared().unread.set_max(bytes);
+    }
+}
+
+/// Authorizes a connection's publishes ahead of time. Created by
+/// [`Connection::publish_check`](crate::Connection::publish_check).
+pub struct PublishCheck {
+    pub(super) executor: Arc<Executor>,
+    pub(super) principal: Arc<ArcSwap<Principal>>,
+    pub(super) vhost: Name,
+}
+
+impl PublishCheck {
+    /// Checks the permissions that submitting `publish` now would need.
+    ///
+    /// # Errors
+    /// `Forbidden` if one is missing. Other errors are left to the submission, which checks again.
+    pub fn check(&self, publish: &Publish) -> Result<(), BrokerError> {
+        let (shared, principal) = (self.executor.shared(), self.principal.load());
+        match route::route(shared, &principal, &self.vhost, Request::Publish(publish.clone())) {
+            Task::Refused(error) | Task::RefusedPublish(error)
+                if matches!(error, BrokerError::Forbidden { .. }) =>
+            {
+                Err(error)
+            }
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Estimates the memory of definitions, including their copies in the state and in the routing tables.
+
+use crate::types::definition::{BindTarget, BindingSpec, ExchangeSpec, HeaderValue, QueueProperties};
+
+const EXCHANGE_BYTES: usize = 768;
+const BINDING_BYTES: usize = 640;
+/// A word of a binding key can be a node of a topic exchange's trie.
+const WORD_BYTES: usize = 256;
+/// A binding argument can have its own index in a headers exchange.
+const ARGUMENT_BYTES: usize = 512;
+const QUEUE_ARGUMENT_BYTES: usize = 96;
+/// How often the text of a binding argument is copied.
+const ARGUMENT_COPIES: usize = 5;
+
+pub(crate) fn of_exchange(spec: &ExchangeSpec) -> u64 {
+    (EXCHANGE_BYTES + spec.name.len() + spec.alternate.as_ref().map_or(0, |name| name.len())) as u64
+}
+
+pub(crate) fn of_binding(binding: &BindingSpec) -> u64 {
+    let (BindTarget::Queue(target) | BindTarget::Exchange(target) | BindTarget::Topic(target)) =
+        &binding.target;
+    let arguments = binding.arguments.iter().map(|(name, value)| {
+        let len = match value {
+            HeaderValue::Text(text) => text.len(),
+            HeaderValue::Bytes(bytes) => bytes.len(),
+            _ => 0,
+        };
+        ARGUMENT_BYTES + name.len() + ARGUMENT_COPIES * len
+    });
+    let names = binding.exchange.len() + target.len() + binding.key.len();
+    (BINDING_BYTES + names + WORD_BYTES * binding.key.split('.').count() + arguments.sum::<usize>()) as u64
+}
+
+/// Counts only the arguments, because the number of queues has its own limit. A policy makes a second copy.
+pub(crate) fn of_queue(properties: &QueueProperties) -> u64 {
+    let arguments = properties.arguments.iter();
+    arguments.map(|(name, value)| QUEUE_ARGUMENT_BYTES + name.len() + 2 * value.len()).sum::<usize>() as u64
+}
