@@ -6,6 +6,7 @@ use framegate_adaptor_api::broker::{Outcome, Request};
 use framegate_adaptor_api::bytes::BytesMut;
 use framegate_adaptor_api::{Credentials, Login, Outbound, WireRef};
 
+use super::arguments::has_queue_arguments;
 use super::receipts::Status;
 use super::subscriptions::Source;
 use super::transactions::Action;
@@ -15,7 +16,7 @@ use crate::destination::{Destination, REPLY_QUEUE, TEMP_QUEUE};
 use crate::heartbeat::{self, Heartbeat};
 
 impl StompSession {
-    /// Checks a head before its body is read, and creates the temporary queue that a `SEND` refers to.
+    /// Checks a head before its body is read, and creates the queues that a `SEND` refers to.
     pub(super) fn prepare(&mut self, head: &Head, out: &mut Outbound) -> Result<(), String> {
         match (self.state, head.command) {
             (State::New, Command::Connect) => {}
@@ -26,6 +27,19 @@ impl StompSession {
                     && self.subscriptions.find(name).is_none()
                 {
                     self.subscriptions.open_temp_queue(self.receipts.next_id(), name, out)?;
+                    self.receipts.push(Status::Pending, None);
+                }
+                if has_queue_arguments(&head.headers)
+                    && let Destination::Queue(name) =
+                        Destination::parse(head.headers.require("destination")?)?
+                {
+                    self.declaration.start(
+                        self.receipts.next_id(),
+                        name,
+                        &head.headers,
+                        self.context.state(),
+                        out,
+                    );
                     self.receipts.push(Status::Pending, None);
                 }
             }
@@ -56,7 +70,7 @@ impl StompSession {
             }
             Command::Subscribe => self
                 .subscriptions
-                .subscribe(id, headers, self.version, &self.topic_access, out)
+                .subscribe(id, headers, self.version, &self.topic_access, self.context.state(), out)
                 .map(|()| Status::Pending),
             Command::Unsubscribe => {
                 self.subscriptions.unsubscribe(id, headers, self.version, out)?;

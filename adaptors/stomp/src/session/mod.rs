@@ -1,5 +1,6 @@
 //! The state machine of one connection.
 
+mod arguments;
 mod commands;
 mod deliveries;
 mod receipts;
@@ -18,6 +19,7 @@ use framegate_adaptor_api::{
     Subscribed, Welcome,
 };
 
+use self::arguments::SendDeclaration;
 use self::deliveries::Deliveries;
 use self::receipts::{Receipts, Status};
 use self::subscriptions::Subscriptions;
@@ -54,6 +56,7 @@ pub(crate) struct StompSession {
     heartbeat: Heartbeat,
     receipts: Receipts,
     subscriptions: Subscriptions,
+    declaration: SendDeclaration,
     topic_access: TopicAccess,
     deliveries: Deliveries,
     transactions: Transactions,
@@ -72,6 +75,7 @@ impl StompSession {
             heartbeat: Heartbeat::default(),
             receipts: Receipts::default(),
             subscriptions: Subscriptions::default(),
+            declaration: SendDeclaration::default(),
             topic_access: TopicAccess::default(),
             deliveries: Deliveries::new(context),
             transactions: Transactions::default(),
@@ -81,6 +85,7 @@ impl StompSession {
     fn is_paused(&self) -> bool {
         !matches!(self.state, State::New | State::Connected)
             || self.subscriptions.changing().is_some()
+            || self.declaration.request().is_some()
             || self.receipts.len() >= COMMANDS_MAX
     }
 
@@ -125,6 +130,13 @@ impl StompSession {
 
     fn handle_reply(&mut self, id: RequestId, result: Result<Reply, BrokerError>, out: &mut Outbound) {
         match result {
+            _ if self.declaration.request() == Some(id) => {
+                let status = self.declaration.advance(id, result, out);
+                if matches!(status, Status::Failed(_)) {
+                    self.state = State::Closing;
+                }
+                self.receipts.complete(id, status);
+            }
             Ok(reply) if self.subscriptions.changing() == Some(id) => {
                 if let Some(consumer) = self.subscriptions.losing_queue() {
                     self.deliveries.forget(consumer);

@@ -10,8 +10,9 @@ use framegate_adaptor_api::broker::{
     RequestId, Subscribe,
 };
 use framegate_adaptor_api::payload::Accept;
-use framegate_adaptor_api::{ConsumeOrDeclare, Outbound};
+use framegate_adaptor_api::{ConsumeOrDeclare, Outbound, ServerState};
 
+use super::arguments::{has_queue_arguments, with_arguments};
 use super::topic_access::TopicAccess;
 use crate::REPLY_PREFIX;
 use crate::codec::{Headers, Version, invalid};
@@ -90,13 +91,16 @@ impl Subscriptions {
         headers: &Headers,
         version: Version,
         access: &TopicAccess,
+        state: &ServerState,
         out: &mut Outbound,
     ) -> Result<(), String> {
         let (id, text) = (subscription_id(headers, version)?, headers.require("destination")?);
-        let is_unsupported =
-            |name: &str| name == "selector" || (name.starts_with("x-") && name != "x-queue-name");
+        // Ignoring these would deliver other messages than the client asks for.
+        let is_unsupported = |name: &str| {
+            matches!(name, "selector" | "x-stream-offset" | "x-stream-filter" | "x-stream-match-unfiltered")
+        };
         if let Some((name, _)) = headers.iter().find(|(name, _)| is_unsupported(name)) {
-            return Err(invalid("header", name, "selectors and queue arguments are not supported"));
+            return Err(invalid("header", name, "selectors and streams are not supported"));
         }
         let ack = match headers.get("ack") {
             None | Some("auto") => AckMode::Auto,
@@ -124,9 +128,11 @@ impl Subscriptions {
             out.request(request, Request::Define(Define::Queue(spec)));
             (source, Step::Declare { exchange, key, consume: consume(Name::default()) })
         };
+        let bound_spec = || with_arguments(bound_queue_spec(headers, id, text)?, headers, state);
         let (source, step) = match Destination::parse(text)? {
             Destination::Queue(queue) => {
-                let spec = queue_spec(headers, true)?;
+                let spec = QueueSpec { name: queue.clone(), ..queue_spec(headers, true)? };
+                let spec = with_arguments(spec, headers, state)?;
                 self.declarations.start(request, consume(queue), spec, out);
                 (Source::Queue, Step::Last)
             }
@@ -134,16 +140,18 @@ impl Subscriptions {
                 out.request(request, Request::Consume(consume(queue)));
                 (Source::Queue, Step::Last)
             }
-            Destination::Topic(pattern) => match bound_queue_spec(headers, id, text)? {
-                spec if ack == AckMode::Auto && spec.name.is_empty() && !access.needs_binding(&pattern) => {
+            Destination::Topic(pattern) => match bound_spec()? {
+                spec if ack == AckMode::Auto
+                    && spec.name.is_empty()
+                    && !has_queue_arguments(headers)
+                    && !access.needs_binding(&pattern) =>
+                {
                     out.subscribe.push((consumer, Subscribe::new([pattern], Start::Latest)));
                     (Source::Feed, Step::Last)
                 }
                 spec => bind(Name::from_static(AMQ_TOPIC), pattern, spec),
             },
-            Destination::Exchange { exchange, key } => {
-                bind(exchange, key, bound_queue_spec(headers, id, text)?)
-            }
+            Destination::Exchange { exchange, key } => bind(exchange, key, bound_spec()?),
             Destination::ReplyQueue(_) => {
                 return Err(invalid("destination", text, "it is only valid in SEND"));
             }

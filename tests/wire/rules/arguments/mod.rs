@@ -4,16 +4,19 @@ mod declared;
 mod import;
 mod policies;
 mod protocols;
+mod stomp;
 
 use harness::amqp_spec::{DURABLE, QUEUE_DECLARE_OK};
 use harness::http::{self, Response};
+use harness::matrix::with_optional_listeners;
 use harness::messagex::MessageX;
 use harness::peers::amqp::{Amqp, Field};
 use harness::{Gateway, Options};
 use serde_json::{Value, json};
 
 fn start() -> Gateway {
-    Gateway::start_with(Options::default().config("listeners.amqp-http.addr = '127.0.0.1:0'"))
+    let options = Options::default().config("listeners.amqp-http.addr = '127.0.0.1:0'");
+    Gateway::start_with(with_optional_listeners(options))
 }
 
 fn amqp(gateway: &Gateway) -> Amqp {

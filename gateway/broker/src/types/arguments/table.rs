@@ -226,6 +226,17 @@ impl QueueArgument {
         self.kind
     }
 
+    /// Converts the value of a protocol whose headers are all text. An invalid value stays a string.
+    #[must_use]
+    pub fn value_of_text(&self, text: &str) -> Value {
+        let typed = match self.kind {
+            Integer { .. } | Hint => text.trim().parse::<i64>().ok().map(Value::from),
+            Flag => text.trim().parse::<bool>().ok().map(Value::from),
+            Name | Choice(_) | Age => None,
+        };
+        typed.unwrap_or_else(|| text.into())
+    }
+
     pub(crate) fn of_policy_key(key: &str) -> Option<&'static Self> {
         TABLE
             .iter()
