@@ -213,8 +213,27 @@ fn check(principal: &Principal, vhost: &Name, request: &Request) -> Result<(), B
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::arguments::{DeclarationRules, QueueType};
     use crate::types::definition::QueueSpec;
-    use crate::types::principal::Grant;
+    use crate::types::name_pattern::NamePattern;
+    use crate::types::principal::{AccessRules, Grant, VhostGrant};
+
+    #[test]
+    fn a_stream_with_declared_arguments_needs_the_permission_on_topics() {
+        let vhost = Name::from_static("/");
+        let spec = QueueSpec { name: Name::from_static("log"), durable: true, ..QueueSpec::default() };
+        let arguments = [("note".to_owned(), 1.into())].into_iter().collect();
+        let define = DeclarationRules::standard(QueueType::Stream).parse(spec, arguments, &mut |_, _| {});
+        assert!(matches!(define, Ok(Define::Queue(_))), "{define:?}");
+        let request = Request::Define(define.expect("valid arguments"));
+        let (all, none) =
+            (|| AccessRules::new(NamePattern::new(".*").ok(), None, None), AccessRules::default);
+        for (queues, topics, is_allowed) in [(all(), none(), false), (none(), all(), true)] {
+            let grant = VhostGrant::by_kind(vhost.clone(), queues, topics, none());
+            let user = Principal::with_grants(Name::from_static("ann"), Vec::new(), vec![grant]);
+            assert_eq!(check(&user, &vhost, &request).is_ok(), is_allowed);
+        }
+    }
 
     #[test]
     fn patterns_match_the_default_exchange_and_generated_queue_names() {
