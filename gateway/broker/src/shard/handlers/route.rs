@@ -153,14 +153,18 @@ fn forward(
         job_group: None,
         ..envelope
     };
+    if action == RouteAction::Move {
+        envelope.time_ms = shard.ctx.now.wall_ms;
+    }
+    // The stored expiry time may come from the source's TTL, which does not apply to the target.
+    envelope.expires_at_ms = envelope.ttl_ms.map_or(0, |ttl_ms| envelope.time_ms.saturating_add(ttl_ms));
+
     let targets = if action == RouteAction::Move {
         let queue = define::resolve_queue(shard, connection, vhost, target.name())?;
         // Unlike a publish, a move must not make the target drop its head.
         if shard.queues.exceeds_limit(queue, 1, overflow::data_bytes(&frame).into(), &shard.log) {
             return Err(overflow::full_error(shard, queue));
         }
-        envelope.time_ms = shard.ctx.now.wall_ms;
-        envelope.expires_at_ms = envelope.ttl_ms.map_or(0, |ttl_ms| envelope.time_ms.saturating_add(ttl_ms));
         Targets { queues: smallvec![queue], ..Targets::default() }
     } else if let Some(queue) = find_or_create(shard, connection, vhost, target)? {
         Targets { queues: smallvec![queue], ..Targets::default() }
