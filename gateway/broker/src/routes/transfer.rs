@@ -31,8 +31,9 @@ impl Broker {
     /// that is durable. It moves no more messages than are ready at the call.
     ///
     /// A message leaves the source in the block that adds it to the target, so a crash neither loses nor
-    /// duplicates it. It keeps its headers, priority and dead-letter history, and its TTL starts again. The
-    /// move stops at the target's length or byte limit, even if the target would drop its head to make space.
+    /// duplicates it. It keeps its headers, priority and dead-letter history, and its TTL starts again. Like
+    /// a rejection, the move ends a dead-letter cycle. It stops at the target's length or byte limit, even
+    /// if the target would drop its head to make space.
     ///
     /// # Cancel safety
     /// Dropping the future ends the move after the current slice of at most 256 messages.

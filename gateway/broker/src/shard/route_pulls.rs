@@ -26,6 +26,11 @@ impl RoutePulls {
         self.sources.remove(&connection);
     }
 
+    /// Returns whether a connection belongs to a route or a move.
+    pub(crate) fn contains(&self, connection: ConnectionId) -> bool {
+        self.sources.contains_key(&connection)
+    }
+
     /// Defers a pull that was taken from its wait list if it must wait for another route. Returns whether it
     /// did.
     pub(crate) fn defer(&mut self, id: PullId, consumers: &Consumers) -> bool {

@@ -87,7 +87,12 @@ impl Death {
     /// Returns the earliest entry. This need not be the last, because a repeated entry moves to the front.
     #[must_use]
     pub fn first(deaths: &[Self]) -> Option<&Self> {
-        deaths.iter().rev().min_by_key(|death| death.time_ms)
+        deaths.iter().rev().filter(|death| !death.is_move_marker()).min_by_key(|death| death.time_ms)
+    }
+
+    /// Returns whether this entry stands for an operator's move. No queue has an empty name.
+    pub(crate) fn is_move_marker(&self) -> bool {
+        self.queue.is_empty()
     }
 }
 

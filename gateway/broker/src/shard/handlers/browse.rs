@@ -5,6 +5,7 @@ use crate::limits::{BROWSE_BYTES_MAX, BROWSE_MESSAGES_MAX};
 use crate::shard::bodies::{BrowseItem, BrowseRead};
 use crate::shard::command::JobHead;
 use crate::shard::ids::AnswerTo;
+use crate::shard::queue::death_history::hide_moves;
 use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::name::Name;
 use crate::types::request::{Browse, Browsed, Reply};
@@ -62,9 +63,11 @@ pub(super) fn select(shard: &Shard, queue: QueueId, seq: Seq) -> Option<BrowseIt
         Some(frame) => Ok(frame.clone()),
         None => Err(shard.log.body_location(queue, seq.0)?),
     };
+    let mut envelope = state.envelope(seq)?;
+    hide_moves(&mut envelope);
     Some(BrowseItem {
         frame,
-        envelope: state.envelope(seq)?,
+        envelope,
         origin: dispatch::origin(state, seq.0),
         held: false,
         redelivered: false,

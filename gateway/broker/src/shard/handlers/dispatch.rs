@@ -14,8 +14,10 @@ use crate::shard::consumer::{DeliveryMode, Outgoing, WaitEntry, Waiter};
 use crate::shard::ids::ConsumerKey;
 use crate::shard::log::QueueKind;
 use crate::shard::queue::Queue;
+use crate::shard::queue::death_history::hide_moves;
 use crate::state::QueueState;
 use crate::types::ids::{QueueId, Seq};
+use crate::types::internal::is_private;
 use crate::types::job_group::JobSelector;
 use crate::types::message::{Delivery, Origin};
 use crate::types::request::Effect;
@@ -176,9 +178,14 @@ pub(super) fn deliver(
     mode: Option<DeliveryMode>,
 ) -> Option<Delivery> {
     let (state, queue) = (shard.log.queue(id)?, shard.queues.get_mut(id)?);
+    let mut envelope = state.envelope(seq)?;
+    // Routes and the readers of private queues pass the message on, so they need its whole history.
+    if !envelope.deaths.is_empty() && !shard.route_pulls.contains(key.0) && !is_private(&state.spec.name) {
+        hide_moves(&mut envelope);
+    }
     let message = Outgoing {
         frame: memory::charge_delivery(&shard.ctx.shared, &shard.log, id, seq.0, frame),
-        envelope: state.envelope(seq)?,
+        envelope,
         origin: origin(state, seq.0),
         seen_before: queue.was_delivered(seq.0),
     };

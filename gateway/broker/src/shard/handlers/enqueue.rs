@@ -8,6 +8,7 @@ use crate::record::{Body, Record};
 use crate::shard::consumer::Outgoing;
 use crate::shard::ids::{ConsumerKey, is_volatile};
 use crate::shard::log::{QueueKind, frame_len, is_in_open_block, open_block_reference};
+use crate::shard::queue::death_history::hide_moves;
 use crate::state::{DeliveryAttrs, Times};
 use crate::types::event::EventKind;
 use crate::types::ids::{QueueId, Seq};
@@ -27,6 +28,7 @@ pub(super) fn deliver_or_enqueue(
     body: Option<Body>,
 ) -> (Lsn, Option<Body>) {
     if let Some(key) = direct_consumer(shard, queue, &envelope, frame) {
+        hide_moves(&mut envelope);
         deliver_directly(shard, queue, key, envelope, frame);
         return (Lsn(0), body);
     }

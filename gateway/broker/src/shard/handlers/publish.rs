@@ -15,7 +15,7 @@ use crate::routing::{RoutingInput, Targets};
 use crate::shard::command::RoutedPublish;
 use crate::shard::ids::AnswerTo;
 use crate::shard::log::frame_len;
-use crate::shard::queue::death_history::is_cycle;
+use crate::shard::queue::death_history::{hide_moves, is_cycle};
 use crate::types::definition::QueueSpec;
 use crate::types::error::BrokerError;
 use crate::types::external::{MessageSource, Receipt};
@@ -294,6 +294,7 @@ pub(super) fn distribute(
     if let Some(lsn) = job::accept_reply(shard, vhost, envelope.key(), frame) {
         (outcome.gate, outcome.published.routed) = (outcome.gate.max(lsn), true);
     }
+    hide_moves(&mut envelope);
     publish_to_topics(shard, vhost, envelope, frame, body, targets, &mut outcome);
     if !outcome.published.routed {
         Metrics::add(&shard.ctx.shared.metrics.unroutable, 1);

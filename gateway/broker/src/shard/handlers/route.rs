@@ -14,6 +14,7 @@ use crate::record::Body;
 use crate::routing::Targets;
 use crate::shard::ids::{AnswerTo, ConsumerKey, IdMap};
 use crate::shard::log::frame_len;
+use crate::shard::queue::death_history::record_move;
 use crate::types::definition::{QueueProperties, QueueSpec};
 use crate::types::error::{BrokerError, Kind};
 use crate::types::event::AMQ_EVENT;
@@ -138,9 +139,12 @@ fn forward(
     connection: ConnectionId,
     target: &Endpoint,
     action: RouteAction,
-    Delivery { envelope, frame, origin, .. }: Delivery,
+    Delivery { mut envelope, frame, origin, .. }: Delivery,
 ) -> Result<Lsn, BrokerError> {
     let (source, vhost) = (QueueId(origin.id), &origin.vhost);
+    if action == RouteAction::Move {
+        record_move(&mut envelope, shard.ctx.now.wall_ms);
+    }
     let mut envelope = Envelope {
         // A quorum queue persists even a transient message, so the copy must be persistent too.
         persistent: envelope.persistent

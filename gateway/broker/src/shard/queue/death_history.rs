@@ -1,7 +1,9 @@
 //! The dead-letter history of a message (AMQP's `x-death`): recording it, detecting cycles, and exposing it
 //! to routing.
 //!
-//! A *death* is one entry of that history: the queue that dead-lettered the message, and the reason.
+//! A *death* is one entry of that history: the queue that dead-lettered the message, and the reason. An
+//! operator's move adds a *move marker*: a rejection by a queue without a name. It ends a cycle as any rejection
+//! does, needs no stored format of its own, and is hidden from clients.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
@@ -54,9 +56,20 @@ fn entry_to_evict(deaths: &[Death]) -> usize {
     candidates.max().map_or(DEATHS_MAX, |(_, index)| index)
 }
 
-/// Adds an entry to the history and resets the delivery state. The history has one entry per queue and
-/// reason, newest first.
-pub(crate) fn record_death(envelope: &mut Envelope, queue: &Name, reason: DeathReason, now_ms: u64) {
+/// Records an operator's move, after which the message may return to the queues that dead-lettered it.
+pub(crate) fn record_move(envelope: &mut Envelope, now_ms: u64) {
+    if envelope.deaths.first().is_some_and(|death| death.reason != DeathReason::Rejected) {
+        add_entry(envelope, &Name::default(), DeathReason::Rejected, now_ms);
+    }
+}
+
+/// Removes the move marker from an envelope that a client will see.
+pub(crate) fn hide_moves(envelope: &mut Envelope) {
+    envelope.deaths.retain(|death| !death.is_move_marker());
+}
+
+/// Adds an entry to the history, which has one entry per queue and reason, newest first.
+fn add_entry(envelope: &mut Envelope, queue: &Name, reason: DeathReason, now_ms: u64) {
     let existing = envelope.deaths.iter().position(|d| d.queue == *queue && d.reason == reason);
     let mut death = match existing {
         Some(index) => envelope.deaths.remove(index),
@@ -75,6 +88,11 @@ pub(crate) fn record_death(envelope: &mut Envelope, queue: &Name, reason: DeathR
     if envelope.deaths.len() > DEATHS_MAX {
         envelope.deaths.remove(entry_to_evict(&envelope.deaths));
     }
+}
+
+/// Adds an entry to the history and resets the delivery state.
+pub(crate) fn record_death(envelope: &mut Envelope, queue: &Name, reason: DeathReason, now_ms: u64) {
+    add_entry(envelope, queue, reason, now_ms);
     envelope.expires_at_ms = 0;
     envelope.ttl_ms = None;
     envelope.deliver_at_ms = 0;
