@@ -13,7 +13,7 @@ use crate::metrics::Metrics;
 use crate::record::{Body, Record};
 use crate::routing::{RoutingInput, Targets};
 use crate::shard::command::RoutedPublish;
-use crate::shard::ids::AnswerTo;
+use crate::shard::ids::{AnswerTo, IdMap};
 use crate::shard::log::frame_len;
 use crate::shard::queue::death_history::{hide_moves, is_cycle};
 use crate::types::definition::QueueSpec;
@@ -61,11 +61,12 @@ pub(super) fn handle(
     shard.outboxes.register_publisher(connection, &shard.flow_control);
     // A call always waits for a reply.
     let answer = if matches!(to, AnswerTo::Call(_)) { Answer::Reply } else { routed.publish.answer };
-    let outcome = match apply(shard, to, connection, vhost, routed) {
-        Ok(outcome) => outcome,
-        Err(error) if answer == Answer::Watermark => return reply::refuse_publish(shard, to, error),
-        Err(error) => return reply::ungated(shard, to, Err(error)),
-    };
+    let outcome =
+        match check_space(shard, to, routed).and_then(|()| apply(shard, to, connection, vhost, routed)) {
+            Ok(outcome) => outcome,
+            Err(error) if answer == Answer::Watermark => return reply::refuse_publish(shard, to, error),
+            Err(error) => return reply::ungated(shard, to, Err(error)),
+        };
     if let (Some(receipt), AnswerTo::Request(_, id)) = (routed.receipt.take(), to)
         && outcome.rejected_by.is_empty()
     {
@@ -94,6 +95,23 @@ pub(super) fn handle(
         }
         _ => {}
     }
+}
+
+/// Refuses an event as a whole if one of its queues is full, so that retries leave no copies in the others.
+///
+/// An event has a deduplication key, or is published to a topic by a call. Any other message still reaches the
+/// queues that have space, as in RabbitMQ.
+fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> Result<(), BrokerError> {
+    let RoutedPublish { publish, targets, .. } = routed;
+    let is_new_event = match &publish.dedup {
+        Some(dedup) => shard.log.logged().dedups.get(&dedup.key, shard.ctx.now.wall_ms).is_none(),
+        None => publish.create_topic && matches!(to, AnswerTo::Call(_)),
+    };
+    if !is_new_event {
+        return Ok(());
+    }
+    resolve_reply_candidate(shard, targets);
+    overflow::reserve(shard, targets, &publish.frame, &mut IdMap::default())
 }
 
 /// Publishes a message unless it is a duplicate. An unroutable mandatory message is returned to its sender.
@@ -259,10 +277,9 @@ pub(super) fn distribute(
             outcome.rejected_by.push(queue);
         }
     }
-    if !outcome.rejected_by.is_empty() {
-        // The publisher will retry, and the retry must not be discarded as a duplicate.
-        envelope.dedup = None;
-    } else if let Some(queue) = targets.only_queue().filter(|queue| shard.queues.contains(*queue)) {
+    if outcome.rejected_by.is_empty()
+        && let Some(queue) = targets.only_queue().filter(|queue| shard.queues.contains(*queue))
+    {
         // The most common case needs no copy of the envelope.
         (outcome.gate, _) = enqueue::deliver_or_enqueue(shard, queue, envelope, frame, body);
         (outcome.published.queues, outcome.published.routed) = (1, true);

@@ -211,6 +211,11 @@ impl Model {
                 return Ok(Accepted { result, gate: entry.gate, envelope, queue_full: false });
             }
         }
+        // A message with a deduplication key reaches all of its targets or none.
+        let is_full = |name: &Name| self.would_refuse(name, &publish.frame);
+        if publish.dedup.is_some() && self.queues_of(&envelope, &publish.frame).iter().any(is_full) {
+            return Err("queue full");
+        }
         let key = publish.keys.first().cloned().unwrap_or_default();
         if publish.create_topic && !self.state.topics.contains_key(&key) {
             self.create_topic(TopicSpec { name: key.clone(), age_ms_max: None, bytes_max: None });
@@ -245,9 +250,6 @@ impl Model {
         let mut stored = false;
         let mut count = 0;
         let queue_full = queues.iter().any(|name| self.would_refuse(name, frame));
-        // A rejected publish will be retried, and the retry must not count as a duplicate.
-        let dedup = envelope.dedup.filter(|_| !queue_full);
-        let envelope = &Envelope { dedup, ..envelope.clone() };
         for name in &queues {
             let is_durable = self.state.queues.get(name).is_some_and(|q| q.stores(envelope));
             if self.try_enqueue(name, envelope, frame) {
@@ -284,7 +286,7 @@ impl Model {
         if has_subscriber {
             self.append_live(envelope, frame, &retaining);
         }
-        if let Some(dedup) = dedup.filter(|_| stored) {
+        if let Some(dedup) = envelope.dedup.filter(|_| stored) {
             let (event, gate, time_ms) = (result.event, logged, self.now.wall_ms);
             self.dedups.push(DedupEntry { key: dedup.key, content: dedup.content, time_ms, event, gate });
         }

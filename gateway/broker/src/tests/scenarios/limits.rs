@@ -243,7 +243,7 @@ fn dead_letter_cycle_between_full_queues_terminates() {
 }
 
 #[test]
-fn retry_of_a_partly_rejected_publish_is_not_a_duplicate() {
+fn refused_publish_with_a_key_is_stored_nowhere_and_its_retry_is_not_a_duplicate() {
     let (mut rig, mut peer) = rig_with(limited(Overflow::RejectPublish, 1));
     rig.call(&mut peer, queue("a", QueueProperties::default())).expect("declare failed");
     for queue_name in ["a", "q"] {
@@ -257,6 +257,7 @@ fn retry_of_a_partly_rejected_publish_is_not_a_duplicate() {
     let publish = Publish { dedup, exchange: name("amq.fanout"), answer: Answer::Reply, ..message("", "x") };
     let refused = rig.call(&mut peer, Request::Publish(publish.clone()));
     assert!(matches!(refused, Err(BrokerError::QueueFull { .. })), "{refused:?}");
+    assert_eq!(info(&mut rig, &mut peer, "a").ready, 0);
     rig.send(&mut peer, vec![pull(1, "q", 1, 0, true)]);
     assert_eq!(rig.wait_for_fetch(&mut peer).len(), 1);
     match rig.call(&mut peer, Request::Publish(publish.clone())) {
