@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use framegate_storage::{BodyRef, Lsn, Pos};
 
-use super::dedup::{DedupEntry, OriginalPublish};
+use super::dedup::{OriginalPublish, Owner};
 use super::time_shift::TimeShift;
 use super::{GROUP_BIT, GroupState, NO_BLOCK, QueueState, State, TopicEntry, TopicState, index};
 use crate::limits::SEQ_STEP_AFTER_CRASH;
@@ -45,7 +45,9 @@ impl State {
                 self.recover_queue(queue);
                 self.jobs.note_enqueue(queue);
                 if let Some(dedup) = envelope.dedup.filter(|_| at.is_in_log()) {
-                    self.dedups.put(&dedup, at.lsn, None, envelope.time_ms);
+                    let owner = Owner::Queue(queue);
+                    let copy = OriginalPublish { content: dedup.content, lsn: at.lsn, offset: None, owner };
+                    self.record_publish(dedup.key, copy, envelope.time_ms);
                 }
                 if let Some(queue) = self.queue_mut(queue) {
                     queue.enqueue(seq, envelope, body, at.block, at.logged);
@@ -82,7 +84,10 @@ impl State {
             Record::Append { topic, offset, envelope, body } => {
                 self.recover_topic(topic);
                 if let Some(dedup) = envelope.dedup.filter(|_| at.is_in_log()) {
-                    self.dedups.put(&dedup, at.lsn, Some(offset), envelope.time_ms);
+                    let owner = Owner::Topic(topic);
+                    let copy =
+                        OriginalPublish { content: dedup.content, lsn: at.lsn, offset: Some(offset), owner };
+                    self.record_publish(dedup.key, copy, envelope.time_ms);
                 }
                 let (block, start) = match body {
                     Body::InBlock { offset, .. } => (at.block, offset),
@@ -254,10 +259,7 @@ impl State {
                     topic.entries.skip_to(next.0);
                 }
             }
-            Record::Dedup { dedup, lsn, offset, time_ms } => {
-                let original = OriginalPublish { content: dedup.content, lsn, offset };
-                self.dedups.restore(DedupEntry { key: dedup.key, original, time_ms });
-            }
+            Record::Dedup { dedup, lsn, offset, time_ms } => self.dedups.restore(dedup, lsn, offset, time_ms),
             Record::Put { key, body } => {
                 if let Some((block, offset)) = body_location(body, at) {
                     self.kv.put(key, BodyRef { block: Pos(block), offset, len: body.len() });

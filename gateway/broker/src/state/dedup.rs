@@ -1,16 +1,54 @@
 //! The deduplication window, which covers the last ten minutes and at most a million keys.
+//!
+//! A key ends early when its *owner* is deleted: the topic that stored the message, or else the oldest of its
+//! queues. In a snapshot, a `Dedup` record with [`OWNER_KEY`] names the owner of the entries after it. Version
+//! 0.1.1 reads that record as an expired entry.
 
 use std::collections::HashMap;
 
 use framegate_storage::Lsn;
 
+use super::State;
 use super::pages::{Pages, Vacant};
 use super::time_shift::{TimeShift, for_each_entry};
-use crate::types::ids::Offset;
+use super::vhosts::BROKER_QUEUE_PREFIX;
+use crate::record::Record;
+use crate::types::ids::{Offset, QueueId, TopicId};
 use crate::types::message::Dedup;
 
 const WINDOW_MS: u64 = 10 * 60 * 1000;
 const KEYS_MAX: u64 = 1_000_000;
+const OWNER_KEY: [u8; 16] = *b"framegate.owner.";
+
+/// The queue or topic with which a key ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Owner {
+    /// The entry comes from a snapshot that names no owners.
+    Unknown,
+    Queue(QueueId),
+    Topic(TopicId),
+}
+
+impl Owner {
+    /// Returns the snapshot record that sets the owner of the following entries.
+    pub(super) fn to_record(self) -> Record {
+        let content = match self {
+            Self::Unknown => 0,
+            Self::Queue(id) => (1 << 32) | u64::from(id.0),
+            Self::Topic(id) => (2 << 32) | u64::from(id.0),
+        };
+        Record::Dedup { dedup: Dedup { key: OWNER_KEY, content }, lsn: Lsn(0), offset: None, time_ms: 0 }
+    }
+
+    fn from_content(content: u64) -> Self {
+        let id = u32::try_from(content & u64::from(u32::MAX)).unwrap_or_default();
+        match content >> 32 {
+            1 => Self::Queue(QueueId(id)),
+            2 => Self::Topic(TopicId(id)),
+            _ => Self::Unknown,
+        }
+    }
+}
 
 /// The first publish with a given key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +59,7 @@ pub(crate) struct OriginalPublish {
     pub(crate) lsn: Lsn,
     /// The offset, if the message was appended to a topic.
     pub(crate) offset: Option<Offset>,
+    pub(super) owner: Owner,
 }
 
 /// An entry in the window.
@@ -34,7 +73,7 @@ pub(crate) struct DedupEntry {
 
 impl Vacant for DedupEntry {
     fn vacant() -> Self {
-        let original = OriginalPublish { content: 0, lsn: Lsn(0), offset: None };
+        let original = OriginalPublish { content: 0, lsn: Lsn(0), offset: None, owner: Owner::Unknown };
         Self { key: [0; 16], original, time_ms: u64::MAX }
     }
 
@@ -49,26 +88,64 @@ pub(crate) struct Dedups {
     /// Indices into `order`.
     by_key: HashMap<[u8; 16], u64>,
     order: Pages<DedupEntry>,
+    /// The owner of the entries that a snapshot restores next.
+    restored_owner: Owner,
 }
 
 impl Default for Dedups {
     fn default() -> Self {
-        Self { by_key: HashMap::new(), order: Pages::starting_at(0) }
+        Self { by_key: HashMap::new(), order: Pages::starting_at(0), restored_owner: Owner::Unknown }
+    }
+}
+
+impl State {
+    /// Returns the original publish for a key that is within the window, unless its owner was deleted.
+    pub(crate) fn original_publish(&self, key: &[u8; 16], now_ms: u64) -> Option<OriginalPublish> {
+        self.dedups.get(key, now_ms).filter(|original| match original.owner {
+            Owner::Unknown => true,
+            Owner::Queue(id) => self.queue(id).is_some(),
+            Owner::Topic(id) => self.topic(id).is_some(),
+        })
+    }
+
+    /// Records one stored copy of a publish. A message with several targets has several.
+    pub(super) fn record_publish(&mut self, key: [u8; 16], copy: OriginalPublish, time_ms: u64) {
+        self.dedups.evict(time_ms);
+        let Some(first) = self.original_publish(&key, time_ms) else {
+            return self.dedups.insert(DedupEntry { key, original: copy, time_ms });
+        };
+        // The broker's own queues outlive the queue that a finished job or a delayed message belongs to.
+        let is_declared =
+            |id| self.queue(id).is_some_and(|queue| !queue.spec.name.starts_with(BROKER_QUEUE_PREFIX));
+        let original = match (first.owner, copy.owner) {
+            // Prefer the topic record, which the cursor in the reply refers to.
+            (_, Owner::Topic(_)) if first.offset.is_none() => {
+                OriginalPublish { content: first.content, ..copy }
+            }
+            (Owner::Queue(current), Owner::Queue(id)) if id.0 < current.0 && is_declared(id) => {
+                OriginalPublish { owner: copy.owner, ..first }
+            }
+            _ => return,
+        };
+        if let Some(entry) =
+            self.dedups.by_key.get(&key).and_then(|number| self.dedups.order.get_mut(*number))
+        {
+            entry.original = original;
+        }
     }
 }
 
 impl Dedups {
-    /// Returns the original publish for a key that is still within the window.
-    pub(crate) fn get(&self, key: &[u8; 16], now_ms: u64) -> Option<OriginalPublish> {
+    fn get(&self, key: &[u8; 16], now_ms: u64) -> Option<OriginalPublish> {
         let entry = self.order.get(*self.by_key.get(key)?)?;
-        // Expired entries are evicted only by the next `put`.
+        // Expired entries are evicted only by the next publish.
         (entry.time_ms.saturating_add(WINDOW_MS) >= now_ms).then_some(entry.original)
     }
 
-    /// Records a publish. A message routed to several queues has several records, and the first one wins.
-    pub(super) fn put(&mut self, dedup: &Dedup, lsn: Lsn, offset: Option<Offset>, time_ms: u64) {
+    /// Removes expired entries, and makes room for one more.
+    fn evict(&mut self, now_ms: u64) {
         while let Some((number, first)) = self.order.at_or_after(0) {
-            let is_old = first.time_ms.saturating_add(WINDOW_MS) < time_ms;
+            let is_old = first.time_ms.saturating_add(WINDOW_MS) < now_ms;
             if !is_old && (self.by_key.len() as u64) < KEYS_MAX {
                 break;
             }
@@ -76,26 +153,31 @@ impl Dedups {
             self.by_key.remove(&key);
             self.order.take(number);
         }
-        let original = self.by_key.get(&dedup.key).and_then(|number| self.order.get_mut(*number));
-        if let Some(DedupEntry { original, .. }) = original {
-            // Prefer the topic record, which the cursor in the reply refers to.
-            if let (None, Some(_)) = (original.offset, offset) {
-                (original.offset, original.lsn) = (offset, lsn);
-            }
-            return;
-        }
-        self.restore(DedupEntry {
-            key: dedup.key,
-            original: OriginalPublish { content: dedup.content, lsn, offset },
-            time_ms,
-        });
     }
 
-    /// Appends an entry without evicting others.
-    pub(super) fn restore(&mut self, entry: DedupEntry) {
+    /// Appends an entry, which replaces any other with its key.
+    fn insert(&mut self, entry: DedupEntry) {
         let number = self.order.next();
-        self.by_key.insert(entry.key, number);
+        if let Some(replaced) = self.by_key.insert(entry.key, number) {
+            self.order.take(replaced);
+        }
         self.order.put(number, entry);
+    }
+
+    /// Applies a snapshot's `Dedup` record.
+    pub(super) fn restore(
+        &mut self,
+        Dedup { key, content }: Dedup,
+        lsn: Lsn,
+        offset: Option<Offset>,
+        time_ms: u64,
+    ) {
+        if key == OWNER_KEY && time_ms == 0 {
+            self.restored_owner = Owner::from_content(content);
+        } else {
+            let original = OriginalPublish { content, lsn, offset, owner: self.restored_owner };
+            self.insert(DedupEntry { key, original, time_ms });
+        }
     }
 
     pub(super) fn shift_times(&mut self, shift: TimeShift) {
@@ -108,7 +190,7 @@ impl Dedups {
 
     /// Shares the entries with a snapshot.
     pub(super) fn freeze(&self) -> Pages<DedupEntry> {
-        let Self { by_key: _, order } = self;
+        let Self { by_key: _, order, restored_owner: _ } = self;
         order.clone()
     }
 }
@@ -117,29 +199,33 @@ impl Dedups {
 mod tests {
     use super::*;
 
-    fn dedup(n: u8) -> Dedup {
-        Dedup { key: [n; 16], content: n.into() }
+    fn copy(lsn: u64, offset: Option<u64>) -> OriginalPublish {
+        let owner = offset.map_or(Owner::Unknown, |_| Owner::Topic(TopicId(0)));
+        OriginalPublish { content: 1, lsn: Lsn(lsn), offset: offset.map(Offset), owner }
     }
 
     #[test]
     fn key_expires_after_the_window() {
-        let mut dedups = Dedups::default();
-        dedups.put(&dedup(1), Lsn(1), None, 1000);
-        dedups.put(&dedup(2), Lsn(2), None, 1001);
-        assert!(dedups.get(&[1; 16], 1000 + WINDOW_MS).is_some());
-        assert_eq!(dedups.get(&[1; 16], 1001 + WINDOW_MS), None);
-        dedups.put(&dedup(3), Lsn(3), None, 1001 + WINDOW_MS);
-        assert!(dedups.get(&[2; 16], 1001 + WINDOW_MS).is_some());
-        assert_eq!(dedups.freeze().iter().count(), 2);
+        let mut state = State::default();
+        state.record_publish([1; 16], copy(1, None), 1000);
+        state.record_publish([2; 16], copy(2, None), 1001);
+        assert!(state.original_publish(&[1; 16], 1000 + WINDOW_MS).is_some());
+        assert_eq!(state.original_publish(&[1; 16], 1001 + WINDOW_MS), None);
+        state.record_publish([3; 16], copy(3, None), 1001 + WINDOW_MS);
+        assert!(state.original_publish(&[2; 16], 1001 + WINDOW_MS).is_some());
+        assert_eq!(state.dedups.freeze().iter().count(), 2);
     }
 
     #[test]
     fn first_publish_wins_but_gains_a_topic_offset() {
-        let mut dedups = Dedups::default();
-        dedups.put(&dedup(1), Lsn(1), None, 5);
-        dedups.put(&dedup(1), Lsn(2), Some(Offset(7)), 5);
-        dedups.put(&dedup(1), Lsn(3), Some(Offset(8)), 5);
-        let original = OriginalPublish { content: 1, lsn: Lsn(2), offset: Some(Offset(7)) };
-        assert_eq!(dedups.get(&[1; 16], 5), Some(original));
+        let mut state = State::default();
+        let spec =
+            crate::TopicSpec { name: crate::Name::from_static("t"), age_ms_max: None, bytes_max: None };
+        let topic = Record::DefineTopic { id: TopicId(0), vhost: crate::Name::from_static("/"), spec };
+        state.apply(topic, crate::state::RecordLocation::of_snapshot(Lsn(0)));
+        for (lsn, offset) in [(1, None), (2, Some(7)), (3, Some(8))] {
+            state.record_publish([1; 16], copy(lsn, offset), 5);
+        }
+        assert_eq!(state.original_publish(&[1; 16], 5), Some(copy(2, Some(7))));
     }
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use framegate_storage::{BodyRef, Lsn, Pos};
 
-use super::dedup::DedupEntry;
+use super::dedup::{DedupEntry, Owner};
 use super::feed_history::FeedHistory;
 use super::jobs::FrozenJobs;
 use super::kv::{ValueId, ValuePages};
@@ -199,18 +199,25 @@ impl Export {
                 Stage::Dedups(0)
             }
             Stage::Dedups(from) => {
-                let mut at = from;
-                while let Some((number, entry)) = self.state.dedups.at_or_after(at) {
+                let (mut owner, mut next) = (Owner::Unknown, Stage::Jobs(QueueId(0), 0));
+                for (number, entry) in self.state.dedups.iter_from(from) {
                     if encoder.len() >= PAGE_BYTES {
-                        return Stage::Dedups(number);
+                        next = Stage::Dedups(number);
+                        break;
                     }
                     let DedupEntry { key, original, time_ms } = *entry;
+                    if std::mem::replace(&mut owner, original.owner) != original.owner {
+                        Self::put(encoder, &owner.to_record());
+                    }
                     let dedup = Dedup { key, content: original.content };
                     let (lsn, offset) = (original.lsn, original.offset);
                     Self::put(encoder, &Record::Dedup { dedup, lsn, offset, time_ms });
-                    at = number + 1;
                 }
-                Stage::Jobs(QueueId(0), 0)
+                // Each page starts without an owner, and so do the entries that 0.1.1 appends.
+                if owner != Owner::Unknown {
+                    Self::put(encoder, &Owner::Unknown.to_record());
+                }
+                next
             }
             Stage::Jobs(queue, from) => match self.state.jobs.at_or_after((queue, from)) {
                 None => {

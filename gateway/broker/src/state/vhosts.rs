@@ -13,7 +13,7 @@ use crate::types::name::Name;
 /// The key-value namespace in which a migration records where it copied a vhost from.
 const MIGRATION_NAMESPACE: &str = "framegate.migrate";
 /// The prefix of the queues in which the broker keeps finished jobs and delayed messages.
-const BROKER_QUEUE_PREFIX: &str = "amq.framegate.";
+pub(super) const BROKER_QUEUE_PREFIX: &str = "amq.framegate.";
 
 impl State {
     /// Returns the vhosts that have messages, definitions or plugin state, in sorted order.

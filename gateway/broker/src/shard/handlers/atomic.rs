@@ -111,5 +111,5 @@ fn create_targets(
 /// Returns the content hash of an earlier publish with the same deduplication key.
 fn original_content(shard: &Shard, publish: &Publish) -> Option<u64> {
     let key = &publish.dedup.as_ref()?.key;
-    shard.log.logged().dedups.get(key, shard.ctx.now.wall_ms).map(|original| original.content)
+    shard.log.logged().original_publish(key, shard.ctx.now.wall_ms).map(|original| original.content)
 }

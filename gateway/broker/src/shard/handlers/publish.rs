@@ -104,7 +104,7 @@ pub(super) fn handle(
 fn check_space(shard: &mut Shard, to: AnswerTo, routed: &mut RoutedPublish) -> Result<(), BrokerError> {
     let RoutedPublish { publish, targets, .. } = routed;
     let is_new_event = match &publish.dedup {
-        Some(dedup) => shard.log.logged().dedups.get(&dedup.key, shard.ctx.now.wall_ms).is_none(),
+        Some(dedup) => shard.log.logged().original_publish(&dedup.key, shard.ctx.now.wall_ms).is_none(),
         None => publish.create_topic && matches!(to, AnswerTo::Call(_)),
     };
     if !is_new_event {
@@ -132,7 +132,7 @@ pub(super) fn apply(
     }
     let now_ms = shard.ctx.now.wall_ms;
     if let Some(dedup) = &publish.dedup
-        && let Some(original) = shard.log.logged().dedups.get(&dedup.key, now_ms)
+        && let Some(original) = shard.log.logged().original_publish(&dedup.key, now_ms)
     {
         if original.content != dedup.content {
             return Err(BrokerError::Conflict);

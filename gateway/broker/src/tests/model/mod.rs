@@ -95,6 +95,10 @@ struct DedupEntry {
     time_ms: u64,
     event: Option<expect::AppendedEvent>,
     gate: Gate,
+    /// The instance id of the topic with which the key ends.
+    topic: Option<u64>,
+    /// The instance id of the queue with which the key ends, if no topic stored the message.
+    queue: Option<u64>,
 }
 
 /// The state that a restart recovers if the log ends at `last_lsn`.

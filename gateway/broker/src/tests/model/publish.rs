@@ -203,6 +203,11 @@ impl Model {
         };
         if let Some(dedup) = &publish.dedup {
             let entry = self.dedups.iter().rev().find(|entry| entry.key == dedup.key);
+            let entry = entry.filter(|entry| match (entry.topic, entry.queue) {
+                (Some(id), _) => self.state.topics.values().any(|topic| topic.instance_id == id),
+                (None, Some(id)) => self.state.queues.values().any(|queue| queue.instance_id == id),
+                (None, None) => true,
+            });
             if let Some(entry) = entry.filter(|entry| entry.time_ms + DEDUP_WINDOW_MS >= now.wall_ms) {
                 if entry.content != dedup.content {
                     return Err("conflict");
@@ -288,7 +293,12 @@ impl Model {
         }
         if let Some(dedup) = envelope.dedup.filter(|_| stored) {
             let (event, gate, time_ms) = (result.event, logged, self.now.wall_ms);
-            self.dedups.push(DedupEntry { key: dedup.key, content: dedup.content, time_ms, event, gate });
+            let topic = retaining.first().map(|name| self.state.topics[name].instance_id);
+            let durable =
+                queues.iter().map(|name| &self.state.queues[name]).filter(|queue| queue.is_stored());
+            let queue = durable.map(|queue| queue.instance_id).min();
+            let (key, content) = (dedup.key, dedup.content);
+            self.dedups.push(DedupEntry { key, content, time_ms, event, gate, topic, queue });
         }
         (result, if stored { logged } else { Gate::Immediate }, queue_full)
     }
