@@ -20,6 +20,7 @@ use super::status::Progress;
 use super::store::{RouteStore, StoredRoute};
 use crate::types::error::BrokerError;
 use crate::types::message::Delivery;
+use crate::types::request::JobError;
 use crate::types::route::RouteAction;
 
 const BATCH_MAX: u32 = 256;
@@ -143,7 +144,16 @@ impl Forwarder {
             }
         }
         let actions: Vec<RouteAction> = batch.iter().map(|(action, _)| *action).collect();
-        let applied = self.session.settle(self.route.spec.to.clone(), batch).await?;
+        let applied = match self.session.settle(self.route.spec.to.clone(), batch).await {
+            // The shard has skipped the job, so the route can continue.
+            Err(BrokerError::Job(error @ JobError::Needed(_))) => {
+                self.warn(&format!("{error}, so it stays in the source for a worker"));
+                self.progress.send_modify(|progress| progress.skipped += 1);
+                self.batch_size = 1;
+                return Ok(());
+            }
+            result => result?,
+        };
         self.batch_size = if applied < actions.len() { 1 } else { (self.batch_size * 2).min(BATCH_MAX) };
         let forwarded =
             actions.iter().take(applied).filter(|action| **action == RouteAction::Forward).count();

@@ -35,6 +35,9 @@ impl Broker {
     /// a rejection, the move ends a dead-letter cycle. It stops at the target's length or byte limit, even
     /// if the target would drop its head to make space.
     ///
+    /// A job moves with its id, options and dependents, and makes `target` a job queue. A target that is not
+    /// durable ends the move with `NotSupported`.
+    ///
     /// # Cancel safety
     /// Dropping the future ends the move after the current slice of at most 256 messages.
     ///

@@ -23,7 +23,7 @@ use crate::types::ids::{ConnectionId, QueueId, Seq};
 use crate::types::internal::is_route_backlog;
 use crate::types::message::{Delivery, Envelope};
 use crate::types::name::Name;
-use crate::types::request::Reply;
+use crate::types::request::{JobError, Reply};
 use crate::types::route::{Endpoint, ROUTE_CONSUMER, RouteAction, RouteTask};
 
 pub(super) fn handle(
@@ -111,11 +111,19 @@ fn apply_actions(
             RouteAction::Skip => skipped.push(seq),
             RouteAction::Discard => acked.push(seq),
             RouteAction::Forward | RouteAction::Move => {
-                match forward(shard, key.0, target, action, message) {
-                    Ok(lsn) => {
-                        gate = gate.max(lsn);
-                        acked.push(seq);
+                let source = QueueId(message.origin.id);
+                // Publishing a job as an event completes it, which must not release the jobs that wait for it.
+                if let Endpoint::Topic(_) = target
+                    && let Some(id) = job::awaited_id(shard, (source, seq))
+                {
+                    if count > 0 {
+                        break;
                     }
+                    skip(shard, key, vec![seq]);
+                    return Err(JobError::Needed(id).into());
+                }
+                match forward(shard, key, target, action, message, &mut acked) {
+                    Ok(lsn) => gate = gate.max(lsn),
                     Err(error) if count == 0 => return Err(error),
                     Err(_) => break,
                 }
@@ -134,14 +142,17 @@ fn apply_actions(
 }
 
 /// Adds a message to the target, unless a queue that it would reach is full.
+///
+/// A job that goes to a queue leaves its source here. Any other message is added to `acked`.
 fn forward(
     shard: &mut Shard,
-    connection: ConnectionId,
+    key: ConsumerKey,
     target: &Endpoint,
     action: RouteAction,
     Delivery { mut envelope, frame, origin, .. }: Delivery,
+    acked: &mut Vec<Seq>,
 ) -> Result<Lsn, BrokerError> {
-    let (source, vhost) = (QueueId(origin.id), &origin.vhost);
+    let (connection, source, seq, vhost) = (key.0, QueueId(origin.id), Seq(origin.seq), &origin.vhost);
     if action == RouteAction::Move {
         record_move(&mut envelope, shard.ctx.now.wall_ms);
     }
@@ -185,10 +196,19 @@ fn forward(
         targets
     };
     overflow::reserve(shard, &targets, &frame, &mut IdMap::default())?;
+    if !matches!(target, Endpoint::Topic(_))
+        && let Some(entry) = shard.log.logged().jobs.at(source, seq.0)
+    {
+        let queue = job::ensure_queue(shard, connection, vhost, target.name())?;
+        settle::release(shard, key, vec![seq]);
+        job::transfer(shard, entry, queue, target.name(), envelope);
+        return Ok(shard.log.last_lsn());
+    }
+    acked.push(seq);
     // The copies share the stored body, unless the delivery added attributes to it.
     let body = shard
         .log
-        .body_reference(source, Seq(origin.seq))
+        .body_reference(source, seq)
         .filter(|body| matches!(body, Body::At(stored) if stored.len == frame_len(&frame)));
     Ok(publish::distribute(shard, vhost, envelope, &frame, body, &targets).gate)
 }

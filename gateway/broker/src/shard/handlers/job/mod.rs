@@ -25,6 +25,7 @@ mod stalls;
 mod stats;
 mod storage;
 mod throttle;
+mod transfer;
 
 pub(crate) use bulk::continue_bulk;
 pub(crate) use complete::{on_acked, on_wait_timeout};
@@ -45,3 +46,4 @@ pub(crate) use stalls::{on_leases_expired, on_stall_timer};
 pub(crate) use stats::{flush_history, on_history_timer};
 pub(crate) use storage::remove_orphans;
 pub(crate) use throttle::{count_group_delivery, may_deliver, next_message};
+pub(crate) use transfer::{awaited_id, transfer};
