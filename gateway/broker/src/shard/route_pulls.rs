@@ -31,15 +31,19 @@ impl RoutePulls {
         self.sources.contains_key(&connection)
     }
 
+    /// Returns the number of messages that routes have leased from a queue.
+    pub(crate) fn leased(&self, source: QueueId, consumers: &Consumers) -> u64 {
+        let routes = self.sources.iter().filter(|(_, queue)| **queue == source);
+        routes.map(|(connection, _)| consumers.lease_count((*connection, ROUTE_CONSUMER)) as u64).sum()
+    }
+
     /// Defers a pull that was taken from its wait list if it must wait for another route. Returns whether it
     /// did.
     pub(crate) fn defer(&mut self, id: PullId, consumers: &Consumers) -> bool {
         let Some(source) = consumers.pull(id).and_then(|pull| self.sources.get(&pull.key.0)) else {
             return false;
         };
-        let is_busy = self.sources.iter().any(|(connection, queue)| {
-            queue == source && consumers.lease_count((*connection, ROUTE_CONSUMER)) > 0
-        });
+        let is_busy = self.leased(*source, consumers) > 0;
         if is_busy {
             self.deferred.push(id);
         }

@@ -122,8 +122,14 @@ fn apply_actions(
                     skip(shard, key, vec![seq]);
                     return Err(JobError::Needed(id).into());
                 }
+                if !job::has_token(shard, source) {
+                    break;
+                }
                 match forward(shard, key, target, action, message, &mut acked) {
-                    Ok(lsn) => gate = gate.max(lsn),
+                    Ok(lsn) => {
+                        shard.jobs.rate_limits.take_token(source, shard.ctx.now);
+                        gate = gate.max(lsn);
+                    }
                     Err(error) if count == 0 => return Err(error),
                     Err(_) => break,
                 }

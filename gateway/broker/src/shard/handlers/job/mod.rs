@@ -45,5 +45,5 @@ pub(crate) use schedules::{on_schedule_timer, realign_schedules, start_schedules
 pub(crate) use stalls::{on_leases_expired, on_stall_timer};
 pub(crate) use stats::{flush_history, on_history_timer};
 pub(crate) use storage::remove_orphans;
-pub(crate) use throttle::{count_group_delivery, may_deliver, next_message};
+pub(crate) use throttle::{count_group_delivery, has_token, may_deliver, next_message};
 pub(crate) use transfer::{awaited_id, transfer};

@@ -92,8 +92,17 @@ pub(crate) fn on_delivered(
     delivery: &Delivery,
     lock_ms: Option<u64>,
 ) {
-    shard.jobs.rate_limits.take_token(queue, shard.ctx.now);
-    start_attempt(shard, (queue, seq), connection, delivery, lock_ms);
+    let now = shard.ctx.now;
+    if !shard.route_pulls.contains(connection) {
+        shard.jobs.rate_limits.take_token(queue, now);
+        start_attempt(shard, (queue, seq), connection, delivery, lock_ms);
+    } else if shard.log.logged().jobs.is_job(queue, seq.0) {
+        // A route may skip the job, so it is charged only for what it forwards. The attempt just records the
+        // lease, for the requests that change or remove the job meanwhile.
+        let mut attempt = Attempt::new(connection, delivery, None, now);
+        attempt.group = None;
+        shard.jobs.start_attempt((queue, seq), attempt, now);
+    }
 }
 
 fn start_attempt(

@@ -13,13 +13,20 @@ use crate::types::request::JobLimits;
 /// Whether the queue's limits allow another delivery. If the rate limit does not, schedules a later dispatch.
 pub(crate) fn may_deliver(shard: &mut Shard, queue: QueueId) -> bool {
     let Some(rules) = shard.log.logged().jobs.rules(queue) else { return true };
-    !is_at_concurrency_limit(shard, queue, rules)
-        && effective_rate(rules, shard.ctx.now)
-            .is_none_or(|rate| shard.jobs.rate_limits.poll_ready(queue, rate, &mut shard.ctx))
+    !is_at_concurrency_limit(shard, queue, rules) && has_token(shard, queue)
 }
 
+/// Whether the queue's rate limit allows another delivery. If not, schedules a later dispatch.
+pub(crate) fn has_token(shard: &mut Shard, queue: QueueId) -> bool {
+    let rate = shard.log.logged().jobs.rules(queue).and_then(|rules| effective_rate(rules, shard.ctx.now));
+    rate.is_none_or(|rate| shard.jobs.rate_limits.poll_ready(queue, rate, &mut shard.ctx))
+}
+
+/// The jobs that a route is examining are not running, so they take no slot.
 fn is_at_concurrency_limit(shard: &Shard, queue: QueueId, rules: &JobRules) -> bool {
-    rules.concurrency.is_some_and(|max| shard.queues.get(queue).map_or(0, Queue::leased) >= u64::from(max))
+    let Some(max) = rules.concurrency.map(u64::from) else { return false };
+    let leased = shard.queues.get(queue).map_or(0, Queue::leased);
+    leased >= max && leased >= max + shard.route_pulls.leased(queue, &shard.consumers)
 }
 
 /// Returns the next unexpired message that `selector` accepts. Ungrouped messages come before grouped ones.
