@@ -88,13 +88,17 @@ async fn take(admin: Admin, Path(queue): Path<String>, bytes: Bytes) -> ApiResul
 #[serde(deny_unknown_fields)]
 struct MoveBody {
     target: String,
+    origin: Option<String>,
     count: Option<std::num::NonZeroU64>,
 }
 
 async fn move_messages(admin: Admin, Path(source): Path<String>, bytes: Bytes) -> ApiResult {
-    let (vhost, MoveBody { target, count }) = (admin.vhost()?, body(&bytes)?);
-    let moved =
-        vhost.move_messages(&queue_name(&source)?, &queue_name(&target)?, count.map(u64::from)).await?;
+    let (vhost, MoveBody { target, origin, count }) = (admin.vhost()?, body(&bytes)?);
+    let (source, target, count) = (queue_name(&source)?, queue_name(&target)?, count.map(u64::from));
+    let moved = match origin {
+        Some(origin) => vhost.move_dead_letters(&source, &target, &queue_name(&origin)?, count).await?,
+        None => vhost.move_messages(&source, &target, count).await?,
+    };
     let stopped_by = moved.stopped_by.map(|error| error.to_string());
     Ok(Json::ok(json!({ "moved": moved.count, "remaining": moved.remaining, "stopped_by": stopped_by })))
 }

@@ -53,6 +53,35 @@ impl Broker {
         target: &Name,
         count: u64,
     ) -> Result<Moved, BrokerError> {
+        self.transfer(principal, vhost, source, target, None, count).await
+    }
+
+    /// Like [`move_messages`](Self::move_messages), but moves only the messages that `origin` was the last
+    /// queue to dead-letter. The others keep their positions.
+    ///
+    /// # Errors
+    /// As for `move_messages`. `origin` need not exist.
+    pub async fn move_dead_letters(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        source: &Name,
+        target: &Name,
+        origin: &Name,
+        count: u64,
+    ) -> Result<Moved, BrokerError> {
+        self.transfer(principal, vhost, source, target, Some(origin), count).await
+    }
+
+    async fn transfer(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        source: &Name,
+        target: &Name,
+        origin: Option<&Name>,
+        count: u64,
+    ) -> Result<Moved, BrokerError> {
         principal.check(Access::Read, Kind::Queue, source, vhost)?;
         principal.check(Access::Write, Kind::Queue, target, vhost)?;
         if source == target {
@@ -65,12 +94,14 @@ impl Broker {
             session: Session::connect(self, principal, vhost, &format!("move {source} to {target}"))?,
             source: source.clone(),
             target: Endpoint::Queue(target.clone()),
+            origin: origin.cloned(),
+            unexamined: ready,
             moved: Moved { count: 0, remaining: ready, stopped_by: None },
         };
         // A session that is dropped with leases would count them against the source's delivery limit, so the
         // transfer has its own task, which always closes the session.
         let (reply, result) = oneshot::channel();
-        tokio::spawn(transfer.run(count.min(ready), reply));
+        tokio::spawn(transfer.run(count, reply));
         match result.await.map_err(|_| BrokerError::Stopping)? {
             Moved { count: 0, stopped_by: Some(error), .. } => Err(error),
             moved => Ok(moved),
@@ -82,18 +113,23 @@ struct Transfer {
     session: Session,
     source: Name,
     target: Endpoint,
+    /// If set, only the dead letters of this queue are moved.
+    origin: Option<Name>,
+    /// How many more messages may be moved or skipped. It ends a move whose messages return to the source.
+    unexamined: u64,
     moved: Moved,
 }
 
 impl Transfer {
     async fn run(mut self, count: u64, reply: oneshot::Sender<Moved>) {
-        while self.moved.count < count && self.moved.remaining > 0 && !reply.is_closed() {
-            match self.move_slice((count - self.moved.count).min(SLICE_MAX) as u32).await {
+        while self.moved.count < count
+            && self.unexamined > 0
+            && self.moved.remaining > 0
+            && !reply.is_closed()
+        {
+            match self.move_slice(count - self.moved.count).await {
                 Ok(0) => break,
-                Ok(moved) => {
-                    self.moved.count += moved;
-                    self.moved.remaining -= moved;
-                }
+                Ok(examined) => self.unexamined -= examined,
                 Err(error) => {
                     self.moved.stopped_by = Some(error);
                     break;
@@ -104,11 +140,29 @@ impl Transfer {
         let _ = reply.send(self.moved);
     }
 
-    /// Moves up to `max` messages in one block, and returns their number.
-    async fn move_slice(&mut self, max: u32) -> Result<u64, BrokerError> {
-        let (messages, remaining) = self.session.pull_within(self.source.clone(), max, PULL_WAIT_MS).await?;
+    /// Moves up to `wanted` messages in one block. Returns the number of messages that it moved or skipped.
+    async fn move_slice(&mut self, wanted: u64) -> Result<u64, BrokerError> {
+        let max = if self.origin.is_some() { SLICE_MAX } else { wanted.min(SLICE_MAX) }.min(self.unexamined);
+        let (messages, remaining) =
+            self.session.pull_within(self.source.clone(), max as u32, PULL_WAIT_MS).await?;
         self.moved.remaining = remaining + messages.len() as u64;
-        let messages = messages.into_iter().map(|message| (RouteAction::Move, message)).collect();
-        Ok(self.session.settle(self.target.clone(), messages).await? as u64)
+        let (mut batch, mut moves) = (Vec::with_capacity(messages.len()), Vec::new());
+        for message in messages {
+            if moves.len() as u64 == wanted {
+                break;
+            }
+            let last_death = message.envelope.deaths.iter().find(|death| !death.is_move_marker());
+            if self.origin.is_none() || self.origin.as_ref() == last_death.map(|death| &death.queue) {
+                moves.push(batch.len());
+                batch.push((RouteAction::Move, message));
+            } else {
+                batch.push((RouteAction::Skip, message));
+            }
+        }
+        let applied = self.session.settle(self.target.clone(), batch).await?;
+        let moved = moves.partition_point(|index| *index < applied) as u64;
+        self.moved.count += moved;
+        self.moved.remaining -= moved;
+        Ok(applied as u64)
     }
 }

@@ -122,12 +122,39 @@ impl VhostAdmin {
         target: &Name,
         count: Option<u64>,
     ) -> Result<Moved, Error> {
+        self.transfer(source, target, None, count).await
+    }
+
+    /// Like [`move_messages`](Self::move_messages), but moves only the messages that `origin` was the last
+    /// queue to dead-letter.
+    pub async fn move_dead_letters(
+        &self,
+        source: &Name,
+        target: &Name,
+        origin: &Name,
+        count: Option<u64>,
+    ) -> Result<Moved, Error> {
+        self.transfer(source, target, Some(origin.clone()), count).await
+    }
+
+    async fn transfer(
+        &self,
+        source: &Name,
+        target: &Name,
+        origin: Option<Name>,
+        count: Option<u64>,
+    ) -> Result<Moved, Error> {
         self.caller.require(Role::Operator)?;
         let (admin, source, target) = (self.clone(), source.clone(), target.clone());
         complete(async move {
             let Client { broker, principal, vhost } = &admin.client;
-            let moved =
-                broker.move_messages(principal, vhost, &source, &target, count.unwrap_or(u64::MAX)).await?;
+            let count = count.unwrap_or(u64::MAX);
+            let moved = match &origin {
+                Some(origin) => {
+                    broker.move_dead_letters(principal, vhost, &source, &target, origin, count).await?
+                }
+                None => broker.move_messages(principal, vhost, &source, &target, count).await?,
+            };
             admin.audit("move messages", &format!("{} from {source} to {target}", moved.count));
             Ok(moved)
         })

@@ -22,12 +22,15 @@ pub(crate) struct MoveArgs {
     /// Move at most N messages [default: those that are ready now].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
+    /// Move only the dead letters that came from this queue.
+    #[arg(long, value_name = "QUEUE")]
+    origin: Option<String>,
     #[command(flatten)]
     target: VhostTarget,
 }
 
 pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
-    let MoveArgs { source, destination, count, target } = args;
+    let MoveArgs { source, destination, count, origin, target } = args;
     let admin = Admin::for_vhost(target)?;
     // A fixed total ends the loop even if the messages return to the source as dead letters.
     let ready = admin.get(&path(&["queues", source]))?["ready"].as_u64().unwrap_or(0);
@@ -36,7 +39,11 @@ pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
     let progress = ProgressBar::new(total).with_finish(ProgressFinish::AndClear);
     let mut moved = 0;
     while moved < total {
-        let body = json!({ "target": destination, "count": (total - moved).min(BATCH_MAX) });
+        let wanted = (total - moved).min(BATCH_MAX);
+        let mut body = json!({ "target": destination, "count": wanted });
+        if let Some(origin) = origin {
+            body["origin"] = json!(origin);
+        }
         let response =
             admin.post(&path(&["queues", source, "move"]), &body).map_err(|error| match moved {
                 0 => error,
@@ -50,7 +57,8 @@ pub(super) fn move_messages(args: &MoveArgs) -> Result<Exit, FatalError> {
             let moved = counted(moved, "message");
             return Err(FatalError::failed(format!("stopped after moving {moved}: {}", escape(reason))));
         }
-        if batch == 0 {
+        // With an origin, a short batch means that the server has examined every message.
+        if batch == 0 || (origin.is_some() && batch < wanted) {
             break;
         }
         progress.set_position(moved);

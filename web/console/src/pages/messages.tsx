@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { admin, path } from "../api/client";
 import { useResource } from "../api/resource";
-import type { Message, Queue } from "../api/types";
+import type { Message } from "../api/types";
 import { type Action, ActionButton } from "../components/action";
 import { Badge, Card } from "../components/layout";
 import { Link } from "../components/links";
@@ -14,10 +14,10 @@ import { bytes, count, plural, time } from "../lib/format";
 export const MESSAGES_PER_PAGE = 20;
 const PREVIEW_BYTES = 160;
 
-/** The most messages that one request can read. */
-const REPLAY_MAX = 1000;
-
-async function move(name: string, body: { target: string; count?: number }): Promise<string> {
+async function move(
+  name: string,
+  body: { target: string; origin?: string; count?: number },
+): Promise<string> {
   const { moved, remaining, stopped_by } = await admin<{
     moved: number;
     remaining: number;
@@ -48,26 +48,9 @@ function replaying(name: string, origin: string): Action {
   return {
     label: "Replay dead letters",
     title: `Return dead letters to “${origin}”?`,
-    description: `This moves up to ${count(REPLAY_MAX)} messages, and stops at one from another queue.`,
+    description: "This moves every ready message that came from that queue, and leaves the others.",
     submit: "Replay",
-    async run() {
-      const queue = await admin<Queue>("GET", path`queues/${name}`);
-      const { messages, more } = await admin<{ messages: Message[]; more: boolean }>(
-        "GET",
-        path`queues/${name}/messages`,
-        { params: { max: REPLAY_MAX, data_max: 1 } },
-      );
-      const ready = messages.filter((message) => !message.held);
-      const other = ready.findIndex((message) => originOf(message) !== origin);
-      // A move takes messages in delivery order, which these features make differ from the listed order.
-      const isReordered = queue.max_priority !== null || queue.delayed > 0 || queue.consumers > 0;
-      if (isReordered && (more || other >= 0)) {
-        throw new Error("The next messages may come from other queues. Use Move instead.");
-      }
-      const verified = other < 0 ? ready.length : other;
-      if (verified === 0) throw new Error(`The next message did not come from “${origin}”.`);
-      return move(name, { target: origin, count: verified });
-    },
+    run: () => move(name, { target: origin, origin }),
   };
 }
 

@@ -70,7 +70,7 @@ pub(super) fn add_schemas(document: Document) -> Document {
                 ],
             ),
         ),
-        ("Move", body(&["target"], &[(text(), "target"), (positive(), "count")])),
+        ("Move", body(&["target"], &[(text(), "target origin"), (positive(), "count")])),
         (
             "NewJob",
             body(

@@ -100,7 +100,7 @@ fn apply_actions(
     let leased = shard.consumers.leased_seqs(key);
     let (mut acked, mut skipped) = (Vec::new(), Vec::new());
     let (mut count, mut gate) = (0, Lsn(0));
-    let is_move = messages.first().is_some_and(|(action, _)| *action == RouteAction::Move);
+    let is_move = messages.iter().any(|(action, _)| *action == RouteAction::Move);
     for (action, message) in messages {
         let seq = Seq(message.origin.seq);
         // The job or its queue may have been deleted since the pull.
