@@ -167,7 +167,8 @@ impl<H: Handler> Worker<H> {
                 }
             };
             let session = async {
-                let (connection, outbox) = client.connect(&label)?;
+                let (connection, outbox) =
+                    client.broker.connect_internal(&client.principal, &client.vhost, &label)?;
                 connection.submit(self.join_requests()).await?;
                 let session = Session {
                     worker: &self,

@@ -76,7 +76,9 @@ impl Watcher<'_> {
     /// Subscribes to the broker's job events on one connection and publishes them. `last_event` is the
     /// position from which a reconnect resumes.
     async fn serve(&mut self, last_event: &mut Option<u64>) -> Result<(), BrokerError> {
-        let (connection, mut outbox) = self.client.connect(NAME)?;
+        let client = &self.client;
+        let (connection, mut outbox) =
+            client.broker.connect_internal(&client.principal, &client.vhost, NAME)?;
         let watch = JobRequest::Watch(Some(JobWatch { queue: None, after: *last_event }));
         connection.submit(vec![(RequestId(1), Request::Job(Box::new(watch)))]).await?;
         let mut ticks = interval(SNAPSHOT_INTERVAL);

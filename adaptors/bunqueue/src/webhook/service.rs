@@ -172,7 +172,9 @@ impl Service {
 
     /// Loads the webhooks and serves them until the broker closes the connection.
     async fn serve(&mut self, calls: &mut mpsc::Receiver<Call>) -> Result<(), BrokerError> {
-        let (connection, mut outbox) = self.client.connect("job webhooks")?;
+        let client = &self.client;
+        let (connection, mut outbox) =
+            client.broker.connect_internal(&client.principal, &client.vhost, "job webhooks")?;
         let mut changes = self.context.authenticator.changes();
         for webhook in self.store.load().await? {
             if !self.webhooks.contains_key(&webhook.id) {

@@ -46,7 +46,15 @@ pub struct Connection {
     /// The current principal, shared with the outbox.
     outbox_principal: Arc<ArcSwap<Principal>>,
     window: Arc<Window>,
+    role: Role,
     _guard: Arc<ShutdownGuard>,
+}
+
+/// Whom a connection serves. Only clients count against the connection limit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Client,
+    Internal,
 }
 
 impl Connection {
@@ -56,8 +64,12 @@ impl Connection {
         principal: &Principal,
         vhost: &Name,
         label: &str,
+        role: Role,
     ) -> Result<(Self, Outbox), BrokerError> {
-        let id = executor.shared().admission.open_connection()?;
+        let id = match role {
+            Role::Client => executor.shared().admission.open_connection()?,
+            Role::Internal => executor.shared().admission.next_connection_id(),
+        };
         let (sender, effects) = unbounded_channel();
         let window =
             Arc::new(Window::within(executor.shared().limits.window_bytes, &executor.shared().unread));
@@ -71,7 +83,7 @@ impl Connection {
             Outbox { effects, principal: Arc::clone(&outbox_principal), vhost: vhost.clone(), id, meter };
         let slots = Arc::new(Semaphore::new(PENDING_BATCHES_MAX));
         let submitter = Submitter { id, vhost: vhost.clone(), principal: principal.clone(), executor, slots };
-        Ok((Self { submitter, outbox_principal, window, _guard: guard }, outbox))
+        Ok((Self { submitter, outbox_principal, window, role, _guard: guard }, outbox))
     }
 
     /// Returns the connection's id.
@@ -161,7 +173,9 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         let executor = &self.submitter.executor;
-        executor.shared().admission.close_connection();
+        if self.role == Role::Client {
+            executor.shared().admission.close_connection();
+        }
         executor.send(Command::Disconnect(self.id()));
     }
 }

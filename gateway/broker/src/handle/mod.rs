@@ -23,6 +23,7 @@ use std::sync::atomic::Ordering;
 use framegate_storage::{Epoch, Generation, ShardStore, StoreError};
 use tokio::sync::{oneshot, watch};
 
+use self::connection::Role;
 use self::pending_call::PendingCall;
 use self::transfers::Metered;
 use crate::destination::{self, AuthorizedSubscribe};
@@ -119,15 +120,40 @@ impl Broker {
     ///
     /// # Errors
     /// `Limit` if there are too many connections, `NotFound` if the vhost does not exist, and `Forbidden` if
-    /// the principal has no access to it.
+    /// the principal has no access to it. The connections of [`Principal::internal`] are not limited.
     pub fn connect(
         &self,
         principal: &Principal,
         vhost: &Name,
         label: &str,
     ) -> Result<(Connection, Outbox), BrokerError> {
+        let role = if principal.is_internal() { Role::Internal } else { Role::Client };
+        self.open(principal, vhost, label, role)
+    }
+
+    /// Like [`connect`](Self::connect), for a task of the server itself, such as a webhook. The connection does
+    /// not count against `connections_max`, so the caller must limit the number of such tasks.
+    ///
+    /// # Errors
+    /// `NotFound` if the vhost does not exist, and `Forbidden` if the principal has no access to it.
+    pub fn connect_internal(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        label: &str,
+    ) -> Result<(Connection, Outbox), BrokerError> {
+        self.open(principal, vhost, label, Role::Internal)
+    }
+
+    fn open(
+        &self,
+        principal: &Principal,
+        vhost: &Name,
+        label: &str,
+        role: Role,
+    ) -> Result<(Connection, Outbox), BrokerError> {
         self.check_vhost(principal, vhost)?;
-        Connection::open(Arc::clone(&self.executor), Arc::clone(&self.guard), principal, vhost, label)
+        Connection::open(Arc::clone(&self.executor), Arc::clone(&self.guard), principal, vhost, label, role)
             .inspect_err(|error| self.limit_refusals().observe(error))
     }
 

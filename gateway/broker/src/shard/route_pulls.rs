@@ -31,6 +31,11 @@ impl RoutePulls {
         self.sources.contains_key(&connection)
     }
 
+    /// Returns the number of running routes and moves.
+    pub(crate) fn count(&self) -> usize {
+        self.sources.len()
+    }
+
     /// Returns the number of messages that routes have leased from a queue.
     pub(crate) fn leased(&self, source: QueueId, consumers: &Consumers) -> u64 {
         let routes = self.sources.iter().filter(|(_, queue)| **queue == source);

@@ -62,7 +62,12 @@ impl Admission {
             self.close_connection();
             return Err(BrokerError::Limit { what: "connections", max: self.connections_max });
         }
-        Ok(ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed)))
+        Ok(self.next_connection_id())
+    }
+
+    /// Allocates an id without counting the connection against the limit.
+    pub(crate) fn next_connection_id(&self) -> ConnectionId {
+        ConnectionId(self.next_connection.fetch_add(1, Ordering::Relaxed))
     }
 
     pub(crate) fn close_connection(&self) {

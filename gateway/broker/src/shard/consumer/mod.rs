@@ -341,12 +341,15 @@ impl Consumers {
     }
 
     /// Adds a pull to a queue's wait list.
+    ///
+    /// `exempt` of the waiting pulls do not count against the limit.
     pub(crate) fn add_pull(
         &mut self,
         to: AnswerTo,
         connection: ConnectionId,
         queue: QueueId,
         fetch: &Fetch,
+        exempt: usize,
         ctx: &Context,
     ) -> Result<PullId, BrokerError> {
         let mut key = (connection, fetch.consumer);
@@ -358,7 +361,7 @@ impl Consumers {
             mode.tokens = true;
         }
         let pulls_max = ctx.shared.limits.waiters_max;
-        if self.pulls.len() >= pulls_max {
+        if self.pulls.len().saturating_sub(exempt) >= pulls_max {
             return Err(BrokerError::Limit { what: "waiting pulls", max: pulls_max as u64 });
         }
         if let Some(existing) = self.get(key).filter(|consumer| consumer.queue != queue) {

@@ -74,6 +74,7 @@ pub(super) fn close(shard: &mut Shard, id: ConnectionId) {
     if id == DETACHED || shard.outboxes.peer(id).is_none() {
         return;
     }
+    shard.route_pulls.unregister(id);
     for pull in shard.consumers.find_pulls(|pull| pull.key.0 == id) {
         pull::reply_empty(shard, pull);
     }

@@ -25,7 +25,9 @@ pub(super) fn start(
     member: Option<Member>,
 ) {
     shard.queues.touch(queue, &mut shard.ctx);
-    let id = match shard.consumers.add_pull(to, connection, queue, &fetch, &shard.ctx) {
+    // Each route has one pull, which neither takes nor needs a client's place.
+    let exempt = if shard.route_pulls.contains(connection) { usize::MAX } else { shard.route_pulls.count() };
+    let id = match shard.consumers.add_pull(to, connection, queue, &fetch, exempt, &shard.ctx) {
         Ok(id) => id,
         Err(error) => return reply::ungated(shard, to, Err(error)),
     };

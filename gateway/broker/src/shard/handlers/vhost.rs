@@ -71,7 +71,6 @@ fn remove(shard: &mut Shard, vhost: &Name) -> Result<Reply, BrokerError> {
 fn close_connections(shard: &mut Shard, vhost: &Name) {
     let peers = shard.outboxes.peers().filter(|(_, peer)| peer.vhost == *vhost);
     for id in peers.map(|(id, _)| id).collect::<Vec<_>>() {
-        shard.route_pulls.unregister(id);
         connection::close(shard, id);
     }
 }
