@@ -5,7 +5,8 @@ use super::rig::{Rig, consumer, name};
 use crate::shard::log::recovery::load_pages;
 use crate::state::Export;
 use crate::types::job::{JobRate, JobRules};
-use crate::types::request::{JobLimits, JobReply, JobRequest, Request};
+use crate::types::request::{Fetch, JobLimits, JobReply, JobRequest, Request};
+use crate::types::route::{ROUTE_CONSUMER, RouteTask};
 
 fn limits(rig: &mut Rig, peer: &mut super::rig::Peer) -> JobLimits {
     match call(rig, peer, JobRequest::Limits(name("q"))) {
@@ -125,4 +126,21 @@ fn consumer_resumes_when_the_rate_limit_expires_or_is_raised() {
     rig.wait(100);
     rig.run_until_idle();
     assert_eq!(reader.texts(), ["c"], "the old rate no longer applies");
+}
+
+#[test]
+fn job_that_a_route_is_examining_takes_no_slot_or_token() {
+    let (mut rig, mut peer) = setup();
+    push(&mut rig, &mut peer, ["a", "b", "c", "d"].map(new_job).to_vec());
+    call(&mut rig, &mut peer, JobRequest::SetConcurrency(name("q"), Some(1))).expect("update failed");
+    call(&mut rig, &mut peer, set_rate(1, 60_000, None)).expect("update failed");
+    let mut route = rig.connect();
+    let (consumer, queue) = (ROUTE_CONSUMER, name("q"));
+    let fetch = Fetch { consumer, queue, max: 2, wait_ms: 0, auto_ack: false, lease_ms: None, tokens: false };
+    rig.send_route_task(&mut route, RouteTask::Pull(fetch));
+    assert_eq!(rig.wait_for_fetch(&mut route).len(), 2);
+
+    assert!(!limits(&mut rig, &mut peer).is_maxed);
+    assert_eq!(ids(&pull(&mut rig, &mut peer)), ["c"]);
+    assert!(limits(&mut rig, &mut peer).is_maxed);
 }

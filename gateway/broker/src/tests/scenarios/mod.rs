@@ -5,6 +5,7 @@ mod calls;
 mod clock_steps;
 mod dead_letters;
 mod deadlines;
+mod dedup;
 mod delayed;
 mod events;
 mod exchanges;
