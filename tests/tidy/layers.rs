@@ -10,6 +10,7 @@ const LAYERS: &[(&[&str], &[&str])] = &[
         &[],
         &[
             "sort",
+            "shared_map",
             "invariant",
             "limits",
             "metrics",

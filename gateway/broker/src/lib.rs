@@ -41,6 +41,8 @@ mod schedule;
 mod shard;
 mod shared;
 #[doc(hidden)]
+pub mod shared_map;
+#[doc(hidden)]
 pub mod sort;
 mod state;
 #[cfg(test)]

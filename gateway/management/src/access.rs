@@ -55,7 +55,11 @@ impl Caller {
 
     /// Returns a vhost that [`Self::vhosts`] lists.
     pub fn vhost_entry(&self, name: &str) -> Result<VhostEntry, Error> {
-        self.vhosts()?.into_iter().find(|vhost| vhost.name == name).ok_or_else(|| unknown("vhost", name))
+        self.require(Role::Viewer)?;
+        let directory = self.identity()?.directory();
+        let is_visible = self.has_role(Role::Administrator) || self.principal().may_enter(name);
+        let vhost = directory.vhost(name).filter(|_| is_visible).ok_or_else(|| unknown("vhost", name))?;
+        Ok(VhostEntry::new(vhost, self.management().shards().shard_of(name)))
     }
 
     /// Applies all changes or none, and returns the outcome of each.

@@ -113,6 +113,6 @@ impl Broker {
             return Ok(BTreeSet::from([vhost.clone()]));
         }
         let served = self.shared().served_vhosts.all();
-        Ok(served.iter().filter(|vhost| principal.may_enter(vhost)).cloned().collect())
+        Ok(served.into_iter().filter(|vhost| principal.may_enter(vhost)).collect())
     }
 }

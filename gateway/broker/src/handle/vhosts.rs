@@ -11,7 +11,7 @@ impl Broker {
     /// Returns the vhosts that the broker serves, in sorted order.
     #[must_use]
     pub fn vhosts(&self) -> Vec<Name> {
-        self.shared().served_vhosts.all().iter().cloned().collect()
+        self.shared().served_vhosts.all()
     }
 
     /// Returns whether the broker serves a vhost.

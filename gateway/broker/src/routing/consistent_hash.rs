@@ -4,11 +4,9 @@
 //! result is independent of binding order and of the process, and adding or removing a binding moves only
 //! that binding's keys. Routing costs one hash mix per binding and one logarithm per distinct weight.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use super::entries::Entry;
+use super::entries::{Entries, Entry};
 use super::route::{Matches, RoutingInput};
+use crate::shared_map::SharedMap;
 use crate::types::definition::{BindTarget, BindingSpec, HashOn, HeaderValue};
 use crate::types::error::BrokerError;
 
@@ -19,13 +17,19 @@ const WEIGHT_MAX: u32 = 1_000_000;
 #[derive(Debug, Clone)]
 pub(super) struct ConsistentHash {
     on: HashOn,
-    weights: BTreeMap<u32, Arc<Vec<Node>>>,
+    weights: SharedMap<u32, Entries<Node>>,
 }
 
 #[derive(Debug, Clone)]
 struct Node {
     target_hash: u64,
     entry: Entry,
+}
+
+impl AsRef<Entry> for Node {
+    fn as_ref(&self) -> &Entry {
+        &self.entry
+    }
 }
 
 /// Parses a binding key as a weight from 1 to `WEIGHT_MAX`.
@@ -40,20 +44,20 @@ pub(super) fn weight(key: &str) -> Result<u32, BrokerError> {
 
 impl ConsistentHash {
     pub(super) fn new(on: HashOn) -> Self {
-        Self { on, weights: BTreeMap::new() }
+        Self { on, weights: SharedMap::default() }
     }
 
     pub(super) fn bind(&mut self, binding: &BindingSpec, entry: Entry) {
         // `check_bind` has validated the key. An invalid one would match nothing.
         let Ok(weight) = weight(&binding.key) else { return };
         let target_hash = target_hash(&binding.target);
-        Arc::make_mut(self.weights.entry(weight).or_default()).push(Node { target_hash, entry });
+        self.weights.entry(weight, Entries::default).push(Node { target_hash, entry });
     }
 
     pub(super) fn unbind(&mut self, key: &str, order: u64) {
         let Ok(weight) = weight(key) else { return };
         let Some(nodes) = self.weights.get_mut(&weight) else { return };
-        Arc::make_mut(nodes).retain(|node| node.entry.order != order);
+        nodes.remove(order);
         if nodes.is_empty() {
             self.weights.remove(&weight);
         }
@@ -65,8 +69,8 @@ impl ConsistentHash {
             return;
         }
         let hash = self.hash(input);
-        let mut winner: Option<(f64, &Node)> = None;
-        for (weight, nodes) in &self.weights {
+        let mut winner: Option<((f64, u32), &Node)> = None;
+        for (weight, nodes) in self.weights.iter() {
             matches.comparisons += nodes.len() as u64;
             // Among bindings of equal weight, the highest hash has the best score.
             let best = nodes
@@ -76,7 +80,8 @@ impl ConsistentHash {
             let Some((mixed, node)) = best else { continue };
             // Map 53 bits to the open interval (0, 1), so that the logarithm is finite and non-zero.
             let uniform = ((mixed >> 11) as f64 + 0.5) / (1_u64 << 53) as f64;
-            let score = -uniform.ln() / f64::from(*weight);
+            // The weights come in arbitrary order, so they break ties.
+            let score = (-uniform.ln() / f64::from(*weight), *weight);
             if winner.is_none_or(|(best, _)| score < best) {
                 winner = Some((score, node));
             }

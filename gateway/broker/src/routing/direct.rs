@@ -2,7 +2,7 @@
 
 use super::entries::{Entries, Entry};
 use super::route::Matches;
-use super::shared_map::SharedMap;
+use crate::shared_map::SharedMap;
 use crate::types::name::Name;
 
 /// Entries by key.

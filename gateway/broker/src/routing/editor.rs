@@ -12,6 +12,7 @@ use foldhash::HashMap;
 use super::binding_index::BindingIndex;
 use super::entries::{Destination, Entry};
 use super::footprints::Footprints;
+use super::pattern::pattern_matches;
 use super::route::Matches;
 use super::topology::{Exchange, Table, Topology, Vhost};
 use super::watches::Watches;
@@ -92,9 +93,11 @@ impl TopologyEditor {
     /// Removes a vhost with everything in it, and returns the ids of its watches.
     pub(crate) fn remove_vhost(&mut self, vhost: &Name) -> Vec<WatchId> {
         self.edit_topology().vhosts.remove(vhost);
-        self.binding_indexes.remove(vhost);
         self.footprints.remove_vhost(vhost);
-        self.update_event_mask(AMQ_EVENT);
+        let index = self.binding_indexes.remove(vhost);
+        if index.is_some_and(|index| index.is_used(AMQ_EVENT)) {
+            self.update_event_mask(AMQ_EVENT);
+        }
         self.watches.remove_vhost(vhost)
     }
 
@@ -198,7 +201,10 @@ impl TopologyEditor {
         let Some(order) = index.add(binding.clone()) else { return false };
         self.edit_table(vhost, &binding.exchange, |table| table.bind(binding, Entry { order, destination }));
         self.footprints.add(vhost, footprint::of_binding(binding));
-        self.update_event_mask(&binding.exchange);
+        if binding.exchange == AMQ_EVENT {
+            let matched = EventKind::ALL.iter().filter(|kind| pattern_matches(&binding.key, kind.name()));
+            self.event_mask = matched.fold(self.event_mask, |mask, kind| mask | kind.bit());
+        }
         true
     }
 

@@ -34,20 +34,33 @@ pub(super) struct Entry {
     pub(super) destination: Destination,
 }
 
-/// Entries by ascending order.
-#[derive(Debug, Clone)]
-pub(super) enum Entries {
-    Inline(SmallVec<[Entry; 1]>),
-    Pages(Vec<Arc<Vec<Entry>>>),
+impl AsRef<Entry> for Entry {
+    fn as_ref(&self) -> &Entry {
+        self
+    }
 }
 
-impl Default for Entries {
+/// Entries by ascending order. `T` adds what a type of exchange needs to know about each binding.
+#[derive(Debug, Clone)]
+pub(super) enum Entries<T = Entry> {
+    Inline(SmallVec<[T; 1]>),
+    Pages(Vec<Arc<Vec<T>>>),
+}
+
+impl<T> Default for Entries<T> {
     fn default() -> Self {
         Self::Inline(SmallVec::new())
     }
 }
 
-impl Entries {
+impl<T: AsRef<Entry> + Clone> Entries<T> {
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Inline(inline) => inline.len(),
+            Self::Pages(pages) => pages.iter().map(|page| page.len()).sum(),
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         match self {
             Self::Inline(inline) => inline.is_empty(),
@@ -56,7 +69,7 @@ impl Entries {
     }
 
     /// Appends an entry, which must have the highest order number.
-    pub(super) fn push(&mut self, entry: Entry) {
+    pub(super) fn push(&mut self, entry: T) {
         match self {
             Self::Inline(inline) if inline.len() < INLINE_MAX => inline.push(entry),
             Self::Inline(inline) => {
@@ -74,12 +87,12 @@ impl Entries {
     /// Removes the entry with this order number, if any.
     pub(super) fn remove(&mut self, order: u64) {
         match self {
-            Self::Inline(inline) => inline.retain(|entry| entry.order != order),
+            Self::Inline(inline) => inline.retain(|entry| entry.as_ref().order != order),
             Self::Pages(pages) => {
-                let after =
-                    pages.partition_point(|page| page.first().is_some_and(|first| first.order <= order));
+                let after = pages
+                    .partition_point(|page| page.first().is_some_and(|first| first.as_ref().order <= order));
                 let Some(at) = after.checked_sub(1) else { return };
-                if let Ok(index) = pages[at].binary_search_by_key(&order, |entry| entry.order) {
+                if let Ok(index) = pages[at].binary_search_by_key(&order, |entry| entry.as_ref().order) {
                     Arc::make_mut(&mut pages[at]).remove(index);
                 }
                 if pages[at].is_empty() {
@@ -89,7 +102,7 @@ impl Entries {
         }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Entry> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
         let (inline, pages) = match self {
             Self::Inline(inline) => (inline.as_slice(), &[][..]),
             Self::Pages(pages) => (&[][..], pages.as_slice()),

@@ -12,8 +12,8 @@ use smallvec::SmallVec;
 use super::entries::{Entries, Entry};
 use super::route::Matches;
 use super::seen::VisitedSet;
-use super::shared_map::SharedMap;
 use super::value::{AnyValue, Value};
+use crate::shared_map::SharedMap;
 use crate::sort::SharedSort as _;
 use crate::types::definition::{Arguments, HeaderValue};
 use crate::types::error::BrokerError;
@@ -79,13 +79,19 @@ struct IndexedBinding {
     others: Arc<[(Name, Value<'static>)]>,
 }
 
+impl AsRef<Entry> for IndexedBinding {
+    fn as_ref(&self) -> &Entry {
+        &self.entry
+    }
+}
+
 /// The bindings indexed under one header name.
 #[derive(Debug, Clone, Default)]
 struct Index {
     /// Bindings that require a specific value.
-    equal: SharedMap<Value<'static>, Arc<Vec<IndexedBinding>>>,
+    equal: SharedMap<Value<'static>, Entries<IndexedBinding>>,
     /// Bindings that accept any value.
-    present: Arc<Vec<IndexedBinding>>,
+    present: Entries<IndexedBinding>,
 }
 
 /// Bindings by header name.
@@ -142,12 +148,8 @@ impl Headers {
             }
             matches.comparisons += 1;
             let value = Value(value);
-            let equal = index
-                .equal
-                .get(&value as &dyn AnyValue)
-                .map(|bindings| bindings.as_slice())
-                .unwrap_or_default();
-            for binding in equal.iter().chain(index.present.iter()) {
+            let equal = index.equal.get(&value as &dyn AnyValue).into_iter().flat_map(Entries::iter);
+            for binding in equal.chain(index.present.iter()) {
                 if binding.others.is_empty() {
                     matches.entries.push(&binding.entry);
                 } else {
@@ -166,11 +168,7 @@ impl Headers {
         let indexed_count = |(name, value): &(Name, Value<'static>)| {
             let Some(index) = self.names.get(name) else { return 0 };
             let is_null = matches!(value.0, HeaderValue::Null);
-            if is_null {
-                index.present.len()
-            } else {
-                index.equal.get(value).map_or(0, |bindings| bindings.len())
-            }
+            if is_null { index.present.len() } else { index.equal.get(value).map_or(0, Entries::len) }
         };
         let rank = |(_, criterion): &(usize, &(Name, Value<'static>))| {
             (indexed_count(criterion), matches!(criterion.1.0, HeaderValue::Null))
@@ -182,19 +180,18 @@ impl Headers {
         let index = Arc::make_mut(self.names.entry(name.clone(), Arc::default));
         let bindings = match value.0 {
             HeaderValue::Null => &mut index.present,
-            _ => index.equal.entry(value.clone(), Arc::default),
+            _ => index.equal.entry(value.clone(), Entries::default),
         };
-        Arc::make_mut(bindings).push(binding);
+        bindings.push(binding);
     }
 
     fn remove(&mut self, (name, value): &(Name, Value<'static>), order: u64) {
         let Some(index) = self.names.get_mut(name) else { return };
         let index = Arc::make_mut(index);
         if matches!(value.0, HeaderValue::Null) {
-            Arc::make_mut(&mut index.present).retain(|binding| binding.entry.order != order);
+            index.present.remove(order);
         } else if let Some(bindings) = index.equal.get_mut(value) {
-            let bindings = Arc::make_mut(bindings);
-            bindings.retain(|binding| binding.entry.order != order);
+            bindings.remove(order);
             if bindings.is_empty() {
                 index.equal.remove(value);
             }

@@ -12,6 +12,8 @@ mod footprints;
 mod consistent_hash;
 #[cfg(test)]
 mod consistent_hash_tests;
+#[cfg(test)]
+mod growth_tests;
 mod headers;
 #[cfg(feature = "measure")]
 pub mod measure;
@@ -21,7 +23,6 @@ mod pattern;
 mod queries;
 mod route;
 mod seen;
-mod shared_map;
 mod targets;
 #[cfg(test)]
 mod tests;

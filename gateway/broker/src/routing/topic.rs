@@ -12,7 +12,7 @@ use super::entries::{Entries, Entry};
 use super::pattern::words;
 use super::route::Matches;
 use super::seen::VisitedSet;
-use super::shared_map::SharedMap;
+use crate::shared_map::SharedMap;
 use crate::types::name::Name;
 
 /// A persistent trie. Cloning copies one pointer, and a change copies the nodes on its path.

@@ -12,9 +12,9 @@ use super::direct::Direct;
 use super::entries::Entry;
 use super::fanout::Fanout;
 use super::headers::Headers;
-use super::shared_map::SharedMap;
 use super::topic::Trie;
 use crate::AMQ_TOPIC;
+use crate::shared_map::SharedMap;
 use crate::types::definition::{BindingSpec, ExchangeKind, ExchangeSpec};
 use crate::types::event::AMQ_EVENT;
 use crate::types::external::ExternalTopics;
@@ -39,12 +39,12 @@ pub(crate) fn is_predeclared(exchange: &str) -> bool {
     PREDECLARED.iter().any(|(name, _, _)| *name == exchange)
 }
 
-/// A snapshot of the definitions needed for routing. Cloning copies one pointer per vhost.
+/// A snapshot of the definitions needed for routing. Cloning copies one pointer.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Topology {
     /// Increases with each snapshot.
     pub(super) version: u64,
-    pub(super) vhosts: HashMap<Name, Arc<Vhost>>,
+    pub(super) vhosts: SharedMap<Name, Arc<Vhost>>,
 }
 
 /// One vhost: three namespaces, and the patterns of live topic subscriptions.

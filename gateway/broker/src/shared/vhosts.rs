@@ -1,37 +1,45 @@
 //! The set of vhosts that clients may use. Only the shard changes it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
 use crate::limits::VHOSTS_MAX;
+use crate::shared_map::SharedMap;
+use crate::sort::SharedSort as _;
 use crate::types::error::{BrokerError, Kind};
 use crate::types::name::Name;
 
 pub(crate) struct ServedVhosts {
-    served: ArcSwap<BTreeSet<Name>>,
+    served: ArcSwap<SharedMap<Name, ()>>,
     /// Deleted vhosts. A request that was already on its way must not create state in one of them.
-    removed: ArcSwap<BTreeSet<Name>>,
+    removed: ArcSwap<SharedMap<Name, ()>>,
     changes: watch::Sender<()>,
 }
 
 impl ServedVhosts {
     pub(super) fn new(vhosts: &[Name]) -> Self {
         Self {
-            served: ArcSwap::from_pointee(vhosts.iter().cloned().collect()),
+            served: ArcSwap::from_pointee(vhosts.iter().map(|vhost| (vhost.clone(), ())).collect()),
             removed: ArcSwap::default(),
             changes: watch::Sender::default(),
         }
     }
 
-    pub(crate) fn all(&self) -> Arc<BTreeSet<Name>> {
-        self.served.load_full()
+    /// Lists the vhosts in sorted order.
+    pub(crate) fn all(&self) -> Vec<Name> {
+        let mut vhosts: Vec<Name> = self.served.load().keys().cloned().collect();
+        vhosts.shared_sort();
+        vhosts
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.served.load().len()
     }
 
     pub(crate) fn contains(&self, vhost: &Name) -> bool {
-        self.served.load().contains(vhost)
+        self.served.load().contains_key(vhost)
     }
 
     /// Fails if the vhost is not served.
@@ -41,7 +49,7 @@ impl ServedVhosts {
 
     /// Fails if the vhost was deleted. Unlike `check`, this accepts key-value scopes that are never served.
     pub(crate) fn check_not_removed(&self, vhost: &Name) -> Result<(), BrokerError> {
-        if self.removed.load().contains(vhost) { Err(not_found(vhost)) } else { Ok(()) }
+        if self.removed.load().contains_key(vhost) { Err(not_found(vhost)) } else { Ok(()) }
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<()> {
@@ -50,28 +58,28 @@ impl ServedVhosts {
 
     pub(crate) fn insert(&self, vhost: &Name) {
         update(&self.removed, |removed| removed.remove(vhost));
-        update(&self.served, |served| served.insert(vhost.clone()));
+        update(&self.served, |served| served.insert(vhost.clone(), ()));
         self.changes.send_replace(());
     }
 
     pub(crate) fn remove(&self, vhost: &Name) {
         update(&self.served, |served| served.remove(vhost));
         update(&self.removed, |removed| {
-            if removed.len() >= VHOSTS_MAX {
-                removed.pop_first();
+            let evicted = removed.keys().next().filter(|_| removed.len() >= VHOSTS_MAX).cloned();
+            if let Some(evicted) = evicted {
+                removed.remove(&evicted);
             }
-            removed.insert(vhost.clone())
+            removed.insert(vhost.clone(), ())
         });
         self.changes.send_replace(());
     }
 }
 
-/// Replaces a set with an edited copy if `edit` reports a change.
-fn update(set: &ArcSwap<BTreeSet<Name>>, edit: impl FnOnce(&mut BTreeSet<Name>) -> bool) {
-    let mut copy = BTreeSet::clone(&set.load());
-    if edit(&mut copy) {
-        set.store(Arc::new(copy));
-    }
+/// Replaces a set with an edited copy.
+fn update(set: &ArcSwap<SharedMap<Name, ()>>, edit: impl FnOnce(&mut SharedMap<Name, ()>) -> Option<()>) {
+    let mut copy = SharedMap::clone(&set.load());
+    edit(&mut copy);
+    set.store(Arc::new(copy));
 }
 
 fn not_found(vhost: &Name) -> BrokerError {

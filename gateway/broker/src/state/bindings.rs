@@ -102,8 +102,9 @@ fn hash(vhost: &Name, binding: &BindingSpec) -> u64 {
             HeaderValue::Time(v) => v.hash(&mut hasher),
             HeaderValue::Text(v) => v.hash(&mut hasher),
             HeaderValue::Bytes(v) => v.hash(&mut hasher),
-            // Equal floats can differ in their bits.
-            HeaderValue::Null | HeaderValue::Float(_) => {}
+            // Adding zero turns -0.0 into 0.0, which is equal to it.
+            HeaderValue::Float(v) => (v + 0.0).to_bits().hash(&mut hasher),
+            HeaderValue::Null => {}
         }
     }
     hasher.finish()

@@ -113,6 +113,14 @@ impl TimeIndex {
         chunk.first().copied().map(Key::unpack)
     }
 
+    /// Returns the entry at a position. Skips whole chunks, from the nearer end.
+    pub(crate) fn nth(&self, position: usize) -> Option<(u64, u64)> {
+        let mut keys = self.chunks.values().flatten();
+        let from_end = self.len.checked_sub(position + 1)?;
+        let key = if position <= from_end { keys.nth(position) } else { keys.nth_back(from_end) };
+        key.copied().map(Key::unpack)
+    }
+
     /// Iterates in ascending order, starting at `entry`.
     pub(crate) fn iter_from(&self, entry: (u64, u64)) -> impl DoubleEndedIterator<Item = (u64, u64)> + '_ {
         let key = Key::new(entry);
@@ -160,6 +168,7 @@ mod tests {
                     3..=5 => assert_eq!(timed.insert(entry), model.insert(entry)),
                     6 => assert_eq!(timed.remove(entry), model.remove(&entry)),
                     _ => {
+                        assert_eq!(timed.nth(number as usize), model.iter().nth(number as usize).copied());
                         let from: Vec<_> = timed.iter_from(entry).take(5).collect();
                         assert_eq!(from, model.range(entry..).take(5).copied().collect::<Vec<_>>());
                     }

@@ -1,6 +1,5 @@
 //! An immutable view of all users, tokens and vhosts.
 
-use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
 
@@ -9,51 +8,114 @@ use framegate_broker::sort::SharedSort as _;
 use super::account::{TokenAccount, UserAccount};
 use super::configured::Configured;
 use super::model::{Source, Token, User, Vhost};
-use super::password::PasswordHash;
-use super::records::Records;
+use super::records::{Records, Table};
+use super::totals::Totals;
 
 /// The configured and the stored entries at one moment. A configured user hides a stored one of its name.
 pub struct Directory {
     pub(super) configured: Arc<Configured>,
     pub(super) records: Records,
-    users: BTreeMap<String, Arc<UserAccount>>,
-    /// Sorted by name.
-    tokens: Vec<Arc<TokenAccount>>,
-    tokens_by_digest: HashMap<Arc<str>, Arc<TokenAccount>>,
-    vhosts: BTreeMap<String, Vhost>,
-    /// Whether any user's password takes an Argon2 hash to verify.
-    pub(super) has_slow_hashes: bool,
+    pub(super) totals: Totals,
+    users: Table<UserAccount>,
+    /// Several configured tokens may share a name, and a stored one precedes them.
+    tokens: Table<Vec<Arc<TokenAccount>>>,
+    tokens_by_digest: Table<TokenAccount>,
+    vhosts: Table<Vhost>,
 }
 
 impl Directory {
-    /// Takes over the unchanged accounts of `previous`, with their compiled patterns and verified passwords.
-    pub(super) fn new(configured: Arc<Configured>, records: Records, previous: Option<&Self>) -> Self {
-        let stored_users = records.users.iter().map(|(name, user)| {
-            let known =
-                previous.and_then(|previous| previous.account(name)).filter(|known| known.user == *user);
-            (name.clone(), known.cloned().unwrap_or_else(|| Arc::new(UserAccount::stored(Arc::clone(user)))))
-        });
-        let mut users: BTreeMap<_, _> = stored_users.collect();
-        users.extend(configured.users.clone());
-
-        let stored_tokens = records.tokens.values().map(|record| {
-            let known = previous.and_then(|previous| previous.token_with_digest(&record.digest));
-            let known = known.filter(|known| known.token == record.token).cloned();
-            known.unwrap_or_else(|| Arc::new(TokenAccount::new(record.token.clone(), &record.digest, None)))
-        });
-        let mut tokens: Vec<_> = stored_tokens.chain(configured.tokens.iter().cloned()).collect();
-        let tokens_by_digest = tokens.iter().map(|t| (Arc::clone(&t.digest), Arc::clone(t))).collect();
-        tokens.shared_sort_by(|a, b| a.token.name.cmp(&b.token.name));
-
-        let created = records.vhosts.iter().filter(|(_, record)| record.created_in.is_some());
-        let mut vhosts: BTreeMap<_, _> = created.map(|(name, r)| (name.clone(), r.vhost.clone())).collect();
-        for name in &configured.vhosts {
-            let metadata = records.vhosts.get(name).map(|record| record.vhost.clone()).unwrap_or_default();
-            vhosts.insert(name.clone(), Vhost { name: name.clone(), source: Source::Config, ..metadata });
+    /// Creates a directory without stored entries.
+    pub(super) fn new(configured: Arc<Configured>) -> Self {
+        let users = configured.users.iter().map(|(name, account)| (Arc::from(&**name), Arc::clone(account)));
+        let mut directory = Self {
+            totals: Totals::of_configured(&configured),
+            users: users.collect(),
+            tokens: Table::default(),
+            tokens_by_digest: Table::default(),
+            vhosts: Table::default(),
+            records: Records::default(),
+            configured: Arc::clone(&configured),
+        };
+        for account in &configured.tokens {
+            let named = directory.tokens.entry(Arc::from(&*account.token.name), Arc::default);
+            Arc::make_mut(named).push(Arc::clone(account));
+            directory.tokens_by_digest.insert(Arc::clone(&account.digest), Arc::clone(account));
         }
-        let has_slow_hashes =
-            users.values().any(|a| a.user.password.as_ref().is_some_and(PasswordHash::is_slow));
-        Self { configured, records, users, tokens, tokens_by_digest, vhosts, has_slow_hashes }
+        configured.vhosts.iter().for_each(|name| directory.index_vhost(name));
+        directory
+    }
+
+    /// Returns this directory with other stored entries, in time proportional to the changes.
+    ///
+    /// Takes over the unchanged accounts of `known`, with their compiled patterns and verified passwords.
+    pub(super) fn with_records(&self, records: &Records, known: &Self) -> Self {
+        let mut next = Self {
+            configured: Arc::clone(&self.configured),
+            records: records.clone(),
+            totals: self.totals.updated(&self.configured, &self.records, records),
+            users: self.users.clone(),
+            tokens: self.tokens.clone(),
+            tokens_by_digest: self.tokens_by_digest.clone(),
+            vhosts: self.vhosts.clone(),
+        };
+        for (name, _, user) in records.users.changes_since(&self.records.users) {
+            match user {
+                _ if self.configured.users.contains_key(&**name) => {}
+                Some(user) => {
+                    let account = known.account(name).filter(|known| known.user == *user).cloned();
+                    let account = account.unwrap_or_else(|| Arc::new(UserAccount::stored(Arc::clone(user))));
+                    next.users.insert(Arc::clone(name), account);
+                }
+                None => _ = next.users.remove(name),
+            }
+        }
+        for (name, old, new) in records.tokens.changes_since(&self.records.tokens) {
+            if let Some(old) = old {
+                next.remove_stored_token(name, &old.digest);
+            }
+            let Some(new) = new else { continue };
+            let account = known.token_with_digest(&new.digest).filter(|known| known.token == new.token);
+            let create = || Arc::new(TokenAccount::new(new.token.clone(), &new.digest, None));
+            let account = account.cloned().unwrap_or_else(create);
+            // A configured token with the same secret keeps its place.
+            next.tokens_by_digest.entry(Arc::clone(&account.digest), || Arc::clone(&account));
+            Arc::make_mut(next.tokens.entry(Arc::clone(name), Arc::default)).insert(0, account);
+        }
+        for (name, ..) in records.vhosts.changes_since(&self.records.vhosts) {
+            next.index_vhost(name);
+        }
+        next
+    }
+
+    fn remove_stored_token(&mut self, name: &str, digest: &str) {
+        let Some(named) = self.tokens.get_mut(name).map(Arc::make_mut) else { return };
+        let stored = named.remove(0);
+        if named.is_empty() {
+            self.tokens.remove(name);
+        }
+        if self.token_with_digest(digest).is_some_and(|account| Arc::ptr_eq(account, &stored)) {
+            self.tokens_by_digest.remove(digest);
+        }
+    }
+
+    /// Updates a vhost from the configuration and its record.
+    fn index_vhost(&mut self, name: &str) {
+        let record = self.records.vhosts.get(name);
+        let vhost = if self.configured.vhosts.contains(name) {
+            let metadata = record.map(|record| record.vhost.clone()).unwrap_or_default();
+            Some(Vhost { name: name.to_owned(), source: Source::Config, ..metadata })
+        } else {
+            record.filter(|record| record.created_in.is_some()).map(|record| record.vhost.clone())
+        };
+        match vhost {
+            Some(vhost) => self.vhosts.insert(name.into(), Arc::new(vhost)),
+            None => self.vhosts.remove(name),
+        };
+    }
+
+    /// Returns whether any user's password takes an Argon2 hash to verify.
+    pub(super) fn has_slow_hashes(&self) -> bool {
+        self.totals.slow_hashes > 0
     }
 
     /// Returns the number of writes that led to the stored entries.
@@ -76,7 +138,7 @@ impl Directory {
 
     /// Iterates over the users by name.
     pub fn users(&self) -> impl Iterator<Item = &User> {
-        self.users.values().map(|account| &*account.user)
+        by_name(&self.users).map(|account| &*account.user)
     }
 
     /// Finds a user.
@@ -87,7 +149,7 @@ impl Directory {
 
     /// Iterates over the tokens by name, including expired ones.
     pub fn tokens(&self) -> impl Iterator<Item = &Token> {
-        self.tokens.iter().map(|account| &account.token)
+        by_name(&self.tokens).flatten().map(|account| &account.token)
     }
 
     /// Finds the first token of a name.
@@ -98,13 +160,13 @@ impl Directory {
 
     /// Iterates over the vhosts by name.
     pub fn vhosts(&self) -> impl Iterator<Item = &Vhost> {
-        self.vhosts.values()
+        by_name(&self.vhosts)
     }
 
     /// Finds a vhost.
     #[must_use]
     pub fn vhost(&self, name: &str) -> Option<&Vhost> {
-        self.vhosts.get(name)
+        self.vhosts.get(name).map(|vhost| &**vhost)
     }
 
     /// Returns the name of the cluster, if one was set.
@@ -115,7 +177,7 @@ impl Directory {
 
     /// Iterates over the names of the stored users that a configured user hides.
     pub fn hidden_users(&self) -> impl Iterator<Item = &str> {
-        self.configured.users.keys().filter(|name| self.records.users.contains_key(*name)).map(String::as_str)
+        self.configured.users.keys().map(String::as_str).filter(|name| self.records.users.contains_key(*name))
     }
 
     pub(super) fn account(&self, name: &str) -> Option<&Arc<UserAccount>> {
@@ -127,9 +189,14 @@ impl Directory {
     }
 
     pub(super) fn tokens_named(&self, name: &str) -> &[Arc<TokenAccount>] {
-        let rest = &self.tokens[self.tokens.partition_point(|account| account.token.name.as_str() < name)..];
-        &rest[..rest.partition_point(|account| account.token.name == name)]
+        self.tokens.get(name).map_or(&[], |named| named.as_slice())
     }
+}
+
+fn by_name<T>(table: &Table<T>) -> impl Iterator<Item = &T> {
+    let mut entries: Vec<_> = table.iter().collect();
+    entries.shared_sort_by_key(|(name, _)| *name);
+    entries.into_iter().map(|(_, value)| &**value)
 }
 
 impl fmt::Debug for Directory {

@@ -15,6 +15,7 @@ use super::limits::{
 use super::model::{Permission, Source, Token, TopicPermission, User, Vhost};
 use super::password::PasswordHash;
 use super::records::{Records, TokenRecord, VhostRecord};
+use super::totals::Totals;
 use super::{ADMINISTRATOR, ANY_VHOST, GUEST, JWT_USER_PREFIX};
 
 type Result<T> = std::result::Result<T, IdentityError>;
@@ -45,8 +46,9 @@ pub(super) fn apply(directory: &Directory, batch: &Batch, now_ms: u64) -> Result
     }
     let Editor { mut records, revision, .. } = editor;
     records.settings.requires_login |= !records.users.is_empty() || !records.tokens.is_empty();
-    check_limits(directory, &records)?;
-    check_administrator(directory, &records, &batch.actor)?;
+    let totals = directory.totals.updated(&directory.configured, &directory.records, &records);
+    check_limits(directory, &records, totals)?;
+    check_administrator(directory, &records, totals, &batch.actor)?;
     if records != directory.records {
         records.settings.revision = revision;
     }
@@ -84,7 +86,7 @@ impl Editor<'_> {
             Change::PutUser { name, password, tags } => self.put_user(name, password, tags.as_deref()),
             Change::DeleteUser { name } => {
                 // This also deletes a stored user whom a configured one hides.
-                if self.records.users.remove(name).is_none() {
+                if self.records.users.remove(name.as_str()).is_none() {
                     self.user(name)?;
                 }
                 Ok(Outcome::Deleted)
@@ -117,7 +119,7 @@ impl Editor<'_> {
                     IdentityError::not_found("topic permission", &format!("{user} in {vhost}"))
                 })
             }
-            Change::DeleteToken { name } => match self.records.tokens.remove(name) {
+            Change::DeleteToken { name } => match self.records.tokens.remove(name.as_str()) {
                 Some(_) => Ok(Outcome::Deleted),
                 None if self.has_configured_token(name) => Err(read_only("token", name)),
                 None => Err(IdentityError::not_found("token", name)),
@@ -163,7 +165,7 @@ impl Editor<'_> {
         self.check_login_name("user name", name)?;
         let outcome = if self.records.users.contains_key(name) { Outcome::Updated } else { Outcome::Created };
         let new = || Arc::new(User { name: name.to_owned(), ..User::default() });
-        self.records.users.entry(name.to_owned()).or_insert_with(new);
+        self.records.users.entry(name.into(), new);
         let user = self.user(name)?;
         if let Some(tags) = tags {
             user.tags = checked_tags(tags)?;
@@ -189,7 +191,7 @@ impl Editor<'_> {
     fn create_token(&mut self, new: &NewToken, digest: &str, now_ms: u64) -> Result<()> {
         let NewToken { name, tags, permissions, topic_permissions, expires_at_ms } = new;
         self.check_login_name("token name", name)?;
-        if self.records.tokens.contains_key(name) || self.has_configured_token(name) {
+        if self.records.tokens.contains_key(name.as_str()) || self.has_configured_token(name) {
             return Err(IdentityError::Conflict(format!("token {name:?} exists already")));
         }
         if let Some(at) = expires_at_ms.filter(|at| *at <= now_ms) {
@@ -218,7 +220,9 @@ impl Editor<'_> {
                 return Err(repeated(&permission.vhost));
             }
         }
-        self.records.tokens.insert(name.clone(), Arc::new(TokenRecord { token, digest: digest.to_owned() }));
+        self.records
+            .tokens
+            .insert(name.as_str().into(), Arc::new(TokenRecord { token, digest: digest.to_owned() }));
         Ok(())
     }
 
@@ -229,9 +233,8 @@ impl Editor<'_> {
     /// Returns a vhost's metadata for changing, and creates the vhost if necessary.
     fn vhost(&mut self, name: &str) -> &mut Vhost {
         let vhost = Vhost { name: name.to_owned(), ..Vhost::default() };
-        let record = self.records.vhosts.entry(name.to_owned());
-        let record =
-            Arc::make_mut(record.or_insert_with(|| Arc::new(VhostRecord { vhost, created_in: None })));
+        let new = || Arc::new(VhostRecord { vhost, created_in: None });
+        let record = Arc::make_mut(self.records.vhosts.entry(name.into(), new));
         if !self.configured.vhosts.contains(name) {
             record.created_in.get_or_insert(self.revision);
         }
@@ -288,16 +291,18 @@ impl Editor<'_> {
             objects.retain(|entry| entry.vhost != name);
             keys.retain(|entry| entry.vhost != name);
         };
-        for user in self.records.users.values_mut() {
+        for (key, user) in self.records.users.clone().iter() {
             if mentions(&user.permissions, &user.topic_permissions) {
-                let user = Arc::make_mut(user);
+                let mut user = User::clone(user);
                 strip(&mut user.permissions, &mut user.topic_permissions);
+                self.records.users.insert(Arc::clone(key), Arc::new(user));
             }
         }
-        for record in self.records.tokens.values_mut() {
+        for (key, record) in self.records.tokens.clone().iter() {
             if mentions(&record.token.permissions, &record.token.topic_permissions) {
-                let token = &mut Arc::make_mut(record).token;
-                strip(&mut token.permissions, &mut token.topic_permissions);
+                let mut record = TokenRecord::clone(record);
+                strip(&mut record.token.permissions, &mut record.token.topic_permissions);
+                self.records.tokens.insert(Arc::clone(key), Arc::new(record));
             }
         }
         Ok(Outcome::Deleted)
@@ -413,47 +418,34 @@ fn check_count(what: &str, count: usize, max: usize) -> Result<()> {
     Err(IdentityError::Conflict(format!("too many {what}: {count} exceed the limit of {max}")))
 }
 
-fn check_limits(directory: &Directory, records: &Records) -> Result<()> {
+fn check_limits(directory: &Directory, records: &Records, totals: Totals) -> Result<()> {
     check_count("users", records.users.len(), USERS_MAX)?;
     check_count("tokens", records.tokens.len(), TOKENS_MAX)?;
-    let of_users = records.users.values().map(|user| user.permissions.len() + user.topic_permissions.len());
-    let of_tokens =
-        records.tokens.values().map(|r| r.token.permissions.len() + r.token.topic_permissions.len());
-    check_count("permissions", of_users.chain(of_tokens).sum(), PERMISSIONS_MAX)?;
+    check_count("permissions", totals.permissions, PERMISSIONS_MAX)?;
     // The configuration may have grown, which must not block other changes.
     if records.vhosts.len() <= directory.records.vhosts.len() {
         return Ok(());
     }
-    let configured = &directory.configured.vhosts;
-    let stored = records.vhosts.keys().filter(|name| !configured.contains(*name)).count();
-    check_count("vhosts", stored + configured.len(), VHOSTS_MAX)
+    let configured = directory.configured.vhosts.iter();
+    let without_record = configured.filter(|name| !records.vhosts.contains_key(name.as_str())).count();
+    check_count("vhosts", records.vhosts.len() + without_record, VHOSTS_MAX)
 }
 
 /// Refuses changes that would leave the server without an administrator.
-fn check_administrator(before: &Directory, after: &Records, actor: &str) -> Result<()> {
+fn check_administrator(before: &Directory, after: &Records, totals: Totals, actor: &str) -> Result<()> {
     let configured = &before.configured;
     let stays_open =
         configured.allows_anonymous || !(configured.requires_login || after.settings.requires_login);
-    if stays_open || actor.starts_with(JWT_USER_PREFIX) || has_administrator(configured, after) {
+    if stays_open || actor.starts_with(JWT_USER_PREFIX) || totals.administrators > 0 {
         return Ok(());
     }
     let message = if before.allows_anonymous() {
         "the first user or token ends anonymous access, so it needs the tag administrator, and a password \
          or no expiry"
-    } else if has_administrator(configured, &before.records) {
+    } else if before.totals.administrators > 0 {
         "this would remove the last administrator; create another one first"
     } else {
         return Ok(());
     };
     Err(IdentityError::Conflict(message.to_owned()))
-}
-
-fn has_administrator(configured: &Configured, records: &Records) -> bool {
-    let is_tagged = |tags: &[String]| tags.iter().any(|tag| tag == ADMINISTRATOR);
-    let stored_users = records.users.values().filter(|user| !configured.users.contains_key(&user.name));
-    let mut users = stored_users.chain(configured.users.values().map(|account| &account.user));
-    let stored_tokens = records.tokens.values().map(|record| &record.token);
-    let mut tokens = stored_tokens.chain(configured.tokens.iter().map(|account| &account.token));
-    users.any(|user| user.password.is_some() && is_tagged(&user.tags))
-        || tokens.any(|token| token.expires_at_ms.is_none() && is_tagged(&token.tags))
 }

@@ -89,7 +89,7 @@ impl Identity {
             Credentials::Password { user, password } => {
                 let account = directory.account(user);
                 let is_valid =
-                    self.hasher.verify(user, account, &password.0, directory.has_slow_hashes).await?;
+                    self.hasher.verify(user, account, &password.0, directory.has_slow_hashes()).await?;
                 // The user may have been changed during the wait for a hash.
                 let current = self.directory();
                 let is_unchanged =

@@ -14,6 +14,7 @@ mod model;
 mod password;
 mod records;
 mod service;
+mod totals;
 mod vhosts;
 
 pub use self::change::{Batch, Change, Committed, IdentityError, NewToken, Outcome, Password};

@@ -1,8 +1,8 @@
 //! The stored part of a directory, and its layout in the key-value store: one JSON value per entry.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use framegate_broker::shared_map::SharedMap;
 use framegate_broker::{KvEntry, Name, WriteBatch};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,12 +19,15 @@ pub(super) fn system_vhost() -> Name {
     Name::default()
 }
 
+/// Entries by name. A copy shares its unchanged entries, so that a change does not cost more in a large table.
+pub(super) type Table<T> = SharedMap<Arc<str>, Arc<T>>;
+
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Records {
     pub(super) settings: Settings,
-    pub(super) users: BTreeMap<String, Arc<User>>,
-    pub(super) tokens: BTreeMap<String, Arc<TokenRecord>>,
-    pub(super) vhosts: BTreeMap<String, Arc<VhostRecord>>,
+    pub(super) users: Table<User>,
+    pub(super) tokens: Table<TokenRecord>,
+    pub(super) vhosts: Table<VhostRecord>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -63,13 +66,13 @@ impl Records {
         for entry in entries {
             match entry.key.split_once('/') {
                 Some(("user", name)) => {
-                    records.users.insert(name.to_owned(), Arc::new(parse(&entry)?));
+                    records.users.insert(name.into(), Arc::new(parse(&entry)?));
                 }
                 Some(("token", name)) => {
-                    records.tokens.insert(name.to_owned(), Arc::new(parse(&entry)?));
+                    records.tokens.insert(name.into(), Arc::new(parse(&entry)?));
                 }
                 Some(("vhost", name)) => {
-                    records.vhosts.insert(name.to_owned(), Arc::new(parse(&entry)?));
+                    records.vhosts.insert(name.into(), Arc::new(parse(&entry)?));
                 }
                 None if &*entry.key == SETTINGS_KEY => records.settings = parse(&entry)?,
                 _ => return Err(unreadable(&entry.key, "unknown key")),
@@ -99,14 +102,17 @@ impl Records {
 fn encode_table<T: PartialEq + Serialize>(
     batch: &mut WriteBatch,
     table: &str,
-    previous: &BTreeMap<String, Arc<T>>,
-    current: &BTreeMap<String, Arc<T>>,
+    previous: &Table<T>,
+    current: &Table<T>,
 ) -> Result<(), IdentityError> {
-    for name in previous.keys().filter(|name| !current.contains_key(*name)) {
-        batch.delete(&format!("{table}/{name}"));
+    for (name, _, value) in current.changes_since(previous) {
+        let key = format!("{table}/{name}");
+        match value {
+            Some(value) => put(batch, &key, &**value)?,
+            None => batch.delete(&key),
+        }
     }
-    let mut changed = current.iter().filter(|(name, value)| previous.get(*name) != Some(*value));
-    changed.try_for_each(|(name, value)| put(batch, &format!("{table}/{name}"), &**value))
+    Ok(())
 }
 
 fn put(batch: &mut WriteBatch, key: &str, value: &impl Serialize) -> Result<(), IdentityError> {

@@ -54,6 +54,8 @@ pub struct Identity {
     changed: watch::Sender<()>,
     /// Shard 0, while this node owns it. The lock also orders the replacements of the directory.
     store: Mutex<Option<Broker>>,
+    /// The vhosts of the attached broker, if there is no cluster. Taken out during an update.
+    served: Mutex<Option<ServedVhosts>>,
     /// Held from the validation of a batch until it is durable.
     write_turn: tokio::sync::Mutex<()>,
     cluster: OnceLock<Box<dyn Cluster>>,
@@ -69,9 +71,10 @@ impl Identity {
         Arc::new_cyclic(|this| Self {
             this: this.clone(),
             hasher: Hasher::new(),
-            directory: ArcSwap::from_pointee(Directory::new(Arc::new(configured), Records::default(), None)),
+            directory: ArcSwap::from_pointee(Directory::new(Arc::new(configured))),
             changed: watch::Sender::new(()),
             store: Mutex::default(),
+            served: Mutex::default(),
             write_turn: tokio::sync::Mutex::default(),
             cluster: OnceLock::new(),
         })
@@ -199,8 +202,15 @@ impl Identity {
     fn serve_vhosts_alone(&self) -> BoxFuture<'_, Result<(), IdentityError>> {
         Box::pin(async move {
             let _turn = self.write_turn.lock().await;
-            let mut served = ServedVhosts::load(self.broker()?, None).await?;
-            served.update(&self.directory(), |_| true).await
+            let previous = self.served().take();
+            let mut served = match previous {
+                Some(served) => served,
+                None => ServedVhosts::load(self.broker()?, None).await?,
+            };
+            served.update_changed(&self.directory(), |_| true).await?;
+            let store = self.store();
+            *self.served() = store.is_some().then_some(served);
+            Ok(())
         })
     }
 
@@ -240,6 +250,7 @@ impl Identity {
         let mut entries = Vec::new();
         broker.kv_store(&system_vhost(), NAMESPACE).for_each("", |entry| entries.push(entry)).await?;
         self.advance(Records::decode(entries)?);
+        *self.served() = None;
         *self.store() = Some(broker.clone());
         drop(turn);
         if self.cluster.get().is_none() { self.serve_vhosts_alone().await } else { Ok(()) }
@@ -248,6 +259,7 @@ impl Identity {
     /// Releases the attached broker. The entries stay in effect.
     pub fn detach(&self) {
         *self.store() = None;
+        *self.served() = None;
     }
 
     /// Creates the replica with which a standby of shard 0 [follows](Self::follow) the stored entries.
@@ -269,14 +281,14 @@ impl Identity {
         let _order = self.store();
         let current = self.directory();
         configured.requires_login |= current.configured.requires_login;
-        self.publish(Directory::new(Arc::new(configured), current.records.clone(), Some(&current)));
+        self.publish(Directory::new(Arc::new(configured)).with_records(&current.records, &current));
     }
 
     fn advance(&self, records: Records) {
         let _order = self.store();
         let current = self.directory();
         if records.settings.revision >= current.revision() && records != current.records {
-            self.publish(Directory::new(Arc::clone(&current.configured), records, Some(&current)));
+            self.publish(current.with_records(&records, &current));
         }
     }
 
@@ -289,6 +301,10 @@ impl Identity {
         self.store()
             .clone()
             .ok_or_else(|| IdentityError::Unavailable("shard 0 is not on this node".to_owned()))
+    }
+
+    fn served(&self) -> MutexGuard<'_, Option<ServedVhosts>> {
+        self.served.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn store(&self) -> MutexGuard<'_, Option<Broker>> {

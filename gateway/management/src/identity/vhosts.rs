@@ -11,7 +11,7 @@ use framegate_broker::{Broker, KvStore, Name, Principal};
 
 use super::change::IdentityError;
 use super::directory::Directory;
-use super::records::system_vhost;
+use super::records::{Table, VhostRecord, system_vhost};
 
 const NAMESPACE: &str = "vhosts";
 
@@ -23,6 +23,10 @@ pub struct ServedVhosts {
     /// The revision that created each recorded vhost, which tells it from a later one of the same name.
     recorded: BTreeMap<Name, u64>,
     served: BTreeSet<Name>,
+    /// The newest revision that any recorded vhost may have.
+    newest_revision: u64,
+    /// The entries of the last update, if it has brought every recorded vhost in line with them.
+    applied: Option<Table<VhostRecord>>,
 }
 
 impl ServedVhosts {
@@ -39,7 +43,8 @@ impl ServedVhosts {
                 recorded.extend(Name::new(&entry.key).ok().zip(created_in.ok()));
             })
             .await?;
-        Ok(Self { broker, routes, store, recorded, served: BTreeSet::new() })
+        let newest_revision = recorded.values().copied().max().unwrap_or(0);
+        Ok(Self { broker, routes, store, recorded, served: BTreeSet::new(), newest_revision, applied: None })
     }
 
     /// Adds and removes vhosts to match `directory`. `is_placed_here` selects those of this shard.
@@ -51,14 +56,44 @@ impl ServedVhosts {
         directory: &Directory,
         is_placed_here: impl Fn(&str) -> bool,
     ) -> Result<(), IdentityError> {
+        self.applied = None;
+        self.update_changed(directory, is_placed_here).await
+    }
+
+    /// Like [`update`](Self::update), but visits only the vhosts that have changed since the last update.
+    /// `is_placed_here` must select the same vhosts as it did then.
+    ///
+    /// # Errors
+    /// As for `update`.
+    pub async fn update_changed(
+        &mut self,
+        directory: &Directory,
+        is_placed_here: impl Fn(&str) -> bool,
+    ) -> Result<(), IdentityError> {
+        let current = &directory.records.vhosts;
+        let mut names = BTreeSet::new();
+        match self.applied.take() {
+            Some(applied) => {
+                names.extend(current.changes_since(&applied).filter_map(|(name, ..)| Name::new(name).ok()));
+            }
+            None => {
+                names.extend(current.keys().filter_map(|name| Name::new(name).ok()));
+                names.extend(self.recorded.keys().cloned());
+            }
+        }
+        self.newest_revision = self.newest_revision.max(directory.revision());
         let created_in = |name: &str| directory.records.vhosts.get(name).and_then(|record| record.created_in);
         // A vhost that is newer than the directory was recorded by an owner who knew more than this node.
         let is_deleted = |name: &Name, recorded: u64| {
             recorded <= directory.revision() && created_in(name) != Some(recorded)
         };
         let is_gone = |(name, at): &(&Name, &u64)| is_deleted(name, **at) || !is_placed_here(name);
-        let gone: Vec<_> =
-            self.recorded.iter().filter(is_gone).map(|(name, at)| (name.clone(), *at)).collect();
+        let gone: Vec<_> = names
+            .iter()
+            .filter_map(|name| self.recorded.get_key_value(name))
+            .filter(is_gone)
+            .map(|(name, at)| (name.clone(), *at))
+            .collect();
         for (name, recorded) in gone {
             // A vhost that was migrated to another shard, or that the configuration now lists, is only
             // forgotten.
@@ -70,8 +105,8 @@ impl ServedVhosts {
         }
 
         let (mut added, mut writes) = (Vec::new(), self.store.batch());
-        for name in directory.records.vhosts.keys().filter(|name| is_placed_here(name)) {
-            let (Some(created_in), Ok(name)) = (created_in(name), Name::new(name)) else { continue };
+        for name in names.into_iter().filter(|name| is_placed_here(name)) {
+            let Some(created_in) = created_in(&name) else { continue };
             match self.recorded.get(&name) {
                 None => writes.put(&name, &created_in.to_be_bytes()),
                 Some(recorded) if *recorded == created_in && !self.served.contains(&name) => {}
@@ -86,6 +121,7 @@ impl ServedVhosts {
         for (name, _) in added {
             self.add(name).await?;
         }
+        self.applied = (self.newest_revision == directory.revision()).then(|| current.clone());
         Ok(())
     }
 

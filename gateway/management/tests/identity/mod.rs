@@ -1,6 +1,7 @@
 //! The identity service on an in-memory broker.
 
 mod changes;
+mod growth;
 mod logins;
 mod patterns;
 mod vhosts;

@@ -55,3 +55,19 @@ async fn shard_completes_a_missed_deletion_but_ignores_an_outdated_directory() {
     take_over(&primary.identity.directory()).await;
     assert!(other.has_vhost(&name("shop")) && !has_queue(&other).await);
 }
+
+#[tokio::test]
+async fn shard_deletes_a_vhost_that_came_and_went_between_two_directories() {
+    let (primary, other) = (Server::secured().await, Server::secured().await.broker);
+    let outdated = primary.identity.directory();
+    primary.apply(vec![put_vhost("shop")]).await;
+    let mut earlier_owner = ServedVhosts::load(other.clone(), None).await.unwrap();
+    earlier_owner.update(&primary.identity.directory(), |_| true).await.unwrap();
+    primary.apply(vec![Change::DeleteVhost { name: "shop".into() }]).await;
+
+    let mut vhosts = ServedVhosts::load(other.clone(), None).await.unwrap();
+    vhosts.update_changed(&outdated, |_| true).await.unwrap();
+    assert!(other.has_vhost(&name("shop")));
+    vhosts.update_changed(&primary.identity.directory(), |_| true).await.unwrap();
+    assert!(!other.has_vhost(&name("shop")));
+}

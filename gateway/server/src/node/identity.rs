@@ -146,7 +146,9 @@ impl ShardIdentity {
         let directory = self.identity.directory();
         // Close connections first, so that the clients of a deleted vhost learn the reason.
         self.connections.revalidate();
-        vhosts.update(&directory, |name| self.placement.get(name).copied().unwrap_or(0) == self.index).await
+        vhosts
+            .update_changed(&directory, |name| self.placement.get(name).copied().unwrap_or(0) == self.index)
+            .await
     }
 }
 

@@ -59,7 +59,7 @@ impl<'a> Emitter<'a> {
     }
 
     fn emit_in_all_vhosts(&mut self, kind: EventKind, fill: impl Fn(&mut EventBody) -> &mut EventBody) {
-        for vhost in self.ctx.shared.served_vhosts.all().iter() {
+        for vhost in &self.ctx.shared.served_vhosts.all() {
             self.emit(vhost, kind, "", &fill);
         }
     }

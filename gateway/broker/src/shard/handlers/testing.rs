@@ -69,6 +69,10 @@ impl Shard {
         self.ctx.timers.len()
     }
 
+    pub(crate) fn jobs_walked(&self) -> usize {
+        self.jobs.pages.walked
+    }
+
     pub(crate) fn has_work(&self) -> bool {
         !self.work.is_empty()
     }

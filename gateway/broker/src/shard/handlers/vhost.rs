@@ -28,11 +28,11 @@ pub(super) fn handle(shard: &mut Shard, vhost: &Name, change: VhostChange, reply
 }
 
 fn add(shard: &mut Shard, vhost: &Name) -> Result<Reply, BrokerError> {
-    let served = shard.ctx.shared.served_vhosts.all();
+    let served = &shard.ctx.shared.served_vhosts;
     if served.contains(vhost) {
         return Ok(Reply::Done);
     }
-    if served.len() >= VHOSTS_MAX {
+    if served.count() >= VHOSTS_MAX {
         return Err(BrokerError::Limit { what: "vhosts", max: VHOSTS_MAX as u64 });
     }
     shard.topology.add_vhost(vhost);

@@ -10,7 +10,7 @@ use crate::shard::timers::Timer;
 use crate::state::{JobEntry, JobListKey, State};
 use crate::types::ids::QueueId;
 use crate::types::job::{Job, JobPhase, JobReason};
-use crate::types::request::{DlqFilter, DlqStats};
+use crate::types::request::{DlqFilter, DlqList, DlqStats};
 
 /// The next scan of one DLQ.
 #[derive(Clone, Copy)]
@@ -64,6 +64,20 @@ pub(crate) fn entries(state: &State, queue: QueueId) -> impl Iterator<Item = Job
         .jobs
         .list_finished(queue, JobPhase::Failed, None)
         .filter_map(move |key| state.jobs.get_by_list_key(queue, key))
+}
+
+/// Iterates over the jobs that match a query, from its offset. Only a filter needs the skipped jobs decoded.
+pub(crate) fn matching(
+    state: &State,
+    queue: QueueId,
+    list: &DlqList,
+    now: Now,
+) -> impl Iterator<Item = JobEntry> {
+    let (filter, offset) = (list.filter, list.offset as usize);
+    let (start, skipped) = if filter == DlqFilter::default() { (offset, 0) } else { (0, offset) };
+    let keys = state.jobs.list_finished_from(queue, JobPhase::Failed, start);
+    let entries = keys.filter_map(move |key| state.jobs.get_by_list_key(queue, key));
+    entries.filter(move |entry| matches_filter(state, entry, &filter, now)).skip(skipped)
 }
 
 pub(crate) fn matches_filter(state: &State, entry: &JobEntry, filter: &DlqFilter, now: Now) -> bool {

@@ -250,6 +250,10 @@ impl Ready {
         !self.hidden.is_empty()
     }
 
+    pub(crate) fn delayed_count(&self) -> u64 {
+        self.delayed.len()
+    }
+
     pub(crate) fn is_delayed(&self, seq: u64) -> bool {
         self.delayed.contains(seq)
     }

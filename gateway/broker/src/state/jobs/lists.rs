@@ -47,6 +47,18 @@ impl Jobs {
             .flat_map(move |jobs| iter_after(&jobs.by_finished, phase, after))
     }
 
+    /// Like `list_finished`, starting at a position.
+    pub(crate) fn list_finished_from(
+        &self,
+        queue: QueueId,
+        phase: JobPhase,
+        position: usize,
+    ) -> impl Iterator<Item = JobListKey> + '_ {
+        let index = self.phase_index(queue, phase).map(|jobs| &jobs.by_finished);
+        let entries = index.and_then(|index| Some(index.iter_from(index.nth(position)?)));
+        entries.into_iter().flatten().map(move |(at_ms, seq)| (phase, at_ms, seq))
+    }
+
     /// Returns the locations of a queue's jobs whose messages are in the vhost's archive queue.
     pub(crate) fn archived_locations(&self, queue: QueueId) -> Vec<(QueueId, Seq)> {
         let phases = self.by_queue.get(&queue).into_iter().flat_map(|jobs| &jobs.phases);

@@ -27,6 +27,7 @@ mod job_limits;
 mod job_locks;
 mod job_messages;
 mod job_order;
+mod job_pages;
 mod job_policy;
 mod job_repeats;
 mod job_restore;

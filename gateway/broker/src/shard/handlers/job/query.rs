@@ -103,11 +103,8 @@ pub(super) fn list_jobs(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &Jo
 /// Replies with one page of a dead-letter queue, oldest failure first.
 pub(super) fn list_dlq(shard: &mut Shard, to: AnswerTo, vhost: &Name, list: &DlqList) {
     let (state, now) = (shard.log.logged(), shard.ctx.now);
-    let page = find_queue(shard, vhost, &list.queue).map(|queue| {
-        let matching =
-            dlq::entries(state, queue).filter(|entry| dlq::matches_filter(state, entry, &list.filter, now));
-        paging::take_page(state, matching.skip(list.offset as usize), list.max)
-    });
+    let page = find_queue(shard, vhost, &list.queue)
+        .map(|queue| paging::take_page(state, dlq::matching(state, queue, list, now), list.max));
     send_jobs(shard, to, page.unwrap_or_default());
 }
 
