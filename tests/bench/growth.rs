@@ -176,18 +176,18 @@ async fn measure_tasks(server: &Server, count: usize) -> io::Result<Value> {
     Ok(measurement)
 }
 
-fn queue_request(command: &str, more_fields: u8) -> Request {
+pub(crate) fn queue_request(command: &str, more_fields: u8) -> Request {
     let mut request = Request::new(command, 1 + more_fields);
     request.text("queue", "growth");
     request
 }
 
-async fn call(connection: &mut Connection, request: Request) -> io::Result<Vec<u8>> {
+pub(crate) async fn call(connection: &mut Connection, request: Request) -> io::Result<Vec<u8>> {
     connection.send(&request.packet()).await?;
     connection.reply().await
 }
 
-async fn push(connection: &mut Connection, ids: std::ops::Range<usize>) -> io::Result<()> {
+pub(crate) async fn push(connection: &mut Connection, ids: std::ops::Range<usize>) -> io::Result<()> {
     let mut request = queue_request("PUSHB", 1);
     request.list("jobs", ids.len());
     for id in ids {

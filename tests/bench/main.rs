@@ -23,6 +23,7 @@ mod publisher;
 mod rabbitmq;
 mod report;
 mod runner;
+mod scaling;
 mod servers;
 mod steady;
 mod subscriber;
@@ -36,7 +37,7 @@ use options::Options;
 const USAGE: &str = "usage: framegate-bench GROUP [--peer NAME] [--quick] [--only TEXT] [--runs N] \
     [--seconds N] [--subscribers N] [--window N] [--count N]\n\
     groups: perftest amqp-clients amqp hostile-amqp amqp-ws sse ws http a2a-stream client messagex \
-    eventmesh cluster kafka depth recover idle jobs growth scrape\n\
+    eventmesh cluster kafka depth recover idle jobs growth scaling scrape\n\
     peers: rabbitmq redis nats nchan null bunqueue";
 
 fn main() -> ExitCode {
@@ -72,6 +73,7 @@ fn main() -> ExitCode {
         "depth" => depth::depth(&runtime, &options),
         "recover" => depth::recover(&runtime, &options),
         "growth" => runtime.block_on(growth::run(&options)),
+        "scaling" => runtime.block_on(scaling::run(&options)),
         "scrape" => amqp::scrape(&runtime, options.quick),
         "idle" => idle::run(&runtime),
         "jobs" => jobs::run(&runtime, &options),

@@ -55,7 +55,7 @@ impl Options {
         if options.seconds.is_some() && !is_timed {
             return Err(format!("the group {group} does not take --seconds"));
         }
-        if options.runs.is_some() && !is_timed && !["cluster", "kafka"].contains(&group.as_str()) {
+        if options.runs.is_some() && !is_timed && !["cluster", "kafka", "scaling"].contains(&group.as_str()) {
             return Err(format!("the group {group} does not take --runs"));
         }
         Ok((group, options))

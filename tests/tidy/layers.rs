@@ -59,6 +59,7 @@ const LAYERS: &[(&[&str], &[&str])] = &[
             "topic",
             "group",
             "job",
+            "policy",
             "work",
             "handlers",
         ],

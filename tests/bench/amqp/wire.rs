@@ -19,8 +19,12 @@ const CONNECTION_OPEN: MethodId = (10, 40);
 const CONNECTION_OPEN_OK: MethodId = (10, 41);
 const CHANNEL_OPEN: MethodId = (20, 10);
 const CHANNEL_OPEN_OK: MethodId = (20, 11);
+const EXCHANGE_DECLARE: MethodId = (40, 10);
+const EXCHANGE_DECLARE_OK: MethodId = (40, 11);
 const QUEUE_DECLARE: MethodId = (50, 10);
 const QUEUE_DECLARE_OK: MethodId = (50, 11);
+const QUEUE_BIND: MethodId = (50, 20);
+const QUEUE_BIND_OK: MethodId = (50, 21);
 const QUEUE_DELETE: MethodId = (50, 40);
 const QUEUE_DELETE_OK: MethodId = (50, 41);
 const BASIC_QOS: MethodId = (60, 10);
@@ -236,6 +240,37 @@ impl Connection {
         self.call(1, QUEUE_DELETE, &[&[0, 0][..], &short_string(queue), &[0]].concat(), QUEUE_DELETE_OK)
             .await
             .map(drop)
+    }
+
+    /// Declares durable direct exchanges, pipelined.
+    pub(crate) async fn declare_exchanges(&mut self, names: &[String]) -> io::Result<()> {
+        let arguments = |name: &String| {
+            [&[0, 0][..], &short_string(name), &short_string("direct"), &[2], &[0; 4]].concat()
+        };
+        self.pipeline(EXCHANGE_DECLARE, names.iter().map(arguments).collect(), EXCHANGE_DECLARE_OK).await
+    }
+
+    /// Binds a queue with each key, pipelined.
+    pub(crate) async fn bind(&mut self, queue: &str, exchange: &str, keys: &[String]) -> io::Result<()> {
+        let arguments = |key: &String| {
+            [&[0, 0][..], &short_string(queue), &short_string(exchange), &short_string(key), &[0; 5]].concat()
+        };
+        self.pipeline(QUEUE_BIND, keys.iter().map(arguments).collect(), QUEUE_BIND_OK).await
+    }
+
+    /// Sends one method per item of `arguments`, and then waits for all responses.
+    async fn pipeline(
+        &mut self,
+        id: MethodId,
+        arguments: Vec<Vec<u8>>,
+        response: MethodId,
+    ) -> io::Result<()> {
+        self.write(&arguments.iter().flat_map(|arguments| method(1, id, arguments)).collect::<Vec<_>>())
+            .await?;
+        for _ in &arguments {
+            self.expect_method(response).await?;
+        }
+        Ok(())
     }
 
     /// Enables publisher confirms.

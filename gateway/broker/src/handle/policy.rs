@@ -10,8 +10,9 @@ use crate::types::request::Reply;
 
 /// The policies and limits of one vhost. Cheap to clone.
 ///
-/// No method checks permissions. Reads never block. A change returns once it is durable and in force,
-/// although the messages above a lowered limit may be removed shortly afterwards.
+/// No method checks permissions. Reads never block. A change reaches the existing objects one after another,
+/// and returns once it is durable and in force for all of them. The messages above a lowered limit may be
+/// removed shortly afterwards.
 ///
 /// # Examples
 ///
@@ -87,7 +88,7 @@ impl Policies {
     /// Creates or replaces a policy, and returns whether it is new.
     ///
     /// # Errors
-    /// `NotFound` if the vhost does not exist, `Limit` if it has too many policies, and `Stopping` or
+    /// `NotFound` if the vhost does not exist, `Limit` if it has too many policies or pending changes, and `Stopping` or
     /// `StorageFailed` if the broker has stopped.
     pub async fn put(&self, policy: Policy) -> Result<bool, PolicyError> {
         self.change(PolicyChange::Put(policy)).await.map(|existed| !existed)

@@ -15,6 +15,7 @@ use super::headers::Headers;
 use super::topic::Trie;
 use crate::AMQ_TOPIC;
 use crate::shared_map::SharedMap;
+use crate::sort::SharedSort as _;
 use crate::types::definition::{BindingSpec, ExchangeKind, ExchangeSpec};
 use crate::types::event::AMQ_EVENT;
 use crate::types::external::ExternalTopics;
@@ -96,6 +97,16 @@ impl Topology {
             queues: tables.queues.iter().map(|(name, id)| (*id, name.clone())).collect(),
             topics: tables.topics.iter().map(|(name, id)| (*id, name.clone())).collect(),
         })
+    }
+
+    /// Lists the queues, exchanges and topics of a vhost. The ids are sorted.
+    pub(crate) fn objects(&self, vhost: &str) -> (Vec<QueueId>, Vec<Name>, Vec<TopicId>) {
+        let Some(tables) = self.vhosts.get(vhost) else { return Default::default() };
+        let mut queues: Vec<_> = tables.queues.values().copied().collect();
+        let mut topics: Vec<_> = tables.topics.values().copied().collect();
+        queues.shared_sort_by_key(|id| id.0);
+        topics.shared_sort_by_key(|id| id.0);
+        (queues, tables.exchanges.keys().cloned().collect(), topics)
     }
 
     pub(crate) fn queue(&self, vhost: &str, name: &str) -> Option<QueueId> {

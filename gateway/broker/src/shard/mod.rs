@@ -23,6 +23,7 @@
 //! | `events` | broker events |
 //! | `topic` | subscriptions, replay and retention |
 //! | `group`, `job` | consumer groups and the job engine |
+//! | `policy` | matching policy patterns in slices |
 //! | `work` | long operations that continue over several passes |
 
 pub(crate) mod bodies;
@@ -39,6 +40,7 @@ mod job;
 pub(crate) mod log;
 mod outbox;
 mod pacing;
+mod policy;
 pub(crate) mod queue;
 mod route_pulls;
 mod timers;

@@ -248,7 +248,7 @@ pub(super) fn remove_queue(shard: &mut Shard, queue: QueueId, reason: RemovalRea
     unregister(shard, queue);
     shard.log.delete_queue(queue, reason);
     arguments::remove(shard, &vhost, ObjectKind::Queue, &name);
-    shard.ctx.shared.policies.remove_object(&vhost, ObjectKind::Queue, &name);
+    policy::remove_object(shard, &vhost, ObjectKind::Queue, &name);
     let removed = shard.topology.remove_queue(&vhost, &name);
     shard.emit().bindings_deleted(&vhost, &removed.bindings);
     shard.emit().queue_deleted(&vhost, &name, messages);

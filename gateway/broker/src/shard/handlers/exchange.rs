@@ -95,7 +95,7 @@ fn remove(shard: &mut Shard, vhost: &Name, name: &Name) {
     if resolve(shard, vhost, name).is_ok_and(|spec| spec.durable) {
         shard.log.append_synced(Record::DeleteExchange { vhost: vhost.clone(), name: name.clone() });
     }
-    shard.ctx.shared.policies.remove_object(vhost, ObjectKind::Exchange, name);
+    policy::remove_object(shard, vhost, ObjectKind::Exchange, name);
     let removed = shard.topology.delete_exchange(vhost, name);
     shard.emit().bindings_deleted(vhost, &removed.bindings);
     shard.emit().exchange_deleted(vhost, name);

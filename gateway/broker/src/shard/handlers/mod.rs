@@ -64,6 +64,7 @@ use crate::shard::log::ShardLog;
 use crate::shard::log::recovery::{Recovered, StartError};
 use crate::shard::outbox::Outboxes;
 use crate::shard::pacing::Pacing;
+use crate::shard::policy::PolicyWork;
 use crate::shard::queue::Queues;
 use crate::shard::route_pulls::RoutePulls;
 use crate::shard::topic::Topics;
@@ -89,6 +90,7 @@ pub(crate) struct Shard {
     groups: Groups,
     jobs: Jobs,
     events: Events,
+    policies: PolicyWork,
     work: WorkQueue,
     flow_control: FlowControl,
     pacing: Pacing,
@@ -133,11 +135,11 @@ impl Shard {
 
     /// Returns whether another pass is needed even without a command or timer.
     pub(crate) fn has_more(&self) -> bool {
-        self.queues.has_dirty() || self.has_unfinished_work()
+        self.queues.has_dirty() || self.policies.has_sweeps() || self.has_unfinished_work()
     }
 
     fn has_unfinished_work(&self) -> bool {
-        !self.work.is_empty() || self.queues.has_pending_overflow()
+        !self.work.is_empty() || self.queues.has_pending_overflow() || self.policies.has_waiting()
     }
 
     pub(crate) fn log(&self) -> &ShardLog {

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use super::{
-    Shard, bodies, connection, define, dispatch, expiry, group, job, overflow, publish, pull, removal,
-    request, settle, storage, topic,
+    Shard, bodies, connection, define, dispatch, expiry, group, job, overflow, policy, publish, pull,
+    removal, request, settle, storage, topic,
 };
 use crate::metrics::Metrics;
 use crate::shard::timers::Timer;
@@ -58,6 +58,7 @@ pub(super) fn run_timers(shard: &mut Shard) {
 pub(super) fn end(shard: &mut Shard) {
     // After the final block, the only remaining work is to flush effects.
     if !shard.log.is_closing() {
+        policy::continue_work(shard);
         pull::end_abandoned(shard);
         continue_work(shard);
         dispatch::run_pending(shard);

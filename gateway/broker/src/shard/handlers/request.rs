@@ -16,6 +16,12 @@ use crate::types::name::Name;
 use crate::types::request::{Query, Reply, Request};
 
 pub(super) fn handle_command(shard: &mut Shard, command: Command) {
+    if let Some(command) = policy::admit(shard, command) {
+        run_command(shard, command);
+    }
+}
+
+pub(super) fn run_command(shard: &mut Shard, command: Command) {
     match command {
         // After a storage failure, sessions end because their outboxes are closed.
         Command::Batch(_) if shard.log.has_failed() => {}
@@ -78,7 +84,13 @@ fn handle_batch(shard: &mut Shard, batch: Batch) {
     let (mut publishes, mut last_queue) = (0, None);
     let before = shard.log.last_lsn();
     if let Some(vhost) = shard.outboxes.peer(connection).map(|peer| peer.vhost.clone()) {
-        for (id, task) in &mut tasks {
+        for index in 0..tasks.len() {
+            let (id, task) = &mut tasks[index];
+            if !policy::prepare_task(shard, &vhost, task) {
+                tasks.drain(..index);
+                let rest = Batch { connection, tasks, permit, slot, applied };
+                return shard.policies.defer(&vhost, Command::Batch(rest));
+            }
             let to = AnswerTo::Request(connection, *id);
             // A publish is large, so it is handled in place.
             if let Task::Publish(routed) = task {

@@ -73,6 +73,10 @@ impl Shard {
         self.jobs.pages.walked
     }
 
+    pub(crate) fn patterns_evaluated(&self) -> u64 {
+        self.policies.evaluations()
+    }
+
     pub(crate) fn has_work(&self) -> bool {
         !self.work.is_empty()
     }

@@ -109,7 +109,7 @@ pub(super) fn remove(shard: &mut Shard, id: TopicId) {
     group::on_topic_deleted(shard, id);
     shard.log.delete_topic(id);
     arguments::remove(shard, &vhost, ObjectKind::Topic, &name);
-    shard.ctx.shared.policies.remove_object(&vhost, ObjectKind::Topic, &name);
+    policy::remove_object(shard, &vhost, ObjectKind::Topic, &name);
     shard.topics.on_topic_deleted(id);
     let removed = shard.topology.remove_topic(&vhost, &name);
     shard.emit().bindings_deleted(&vhost, &removed.bindings);

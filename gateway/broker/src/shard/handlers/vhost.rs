@@ -1,6 +1,6 @@
 //! Adds and deletes vhosts at run time.
 
-use super::{Shard, connection, define, kv, publish, reply, topic};
+use super::{Shard, connection, define, kv, policy, publish, reply, topic};
 use crate::limits::VHOSTS_MAX;
 use crate::record::Record;
 use crate::shard::command::{ReplyTo, VhostChange};
@@ -64,7 +64,7 @@ fn remove(shard: &mut Shard, vhost: &Name) -> Result<Reply, BrokerError> {
     }
     shard.jobs.remove_vhost(vhost);
     shard.events.remove_vhost(vhost);
-    shard.ctx.shared.policies.remove_vhost(vhost);
+    policy::remove_vhost(shard, vhost);
     Ok(Reply::Done)
 }
 

@@ -40,6 +40,7 @@ mod limits;
 mod log;
 mod maintenance;
 mod overload;
+mod policy_slices;
 mod priorities;
 mod queue_lifetime;
 mod read_ahead;

@@ -44,8 +44,13 @@ pub(crate) struct PolicySet {
 }
 
 impl PolicySet {
-    /// Returns the policies that apply to an object, or `None` if there are none.
-    pub(crate) fn select(&self, class: ObjectClass, name: &str) -> Option<Selection> {
+    /// Returns the policies that apply to an object, or `None` if there are none. `is_match` tests a pattern
+    /// against the object's name.
+    pub(crate) fn select_with(
+        &self,
+        class: ObjectClass,
+        is_match: &mut dyn FnMut(&Policy) -> bool,
+    ) -> Option<Selection> {
         let mut selection = Selection { class, regular: None, operator: None };
         // Policies are visited in name order, so the first name wins among equal priorities.
         for policy in self.policies.values().filter(|policy| policy.covers(class)) {
@@ -53,9 +58,7 @@ impl PolicySet {
                 PolicyKind::Regular => &mut selection.regular,
                 PolicyKind::Operator => &mut selection.operator,
             };
-            if best.as_ref().is_none_or(|best| policy.priority() > best.priority())
-                && policy.matches_name(name)
-            {
+            if best.as_ref().is_none_or(|best| policy.priority() > best.priority()) && is_match(policy) {
                 *best = Some(policy.clone());
             }
         }
@@ -105,6 +108,10 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
+    pub(crate) fn policies(&self) -> impl Iterator<Item = &Policy> + Clone {
+        self.regular.iter().chain(&self.operator)
+    }
+
     pub(crate) fn describe(&self) -> Applied {
         let name = |policy: &Option<Policy>| policy.as_ref().map(|policy| policy.name().clone());
         let member = |key: PolicyKey| Some((key.as_str().to_owned(), self.value(key)?.clone()));

@@ -1,13 +1,19 @@
-//! Changes policies, and applies them to queues, exchanges and topics.
+//! Applies policies to queues, exchanges and topics.
 //!
-//! An object's stored definition never includes its policies. They are selected again at every start.
+//! An object's stored definition never includes its policies. They are selected again at every start, from
+//! the stored outcomes of the patterns that need backtracking.
 
+mod change;
 mod store;
+mod waiting;
 
-use super::{Shard, reply, topic};
-use crate::record::Record;
-use crate::shard::command::{PayloadSize, ReplyTo};
+pub(super) use self::change::{handle, remove_vhost};
+pub(super) use self::waiting::{admit, prepare_task};
+use super::Shard;
+use crate::shard::command::PayloadSize;
+use crate::shard::ids::is_volatile;
 use crate::shard::log::recovery::StartError;
+use crate::shard::policy::{Object, Target};
 use crate::shard::queue::is_hidden;
 use crate::shared::ObjectKind;
 use crate::types::definition::TopicSpec;
@@ -15,139 +21,125 @@ use crate::types::error::BrokerError;
 use crate::types::ids::{QueueId, TopicId};
 use crate::types::internal::is_internal;
 use crate::types::name::Name;
-use crate::types::policy::{
-    BACKTRACKING_POLICIES_MAX, ObjectClass, POLICIES_MAX, Policy, PolicyChange, PolicyKind, Selection,
-};
-use crate::types::request::Reply;
+use crate::types::policy::{ObjectClass, Selection};
+use crate::types::properties::QueueProperties;
+
+/// What selecting the policies of an object depends on.
+struct Subject {
+    object: Object,
+    class: ObjectClass,
+    is_durable: bool,
+}
 
 /// Loads the stored policies and applies them. Call this before the queues are registered.
 pub(super) fn recover(shard: &mut Shard) -> Result<(), StartError> {
-    for vhost in store::load(&shard.log, &shard.ctx.shared.policies)? {
+    let vhosts = store::load(&shard.log, &shard.ctx.shared.policies)?;
+    for vhost in &vhosts {
         // A vhost that stores only policies has no topology yet, but they cover its predeclared exchanges.
-        shard.topology.add_vhost(&vhost);
-        apply_to_queues(shard, &vhost, &|_| true);
-        apply_to_exchanges(shard, &vhost, &|_| true);
+        shard.topology.add_vhost(vhost);
+        if let Some(set) = shard.ctx.shared.policies.set(vhost).filter(|set| !set.policies.is_empty()) {
+            shard.policies.on_policies_changed(vhost, &set);
+        }
     }
-    for id in shard.log.logged().topics().map(|topic| topic.id).collect::<Vec<_>>() {
-        apply_to_topic(shard, id);
+    store::load_outcomes(shard);
+    for vhost in &vhosts {
+        for target in targets(shard, vhost) {
+            apply(shard, vhost, &target);
+        }
     }
+    for topic in shard.log.logged().topics().filter(|topic| !topic.is_implicit()) {
+        shard.ctx.shared.policies.declare_topic(&topic.vhost, &topic.spec);
+    }
+    shard.policies.start_slice();
     shard.payload_sizes.read_next(&shard.log, &shard.bodies);
     Ok(())
 }
 
-/// Applies a change, and replies when it is durable. The reply is `Removed` if a policy was replaced or
-/// deleted.
-pub(super) fn handle(shard: &mut Shard, vhost: &Name, change: PolicyChange, reply: ReplyTo) {
-    if !shard.log.is_writable() {
-        return;
+/// Gives one slice to the waiting commands of a vhost, and one to a sweep.
+pub(super) fn continue_work(shard: &mut Shard) {
+    shard.policies.start_slice();
+    waiting::resume(shard);
+    shard.policies.start_slice();
+    if let Some(sweep) = shard.policies.pop_sweep().filter(|_| shard.log.is_writable()) {
+        change::continue_sweep(shard, sweep);
     }
-    let to = shard.outboxes.register_call(reply);
-    let result = apply_change(shard, vhost, change);
-    // Even a change without effect waits, because an equal one may not be durable yet.
-    let gate = if result.is_ok() { shard.log.append_synced(Record::Tick) } else { shard.log.durable_lsn() };
-    reply::send(shard, to, gate, result);
+    shard.policies.start_slice();
 }
 
-fn apply_change(shard: &mut Shard, vhost: &Name, change: PolicyChange) -> Result<Reply, BrokerError> {
-    shard.ctx.shared.served_vhosts.check(vhost)?;
-    match change {
-        PolicyChange::Put(policy) => {
-            replace(shard, vhost, (policy.kind(), policy.name().clone()), Some(policy))
-        }
-        PolicyChange::Delete(kind, name) => replace(shard, vhost, (kind, name), None),
-        PolicyChange::MaxQueues(max) => {
-            store::write_max_queues(shard, vhost, max)?;
-            shard.ctx.shared.policies.edit(vhost, |set| set.max_queues = max);
-            Ok(Reply::Done)
-        }
-        PolicyChange::TopicRetention { topic, age_ms_max, bytes_max } => {
-            let current = topic::resolve(shard, vhost, &topic)?;
-            let age_ms_max = age_ms_max.unwrap_or(current.spec.age_ms_max);
-            let (id, bytes_max) = (current.id, bytes_max.unwrap_or(current.spec.bytes_max));
-            shard
-                .log
-                .append(Record::DeclareTopic { id, spec: TopicSpec { name: topic, age_ms_max, bytes_max } });
-            apply_to_topic(shard, id);
-            Ok(Reply::Done)
-        }
-    }
+/// Lists the objects of a vhost. Queues and topics are sorted, so that their records have a fixed order.
+fn targets(shard: &Shard, vhost: &Name) -> Vec<Target> {
+    let (queues, exchanges, topics) = shard.topology.current().objects(vhost);
+    let (queues, topics) = (queues.into_iter().map(Target::Queue), topics.into_iter().map(Target::Topic));
+    queues.chain(exchanges.into_iter().map(Target::Exchange)).chain(topics).collect()
 }
 
-fn replace(
+fn queue_class(properties: &QueueProperties) -> ObjectClass {
+    if properties.is_quorum() { ObjectClass::QuorumQueue } else { ObjectClass::ClassicQueue }
+}
+
+fn topic_class(spec: &TopicSpec) -> ObjectClass {
+    if spec.is_stream() { ObjectClass::Stream } else { ObjectClass::Topic }
+}
+
+/// Returns `None` if the object does not exist in the vhost, or is exempt from policies: the default exchange,
+/// and the queues of the broker and its plugins.
+fn describe(shard: &Shard, vhost: &Name, target: &Target) -> Option<Subject> {
+    let (kind, name, class, is_durable) = match target {
+        Target::Queue(id) => {
+            let state = shard.log.queue(*id).filter(|state| state.vhost == *vhost)?;
+            if is_hidden(state) || is_internal(&state.spec.name) {
+                return None;
+            }
+            (ObjectKind::Queue, &state.spec.name, queue_class(state.properties()), !is_volatile(*id))
+        }
+        Target::Exchange(name) => {
+            let spec = shard.topology.current().exchange(vhost, name).filter(|_| !name.is_empty())?;
+            (ObjectKind::Exchange, name, ObjectClass::Exchange, spec.durable)
+        }
+        Target::Topic(id) => {
+            let topic = shard.log.logged().topic(*id).filter(|topic| topic.vhost == *vhost)?;
+            (ObjectKind::Topic, &topic.spec.name, topic_class(&topic.spec), true)
+        }
+    };
+    Some(Subject { object: (kind, name.clone()), class, is_durable })
+}
+
+/// Selects and installs the policies of an object at once.
+fn apply(shard: &mut Shard, vhost: &Name, target: &Target) {
+    let Some(subject) = describe(shard, vhost, target) else { return };
+    let Some(matcher) = shard.policies.matcher(vhost) else { return };
+    let set = shard.ctx.shared.policies.set(vhost).unwrap_or_default();
+    let selection = matcher.select_now(&set, &subject.object, subject.class);
+    install(shard, vhost, target, &subject, selection);
+}
+
+fn install(
     shard: &mut Shard,
     vhost: &Name,
-    id: (PolicyKind, Name),
-    new: Option<Policy>,
-) -> Result<Reply, BrokerError> {
-    let set = shard.ctx.shared.policies.set(vhost).unwrap_or_default();
-    let (old, count) = (set.policies.get(&id).cloned(), set.policies.len());
-    let others = set.policies.iter().filter(|(other, _)| **other != id);
-    let backtracking = others.filter(|(_, policy)| policy.may_backtrack()).count();
-    drop(set);
-    let reply = if old.is_some() { Reply::Removed { messages: 0 } } else { Reply::Done };
-    if old == new {
-        return Ok(reply);
-    }
-    if old.is_none() && count >= POLICIES_MAX {
-        return Err(BrokerError::Limit { what: "policies per vhost", max: POLICIES_MAX as u64 });
-    }
-    if new.as_ref().is_some_and(Policy::may_backtrack) && backtracking >= BACKTRACKING_POLICIES_MAX {
-        let what = "policies per vhost with a backtracking pattern, such as a look-ahead";
-        return Err(BrokerError::Limit { what, max: BACKTRACKING_POLICIES_MAX as u64 });
-    }
-    store::write_policy(shard, vhost, &id, new.as_ref())?;
-    if let Some(keys) = new.as_ref().map(Policy::ignored_keys).filter(|keys| !keys.is_empty()) {
-        tracing::warn!(?vhost, policy = ?id.1, ?keys, "these keys of the policy have no effect");
-    }
-    shard.ctx.shared.policies.edit(vhost, |set| match &new {
-        Some(policy) => set.policies.insert(id, policy.clone()),
-        None => set.policies.remove(&id),
-    });
-
-    let is_affected = |name: &Name| old.iter().chain(&new).any(|policy| policy.matches_name(name));
-    apply_to_queues(shard, vhost, &is_affected);
-    apply_to_exchanges(shard, vhost, &is_affected);
-    let topics = shard.log.logged().topics();
-    let topics = topics.filter(|topic| topic.vhost == *vhost && is_affected(&topic.spec.name));
-    for id in topics.map(|topic| topic.id).collect::<Vec<_>>() {
-        apply_to_topic(shard, id);
-    }
-    shard.payload_sizes.read_next(&shard.log, &shard.bodies);
-    Ok(reply)
-}
-
-/// Selects the policies of an object. Returns `None` if they have not changed.
-fn reselect(
-    shard: &Shard,
-    vhost: &Name,
-    kind: ObjectKind,
-    class: ObjectClass,
-    name: &Name,
-) -> Option<Option<Selection>> {
-    let table = &shard.ctx.shared.policies;
-    let selection = table.set(vhost)?.select(class, name);
-    table.select(vhost, kind, name, selection.as_ref()).then_some(selection)
-}
-
-fn apply_to_queues(shard: &mut Shard, vhost: &Name, is_affected: &dyn Fn(&Name) -> bool) {
-    let queues = shard.log.queues().filter(|state| state.vhost == *vhost && is_affected(&state.spec.name));
-    for id in queues.map(|state| state.id).collect::<Vec<_>>() {
-        apply_to_queue(shard, id);
-    }
-}
-
-/// Applies the policies of a new or existing queue. The queues of the broker and its plugins are exempt.
-pub(super) fn apply_to_queue(shard: &mut Shard, id: QueueId) {
-    let Some(state) = shard.log.queue(id) else { return };
-    if is_hidden(state) || is_internal(&state.spec.name) {
+    target: &Target,
+    subject: &Subject,
+    selection: Option<Selection>,
+) {
+    store::save_outcomes(shard, vhost, subject);
+    let (kind, name) = &subject.object;
+    if !shard.ctx.shared.policies.select(vhost, *kind, name, selection.as_ref()) {
         return;
     }
-    let class =
-        if state.properties().is_quorum() { ObjectClass::QuorumQueue } else { ObjectClass::ClassicQueue };
-    let Some(selection) = reselect(shard, &state.vhost, ObjectKind::Queue, class, &state.spec.name) else {
-        return;
-    };
-    let had_byte_limit = state.properties().bytes_max.is_some();
+    match target {
+        Target::Queue(id) => install_in_queue(shard, *id, selection),
+        Target::Exchange(name) => {
+            let alternate = selection.and_then(|selection| selection.alternate_exchange());
+            shard.topology.set_policy_alternate(vhost, name, alternate);
+        }
+        Target::Topic(id) => {
+            let limits = selection.map(|selection| selection.topic_limits()).unwrap_or_default();
+            shard.log.set_topic_policy(*id, limits);
+        }
+    }
+}
+
+fn install_in_queue(shard: &mut Shard, id: QueueId, selection: Option<Selection>) {
+    let had_byte_limit = shard.log.queue(id).is_some_and(|state| state.properties().bytes_max.is_some());
     shard.log.set_queue_policy(id, selection);
 
     let Some(state) = shard.log.queue(id) else { return };
@@ -162,6 +154,36 @@ pub(super) fn apply_to_queue(shard: &mut Shard, id: QueueId) {
     queue.set_unused_limit(state.properties().expires_ms, &mut shard.ctx);
     shard.queues.check_overflow(id, &shard.log);
     shard.queues.mark_dirty(id);
+}
+
+/// Applies the policies of a new queue.
+pub(super) fn apply_to_queue(shard: &mut Shard, id: QueueId) {
+    if let Some(vhost) = shard.log.queue(id).map(|state| state.vhost.clone()) {
+        apply(shard, &vhost, &Target::Queue(id));
+    }
+}
+
+pub(super) fn apply_to_exchange(shard: &mut Shard, vhost: &Name, name: &Name) {
+    apply(shard, vhost, &Target::Exchange(name.clone()));
+}
+
+/// Applies the policies of a topic that was created or declared. The next retention sweep enforces them.
+pub(super) fn apply_to_topic(shard: &mut Shard, id: TopicId) {
+    let Some(topic) = shard.log.logged().topic(id) else { return };
+    if !topic.is_implicit() {
+        shard.ctx.shared.policies.declare_topic(&topic.vhost, &topic.spec);
+    }
+    let vhost = topic.vhost.clone();
+    apply(shard, &vhost, &Target::Topic(id));
+}
+
+/// Forgets the policies of a deleted object.
+pub(super) fn remove_object(shard: &mut Shard, vhost: &Name, kind: ObjectKind, name: &Name) {
+    shard.ctx.shared.policies.remove_object(vhost, kind, name);
+    let object = (kind, name.clone());
+    if let Some(stored) = shard.policies.matcher(vhost).and_then(|matcher| matcher.forget(&object)) {
+        store::replace_outcomes(shard, vhost, &object, &stored, &[]);
+    }
 }
 
 /// Counts measured messages against their queue's byte limit, and continues with the next batch.
@@ -190,34 +212,6 @@ pub(super) fn on_payloads_measured(shard: &mut Shard, id: QueueId, sizes: Vec<Pa
     shard.queues.check_overflow(id, &shard.log);
     shard.queues.mark_dirty(id);
     shard.payload_sizes.read_next(&shard.log, &shard.bodies);
-}
-
-fn apply_to_exchanges(shard: &mut Shard, vhost: &Name, is_affected: &dyn Fn(&Name) -> bool) {
-    let names = shard.topology.exchanges(vhost).into_iter().map(|spec| spec.name.clone());
-    for name in names.filter(|name| !name.is_empty() && is_affected(name)).collect::<Vec<_>>() {
-        apply_to_exchange(shard, vhost, &name);
-    }
-}
-
-pub(super) fn apply_to_exchange(shard: &mut Shard, vhost: &Name, name: &Name) {
-    if let Some(selection) = reselect(shard, vhost, ObjectKind::Exchange, ObjectClass::Exchange, name) {
-        let alternate = selection.and_then(|selection| selection.alternate_exchange());
-        shard.topology.set_policy_alternate(vhost, name, alternate);
-    }
-}
-
-/// Applies the policies of a topic that was created or declared. The next retention sweep enforces them.
-pub(super) fn apply_to_topic(shard: &mut Shard, id: TopicId) {
-    let Some(topic) = shard.log.logged().topic(id) else { return };
-    if !topic.is_implicit() {
-        shard.ctx.shared.policies.declare_topic(&topic.vhost, &topic.spec);
-    }
-    let class = if topic.spec.is_stream() { ObjectClass::Stream } else { ObjectClass::Topic };
-    if let Some(selection) = reselect(shard, &topic.vhost, ObjectKind::Topic, class, &topic.spec.name) {
-        shard
-            .log
-            .set_topic_policy(id, selection.map(|selection| selection.topic_limits()).unwrap_or_default());
-    }
 }
 
 /// Refuses a new queue if the vhost has reached `max-queues`. The queues of plugins are exempt.

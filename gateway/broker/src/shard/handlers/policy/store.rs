@@ -4,6 +4,10 @@
 //! |---|---|
 //! | `policy/NAME`, `operator-policy/NAME` | the JSON of [`Policy::to_stored`] |
 //! | `limit/max-queues` | a JSON number |
+//!
+//! A second namespace caches the outcomes of backtracking patterns, so that a start need not evaluate them.
+//! Each durable object has one key, `KIND/HASH=0,HASH=1/NAME`, and no value, so that loading reads no bodies.
+//! A missing entry only costs time.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -12,17 +16,20 @@ use framegate_frame::{Frame, Limits};
 use framegate_storage::BodyStatus;
 use serde_json::Value;
 
+use super::Subject;
 use crate::shard::handlers::{Shard, kv};
 use crate::shard::log::ShardLog;
 use crate::shard::log::recovery::StartError;
-use crate::shared::PolicyTable;
+use crate::shard::policy::{Object, Outcomes};
+use crate::shared::{ObjectKind, PolicyTable};
 use crate::state::StoredValue;
 use crate::types::error::BrokerError;
-use crate::types::kv::{ScopedKey, WriteBatch};
+use crate::types::kv::{KvWrite, ScopedKey, WriteBatch};
 use crate::types::name::Name;
 use crate::types::policy::{Policy, PolicyKind};
 
 const NAMESPACE: &str = "framegate.policy";
+const OUTCOMES_NAMESPACE: &str = "framegate.policy.matches";
 const MAX_QUEUES_KEY: &str = "limit/max-queues";
 
 fn key_prefix(kind: PolicyKind) -> &'static str {
@@ -95,4 +102,75 @@ fn insert(table: &PolicyTable, key: &ScopedKey, stored: bytes::Bytes) -> Result<
     let policy = Policy::from_stored(kind, name, &serde_json::from_slice(frame.data())?)?;
     table.edit(&key.vhost, |set| set.policies.insert((kind, policy.name().clone()), policy));
     Ok(())
+}
+
+fn kind_name(kind: ObjectKind) -> &'static str {
+    match kind {
+        ObjectKind::Queue => "queue",
+        ObjectKind::Exchange => "exchange",
+        ObjectKind::Topic => "topic",
+    }
+}
+
+fn outcomes_key((kind, name): &Object, outcomes: &[(u64, bool)]) -> String {
+    let items = outcomes.iter().map(|(pattern, is_match)| format!("{pattern:x}={}", u8::from(*is_match)));
+    format!("{}/{}/{name}", kind_name(*kind), items.collect::<Vec<_>>().join(","))
+}
+
+fn parse_outcomes_key(key: &str) -> Option<(Object, Outcomes)> {
+    let (kind, rest) = key.split_once('/')?;
+    let (items, name) = rest.split_once('/')?;
+    let mut kinds = [ObjectKind::Queue, ObjectKind::Exchange, ObjectKind::Topic].into_iter();
+    let object = (kinds.find(|candidate| kind_name(*candidate) == kind)?, Name::new(name).ok()?);
+    let parse = |item: &str| {
+        let (pattern, is_match) = item.split_once('=')?;
+        Some((u64::from_str_radix(pattern, 16).ok()?, is_match == "1"))
+    };
+    Some((object, items.split(',').map(parse).collect::<Option<_>>()?))
+}
+
+/// Stores the outcomes of an object if they have changed.
+pub(super) fn save_outcomes(shard: &mut Shard, vhost: &Name, subject: &Subject) {
+    let Some(matcher) = shard.policies.matcher(vhost) else { return };
+    if let Some((old, new)) = matcher.take_unsaved(&subject.object, subject.is_durable) {
+        replace_outcomes(shard, vhost, &subject.object, &old, &new);
+    }
+}
+
+pub(super) fn replace_outcomes(
+    shard: &mut Shard,
+    vhost: &Name,
+    object: &Object,
+    old: &[(u64, bool)],
+    new: &[(u64, bool)],
+) {
+    let mut batch = WriteBatch::new(vhost.clone(), Name::from_static(OUTCOMES_NAMESPACE));
+    if !old.is_empty() {
+        batch.delete(&outcomes_key(object, old));
+    }
+    if !new.is_empty() {
+        batch.put(&outcomes_key(object, new), &[]);
+    }
+    // These keys are far below the size limit, which is the only cause of an error.
+    for write in batch.into_parts().0.into_iter().flatten() {
+        kv::write(shard, write, None);
+    }
+}
+
+/// Hands the stored outcomes to the matchers. Deletes those whose object or policies are gone, as they are
+/// after an older release has deleted them.
+pub(super) fn load_outcomes(shard: &mut Shard) {
+    let values = shard.log.logged().kv.iter().filter(|value| value.key.namespace == OUTCOMES_NAMESPACE);
+    for key in values.map(|value| value.key.clone()).collect::<Vec<_>>() {
+        let (vhost, topology) = (&key.vhost, shard.topology.current());
+        let parsed = parse_outcomes_key(&key.key).filter(|((kind, name), _)| match kind {
+            ObjectKind::Queue => topology.queue(vhost, name).is_some(),
+            ObjectKind::Exchange => topology.exchange(vhost, name).is_some(),
+            ObjectKind::Topic => topology.topic(vhost, name).is_some(),
+        });
+        match parsed.zip(shard.policies.matcher(vhost)) {
+            Some(((object, outcomes), matcher)) => matcher.restore(object, outcomes),
+            None => _ = kv::write(shard, KvWrite { key, value: None }, None),
+        }
+    }
 }
