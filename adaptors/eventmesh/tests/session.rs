@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::harness::{Generation, Peer, agent, delivery, frame};
 use framegate_adaptor_api::{Credentials, LoginError};
 use framegate_broker::{
-    BrokerError, Credit, Define, Effect, Kind, Lease, Name, Outcome, Published, Reply, Request, RequestId,
-    Seq, Settle,
+    BrokerError, Credit, Define, Effect, Kind, Lease, Name, Outcome, Published, QueueInfo, QueueProperties,
+    Reply, Request, RequestId, Seq, Settle,
 };
 use serde_json::{Value, json};
 
@@ -281,16 +281,23 @@ fn unsubscribe_removes_the_named_topics_or_all() {
 /// Starts a call. Returns the publish request's ID, the correlation ID and the reply queue.
 fn call(peer: &mut Peer) -> (RequestId, String, String) {
     peer.send("REQUEST_TO_SERVER", "20", mesh("t", "ping"));
-    let requests = peer.requests();
-    let [(_, Request::Define(Define::Queue(queue))), (_, Request::Consume(_)), (id, Request::Publish(event))] =
-        &requests[..]
-    else {
-        panic!("{requests:?}")
+    let (id, Request::Mailbox { prefix, .. }) = peer.request() else { panic!("no reply queue") };
+    let queue = QueueInfo {
+        name: Name::new(&format!("{prefix}1")).unwrap(),
+        durable: false,
+        exclusive: true,
+        auto_delete: true,
+        properties: QueueProperties::default(),
+        ready: 0,
+        unacked: 0,
+        bytes: 0,
+        consumers: 1,
     };
+    peer.script.effect(Effect::Reply(id, Ok(Reply::Queue(queue))));
+    let (id, Request::Publish(event)) = peer.request() else { panic!("no request") };
     let attribute = |name: &str| event.frame.attr(name).unwrap().to_owned();
-    assert_eq!(attribute("replyto"), queue.name.as_str());
-    assert_eq!((queue.exclusive, event.ttl_ms), (true, Some(4000)));
-    (*id, attribute("emcorrelationid"), attribute("replyto"))
+    assert_eq!((attribute("replyto").as_str(), event.ttl_ms), ("eventmesh.reply.1", Some(4000)));
+    (id, attribute("emcorrelationid"), attribute("replyto"))
 }
 
 #[test]

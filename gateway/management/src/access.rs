@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use framegate_adaptor_api::http::unwatch_login;
+
 use crate::caller::complete;
 use crate::identity::{Change, Directory, Identity, IdentityError, NewToken, Outcome, Permission, Source};
 use crate::{Caller, Error, PermissionEntry, Role, TokenEntry, TopicPermissionEntry, UserEntry, VhostEntry};
@@ -67,6 +69,8 @@ impl Caller {
         self.require(Role::Administrator)?;
         let entries: Vec<_> = changes.iter().map(describe).collect();
         let caller = self.clone();
+        // The change may end the caller's own login, and the caller must still learn its result.
+        unwatch_login();
         complete(async move {
             let outcomes = caller.identity()?.apply(caller.principal(), changes).await?;
             for (action, vhost, object) in entries {
@@ -104,6 +108,8 @@ impl Caller {
     pub async fn create_token(&self, token: NewToken) -> Result<(TokenEntry, String), Error> {
         self.require(Role::Administrator)?;
         let (caller, identity, name) = (self.clone(), self.identity()?, token.name.clone());
+        // The first token ends an anonymous caller's login.
+        unwatch_login();
         complete(async move {
             let secret = identity.create_token(caller.principal(), token).await?;
             caller.audit("create token", None, &name);

@@ -229,6 +229,8 @@ impl<'a> Client<'a> {
             client.send_method(1, CONFIRM_SELECT, args().octet(1));
             client.send(1, class, number, encoded);
             client.frame(FRAME_HEADER, 1, &args().short(BASIC_CLASS).short(0).longlong(0).short(0).0);
+        } else if method == "BasicConsume" {
+            client.send(1, class, number, encoded);
         } else {
             client.send(u16::from(class != CONNECTION_CLASS), class, number, encoded);
             // A passive exchange.declare provides a reply for methods that have none.

@@ -213,6 +213,13 @@ impl OpenStream {
     }
 }
 
+/// Returns whether a chunk ends with a blank line or with a comment, such as a heartbeat.
+fn ends_between_events(chunk: &[u8]) -> bool {
+    let Some(lines) = chunk.strip_suffix(b"\n") else { return false };
+    lines.ends_with(b"\n")
+        || lines.rsplit(|byte| *byte == b'\n').next().is_some_and(|line| line.starts_with(b":"))
+}
+
 struct TrackedBody {
     stream: Arc<OpenStream>,
     handle: ConnectionHandle,
@@ -235,7 +242,7 @@ impl http_body::Body for TrackedBody {
             let frame = ready!(Pin::new(body).poll_frame(cx));
             if let Some(data) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
                 registration.add_bytes_out(data.len());
-                this.is_between_events = data.ends_with(b"\n\n");
+                this.is_between_events = ends_between_events(data);
             }
             return Poll::Ready(frame);
         }

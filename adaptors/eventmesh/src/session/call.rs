@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use framegate_adaptor_api::metadata::job_failure;
 use framegate_adaptor_api::{Inbound, Outbound};
-use framegate_broker::{Consume, ConsumerId, Define, Delivery, Name, Publish, QueueSpec, Request};
+use framegate_broker::{ConsumerId, Delivery, Name, Publish, Request};
 use framegate_frame::{Frame, FrameError, Limits, names};
 use uuid::Uuid;
 
@@ -19,6 +19,7 @@ use crate::convert::Converter;
 use crate::format::Format;
 use crate::limits::{CALL_TIMEOUT, CALL_TIMEOUT_MAX, CALLS_MAX, CALLS_PUSHED_MAX};
 
+const REPLY_PREFIX: &str = "eventmesh.reply.";
 pub(super) const REPLY_CONSUMER: ConsumerId = ConsumerId(0);
 
 struct OutgoingCall {
@@ -38,8 +39,10 @@ impl OutgoingCall {
 /// The client's requests that wait for a reply.
 #[derive(Default)]
 pub(super) struct OutgoingCalls {
-    /// Declared on first use.
+    /// Created on first use.
     reply_queue: Option<Name>,
+    /// The first request and its `seq`, until the broker has named the reply queue.
+    first: Option<Box<(String, Message)>>,
     by_correlation: HashMap<String, OutgoingCall>,
 }
 
@@ -54,13 +57,19 @@ impl OutgoingCalls {
         if self.by_correlation.len() >= CALLS_MAX {
             return Err(format!("too many requests in flight: the limit is {CALLS_MAX}"));
         }
+        let Some(reply_to) = &self.reply_queue else {
+            // Unlike a declared queue, this needs no permission beyond the one to publish the request.
+            let request = Request::Mailbox { consumer: REPLY_CONSUMER, prefix: REPLY_PREFIX };
+            link.submit_tracked(Pending::ReplyQueue, request, out);
+            self.first = Some(Box::new((seq.to_owned(), message)));
+            return Ok(());
+        };
         let inbound = &mut message.inbound;
         let supplied = inbound.frame.attr(names::EMCORRELATIONID).filter(|id| !id.is_empty());
         let correlation = supplied.map_or_else(|| format!("req-{}", Uuid::new_v4()), str::to_owned);
         if self.by_correlation.contains_key(&correlation) {
             return Err(format!("emcorrelationid '{correlation}' is in use by another call"));
         }
-        let reply_to = self.reply_queue.get_or_insert_with(|| open_reply_queue(link, out));
         let timeout = inbound.ttl_ms.map_or(CALL_TIMEOUT, Duration::from_millis).min(CALL_TIMEOUT_MAX);
         // The request expires with the call, so that no consumer works on it in vain.
         inbound.ttl_ms = u64::try_from(timeout.as_millis()).ok();
@@ -100,10 +109,25 @@ impl OutgoingCalls {
         }
     }
 
-    /// Fails every call, because the reply queue is unavailable.
-    pub(super) fn fail_all(&mut self, reason: &str, link: &Link, out: &mut Outbound) {
-        for call in std::mem::take(self).by_correlation.into_values() {
-            call.fail(reason, link, out);
+    /// Returns whether a request waits for the reply queue. Later packages must wait too.
+    pub(super) fn is_opening(&self) -> bool {
+        self.first.is_some()
+    }
+
+    /// Sends the first request, or fails it if the reply queue could not be created.
+    pub(super) fn on_reply_queue(
+        &mut self,
+        result: Result<Name, String>,
+        link: &mut Link,
+        out: &mut Outbound,
+    ) {
+        let Some((seq, message)) = self.first.take().map(|first| *first) else { return };
+        let started = result.and_then(|name| {
+            self.reply_queue = Some(name);
+            self.start(&seq, message, link, out)
+        });
+        if let Err(reason) = started {
+            link.respond(Command::ResponseToClient, &seq, Some(&reason), out);
         }
     }
 
@@ -114,15 +138,6 @@ impl OutgoingCalls {
             call.fail("timed out waiting for a reply", link, out);
         }
     }
-}
-
-fn open_reply_queue(link: &mut Link, out: &mut Outbound) -> Name {
-    let name = Name::new(&format!("eventmesh.reply.{}", Uuid::new_v4())).unwrap_or_default();
-    let queue = QueueSpec { name: name.clone(), durable: false, exclusive: true, ..QueueSpec::default() };
-    let consume = Consume { exclusive: true, auto_ack: true, ..Consume::new(REPLY_CONSUMER, name.clone()) };
-    link.submit_tracked(Pending::ReplyQueue, Request::Define(Define::Queue(queue)), out);
-    link.submit_tracked(Pending::ReplyQueue, Request::Consume(consume), out);
-    name
 }
 
 fn with_reply_route(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use framegate_adaptor_api::{Inbound, Outbound, ServerState, SessionContext};
 use framegate_broker::{
     BrokerError, ConnectionEvent, ConsumerId, Delivery, Effect, FeedItem, Lease, Name, Outcome, Position,
-    Request, RequestId, Seq, Settle,
+    Reply, Request, RequestId, Seq, Settle,
 };
 use framegate_frame::{Frame, names};
 
@@ -151,7 +151,7 @@ impl Dispatcher {
 
     pub(super) fn effect(&mut self, effect: Effect, out: &mut Outbound) {
         match effect {
-            Effect::Reply(id, result) => self.on_broker_reply(id, result.err(), out),
+            Effect::Reply(id, result) => self.on_broker_reply(id, result, out),
             Effect::Delivery(reply) if reply.consumer == REPLY_CONSUMER => {
                 self.outgoing.complete(&reply, &self.converter, &self.link, out);
             }
@@ -161,8 +161,8 @@ impl Dispatcher {
         }
     }
 
-    fn on_broker_reply(&mut self, id: RequestId, error: Option<BrokerError>, out: &mut Outbound) {
-        let error = error.map(|error| match error {
+    fn on_broker_reply(&mut self, id: RequestId, result: Result<Reply, BrokerError>, out: &mut Outbound) {
+        let error = result.as_ref().err().map(|error| match error {
             BrokerError::Held { hold } => format!("{OVERLOADED}: {hold}"),
             error => error.to_string(),
         });
@@ -174,8 +174,14 @@ impl Dispatcher {
             (Pending::Call { correlation }, Some(error)) => {
                 self.outgoing.fail(&correlation, &error, link, out);
             }
-            (Pending::ReplyQueue, Some(error)) => self.outgoing.fail_all(&error, link, out),
-            (Pending::Call { .. } | Pending::ReplyQueue, None) => {}
+            (Pending::Call { .. }, None) => {}
+            (Pending::ReplyQueue, error) => {
+                let name = match result {
+                    Ok(Reply::Queue(queue)) => Ok(queue.name),
+                    _ => Err(error.unwrap_or_else(|| "unexpected broker reply".to_owned())),
+                };
+                self.outgoing.on_reply_queue(name, &mut self.link, out);
+            }
         }
     }
 
@@ -250,6 +256,10 @@ impl Dispatcher {
     pub(super) fn stop(&mut self, out: &mut Outbound) {
         self.leave(out);
         self.outgoing.fail_all("the server is stopping", &self.link, out);
+    }
+
+    pub(super) fn is_opening_reply_queue(&self) -> bool {
+        self.outgoing.is_opening()
     }
 
     /// The number of broker requests whose result is still needed.

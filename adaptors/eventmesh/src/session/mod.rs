@@ -175,7 +175,7 @@ impl EventMeshSession {
     }
 
     fn is_full(&self) -> bool {
-        matches!(&self.state, State::Open(dispatcher) if dispatcher.in_progress() >= IN_PROGRESS_MAX)
+        matches!(&self.state, State::Open(dispatcher) if dispatcher.in_progress() >= IN_PROGRESS_MAX || dispatcher.is_opening_reply_queue())
     }
 }
 

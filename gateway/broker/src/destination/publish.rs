@@ -199,10 +199,24 @@ fn check_address(
             }
             (Kind::Queue, "")
         }
+        Some(_)
+            if publish.exchange.is_empty() && names_covered_topics(topology, principal, vhost, publish) =>
+        {
+            return Ok(());
+        }
         _ => return check_exchange(principal, vhost, publish),
     };
     publish.keys.iter().try_for_each(|key| principal.check(Access::Write, kind, key, vhost))?;
     if publish.exchange == covered_exchange { Ok(()) } else { check_exchange(principal, vhost, publish) }
+}
+
+/// Returns whether every key of a publish to the default exchange is a topic that the user's scopes cover.
+fn names_covered_topics(topology: &Topology, principal: &Principal, vhost: &Name, publish: &Publish) -> bool {
+    publish.keys.iter().all(|key| {
+        principal.covers_key(Access::Write, AMQ_TOPIC, key, vhost)
+            && topology.queue(vhost, key).is_none()
+            && topology.topic(vhost, key).is_some()
+    })
 }
 
 fn check_exchange(principal: &Principal, vhost: &Name, publish: &Publish) -> Result<(), BrokerError> {

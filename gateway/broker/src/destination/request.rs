@@ -46,11 +46,35 @@ pub(crate) fn authorize(
     vhost: &Name,
     request: Request,
 ) -> Result<Authorized<Request>, BrokerError> {
-    check(principal, vhost, &request)?;
+    check(principal, vhost, &request).map_err(|error| {
+        missing_queue(&shared.topology.load(), principal, vhost, &request).unwrap_or(error)
+    })?;
     if let Request::Define(define) = &request {
         check_stream_target(&shared.topology.load(), principal, vhost, define)?;
     }
     Ok(Authorized(request))
+}
+
+/// Returns `NotFound` for a refused request that looks for a queue where there is only a topic that the user's
+/// scopes cover. The client's session then uses that topic as a stream.
+fn missing_queue(
+    topology: &Topology,
+    principal: &Principal,
+    vhost: &Name,
+    request: &Request,
+) -> Option<BrokerError> {
+    let name = match request {
+        Request::Consume(consume) => &consume.queue,
+        Request::Define(Define::QueuePassive(name)) => name,
+        _ => return None,
+    };
+    let is_covered = |access| principal.covers_key(access, AMQ_TOPIC, name, vhost);
+    let is_stream = topology.queue(vhost, name).is_none() && topology.topic(vhost, name).is_some();
+    (is_stream && (is_covered(Access::Read) || is_covered(Access::Write))).then(|| BrokerError::NotFound {
+        kind: Kind::Queue,
+        name: name.clone(),
+        vhost: vhost.clone(),
+    })
 }
 
 /// Checks a definition that sends messages to the name of a queue, if only a topic has that name.

@@ -187,8 +187,6 @@ impl Identity {
     }
 
     fn submit(&self, batch: Batch) -> BoxFuture<'_, Result<Committed, IdentityError>> {
-        // The change may end the caller's own login, and the caller must still learn its result.
-        framegate_adaptor_api::http::unwatch_login();
         Box::pin(async move {
             if let Some(cluster) = self.cluster.get() {
                 return cluster.commit(batch).await;
