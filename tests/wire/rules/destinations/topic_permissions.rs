@@ -33,7 +33,7 @@ fn every_http_route_refuses_a_forbidden_topic() {
             ("http", "POST /v1/topics/$/events", json!(1)),
             ("http", "POST /v1/queues/$/events", json!(1)),
             ("http", "POST /v1/exchanges/amq.topic/events?key=$", json!(1)),
-            ("http", "GET /v1/topics/$/events", Value::Null),
+            ("http", "GET /v1/sse?topic=$", Value::Null),
             ("http", "GET /v1/topics/$/events?group=g", Value::Null),
             ("http", "GET /v1/topics/$/history", Value::Null),
             ("http", "GET /v1/topics/$/presence", Value::Null),
